@@ -10,6 +10,7 @@ import { heartbeat } from '../../shared/queue/leases/heartbeat.ts';
 import type { Lease } from '../../shared/queue/leases/lease.ts';
 import { release } from '../../shared/queue/leases/release.ts';
 import { snooze } from '../../shared/queue/leases/snooze.ts';
+import { hasDue } from '../../shared/queue/queues/has-due.ts';
 import { leaseAnswer } from './taken-job-answer.ts';
 import { implement } from '../implement.ts';
 import type { Call } from '../implement.ts';
@@ -36,9 +37,13 @@ export const leaseRoutes = implement(LEASE_API, {
   completeLease: async ({ result, result_problem, claim_next: claim, ...lease }, call) => {
     const report = defined({ ...leaseOf(lease, call), result, resultProblem: result_problem });
     if (claim === undefined) {
-      const { outcome, moreDue, keyedQueue } = requireLease(await complete(call.sql, report));
+      const checkQueue = queueOfPushOwner(call.actor);
+      const end = requireLease(await complete(call.sql, defined({ ...report, checkQueue })));
+      const { outcome, keyedQueue } = end;
+      const runsHere = keyedQueue !== undefined && call.handlers.serves(keyedQueue);
+      const moreDue = end.moreDue ?? (runsHere && (await hasDue(call.sql, { queue: keyedQueue })));
       return {
-        body: { outcome, more_due: moreDue },
+        body: { outcome },
         changed: wakeNext(call, { moreDue, keyedQueue }),
       };
     }
@@ -49,7 +54,6 @@ export const leaseRoutes = implement(LEASE_API, {
     return {
       body: {
         outcome: end.outcome,
-        more_due: end.moreDue,
         next: end.next === undefined ? null : leaseAnswer(end.next),
       },
       changed: {

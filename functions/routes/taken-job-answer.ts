@@ -31,6 +31,5 @@ export function leaseAnswer(job: ClaimedJob) {
     lease_seconds: job.leaseSeconds,
     run_deadline_at: job.runDeadlineAt.toISOString(),
     run_remaining_ms: job.runRemainingMs,
-    more_due: job.moreDue,
   };
 }

@@ -37,18 +37,16 @@ export interface WorkDone {
   readonly heldBack?: boolean;
 }
 
-/** Adds one job to the result of a poke. If the run does not know whether more jobs are due, the claim's answer counts. */
+/** Adds one job to the result of a poke. */
 export function toWorkDone(
   job: ClaimedJob,
   run: PushOutcome,
   before?: Pick<WorkDone, 'dueAts' | 'keyed'>,
-): Omit<WorkDone, 'jobsRun' | 'jobsBuried'> {
-  const moreDue = 'moreDue' in run ? run.moreDue : undefined;
+): Omit<WorkDone, 'moreDue' | 'jobsRun' | 'jobsBuried'> {
   return {
     outcome: 'ran',
     job,
     run,
-    moreDue: moreDue ?? job.moreDue,
     dueAts: [...(before?.dueAts ?? []), ...('dueAt' in run ? [run.dueAt] : [])],
     keyed: before?.keyed === true || job.orderingKey !== null,
   };

@@ -1,3 +1,4 @@
+import { defined } from '../../shared/defined.ts';
 import type { EventFeed, Sql } from '../../shared/ports.ts';
 import { beginEffect } from '../../shared/queue/leases/begin-effect.ts';
 import { complete } from '../../shared/queue/leases/complete.ts';
@@ -9,11 +10,18 @@ import { settleEffect } from '../../shared/queue/leases/settle-effect.ts';
 import { snooze } from '../../shared/queue/leases/snooze.ts';
 import type { RunOperations } from '../../shared/jobs/run-operations.ts';
 
-/** The reports that a running job sends to the database. After each one, the live feed learns that something changed. */
-export function createRunOperations(deps: {
-  readonly sql: Sql;
-  readonly feed: EventFeed;
-}): RunOperations {
+/**
+ * The reports that a running job sends to the database. After each one, the live feed learns that something changed.
+ *
+ * @param checkQueue the job's queue. A success that claims no next job asks whether it has more due jobs.
+ */
+export function createRunOperations(
+  deps: {
+    readonly sql: Sql;
+    readonly feed: EventFeed;
+  },
+  checkQueue?: string,
+): RunOperations {
   const { sql } = deps;
   const thenNotifyFeed = async <Outcome>(report: Promise<Outcome>): Promise<Outcome> => {
     const outcome = await report;
@@ -22,7 +30,8 @@ export function createRunOperations(deps: {
   };
   return {
     heartbeat: (input, options) => thenNotifyFeed(heartbeat(sql, input, options)),
-    complete: (input, options) => thenNotifyFeed(complete(sql, input, options)),
+    complete: (input, options) =>
+      thenNotifyFeed(complete(sql, { ...input, ...defined({ checkQueue }) }, options)),
     fail: (input, options) => thenNotifyFeed(fail(sql, input, options)),
     decline: (input, options) => thenNotifyFeed(decline(sql, input, options)),
     escalate: (input, options) => thenNotifyFeed(escalate(sql, input, options)),

@@ -4,6 +4,7 @@ import { claimInTime } from './claim-in-time.ts';
 import type { ClaimInTimeInput, ClaimInTimeOutcome, TakenJob } from './claim-in-time.ts';
 import type { AppDeps } from '../deps.ts';
 import { giveJobBack } from './give-job-back.ts';
+import { isMoreDue } from './is-more-due.ts';
 import { runAndTakeNext } from './run-and-take-next.ts';
 import { hasTimeLeft, takesMoreUntil } from './time-left.ts';
 import { toWorkDone } from '../wakeups/work-outcome.ts';
@@ -54,6 +55,7 @@ export async function handleJobs(deps: AppDeps, input: HandleJobsInput): Promise
     const buried = isUnrunnable(run);
     done = {
       ...toWorkDone(taken.job, run, done),
+      moreDue: await isMoreDue(deps.sql, input.queue, run),
       jobsRun: jobsRun + (buried ? 0 : 1),
       jobsBuried: jobsBuried + (buried ? 1 : 0),
     };

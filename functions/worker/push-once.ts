@@ -5,6 +5,7 @@ import { claimInTime } from './claim-in-time.ts';
 import type { ClaimInTimeInput } from './claim-in-time.ts';
 import type { AppDeps } from '../deps.ts';
 import { createRunOperations } from './create-run-operations.ts';
+import { isMoreDue } from './is-more-due.ts';
 import { afterCommit } from '../wakeups/after-commit.ts';
 import { toWorkDone } from '../wakeups/work-outcome.ts';
 import type { WorkOutcome } from '../wakeups/work-outcome.ts';
@@ -37,7 +38,7 @@ export async function pushOnce(deps: AppDeps, input: PushInput): Promise<WorkOut
   const run = await pushJob(
     {
       ...deps,
-      operations: createRunOperations(deps),
+      operations: createRunOperations(deps, input.queue),
       recordPush: async (ok) => {
         const { resumeAt } = await recordPush(sql, { queue: input.queue, ok });
         if (resumeAt !== null) {
@@ -53,7 +54,8 @@ export async function pushOnce(deps: AppDeps, input: PushInput): Promise<WorkOut
     },
     { ...input, job: claimed.job, owner, claimSentAt: claimed.claimSentAt },
   );
-  return { ...toWorkDone(claimed.job, run), jobsRun: 1, jobsBuried: 0 };
+  const moreDue = await isMoreDue(sql, input.queue, run);
+  return { ...toWorkDone(claimed.job, run), moreDue, jobsRun: 1, jobsBuried: 0 };
 }
 
 /** Returns the queue of a push owner, or undefined for any other owner. */

@@ -31,7 +31,7 @@ export async function runAndTakeNext(
   const { job, owner, leaseSeconds, invocationEndsAt } = input;
   const claimId = ids.uuidv7();
   const fused = claimNext<TakenJob>({
-    operations: createRunOperations(deps),
+    operations: createRunOperations(deps, job.queue),
     log,
     wanted: () => input.wantsNext() && hasTimeLeft(clock.now(), invocationEndsAt),
     completeAndClaim: async (report, options) => {

@@ -86,7 +86,6 @@ export const LEASED_JOB: JsonObject = {
   lease_remaining_ms: 29_990,
   run_deadline_at: '2030-01-31T12:15:01.000Z',
   run_remaining_ms: 899_990,
-  more_due: false,
 };
 
 export const HELD_JOB: JsonObject = {

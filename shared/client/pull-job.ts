@@ -121,7 +121,6 @@ function claimedJob(job: LeasedJob): ClaimedJob {
     runDeadlineAt: new Date(job.run_deadline_at),
     runRemainingMs: job.run_remaining_ms,
     createdAt: new Date(job.created_at),
-    moreDue: job.more_due,
     orderingKey: job.ordering_key,
     redrives: job.redrives,
     note: job.note,

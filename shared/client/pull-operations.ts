@@ -74,8 +74,8 @@ export async function pullComplete(
   const report = { result, result_problem: resultProblem, claim_next: claim };
   const end = await markRefusal(complete(client, nameOf(lease), report, once(options)));
   if (end.outcome === 'lease_lost') return end;
-  const { outcome, more_due: moreDue, next: job = null, sentAt } = end;
-  return { outcome, moreDue, next: job === null ? undefined : { job, sentAt } };
+  const { outcome, next: job = null, sentAt } = end;
+  return { outcome, next: job === null ? undefined : { job, sentAt } };
 }
 
 function nameOf(lease: { readonly jobId: string; readonly fencingToken: string }): LeaseName {

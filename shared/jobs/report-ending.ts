@@ -17,7 +17,7 @@ const ASKED = 'asked_for_human';
 
 /** How the attempt ended, as far as this worker knows. */
 export type RunOutcome =
-  | { readonly outcome: 'succeeded'; readonly moreDue: boolean; readonly resultProblem?: string }
+  | { readonly outcome: 'succeeded'; readonly moreDue?: boolean; readonly resultProblem?: string }
   /** The job was cancelled before the report arrived. */
   | { readonly outcome: 'cancelled'; readonly moreDue?: boolean }
   | {
@@ -69,15 +69,14 @@ async function reportReturned(input: ReportInput, value: unknown): Promise<RunOu
   const answer = await reportSuccess(input, result);
   if (answer.outcome === 'cancelled') {
     input.log.info('job_cancelled');
-    return { outcome: 'cancelled', moreDue: answer.moreDue };
+    return { outcome: 'cancelled', ...defined({ moreDue: answer.moreDue }) };
   }
   if (answer.outcome === 'succeeded') {
     const { resultProblem } = result;
     input.log.info('job_succeeded', { result_kept: resultProblem === undefined });
     return {
       outcome: 'succeeded',
-      moreDue: answer.moreDue,
-      ...(resultProblem === undefined ? {} : { resultProblem }),
+      ...defined({ moreDue: answer.moreDue, resultProblem }),
     };
   }
   return notReported(input.log, answer.outcome);

@@ -7,8 +7,6 @@ import type { Statement, Transaction } from './statement.ts';
 export interface CompletedJob {
   /** `cancelled`: the job was cancelled while it ran. The attempt counts as succeeded, and its result is kept. */
   readonly outcome: 'succeeded' | 'cancelled';
-  /** Whether the queue probably has more due jobs. */
-  readonly moreDue: boolean;
 }
 
 /**
@@ -59,7 +57,7 @@ export function readCompleted(result: unknown): CompletedJob {
   if (row === undefined || (outcome !== 'succeeded' && outcome !== 'cancelled')) {
     throw new LeaseholdError('database_error', 'The database returned no outcome for the job.');
   }
-  return { outcome, moreDue: row.flag('more_due') };
+  return { outcome };
 }
 
-const COLUMNS = ['outcome', 'more_due'];
+const COLUMNS = ['outcome'];

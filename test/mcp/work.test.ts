@@ -44,7 +44,6 @@ describe('B.5 an agent that uses the Model Context Protocol', () => {
 
     expect(await agent.done('complete', { ...lease, result: { pages: 2 } })).toEqual({
       outcome: 'succeeded',
-      more_due: false,
     });
     expect(await agent.done('get_job', { job_id: lease.job_id })).toMatchObject({
       state: 'succeeded',

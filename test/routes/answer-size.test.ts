@@ -47,11 +47,10 @@ describe('large answers', () => {
       });
       expect(status).toBe(200);
       expect(bytesOnLambda(body)).toBeLessThan(MAX_LAMBDA_ANSWER_BYTES);
-      const jobs = body['jobs'] as readonly { id: string; attempt: number; more_due: boolean }[];
+      const jobs = body['jobs'] as readonly { id: string; attempt: number }[];
       if (jobs.length === 0) break;
       claims += 1;
       taken.push(...jobs.map(({ id }) => id));
-      expect(jobs.at(-1)?.more_due).toBe(taken.length < ids.length);
     }
     expect(taken).toEqual(ids);
     expect(claims).toBeGreaterThan(1);

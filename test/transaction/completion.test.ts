@@ -153,7 +153,6 @@ describe('a job that finishes in its own transaction', () => {
     const after = await snapshot(db.pool, lease.jobId);
     expect(await complete(db.sql, { ...lease, result: 'of the worker' })).toEqual({
       outcome: 'succeeded',
-      moreDue: false,
     });
     expect(await heartbeat(db.sql, { ...lease, step: 9 })).toMatchObject({ outcome: 'lease_lost' });
     expect(await snapshot(db.pool, lease.jobId)).toBe(after);

@@ -71,7 +71,7 @@ test('the answer of another statement is refused', () => {
   expect(() => readAppended([{ outcome: 'created' }])).toThrow('no outcome for the event');
   expect(() => readAppended([])).toThrow('no outcome for the event');
   expect(() => readCompleted([])).toThrow('no outcome');
-  expect(() => readCompleted([{ outcome: 'lease_lost', more_due: false }])).toThrow('no outcome');
+  expect(() => readCompleted([{ outcome: 'lease_lost' }])).toThrow('no outcome');
 });
 
 test('case K5 the statement has its values as text, each used once and in order', () => {

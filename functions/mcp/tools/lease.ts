@@ -80,7 +80,6 @@ export const complete = tool({
   }),
   output: z.object({
     outcome: z.enum(['succeeded', 'cancelled', 'lease_lost']),
-    more_due: z.boolean().optional().describe('The queue probably has more due jobs.'),
     next: heldJob.nullable().optional(),
     ...adviceField,
   }),

@@ -33,7 +33,7 @@ create or replace function leasehold.claim(
   p_lease_seconds int default null,
   p_lease_at_most int default null,
   p_limit int default 1,
-  p_seconds_per_job int default null
+  p_seconds_per_job double precision default null
 )
 returns table (
   job_id uuid,
@@ -52,7 +52,6 @@ returns table (
   run_deadline_at timestamptz,
   run_remaining_ms bigint,
   created_at timestamptz,
-  more_due boolean,
   ordering_key text,
   redrives int,
   note text
@@ -104,7 +103,7 @@ begin
     when p_lease_seconds not between 1 and 3600 then 'lease_seconds: must be between 1 and 3600'
     when p_lease_at_most not between 1 and 3600 then 'lease_at_most: must be between 1 and 3600'
     when p_limit is null or p_limit not between 1 and 100 then 'limit: must be between 1 and 100'
-    when p_seconds_per_job not between 1 and 3600 then 'seconds_per_job: must be between 1 and 3600'
+    when p_seconds_per_job not between 0.001 and 3600 then 'seconds_per_job: must be between 0.001 and 3600'
   end;
   if v_problem is not null then
     raise exception using errcode = 'LH001', message = v_problem;
@@ -138,7 +137,7 @@ begin
       return;
     end if;
     v_lease_seconds := least(coalesce(p_lease_seconds, q.lease_seconds), q.max_run_seconds, p_lease_at_most);
-    v_limit := least(v_limit, greatest(1, v_lease_seconds / coalesce(p_seconds_per_job, 1)));
+    v_limit := least(v_limit, greatest(1, floor(v_lease_seconds / coalesce(p_seconds_per_job, 1))));
     if q.concurrency_limit is not null or q.rate_limit is not null then
       v_limit := least(v_limit, leasehold.starts_left(q));
     end if;
@@ -283,7 +282,7 @@ begin
     select j.id, j.queue, j.type, j.payload, j.headers, j.schema_version, leasehold.lane_priority(r.home_lane),
       r.fencing_token, r.attempt, r.max_attempts, r.lease_seconds, r.due_at,
       floor(extract(epoch from r.due_at - v_now) * 1000)::bigint, r.run_deadline_at,
-      floor(extract(epoch from r.run_deadline_at - v_now) * 1000)::bigint, j.created_at, v_more[i], r.ordering_key,
+      floor(extract(epoch from r.run_deadline_at - v_now) * 1000)::bigint, j.created_at, r.ordering_key,
       r.redrives, r.note
     from leasehold.jobs j
     where j.id = r.job_id;

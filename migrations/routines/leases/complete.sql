@@ -30,7 +30,7 @@ create or replace function leasehold.complete(
   p_result_problem text default null,
   p_raise boolean default false
 )
-returns table (outcome text, more_due boolean, keyed_queue text)
+returns table (outcome text, keyed_queue text)
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
@@ -44,7 +44,17 @@ declare
 begin
   select e.outcome, e.queue, case when e.keyed then e.queue end into outcome, v_queue, keyed_queue
   from leasehold.end_succeeded(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, p_raise) e;
-  more_due := v_queue is not null and leasehold.has_due(v_queue, clock_timestamp());
   return next;
 end
 $$;
+create or replace function leasehold.complete_batch(p_owner text, p_reports jsonb)
+returns table (job_id uuid, outcome text, keyed_queue text)
+language sql security definer set search_path = pg_catalog, pg_temp
+as $$
+  select (r->>'job_id')::uuid, c.outcome, c.keyed_queue
+  from jsonb_array_elements(p_reports) r,
+    leasehold.complete((r->>'job_id')::uuid, p_owner, (r->>'fencing_token')::bigint, r->'result', r->>'result_problem') c
+$$;
+create or replace function leasehold.has_due(p_queue text) returns boolean
+language plpgsql security definer set search_path = pg_catalog, pg_temp
+as $$ begin return leasehold.has_due(p_queue, clock_timestamp()); end $$;

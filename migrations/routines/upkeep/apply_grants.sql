@@ -20,7 +20,7 @@ declare
   v_producer constant text[] := array['enqueue', 'enqueue_batch', 'new_job_id', 'append_event'];
   v_worker constant text[] := array[
     'claim', 'set_aside_broken', 'complete_and_claim', 'heartbeat', 'complete', 'fail', 'decline', 'snooze', 'release', 'escalate',
-    'begin_effect', 'settle_effect'
+    'begin_effect', 'settle_effect', 'complete_batch', 'has_due'
   ];
   v_consumer constant text[] := array[
     'accept_event', 'park_event', 'parked_event', 'aggregate_events', 'events_since'

@@ -8,8 +8,6 @@ export interface ClaimedJob extends TakenJob {
   readonly leaseSeconds: number;
   readonly runDeadlineAt: Date;
   readonly runRemainingMs: number;
-  /** Whether the queue probably has more due jobs. */
-  readonly moreDue: boolean;
 }
 
 export function claimedJob(row: ClaimedRow): ClaimedJob {
@@ -18,7 +16,6 @@ export function claimedJob(row: ClaimedRow): ClaimedJob {
     leaseSeconds: row.lease_seconds,
     runDeadlineAt: row.run_deadline_at,
     runRemainingMs: Number(row.run_remaining_ms),
-    moreDue: row.more_due,
   };
 }
 
@@ -26,5 +23,4 @@ export type ClaimedRow = TakenRow & {
   lease_seconds: number;
   run_deadline_at: Date;
   run_remaining_ms: string;
-  more_due: boolean;
 };

@@ -4,7 +4,7 @@ import { claimedJob, type ClaimedJob, type ClaimedRow } from './claimed-job.ts';
 import type { CompleteInput } from './complete.ts';
 
 /** The lease and the result of the finished job, and the claim for the next one. */
-export interface CompleteAndClaimInput extends CompleteInput {
+export interface CompleteAndClaimInput extends Omit<CompleteInput, 'checkQueue'> {
   /** The queue of the next job. It may differ from the queue of the finished job. */
   readonly queue: string;
   /** A new UUID for each claim. If the answer is lost, repeat the claim with the same id to get the same lease. */
@@ -19,8 +19,8 @@ export type CompleteAndClaimOutcome<Next = ClaimedJob> =
   | {
       /** `cancelled`: the job was cancelled while it ran. The attempt counts as succeeded, and its result is kept. */
       readonly outcome: 'succeeded' | 'cancelled';
-      /** Whether the queue probably has more due jobs, besides `next`. */
-      readonly moreDue: boolean;
+      /** Always true with `next`. Without it: whether a pause or a limit holds due jobs back. */
+      readonly moreDue?: boolean;
       /** Undefined when no job is due, or when the queue is paused or at a limit. */
       readonly next: Next | undefined;
     }
@@ -61,6 +61,7 @@ export async function completeAndClaim(
   return { outcome: row.outcome, moreDue: row.more_due, next };
 }
 
-type CompleteAndClaimRow = { outcome: 'succeeded' | 'cancelled' | 'lease_lost' } & (
-  ClaimedRow | { job_id: null; more_due: boolean }
-);
+type CompleteAndClaimRow = {
+  outcome: 'succeeded' | 'cancelled' | 'lease_lost';
+  more_due: boolean;
+} & (ClaimedRow | { job_id: null });

@@ -8,13 +8,16 @@ export interface CompleteInput extends Lease {
   readonly result?: JsonValue;
   /** Why there is no result, when it could not be stored. */
   readonly resultProblem?: string;
+  /** Also check whether this queue has due jobs. It costs extra, so ask only to decide about a wake-up. */
+  readonly checkQueue?: string;
 }
 
 export type CompleteOutcome =
   /** `cancelled`: the job was cancelled while it ran. The attempt counts as succeeded, and its result is kept. */
   | {
       readonly outcome: 'succeeded' | 'cancelled';
-      readonly moreDue: boolean;
+      /** Whether `checkQueue` probably has due jobs. */
+      readonly moreDue?: boolean;
       /** The queue, if the job had an ordering key. The next job of that key may start now. */
       readonly keyedQueue?: string;
     }
@@ -31,17 +34,24 @@ export async function complete(
   input: CompleteInput,
   options?: SqlOptions,
 ): Promise<CompleteOutcome> {
+  const checked = input.checkQueue === undefined ? [] : [input.checkQueue];
   const [row] = await sql.query<CompleteRow>(
-    'select * from leasehold.complete($1::uuid, $2::text, $3::bigint, $4::jsonb, $5::text)',
+    `select c.outcome, c.keyed_queue${checked.length === 0 ? '' : ', leasehold.has_due($6::text) as more_due'}
+     from leasehold.complete($1::uuid, $2::text, $3::bigint, $4::jsonb, $5::text) c`,
     [
       input.jobId,
       input.owner,
       input.fencingToken,
       input.result === undefined ? null : JSON.stringify(input.result),
       input.resultProblem ?? null,
+      ...checked,
     ],
     options,
   );
+  return completeOutcome(row);
+}
+
+export function completeOutcome(row: CompleteRow | undefined): CompleteOutcome {
   return row === undefined || row.outcome === 'lease_lost'
     ? { outcome: 'lease_lost' }
     : defined({
@@ -51,8 +61,8 @@ export async function complete(
       });
 }
 
-type CompleteRow = {
+export type CompleteRow = {
   outcome: 'succeeded' | 'cancelled' | 'lease_lost';
-  more_due: boolean;
+  more_due?: boolean;
   keyed_queue?: string | null;
 };

@@ -133,7 +133,6 @@ export function claimedJob(now: number, changes: Partial<ClaimedJob> = {}): Clai
     runDeadlineAt: new Date(now + 900_000),
     runRemainingMs: 900_000,
     createdAt: new Date(now - 1000),
-    moreDue: false,
     orderingKey: null,
     redrives: 0,
     note: null,

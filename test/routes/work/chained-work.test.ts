@@ -221,7 +221,7 @@ describe('B.6 limits and lost leases in the middle of a chain', () => {
       jobs_run: 1,
       more_due: true,
     });
-    expect(roundTrips).toBe(2);
+    expect(roundTrips).toBe(3); // the claim, the report, and the check for more due jobs
     expect(scripted.app.pokes).toEqual([{ queue: 'scripted', depth: 1 }]);
     expect(await scripted.job(lost ?? '')).toMatchObject({
       state: 'running',

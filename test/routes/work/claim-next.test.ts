@@ -61,7 +61,7 @@ describe('B.6 completing a job and taking the next in one call', () => {
     expect(status).toBe(200);
     expect(body).toMatchObject({
       outcome: 'succeeded',
-      next: { queue: 'other', attempt: 1, lease_seconds: 44, more_due: false },
+      next: { queue: 'other', attempt: 1, lease_seconds: 44 },
     });
     expect(Object.keys(body['next'] as object)).toEqual(Object.keys(like));
     expect(await readJob(app, held.id)).toMatchObject({ state: 'succeeded', result: 7 });
@@ -74,11 +74,10 @@ describe('B.6 completing a job and taking the next in one call', () => {
   test('returns null when no job is due, and no field when none was asked for', async () => {
     const { held } = await addAndClaim('last', 1);
     const { body } = await report(app, held, 'complete', { claim_next: { queue: 'last' } });
-    expect(body).toEqual({ outcome: 'succeeded', more_due: false, next: null });
+    expect(body).toEqual({ outcome: 'succeeded', next: null });
     const { held: other } = await addAndClaim('last', 1);
     expect((await report(app, other, 'complete')).body).toEqual({
       outcome: 'succeeded',
-      more_due: false,
     });
   });
 

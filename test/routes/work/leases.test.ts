@@ -40,7 +40,7 @@ describe('B.7 reporting about a leased job over HTTP', () => {
     await addJob(app, 'done');
     const job = await claimJob(app, 'done');
     const end = await report(app, job, 'complete', { result: { sent: [1, 'é'] } });
-    expect(end).toMatchObject({ status: 200, body: { outcome: 'succeeded', more_due: false } });
+    expect(end).toMatchObject({ status: 200, body: { outcome: 'succeeded' } });
     expect(await readJob(app, job.id)).toMatchObject({
       state: 'succeeded',
       result: { sent: [1, 'é'] },

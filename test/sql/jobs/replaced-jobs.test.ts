@@ -68,7 +68,7 @@ describe('a job that replaces a running one', () => {
     });
     expect(await take(queue)).toEqual({ outcome: 'empty' });
     expect(await heartbeat(db.sql, { ...old, step: 1 })).toMatchObject({ cancelRequested: false });
-    expect(await complete(db.sql, old)).toMatchObject({ outcome: 'succeeded', moreDue: true });
+    expect(await complete(db.sql, old)).toMatchObject({ outcome: 'succeeded' });
     expect(await claimJob(db.sql, queue)).toMatchObject({ jobId: fresh.jobId });
   });
 

@@ -4,6 +4,7 @@ import { claim } from '../../../shared/queue/leases/claim.ts';
 import { complete } from '../../../shared/queue/leases/complete.ts';
 import { getJob } from '../../../shared/queue/jobs/get-job.ts';
 import { heartbeat } from '../../../shared/queue/leases/heartbeat.ts';
+import { hasDue } from '../../../shared/queue/queues/has-due.ts';
 import { PRIORITIES } from '../../../shared/queue/jobs/new-job.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, expireLease } from '../support/lease-core.ts';
@@ -101,12 +102,14 @@ describe('leasehold.claim: which job it takes', () => {
   });
 });
 
-describe('leasehold.claim: more_due', () => {
+describe('leasehold.has_due', () => {
   test('is true while a job of the same priority is due', async () => {
     await addJob(db.sql, { queue: 'behind' });
     await addJob(db.sql, { queue: 'behind' });
-    expect((await claimJob(db.sql, 'behind')).moreDue).toBe(true);
-    expect((await claimJob(db.sql, 'behind')).moreDue).toBe(false);
+    await claimJob(db.sql, 'behind');
+    expect(await hasDue(db.sql, { queue: 'behind' })).toBe(true);
+    await claimJob(db.sql, 'behind');
+    expect(await hasDue(db.sql, { queue: 'behind' })).toBe(false);
   });
 
   test.each(PRIORITIES)('is true while a job of another priority is due: %s', async (priority) => {
@@ -115,8 +118,11 @@ describe('leasehold.claim: more_due', () => {
     await makeOlder(taken, 60);
     await addJob(db.sql, { queue, priority });
     const job = await claimJob(db.sql, queue);
-    expect(job).toMatchObject({ jobId: taken, moreDue: true });
-    expect(await complete(db.sql, job)).toEqual({ outcome: 'succeeded', moreDue: true });
+    expect(job).toMatchObject({ jobId: taken });
+    expect(await complete(db.sql, { ...job, checkQueue: queue })).toEqual({
+      outcome: 'succeeded',
+      moreDue: true,
+    });
   });
 
   test('is true while a job with an expired lease is due', async () => {
@@ -124,7 +130,6 @@ describe('leasehold.claim: more_due', () => {
     const crashed = await addJob(db.sql, { queue });
     await claimJob(db.sql, queue);
     await expireLease(db.pool, crashed);
-    await addJob(db.sql, { queue });
-    expect((await claimJob(db.sql, queue)).moreDue).toBe(true);
+    expect(await hasDue(db.sql, { queue })).toBe(true);
   });
 });

@@ -252,15 +252,15 @@ describe('claim floors', () => {
     expect(await put('1 second', null)).toEqual([]);
   });
 
-  test('has_due uses the floors, and more_due is right behind dead entries', async () => {
+  test('has_due uses the floors, and is right behind dead entries', async () => {
     const queue = 'hints';
     const old = await holdSnapshot(db.pool);
     await leaveDeadEntries(db.pool, queue, 500, 5);
     await writeFloors(queue);
     const hints: boolean[] = [];
     for (let i = 0; i < 3; i += 1) {
-      const end = await complete(db.sql, await claimJob(db.sql, queue));
-      hints.push(end.outcome !== 'lease_lost' && end.moreDue);
+      const end = await complete(db.sql, { ...(await claimJob(db.sql, queue)), checkQueue: queue });
+      hints.push(end.outcome !== 'lease_lost' && end.moreDue === true);
     }
     expect(hints).toEqual([true, true, false]);
     await old.release();

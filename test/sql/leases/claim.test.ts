@@ -25,7 +25,6 @@ describe('leasehold.claim', () => {
       queue: 'one',
       attempt: 1,
       fencingToken: '1',
-      moreDue: false,
     });
     const { rows } = await db.pool.query(
       `select count(*)::int as n from pg_stat_activity

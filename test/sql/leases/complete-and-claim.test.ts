@@ -73,7 +73,6 @@ describe('leasehold.complete_and_claim', () => {
     });
     expect(end).toMatchObject({
       outcome: 'succeeded',
-      moreDue: false,
       next: { jobId: other, leaseSeconds: 120 },
     });
     expect(await getJob(db.sql, { jobId: ids[0] ?? '' })).toMatchObject({ state: 'succeeded' });
@@ -177,7 +176,6 @@ describe('leasehold.complete_and_claim', () => {
   test('S1.14 the next job of the same ordering key is freed and taken in the same call', async () => {
     const { ids, next } = await addAndClaim('keyed', 3, { orderingKey: 'k' });
     expect(await completeAndClaim(db.sql, next)).toMatchObject({
-      moreDue: false,
       next: { jobId: ids[1], orderingKey: 'k' },
     });
     expect(await eventTypes(db.pool, ids[1] ?? '')).toEqual(['created', 'unparked', 'claimed']);

@@ -123,7 +123,6 @@ describe('leasehold.complete', () => {
     const job = await claimJob(db.sql, 'done');
     expect(await complete(db.sql, { ...job, result: { sent: true } })).toEqual({
       outcome: 'succeeded',
-      moreDue: true,
     });
     const { rows } = await db.pool.query('select 1 from leasehold.job_state where job_id = $1', [
       jobId,

@@ -173,13 +173,11 @@ describe('taking a batch', () => {
     expect(new Set(seen).size).toBe(500);
   });
 
-  test('takes jobs by priority, and returns if more are due', async () => {
+  test('takes jobs by priority', async () => {
     await addJobs('mixed', 2, { priority: 'low' });
     await addJobs('mixed', 2, { priority: 'urgent' });
     const jobs = await takeBatch('mixed', 3);
     expect(jobs.map((job) => job.priority)).toEqual(['urgent', 'urgent', 'low']);
-    expect(jobs.at(-1)?.moreDue).toBe(true);
-    expect((await takeBatch('mixed', 3)).map((job) => job.moreDue)).toEqual([false]);
   });
 });
 

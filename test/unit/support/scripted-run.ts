@@ -202,7 +202,6 @@ function claimedJob(now: number): ClaimedJob {
     runDeadlineAt: new Date(now + 900_000),
     runRemainingMs: 900_000,
     createdAt: new Date(now - 1000),
-    moreDue: false,
     orderingKey: null,
     redrives: 0,
     note: null,
