@@ -18,8 +18,6 @@ export const OLDEST_POSTGRES = 15;
 const MIGRATION_FILE = /^\d{4}_[a-z0-9_]+\.sql$/;
 /** An arbitrary number that all migrators of this schema use. */
 const MIGRATE_LOCK_ID = 5_147_301_922;
-/** Weekly partitions to create ahead. So a deployment that migrates every quarter never uses the default partitions. */
-const PARTITION_WEEKS_AHEAD = 14;
 /**
  * If the arguments or the result of a function change, its old version is renamed with this prefix instead of dropped, so that
  * running calls can finish. It is dropped when no such call can be left.
@@ -205,7 +203,6 @@ async function applyRoutines(client: pg.Client): Promise<number> {
   for (const text of routines.values()) await client.query(text);
   await client.query('revoke all on all functions in schema leasehold from public');
   await client.query('select leasehold.apply_grants()');
-  await client.query('select leasehold.ensure_partitions($1)', [PARTITION_WEEKS_AHEAD]);
   return routines.size;
 }
 

@@ -14,11 +14,6 @@
 --   places      the place in the batch of the job that it replaced
 --   inherited   the place in the ordering key of the job that it replaced
 --   waits       the running job that it waits for (job_id), and the latest end of that attempt (until)
-do $$ begin
-  if pg_get_function_arguments(to_regprocedure('leasehold.assign_dedup_keys(jsonb, timestamptz, text)')) not like '%, OUT waits jsonb' then
-    alter function leasehold.assign_dedup_keys(jsonb, timestamptz, text) rename to retired_assign_dedup_keys;
-  end if;
-end $$;
 create or replace function leasehold.assign_dedup_keys(
   p_jobs jsonb,
   p_now timestamptz,
@@ -112,10 +107,8 @@ begin
         else
           v_wanted.after_job_id := r.after_job_id;
           delete from leasehold.job_state s where s.job_id = r.job_id;
-          insert into leasehold.finished_jobs (job_id, state, attempt, fencing_token, finished_at, finished_by, reason)
-          values (r.job_id, 'cancelled', r.attempt, r.fencing_token, p_now, p_actor, 'replaced by ' || v_wanted.id);
-          insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
-          values (r.job_id, p_now, 'cancelled', p_actor, r.fencing_token,
+          insert into leasehold.job_events (job_id, at, type, actor, fencing_token, attempt, details)
+          values (r.job_id, p_now, 'cancelled', p_actor, r.fencing_token, r.attempt,
             jsonb_build_object('reason', 'replaced', 'by', v_wanted.id));
           if r.ordering_key = v_wanted.ordering_key then
             v_wanted.key_seq := r.key_seq;

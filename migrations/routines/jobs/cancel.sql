@@ -26,7 +26,7 @@ begin
     raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
   end if;
   perform leasehold.lock_keys_of(array[p_job_id]);
-  select s.* into r from leasehold.job_state s where s.job_id = p_job_id for no key update;
+  select s.* into r from leasehold.job_state s where s.job_id = p_job_id and s.stop_reason is null for no key update;
   if r.job_id is null then
     if exists (select 1 from leasehold.jobs j where j.id = p_job_id) then
       return 'already_ended';

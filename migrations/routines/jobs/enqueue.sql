@@ -5,11 +5,6 @@
 -- hour:
 --   curl -X POST "$LEASEHOLD_URL/v1/wake" -H "Authorization: Bearer $LEASEHOLD_TOKEN"
 -- Example: select * from leasehold.enqueue(leasehold.new_job_id(), 'emails', 'email.send', '{"to": "a@example.com"}');
-do $$ begin
-  if to_regprocedure('leasehold.enqueue(uuid, text, text, jsonb, bigint, timestamptz, text, int, jsonb, int, text, text, text, text, text[], int, int)') is not null then
-    alter function leasehold.enqueue(uuid, text, text, jsonb, bigint, timestamptz, text, int, jsonb, int, text, text, text, text, text[], int, int) rename to retired_enqueue;
-  end if;
-end $$;
 create or replace function leasehold.enqueue(
   p_id uuid,
   p_queue text,

@@ -52,29 +52,31 @@ set search_path = pg_catalog, pg_temp
 set plan_cache_mode = force_generic_plan
 set enable_seqscan = off
 set jit = off
+set enable_bitmapscan = off
 set enable_hashjoin = off
 set enable_mergejoin = off
 as $$
 #variable_conflict use_column
 declare
-  v_options constant text[] := array[
-    'id', 'queue', 'type', 'payload', 'delay_ms', 'due_at', 'priority', 'max_attempts', 'max_unknown_attempts',
-    'retry_budget_seconds', 'headers', 'schema_version', 'ordering_key', 'dedup_key', 'on_duplicate', 'tags',
-    'escalate_after'
-  ];
   v_now timestamptz;
+  v_needs record;
   v_problem text;
   v_new uuid[];
   v_all_new boolean;
-  v_keyed boolean;
-  v_deduped boolean;
-  v_left_keys bigint[];
+  v_key_seq bigint;
+  -- The events of this call have higher ids.
+  v_event_id bigint;
+  -- The queues of the batch, and their settings. Arrays are cheaper than a join per job.
+  v_queues text[];
+  v_attempts int[];
+  v_unknown_attempts int[];
+  v_budgets int[];
   -- The results of leasehold.assign_dedup_keys.
-  v_duplicates jsonb := '{}';
+  v_duplicates jsonb;
   v_changed jsonb;
   v_replaced jsonb;
   v_places jsonb;
-  v_inherited jsonb := '{}';
+  v_inherited jsonb;
   v_waits jsonb;
 begin
   if jsonb_typeof(p_jobs) is distinct from 'array' or jsonb_array_length(p_jobs) not between 1 and 1000 then
@@ -88,87 +90,57 @@ begin
   perform pg_current_xact_id();
   v_now := clock_timestamp();
 
-  select format('jobs[%s].%s', i.ord - 1, p.problem)
-  into v_problem
-  from rows from (
-    jsonb_to_recordset(p_jobs) as (
-      id uuid, queue text, type text, payload jsonb, delay_ms bigint, due_at timestamptz, priority text, max_attempts int,
-      max_unknown_attempts int, retry_budget_seconds int, headers jsonb, schema_version int, ordering_key text,
-      dedup_key text, on_duplicate text, tags jsonb, escalate_after int
-    ),
-    jsonb_array_elements(p_jobs)
-  ) with ordinality
-    as i (id, queue, type, payload, delay_ms, due_at, priority, max_attempts, max_unknown_attempts, retry_budget_seconds, headers,
-      schema_version, ordering_key, dedup_key, on_duplicate, tags, escalate_after, given, ord)
-  cross join lateral (
-    select case
-      when i.given - v_options <> '{}' then leasehold.unknown_name(i.given, v_options)
-      else leasehold.new_job_problem(
-        v_now, i.id, i.queue, i.type, i.payload, i.delay_ms, i.due_at, i.priority, i.max_attempts, i.max_unknown_attempts,
-        i.retry_budget_seconds, i.headers, i.schema_version, i.ordering_key, i.dedup_key, i.on_duplicate, i.tags,
-        i.escalate_after
-      )
-    end
-  ) p (problem)
-  where p.problem is not null
-  limit 1;
-  if v_problem is not null then
-    raise exception using errcode = 'LH001', message = v_problem;
-  end if;
-
-  -- Each insert makes a trigger count all queues (leasehold.check_queue_limit), so insert only when there is a new
-  -- queue.
-  if exists (
-    select 1
-    from jsonb_to_recordset(p_jobs) as i (queue text)
-    where not exists (select 1 from leasehold.queues q where q.name = i.queue)
-  ) then
-    insert into leasehold.queues (name)
-    select distinct i.queue from jsonb_to_recordset(p_jobs) as i (queue text) order by 1
-    on conflict do nothing;
-  end if;
-
-  if p_jobs @> '[{"on_duplicate": "replace"}]' then
+  v_needs := leasehold.check_new_jobs(p_jobs, v_now);
+  loop
+    select array_agg(q.name), array_agg(q.max_attempts), array_agg(q.max_unknown_attempts), array_agg(q.retry_budget_seconds)
+    into v_queues, v_attempts, v_unknown_attempts, v_budgets
+    from leasehold.queues q
+    where q.name = any (v_needs.queues);
+    exit when v_queues @> v_needs.queues;
+    -- Each insert makes a trigger count all queues (leasehold.check_queue_limit), so insert only when one is missing.
+    insert into leasehold.queues (name) select distinct unnest(v_needs.queues) order by 1 on conflict do nothing;
+  end loop;
+  if v_needs.has_dedup_keys then
     -- A replaced job leaves its ordering key, which may differ from that of the new job. So lock that key too.
-    select array_agg(leasehold.key_lock_id('ordering', s.queue, s.ordering_key))
-    into v_left_keys
-    from jsonb_to_recordset(p_jobs) as i (queue text, dedup_key text, on_duplicate text)
-    join leasehold.job_state s on s.queue = i.queue and s.dedup_key = i.dedup_key
-    where i.on_duplicate = 'replace' and s.ordering_key is not null;
-  end if;
-  select
-    leasehold.lock_keys(array_agg(leasehold.key_lock_id('ordering', i.queue, i.ordering_key))
-        filter (where i.ordering_key is not null)
-      || array_agg(leasehold.key_lock_id('dedup', i.queue, i.dedup_key)) filter (where i.dedup_key is not null)
-      || v_left_keys) > 0,
-    count(i.dedup_key) > 0
-  into v_keyed, v_deduped
-  from jsonb_to_recordset(p_jobs) as i (queue text, ordering_key text, dedup_key text);
-
-  if v_deduped then
+    perform leasehold.lock_keys(v_needs.key_locks || array(
+      select leasehold.key_lock_id('ordering', s.queue, s.ordering_key)
+      from jsonb_to_recordset(p_jobs) as i (queue text, dedup_key text, on_duplicate text)
+      join leasehold.job_state s on s.queue = i.queue and s.dedup_key = i.dedup_key
+      where i.on_duplicate = 'replace' and s.ordering_key is not null
+    ));
     select * into v_duplicates, v_changed, v_replaced, v_places, v_inherited, v_waits
     from leasehold.assign_dedup_keys(p_jobs, v_now, p_actor);
+  elsif v_needs.key_locks is not null then
+    perform leasehold.lock_keys(v_needs.key_locks);
   end if;
 
-  -- Insert in the order of ids, so that two batches with the same ids wait for each other instead of deadlocking.
+  v_key_seq := case when v_needs.key_locks is not null then nextval('leasehold.ordering_key_seq') end;
+  v_event_id := nextval('leasehold.job_event_id');
+
+  -- One statement writes all tables. If all jobs are new and have no keys, it also gives the answer.
+  return query
   with input as materialized (
-    select distinct on (i.id)
+    select
       i.id,
       i.queue,
       i.type,
       coalesce(i.payload, 'null') as payload,
       coalesce(i.headers, '{}') as headers,
       coalesce(i.schema_version, 1) as schema_version,
-      leasehold.priority_lane(coalesce(i.priority, 'normal')) as home_lane,
-      coalesce(i.max_attempts, q.max_attempts) as max_attempts,
+      coalesce(i.priority, 'normal') as priority,
+      coalesce(i.max_attempts, v_attempts[array_position(v_queues, i.queue)]) as max_attempts,
       i.max_unknown_attempts,
       i.retry_budget_seconds,
       i.escalate_after,
       i.ordering_key,
       i.dedup_key,
+      case
+        when i.ordering_key is not null then coalesce((v_inherited ->> i.id::text)::bigint,
+          v_key_seq + coalesce((v_places ->> i.id::text)::bigint, i.ord) - 1)
+      end as key_seq,
       i.tags,
-      greatest(v_now, coalesce(i.due_at, v_now + make_interval(secs => coalesce(i.delay_ms, 0) / 1000.0)))
-        + make_interval(secs => (i.ord - 1) / 1000000.0) as due_at,
+      greatest(v_now, coalesce(i.due_at, v_now + i.delay_ms * interval '1 millisecond'))
+        + (i.ord - 1) * interval '1 microsecond' as due_at,
       i.ord
     from rows from (
       jsonb_to_recordset(p_jobs) as (
@@ -179,51 +151,37 @@ begin
     ) with ordinality
       as i (id, queue, type, payload, delay_ms, due_at, priority, max_attempts, max_unknown_attempts,
         retry_budget_seconds, headers, schema_version, ordering_key, dedup_key, tags, escalate_after, ord)
-    join leasehold.queues q on q.name = i.queue
-    where not v_duplicates ? i.id::text
-    order by i.id, i.ord
-  ),
-  numbered as materialized (
-    select
-      input.*,
-      case
-        when input.ordering_key is not null then
-          coalesce((v_inherited ->> input.id::text)::bigint, nextval('leasehold.ordering_key_seq'))
-      end as key_seq
-    from (
-      select *
-      from input
-      order by case when v_places ? input.id::text then (v_places ->> input.id::text)::bigint else input.ord end
-    ) input
+    where v_duplicates is null or not v_duplicates ? i.id::text
   ),
   new_jobs as (
+    -- Insert in the order of ids, so that two batches with the same ids wait for each other instead of deadlocking.
     insert into leasehold.jobs
       (id, queue, type, payload, headers, schema_version, home_lane, max_attempts, max_unknown_attempts,
         retry_budget_seconds, escalate_after, ordering_key, dedup_key, key_seq, tags, due_at, created_at, created_by)
     select
-      n.id, n.queue, n.type, n.payload, n.headers, n.schema_version, n.home_lane, n.max_attempts,
+      n.id, n.queue, n.type, n.payload, n.headers, n.schema_version, leasehold.priority_lane(n.priority), n.max_attempts,
       n.max_unknown_attempts, n.retry_budget_seconds, n.escalate_after, n.ordering_key, n.dedup_key, n.key_seq,
       case when n.tags is not null then array(select distinct jsonb_array_elements_text(n.tags) order by 1) end,
       n.due_at, v_now, p_actor
-    from numbered n
-    order by n.id
+    from input n
+    order by n.id, n.ord
     on conflict (id) do nothing
     returning id, queue, due_at, max_attempts, max_unknown_attempts, retry_budget_seconds, home_lane, ordering_key,
-      dedup_key, key_seq, tags
+      dedup_key, key_seq, tags, leasehold.answer_bytes(payload) + leasehold.answer_bytes(nullif(headers, '{}')) as answer_bytes
   ),
   new_state as (
     -- A job with an ordering key starts in lane 9. The call of unpark below releases the next jobs of the key, in
     -- order.
     insert into leasehold.job_state
       (job_id, due_at, max_attempts, max_unknown_attempts, retry_until, lane, home_lane, queue, ordering_key, dedup_key,
-        key_seq, after_job_id)
+        key_seq, after_job_id, answer_bytes)
     select
-      j.id, greatest(j.due_at, (v_waits -> j.id::text ->> 'until')::timestamptz), j.max_attempts, coalesce(j.max_unknown_attempts, q.max_unknown_attempts),
-      j.due_at + make_interval(secs => coalesce(j.retry_budget_seconds, q.retry_budget_seconds)),
+      j.id, greatest(j.due_at, (v_waits[j.id::text] ->> 'until')::timestamptz), j.max_attempts,
+      coalesce(j.max_unknown_attempts, v_unknown_attempts[array_position(v_queues, j.queue)]),
+      j.due_at + coalesce(j.retry_budget_seconds, v_budgets[array_position(v_queues, j.queue)]) * interval '1 second',
       case when j.ordering_key is null then j.home_lane else 9 end,
-      j.home_lane, j.queue, j.ordering_key, j.dedup_key, j.key_seq, (v_waits -> j.id::text ->> 'job_id')::uuid
+      j.home_lane, j.queue, j.ordering_key, j.dedup_key, j.key_seq, (v_waits[j.id::text] ->> 'job_id')::uuid, j.answer_bytes
     from new_jobs j
-    join leasehold.queues q on q.name = j.queue
     where v_replaced is null or not v_replaced ? j.id::text
   ),
   new_tags as (
@@ -237,30 +195,31 @@ begin
     select j.id, v_now, 'created', p_actor
     from new_jobs j
   )
-  select array_agg(j.id) into v_new from new_jobs j;
+  select n.id, 'created', n.queue, n.type, n.priority, n.max_attempts, n.due_at, v_now
+  from input n
+  where v_needs.key_locks is null and (select count(*) from new_jobs) = jsonb_array_length(p_jobs);
+  if found then
+    return;
+  end if;
 
+  v_new := array(
+    select e.job_id from leasehold.job_events e where e.xact_id = pg_current_xact_id() and e.id > v_event_id and e.type = 'created'
+  );
   if v_replaced is not null then
-    insert into leasehold.finished_jobs (job_id, state, attempt, fencing_token, finished_at, finished_by, reason)
-    select g.id::uuid, 'cancelled', 0, 0, v_now, p_actor, 'replaced by ' || g.by
-    from jsonb_each_text(v_replaced) g (id, by)
-    where g.id::uuid = any (v_new);
-    insert into leasehold.job_events (job_id, at, type, actor, details)
-    select g.id::uuid, v_now, 'cancelled', p_actor, jsonb_build_object('reason', 'replaced', 'by', g.by)
+    insert into leasehold.job_events (job_id, at, type, actor, fencing_token, attempt, details)
+    select g.id::uuid, v_now, 'cancelled', p_actor, 0, 0, jsonb_build_object('reason', 'replaced', 'by', g.by)
     from jsonb_each_text(v_replaced) g (id, by)
     where g.id::uuid = any (v_new);
   end if;
-
-  if v_keyed then
-    perform leasehold.unpark(k.queue, k.ordering_key, p_actor)
-    from (
-      select distinct i.queue, i.ordering_key
-      from jsonb_to_recordset(p_jobs) as i (queue text, ordering_key text)
-      where i.ordering_key is not null
-    ) k;
-  end if;
+  perform leasehold.unpark(k.queue, k.ordering_key, p_actor)
+  from (
+    select distinct i.queue, i.ordering_key
+    from jsonb_to_recordset(p_jobs) as i (queue text, ordering_key text)
+    where i.ordering_key is not null
+  ) k;
 
   -- This is a new statement, so it also sees jobs that a concurrent call with the same ids has just committed.
-  v_all_new := coalesce(cardinality(v_new), 0) = jsonb_array_length(p_jobs);
+  v_all_new := cardinality(v_new) = jsonb_array_length(p_jobs);
   if not v_all_new then
     select format('jobs[%s].id', i.ord - 1)
     into v_problem

@@ -40,7 +40,7 @@ as $$
           '[]'
         )
         from (
-          select * from leasehold.attempts x where x.job_id = j.id order by x.fencing_token desc limit 100
+          select * from leasehold.attempts x where x.job_id = j.id order by x.event_id desc limit 100
         ) a
       ),
       'earlier_attempts', case
@@ -85,6 +85,6 @@ as $$
       end
     )
   from leasehold.jobs j
-  left join leasehold.finished_jobs f on f.job_id = j.id
+  left join lateral leasehold.job_end(j.id) f on true
   where j.id = p_job_id
 $$;

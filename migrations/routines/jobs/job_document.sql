@@ -1,7 +1,7 @@
 -- leasehold.job_document: one job as the API shows it, without its attempts. Ids, tokens and other 64-bit numbers are
 -- strings, and times carry an offset, so that clients cannot round or shift them.
--- The settings make Postgres plan the query once, and not for each job of a page. Planning takes ten times as long as
--- reading, because finished_jobs has many partitions. Internal: routines that read jobs call it.
+-- The settings make Postgres plan the query once, and not for each job of a page.
+-- Internal: routines that read jobs call it.
 create or replace function leasehold.job_document(j leasehold.jobs) returns jsonb
 language sql
 stable
@@ -72,9 +72,9 @@ as $$
     end
   )
   from (select 1) one
-  left join leasehold.job_state s on s.job_id = j.id
+  left join leasehold.job_state s on s.job_id = j.id and s.stop_reason is null
   left join leasehold.dead_letters d on d.job_id = j.id
-  left join leasehold.finished_jobs f on f.job_id = j.id
+  left join leasehold.job_end(j.id) f on true
   cross join lateral (
     select jsonb_build_object(
       'reason', d.reason, 'error', d.error, 'since', leasehold.iso(d.dead_at), 'owner', d.owner, 'note', d.note,

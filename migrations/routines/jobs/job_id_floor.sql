@@ -1,4 +1,4 @@
--- leasehold.job_id_floor: the smallest UUID whose version 7 time is p_at. Partitions by time use it as their bound.
+-- leasehold.job_id_floor: the smallest UUID whose version 7 time is p_at. It turns a search by time into one by id.
 -- Example: select leasehold.job_id_floor('2026-11-30T00:00:00Z');
 create or replace function leasehold.job_id_floor(p_at timestamptz) returns uuid
 language sql

@@ -87,8 +87,11 @@ begin
         when v_state in ('dead', 'escalated') then
           exists (select from leasehold.dead_letters d where d.job_id = j.id and d.state = v_state)
         when v_state in ('pending', 'running') then
-          exists (select from leasehold.job_state s where s.job_id = j.id and (s.lane = 0 or v_state = 'pending'))
-        else exists (select from leasehold.finished_jobs f where f.job_id = j.id and f.state = v_state)
+          exists (
+            select from leasehold.job_state s
+            where s.job_id = j.id and (s.lane = 0 or v_state = 'pending' and s.stop_reason is null)
+          )
+        else exists (select from leasehold.job_end(j.id) f where f.state = v_state)
       end)
     then
       v_document := leasehold.job_document(j);

@@ -1,16 +1,12 @@
 -- leasehold.new_job_problem: the first rule that one object of leasehold.enqueue_batch breaks, as "field: rule", or
 -- null.
--- Internal. Takes the parsed values.
-do $$ begin
-  if to_regprocedure('leasehold.new_job_problem(timestamptz, uuid, text, text, jsonb, bigint, timestamptz, text, int, int, int, jsonb, int, text, text, text, jsonb)') is not null then
-    alter function leasehold.new_job_problem(timestamptz, uuid, text, text, jsonb, bigint, timestamptz, text, int, int, int, jsonb, int, text, text, text, jsonb) rename to retired_new_job_problem;
-  end if;
-end $$;
+-- Internal. Takes the parsed values. Postgres inlines it, and it runs once per job, so the first conditions
+-- are written to be cheap. p_first_id and p_last_id are the bounds for ids: a day before and after p_now.
 create or replace function leasehold.new_job_problem(
   p_now timestamptz,
+  p_first_id uuid,
+  p_last_id uuid,
   p_id uuid,
-  p_queue text,
-  p_type text,
   p_payload jsonb,
   p_delay_ms bigint,
   p_due_at timestamptz,
@@ -24,19 +20,17 @@ create or replace function leasehold.new_job_problem(
   p_dedup_key text,
   p_on_duplicate text,
   p_tags jsonb,
-  -- Has a default, so that an older enqueue_batch that still runs during a migration can call this function.
-  p_escalate_after int default null
+  p_escalate_after int
 ) returns text
 language sql
 stable
 as $$
   select case
-    when leasehold.job_id_time(p_id) is null then 'id: must be a UUID version 7'
-    when abs(extract(epoch from leasehold.job_id_time(p_id) - p_now)) > 86400
+    when p_id is null or get_byte(uuid_send(p_id), 6) >> 4 <> 7 or get_byte(uuid_send(p_id), 8) >> 6 <> 2
+      then 'id: must be a UUID version 7'
+    when p_id not between p_first_id and p_last_id
       then 'id: the time in the UUID must be within a day of the database clock'
-    when leasehold.name_problem('queue', p_queue) is not null then leasehold.name_problem('queue', p_queue)
-    when leasehold.name_problem('type', p_type) is not null then leasehold.name_problem('type', p_type)
-    when greatest(pg_column_size(p_payload), octet_length(p_payload::text)) > 2097152
+    when leasehold.is_too_large(p_payload)
       then 'payload: must be at most 2097152 bytes, both as jsonb and as text (where 1e308 has 309 digits)'
     when p_delay_ms not between 0 and 31622400000 then 'delay_ms: must be between 0 and 31622400000'
     when p_due_at > p_now + interval '366 days' then 'due_at: must be at most 366 days ahead'

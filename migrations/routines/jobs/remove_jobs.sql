@@ -1,8 +1,11 @@
--- leasehold.remove_jobs: deletes jobs that have ended, with their tags and effects. Returns how many. Internal: retain calls it.
+-- leasehold.remove_jobs: deletes jobs that have ended, with their tags, effects and history. Returns how many.
+-- Internal: retain calls it.
 create or replace function leasehold.remove_jobs(p_job_ids uuid[])
 returns int
 language plpgsql
 set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
 as $$
 declare
   v_removed int;
@@ -13,6 +16,7 @@ begin
   delete from leasehold.effects e where e.job_id = any (p_job_ids);
   delete from leasehold.jobs j where j.id = any (p_job_ids);
   get diagnostics v_removed = row_count;
+  delete from leasehold.job_events e where e.job_id = any (p_job_ids);
   return v_removed;
 end
 $$;

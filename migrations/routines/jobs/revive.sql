@@ -34,30 +34,29 @@ begin
     end if;
   end if;
   select * into q from leasehold.queues where name = j.queue;
-  delete from leasehold.dead_letters l where l.job_id = d.job_id;
-  insert into leasehold.job_state
-    (job_id, due_at, fencing_token, attempt, max_attempts, max_unknown_attempts, retry_until, lane, home_lane, queue,
-      ordering_key, dedup_key, key_seq, redrives, note)
-  values (
-    d.job_id,
-    p_due_at,
-    d.fencing_token,
-    0,
-    j.max_attempts,
-    coalesce(j.max_unknown_attempts, q.max_unknown_attempts),
-    p_now + make_interval(secs => coalesce(j.retry_budget_seconds, q.retry_budget_seconds, 604800)),
-    case when j.ordering_key is null then coalesce(d.home_lane, j.home_lane) else 9 end,
-    coalesce(d.home_lane, j.home_lane),
-    j.queue,
-    j.ordering_key,
-    j.dedup_key,
-    j.key_seq,
-    d.redrives + 1,
-    p_note
-  );
-  insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
-  values (d.job_id, p_now, 'redriven', p_actor, d.fencing_token,
-    p_details || jsonb_build_object('redrives', d.redrives + 1));
+  update leasehold.job_state s
+  set lane = case when j.ordering_key is null then s.home_lane else 9 end,
+    due_at = p_due_at,
+    attempt = 0,
+    unknown_failures = 0,
+    lease_expiries = 0,
+    max_unknown_attempts = coalesce(j.max_unknown_attempts, q.max_unknown_attempts),
+    retry_until = p_now + make_interval(secs => coalesce(j.retry_budget_seconds, q.retry_budget_seconds, 604800)),
+    ordering_key = j.ordering_key,
+    dedup_key = j.dedup_key,
+    redrives = s.redrives + 1,
+    note = p_note,
+    answer_bytes = leasehold.answer_bytes(jsonb_build_array(j.payload, j.headers, p_note)),
+    (stop_reason, error, assignee) = (null, null, null),
+    (owner, claim_id, started_at, run_deadline_at) = (null, null, null, null)
+  where s.job_id = d.job_id;
+  p_details := p_details || jsonb_build_object('redrives', d.redrives + 1);
+  if d.held_by is null then
+    insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
+    values (d.job_id, p_now, 'redriven', p_actor, d.fencing_token, p_details);
+  else
+    perform leasehold.end_hold(d, p_now, p_actor, 'redriven', 'pending', p_details);
+  end if;
   if j.ordering_key is not null then
     perform leasehold.unpark(j.queue, j.ordering_key, p_actor);
   end if;

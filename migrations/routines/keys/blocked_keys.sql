@@ -54,6 +54,7 @@ as $$
     from leasehold.dead_letters l
     where l.queue = p_queue
       and l.blocks_key = p.key
+      and l.lane between 7 and 8
       and not exists (select 1 from leasehold.queues q where q.name = p_queue and q.on_dead = 'continue')
     order by l.dead_at
     limit 1
@@ -61,7 +62,7 @@ as $$
   left join lateral (
     select s.job_id, s.lane, s.due_at
     from leasehold.job_state s
-    where s.queue = p_queue and s.ordering_key = p.key and s.lane < 9
+    where s.queue = p_queue and s.ordering_key = p.key and s.lane <= 4
     order by s.lane, s.key_seq
     limit 1
   ) o on true

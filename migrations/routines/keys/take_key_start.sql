@@ -1,8 +1,8 @@
 -- leasehold.take_key_start: checks the rate limit of the job's ordering key before the job starts. The caller has
--- locked the row. Internal: claim calls it.
+-- locked the row. Internal: lock_by_turn calls it.
 -- Returns true when the job may start, and records the start. Returns false when the limit is reached, and moves the
 -- job to the time when the key may start again. Two claims cannot both take the last start: if another claim is
--- checking the same key, this one returns false and leaves a pending job as it is.
+-- checking the same key, this one returns false and leaves the job as it is.
 create or replace function leasehold.take_key_start(q leasehold.queues, r leasehold.job_state, p_now timestamptz)
 returns boolean
 language plpgsql
@@ -21,10 +21,8 @@ begin
   if v_free then
     v_start := leasehold.key_start_at(q, r.ordering_key, p_now);
   end if;
-  if v_start > p_now or r.lane = 0 and not v_free then
-    -- The crashed attempt is already recorded as ended, so its job must become pending again.
-    perform leasehold.put_back(r.job_id, greatest(v_start, clock_timestamp()), r.attempt, r.unknown_failures,
-      r.lease_expiries + (r.lane = 0)::int);
+  if v_start > p_now then
+    update leasehold.job_state s set due_at = greatest(v_start, clock_timestamp()) where s.job_id = r.job_id;
   end if;
   if v_start > p_now or not v_free then
     return false;

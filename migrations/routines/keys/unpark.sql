@@ -21,14 +21,14 @@ begin
   end if;
   select * into q from leasehold.queues where name = p_queue;
   if q.on_dead is distinct from 'continue'
-    and exists (select 1 from leasehold.dead_letters d where d.queue = p_queue and d.blocks_key = p_key)
+    and exists (select 1 from leasehold.job_state s where s.queue = p_queue and s.ordering_key = p_key and s.lane between 7 and 8)
   then
     return 0;
   end if;
   select count(*)
   into v_open
   from leasehold.job_state s
-  where s.queue = p_queue and s.ordering_key = p_key and s.lane < 9;
+  where s.queue = p_queue and s.ordering_key = p_key and s.lane <= 4;
   while v_open + v_gone < coalesce(q.key_concurrency, 1) loop
     select s.*
     into r

@@ -1,17 +1,16 @@
 -- leasehold.bury_orphans: moves due jobs of a deleted queue to the dead jobs, at most eight per call. Otherwise they
 -- would wait forever, or run with settings that no person chose. Returns how many were moved. Jobs stay where they are
 -- while another transaction has locked their ordering key. Internal: claim and settle call it.
-do $$ begin
-  if pg_get_function_result(to_regprocedure('leasehold.bury_orphans(text, timestamptz, text)')) <> 'integer' then
-    alter function leasehold.bury_orphans(text, timestamptz, text) rename to retired_bury_orphans;
-  end if;
-end $$;
 create or replace function leasehold.bury_orphans(p_queue text, p_now timestamptz, p_actor text)
 returns int
 language plpgsql
 set search_path = pg_catalog, pg_temp
 as $$
 declare
+  v_error constant jsonb := jsonb_build_object(
+    'code', 'queue_deleted',
+    'message', 'The queue of this job was deleted. Create the queue again, then retry the job.'
+  );
   v_lane smallint;
   v_moved int := 0;
   v_busy uuid[] := '{}';
@@ -35,17 +34,10 @@ begin
       end if;
       begin
         if v_lane = 0 then
-          insert into leasehold.attempts
-            (job_id, fencing_token, attempt, owner, started_at, ended_at, outcome, next_state, error_code)
-          values (r.job_id, r.fencing_token, r.attempt, r.owner, r.started_at, p_now, 'lease_expired', 'dead',
-            'queue_deleted');
-          insert into leasehold.job_events (job_id, at, type, actor, fencing_token)
-          values (r.job_id, p_now, 'lease_expired', p_actor, r.fencing_token);
+          perform leasehold.end_attempt(r, p_now, p_actor, 'lease_expired', 'dead', null, v_error,
+            jsonb_build_object('attempt', r.attempt, 'owner', r.owner));
         end if;
-        perform leasehold.bury(r, p_now, p_actor, 'queue_deleted', jsonb_build_object(
-          'code', 'queue_deleted',
-          'message', 'The queue of this job was deleted. Create the queue again, then retry the job.'
-        ));
+        perform leasehold.bury(r, p_now, p_actor, 'queue_deleted', v_error);
       exception
         when data_exception or integrity_constraint_violation or program_limit_exceeded or plpgsql_error or internal_error then
           perform leasehold.set_job_aside(r.job_id, r.queue, sqlstate, sqlerrm);

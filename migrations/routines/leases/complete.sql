@@ -13,24 +13,19 @@
 -- A repeat returns the same outcome. With p_raise, lease_lost is raised as LH004, and a repeat as LH005: the first call
 -- has committed the handler's writes, and they must not be made twice. A result above the limit is left out, and
 -- result_problem says so. The job still ends, because the work is done.
--- more_due is a hint that the queue has more due jobs. keyed_queue is the queue if the job had an ordering key, else
--- null. The next job of the key may start now, and nothing else announces it.
+-- keyed_queue is the queue if the job had an ordering key, else null. The next job of the key may start now, and nothing
+-- else announces it.
 -- Example: select * from leasehold.complete('…', 'worker-7', 3, '{"sent": true}');
--- Postgres cannot add a column to the result of a function, so the old function is renamed. Running calls finish in it.
-do $$ begin
-  if pg_get_function_result(to_regprocedure('leasehold.complete(uuid, text, bigint, jsonb, text, boolean)')) not like '%, keyed_queue text)' then
-    alter function leasehold.complete(uuid, text, bigint, jsonb, text, boolean) rename to retired_complete;
-  end if;
-end $$;
 create or replace function leasehold.complete(
   p_job_id uuid,
   p_owner text,
   p_fencing_token bigint,
   p_result jsonb default null,
   p_result_problem text default null,
-  p_raise boolean default false
+  p_raise boolean default false,
+  out outcome text,
+  out keyed_queue text
 )
-returns table (outcome text, keyed_queue text)
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
@@ -40,21 +35,34 @@ set jit = off
 set enable_bitmapscan = off
 as $$
 declare
-  v_queue text;
+  v_attempt int;
+  v_started_at timestamptz;
 begin
-  select e.outcome, e.queue, case when e.keyed then e.queue end into outcome, v_queue, keyed_queue
-  from leasehold.end_succeeded(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, p_raise) e;
-  return next;
+  if p_result is not null then
+    if leasehold.is_too_large(p_result) then
+      p_result := null;
+      p_result_problem := 'result_too_large';
+    end if;
+  end if;
+
+  -- Only a worker's lease has lease_seconds. With "lane = 0" instead, Postgres 18 could read all leases in the claim index.
+  delete from leasehold.job_state s
+  where s.job_id = p_job_id
+    and s.fencing_token = p_fencing_token
+    and s.owner = p_owner
+    and s.lease_seconds is not null
+    and s.due_at > clock_timestamp()
+    and s.ordering_key is null
+    and s.cancel_requested_by is null
+  returning s.attempt, s.started_at into v_attempt, v_started_at;
+  if found then
+    insert into leasehold.job_events (job_id, since, fencing_token, attempt, type, actor, next_state, result, result_problem)
+    values (p_job_id, v_started_at, p_fencing_token, v_attempt, 'completed', p_owner, 'succeeded', p_result,
+      left(p_result_problem, 200));
+    outcome := 'succeeded';
+  else
+    select e.outcome, e.keyed_queue into outcome, keyed_queue
+    from leasehold.end_succeeded(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, p_raise) e;
+  end if;
 end
 $$;
-create or replace function leasehold.complete_batch(p_owner text, p_reports jsonb)
-returns table (job_id uuid, outcome text, keyed_queue text)
-language sql security definer set search_path = pg_catalog, pg_temp
-as $$
-  select (r->>'job_id')::uuid, c.outcome, c.keyed_queue
-  from jsonb_array_elements(p_reports) r,
-    leasehold.complete((r->>'job_id')::uuid, p_owner, (r->>'fencing_token')::bigint, r->'result', r->>'result_problem') c
-$$;
-create or replace function leasehold.has_due(p_queue text) returns boolean
-language plpgsql security definer set search_path = pg_catalog, pg_temp
-as $$ begin return leasehold.has_due(p_queue, clock_timestamp()); end $$;

@@ -6,18 +6,11 @@
 --   p_result, p_result_problem           as for leasehold.complete
 --   p_lease_seconds, p_lease_at_most     as for leasehold.claim
 --
--- Always returns one row: outcome (succeeded, cancelled or lease_lost, as for complete), then the columns of claim. If
--- nothing was claimed, these are null, except more_due. It then says whether jobs are due that the queue may not start
--- now, because it is paused or has reached a limit. With lease_lost nothing changes or is claimed, and more_due is
--- false.
+-- Always returns one row: outcome (succeeded, cancelled or lease_lost, as for complete), the columns of claim, and more_due.
+-- With a next job, more_due is true. Without one, the columns of claim are null, and more_due says whether jobs are due
+-- that a pause or a limit holds back. With lease_lost nothing changes or is claimed, and more_due is false.
 -- A repeat returns the same outcome and, by the claim id, the same lease. If it raises LH001, it has done neither.
 -- Example: select * from leasehold.complete_and_claim('…', 'worker-7', 3, 'emails', gen_random_uuid(), '{"sent": true}');
--- Postgres cannot add a column to the result of a function, so the old function is renamed. Running calls finish in it.
-do $$ begin
-  if pg_get_function_result(to_regprocedure('leasehold.complete_and_claim(uuid, text, bigint, text, uuid, jsonb, text, int, int)')) not like '%, note text)' then
-    alter function leasehold.complete_and_claim(uuid, text, bigint, text, uuid, jsonb, text, int, int) rename to retired_complete_and_claim;
-  end if;
-end $$;
 create or replace function leasehold.complete_and_claim(
   p_job_id uuid,
   p_owner text,
@@ -62,10 +55,8 @@ set enable_bitmapscan = off
 as $$
 #variable_conflict use_column
 declare
-  v_outcome text;
+  v_outcome constant text := (leasehold.complete(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem)).outcome;
 begin
-  select e.outcome into v_outcome
-  from leasehold.end_succeeded(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, false) e;
   if v_outcome <> 'lease_lost' then
     -- Name each column, so that a running call does not fail when a migration adds a column to claim.
     return query
@@ -76,7 +67,12 @@ begin
   end if;
   if not found or v_outcome = 'lease_lost' then
     outcome := v_outcome;
-    more_due := v_outcome <> 'lease_lost' and leasehold.has_due(p_queue, clock_timestamp());
+    more_due := v_outcome <> 'lease_lost' and exists (
+      select from leasehold.queues q
+      where q.name = p_queue
+        and case when num_nonnulls(q.paused_at, q.push_resume_at, q.concurrency_limit, q.rate_limit, q.key_rate_limit) > 0
+          then leasehold.has_due(p_queue) end
+    );
     return next;
   end if;
 end

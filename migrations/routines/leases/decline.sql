@@ -79,7 +79,7 @@ begin
       sqlstate = excluded.sqlstate,
       message = excluded.message;
   end if;
-  more_due := outcome <> 'lease_lost' and leasehold.has_due(v_queue, clock_timestamp());
+  more_due := outcome <> 'lease_lost' and leasehold.has_due(v_queue);
   return next;
 end
 $$;

@@ -11,8 +11,10 @@ language sql
 stable
 set search_path = pg_catalog, pg_temp
 as $$
-  select a.next_state, a.retry_at, leasehold.has_due(j.queue, clock_timestamp())
+  select a.next_state, a.retry_at, leasehold.has_due(j.queue)
   from leasehold.attempts a
   join leasehold.jobs j on j.id = a.job_id
   where a.job_id = p_job_id and a.fencing_token = p_fencing_token and a.owner = p_owner and a.outcome = p_outcome
+  order by a.event_id desc
+  limit 1
 $$;

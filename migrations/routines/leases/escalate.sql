@@ -45,15 +45,13 @@ begin
   if r.cancel_requested_by is not null then
     v_state := 'cancelled';
   end if;
-  insert into leasehold.attempts
-    (job_id, fencing_token, attempt, owner, started_at, ended_at, outcome, next_state, error_code, error)
-  values (r.job_id, r.fencing_token, r.attempt, r.owner, r.started_at, v_now, 'escalated', v_state, 'asked_for_human',
-    v_error);
+  perform leasehold.end_attempt(r, v_now, r.owner, 'escalated', v_state, null, v_error,
+    jsonb_build_object('reason', 'asked_for_human', 'question', v_error ->> 'message'));
   if v_state = 'cancelled' then
     perform leasehold.end_cancelled(r, r.cancel_requested_by, r.cancel_reason);
   else
     perform leasehold.bury(r, v_now, r.owner, 'asked_for_human', v_error, 'escalated');
   end if;
-  return query select v_state, leasehold.has_due(r.queue, clock_timestamp());
+  return query select v_state, leasehold.has_due(r.queue);
 end
 $$;

@@ -102,13 +102,7 @@ begin
     v_retry_at := null;
   end if;
 
-  insert into leasehold.attempts
-    (job_id, fencing_token, attempt, owner, started_at, ended_at, outcome, next_state, retry_at, error_code, error,
-      failure_class)
-  values (r.job_id, r.fencing_token, r.attempt, r.owner, r.started_at, v_now, 'failed', v_state, v_retry_at, v_code,
-    p_error, p_class);
-  insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
-  values (r.job_id, v_now, 'failed', r.owner, r.fencing_token,
+  perform leasehold.end_attempt(r, v_now, r.owner, 'failed', v_state, v_retry_at, p_error,
     jsonb_build_object('attempt', r.attempt, 'code', v_code, 'class', p_class, 'retry_at', leasehold.iso(v_retry_at)));
 
   case v_state
@@ -116,7 +110,7 @@ begin
     when 'pending' then perform leasehold.put_back(r.job_id, v_retry_at, r.attempt, v_unknown_failures, 0);
     else perform leasehold.bury(r, v_now, r.owner, v_reason, p_error, v_state);
   end case;
-  return query select v_state, v_retry_at, leasehold.has_due(r.queue, clock_timestamp());
+  return query select v_state, v_retry_at, leasehold.has_due(r.queue);
 end
 $$;
 

@@ -1,10 +1,5 @@
 -- leasehold.give_back: ends an attempt that does not count, for snooze, release and decline. Internal.
 --   p_error  stored with the attempt: why this worker could not do the job; null: no error
-do $$ begin
-  if to_regprocedure('leasehold.give_back(uuid, text, bigint, text, bigint, text)') is not null then
-    alter function leasehold.give_back(uuid, text, bigint, text, bigint, text) rename to retired_give_back;
-  end if;
-end $$;
 create or replace function leasehold.give_back(
   p_job_id uuid,
   p_owner text,
@@ -52,12 +47,7 @@ begin
       );
     end if;
   end if;
-  insert into leasehold.attempts
-    (job_id, fencing_token, attempt, owner, started_at, ended_at, outcome, next_state, retry_at, error_code, error)
-  values (r.job_id, r.fencing_token, r.attempt, r.owner, r.started_at, v_now, p_outcome, v_state, v_due_at,
-    p_error ->> 'code', p_error);
-  insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
-  values (r.job_id, v_now, p_outcome, r.owner, r.fencing_token,
+  perform leasehold.end_attempt(r, v_now, r.owner, p_outcome, v_state, v_due_at, p_error,
     jsonb_build_object('reason', nullif(left(p_reason, 1000), ''), 'due_at', leasehold.iso(v_due_at)));
   if v_state = 'cancelled' then
     perform leasehold.end_cancelled(r, r.cancel_requested_by, r.cancel_reason);

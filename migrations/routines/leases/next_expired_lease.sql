@@ -1,12 +1,12 @@
 -- leasehold.next_expired_lease: finds an expired lease of a queue that the caller may claim at once, locks its row and
--- ends the old attempt. Internal: claim calls it, and only when a lease has expired.
+-- ends the old attempt. Internal: lock_by_turn calls it, and only when a lease has expired.
 -- Leases that cannot be claimed are moved on the way, at most four: the job is dead, escalated, cancelled, waits for a
 -- retry, or is set aside because ending its lease fails.
 --
 --   p_from  no lease of the queue ended before this time
 --   p_busy  jobs to skip
 --
--- Returns place and state of the row, both null if there is none; settled: how many other jobs were moved; and busy:
+-- Returns state: the row as it was, or null if there is none; settled: how many other jobs were moved; and busy:
 -- p_busy and the jobs whose ordering key another transaction has locked. Busy jobs do not count towards the four, so
 -- that they cannot hide the jobs behind them. The search ends after about 300 jobs.
 -- It reads fifty leases at a time, and sorts these as claim sorts pending jobs: by due time, less five minutes per
@@ -17,7 +17,6 @@ create or replace function leasehold.next_expired_lease(
   p_from timestamptz,
   p_now timestamptz,
   p_busy uuid[],
-  out place tid,
   out state leasehold.job_state,
   out settled int,
   out busy uuid[]
@@ -30,7 +29,7 @@ declare
   v_job_ids uuid[];
   v_seen uuid[] := p_busy;
   v_verdict text;
-  v_found record;
+  r leasehold.job_state;
 begin
   settled := 0;
   busy := p_busy;
@@ -47,15 +46,14 @@ begin
       order by first.due_at - (4 - first.home_lane) * interval '5 minutes'
     );
     foreach v_job_id in array v_job_ids loop
-      select s.ctid as place, s as state into v_found
+      select s.* into r
       from leasehold.job_state s
       where s.job_id = v_job_id and s.lane = 0 and s.due_at <= p_now
       for no key update skip locked;
       continue when not found;
-      v_verdict := leasehold.settle_or_set_aside(v_found.state, p_actor);
+      v_verdict := leasehold.settle_or_set_aside(r, p_actor);
       if v_verdict = 'claim' then
-        place := v_found.place;
-        state := v_found.state;
+        state := r;
         return;
       elsif v_verdict = 'busy' then
         busy := busy || v_job_id;

@@ -21,6 +21,8 @@ as $$
     claim_id = null,
     started_at = null,
     run_deadline_at = null,
-    lease_seconds = null
+    lease_seconds = null,
+    step = 0,
+    progress = null
   where job_id = p_job_id
 $$;

@@ -38,7 +38,7 @@ begin
     limit 1
     for no key update skip locked;
     exit when r.job_id is null;
-    if leasehold.settle_or_set_aside(r, p_actor, true) = 'busy' then
+    if leasehold.settle_or_set_aside(r, p_actor) = 'busy' then
       v_busy := v_busy || r.job_id;
     else
       v_moved := v_moved + 1;

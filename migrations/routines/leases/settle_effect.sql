@@ -7,16 +7,6 @@
 --
 -- Returns one word: settled, lease_lost or not_found. A repeat also returns settled.
 -- Example: select leasehold.settle_effect('…', 'charge', 'done', '{"id": "ch_1"}', 'worker-7', 3);
--- The old function settled effects for a person when it got no fencing token. A worker must not do that, so the old
--- function is renamed.
-do $$ begin
-  if exists (
-    select from pg_proc p
-    where p.oid = to_regprocedure('leasehold.settle_effect(uuid, text, text, jsonb, text, bigint)') and p.pronargdefaults > 0
-  ) then
-    alter function leasehold.settle_effect(uuid, text, text, jsonb, text, bigint) rename to retired_settle_effect;
-  end if;
-end $$;
 create or replace function leasehold.settle_effect(
   p_job_id uuid,
   p_key text,

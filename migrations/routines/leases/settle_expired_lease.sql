@@ -6,7 +6,7 @@
 --   escalated  the same in a queue that escalates, or escalate_after attempts have failed: the job needs a person
 --   pending    not the first expiry: the job goes back to its lane with backoff, so that a job that crashes its
 --              function does not restart all the time. Also when the ordering key has reached its rate limit
---   claim      the first expiry: the caller may claim the job at once. Nothing is moved here
+--   claim      the first expiry: the job is back in its lane, and the caller may claim it at once
 --   busy       another transaction has locked the ordering key. Nothing changed, and the job stays due. Elsewhere, keys
 --              are locked before rows. Here the row came first, so waiting for the key could deadlock
 create or replace function leasehold.settle_expired_lease(r leasehold.job_state, p_now timestamptz, p_actor text)
@@ -67,14 +67,8 @@ begin
     end if;
   end if;
 
-  insert into leasehold.attempts
-    (job_id, fencing_token, attempt, owner, started_at, ended_at, outcome, next_state, retry_at, error_code, error,
-      failure_class)
-  values
-    (r.job_id, r.fencing_token, r.attempt, r.owner, r.started_at, p_now, 'lease_expired',
-      case v_next when 'claim' then 'pending' else v_next end, v_retry_at, 'lease_expired', v_error, 'transient');
-  insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
-  values (r.job_id, p_now, 'lease_expired', p_actor, r.fencing_token,
+  perform leasehold.end_attempt(r, p_now, p_actor, 'lease_expired',
+    case v_next when 'claim' then 'pending' else v_next end, v_retry_at, v_error,
     jsonb_build_object('attempt', r.attempt, 'owner', r.owner));
 
   case v_next
@@ -82,10 +76,8 @@ begin
       perform leasehold.end_cancelled(r, r.cancel_requested_by, r.cancel_reason);
     when 'dead', 'escalated' then
       perform leasehold.bury(r, p_now, p_actor, v_reason, v_error, v_next);
-    when 'pending' then
-      perform leasehold.put_back(r.job_id, v_retry_at, r.attempt, r.unknown_failures, r.lease_expiries + 1);
     else
-      null;
+      perform leasehold.put_back(r.job_id, v_retry_at, r.attempt, r.unknown_failures, r.lease_expiries + 1);
   end case;
   return v_next;
 end

@@ -13,5 +13,6 @@ as $$
     and s.queue = j.queue
     and s.dedup_key = j.dedup_key
     and s.after_job_id = r.job_id
+    and s.lane > 0 -- if it has started already, due_at is its lease
     and n.id = s.job_id
 $$;

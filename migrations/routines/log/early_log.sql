@@ -50,7 +50,8 @@ begin
     select *
     from (
       (
-        select 'j' as kind, a.id, a.xact_id, a.job_id, null::text as queue, a.at, a.type, a.actor, a.fencing_token, a.details
+        select 'j' as kind, a.id, a.xact_id, a.job_id, null::text as queue, a.at, a.type, a.actor, a.fencing_token,
+          leasehold.event_details(a) as details
         from leasehold.job_events a
         where a.xact_id >= v_from
         order by a.xact_id, a.id
@@ -65,7 +66,7 @@ begin
         limit p_limit
       )
       union all
-      select 'j', b.id, b.xact_id, b.job_id, null, b.at, b.type, b.actor, b.fencing_token, b.details
+      select 'j', b.id, b.xact_id, b.job_id, null, b.at, b.type, b.actor, b.fencing_token, leasehold.event_details(b)
       from pg_snapshot_xip(p_seen) x
       cross join lateral (
         select * from leasehold.job_events y where y.xact_id = x and x >= v_horizon order by y.id limit p_limit

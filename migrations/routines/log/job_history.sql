@@ -38,7 +38,7 @@ begin
       jsonb_agg(
         leasehold.log_event(
           'j', e.id, e.xact_id, e.xact_id < v_horizon, e.job_id, j.queue, j.type, e.type, e.actor, e.at, e.fencing_token,
-          e.details
+          leasehold.event_details(e)
         )
         order by e.id
       ) filter (where e.id is not null),

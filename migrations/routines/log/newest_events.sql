@@ -19,6 +19,11 @@ begin
     -- Transactions do not end in the order of their ids. So continue after an event that is only a little too old.
     exit when e.at < p_since - interval '30 seconds';
     if e.at >= p_since then
+      -- Callers keep all rows in memory, and these two columns can be large.
+      e.result := null;
+      if e.error is not null then
+        e.error := jsonb_build_object('code', e.error -> 'code');
+      end if;
       return next e;
     end if;
   end loop;

@@ -7,8 +7,8 @@
 --   p_cursor  the cursor of the last row that was read, or null for the newest
 --   p_limit   the maximum number of rows
 --
--- If retention has deleted a job, its rows have no queue and no job type. Raises LH001 if the cursor is invalid or from
--- another database. Example: select * from leasehold.newest_log(null, 100);
+-- Raises LH001 if the cursor is invalid or from another database.
+-- Example: select * from leasehold.newest_log(null, 100);
 create or replace function leasehold.newest_log(p_cursor text, p_limit int)
 returns table (
   kind text,
@@ -53,7 +53,8 @@ begin
     l.fencing_token, l.details
   from (
     (
-      select 'j' as kind, e.id, e.xact_id, e.job_id, null::text as queue, e.at, e.type, e.actor, e.fencing_token, e.details
+      select 'j' as kind, e.id, e.xact_id, e.job_id, null::text as queue, e.at, e.type, e.actor, e.fencing_token,
+        leasehold.event_details(e) as details
       from leasehold.job_events e
       where (e.xact_id, e.id) < (v_xact, v_job_event)
       order by e.xact_id desc, e.id desc

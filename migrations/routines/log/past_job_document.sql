@@ -72,7 +72,7 @@ begin
       h := s;
     end if;
     v_lease_end := case
-      when h.type = 'claimed' then h.at + make_interval(secs => (h.details ->> 'lease_seconds')::int)
+      when h.type = 'claimed' then h.at + make_interval(secs => (leasehold.event_details(h) ->> 'lease_seconds')::int)
       else (h.details ->> 'lease_expires_at')::timestamptz
     end;
     if v_state = 'running' and v_lease_end <= p_at then
@@ -88,8 +88,8 @@ begin
     'event', s.type,
     'reason', s.details ->> 'reason',
     'attempt', case
-      when s.details ? 'attempt' then (s.details ->> 'attempt')::int
-      when c.type = 'claimed' then (c.details ->> 'attempt')::int - (s.type in ('snoozed', 'released'))::int
+      when s.type in ('claimed', 'completed', 'failed', 'lease_expired') then s.attempt
+      when c.type = 'claimed' then c.attempt - (s.type in ('snoozed', 'released'))::int
       else 0
     end,
     'fencing_token', s.fencing_token::text,

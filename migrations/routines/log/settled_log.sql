@@ -5,8 +5,8 @@
 --   p_cursor  the cursor of the last event that was read, or null for the beginning
 --   p_limit   the maximum number of rows
 --
--- If retention has deleted a job, its rows have no queue and no job type. Raises LH001 if the cursor is invalid or from
--- another database. Example: select * from leasehold.settled_log(null, 100);
+-- Raises LH001 if the cursor is invalid or from another database.
+-- Example: select * from leasehold.settled_log(null, 100);
 create or replace function leasehold.settled_log(p_cursor text, p_limit int)
 returns table (
   kind text,
@@ -49,7 +49,8 @@ begin
     l.kind, l.id, l.xact_id, l.job_id, coalesce(l.queue, j.queue), j.type, l.at, l.type, l.actor, l.fencing_token, l.details
   from (
     (
-      select 'j' as kind, e.id, e.xact_id, e.job_id, null::text as queue, e.at, e.type, e.actor, e.fencing_token, e.details
+      select 'j' as kind, e.id, e.xact_id, e.job_id, null::text as queue, e.at, e.type, e.actor, e.fencing_token,
+        leasehold.event_details(e) as details
       from leasehold.job_events e
       where (e.xact_id, e.id) > (v_xact, v_job_event) and e.xact_id < v_horizon
       order by e.xact_id, e.id

@@ -85,14 +85,14 @@ begin
     if p_job_id is not null then
       select l.* into d
       from leasehold.dead_letters l
-      where l.job_id = p_job_id and l.state = 'escalated'
+      where l.job_id = p_job_id and l.lane = 7
         and (l.held_until is null or l.held_until <= clock_timestamp() or l.held_by = p_owner)
         and (p_queue is null or l.queue = p_queue) and (p_only is null or p_only ? l.queue)
       for update;
     elsif p_queue is not null then
       select l.* into d
       from leasehold.dead_letters l
-      where l.state = 'escalated' and l.queue = p_queue
+      where l.lane = 7 and l.queue = p_queue
         and (l.held_until is null or l.held_until <= clock_timestamp())
         and (p_only is null or p_only ? l.queue)
       order by l.dead_at
@@ -101,7 +101,7 @@ begin
     else
       select l.* into d
       from leasehold.dead_letters l
-      where l.state = 'escalated'
+      where l.lane = 7
         and (l.held_until is null or l.held_until <= clock_timestamp())
         and (p_only is null or p_only ? l.queue)
       order by l.dead_at, l.job_id

@@ -25,15 +25,13 @@ begin
   perform leasehold.lock_keys_of(v_ids);
   foreach v_id in array v_ids loop
     d := null;
-    delete from leasehold.dead_letters l where l.job_id = v_id and l.state = 'dead' returning l.* into d;
+    delete from leasehold.dead_letters l where l.job_id = v_id and l.lane = 8 returning l.* into d;
     if d.job_id is null then
       return query select v_id, 'not_dead';
       continue;
     end if;
-    insert into leasehold.finished_jobs (job_id, state, attempt, fencing_token, finished_at, finished_by, reason)
-    values (v_id, 'cancelled', d.attempt, d.fencing_token, clock_timestamp(), p_actor, p_reason);
-    insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
-    values (v_id, 'discarded', p_actor, d.fencing_token, jsonb_build_object('reason', p_reason));
+    insert into leasehold.job_events (job_id, type, actor, fencing_token, attempt, details)
+    values (v_id, 'discarded', p_actor, d.fencing_token, d.attempt, jsonb_build_object('reason', p_reason));
     if d.blocks_key is not null then
       perform leasehold.unpark(d.queue, d.blocks_key, p_actor);
     end if;

@@ -32,7 +32,7 @@ begin
     v_ids := array(
       select l.job_id
       from leasehold.dead_letters l
-      where l.state = 'escalated' and (l.dead_at, l.job_id) > (v_after_at, v_after_id)
+      where l.lane = 7 and (l.dead_at, l.job_id) > (v_after_at, v_after_id)
         and (p_only is null or p_only ? l.queue)
       order by l.dead_at, l.job_id
       limit p_limit
@@ -41,7 +41,7 @@ begin
     v_ids := array(
       select l.job_id
       from leasehold.dead_letters l
-      where l.state = 'escalated' and l.queue = p_queue and l.dead_at >= v_after_at
+      where l.lane = 7 and l.queue = p_queue and l.dead_at >= v_after_at
         and (l.dead_at, l.job_id) > (v_after_at, v_after_id) and (p_only is null or p_only ? l.queue)
       order by l.dead_at, l.job_id
       limit p_limit

@@ -19,7 +19,7 @@ as $$
   select d.job_id
   from leasehold.dead_letters d
   join leasehold.jobs j on j.id = d.job_id
-  where d.state = 'dead'
+  where d.lane = 8
     and (p_queue is null or d.queue = p_queue)
     and (p_type is null or j.type = p_type)
     and (p_reason is null or d.reason = p_reason)

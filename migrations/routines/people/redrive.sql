@@ -45,7 +45,7 @@ begin
 
   foreach v_id in array v_ids loop
     d := null;
-    select l.* into d from leasehold.dead_letters l where l.job_id = v_id and l.state = 'dead' for update;
+    select l.* into d from leasehold.dead_letters l where l.job_id = v_id and l.lane = 8 for update;
     if d.job_id is null then
       return query select v_id, 'not_dead', null::uuid;
       continue;

@@ -55,7 +55,7 @@ begin
   if v_problem is not null then
     raise exception using errcode = 'LH001', message = v_problem;
   end if;
-  if greatest(pg_column_size(p_result), octet_length(p_result::text)) > 2097152 then
+  if leasehold.is_too_large(p_result) then
     p_result := null;
     p_result_problem := 'result_too_large';
   end if;
@@ -63,7 +63,7 @@ begin
   select l.* into d
   from leasehold.dead_letters l
   where l.job_id = p_job_id
-    and l.state = 'escalated'
+    and l.lane = 7
     and l.fencing_token = p_fencing_token
     and l.held_by = p_owner
     and l.held_until > clock_timestamp()
@@ -85,15 +85,11 @@ begin
     when 'complete' then
       outcome := 'succeeded';
       delete from leasehold.dead_letters l where l.job_id = d.job_id;
-      insert into leasehold.finished_jobs
-        (job_id, state, attempt, fencing_token, finished_at, finished_by, result, result_problem)
-      values (d.job_id, 'succeeded', d.attempt + 1, d.fencing_token, v_now, p_owner, p_result, left(p_result_problem, 200));
-      insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
-      values (d.job_id, v_now, 'completed', p_owner, d.fencing_token,
-        jsonb_strip_nulls(jsonb_build_object('attempt', d.attempt + 1, 'lane', 'human', 'note', p_text)));
+      perform leasehold.end_hold(d, v_now, p_owner, 'completed', outcome,
+        jsonb_strip_nulls(jsonb_build_object('attempt', d.attempt + 1, 'note', p_text)), p_result, p_result_problem);
     when 'send_back' then
       clash := leasehold.revive(d, v_now, v_now, p_owner, p_text,
-        jsonb_build_object('lane', 'human', 'reason', 'sent_back', 'note', p_text));
+        jsonb_build_object('reason', 'sent_back', 'note', p_text));
       if clash is not null then
         outcome := 'dedup_key_taken';
         return next;
@@ -104,11 +100,7 @@ begin
     when 'discard' then
       outcome := 'cancelled';
       delete from leasehold.dead_letters l where l.job_id = d.job_id;
-      insert into leasehold.finished_jobs (job_id, state, attempt, fencing_token, finished_at, finished_by, reason)
-      values (d.job_id, 'cancelled', d.attempt, d.fencing_token, v_now, p_owner, p_text);
-      insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
-      values (d.job_id, v_now, 'discarded', p_owner, d.fencing_token,
-        jsonb_build_object('lane', 'human', 'reason', p_text));
+      perform leasehold.end_hold(d, v_now, p_owner, 'discarded', outcome, jsonb_build_object('reason', p_text));
     else
       outcome := 'escalated';
       update leasehold.dead_letters l
@@ -117,10 +109,8 @@ begin
         held_since = null,
         held_until = null
       where l.job_id = d.job_id;
-      insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
-      values (d.job_id, v_now, 'released', p_owner, d.fencing_token, jsonb_build_object('lane', 'human'));
+      perform leasehold.end_hold(d, v_now, p_owner, 'released', outcome);
   end case;
-  perform leasehold.end_hold(d, v_now, v_attempt_outcome, outcome, due_at);
   if d.blocks_key is not null and p_action in ('complete', 'discard') then
     perform leasehold.unpark(d.queue, d.blocks_key, p_owner);
   end if;

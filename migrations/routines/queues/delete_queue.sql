@@ -22,9 +22,7 @@ begin
   perform 1 from leasehold.queues where name = p_queue for update;
   if not found then
     return 'not_found';
-  elsif exists (select 1 from leasehold.job_state where queue = p_queue)
-    or exists (select 1 from leasehold.dead_letters where queue = p_queue)
-  then
+  elsif exists (select 1 from leasehold.job_state where queue = p_queue) then
     return 'has_jobs';
   elsif exists (select 1 from leasehold.schedules where queue = p_queue) then
     return 'has_schedules';

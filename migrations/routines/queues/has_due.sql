@@ -1,27 +1,34 @@
--- leasehold.has_due: whether a job of this queue can be claimed at p_now. Costs at most five index lookups and takes no
+-- leasehold.has_due: whether a job of this queue can be claimed now. Costs at most five index lookups and takes no
 -- locks.
 -- The answer is a hint: it counts a job that another call is just claiming, and it may miss a job that was committed
--- below the floors. Internal. The planner settings of its callers apply here too.
-create or replace function leasehold.has_due(p_queue text, p_now timestamptz)
+-- below the floors. A worker that stops can ask in the statement of its last report.
+-- Example: select c.outcome, leasehold.has_due('emails') from leasehold.complete('…', 'worker-7', 3) c;
+create or replace function leasehold.has_due(p_queue text)
 returns boolean
 language plpgsql
-stable
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
 as $$
 declare
+  v_now constant timestamptz := clock_timestamp();
   f timestamptz[];
 begin
-  select u.floors into f from leasehold.usable_floors(p_queue, p_now) u;
+  select u.floors into f from leasehold.usable_floors(p_queue, v_now) u;
   f := coalesce(f, array_fill('-infinity'::timestamptz, array[5]));
   return
     exists (select 1 from leasehold.job_state s
-      where s.queue = p_queue and s.lane = 3 and s.due_at >= f[4] and s.due_at <= p_now)
+      where s.queue = p_queue and s.lane = 3 and s.due_at >= f[4] and s.due_at <= v_now)
     or exists (select 1 from leasehold.job_state s
-      where s.queue = p_queue and s.lane = 2 and s.due_at >= f[3] and s.due_at <= p_now)
+      where s.queue = p_queue and s.lane = 2 and s.due_at >= f[3] and s.due_at <= v_now)
     or exists (select 1 from leasehold.job_state s
-      where s.queue = p_queue and s.lane = 1 and s.due_at >= f[2] and s.due_at <= p_now)
+      where s.queue = p_queue and s.lane = 1 and s.due_at >= f[2] and s.due_at <= v_now)
     or exists (select 1 from leasehold.job_state s
-      where s.queue = p_queue and s.lane = 4 and s.due_at >= f[5] and s.due_at <= p_now)
+      where s.queue = p_queue and s.lane = 4 and s.due_at >= f[5] and s.due_at <= v_now)
     or exists (select 1 from leasehold.job_state s
-      where s.queue = p_queue and s.lane = 0 and s.due_at >= f[1] and s.due_at <= p_now);
+      where s.queue = p_queue and s.lane = 0 and s.due_at >= f[1] and s.due_at <= v_now);
 end
 $$;

@@ -13,20 +13,7 @@ as $$
   select q.* from leasehold.queues q
   union all
   select settings.*
-  from (
-    select live.queue from leasehold.live_queues() live (queue)
-    union
-    (
-      with recursive dead (queue) as (
-        (select d.queue from leasehold.dead_letters d order by d.queue limit 1)
-        union all
-        select (select d.queue from leasehold.dead_letters d where d.queue > dead.queue order by d.queue limit 1)
-        from dead
-        where dead.queue is not null
-      )
-      select dead.queue from dead where dead.queue is not null
-    )
-  ) orphan
+  from leasehold.live_queues() orphan (queue)
   cross join lateral jsonb_populate_record(
     null::leasehold.queues, jsonb_build_object('name', orphan.queue, 'delivery', 'handler')
   ) settings

@@ -1,4 +1,4 @@
--- leasehold.live_queues: the names of the queues with live jobs, in order. Walks the claim index from queue to queue,
+-- leasehold.live_queues: the names of the queues with unfinished jobs, in order. Walks the claim index from queue to queue,
 -- so the cost grows with the number of queues, not of jobs. Internal: due_queues and next_wake call it.
 create or replace function leasehold.live_queues()
 returns setof text

@@ -53,7 +53,7 @@ as $$
           and r.queue = live.queue
           and r.key is null
           and r.at > statement_timestamp() - make_interval(secs => q.rate_interval_ms / 1000.0)
-          and leasehold.has_due(live.queue, statement_timestamp())
+          and leasehold.has_due(live.queue)
         order by r.at desc
         offset q.rate_limit - 1
         limit 1

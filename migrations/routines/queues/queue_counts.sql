@@ -71,9 +71,9 @@ begin
       select count(*)
       from (
         select 1
-        from leasehold.dead_letters d
-        where d.queue = p_queue and d.state = 'dead'
-        order by d.dead_at
+        from leasehold.job_state s
+        where s.queue = p_queue and s.lane = 8
+        order by s.due_at
         limit p_cap + 1
       ) one
     ),
@@ -81,9 +81,9 @@ begin
       select count(*)
       from (
         select 1
-        from leasehold.dead_letters d
-        where d.queue = p_queue and d.state = 'escalated'
-        order by d.dead_at
+        from leasehold.job_state s
+        where s.queue = p_queue and s.lane = 7
+        order by s.due_at
         limit p_cap + 1
       ) one
     )

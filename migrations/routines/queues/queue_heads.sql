@@ -29,12 +29,12 @@ begin
       ) head
     ),
     (select s.due_at from leasehold.job_state s where s.queue = p_queue and s.lane = 0 order by s.due_at limit 1),
-    (select d.dead_at from leasehold.dead_letters d where d.queue = p_queue and d.state = 'dead' order by d.dead_at limit 1),
+    (select s.due_at from leasehold.job_state s where s.queue = p_queue and s.lane = 8 order by s.due_at limit 1),
     (
-      select d.dead_at
-      from leasehold.dead_letters d
-      where d.queue = p_queue and d.state = 'escalated'
-      order by d.dead_at
+      select s.due_at
+      from leasehold.job_state s
+      where s.queue = p_queue and s.lane = 7
+      order by s.due_at
       limit 1
     );
 end

@@ -23,7 +23,10 @@ begin
     v_from := v_events[p_cap].at;
   end if;
   with happened as materialized (
-    select j.queue, j.created_at, e.job_id, e.type, e.at, e.fencing_token, (e.details ->> 'waited_ms')::numeric as waited_ms
+    select
+      j.queue, e.type, e.attempt, e.next_state, e.error ->> 'code' as error_code,
+      extract(epoch from e.at - e.since)::double precision * 1000 as took_ms,
+      extract(epoch from e.at - j.created_at)::double precision * 1000 as total_ms
     from unnest(v_events) e
     join leasehold.jobs j on j.id = e.job_id
   ),
@@ -35,26 +38,17 @@ begin
   claims as (
     select
       h.queue, count(*) as n,
-      percentile_cont(array[0.5, 0.95, 0.99]) within group (order by h.waited_ms::double precision) as at
+      percentile_cont(array[0.5, 0.95, 0.99]) within group (order by floor(h.took_ms)) as at
     from happened h
-    where h.type = 'claimed' and h.waited_ms is not null
+    where h.type = 'claimed' and h.took_ms is not null
     group by h.queue
-  ),
-  ended as materialized (
-    select
-      h.queue, h.type, a.attempt, a.error_code, a.next_state,
-      extract(epoch from a.ended_at - a.started_at)::double precision * 1000 as run_ms,
-      extract(epoch from a.ended_at - h.created_at)::double precision * 1000 as total_ms
-    from happened h
-    join leasehold.attempts a on a.job_id = h.job_id and a.fencing_token = h.fencing_token
-    where h.type in ('completed', 'failed', 'lease_expired')
   ),
   completions as (
     select
       e.queue, count(*) as n,
-      percentile_cont(array[0.5, 0.95, 0.99]) within group (order by e.run_ms) as run,
+      percentile_cont(array[0.5, 0.95, 0.99]) within group (order by e.took_ms) as run,
       percentile_cont(array[0.5, 0.95, 0.99]) within group (order by e.total_ms) as total
-    from ended e
+    from happened e
     where e.type = 'completed'
     group by e.queue
   ),
@@ -62,8 +56,8 @@ begin
     select
       e.queue, e.error_code, e.attempt, count(*) as n,
       row_number() over (partition by e.queue order by count(*) desc, e.error_code, e.attempt) as place
-    from ended e
-    where e.type <> 'completed' and e.next_state = 'pending'
+    from happened e
+    where e.type in ('failed', 'lease_expired') and e.next_state = 'pending'
     group by e.queue, e.error_code, e.attempt
   ),
   retries as (

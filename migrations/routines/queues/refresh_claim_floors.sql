@@ -30,7 +30,7 @@
 --
 -- One caller per queue refreshes at a time; the others use the existing floors. Nothing is written from inside a long
 -- transaction, because its row would appear late and be outdated. The same is true at other isolation levels, whose
--- snapshot is old. Internal: claim calls it.
+-- snapshot is old. Internal: claims call it.
 create or replace function leasehold.refresh_claim_floors(p_queue text, p_full boolean default false)
 returns void
 language plpgsql

@@ -46,7 +46,7 @@ begin
     select e.at, e.job_id from jsonb_to_recordset(p_slots) as e (at timestamptz, job_id uuid) order by e.at
   loop
     continue when s.overlap = 'skip'
-      and exists (select 1 from leasehold.job_state j where j.job_id = s.last_job_id);
+      and exists (select 1 from leasehold.job_state j where j.job_id = s.last_job_id and j.stop_reason is null);
     insert into leasehold.schedule_slots (schedule, slot_at, job_id)
     values (p_name, v_slot.at, v_slot.job_id)
     on conflict do nothing;

@@ -15,11 +15,6 @@
 -- and a check violation for an invalid value that the caller let through.
 -- Example:
 --   select leasehold.put_schedule('{"name": "nightly", "cron": "0 2 * * *", "zone": "Europe/Oslo", …}', '…', 'maria');
-do $$ begin
-  if to_regprocedure('leasehold.put_schedule(jsonb, timestamptz, text)') is not null then
-    alter function leasehold.put_schedule(jsonb, timestamptz, text) rename to retired_put_schedule;
-  end if;
-end $$;
 create or replace function leasehold.put_schedule(
   p_schedule jsonb,
   p_next_slot_at timestamptz,

@@ -2,11 +2,6 @@
 -- due before the pause creates its job after the schedule is resumed. The next scheduled pass decides both.
 -- If the schedule had failed, resuming also tries it again at once. Returns the schedule, or null when there is none.
 -- Example: select leasehold.set_schedule_paused('nightly', true);
-do $$ begin
-  if to_regprocedure('leasehold.set_schedule_paused(text, boolean, timestamptz)') is not null then
-    alter function leasehold.set_schedule_paused(text, boolean, timestamptz) rename to retired_set_schedule_paused;
-  end if;
-end $$;
 create or replace function leasehold.set_schedule_paused(p_name text, p_paused boolean)
 returns jsonb
 language plpgsql

@@ -20,7 +20,7 @@ declare
   v_producer constant text[] := array['enqueue', 'enqueue_batch', 'new_job_id', 'append_event'];
   v_worker constant text[] := array[
     'claim', 'set_aside_broken', 'complete_and_claim', 'heartbeat', 'complete', 'fail', 'decline', 'snooze', 'release', 'escalate',
-    'begin_effect', 'settle_effect', 'complete_batch', 'has_due'
+    'complete_batch', 'has_due', 'begin_effect', 'settle_effect'
   ];
   v_consumer constant text[] := array[
     'accept_event', 'park_event', 'parked_event', 'aggregate_events', 'events_since'
@@ -38,7 +38,7 @@ declare
     'skip_events'
   ];
   v_service constant text[] := v_producer || v_worker || v_consumer || v_operator || array[
-    'apply_declarations', 'settle', 'queues_to_free', 'free_keys', 'due_schedules', 'fire_schedule', 'set_schedule_aside', 'retain', 'ensure_partitions',
+    'apply_declarations', 'settle', 'queues_to_free', 'free_keys', 'due_schedules', 'fire_schedule', 'set_schedule_aside', 'retain',
     'take_turn', 'begin_request', 'end_request', 'claim_events', 'settle_events', 'renew_shard', 'retain_outbox', 'record_push'
   ];
   v_role text;

@@ -1,17 +1,13 @@
 -- leasehold.retain: one bounded pass of retention and upkeep. The scheduled pass calls it until it returns 0.
 --
--- Jobs that ended longer ago than the retention of their queue are deleted, at most p_limit per call. Live and dead
--- jobs are never touched. A job that cannot be deleted is set aside, and a locked row waits for the next pass.
+-- Jobs that ended longer ago than the retention of their queue are deleted with their history, at most p_limit per call.
+-- Live and dead jobs stay. A job that cannot be deleted is set aside, and a locked row waits for the next pass.
 -- Idempotency keys are deleted after p_key_hours, starts of rate limits and lost reports after two days, and claim
 -- floors after ten minutes.
--- Partitions of attempts, finished jobs and events are dropped when their week is older than the longest retention of
--- any queue, and no job of that week is left. This comes last, because it locks the tables until the call ends. Other
--- statements queue up behind a waiting lock. So the call waits only a moment, and if a long query blocks it, the next
--- call tries again.
 --
 --   p_limit      1 to 10,000 rows of each kind
 --   p_key_hours  1 to 8,760
--- Returns how many rows and partitions were deleted. Example: select leasehold.retain(2000, 24);
+-- Returns how many jobs and other rows were deleted. Example: select leasehold.retain(2000, 24);
 create or replace function leasehold.retain(p_limit int, p_key_hours int)
 returns int
 language plpgsql
@@ -23,12 +19,7 @@ declare
   v_limit int := least(greatest(p_limit, 1), 10000);
   v_gone int := 0;
   v_count int;
-  v_oldest timestamptz;
-  v_longest int;
   v_newest uuid;
-  v_part record;
-  v_from uuid;
-  v_to uuid;
   v_old uuid[];
   v_job_id uuid;
   v_locked int := 0;
@@ -41,19 +32,10 @@ begin
 
   -- Jobs of deleted queues are kept for the default of 30 days.
   -- Compute v_newest first: with a constant value in the statement below, the index scan can stop there.
-  select
-    coalesce(max(q.retention_days), 30),
-    leasehold.job_id_floor(clock_timestamp() - make_interval(days => least(min(q.retention_days), 30)))
-  into v_longest, v_newest
+  select leasehold.job_id_floor(clock_timestamp() - make_interval(days => least(min(q.retention_days), 30)))
+  into v_newest
   from leasehold.queues q;
-  -- Keep the weeks that leasehold.ensure_partitions creates.
-  v_oldest := least(
-    clock_timestamp() - make_interval(days => v_longest),
-    date_trunc('week', clock_timestamp(), 'UTC') - interval '7 days'
-  );
 
-  -- Delete the jobs first. Their rows in finished_jobs show that they have ended, so these stay until their partition
-  -- is dropped.
   -- Take one page of jobs. Take the next page only if no job of the first one could be deleted. Locked jobs wait for
   -- the next pass.
   for i in 1 .. 5 loop
@@ -64,7 +46,6 @@ begin
       where j.id < v_newest
         and j.id < leasehold.job_id_floor(clock_timestamp() - make_interval(days => coalesce(q.retention_days, 30)))
         and not exists (select 1 from leasehold.job_state s where s.job_id = j.id)
-        and not exists (select 1 from leasehold.dead_letters d where d.job_id = j.id)
         and not exists (
           select 1
           from leasehold.finished_jobs f
@@ -159,30 +140,6 @@ begin
   );
   get diagnostics v_count = row_count;
   v_gone := v_gone + v_count;
-
-  for v_part in
-    select c.relname, to_date(right(c.relname, 8), 'YYYYMMDD')::timestamp at time zone 'UTC' as week
-    from pg_class c
-    where c.relnamespace = 'leasehold'::regnamespace
-      and c.relispartition
-      and c.relkind = 'r'
-      and c.relname ~ '^(attempts|finished_jobs|job_events)_\d{8}$'
-    order by c.relname
-  loop
-    continue when v_part.week + interval '7 days' > v_oldest;
-    v_from := leasehold.job_id_floor(v_part.week);
-    v_to := leasehold.job_id_floor(v_part.week + interval '7 days');
-    -- Keep the partition while jobs of its week exist, because people can still ask for their history.
-    continue when exists (select 1 from leasehold.jobs j where j.id >= v_from and j.id < v_to);
-    begin
-      execute format('drop table leasehold.%I', v_part.relname);
-      v_gone := v_gone + 1;
-    exception
-      when lock_not_available then
-        exit;
-    end;
-  end loop;
-  perform leasehold.ensure_partitions(8);
 
   if v_gone = 0 then
     -- The service sets broken jobs aside when a claim fails. Workers that claim by SQL may not do this. So check queues

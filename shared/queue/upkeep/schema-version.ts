@@ -1,7 +1,7 @@
 import type { Sql, SqlOptions } from '../../ports.ts';
 
 /** The newest migration that this code knows. */
-export const SCHEMA_VERSION = 6;
+export const SCHEMA_VERSION = 1;
 
 export interface SchemaVersion {
   /** The newest migration that the database has. */

@@ -1,0 +1,635 @@
+-- pre
+-- All tables of the first release. The functions are in routines/.
+-- No foreign key points to leasehold.jobs, because each check would lock the job's row and write to it. The three tables
+-- that every job writes have no check constraints, because Postgres parses these again in each statement. Only our routines
+-- write to them.
+
+create schema if not exists leasehold;
+
+-- The newest migration, and the oldest version of the code that still works with the schema. A migration raises
+-- `oldest_code` only when older code cannot run any more.
+create table leasehold.schema_version (
+  only_row boolean primary key default true constraint schema_version_has_one_row check (only_row),
+  version int not null,
+  oldest_code int not null
+);
+insert into leasehold.schema_version (version, oldest_code) values (1, 1);
+
+-- Triggers need their functions now. The files in routines/ give them their bodies.
+create function leasehold.check_queue_limit() returns trigger language plpgsql as $$ begin return null; end $$;
+create function leasehold.refuse_change() returns trigger language plpgsql as $$ begin return null; end $$;
+
+create table leasehold.queues (
+  name text collate "C" primary key
+    constraint queue_name_rule check (
+      char_length(name) between 1 and 128
+      and name !~ '[[:cntrl:]]'
+      and name !~ '^\s|\s$'
+      and name not in ('.', '..')
+    ),
+  lease_seconds int not null default 30
+    constraint lease_seconds_range check (lease_seconds between 1 and 3600),
+  max_run_seconds int not null default 900
+    constraint max_run_seconds_range check (max_run_seconds between 1 and 86400),
+  -- With 15 attempts, a job survives an outage of an hour. The pauses between them are random (leasehold.retry_delay), and
+  -- last four hours in all on average. In such an outage, one job in 100,000 uses up its attempts. With 10, it would be one in 8.
+  max_attempts int not null default 15
+    constraint max_attempts_range check (max_attempts between 1 and 100),
+  backoff_base_ms bigint not null default 30000
+    constraint backoff_base_ms_range check (backoff_base_ms between 0 and 2592000000),
+  backoff_cap_ms bigint not null default 3600000
+    constraint backoff_cap_ms_range check (backoff_cap_ms between 0 and 2592000000),
+  created_at timestamptz not null default clock_timestamp(),
+  weight int not null default 1
+    constraint weight_range check (weight between 1 and 100),
+  paused_at timestamptz,
+  paused_by text,
+  pause_reason text,
+  -- How many jobs of the queue may run at the same time; null: no limit.
+  concurrency_limit int
+    constraint concurrency_limit_range check (concurrency_limit between 1 and 10000),
+  -- How many jobs may start within any rate_interval_ms; null: no limit.
+  rate_limit int
+    constraint rate_limit_range check (rate_limit between 1 and 10000),
+  rate_interval_ms bigint not null default 60000
+    constraint rate_interval_ms_range check (rate_interval_ms between 100 and 86400000),
+  -- How many jobs of one ordering key may be in progress at the same time; 1 means strict order.
+  key_concurrency int not null default 1
+    constraint key_concurrency_range check (key_concurrency between 1 and 100),
+  key_rate_limit int
+    constraint key_rate_limit_range check (key_rate_limit between 1 and 10000),
+  key_rate_interval_ms bigint not null default 60000
+    constraint key_rate_interval_ms_range check (key_rate_interval_ms between 100 and 86400000),
+  -- Whether a dead job blocks the later jobs of its ordering key until a person settles it.
+  on_dead text not null default 'block'
+    constraint on_dead_is_known check (on_dead in ('block', 'continue')),
+  -- How many attempts a job has for failures of the class unknown; null: max_attempts.
+  max_unknown_attempts int
+    constraint max_unknown_attempts_range check (max_unknown_attempts between 1 and 100),
+  -- No retry starts later than this after the job was first due.
+  retry_budget_seconds int not null default 604800
+    constraint retry_budget_seconds_range check (retry_budget_seconds between 1 and 31622400),
+  delivery text not null default 'handler'
+    constraint delivery_is_known check (delivery in ('handler', 'push', 'pull')),
+  target_url text
+    constraint target_url_length check (char_length(target_url) between 1 and 2000),
+  -- Failed pushes in a row. After several of them, claims of the queue wait until push_resume_at: see
+  -- leasehold.record_push.
+  push_failures int not null default 0,
+  push_resume_at timestamptz,
+  retention_days int not null default 30
+    constraint retention_days_range check (retention_days between 1 and 3650),
+  -- Whether a job without attempts left is dead or needs a person.
+  on_exhausted text not null default 'dead'
+    constraint on_exhausted_is_known check (on_exhausted in ('dead', 'escalate')),
+  -- With on_exhausted = escalate: after this many failed attempts, of any class, the job needs a person.
+  escalate_after int not null default 3
+    constraint escalate_after_range check (escalate_after between 1 and 100),
+  max_snoozes int not null default 1000
+    constraint max_snoozes_range check (max_snoozes between 1 and 100000),
+  -- The settings that the code of an app said last.
+  declared jsonb,
+  -- Set when a change of settings lets ordering keys start more jobs. leasehold.free_keys continues after this key.
+  free_keys_after text collate "C",
+  -- A transaction had locked one of the keys, so leasehold.free_keys must go through all keys again.
+  free_keys_again boolean not null default false,
+  -- Whether claims read leasehold.claim_floors. A wrong value makes them slower, never wrong.
+  has_floors boolean not null default false,
+  constraint push_needs_a_target check (delivery <> 'push' or target_url is not null)
+);
+create index queues_to_free on leasehold.queues (name) where free_keys_after is not null;
+
+-- Limits that apply to every API token. Only the owner of the database can change them: update
+-- leasehold.deployment_limits set max_queues = 5000.
+create table leasehold.deployment_limits (
+  only_row boolean primary key default true constraint deployment_limits_has_one_row check (only_row),
+  -- Adding a job can create a queue, and GET /metrics shows at most 1,000 queues.
+  max_queues int not null default 1000
+    constraint max_queues_range check (max_queues between 1 and 100000),
+  max_retention_days int not null default 365
+    constraint max_retention_days_range check (max_retention_days between 1 and 3650)
+);
+insert into leasehold.deployment_limits default values;
+
+create trigger queues_are_limited
+  after insert on leasehold.queues referencing new table as created
+  for each statement execute function leasehold.check_queue_limit();
+
+-- Written once, never changed. leasehold.new_job_problem has the rules for the values.
+create table leasehold.jobs (
+  id uuid primary key,
+  -- When the job was first due. A repeated enqueue returns this time again.
+  due_at timestamptz not null,
+  created_at timestamptz not null,
+  schema_version int not null default 1,
+  max_attempts int not null,
+  home_lane smallint not null,
+  queue text collate "C" not null,
+  type text collate "C" not null,
+  payload jsonb not null,
+  headers jsonb not null default '{}',
+  created_by text not null,
+  ordering_key text collate "C",
+  dedup_key text collate "C",
+  -- The job's place in its ordering key. The job keeps it through every retry.
+  key_seq bigint,
+  tags text[],
+  -- For this job only; null: the queue's setting applies.
+  max_unknown_attempts int,
+  retry_budget_seconds int,
+  escalate_after int
+);
+-- One value per batch. Each job adds its place in the batch.
+create sequence leasehold.ordering_key_seq as bigint increment 1000;
+
+-- Tags have their own table, so that jobs without tags cost nothing extra.
+create table leasehold.job_tags (
+  tag text collate "C" not null,
+  job_id uuid not null,
+  primary key (tag, job_id)
+);
+
+-- One row per job, until it has ended for good. The lane says what the job waits for:
+--   0       its worker. due_at is the end of the lease, so an expired lease is simply due
+--   1 to 4  a claim, by priority: urgent, high, normal, low. due_at is when the job may start
+--   7       a person, who takes it with a lease (escalated). due_at is since when
+--   8       a person, who retries or discards it (dead). due_at is since when
+--   9       an earlier job of its ordering key. due_at keeps the requested time
+-- Each write that moves a row into lanes 0 to 4 gets its transaction id first, then reads the clock, and sets due_at to that
+-- time or later. Claim floors rely on this.
+-- The columns that a claim changes stand together, because Postgres logs only the changed middle of a row.
+create table leasehold.job_state (
+  job_id uuid primary key,
+  retry_until timestamptz,
+  step bigint not null default 0,
+  -- How much room the job takes in the answer of a claim (leasehold.answer_bytes).
+  answer_bytes int not null default 0,
+  max_attempts int not null,
+  redrives int not null default 0,
+  unknown_failures smallint not null default 0,
+  home_lane smallint not null,
+  due_at timestamptz not null,
+  fencing_token bigint not null default 0,
+  started_at timestamptz,
+  run_deadline_at timestamptz,
+  claim_id uuid,
+  attempt int not null default 0,
+  lease_seconds int,
+  lane smallint not null,
+  lease_expiries smallint not null default 0,
+  owner text,
+  queue text collate "C" not null,
+  -- For a plain job, all further columns are null.
+  progress text,
+  ordering_key text collate "C",
+  key_seq bigint,
+  dedup_key text collate "C",
+  -- The running job that this one has replaced, and waits for. See leasehold.assign_dedup_keys.
+  after_job_id uuid,
+  max_unknown_attempts int,
+  snoozes int,
+  cancel_requested_at timestamptz,
+  cancel_requested_by text,
+  cancel_reason text,
+  -- The note of a person. The next worker gets it with the claim.
+  note text,
+  -- Only in lanes 7 and 8: why the job is there (always set), its last error, and who looks after it.
+  stop_reason text,
+  error jsonb,
+  assignee text
+) with (
+  fillfactor = 60,
+  vacuum_truncate = off,
+  vacuum_index_cleanup = on,
+  autovacuum_vacuum_scale_factor = 0,
+  autovacuum_vacuum_threshold = 1000,
+  autovacuum_vacuum_cost_delay = 0,
+  autovacuum_analyze_scale_factor = 0,
+  autovacuum_analyze_threshold = 5000
+);
+
+-- For claims. A job can be claimed when queue = q and lane = l and due_at <= now.
+create index job_state_claim on leasehold.job_state (queue, lane, due_at);
+
+-- A repeated claim finds the lease of its first call by the claim id, however many jobs wait.
+create index job_state_claim_id on leasehold.job_state (claim_id) where claim_id is not null;
+
+-- Finds the open jobs of an ordering key, and the next one, without reading the others.
+create index job_state_ordering_key on leasehold.job_state (queue, ordering_key, lane, key_seq)
+  where ordering_key is not null;
+-- At most one live job per dedup key.
+create unique index job_state_dedup_key on leasehold.job_state (queue, dedup_key)
+  where dedup_key is not null;
+
+-- For lists of dead and escalated jobs of all queues.
+create index job_state_stopped on leasehold.job_state (job_id) where stop_reason is not null;
+create index job_state_stopped_by_age on leasehold.job_state (lane, due_at, job_id) where stop_reason is not null;
+
+-- Lanes 7 and 8, with the names that the columns have there. These jobs have given up their dedup key. They keep their
+-- ordering key only if they block it.
+create view leasehold.dead_letters as
+  select
+    job_id, queue, lane, case lane when 7 then 'escalated' else 'dead' end as state, stop_reason as reason, error, attempt,
+    fencing_token, due_at as dead_at, assignee as owner, note, home_lane, redrives, ordering_key as blocks_key, claim_id,
+    owner as held_by, started_at as held_since, run_deadline_at as held_until
+  from leasehold.job_state
+  where stop_reason is not null;
+
+-- The history, append-only: one row per transition, written in the transaction of the transition.
+create sequence leasehold.job_event_id as bigint;
+create table leasehold.job_events (
+  id bigint not null default nextval('leasehold.job_event_id'),
+  job_id uuid not null,
+  xact_id xid8 not null default pg_current_xact_id(),
+  at timestamptz not null default clock_timestamp(),
+  -- A claim: when the job became due. The end of an attempt: when the attempt began.
+  since timestamptz,
+  -- A claim: when the lease ends. The end of an attempt: when the job is due again.
+  due_at timestamptz,
+  fencing_token bigint,
+  attempt int,
+  type text not null,
+  actor text not null,
+  -- Only if the row ends an attempt: the state of the job afterwards.
+  next_state text,
+  -- Readers of the event log get the details (leasehold.event_details), but never the error or the result.
+  details jsonb,
+  error jsonb,
+  result jsonb,
+  result_problem text,
+  primary key (job_id, id)
+);
+-- Readers page by (xact_id, id) below the oldest running transaction, so that a late commit is never skipped.
+create index job_events_feed on leasehold.job_events (xact_id, id);
+create trigger job_events_append_only
+  before update or truncate on leasehold.job_events
+  for each statement execute function leasehold.refuse_change();
+create trigger job_events_stay_with_their_job
+  after delete on leasehold.job_events referencing old table as deleted
+  for each statement execute function leasehold.refuse_change();
+
+-- The rows of the history that end an attempt. The fencing token is unique per job. The attempt number is not, because a
+-- retried dead job starts at 1 again.
+create view leasehold.attempts as
+  select
+    job_id, id as event_id, fencing_token, attempt, coalesce(details ->> 'owner', actor) as owner, since as started_at,
+    at as ended_at, case type when 'completed' then 'succeeded' when 'redriven' then 'sent_back' else type end as outcome,
+    next_state, due_at as retry_at, error ->> 'code' as error_code, error,
+    case when type = 'lease_expired' and error is not null then 'transient' else details ->> 'class' end as failure_class
+  from leasehold.job_events
+  where next_state is not null;
+
+-- The rows of the history that end a job for good. A person who takes a job and discards it has not tried it.
+create view leasehold.finished_jobs as
+  select
+    job_id, id as event_id, coalesce(next_state, 'cancelled') as state,
+    attempt - (type = 'discarded' and next_state is not null)::int as attempt, fencing_token, at as finished_at,
+    actor as finished_by, result, result_problem,
+    (details ->> 'reason') || coalesce(' by ' || (details ->> 'by'), '') as reason
+  from leasehold.job_events
+  where next_state = 'succeeded' or type in ('cancelled', 'discarded');
+
+-- The event log of queues, append-only like that of jobs.
+create table leasehold.queue_events (
+  id bigint generated always as identity primary key,
+  queue text collate "C" not null,
+  xact_id xid8 not null default pg_current_xact_id(),
+  at timestamptz not null default clock_timestamp(),
+  type text not null
+    constraint queue_event_type_is_known check (type in ('configured', 'paused', 'resumed', 'push_rested', 'deleted')),
+  actor text not null,
+  details jsonb
+);
+create index queue_events_by_queue on leasehold.queue_events (queue, id);
+create index queue_events_feed on leasehold.queue_events (xact_id, id);
+create trigger queue_events_append_only
+  before update or delete or truncate on leasehold.queue_events
+  for each statement execute function leasehold.refuse_change();
+
+-- One row per start of a job in a queue or ordering key with a rate limit. Claims count these rows. With a counter in a
+-- single row, all claims would wait for each other.
+create table leasehold.rate_starts (
+  queue text collate "C" not null,
+  key text collate "C",
+  at timestamptz not null
+);
+create index rate_starts_newest on leasehold.rate_starts (queue, key, at);
+
+-- Effects: what handlers do outside the database. The row is written before the effect, and the result after it. If an
+-- earlier attempt left a row without a result, it is uncertain whether the effect happened.
+create table leasehold.effects (
+  job_id uuid not null,
+  key text collate "C" not null
+    constraint effect_key_rule check (char_length(key) between 1 and 200 and key !~ '[[:cntrl:]]'),
+  state text not null constraint effect_state_is_known check (state in ('started', 'done', 'not_done')),
+  fencing_token bigint not null,
+  started_at timestamptz not null,
+  settled_at timestamptz,
+  settled_by text,
+  result jsonb constraint effect_result_size check (pg_column_size(result) <= 65536),
+  primary key (job_id, key)
+);
+
+-- The stored answer per Idempotency-Key. A repeated request gets this answer and does not run again.
+create table leasehold.idempotency_keys (
+  actor text not null,
+  key text collate "C" not null
+    constraint idempotency_key_rule check (char_length(key) between 1 and 255),
+  fingerprint text not null,
+  seed uuid not null,
+  created_at timestamptz not null default clock_timestamp(),
+  claimed_until timestamptz,
+  status int,
+  headers jsonb,
+  body text,
+  primary key (actor, key)
+);
+create index idempotency_keys_by_age on leasehold.idempotency_keys (created_at);
+
+create table leasehold.schedules (
+  name text collate "C" primary key
+    constraint schedule_name_rule check (char_length(name) between 1 and 128 and name !~ '[[:cntrl:]]'),
+  cron text not null,
+  zone text not null,
+  queue text collate "C" not null,
+  type text collate "C" not null,
+  payload jsonb not null,
+  priority text not null default 'normal',
+  max_attempts int,
+  -- Which slots to run that were missed because no scheduled pass ran: none, the latest, or all up to missed_limit.
+  missed text not null default 'latest' constraint missed_is_known check (missed in ('skip', 'latest', 'all')),
+  missed_limit int not null default 10 constraint missed_limit_range check (missed_limit between 1 and 100),
+  -- Whether a slot creates a job while the job of the previous slot is unfinished.
+  overlap text not null default 'allow' constraint overlap_is_known check (overlap in ('allow', 'skip')),
+  paused_at timestamptz,
+  -- Slots up to this time are decided: each has created its job or was left out.
+  decided_until timestamptz not null,
+  next_slot_at timestamptz,
+  last_job_id uuid,
+  created_at timestamptz not null default clock_timestamp(),
+  created_by text not null,
+  updated_at timestamptz not null default clock_timestamp(),
+  -- Options for the schedule's jobs, as leasehold.enqueue_batch takes them. priority and max_attempts have their own
+  -- columns.
+  options jsonb not null default '{}',
+  -- Pauses since slots were last decided. Slots within a pause create no jobs.
+  pauses tstzmultirange not null default '{}',
+  -- What the code of an app said last (leasehold.apply_declarations); null: a person has made the schedule.
+  declared jsonb,
+  -- The apps whose code contains it.
+  declared_by text[] not null default '{}'
+);
+create index schedules_next on leasehold.schedules (next_slot_at) where paused_at is null;
+
+-- At most one job per slot. The rows stay when a schedule is deleted, so that a new schedule of the same name does not
+-- repeat a slot.
+create table leasehold.schedule_slots (
+  schedule text collate "C" not null,
+  slot_at timestamptz not null,
+  job_id uuid not null,
+  primary key (schedule, slot_at)
+);
+
+-- When each periodic pass, such as retention, last took its turn: one row per pass. See leasehold.take_turn.
+create table leasehold.turns (
+  name text collate "C" primary key
+    constraint turn_name_rule check (char_length(name) between 1 and 128),
+  taken_at timestamptz not null
+);
+
+-- Claim floors: lower bounds on due_at, per queue and lane. No live job lies below them.
+-- While an old snapshot is open, for example of a long query, vacuum cannot remove dead entries from the start of the
+-- claim index. Without floors, each claim would read all of these entries. A claim that has read many of them adds a
+-- row here, and the newest row of a queue counts. A healthy database never gets a row.
+-- leasehold.refresh_claim_floors explains the rule and why it is safe.
+create table leasehold.claim_floors (
+  id bigint generated always as identity,
+  queue text collate "C" not null,
+  -- The start of the transaction that wrote the row.
+  at timestamptz not null,
+  -- For lanes 0 to 4, in this order; null: floors are no longer needed.
+  floors timestamptz[]
+    constraint floors_of_five_lanes check (cardinality(floors) = 5),
+  -- The id of that transaction. Every transaction with this id or a higher one began to write after `at`.
+  next_xid xid8 not null,
+  -- Transactions that began to write before the previous row, and were still running. They may commit a job below the
+  -- floors.
+  suspects xid8[] not null default '{}',
+  -- The last read without floors, and how many index entries it walked.
+  full_at timestamptz,
+  full_entries bigint not null default 0,
+  primary key (queue, id)
+) with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000);
+create index claim_floors_by_age on leasehold.claim_floors (at);
+
+-- Reports and heartbeats that arrived after their lease had expired. They changed nothing, so the event log has no rows
+-- for them.
+-- At most one row per lease and kind, and only for leases that existed.
+create table leasehold.lost_reports (
+  job_id uuid not null,
+  fencing_token bigint not null,
+  kind text not null
+    constraint lost_report_kind_is_known check (kind in ('heartbeat', 'complete', 'fail', 'snooze', 'release', 'escalate')),
+  queue text collate "C" not null,
+  at timestamptz not null,
+  primary key (job_id, fencing_token, kind)
+);
+create index lost_reports_by_age on leasehold.lost_reports (at);
+
+-- Rows that could not be processed. They are set aside, so that one bad row never stops the others: see
+-- leasehold.set_aside.
+create table leasehold.set_aside (
+  kind text not null
+    constraint set_aside_kind_is_known check (kind in ('job', 'schedule')),
+  -- The id of the job, or the name of the schedule.
+  id text collate "C" not null,
+  queue text collate "C",
+  since timestamptz not null,
+  retry_at timestamptz not null,
+  failures int not null,
+  sqlstate text not null,
+  message text not null,
+  primary key (kind, id)
+);
+
+-- The transactional outbox and the inbox. Producers append events in the transaction of their own rows. A relay
+-- publishes each event at least once, in order per aggregate. Consumers record which events they have applied.
+
+-- Events are never edited. Only retention changes a row: it removes the payload first, and the whole row later.
+create table leasehold.outbox_events (
+  id uuid primary key,
+  -- Assigned while the aggregate is locked, so positions within an aggregate follow its versions. The order between
+  -- aggregates is arbitrary.
+  position bigint not null,
+  aggregate_type text collate "C" not null
+    constraint aggregate_type_rule check (char_length(aggregate_type) between 1 and 128 and aggregate_type !~ '[[:cntrl:]]'),
+  aggregate_id text collate "C" not null
+    constraint aggregate_id_rule check (char_length(aggregate_id) between 1 and 200 and aggregate_id !~ '[[:cntrl:]]'),
+  version bigint not null constraint event_version_range check (version between 1 and 9007199254740991),
+  type text collate "C" not null
+    constraint outbox_event_type_rule check (char_length(type) between 1 and 128 and type !~ '[[:cntrl:]]'),
+  schema_version int not null constraint event_schema_version_range check (schema_version between 1 and 1000000),
+  -- null: the event has no body, or retention has removed the payload; then payload_dropped_at is set.
+  payload jsonb constraint event_payload_size check (pg_column_size(payload) <= 2097152),
+  headers jsonb not null
+    constraint event_headers_are_a_small_object check (
+      jsonb_typeof(headers) = 'object' and pg_column_size(headers) <= 8192
+    ),
+  occurred_at timestamptz not null,
+  created_at timestamptz not null,
+  created_by text not null constraint event_created_by_length check (char_length(created_by) between 1 and 200),
+  xact_id xid8 not null default pg_current_xact_id(),
+  payload_dropped_at timestamptz,
+  constraint one_event_a_version unique (aggregate_type, aggregate_id, version)
+) with (fillfactor = 95);
+-- Readers page by (xact_id, position) below the oldest running transaction, so that a late commit is never skipped.
+create index outbox_events_feed on leasehold.outbox_events (xact_id, position);
+create sequence leasehold.outbox_position as bigint;
+
+-- The newest version of each aggregate. A producer locks the row until its commit.
+create table leasehold.aggregates (
+  aggregate_type text collate "C" not null,
+  aggregate_id text collate "C" not null,
+  version bigint not null,
+  primary key (aggregate_type, aggregate_id)
+) with (fillfactor = 80);
+
+-- Unpublished events. The producer inserts one small row per event, and the relay deletes it after publishing.
+-- Lane 1: can be published. Lane 9: could not be published yet, or waits behind such an event of its aggregate.
+create table leasehold.outbox_pending (
+  shard smallint not null,
+  lane smallint not null default 1 constraint outbox_lane_is_known check (lane in (1, 9)),
+  position bigint not null,
+  event_id uuid not null,
+  aggregate_type text collate "C" not null,
+  aggregate_id text collate "C" not null,
+  due_since timestamptz not null,
+  primary key (shard, lane, position)
+) with (
+  fillfactor = 90, vacuum_truncate = off, vacuum_index_cleanup = on, autovacuum_vacuum_scale_factor = 0,
+  autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0
+);
+-- For held events only. So the planner has a single index to choose from for lane 1, and producers maintain only that
+-- one.
+create index outbox_pending_held on leasehold.outbox_pending (aggregate_type, aggregate_id, position) where lane = 9;
+
+-- One relay at a time leases a shard, and publishes its events in the order of their positions. An aggregate always
+-- belongs to the same shard.
+-- The floor columns follow the rule of leasehold.refresh_claim_floors, with positions instead of times.
+create table leasehold.outbox_shards (
+  shard smallint primary key,
+  leased_until timestamptz not null default '-infinity',
+  fencing_token bigint not null default 0,
+  owner text,
+  claim_id uuid,
+  claimed_at timestamptz,
+  -- For metrics: the newest batch that published at least one event.
+  batch_at timestamptz,
+  batch_ms int,
+  batch_events int,
+  floor bigint not null default 0,
+  floor_base bigint not null default 0,
+  next_xid xid8 not null default '0',
+  suspects xid8[] not null default '{}',
+  full_at timestamptz not null default '-infinity'
+) with (fillfactor = 20);
+insert into leasehold.outbox_shards (shard) select generate_series(0, 15);
+
+-- One row per aggregate whose next event could not be published. The relay tries that event again at due_at, or the
+-- event is quarantined until a person decides.
+-- Events up to released_position can be published again.
+create table leasehold.outbox_holds (
+  aggregate_type text collate "C" not null,
+  aggregate_id text collate "C" not null,
+  shard smallint not null,
+  event_id uuid not null,
+  position bigint not null,
+  attempt int not null,
+  last_error jsonb,
+  first_failed_at timestamptz not null,
+  due_at timestamptz,
+  quarantined_at timestamptz,
+  released_position bigint not null default 0,
+  primary key (aggregate_type, aggregate_id),
+  constraint a_hold_waits_for_one_thing check (quarantined_at is null or due_at is null)
+);
+create index outbox_holds_of_shard on leasehold.outbox_holds (shard, position);
+create index outbox_holds_due on leasehold.outbox_holds (shard, due_at) where due_at is not null;
+create index outbox_holds_ended on leasehold.outbox_holds (shard, position) where due_at is null and quarantined_at is null;
+create index outbox_holds_quarantined on leasehold.outbox_holds (quarantined_at, event_id) where quarantined_at is not null;
+
+-- One row per finished event: published, or skipped by a person.
+create table leasehold.outbox_published (
+  event_id uuid primary key,
+  outcome text not null constraint publish_outcome_is_known check (outcome in ('published', 'skipped')),
+  at timestamptz not null,
+  attempts int not null,
+  by text not null,
+  fencing_token bigint
+);
+create index outbox_published_by_time on leasehold.outbox_published (at, event_id);
+create index outbox_skipped on leasehold.outbox_published (at, event_id) where outcome = 'skipped';
+
+-- Progress of retention: the payloads of events that were finished before this time are removed.
+create table leasehold.outbox_retention (
+  only_row boolean primary key default true check (only_row),
+  payloads_until timestamptz not null default '-infinity',
+  payloads_until_id uuid not null default '00000000-0000-0000-0000-000000000000'
+);
+insert into leasehold.outbox_retention default values;
+
+-- Failures of events, and what people decided about them. Append-only; retention may delete rows that are older than a
+-- day.
+create table leasehold.outbox_log (
+  id bigint generated always as identity primary key,
+  event_id uuid not null,
+  at timestamptz not null default clock_timestamp(),
+  type text not null
+    constraint outbox_log_type_is_known check (type in ('failed', 'quarantined', 'replayed', 'skipped')),
+  actor text not null,
+  details jsonb
+);
+create index outbox_log_of_event on leasehold.outbox_log (event_id, id);
+create index outbox_log_by_time on leasehold.outbox_log (at);
+create trigger outbox_log_append_only
+  before update or truncate on leasehold.outbox_log
+  for each statement execute function leasehold.refuse_change();
+create trigger outbox_log_keeps_a_day
+  before delete on leasehold.outbox_log
+  for each row when (old.at > now() - interval '1 day') execute function leasehold.refuse_change();
+
+-- For consumers: which events they applied, and the newest applied version per aggregate.
+-- Event ids and aggregate names are unique only per sender. The empty sender stands for this database's own outbox, or
+-- for the only sender of a consumer.
+create table leasehold.inbox_events (
+  consumer text collate "C" not null
+    constraint consumer_rule check (char_length(consumer) between 1 and 128 and consumer !~ '[[:cntrl:]]'),
+  sender text collate "C" not null
+    constraint sender_rule check (char_length(sender) <= 200 and sender !~ '[[:cntrl:]]'),
+  event_id text collate "C" not null
+    constraint inbox_event_id_rule check (char_length(event_id) between 1 and 200 and event_id !~ '[[:cntrl:]]'),
+  at timestamptz not null,
+  duplicates int not null default 0,
+  primary key (consumer, sender, event_id)
+);
+create index inbox_events_by_time on leasehold.inbox_events (at);
+create table leasehold.inbox_versions (
+  consumer text collate "C" not null,
+  sender text collate "C" not null,
+  aggregate_type text collate "C" not null,
+  aggregate_id text collate "C" not null,
+  version bigint not null,
+  primary key (consumer, sender, aggregate_type, aggregate_id)
+) with (fillfactor = 80);
+-- For the policy strict: events that arrived too early, while an earlier version of their aggregate is missing.
+create table leasehold.inbox_parked (
+  consumer text collate "C" not null,
+  sender text collate "C" not null,
+  aggregate_type text collate "C" not null,
+  aggregate_id text collate "C" not null,
+  version bigint not null,
+  event_id text collate "C" not null,
+  event jsonb not null constraint parked_event_size check (pg_column_size(event) <= 4194304),
+  parked_at timestamptz not null,
+  primary key (consumer, sender, aggregate_type, aggregate_id, version)
+);

@@ -1,0 +1,52 @@
+-- leasehold.choose_lane: the lane whose due jobs go first, or null. Its jobs from "since" to "until" go before those of all
+-- other lanes. Internal: lock_by_turn calls it.
+-- Each priority class is worth five minutes of waiting, so old work overtakes fresh urgent work.
+--
+--   p_from           where to start in lanes 0 to 4
+--   p_expired_first  whether expired leases go before all other jobs, or after them
+create or replace function leasehold.choose_lane(
+  p_queue text,
+  p_now timestamptz,
+  p_from timestamptz[],
+  p_expired_first boolean,
+  out lane smallint,
+  out since timestamptz,
+  out until timestamptz
+)
+language plpgsql
+as $$
+declare
+  v_ageing constant interval := interval '5 minutes';
+  v_best timestamptz := 'infinity';
+  v_second timestamptz := 'infinity';
+  v_turn timestamptz;
+  v_heads constant timestamptz[] := array[
+    (select s.due_at from leasehold.job_state s
+      where s.queue = p_queue and s.lane = 0 and s.due_at >= p_from[1] and s.due_at <= p_now order by s.due_at limit 1),
+    (select s.due_at from leasehold.job_state s
+      where s.queue = p_queue and s.lane = 1 and s.due_at >= p_from[2] and s.due_at <= p_now order by s.due_at limit 1),
+    (select s.due_at from leasehold.job_state s
+      where s.queue = p_queue and s.lane = 2 and s.due_at >= p_from[3] and s.due_at <= p_now order by s.due_at limit 1),
+    (select s.due_at from leasehold.job_state s
+      where s.queue = p_queue and s.lane = 3 and s.due_at >= p_from[4] and s.due_at <= p_now order by s.due_at limit 1),
+    (select s.due_at from leasehold.job_state s
+      where s.queue = p_queue and s.lane = 4 and s.due_at >= p_from[5] and s.due_at <= p_now order by s.due_at limit 1)
+  ];
+begin
+  for i in 1 .. 4 loop
+    v_turn := v_heads[i + 1] - (4 - i) * v_ageing;
+    if v_turn < v_best then
+      v_second := v_best;
+      v_best := v_turn;
+      lane := i;
+    elsif v_turn < v_second then
+      v_second := v_turn;
+    end if;
+  end loop;
+  until := least(p_now, v_second + (4 - lane) * v_ageing);
+  if v_heads[1] is not null and (p_expired_first or lane is null) then
+    lane := 0;
+  end if;
+  since := v_heads[lane + 1];
+end
+$$;

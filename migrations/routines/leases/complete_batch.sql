@@ -1,0 +1,74 @@
+-- leasehold.complete_batch: ends up to 100 jobs of one worker as succeeded, in one commit.
+--
+--   p_owner    the worker
+--   p_reports  a JSON array of {"job_id", "fencing_token", "result", "result_problem"}. The last two are optional
+--
+-- Returns one row per report, in the given order, with outcome and keyed_queue as in leasehold.complete. A lost lease does
+-- not affect the other jobs. A repeat returns the same outcomes. Raises LH001.
+-- Example: select * from leasehold.complete_batch('worker-7', '[{"job_id": "…", "fencing_token": 3, "result": true}]');
+create or replace function leasehold.complete_batch(p_owner text, p_reports jsonb)
+returns table (job_id uuid, outcome text, keyed_queue text)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+set enable_hashjoin = off
+set enable_mergejoin = off
+as $$
+#variable_conflict use_column
+declare
+  v_ids uuid[];
+  v_tokens bigint[];
+  v_ended int[];
+begin
+  if jsonb_typeof(p_reports) is distinct from 'array' or jsonb_array_length(p_reports) not between 1 and 100 then
+    raise exception using errcode = 'LH001', message = 'reports: give an array of 1 to 100 reports';
+  end if;
+  select array_agg(i.job_id), array_agg(i.fencing_token) into v_ids, v_tokens
+  from jsonb_to_recordset(p_reports) i (job_id uuid, fencing_token bigint);
+  if coalesce(array_position(v_ids, null), array_position(v_tokens, null)) is not null then
+    raise exception using errcode = 'LH001', message = 'reports: give job_id and fencing_token in each report';
+  end if;
+
+  -- All plain jobs at once, with the conditions of leasehold.complete. The primary key locks them in the order of their ids.
+  -- Jobs with a dedup key must wait for the lock of that key, because a producer may lock several of them in another order.
+  with ended as (
+    delete from leasehold.job_state s
+    where s.job_id = any (v_ids)
+      and s.fencing_token = v_tokens[array_position(v_ids, s.job_id)]
+      and s.owner = p_owner
+      and s.lease_seconds is not null
+      and s.due_at > clock_timestamp()
+      and s.ordering_key is null
+      and s.dedup_key is null
+      and s.cancel_requested_by is null
+      and leasehold.is_too_large(p_reports[array_position(v_ids, s.job_id) - 1]['result']) is not true
+    returning s.job_id, s.started_at, s.fencing_token, s.attempt, array_position(v_ids, s.job_id) as place
+  ),
+  logged as (
+    insert into leasehold.job_events (job_id, since, fencing_token, attempt, type, actor, next_state, result, result_problem)
+    select e.job_id, e.started_at, e.fencing_token, e.attempt, 'completed', p_owner, 'succeeded',
+      p_reports[e.place - 1]['result'], left(p_reports[e.place - 1] ->> 'result_problem', 200)
+    from ended e
+  )
+  select array_agg(e.place) into v_ended from ended e;
+  if cardinality(v_ended) = cardinality(v_ids) then
+    return query select unnest(v_ids), 'succeeded', null::text;
+    return;
+  end if;
+
+  perform leasehold.lock_keys_of(v_ids);
+  for i in 1 .. cardinality(v_ids) loop
+    if i = any (v_ended) then
+      return query select v_ids[i], 'succeeded', null::text;
+    else
+      return query
+      select v_ids[i], c.outcome, c.keyed_queue
+      from leasehold.complete(v_ids[i], p_owner, v_tokens[i], p_reports[i - 1]['result'], p_reports[i - 1] ->> 'result_problem') c;
+    end if;
+  end loop;
+end
+$$;

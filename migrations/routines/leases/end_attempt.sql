@@ -1,0 +1,26 @@
+-- leasehold.end_attempt: writes the row of the history that ends a worker's attempt, unless the job has succeeded.
+-- The caller has locked the job's row, and moves the job afterwards. Internal.
+--
+--   p_type        failed, lease_expired, snoozed, released, escalated, or completed for a cancelled job
+--   p_next_state  the state of the job afterwards
+--   p_retry_at    when the job is due again, or null
+--   p_details     for readers of the event log. If p_actor is not the worker, "owner" must name the worker
+create or replace function leasehold.end_attempt(
+  r leasehold.job_state,
+  p_now timestamptz,
+  p_actor text,
+  p_type text,
+  p_next_state text,
+  p_retry_at timestamptz,
+  p_error jsonb,
+  p_details jsonb
+)
+returns void
+language plpgsql
+as $$
+begin
+  insert into leasehold.job_events (job_id, at, since, due_at, fencing_token, attempt, type, actor, next_state, details, error)
+  values (r.job_id, p_now, r.started_at, p_retry_at, r.fencing_token, r.attempt, p_type, p_actor, p_next_state, p_details,
+    p_error);
+end
+$$;
