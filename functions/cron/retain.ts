@@ -13,7 +13,7 @@ import type { AppDeps } from '../deps.ts';
 export interface RetentionReport {
   /** False when another tick has already done this hour's pass. */
   readonly ran: boolean;
-  /** Number of removed rows and partitions. */
+  /** Number of removed jobs and other rows. */
   readonly removed: number;
   /** False when the pass reached its limit. The next pass continues. */
   readonly finished: boolean;

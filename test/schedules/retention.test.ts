@@ -4,6 +4,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import { retainHourly } from '../../functions/cron/retain.ts';
 import { MAX_RETENTION_CALLS, MAX_RETENTION_ROWS } from '../../shared/limits.ts';
 import { retain } from '../../shared/queue/upkeep/retain.ts';
+import { eventTypes } from '../sql/support/lease-core.ts';
 import { addOldJob, type OldJobOptions } from './support/old-job.ts';
 import { createTickWorld } from './support/tick-world.ts';
 import type { TickWorld } from './support/tick-world.ts';
@@ -16,12 +17,9 @@ afterAll(() => world.close());
 beforeEach(async () => {
   await world.reset();
   await world.database.pool.query(
-    `delete from leasehold.dead_letters; delete from leasehold.finished_jobs; delete from leasehold.attempts;
-     delete from leasehold.idempotency_keys; delete from leasehold.queues`,
+    `delete from leasehold.idempotency_keys; delete from leasehold.queues`,
   );
 });
-
-const WEEK_DAYS = 7;
 
 const oldJob = (
   state: 'live' | 'dead' | 'finished',
@@ -29,52 +27,12 @@ const oldJob = (
   options?: OldJobOptions,
 ): Promise<string> => addOldJob(world.database.pool, state, days, options);
 
-/** Creates a weekly partition in the past, as `ensure_partitions` would have created it then. */
-async function partitionOf(days: number): Promise<string[]> {
-  const { rows } = await world.database.pool.query<{ week: string }>(
-    `select to_char(date_trunc('week', now() - make_interval(days => $1), 'UTC') at time zone 'UTC', 'YYYYMMDD') as week`,
-    [days],
-  );
-  const names = ['attempts', 'finished_jobs', 'job_events'].map(
-    (table) => `${table}_${rows[0]?.week}`,
-  );
-  for (const name of names) {
-    await world.database.pool.query(
-      `create table if not exists leasehold.${name} partition of leasehold.${name.replace(/_\d+$/, '')}
-       for values from (${floorOf(name, 0)}) to (${floorOf(name, WEEK_DAYS)})`.replaceAll(
-        '\n',
-        ' ',
-      ),
-    );
-  }
-  return names;
-
-  function floorOf(name: string, plusDays: number): string {
-    const week = name.slice(-8);
-    const at = Date.UTC(
-      Number(week.slice(0, 4)),
-      Number(week.slice(4, 6)) - 1,
-      Number(week.slice(6)) + plusDays,
-    );
-    const hex = at.toString(16).padStart(12, '0');
-    return `'${hex.slice(0, 8)}-${hex.slice(8)}-0000-0000-000000000000'`;
-  }
-}
-
 async function left(ids: readonly string[]): Promise<boolean[]> {
   const { rows } = await world.database.pool.query<{ id: string }>(
     'select id from leasehold.jobs where id = any ($1)',
     [ids],
   );
   return ids.map((id) => rows.some((row) => row.id === id));
-}
-
-async function tables(names: readonly string[]): Promise<boolean[]> {
-  const { rows } = await world.database.pool.query<{ there: boolean }>(
-    "select to_regclass('leasehold.' || n) is not null as there from unnest($1::text[]) n",
-    [names],
-  );
-  return rows.map(({ there }) => there);
 }
 
 describe('retention never deletes a live or a dead job', () => {
@@ -109,33 +67,15 @@ describe('retention never deletes a live or a dead job', () => {
     expect(await left([kept, gone])).toEqual([true, false]);
   });
 
-  test.each(['live', 'dead'] as const)(
-    'a week with a %s job keeps its history, and a week without one is dropped',
-    async (state) => {
-      const keptWeek = await partitionOf(200);
-      const goneWeek = await partitionOf(300);
-      const kept = await oldJob(state, 200);
-      await oldJob('finished', 200);
-      await oldJob('finished', 300);
-      await retainHourly(world.deps());
-      expect(await tables(keptWeek)).toEqual([true, true, true]);
-      expect(await tables(goneWeek)).toEqual([false, false, false]);
-      const { rows } = await world.database.pool.query(
-        'select type from leasehold.job_events where job_id = $1',
-        [kept],
-      );
-      expect(rows).toEqual([{ type: 'created' }]);
-    },
-  );
-
-  test('retention also creates the partitions of the coming weeks', async () => {
-    const { rows } = await world.database.pool.query<{ week: string }>(
-      `select to_char(date_trunc('week', now() + interval '56 days', 'UTC') at time zone 'UTC', 'YYYYMMDD') as week`,
-    );
-    const name = `job_events_${rows[0]?.week}`;
-    await world.database.pool.query(`drop table if exists leasehold.${name}`);
+  test('H.1 the history is deleted with its job, and only then', async () => {
+    const ids = [
+      await oldJob('live', 200),
+      await oldJob('dead', 200),
+      await oldJob('finished', 200),
+    ];
     await retainHourly(world.deps());
-    expect(await tables([name])).toEqual([true]);
+    const histories = await Promise.all(ids.map((id) => eventTypes(world.database.pool, id)));
+    expect(histories).toEqual([['created'], ['created'], []]);
   });
 });
 
@@ -183,25 +123,18 @@ describe('a pass of retention is limited', () => {
     await expect(retainHourly(world.deps(), caller.signal)).rejects.toThrow('called off');
   });
 
-  test('it does not wait for readers: partitions in use stay until the next pass', async () => {
-    const week = await partitionOf(300);
-    await partitionOf(310);
-    await partitionOf(320);
-    await oldJob('finished', 300);
+  test('it does not wait for readers of the history', async () => {
+    const finished = await oldJob('finished', 300);
     const reader = await world.database.pool.connect();
     try {
       await reader.query('begin');
       await reader.query('select count(*) from leasehold.job_events');
-      const started = performance.now();
       await retain(world.http.sql, { limit: 100, keyHours: 24 });
-      expect(performance.now() - started).toBeLessThan(1900);
-      expect((await tables(week)).at(-1)).toBe(true);
+      expect(await left([finished])).toEqual([false]);
     } finally {
       await reader.query('rollback');
       reader.release();
     }
-    await retain(world.http.sql, { limit: 100, keyHours: 24 });
-    expect(await tables(week)).toEqual([false, false, false]);
   });
 });
 

@@ -37,7 +37,7 @@ export async function checkAgainst(pool: pg.Pool, queue: string, model: Model): 
        (select jsonb_agg(jsonb_build_object('type', e.type, 'fencing_token', e.fencing_token::text, 'lane', e.details ->> 'lane') order by e.id)
         from leasehold.job_events e where e.job_id = j.id) as events
      from leasehold.jobs j
-     left join leasehold.job_state s on s.job_id = j.id
+     left join leasehold.job_state s on s.job_id = j.id and s.lane not in (7, 8)
      left join leasehold.dead_letters d on d.job_id = j.id
      left join leasehold.finished_jobs f on f.job_id = j.id
      where j.queue = $1`,

@@ -163,7 +163,7 @@ class FloorCheck {
     const { rows } = await pool.query<{ job_id: string; text: string }>(
       `select s.job_id, s::text as text
        from leasehold.job_state s
-       where s.queue = $1 and s.lane < 9 and s.due_at <= $2
+       where s.queue = $1 and s.lane <= 4 and s.due_at <= $2
          -- A claim skips an expired lease while another transaction holds the lock of its key.
          and (s.lane > 0 or s.ordering_key is null)
        for no key update skip locked`,
@@ -193,6 +193,6 @@ const BELOW = `
         'suspect', s.xmin::text::bigint = any (array(select x.xid::text::bigint % 4294967296 from unnest(n.suspects) x (xid)))
       ))
       from leasehold.job_state s
-      where s.queue = n.queue and s.lane < 9 and s.due_at < n.floors[s.lane + 1]
+      where s.queue = n.queue and s.lane <= 4 and s.due_at < n.floors[s.lane + 1]
     ) as below
   from (select f.* from leasehold.claim_floors f where f.queue = $1 order by f.id desc limit 1) n`;

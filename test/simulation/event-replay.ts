@@ -93,12 +93,7 @@ export function replay(events: readonly LoggedEvent[]): ReplayedState {
       case 'cancelled':
         // A job that was cancelled while it ran ends as cancelled, even if its attempt succeeded. It also ends as
         // cancelled if its worker asked a person.
-        expect(
-          state === 'pending' ||
-            state === 'succeeded' ||
-            (state === 'running' && eventToken === token),
-          event,
-        );
+        expect(state === 'pending' || state === 'succeeded' || state === 'escalated', event);
         state = 'cancelled';
         break;
       case 'redriven':

@@ -89,7 +89,7 @@ export const FLOOR_FAULTS: readonly FloorFault[] = [
     name: 'a claim that finds nothing trusts the floors',
     faults: [
       {
-        routine: 'claim',
+        routine: 'lock_by_turn',
         from: 'select 1 from unnest(v_floors.suspects) u (xid) where',
         to: 'select 1 from unnest(v_floors.suspects) u (xid) where false and',
       },
@@ -100,7 +100,7 @@ export const FLOOR_FAULTS: readonly FloorFault[] = [
     name: 'a claim keeps a row with a time in the future',
     faults: [
       {
-        routine: 'claim',
+        routine: 'keep_floors',
         from: "not between v_now - interval '500 milliseconds' and v_now",
         to: "< v_now - interval '500 milliseconds'",
       },

@@ -6,7 +6,8 @@ import { FLOOR_FAULTS } from './floor-faults.ts';
 import { floorSteps } from './floor-steps.ts';
 import { installVirtualClock, type Fault, type VirtualClock } from './virtual-clock.ts';
 
-const SEQUENCES = 60;
+/** After a change to claims or floors, run this file once with `FLOOR_SEQUENCES=1500`. */
+const SEQUENCES = Number(process.env['FLOOR_SEQUENCES'] ?? 60);
 
 interface Ground {
   readonly db: TestDatabase;
@@ -27,20 +28,24 @@ beforeAll(async () => {
 afterAll(() => sound.db.drop());
 
 describe('claim floors', () => {
-  test(`B.2 in ${SEQUENCES} random sequences of late commits, retries, heartbeats, pauses and clock steps, claims find every due job`, async () => {
-    const coverage = noCoverage();
-    // A failure prints its seed and path. Add them to the options below to repeat it.
-    await fc.assert(
-      fc.asyncProperty(floorSteps, (sequence) =>
-        checkFloors(sound.db.pool, sound.clock, sequence, coverage),
-      ),
-      { numRuns: SEQUENCES },
-    );
-    // The sequences often reached situations in which floors matter.
-    expect(coverage.inForce).toBeGreaterThan(500);
-    expect(coverage.ofSuspects).toBeGreaterThan(20);
-    expect(coverage.floored).toBeGreaterThan(50);
-  }, 300_000);
+  test(
+    `B.2 in ${SEQUENCES} random sequences of late commits, retries, heartbeats, pauses and clock steps, claims find every due job`,
+    async () => {
+      const coverage = noCoverage();
+      // A failure prints its seed and path. Add them to the options below to repeat it.
+      await fc.assert(
+        fc.asyncProperty(floorSteps, (sequence) =>
+          checkFloors(sound.db.pool, sound.clock, sequence, coverage),
+        ),
+        { numRuns: SEQUENCES },
+      );
+      // The sequences often reached situations in which floors matter.
+      expect(coverage.inForce).toBeGreaterThan(500);
+      expect(coverage.ofSuspects).toBeGreaterThan(20);
+      expect(coverage.floored).toBeGreaterThan(50);
+    },
+    SEQUENCES * 5_000,
+  );
 
   test.each(FLOOR_FAULTS)('the check finds a fault: $name', async ({ faults, shownBy }) => {
     await checkFloors(sound.db.pool, sound.clock, shownBy, noCoverage());

@@ -77,10 +77,8 @@ export const HUMAN_MUTATIONS: readonly Mutation[] = [
     faults: [
       {
         routine: 'escalate',
-        from: `  values (r.job_id, r.fencing_token, r.attempt, r.owner, r.started_at, v_now, 'escalated', v_state, 'asked_for_human',
-    v_error);`,
-        to: `  select r.job_id, r.fencing_token, r.attempt, r.owner, r.started_at, v_now, 'escalated', v_state, 'asked_for_human',
-    v_error where false;`,
+        from: `'escalated', v_state, null`,
+        to: `'escalated', null, null`,
       },
     ],
   },

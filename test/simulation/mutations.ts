@@ -1,3 +1,4 @@
+import { BATCH_MUTATIONS } from './batch-mutations.ts';
 import { HUMAN_MUTATIONS } from './human-mutations.ts';
 import type { Fault } from './virtual-clock.ts';
 import type { SeedFault } from './world/run-seed.ts';
@@ -22,7 +23,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'complete ignores the token',
     rule: 'no_lost_reports',
     shownBy: 11,
-    faults: [{ routine: 'end_succeeded', from: TOKEN_OF_LEASE, to: '' }],
+    faults: [{ routine: 'complete', from: TOKEN_OF_LEASE, to: '' }],
   },
   {
     name: 'fail, snooze and release ignore the token',
@@ -40,7 +41,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'complete ignores the end of the lease',
     rule: 'no_lost_reports',
     shownBy: 2,
-    faults: [{ routine: 'end_succeeded', from: NOT_EXPIRED, to: '' }],
+    faults: [{ routine: 'complete', from: NOT_EXPIRED, to: '' }],
   },
   {
     name: 'heartbeat renews a lease that has run out',
@@ -55,19 +56,19 @@ export const MUTATIONS: readonly Mutation[] = [
     faults: [
       {
         routine: 'claim',
-        from: '        limit 1\n        for no key update skip locked;',
-        to: '        limit 1;',
+        from: 'for no key update skip locked;',
+        to: ';',
       },
       {
         routine: 'claim',
-        from: 'where s.ctid = v_found.place and s.job_id = r.job_id',
+        from: 'where s.ctid = r.place',
         to: `where s.job_id in (select i.job_id from leasehold.job_state i where i.job_id = r.job_id limit 1)`,
       },
     ],
   },
   {
     name: 'settle does not lock the lease that it ends',
-    rule: 'unexpected_error',
+    rule: 'log_rebuilds_state',
     shownBy: 2,
     faults: [{ routine: 'settle', from: '    for no key update skip locked;', to: ';' }],
   },
@@ -87,7 +88,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'claim does not count the attempt',
     rule: 'attempt_budget',
     shownBy: 1,
-    faults: [{ routine: 'claim', from: 'attempt = s.attempt + 1', to: 'attempt = s.attempt' }],
+    faults: [{ routine: 'claim', from: 's.attempt + 1', to: 's.attempt' }],
   },
   {
     name: 'claim keeps the token of a lease that ran out',
@@ -97,7 +98,7 @@ export const MUTATIONS: readonly Mutation[] = [
       {
         routine: 'claim',
         from: 'fencing_token = s.fencing_token + 1',
-        to: 'fencing_token = s.fencing_token + (v_lane > 0)::int',
+        to: 'fencing_token = s.fencing_token + (s.lease_expiries = 0)::int',
       },
     ],
   },
@@ -107,9 +108,9 @@ export const MUTATIONS: readonly Mutation[] = [
     shownBy: 3,
     faults: [
       {
-        routine: 'claim',
-        from: 's.lane = 0 and s.due_at >= f[1] and s.due_at <= v_now',
-        to: `s.lane = 0 and s.due_at >= f[1] and s.due_at <= v_now + interval '500 ms'`,
+        routine: 'choose_lane',
+        from: 'p_from[1] and s.due_at <= p_now',
+        to: `p_from[1] and s.due_at <= p_now + interval '500 ms'`,
       },
       {
         routine: 'next_expired_lease',
@@ -122,7 +123,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'redrive resets the token',
     rule: 'tokens_grow',
     shownBy: 1,
-    faults: [{ routine: 'revive', from: '    d.fencing_token,\n    0,', to: '    0,\n    0,' }],
+    faults: [{ routine: 'revive', from: 'attempt = 0,', to: 'attempt = 0, fencing_token = 0,' }],
   },
   {
     name: 'fail retries a job without attempts left',
@@ -148,7 +149,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'a dead job does not block its ordering key',
     rule: 'ordering_key',
     shownBy: 1,
-    faults: [{ routine: 'unpark', from: 'd.blocks_key = p_key', to: 'false' }],
+    faults: [{ routine: 'unpark', from: 's.lane between 7 and 8', to: 'false' }],
   },
   {
     name: 'after a job completes, the next job of its key stays parked',
@@ -197,13 +198,8 @@ export const MUTATIONS: readonly Mutation[] = [
     faults: [
       {
         routine: 'settle_expired_lease',
-        from: "values (r.job_id, p_now, 'lease_expired'",
-        to: "select r.job_id, p_now, 'lease_expired'",
-      },
-      {
-        routine: 'settle_expired_lease',
         from: `jsonb_build_object('attempt', r.attempt, 'owner', r.owner));`,
-        to: `jsonb_build_object('attempt', r.attempt, 'owner', r.owner) where false;`,
+        to: `jsonb_build_object('attempt', r.attempt, 'owner', r.owner)) where false;`,
       },
     ],
   },
@@ -252,5 +248,6 @@ export const MUTATIONS: readonly Mutation[] = [
     shownBy: 2,
     faults: [{ routine: 'accept_event', from: 'p_version <= applied_version', to: 'false' }],
   },
+  ...BATCH_MUTATIONS,
   ...HUMAN_MUTATIONS,
 ];

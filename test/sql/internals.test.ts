@@ -53,13 +53,22 @@ describe('leasehold.name_problem, tags_problem, setting_problem, new_job_problem
       await value('select leasehold.tags_problem($1)', [JSON.stringify(['t'.repeat(101)])]),
     ).toMatch(/1 to 100/);
     expect(
-      await value(`select leasehold.new_job_problem(now(), leasehold.new_job_id(), 'q', 't', '1', 0, null, null, null, null,
+      await value(`select leasehold.new_job_problem(now(), null, null, leasehold.new_job_id(), '1', 0, null, null, null, null,
         null, '{}', 1, null, null, null, null, null)`),
     ).toBeNull();
     expect(
-      await value(`select leasehold.new_job_problem(now(), leasehold.new_job_id(), 'q', 't', '1', 0, null, null, null, null,
+      await value(`select leasehold.new_job_problem(now(), null, null, leasehold.new_job_id(), '1', 0, null, null, null, null,
         null, '{}', 1, null, null, 'merge', null, null)`),
     ).toBe('on_duplicate: must be return or replace');
+  });
+
+  test('leasehold.check_new_jobs names the first invalid job of a batch', async () => {
+    const jobs = `jsonb_agg(jsonb_build_object('id', leasehold.new_job_id(), 'queue', q, 'type', 't'))`;
+    await expect(
+      value(
+        `select leasehold.check_new_jobs(${jobs}, now()) from unnest(array['a', 'z ', 'a', ' b', 'z ']) q`,
+      ),
+    ).rejects.toThrow('jobs[1].queue');
   });
 
   test.each([

@@ -26,6 +26,10 @@ declare
       leasehold.iso(r.due_at))
   );
 begin
+  -- This happens only if the row was restored from a backup. Running the job again could double its work.
+  if exists (select from leasehold.attempts a where a.job_id = r.job_id and a.fencing_token = r.fencing_token) then
+    raise unique_violation using message = 'The history says that this attempt has ended, but the job still has its lease.';
+  end if;
   if r.owner = 'set aside' then
     r.owner := coalesce(leasehold.claimed_by(r.job_id, r.fencing_token), r.owner);
   end if;

@@ -8,7 +8,7 @@ export interface RetainInput {
 }
 
 /**
- * Deletes old data: whole weeks of history, and jobs that ended long ago. It also creates the partitions for the next weeks.
+ * Deletes old data: jobs that ended long ago, with their history.
  * Jobs that wait, run, are dead or need a person are never deleted. Each call does a limited amount of work: repeat it until
  * `removed` is 0.
  *

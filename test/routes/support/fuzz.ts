@@ -174,7 +174,7 @@ async function makeTokens(): Promise<Readonly<Record<FuzzRequest['token'], strin
 async function stateReader(pool: pg.Pool): Promise<() => Promise<string>> {
   const { rows } = await pool.query<{ name: string }>(
     `select c.relname as name from pg_class c
-     where c.relnamespace = 'leasehold'::regnamespace and c.relkind in ('r', 'p') and not c.relispartition
+     where c.relnamespace = 'leasehold'::regnamespace and c.relkind = 'r'
        and c.relname <> 'idempotency_keys'
      order by 1`,
   );

@@ -39,14 +39,14 @@ export async function addOldJob(
     );
   } else if (state === 'dead') {
     await pool.query(
-      `insert into leasehold.dead_letters (job_id, queue, reason, attempt, fencing_token, dead_at)
-       values ($1, $2, 'attempts_exhausted', 5, 5, clock_timestamp())`,
+      `insert into leasehold.job_state (job_id, queue, stop_reason, max_attempts, lane, home_lane, due_at)
+       values ($1, $2, 'attempts_exhausted', 5, 8, 3, clock_timestamp())`,
       [id, queue],
     );
   } else {
     await pool.query(
-      `insert into leasehold.finished_jobs (job_id, state, attempt, fencing_token, finished_at, finished_by)
-       values ($1, 'succeeded', 1, 1, clock_timestamp() - make_interval(days => $2), 'test')`,
+      `insert into leasehold.job_events (job_id, type, next_state, attempt, fencing_token, at, actor)
+       values ($1, 'completed', 'succeeded', 1, 1, clock_timestamp() - make_interval(days => $2), 'test')`,
       [id, finishedDaysAgo],
     );
   }

@@ -74,7 +74,7 @@ export const BROKEN: readonly (readonly [rule: HistoryRule, what: string, sql: s
   [
     'attempt_budget',
     'an attempt that is not counted',
-    `update leasehold.job_events set details = details || '{"attempt": 0}' where type = 'claimed' and job_id = '$running'`,
+    `update leasehold.job_events set attempt = 0 where type = 'claimed' and job_id = '$running'`,
   ],
   [
     'attempt_budget',
@@ -135,7 +135,7 @@ export const BROKEN: readonly (readonly [rule: HistoryRule, what: string, sql: s
   [
     'log_rebuilds_state',
     'an attempt that is not recorded',
-    `delete from leasehold.attempts where job_id = '$done' and fencing_token = 1`,
+    `update leasehold.job_events set next_state = null where job_id = '$done' and fencing_token = 1`,
   ],
   [
     'log_rebuilds_state',
@@ -150,7 +150,7 @@ export const BROKEN: readonly (readonly [rule: HistoryRule, what: string, sql: s
   [
     'log_rebuilds_state',
     'dead instead of escalated',
-    `update leasehold.dead_letters set state = 'dead' where job_id = '$asked'`,
+    `update leasehold.dead_letters set lane = 8 where job_id = '$asked'`,
   ],
   [
     'log_rebuilds_state',
@@ -165,7 +165,7 @@ export const BROKEN: readonly (readonly [rule: HistoryRule, what: string, sql: s
   [
     'log_rebuilds_state',
     'a hold that is not recorded',
-    `delete from leasehold.attempts where job_id = '$decided' and fencing_token = 3`,
+    `update leasehold.job_events set next_state = null where job_id = '$decided' and fencing_token = 3`,
   ],
   ['nothing_left_behind', 'a due job', 'select 1'],
 ];

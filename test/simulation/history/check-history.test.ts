@@ -124,16 +124,7 @@ describe('the history checker', () => {
   });
 });
 
-const TABLES = [
-  'jobs',
-  'job_state',
-  'dead_letters',
-  'finished_jobs',
-  'attempts',
-  'job_events',
-  'outbox_events',
-  'outbox_published',
-] as const;
+const TABLES = ['jobs', 'job_state', 'job_events', 'outbox_events', 'outbox_published'] as const;
 
 /** Triggers refuse changes to the log, so run the statements without triggers. */
 async function withoutTriggers(statements: string): Promise<void> {

@@ -93,7 +93,7 @@ export class JobReplay {
   }
 
   #isCancelRequested(): boolean {
-    return this.cancelRequested && (this.#before === 'completed' || this.state === 'running');
+    return this.cancelRequested && (this.#before === 'completed' || this.#before === 'escalated');
   }
 
   #apply(event: EventRow, budget: Budget): void {

@@ -84,14 +84,15 @@ const QUERIES = {
     from leasehold.jobs j order by j.id`,
   live: `select job_id, lane::int, ${MS('due_at')} as due_at, fencing_token::float8 as token, attempt, owner, redrives,
       unknown_failures, cancel_requested_at is not null as cancel_requested
-    from leasehold.job_state order by job_id`,
+    from leasehold.job_state where lane not in (7, 8) order by job_id`,
   dead: `select job_id, state, held_by, ${MS('held_until')} as held_until, fencing_token::float8 as token, attempt, redrives
     from leasehold.dead_letters order by job_id`,
   finished: `select job_id, state, fencing_token::float8 as token, attempt, result from leasehold.finished_jobs order by job_id`,
   attempts: `select job_id, fencing_token::float8 as token, attempt, owner, outcome, error
     from leasehold.attempts order by job_id, fencing_token`,
-  events: `select job_id, id::text, type, ${MS('at')} as at, actor, fencing_token::float8 as token, details
-    from leasehold.job_events order by job_id, leasehold.job_events.id`,
+  events: `select job_id, id::text, type, ${MS('at')} as at, actor, fencing_token::float8 as token,
+      leasehold.event_details(e) as details
+    from leasehold.job_events e order by job_id, e.id`,
 };
 
 /** Reads one job after another, ordered by id, from one snapshot. */

@@ -35,8 +35,8 @@ export const STEPS: Readonly<Record<string, Step>> = {
   lease_expired: { from: ['running'], to: 'pending', outcome: 'lease_expired' },
   dead: { from: ['pending'], to: 'dead' },
   escalated: { from: ['pending'], to: 'escalated' },
-  // A job that was cancelled while it ran ends as cancelled, even if its attempt succeeded.
-  cancelled: { from: ['pending', 'succeeded'], to: 'cancelled' },
+  // A job that was cancelled while it ran ends as cancelled, even if its attempt succeeded or asked a person.
+  cancelled: { from: ['pending', 'succeeded', 'escalated'], to: 'cancelled' },
   redriven: { from: ['dead'], to: 'pending' },
   discarded: { from: ['dead'], to: 'cancelled' },
   noted: { from: ['dead', 'escalated', 'held'] },
@@ -47,8 +47,6 @@ export const STEPS: Readonly<Record<string, Step>> = {
 /** The worker asks a person. The same event ends its attempt. */
 export const STEPS_OF_ASKING: Readonly<Record<string, Step>> = {
   escalated: { from: ['running'], to: 'escalated', outcome: 'escalated', report: true },
-  // The job had been cancelled before.
-  cancelled: { from: ['running'], to: 'cancelled', outcome: 'escalated' },
 };
 
 /**

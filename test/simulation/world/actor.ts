@@ -53,14 +53,17 @@ export class Actor {
    * request or the answer may get lost. Other actors may run between the statement and its commit.
    *
    * @param options.held minimum number of steps before the commit
-   * @param options.reportsOn the job that the call reports on; the world then records how long the report waited for
-   *   the row
+   * @param options.reportsOn the jobs that the call reports on; the world then records how long the report waited for
+   *   their rows
    * @throws {GaveUp} after the last attempt; the outcome is unknown
    */
   async *ask<Answer>(
     what: string,
     call: (sql: Sql) => Promise<Answer>,
-    { held = 0, reportsOn }: { readonly held?: number; readonly reportsOn?: string } = {},
+    {
+      held = 0,
+      reportsOn = [],
+    }: { readonly held?: number; readonly reportsOn?: readonly string[] } = {},
   ): Steps<Answer> {
     const { world, random, session } = this;
     const { weather, tally } = world;
@@ -79,7 +82,7 @@ export class Actor {
         await session.begin();
         const sentAt = world.now;
         answer = await call(session.sql);
-        if (reportsOn !== undefined) world.waited(reportsOn, world.now - sentAt);
+        for (const jobId of reportsOn) world.waited(jobId, world.now - sentAt);
         yield* this.pause(held);
         while (random.chance(weather.heldCommits)) yield;
         await session.commit();

@@ -122,7 +122,7 @@ async function decideAll(actor: Actor, round: number): Promise<void> {
 
 async function isLeft(control: Control): Promise<boolean> {
   const rows = await control.query<{ left: boolean }>(
-    `select exists (select from leasehold.job_state) or exists (select from leasehold.dead_letters) as left`,
+    `select exists (select from leasehold.job_state) as left`,
   );
   return rows[0]?.left === true;
 }

@@ -42,14 +42,8 @@ const CLEARING = `
   do $$
   declare t record;
   begin
-    -- A run lasts seconds, so it does not need partitions for later weeks.
-    for t in select c.oid::regclass as place from pg_class c
-      where c.relnamespace = 'leasehold'::regnamespace and c.relispartition and c.relname ~ '_\\d{8}$' and c.relkind = 'r'
-    loop
-      execute format('drop table %s', t.place);
-    end loop;
     for t in select c.relname from pg_class c
-      where c.relnamespace = 'leasehold'::regnamespace and c.relkind in ('r', 'p') and not c.relispartition
+      where c.relnamespace = 'leasehold'::regnamespace and c.relkind = 'r'
         and c.relname <> 'schema_version'
     loop
       execute format('create table fresh.%I as table leasehold.%I', t.relname, t.relname);
@@ -65,8 +59,8 @@ const CLEARING = `
       select c.oid::regclass as place, f.oid::regclass as fresh
       from pg_class c
       left join pg_class f on f.relname = c.relname and f.relnamespace = 'fresh'::regnamespace
-      where c.relnamespace in ('leasehold'::regnamespace, 'app'::regnamespace) and c.relkind in ('r', 'p')
-        and not c.relispartition and c.relname not in ('schema_version', 'pgmigrations')
+      where c.relnamespace in ('leasehold'::regnamespace, 'app'::regnamespace) and c.relkind = 'r'
+        and c.relname not in ('schema_version', 'pgmigrations')
     loop
       execute format('select exists (select from %s)', t.place) into v_has_rows;
       continue when not v_has_rows;

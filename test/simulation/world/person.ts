@@ -125,7 +125,7 @@ function settle(actor: Actor, hold: Hold, decision: Decision): Steps<string> {
   return actor.ask(
     `${decision.action} ${name(hold)} as ${owner}`,
     async (sql) => (await settleEscalated(sql, { ...lease, ...decision })).outcome,
-    { reportsOn: jobId },
+    { reportsOn: [jobId] },
   );
 }
 

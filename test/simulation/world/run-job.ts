@@ -2,6 +2,7 @@ import pg from 'pg';
 import type { Sql } from '../../../shared/ports.ts';
 import { beginEffect } from '../../../shared/queue/leases/begin-effect.ts';
 import { completeAndClaim } from '../../../shared/queue/leases/complete-and-claim.ts';
+import { completeBatch } from '../../../shared/queue/leases/complete-batch.ts';
 import { complete } from '../../../shared/queue/leases/complete.ts';
 import { FAILURE_CLASSES } from '../../../shared/jobs/failure-class.ts';
 import { escalate } from '../../../shared/queue/leases/escalate.ts';
@@ -56,6 +57,23 @@ export async function* runJob(actor: Actor, lease: HeldLease): Steps<HeldLease |
   if (actor.localNow > until && !stubborn) return undefined;
   if (lease.type === 'effect' && !(yield* doEffect(actor, lease))) return undefined;
   return yield* report(actor, lease, calledOff);
+}
+
+/** Completes several jobs in one call, sometimes after their leases have ended. */
+export async function* completeTogether(
+  actor: Actor,
+  owner: string,
+  leases: readonly HeldLease[],
+): Steps {
+  const { random, world } = actor;
+  yield* actor.pause(random.chance(0.4) ? random.between(15, 90) : random.below(6));
+  const reports = leases.map((lease) => ({ ...lease, result: resultOf(lease) }));
+  const outcomes = yield* actor.ask(
+    `complete ${leases.map(name).join(', ')} together`,
+    async (sql) => (await completeBatch(sql, { owner, reports })).map(({ outcome }) => outcome),
+    { reportsOn: leases.map(({ jobId }) => jobId) },
+  );
+  world.tally.leasesLost += outcomes.filter((outcome) => outcome === 'lease_lost').length;
 }
 
 async function* report(
@@ -219,5 +237,5 @@ function ask<Answer>(
   what: string,
   call: (sql: Sql) => Promise<Answer>,
 ): Steps<Answer> {
-  return actor.ask(what, call, { reportsOn: lease.jobId });
+  return actor.ask(what, call, { reportsOn: [lease.jobId] });
 }

@@ -2,7 +2,7 @@ import { claimBatch } from '../../../shared/queue/leases/claim-batch.ts';
 import { claim } from '../../../shared/queue/leases/claim.ts';
 import type { Actor, Steps } from './actor.ts';
 import { toHeldLease, type HeldLease } from './held-lease.ts';
-import { runJob } from './run-job.ts';
+import { completeTogether, runJob } from './run-job.ts';
 import type { QueueName } from './world.ts';
 
 /** Several processes may use the same owner name. */
@@ -16,7 +16,7 @@ export async function* serve(actor: Actor): Steps {
     const queue = nextHint(actor);
     if (queue === undefined) continue;
     const owner = random.pick(OWNERS);
-    if (random.chance(0.15)) {
+    if (random.chance(0.3)) {
       yield* serveMany(actor, queue, owner);
       continue;
     }
@@ -33,13 +33,15 @@ export async function* serve(actor: Actor): Steps {
   }
 }
 
-/** Takes several jobs at once, and runs them one after another. */
+/** Takes several jobs at once, and runs them one after another. Sometimes it completes them together. */
 async function* serveMany(actor: Actor, queue: QueueName, owner: string): Steps {
   const input = { queue, owner, claimId: actor.uuid(), limit: actor.random.between(2, 4) };
   const leases = yield* actor.ask(`claim ${input.limit} from ${queue} as ${owner}`, async (sql) =>
     (await claimBatch(sql, input)).map((job) => toHeldLease(actor, owner, job)),
   );
-  for (const lease of leases) yield* runJob(actor, lease);
+  const together = actor.random.chance(0.7) ? leases.filter(({ type }) => type === 'plain') : [];
+  if (together.length > 0) yield* completeTogether(actor, owner, together);
+  for (const lease of leases) if (!together.includes(lease)) yield* runJob(actor, lease);
 }
 
 function nextHint(actor: Actor): QueueName | undefined {

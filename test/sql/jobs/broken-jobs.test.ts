@@ -15,7 +15,14 @@ import { retain } from '../../../shared/queue/upkeep/retain.ts';
 import { settle } from '../../../shared/queue/leases/settle.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import { addEscalatedJob, createEscalatingQueue } from '../support/escalated.ts';
-import { addJob, attemptsOf, claimJob, expireLease, snapshot } from '../support/lease-core.ts';
+import {
+  addJob,
+  attemptsOf,
+  claimJob,
+  expireLease,
+  snapshot,
+  rewriteHistory,
+} from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -118,7 +125,7 @@ describe('F.2 an expired lease that cannot be ended because of an error', () => 
   test('F.2 is ended after a repair, and its record is removed', async () => {
     const broken = await addRestoredJob('repaired');
     await settle(db.sql, { queue: 'repaired', limit: 100, actor: 'drain' });
-    await db.pool.query('delete from leasehold.attempts where job_id = $1', [broken]);
+    await rewriteHistory(db.pool, 'delete from leasehold.attempts where job_id = $1', [broken]);
     expect((await jobsSetAside()).map((one) => one.job_id)).toContain(broken);
     const late = { jobId: broken, owner: 'worker-a', fencingToken: '1' };
     expect(await heartbeat(db.sql, { ...late, step: 1 })).toMatchObject({ outcome: 'lease_lost' });
@@ -146,7 +153,7 @@ describe('F.2 an expired lease that cannot be ended because of an error', () => 
       await db.pool.query(`create or replace function refuse() returns trigger language plpgsql
         as $$ begin raise exception using errcode = '${code}'; end $$`);
       await db.pool.query(
-        'create trigger refuse before insert on leasehold.attempts for each row execute function refuse()',
+        'create trigger refuse before insert on leasehold.job_events for each row execute function refuse()',
       );
       try {
         await expect(
@@ -156,7 +163,7 @@ describe('F.2 an expired lease that cannot be ended because of an error', () => 
           client.query(`select leasehold.claim('contended', 'w', gen_random_uuid())`),
         ).rejects.toMatchObject({ code });
       } finally {
-        await db.pool.query('drop trigger refuse on leasehold.attempts');
+        await db.pool.query('drop trigger refuse on leasehold.job_events');
       }
     }
     client.release();
@@ -261,15 +268,13 @@ test('F.2 an expired hold that cannot be ended does not stop a person from takin
     [first],
   );
   await db.pool.query(
-    `insert into leasehold.attempts (job_id, fencing_token, attempt, owner, started_at, ended_at, outcome, next_state)
-     select job_id, fencing_token, 1, 'x', now(), now(), 'failed', 'dead' from leasehold.dead_letters where job_id = $1`,
-    [first],
+    `alter table leasehold.job_events add check (job_id <> '${first}') not valid`,
   );
   const next = await claimEscalated(db.sql, { owner: 'tom', claimId: uuidv7(), queue: 'people' });
   expect(next).toMatchObject({ jobId: second });
   expect(await jobsSetAside()).toContainEqual({
     job_id: first,
     queue: 'people',
-    error_code: '23505',
+    error_code: '23514',
   });
 });

@@ -47,8 +47,8 @@ describe('leasehold.get_job and leasehold.job_document', () => {
     const jobId = await addJob(db.sql, { queue: 'often' });
     const attempt = async (token: number): Promise<void> => {
       await db.pool.query(
-        `insert into leasehold.attempts
-           (job_id, fencing_token, attempt, owner, started_at, ended_at, outcome, next_state)
+        `insert into leasehold.job_events
+           (job_id, fencing_token, attempt, actor, since, at, type, next_state)
          values ($1, $2, 0, 'worker-a', now(), now(), 'snoozed', 'pending')`,
         [jobId, token],
       );
@@ -66,7 +66,8 @@ describe('leasehold.get_job and leasehold.job_document', () => {
   });
 
   test('case H7 times are the same in every session time zone', async () => {
-    const jobId = await addJob(db.sql, { queue: 'zones', dueAt: '2026-12-24T18:30:00+02:00' });
+    const nextWeek = new Date(Date.now() + 7 * 86_400_000).toISOString().slice(0, 10);
+    const jobId = await addJob(db.sql, { queue: 'zones', dueAt: `${nextWeek}T18:30:00+02:00` });
     const seen = [];
     for (const zone of ['UTC', 'Asia/Kolkata', 'America/New_York']) {
       const client = await db.pool.connect();
@@ -79,7 +80,7 @@ describe('leasehold.get_job and leasehold.job_document', () => {
         client.release();
       }
     }
-    expect(new Set(seen)).toEqual(new Set(['2026-12-24T16:30:00.000Z']));
+    expect(new Set(seen)).toEqual(new Set([`${nextWeek}T16:30:00.000Z`]));
   });
 });
 
@@ -222,38 +223,6 @@ describe('leasehold.configure_queue', () => {
 
 describe('leasehold.schema_version', () => {
   test('returns the version of the schema, and the oldest code that it supports', async () => {
-    expect(await readSchemaVersion(db.sql)).toEqual({ version: SCHEMA_VERSION, oldestCode: 2 });
-  });
-});
-
-describe('leasehold.ensure_partitions', () => {
-  test('creates one partition per week, and none on a second call', async () => {
-    const { rows } = await db.pool.query(
-      `select relname from pg_class where relnamespace = 'leasehold'::regnamespace and relispartition and relkind = 'r'`,
-    );
-    for (const table of ['attempts', 'finished_jobs', 'job_events']) {
-      const weeks = rows.filter(({ relname }: { relname: string }) =>
-        new RegExp(`^${table}_\\d{8}$`).test(relname),
-      );
-      expect(weeks.length).toBeGreaterThanOrEqual(15);
-    }
-    const { rows: again } = await db.pool.query('select leasehold.ensure_partitions(14) as made');
-    expect(again).toEqual([{ made: 0 }]);
-    const jobId = await addJob(db.sql, { queue: 'partitioned' });
-    const { rows: where } = await db.pool.query(
-      'select tableoid::regclass::text as partition from leasehold.job_events where job_id = $1',
-      [jobId],
-    );
-    expect((where[0] as { partition: string }).partition).toMatch(/job_events_\d{8}$/);
-  });
-
-  test('leaves a week alone when the default partition has rows of it', async () => {
-    const far = `leasehold.job_id_floor(date_trunc('week', now(), 'UTC') + interval '22 weeks 1 hour')`;
-    await db.pool.query(
-      `insert into leasehold.job_events (job_id, type, actor) values (${far}, 'created', 'test')`,
-    );
-    const { rows } = await db.pool.query('select leasehold.ensure_partitions(22) as made');
-    // Eight more weeks for three tables, minus the week of job_events in the default partition.
-    expect(rows).toEqual([{ made: 23 }]);
+    expect(await readSchemaVersion(db.sql)).toEqual({ version: SCHEMA_VERSION, oldestCode: 1 });
   });
 });

@@ -149,7 +149,7 @@ describe('claim floors', () => {
     }
   });
 
-  test('are removed after the long query has ended and vacuum has run', async () => {
+  test('leasehold.keep_floors removes them after the long query has ended and vacuum has run', async () => {
     const queue = 'over';
     const old = await holdSnapshot(db.pool);
     await leaveDeadEntries(db.pool, queue, 500, 20);
@@ -161,6 +161,10 @@ describe('claim floors', () => {
     await claimJob(db.sql, queue);
     const rows = await rowsOf(queue);
     expect(rows.at(-1)?.floors).toBeNull();
+    const flag = await db.pool.query('select has_floors from leasehold.queues where name = $1', [
+      queue,
+    ]);
+    expect(flag.rows).toEqual([{ has_floors: false }]);
     for (let i = 0; i < 5; i += 1) {
       await ageFloors(db.pool, queue, 11);
       await claimJob(db.sql, queue);
@@ -266,10 +270,7 @@ describe('claim floors', () => {
     await old.release();
 
     const hasDue = async (): Promise<unknown> => {
-      const { rows } = await db.pool.query(
-        'select leasehold.has_due($1, clock_timestamp()) as due',
-        [queue],
-      );
+      const { rows } = await db.pool.query('select leasehold.has_due($1) as due', [queue]);
       return rows;
     };
     await addJob(db.sql, { queue });

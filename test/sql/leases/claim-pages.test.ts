@@ -70,14 +70,16 @@ describe('the number of pages that a claim reads', () => {
     expect(pages).toBeLessThan(MAX_CLAIM_BUFFERS + 20);
   });
 
-  test('does not grow with 100,000 delayed jobs', async () => {
-    await db.pool.query(`insert into leasehold.queues (name) values ('delayed'), ('none')`);
+  test('does not grow from 4,000 to 100,000 delayed jobs', async () => {
+    await db.pool.query(`insert into leasehold.queues (name) values ('delayed'), ('few')`);
+    // Postgres skips lanes that share an index page, so the smaller queue fills a page per lane too.
+    await addRows(`'few', 1 + i % 4, now() + interval '1 hour' + i * interval '1 second'`, 4_000);
     await addRows(
       `'delayed', 1 + i % 4, now() + interval '1 hour' + i * interval '1 second'`,
       100_000,
     );
-    const none = await claimPages('none');
-    expect(await claimPages('delayed')).toBeLessThanOrEqual(none);
+    const few = await claimPages('few');
+    expect(await claimPages('delayed')).toBeLessThanOrEqual(few);
   });
 
   test('is the same with 10,000 queues as with one', async () => {

@@ -213,7 +213,7 @@ describe('leasehold.complete_and_claim', () => {
     expect(await snapshot(db.pool, lease.jobId)).toBe(before);
   });
 
-  test('leasehold.end_succeeded returns the queue of the job, also for a repeat, but not for a lost lease', async () => {
+  test('leasehold.end_succeeded tells a repeat from a lost lease', async () => {
     const { lease } = await addAndClaim('ended', 1);
     const end = async (token: string): Promise<unknown> => {
       const { rows } = await db.pool.query<Record<string, unknown>>(
@@ -222,8 +222,8 @@ describe('leasehold.complete_and_claim', () => {
       );
       return rows;
     };
-    expect(await end('1')).toEqual([{ outcome: 'succeeded', queue: 'ended', keyed: false }]);
-    expect(await end('1')).toEqual([{ outcome: 'succeeded', queue: 'ended', keyed: false }]);
+    expect(await end('1')).toEqual([{ outcome: 'succeeded', keyed_queue: null }]);
+    expect(await end('1')).toEqual([{ outcome: 'succeeded', keyed_queue: null }]);
     expect(await end('2')).toMatchObject([{ outcome: 'lease_lost' }]);
   });
 });

@@ -8,7 +8,7 @@ import { getJob } from '../../../shared/queue/jobs/get-job.ts';
 import { redrive } from '../../../shared/queue/people/redrive.ts';
 import { dueQueues } from '../../../shared/queue/queues/due-queues.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
-import { addJob, attemptsOf, claimJob, makeDue } from '../support/lease-core.ts';
+import { addJob, attemptsOf, claimJob, makeDue, rewriteHistory } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -27,7 +27,8 @@ async function claimAndDecline(queue: string): Promise<FailOutcome> {
 
 /** Moves the attempts of a job into the past, and makes it due. */
 async function moveBack(jobId: string, minutes: number): Promise<void> {
-  await db.pool.query(
+  await rewriteHistory(
+    db.pool,
     `update leasehold.attempts set started_at = started_at - make_interval(secs => $2) where job_id = $1`,
     [jobId, minutes * 60],
   );

@@ -100,7 +100,7 @@ describe('the event of a claim', () => {
     );
     await claimJob(db.sql, 'waited');
     const { rows } = await db.pool.query<{ waited: string }>(
-      `select details ->> 'waited_ms' as waited from leasehold.job_events where job_id = $1 and type = 'claimed'`,
+      `select leasehold.event_details(e) ->> 'waited_ms' as waited from leasehold.job_events e where job_id = $1 and type = 'claimed'`,
       [jobId],
     );
     expect(rows[0]?.waited).toMatch(/^9\d{4}$/);

@@ -163,8 +163,7 @@ describe('leasehold.due_queues', () => {
 describe('leasehold.has_due', () => {
   test('is true for due jobs of every priority, but not for running or later jobs', async () => {
     const hasDue = async (queue: string): Promise<unknown> =>
-      (await db.pool.query('select leasehold.has_due($1, clock_timestamp()) as due', [queue]))
-        .rows[0];
+      (await db.pool.query('select leasehold.has_due($1) as due', [queue])).rows[0];
     await addJob(db.sql, { queue: 'hint', delayMs: 60_000 });
     expect(await hasDue('hint')).toEqual({ due: false });
     for (const priority of ['urgent', 'high', 'normal', 'low'] as const) {

@@ -24,8 +24,8 @@ beforeAll(async () => {
        where j.id = $1
        returning id, queue
      )
-     insert into leasehold.dead_letters (job_id, queue, state, reason, attempt, fencing_token, dead_at)
-     select m.id, m.queue, case when n % 2 = 0 then 'dead' else 'escalated' end, 'failures_used_up', 3, 3,
+     insert into leasehold.job_state (job_id, queue, lane, stop_reason, max_attempts, home_lane, due_at)
+     select m.id, m.queue, case when n % 2 = 0 then 8 else 7 end, 'failures_used_up', 3, 3,
        clock_timestamp() - make_interval(secs => n)
      from (select made.*, row_number() over () as n from made) m`,
     [model, ROWS],
@@ -44,7 +44,7 @@ test.each([
   ['a page of one queue', `select leasehold.list_escalations('people 7', 1, null), $1::uuid`],
 ])('%s reads only its index, however many jobs wait', async (_, call) => {
   for (const statistics of ['none', 'fresh']) {
-    if (statistics === 'fresh') await db.pool.query('analyze leasehold.dead_letters');
+    if (statistics === 'fresh') await db.pool.query('analyze leasehold.job_state');
     const run = async () => await explain(client, call, [uuidv7()]);
     await run();
     await run();
@@ -53,7 +53,7 @@ test.each([
     expect(pagesOf(statements)).toBeLessThan(100);
     const indexes = statements
       .flatMap(({ plan }) => nodes(plan))
-      .flatMap((node) => (node['Relation Name'] === 'dead_letters' ? [node['Index Name']] : []));
-    expect(indexes).toContainEqual(expect.stringMatching(/^dead_letters_escalated/));
+      .flatMap((node) => (node['Relation Name'] === 'job_state' ? [node['Index Name']] : []));
+    expect(indexes).toContainEqual(expect.stringMatching(/^job_state_(claim|stopped_by_age)$/));
   }
 });

@@ -7,9 +7,9 @@ import { withoutAutovacuum } from '../support/old-snapshot.ts';
 const BOUNDS: Readonly<Record<Stage, Omit<JobCost, 'roundTrips' | 'commits'>>> = {
   'enqueue, one per call': { walBytes: 1_000, indexEntries: 5, pages: 30 },
   'enqueue, 1,000 per call': { walBytes: 950, indexEntries: 5, pages: 30 },
-  claim: { walBytes: 1_000, indexEntries: 5, pages: 50 },
-  complete: { walBytes: 880, indexEntries: 4, pages: 30 },
-  'complete and claim': { walBytes: 1_850, indexEntries: 9, pages: 75 },
+  claim: { walBytes: 880, indexEntries: 5, pages: 40 },
+  complete: { walBytes: 450, indexEntries: 2, pages: 20 },
+  'complete and claim': { walBytes: 1_300, indexEntries: 7, pages: 55 },
 };
 
 let db: TestDatabase;
@@ -44,6 +44,10 @@ describe('the cost of a job', () => {
     },
   );
 
+  test('H.2 claiming and completing a plain job writes at most 1,300 bytes of log', () => {
+    expect(costs.claim.walBytes + costs.complete.walBytes).toBeLessThanOrEqual(1_300);
+  });
+
   test('one call for both writes no more log than two calls', () => {
     const { claim, complete, 'complete and claim': fused } = costs;
     // An index page that was split in one of them adds some bytes per job.
@@ -55,6 +59,6 @@ describe('the cost of a job', () => {
     const { claim } = await measureJobCosts(db.pool, ['claim']);
     // Splitting a page counts as an entry too.
     expect(claim.indexEntries).toBeGreaterThanOrEqual(costs.claim.indexEntries + 1);
-    expect(claim.walBytes).toBeGreaterThan(costs.claim.walBytes + 50);
+    expect(claim.walBytes).toBeGreaterThan(costs.claim.walBytes + 30);
   });
 });

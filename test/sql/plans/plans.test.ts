@@ -50,7 +50,7 @@ describe('query plans of the most frequent calls', () => {
       const queue = statistics === 'stale' ? 'stale' : 'deep';
       const statements = await claimPlans(queue);
       expect(claimFaults(statements)).toEqual([]);
-      expect(statements.length).toBeGreaterThan(4);
+      expect(statements.length).toBeGreaterThan(3);
       const scans = statements
         .flatMap((one) => nodes(one.plan))
         .filter((node) => node['Relation Name'] === 'job_state' && /Scan/.test(node['Node Type']));
@@ -86,13 +86,38 @@ describe('query plans of the most frequent calls', () => {
       `select * from leasehold.complete_and_claim($1, $2, $3, 'deep', gen_random_uuid())`,
     ],
   ])('%s finds its job by key and reads fewer than %i pages', async (_, bound, call) => {
-    // The first call of a session reads the catalogs of all partitions, so it is not measured. The limits leave room
+    // The first call of a session reads the catalogs, so it is not measured. The limits leave room
     // for index pages that are split during the call.
     await client.query(call, await lease());
     await explain(client, call, await lease());
     const statements = await explain(client, call, await lease());
     expect(planFaults(statements)).toEqual([]);
     expect(pagesOf(statements)).toBeLessThan(bound);
+  });
+
+  test('H.2 a plain job reads no table that it does not need', async () => {
+    await removeDeadEntries(db.pool);
+    const statements = [
+      ...(await claimPlans('other')),
+      ...(await explain(client, 'select * from leasehold.complete($1, $2, $3)', await lease())),
+    ];
+    const tables = statements
+      .flatMap(({ plan }) => nodes(plan))
+      .flatMap((node) => node['Relation Name'] ?? []);
+    expect(new Set(tables)).toEqual(new Set(['queues', 'jobs', 'job_state', 'job_events']));
+  });
+
+  test('H.3 a batch reads only its own jobs, with statistics from a moment without leases', async () => {
+    await fillQueue(db.pool, 'batches', 200);
+    const take = `select * from leasehold.claim('batches', 'w', gen_random_uuid(), 60, p_limit => 50)`;
+    const { rows } = await client.query(take);
+    const claimed = await explain(client, take, []);
+    const completed = await explain(client, `select * from leasehold.complete_batch('w', $1)`, [
+      JSON.stringify(rows),
+    ]);
+    expect(rows).toHaveLength(50);
+    expect(planFaults([...claimed, ...completed])).toEqual([]);
+    expect(claimed.length + completed.length).toBeLessThanOrEqual(8);
   });
 
   test.each([1, 1_000])(

@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
-import { nodes, runExplained, type PlanNode } from '../support/explained.ts';
+import { nodes, runExplained } from '../support/explained.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -33,14 +33,10 @@ test('leasehold.job_document reads a job by index, and is not planned again for 
       expect(all.filter((node) => /Seq Scan|Bitmap|Hash|Merge/.test(node['Node Type']))).toEqual(
         [],
       );
-      // Partitions are skipped at run time, so the plan is not made for this job only.
-      expect(all.some(isPruned)).toBe(true);
+      // A plan for one job would contain its id.
+      expect(JSON.stringify(plan)).not.toContain("'::uuid");
     }
   } finally {
     client.release();
   }
 });
-
-function isPruned(node: PlanNode): boolean {
-  return (node['Subplans Removed'] ?? 0) > 0;
-}

@@ -10,7 +10,7 @@ import {
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import { fillQueue } from '../support/backlog.ts';
 import { explain, nodes } from '../support/explained.ts';
-import { addJob, claimJob, makeDue } from '../support/lease-core.ts';
+import { addJob, claimJob, makeDue, rewriteHistory } from '../support/lease-core.ts';
 import { pagesOf } from '../support/plan-rules.ts';
 
 let db: TestDatabase;
@@ -78,10 +78,10 @@ describe('S1.19 leasehold.metrics', () => {
     }
     // The jobs waited for 1 s, 2 s and 3 s and ran for 100 ms, 200 ms and 300 ms. Each ended ten seconds after it was
     // added.
-    await db.pool.query('alter table leasehold.job_events disable trigger user');
-    await db.pool.query(
+    await rewriteHistory(
+      db.pool,
       `update leasehold.job_events e
-       set details = e.details || jsonb_build_object('waited_ms', n.n * 1000)
+       set since = e.at - n.n * interval '1 second'
        from (
          select e.id, row_number() over (order by e.id) as n
          from leasehold.job_events e join leasehold.jobs j on j.id = e.job_id
@@ -90,8 +90,8 @@ describe('S1.19 leasehold.metrics', () => {
        where e.id = n.id`,
       [queue],
     );
-    await db.pool.query('alter table leasehold.job_events enable trigger user');
-    await db.pool.query(
+    await rewriteHistory(
+      db.pool,
       `with numbered as (
          select a.job_id, a.ended_at, row_number() over (order by a.ended_at) as n
          from leasehold.attempts a join leasehold.jobs j on j.id = a.job_id

@@ -43,8 +43,8 @@ describe('S1.19 leasehold.overview', () => {
     const firstDead = await addDeadJob(queue);
     await addDeadJob(queue);
     await db.pool.query(
-      `insert into leasehold.dead_letters (job_id, queue, reason, attempt, fencing_token, dead_at, state)
-       select leasehold.new_job_id(), $1, 'asked_for_human', 1, 1, '2030-01-01', 'escalated'`,
+      `insert into leasehold.job_state (job_id, queue, stop_reason, max_attempts, home_lane, due_at, lane)
+       select leasehold.new_job_id(), $1, 'asked_for_human', 1, 1, '2030-01-01', 7`,
       [queue],
     );
     await addJob(db.sql, { queue });

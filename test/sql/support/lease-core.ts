@@ -47,7 +47,7 @@ export async function expireLease(pool: pg.Pool, jobId: string): Promise<void> {
 /** Makes a pending job due now. */
 export async function makeDue(pool: pg.Pool, jobId: string): Promise<void> {
   const { rowCount } = await pool.query(
-    'update leasehold.job_state set due_at = clock_timestamp() where job_id = $1 and lane > 0',
+    'update leasehold.job_state set due_at = clock_timestamp() where job_id = $1 and lane > 0 and stop_reason is null',
     [jobId],
   );
   if (rowCount !== 1) throw new Error('the job is not pending');
@@ -68,6 +68,22 @@ export async function attemptsOf(pool: pg.Pool, jobId: string): Promise<Record<s
     [jobId],
   );
   return rows as Record<string, unknown>[];
+}
+
+/** Runs a statement that changes the history. Triggers refuse this everywhere else. */
+export async function rewriteHistory(
+  pool: pg.Pool,
+  text: string,
+  values: unknown[],
+): Promise<void> {
+  const client = await pool.connect();
+  try {
+    await client.query('begin; set local session_replication_role = replica');
+    await client.query(text, values);
+  } finally {
+    await client.query('commit');
+    client.release();
+  }
 }
 
 /** All stored data of a job, as text. Shows that a refused call changed nothing. */

@@ -1,0 +1,34 @@
+/** leasehold.end_attempt writes the history, and leasehold.job_end reads how a job ended. */
+import { afterAll, expect, test } from 'vitest';
+import { getJob } from '../../../shared/queue/jobs/get-job.ts';
+import { complete } from '../../../shared/queue/leases/complete.ts';
+import { fail } from '../../../shared/queue/leases/fail.ts';
+import { redrive } from '../../../shared/queue/people/redrive.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import { addJob, claimJob, eventTypes } from '../support/lease-core.ts';
+
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+
+test('H.1 a job has one row per transition, and one state row until it has ended for good', async () => {
+  const lanes = async () =>
+    (await db.pool.query<object>('select lane from leasehold.job_state')).rows;
+  const jobId = await addJob(db.sql);
+  const error = { code: 'declined', message: 'secret error' };
+  await fail(db.sql, { ...(await claimJob(db.sql)), error, failureClass: 'permanent' });
+  expect(await lanes()).toEqual([{ lane: 8 }]);
+  await redrive(db.sql, { jobIds: [jobId], reason: 'fixed', actor: 'maria' });
+  await complete(db.sql, { ...(await claimJob(db.sql)), result: 'secret result' });
+  expect(await lanes()).toEqual([]);
+
+  expect(await eventTypes(db.pool, jobId)).toEqual(
+    'created claimed failed dead redriven claimed completed'.split(' '),
+  );
+  expect(await getJob(db.sql, { jobId })).toMatchObject({
+    result: 'secret result',
+    attempts: [{ outcome: 'failed', next_state: 'dead', error }, { outcome: 'succeeded' }],
+  });
+  // Readers of the event log may not have the right to see errors and results.
+  const log = await db.pool.query('select leasehold.job_history($1, null, 100)', [jobId]);
+  expect(JSON.stringify(log.rows)).not.toContain('secret');
+});

@@ -1,0 +1,136 @@
+import { uuidv7 } from 'uuidv7';
+import { afterAll, describe, expect, test } from 'vitest';
+import { enqueueBatch } from '../../../shared/queue/jobs/enqueue-batch.ts';
+import { getJob } from '../../../shared/queue/jobs/get-job.ts';
+import type { NewJob } from '../../../shared/queue/jobs/new-job.ts';
+import { claimBatch } from '../../../shared/queue/leases/claim-batch.ts';
+import { completeBatch } from '../../../shared/queue/leases/complete-batch.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import { addJob, claimJob, eventTypes, expireLease, newJob } from '../support/lease-core.ts';
+
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+
+const owner = 'worker-a';
+
+async function addAndClaim(queue: string, options: Partial<NewJob> = {}) {
+  await addJob(db.sql, { queue, ...options });
+  return await claimJob(db.sql, queue);
+}
+
+describe('leasehold.complete_batch', () => {
+  test('H.3 fifty jobs keep their order, and each gets its own result and history', async () => {
+    const queue = 'fifty';
+    // The order of the ids is not the order of the batch.
+    const jobs = Array.from({ length: 50 }, () => newJob({ queue })).toReversed();
+    await enqueueBatch(db.sql, { jobs, actor: 'test' });
+    const claim = { queue, owner, claimId: uuidv7(), limit: 50, secondsPerJob: 0.1 };
+    const taken = await claimBatch(db.sql, claim);
+    expect(taken.map(({ jobId }) => jobId)).toEqual(jobs.map(({ id }) => id));
+    const reports = taken.map((job, result) => ({ ...job, result }));
+    expect(await completeBatch(db.sql, { owner, reports })).toEqual(
+      jobs.map(() => ({ outcome: 'succeeded' })),
+    );
+    for (const { jobId, result } of reports) {
+      expect(await getJob(db.sql, { jobId })).toMatchObject({ state: 'succeeded', result });
+      expect(await eventTypes(db.pool, jobId)).toEqual(['created', 'claimed', 'completed']);
+    }
+  });
+
+  test('H.3 each job has its own outcome, and a repeat returns the same', async () => {
+    const plain = await addAndClaim('plain');
+    const expired = await addAndClaim('expired');
+    await expireLease(db.pool, expired.jobId);
+    const stale = { ...(await addAndClaim('stale')), fencingToken: '0' };
+    await addJob(db.sql, { queue: 'foreign' });
+    const foreign = await claimJob(db.sql, 'foreign', 'worker-b');
+    const cancelled = await addAndClaim('cancelled');
+    await db.pool.query(`select leasehold.cancel($1, 'maria')`, [cancelled.jobId]);
+    const keyed = await addAndClaim('keyed', { orderingKey: 'k' });
+    const next = await addJob(db.sql, { queue: 'keyed', orderingKey: 'k' });
+    // See leasehold.is_too_large.
+    const large = { ...(await addAndClaim('large')), result: 'x'.repeat(2 ** 21) };
+    const reports = [plain, expired, stale, foreign, cancelled, keyed, large, plain];
+    for (let call = 0; call < 2; call += 1) {
+      expect(await completeBatch(db.sql, { owner, reports })).toEqual([
+        { outcome: 'succeeded' },
+        { outcome: 'lease_lost' },
+        { outcome: 'lease_lost' },
+        { outcome: 'lease_lost' },
+        { outcome: 'cancelled' },
+        { outcome: 'succeeded', keyedQueue: 'keyed' },
+        { outcome: 'succeeded' },
+        { outcome: 'succeeded' },
+      ]);
+    }
+    expect(await eventTypes(db.pool, plain.jobId)).toEqual(['created', 'claimed', 'completed']);
+    expect(await getJob(db.sql, large)).toMatchObject({
+      result: null,
+      result_problem: 'result_too_large',
+    });
+    expect((await claimJob(db.sql, 'keyed')).jobId).toBe(next);
+  });
+
+  test('does not deadlock with a producer that locks the same jobs by their dedup keys', async () => {
+    const queue = 'crossed';
+    const reports = [
+      await addAndClaim(queue, { dedupKey: 'a' }),
+      await addAndClaim(queue, { dedupKey: 'b' }),
+    ];
+    const producer = await db.pool.connect();
+    // This is the middle of an enqueue: it has both keys, and the row of the second job.
+    const lockRow = 'select from leasehold.job_state where dedup_key = $1 for no key update nowait';
+    try {
+      await producer.query('begin');
+      await producer.query('select leasehold.lock_keys_of($1)', [
+        reports.map(({ jobId }) => jobId),
+      ]);
+      await producer.query(lockRow, ['b']);
+      const completing = completeBatch(db.sql, { owner, reports });
+      const waiting = `select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
+      await expect
+        .poll(async () => (await db.pool.query(waiting)).rowCount, { timeout: 20_000 })
+        .toBe(1);
+      await producer.query(lockRow, ['a']);
+      await producer.query('commit');
+      expect(await completing).toEqual([{ outcome: 'succeeded' }, { outcome: 'succeeded' }]);
+    } finally {
+      producer.release(true);
+    }
+  });
+
+  test.each([
+    ['no report', []],
+    ['101 reports', Array.from({ length: 101 }, () => ({ job_id: uuidv7(), fencing_token: 1 }))],
+    ['a report without a token', [{ job_id: uuidv7() }]],
+  ])('refuses %s', async (_, reports) => {
+    await expect(
+      db.pool.query('select * from leasehold.complete_batch($1, $2)', [
+        owner,
+        JSON.stringify(reports),
+      ]),
+    ).rejects.toMatchObject({ code: 'LH001' });
+  });
+});
+
+test('leasehold.lock_by_turn and leasehold.choose_lane: a batch has the order of single claims', async () => {
+  const queue = 'turns';
+  // Each priority class is worth five minutes of waiting.
+  const turns = [
+    ['low', 30],
+    ['urgent', 14],
+    ['urgent', 13],
+    ['normal', 22],
+    ['low', 26],
+    ['high', 15],
+    ['normal', 1],
+  ] as const;
+  for (const [priority, minutes] of turns.toReversed()) {
+    await db.pool.query(
+      'update leasehold.job_state set due_at = now() - make_interval(mins => $2) where job_id = $1',
+      [await addJob(db.sql, { queue, priority, payload: minutes }), minutes],
+    );
+  }
+  const taken = await claimBatch(db.sql, { queue, owner, claimId: uuidv7(), limit: 10 });
+  expect(taken.map(({ priority, payload }) => [priority, payload])).toEqual(turns);
+});
