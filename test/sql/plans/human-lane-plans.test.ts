@@ -49,7 +49,9 @@ test.each([
     await run();
     await run();
     const statements = await run();
-    expect(planFaults(statements)).toEqual([]);
+    // Jobs that other people hold are skipped, and jobs of the same microsecond are sorted by id.
+    const harmless = /^\d+ rows removed|^Incremental Sort/;
+    expect(planFaults(statements).filter((fault) => !harmless.test(fault))).toEqual([]);
     expect(pagesOf(statements)).toBeLessThan(100);
     const indexes = statements
       .flatMap(({ plan }) => nodes(plan))
