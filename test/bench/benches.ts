@@ -7,6 +7,7 @@ import { crashRecovery } from './crash-recovery.ts';
 import { delayedBacklog } from './delayed-backlog.ts';
 import { enqueue } from './enqueue.ts';
 import { httpRoundTrips } from './http-round-trips.ts';
+import { jobCost } from './job-cost.ts';
 import { latency } from './latency.ts';
 import { manyQueues } from './many-queues.ts';
 import { oldSnapshot } from './old-snapshot.ts';
@@ -15,6 +16,7 @@ import type { Bench } from './support/bench.ts';
 
 /** All benchmarks, in the order of `--help`. */
 export const BENCHES: readonly Bench[] = [
+  jobCost,
   burnDown,
   claimCost,
   delayedBacklog,

@@ -1,0 +1,80 @@
+/** The calls of a worker. They use the product's own functions, so the benchmarks send the same statements. */
+import type pg from 'pg';
+import { uuidv7 } from 'uuidv7';
+import type { Sql, SqlRow, SqlValue } from '../../../../shared/ports.ts';
+import { claimBatch } from '../../../../shared/queue/leases/claim-batch.ts';
+import { claim } from '../../../../shared/queue/leases/claim.ts';
+import { completeAndClaim } from '../../../../shared/queue/leases/complete-and-claim.ts';
+import { complete } from '../../../../shared/queue/leases/complete.ts';
+import type { Lease } from '../../../../shared/queue/leases/lease.ts';
+
+export const QUEUE = 'bench';
+export const BATCH_SIZE = 50;
+/** Short enough that the lease does not limit the size of a batch. */
+export const SECONDS_PER_JOB = 0.01;
+
+export type HeldJob = Pick<Lease, 'jobId' | 'fencingToken'>;
+
+export interface SingleCalls {
+  claim(): Promise<HeldJob | undefined>;
+  complete(job: HeldJob): Promise<void>;
+  completeAndClaim(job: HeldJob): Promise<HeldJob | undefined>;
+}
+
+export interface Calls extends SingleCalls {
+  claimBatch(limit: number): Promise<readonly HeldJob[]>;
+  completeBatch(jobs: readonly HeldJob[]): Promise<void>;
+}
+
+/** A completion that does not succeed throws, so that no benchmark counts it as a finished job. */
+export function leaseholdCalls(client: pg.ClientBase | pg.Pool, owner: string): Calls {
+  const sql = plainSql(client);
+  return {
+    claim: async () => {
+      const taken = await claim(sql, { queue: QUEUE, owner, claimId: uuidv7() });
+      return taken.outcome === 'claimed' ? taken.job : undefined;
+    },
+    complete: async ({ jobId, fencingToken }) => {
+      expectSuccess(await complete(sql, { jobId, owner, fencingToken }));
+    },
+    completeAndClaim: async ({ jobId, fencingToken }) => {
+      const end = await completeAndClaim(sql, {
+        jobId,
+        owner,
+        fencingToken,
+        queue: QUEUE,
+        claimId: uuidv7(),
+      });
+      expectSuccess(end);
+      return 'next' in end ? end.next : undefined;
+    },
+    claimBatch: (limit) =>
+      claimBatch(sql, {
+        queue: QUEUE,
+        owner,
+        claimId: uuidv7(),
+        limit,
+        secondsPerJob: SECONDS_PER_JOB,
+      }),
+    completeBatch: async (jobs) => {
+      const reports = jobs.map((job) => ({ job_id: job.jobId, fencing_token: job.fencingToken }));
+      const ends = await sql.query<{ outcome: string }>(
+        'select * from leasehold.complete_batch($1::text, $2::jsonb)',
+        [owner, JSON.stringify(reports)],
+      );
+      for (const end of ends) expectSuccess(end);
+    },
+  };
+}
+
+/** Sends each call as one unnamed statement, without retries or time limits. */
+export function plainSql(client: pg.ClientBase | pg.Pool): Sql {
+  return {
+    query: async <Row extends SqlRow>(text: string, values: readonly SqlValue[]) =>
+      (await client.query<Row>(text, [...values])).rows,
+  };
+}
+
+function expectSuccess({ outcome }: { readonly outcome: string }): void {
+  if (outcome !== 'succeeded') throw new Error(`A completion was answered with ${outcome}.`);
+}
