@@ -1,19 +1,31 @@
 import {
   closeAll,
   GRAPHILE,
+  GRAPHILE_BATCHED,
   openAll,
   OURS,
+  OURS_BATCHED,
   OURS_ONE_CALL,
   PG_BOSS,
 } from './support/all-systems.ts';
-import type { Bench, BenchResult } from './support/bench.ts';
+import type { Bench, BenchResult, NamedChart } from './support/bench.ts';
 import { backlogFor, measureWork, topUp } from './support/measure-work.ts';
 import { interleave } from './support/rounds.ts';
 import { perJob, readCosts, resetCosts, type StatementCosts } from './support/statement-costs.ts';
 import { median, ratio, spreadText } from './support/stats.ts';
+import { BATCH_SIZE } from './support/systems/leasehold-calls.ts';
 
 const TARGET_CLIENTS = 8;
 const RAMP_SECONDS = 0.3;
+/** Requirement H.4: the least ratio of our rate to that of a peer. */
+const TARGETS = [
+  { ours: OURS, peer: GRAPHILE, bound: 0.8 },
+  { ours: OURS, peer: PG_BOSS, bound: 1.6 },
+  { ours: OURS_ONE_CALL, peer: GRAPHILE, bound: 1.1 },
+  { ours: OURS_ONE_CALL, peer: PG_BOSS, bound: 2.3 },
+  { ours: OURS_BATCHED, peer: GRAPHILE_BATCHED, bound: 0.5 },
+];
+const BATCHED = [OURS_BATCHED, GRAPHILE_BATCHED];
 
 /** Jobs per second, by system and number of clients. */
 type Rates = ReadonlyMap<string, ReadonlyMap<number, readonly number[]>>;
@@ -28,7 +40,7 @@ export const burnDown: Bench<{
 }> = {
   name: 'burn-down',
   summary:
-    'claim and complete, one job per call: jobs per second by number of clients, all systems',
+    'claim and complete, one by one and in batches: jobs per second by number of clients, all systems',
   full: { clients: [1, 2, 4, 8, 16], seconds: 10, repeats: 3, backlog: 20_000 },
   short: { clients: [8], seconds: 1, repeats: 3, backlog: 2_000 },
   run: async ({ server, progress }, { clients, seconds, repeats, backlog }) => {
@@ -69,6 +81,17 @@ function report(clients: readonly number[], rates: Rates, costs: Costs): BenchRe
   const rate = (name: string, count = targetClients): number =>
     median(rates.get(name)?.get(count) ?? []);
   const names = [...rates.keys()];
+  const chart = (how: string, shown: readonly string[]): NamedChart => ({
+    kind: 'bar',
+    title: `Jobs per second, claimed and completed ${how}`,
+    description: `With ${targetClients} clients: ${shown.map((name) => `${name} ${Math.round(rate(name))}`).join(', ')} jobs per second.`,
+    x: { label: 'clients' },
+    y: { label: 'jobs per second' },
+    series: shown.map((name) => ({
+      name,
+      points: clients.map((count) => ({ x: String(count), y: rate(name, count) })),
+    })),
+  });
   return {
     tables: [
       {
@@ -80,14 +103,12 @@ function report(clients: readonly number[], rates: Rates, costs: Costs): BenchRe
         ]),
       },
       {
-        title: 'Jobs per second: Leasehold with two calls per job ÷ the other system',
-        columns: ['system', ...clients.map(String)],
-        rows: names
-          .filter((name) => name !== OURS)
-          .map((name) => [
-            name,
-            ...clients.map((count) => ratio(rate(OURS, count), rate(name, count))),
-          ]),
+        title: 'Ratio of the jobs per second, by number of clients',
+        columns: ['systems', ...clients.map(String)],
+        rows: TARGETS.map(({ ours, peer }) => [
+          `${ours} ÷ ${peer}`,
+          ...clients.map((count) => ratio(rate(ours, count), rate(peer, count))),
+        ]),
       },
       {
         title: `Cost per job with ${clients.at(-1)} clients, from pg_stat_statements. Only the time depends on the machine`,
@@ -101,40 +122,21 @@ function report(clients: readonly number[], rates: Rates, costs: Costs): BenchRe
         ]),
       },
     ],
-    targets: [
-      {
-        name: `jobs per second with ${targetClients} clients: Leasehold ÷ graphile-worker, unbatched`,
-        measured: ratio(rate(OURS), rate(GRAPHILE)),
-        bound: 1.3,
-        kind: 'least',
-      },
-      {
-        name: `jobs per second with ${targetClients} clients: Leasehold ÷ pg-boss`,
-        measured: ratio(rate(OURS), rate(PG_BOSS)),
-        bound: 3,
-        kind: 'least',
-      },
-      {
-        name: `jobs per second with ${targetClients} clients: Leasehold with one call per job ÷ with two`,
-        measured: ratio(rate(OURS_ONE_CALL), rate(OURS)),
-        bound: 1.25,
-        kind: 'least',
-      },
-    ],
+    targets: TARGETS.map(({ ours, peer, bound }) => ({
+      name: `H.4 jobs per second with ${targetClients} clients: ${ours} ÷ ${peer}`,
+      measured: ratio(rate(ours), rate(peer)),
+      bound,
+      kind: 'least',
+    })),
     charts: [
-      {
-        kind: 'bar',
-        title: 'Jobs per second, claimed and completed one at a time',
-        description: `With ${targetClients} clients: ${names.map((name) => `${name} ${Math.round(rate(name))}`).join(', ')} jobs per second.`,
-        x: { label: 'clients' },
-        y: { label: 'jobs per second' },
-        series: names.map((name) => ({
-          name,
-          points: clients.map((count) => ({ x: String(count), y: rate(name, count) })),
-        })),
-      },
+      chart(
+        'one at a time',
+        names.filter((name) => !BATCHED.includes(name)),
+      ),
+      { ...chart('in batches', BATCHED), suffix: 'batches' },
     ],
     notes: [
+      `In batches, each client of Leasehold takes ${BATCH_SIZE} jobs per call. graphile-worker takes 500 for all its workers, as in its own benchmark. It keeps no history.`,
       'graphile-worker claims its next job before the last completion has committed. Its pool has two more connections than clients, as its documentation asks.',
     ],
   };

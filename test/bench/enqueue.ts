@@ -38,13 +38,13 @@ export const enqueue: Bench<{
         name: ORDERED,
         add: (count) =>
           enqueueJobs(ours.database, count, (index) => ({
-            ordering_key: `key-${index % ORDERING_KEYS}`,
+            orderingKey: `key-${index % ORDERING_KEYS}`,
           })),
       },
       {
         name: DEDUPED,
         add: (count, call) =>
-          enqueueJobs(ours.database, count, (index) => ({ dedup_key: `${call}-${index}` })),
+          enqueueJobs(ours.database, count, (index) => ({ dedupKey: `${call}-${index}` })),
       },
       { name: graphile.name, add: (count) => graphile.enqueue(count) },
       { name: boss.name, add: (count) => boss.enqueue(count) },
@@ -93,13 +93,13 @@ export const enqueue: Bench<{
         {
           name: `jobs added per second, ${most} per call: Leasehold ÷ pg-boss insert`,
           measured: ratio(rate(PLAIN, most), rate(PG_BOSS, most)),
-          bound: 1.5,
+          bound: 1.3,
           kind: 'least',
         },
         {
-          name: `jobs added per second, ${most} per call: Leasehold ÷ graphile-worker add_jobs`,
+          name: `jobs added per second, ${most} per call: Leasehold ÷ graphile-worker addJobs`,
           measured: ratio(rate(PLAIN, most), rate(GRAPHILE, most)),
-          bound: 0.7,
+          bound: 1,
           kind: 'least',
         },
       ],

@@ -1,3 +1,4 @@
+import { uuidv7 } from 'uuidv7';
 import { noFloors } from './controls/no-floors.ts';
 import { openControl, type ControlSystem } from './controls/control-system.ts';
 import { product, PRODUCT_STATEMENTS } from './controls/product.ts';
@@ -5,7 +6,7 @@ import type { Bench, BenchContext, BenchResult } from './support/bench.ts';
 import { claimLoop } from './support/claim-loop.ts';
 import { offer } from './support/offered-load.ts';
 import { percentile, ratio } from './support/stats.ts';
-import { newJobs } from './support/systems/leasehold.ts';
+import { enqueueJobs } from './support/systems/leasehold.ts';
 
 type StormParameters = {
   /** Number of leases that expire within a tenth of a second. */
@@ -74,13 +75,11 @@ async function storm(
   const load = offer(
     {
       enqueue: async (count) => {
-        const jobs = newJobs(count);
-        const now = performance.now();
-        for (const { id } of jobs) sentAt.set(String(id), now);
-        await database.pool.query('select from leasehold.enqueue_batch($1, $2)', [
-          JSON.stringify(jobs),
-          'bench',
-        ]);
+        await enqueueJobs(database, count, () => {
+          const id = uuidv7();
+          sentAt.set(id, performance.now());
+          return { id };
+        });
       },
     },
     rate,

@@ -23,7 +23,7 @@ head as materialized (
   limit 1
 ),
 picked as materialized (
-  select s.job_id
+  select s.job_id, s.due_at
   from leasehold.job_state s
   where s.queue = '${CONTROL_QUEUE}' and s.lane = (select lane from head) and s.due_at <= (select now from clock)
   order by s.due_at
@@ -37,12 +37,11 @@ claimed as (
     lease_seconds = 60, step = 0, progress = null
   from picked p, clock c
   where s.job_id = p.job_id
-  returning s.job_id, s.fencing_token, s.attempt, s.started_at
+  returning s.job_id, s.fencing_token, s.attempt, s.started_at, s.due_at, p.due_at as since
 ),
 event as (
-  insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
-  select job_id, started_at, 'claimed', $1::text, fencing_token,
-    jsonb_build_object('attempt', attempt, 'lease_seconds', 60)
+  insert into leasehold.job_events (job_id, at, since, due_at, fencing_token, attempt, type, actor)
+  select job_id, started_at, since, due_at, fencing_token, attempt, 'claimed', $1::text
   from claimed
 )
 select c.job_id, c.fencing_token, j.type, j.payload, j.headers
@@ -52,21 +51,13 @@ join leasehold.jobs j on j.id = c.job_id`;
 const COMPLETE = `
 with gone as (
   delete from leasehold.job_state s
-  where s.job_id = $1::uuid and s.owner = $2::text and s.fencing_token = $3::bigint and s.lane = 0
+  where s.job_id = $1::uuid and s.owner = $2::text and s.fencing_token = $3::bigint and s.lease_seconds is not null
     and s.due_at > clock_timestamp()
   returning s.*
 ),
-ended as (
-  insert into leasehold.attempts (job_id, fencing_token, attempt, owner, started_at, ended_at, outcome, next_state)
-  select job_id, fencing_token, attempt, owner, started_at, clock_timestamp(), 'succeeded', 'succeeded' from gone
-),
-finished as (
-  insert into leasehold.finished_jobs (job_id, state, attempt, fencing_token, finished_at, finished_by)
-  select job_id, 'succeeded', attempt, fencing_token, clock_timestamp(), owner from gone
-),
 event as (
-  insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
-  select job_id, clock_timestamp(), 'completed', owner, fencing_token, jsonb_build_object('attempt', attempt) from gone
+  insert into leasehold.job_events (job_id, since, fencing_token, attempt, type, actor, next_state)
+  select job_id, started_at, fencing_token, attempt, 'completed', owner, 'succeeded' from gone
 )
 select case when exists (select 1 from gone) then 'succeeded' else 'lease_lost' end as outcome`;
 

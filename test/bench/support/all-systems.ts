@@ -1,25 +1,23 @@
 import type { BenchServer } from './bench-database.ts';
 import { openGraphile } from './systems/graphile-worker.ts';
-import { hasOneCall, openLeasehold } from './systems/leasehold.ts';
+import { openLeasehold } from './systems/leasehold.ts';
 import { openPgBoss } from './systems/pg-boss.ts';
 import type { QueueSystem } from './systems/queue-system.ts';
 
 /** Names of the systems in the results. */
 export const OURS = 'Leasehold, two-call';
 export const OURS_ONE_CALL = 'Leasehold, one-call';
+export const OURS_BATCHED = 'Leasehold, batched';
 export const GRAPHILE = 'graphile-worker, unbatched';
 export const GRAPHILE_BATCHED = 'graphile-worker, batched';
 export const PG_BOSS = 'pg-boss';
 
-/** Opens Leasehold in both forms, each with its own database, and then the peers. */
+/** Opens Leasehold in all forms, each with its own database, and then the peers. */
 export async function openAll(server: BenchServer): Promise<QueueSystem[]> {
-  const ours = await openLeasehold(server, 'two-call');
-  const oneCall = (await hasOneCall(ours.database))
-    ? [await openLeasehold(server, 'one-call')]
-    : [];
   return [
-    ours,
-    ...oneCall,
+    await openLeasehold(server, 'two-call'),
+    await openLeasehold(server, 'one-call'),
+    await openLeasehold(server, 'batched'),
     await openGraphile(server, 'unbatched'),
     await openGraphile(server, 'batched'),
     await openPgBoss(server),

@@ -1,11 +1,12 @@
 /**
- * Creates backlogs for Leasehold with plain SQL. It writes the same rows as the routines, except for the events, and
- * is much faster.
+ * Creates backlogs for Leasehold with plain SQL. It writes the same rows as the routines, and is faster.
  */
 import type { BenchDatabase } from './bench-database.ts';
 
 /** Rows per statement, to keep the transactions short. */
 const ROWS_PER_STATEMENT = 100_000;
+/** Without these rows, later events would all go to the end of their index, which is cheaper than in real use. */
+const CREATED_EVENTS = `logged as (insert into leasehold.job_events (job_id, type, actor) select id, 'created', 'bench' from ids)`;
 
 export interface DueFill {
   readonly queue: string;
@@ -30,7 +31,8 @@ export async function fillDue(
        added as (
          insert into leasehold.jobs (id, queue, type, payload, home_lane, max_attempts, due_at, created_at, created_by)
          select id, $1, 'bench', $4::jsonb, 3, 5, due_at, clock_timestamp(), 'bench' from ids
-       )
+       ),
+       ${CREATED_EVENTS}
        insert into leasehold.job_state (job_id, due_at, max_attempts, lane, home_lane, queue)
        select id, due_at, 5, 3, 3, $1 from ids`,
       [queue, Math.min(left, ROWS_PER_STATEMENT), delaySeconds, JSON.stringify(payload)],
@@ -53,7 +55,8 @@ export async function fillParked(
          insert into leasehold.jobs
            (id, queue, type, payload, home_lane, max_attempts, due_at, created_at, created_by, ordering_key, key_seq)
          select id, $1, 'bench', '{}', 3, 5, due_at, due_at, 'bench', $3, key_seq from ids
-       )
+       ),
+       ${CREATED_EVENTS}
        insert into leasehold.job_state (job_id, due_at, max_attempts, lane, home_lane, queue, ordering_key, key_seq)
        select id, due_at, 5, 9, 3, $1, $3, key_seq from ids`,
       [queue, Math.min(left, ROWS_PER_STATEMENT), key],
@@ -76,7 +79,8 @@ export async function fillQueues(
      added as (
        insert into leasehold.jobs (id, queue, type, payload, home_lane, max_attempts, due_at, created_at, created_by)
        select id, queue, 'bench', '{}', 3, 5, due_at, due_at, 'bench' from ids
-     )
+     ),
+     ${CREATED_EVENTS}
      insert into leasehold.job_state (job_id, due_at, max_attempts, lane, home_lane, queue)
      select id, due_at, 5, 3, 3, queue from ids`,
     [queues, each],
@@ -96,14 +100,11 @@ export async function finishDue(
        ),
        gone as (
          delete from leasehold.job_state s using chosen where s.job_id = chosen.job_id returning s.job_id
-       ),
-       tried as (
-         insert into leasehold.attempts
-           (job_id, fencing_token, attempt, owner, started_at, ended_at, outcome, next_state)
-         select job_id, 1, 1, 'bench', clock_timestamp(), clock_timestamp(), 'succeeded', 'succeeded' from gone
        )
-       insert into leasehold.finished_jobs (job_id, state, attempt, fencing_token, finished_at, finished_by)
-       select job_id, 'succeeded', 1, 1, clock_timestamp(), 'bench' from gone`,
+       insert into leasehold.job_events (job_id, since, fencing_token, attempt, type, actor, next_state)
+       select job_id, now(), 1, 1, e.type, 'bench', e.next_state
+       from gone, (values ('claimed', null), ('completed', 'succeeded')) e (type, next_state)
+       order by job_id, e.type`,
       [queue, Math.min(left, ROWS_PER_STATEMENT)],
     );
   }

@@ -59,7 +59,7 @@ export function leaseholdCalls(client: pg.ClientBase | pg.Pool, owner: string): 
     completeBatch: async (jobs) => {
       const reports = jobs.map((job) => ({ job_id: job.jobId, fencing_token: job.fencingToken }));
       const ends = await sql.query<{ outcome: string }>(
-        'select * from leasehold.complete_batch($1::text, $2::jsonb)',
+        'select outcome, keyed_queue from leasehold.complete_batch($1::text, $2::jsonb)',
         [owner, JSON.stringify(reports)],
       );
       for (const end of ends) expectSuccess(end);

@@ -1,27 +1,31 @@
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { migrate } from '../../../../infra/migrate.ts';
+import { enqueueBatch } from '../../../../shared/queue/jobs/enqueue-batch.ts';
+import type { NewJob } from '../../../../shared/queue/jobs/new-job.ts';
 import type { BenchDatabase, BenchServer } from '../bench-database.ts';
 import { fillDue, fillParked, finishDue } from '../fill-leasehold.ts';
+import {
+  BATCH_SIZE,
+  leaseholdCalls,
+  plainSql,
+  QUEUE,
+  type Calls,
+  type HeldJob,
+} from './leasehold-calls.ts';
 import type { ManyClaimed, OpenOptions, QueueSystem, WorkOptions } from './queue-system.ts';
 
-const QUEUE = 'bench';
-const CLAIM = 'select * from leasehold.claim($1, $2, $3)';
-const COMPLETE = 'select * from leasehold.complete($1, $2, $3)';
-const COMPLETE_AND_CLAIM = 'select * from leasehold.complete_and_claim($1, $2, $3, $4, $5)';
-const ENQUEUE_BATCH = 'select job_id from leasehold.enqueue_batch($1, $2)';
-const CLAIM_MANY = 'select * from leasehold.claim($1, $2, $3, p_limit => $4)';
 const BLOCKED_KEY = 'blocked';
 const DAY_SECONDS = 86_400;
 const EMPTY_REST_MS = 5;
 
-/** `two-call`: claim and complete in two calls. `one-call`: complete and claim the next job in one call. */
-export type LeaseholdForm = 'two-call' | 'one-call';
+const CLIENTS = { 'two-call': twoCallClient, 'one-call': oneCallClient, batched: batchClient };
 
-interface Claimed {
-  readonly job_id: string | null;
-  readonly fencing_token: string | null;
-}
+/**
+ * `two-call`: claim and complete in two calls. `one-call`: complete and claim the next job in one call. `batched`: claim
+ * many jobs in one call, and complete them in another.
+ */
+export type LeaseholdForm = keyof typeof CLIENTS;
 
 /** Calls the Leasehold routines with `pg`, one unnamed statement per call, as any driver does. */
 export async function openLeasehold(
@@ -34,9 +38,8 @@ export async function openLeasehold(
   return leaseholdOn(database, form);
 }
 
-/** Both forms may use the same database, and then share its backlog. */
+/** All forms may use the same database, and then share its backlog. */
 export function leaseholdOn(database: BenchDatabase, form: LeaseholdForm): QueueSystem {
-  const client = form === 'one-call' ? oneCallClient : twoCallClient;
   return {
     name: `Leasehold, ${form}`,
     database,
@@ -50,7 +53,7 @@ export function leaseholdOn(database: BenchDatabase, form: LeaseholdForm): Queue
     },
     work: (options) =>
       withClients(database, options.clients, (connection, owner) =>
-        client(connection, owner, options),
+        CLIENTS[form](leaseholdCalls(connection, owner), options),
       ),
     claimMany: (count) => claimMany(database.pool, count),
     enqueue: (count) => enqueueJobs(database, count),
@@ -61,39 +64,15 @@ export function leaseholdOn(database: BenchDatabase, form: LeaseholdForm): Queue
   };
 }
 
-/** Whether this version has the routine `complete_and_claim`. */
-export async function hasOneCall(database: BenchDatabase): Promise<boolean> {
-  const { rows } = await database.pool.query<{ found: boolean }>(
-    `select exists (
-       select from pg_catalog.pg_proc where proname = 'complete_and_claim' and pronamespace = 'leasehold'::regnamespace
-     ) as found`,
-  );
-  return rows[0]?.found === true;
-}
-
-/** New jobs in the format of `enqueue_batch`. */
-export function newJobs(
-  count: number,
-  more: (index: number) => Readonly<Record<string, unknown>> = () => ({}),
-): readonly Readonly<Record<string, unknown>>[] {
-  return Array.from({ length: count }, (_, index) => ({
-    id: uuidv7(),
-    queue: QUEUE,
-    type: 'bench',
-    payload: {},
-    ...more(index),
-  }));
-}
-
 async function claimMany(pool: pg.Pool, count: number): Promise<ManyClaimed> {
-  const owner = 'bench-many';
   const client = await pool.connect();
   try {
+    const calls = leaseholdCalls(client, 'bench-many');
     const begun = performance.now();
-    const { rows } = await client.query<Claimed>(CLAIM_MANY, [QUEUE, owner, uuidv7(), count]);
+    const jobs = await calls.claimBatch(count);
     const ms = performance.now() - begun;
-    for (const job of rows) await client.query(COMPLETE, [job.job_id, owner, job.fencing_token]);
-    return { jobs: rows.length, ms };
+    if (jobs.length > 0) await calls.completeBatch(jobs);
+    return { jobs: jobs.length, ms };
   } finally {
     client.release();
   }
@@ -107,9 +86,9 @@ async function blockKey(database: BenchDatabase, count: number): Promise<void> {
     settings,
     'bench',
   ]);
-  await enqueueJobs(database, 1, () => ({ ordering_key: BLOCKED_KEY }));
-  const { rows } = await database.pool.query<Claimed>(CLAIM, [QUEUE, 'holder', uuidv7()]);
-  if (rows.length !== 1) throw new Error('The first job of the blocked key was not claimed.');
+  await enqueueJobs(database, 1, () => ({ orderingKey: BLOCKED_KEY }));
+  const first = await leaseholdCalls(database.pool, 'holder').claim();
+  if (first === undefined) throw new Error('The first job of the blocked key was not claimed.');
   await fillParked(database, { queue: QUEUE, key: BLOCKED_KEY, count });
 }
 
@@ -117,59 +96,61 @@ async function blockKey(database: BenchDatabase, count: number): Promise<void> {
 export async function enqueueJobs(
   database: BenchDatabase,
   count: number,
-  more?: (index: number) => Readonly<Record<string, unknown>>,
+  more?: (index: number) => Partial<NewJob>,
 ): Promise<void> {
-  await database.pool.query(ENQUEUE_BATCH, [JSON.stringify(newJobs(count, more)), 'bench']);
+  const jobs = Array.from({ length: count }, (_, index) => ({
+    id: uuidv7(),
+    queue: QUEUE,
+    type: 'bench',
+    payload: {},
+    ...more?.(index),
+  }));
+  await enqueueBatch(plainSql(database.pool), { jobs, actor: 'bench' });
 }
 
-async function twoCallClient(
-  client: pg.Client,
-  owner: string,
-  { signal, onJob, onEmpty }: WorkOptions,
-): Promise<void> {
+async function twoCallClient(calls: Calls, { signal, onJob, onEmpty }: WorkOptions): Promise<void> {
   while (!signal.aborted) {
     const begun = performance.now();
-    const { rows } = await client.query<Claimed>(CLAIM, [QUEUE, owner, uuidv7()]);
-    const claimed = performance.now();
-    const [job] = rows;
+    const job = await calls.claim();
+    const claimMs = performance.now() - begun;
     if (job === undefined) {
-      onEmpty?.(claimed - begun);
+      onEmpty?.(claimMs);
       await rest(signal);
       continue;
     }
-    await client.query(COMPLETE, [job.job_id, owner, job.fencing_token]);
-    onJob({ claimMs: claimed - begun, totalMs: performance.now() - begun });
+    await calls.complete(job);
+    onJob({ claimMs, totalMs: performance.now() - begun });
   }
 }
 
-async function oneCallClient(
-  client: pg.Client,
-  owner: string,
-  { signal, onJob, onEmpty }: WorkOptions,
-): Promise<void> {
-  let held: Claimed | undefined;
+async function oneCallClient(calls: Calls, { signal, onJob, onEmpty }: WorkOptions): Promise<void> {
+  let held: HeldJob | undefined;
   while (!signal.aborted) {
     const begun = performance.now();
-    const { rows } =
-      held === undefined
-        ? await client.query<Claimed>(CLAIM, [QUEUE, owner, uuidv7()])
-        : await client.query<Claimed>(COMPLETE_AND_CLAIM, [
-            held.job_id,
-            owner,
-            held.fencing_token,
-            QUEUE,
-            uuidv7(),
-          ]);
+    const next = await (held === undefined ? calls.claim() : calls.completeAndClaim(held));
     const took = performance.now() - begun;
     if (held !== undefined) onJob({ totalMs: took });
-    const [row] = rows;
-    held = row === undefined || row.job_id === null ? undefined : row;
+    held = next;
     if (held === undefined) {
       onEmpty?.(took);
       await rest(signal);
     }
   }
-  if (held !== undefined) await client.query(COMPLETE, [held.job_id, owner, held.fencing_token]);
+  if (held !== undefined) await calls.complete(held);
+}
+
+async function batchClient(calls: Calls, { signal, onJob, onEmpty }: WorkOptions): Promise<void> {
+  while (!signal.aborted) {
+    const begun = performance.now();
+    const jobs = await calls.claimBatch(BATCH_SIZE);
+    if (jobs.length === 0) {
+      onEmpty?.(performance.now() - begun);
+      await rest(signal);
+      continue;
+    }
+    await calls.completeBatch(jobs);
+    for (let done = 0; done < jobs.length; done += 1) onJob({});
+  }
 }
 
 /** Runs `use` on `count` connections at a time, and closes them afterwards. */
