@@ -2,10 +2,13 @@
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, inject, test } from 'vitest';
 import { migrate } from '../../infra/migrate.ts';
+import { createNextRelease } from './support/next-release.ts';
 
 const { host, port, user, password } = inject('cluster');
 const server = `postgres://${user}:${password}@${host}:${port}`;
 const COMPLETE = 'leasehold.complete(uuid, text, bigint, jsonb, text, boolean)';
+const nextRelease = await createNextRelease();
+afterAll(() => nextRelease.remove());
 
 let admin: pg.Client;
 let pool: pg.Pool;
@@ -31,10 +34,10 @@ beforeEach(async () => {
     create function leasehold.complete(
       p_job_id uuid, p_owner text, p_fencing_token bigint, p_result jsonb default null, p_result_problem text default null,
       p_raise boolean default false
-    ) returns table (outcome text, more_due boolean) language plpgsql as $$
+    ) returns table (outcome text) language plpgsql as $$
     begin
       perform pg_advisory_xact_lock_shared(1);
-      return query select 'by the old one'::text, false;
+      return query select 'by the old one'::text;
     end $$`);
 });
 afterEach(async () => {
@@ -52,7 +55,7 @@ test('a running call ends in the old routine, and the next call uses the new one
     `select exists (select from pg_locks where locktype = 'advisory' and not granted)`,
   );
 
-  const migrated = migrate({ connectionString: url });
+  const migrated = nextRelease.migrate({ connectionString: url });
   await untilTrue(`select to_regproc('leasehold.retired_complete') is not null`);
   const next = await pool.query<{ outcome: string }>(
     `select * from leasehold.complete(gen_random_uuid(), 'me', 1)`,
@@ -61,7 +64,7 @@ test('a running call ends in the old routine, and the next call uses the new one
 
   await gate.query('select pg_advisory_unlock(1)');
   gate.release();
-  expect((await call).rows).toEqual([{ outcome: 'by the old one', more_due: false }]);
+  expect((await call).rows).toEqual([{ outcome: 'by the old one' }]);
   await migrated;
   expect(await retiredRoutines()).toEqual([]);
 });
@@ -70,18 +73,18 @@ test('when a call outlasts the migration, the next migration drops the old routi
   const open = await pool.connect();
   await open.query('begin');
   await open.query('select 1');
-  await migrate({ connectionString: url });
-  expect(await retiredRoutines()).toEqual(['retired_complete']);
+  await nextRelease.migrate({ connectionString: url });
+  expect(await retiredRoutines()).toEqual(['retired_claim', 'retired_complete']);
   await open.query('rollback');
   open.release();
-  await migrate({ connectionString: url });
+  await nextRelease.migrate({ connectionString: url });
   expect(await retiredRoutines()).toEqual([]);
 });
 
 async function retiredRoutines(): Promise<string[]> {
   const { rows } = await pool.query<{ name: string }>(
     `select proname::text as name from pg_proc
-     where pronamespace = 'leasehold'::regnamespace and proname like 'retired%'`,
+     where pronamespace = 'leasehold'::regnamespace and proname like 'retired%' order by 1`,
   );
   return rows.map((row) => row.name);
 }

@@ -1,15 +1,7 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import { buildWorker } from '../../infra/local/build-worker.ts';
-import { migrate } from '../../infra/migrate.ts';
 import { createClient } from '../../shared/client/client.ts';
 import { work as workOn } from '../../shared/client/work.ts';
 import { AskPerson } from '../../shared/jobs/handler-errors.ts';
-import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
-import { createPgSql } from '../../functions/node/pg-sql.ts';
-import { NODE_PORTS } from '../support/node-ports.ts';
 import type { Experiment, Lab } from './experiment.ts';
 import { checkUpgraded, shapeOf } from './upgrade/check-upgraded.ts';
 import { fillHistory } from './upgrade/fill-history.ts';
@@ -39,26 +31,22 @@ export const upgrade: Experiment = {
     'Migrates the database of the previous release while it works, then runs both releases together, then only the new one: every error can be retried, and no job is lost',
   run: async (lab) => {
     const stage = await setStage();
-    const folder = mkdtempSync(join(tmpdir(), 'leasehold-upgrade-build-'));
     try {
-      return await play(lab, stage, folder);
+      return await play(lab, stage);
     } finally {
       await stage.close();
-      rmSync(folder, { recursive: true, force: true });
     }
   },
 };
 
-async function play(lab: Lab, stage: Stage, folder: string): Promise<readonly string[]> {
+async function play(lab: Lab, stage: Stage): Promise<readonly string[]> {
   const { release, pool, receiver, token } = stage;
   const plan = lab.short ? SHORT_PLAN : PLAN;
-  lab.print(`  from ${release.commit.slice(0, 12)}, ${plan.history} ended jobs in the log`);
+  lab.print(`  from ${release.name}, ${plan.history} ended jobs in the log`);
   await fillHistory(pool, plan.history);
-  const newBuild = await buildWorker(folder);
   const old = await stage.startFleet(release.worker);
   let fleets: Fleet[] = [old];
   const ledger = new Ledger();
-  stage.errors.ledger = ledger;
   const { library } = release;
 
   let turn = 0;
@@ -79,7 +67,7 @@ async function play(lab: Lab, stage: Stage, folder: string): Promise<readonly st
   const locks = watchLocks(pool, ledger, watching.signal);
   const produce = [
     pace.look(pool, producing.signal),
-    produceOverHttp(producers, pace, (jobs) => oldClient.enqueueBatch(jobs)),
+    produceOverHttp(producers, pace, (jobs) => oldClient.api.enqueueJobs({ jobs })),
     ...[1, 2].map(() => produceInTransaction(producers, pace, library)),
     producePrepared(producers, pace),
   ];
@@ -92,7 +80,8 @@ async function play(lab: Lab, stage: Stage, folder: string): Promise<readonly st
       handler: effect,
     }),
     pullPrepared(pool, ledger, receiver, working.signal),
-    readAround(oldClient, ledger, () => ledger.recent(), working.signal),
+    helpOut(pool, working.signal),
+    readAround(oldClient.api, ledger, () => ledger.recent(), working.signal),
   ];
   const giveUp = new AbortController();
   const givingUp = pullJobs({
@@ -115,18 +104,13 @@ async function play(lab: Lab, stage: Stage, folder: string): Promise<readonly st
   await pause(plan.phaseMs / 2);
 
   ledger.phase = 'side by side';
-  const young = await stage.startFleet(newBuild);
+  const young = await stage.startFleet(stage.next.worker);
   fleets = [old, young];
   const newClient = watchedClient(createClient, token, () => young.url(), ledger);
-  produce.push(
-    produceOverHttp(producers, pace, (jobs) => newClient.api.enqueueJobs({ jobs }), {
-      escalate_after: 2,
-    }),
-  );
+  produce.push(produceOverHttp(producers, pace, (jobs) => newClient.api.enqueueJobs({ jobs })));
   const newAgent = { ...pull, work: workOn, client: newClient, queue: HARD_QUEUE };
   const asked = new AbortController();
   const asking = pullJobs({ ...newAgent, handler: ask, signal: asked.signal });
-  work.push(helpOut(pool, working.signal));
   await pause(plan.phaseMs);
   statements.after = old.statements - onNewSchema;
 
@@ -137,12 +121,6 @@ async function play(lab: Lab, stage: Stage, folder: string): Promise<readonly st
   const beganAt = new Date();
   await Promise.all([givingUp, asking, old.stop()]);
   const stop = { beganAt, endedAt: new Date() };
-  // Escalate only after all old workers have stopped, because they do not know this outcome.
-  await configureQueue(createPgSql(pool, NODE_PORTS), {
-    queue: HARD_QUEUE,
-    settings: { on_exhausted: 'escalate', escalate_after: 3 },
-    actor: 'upgrade',
-  });
   work.push(pullJobs({ ...newAgent, handler: fail }));
   await pause(plan.phaseMs / 2);
   producing.abort();
@@ -156,7 +134,7 @@ async function play(lab: Lab, stage: Stage, folder: string): Promise<readonly st
 
   const faults = [...ledger.faults, ...(await checkUpgraded(pool, ledger, receiver, stop))];
   for (const error of stage.errors.faults) faults.push(`the server reported ${error}`);
-  const fresh = await shapeOf(lab.pool);
+  const fresh = await shapeOf(stage.freshPool);
   const now = await shapeOf(pool);
   for (const [place, lines] of [
     ['lacks', [...fresh].filter((line) => !now.has(line))],
@@ -174,7 +152,7 @@ async function play(lab: Lab, stage: Stage, folder: string): Promise<readonly st
 /** Starts a migration while a long transaction is open. The migration must give up and leave the schema unchanged. */
 async function checkRefusedMigration(
   lab: Lab,
-  { pool, migratorUrl }: Stage,
+  { pool, migratorUrl, next }: Stage,
   ledger: Ledger,
 ): Promise<void> {
   ledger.phase = 'migration refused';
@@ -183,7 +161,7 @@ async function checkRefusedMigration(
     await reader.query('begin');
     await reader.query('select count(*) from leasehold.jobs where false');
     const began = performance.now();
-    const failed = await migrate({ connectionString: migratorUrl }).then(
+    const failed = await next.migrate({ connectionString: migratorUrl }).then(
       () => undefined,
       (error: unknown) => error,
     );
@@ -195,13 +173,13 @@ async function checkRefusedMigration(
   }
 }
 
-async function migrateToNew(lab: Lab, { migratorUrl }: Stage, ledger: Ledger): Promise<void> {
+async function migrateToNew(lab: Lab, { migratorUrl, next }: Stage, ledger: Ledger): Promise<void> {
   ledger.phase = 'migration';
   const began = performance.now();
   const marks: string[] = [];
   for (let tries = 1; ; tries += 1) {
     try {
-      await migrate({
+      await next.migrate({
         connectionString: migratorUrl,
         log: (line) => marks.push(`${line} after ${since(began)} ms`),
       });
@@ -216,8 +194,7 @@ async function migrateToNew(lab: Lab, { migratorUrl }: Stage, ledger: Ledger): P
 
 async function settled({ pool }: Stage): Promise<boolean> {
   const { rows } = await pool.query<{ left: number }>(
-    `select ((select count(*) from leasehold.job_state)
-       + (select count(*) from leasehold.dead_letters where state = 'escalated')
+    `select ((select count(*) from leasehold.job_state where lane <> 8)
        + (select count(*) from leasehold.outbox_pending where lane in (1, 9)))::int as left`,
   );
   return rows[0]?.left === 0;

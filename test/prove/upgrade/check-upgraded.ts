@@ -14,7 +14,7 @@ export async function checkUpgraded(
   pool: pg.Pool,
   ledger: Ledger,
   receiver: Receiver,
-  /** When the stop of the old Workers began and ended. After that, queues began to escalate. */
+  /** When the stop of the old Workers began and ended. */
   stop: Stop,
 ): Promise<readonly string[]> {
   const ids = [...ledger.accepted.keys()];
@@ -24,7 +24,6 @@ export async function checkUpgraded(
   const history = await checkHistory(pool, {
     accepted: ids,
     drained: true,
-    escalatesSince: stop.endedAt,
     eventEffects: `select 'upgraded' as consumer, '' as sender, event_id, aggregate, version, place as applied_order from applied`,
     mostFaults: SHOWN,
   });
@@ -119,19 +118,17 @@ async function checkEnds(
 
 /**
  * Describes the schema: tables with their columns, indexes and constraints, and routines. An upgraded schema must
- * equal a new one. Weekly partitions are left out, because their number depends on when the scheduled pass could
- * create them.
+ * equal a new one.
  */
 export async function shapeOf(pool: pg.Pool): Promise<ReadonlySet<string>> {
   const { rows } = await pool.query<{ line: string }>(`
     select format('%s.%s %s %s', c.relname, a.attname, format_type(a.atttypid, a.atttypmod), a.attnotnull) as line
     from pg_attribute a join pg_class c on c.oid = a.attrelid
-    where c.relnamespace = to_regnamespace('leasehold') and not c.relispartition and a.attnum > 0 and not a.attisdropped
-      and c.relkind in ('r', 'p', 'i', 'I', 'S')
+    where c.relnamespace = to_regnamespace('leasehold') and a.attnum > 0 and not a.attisdropped
+      and c.relkind in ('r', 'v', 'i', 'S')
     union all
     select format('%s %s', conname, pg_get_constraintdef(oid)) from pg_constraint
     where connamespace = to_regnamespace('leasehold')
-      and not exists (select 1 from pg_class p where p.oid = conrelid and p.relispartition)
     union all
     select format('%s(%s) %s', proname, pg_get_function_identity_arguments(oid), md5(pg_get_functiondef(oid)))
     from pg_proc where pronamespace = to_regnamespace('leasehold')`);

@@ -29,29 +29,16 @@ export async function fillHistory(pool: pg.Pool, count: number): Promise<void> {
       [count],
     );
     await copy(client, model.job_id, { table: 'jobs', key: 'id', kept: [] });
-    await copy(client, model.job_id, { table: 'attempts', key: 'job_id', kept: [] });
-    await copy(client, model.job_id, { table: 'finished_jobs', key: 'job_id', kept: [] });
     await copy(client, model.job_id, {
       table: 'job_events',
       key: 'job_id',
       kept: ['id', 'xact_id'],
     });
     await client.query('commit');
-    await forgetWeeks(client);
-    await client.query('vacuum (analyze) leasehold.job_events, leasehold.jobs, leasehold.attempts');
+    await client.query('vacuum (analyze) leasehold.job_events, leasehold.jobs');
   } finally {
     client.release();
   }
-}
-
-/** Drops the partitions of later weeks, as if some weeks had passed. So the next migration has to create partitions. */
-async function forgetWeeks(client: pg.PoolClient): Promise<void> {
-  const { rows } = await client.query<{ name: string }>(
-    `select c.relname as name from pg_class c
-     where c.relnamespace = 'leasehold'::regnamespace and c.relispartition and c.relkind = 'r'
-       and to_date(substring(c.relname from '_(\\d{8})$'), 'YYYYMMDD') > now() + interval '9 weeks'`,
-  );
-  for (const { name } of rows) await client.query(`drop table leasehold.${name}`);
 }
 
 /** Copies the rows of one job. Columns in `kept` get their default values. */

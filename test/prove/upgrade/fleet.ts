@@ -45,8 +45,6 @@ export class Fleet {
           env: {
             ...options.env,
             DATABASE_URL: options.databaseUrl(endpoint.port),
-            // The previous release wakes itself at this address. The new one needs none.
-            POKE_URL: `http://127.0.0.1:${port}`,
           },
           log: (line) => keep(line),
         }),

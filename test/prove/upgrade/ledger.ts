@@ -44,14 +44,6 @@ export class Ledger {
     yield* this.#last.values();
   }
 
-  /**
-   * Whether the migration may be replacing routines. A running routine may then be refused, so a worker completes its
-   * job without claiming the next one.
-   */
-  get exchanging(): boolean {
-    return this.phase === 'migration' || this.phase === 'old on new';
-  }
-
   retry(name: string): void {
     const key = `${this.phase}: ${name}`;
     this.retried.set(key, (this.retried.get(key) ?? 0) + 1);
@@ -70,9 +62,6 @@ export class Ledger {
     }
   }
 }
-
-/** SQLSTATE of a routine that ran while the routines it calls were replaced. It changed nothing. */
-export const EXCHANGED = '42804';
 
 /** SQLSTATEs after which a retry may succeed. The statement changed nothing. */
 export const CONTENTION: readonly string[] = ['40001', '40P01', '55P03'];

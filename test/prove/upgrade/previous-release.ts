@@ -1,59 +1,26 @@
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
 import type { WorkerBuild } from '../../../infra/local/build-worker.ts';
-import { openStateFolder, ROOT } from '../../../infra/local/state-folder.ts';
-import type { migrate } from '../../../infra/migrate.ts';
-import type { ClientOptions } from '../../../shared/client/connection.ts';
-import type { processOnceIn } from '../../../shared/inbox/process-once.ts';
-import type { receiveSignedEvent } from '../../../shared/inbox/receive-signed-event.ts';
-import type { appendIn } from '../../../shared/transaction/append-in-transaction.ts';
-import type { enqueueIn } from '../../../shared/transaction/enqueue-in-transaction.ts';
-import type { OldClient, Work } from './pull.ts';
+import { openStateFolder } from '../../../infra/local/state-folder.ts';
+import type * as library from './library.ts';
+import { LIBRARY_FILE, type PackedRelease } from './pack-checkout.ts';
 
 const ARCHIVE = fileURLToPath(new URL('previous-release.json.br', import.meta.url));
-/** The migrator looks for `migrations/` above its own file. So a copy of it next to the old SQL files creates the old schema. */
-const MIGRATOR = ['infra/migrate.ts', 'infra/migrations-folder.ts', 'infra/routines.ts'] as const;
-export const LIBRARY_FILE = 'library.mjs';
 
-/** The functions that producers, consumers and pull workers call, and their files in the release. */
-export const LIBRARY: Readonly<Record<keyof Library, string>> = {
-  createClient: 'shared/client/client.ts',
-  work: 'shared/client/work.ts',
-  enqueueIn: 'shared/transaction/enqueue-in-transaction.ts',
-  appendIn: 'shared/transaction/append-in-transaction.ts',
-  processOnceIn: 'shared/inbox/process-once.ts',
-  receiveSignedEvent: 'shared/inbox/receive-signed-event.ts',
-};
-
-export interface Library {
-  readonly createClient: (options: ClientOptions & { readonly baseUrl: string }) => OldClient;
-  readonly work: Work<OldClient>;
-  readonly enqueueIn: typeof enqueueIn;
-  readonly appendIn: typeof appendIn;
-  readonly processOnceIn: typeof processOnceIn;
-  readonly receiveSignedEvent: typeof receiveSignedEvent;
-}
-
-interface Archive {
-  readonly commit: string;
-  /** Releases with bindings have no `classes`. */
-  readonly worker: Omit<WorkerBuild, 'classes'> & Partial<Pick<WorkerBuild, 'classes'>>;
-  readonly files: Readonly<Record<string, string>>;
-}
+export type Library = typeof library;
 
 /** The previous release: its schema, Worker and library. */
 export interface PreviousRelease {
-  readonly commit: string;
+  readonly name: string;
   readonly worker: WorkerBuild;
   readonly library: Library;
-  readonly migrate: typeof migrate;
   /** Deletes the unpacked files. */
   remove(): void;
 }
 
-export function writeArchive(archive: Archive): void {
+export function writeArchive(archive: PackedRelease): void {
   writeFileSync(
     ARCHIVE,
     brotliCompressSync(JSON.stringify(archive), {
@@ -65,25 +32,27 @@ export function writeArchive(archive: Archive): void {
   );
 }
 
-/** Unpacks the release inside the checkout, so that its code finds the installed packages. */
-export async function unpackPreviousRelease(): Promise<PreviousRelease> {
-  const archive = JSON.parse(brotliDecompressSync(readFileSync(ARCHIVE)).toString()) as Archive;
+/**
+ * Unpacks the release inside the checkout, so that its code finds the installed packages.
+ *
+ * @param checkout takes the place of the previous release until there is an archive
+ */
+export async function unpackPreviousRelease(checkout: PackedRelease): Promise<PreviousRelease> {
+  const archive = existsSync(ARCHIVE)
+    ? (JSON.parse(brotliDecompressSync(readFileSync(ARCHIVE)).toString()) as PackedRelease)
+    : checkout;
   const folder = mkdtempSync(join(openStateFolder().path, 'previous-release-'));
   for (const [file, text] of Object.entries(archive.files)) {
     mkdirSync(dirname(join(folder, file)), { recursive: true });
     writeFileSync(join(folder, file), text);
   }
-  for (const file of MIGRATOR) cpSync(join(ROOT, file), join(folder, file));
-  const load = async (file: string): Promise<unknown> =>
-    await import(pathToFileURL(join(folder, file)).href);
-  const { migrate: itsMigrate } = (await load(MIGRATOR[0])) as {
-    readonly migrate: PreviousRelease['migrate'];
-  };
   return {
-    commit: archive.commit,
-    worker: { classes: [], ...archive.worker },
-    library: (await load(LIBRARY_FILE)) as Library,
-    migrate: itsMigrate,
+    name:
+      archive === checkout
+        ? 'this checkout (no release is archived yet)'
+        : `release ${archive.version}`,
+    worker: archive.worker,
+    library: (await import(pathToFileURL(join(folder, LIBRARY_FILE)).href)) as Library,
     remove: () => rmSync(folder, { recursive: true, force: true }),
   };
 }

@@ -54,7 +54,6 @@ export async function produceOverHttp(
   { ledger, signal, effectsUrl }: Producers,
   pace: Pace,
   add: (jobs: Parameters<ApiClient['enqueueJobs']>[0]['jobs']) => Promise<unknown>,
-  extra: { readonly escalate_after?: number } = {},
 ): Promise<void> {
   for (let turn = 0; !signal.aborted; turn += 1) {
     await pace.wait(signal);
@@ -67,7 +66,6 @@ export async function produceOverHttp(
       ...(queue !== HARD_QUEUE && index === 0
         ? { ordering_key: `key-${turn % ORDERING_KEYS}` }
         : {}),
-      ...(queue === HARD_QUEUE ? extra : {}),
     }));
     const kept = await untilKept(ledger, 'enqueue over HTTP', async () => {
       await add(jobs);

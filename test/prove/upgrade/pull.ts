@@ -1,12 +1,13 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import type { WorkOptions } from '../../../shared/client/work.ts';
+import type { ApiClient } from '../../../shared/client/api.ts';
 import { claimEscalated } from '../../../shared/queue/people/claim-escalated.ts';
 import { settleEscalated } from '../../../shared/queue/people/settle-escalated.ts';
 import { createPgSql } from '../../../functions/node/pg-sql.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 import type { Ledger } from './ledger.ts';
+import type { Library } from './previous-release.ts';
 import { codeOf, messageOf, SQL_QUEUE, untilKept } from './produce.ts';
 import type { Receiver } from './receiver.ts';
 
@@ -16,18 +17,10 @@ const LOOK_AGAIN_MS = 500;
 /** Log events that a pull worker may write: the ends of jobs that cannot be done. */
 const EXPECTED = ['job_failed', 'job_dead', 'job_escalated'];
 
-/** The function `work` of one release. */
-export type Work<Client> = (
-  client: Client,
-  queue: string,
-  handler: (job: { readonly id: string }) => void,
-  options: WorkOptions & { readonly waitSeconds: number; readonly graceMs: number },
-) => Promise<void>;
-
 /** Runs a pull worker with the client of one release, until `signal`. */
-export async function pullJobs<Client>(options: {
-  readonly work: Work<Client>;
-  readonly client: Client;
+export async function pullJobs(options: {
+  readonly work: Library['work'];
+  readonly client: ReturnType<Library['createClient']>;
   readonly queue: string;
   readonly handler: (job: { readonly id: string }) => void;
   readonly ledger: Ledger;
@@ -36,7 +29,7 @@ export async function pullJobs<Client>(options: {
   const { work, client, queue, handler, ledger, signal } = options;
   const note = (event: string, fields: object = {}): void => {
     const isRepeated = event === 'report_unanswered' && 'again' in fields && fields.again === true;
-    if (isRepeated || (event === 'claim_next_refused' && ledger.exchanging)) ledger.retry(event);
+    if (isRepeated) ledger.retry(event);
     else if (!EXPECTED.includes(event)) {
       ledger.fault(
         `${ledger.phase}: a pull worker of ${queue} logged ${event} ${JSON.stringify(fields)}`,
@@ -50,9 +43,6 @@ export async function pullJobs<Client>(options: {
         concurrency: 2,
         wait: '1 s',
         stopWithin: '2 s',
-        // Their names in the archived release.
-        waitSeconds: 1,
-        graceMs: 2000,
         log: { info: () => undefined, warn: note, error: note },
       });
     } catch (error) {
@@ -101,7 +91,7 @@ export async function pullPrepared(
   }
 }
 
-/** A person who completes every job that needs one. Works only on the new schema. */
+/** A person who completes every job that needs one. */
 export async function helpOut(pool: pg.Pool, signal: AbortSignal): Promise<void> {
   const sql = createPgSql(pool, NODE_PORTS);
   const owner = 'maria';
@@ -116,32 +106,22 @@ export async function helpOut(pool: pg.Pool, signal: AbortSignal): Promise<void>
   }
 }
 
-type List = (query?: { readonly limit: number }) => Promise<unknown>;
-/** What we use of the archived release's client. */
-export interface OldClient extends Readonly<
-  Record<'queues' | 'deadLetters' | 'schedules' | 'outbox', { readonly list: List }>
-> {
-  readonly enqueueBatch: (jobs: readonly object[]) => Promise<unknown>;
-  readonly getJob: (id: string) => Promise<unknown>;
-  readonly listJobs: List;
-}
-
 /** Reads what the board of the old release reads, through any Worker. The old client must understand every answer. */
 export async function readAround(
-  client: OldClient,
+  api: ApiClient,
   ledger: Ledger,
   recent: () => Iterable<string>,
   signal: AbortSignal,
 ): Promise<void> {
   const reads: Readonly<Record<string, () => Promise<unknown>>> = {
     'single jobs': async () => {
-      for (const id of recent()) await client.getJob(id);
+      for (const id of recent()) await api.getJob({ id });
     },
-    jobs: () => client.listJobs({ limit: 20 }),
-    queues: () => client.queues.list(),
-    'dead letters': () => client.deadLetters.list({ limit: 20 }),
-    schedules: () => client.schedules.list(),
-    'outbox events': () => client.outbox.list({ limit: 20 }),
+    jobs: () => api.listJobs({ limit: 20 }),
+    queues: () => api.listQueues({}),
+    'dead jobs': () => api.listDeadLetters({ limit: 20 }),
+    schedules: () => api.listSchedules({}),
+    'outbox events': () => api.listEvents({ limit: 20 }),
   };
   while (!signal.aborted) {
     for (const [name, read] of Object.entries(reads)) {

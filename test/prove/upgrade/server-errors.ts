@@ -1,4 +1,4 @@
-import { CONTENTION, EXCHANGED, type Ledger } from './ledger.ts';
+import { CONTENTION } from './ledger.ts';
 
 const ERROR = /^(\S{5}) (ERROR|FATAL|PANIC): {2}(.*)$/;
 /** The caller of a statement is gone, or its connection ended with a stopped Worker or migrator (FATAL). */
@@ -9,18 +9,13 @@ export class ServerErrors {
   /** By SQLSTATE and message. */
   readonly #seen = new Map<string, number>();
   readonly #faults = new Set<string>();
-  /** Tells whether the migration may be replacing routines. */
-  ledger: Ledger | undefined;
 
   note(line: string): void {
     const [, code, , message] = ERROR.exec(line) ?? [];
     if (code === undefined || message === undefined) return;
     const key = `${code} ${message}`;
     this.#seen.set(key, (this.#seen.get(key) ?? 0) + 1);
-    const expected =
-      CONTENTION.includes(code) ||
-      CALLER_GONE.includes(code) ||
-      (code === EXCHANGED && this.ledger?.exchanging === true);
+    const expected = CONTENTION.includes(code) || CALLER_GONE.includes(code);
     if (!expected) this.#faults.add(key);
   }
 

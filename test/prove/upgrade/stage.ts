@@ -9,8 +9,10 @@ import { signingKey } from '../../../infra/local/secrets.ts';
 import { localToken } from '../../../infra/local/token.ts';
 import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
 import { createPgSql } from '../../../functions/node/pg-sql.ts';
+import { createNextRelease, type NextRelease } from '../../migrations/support/next-release.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 import { Fleet } from './fleet.ts';
+import { packCheckout } from './pack-checkout.ts';
 import { unpackPreviousRelease, type PreviousRelease } from './previous-release.ts';
 import { HANDLER_QUEUE, HARD_QUEUE, PULL_QUEUE, PUSH_QUEUE, SQL_QUEUE } from './produce.ts';
 import { Receiver } from './receiver.ts';
@@ -25,7 +27,10 @@ const WORKERS = 2;
  */
 export interface Stage {
   readonly release: PreviousRelease;
+  readonly next: NextRelease & { readonly worker: WorkerBuild };
   readonly pool: pg.Pool;
+  /** Another database, in which the next release was installed from scratch. */
+  readonly freshPool: pg.Pool;
   /** A direct connection for migrators, with its own application name. */
   readonly migratorUrl: string;
   readonly errors: ServerErrors;
@@ -46,12 +51,14 @@ export async function setStage(): Promise<Stage> {
   });
   const { host, port, user, password } = postgres;
   const server = `postgres://${user}:${password}@${host}:${port}`;
-  const release = await unpackPreviousRelease();
-  const admin = new pg.Client({ connectionString: `${server}/postgres` });
-  await admin.connect();
-  await admin.query(`create database ${DATABASE}`);
-  await admin.end();
-  await release.migrate({ connectionString: `${server}/${DATABASE}` });
+  const checkout = await packCheckout();
+  const release = await unpackPreviousRelease(checkout);
+  const next = { ...(await createNextRelease()), worker: checkout.worker };
+  const freshPool = new pg.Pool({ connectionString: `${server}/postgres` });
+  freshPool.on('error', () => undefined);
+  await next.migrate({ connectionString: `${server}/postgres` });
+  await freshPool.query(`create database ${DATABASE}`);
+  await release.library.migrate({ connectionString: `${server}/${DATABASE}` });
   const pool = new pg.Pool({ connectionString: `${server}/${DATABASE}`, max: 24 });
   pool.on('error', () => undefined); // the stopping server closes idle connections
 
@@ -59,7 +66,7 @@ export async function setStage(): Promise<Stage> {
   const receiver = await Receiver.start({ pool, keys: [eventKey], library: release.library });
   await configureQueues(pool, receiver);
   const authSecret = randomBytes(32).toString('base64url');
-  const settings = {
+  const env = {
     LEASEHOLD_AUTH_SECRET: authSecret,
     LEASEHOLD_PUSH_SECRETS: signingKey(),
     LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
@@ -70,11 +77,12 @@ export async function setStage(): Promise<Stage> {
     LEASEHOLD_TIMED_WAKES: 'off',
     LEASEHOLD_JOBS_PER_INVOCATION: '10',
   };
-  const env = { ...settings, ...inPreviousRelease(settings), POKE_SECRETS: signingKey() };
   const fleets: Fleet[] = [];
   return {
     release,
+    next,
     pool,
+    freshPool,
     migratorUrl: `${server}/${DATABASE}?application_name=migrator`,
     errors,
     receiver,
@@ -98,21 +106,14 @@ export async function setStage(): Promise<Stage> {
       for (const fleet of fleets) await fleet.stop();
       await receiver.close();
       await pool.end();
+      await freshPool.end();
       await postgres.stop();
       release.remove();
+      next.remove();
       rmSync(postgres.cluster, { recursive: true, force: true });
       rmSync(folder, { recursive: true, force: true });
     },
   };
-}
-
-/** The previous release has the same settings without the prefix. */
-function inPreviousRelease(
-  settings: Readonly<Record<string, string>>,
-): Readonly<Record<string, string>> {
-  return Object.fromEntries(
-    Object.entries(settings).map(([name, value]) => [name.replace('LEASEHOLD_', ''), value]),
-  );
 }
 
 async function configureQueues(pool: pg.Pool, receiver: Receiver): Promise<void> {
@@ -121,7 +122,7 @@ async function configureQueues(pool: pg.Pool, receiver: Receiver): Promise<void>
     [HANDLER_QUEUE]: {},
     [PUSH_QUEUE]: { delivery: 'push', target_url: receiver.url('/effects') },
     [PULL_QUEUE]: { delivery: 'pull' },
-    [HARD_QUEUE]: { delivery: 'pull' },
+    [HARD_QUEUE]: { delivery: 'pull', on_exhausted: 'escalate', escalate_after: 3 },
     [SQL_QUEUE]: { delivery: 'pull' },
   } as const;
   for (const [queue, ownSettings] of Object.entries(delivery)) {

@@ -6,24 +6,20 @@ import type { Ledger } from './ledger.ts';
  * retries and records the other errors as faults.
  */
 export function watchedClient<Client>(
-  create: (options: ClientOptions & { readonly baseUrl: string }) => Client,
+  create: (options: ClientOptions) => Client,
   token: string,
   url: () => string,
   ledger: Ledger,
 ): Client {
-  const anyUrl = 'http://leasehold.invalid';
   return create({
-    url: anyUrl,
-    baseUrl: anyUrl, // its name in the archived release
+    url: 'http://leasehold.invalid',
     token,
     fetch: async (request) => {
       const { pathname, search } = new URL(request.url);
       try {
         const response = await fetch(new Request(`${url()}${pathname}${search}`, request));
         if (response.status === 503) ledger.retry('answer 503');
-        else if (response.status === 500 && ledger.exchanging && pathname.endsWith('/complete')) {
-          ledger.retry('complete and claim was refused while routines were replaced');
-        } else if (response.status >= 500) {
+        else if (response.status >= 500) {
           ledger.fault(
             `${ledger.phase}: ${request.method} ${pathname} was answered with ${response.status}`,
           );

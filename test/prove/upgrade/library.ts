@@ -1,0 +1,8 @@
+/** What the proof calls of a release. An archive contains this file as a bundle. */
+export { migrate } from '../../../infra/migrate.ts';
+export { createClient } from '../../../shared/client/client.ts';
+export { work } from '../../../shared/client/work.ts';
+export { processOnceIn } from '../../../shared/inbox/process-once.ts';
+export { receiveSignedEvent } from '../../../shared/inbox/receive-signed-event.ts';
+export { appendIn } from '../../../shared/transaction/append-in-transaction.ts';
+export { enqueueIn } from '../../../shared/transaction/enqueue-in-transaction.ts';
