@@ -11,6 +11,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
 
 import { migrationsFolder } from './migrations-folder.ts';
+import { PRE_RELEASE_SCHEMA, PreReleaseSchemaError } from './pre-release-schema.ts';
 import { readRoutines } from './routines.ts';
 
 /** The oldest major version of Postgres that has all that the SQL functions use. */
@@ -58,6 +59,8 @@ export async function migrate(options: MigrateOptions): Promise<MigrateResult> {
   await client.connect();
   try {
     await refuseOldPostgres(client);
+    if ((await client.query(PRE_RELEASE_SCHEMA.query)).rowCount !== 0)
+      throw new PreReleaseSchemaError();
     const applied = await withMigrateLock(client, log, (before) =>
       applyNumbered(client, log, before),
     );

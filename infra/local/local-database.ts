@@ -1,6 +1,7 @@
 /** The database of `npm start` and of `leasehold dev`: a built-in Postgres, or the database in `DATABASE_URL`. */
 import pg from 'pg';
 import { migrate } from '../migrate.ts';
+import { PreReleaseSchemaError } from '../pre-release-schema.ts';
 import type { PostgresPackage } from './postgres-package.ts';
 import { startPostgres, type Postgres } from './postgres.ts';
 import type { Shutdown } from './shutdown.ts';
@@ -49,6 +50,12 @@ export async function openLocalDatabase(options: OpenOptions): Promise<LocalData
   try {
     await migrate({ connectionString: database.url, log: print });
   } catch (error) {
+    if (error instanceof PreReleaseSchemaError) {
+      if (given !== undefined) throw error;
+      throw new PreReleaseSchemaError(
+        `To start with an empty database, delete the folder ${state.postgres}. This deletes all local jobs, and your own tables in that database.`,
+      );
+    }
     const hint =
       given === undefined
         ? `See ${state.postgresLog}`

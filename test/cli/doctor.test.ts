@@ -46,7 +46,6 @@ describe('doctor', () => {
       'database.routines',
       'database.indexes',
       'database.event_log',
-      'database.partitions',
       'database.roles',
       'database.closed',
       'database.own_rights',
@@ -84,6 +83,13 @@ describe('doctor', () => {
       /Use code for schema 99/,
       'update leasehold.schema_version set version = 99, oldest_code = 99',
       `update leasehold.schema_version set version = ${SCHEMA_VERSION}, oldest_code = 1`,
+    ],
+    [
+      'database.schema',
+      'fail',
+      /drop schema leasehold cascade/,
+      'alter view leasehold.attempts rename to away; create table leasehold.attempts (job_id uuid) partition by range (job_id)',
+      'drop table leasehold.attempts; alter view leasehold.away rename to attempts',
     ],
     [
       'database.routines',
@@ -124,8 +130,8 @@ describe('doctor', () => {
       'database.event_log',
       'fail',
       /enable trigger all/,
-      'alter table leasehold.job_events_default disable trigger all',
-      'alter table leasehold.job_events_default enable trigger all',
+      'alter table leasehold.job_events disable trigger all',
+      'alter table leasehold.job_events enable trigger all',
     ],
     [
       'database.roles',

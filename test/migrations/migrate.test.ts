@@ -2,8 +2,20 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
 import pg from 'pg';
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, inject, test } from 'vitest';
+import {
+  afterAll,
+  afterEach,
+  beforeAll,
+  beforeEach,
+  describe,
+  expect,
+  inject,
+  onTestFinished,
+  test,
+} from 'vitest';
 import { migrate } from '../../infra/migrate.ts';
+import { installBaseline } from '../bench/job-cost/baseline.ts';
+import { createNextRelease } from './support/next-release.ts';
 
 const SCRIPT = fileURLToPath(new URL('../../infra/cli/main.ts', import.meta.url));
 const { host, port, user, password, template } = inject('cluster');
@@ -59,7 +71,7 @@ const SHAPE = `
   select coalesce(string_agg(line, E'\\n' order by line), '') as shape from (
     select format('%s.%s %s %s', c.relname, a.attname, format_type(a.atttypid, a.atttypmod), a.attnotnull) as line
     from pg_attribute a join pg_class c on c.oid = a.attrelid
-    where c.relnamespace = to_regnamespace('leasehold') and a.attnum > 0 and c.relkind in ('r', 'p', 'i', 'I', 'S')
+    where c.relnamespace = to_regnamespace('leasehold') and a.attnum > 0 and c.relkind in ('r', 'v', 'i', 'S')
     union all
     select format('%s %s', conname, pg_get_constraintdef(oid)) from pg_constraint
     where connamespace = to_regnamespace('leasehold')
@@ -175,6 +187,18 @@ describe('npm run migrate', () => {
     expect(await query(url, 'select leasehold.iso(now()) as iso')).toEqual([{ iso: 'newer' }]);
   });
 
+  test('refuses a schema from before the first release, keeps its jobs, and gives a remedy that works', async () => {
+    const pool = new pg.Pool({ connectionString: url });
+    await installBaseline(pool).finally(() => pool.end());
+    await query(url, `select leasehold.enqueue(leasehold.new_job_id(), 'kept', 't', '1')`);
+    const { exit, output } = await runMigration('pre-release');
+    expect(exit).toBe(1);
+    expect(output).toContain('is from before the first release');
+    expect(await query(url, 'select queue from leasehold.jobs')).toEqual([{ queue: 'kept' }]);
+    await query(url, /"(drop schema .*?)"/.exec(output)?.[1] ?? '');
+    expect((await migrate({ connectionString: url })).applied).toContain('0001_initial');
+  });
+
   test('refuses a Postgres that is too old, and names the oldest one that works', async () => {
     // The search path puts this function before the one of Postgres.
     await query(
@@ -191,10 +215,12 @@ describe('npm run migrate', () => {
   });
 
   test('refuses a migration that comes before one that was already applied', async () => {
-    await migrate({ connectionString: url });
-    await query(url, `delete from leasehold.migrations where name like '0002%'`);
-    await expect(migrate({ connectionString: url })).rejects.toThrow(
-      /^0002_job_model was never applied, but the database already has later migrations/,
+    const next = await createNextRelease();
+    onTestFinished(() => next.remove());
+    await next.migrate({ connectionString: url });
+    await query(url, `delete from leasehold.migrations where name like '0001%'`);
+    await expect(next.migrate({ connectionString: url })).rejects.toThrow(
+      /^0001_initial was never applied, but the database already has later migrations/,
     );
   });
 

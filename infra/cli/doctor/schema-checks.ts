@@ -4,16 +4,13 @@ import { join } from 'node:path';
 import { SCHEMA_VERSION } from '../../../shared/queue/upkeep/schema-version.ts';
 import { OLDEST_POSTGRES } from '../../migrate.ts';
 import { migrationsFolder } from '../../migrations-folder.ts';
+import { PRE_RELEASE_SCHEMA } from '../../pre-release-schema.ts';
 import { readRoutines } from '../../routines.ts';
 import type { DoctorDatabase } from './database.ts';
 import { fail, ok, warn } from './finding.ts';
 import type { Finding } from './finding.ts';
 
 const MIGRATE = 'Run: npx leasehold migrate';
-/** Partitions should exist for at least this many weeks ahead. */
-const LEAST_WEEKS_AHEAD = 2;
-const WEEK_MS = 7 * 24 * 60 * 60 * 1000;
-const PARTITIONED = ['attempts', 'finished_jobs', 'job_events'] as const;
 
 /** Checks whether the schema of the database fits this code. */
 export async function checkSchema({ query }: DoctorDatabase): Promise<readonly Finding[]> {
@@ -33,6 +30,9 @@ export async function checkSchema({ query }: DoctorDatabase): Promise<readonly F
   );
   if (server === undefined || !server.there) {
     return [fail('database.schema', 'there is no schema "leasehold" in this database', MIGRATE)];
+  }
+  if ((await query(PRE_RELEASE_SCHEMA.query)).length > 0) {
+    return [fail('database.schema', PRE_RELEASE_SCHEMA.problem, PRE_RELEASE_SCHEMA.remedy)];
   }
   if (!server.open) {
     return [
@@ -59,7 +59,6 @@ export async function checkSchema({ query }: DoctorDatabase): Promise<readonly F
     await routineFinding(query),
     await indexFinding(query),
     await logFinding(query),
-    await partitionFinding(query),
   ];
 }
 
@@ -136,7 +135,7 @@ function wantedIndexes(): readonly string[] {
   return [...names];
 }
 
-/** Triggers protect the event log: every table and partition of it must refuse update, delete and truncate. */
+/** Triggers protect the event log: each of its tables must refuse update, delete and truncate. */
 async function logFinding(query: DoctorDatabase['query']): Promise<Finding> {
   const check = 'database.event_log';
   const rows = await query<{ name: string }>(
@@ -144,9 +143,7 @@ async function logFinding(query: DoctorDatabase['query']): Promise<Finding> {
      from pg_class c
      left join pg_trigger t on t.tgrelid = c.oid and t.tgenabled in ('O', 'A')
        and t.tgfoid = to_regprocedure('leasehold.refuse_change()')
-     where c.relnamespace = 'leasehold'::regnamespace and c.relkind in ('r', 'p')
-       and (c.relname in ('job_events', 'queue_events') or c.oid in (
-         select inhrelid from pg_inherits where inhparent = 'leasehold.job_events'::regclass))
+     where c.relnamespace = 'leasehold'::regnamespace and c.relname in ('job_events', 'queue_events')
      group by c.relname
      -- Bits of tgtype: 8 delete, 16 update, 32 truncate.
      having coalesce(bit_or(t.tgtype), 0) & 56 <> 56
@@ -157,26 +154,5 @@ async function logFinding(query: DoctorDatabase['query']): Promise<Finding> {
     check,
     `can be changed: ${rows.map(({ name }) => name).join(', ')}`,
     'The triggers are switched off. Switch them on: alter table leasehold.<name> enable trigger all;',
-  );
-}
-
-async function partitionFinding(query: DoctorDatabase['query']): Promise<Finding> {
-  const check = 'database.partitions';
-  const [row] = await query<{ ahead: Date | null; now: Date }>(
-    `select min(newest) as ahead, now() as now
-     from unnest($1::text[]) parent
-     left join lateral (
-       select max(to_date(right(c.relname, 8), 'YYYYMMDD'))::timestamptz as newest
-       from pg_inherits i join pg_class c on c.oid = i.inhrelid
-       where i.inhparent = to_regclass('leasehold.' || parent) and c.relname ~ '_\\d{8}$'
-     ) of_parent on true`,
-    [[...PARTITIONED]],
-  );
-  const weeks = row?.ahead == null ? -1 : Math.floor((+row.ahead - +row.now) / WEEK_MS);
-  if (weeks >= LEAST_WEEKS_AHEAD) return ok(check, `they exist for the next ${weeks} weeks`);
-  return warn(
-    check,
-    weeks < 0 ? 'there are none for the next weeks' : `they exist only for the next ${weeks} weeks`,
-    'The hourly scheduled pass creates them: check that it runs. "npx leasehold migrate" creates them too.',
   );
 }
