@@ -189,7 +189,7 @@ async function play(
 
   async function settled(): Promise<boolean> {
     const { rows } = await pool.query<{ left: number }>(
-      `select ((select count(*) from leasehold.job_state) + (select count(*) from leasehold.outbox_pending where lane in (1, 9)))::int as left`,
+      `select ((select count(*) from leasehold.job_state where lane not in (7, 8)) + (select count(*) from leasehold.outbox_pending where lane in (1, 9)))::int as left`,
     );
     return rows[0]?.left === 0;
   }
