@@ -58,8 +58,11 @@ export default async function setup(project: TestProject): Promise<() => Promise
   const folder = mkdtempSync(join(tmpdir(), `${PREFIX}${process.pid}-`));
   chmodSync(folder, 0o755); // Postgres may run as another user
   const log: string[] = [];
+  // The folder above the `bin/` of another Postgres, such as /usr/lib/postgresql/15.
+  const binaries = process.env['TEST_POSTGRES'];
   const postgres = await startPostgres({
     dataDir: folder,
+    ...(binaries ? { binaries } : {}),
     settings: SETTINGS,
     log: (line) => void log.push(line),
   });
