@@ -4,7 +4,7 @@ import { uuidv7 } from 'uuidv7';
 import {
   BATCH_SIZE,
   QUEUE,
-  SECONDS_PER_JOB,
+  BATCH_LEASE_SECONDS,
   type Calls,
   type HeldJob,
   type SingleCalls,
@@ -61,7 +61,7 @@ export const BATCHES: Loop<Calls> = {
   inServer: `
     foreach v_id in array p_ids loop
       select jsonb_agg(jsonb_build_object('job_id', job_id, 'fencing_token', fencing_token)) into v_reports
-      from leasehold.claim('${QUEUE}', '${OWNER}', v_id, p_limit => ${BATCH_SIZE}, p_seconds_per_job => ${SECONDS_PER_JOB});
+      from leasehold.claim('${QUEUE}', '${OWNER}', v_id, p_limit => ${BATCH_SIZE}, p_lease_seconds => ${BATCH_LEASE_SECONDS});
       commit;
       perform from leasehold.complete_batch('${OWNER}', v_reports);
       commit;

@@ -10,8 +10,8 @@ import type { Lease } from '../../../../shared/queue/leases/lease.ts';
 
 export const QUEUE = 'bench';
 export const BATCH_SIZE = 50;
-/** Short enough that the lease does not limit the size of a batch. */
-export const SECONDS_PER_JOB = 0.01;
+/** A claim takes at most one job per second of its lease by default, so a full batch needs a longer lease. */
+export const BATCH_LEASE_SECONDS = 60;
 
 export type HeldJob = Pick<Lease, 'jobId' | 'fencingToken'>;
 
@@ -54,7 +54,7 @@ export function leaseholdCalls(client: pg.ClientBase | pg.Pool, owner: string): 
         owner,
         claimId: uuidv7(),
         limit,
-        secondsPerJob: SECONDS_PER_JOB,
+        leaseSeconds: BATCH_LEASE_SECONDS,
       }),
     completeBatch: async (jobs) => {
       const reports = jobs.map((job) => ({ job_id: job.jobId, fencing_token: job.fencingToken }));
