@@ -3,6 +3,7 @@ import type { SqlPorts } from '../../shared/database/create-sql.ts';
 import { redactor } from '../../shared/database/redact.ts';
 import type { Sql } from '../../shared/ports.ts';
 import { cancelStatement } from './cancel-statement.ts';
+import { sendPrepared } from './send-prepared.ts';
 
 /** What we use of a `Pool` of `pg` or `@neondatabase/serverless`, whatever its version. */
 export interface PgPool {
@@ -28,6 +29,7 @@ export function createPgSql(pool: PgPool, ports: SqlPorts): Sql {
   const source = {
     connect: () => pool.connect(),
     cancel: cancelStatement,
+    send: sendPrepared,
     redact: redactor(pool.options?.connectionString ?? ''),
   };
   return createClientSql(source, ports);

@@ -10,6 +10,7 @@ import { rowTypes, type TypeParsers } from './row-types.ts';
  */
 export interface SqlClient extends TypeParsers {
   query(statement: {
+    readonly name?: string;
     readonly text: string;
     readonly values: unknown[];
     readonly types: TypeParsers;
@@ -25,15 +26,20 @@ export interface ClientSource {
   connect(): Promise<SqlClient>;
   /** Asks the server to stop the statement of this client. Takes a moment at most, and never rejects. */
   cancel(client: SqlClient): Promise<void>;
+  /** Sends a statement. Default: without a name, so that poolers in transaction mode work too. */
+  readonly send?: (
+    client: SqlClient,
+    ...statement: Parameters<SqlClient['query']>
+  ) => ReturnType<SqlClient['query']>;
   /** Removes secrets from a text. */
   readonly redact: (text: string) => string;
 }
 
-/**
- * Creates the `Sql` port over connections, with the retries, row types and errors of the HTTP driver. Its statements have no
- * names and need no session, so poolers in transaction mode work too.
- */
-export function createClientSql({ connect, cancel, redact }: ClientSource, ports: SqlPorts): Sql {
+/** Creates the `Sql` port over connections, with the retries, row types and errors of the HTTP driver. */
+export function createClientSql(
+  { connect, cancel, send, redact }: ClientSource,
+  ports: SqlPorts,
+): Sql {
   return createSql(async (text, values, stop) => {
     const failure = (thrown: unknown): DatabaseFailure =>
       new DatabaseFailure(thrown, { abortedByUs: stop.aborted, redact });
@@ -55,7 +61,7 @@ export function createClientSql({ connect, cancel, redact }: ClientSource, ports
         types: rowTypes(client),
         queryMode: 'extended',
       };
-      const { rows } = await client.query(statement);
+      const { rows } = await (send?.(client, statement) ?? client.query(statement));
       // A late cancellation could still stop the next statement of this connection.
       giveBack(stop.aborted);
       return rows;

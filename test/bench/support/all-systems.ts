@@ -18,6 +18,7 @@ export async function openAll(server: BenchServer): Promise<QueueSystem[]> {
     await openLeasehold(server, 'two-call'),
     await openLeasehold(server, 'one-call'),
     await openLeasehold(server, 'batched'),
+    await openLeasehold(server, 'unprepared'),
     await openGraphile(server, 'unbatched'),
     await openGraphile(server, 'batched'),
     await openPgBoss(server),

@@ -1,10 +1,13 @@
 /** The calls of a worker. They use the product's own functions, so the benchmarks send the same statements. */
-import type pg from 'pg';
+import pg from 'pg';
 import { uuidv7 } from 'uuidv7';
+import { sendPrepared } from '../../../../functions/node/send-prepared.ts';
+import { rowTypes } from '../../../../shared/database/row-types.ts';
 import type { Sql, SqlRow, SqlValue } from '../../../../shared/ports.ts';
 import { claimBatch } from '../../../../shared/queue/leases/claim-batch.ts';
 import { claim } from '../../../../shared/queue/leases/claim.ts';
 import { completeAndClaim } from '../../../../shared/queue/leases/complete-and-claim.ts';
+import { completeBatch } from '../../../../shared/queue/leases/complete-batch.ts';
 import { complete } from '../../../../shared/queue/leases/complete.ts';
 import type { Lease } from '../../../../shared/queue/leases/lease.ts';
 
@@ -12,6 +15,8 @@ export const QUEUE = 'bench';
 export const BATCH_SIZE = 50;
 /** A claim takes at most one job per second of its lease by default, so a full batch needs a longer lease. */
 export const BATCH_LEASE_SECONDS = 60;
+
+const types = rowTypes(pg.types);
 
 export type HeldJob = Pick<Lease, 'jobId' | 'fencingToken'>;
 
@@ -27,8 +32,11 @@ export interface Calls extends SingleCalls {
 }
 
 /** A completion that does not succeed throws, so that no benchmark counts it as a finished job. */
-export function leaseholdCalls(client: pg.ClientBase | pg.Pool, owner: string): Calls {
-  const sql = plainSql(client);
+export function leaseholdCalls(
+  client: pg.ClientBase | pg.Pool,
+  owner: string,
+  sql = plainSql(client),
+): Calls {
   return {
     claim: async () => {
       const taken = await claim(sql, { queue: QUEUE, owner, claimId: uuidv7() });
@@ -56,12 +64,8 @@ export function leaseholdCalls(client: pg.ClientBase | pg.Pool, owner: string): 
         limit,
         leaseSeconds: BATCH_LEASE_SECONDS,
       }),
-    completeBatch: async (jobs) => {
-      const reports = jobs.map((job) => ({ job_id: job.jobId, fencing_token: job.fencingToken }));
-      const ends = await sql.query<{ outcome: string }>(
-        'select outcome, keyed_queue from leasehold.complete_batch($1::text, $2::jsonb)',
-        [owner, JSON.stringify(reports)],
-      );
+    completeBatch: async (reports) => {
+      const ends = await completeBatch(sql, { owner, reports });
       for (const end of ends) expectSuccess(end);
     },
   };
@@ -71,7 +75,15 @@ export function leaseholdCalls(client: pg.ClientBase | pg.Pool, owner: string): 
 export function plainSql(client: pg.ClientBase | pg.Pool): Sql {
   return {
     query: async <Row extends SqlRow>(text: string, values: readonly SqlValue[]) =>
-      (await client.query<Row>(text, [...values])).rows,
+      (await client.query<Row>({ text, values: [...values], types })).rows,
+  };
+}
+
+/** Prepares frequent statements, as Leasehold does on a direct connection, and as graphile-worker does. */
+export function directSql(client: pg.ClientBase): Sql {
+  return {
+    query: async <Row extends SqlRow>(text: string, values: readonly SqlValue[]) =>
+      (await sendPrepared(client, { text, values: [...values], types })).rows as Row[],
   };
 }
 

@@ -7,6 +7,7 @@ import type { BenchDatabase, BenchServer } from '../bench-database.ts';
 import { fillDue, fillParked, finishDue } from '../fill-leasehold.ts';
 import {
   BATCH_SIZE,
+  directSql,
   leaseholdCalls,
   plainSql,
   QUEUE,
@@ -19,15 +20,20 @@ const BLOCKED_KEY = 'blocked';
 const DAY_SECONDS = 86_400;
 const EMPTY_REST_MS = 5;
 
-const CLIENTS = { 'two-call': twoCallClient, 'one-call': oneCallClient, batched: batchClient };
+const CLIENTS = {
+  'two-call': twoCallClient,
+  'one-call': oneCallClient,
+  batched: batchClient,
+  unprepared: twoCallClient,
+};
 
 /**
  * `two-call`: claim and complete in two calls. `one-call`: complete and claim the next job in one call. `batched`: claim
- * many jobs in one call, and complete them in another.
+ * many jobs in one call, and complete them in another. `unprepared`: two calls as they are sent through a pooler or over HTTP.
  */
 export type LeaseholdForm = keyof typeof CLIENTS;
 
-/** Calls the Leasehold routines with `pg`, one unnamed statement per call, as any driver does. */
+/** Calls the Leasehold routines with `pg`. */
 export async function openLeasehold(
   server: BenchServer,
   form: LeaseholdForm = 'two-call',
@@ -53,7 +59,14 @@ export function leaseholdOn(database: BenchDatabase, form: LeaseholdForm): Queue
     },
     work: (options) =>
       withClients(database, options.clients, (connection, owner) =>
-        CLIENTS[form](leaseholdCalls(connection, owner), options),
+        CLIENTS[form](
+          leaseholdCalls(
+            connection,
+            owner,
+            (form === 'unprepared' ? plainSql : directSql)(connection),
+          ),
+          options,
+        ),
       ),
     claimMany: (count) => claimMany(database.pool, count),
     enqueue: (count) => enqueueJobs(database, count),
