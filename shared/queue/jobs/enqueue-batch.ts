@@ -20,10 +20,29 @@ export async function enqueueBatch(
   input: EnqueueBatchInput,
   options?: SqlOptions,
 ): Promise<EnqueuedJob[]> {
-  const rows = await sql.query<EnqueuedRow>(
-    'select * from leasehold.enqueue_batch($1::jsonb, $2::text)',
-    [newJobsAsJson(input.jobs), input.actor],
-    options,
-  );
-  return rows.map(enqueuedJob);
+  const values = [newJobsAsJson(input.jobs), input.actor];
+  if (input.jobs.length < GROUPED_FROM) {
+    return (await sql.query<EnqueuedRow>(`select * from ${CALL}`, values, options)).map(
+      enqueuedJob,
+    );
+  }
+  const jobs: EnqueuedJob[] = [];
+  for (const group of await sql.query<GroupRow>(GROUPED, values, options)) {
+    const job = enqueuedJob({ ...group, job_id: '' });
+    for (const [place, jobId] of Object.entries(group.ids)) jobs[Number(place)] = { ...job, jobId };
+  }
+  return jobs;
 }
+
+const CALL = 'leasehold.enqueue_batch($1::jsonb, $2::text)';
+
+/**
+ * In a large batch, most answers differ only in the id, and reading a row for each takes a fifth of the whole time. So equal
+ * answers share a row. For a small batch, planning this statement would cost more than it saves.
+ */
+const GROUPED_FROM = 20;
+const GROUPED = `select outcome, queue, type, priority, max_attempts, created_at,
+  date_bin('1 millisecond', due_at, 'epoch') as due_at, json_object_agg(ordinality - 1, job_id) as ids
+  from ${CALL} with ordinality group by 1, 2, 3, 4, 5, 6, 7`;
+
+type GroupRow = Omit<EnqueuedRow, 'job_id'> & { ids: Record<string, string> };

@@ -49,14 +49,15 @@ export interface NewJob {
  * passed on too, so that the database refuses misspelt options.
  */
 export function newJobsAsJson(jobs: readonly NewJob[]): string {
-  return JSON.stringify(
-    jobs.map((job) =>
-      Object.fromEntries(
-        Object.entries(job).map(([name, value]) => [
-          name.replaceAll(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`),
-          value,
-        ]),
-      ),
-    ),
+  return JSON.stringify(jobs.map(withSqlNames));
+}
+
+function withSqlNames(job: NewJob): object {
+  if (!Object.keys(job).some((name) => /[A-Z]/.test(name))) return job;
+  return Object.fromEntries(
+    Object.entries(job).map(([name, value]) => [
+      name.replaceAll(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`),
+      value,
+    ]),
   );
 }

@@ -90,3 +90,14 @@ test('leasehold.due_queues: the limit per queue counts all priorities together',
   const { queues: due } = await dueQueues(db.sql, { limit: 100, perQueue: 3 });
   expect(due.find(({ queue }) => queue === 'capped')?.due).toBe(3);
 });
+
+test('a large batch answers for each job in its place, although equal answers share a row', async () => {
+  const jobs = Array.from({ length: 60 }, (_, i) =>
+    newJob({ queue: `large ${i % 2}`, maxAttempts: 1 + (i % 3), delayMs: (i % 5) * 1000 }),
+  );
+  const answers = await enqueueBatch(db.sql, { jobs, actor: 'test' });
+  for (const [place, job] of jobs.entries()) {
+    const [alone] = await enqueueBatch(db.sql, { jobs: [job], actor: 'test' });
+    expect(answers[place]).toEqual({ ...alone, outcome: 'created' });
+  }
+});
