@@ -27,7 +27,9 @@ declare
   );
 begin
   -- This happens only if the row was restored from a backup. Running the job again could double its work.
-  if exists (select from leasehold.attempts a where a.job_id = r.job_id and a.fencing_token = r.fencing_token) then
+  if r.fencing_token <= (
+    select a.fencing_token from leasehold.attempts a where a.job_id = r.job_id order by a.event_id desc limit 1
+  ) then
     raise unique_violation using message = 'The history says that this attempt has ended, but the job still has its lease.';
   end if;
   if r.owner = 'set aside' then

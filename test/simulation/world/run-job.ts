@@ -28,6 +28,7 @@ const MOST_BEATS = 4;
  */
 export async function* runJob(actor: Actor, lease: HeldLease): Steps<HeldLease | undefined> {
   const { random, world } = actor;
+  if (lease.type === 'plain' && lease.fencingToken !== '1') yield* reportLate(actor, lease);
   const stubborn = random.chance(STUBBORN);
   const beats = random.below(MOST_BEATS);
   let until = lease.until;
@@ -57,6 +58,16 @@ export async function* runJob(actor: Actor, lease: HeldLease): Steps<HeldLease |
   if (actor.localNow > until && !stubborn) return undefined;
   if (lease.type === 'effect' && !(yield* doEffect(actor, lease))) return undefined;
   return yield* report(actor, lease, calledOff);
+}
+
+/** The report of the previous attempt arrives late, under the same owner name. Only its token shows that it is old. */
+async function* reportLate(actor: Actor, lease: HeldLease): Steps {
+  const old = { ...lease, fencingToken: String(Number(lease.fencingToken) - 1) };
+  const late = { ...old, result: resultOf(old) };
+  const inBatch = actor.random.chance(0.5);
+  yield* ask(actor, old, `complete ${name(old)} late`, async (sql) => {
+    await (inBatch ? completeBatch(sql, { ...old, reports: [late] }) : complete(sql, late));
+  });
 }
 
 /** Completes several jobs in one call, sometimes after their leases have ended. */
