@@ -35,8 +35,8 @@ function withTimeouts(
 ): Declarations['queues'] {
   const limits = { ...queues };
   for (const { queue, '~options': options } of jobs) {
-    const { timeout, run } = options;
-    if (timeout === undefined || run === undefined) continue;
+    const { timeout, run, runBatch } = options;
+    if (timeout === undefined || (run ?? runBatch) === undefined) continue;
     const most = limits[queue]?.timeout ?? '15 min';
     if (milliseconds(timeout) > milliseconds(most)) limits[queue] = { ...limits[queue], timeout };
   }
@@ -44,7 +44,7 @@ function withTimeouts(
 }
 
 function scheduleOf({ type, queue, '~options': options }: Job): Declarations['schedules'] {
-  const { cron, zone = 'UTC', attempts, run } = options;
-  if (cron === undefined || run === undefined) return [];
+  const { cron, zone = 'UTC', attempts, run, runBatch } = options;
+  if (cron === undefined || (run ?? runBatch) === undefined) return [];
   return [{ name: type, cron, zone, queue, type, ...(attempts === undefined ? {} : { attempts }) }];
 }

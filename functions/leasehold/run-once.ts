@@ -1,10 +1,13 @@
 import { LeaseholdError } from '../../shared/errors.ts';
+import { createBatchCall } from '../../shared/jobs/batch/batch-call.ts';
+import type { BatchCall } from '../../shared/jobs/batch/batch-call.ts';
 import { newJobOf } from '../../shared/jobs/define-job.ts';
-import type { Enqueue, InputOf, Job, PayloadArgs } from '../../shared/jobs/define-job.ts';
+import type { Enqueue, InputOf, Job } from '../../shared/jobs/define-job.ts';
 import { handlerOf } from '../../shared/jobs/handler-of.ts';
 import type { HandlerContext } from '../../shared/jobs/handler.ts';
 import type { Env, JobContext } from '../../shared/jobs/job-context.ts';
 import type { Log } from '../../shared/ports.ts';
+import type { NewJob } from '../../shared/queue/jobs/new-job.ts';
 import { openTransactionOf } from '../../shared/transaction/open-transaction.ts';
 import { webClock } from '../web-ports.ts';
 
@@ -15,6 +18,14 @@ export interface Ran {
   /** The jobs that it added. They did not run. */
   readonly enqueued: readonly { readonly type: string; readonly payload: unknown }[];
 }
+
+/** What happened in the test of a batch. */
+export interface RanBatch extends Pick<Ran, 'enqueued'> {
+  /** How each job ended, in the order of the payloads. */
+  readonly outcomes: readonly ({ readonly result: unknown } | { readonly error: unknown })[];
+}
+
+type AddedJobs = Ran['enqueued'][number][];
 
 /** Parts of what the job gets. A test names only the bindings that the job uses. */
 type Given = Partial<Omit<JobContext, 'env'>> & { readonly env?: Partial<Env> };
@@ -35,15 +46,48 @@ const QUIET: Log = { info: () => undefined, warn: () => undefined, error: () => 
  */
 export async function runOnce<J extends Job>(
   job: J,
-  ...[payload, { env = {}, ...given } = {}]: ContextArgs<InputOf<J>>
+  ...[payload, context = {}]: ContextArgs<InputOf<J>>
 ): Promise<Ran> {
-  const enqueued: { type: string; payload: unknown }[] = [];
+  const enqueued: AddedJobs = [];
+  const result = await runInTest(job, await newJobOf(job, [payload]), context, { enqueued });
+  return { result, enqueued };
+}
+
+/**
+ * Calls `runBatch` once, with one job per payload, without a database. It throws only if a payload does not fit the schema.
+ *
+ * @example const { outcomes } = await runBatchOnce(indexProduct, [{ id: 1 }, { id: 2 }]);
+ */
+export async function runBatchOnce<J extends Job>(
+  job: J,
+  payloads: readonly InputOf<J>[],
+  context: Given = {},
+): Promise<RanBatch> {
+  const enqueued: AddedJobs = [];
+  const jobs = await Promise.all(payloads.map((payload) => newJobOf(job, [payload])));
+  const batchCall = createBatchCall(jobs.map(({ id }) => id));
+  const runs = jobs.map(async (one) => {
+    try {
+      return { result: await runInTest(job, one, context, { enqueued, batchCall }) };
+    } catch (error) {
+      batchCall.leave(one.id);
+      return { error };
+    }
+  });
+  return { outcomes: await Promise.all(runs), enqueued };
+}
+
+async function runInTest(
+  job: Job,
+  { id, payload: stored }: NewJob,
+  { env = {}, ...given }: Given,
+  { enqueued, batchCall }: { readonly enqueued: AddedJobs; readonly batchCall?: BatchCall },
+): Promise<unknown> {
   const enqueue: Enqueue = async (other, ...args) => {
     const added = await newJobOf(other, args);
     enqueued.push({ type: added.type, payload: added.payload });
     return { id: added.id, outcome: 'created', dueAt: new Date(added.dueAt ?? webClock.now()) };
   };
-  const { id, payload: stored } = await newJobOf(job, [payload] as PayloadArgs<undefined>);
   const { signal } = new AbortController();
   let result: unknown;
   const context: JobContext = {
@@ -89,8 +133,9 @@ export async function runOnce<J extends Job>(
       createdAt: new Date(webClock.now()),
     },
     context satisfies HandlerContext,
+    batchCall,
   );
-  return { result: returned ?? result, enqueued };
+  return returned ?? result;
 }
 
 function noEvents(): LeaseholdError {

@@ -1,3 +1,3 @@
 /** `leasehold/testing`: runs a job in a test, without a database. */
-export { runOnce } from '../leasehold/run-once.ts';
-export type { Ran } from '../leasehold/run-once.ts';
+export { runBatchOnce, runOnce } from '../leasehold/run-once.ts';
+export type { Ran, RanBatch } from '../leasehold/run-once.ts';

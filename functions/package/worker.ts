@@ -6,6 +6,7 @@ export {
   claim,
   claimBatch,
   complete,
+  completeBatch,
   escalate,
   fail,
   heartbeat,

@@ -2,6 +2,7 @@ import { LEASE_API } from '../../shared/api/leases.ts';
 import { defined } from '../../shared/defined.ts';
 import { LeaseholdError } from '../../shared/errors.ts';
 import { completeAndClaim } from '../../shared/queue/leases/complete-and-claim.ts';
+import { completeBatch } from '../../shared/queue/leases/complete-batch.ts';
 import { complete } from '../../shared/queue/leases/complete.ts';
 import { escalate } from '../../shared/queue/leases/escalate.ts';
 import { fail } from '../../shared/queue/leases/fail.ts';
@@ -14,7 +15,7 @@ import { hasDue } from '../../shared/queue/queues/has-due.ts';
 import { leaseAnswer } from './taken-job-answer.ts';
 import { implement } from '../implement.ts';
 import type { Call } from '../implement.ts';
-import { requireQueue } from '../middleware/queue-access.ts';
+import { allowedJobs, requireQueue } from '../middleware/queue-access.ts';
 import { queueOfPushOwner } from '../worker/push-once.ts';
 import type { Changed } from '../wakeups/after-commit.ts';
 
@@ -60,6 +61,31 @@ export const leaseRoutes = implement(LEASE_API, {
         ...wakeNext(call, { moreDue: false, nextFrom: end.next?.queue }),
         dueAt: end.next === undefined ? [] : [end.next.leaseExpiresAt],
       },
+    };
+  },
+
+  completeLeases: async ({ reports: given }, call) => {
+    const ids = given.map(({ id }) => id);
+    const allowed = await allowedJobs(call, ids);
+    const reports = given
+      .filter(({ id }) => allowed.includes(id))
+      .map(({ result, result_problem, ...lease }) =>
+        defined({ ...leaseOf(lease, call), result, resultProblem: result_problem }),
+      );
+    const ends =
+      reports.length === 0 ? [] : await completeBatch(call.sql, { owner: call.actor, reports });
+    // A drain looks at all queues, so one is enough for all ordering keys.
+    const keyedQueue = ends
+      .flatMap((end) => ('keyedQueue' in end ? [end.keyedQueue] : []))
+      .find((queue) => call.handlers.serves(queue));
+    return {
+      body: {
+        jobs: ids.map((id) => ({
+          id,
+          outcome: ends[allowed.indexOf(id)]?.outcome ?? 'lease_lost',
+        })),
+      },
+      changed: wakeNext(call, { moreDue: false, keyedQueue }),
     };
   },
 

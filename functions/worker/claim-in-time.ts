@@ -1,4 +1,6 @@
 import { defined } from '../../shared/defined.ts';
+import { MIN_SECONDS_PER_JOB } from '../../shared/limits.ts';
+import { claimBatch } from '../../shared/queue/leases/claim-batch.ts';
 import { claim } from '../../shared/queue/leases/claim.ts';
 import type { ClaimedJob } from '../../shared/queue/leases/claimed-job.ts';
 import { tracedClaim } from './claim-span.ts';
@@ -23,39 +25,46 @@ export interface TakenJob {
 }
 
 export type ClaimInTimeOutcome =
-  | ({ readonly outcome: 'claimed' } & TakenJob)
+  | ({ readonly outcome: 'claimed'; readonly others: readonly ClaimedJob[] } & TakenJob)
   | { readonly outcome: 'empty' }
   /** Nothing was claimed, because the invocation has too little time left to run a job. */
   | { readonly outcome: 'no_time' };
 
 /**
- * Claims one job with a lease that ends within the invocation.
+ * Claims up to `limit` jobs with leases that end within the invocation. `job` is the first, and `others` are the rest.
  *
  * @example const taken = await claimInTime(deps, { queue: 'emails', owner, invocationEndsAt });
  */
 export async function claimInTime(
   deps: AppDeps,
   { queue, owner, leaseSeconds, invocationEndsAt }: ClaimInTimeInput,
+  limit = 1,
 ): Promise<ClaimInTimeOutcome> {
   const { clock, ids, sql } = deps;
   const claimSentAt = clock.now();
   if (!hasTimeLeft(claimSentAt, invocationEndsAt)) return { outcome: 'no_time' };
-  const claimed = await tracedClaim(
+  const input = {
+    queue,
+    owner,
+    claimId: ids.uuidv7(),
+    ...defined({ leaseSeconds }),
+    leaseAtMost: leaseAtMost(claimSentAt, invocationEndsAt),
+  };
+  const [job, ...others] = await tracedClaim(
     deps,
     [queue],
-    () =>
-      claim(sql, {
-        queue,
-        owner,
-        claimId: ids.uuidv7(),
-        ...defined({ leaseSeconds }),
-        leaseAtMost: leaseAtMost(claimSentAt, invocationEndsAt),
-      }),
-    (taken) => (taken.outcome === 'empty' ? [] : [taken.job]),
+    async () => {
+      // The limit already fits into the lease: see `BatchSize`.
+      if (limit > 1)
+        return await claimBatch(sql, { ...input, limit, secondsPerJob: MIN_SECONDS_PER_JOB });
+      const taken = await claim(sql, input);
+      return taken.outcome === 'empty' ? [] : [taken.job];
+    },
+    (jobs) => jobs,
   );
-  if (claimed.outcome === 'empty') return claimed;
+  if (job === undefined) return { outcome: 'empty' };
   deps.feed.changed();
   // If the platform kills this function, nothing reports it. This wake-up finds the job when its lease ends.
-  afterCommit(deps, { dueAt: [claimed.job.leaseExpiresAt] });
-  return { ...claimed, claimSentAt };
+  afterCommit(deps, { dueAt: [job.leaseExpiresAt] });
+  return { outcome: 'claimed', job, others, claimSentAt };
 }

@@ -3,9 +3,11 @@ import type { RunOutcome } from '../../shared/jobs/report-ending.ts';
 import { claimInTime } from './claim-in-time.ts';
 import type { ClaimInTimeInput, ClaimInTimeOutcome, TakenJob } from './claim-in-time.ts';
 import type { AppDeps } from '../deps.ts';
-import { giveJobBack } from './give-job-back.ts';
+import { giveJobsBack } from './give-jobs-back.ts';
 import { isMoreDue } from './is-more-due.ts';
 import { runAndTakeNext } from './run-and-take-next.ts';
+import { runClaimedBatch } from './run-claimed-batch.ts';
+import type { ClaimedBatch, EndedJob } from './run-claimed-batch.ts';
 import { hasTimeLeft, takesMoreUntil } from './time-left.ts';
 import { toWorkDone } from '../wakeups/work-outcome.ts';
 import type { WorkDone, WorkOutcome } from '../wakeups/work-outcome.ts';
@@ -21,6 +23,8 @@ export type HandleJobsInput = Omit<ClaimInTimeInput, 'leaseSeconds'>;
  * result, the next job is claimed separately. An attempt with an unknown outcome or a lost lease is the last one here: the
  * cause may lie in this invocation, and a new one starts fresh.
  *
+ * Short jobs and jobs with `runBatch` are claimed and reported in batches. One call of `runBatch` counts as one job here.
+ *
  * Some jobs cannot run here. A job with an invalid payload becomes dead. A job of an unknown type or version is returned for
  * another deployment. A few of these per call are skipped, so that good jobs behind them still run.
  */
@@ -30,59 +34,90 @@ export async function handleJobs(deps: AppDeps, input: HandleJobsInput): Promise
     takesMoreMs: deps.takesMoreMs,
     maxRunSeconds: deps.handlers.maxRunSeconds(input.queue),
   });
+  const size = deps.handlers.batchSize(input.queue);
+  const takesBatches = deps.handlers.takesBatches(input.queue);
+  let callsLeft = deps.config.jobsPerInvocation;
+  const wantsNext = (calls: number): boolean =>
+    calls < callsLeft && deps.clock.now() < takesUntil && deps.takesMore?.() !== false;
   let done: WorkDone | undefined;
   let next: TakenJob | undefined;
   for (;;) {
+    const limit =
+      next === undefined ? Math.min(size.next(), takesBatches ? Infinity : callsLeft) : 1;
     const taken: ClaimInTimeOutcome =
       next === undefined
-        ? await claimInTime(deps, { ...input, leaseSeconds })
-        : { outcome: 'claimed', ...next };
+        ? await claimInTime(deps, { ...input, leaseSeconds }, limit)
+        : { outcome: 'claimed', ...next, others: [] };
     if (taken.outcome !== 'claimed') {
       if (done === undefined) return taken;
       // More work was due a moment ago. Another worker took it, or a limit of the queue holds it back.
       return taken.outcome === 'empty' ? { ...done, moreDue: false, heldBack: true } : done;
     }
-    const { jobsRun, jobsBuried } = done ?? { jobsRun: 0, jobsBuried: 0 };
-    const { run, taken: after } = await runAndTakeNext(deps, {
-      ...input,
-      ...taken,
-      leaseSeconds,
-      wantsNext: () =>
-        jobsRun + 1 < deps.config.jobsPerInvocation &&
-        deps.clock.now() < takesUntil &&
-        deps.takesMore?.() !== false,
-    });
-    const buried = isUnrunnable(run);
-    done = {
-      ...toWorkDone(taken.job, run, done),
-      moreDue: await isMoreDue(deps.sql, input.queue, run),
-      jobsRun: jobsRun + (buried ? 0 : 1),
-      jobsBuried: jobsBuried + (buried ? 1 : 0),
-    };
-    next = after;
+    const startedAt = deps.clock.now();
+    const round = await runClaim(
+      deps,
+      { ...input, ...taken, leaseSeconds, wantsNext },
+      size.next() === 1,
+    );
+    const started = round.ended.map(({ job }) => job);
+    const released = 1 + taken.others.length - started.length;
+    size.record({ limit, started, released, elapsedMs: deps.clock.now() - startedAt });
+    callsLeft -= round.calls;
+    done = round.ended.reduce(addJob, done);
+    if (done === undefined) return { outcome: 'no_time' };
+    // After a full batch, assume that more is due. That saves a query.
+    const isBusy = released > 0 || (limit > 1 && started.length === limit);
+    done = { ...done, moreDue: isBusy || (await isMoreDue(deps.sql, input.queue, done.run)) };
+    ({ next } = round);
     if (next === undefined) {
-      if (!claimsMore(deps, done, run, takesUntil)) return done;
+      if (callsLeft <= 0 || !claimsMore(deps, done, round.ended, takesUntil)) return done;
     } else if (!hasTimeLeft(deps.clock.now(), input.invocationEndsAt)) {
       // Repeating the report has used up the time for the next job.
       const reason = 'No time was left to run it.';
-      await giveJobBack(deps, { job: next.job, owner: input.owner, reason });
+      await giveJobsBack(deps, { jobs: [next.job], owner: input.owner, reason });
       return { ...done, moreDue: true };
     }
   }
 }
 
+/**
+ * Runs the jobs of one claim.
+ *
+ * @param staysSingle whether the next claim is for one job too, so that the report of a single job can make it
+ */
+async function runClaim(
+  deps: AppDeps,
+  input: ClaimInTimeInput & Extract<ClaimInTimeOutcome, TakenJob> & Pick<ClaimedBatch, 'wantsNext'>,
+  staysSingle: boolean,
+): Promise<{ ended: readonly EndedJob[]; calls: number; next?: TakenJob | undefined }> {
+  const { job, others } = input;
+  if (others.length > 0) return await runClaimedBatch(deps, { ...input, jobs: [job, ...others] });
+  const wantsNext = (): boolean => staysSingle && input.wantsNext(1);
+  const { run, taken } = await runAndTakeNext(deps, { ...input, wantsNext });
+  return { ended: [{ job, run }], calls: isUnrunnable(run) ? 0 : 1, next: taken };
+}
+
+function addJob(done: WorkDone | undefined, { job, run }: EndedJob): WorkDone {
+  const buried = isUnrunnable(run);
+  return {
+    ...toWorkDone(job, run, done),
+    moreDue: true,
+    jobsRun: (done?.jobsRun ?? 0) + (buried ? 0 : 1),
+    jobsBuried: (done?.jobsBuried ?? 0) + (buried ? 1 : 0),
+  };
+}
+
 function claimsMore(
-  { clock, config, takesMore }: AppDeps,
+  { clock, takesMore }: AppDeps,
   done: WorkDone,
-  run: RunOutcome,
+  ended: readonly EndedJob[],
   takesUntil: number,
 ): boolean {
-  if (takesMore?.() === false) return false;
-  if (!done.moreDue || run.outcome === 'lease_lost' || run.outcome === 'unknown') return false;
+  if (!done.moreDue || takesMore?.() === false) return false;
+  if (ended.some(({ run }) => run.outcome === 'lease_lost' || run.outcome === 'unknown'))
+    return false;
   if (done.jobsRun > 0 && clock.now() >= takesUntil) return false;
-  return isUnrunnable(run)
-    ? done.jobsBuried <= MAX_UNRUNNABLE_PER_WORK
-    : done.jobsRun < config.jobsPerInvocation;
+  return done.jobsBuried <= MAX_UNRUNNABLE_PER_WORK || !ended.some(({ run }) => isUnrunnable(run));
 }
 
 /** Error codes of jobs that failed before a handler was called. */

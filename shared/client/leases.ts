@@ -71,6 +71,15 @@ export async function complete(
   return await report(client, 'completeLease', lease, { ...end, claim_next: claimNext }, options);
 }
 
+/** Reports the success of up to 100 jobs. Returns one outcome per report, in the same order. */
+export async function completeBatch(
+  { '~connection': { send } }: Connected,
+  reports: InputOf<'completeLeases'>['reports'],
+  options?: SendOptions,
+): Promise<ResultOf<'completeLeases'>['jobs']> {
+  return (await send('completeLeases', { reports }, options)).value.jobs;
+}
+
 /** Reports a failed attempt. The outcome `escalated` means that the job needs a person. */
 export async function fail(
   client: Connected,

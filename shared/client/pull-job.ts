@@ -7,9 +7,10 @@ import type { Log } from '../ports.ts';
 import type { ClaimedJob } from '../queue/leases/claimed-job.ts';
 import type { RunOutcome } from '../jobs/report-ending.ts';
 import { runJob } from '../jobs/run-job.ts';
+import type { RunOperations } from '../jobs/run-operations.ts';
 import type { Connected } from './connection.ts';
 import type { LeasedJob } from '../api/claims.ts';
-import { pullComplete, pullOperations } from './pull-operations.ts';
+import { pullComplete } from './pull-operations.ts';
 import type { PulledJob } from './pull-operations.ts';
 import type { WorkOptions } from './work.ts';
 
@@ -28,6 +29,7 @@ export interface PullJobOutcome {
 export interface PullJobInput extends Pick<WorkOptions, 'lease' | 'progressEvery' | 'timeout'> {
   readonly client: Connected;
   readonly handler: PullHandler;
+  readonly operations: RunOperations;
   readonly taken: PulledJob;
   /** Whether the report of a success should take another job of the queue. */
   readonly wantsNext: () => boolean;
@@ -52,7 +54,7 @@ export async function pullJob(input: PullJobInput): Promise<PullJobOutcome> {
     lease_seconds: secondsOf(input.lease),
   };
   const fused = claimNext<PulledJob>({
-    operations: pullOperations(client),
+    operations: input.operations,
     log,
     wanted: input.wantsNext,
     completeAndClaim: (report, options) => pullComplete(client, report, claim, options),
@@ -103,7 +105,7 @@ function toHandler({ handler, taken: { job }, stopNow, ...times }: PullJobInput)
   };
 }
 
-function claimedJob(job: LeasedJob): ClaimedJob {
+export function claimedJob(job: LeasedJob): ClaimedJob {
   return {
     jobId: job.id,
     queue: job.queue,

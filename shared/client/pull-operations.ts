@@ -1,10 +1,10 @@
 import { LeaseholdError } from '../errors.ts';
 import type { CompleteAndClaimOutcome } from '../queue/leases/complete-and-claim.ts';
-import type { CompleteInput } from '../queue/leases/complete.ts';
+import type { CompleteInput, CompleteOutcome } from '../queue/leases/complete.ts';
 import type { RunOperations } from '../jobs/run-operations.ts';
 import { LeaseholdApiError } from './api-error.ts';
 import type { Connected } from './connection.ts';
-import { complete, escalate, fail, heartbeat, snooze } from './leases.ts';
+import { complete, completeBatch, escalate, fail, heartbeat, snooze } from './leases.ts';
 import type { Completion, LeaseName } from './leases.ts';
 import type { LeasedJob } from '../api/claims.ts';
 import { isWorthAnotherTry } from './retry.ts';
@@ -76,6 +76,19 @@ export async function pullComplete(
   if (end.outcome === 'lease_lost') return end;
   const { outcome, next: job = null, sentAt } = end;
   return { outcome, next: job === null ? undefined : { job, sentAt } };
+}
+
+/** Reports many successes in a single attempt. */
+export async function pullCompleteAll(
+  client: Connected,
+  successes: readonly CompleteInput[],
+): Promise<readonly CompleteOutcome[]> {
+  const reports = successes.map((one) => ({
+    ...nameOf(one),
+    result: one.result,
+    result_problem: one.resultProblem,
+  }));
+  return await markRefusal(completeBatch(client, reports, once(undefined)));
 }
 
 function nameOf(lease: { readonly jobId: string; readonly fencingToken: string }): LeaseName {

@@ -1,13 +1,15 @@
 import { milliseconds, secondsOf } from '../duration.ts';
 import type { Duration } from '../duration.ts';
 import { pause } from '../waiting/bounded-wait.ts';
+import { isValidBatchSize } from '../jobs/batch/batch-size.ts';
+import { MAX_CLAIM_BATCH } from '../limits.ts';
 import type { Log } from '../ports.ts';
 import type { RunOutcome } from '../jobs/report-ending.ts';
 import { LeaseholdApiError } from './api-error.ts';
 import type { Connected } from './connection.ts';
-import { claimBatch, release } from './leases.ts';
+import { claimBatch } from './leases.ts';
 import type { LeasedJob } from '../api/claims.ts';
-import { pullJob } from './pull-job.ts';
+import { codeOf, pullChain, releaseAll } from './pull-chain.ts';
 import type { PullHandler } from './pull-job.ts';
 import type { PulledJob } from './pull-operations.ts';
 import { isWorthAnotherTry } from './retry.ts';
@@ -23,6 +25,8 @@ export interface WorkOptions {
   readonly signal: AbortSignal;
   /** How many jobs run at the same time, 1 to 100. Default: 1. */
   readonly concurrency?: number;
+  /** The most short jobs that are taken at once, to run one after another, 1 to 100. 1 turns batches off. Default: 50. */
+  readonly batchSize?: number;
   /** The longest time of one attempt. Default and maximum: the setting of the queue. */
   readonly timeout?: Duration;
   /** Stops an attempt that has not called `progress` with a new value for this long. Default: no such limit. */
@@ -51,7 +55,7 @@ export interface WorkOptions {
  * `RetryAfter`, `Snooze` or `AskPerson` to choose what happens next.
  *
  * @throws {LeaseholdApiError} when the service refuses the worker because of its token, scope or request
- * @throws {RangeError} when `concurrency` is out of range
+ * @throws {RangeError} when `concurrency` or `batchSize` is out of range
  * @throws the first error that `onEnd` threw
  * @example
  * await work(client, 'emails', async (job, { signal, progress }) => {
@@ -68,6 +72,9 @@ export async function work(
   if (!Number.isInteger(concurrency) || concurrency < 1 || concurrency > MAX_CONCURRENCY) {
     throw new RangeError(`concurrency must be an integer from 1 to ${MAX_CONCURRENCY}`);
   }
+  if (!isValidBatchSize(options.batchSize)) {
+    throw new RangeError(`batchSize must be an integer from 1 to ${MAX_CLAIM_BATCH}`);
+  }
   const { clock, timer, ids, random } = client['~connection'];
   const running = new Set<Promise<void>>();
   /** Fires when a run throws. The worker then stops, and throws the error after the other jobs have ended. */
@@ -77,28 +84,18 @@ export async function work(
     stop.addEventListener('abort', () => resolve(), { once: true });
   });
   const stopNow = new AbortController();
-  const wantsNext = (): boolean => options.claimNext !== false && !stop.aborted;
-  /** Runs a job, then the next one that its report took, until a report takes no job. */
-  const runFrom = async (first: PulledJob): Promise<void> => {
-    for (let taken: PulledJob | undefined = first; taken !== undefined;) {
-      let next: PulledJob | undefined;
-      try {
-        const job = { client, handler, taken, wantsNext, stopNow: stopNow.signal, log };
-        const end = await pullJob({ ...options, ...job });
-        ({ next } = end);
-        options.onEnd?.(taken.job, end.outcome);
-      } catch (error) {
-        fault.abort(error);
-      }
-      taken = next;
-      if (taken !== undefined && stop.aborted) {
-        await releaseAll(client, [taken.job]);
-        return;
-      }
+  const onEnd = (job: LeasedJob, outcome: RunOutcome): void => {
+    try {
+      options.onEnd?.(job, outcome);
+    } catch (error) {
+      fault.abort(error);
     }
   };
+  const chain = { ...options, client, handler, stop, stopNow: stopNow.signal, log, onEnd };
   const start = (taken: PulledJob): void => {
-    const run = runFrom(taken).finally(() => running.delete(run));
+    const run = pullChain(chain, taken)
+      .catch((error: unknown) => fault.abort(error))
+      .finally(() => running.delete(run));
     running.add(run);
   };
 
@@ -158,13 +155,6 @@ async function giveUpClaim(
   }
 }
 
-/** Gives back jobs that were taken but not started. If a call fails, the lease expires by itself. */
-async function releaseAll(client: Connected, jobs: readonly LeasedJob[]): Promise<void> {
-  await Promise.allSettled(
-    jobs.map((job) => release(client, job, { reason: 'The worker is shutting down.' })),
-  );
-}
-
 async function finish(
   { '~connection': { timer } }: Connected,
   running: ReadonlySet<Promise<void>>,
@@ -185,10 +175,6 @@ function isRefusal(error: unknown): boolean {
     error.status < 500 &&
     !isWorthAnotherTry(error)
   );
-}
-
-function codeOf(error: unknown): string {
-  return error instanceof LeaseholdApiError ? error.code : 'internal_error';
 }
 
 const SILENT: Log = { info: () => undefined, warn: () => undefined, error: () => undefined };

@@ -10,6 +10,7 @@ import type { JsonValue } from '../json/json-value.ts';
 import { problemsOf } from '../json/parse-with.ts';
 import type { ParseOutcome } from '../json/parse-with.ts';
 import type { NewJob, Priority } from '../queue/jobs/new-job.ts';
+import type { RunBatch } from './batch/batch-call.ts';
 import type { HandlerJob } from './handler.ts';
 import type { JobContext } from './job-context.ts';
 import type { StandardSchema } from './standard-schema.ts';
@@ -100,6 +101,10 @@ export interface JobOptions<Type extends string, Input, Output> {
   readonly zone?: string;
   /** Does the work. Leave it out where jobs are only added, and use `implement` where they run. */
   readonly run?: Run<Output>;
+  /** Instead of `run`: does the work of many due jobs in one call. */
+  readonly runBatch?: RunBatch<Output>;
+  /** The most jobs that a worker takes at once, 1 to 100. 1 turns batches off. The smallest value in a queue counts. Default: 50. */
+  readonly batchSize?: number;
 }
 
 /** One kind of job: what its payload looks like, and what to do. */
@@ -110,7 +115,7 @@ export interface Job<Type extends string = string, Input = any, Output = any> {
   /** This job with a payload, for `enqueueAll` and `batch`. */
   job(...args: PayloadArgs<Input>): JobRequest;
   /** The same job with the code that runs it. */
-  implement(run: Run<Output>): Job<Type, Input, Output>;
+  implement(run: Run<Output> | { readonly runBatch: RunBatch<Output> }): Job<Type, Input, Output>;
   /** @internal Only a type. */
   readonly '~input'?: Input;
   /** @internal */
@@ -144,7 +149,10 @@ export function defineJob<const Type extends string, Input = undefined, Output =
         return newJob({ type, queue, payload: stored }, { ...given, ...most });
       },
     }),
-    implement: (run) => defineJob({ ...options, run }),
+    implement: (run) => {
+      const { run: _run, runBatch: _runBatch, ...definition } = options;
+      return defineJob({ ...definition, ...(typeof run === 'function' ? { run } : run) });
+    },
     '~options': options,
   };
 }

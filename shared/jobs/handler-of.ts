@@ -1,6 +1,7 @@
 import { secondsOf } from '../duration.ts';
 import { LeaseholdError } from '../errors.ts';
 import { isKind } from '../error-kind.ts';
+import { createBatchCall } from './batch/batch-call.ts';
 import { checkPayload } from './define-job.ts';
 import type { Job } from './define-job.ts';
 import { AskPerson, Snooze } from './handler-errors.ts';
@@ -28,8 +29,8 @@ export function handlerOf(
   { queue, type, '~options': options }: Job,
   { extend = withoutApp, onError }: Surroundings,
 ): Handler | undefined {
-  const { run } = options;
-  if (run === undefined) return undefined;
+  const { run, runBatch } = options;
+  if (run === undefined && runBatch === undefined) return undefined;
   return {
     queue,
     type,
@@ -37,15 +38,23 @@ export function handlerOf(
     leaseSeconds: secondsOf(options.lease),
     stepSeconds: secondsOf(options.progressEvery),
     maxRunSeconds: secondsOf(options.timeout),
+    takesBatches: runBatch !== undefined,
+    batchSize: options.batchSize,
     async prepare(payload) {
       const checked = await checkPayload(options.schema, payload);
       if (!checked.ok) return checked;
       return {
         ok: true,
-        run: async (job, context: HandlerContext) => {
+        run: async (job, context, batchCall) => {
           try {
             const jobContext = extend(context, { queue, type });
-            return (await run({ ...job, payload: checked.value }, jobContext)) as unknown;
+            const checkedJob = { ...job, payload: checked.value };
+            if (runBatch === undefined) return (await run?.(checkedJob, jobContext)) as unknown;
+            return await (batchCall ?? createBatchCall([job.id])).join(
+              runBatch,
+              checkedJob,
+              jobContext,
+            );
           } catch (error) {
             if (isFailure(error)) void reportError(onError, error, job, context);
             throw error;

@@ -1,9 +1,12 @@
 import { LeaseholdError } from '../errors.ts';
+import { declaredBatchSize, isValidBatchSize, measuredBatchSize } from './batch/batch-size.ts';
+import type { BatchSize } from './batch/batch-size.ts';
 import type { Job } from './define-job.ts';
 import { handlerOf } from './handler-of.ts';
 import type { Surroundings } from './handler-of.ts';
 import type { Handler } from './handler.ts';
 import {
+  MAX_CLAIM_BATCH,
   MAX_LEASE_SECONDS,
   MAX_QUEUE_NAME_CHARS,
   MAX_RUN_SECONDS,
@@ -36,10 +39,14 @@ export interface HandlerRegistry {
   leaseSeconds(queue: string): number | undefined;
   /** The longest `maxRunSeconds` of the queue's handlers, or undefined if none declares one. */
   maxRunSeconds(queue: string): number | undefined;
+  /** Whether a handler of the queue has `runBatch`. */
+  takesBatches(queue: string): boolean;
+  /** How many jobs of the queue an invocation claims at once. With `runBatch`, all invocations share what they have learned. */
+  batchSize(queue: string): BatchSize;
 }
 
 /**
- * Checks the jobs that a deployment can run, and creates their registry. Jobs without `run` are left out.
+ * Checks the jobs that a deployment can run, and creates their registry. Jobs without `run` or `runBatch` are left out.
  *
  * @param platform where the jobs run; without it, `timeout` is not checked against the platform
  * @throws {LeaseholdError} `config_invalid` if two jobs have the same queue and type, if a name or a time is invalid, or if a
@@ -56,11 +63,20 @@ export function handlerRegistry(
     defaults.set(job.type, { queue: job.queue, maxAttempts: job['~options'].attempts });
     const handler = handlerOf(job, surroundings);
     if (handler === undefined) continue;
+    if (handler.takesBatches === true && job['~options'].run !== undefined) {
+      throw faultOf(handler, 'has both run and runBatch: remove one of them');
+    }
     checkHandler(handler);
     if (platform !== undefined) checkRunFits(handler, platform);
     const byType = byQueue.get(handler.queue) ?? new Map<string, Handler>();
     if (byType.has(handler.type)) throw faultOf(handler, 'is defined twice');
     byQueue.set(handler.queue, byType.set(handler.type, handler));
+  }
+  const declared = new Map<string, BatchSize>();
+  for (const [queue, byType] of byQueue) {
+    if ([...byType.values()].some((handler) => handler.takesBatches === true)) {
+      declared.set(queue, declaredBatchSize(smallestBatchSize(byType)));
+    }
   }
   return {
     serves: (queue) => byQueue.has(queue),
@@ -69,7 +85,15 @@ export function handlerRegistry(
     defaultsOf: (type) => defaults.get(type) ?? { queue: type, maxAttempts: undefined },
     leaseSeconds: (queue) => longest(byQueue.get(queue), ({ leaseSeconds }) => leaseSeconds),
     maxRunSeconds: (queue) => longest(byQueue.get(queue), ({ maxRunSeconds }) => maxRunSeconds),
+    takesBatches: (queue) => declared.has(queue),
+    batchSize: (queue) =>
+      declared.get(queue) ?? measuredBatchSize(smallestBatchSize(byQueue.get(queue))),
   };
+}
+
+function smallestBatchSize(handlers: ReadonlyMap<string, Handler> | undefined): number | undefined {
+  const sizes = [...(handlers?.values() ?? [])].flatMap(({ batchSize }) => batchSize ?? []);
+  return sizes.length === 0 ? undefined : Math.min(...sizes);
 }
 
 function longest(
@@ -91,6 +115,9 @@ function checkHandler(handler: Handler): void {
   checkSeconds(handler, 'progressEvery', handler.stepSeconds, 1, MAX_RUN_SECONDS);
   checkSeconds(handler, 'timeout', handler.maxRunSeconds, 1, MAX_RUN_SECONDS);
   checkVersions(handler);
+  if (!isValidBatchSize(handler.batchSize)) {
+    throw faultOf(handler, `has a batchSize that is not an integer from 1 to ${MAX_CLAIM_BATCH}`);
+  }
 }
 
 /** Checked at start-up. Otherwise the platform would stop the job in each attempt, until none is left. */

@@ -1,3 +1,4 @@
+import type { BatchCall } from './batch/batch-call.ts';
 import type { Effect } from './effects.ts';
 import type { FieldProblem } from '../errors.ts';
 import type { GuardedFetch } from '../http/guarded-fetch.ts';
@@ -66,6 +67,9 @@ export interface Handler {
   readonly leaseSeconds: number | undefined;
   readonly stepSeconds: number | undefined;
   readonly maxRunSeconds: number | undefined;
+  /** Whether it has `runBatch`. */
+  readonly takesBatches?: boolean;
+  readonly batchSize?: number | undefined;
   /** Checks a payload and returns a function that runs the handler with it. Throws if code inside the schema throws. */
   prepare(payload: JsonValue): Promise<PreparedRun>;
 }
@@ -77,4 +81,6 @@ export type PreparedRun =
 export type Run = (
   job: Omit<HandlerJob<unknown>, 'payload'>,
   context: HandlerContext,
+  /** The call of `runBatch` that this job shares with others. Default: a call of its own. */
+  batchCall?: BatchCall,
 ) => Promise<unknown>;

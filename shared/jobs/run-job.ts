@@ -1,3 +1,4 @@
+import type { BatchCall } from './batch/batch-call.ts';
 import { beginAttempt } from './begin-attempt.ts';
 import type { TimedJob } from './begin-attempt.ts';
 import { pause } from '../waiting/bounded-wait.ts';
@@ -36,6 +37,8 @@ export interface RunJobDeps extends WaitPorts {
 export interface RunJobInput extends TimedJob {
   /** The owner that claimed the job. */
   readonly owner: string;
+  /** The call of `runBatch` that this job shares with others. */
+  readonly batchCall?: BatchCall | undefined;
 }
 
 /**
@@ -64,6 +67,7 @@ async function runToReport(deps: RunJobDeps, input: RunJobInput): Promise<RunOut
   const attempt: Attempt = { deps: { ...deps, log }, input, local, lease };
   try {
     const ending = await reachEnding(attempt);
+    input.batchCall?.leave(job.jobId);
     const until = Math.min(local.stopAt, input.invocationEndsAt);
     return await reportEnding({ ...attempt.deps, lease, until }, ending);
   } catch {
@@ -114,7 +118,7 @@ async function runUnderLease(attempt: Attempt, handler: Handler): Promise<Ending
   const done = new AbortController();
 
   const { signal } = stopHandler;
-  const running = runHandler(deps.clock, handler, job, {
+  const running = runHandler(deps.clock, handler, input, {
     signal,
     progress: (marker) => progress.report(marker),
     idempotencyKey: job.jobId,
@@ -159,14 +163,14 @@ async function runUnderLease(attempt: Attempt, handler: Handler): Promise<Ending
 async function runHandler(
   clock: Clock,
   handler: Handler,
-  job: ClaimedJob,
+  { job, batchCall }: RunJobInput,
   context: HandlerContext,
 ): Promise<Ending> {
   try {
     const prepared = await handler.prepare(job.payload);
     if (!prepared.ok) return invalidPayload(prepared.problems);
     context.signal.throwIfAborted();
-    return { kind: 'returned', value: await prepared.run(handlerJob(job), context) };
+    return { kind: 'returned', value: await prepared.run(handlerJob(job), context, batchCall) };
   } catch (thrown) {
     return thrownEnding(thrown, clock.now());
   }

@@ -63,6 +63,31 @@ export function behaviour(start: StartForm): void {
       }
     });
 
+    test('H.3 that is short is taken in a batch, and runs once', async () => {
+      const busy = await startCaller(start, {
+        LEASEHOLD_INSERT_POKES: 'off',
+        LEASEHOLD_TIMED_WAKES: 'off',
+        LEASEHOLD_JOBS_PER_INVOCATION: '100',
+      });
+      try {
+        const ids = [];
+        for (let at = 0; at < 60; at += 1) ids.push(await busy.enqueue(REPORT));
+        await busy.poke('reports');
+        const jobs = [];
+        for (const id of ids) jobs.push(await busy.reaches(id, 'succeeded'));
+        expect(jobs).toMatchObject(ids.map(() => ({ attempt: 1, result: { rows: 1 } })));
+        const attempts = jobs.flatMap(
+          (job) => job['attempts'] as Record<'started_at' | 'ended_at', string>[],
+        );
+        // One worker holds two jobs at the same time only in a batch.
+        expect(
+          attempts.some((one, at) => one.started_at < (attempts[at - 1]?.ended_at ?? '')),
+        ).toBe(true);
+      } finally {
+        await busy.form.close();
+      }
+    });
+
     test('is retried with the same key after a temporary failure', async () => {
       await quiet.call('PUT', '/v1/queues/http', { body: { backoff_base_ms: 0 } });
       target.next.push(503);

@@ -117,6 +117,7 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     );
     await call('GET', `/v1/jobs/${id}`);
     expect((await post(`/v1/leases/${id}/heartbeat`, { fencing_token, step: 2 })).status).toBe(409);
+    await post('/v1/leases/complete', { reports: [{ id, fencing_token }] });
     await report('complete', 'a');
     await enqueue('next');
     const went = await report('complete', 'first', { claim_next: { queue: 'next' } });

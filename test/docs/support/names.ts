@@ -66,6 +66,7 @@ declare global {
   // What its jobs call
   const effect: leaseholdCore.JobContext['effect'];
   function sendMail(key: string | undefined, to: string, options?: object): Promise<void>;
+  function updateIndex(ids: string[], options: object): Promise<{ missing: string[] }>;
   function createAccount(): Promise<void>;
   function deleteAccount(): Promise<void>;
   function createInvoice(orderId: string): Promise<string>;

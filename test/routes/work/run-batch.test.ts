@@ -1,0 +1,154 @@
+import { afterAll, expect, test } from 'vitest';
+import { z } from 'zod';
+
+import { runBatchOnce, runOnce } from '../../../functions/package/testing.ts';
+import { webClock } from '../../../functions/web-ports.ts';
+import { defineJob } from '../../../shared/jobs/define-job.ts';
+import { PermanentError, Snooze } from '../../../shared/jobs/handler-errors.ts';
+import { handlerRegistry } from '../../../shared/jobs/handler-registry.ts';
+import { makeDue } from '../../sql/support/lease-core.ts';
+import { createAppHarness } from '../support/app-harness.ts';
+import { createBatchWork } from '../support/batch-work.ts';
+
+const app = await createAppHarness();
+afterAll(() => app.close());
+
+const schema = z.number();
+
+/** A job that records the payloads of each call. A batch with the payload -1 throws. */
+function recording(
+  type: string,
+  batches: number[][],
+  options: { queue?: string; batchSize?: number } = {},
+) {
+  return defineJob({ type, schema, ...options }).implement({
+    runBatch: (jobs) => {
+      batches.push(jobs.map((job) => job.payload));
+      if (jobs.some((job) => job.payload === -1)) throw new Error('poison');
+    },
+  });
+}
+
+const aborted = (signal: AbortSignal) =>
+  new Promise((resolve) => signal.addEventListener('abort', resolve));
+
+test.each([1, 5])(
+  'H.3 runBatch gets batchSize jobs with one claim and one report (attempts: %i)',
+  async (maxAttempts) => {
+    const batches: number[][] = [];
+    const work = createBatchWork(app, recording(`sized ${maxAttempts}`, batches, { batchSize: 3 }));
+    await work.add(4, { maxAttempts });
+    expect(await work.poke()).toMatchObject({ jobs_run: 3, more_due: true });
+    expect(['claim', 'complete_batch', 'complete'].map(work.calls)).toEqual([1, 1, 0]);
+    expect(await work.poke()).toMatchObject({ jobs_run: 1, more_due: false });
+    expect(batches).toEqual([[0, 1, 2], [3]]);
+  },
+);
+
+test('H.3 each job has its own outcome, and a thrown error fails only the rest', async () => {
+  const job = defineJob({
+    type: 'outcomes',
+    schema,
+    runBatch: ([good, bad, later]) => {
+      good?.succeed('done');
+      bad?.fail(new PermanentError('bad', 'It is bad.'));
+      later?.fail(new Snooze('1 h'));
+      throw new Error('the rest');
+    },
+  });
+  const work = createBatchWork(app, job);
+  await work.add(1, { payload: 'not a number' });
+  await work.add(4);
+  await work.poke();
+  expect(await work.read()).toMatchObject([
+    { state: 'dead', attempts: [{ error: { code: 'invalid_payload' } }] },
+    { state: 'succeeded', result: 'done' },
+    { state: 'dead', attempts: [{ error: { code: 'bad' } }] },
+    { state: 'pending', attempt: 0 },
+    { state: 'pending', attempts: [{ error: { message: 'the rest' } }] },
+  ]);
+});
+
+test('in a queue with several types, each handler gets only its own jobs', async () => {
+  const batches: number[][] = [];
+  const queue = 'mixed';
+  const plain = defineJob({ queue, type: 'c', schema, run: (job) => batches.push([job.payload]) });
+  const work = createBatchWork(
+    app,
+    recording('a', batches, { queue }),
+    recording('b', batches, { queue }),
+    plain,
+  );
+  for (const type of 'ababc') await work.add(1, { type });
+  expect(await work.poke()).toMatchObject({ jobs_run: 4, more_due: true });
+  await work.poke();
+  expect(batches).toEqual([[0, 2], [1, 3], [4]]);
+});
+
+test('H.3 a job that breaks its batch dies alone', async () => {
+  const work = createBatchWork(app, recording('poison', []));
+  await work.add(1, { maxAttempts: 2, payload: -1 });
+  await work.add(3, { maxAttempts: 2 });
+  await work.poke();
+  for (const id of work.ids) await makeDue(app.database.pool, id);
+  for (const _ of work.ids) await work.poke();
+  expect((await work.read()).map((job) => job['state'])).toEqual([
+    'dead',
+    'succeeded',
+    'succeeded',
+    'succeeded',
+  ]);
+  expect(work.calls('release')).toBe(3);
+});
+
+test('H.3 cancelling stops one job, and the batch only when no job is left', async () => {
+  const stopped: boolean[] = [];
+  const job = defineJob({
+    type: 'cancel',
+    schema,
+    lease: '3 s',
+    runBatch: async (jobs, { signal }) => {
+      for (const { id, context } of jobs) {
+        await Promise.all([aborted(context.signal), app.call('POST', `/v1/jobs/${id}/cancel`)]);
+        stopped.push(signal.aborted);
+      }
+    },
+  });
+  const work = createBatchWork(app, job);
+  await work.add(2);
+  await work.poke({ clock: webClock });
+  expect(stopped).toEqual([false, true]);
+  expect(await work.read()).toMatchObject([{ state: 'cancelled' }, { state: 'cancelled' }]);
+});
+
+test('a batch keeps the concurrency limit of its queue', async () => {
+  const batches: number[][] = [];
+  await app.call('PUT', '/v1/queues/limited', { body: { concurrency_limit: 2 } });
+  const work = createBatchWork(app, recording('limited', batches));
+  await work.add(3);
+  expect(await work.poke()).toMatchObject({ more_due: true });
+  expect(batches).toEqual([[0, 1]]);
+});
+
+test('leasehold/testing runs a batch without a database', async () => {
+  const job = defineJob({
+    type: 'tested',
+    schema,
+    runBatch: (jobs) => {
+      jobs[0]?.succeed(jobs.length);
+      jobs[1]?.fail('no');
+    },
+  });
+  expect((await runBatchOnce(job, [1, 2])).outcomes).toEqual([{ result: 2 }, { error: 'no' }]);
+  expect((await runOnce(job, 1)).result).toBe(1);
+});
+
+test.each([
+  [{ run: () => 1 }, 'has both run and runBatch'],
+  [{ batchSize: 0 }, 'from 1 to 100'],
+  [{ batchSize: 101 }, 'from 1 to 100'],
+])('an invalid definition is refused at the start: %o', (options, message) => {
+  expect(() => handlerRegistry([defineJob({ type: 'x', runBatch: () => 1, ...options })])).toThrow(
+    message,
+  );
+});

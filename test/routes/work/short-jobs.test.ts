@@ -1,0 +1,129 @@
+import { afterAll, expect, test } from 'vitest';
+import { z } from 'zod';
+
+import { defineJob } from '../../../shared/jobs/define-job.ts';
+import type { Run } from '../../../shared/jobs/define-job.ts';
+import { LeaseholdError } from '../../../shared/errors.ts';
+import { MAX_RESULT_BYTES } from '../../../shared/limits.ts';
+import type { Sql } from '../../../shared/ports.ts';
+import { complete } from '../../../shared/queue/leases/complete.ts';
+import { expireLease } from '../../sql/support/lease-core.ts';
+import { createAppHarness } from '../support/app-harness.ts';
+import { createBatchWork } from '../support/batch-work.ts';
+
+const app = await createAppHarness({ config: { LEASEHOLD_JOBS_PER_INVOCATION: '40' } });
+afterAll(() => app.close());
+
+/** The place of the first job that is taken in a batch. */
+const FIRST = 6;
+const SUCCEEDED = { state: 'succeeded', attempt: 1 };
+const GIVEN_BACK = { state: 'pending', attempt: 0 };
+
+function worker(type: string, run: Run<number> = (job) => job.payload, batchSize = 50) {
+  return createBatchWork(app, defineJob({ type, schema: z.number(), run, batchSize }));
+}
+
+test('H.3 short jobs run in batches, in order, and within the limit of the invocation', async () => {
+  let place = 0;
+  const work = worker('short', () => place++);
+  await work.add(41);
+  expect(await work.poke()).toMatchObject({ jobs_run: 40, more_due: true });
+  expect(['claim', 'complete_batch', 'release'].map(work.calls)).toEqual([3, 2, 0]);
+  expect(await work.read()).toMatchObject(
+    work.ids.map((_, result) => (result < 40 ? { ...SUCCEEDED, result } : { attempts: [] })),
+  );
+});
+
+test.each([
+  ['batchSize 1', 1, 0, 5],
+  ['slow jobs', 50, 100, 5],
+  ['jobs with one attempt', 50, 0, 1],
+])('there are no batches with %s', async (name, batchSize, ms, maxAttempts) => {
+  let now = Date.now();
+  const work = worker(name, () => (now += ms), batchSize);
+  await work.add(10, { maxAttempts });
+  expect(await work.poke({ clock: { now: () => now } })).toMatchObject({ jobs_run: 10 });
+  expect(work.calls('complete_and_claim')).toBe(10);
+});
+
+test('H.3 each job of a batch has its own outcome', async () => {
+  const work = worker('outcomes', async ({ id, payload }, { lease }) => {
+    if (payload === FIRST) throw new Error('broken');
+    if (payload === FIRST + 1) await app.call('POST', `/v1/jobs/${id}/cancel`);
+    if (payload === FIRST + 2) await complete(app.database.sql, { ...lease, result: 'its own' });
+    if (payload === FIRST + 3) await expireLease(app.database.pool, id);
+    return 'returned';
+  });
+  await work.add(FIRST + 5);
+  await work.poke();
+  const jobs = await work.read(FIRST);
+  expect(jobs).toMatchObject([
+    { state: 'pending', attempt: 1 },
+    { state: 'cancelled' },
+    { ...SUCCEEDED, result: 'its own' },
+    { result: null },
+    { ...SUCCEEDED, result: 'returned' },
+  ]);
+});
+
+test('H.3 while a slow job runs, finished jobs are reported and waiting ones are given back', async () => {
+  const slow = Promise.withResolvers<void>();
+  const work = worker('one slow', (job) => job.payload === FIRST + 1 && slow.promise);
+  await work.add(FIRST + 3);
+  const now = Date.now();
+  const poked = work.poke({ clock: { now: () => now } });
+  await expect
+    .poll(() => work.read(FIRST), { timeout: 10_000 })
+    .toMatchObject([SUCCEEDED, { attempt: 1, result: null }, GIVEN_BACK]);
+  await expect.poll(() => app.wakes).toContain(now);
+  slow.resolve();
+  await poked;
+  expect(await work.read(FIRST)).toMatchObject([SUCCEEDED, SUCCEEDED, SUCCEEDED]);
+});
+
+test('H.3 no job is held on its last attempt while another job runs', async () => {
+  let seen: unknown;
+  const work = worker('last attempts', async (job) => {
+    if (job.payload === FIRST) seen = await work.read(FIRST + 1);
+  });
+  await work.add(FIRST + 1);
+  await work.add(2, { maxAttempts: 1 });
+  await work.poke();
+  expect(seen).toMatchObject([SUCCEEDED, GIVEN_BACK]);
+  expect(await work.read(FIRST)).toMatchObject([SUCCEEDED, SUCCEEDED, SUCCEEDED]);
+});
+
+test('a process that shuts down gives back the rest of its batch', async () => {
+  let last = 0;
+  const work = worker('shutdown', (job) => (last = job.payload));
+  await work.add(FIRST + 2);
+  await work.poke({ takesMore: () => last < FIRST });
+  expect(work.calls('release')).toBe(1);
+  expect(await work.read(FIRST)).toMatchObject([SUCCEEDED, GIVEN_BACK]);
+});
+
+test('large results are reported in several calls', async () => {
+  const work = worker('large', () => 'x'.repeat(MAX_RESULT_BYTES / 2 - 2));
+  await work.add(FIRST + 4);
+  expect(await work.poke()).toMatchObject({ jobs_run: FIRST + 4, more_due: false });
+  expect(work.calls('complete_batch')).toBe(2);
+});
+
+test.each(['database_error', 'database_unavailable'] as const)(
+  'H.3 no success is lost when the report of a batch ends with %s',
+  async (code) => {
+    const work = worker(code);
+    await work.add(FIRST + 2);
+    const errors = [new LeaseholdError(code, 'No.')];
+    const sql: Sql = {
+      query: async (text, values) => {
+        const error = text.includes('complete_batch') ? errors.pop() : undefined;
+        if (error !== undefined) throw error;
+        return await app.database.sql.query(text, values);
+      },
+    };
+    await work.poke({ sql });
+    expect(errors).toEqual([]);
+    expect(await work.read(FIRST)).toMatchObject([{ result: FIRST }, { result: FIRST + 1 }]);
+  },
+);
