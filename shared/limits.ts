@@ -138,10 +138,6 @@ export const MAX_CLAIM_QUEUES = 10;
 export const MAX_WEIGHT = 100;
 export const MIN_SECONDS_PER_JOB = 0.001;
 export const MAX_SECONDS_PER_JOB = 60 * 60;
-/** Jobs that a worker takes at once. */
-export const DEFAULT_BATCH_SIZE = 50;
-/** After this time, a batch reports its finished jobs and gives back those that have not started. */
-export const BATCH_WINDOW_MS = 1000;
 export const MAX_ERROR_CODE_CHARS = 100;
 /** Length of the worker's explanation why a result was not stored. */
 export const MAX_RESULT_PROBLEM_CHARS = 200;

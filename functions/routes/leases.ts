@@ -76,7 +76,7 @@ export const leaseRoutes = implement(LEASE_API, {
       reports.length === 0 ? [] : await completeBatch(call.sql, { owner: call.actor, reports });
     // A drain looks at all queues, so one is enough for all ordering keys.
     const keyedQueue = ends
-      .flatMap((end) => ('keyedQueue' in end ? [end.keyedQueue] : []))
+      .flatMap((end) => (end.outcome === 'lease_lost' ? [] : (end.keyedQueue ?? [])))
       .find((queue) => call.handlers.serves(queue));
     return {
       body: {

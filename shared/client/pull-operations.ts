@@ -1,6 +1,7 @@
 import { LeaseholdError } from '../errors.ts';
 import type { CompleteAndClaimOutcome } from '../queue/leases/complete-and-claim.ts';
-import type { CompleteInput, CompleteOutcome } from '../queue/leases/complete.ts';
+import type { CompleteOutcome } from '../queue/leases/complete-outcome.ts';
+import type { CompleteInput } from '../queue/leases/complete.ts';
 import type { RunOperations } from '../jobs/run-operations.ts';
 import { LeaseholdApiError } from './api-error.ts';
 import type { Connected } from './connection.ts';

@@ -2,7 +2,7 @@ import { pause } from '../waiting/bounded-wait.ts';
 import { codeOf } from '../errors.ts';
 import { REPORT_RETRY_MS } from '../limits.ts';
 import type { WaitPorts } from '../ports.ts';
-import type { CompleteOutcome } from '../queue/leases/complete.ts';
+import type { CompleteOutcome } from '../queue/leases/complete-outcome.ts';
 import type { Lease } from '../queue/leases/lease.ts';
 import { isRefusal } from './refusal.ts';
 import type { RunOperations } from './run-operations.ts';

@@ -1,6 +1,7 @@
 import type { SqlOptions } from '../ports.ts';
 import type { BeginEffectInput, BeginEffectOutcome } from '../queue/leases/begin-effect.ts';
-import type { CompleteInput, CompleteOutcome } from '../queue/leases/complete.ts';
+import type { CompleteOutcome } from '../queue/leases/complete-outcome.ts';
+import type { CompleteInput } from '../queue/leases/complete.ts';
 import type { DeclineInput } from '../queue/leases/decline.ts';
 import type { EscalateInput, EscalateOutcome } from '../queue/leases/escalate.ts';
 import type { FailOutcome } from '../queue/leases/fail-outcome.ts';

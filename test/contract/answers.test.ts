@@ -112,9 +112,8 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await post(`/v1/leases/${id}/heartbeat`, { fencing_token, step: 1, progress: 'half' });
     await call('GET', `/v1/jobs/${id}`);
     expect((await post(`/v1/jobs/${id}/cancel`, { reason: 'r' })).status).toBe(202);
-    expect((await post(`/v1/leases/${id}/complete`, { fencing_token, result: [1] })).status).toBe(
-      200,
-    );
+    const done = await post(`/v1/leases/${id}/complete`, { fencing_token, result: [1] });
+    expect(done.status).toBe(200);
     await call('GET', `/v1/jobs/${id}`);
     expect((await post(`/v1/leases/${id}/heartbeat`, { fencing_token, step: 2 })).status).toBe(409);
     await post('/v1/leases/complete', { reports: [{ id, fencing_token }] });

@@ -1,6 +1,10 @@
-import { BATCH_WINDOW_MS, DEFAULT_BATCH_SIZE, MAX_CLAIM_BATCH } from '../../limits.ts';
+import { MAX_CLAIM_BATCH } from '../../limits.ts';
 import type { ClaimedJob } from '../../queue/leases/claimed-job.ts';
 
+/** Jobs that a worker takes at once. */
+const DEFAULT_BATCH_SIZE = 50;
+/** After this time, a batch reports its finished jobs and gives back those that have not started. */
+export const BATCH_WINDOW_MS = 1000;
 /** Short jobs in a row before a worker takes its first batch. */
 const SHORT_JOBS_FIRST = 5;
 /** A batch holds at most this many jobs per short job that the worker has seen. */

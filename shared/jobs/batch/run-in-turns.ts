@@ -1,9 +1,8 @@
-import { BATCH_WINDOW_MS } from '../../limits.ts';
 import type { WaitPorts } from '../../ports.ts';
 import type { ClaimedJob } from '../../queue/leases/claimed-job.ts';
 import { pause } from '../../waiting/bounded-wait.ts';
 import type { RunOperations } from '../run-operations.ts';
-import { isLastAttempt } from './batch-size.ts';
+import { BATCH_WINDOW_MS, isLastAttempt } from './batch-size.ts';
 import { createSuccessBuffer } from './success-buffer.ts';
 import type { SuccessCalls } from './success-buffer.ts';
 

@@ -1,6 +1,7 @@
 import { utf8Bytes } from '../../json/json-size.ts';
 import { MAX_RESULT_BYTES } from '../../limits.ts';
-import type { CompleteInput, CompleteOutcome } from '../../queue/leases/complete.ts';
+import type { CompleteOutcome } from '../../queue/leases/complete-outcome.ts';
+import type { CompleteInput } from '../../queue/leases/complete.ts';
 import { isRefusal } from '../refusal.ts';
 import type { RunOperations } from '../run-operations.ts';
 

@@ -1,6 +1,7 @@
 import type { Sql, SqlOptions } from '../../ports.ts';
-import { completeOutcome } from './complete.ts';
-import type { CompleteInput, CompleteOutcome, CompleteRow } from './complete.ts';
+import { completeOutcome } from './complete-outcome.ts';
+import type { CompleteOutcome, CompleteRow } from './complete-outcome.ts';
+import type { CompleteInput } from './complete.ts';
 
 /** The success of one job of a batch. */
 export type SuccessReport = Omit<CompleteInput, 'owner' | 'checkQueue'>;

@@ -1,6 +1,7 @@
-import { defined } from '../../defined.ts';
 import type { JsonValue } from '../../json/json-value.ts';
 import type { Sql, SqlOptions } from '../../ports.ts';
+import { completeOutcome } from './complete-outcome.ts';
+import type { CompleteOutcome, CompleteRow } from './complete-outcome.ts';
 import type { Lease } from './lease.ts';
 
 export interface CompleteInput extends Lease {
@@ -11,17 +12,6 @@ export interface CompleteInput extends Lease {
   /** Also check whether this queue has due jobs. It costs extra, so ask only to decide about a wake-up. */
   readonly checkQueue?: string;
 }
-
-export type CompleteOutcome =
-  /** `cancelled`: the job was cancelled while it ran. The attempt counts as succeeded, and its result is kept. */
-  | {
-      readonly outcome: 'succeeded' | 'cancelled';
-      /** Whether `checkQueue` probably has due jobs. */
-      readonly moreDue?: boolean;
-      /** The queue, if the job had an ordering key. The next job of that key may start now. */
-      readonly keyedQueue?: string;
-    }
-  | { readonly outcome: 'lease_lost' };
 
 /**
  * Ends the attempt and the job as succeeded. If the lease is lost, nothing changes.
@@ -50,19 +40,3 @@ export async function complete(
   );
   return completeOutcome(row);
 }
-
-export function completeOutcome(row: CompleteRow | undefined): CompleteOutcome {
-  return row === undefined || row.outcome === 'lease_lost'
-    ? { outcome: 'lease_lost' }
-    : defined({
-        outcome: row.outcome,
-        moreDue: row.more_due,
-        keyedQueue: row.keyed_queue ?? undefined,
-      });
-}
-
-export type CompleteRow = {
-  outcome: 'succeeded' | 'cancelled' | 'lease_lost';
-  more_due?: boolean;
-  keyed_queue?: string | null;
-};

@@ -11,7 +11,8 @@ import type {
   BeginEffectInput,
   BeginEffectOutcome,
 } from '../../../shared/queue/leases/begin-effect.ts';
-import type { CompleteInput, CompleteOutcome } from '../../../shared/queue/leases/complete.ts';
+import type { CompleteOutcome } from '../../../shared/queue/leases/complete-outcome.ts';
+import type { CompleteInput } from '../../../shared/queue/leases/complete.ts';
 import type { DeclineInput } from '../../../shared/queue/leases/decline.ts';
 import type { EscalateInput, EscalateOutcome } from '../../../shared/queue/leases/escalate.ts';
 import type { FailOutcome } from '../../../shared/queue/leases/fail-outcome.ts';
