@@ -56,11 +56,11 @@ test('a token for another queue is refused, although the request names no queue'
   const times = { cron: '0 7 * * *', zone: 'UTC', payload: {} };
   const job = { type: 'email.welcome', payload: { to: 'ada' } };
   for (const refused of [
-    limited.enqueue(job.type, job.payload),
-    limited.enqueueAll([{ ...job, queue: 'email.welcome' }, job]),
-    limited.api.putSchedule({ name: 'c', type: job.type, ...times }),
+    () => limited.enqueue(job.type, job.payload),
+    () => limited.enqueueAll([{ ...job, queue: 'email.welcome' }, job]),
+    () => limited.api.putSchedule({ name: 'c', type: job.type, ...times }),
   ]) {
-    await expect(refused).rejects.toMatchObject({ code: 'forbidden' });
+    await expect(refused()).rejects.toMatchObject({ code: 'forbidden' });
   }
   expect((await client.api.getSchedule({ name: 'c' })) ?? 'none').toBe('none');
 });

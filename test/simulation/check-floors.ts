@@ -146,7 +146,10 @@ class FloorCheck {
            where s.queue = q.name and s.lane = 0 and s.due_at <= virtual.clock()
          ) as claimable,
          exists (select 1 from leasehold.usable_floors(q.name, virtual.clock()) u where u.floors is not null) as floored,
-         exists (select 1 from leasehold.usable_floors(q.name, virtual.clock()) u where u.floors is null) as future
+         (
+           select f.at > virtual.clock() and f.floors is not null
+           from leasehold.claim_floors f where f.queue = q.name order by f.id desc limit 1
+         ) is true as future
        from leasehold.queues q where q.name = $1`,
       [queue],
     );

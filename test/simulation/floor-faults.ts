@@ -97,6 +97,11 @@ export const FLOOR_FAULTS: readonly FloorFault[] = [
     shownBy: [...LATE, commit, claim()],
   },
   {
+    name: 'a plain claim ignores suspects that have ended',
+    faults: [{ routine: 'plain_floor', from: 'u (xid) where', to: 'u (xid) where false and' }],
+    shownBy: [...LATE, commit, claim()],
+  },
+  {
     name: 'a claim keeps a row with a time in the future',
     faults: [
       {

@@ -94,11 +94,12 @@ begin
     x.has_floors,
     exists (select from leasehold.job_state s where s.claim_id = p_claim_id) as is_repeat,
     case
-      when not x.has_floors and num_nonnulls(x.paused_at, x.push_resume_at, x.concurrency_limit, x.rate_limit, x.key_rate_limit) = 0
-      then not exists (
+      when num_nonnulls(x.paused_at, x.push_resume_at, x.concurrency_limit, x.rate_limit, x.key_rate_limit) > 0 then null
+      when x.has_floors then leasehold.plain_floor(p_queue, v_now)
+      when not exists (
         select from leasehold.job_state s where s.queue = p_queue and s.lane = any ('{0,1,2,4}') and s.due_at <= v_now
-      )
-    end as is_plain
+      ) then '-infinity'
+    end as plain_from -- null: the queue has more than plain work
   into q
   from leasehold.queues x
   where x.name = p_queue;
@@ -127,11 +128,11 @@ begin
   if p_limit > 1 then
     p_limit := least(p_limit, greatest(1, floor(q.lease_seconds / coalesce(p_seconds_per_job, 1))));
   end if;
-  if q.is_plain and p_limit = 1 then
+  if q.plain_from is not null and p_limit = 1 then
     -- The most frequent case has statements of its own. Without arrays and joins, a job costs 7 % less.
     select s.ctid as place, s.job_id, s.due_at, s.fencing_token + 1 as token, s.attempt + 1 as attempt, s.redrives, s.note into r
     from leasehold.job_state s
-    where s.queue = p_queue and s.lane = 3 and s.due_at <= v_now
+    where s.queue = p_queue and s.lane = 3 and s.due_at between q.plain_from and v_now
     order by s.due_at
     limit 1
     for no key update skip locked;
@@ -152,14 +153,14 @@ begin
       from leasehold.jobs j
       where j.id = r.job_id;
     end if;
-  elsif q.is_plain then
+  elsif q.plain_from is not null then
     select array_agg(l.place), array_agg(l.due_at) into v_places, v_due_ats
     from (
       select s.*, sum(s.answer_bytes) over (rows unbounded preceding) - s.answer_bytes as bytes_before
       from (
         select s.ctid as place, s.due_at, s.answer_bytes
         from leasehold.job_state s
-        where s.queue = p_queue and s.lane = 3 and s.due_at <= v_now
+        where s.queue = p_queue and s.lane = 3 and s.due_at between q.plain_from and v_now
         order by s.due_at
         limit p_limit
         for no key update skip locked
@@ -195,7 +196,7 @@ begin
 
   v_walked := pg_stat_get_xact_tuples_returned('leasehold.job_state_claim'::regclass) - v_walked - 4 * p_limit;
   if q.has_floors or v_walked > 200 then
-    perform leasehold.keep_floors(p_queue, q.has_floors, v_walked > 200);
+    perform leasehold.keep_floors(p_queue, v_walked > 200);
   end if;
 end
 $$;

@@ -1,5 +1,5 @@
 -- leasehold.lock_by_turn: chooses and locks the jobs of a claim, if the queue has more than plain work: other priorities,
--- expired leases, limits, a pause or floors. Returns where their rows are and since when they are due, or nulls. The
+-- expired leases, limits or a pause. Returns where their rows are and since when they are due, or nulls. The
 -- caller must claim all of them, because their starts count towards rate limits. Internal: claim calls it.
 --
 -- Expired leases are due jobs in lane 0. Only every second claim, on average, takes them first, so that they cannot hold up

@@ -61,7 +61,8 @@ begin
   select f.* into p from leasehold.claim_floors f where f.queue = p_queue order by f.id desc limit 1;
   if p.id is null or p.at > clock_timestamp() then
     -- The first row has only a clock and an id. The next row has the first floors.
-    insert into leasehold.claim_floors (queue, at, floors, next_xid) values (p_queue, v_at, v_none, pg_current_xact_id());
+    insert into leasehold.claim_floors (queue, at, floors, next_xid)
+    select p_queue, v_at, v_none, pg_current_xact_id() where leasehold.switch_floors(p_queue, true);
     return;
   end if;
   if p.at > v_at - interval '50 milliseconds' and (p.at > v_at or not p_full) then
@@ -99,10 +100,11 @@ begin
   v_entries := pg_stat_get_xact_tuples_returned('leasehold.job_state_claim'::regclass) - v_entries;
 
   if v_full and v_entries < v_many then
-    if p.floors is null then
-      return;
-    end if;
     v_floors := null;
+  end if;
+  -- Switch and row change together. Otherwise claims would not notice when the clock steps back behind the row.
+  if not leasehold.switch_floors(p_queue, v_floors is not null) or v_floors is null and p.floors is null then
+    return;
   end if;
   insert into leasehold.claim_floors (queue, at, floors, next_xid, suspects, full_at, full_entries)
   values (

@@ -62,7 +62,7 @@ describe('case G5 a stored job that no handler can run', () => {
     const { body } = await scripted.work();
     expect(body).toMatchObject({ outcome: 'dead', code: 'invalid_payload', more_due: true });
     const { rows } = await scripted.app.database.pool.query(
-      `select count(*)::int as left_over from leasehold.job_state where queue = 'scripted'`,
+      `select count(*)::int as left_over from leasehold.job_state where lane <> 8 and queue = 'scripted'`,
     );
     expect(rows).toEqual([{ left_over: 2 }]);
     await scripted.app.backgroundDone();
@@ -82,7 +82,7 @@ describe('case G5 a stored job that no handler can run', () => {
       );
       expect(none).toEqual([]);
       const { rows } = await pool.query(
-        `select count(*)::int as left_over from leasehold.job_state where queue = 'deleted'`,
+        `select count(*)::int as left_over from leasehold.job_state where lane <> 8 and queue = 'deleted'`,
       );
       expect(rows).toEqual([{ left_over: left }]);
     }

@@ -147,6 +147,10 @@ async function* report(
       );
       break;
     case 'succeed': {
+      if (lease.type === 'plain' && random.chance(0.3)) {
+        yield* completeTogether(actor, lease.owner, [lease]);
+        return undefined;
+      }
       if (lease.type !== 'in_transaction' && random.chance(0.5)) return yield* goOn(actor, lease);
       outcome = yield* lease.type === 'in_transaction'
         ? succeedInTransaction(actor, lease)

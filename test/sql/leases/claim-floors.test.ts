@@ -1,6 +1,7 @@
 /**
  * A floor tells a claim where the live index entries start, so that it can skip dead ones.
- * test/simulation/floors.test.ts checks that floors never hide a job.
+ * test/simulation/floors.test.ts checks that floors never hide a job. leasehold.switch_floors turns them on and off, and
+ * plain claims read them with leasehold.plain_floor.
  */
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
