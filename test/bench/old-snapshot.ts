@@ -6,7 +6,7 @@ import { holdSnapshot } from './support/old-snapshot-holder.ts';
 import { sampleWork, type WorkSample } from './support/sample-work.ts';
 import { percentile, ratio } from './support/stats.ts';
 import { openGraphile } from './support/systems/graphile-worker.ts';
-import { openLeasehold } from './support/systems/leasehold.ts';
+import { leaseholdOn, openLeasehold } from './support/systems/leasehold.ts';
 import { openPgBoss } from './support/systems/pg-boss.ts';
 import type { QueueSystem } from './support/systems/queue-system.ts';
 
@@ -28,7 +28,11 @@ interface PhaseSamples {
 
 const OPENERS: readonly ((server: BenchContext['server']) => Promise<QueueSystem>)[] = [
   (server) => openLeasehold(server, 'two-call'),
-  (server) => openControl(server, noFloors),
+  async (server) => {
+    // The same client as above, so that only the floors differ.
+    const { name, database } = await openControl(server, noFloors);
+    return { ...leaseholdOn(database, 'two-call'), name };
+  },
   (server) => openGraphile(server, 'unbatched'),
   openPgBoss,
 ];

@@ -20,9 +20,7 @@ export function baselineCalls(client: pg.Client, owner: string): SingleCalls {
       values,
     );
     const [row] = rows;
-    return row?.job_id == null
-      ? undefined
-      : { jobId: row.job_id, fencingToken: row.fencing_token };
+    return row?.job_id == null ? undefined : { jobId: row.job_id, fencingToken: row.fencing_token };
   };
   return {
     claim: () =>
