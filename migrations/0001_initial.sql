@@ -152,7 +152,8 @@ create table leasehold.job_tags (
 -- One row per job, until it has ended for good. The lane says what the job waits for:
 --   0       its worker. due_at is the end of the lease, so an expired lease is simply due
 --   1 to 4  a claim, by priority: urgent, high, normal, low. due_at is when the job may start
---   7       a person, who takes it with a lease (escalated). due_at is since when
+--   6       the person who has claimed it. due_at is the end of the lease
+--   7       a claim by a person (escalated). due_at is since when
 --   8       a person, who retries or discards it (dead). due_at is since when
 --   9       an earlier job of its ordering key. due_at keeps the requested time
 -- Each write that moves a row into lanes 0 to 4 gets its transaction id first, then reads the clock, and sets due_at to that
@@ -193,8 +194,13 @@ create table leasehold.job_state (
   cancel_reason text,
   -- The note of a person. The next worker gets it with the claim.
   note text,
-  -- Only in lanes 7 and 8: why the job is there (always set), its last error, and who looks after it.
+  -- The step at which the last attempt stopped to wait; empty after a pause. The next claim is then no new start.
+  waits_for text collate "C",
+  -- True for a child, and for a job that has asked a question. Other jobs depend on its end.
+  is_linked boolean,
+  -- Only in lanes 6 to 8: why and since when the job is there (always set), its last error, and who looks after it.
   stop_reason text,
+  stopped_at timestamptz,
   error jsonb,
   assignee text
 ) with (
@@ -225,13 +231,35 @@ create unique index job_state_dedup_key on leasehold.job_state (queue, dedup_key
 create index job_state_stopped on leasehold.job_state (job_id) where stop_reason is not null;
 create index job_state_stopped_by_age on leasehold.job_state (lane, due_at, job_id) where stop_reason is not null;
 
--- Lanes 7 and 8, with the names that the columns have there. These jobs have given up their dedup key. They keep their
+-- What a claim returns.
+create type leasehold.claimed_job as (
+  job_id uuid,
+  queue text,
+  type text,
+  payload jsonb,
+  headers jsonb,
+  schema_version int,
+  priority text,
+  fencing_token bigint,
+  attempt int,
+  max_attempts int,
+  lease_seconds int,
+  lease_expires_at timestamptz,
+  lease_remaining_ms bigint,
+  run_deadline_at timestamptz,
+  run_remaining_ms bigint,
+  created_at timestamptz,
+  ordering_key text,
+  redrives int,
+  note text
+);
+
+-- Lanes 6 to 8, with the names that the columns have there. These jobs have given up their dedup key. They keep their
 -- ordering key only if they block it.
 create view leasehold.dead_letters as
   select
-    job_id, queue, lane, case lane when 7 then 'escalated' else 'dead' end as state, stop_reason as reason, error, attempt,
-    fencing_token, due_at as dead_at, assignee as owner, note, home_lane, redrives, ordering_key as blocks_key, claim_id,
-    owner as held_by, started_at as held_since, run_deadline_at as held_until
+    job_id, queue, lane, case lane when 8 then 'dead' else 'escalated' end as state, stop_reason as reason, error, attempt,
+    fencing_token, due_at as dead_at, assignee as owner, note, redrives, ordering_key as blocks_key
   from leasehold.job_state
   where stop_reason is not null;
 
@@ -279,11 +307,11 @@ create view leasehold.attempts as
   from leasehold.job_events
   where next_state is not null;
 
--- The rows of the history that end a job for good. A person who takes a job and discards it has not tried it.
+-- The rows of the history that end a job for good.
 create view leasehold.finished_jobs as
   select
     job_id, id as event_id, coalesce(next_state, 'cancelled') as state,
-    attempt - (type = 'discarded' and next_state is not null)::int as attempt, fencing_token, at as finished_at,
+    attempt, fencing_token, at as finished_at,
     actor as finished_by, result, result_problem,
     (details ->> 'reason') || coalesce(' by ' || (details ->> 'by'), '') as reason
   from leasehold.job_events
@@ -315,20 +343,79 @@ create table leasehold.rate_starts (
 );
 create index rate_starts_newest on leasehold.rate_starts (queue, key, at);
 
--- Effects: what handlers do outside the database. The row is written before the effect, and the result after it. If an
--- earlier attempt left a row without a result, it is uncertain whether the effect happened.
-create table leasehold.effects (
+-- What the handler of a job has recorded. Every write holds the lock of the job's state row.
+-- Names from the handler have no slash. "mails/joined" is the join of the children "mails", and "pages/7/read" is the step
+-- "read" in round 7 of the loop "pages".
+create table leasehold.steps (
+  -- The order in which the steps were first recorded.
+  id bigint generated always as identity,
   job_id uuid not null,
-  key text collate "C" not null
-    constraint effect_key_rule check (char_length(key) between 1 and 200 and key !~ '[[:cntrl:]]'),
-  state text not null constraint effect_state_is_known check (state in ('started', 'done', 'not_done')),
+  name text collate "C" not null,
+  -- step, loop, spawn, or one of the waits: sleep, signal, join, question.
+  kind text not null,
+  -- done and failed are final. open: a wait or a loop that is not over. retrying: a step that may run again. begun: a step
+  -- with a check, which may or may not have happened.
+  state text not null,
+  -- JSON: the result, or the last error. Not jsonb, which reorders keys and refuses U+0000.
+  result text,
+  -- Of the attempt that wrote the row last.
   fencing_token bigint not null,
   started_at timestamptz not null,
-  settled_at timestamptz,
-  settled_by text,
-  result jsonb constraint effect_result_size check (pg_column_size(result) <= 65536),
-  primary key (job_id, key)
+  ended_at timestamptz,
+  -- A step: how often it has failed. A loop: the round that comes next.
+  count int not null default 0,
+  -- A step that failed while it was begun. After a retry of the job, it needs its check again.
+  needs_check boolean not null default false,
+  -- A wait: when its time is over (null: never), and its options.
+  until timestamptz,
+  options jsonb,
+  primary key (job_id, name)
 );
+
+-- What the routines for steps return.
+create type leasehold.step_answer as (
+  outcome text,
+  state text,
+  result text,
+  lease_remaining_ms bigint,
+  cancel_requested boolean,
+  due_at timestamptz
+);
+
+-- A signal stays after a wait has taken it, so that a repeat of its id changes nothing.
+create table leasehold.signals (
+  job_id uuid not null,
+  id uuid not null,
+  position bigint generated always as identity,
+  name text collate "C" not null,
+  payload json,
+  at timestamptz not null,
+  woke boolean not null,
+  taken boolean not null default false,
+  primary key (job_id, id)
+);
+create index signals_by_id on leasehold.signals (id);
+create index signals_kept on leasehold.signals (job_id, position) where not taken;
+
+-- Children and questions, with the step that created them. Retention may delete a child before its parent reads this row.
+create table leasehold.children (
+  parent_id uuid not null,
+  step_id bigint not null,
+  position int not null,
+  child_id uuid not null,
+  -- open, succeeded, dead, cancelled, or duplicate: child_id is then the other job, which had the dedup key.
+  state text not null,
+  -- The result, or the error of a dead child; null if it has more than 64 KiB.
+  result jsonb,
+  ended_by text,
+  primary key (parent_id, step_id, position)
+);
+create unique index children_by_id on leasehold.children (child_id) where state <> 'duplicate';
+
+-- A child that ends adds a row here, instead of locking its parent. See leasehold.wake_parents.
+create table leasehold.parents_to_wake (parent_id uuid not null)
+  with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000);
+create index parents_to_wake_by_id on leasehold.parents_to_wake (parent_id);
 
 -- The stored answer per Idempotency-Key. A repeated request gets this answer and does not run again.
 create table leasehold.idempotency_keys (

@@ -110,6 +110,7 @@ begin
           insert into leasehold.job_events (job_id, at, type, actor, fencing_token, attempt, details)
           values (r.job_id, p_now, 'cancelled', p_actor, r.fencing_token, r.attempt,
             jsonb_build_object('reason', 'replaced', 'by', v_wanted.id));
+          perform leasehold.end_links(r, 'cancelled', p_actor);
           if r.ordering_key = v_wanted.ordering_key then
             v_wanted.key_seq := r.key_seq;
           elsif r.ordering_key is not null then

@@ -5,12 +5,12 @@
 --   p_reason  for people, up to 1,000 characters
 --
 -- Returns one word:
---   cancelled         the job was pending and has ended
+--   cancelled         the job has ended. It was pending, waited for a person, or p_actor was that person
 --   cancel_requested  the job is running. Its worker learns of the request at the next heartbeat. The job then ends as
 --                     cancelled, even if the worker reports success
 --   already_ended     nothing changed. A dead job also counts as ended: discard it instead
 --   not_found
--- Safe to repeat.
+-- Its questions are withdrawn. Its children continue. Safe to repeat.
 -- Example: select leasehold.cancel('…', 'maria', 'ordered twice');
 create or replace function leasehold.cancel(p_job_id uuid, p_actor text, p_reason text default null)
 returns text
@@ -26,14 +26,14 @@ begin
     raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
   end if;
   perform leasehold.lock_keys_of(array[p_job_id]);
-  select s.* into r from leasehold.job_state s where s.job_id = p_job_id and s.stop_reason is null for no key update;
+  select s.* into r from leasehold.job_state s where s.job_id = p_job_id and s.lane <> 8 for no key update;
   if r.job_id is null then
     if exists (select 1 from leasehold.jobs j where j.id = p_job_id) then
       return 'already_ended';
     end if;
     return 'not_found';
   end if;
-  if r.lane = 0 and r.due_at > clock_timestamp() then
+  if r.lane in (0, 6) and r.due_at > clock_timestamp() then
     if r.cancel_requested_at is null then
       update leasehold.job_state
       set cancel_requested_at = clock_timestamp(),
@@ -44,9 +44,14 @@ begin
       values (p_job_id, 'cancel_requested', p_actor, r.fencing_token,
         jsonb_build_object('reason', p_reason));
     end if;
+    if r.lane = 6 and r.owner = p_actor then
+      if (select g.outcome from leasehold.release(p_job_id, r.owner, r.fencing_token) g) = 'cancelled' then
+        return 'cancelled';
+      end if;
+    end if;
     return 'cancel_requested';
   end if;
-  if r.lane = 0 then
+  if r.lane in (0, 6) then
     -- Its lease has expired, so the attempt ends here too.
     r.cancel_requested_at := coalesce(r.cancel_requested_at, clock_timestamp());
     r.cancel_requested_by := coalesce(r.cancel_requested_by, p_actor);

@@ -19,23 +19,27 @@ as $$
     'type', j.type,
     'state', case
       when s.lane = 0 and s.due_at > clock_timestamp() then 'running'
+      when s.lane = 8 then 'dead'
+      when s.lane in (6, 7) then 'escalated'
       when s.job_id is not null then 'pending'
-      when d.job_id is not null then d.state
       else f.state
     end,
     'waiting_for', case
+      when s.stop_reason is not null then null
       when s.lane = 9 then 'ordering_key'
+      when s.lane between 1 and 4 and s.waits_for <> '' and s.due_at > clock_timestamp()
+        then (select t.kind from leasehold.steps t where t.job_id = j.id and t.name = s.waits_for)
       when s.lane between 1 and 4 and s.after_job_id is not null and s.due_at > clock_timestamp() then 'dedup_key'
       when s.lane between 1 and 4 and s.due_at > clock_timestamp() then 'time'
       when s.job_id is not null and not (s.lane = 0 and s.due_at > clock_timestamp())
         and exists (select 1 from leasehold.queues q where q.name = j.queue and q.paused_at is not null) then 'pause'
     end,
-    'priority', leasehold.lane_priority(coalesce(s.home_lane, d.home_lane, j.home_lane)),
-    'due_at', leasehold.iso(case when s.lane > 0 and s.after_job_id is null then s.due_at else j.due_at end),
-    'attempt', coalesce(s.attempt, d.attempt, f.attempt),
+    'priority', leasehold.lane_priority(coalesce(s.home_lane, j.home_lane)),
+    'due_at', leasehold.iso(case when s.lane > 0 and s.stop_reason is null and s.after_job_id is null then s.due_at else j.due_at end),
+    'attempt', coalesce(s.attempt, f.attempt),
     'max_attempts', j.max_attempts,
-    'redrives', coalesce(s.redrives, d.redrives),
-    'snoozes', case when s.job_id is not null then coalesce(s.snoozes, 0) end,
+    'redrives', s.redrives,
+    'snoozes', case when s.job_id is not null and s.stop_reason is null then coalesce(s.snoozes, 0) end,
     'schema_version', j.schema_version,
     'ordering_key', j.ordering_key,
     'dedup_key', j.dedup_key,
@@ -48,7 +52,7 @@ as $$
       )
     end,
     'lease', case
-      when s.lane = 0 and s.due_at > clock_timestamp() then jsonb_build_object(
+      when s.lane in (0, 6) and s.due_at > clock_timestamp() then jsonb_build_object(
         'owner', s.owner,
         'fencing_token', s.fencing_token::text,
         'expires_at', leasehold.iso(s.due_at),
@@ -59,27 +63,19 @@ as $$
     'finished_at', leasehold.iso(f.finished_at),
     'finished_by', f.finished_by,
     'reason', f.reason,
-    'note', s.note,
-    'dead', case when d.state = 'dead' then a.side end,
-    'escalated', case
-      when d.state = 'escalated' then a.side || case
-        when d.held_until > clock_timestamp() then jsonb_build_object(
-          'held_by', d.held_by, 'held_since', leasehold.iso(d.held_since), 'held_until', leasehold.iso(d.held_until),
-          'fencing_token', d.fencing_token::text
-        )
-        else '{"held_by": null, "held_since": null, "held_until": null, "fencing_token": null}'
-      end
-    end
+    'note', case when s.stop_reason is null then s.note end,
+    'dead', case when s.lane = 8 then a.side end,
+    'escalated', case when s.lane in (6, 7) then a.side end,
+    'parent_id', (select c.parent_id from leasehold.children c where c.child_id = j.id and c.state <> 'duplicate')
   )
   from (select 1) one
-  left join leasehold.job_state s on s.job_id = j.id and s.stop_reason is null
-  left join leasehold.dead_letters d on d.job_id = j.id
+  left join leasehold.job_state s on s.job_id = j.id
   left join leasehold.job_end(j.id) f on true
   cross join lateral (
     select jsonb_build_object(
-      'reason', d.reason, 'error', d.error, 'since', leasehold.iso(d.dead_at), 'owner', d.owner, 'note', d.note,
-      'blocks_ordering_key', d.blocks_key is not null
-        and (select q.on_dead from leasehold.queues q where q.name = d.queue) is distinct from 'continue'
+      'reason', s.stop_reason, 'error', s.error, 'since', leasehold.iso(s.stopped_at), 'owner', s.assignee, 'note', s.note,
+      'blocks_ordering_key', s.ordering_key is not null
+        and (select q.on_dead from leasehold.queues q where q.name = s.queue) is distinct from 'continue'
     )
   ) a (side)
 $$;

@@ -1,4 +1,4 @@
--- leasehold.remove_jobs: deletes jobs that have ended, with their tags, effects and history. Returns how many.
+-- leasehold.remove_jobs: deletes jobs that have ended, with their tags, steps, signals and history. Returns how many.
 -- Internal: retain calls it.
 create or replace function leasehold.remove_jobs(p_job_ids uuid[])
 returns int
@@ -13,7 +13,9 @@ begin
   delete from leasehold.job_tags t
   using leasehold.jobs j
   where j.id = any (p_job_ids) and t.job_id = j.id and t.tag = any (j.tags);
-  delete from leasehold.effects e where e.job_id = any (p_job_ids);
+  delete from leasehold.steps t where t.job_id = any (p_job_ids);
+  delete from leasehold.signals g where g.job_id = any (p_job_ids);
+  delete from leasehold.children c where c.parent_id = any (p_job_ids);
   delete from leasehold.jobs j where j.id = any (p_job_ids);
   get diagnostics v_removed = row_count;
   delete from leasehold.job_events e where e.job_id = any (p_job_ids);

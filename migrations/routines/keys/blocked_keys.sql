@@ -54,7 +54,7 @@ as $$
     from leasehold.dead_letters l
     where l.queue = p_queue
       and l.blocks_key = p.key
-      and l.lane between 7 and 8
+      and l.lane between 6 and 8
       and not exists (select 1 from leasehold.queues q where q.name = p_queue and q.on_dead = 'continue')
     order by l.dead_at
     limit 1

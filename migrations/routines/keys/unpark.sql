@@ -21,7 +21,7 @@ begin
   end if;
   select * into q from leasehold.queues where name = p_queue;
   if q.on_dead is distinct from 'continue'
-    and exists (select 1 from leasehold.job_state s where s.queue = p_queue and s.ordering_key = p_key and s.lane between 7 and 8)
+    and exists (select 1 from leasehold.job_state s where s.queue = p_queue and s.ordering_key = p_key and s.lane between 6 and 8)
   then
     return 0;
   end if;

@@ -22,10 +22,12 @@ begin
   update leasehold.job_state s
   set lane = case p_state when 'dead' then 8 else 7 end,
     due_at = p_now,
+    stopped_at = p_now,
     stop_reason = p_reason,
     error = p_error,
+    step = 0,
     ordering_key = case when v_blocks then s.ordering_key end,
-    (dedup_key, after_job_id, snoozes) = (null, null, null),
+    (dedup_key, after_job_id, snoozes, waits_for) = (null, null, null, null),
     (owner, claim_id, started_at, run_deadline_at, lease_seconds, progress) = (null, null, null, null, null, null),
     (cancel_requested_at, cancel_requested_by, cancel_reason) = (null, null, null)
   where s.job_id = r.job_id;
@@ -33,6 +35,9 @@ begin
   if p_reason <> 'asked_for_human' then
     insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
     values (r.job_id, p_now, p_state, p_actor, r.fencing_token, jsonb_build_object('reason', p_reason));
+  end if;
+  if p_state = 'dead' then
+    perform leasehold.end_links(r, 'dead', p_actor, p_error);
   end if;
   if r.ordering_key is not null and not v_blocks then
     perform leasehold.unpark(r.queue, r.ordering_key, p_actor);

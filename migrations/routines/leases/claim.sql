@@ -24,27 +24,7 @@ create or replace function leasehold.claim(
   p_limit int default 1,
   p_seconds_per_job double precision default null
 )
-returns table (
-  job_id uuid,
-  queue text,
-  type text,
-  payload jsonb,
-  headers jsonb,
-  schema_version int,
-  priority text,
-  fencing_token bigint,
-  attempt int,
-  max_attempts int,
-  lease_seconds int,
-  lease_expires_at timestamptz,
-  lease_remaining_ms bigint,
-  run_deadline_at timestamptz,
-  run_remaining_ms bigint,
-  created_at timestamptz,
-  ordering_key text,
-  redrives int,
-  note text
-)
+returns setof leasehold.claimed_job
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
@@ -73,7 +53,6 @@ declare
   -- Where the locked rows are, and since when they are due.
   v_places tid[];
   v_due_ats timestamptz[];
-  v_repeated leasehold.job_state[];
   q record;
   r record;
 begin
@@ -105,20 +84,9 @@ begin
   where x.name = p_queue;
 
   if q.is_repeat is not false then
-    v_repeated := array(
-      select s from leasehold.job_state s
-      where s.claim_id = p_claim_id and s.owner = p_owner and s.lease_seconds is not null and s.due_at > clock_timestamp()
-    );
-    -- If these jobs are of another queue, return nothing. A caller that tries several queues must not get a second job.
-    if cardinality(v_repeated) > 0 then
-      return query
-      select j.id, j.queue, j.type, j.payload, j.headers, j.schema_version, leasehold.lane_priority(s.home_lane),
-        s.fencing_token, s.attempt, s.max_attempts, s.lease_seconds, s.due_at,
-        floor(extract(epoch from s.due_at - v_now) * 1000)::bigint, s.run_deadline_at,
-        floor(extract(epoch from s.run_deadline_at - v_now) * 1000)::bigint, j.created_at, s.ordering_key, s.redrives, s.note
-      from unnest(v_repeated) s
-      join leasehold.jobs j on j.id = s.job_id
-      where s.queue = p_queue;
+    -- If the leases are of another queue, return nothing. A caller that tries several queues must not get a second job.
+    return query select * from leasehold.leases_of(p_claim_id, p_owner, 0) l where l.queue = p_queue;
+    if found or exists (select from leasehold.leases_of(p_claim_id, p_owner, 0)) then
       return;
     end if;
   end if;
@@ -171,27 +139,8 @@ begin
     select l.places, l.due_ats into v_places, v_due_ats from leasehold.lock_by_turn(p_queue, p_owner, p_limit) l;
   end if;
   if v_places is not null then
-    v_now := clock_timestamp();
-    v_until := v_now + q.lease_seconds * interval '1 second';
-    v_deadline := v_now + q.max_run_seconds * interval '1 second';
     return query
-    with taken as (
-      update leasehold.job_state s
-      set lane = 0, due_at = v_until, fencing_token = s.fencing_token + 1, attempt = s.attempt + 1, owner = p_owner,
-        claim_id = p_claim_id, started_at = v_now, run_deadline_at = v_deadline, lease_seconds = q.lease_seconds
-      from (select unnest(v_places), unnest(v_due_ats)) l (place, due_at)
-      where s.ctid = l.place
-      returning s.job_id, s.fencing_token, s.attempt, s.home_lane, s.redrives, s.note, l.due_at as since
-    ),
-    logged as (
-      insert into leasehold.job_events (job_id, at, since, due_at, fencing_token, attempt, type, actor)
-      select t.job_id, v_now, t.since, v_until, t.fencing_token, t.attempt, 'claimed', p_owner from taken t
-    )
-    select j.id, j.queue, j.type, j.payload, j.headers, j.schema_version, leasehold.lane_priority(t.home_lane),
-      t.fencing_token, t.attempt, j.max_attempts, q.lease_seconds, v_until, q.lease_seconds * 1000::bigint, v_deadline,
-      q.max_run_seconds * 1000::bigint, j.created_at, j.ordering_key, t.redrives, t.note
-    from taken t
-    join leasehold.jobs j on j.id = t.job_id;
+    select * from leasehold.start_leases(v_places, v_due_ats, 0, p_owner, p_claim_id, q.lease_seconds, q.max_run_seconds);
   end if;
 
   v_walked := pg_stat_get_xact_tuples_returned('leasehold.job_state_claim'::regclass) - v_walked - 4 * p_limit;

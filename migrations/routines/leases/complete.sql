@@ -13,8 +13,8 @@
 -- A repeat returns the same outcome. With p_raise, lease_lost is raised as LH004, and a repeat as LH005: the first call
 -- has committed the handler's writes, and they must not be made twice. A result above the limit is left out, and
 -- result_problem says so. The job still ends, because the work is done.
--- keyed_queue is the queue if the job had an ordering key, else null. The next job of the key may start now, and nothing
--- else announces it.
+-- keyed_queue is the queue if the job had an ordering key or a parent, else null. Another job may start now, and nothing
+-- else announces it. For a question, p_result is the answer. If it is not one of the choices, LH001 is raised.
 -- Example: select * from leasehold.complete('…', 'worker-7', 3, '{"sent": true}');
 create or replace function leasehold.complete(
   p_job_id uuid,
@@ -45,12 +45,13 @@ begin
     end if;
   end if;
 
-  -- Only a worker's lease has lease_seconds. With "lane = 0" instead, Postgres 18 could read all leases in the claim index.
+  -- With "lane = 0" instead of the stop_reason, Postgres 18 could read all leases in the claim index.
   delete from leasehold.job_state s
   where s.job_id = p_job_id
     and s.fencing_token = p_fencing_token
     and s.owner = p_owner
-    and s.lease_seconds is not null
+    and s.stop_reason is null
+    and s.is_linked is null
     and s.due_at > clock_timestamp()
     and s.ordering_key is null
     and s.cancel_requested_by is null

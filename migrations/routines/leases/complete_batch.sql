@@ -40,7 +40,8 @@ begin
     where s.job_id = any (v_ids)
       and s.fencing_token = v_tokens[array_position(v_ids, s.job_id)]
       and s.owner = p_owner
-      and s.lease_seconds is not null
+      and s.stop_reason is null
+      and s.is_linked is null
       and s.due_at > clock_timestamp()
       and s.ordering_key is null
       and s.dedup_key is null

@@ -16,6 +16,7 @@ begin
   insert into leasehold.job_events (job_id, type, actor, fencing_token, attempt, details, result, result_problem)
   values (r.job_id, 'cancelled', p_actor, r.fencing_token, r.attempt, jsonb_build_object('reason', left(p_reason, 1000)),
     p_result, left(p_result_problem, 200));
+  perform leasehold.end_links(r, 'cancelled', p_actor);
   if r.ordering_key is not null then
     perform leasehold.unpark(r.queue, r.ordering_key, p_actor);
   end if;

@@ -1,5 +1,5 @@
 -- leasehold.end_succeeded: the part of leasehold.complete that a plain job skips. It handles a job that has an ordering
--- key, or was cancelled or replaced, and a report that comes again or too late. Internal.
+-- key or a parent, or was cancelled or replaced, the lease of a person, and a report that comes again or too late. Internal.
 create or replace function leasehold.end_succeeded(
   p_job_id uuid,
   p_owner text,
@@ -13,10 +13,10 @@ create or replace function leasehold.end_succeeded(
 language plpgsql
 as $$
 declare
-  r leasehold.job_state := leasehold.take_lease(p_job_id, p_owner, p_fencing_token);
+  r leasehold.job_state := leasehold.take_lease(p_job_id, p_owner, p_fencing_token, '{0,6}');
 begin
   if r.job_id is null then
-    select e.next_state, case when j.ordering_key is not null then j.queue end
+    select e.next_state, case when j.ordering_key is not null or j.headers ? 'parent_id' then j.queue end
     into outcome, keyed_queue
     from leasehold.ended_attempt(p_job_id, p_owner, p_fencing_token, 'succeeded') e
     join leasehold.jobs j on j.id = p_job_id;
@@ -32,7 +32,14 @@ begin
     return;
   end if;
 
-  keyed_queue := case when r.ordering_key is not null then r.queue end;
+  keyed_queue := case when r.ordering_key is not null or r.is_linked then r.queue end;
+  if r.stop_reason = 'question' then
+    if p_result is null or octet_length(p_result::text) > 65536 then
+      raise exception using errcode = 'LH001', message = 'result: give an answer of at most 65536 bytes';
+    elsif not r.error -> 'choices' @> jsonb_build_array(p_result) then
+      raise exception using errcode = 'LH001', message = format('result: must be one of %s', r.error -> 'choices');
+    end if;
+  end if;
   if r.cancel_requested_at is not null then
     outcome := 'cancelled';
     perform leasehold.end_attempt(r, clock_timestamp(), r.owner, 'completed', outcome, null, null, null);
@@ -41,9 +48,8 @@ begin
   end if;
   outcome := 'succeeded';
   delete from leasehold.job_state s where s.job_id = r.job_id;
-  insert into leasehold.job_events (job_id, since, fencing_token, attempt, type, actor, next_state, result, result_problem)
-  values (r.job_id, r.started_at, r.fencing_token, r.attempt, 'completed', r.owner, outcome, p_result,
-    left(p_result_problem, 200));
+  perform leasehold.end_attempt(r, clock_timestamp(), r.owner, 'completed', outcome, null, null, null, p_result, p_result_problem);
+  perform leasehold.end_links(r, outcome, r.owner, p_result);
   if r.ordering_key is not null then
     perform leasehold.unpark(r.queue, r.ordering_key, r.owner);
   end if;

@@ -24,7 +24,8 @@ declare
   v_state text := 'pending';
   r leasehold.job_state;
 begin
-  r := leasehold.take_lease(p_job_id, p_owner, p_fencing_token);
+  r := leasehold.take_lease(p_job_id, p_owner, p_fencing_token,
+    case when p_delay_ms = 0 then '{0,6}' else '{0}' end::int[]); -- a person can only release
   v_now := clock_timestamp();
   if r.job_id is null then
     return query
@@ -38,6 +39,8 @@ begin
   end if;
   if r.cancel_requested_by is not null then
     v_state := 'cancelled';
+  elsif r.lane = 6 then
+    v_state := 'escalated';
   else
     v_due_at := v_now + make_interval(secs => p_delay_ms / 1000.0);
     if r.ordering_key is not null then

@@ -44,7 +44,7 @@ begin
   where s.job_id = p_job_id
     and s.fencing_token = p_fencing_token
     and s.owner = p_owner
-    and s.lane = 0
+    and s.lease_seconds is not null
     and s.due_at > clock_timestamp()
   for no key update;
   v_now := clock_timestamp();
@@ -67,7 +67,8 @@ begin
     returning s.* into r;
     insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
     values (p_job_id, v_now, case when v_moved then 'progressed' else 'heartbeat' end, p_owner, p_fencing_token,
-      jsonb_build_object('step', p_step, 'progress', r.progress, 'lease_expires_at', leasehold.iso(r.due_at)));
+      jsonb_build_object('step', p_step, 'progress', r.progress, 'lease_expires_at', leasehold.iso(r.due_at))
+        || case r.lane when 6 then '{"lane": "human"}' else '{}' end::jsonb);
   end if;
 
   return query

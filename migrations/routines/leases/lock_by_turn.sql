@@ -28,6 +28,8 @@ declare
   -- Jobs that this call has taken or skipped.
   v_seen uuid[] := '{}';
   v_bytes int := 0;
+  -- A job that resumes after a wait does not count towards rate limits again.
+  v_starts int := 0;
   v_refused int := 0;
   v_settled int := 0;
   v_chooses boolean := true;
@@ -98,11 +100,12 @@ begin
     end if;
 
     v_seen := v_seen || r.job_id;
-    if q.key_rate_limit is not null and not leasehold.take_key_start(q, r, clock_timestamp()) then
+    if q.key_rate_limit is not null and r.waits_for is null and not leasehold.take_key_start(q, r, clock_timestamp()) then
       v_refused := v_refused + 1;
       continue;
     end if;
     v_taken := v_taken || r.job_id;
+    v_starts := v_starts + (r.waits_for is null)::int;
     v_bytes := v_bytes + r.answer_bytes;
     places := places || v_place;
     due_ats := due_ats || r.due_at;
@@ -113,7 +116,7 @@ begin
     places := array(select (select s.ctid from leasehold.job_state s where s.job_id = t.id) from unnest(v_taken) t (id));
   end if;
   if q.rate_limit is not null then
-    insert into leasehold.rate_starts (queue, at) select p_queue, clock_timestamp() from unnest(v_taken);
+    insert into leasehold.rate_starts (queue, at) select p_queue, clock_timestamp() from generate_series(1, v_starts);
   end if;
 end
 $$;

@@ -54,6 +54,7 @@ begin
       v_verdict := leasehold.settle_or_set_aside(r, p_actor);
       if v_verdict = 'claim' then
         state := r;
+        state.waits_for := null; -- a start after a crash is no resume
         return;
       elsif v_verdict = 'busy' then
         busy := busy || v_job_id;

@@ -12,8 +12,9 @@ language sql
 set search_path = pg_catalog, pg_temp
 as $$
   update leasehold.job_state
-  set lane = home_lane,
-    due_at = p_due_at,
+  set lane = case lane when 6 then 7 else home_lane end,
+    due_at = coalesce(stopped_at, p_due_at), -- the job of a person gets its old place back
+    waits_for = null,
     attempt = p_attempt,
     unknown_failures = p_unknown_failures,
     lease_expiries = p_lease_expiries,

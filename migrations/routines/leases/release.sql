@@ -3,7 +3,8 @@
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
 --   p_reason  for people, up to 1,000 characters
 --
--- Returns one row: pending; cancelled, if the job was cancelled while it was running; or lease_lost. Safe to repeat.
+-- Returns one row: pending; escalated, if a person had the job;
+-- cancelled, if the job was cancelled while it was running; or lease_lost. Safe to repeat.
 -- Example: select * from leasehold.release('…', 'agent-7', 3, 'not my field');
 create or replace function leasehold.release(
   p_job_id uuid,

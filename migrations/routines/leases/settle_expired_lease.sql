@@ -39,6 +39,10 @@ begin
   v_escalates_after := leasehold.escalates_after(q, r.job_id);
   if r.cancel_requested_by is not null then
     v_next := 'cancelled';
+  elsif r.lane = 6 then
+    perform leasehold.end_attempt(r, p_now, p_actor, 'lease_expired', 'escalated', null, null, jsonb_build_object('owner', r.owner));
+    perform leasehold.put_back(r.job_id, null, r.attempt - 1, r.unknown_failures, r.lease_expiries);
+    return 'escalated';
   elsif r.attempt >= v_escalates_after then
     v_next := 'escalated';
     v_reason := 'failures_used_up';

@@ -1,7 +1,8 @@
 -- leasehold.take_lease: locks and returns the row of a lease that the worker is about to end, or returns null if the
 -- lease is lost. If the job has an ordering key, the key is locked first. Internal: complete, fail, snooze, release and
 -- escalate call it.
-create or replace function leasehold.take_lease(p_job_id uuid, p_owner text, p_fencing_token bigint)
+--   p_lanes  0 for the lease of a worker, 6 for that of a person
+create or replace function leasehold.take_lease(p_job_id uuid, p_owner text, p_fencing_token bigint, p_lanes int[] default '{0}')
 returns leasehold.job_state
 language plpgsql
 set search_path = pg_catalog, pg_temp
@@ -15,7 +16,7 @@ begin
   where s.job_id = p_job_id
     and s.fencing_token = p_fencing_token
     and s.owner = p_owner
-    and s.lane = 0
+    and s.lane + 0 = any (p_lanes)
     and s.ordering_key is null
     and s.due_at > clock_timestamp()
   for no key update;
@@ -35,7 +36,7 @@ begin
   where s.job_id = p_job_id
     and s.fencing_token = p_fencing_token
     and s.owner = p_owner
-    and s.lane = 0
+    and s.lane + 0 = any (p_lanes)
     and s.due_at > clock_timestamp()
   for no key update;
   if not found then

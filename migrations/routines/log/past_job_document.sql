@@ -25,7 +25,7 @@ begin
     and e.at <= p_at
     and (
       e.type in (
-        'created', 'completed', 'failed', 'dead', 'escalated', 'snoozed', 'cancelled', 'redriven', 'discarded'
+        'created', 'completed', 'failed', 'dead', 'escalated', 'snoozed', 'suspended', 'cancelled', 'redriven', 'discarded'
       )
       or e.type in ('claimed', 'released', 'lease_expired') and e.details ->> 'lane' is distinct from 'human'
     )
@@ -63,7 +63,7 @@ begin
       and e.id > s.id
       and e.at <= p_at
       and (
-        e.type in ('heartbeat', 'progressed')
+        e.type in ('heartbeat', 'progressed', 'step')
         or e.type in ('claimed', 'released', 'lease_expired') and e.details ->> 'lane' = 'human'
       )
     order by e.id desc

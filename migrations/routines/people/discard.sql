@@ -5,8 +5,8 @@
 --   p_reason   required, 1 to 1,000 characters
 --   p_actor    who discards them, 1 to 200 characters
 --
--- Returns one row per id: discarded, or not_dead. An escalated job is not_dead: the person who has taken it can discard
--- it with leasehold.settle_escalated. Raises LH001.
+-- Returns one row per id: discarded, or not_dead. An escalated job is not_dead: cancel it instead.
+-- Raises LH001.
 -- Example: select * from leasehold.discard('["…"]', 'customer left', 'maria');
 create or replace function leasehold.discard(p_job_ids jsonb, p_reason text, p_actor text)
 returns table (job_id uuid, outcome text)
@@ -18,22 +18,23 @@ as $$
 declare
   v_ids uuid[];
   v_id uuid;
-  d leasehold.dead_letters;
+  d leasehold.job_state;
 begin
   perform leasehold.check_settling(p_job_ids, p_reason, p_actor);
   select array_agg(distinct i.id::uuid order by i.id::uuid) into v_ids from jsonb_array_elements_text(p_job_ids) i (id);
   perform leasehold.lock_keys_of(v_ids);
   foreach v_id in array v_ids loop
     d := null;
-    delete from leasehold.dead_letters l where l.job_id = v_id and l.lane = 8 returning l.* into d;
+    delete from leasehold.job_state l where l.job_id = v_id and l.lane = 8 returning l.* into d;
     if d.job_id is null then
       return query select v_id, 'not_dead';
       continue;
     end if;
     insert into leasehold.job_events (job_id, type, actor, fencing_token, attempt, details)
     values (v_id, 'discarded', p_actor, d.fencing_token, d.attempt, jsonb_build_object('reason', p_reason));
-    if d.blocks_key is not null then
-      perform leasehold.unpark(d.queue, d.blocks_key, p_actor);
+    perform leasehold.end_links(d, 'cancelled', p_actor);
+    if d.ordering_key is not null then
+      perform leasehold.unpark(d.queue, d.ordering_key, p_actor);
     end if;
     return query select v_id, 'discarded';
   end loop;

@@ -14,7 +14,7 @@ language plpgsql
 stable
 security definer
 set search_path = pg_catalog, pg_temp
-set plan_cache_mode = force_generic_plan
+set plan_cache_mode = force_custom_plan
 set enable_seqscan = off
 set jit = off
 set enable_bitmapscan = off
@@ -22,44 +22,30 @@ as $$
 declare
   v_after_at timestamptz := coalesce(to_timestamp(split_part(p_after, '_', 1)::numeric / 1000000), '-infinity');
   v_after_id uuid := coalesce(nullif(split_part(p_after, '_', 2), '')::uuid, '00000000-0000-0000-0000-000000000000');
-  v_ids uuid[];
-  v_last leasehold.dead_letters;
 begin
   if p_limit is null or p_limit not between 1 and 200 then
     raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 200';
   end if;
-  if p_queue is null then
-    v_ids := array(
-      select l.job_id
-      from leasehold.dead_letters l
-      where l.lane = 7 and (l.dead_at, l.job_id) > (v_after_at, v_after_id)
-        and (p_only is null or p_only ? l.queue)
-      order by l.dead_at, l.job_id
-      limit p_limit
-    );
-  else
-    v_ids := array(
-      select l.job_id
-      from leasehold.dead_letters l
-      where l.lane = 7 and l.queue = p_queue and l.dead_at >= v_after_at
-        and (l.dead_at, l.job_id) > (v_after_at, v_after_id) and (p_only is null or p_only ? l.queue)
-      order by l.dead_at, l.job_id
-      limit p_limit
-    );
-  end if;
-  if cardinality(v_ids) = p_limit then
-    select * into v_last from leasehold.dead_letters where job_id = v_ids[p_limit];
-  end if;
-  return jsonb_build_object(
-    'jobs', (
-      select coalesce(jsonb_agg(leasehold.job_document(j) order by i.ord), '[]')
-      from unnest(v_ids) with ordinality i (id, ord)
-      join leasehold.jobs j on j.id = i.id
+  return (
+    with waiting as not materialized (
+      select * from leasehold.job_state s
+      where s.stop_reason is not null and (p_queue is null or s.queue = p_queue) and (p_only is null or p_only ? s.queue)
+        and (s.stopped_at, s.job_id) > (v_after_at, v_after_id)
     ),
-    'next_cursor', case
-      when v_last.job_id is not null then
-        format('%s_%s', (extract(epoch from v_last.dead_at) * 1000000)::bigint, v_last.job_id)
-    end
+    page as (
+      (select w.stopped_at, w.job_id from waiting w where w.lane = 7 and w.due_at >= v_after_at order by w.due_at, w.job_id limit p_limit)
+      union all
+      select w.stopped_at, w.job_id from waiting w where w.lane = 6
+      order by 1, 2
+      limit p_limit
+    )
+    select jsonb_build_object(
+      'jobs', coalesce(jsonb_agg(leasehold.job_document(j) order by p.stopped_at, p.job_id), '[]'),
+      'next_cursor', (array_agg(format('%s_%s', (extract(epoch from p.stopped_at) * 1000000)::bigint, p.job_id)
+        order by p.stopped_at, p.job_id))[p_limit]
+    )
+    from page p
+    join leasehold.jobs j on j.id = p.job_id
   );
 end
 $$;

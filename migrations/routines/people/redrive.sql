@@ -5,19 +5,21 @@
 --   p_reason      required, 1 to 1,000 characters
 --   p_actor       who retries them, 1 to 200 characters
 --   p_per_second  1 to 1,000: how many jobs become due per second (default: all at once)
+--   p_from_step   this step and all later ones run again. By default, only the steps that failed do
 --
 -- Returns one row per id:
 --   redriven
 --   dedup_key_taken  another live job, named in clash, has the same dedup key. This job stays dead
 --   not_dead         an escalated job is not_dead either: the person who has taken it can send it back with
---                    leasehold.settle_escalated
+--                    leasehold.send_back
 -- A job with an ordering key gets its old place in the key back. Raises LH001.
 -- Example: select * from leasehold.redrive('["…"]', 'the bug is fixed', 'maria');
 create or replace function leasehold.redrive(
   p_job_ids jsonb,
   p_reason text,
   p_actor text,
-  p_per_second int default null
+  p_per_second int default null,
+  p_from_step text default null
 )
 returns table (job_id uuid, outcome text, clash uuid)
 language plpgsql
@@ -31,7 +33,7 @@ declare
   v_now timestamptz;
   v_sent int := 0;
   v_clash uuid;
-  d leasehold.dead_letters;
+  d leasehold.job_state;
 begin
   perform leasehold.check_settling(p_job_ids, p_reason, p_actor);
   if p_per_second not between 1 and 1000 then
@@ -45,14 +47,14 @@ begin
 
   foreach v_id in array v_ids loop
     d := null;
-    select l.* into d from leasehold.dead_letters l where l.job_id = v_id and l.lane = 8 for update;
+    select l.* into d from leasehold.job_state l where l.job_id = v_id and l.lane = 8 for update;
     if d.job_id is null then
       return query select v_id, 'not_dead', null::uuid;
       continue;
     end if;
     v_clash := leasehold.revive(
       d, v_now, v_now + make_interval(secs => coalesce(v_sent / p_per_second::double precision, 0)), p_actor, null,
-      jsonb_build_object('reason', p_reason)
+      jsonb_build_object('reason', p_reason), p_from_step
     );
     if v_clash is not null then
       return query select v_id, 'dedup_key_taken', v_clash;

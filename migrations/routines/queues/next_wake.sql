@@ -9,6 +9,7 @@
 --   - when a lease ends, in any queue
 --   - when a queue may push again after failed pushes
 --   - when a queue that has reached its rate limit may start its due jobs
+--   - in a moment, if a child has ended and leasehold.wake_parents has not looked at its parent yet
 --   - the next slot of a schedule, and the next try of a schedule that failed
 -- Paused queues do not count, because they wait for a person. Walks the claim index as due_queues does, so the cost
 -- grows with the number of queues, not of jobs.
@@ -24,6 +25,7 @@ set jit = off
 set enable_bitmapscan = off
 as $$
   select least(
+    (select statement_timestamp() + interval '500 milliseconds' from leasehold.parents_to_wake order by parent_id limit 1),
     (
       select min(
         case when q.push_resume_at > statement_timestamp() then q.push_resume_at

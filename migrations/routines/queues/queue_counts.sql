@@ -82,8 +82,7 @@ begin
       from (
         select 1
         from leasehold.job_state s
-        where s.queue = p_queue and s.lane = 7
-        order by s.due_at
+        where s.queue = p_queue and s.lane between 6 and 7
         limit p_cap + 1
       ) one
     )

@@ -30,12 +30,9 @@ begin
     ),
     (select s.due_at from leasehold.job_state s where s.queue = p_queue and s.lane = 0 order by s.due_at limit 1),
     (select s.due_at from leasehold.job_state s where s.queue = p_queue and s.lane = 8 order by s.due_at limit 1),
-    (
-      select s.due_at
-      from leasehold.job_state s
-      where s.queue = p_queue and s.lane = 7
-      order by s.due_at
-      limit 1
+    least(
+      (select s.due_at from leasehold.job_state s where s.queue = p_queue and s.lane = 7 order by s.due_at limit 1),
+      (select min(s.stopped_at) from leasehold.job_state s where s.queue = p_queue and s.lane = 6)
     );
 end
 $$;

@@ -17,10 +17,10 @@ language plpgsql
 set search_path = pg_catalog, pg_temp
 as $$
 declare
-  v_producer constant text[] := array['enqueue', 'enqueue_batch', 'new_job_id', 'append_event'];
+  v_producer constant text[] := array['enqueue', 'enqueue_batch', 'new_job_id', 'append_event', 'signal', 'signal_by_key', 'spawn'];
   v_worker constant text[] := array[
     'claim', 'set_aside_broken', 'complete_and_claim', 'heartbeat', 'complete', 'fail', 'decline', 'snooze', 'release', 'escalate',
-    'complete_batch', 'has_due', 'begin_effect', 'settle_effect'
+    'complete_batch', 'has_due', 'load_steps', 'save_step', 'next_round', 'wait', 'pause'
   ];
   v_consumer constant text[] := array[
     'accept_event', 'park_event', 'parked_event', 'aggregate_events', 'events_since'
@@ -30,15 +30,16 @@ declare
     'queue_document', 'list_queues', 'get_schedule', 'list_schedules', 'due_queues', 'jobs_set_aside', 'next_wake', 'schema_version', 'job_queues', 'last_turn',
     'get_outbox_event', 'list_outbox_events', 'aggregate_events', 'events_since', 'outbox_metrics', 'outbox_next_due',
     'overview', 'metrics', 'job_history', 'job_events_since', 'job_events_before',
-    'log_changes', 'board_at', 'suggest_name'
+    'list_children', 'log_changes', 'board_at', 'suggest_name'
   ];
   v_operator constant text[] := v_reader || array[
     'cancel', 'edit_job', 'set_queue_paused', 'configure_queue', 'delete_queue', 'redrive', 'discard', 'note_dead_letter',
-    'settle_effect_by_person', 'claim_escalated', 'settle_escalated', 'put_schedule', 'set_schedule_paused', 'delete_schedule', 'replay_events',
+    'settle_step', 'claim_as_person', 'heartbeat', 'complete', 'release', 'send_back',
+    'put_schedule', 'set_schedule_paused', 'delete_schedule', 'replay_events',
     'skip_events'
   ];
   v_service constant text[] := v_producer || v_worker || v_consumer || v_operator || array[
-    'apply_declarations', 'settle', 'queues_to_free', 'free_keys', 'due_schedules', 'fire_schedule', 'set_schedule_aside', 'retain',
+    'apply_declarations', 'wake_parents', 'settle', 'queues_to_free', 'free_keys', 'due_schedules', 'fire_schedule', 'set_schedule_aside', 'retain',
     'take_turn', 'begin_request', 'end_request', 'claim_events', 'settle_events', 'renew_shard', 'retain_outbox', 'record_push'
   ];
   v_role text;

@@ -8,8 +8,7 @@ stable
 set search_path = pg_catalog, pg_temp
 as $$
   select coalesce(
-    (select s.due_at = p_retry_at from leasehold.job_state s where s.job_id = p_job_id and s.stop_reason is null),
-    (select d.held_until is not distinct from p_retry_at from leasehold.dead_letters d where d.job_id = p_job_id),
+    (select s.due_at = p_retry_at from leasehold.job_state s where s.job_id = p_job_id),
     -- The job has ended, but retention could not delete it.
     exists (select 1 from leasehold.jobs j where j.id = p_job_id)
       and not exists (select 1 from leasehold.finished_jobs f where f.job_id = p_job_id and f.finished_at >= p_since)

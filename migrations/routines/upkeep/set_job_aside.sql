@@ -13,7 +13,7 @@ begin
   update leasehold.job_state s
   set due_at = v_retry_at,
     claim_id = null,
-    owner = case when s.lane = 0 then 'set aside' end
+    owner = case when s.lane in (0, 6) then 'set aside' end
   where s.job_id = p_job_id;
   return v_retry_at;
 end

@@ -1,0 +1,90 @@
+-- leasehold.spawn: adds children of a job and records that as a step, in one commit.
+--
+--   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
+--   p_jobs  0 to 1,000 jobs with new ids, as for leasehold.enqueue_batch. Each gets the header parent_id
+--
+-- The outcome is saved; cancel_requested, without any child; or a refusal of leasehold.enter_step. The result is the list
+-- of ids. A repeat gets the ids of the first call.
+-- If another job has the dedup key of a child, the list has the id of that job. A join does not wait for it, because it may
+-- be an ancestor. Raises LH001, also for a child with the ordering key of its parent, which could never start.
+-- Example: select * from leasehold.spawn('…', 'worker-7', 3, 'mails', '[{"id": "…", "queue": "emails", "type": "email.send"}]');
+create or replace function leasehold.spawn(
+  p_job_id uuid,
+  p_owner text,
+  p_fencing_token bigint,
+  p_name text,
+  p_jobs jsonb
+)
+returns leasehold.step_answer
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  v_problem text;
+  v_new jsonb;
+  v_given uuid[];
+  v_ids uuid[];
+  a leasehold.step_answer;
+  e record;
+  r leasehold.job_state;
+  t leasehold.steps;
+begin
+  if jsonb_typeof(p_jobs) is distinct from 'array' or jsonb_array_length(p_jobs) > 1000 then
+    raise exception using errcode = 'LH001', message = 'jobs: give an array of at most 1000 jobs';
+  end if;
+  e := leasehold.check_new_jobs(p_jobs, clock_timestamp());
+  perform leasehold.lock_keys(e.key_locks);
+  e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, 'spawn');
+  r := e.job;
+  t := e.step;
+  if e.refusal is not null or r.cancel_requested_at is not null then
+    return leasehold.answer_step(coalesce(e.refusal, 'cancel_requested'), r, t);
+  end if;
+
+  -- Find duplicates here. enqueue_batch would lock their rows, and two parents could then wait for each other.
+  select
+    array_agg(c.given order by c.ord),
+    array_agg(c.id order by c.ord),
+    jsonb_agg(c.job order by c.ord) filter (where c.id = c.given),
+    min(format('jobs[%s].', c.ord - 1) || c.problem)
+  into v_given, v_ids, v_new, v_problem
+  from (
+    select
+      i.ord,
+      n.id as given,
+      case when n.dedup_key is null then n.id else coalesce(
+        (select s.job_id from leasehold.job_state s where s.queue = n.queue and s.dedup_key = n.dedup_key),
+        first_value(n.id) over (partition by n.queue, n.dedup_key order by i.ord)
+      ) end as id,
+      i.job || jsonb_build_object('headers', coalesce(n.headers, '{}') || jsonb_build_object('parent_id', p_job_id)) as job,
+      case
+        when n.on_duplicate = 'replace' then 'on_duplicate: a child cannot replace another job'
+        when n.queue = r.queue and n.ordering_key = r.ordering_key
+          then 'ordering_key: the parent has this key, so the child could never start; use another key'
+        when count(*) over (partition by n.id) > 1 or exists (select from leasehold.jobs j where j.id = n.id)
+          then 'id: is in use; give each child a new id'
+      end as problem
+    from jsonb_array_elements(p_jobs) with ordinality i (job, ord),
+      jsonb_to_record(i.job) n (id uuid, queue text, dedup_key text, ordering_key text, on_duplicate text, headers jsonb)
+  ) c;
+  if v_problem is not null then
+    raise exception using errcode = 'LH001', message = v_problem;
+  end if;
+
+  t.state := 'done';
+  t.result := to_json(coalesce(v_ids, '{}'));
+  a := leasehold.write_step(r, t);
+  if v_new is not null then
+    perform from leasehold.enqueue_batch(v_new, p_owner);
+    update leasehold.job_state s set is_linked = true where s.job_id = any (v_given);
+  end if;
+  insert into leasehold.children (parent_id, step_id, position, child_id, state)
+  select p_job_id, x.id, c.ord, c.id, case when c.id = c.given then 'open' else 'duplicate' end
+  from leasehold.steps x, unnest(v_ids, v_given) with ordinality c (id, given, ord)
+  where x.job_id = p_job_id and x.name = p_name;
+  return a;
+end
+$$;

@@ -1,0 +1,48 @@
+-- leasehold.next_round: ends a round of a loop, and records where the next one begins. It deletes the steps of the round, so
+-- a loop can have any length.
+--
+--   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
+--   p_round  the round that comes next. The first round is 0, so the first call gives 1
+--   p_value  JSON as text: what that round starts with; null ends the loop
+--
+-- The outcome is saved, or a refusal of leasehold.enter_step. A call that comes again or late changes nothing.
+-- Example: select * from leasehold.next_round('…', 'worker-7', 3, 'copy', 1, '500');
+create or replace function leasehold.next_round(
+  p_job_id uuid,
+  p_owner text,
+  p_fencing_token bigint,
+  p_name text,
+  p_round int,
+  p_value text
+)
+returns leasehold.step_answer
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  e record;
+  r leasehold.job_state;
+  t leasehold.steps;
+begin
+  e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, 'loop', p_value);
+  r := e.job;
+  t := e.step;
+  if e.refusal is not null or p_round <= t.count then
+    return leasehold.answer_step(coalesce(e.refusal, 'saved'), r, t);
+  elsif p_round is distinct from t.count + 1 then
+    raise exception using errcode = 'LH001', message = format('round: must be %s', t.count + 1);
+  end if;
+  -- "0" is the character after "/".
+  delete from leasehold.steps x where x.job_id = p_job_id and x.name > p_name || '/' and x.name < p_name || '0';
+  if found then
+    perform leasehold.drop_children(p_job_id);
+  end if;
+  t.state := case when p_value is null then 'done' else 'open' end;
+  t.result := p_value;
+  t.count := p_round;
+  return leasehold.write_step(r, t);
+end
+$$;

@@ -1,0 +1,35 @@
+-- leasehold.pause: gives a job back between two steps, because the worker's time is nearly over. If the attempt has recorded
+-- a step, the job is due at once and the attempt does not count. Otherwise the attempt fails with the code no_progress, so
+-- that a step that never fits into a function does not repeat forever.
+--
+--   p_job_id, p_owner, p_fencing_token  the lease, not expired
+--
+-- Returns one row, as leasehold.fail does. A repeat returns the same. Example: select * from leasehold.pause('…', 'worker-7', 3);
+create or replace function leasehold.pause(p_job_id uuid, p_owner text, p_fencing_token bigint)
+returns table (outcome text, due_at timestamptz, more_due boolean)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  r leasehold.job_state := leasehold.take_lease(p_job_id, p_owner, p_fencing_token);
+begin
+  if exists (
+    select from leasehold.steps t
+    where t.job_id = r.job_id and t.fencing_token = r.fencing_token and t.state not in ('begun', 'retrying')
+  ) then
+    perform leasehold.suspend(p_job_id, '', clock_timestamp());
+  end if;
+  return query
+  select e.next_state, e.retry_at, e.more_due from leasehold.ended_attempt(p_job_id, p_owner, p_fencing_token, 'suspended') e;
+  if not found then
+    return query
+    select f.outcome, f.due_at, f.more_due
+    from leasehold.fail(p_job_id, p_owner, p_fencing_token,
+      '{"code": "no_progress", "message": "The time of the function ran out before a step ended. Use shorter steps."}'::jsonb,
+      'transient') f;
+  end if;
+end
+$$;

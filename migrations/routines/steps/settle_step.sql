@@ -1,0 +1,46 @@
+-- leasehold.settle_step: a person records whether a step with an unknown outcome has happened.
+--
+--   p_job_id, p_name  the step
+--   p_happened        true: the step is done. false: the next attempt runs it
+--   p_result          JSON as text, up to 64 KiB: the result of a step that has happened
+--   p_actor           the person, 1 to 200 characters
+--
+-- Returns one word: settled, also for a repeat; not_found; running: a worker has the job; or known: the step has another
+-- outcome on record. Raises LH001. Example: select leasehold.settle_step('…', 'charge', true, '{"id": "ch_1"}', 'maria');
+create or replace function leasehold.settle_step(p_job_id uuid, p_name text, p_happened boolean, p_result text, p_actor text)
+returns text
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  v_state constant text := case when p_happened then 'done' else 'retrying' end;
+  r leasehold.job_state;
+  t leasehold.steps;
+begin
+  if p_actor is null or char_length(p_actor) not between 1 and 200 then
+    raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
+  elsif p_happened is null then
+    raise exception using errcode = 'LH001', message = 'happened: give true or false';
+  elsif octet_length(p_result::json::text) > 65536 then
+    raise exception using errcode = 'LH001', message = 'result: give at most 65536 bytes of JSON';
+  end if;
+  select s.* into r from leasehold.job_state s where s.job_id = p_job_id for no key update;
+  select x.* into t from leasehold.steps x where x.job_id = p_job_id and x.name = p_name and x.kind = 'step' for no key update;
+  if not found then
+    return 'not_found';
+  elsif t.state <> 'begun' then
+    return case when t.state = v_state and (not p_happened or t.result is not distinct from p_result) then 'settled' else 'known' end;
+  elsif r.lane = 0 and r.due_at > clock_timestamp() then
+    return 'running';
+  end if;
+  update leasehold.steps x
+  set state = v_state, result = case when p_happened then p_result end, ended_at = case when p_happened then clock_timestamp() end
+  where x.job_id = p_job_id and x.name = p_name;
+  insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
+  values (p_job_id, 'step_settled', p_actor, t.fencing_token, jsonb_build_object('name', p_name, 'state', v_state));
+  return 'settled';
+end
+$$;

@@ -1,0 +1,71 @@
+-- leasehold.signal: sends a signal to a job. You can call it in your own transaction. Wake the app after the commit, as after
+-- leasehold.enqueue.
+--
+--   p_job_id     the job
+--   p_name       1 to 100 characters
+--   p_payload    any JSON value up to 64 KiB
+--   p_signal_id  a new UUID for each signal. A repeat with the same id returns the first answer, and changes nothing
+--   p_actor      who sends it, 1 to 200 characters
+--
+-- Returns the job, its queue and the outcome:
+--   woken      the job waited for this signal, and is due now
+--   kept       a later wait of the job will find it
+--   ended      the job has succeeded or was cancelled
+--   not_found
+-- Raises LH001, also if the job keeps 1,000 signals already.
+-- Example: select * from leasehold.signal('…', 'accepted', '{"by": "ada"}');
+create or replace function leasehold.signal(
+  p_job_id uuid,
+  p_name text,
+  p_payload json default null,
+  p_signal_id uuid default gen_random_uuid(),
+  p_actor text default session_user,
+  out outcome text,
+  out job_id uuid,
+  out queue text
+)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  v_problem constant text := case
+    when leasehold.tags_problem(jsonb_build_array(p_name)) is not null then 'name: give 1 to 100 characters, no control characters'
+    when octet_length(p_payload::text) > 65536 then 'payload: must be at most 65536 bytes'
+    when p_signal_id is null then 'signal_id: give a new UUID for each signal'
+    when p_actor is null or char_length(p_actor) not between 1 and 200 then 'actor: give 1 to 200 characters'
+  end;
+  v_woke boolean;
+  r leasehold.job_state;
+begin
+  if v_problem is not null then
+    raise exception using errcode = 'LH001', message = v_problem;
+  end if;
+  select j.id, j.queue into job_id, queue from leasehold.jobs j where j.id = p_job_id;
+  if not found then
+    outcome := 'not_found';
+    return;
+  end if;
+  -- A wait locks this row too. So either the wait sees the signal, or the signal sees the wait.
+  select s.* into r from leasehold.job_state s where s.job_id = p_job_id for no key update;
+  select g.woke into v_woke from leasehold.signals g where g.job_id = p_job_id and g.id = p_signal_id;
+  if not found and r.job_id is not null then
+    if (select count(*) from leasehold.signals g where g.job_id = p_job_id and not g.taken) >= 1000 then
+      raise exception using errcode = 'LH001', message = 'name: the job has 1000 signals that it has not taken yet; try again later';
+    end if;
+    -- The due time of a running job is its lease, so it must not change.
+    update leasehold.job_state s
+    set due_at = least(s.due_at, clock_timestamp())
+    where s.job_id = p_job_id and r.lane between 1 and 4
+      and exists (select from leasehold.steps t where t.job_id = p_job_id and t.name = r.waits_for and t.options -> 'signals' ? p_name);
+    v_woke := found;
+    insert into leasehold.signals (job_id, id, name, payload, at, woke)
+    values (p_job_id, p_signal_id, p_name, p_payload, clock_timestamp(), v_woke);
+    insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
+    values (p_job_id, 'signalled', p_actor, r.fencing_token, jsonb_build_object('name', p_name, 'woke', v_woke));
+  end if;
+  outcome := case v_woke when true then 'woken' when false then 'kept' else 'ended' end;
+end
+$$;

@@ -1,0 +1,37 @@
+-- leasehold.signal_by_key: sends a signal to the job that has a dedup key. The other parameters and the answer are those of
+-- leasehold.signal. A job that is dead or needs a person has given up its key, so the outcome is not_found, as it is before
+-- the job exists. A repeat goes to the same job as the first call.
+-- Example: select * from leasehold.signal_by_key('orders', 'order-17', 'accepted');
+create or replace function leasehold.signal_by_key(
+  p_queue text,
+  p_dedup_key text,
+  p_name text,
+  p_payload json default null,
+  p_signal_id uuid default gen_random_uuid(),
+  p_actor text default session_user
+)
+returns table (outcome text, job_id uuid, queue text)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+begin
+  -- Wait for a transaction that is adding the job just now.
+  perform pg_advisory_xact_lock(leasehold.key_lock_id('dedup', p_queue, p_dedup_key));
+  return query
+  select a.outcome, a.job_id, a.queue
+  from leasehold.signal(
+    coalesce(
+      (
+        select j.id from leasehold.signals g join leasehold.jobs j on j.id = g.job_id
+        where g.id = p_signal_id and j.queue = p_queue and j.dedup_key = p_dedup_key
+        limit 1
+      ),
+      (select s.job_id from leasehold.job_state s where s.queue = p_queue and s.dedup_key = p_dedup_key)
+    ),
+    p_name, p_payload, p_signal_id, p_actor
+  ) a;
+end
+$$;
