@@ -2,6 +2,7 @@ import pg from 'pg';
 import { checkJob } from './check-job.ts';
 import { checkDedupKeys, checkOrderingKeys } from './check-keys.ts';
 import { checkApplied, checkOutbox, countConsumed } from './check-outbox.ts';
+import { checkSteps } from './check-steps.ts';
 import { readJobs } from './job-rows.ts';
 import { ReportBuilder, type HistoryReport } from './report.ts';
 import { streamRows } from './rows.ts';
@@ -33,6 +34,8 @@ export interface HistoryOptions {
    * row per effect.
    */
   readonly jobEffects?: string;
+  /** A query for rows that were written in the transaction of a step: `job_id, name`. */
+  readonly stepEffects?: string;
   /** A query for the effects of events that consumers applied. `checkApplied` describes its columns. */
   readonly eventEffects?: string;
   /** Maximum number of faults in the report; all are counted. Default 100. */
@@ -60,6 +63,7 @@ export async function checkHistory(
     await checkJobs(client, report, options);
     await checkDedupKeys(client, report);
     await checkOrderingKeys(client, report);
+    await checkSteps(client, report, options.stepEffects);
     await checkOutbox(client, report);
     report.counts.consumed = await countConsumed(client);
     const { jobEffects, eventEffects, drained = false } = options;

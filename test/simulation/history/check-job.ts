@@ -1,5 +1,5 @@
 import { JobReplay, signedToken } from './job-replay.ts';
-import type { DeadRow, JobRows, LiveRow } from './job-rows.ts';
+import type { JobRows, LiveRow } from './job-rows.ts';
 import type { HistoryRule, ReportBuilder } from './report.ts';
 
 /** Times in the log have milliseconds, those in the tables microseconds. */
@@ -21,7 +21,7 @@ export function checkJob(
   for (const event of events) replay.add(event, budget);
   checkPlace(rows, replay, fault);
   checkAttempts(rows, replay, fault);
-  checkEffects(rows, replay, fault);
+  checkStepStates(rows, replay, fault);
 
   const { counts } = report;
   counts.jobs += 1;
@@ -29,10 +29,11 @@ export function checkJob(
   counts.attempts += rows.attempts.length;
   counts.claims += replay.claims;
   counts.holds += replay.holds;
+  counts.suspensions += replay.ended.filter(({ outcome }) => outcome === 'suspended').length;
   counts.expiries += replay.expiries;
   if (rows.live.length > 0) counts.live += 1;
   if (rows.dead[0]?.state === 'dead') counts.dead += 1;
-  if (rows.dead[0]?.state === 'escalated') counts.escalated += 1;
+  else if (rows.dead.length > 0) counts.escalated += 1;
   if (rows.finished[0]?.state === 'succeeded') counts.succeeded += 1;
   if (rows.finished[0]?.state === 'cancelled') counts.cancelled += 1;
 }
@@ -57,7 +58,7 @@ function checkPlace(rows: JobRows, replay: JobReplay, fault: Fault): void {
   }
   const [place] = [...live, ...dead, ...finished];
   if (place === undefined) return;
-  const state = finished[0]?.state ?? (dead[0] && stateOfDead(dead[0])) ?? stateOfLive(live[0]);
+  const state = finished[0]?.state ?? dead[0]?.state ?? stateOfLive(live[0]);
   const differs = (what: string, table: unknown, log: unknown): void => {
     if (table !== log)
       fault(
@@ -77,8 +78,8 @@ function checkPlace(rows: JobRows, replay: JobReplay, fault: Fault): void {
     fault('log_rebuilds_state', `its lease runs out ${apart} ms later than the log says`);
   };
   const [letter] = dead;
-  if (letter !== undefined) differs('owner', letter.held_by, replay.owner);
-  if (letter?.held_until != null) leaseEndsAt(letter.held_until);
+  if (letter !== undefined) differs('owner', letter.owner, replay.owner);
+  if (letter?.state === 'held') leaseEndsAt(letter.due_at);
   const [row] = live;
   if (row === undefined) return;
   differs('owner', row.owner, replay.owner);
@@ -90,11 +91,6 @@ function checkPlace(rows: JobRows, replay: JobReplay, fault: Fault): void {
     job !== undefined && job.ordering_key !== null && !replay.unparked,
   );
   if (row.lane === 0) leaseEndsAt(row.due_at);
-}
-
-/** An expired hold stays in the table until a claim or the drain finds it. */
-function stateOfDead({ state, held_by: holder }: DeadRow): string {
-  return state === 'escalated' && holder !== null ? 'held' : state;
 }
 
 function stateOfLive(row: LiveRow | undefined): string {
@@ -142,12 +138,12 @@ function checkAttempts({ attempts, finished }: JobRows, replay: JobReplay, fault
   }
 }
 
-function checkEffects({ job }: JobRows, replay: JobReplay, fault: Fault): void {
+function checkStepStates({ job }: JobRows, replay: JobReplay, fault: Fault): void {
   if (job === undefined) return;
-  const table = new Map(Object.entries(job.effects ?? {}));
-  for (const key of new Set([...table.keys(), ...replay.effects.keys()])) {
-    const [stored, logged] = [table.get(key), replay.effects.get(key)];
+  const table = new Map(Object.entries(job.steps ?? {}));
+  for (const key of new Set([...table.keys(), ...replay.steps.byName.keys()])) {
+    const [stored, logged] = [table.get(key), replay.steps.byName.get(key)?.state];
     if (stored !== logged)
-      fault('log_rebuilds_state', `effect ${key}: ${stored} in the table, ${logged} in the log`);
+      fault('log_rebuilds_state', `step ${key}: ${stored} in the table, ${logged} in the log`);
   }
 }

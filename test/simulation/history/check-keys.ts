@@ -30,7 +30,7 @@ const eventsOfKeys = (column: 'ordering_key' | 'dedup_key'): string =>
        )
      )
      and e.type in ('created', 'unparked', 'claimed', 'completed', 'cancelled', 'dead', 'escalated', 'redriven', 'discarded',
-       'failed', 'snoozed', 'released', 'lease_expired')
+       'failed', 'snoozed', 'released', 'suspended', 'lease_expired')
    order by j.queue, j.${column}, e.id`;
 
 /** Checks that each dedup key has at most one live job, and one more while that one runs: the job that replaces it. */

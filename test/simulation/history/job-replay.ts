@@ -7,6 +7,7 @@ import {
   type Step,
 } from './job-steps.ts';
 import type { HistoryRule } from './report.ts';
+import { StepReplay } from './step-replay.ts';
 
 /** An ended attempt, as the log describes it. */
 export interface EndedAttempt {
@@ -50,7 +51,7 @@ export class JobReplay {
   /** End of its lease, in milliseconds since 1970. */
   leaseUntil = 0;
   readonly ended: EndedAttempt[] = [];
-  readonly effects = new Map<string, string>();
+  readonly steps: StepReplay;
   readonly #fault: Fault;
   readonly #graceMs: number;
   #before = '';
@@ -61,6 +62,7 @@ export class JobReplay {
    */
   constructor(fault: Fault, graceMs: number) {
     this.#fault = fault;
+    this.steps = new StepReplay(fault);
     this.#graceMs = graceMs;
   }
 
@@ -70,17 +72,15 @@ export class JobReplay {
     const step = this.#stepOf(type, byPerson);
     if (step === undefined) return this.#fault('log_rebuilds_state', `unknown event ${type}`);
     const mayBeCancelled =
-      type !== 'cancelled' || this.state === 'pending' || this.#isCancelRequested();
+      type !== 'cancelled' || this.state !== 'succeeded' || this.#isCancelRequested();
     if (!step.from.includes(this.state) || !mayBeCancelled) this.#impossible(event, step);
     if (step.report === true) this.#checkReport(event);
     if (step.outcome !== undefined && HELD.includes(this.state)) {
-      const { token, owner } = this;
-      const attempt = this.attempt + Number(byPerson);
+      const { token, owner, attempt } = this;
       this.ended.push({ token, attempt, owner: owner ?? '', outcome: step.outcome });
     }
-    if (byPerson && type === 'claimed') this.#takeHold(event);
-    else if (byPerson && type === 'completed') this.attempt += 1;
-    else if (!byPerson || type !== 'released') this.#apply(event, budget);
+    if (byPerson && type === 'claimed') this.#claimAsPerson(event);
+    else this.#apply(event, budget);
     if (step.to !== undefined) this.state = step.to;
     if (!HELD.includes(this.state)) this.owner = null;
     this.#before = type;
@@ -93,7 +93,7 @@ export class JobReplay {
   }
 
   #isCancelRequested(): boolean {
-    return this.cancelRequested && (this.#before === 'completed' || this.#before === 'escalated');
+    return this.cancelRequested && this.#before === 'completed';
   }
 
   #apply(event: EventRow, budget: Budget): void {
@@ -109,20 +109,21 @@ export class JobReplay {
         return;
       case 'snoozed':
       case 'released':
-        // A cancelled job ends with this attempt, so the attempt counts.
-        if (!this.cancelRequested) this.attempt -= 1;
-        return;
+      case 'suspended':
+        return this.#giveAttemptBack(event);
       case 'failed':
         if (event.details?.['class'] === 'unknown') this.unknownFailures += 1;
         return;
       case 'lease_expired':
         this.expiries += 1;
+        if (this.state === 'held') this.#giveAttemptBack(event);
         if (event.at + ROUNDING_MS < this.leaseUntil) {
           const early = Math.round(this.leaseUntil - event.at);
           this.#fault('leases_overlap', `lease ${this.token} was ended ${early} ms too early`);
         }
         return;
       case 'redriven':
+        this.steps.reset(event.details?.['from_step']);
         this.redrives += 1;
         this.attempt = 0;
         this.unknownFailures = 0;
@@ -132,16 +133,17 @@ export class JobReplay {
       case 'unparked':
         this.unparked = true;
         return;
-      case 'effect_started':
-      case 'effect_done':
-      case 'effect_settled':
-        return this.#effect(event);
+      case 'step':
+        return this.#recordStep(event);
+      case 'step_settled':
+        return this.steps.record(event);
       default:
     }
   }
 
-  #takeHold({ at, token, actor, details }: EventRow): void {
+  #claimAsPerson({ at, token, actor, details }: EventRow): void {
     this.holds += 1;
+    this.attempt += 1;
     this.#raiseToken(token);
     this.owner = actor;
     this.leaseUntil = at + Number(details?.['lease_seconds']) * 1000;
@@ -186,23 +188,25 @@ export class JobReplay {
     if (at > this.leaseUntil + ROUNDING_MS + this.#graceMs) {
       lost(`${Math.round(at - this.leaseUntil)} ms after the lease ran out`);
     }
-    const texts = ['question', 'note', 'progress', 'reason'].map((what) => details?.[what]);
+    const texts = ['question', 'note', 'progress', 'reason', 'name'].map((what) => details?.[what]);
     const signed = texts.map(signedToken).find((token) => token !== undefined);
     if (signed !== undefined && signed !== this.token) {
       lost(`sent under token ${signed}, but accepted for token ${this.token}`);
     }
   }
 
-  #effect({ type, details }: EventRow): void {
-    const key = text(details?.['key']);
-    const before = this.effects.get(key);
-    if (type === 'effect_started' && before !== undefined && before !== 'not_done') {
-      this.#fault('effects_once', `effect ${key} was started again, it was ${before}`);
-    }
-    if (type !== 'effect_started' && before === undefined) {
-      this.#fault('effects_once', `effect ${key} ended before it began`);
-    }
-    this.effects.set(key, type === 'effect_started' ? 'started' : text(details?.['state']));
+  /** A cancelled job ends with this attempt, so the attempt counts. */
+  #giveAttemptBack(event: EventRow): void {
+    if (event.next_state !== 'cancelled') this.attempt -= 1;
+  }
+
+  /** Progress gives the job its attempts back. */
+  #recordStep(event: EventRow): void {
+    this.steps.record(event);
+    this.leaseUntil = Date.parse(text(event.details?.['lease_expires_at']));
+    if (['begun', 'retrying'].includes(text(event.details?.['state']))) return;
+    this.attempt = 1;
+    this.unknownFailures = 0;
   }
 
   #impossible({ type, token }: EventRow, step: Step): void {

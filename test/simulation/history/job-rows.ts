@@ -9,6 +9,7 @@ export interface EventRow {
   readonly at: number;
   readonly actor: string;
   readonly token: number | null;
+  readonly next_state: string | null;
   readonly details: Record<string, unknown> | null;
 }
 
@@ -29,7 +30,7 @@ export interface JobRow {
   /** From the current settings, if the queue escalates. */
   readonly escalate_after: number | null;
   readonly ordering_key: string | null;
-  readonly effects: Record<string, string> | null;
+  readonly steps: Record<string, string> | null;
 }
 
 export interface LiveRow {
@@ -44,12 +45,12 @@ export interface LiveRow {
   readonly cancel_requested: boolean;
 }
 
-/** A row of `dead_letters`, which also has the escalated jobs. */
+/** A job that is dead, needs a person, or that a person has claimed. */
 export interface DeadRow {
   readonly job_id: string;
   readonly state: string;
-  readonly held_by: string | null;
-  readonly held_until: number | null;
+  readonly owner: string | null;
+  readonly due_at: number;
   readonly token: number;
   readonly attempt: number;
   readonly redrives: number;
@@ -80,17 +81,18 @@ const QUERIES = {
   jobs: `select j.id as job_id, j.queue, j.max_attempts, j.max_unknown_attempts, j.ordering_key,
       (select coalesce(j.escalate_after, q.escalate_after) from leasehold.queues q
        where q.name = j.queue and q.on_exhausted = 'escalate') as escalate_after,
-      (select jsonb_object_agg(e.key, e.state) from leasehold.effects e where e.job_id = j.id) as effects
+      (select jsonb_object_agg(t.name, t.state) from leasehold.steps t where t.job_id = j.id) as steps
     from leasehold.jobs j order by j.id`,
   live: `select job_id, lane::int, ${MS('due_at')} as due_at, fencing_token::float8 as token, attempt, owner, redrives,
       unknown_failures, cancel_requested_at is not null as cancel_requested
-    from leasehold.job_state where lane not in (7, 8) order by job_id`,
-  dead: `select job_id, state, held_by, ${MS('held_until')} as held_until, fencing_token::float8 as token, attempt, redrives
-    from leasehold.dead_letters order by job_id`,
+    from leasehold.job_state where lane not in (6, 7, 8) order by job_id`,
+  dead: `select job_id, case lane when 6 then 'held' when 7 then 'escalated' else 'dead' end as state, owner,
+      ${MS('due_at')} as due_at, fencing_token::float8 as token, attempt, redrives
+    from leasehold.job_state where lane in (6, 7, 8) order by job_id`,
   finished: `select job_id, state, fencing_token::float8 as token, attempt, result from leasehold.finished_jobs order by job_id`,
   attempts: `select job_id, fencing_token::float8 as token, attempt, owner, outcome, error
     from leasehold.attempts order by job_id, fencing_token`,
-  events: `select job_id, id::text, type, ${MS('at')} as at, actor, fencing_token::float8 as token,
+  events: `select job_id, id::text, type, ${MS('at')} as at, actor, next_state, fencing_token::float8 as token,
       leasehold.event_details(e) as details
     from leasehold.job_events e order by job_id, e.id`,
 };

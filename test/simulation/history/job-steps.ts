@@ -6,7 +6,7 @@ export interface Step {
   /** States in which the event is possible. */
   readonly from: readonly ReplayState[];
   readonly to?: ReplayState;
-  /** Outcome of the attempt or hold that the event ends. */
+  /** Outcome of the attempt that the event ends. */
   readonly outcome?: string;
   /**
    * Only the holder of the job can cause it: with the token of the latest claim, as its owner, and before the lease
@@ -21,11 +21,11 @@ export const STEPS: Readonly<Record<string, Step>> = {
   claimed: { from: ['pending'], to: 'running' },
   heartbeat: { from: ['running'], report: true },
   progressed: { from: ['running'], report: true },
-  cancel_requested: { from: ['running'] },
-  effect_started: { from: ['running'], report: true },
-  effect_done: { from: ['running'], report: true },
-  effect_uncertain: { from: ['running'], report: true },
-  effect_settled: {
+  cancel_requested: { from: ['running', 'held'] },
+  step: { from: ['running'], report: true },
+  suspended: { from: ['running'], to: 'pending', outcome: 'suspended', report: true },
+  signalled: { from: ['pending', 'running', 'dead', 'escalated', 'held'] },
+  step_settled: {
     from: ['pending', 'running', 'dead', 'escalated', 'held', 'succeeded', 'cancelled'],
   },
   completed: { from: ['running'], to: 'succeeded', outcome: 'succeeded', report: true },
@@ -49,16 +49,13 @@ export const STEPS_OF_ASKING: Readonly<Record<string, Step>> = {
   escalated: { from: ['running'], to: 'escalated', outcome: 'escalated', report: true },
 };
 
-/**
- * Events of people have `"lane": "human"`. A hold is recorded as an attempt, but uses none of the attempts of the
- * job.
- */
+/** Events of people have `"lane": "human"`. */
 export const STEPS_OF_PEOPLE: Readonly<Record<string, Step>> = {
   claimed: { from: ['escalated'], to: 'held' },
   heartbeat: { from: ['held'], report: true },
   completed: { from: ['held'], to: 'succeeded', outcome: 'succeeded', report: true },
   redriven: { from: ['held'], to: 'pending', outcome: 'sent_back', report: true },
-  discarded: { from: ['held'], to: 'cancelled', outcome: 'discarded', report: true },
+  progressed: { from: ['held'], report: true },
   released: { from: ['held'], to: 'escalated', outcome: 'released', report: true },
   lease_expired: { from: ['held'], to: 'escalated', outcome: 'lease_expired' },
 };

@@ -11,7 +11,12 @@ export const HISTORY_RULES = {
   dedup_key: 'a dedup key has at most one live job',
   aggregate_order: 'events of an aggregate are published and applied in order, and none is lost',
   shard_leases: 'a relay cannot mark events of a shard that another relay has claimed since',
-  effects_once: 'an effect recorded with a job or an event exists once',
+  effects_once: 'an effect recorded with a job, a step or an event exists once',
+  steps_stay: 'a finished step never changes, and a finished round gets no more steps',
+  waits_end: 'a job wakes when its signal has arrived, or its last child has ended',
+  signals_once: 'a signal ends at most one wait',
+  children_match: 'children exist together with their step, and their parent knows their state',
+  questions: 'only people get a question, and only while its job waits for the answer',
   log_rebuilds_state: 'the tables can be rebuilt from the event log alone',
   nothing_left_behind: 'when workers find no more jobs, no due job is left',
 } as const;
@@ -34,6 +39,8 @@ export interface HistoryReport {
   readonly claims: number;
   /** Claims by people. */
   readonly holds: number;
+  /** Attempts that ended with a wait or a pause. */
+  readonly suspensions: number;
   /** Expired leases. */
   readonly expiries: number;
   readonly live: number;
@@ -60,6 +67,7 @@ export class ReportBuilder {
     attempts: 0,
     claims: 0,
     holds: 0,
+    suspensions: 0,
     expiries: 0,
     live: 0,
     dead: 0,
