@@ -20,6 +20,7 @@ export const ERROR_CODES = [
   'job_not_pending',
   'job_ended',
   'job_running',
+  'step_known',
   'queue_in_use',
   'count_mismatch',
   'dedup_key_taken',

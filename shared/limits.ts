@@ -147,8 +147,8 @@ export const MAX_RETRY_AFTER_SECONDS = 30 * 24 * 60 * 60;
 export const MAX_REASON_CHARS = 1000;
 /** Length of people's notes, and of questions to people. */
 export const MAX_NOTE_CHARS = 4000;
-/** Longest time that a person can hold a job that needs a person. The default is 15 minutes. */
-export const MAX_HOLD_SECONDS = 24 * 60 * 60;
+/** Longest lease of a person. The default is 15 minutes. */
+export const MAX_PERSON_LEASE_SECONDS = 24 * 60 * 60;
 /** Dead jobs that one call can retry or discard. */
 export const MAX_SETTLED_JOBS = 1000;
 /** Ids in the answer of a dry run. */
@@ -205,8 +205,6 @@ export const MAX_TICK_READS = 5;
 export const MAX_CONCURRENT_FIRINGS = 5;
 /** Latest attempts in an answer about a job. The event log has all of them. */
 export const MAX_SHOWN_ATTEMPTS = 100;
-/** Effects in an answer about a job. */
-export const MAX_SHOWN_EFFECTS = 100;
 /** Up to this size, a tool's answer to an AI agent is also sent as text. */
 export const MAX_AGENT_TEXT_BYTES = 512 * 1024;
 /** Upcoming times in an answer about a schedule. */

@@ -56,7 +56,7 @@ export async function authorise(
     case 'public':
       return { actor: 'anonymous', ...NO_TOKEN };
     case 'token':
-      return await authoriseToken(context, deps, access.scope);
+      return await authoriseToken(context, deps, access.scopes);
     case 'any_token':
       return await authoriseToken(context, deps, undefined, access.metadata);
     case undefined:
@@ -69,10 +69,22 @@ export async function authorise(
   }
 }
 
+/**
+ * Checks that the caller has one of these scopes. A handler calls it when the scope depends on the request.
+ *
+ * @throws {LeaseholdError} `forbidden`
+ */
+export function requireScope({ scopes }: Pick<Caller, 'scopes'>, ...oneOf: readonly Scope[]): void {
+  if (oneOf.some((scope) => scopes.has(scope))) return;
+  throw new HttpFault('forbidden', `The token lacks the scope "${oneOf.join('" or "')}".`, {
+    'www-authenticate': `${CHALLENGE}, error="insufficient_scope", scope="${oneOf[0]}"`,
+  });
+}
+
 async function authoriseToken(
   context: RouteContext,
   deps: AuthDeps,
-  scope: Scope | undefined,
+  oneOf: readonly Scope[] | undefined,
   metadata?: string,
 ): Promise<Caller> {
   const challenge =
@@ -84,16 +96,12 @@ async function authoriseToken(
   if (verified?.ok === true) {
     const { subject, scopes, queues, expiresAtMs } = verified.token;
     if (credential?.from !== 'header') requireOwnPage(context);
-    if (scope !== undefined && !scopes.includes(scope)) {
-      throw new HttpFault('forbidden', `The token lacks the scope "${scope}".`, {
-        'www-authenticate': `${CHALLENGE}, error="insufficient_scope", scope="${scope}"`,
-      });
-    }
+    if (oneOf !== undefined) requireScope({ scopes: new Set(scopes) }, ...oneOf);
     return { actor: subject, queues, scopes: new Set(scopes), expiresAtMs, byToken: true };
   }
   // The app around this one may know the caller: by its own session cookie, or by a token that only the app can read.
   const visitor = await deps.identify?.(requestOfApp(context));
-  if (visitor !== undefined) return authoriseVisitor(context, visitor, scope);
+  if (visitor !== undefined) return authoriseVisitor(context, visitor, oneOf);
   throw verified === undefined
     ? new HttpFault('unauthenticated', 'Send a bearer token in the Authorization header.', {
         'www-authenticate': challenge,
@@ -122,11 +130,14 @@ async function verifyCredential(
 function authoriseVisitor(
   context: RouteContext,
   { name, may = SCOPES, queues }: Visitor,
-  scope: Scope | undefined,
+  oneOf: readonly Scope[] | undefined,
 ): Caller {
   const scopes: ReadonlySet<string> = new Set(may);
-  if (scope !== undefined && !scopes.has(scope)) {
-    throw new LeaseholdError('forbidden', `You may not do this: it needs the scope "${scope}".`);
+  if (oneOf !== undefined && !oneOf.some((scope) => scopes.has(scope))) {
+    throw new LeaseholdError(
+      'forbidden',
+      `You may not do this: it needs the scope "${oneOf.join('" or "')}".`,
+    );
   }
   // A browser adds the cookie of the app by itself, and says where the request comes from. Programs do neither.
   const fromBrowser = context.req.header('sec-fetch-site') ?? context.req.header('origin');

@@ -85,12 +85,17 @@ export const PROBLEMS: Readonly<Record<ErrorCode, ProblemKind>> = {
   job_ended: {
     status: 409,
     title: 'The job has ended',
-    remedy: 'Read its state. A dead or escalated job can be discarded, but not cancelled.',
+    remedy: 'Read its state. A dead job can be discarded, but not cancelled.',
   },
   job_running: {
     status: 409,
     title: 'The job is running',
-    remedy: 'Wait until the attempt ends, then settle the effect.',
+    remedy: 'Wait until the attempt ends, then settle the step.',
+  },
+  step_known: {
+    status: 409,
+    title: 'The step has another outcome on record',
+    remedy: 'To run it again, retry the job with "from_step".',
   },
   queue_in_use: {
     status: 409,
@@ -106,7 +111,7 @@ export const PROBLEMS: Readonly<Record<ErrorCode, ProblemKind>> = {
   dedup_key_taken: {
     status: 409,
     title: 'Another live job has the dedup key',
-    remedy: 'Wait until the job in "clash" has ended, or complete or discard this one.',
+    remedy: 'Wait until the job in "clash" has ended, or complete or cancel this one.',
   },
   idempotency_key_in_flight: {
     status: 409,

@@ -3,20 +3,35 @@ import type { ClaimRequest } from '../../shared/api/claims.ts';
 import { defined } from '../../shared/defined.ts';
 import { weightedOrder } from '../../shared/waiting/fairness.ts';
 import { claimBatch } from '../../shared/queue/leases/claim-batch.ts';
+import type { ClaimedJob } from '../../shared/queue/leases/claimed-job.ts';
+import { claimAsPerson } from '../../shared/queue/people/claim-as-person.ts';
 import { tracedClaim } from '../worker/claim-span.ts';
 import { implement } from '../implement.ts';
 import type { Call } from '../implement.ts';
-import { leaseAnswer } from './taken-job-answer.ts';
-import { requireQueue } from '../middleware/queue-access.ts';
+import { leaseAnswer } from './lease-answer.ts';
+import { requireScope } from '../middleware/auth.ts';
+import { requireJob, requireQueue } from '../middleware/queue-access.ts';
 import { waitForCaller } from './wait-for-caller.ts';
 
 export const claimRoutes = implement(CLAIM_API, {
   claimFromQueue: async ({ queue, ...request }, call) =>
     await claimJobs(call, request, () => [queue]),
 
-  claimFromQueues: async ({ queues, ...request }, call) => {
+  claimFromQueues: async (
+    { queues = [], as_person: asPerson, job_id: jobId, ...request },
+    call,
+  ) => {
+    requireScope(call, asPerson === true ? 'human' : 'work');
     for (const { name } of queues) requireQueue(call, name);
-    return await claimJobs(call, request, () => weightedOrder(queues, call.random.next));
+    if (asPerson !== true) {
+      return await claimJobs(call, request, () => weightedOrder(queues, call.random.next));
+    }
+    if (jobId !== undefined) await requireJob(call, jobId);
+    const { claim_id: claimId = call.ids.uuidv7(), lease_seconds: leaseSeconds } = request;
+    const names = queues.length === 0 ? call.onlyQueues : queues.map(({ name }) => name);
+    const claim = defined({ owner: call.actor, claimId, queues: names, jobId, leaseSeconds });
+    const job = await waitForCaller(call, request.wait ?? 0, () => claimAsPerson(call.sql, claim));
+    return claimAnswer(claimId, job === undefined ? [] : [job]);
   },
 });
 
@@ -47,7 +62,10 @@ async function claimJobs(call: Call, request: ClaimRequest, queues: () => readon
       }),
     (jobs) => jobs ?? [],
   );
-  const jobs = taken ?? [];
+  return claimAnswer(claimId, taken ?? []);
+}
+
+function claimAnswer(claimId: string, jobs: readonly ClaimedJob[]) {
   return {
     body: { claim_id: claimId, jobs: jobs.map(leaseAnswer) },
     changed: { dueAt: jobs.map(({ leaseExpiresAt }) => leaseExpiresAt) },

@@ -12,7 +12,6 @@ import { listDeadLetters } from '../../shared/queue/people/list-dead-letters.ts'
 import { matchingDeadLetters } from '../../shared/queue/people/matching-dead-letters.ts';
 import { noteDeadLetter } from '../../shared/queue/people/note-dead-letter.ts';
 import { redrive } from '../../shared/queue/people/redrive.ts';
-import { settleEffectByPerson } from '../../shared/queue/people/settle-effect-by-person.ts';
 import { implement } from '../implement.ts';
 import type { Call } from '../implement.ts';
 import { allowedJobs, allowsQueue, listedQueue } from '../middleware/queue-access.ts';
@@ -28,7 +27,11 @@ interface Outcome {
 type Settle = (
   call: Call,
   jobIds: readonly string[],
-  order: { readonly reason: string; readonly per_second?: number | undefined },
+  order: {
+    readonly reason: string;
+    readonly per_second?: number | undefined;
+    readonly from_step?: string;
+  },
 ) => Promise<Outcome>;
 
 export const deadLetterRoutes = implement(DEAD_LETTER_API, {
@@ -47,20 +50,6 @@ export const deadLetterRoutes = implement(DEAD_LETTER_API, {
     const noted = await noteDeadLetter(call.sql, { jobId: id, ...note, actor: call.actor });
     if (noted === 'not_dead') throw notDead();
     return { body: await deadJob(call, id, ['dead', 'escalated']) };
-  },
-
-  settleEffect: async ({ id, key, state, ...end }, { sql, actor }) => {
-    switch (await settleEffectByPerson(sql, { jobId: id, key, state, ...end, actor })) {
-      case 'settled':
-        return { body: { job_id: id, key, state } };
-      case 'running':
-        throw new LeaseholdError(
-          'job_running',
-          'The job is still running and may settle this effect itself.',
-        );
-      case 'not_found':
-        throw new LeaseholdError('not_found', 'The job has no effect with this key.');
-    }
   },
 
   redriveDeadLetters: async (request, call) => await settleChosen(call, request, redriveJobs),
@@ -119,9 +108,13 @@ async function settleMatching(
 }
 
 async function redriveJobs(
-  ...[{ sql, actor }, jobIds, { reason, per_second: perSecond }]: Parameters<Settle>
+  ...[
+    { sql, actor },
+    jobIds,
+    { reason, per_second: perSecond, from_step: fromStep },
+  ]: Parameters<Settle>
 ): Promise<Outcome> {
-  const jobs = await redrive(sql, defined({ jobIds, reason, actor, perSecond }));
+  const jobs = await redrive(sql, defined({ jobIds, reason, actor, perSecond, fromStep }));
   const sent = jobs.filter(({ outcome }) => outcome === 'redriven').map(({ jobId }) => jobId);
   const queues = sent.length === 0 ? [] : (await jobQueues(sql, { jobIds: sent })).values();
   return {
@@ -141,7 +134,7 @@ async function discardJobs(
   const jobs = await discard(sql, { jobIds, reason, actor });
   return {
     jobs: jobs.map(({ jobId, outcome }) => ({ id: jobId, outcome })),
-    // The next job of an ordering key may start now.
+    // The next job of an ordering key, or a parent, may start now.
     changed: jobs.some(({ outcome }) => outcome === 'discarded') ? { drainInMs: 0 } : {},
   };
 }

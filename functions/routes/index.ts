@@ -10,11 +10,13 @@ import { queueRoutes } from './queues.ts';
 import type { Route } from './route.ts';
 import { scheduleRoutes } from './schedules.ts';
 import { serviceRoutes } from './service.ts';
+import { stepRoutes } from './steps.ts';
 
 /** The routes that every deployment has: the API and the board. */
 export const ROUTES: readonly Route[] = [
   ...serviceRoutes,
   ...jobRoutes,
+  ...stepRoutes,
   ...claimRoutes,
   ...leaseRoutes,
   ...logRoutes,

@@ -14,7 +14,10 @@ import { listJobs } from '../../shared/queue/jobs/list-jobs.ts';
 import type { NewJob } from '../../shared/queue/jobs/new-job.ts';
 import { implement } from '../implement.ts';
 import type { Call } from '../implement.ts';
+import { requireScope } from '../middleware/auth.ts';
+import { requireOperatorOrLease } from '../middleware/person-access.ts';
 import { allowsQueue, listedQueue, noSuchJob, requireQueue } from '../middleware/queue-access.ts';
+import { cancelChildren } from './children.ts';
 import { waitForCaller } from './wait-for-caller.ts';
 
 /** In these states no worker changes the job any more, so a caller that waits for its end gets its answer. */
@@ -76,26 +79,22 @@ export const jobRoutes = implement(JOB_API, {
     }
   },
 
-  cancelJob: async ({ id, reason }, call) => {
-    const outcome = await cancel(call.sql, defined({ jobId: id, actor: call.actor, reason }));
-    switch (outcome) {
-      case 'cancelled':
-        // The next job of its ordering key may start.
-        return { status: 200, body: { id, outcome }, changed: { drainInMs: 0 } };
-      case 'cancel_requested':
-        return { status: 202, body: { id, outcome } };
-      case 'already_ended':
-        // The caller may repeat a request whose answer was lost. Then the first call has already cancelled the job.
-        if ((await getJob(call.sql, { jobId: id }))?.state === 'cancelled') {
-          return { status: 200, body: { id, outcome: 'cancelled' } };
-        }
-        throw new LeaseholdError(
-          'job_ended',
-          'The job has succeeded, is dead, or waits for a person.',
-        );
-      case 'not_found':
-        throw noSuchJob();
+  cancelJob: async ({ id, reason, children = false }, call) => {
+    if (children) requireScope(call, 'operate');
+    await requireOperatorOrLease(call, id);
+    const order = defined({ jobId: id, actor: call.actor, reason });
+    const end = await cancel(call.sql, order);
+    if (end === 'not_found') throw noSuchJob();
+    // The caller may repeat a request whose answer was lost. Then the first call has already cancelled the job.
+    if (end === 'already_ended' && (await visibleJob(call, id)).state !== 'cancelled') {
+      throw new LeaseholdError('job_ended', 'The job has succeeded or is dead.');
     }
+    const body = { id, ...(children && { children: await cancelChildren(call, order) }) };
+    // The next job of an ordering key, or a parent, may start now.
+    const changed = end === 'cancel_requested' && !children ? {} : { drainInMs: 0 };
+    return end === 'cancel_requested'
+      ? { status: 202, body: { ...body, outcome: end }, changed }
+      : { status: 200, body: { ...body, outcome: 'cancelled' }, changed };
   },
 });
 

@@ -1,26 +1,30 @@
 import { LEASE_API } from '../../shared/api/leases.ts';
 import { defined } from '../../shared/defined.ts';
 import { LeaseholdError } from '../../shared/errors.ts';
+import { getJob } from '../../shared/queue/jobs/get-job.ts';
+import { jobQueues } from '../../shared/queue/jobs/job-queues.ts';
 import { completeAndClaim } from '../../shared/queue/leases/complete-and-claim.ts';
 import { completeBatch } from '../../shared/queue/leases/complete-batch.ts';
 import { complete } from '../../shared/queue/leases/complete.ts';
 import { escalate } from '../../shared/queue/leases/escalate.ts';
 import { fail } from '../../shared/queue/leases/fail.ts';
-import type { GiveBackOutcome } from '../../shared/queue/leases/given-back.ts';
 import { heartbeat } from '../../shared/queue/leases/heartbeat.ts';
 import type { Lease } from '../../shared/queue/leases/lease.ts';
-import { release } from '../../shared/queue/leases/release.ts';
+import { release, type ReleaseOutcome } from '../../shared/queue/leases/release.ts';
 import { snooze } from '../../shared/queue/leases/snooze.ts';
+import { sendBack } from '../../shared/queue/people/send-back.ts';
 import { hasDue } from '../../shared/queue/queues/has-due.ts';
-import { leaseAnswer } from './taken-job-answer.ts';
+import { leaseAnswer } from './lease-answer.ts';
 import { implement } from '../implement.ts';
 import type { Call } from '../implement.ts';
+import { requireScope } from '../middleware/auth.ts';
 import { allowedJobs, requireQueue } from '../middleware/queue-access.ts';
 import { queueOfPushOwner } from '../worker/push-once.ts';
 import type { Changed } from '../wakeups/after-commit.ts';
 
 export const leaseRoutes = implement(LEASE_API, {
   heartbeatLease: async ({ step, progress, lease_seconds, ...lease }, call) => {
+    await guardWorkersLease(call, lease.id);
     const beat = { step, progress, leaseSeconds: lease_seconds };
     const held = requireLease(
       await heartbeat(call.sql, defined({ ...leaseOf(lease, call), ...beat })),
@@ -38,16 +42,21 @@ export const leaseRoutes = implement(LEASE_API, {
   completeLease: async ({ result, result_problem, claim_next: claim, ...lease }, call) => {
     const report = defined({ ...leaseOf(lease, call), result, resultProblem: result_problem });
     if (claim === undefined) {
+      await guardWorkersLease(call, lease.id);
+      const workersOnly = !call.scopes.has('human');
       const checkQueue = queueOfPushOwner(call.actor);
-      const end = requireLease(await complete(call.sql, defined({ ...report, checkQueue })));
-      const { outcome, keyedQueue } = end;
+      const end = requireLease(
+        await complete(call.sql, defined({ ...report, checkQueue, workersOnly })),
+      );
+      const { outcome, keyedQueue, wakesParent } = end;
       const runsHere = keyedQueue !== undefined && call.handlers.serves(keyedQueue);
       const moreDue = end.moreDue ?? (runsHere && (await hasDue(call.sql, { queue: keyedQueue })));
       return {
         body: { outcome },
-        changed: wakeNext(call, { moreDue, keyedQueue }),
+        changed: wakeNext(call, { moreDue, keyedQueue, wakesParent }),
       };
     }
+    requireScope(call, 'work');
     requireQueue(call, claim.queue);
     const { queue, claim_id: claimId = call.ids.uuidv7(), lease_seconds: leaseSeconds } = claim;
     const next = defined({ queue, claimId, leaseSeconds });
@@ -58,7 +67,11 @@ export const leaseRoutes = implement(LEASE_API, {
         next: end.next === undefined ? null : leaseAnswer(end.next),
       },
       changed: {
-        ...wakeNext(call, { moreDue: false, nextFrom: end.next?.queue }),
+        ...wakeNext(call, {
+          moreDue: false,
+          nextFrom: end.next?.queue,
+          wakesParent: end.wakesParent,
+        }),
         dueAt: end.next === undefined ? [] : [end.next.leaseExpiresAt],
       },
     };
@@ -78,6 +91,7 @@ export const leaseRoutes = implement(LEASE_API, {
     const keyedQueue = ends
       .flatMap((end) => (end.outcome === 'lease_lost' ? [] : (end.keyedQueue ?? [])))
       .find((queue) => call.handlers.serves(queue));
+    const wakesParent = ends.some((end) => 'wakesParent' in end);
     return {
       body: {
         jobs: ids.map((id) => ({
@@ -85,7 +99,7 @@ export const leaseRoutes = implement(LEASE_API, {
           outcome: ends[allowed.indexOf(id)]?.outcome ?? 'lease_lost',
         })),
       },
-      changed: wakeNext(call, { moreDue: false, keyedQueue }),
+      changed: wakeNext(call, { moreDue: false, keyedQueue, wakesParent }),
     };
   },
 
@@ -107,25 +121,40 @@ export const leaseRoutes = implement(LEASE_API, {
         end.outcome === 'escalated'
           ? { outcome: 'dead', escalated: true, more_due: moreDue }
           : { outcome: end.outcome, more_due: moreDue },
-      changed: wakeNext(call, { moreDue }),
+      changed: wakeNext(call, { moreDue, wakesParent: end.outcome !== 'escalated' }),
     };
   },
 
-  releaseLease: async ({ reason, ...lease }, call) =>
-    returnedAnswer(call, await release(call.sql, defined({ ...leaseOf(lease, call), reason }))),
+  releaseLease: async ({ reason, ...lease }, call) => {
+    await guardWorkersLease(call, lease.id);
+    return returnedAnswer(await release(call.sql, defined({ ...leaseOf(lease, call), reason })));
+  },
+
+  sendBackLease: async ({ note, from_step: fromStep, ...lease }, call) => {
+    const end = await sendBack(call.sql, defined({ ...leaseOf(lease, call), note, fromStep }));
+    if (end.outcome === 'dedup_key_taken') {
+      throw new LeaseholdError(
+        'dedup_key_taken',
+        'Another live job has the dedup key of this one. You still hold the job.',
+        { facts: { clash: end.clash } },
+      );
+    }
+    const { body } = returnedAnswer(end);
+    const queues = await jobQueues(call.sql, { jobIds: [lease.id] });
+    return { body, changed: { queues: queues.values(), drainInMs: 0 } };
+  },
 
   escalateLease: async ({ question, ...lease }, call) => {
     const end = requireLease(await escalate(call.sql, { ...leaseOf(lease, call), question }));
     return {
       body: { outcome: end.outcome, more_due: end.moreDue },
-      changed: wakeNext(call, end),
+      changed: wakeNext(call, { ...end, wakesParent: end.outcome === 'cancelled' }),
     };
   },
 
   snoozeLease: async ({ delay_seconds, reason, ...lease }, call) => {
     const delayMs = Math.round(delay_seconds * 1000);
     return returnedAnswer(
-      call,
       await snooze(call.sql, defined({ ...leaseOf(lease, call), delayMs, reason })),
     );
   },
@@ -137,6 +166,14 @@ function leaseOf(
   call: Call,
 ): Lease {
   return { jobId: lease.id, owner: call.actor, fencingToken: lease.fencing_token };
+}
+
+/** A person may have the same name as a worker, but must not use that worker's lease. Workers pay nothing for this check. */
+async function guardWorkersLease(call: Call, jobId: string): Promise<void> {
+  if (call.scopes.has('work')) return;
+  if ((await getJob(call.sql, { jobId }))?.state === 'running') {
+    requireLease({ outcome: 'lease_lost' });
+  }
 }
 
 /** Throws `lease_lost`, an error code of its own: it tells the worker to stop, while other errors can be retried. */
@@ -161,6 +198,8 @@ function wakeNext(
     readonly moreDue: boolean;
     /** The job's queue, if the job had an ordering key. */
     readonly keyedQueue?: string | undefined;
+    /** The job has ended, and may have a parent. The drain wakes it. */
+    readonly wakesParent?: boolean | undefined;
     /** The queue of the next job, if the worker took one in the same call. */
     readonly nextFrom?: string | undefined;
   },
@@ -171,14 +210,16 @@ function wakeNext(
     ...(pushed === undefined || pushed === nextFrom ? [] : [pushed]),
     ...(keyedQueue !== undefined && handlers.serves(keyedQueue) ? [keyedQueue] : []),
   ];
-  if (queues.length === 0) return {};
-  return moreDue ? { queues } : { drainInMs: 0 };
+  const drain = ended.wakesParent === true ? { drainInMs: 0 } : {};
+  if (queues.length === 0) return drain;
+  return moreDue ? { queues, ...drain } : { drainInMs: 0 };
 }
 
-function returnedAnswer(call: Call, given: GiveBackOutcome) {
+function returnedAnswer(given: ReleaseOutcome) {
   const end = requireLease(given);
-  if (end.outcome === 'cancelled') {
-    return { body: { outcome: end.outcome }, changed: wakeNext(call, { moreDue: false }) };
+  // A parent, or the next job of an ordering key, may start now.
+  if (end.outcome !== 'pending') {
+    return { body: { outcome: end.outcome }, changed: { drainInMs: 0 } };
   }
   return {
     body: { outcome: end.outcome, due_at: end.dueAt.toISOString() },

@@ -10,7 +10,8 @@ import type { BodyLimit } from '../middleware/read-body.ts';
 /** Who may call a route. There is no default: a route without an access rule refuses every call. */
 export type Access =
   | { readonly kind: 'public' }
-  | { readonly kind: 'token'; readonly scope: Scope }
+  /** A token with one of these scopes. */
+  | { readonly kind: 'token'; readonly scopes: readonly Scope[] }
   /** A token with any scope. The calls that the route makes for the caller check the scope. */
   | {
       readonly kind: 'any_token';

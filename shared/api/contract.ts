@@ -8,6 +8,7 @@ import type { OUTBOX_API } from './outbox.ts';
 import type { QUEUE_API } from './queues.ts';
 import type { SCHEDULE_API } from './schedules.ts';
 import type { DOCS_API, METRICS_API, SERVICE_API } from './service.ts';
+import type { STEP_API } from './steps.ts';
 
 /** The types of all calls. This file imports types only, so that the client does not load 90 KB of schemas. */
 export type Contract = typeof CLAIM_API &
@@ -20,5 +21,6 @@ export type Contract = typeof CLAIM_API &
   typeof QUEUE_API &
   typeof SCHEDULE_API &
   typeof SERVICE_API &
+  typeof STEP_API &
   typeof METRICS_API &
   typeof DOCS_API;

@@ -1,8 +1,6 @@
 import * as z from 'zod';
 
 import {
-  MAX_EFFECT_RESULT_BYTES,
-  MAX_KEY_CHARS,
   MAX_NOTE_CHARS,
   MAX_OWNER_CHARS,
   MAX_REASON_CHARS,
@@ -14,10 +12,10 @@ import { stating } from '../json/parse-with.ts';
 import { instant } from './fields/instant.ts';
 import { integer } from './fields/integer.ts';
 import { jobId } from './fields/job-id.ts';
-import { jsonWithin } from './fields/json-within.ts';
 import { queueName, typeName } from './fields/names.ts';
 import { pageLimit } from './fields/page-limit.ts';
 import { count, openEnum, uuidText } from './fields/response-parts.ts';
+import { stepName } from './fields/step-name.ts';
 import { keyText, text } from './fields/text.ts';
 import { job, jobPage } from './job.ts';
 import type { Api } from './operation.ts';
@@ -49,7 +47,7 @@ const perSecond = integer(1, MAX_REDRIVES_PER_SECOND).meta({
 
 /** Retries chosen dead jobs. */
 const redriveRequest = z.strictObject(
-  { job_ids: settledIds, reason, per_second: perSecond.optional() },
+  { job_ids: settledIds, reason, per_second: perSecond.optional(), from_step: stepName.optional() },
   stating('must be an object with "job_ids" and "reason"'),
 );
 
@@ -147,28 +145,6 @@ const dryRun = z.object({
 /** What a bulk call did or, in a dry run, would do. */
 const matchingOutcome = z.union([dryRun, settled]);
 
-/** A person says whether an effect was finished, because the attempt that started it did not report the end. */
-const settleEffectRequest = z
-  .strictObject(
-    {
-      state: z.enum(['done', 'not_done'], stating('must be "done" or "not_done"')),
-      result: jsonWithin(MAX_EFFECT_RESULT_BYTES).optional(),
-    },
-    stating('must be an object with "state"'),
-  )
-  .refine((request) => request.state === 'done' || request.result === undefined, {
-    path: ['result'],
-    message: 'is only allowed with the state "done"',
-  })
-  .meta({ not: { required: ['result'], properties: { state: { const: 'not_done' } } } });
-
-/** The state that a person recorded for an effect. */
-const settledEffect = z.object({
-  job_id: uuidText,
-  key: z.string(),
-  state: z.enum(['done', 'not_done']),
-});
-
 /** The schemas by their names in the API document. */
 export const DEAD_LETTER_MESSAGES = {
   NoteDeadLetterRequest: noteDeadLetterRequest,
@@ -179,8 +155,6 @@ export const DEAD_LETTER_MESSAGES = {
   Settled: settled,
   DryRun: dryRun,
   MatchingOutcome: matchingOutcome,
-  SettleEffectRequest: settleEffectRequest,
-  SettledEffect: settledEffect,
 };
 
 export type DiscardMatchingRequest = z.infer<typeof discardMatchingRequest>;
@@ -227,7 +201,7 @@ export const DEAD_LETTER_API = {
   },
   getDeadLetter: {
     summary: 'Read a dead job',
-    description: 'With payload, attempts and effects.',
+    description: 'With payload, attempts and steps.',
     access: 'read',
     queueCheck: 'handler',
     params,
@@ -245,24 +219,6 @@ export const DEAD_LETTER_API = {
     example: { owner: 'ada', note: 'Asked the bank, ticket 4711.' },
     answers: { 200: { description: 'The job as it is now.', body: job } },
     errors: ['not_found'],
-  },
-  settleEffect: {
-    summary: 'Say whether an uncertain effect was finished',
-    description:
-      'An attempt started this effect and did not report the end. Find out what happened and record it. After `not_done`, a later attempt runs the effect again.',
-    access: 'operate',
-    queueCheck: 'job',
-    params: { id: jobId, key: keyText(MAX_KEY_CHARS) },
-    body: settleEffectRequest,
-    example: { state: 'done', result: { charge: 'ch_1' } },
-    answers: {
-      200: {
-        description: 'The state is recorded.',
-        body: settledEffect,
-        example: { job_id: JOB_ID, key: 'charge', state: 'done' },
-      },
-    },
-    errors: ['not_found', 'job_running'],
   },
   redriveDeadLetters: {
     summary: 'Retry chosen dead jobs',

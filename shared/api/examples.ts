@@ -50,6 +50,7 @@ export const JOB_SUMMARY: JsonObject = {
   note: null,
   dead: null,
   escalated: null,
+  parent_id: null,
 };
 
 export const JOB: JsonObject = {
@@ -60,11 +61,10 @@ export const JOB: JsonObject = {
   result_problem: null,
   attempts: [],
   earlier_attempts: null,
-  effects: [],
-  earlier_effects: null,
+  steps: [],
 };
 
-const TAKEN_JOB: JsonObject = {
+export const LEASED_JOB: JsonObject = {
   ...ENQUEUE,
   headers: {},
   schema_version: 1,
@@ -74,10 +74,6 @@ const TAKEN_JOB: JsonObject = {
   attempt: 1,
   max_attempts: 15,
   redrives: 0,
-};
-
-export const LEASED_JOB: JsonObject = {
-  ...TAKEN_JOB,
   note: null,
   idempotency_key: JOB_ID,
   fencing_token: '7',
@@ -86,18 +82,6 @@ export const LEASED_JOB: JsonObject = {
   lease_remaining_ms: 29_990,
   run_deadline_at: '2030-01-31T12:15:01.000Z',
   run_remaining_ms: 899_990,
-};
-
-export const HELD_JOB: JsonObject = {
-  ...TAKEN_JOB,
-  attempt: 3,
-  reason: 'failures_used_up',
-  error: { code: 'smtp_timeout', message: 'No answer in 10 s.' },
-  note: null,
-  escalated_at: '2030-01-31T12:05:00.000Z',
-  fencing_token: '8',
-  lease_expires_at: '2030-01-31T13:00:00.000Z',
-  lease_remaining_ms: 3_599_990,
 };
 
 const NEXT_JOB_ID = '0193a1b2-c3d5-7f60-9b7c-123456789abc';

@@ -14,6 +14,10 @@ import {
   uuidText,
 } from './fields/response-parts.ts';
 
+const WAITS = ['sleep', 'signal', 'join', 'question'] as const;
+/** `duplicate`: another job had the dedup key, and the parent does not wait for it. */
+export const CHILD_STATES = ['open', 'succeeded', 'dead', 'cancelled', 'duplicate'] as const;
+
 /** Why a job is dead or needs a person, and who takes care of it. */
 const setAsideFields = {
   reason: z.string(),
@@ -31,7 +35,7 @@ const summaryFields = {
   type: z.string(),
   state: openEnum(JOB_STATES),
   /** Why a pending job cannot start yet, or null when it can. */
-  waiting_for: openEnum(['time', 'ordering_key', 'dedup_key', 'pause']).nullable(),
+  waiting_for: openEnum(['time', 'ordering_key', 'dedup_key', 'pause', ...WAITS]).nullable(),
   priority: z.enum(PRIORITIES),
   due_at: instantText,
   attempt: count,
@@ -65,16 +69,10 @@ const summaryFields = {
   /** A message from the person who sent the job back. Every worker gets it with the job. */
   note: z.string().nullable(),
   dead: z.object(setAsideFields).nullable(),
-  /** Set when the job needs a person. The last four fields say who holds it; they are null when nobody does. */
-  escalated: z
-    .object({
-      ...setAsideFields,
-      held_by: z.string().nullable(),
-      held_since: instantText.nullable(),
-      held_until: instantText.nullable(),
-      fencing_token: bigIntText.nullable(),
-    })
-    .nullable(),
+  /** Set when the job needs a person; `lease` says who has it. With the reason `question`, `error` has `message` and `choices`. */
+  escalated: z.object(setAsideFields).nullable(),
+  /** The job that added this one as a child or a question. */
+  parent_id: uuidText.nullable(),
 };
 
 /** A job as lists show it, without payload and result. */
@@ -94,17 +92,28 @@ export const jobAttempt = z.object({
   error: anyJson,
 });
 
-export const jobEffect = z.object({
-  key: z.string(),
-  /** `uncertain`: an attempt started the effect, and nobody knows whether it was finished. */
-  state: z.enum(['started', 'done', 'not_done', 'uncertain']),
+export const jobStep = z.object({
+  name: z.string(),
+  kind: openEnum(['step', 'loop', 'spawn', ...WAITS]),
+  /** `open`: a wait or a loop that is not over. `uncertain`: an attempt started the step, and did not report its end. */
+  state: openEnum(['done', 'failed', 'open', 'retrying', 'running', 'uncertain']),
   fencing_token: bigIntText,
   started_at: instantText,
-  settled_at: instantText.nullable(),
-  settled_by: z.string().nullable(),
-  result: anyJson,
-  /** True when `result` is null only because the answer would be too large with it. */
+  ended_at: instantText.nullable(),
+  /** When the time of a wait is over. */
+  until: instantText.nullable(),
+  failures: count.nullable(),
+  rounds: count.nullable(),
+  /** The options of a wait, such as `signals`, `question` and `choices`. */
+  options: anyObject.nullable(),
+  /** The result or the last error, as JSON text. */
+  result_json: z.string().nullable(),
+  /** True when `result_json` is null only because the answer would be too large with it. */
   result_left_out: z.boolean(),
+  /** The job that a person claims to answer the question. */
+  question_id: uuidText.nullable(),
+  /** The number of children per state. */
+  children: z.partialRecord(z.enum(CHILD_STATES), count).nullable(),
 });
 
 /** Everything about one job. */
@@ -119,19 +128,14 @@ export const job = z.object({
   attempts: z.array(jobAttempt),
   /** Path of the job's history, which has the earlier attempts; null when there are none. */
   earlier_attempts: z.string().nullable(),
-  /**
-   * What the attempts did outside the database, oldest first. At most `MAX_SHOWN_EFFECTS` are shown: unfinished effects are
-   * chosen first, then the newest.
-   */
-  effects: z.array(jobEffect),
-  /** Path of the job's history, which has the other effects; null when there are none. */
-  earlier_effects: z.string().nullable(),
+  /** In the order in which they were first recorded. */
+  steps: z.array(jobStep),
 });
 
 export const jobPage = z.object({ jobs: z.array(jobSummary), next_cursor: nextCursor });
 
 export type JobSummary = z.infer<typeof jobSummary>;
 export type JobAttempt = z.infer<typeof jobAttempt>;
-export type JobEffect = z.infer<typeof jobEffect>;
+export type JobStep = z.infer<typeof jobStep>;
 export type Job = z.infer<typeof job>;
 export type JobPage = z.infer<typeof jobPage>;

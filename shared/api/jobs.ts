@@ -21,9 +21,9 @@ import { jsonWithin } from './fields/json-within.ts';
 import { queueName, typeName } from './fields/names.ts';
 import { oneOf } from './fields/one-of.ts';
 import { pageLimit } from './fields/page-limit.ts';
-import { count, instantText, uuidText } from './fields/response-parts.ts';
+import { cappedCount, count, instantText, uuidText } from './fields/response-parts.ts';
 import { keyText, reportedText } from './fields/text.ts';
-import { job, jobAttempt, jobEffect, jobPage, jobSummary } from './job.ts';
+import { job, jobAttempt, jobStep, jobPage, jobSummary } from './job.ts';
 import type { Api } from './operation.ts';
 
 /** One new job. Unknown fields are refused, because a job with a misspelt `delay_second` would run at once. */
@@ -100,14 +100,19 @@ const enqueuedJobs = z.object({ jobs: z.array(enqueuedJob) });
 
 /** Cancels a job. */
 const cancelRequest = z.strictObject(
-  { reason: reportedText(MAX_REASON_CHARS).optional() },
-  stating('must be an object; "reason" is optional'),
+  {
+    reason: reportedText(MAX_REASON_CHARS).optional(),
+    children: z.boolean(stating('must be true or false')).optional(),
+  },
+  stating('must be an object; every field is optional'),
 );
 
 /** `cancel_requested`: the job is running, and its worker learns of the request at the next heartbeat. */
 const cancelOutcome = z.object({
   id: uuidText,
   outcome: z.enum(['cancelled', 'cancel_requested']),
+  /** With `children`: how many were cancelled or asked to stop, and whether the caller must repeat the call for more. */
+  children: cappedCount.optional(),
 });
 
 /** Changes a pending job. */
@@ -130,7 +135,7 @@ export const JOB_MESSAGES = {
   Job: job,
   JobSummary: jobSummary,
   JobAttempt: jobAttempt,
-  JobEffect: jobEffect,
+  JobStep: jobStep,
   JobPage: jobPage,
   CancelRequest: cancelRequest,
   CancelOutcome: cancelOutcome,
@@ -247,8 +252,8 @@ export const JOB_API = {
   cancelJob: {
     summary: 'Cancel a job',
     description:
-      'A pending job ends at once. A running job ends a little later, because its worker learns of the request at the next heartbeat. The job then ends as cancelled, even if the worker reports success.',
-    access: 'operate',
+      'A pending job ends at once. A running job ends a little later, because its worker learns of the request at the next heartbeat. The job then ends as cancelled, even if the worker reports success. With `children`, its open children are cancelled too, but not theirs; repeat the call while the answer says `capped`. The scope `human` allows only a job that you have claimed, without children.',
+    access: ['operate', 'human'],
     queueCheck: 'job',
     params,
     body: cancelRequest,

@@ -2,7 +2,7 @@ import type { z } from 'zod';
 
 import { CLAIM_API, CLAIM_MESSAGES } from './claims.ts';
 import { DEAD_LETTER_API, DEAD_LETTER_MESSAGES } from './dead-letters.ts';
-import { ESCALATION_API, ESCALATION_MESSAGES } from './escalations.ts';
+import { ESCALATION_API } from './escalations.ts';
 import { JOB_API, JOB_MESSAGES } from './jobs.ts';
 import { LEASE_API, LEASE_MESSAGES } from './leases.ts';
 import { LOG_API, LOG_MESSAGES } from './log.ts';
@@ -11,10 +11,12 @@ import { OUTBOX_API, OUTBOX_MESSAGES } from './outbox.ts';
 import { QUEUE_API, QUEUE_MESSAGES } from './queues.ts';
 import { SCHEDULE_API, SCHEDULE_MESSAGES } from './schedules.ts';
 import { DOCS_API, METRICS_API, SERVICE_API, SERVICE_MESSAGES } from './service.ts';
+import { STEP_API, STEP_MESSAGES } from './steps.ts';
 
 /** All calls, grouped by resource. The document shows them in this order, with the ones for beginners first. */
 export const RESOURCES: readonly { readonly title: string; readonly api: Api }[] = [
   { title: 'Jobs', api: JOB_API },
+  { title: 'Steps and signals', api: STEP_API },
   { title: 'Claims and leases', api: { ...CLAIM_API, ...LEASE_API } },
   { title: 'Queues', api: QUEUE_API },
   { title: 'Dead letters', api: DEAD_LETTER_API },
@@ -28,11 +30,11 @@ export const RESOURCES: readonly { readonly title: string; readonly api: Api }[]
 /** The schemas of all requests and answers, by their names in the document. */
 export const MESSAGES: Readonly<Record<string, z.ZodType>> = {
   ...JOB_MESSAGES,
+  ...STEP_MESSAGES,
   ...CLAIM_MESSAGES,
   ...LEASE_MESSAGES,
   ...QUEUE_MESSAGES,
   ...DEAD_LETTER_MESSAGES,
-  ...ESCALATION_MESSAGES,
   ...LOG_MESSAGES,
   ...SCHEDULE_MESSAGES,
   ...OUTBOX_MESSAGES,

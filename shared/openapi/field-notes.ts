@@ -1,6 +1,6 @@
 /** Descriptions of fields by name. A name has the same meaning in the whole API. */
 export const FIELD_NOTES: Readonly<Record<string, string>> = {
-  payload: 'The data of the job or event.',
+  payload: 'The data of the job, event or signal.',
   priority:
     'Jobs with a higher priority usually start first. Each step counts like five minutes of waiting, so old jobs with a low priority also get their turn. Default: `normal`.',
   delay_seconds: 'The job is due after this many seconds.',
@@ -32,7 +32,8 @@ export const FIELD_NOTES: Readonly<Record<string, string>> = {
     'How long one job takes. You get only as many jobs as you can finish within the lease.',
   wait: 'How many seconds the call may wait: for a job to take, or for the job to end.',
   fencing_token: 'Proves that you hold the job. It grows each time the job is taken.',
-  step: 'A counter that you increase when the work makes progress.',
+  step: 'In a heartbeat: a counter that you increase when the work makes progress. Elsewhere: the name of a step.',
+  from_step: 'This step and all later ones run again. Default: only the steps that failed.',
   progress: 'The progress in words for people, such as `40 of 100 rows`.',
   result: 'The result of the work.',
   result_problem: 'Why there is no result.',

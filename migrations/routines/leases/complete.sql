@@ -5,6 +5,7 @@
 --   p_result_problem  why there is no result, if the caller could not store it
 --   p_raise           for a call in the handler's own transaction: raise an error unless this call ends the attempt, so
 --                     that the handler's writes roll back (default false)
+--   p_workers_only    the lease of a person counts as lost, even if the caller has the same name (default false)
 --
 -- Returns one row with the outcome:
 --   succeeded
@@ -15,6 +16,7 @@
 -- result_problem says so. The job still ends, because the work is done.
 -- keyed_queue is the queue if the job had an ordering key or a parent, else null. Another job may start now, and nothing
 -- else announces it. For a question, p_result is the answer. If it is not one of the choices, LH001 is raised.
+-- wakes_parent is true if a parent may wait for the job, else null: see leasehold.wake_parents.
 -- Example: select * from leasehold.complete('…', 'worker-7', 3, '{"sent": true}');
 create or replace function leasehold.complete(
   p_job_id uuid,
@@ -23,8 +25,10 @@ create or replace function leasehold.complete(
   p_result jsonb default null,
   p_result_problem text default null,
   p_raise boolean default false,
+  p_workers_only boolean default false,
   out outcome text,
-  out keyed_queue text
+  out keyed_queue text,
+  out wakes_parent boolean
 )
 language plpgsql
 security definer
@@ -62,8 +66,8 @@ begin
       left(p_result_problem, 200));
     outcome := 'succeeded';
   else
-    select e.outcome, e.keyed_queue into outcome, keyed_queue
-    from leasehold.end_succeeded(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, p_raise) e;
+    select e.outcome, e.keyed_queue, e.wakes_parent into outcome, keyed_queue, wakes_parent
+    from leasehold.end_succeeded(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, p_raise, p_workers_only) e;
   end if;
 end
 $$;

@@ -1,12 +1,12 @@
 -- leasehold.complete_and_claim: ends one job as succeeded and claims the next one, with one statement and one commit
 -- per job.
 --
---   p_job_id, p_owner, p_fencing_token   the lease that ends, as for leasehold.complete
+--   p_job_id, p_owner, p_fencing_token   the worker's lease that ends, as for leasehold.complete
 --   p_queue, p_claim_id                  what to claim next, as for leasehold.claim
 --   p_result, p_result_problem           as for leasehold.complete
 --   p_lease_seconds, p_lease_at_most     as for leasehold.claim
 --
--- Always returns one row: outcome (succeeded, cancelled or lease_lost, as for complete), the columns of claim, and more_due.
+-- Always returns one row: outcome and wakes_parent as for complete, the columns of claim, and more_due.
 -- With a next job, more_due is true. Without one, the columns of claim are null, and more_due says whether jobs are due
 -- that a pause or a limit holds back. With lease_lost nothing changes or is claimed, and more_due is false.
 -- A repeat returns the same outcome and, by the claim id, the same lease. If it raises LH001, it has done neither.
@@ -43,7 +43,8 @@ returns table (
   more_due boolean,
   ordering_key text,
   redrives int,
-  note text
+  note text,
+  wakes_parent boolean
 )
 language plpgsql
 security definer
@@ -55,18 +56,20 @@ set enable_bitmapscan = off
 as $$
 #variable_conflict use_column
 declare
-  v_outcome constant text := (leasehold.complete(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem)).outcome;
+  v_end constant record := leasehold.complete(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, false, true);
+  v_outcome constant text := v_end.outcome;
 begin
   if v_outcome <> 'lease_lost' then
     -- Name each column, so that a running call does not fail when a migration adds a column to claim.
     return query
     select v_outcome, c.job_id, c.queue, c.type, c.payload, c.headers, c.schema_version, c.priority, c.fencing_token,
       c.attempt, c.max_attempts, c.lease_seconds, c.lease_expires_at, c.lease_remaining_ms, c.run_deadline_at,
-      c.run_remaining_ms, c.created_at, true, c.ordering_key, c.redrives, c.note
+      c.run_remaining_ms, c.created_at, true, c.ordering_key, c.redrives, c.note, v_end.wakes_parent
     from leasehold.claim(p_queue, p_owner, p_claim_id, p_lease_seconds, p_lease_at_most) c;
   end if;
   if not found or v_outcome = 'lease_lost' then
     outcome := v_outcome;
+    wakes_parent := v_end.wakes_parent;
     more_due := v_outcome <> 'lease_lost' and exists (
       select from leasehold.queues q
       where q.name = p_queue

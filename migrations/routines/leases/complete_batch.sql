@@ -3,11 +3,11 @@
 --   p_owner    the worker
 --   p_reports  a JSON array of {"job_id", "fencing_token", "result", "result_problem"}. The last two are optional
 --
--- Returns one row per report, in the given order, with outcome and keyed_queue as in leasehold.complete. A lost lease does
+-- Returns one row per report, in the given order, with the columns of leasehold.complete. A lost lease does
 -- not affect the other jobs. A repeat returns the same outcomes. Raises LH001.
 -- Example: select * from leasehold.complete_batch('worker-7', '[{"job_id": "…", "fencing_token": 3, "result": true}]');
 create or replace function leasehold.complete_batch(p_owner text, p_reports jsonb)
-returns table (job_id uuid, outcome text, keyed_queue text)
+returns table (job_id uuid, outcome text, keyed_queue text, wakes_parent boolean)
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
@@ -57,18 +57,19 @@ begin
   )
   select array_agg(e.place) into v_ended from ended e;
   if cardinality(v_ended) = cardinality(v_ids) then
-    return query select unnest(v_ids), 'succeeded', null::text;
+    return query select unnest(v_ids), 'succeeded', null::text, null::boolean;
     return;
   end if;
 
   perform leasehold.lock_keys_of(v_ids);
   for i in 1 .. cardinality(v_ids) loop
     if i = any (v_ended) then
-      return query select v_ids[i], 'succeeded', null::text;
+      return query select v_ids[i], 'succeeded', null::text, null::boolean;
     else
       return query
-      select v_ids[i], c.outcome, c.keyed_queue
-      from leasehold.complete(v_ids[i], p_owner, v_tokens[i], p_reports[i - 1]['result'], p_reports[i - 1] ->> 'result_problem') c;
+      select v_ids[i], c.outcome, c.keyed_queue, c.wakes_parent
+      from leasehold.complete(v_ids[i], p_owner, v_tokens[i], p_reports[i - 1]['result'], p_reports[i - 1] ->> 'result_problem',
+        p_workers_only => true) c;
     end if;
   end loop;
 end

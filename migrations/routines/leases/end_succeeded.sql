@@ -7,17 +7,21 @@ create or replace function leasehold.end_succeeded(
   p_result jsonb,
   p_result_problem text,
   p_raise boolean,
+  p_workers_only boolean,
   out outcome text,
-  out keyed_queue text
+  out keyed_queue text,
+  out wakes_parent boolean
 )
 language plpgsql
 as $$
 declare
-  r leasehold.job_state := leasehold.take_lease(p_job_id, p_owner, p_fencing_token, '{0,6}');
+  r leasehold.job_state := leasehold.take_lease(p_job_id, p_owner, p_fencing_token,
+    case when p_workers_only then '{0}' else '{0,6}' end::int[]);
 begin
   if r.job_id is null then
-    select e.next_state, case when j.ordering_key is not null or j.headers ? 'parent_id' then j.queue end
-    into outcome, keyed_queue
+    select e.next_state, case when j.ordering_key is not null or j.headers ? 'parent_id' then j.queue end,
+      nullif(j.headers ? 'parent_id', false)
+    into outcome, keyed_queue, wakes_parent
     from leasehold.ended_attempt(p_job_id, p_owner, p_fencing_token, 'succeeded') e
     join leasehold.jobs j on j.id = p_job_id;
     if p_raise and outcome is not null then
@@ -33,6 +37,7 @@ begin
   end if;
 
   keyed_queue := case when r.ordering_key is not null or r.is_linked then r.queue end;
+  wakes_parent := r.is_linked;
   if r.stop_reason = 'question' then
     if p_result is null or octet_length(p_result::text) > 65536 then
       raise exception using errcode = 'LH001', message = 'result: give an answer of at most 65536 bytes';

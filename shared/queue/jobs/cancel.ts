@@ -9,10 +9,10 @@ export interface CancelInput {
 }
 
 /**
- * - `cancelled`: the job was pending and has ended.
+ * - `cancelled`: the job has ended. It was pending, waited for a person, or the actor was that person.
  * - `cancel_requested`: the job is running, and its worker learns of the request at the next heartbeat. The job then ends as
  *   cancelled, even if the worker reports success.
- * - `already_ended`: the job had succeeded, was cancelled, is dead or needs a person. Dead jobs can be discarded instead.
+ * - `already_ended`: the job had succeeded, was cancelled or is dead. Dead jobs can be discarded instead.
  */
 export type CancelOutcome = 'cancelled' | 'cancel_requested' | 'already_ended' | 'not_found';
 

@@ -8,7 +8,7 @@ export const JOB_STATES = [
 ] as const;
 export type JobState = (typeof JOB_STATES)[number];
 
-/** How attempts end. `sent_back` and `discarded` are decisions of a person. */
+/** How attempts end. `sent_back`: by a person. `suspended`: the handler waits, and continues later. */
 export const ATTEMPT_OUTCOMES = [
   'succeeded',
   'failed',
@@ -17,6 +17,6 @@ export const ATTEMPT_OUTCOMES = [
   'released',
   'escalated',
   'sent_back',
-  'discarded',
+  'suspended',
 ] as const;
 export const NEXT_STATES = ['succeeded', 'pending', 'dead', 'escalated', 'cancelled'] as const;

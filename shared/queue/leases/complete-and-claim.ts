@@ -4,7 +4,7 @@ import { claimedJob, type ClaimedJob, type ClaimedRow } from './claimed-job.ts';
 import type { CompleteInput } from './complete.ts';
 
 /** The lease and the result of the finished job, and the claim for the next one. */
-export interface CompleteAndClaimInput extends Omit<CompleteInput, 'checkQueue'> {
+export interface CompleteAndClaimInput extends Omit<CompleteInput, 'checkQueue' | 'workersOnly'> {
   /** The queue of the next job. It may differ from the queue of the finished job. */
   readonly queue: string;
   /** A new UUID for each claim. If the answer is lost, repeat the claim with the same id to get the same lease. */
@@ -21,6 +21,8 @@ export type CompleteAndClaimOutcome<Next = ClaimedJob> =
       readonly outcome: 'succeeded' | 'cancelled';
       /** Always true with `next`. Without it: whether a pause or a limit holds due jobs back. */
       readonly moreDue?: boolean;
+      /** A parent may wait for the finished job, so a drain must follow. */
+      readonly wakesParent?: true;
       /** Undefined when no job is due, or when the queue is paused or at a limit. */
       readonly next: Next | undefined;
     }
@@ -58,10 +60,16 @@ export async function completeAndClaim(
   );
   if (row === undefined || row.outcome === 'lease_lost') return { outcome: 'lease_lost' };
   const next = row.job_id === null ? undefined : claimedJob(row);
-  return { outcome: row.outcome, moreDue: row.more_due, next };
+  return {
+    outcome: row.outcome,
+    moreDue: row.more_due,
+    next,
+    ...(row.wakes_parent && { wakesParent: true }),
+  };
 }
 
 type CompleteAndClaimRow = {
   outcome: 'succeeded' | 'cancelled' | 'lease_lost';
   more_due: boolean;
+  wakes_parent: true | null;
 } & (ClaimedRow | { job_id: null });

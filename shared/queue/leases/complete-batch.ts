@@ -4,7 +4,7 @@ import type { CompleteOutcome, CompleteRow } from './complete-outcome.ts';
 import type { CompleteInput } from './complete.ts';
 
 /** The success of one job of a batch. */
-export type SuccessReport = Omit<CompleteInput, 'owner' | 'checkQueue'>;
+export type SuccessReport = Omit<CompleteInput, 'owner' | 'checkQueue' | 'workersOnly'>;
 
 export interface CompleteBatchInput {
   /** The worker that holds all the leases. */
@@ -33,7 +33,7 @@ export async function completeBatch(
     result_problem: report.resultProblem,
   }));
   const rows = await sql.query<CompleteRow>(
-    'select outcome, keyed_queue from leasehold.complete_batch($1::text, $2::jsonb)',
+    'select outcome, keyed_queue, wakes_parent from leasehold.complete_batch($1::text, $2::jsonb)',
     [input.owner, JSON.stringify(reports)],
     options,
   );

@@ -6,8 +6,10 @@ export type CompleteOutcome =
       readonly outcome: 'succeeded' | 'cancelled';
       /** Whether `checkQueue` probably has due jobs. */
       readonly moreDue?: boolean;
-      /** The queue, if the job had an ordering key. The next job of that key may start now. */
+      /** The queue, if the job had an ordering key or a parent. Another job may start now. */
       readonly keyedQueue?: string;
+      /** A parent may wait for this job, so a drain must follow. */
+      readonly wakesParent?: true;
     }
   | { readonly outcome: 'lease_lost' };
 
@@ -18,6 +20,7 @@ export function completeOutcome(row: CompleteRow | undefined): CompleteOutcome {
         outcome: row.outcome,
         moreDue: row.more_due,
         keyedQueue: row.keyed_queue ?? undefined,
+        wakesParent: row.wakes_parent ?? undefined,
       });
 }
 
@@ -25,4 +28,5 @@ export type CompleteRow = {
   outcome: 'succeeded' | 'cancelled' | 'lease_lost';
   more_due?: boolean;
   keyed_queue?: string | null;
+  wakes_parent?: true | null;
 };

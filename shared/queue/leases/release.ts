@@ -7,6 +7,9 @@ export interface ReleaseInput extends Lease {
   readonly reason?: string;
 }
 
+/** `escalated`: a person had the job, and it waits for a person again. */
+export type ReleaseOutcome = GiveBackOutcome | { readonly outcome: 'escalated' };
+
 /**
  * Gives the job back, so that any worker can take it at once. This does not count as an attempt. Safe to repeat.
  *
@@ -16,11 +19,11 @@ export async function release(
   sql: Sql,
   input: ReleaseInput,
   options?: SqlOptions,
-): Promise<GiveBackOutcome> {
-  const [row] = await sql.query<GiveBackRow>(
+): Promise<ReleaseOutcome> {
+  const [row] = await sql.query<GiveBackRow | { outcome: 'escalated' }>(
     'select * from leasehold.release($1::uuid, $2::text, $3::bigint, $4::text)',
     [input.jobId, input.owner, input.fencingToken, input.reason ?? null],
     options,
   );
-  return givenBack(row);
+  return row?.outcome === 'escalated' ? { outcome: row.outcome } : givenBack(row);
 }

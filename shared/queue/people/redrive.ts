@@ -8,6 +8,8 @@ export interface RedriveInput {
   readonly actor: string;
   /** How many of the jobs become due per second, 1 to 1,000; default: all at once. */
   readonly perSecond?: number;
+  /** This step and all later ones run again. Every job must have it. */
+  readonly fromStep?: string;
 }
 
 export interface RedrivenJob {
@@ -35,8 +37,14 @@ export async function redrive(
     outcome: RedrivenJob['outcome'];
     clash: string | null;
   }>(
-    'select * from leasehold.redrive($1::jsonb, $2::text, $3::text, $4::int)',
-    [JSON.stringify(input.jobIds), input.reason, input.actor, input.perSecond ?? null],
+    'select * from leasehold.redrive($1::jsonb, $2::text, $3::text, $4::int, $5::text)',
+    [
+      JSON.stringify(input.jobIds),
+      input.reason,
+      input.actor,
+      input.perSecond ?? null,
+      input.fromStep ?? null,
+    ],
     options,
   );
   return rows.map((row) => ({ jobId: row.job_id, outcome: row.outcome, clash: row.clash }));

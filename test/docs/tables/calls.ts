@@ -15,7 +15,14 @@ export function callTables(): string {
         Object.entries(api).map(([name, { summary, access }]) => {
           const { method, path } = methodAndPath(name as CallName);
           const call = `${method} ${path.replaceAll(/:(\w+)/g, '{$1}')}`;
-          return [`\`${call}\``, summary, ACCESS[access] ?? `\`${access}\``];
+          return [
+            `\`${call}\``,
+            summary,
+            [access]
+              .flat()
+              .map((one) => ACCESS[one] ?? `\`${one}\``)
+              .join(' or '),
+          ];
         }),
       ),
     ]),

@@ -46,7 +46,7 @@ function running(): readonly Row[] {
     ['result of an `effect`', bytes(limits.MAX_EFFECT_RESULT_BYTES)],
     ['text for `progress`', characters(limits.MAX_PROGRESS_CHARS)],
     ['question to a person, or the answer', characters(limits.MAX_NOTE_CHARS)],
-    ['how long a person can hold a job', time(limits.MAX_HOLD_SECONDS)],
+    ['how long a person can hold a job', time(limits.MAX_PERSON_LEASE_SECONDS)],
     ['how often a queue can let a job snooze; the default is 1,000', count(limits.MAX_SNOOZES)],
     ['answer to a pushed job', time(limits.PUSH_TIMEOUT_MS / 1000)],
   ];

@@ -1,8 +1,7 @@
 import type { ClaimedJob } from '../../shared/queue/leases/claimed-job.ts';
-import type { TakenJob } from '../../shared/queue/leases/taken-job.ts';
 
-/** A job that a worker or a person has taken, as the API returns it to them. */
-export function takenAnswer(job: TakenJob) {
+/** A job and its lease, as the API returns them. */
+export function leaseAnswer(job: ClaimedJob) {
   return {
     id: job.jobId,
     queue: job.queue,
@@ -20,13 +19,6 @@ export function takenAnswer(job: TakenJob) {
     fencing_token: job.fencingToken,
     lease_expires_at: job.leaseExpiresAt.toISOString(),
     lease_remaining_ms: job.leaseRemainingMs,
-  };
-}
-
-/** A job and its lease, as the API returns them. */
-export function leaseAnswer(job: ClaimedJob) {
-  return {
-    ...takenAnswer(job),
     idempotency_key: job.jobId,
     lease_seconds: job.leaseSeconds,
     run_deadline_at: job.runDeadlineAt.toISOString(),

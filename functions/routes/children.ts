@@ -1,0 +1,36 @@
+import type { CappedCount } from '../../shared/api/fields/response-parts.ts';
+import type { JobChild } from '../../shared/api/steps.ts';
+import { MAX_SETTLED_JOBS } from '../../shared/limits.ts';
+import { cancel, type CancelInput } from '../../shared/queue/jobs/cancel.ts';
+import { getJob } from '../../shared/queue/jobs/get-job.ts';
+import { listChildren } from '../../shared/queue/steps/list-children.ts';
+import type { Call } from '../implement.ts';
+import { allowsQueue } from '../middleware/queue-access.ts';
+
+/** The children of a step, without those in queues that the caller may not use. */
+export async function visibleChildren(
+  call: Call,
+  jobId: string,
+  step: string,
+): Promise<JobChild[]> {
+  const children = await listChildren(call.sql, { jobId, step });
+  return children.filter(({ queue }) => allowsQueue(call, queue ?? ''));
+}
+
+/**
+ * Cancels the open children of a job. Cancel the parent first, so that it adds no more. Each child has its own transaction,
+ * because one transaction for all of them could deadlock with their workers.
+ */
+export async function cancelChildren(call: Call, parent: CancelInput): Promise<CappedCount> {
+  let count = 0;
+  for (const { name, children } of (await getJob(call.sql, parent))?.steps ?? []) {
+    if (children?.open === undefined) continue;
+    for (const { id, state } of await visibleChildren(call, parent.jobId, name)) {
+      if (state !== 'open') continue;
+      if (count === MAX_SETTLED_JOBS) return { count, capped: true };
+      await cancel(call.sql, { ...parent, jobId: id });
+      count += 1;
+    }
+  }
+  return { count, capped: false };
+}
