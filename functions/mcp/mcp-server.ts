@@ -61,7 +61,7 @@ export function createMcpServer(deps: McpServerDeps): Server {
 }
 
 function mayUse({ scopes }: ToolCaller, tool: Tool | undefined): boolean {
-  return tool !== undefined && scopes.has(tool.scope);
+  return tool !== undefined && [tool.scope].flat().some((scope) => scopes.has(scope));
 }
 
 /** Calls a tool. Invalid arguments are returned as the tool's answer, like any refusal, so that the agent can correct them. */

@@ -28,8 +28,8 @@ export async function cancelChildren(call: Call, parent: CancelInput): Promise<C
     for (const { id, state } of await visibleChildren(call, parent.jobId, name)) {
       if (state !== 'open') continue;
       if (count === MAX_SETTLED_JOBS) return { count, capped: true };
-      await cancel(call.sql, { ...parent, jobId: id });
-      count += 1;
+      // Running children stay open for a while. They do not count, so that a repeated call gets past them.
+      if ((await cancel(call.sql, { ...parent, jobId: id })) === 'cancelled') count += 1;
     }
   }
   return { count, capped: false };

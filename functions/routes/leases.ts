@@ -8,9 +8,10 @@ import { completeBatch } from '../../shared/queue/leases/complete-batch.ts';
 import { complete } from '../../shared/queue/leases/complete.ts';
 import { escalate } from '../../shared/queue/leases/escalate.ts';
 import { fail } from '../../shared/queue/leases/fail.ts';
+import type { GiveBackOutcome } from '../../shared/queue/leases/given-back.ts';
 import { heartbeat } from '../../shared/queue/leases/heartbeat.ts';
 import type { Lease } from '../../shared/queue/leases/lease.ts';
-import { release, type ReleaseOutcome } from '../../shared/queue/leases/release.ts';
+import { release } from '../../shared/queue/leases/release.ts';
 import { snooze } from '../../shared/queue/leases/snooze.ts';
 import { sendBack } from '../../shared/queue/people/send-back.ts';
 import { hasDue } from '../../shared/queue/queues/has-due.ts';
@@ -127,7 +128,10 @@ export const leaseRoutes = implement(LEASE_API, {
 
   releaseLease: async ({ reason, ...lease }, call) => {
     await guardWorkersLease(call, lease.id);
-    return returnedAnswer(await release(call.sql, defined({ ...leaseOf(lease, call), reason })));
+    const end = await release(call.sql, defined({ ...leaseOf(lease, call), reason }));
+    // The time of a question may have ended while the person had it.
+    if (end.outcome === 'escalated') return { body: end, changed: { drainInMs: 0 } };
+    return returnedAnswer(end);
   },
 
   sendBackLease: async ({ note, from_step: fromStep, ...lease }, call) => {
@@ -215,10 +219,10 @@ function wakeNext(
   return moreDue ? { queues, ...drain } : { drainInMs: 0 };
 }
 
-function returnedAnswer(given: ReleaseOutcome) {
+function returnedAnswer(given: GiveBackOutcome) {
   const end = requireLease(given);
   // A parent, or the next job of an ordering key, may start now.
-  if (end.outcome !== 'pending') {
+  if (end.outcome === 'cancelled') {
     return { body: { outcome: end.outcome }, changed: { drainInMs: 0 } };
   }
   return {

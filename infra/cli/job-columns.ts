@@ -46,7 +46,7 @@ export function setAsideColumns(
       : [
           {
             title: 'HELD BY',
-            value: ({ escalated }: JobSummary) => escalated?.held_by,
+            value: ({ lease }: JobSummary) => lease?.owner,
             mayShrink: true,
           },
         ]),
@@ -58,11 +58,13 @@ function sinceText(since: string | undefined, now: number): string | null {
   return since === undefined ? null : relativeText(since, now);
 }
 
-/** The message of a stored error. If it has none, the whole error as JSON. */
+/** The message of a stored error, or a question with its choices. If it has none, the whole error as JSON. */
 export function errorText(error: unknown): string | null {
   if (error === null || error === undefined) return null;
   if (typeof error === 'object' && 'message' in error && typeof error.message === 'string') {
-    return error.message;
+    return 'choices' in error && Array.isArray(error.choices)
+      ? `${error.message} (${error.choices.join(' | ')})`
+      : error.message;
   }
   return JSON.stringify(error);
 }

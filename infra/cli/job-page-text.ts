@@ -1,4 +1,4 @@
-import type { Job, JobAttempt } from '../../shared/api/job.ts';
+import type { Job, JobAttempt, JobStep } from '../../shared/api/job.ts';
 import type { Cli } from './cli.ts';
 import { errorText } from './job-columns.ts';
 import { paintState } from './paint.ts';
@@ -10,7 +10,7 @@ import type { Column } from './table.ts';
 /**
  * Shows everything about a job.
  *
- * @param withPayload whether to show payload, headers and result, which may be private
+ * @param withPayload whether to show payload, headers and results, which may be private
  */
 export function jobText(cli: Cli, job: Job, withPayload = false): string {
   const { terminal, paint } = cli;
@@ -23,6 +23,7 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['id', job.id],
     ['queue', job.queue],
     ['type', job.type],
+    ['parent', given(job.parent_id)],
     ['waits for', given(job.waiting_for)],
     ['priority', job.priority],
     ['attempt', `${job.attempt} of ${job.max_attempts}`],
@@ -44,14 +45,16 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     [`${job.state} since`, when(aside?.since)],
     ['owner', given(aside?.owner)],
     ['note', given(aside?.note ?? job.note)],
-    ['held by', given(escalated?.held_by)],
-    ['held until', when(escalated?.held_until)],
     ['no result', given(job.result_problem)],
   ]);
   const state = `${paint(printable(job.type), 'bold')}  ${paintState(paint, job.state, printable(job.state))}\n\n`;
-  return [state, head, attemptsText(cli, job), effectsText(job), bodyText(job, withPayload)].join(
-    '',
-  );
+  return [
+    state,
+    head,
+    attemptsText(cli, job),
+    stepsText(job, withPayload),
+    bodyText(job, withPayload),
+  ].join('');
 }
 
 function attemptsText({ terminal }: Cli, { attempts }: Job): string {
@@ -72,20 +75,49 @@ function attemptsText({ terminal }: Cli, { attempts }: Job): string {
   return `\nAttempts\n${table(columns, attempts, terminal.columns)}`;
 }
 
-function effectsText({ effects }: Job): string {
-  if (effects.length === 0) return '';
-  const columns: readonly Column<Job['effects'][number]>[] = [
-    { title: 'EFFECT', value: ({ key }) => key },
+function stepsText({ steps }: Job, withResults: boolean): string {
+  if (steps.length === 0) return '';
+  const columns: Column<JobStep>[] = [
+    { title: 'NAME', value: ({ name }) => name },
+    { title: 'KIND', value: ({ kind }) => kind },
     { title: 'STATE', value: ({ state }) => state },
     { title: 'STARTED', value: ({ started_at }) => started_at },
-    { title: 'SETTLED BY', value: ({ settled_by }) => settled_by },
+    { title: 'MORE', value: stepDetails },
   ];
-  return `\n${table(columns, effects, undefined)}`;
+  if (withResults) {
+    columns.push({
+      title: 'RESULT',
+      value: (step) => (step.result_left_out ? '(too large)' : step.result_json),
+    });
+  }
+  return `\nSteps\n${table(columns, steps, undefined)}`;
+}
+
+function stepDetails({
+  state,
+  until,
+  options,
+  question_id,
+  children,
+  rounds,
+  failures,
+}: JobStep): string | null {
+  const signals = options?.['signals'];
+  const counts = Object.entries({ ...children, rounds, failures }).filter(([, count]) => count);
+  const parts = [
+    ...(Array.isArray(signals) ? [signals.join(' | ')] : []),
+    ...(question_id === null
+      ? counts.map(([name, count]) => `${name} ${count}`)
+      : [`question ${question_id}`]),
+    ...(state === 'open' && until !== null ? [`until ${until}`] : []),
+  ];
+  return parts.join(', ') || null;
 }
 
 function bodyText(job: Job, withPayload: boolean): string {
   if (!withPayload) {
     const kinds = ['payload', 'headers', ...(job.result === null ? [] : ['result'])];
+    if (job.steps.length > 0) kinds.push('results of steps');
     return `\nNot shown: ${kinds.join(', ')} (use --payload to show them)\n`;
   }
   const parts = { payload: job.payload, headers: job.headers, result: job.result };

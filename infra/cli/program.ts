@@ -19,6 +19,7 @@ import { migrateCommand } from './commands/migrate.ts';
 import { queueCommands } from './commands/queues.ts';
 import { scheduleCommands } from './commands/schedules.ts';
 import { statusCommand } from './commands/status.ts';
+import { stepCommands } from './commands/steps.ts';
 import { tokenCommand } from './commands/token.ts';
 import { wakeCommand } from './commands/wake.ts';
 import { EXIT } from './exit-code.ts';
@@ -28,7 +29,7 @@ import { printable, printableJson } from './printable.ts';
 import type { Terminal } from './terminal.ts';
 
 const GROUPS: readonly (readonly [heading: string, commands: readonly Register[]])[] = [
-  ['Jobs:', [enqueueCommands, jobCommands, wakeCommand]],
+  ['Jobs:', [enqueueCommands, jobCommands, stepCommands, wakeCommand]],
   ['Status and events:', [statusCommand, eventCommands]],
   ['Dead jobs, and jobs that need a person:', [deadCommands, escalationCommands]],
   ['Queues and schedules:', [queueCommands, scheduleCommands]],

@@ -10,6 +10,7 @@ import type { Column } from './table.ts';
 export interface SettleOptions {
   readonly reason?: string;
   readonly perSecond?: number;
+  readonly fromStep?: string;
   readonly queue?: string;
   readonly type?: string;
   readonly deadReason?: string;
@@ -44,7 +45,8 @@ export async function settleDead(
   if (filtered === ids.length > 0)
     throw usageError('Pass either job ids or a filter such as --queue.');
   const { api } = cli.client();
-  const pace = verb === 'redrive' ? { per_second: options.perSecond } : {};
+  const pace =
+    verb === 'redrive' ? { per_second: options.perSecond, from_step: options.fromStep } : {};
   if (!filtered) {
     if ([expect, dryRun, yes].some((option) => option !== undefined)) {
       throw usageError('--expect, --dry-run and --yes need a filter.');
@@ -53,6 +55,7 @@ export async function settleDead(
     report(cli, verb, await settle({ job_ids: [...ids], reason: reasonOf(options), ...pace }));
     return;
   }
+  if (options.fromStep !== undefined) throw usageError('--from-step needs job ids.');
   const matching = verb === 'redrive' ? api.redriveMatching : api.discardMatching;
   const countMatching = async (): Promise<DryRun> => {
     const seen = await matching({ filter, dry_run: true });

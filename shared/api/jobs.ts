@@ -111,7 +111,7 @@ const cancelRequest = z.strictObject(
 const cancelOutcome = z.object({
   id: uuidText,
   outcome: z.enum(['cancelled', 'cancel_requested']),
-  /** With `children`: how many were cancelled or asked to stop, and whether the caller must repeat the call for more. */
+  /** With `children`: how many have ended at once, and whether the caller must repeat the call for more. */
   children: cappedCount.optional(),
 });
 

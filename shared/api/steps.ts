@@ -1,7 +1,7 @@
 import * as z from 'zod';
 
 import { stating } from '../json/parse-with.ts';
-import { MAX_KEY_CHARS, MAX_STEP_RESULT_BYTES, MAX_TAG_CHARS } from '../limits.ts';
+import { MAX_KEY_CHARS, MAX_STEP_INPUT_BYTES, MAX_TAG_CHARS } from '../limits.ts';
 import { JOB_ID } from './examples.ts';
 import { jobId } from './fields/job-id.ts';
 import { jsonWithin } from './fields/json-within.ts';
@@ -14,7 +14,7 @@ import type { Api } from './operation.ts';
 
 const signalFields = {
   name: keyText(MAX_TAG_CHARS),
-  payload: jsonWithin(MAX_STEP_RESULT_BYTES).optional(),
+  payload: jsonWithin(MAX_STEP_INPUT_BYTES).optional(),
   signal_id: z.uuid(stating('must be a UUID')).optional(),
 };
 
@@ -42,7 +42,7 @@ const settleStepRequest = z
     {
       name: stepName,
       happened: z.boolean(stating('must be true or false')),
-      result: jsonWithin(MAX_STEP_RESULT_BYTES).optional(),
+      result: jsonWithin(MAX_STEP_INPUT_BYTES).optional(),
     },
     stating('must be an object with "name" and "happened"'),
   )

@@ -5,6 +5,7 @@ import { toJobStatus } from '../jobs/job-status.ts';
 import type { JobStatus } from '../jobs/job-status.ts';
 import type { JsonValue } from '../json/json-value.ts';
 import type { CancelOutcome } from '../queue/jobs/cancel.ts';
+import type { SignalOutcome } from '../queue/steps/signal.ts';
 import { queueAttributes } from '../tracing/job-span.ts';
 import type { TraceContext } from '../tracing/trace-context.ts';
 import { LeaseholdApiError } from './api-error.ts';
@@ -39,8 +40,23 @@ export interface Client<App = AnyApp> extends Connected {
    * @param options.wait waits for the job to end, but at most this long, up to `'20 s'`
    */
   get(id: string, options?: { readonly wait?: Duration }): Promise<JobStatus | undefined>;
-  /** Cancels a job. A running one is asked to stop. */
-  cancel(id: string, options?: { readonly reason?: string }): Promise<CancelOutcome>;
+  /** Cancels a job. A running one is asked to stop. With `children`, the same happens to its open children. */
+  cancel(
+    id: string,
+    options?: { readonly reason?: string; readonly children?: boolean },
+  ): Promise<CancelOutcome>;
+  /**
+   * Sends a signal to a job, named by its id or by its queue and dedup key. `kept`: the job does not wait for it yet.
+   *
+   * @param options.id a UUID. If your code repeats the call with the same id, the job gets the signal only once
+   * @example await client.signal({ queue: 'orders', dedupKey: 'order-17' }, 'accepted', { by: 'ada' });
+   */
+  signal(
+    job: string | { readonly queue: string; readonly dedupKey: string },
+    name: string,
+    payload?: JsonValue,
+    options?: { readonly id?: string },
+  ): Promise<SignalOutcome['outcome']>;
   /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
   wake(): Promise<void>;
   /** Every call of the HTTP API. */
@@ -85,10 +101,21 @@ export function createClient<App = AnyApp>(options: ClientOptions): Client<App> 
       const found = await orOn('not_found', undefined, call);
       return found && toJobStatus(found.value);
     },
-    cancel: async (id, { reason } = {}) => {
-      const call = send('cancelJob', { id, reason }).then(({ value }) => value.outcome);
-      const known = orOn('job_ended', 'already_ended' as const, call);
+    cancel: async (id, { reason, children } = {}) => {
+      const known = orOn(
+        'job_ended',
+        'already_ended' as const,
+        cancelAll(connection, { id, reason, children }),
+      );
       return await orOn('not_found', 'not_found' as const, known);
+    },
+    signal: async (job, name, payload, { id = connection.ids.uuidv7() } = {}) => {
+      const signal = { name, payload, signal_id: id };
+      const call =
+        typeof job === 'string'
+          ? send('signalJob', { id: job, ...signal })
+          : send('signalByKey', { queue: job.queue, dedup_key: job.dedupKey, ...signal });
+      return (await orOn('not_found', undefined, call))?.value.outcome ?? 'not_found';
     },
     wake: async () => {
       await send('wake', {}, { maxTries: 2 });
@@ -96,6 +123,17 @@ export function createClient<App = AnyApp>(options: ClientOptions): Client<App> 
     api: apiOver(send),
     '~connection': connection,
   };
+}
+
+/** One request cancels up to 1,000 children. */
+async function cancelAll(
+  { send }: Connection,
+  input: InputOf<'cancelJob'>,
+): Promise<CancelOutcome> {
+  for (;;) {
+    const { value } = await send('cancelJob', input);
+    if (value.children?.capped !== true) return value.outcome;
+  }
 }
 
 type AddedJob = ResultOf<'enqueueJob'>;

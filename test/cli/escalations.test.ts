@@ -2,7 +2,6 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import type { JobPage } from '../../shared/api/job.ts';
-import type { ResultOf } from '../../shared/client/api.ts';
 import { claim, fail } from '../../shared/client/leases.ts';
 import { signToken } from '../routes/support/app-harness.ts';
 import { createCliHarness } from './support/cli-harness.ts';
@@ -46,9 +45,9 @@ describe('escalations', () => {
 
   test('a person takes a job, and only that person can complete it', async () => {
     const id = await addEscalatedJob('taken');
-    const shown = await cli.run(['escalations', 'claim', '--queue', 'taken', '--hold', '10m']);
+    const shown = await cli.run(['escalations', 'claim', '--queue', 'taken', '--lease', '10m']);
     expect(shown.out).toMatch(/\nerror +Which address\?\n/);
-    expect(shown.out).toMatch(/\nfencing token +2\n/);
+    expect(shown.out).toMatch(/\nyours until +\S+Z\n/);
     expect(shown.out).not.toContain('4111-1111-1111-1111');
     const none = await cli.run(['escalations', 'claim', '--queue', 'taken']);
     expect(none).toEqual({ code: 3, out: '', err: 'No free job.\n' });
@@ -74,21 +73,17 @@ describe('escalations', () => {
     expect(claimed).toMatchObject({ id, note: 'Use the billing address.' });
   });
 
-  test('discards one job, and releases another', async () => {
+  test('cancels one job, and releases another', async () => {
     const gone = await addEscalatedJob('given');
     const kept = await addEscalatedJob('given');
     const reason = ['--reason', 'no longer wanted'];
-    expect(await cli.run(['escalations', 'discard', gone, ...reason])).toMatchObject({ code: 0 });
+    expect(await cli.run(['escalations', 'cancel', gone, ...reason])).toMatchObject({ code: 0 });
     expect(await stateOf(gone)).toBe('cancelled');
     const claim = ['escalations', 'claim', kept];
-    const { job } = await cli.json<ResultOf<'claimEscalation'>>(claim);
-    const named = ['--fencing-token', job?.fencing_token ?? ''];
-    expect(await cli.run(['escalations', 'release', kept, ...named])).toMatchObject({ code: 0 });
-    expect((await cli.json<ResultOf<'claimEscalation'>>(claim)).job?.id).toBe(kept);
-    const other = ['--fencing-token', '99', '--json'];
-    const late = await cli.run(['escalations', 'release', kept, ...other]);
-    expect(late.code).toBe(1);
-    expect(JSON.parse(late.err)).toMatchObject({ error: { code: 'lease_lost' } });
+    await cli.run(claim);
+    expect(await cli.run(claim, { env: await asBob() })).toMatchObject({ code: 3 });
+    expect(await cli.run(['escalations', 'release', kept])).toMatchObject({ code: 0 });
+    expect(await cli.run(claim, { env: await asBob() })).toMatchObject({ code: 0 });
   });
 
   test('a refused decision leaves the job free', async () => {
@@ -96,7 +91,7 @@ describe('escalations', () => {
     const result = await cli.run(['escalations', 'send-back', id, '--note', 'x'.repeat(4001)]);
     expect(result).toMatchObject({ code: 1, out: '' });
     expect(await stateOf(id)).toBe('escalated');
-    expect((await cli.client.api.getJob({ id }))?.escalated?.held_by).toBeNull();
+    expect((await cli.client.api.getJob({ id }))?.lease).toBeNull();
   });
 
   test('needs the scope human, and a job that needs a person', async () => {

@@ -147,7 +147,7 @@ describe('S3.7 a worker that uses the client', () => {
 });
 
 /** The fields that name a hold. */
-const holdOf = ({ id, fencing_token }: LeaseName): LeaseName => ({ id, fencing_token });
+const leaseOf = ({ id, fencing_token }: LeaseName): LeaseName => ({ id, fencing_token });
 
 describe('operators', () => {
   test('queues', async () => {
@@ -180,7 +180,7 @@ describe('operators', () => {
       dead: { owner: 'ada' },
     });
     expect(await api.getDeadLetter({ id: webIds.uuidv7() })).toBeUndefined();
-    await expect(api.settleEffect({ id: first, key: 'none', state: 'done' })).rejects.toMatchObject(
+    await expect(api.settleStep({ id: first, name: 'none', happened: true })).rejects.toMatchObject(
       { code: 'not_found' },
     );
     expect(await api.redriveDeadLetters({ job_ids: [first], reason: 'r' })).toEqual({
@@ -217,32 +217,17 @@ describe('operators', () => {
     const { jobs } = await api.listEscalations({ queue: 'people' });
     expect(jobs.map(({ id }) => id)).toEqual([failed.id, asked.id]);
 
-    const { job } = await api.claimEscalation({ queue: 'people' });
-    expect(job).toMatchObject({ id: failed.id, reason: 'permanent_failure' });
-    if (job === null) throw new Error('nothing was free');
-    expect(await api.releaseEscalation(holdOf(job))).toEqual({ outcome: 'escalated' });
-    expect(await api.completeEscalation(holdOf(job))).toEqual({ outcome: 'lease_lost' });
-    const { job: mine } = await api.claimEscalation({ job_id: failed.id });
-    expect(
-      await api.completeEscalation({ ...holdOf(mine ?? job), result: { done: true } }),
-    ).toEqual({
-      outcome: 'succeeded',
-    });
-
-    const { job: theirs } = await api.claimEscalation({ queue: 'people' });
-    expect(
-      await api.sendBackEscalation({ ...holdOf(theirs ?? job), note: 'The first.' }),
-    ).toMatchObject({
-      outcome: 'pending',
-    });
-    const next = await claim(client, 'people');
-    expect(next).toMatchObject({ id: asked.id, note: 'The first.' });
-    await escalate(client, next ?? asked, 'And now?');
-    const { job: last } = await api.claimEscalation({ queue: 'people' });
-    expect(await api.discardEscalation({ ...holdOf(last ?? job), reason: 'withdrawn' })).toEqual({
-      outcome: 'cancelled',
-    });
-    expect((await api.claimEscalation({})).job).toBeNull();
+    const take = async () => {
+      const [job] = (await api.claimFromQueues({ as_person: true, queues: ['people'] })).jobs;
+      if (job === undefined) throw new Error('nothing was free');
+      return leaseOf(job);
+    };
+    const lease = await take();
+    expect(await api.completeLease(lease)).toEqual({ outcome: 'succeeded' });
+    expect(await api.releaseLease(lease)).toEqual({ outcome: 'lease_lost' });
+    expect(await api.releaseLease(await take())).toEqual({ outcome: 'escalated' });
+    await api.sendBackLease({ ...(await take()), note: 'The first.' });
+    expect(await claim(client, 'people')).toMatchObject({ id: asked.id, note: 'The first.' });
   });
 
   test('schedules', async () => {

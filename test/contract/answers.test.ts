@@ -4,9 +4,9 @@ import { relayOnTick } from '../../functions/cron/relay-on-tick.ts';
 import { webIds } from '../../functions/web-ports.ts';
 import { OPERATIONS } from '../../shared/openapi/operation.ts';
 import type { PublishOutcome } from '../../shared/publish/publisher.ts';
-import { beginEffect } from '../../shared/queue/leases/begin-effect.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import type { Answer, AppHarness, CallOptions } from '../routes/support/app-harness.ts';
+import { startJob } from '../routes/support/steps.ts';
 import { waitForSettledLog } from '../support/settled-log.ts';
 import { createAnswerChecker } from './support/answer-checker.ts';
 import { GENERATED } from './support/documents.ts';
@@ -157,9 +157,6 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await call('GET', '/v1/dead-letters?limit=1');
     await call('PATCH', `/v1/dead-letters/${first}`, { body: { owner: 'ada', note: 'asked' } });
     await call('GET', `/v1/dead-letters/${first}`);
-    expect((await post(`/v1/dead-letters/${first}/effects/none`, { state: 'done' })).status).toBe(
-      404,
-    );
     const filter = { queue: 'dead' };
     await post('/v1/dead-letters/redrive-matching', { filter, dry_run: true });
     const wrong = { filter, expected_count: 9, reason: 'r' };
@@ -174,50 +171,51 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await makeDead('bulk');
     const all = { filter: { queue: 'bulk' }, expected_count: 1, reason: 'r' };
     await post('/v1/dead-letters/discard-matching', all);
-    await enqueue('effects');
-    const { id: uncertain, fencing_token } = await claim('effects');
-    const lease = { jobId: uncertain, owner: 'route-tests', fencingToken: fencing_token };
-    await beginEffect(app.http.sql, { ...lease, key: 'charge' });
-    await post(`/v1/leases/${uncertain}/fail`, { fencing_token, ...DECLINED });
-    await call('GET', `/v1/dead-letters/${uncertain}`);
-    await post(`/v1/dead-letters/${uncertain}/effects/charge`, {
-      state: 'done',
-      result: { id: 1 },
-    });
+  });
+
+  test('steps and signals', async () => {
+    const job = await startJob(app, 'steps', { dedup_key: 'k' });
+    await job.begin('charge');
+    await job.spawn('mails', ['mails']);
+    await call('GET', `/v1/jobs/${await job.ask()}`);
+    for (const part of ['', '/children?step=mails']) await call('GET', `/v1/jobs/${job.id}${part}`);
+    await post(`/v1/jobs/${job.id}/settle-step`, { name: 'charge', happened: true });
+    await post(`/v1/jobs/${job.id}/signals`, { name: 'paid' });
+    await post('/v1/queues/steps/signals', { dedup_key: 'k', name: 'paid' });
+    await post(`/v1/jobs/${job.id}/cancel`, { children: true });
   });
 
   test('jobs that need a person', async () => {
     await call('PUT', '/v1/queues/people', { body: { on_exhausted: 'escalate' } });
     const taken = async (job_id: string): Promise<{ readonly fencing_token: string }> => {
-      const { body } = await post('/v1/escalations/claims', { job_id, lease_seconds: 60 });
-      return { fencing_token: (body['job'] as Leased).fencing_token };
+      const { body } = await post('/v1/claims', { job_id, as_person: true });
+      return { fencing_token: (body['jobs'] as [Leased])[0].fencing_token };
     };
-    expect((await post('/v1/escalations/claims')).body['job']).toBeNull();
     const id = await makeDead('people');
     await call('GET', '/v1/escalations?queue=people&limit=1');
     const hold = await taken(id);
     await call('GET', `/v1/jobs/${id}`);
     await call('GET', '/v1/escalations');
     await call('PATCH', `/v1/dead-letters/${id}`, { body: { owner: 'ada' } });
-    await post(`/v1/escalations/${id}/release`, hold);
-    expect((await post(`/v1/escalations/${id}/complete`, hold)).status).toBe(409);
-    await post(`/v1/escalations/${id}/complete`, { ...(await taken(id)), result: 1, note: 'n' });
+    await post(`/v1/leases/${id}/release`, hold);
+    expect((await post(`/v1/leases/${id}/complete`, hold)).status).toBe(409);
+    await post(`/v1/leases/${id}/complete`, { ...(await taken(id)), result: 1 });
     await call('GET', `/v1/jobs/${id}`);
 
     const again = await makeDead('people', { dedup_key: 'd' });
     const back = { ...(await taken(again)), note: 'Once more.' };
     await enqueue('people', { dedup_key: 'd' });
-    const clash = await post(`/v1/escalations/${again}/send-back`, back);
+    const clash = await post(`/v1/leases/${again}/send-back`, back);
     expect(clash).toMatchObject({ status: 409, body: { code: 'dedup_key_taken' } });
     await claim('people');
-    await post(`/v1/escalations/${again}/discard`, { ...(await taken(again)), reason: 'r' });
+    await post(`/v1/jobs/${again}/cancel`, { reason: 'r' });
 
     const asked = await report('escalate', 'asking', { question: 'Which one?' });
     expect(asked.body).toMatchObject({ outcome: 'escalated' });
     const { body } = await call('GET', '/v1/escalations?queue=asking');
     const [waiting] = body['jobs'] as { id: string }[];
     const { id: sent = '' } = waiting ?? {};
-    await post(`/v1/escalations/${sent}/send-back`, { ...(await taken(sent)), note: 'This one.' });
+    await post(`/v1/leases/${sent}/send-back`, { ...(await taken(sent)), note: 'This one.' });
     expect(await claim('asking')).toMatchObject({ id: sent, note: 'This one.' });
     await call('GET', `/v1/jobs/${sent}`);
   });

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { boardAt } from '../../shared/queue/log/board-at.ts';
 import type { PastJob } from '../../shared/api/log.ts';
 import { cancel } from '../../shared/queue/jobs/cancel.ts';
-import { claimEscalated } from '../../shared/queue/people/claim-escalated.ts';
+import { claimAsPerson } from '../../shared/queue/people/claim-as-person.ts';
 import type { ClaimedJob } from '../../shared/queue/leases/claimed-job.ts';
 import { complete } from '../../shared/queue/leases/complete.ts';
 import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
@@ -20,7 +20,7 @@ import { listJobs } from '../../shared/queue/jobs/list-jobs.ts';
 import { redrive } from '../../shared/queue/people/redrive.ts';
 import { release } from '../../shared/queue/leases/release.ts';
 import { setQueuePaused } from '../../shared/queue/queues/set-queue-paused.ts';
-import { settleEscalated } from '../../shared/queue/people/settle-escalated.ts';
+import { sendBack } from '../../shared/queue/people/send-back.ts';
 import { snooze } from '../../shared/queue/leases/snooze.ts';
 import { addJob, claimJob, makeDue } from '../sql/support/lease-core.ts';
 import { createTestDatabase, type TestDatabase } from '../support/database.ts';
@@ -49,7 +49,7 @@ function present(job: JobSummary): Seen {
     id: job.id,
     state: job.state,
     attempt: job.attempt,
-    owner: job.lease?.owner ?? job.escalated?.held_by ?? null,
+    owner: job.lease?.owner ?? null,
     progress: job.lease?.progress ?? null,
   };
 }
@@ -95,7 +95,7 @@ describe('leasehold.board_at, from leasehold.past_job_document and leasehold.pas
     };
     let hold: Lease;
     const takes = async (jobId: string): Promise<void> => {
-      const held = await claimEscalated(db.sql, { owner: PERSON, claimId: uuidv7(), jobId });
+      const held = await claimAsPerson(db.sql, { owner: PERSON, claimId: uuidv7(), jobId });
       hold = { jobId, owner: PERSON, fencingToken: held?.fencingToken ?? '' };
     };
 
@@ -114,15 +114,13 @@ describe('leasehold.board_at, from leasehold.past_job_document and leasehold.pas
     await step('a second attempt', claims);
     await step('escalated by the failure', () => failed(lease, 'transient'));
     await step('a person takes it', () => takes(first));
-    await step('and gives it back', () => settleEscalated(db.sql, { ...hold, action: 'release' }));
+    await step('and gives it back', () => release(db.sql, hold));
     await step('takes it again', () => takes(first));
-    await step('sends it back', () =>
-      settleEscalated(db.sql, { ...hold, action: 'send_back', note: 'Look again.' }),
-    );
+    await step('sends it back', () => sendBack(db.sql, { ...hold, note: 'Look again.' }));
     await step('an agent has it', claims);
     await step('and asks', () => escalate(db.sql, { ...lease, question: 'Which?' }));
     await step('the person has it', () => takes(first));
-    await step('done by a person', () => settleEscalated(db.sql, { ...hold, action: 'complete' }));
+    await step('done by a person', () => complete(db.sql, hold));
 
     await configureQueue(db.sql, {
       queue: QUEUE,

@@ -61,7 +61,7 @@ describe('B.5 S2.8 an agent may do only what its token allows', () => {
     expect(isError).toBe(true);
     expect(content).toMatchObject({
       code: 'forbidden',
-      detail: 'The token lacks the scope "work".',
+      detail: 'The token lacks the scope "work" or "human".',
     });
     const worker = await board.agent('worker', { scope: 'work' });
     for (const [name, args] of [

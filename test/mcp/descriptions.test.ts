@@ -5,7 +5,6 @@ import { describe, expect, test } from 'vitest';
 import { TOOLS } from '../../functions/mcp/tools/all-tools.ts';
 import { INSTRUCTIONS } from '../../functions/mcp/instructions.ts';
 import { objectSchema } from '../../functions/mcp/json-schema.ts';
-import { SCOPES } from '../../shared/scopes.ts';
 import { readIfPresent } from '../tidy/source-files.ts';
 
 interface Property {
@@ -29,7 +28,6 @@ describe('B.5 descriptions of the tools', () => {
   test.each(cases)('$name explains what it does, its fields and the allowed values', ({ tool }) => {
     expect(tool.description.length).toBeGreaterThan(80);
     expect(tool.title.length).toBeGreaterThan(2);
-    expect(SCOPES).toContain(tool.scope);
     const { properties, additionalProperties } = objectSchema(tool.input);
     expect(additionalProperties).toBe(false);
     const undescribed = Object.entries(properties as Record<string, Property>)
@@ -83,10 +81,14 @@ describe('B.5 descriptions of the tools', () => {
 
   test('docs/guides/let-agents-work.md lists the tools with their scopes', () => {
     const page = readIfPresent('docs/guides/let-agents-work.md') ?? '';
-    const rows = [...page.matchAll(/^\| `(\w+)` +\| `(\w+)` +\|/gm)].map(([, name, scope]) => ({
-      name,
-      scope,
-    }));
-    expect(rows).toEqual(TOOLS.map(({ name, scope }) => ({ name, scope })));
+    const rows = [...page.matchAll(/^\| `(\w+)` +\| (`\w+`(?: or `\w+`)?) +\|/gm)].map(
+      ([, name, scope]) => ({
+        name,
+        scope,
+      }),
+    );
+    expect(rows).toEqual(
+      TOOLS.map(({ name, scope }) => ({ name, scope: `\`${[scope].flat().join('` or `')}\`` })),
+    );
   });
 });

@@ -32,11 +32,10 @@ async function jobTakenByPerson(
   expect(await agent.done('ask_a_human', { ...Agent.lease(job), question })).toMatchObject({
     outcome: 'escalated',
   });
-  const { job: hold } = await maria.done('claim_escalated', { queue });
-  expect(hold).toMatchObject({
-    id: job.id,
-    reason: 'asked_for_human',
-    error: { message: question },
+  const { job: hold } = await maria.done('claim_as_person', { queue });
+  expect(await maria.done('get_job', { job_id: job.id })).toMatchObject({
+    lease: { owner: 'maria' },
+    escalated: { reason: 'asked_for_human', error: { message: question } },
   });
   return { job, hold: hold as HeldJob };
 }
@@ -59,10 +58,10 @@ describe('S2.4 B.5 an agent asks a person for help', () => {
     });
   });
 
-  test('the person can complete the job, discard it, or release it for another person', async () => {
+  test('the person can complete the job, cancel it, or release it for another person', async () => {
     const { hold } = await jobTakenByPerson('by-hand');
-    const done = { ...Agent.lease(hold), result: { shipped: true }, note: 'By phone.' };
-    expect(await maria.done('complete_escalated', done)).toMatchObject({ outcome: 'succeeded' });
+    const done = { ...Agent.lease(hold), result: { shipped: true } };
+    expect(await maria.done('complete', done)).toMatchObject({ outcome: 'succeeded' });
     expect(await maria.done('get_job', { job_id: hold.id })).toMatchObject({
       state: 'succeeded',
       finished_by: 'maria',
@@ -71,10 +70,10 @@ describe('S2.4 B.5 an agent asks a person for help', () => {
 
     const { hold: next } = await jobTakenByPerson('given-up');
     const left = Agent.lease(next);
-    expect(await maria.done('release_escalated', left)).toMatchObject({ outcome: 'escalated' });
-    const { job: again } = await maria.done('claim_escalated', { job_id: next.id });
-    const over = { ...Agent.lease(again as HeldJob), reason: 'The customer called it off.' };
-    expect(await maria.done('discard_escalated', over)).toMatchObject({ outcome: 'cancelled' });
+    expect(await maria.done('release', left)).toMatchObject({ outcome: 'escalated' });
+    const { job: again } = await maria.done('claim_as_person', { job_id: next.id });
+    const over = { job_id: (again as HeldJob).id, reason: 'The customer called it off.' };
+    expect(await maria.done('cancel', over)).toMatchObject({ outcome: 'cancelled' });
     expect(await maria.done('send_back', { ...left, note: 'Too late.' })).toMatchObject({
       outcome: 'lease_lost',
     });
@@ -103,17 +102,17 @@ describe('S2.4 B.5 an agent asks a person for help', () => {
   test('only a token with the scope "human" can take the job', async () => {
     const job = await held('guarded');
     await agent.done('ask_a_human', { ...Agent.lease(job), question: 'May I?' });
-    expect(await agent.call('claim_escalated', { queue: 'guarded' })).toMatchObject({
+    expect(await agent.call('claim_as_person', { queue: 'guarded' })).toMatchObject({
       isError: true,
       content: { code: 'forbidden', detail: 'The token lacks the scope "human".' },
     });
     const { tools } = await agent.client.listTools();
-    expect(tools.map(({ name }) => name)).not.toContain('claim_escalated');
+    expect(tools.map(({ name }) => name)).not.toContain('claim_as_person');
     expect(tools.map(({ name }) => name)).toContain('ask_a_human');
   });
 
   test('an empty list is a normal answer', async () => {
-    const { job, advice } = await maria.done('claim_escalated', { queue: 'nothing-here' });
+    const { job, advice } = await maria.done('claim_as_person', { queue: 'nothing-here' });
     expect(job).toBeNull();
     expect(advice).toContain('No job waits');
   });

@@ -1,13 +1,11 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { MAX_EFFECT_RESULT_BYTES, MAX_SHOWN_EFFECTS } from '../../shared/limits.ts';
 import { appendEvent } from '../../shared/outbox/append-event.ts';
-import { beginEffect } from '../../shared/queue/leases/begin-effect.ts';
-import { settleEffect } from '../../shared/queue/leases/settle-effect.ts';
 import { claimJob, eventTypes } from '../sql/support/lease-core.ts';
 import { createAppHarness } from './support/app-harness.ts';
 import type { AppHarness } from './support/app-harness.ts';
+import { startJob } from './support/steps.ts';
 
 /** Only quotes: each takes twice the space in JSON. */
 const LARGE = '"'.repeat(120_000);
@@ -122,26 +120,15 @@ describe('large answers', () => {
     }
   });
 
-  test('F.4 a job with many large effects can be read, and uncertain effects come first', async () => {
-    const { sql } = app.database;
-    const [jobId = ''] = await addLargeJobs('effects', 1);
-    const { owner, fencingToken } = await claimJob(sql, 'effects');
-    const result = 'x'.repeat(MAX_EFFECT_RESULT_BYTES - 100);
-    await beginEffect(sql, { jobId, owner, fencingToken, key: 'open' });
-    for (let at = 0; at < MAX_SHOWN_EFFECTS + 20; at += 1) {
-      const effect = { jobId, owner, fencingToken, key: `done-${at}` };
-      await beginEffect(sql, effect);
-      await settleEffect(sql, { ...effect, state: 'done', result });
-    }
-    const { status, body } = await app.call('GET', `/v1/jobs/${jobId}`);
-    expect(status).toBe(200);
+  test('F.4 a job with many large steps can be read, with the newest results', async () => {
+    const job = await startJob(app, 'steps', { payload: LARGE });
+    const result = LARGE.slice(0, 30_000);
+    for (let at = 0; at < 30; at += 1) await job.save(`step-${at}`, result);
+    const body = await job.read();
     expect(bytesOnLambda(body)).toBeLessThan(MAX_LAMBDA_ANSWER_BYTES);
-    const effects = body['effects'] as readonly Readonly<Record<string, unknown>>[];
-    expect(effects).toHaveLength(MAX_SHOWN_EFFECTS);
-    expect(effects[0]).toMatchObject({ key: 'open', state: 'started', result_left_out: false });
-    expect(effects[1]).toMatchObject({ result: null, result_left_out: true });
-    expect(effects.at(-1)).toMatchObject({ result, result_left_out: false });
-    expect(body['earlier_effects']).toBe(`/v1/jobs/${jobId}/events`);
+    expect(body.steps).toHaveLength(30);
+    expect(body.steps[0]).toMatchObject({ result_json: null, result_left_out: true });
+    expect(body.steps.at(-1)?.result_json).toBe(JSON.stringify(result));
   });
 
   test('F.4 a payload that would grow too large in the database is refused', async () => {

@@ -80,10 +80,9 @@ describe('a token for certain queues', () => {
 
   test('reads and changes only dead jobs of its own queues', async () => {
     const [own, other] = [await addDeadJob(app, 'second'), await addDeadJob(app, 'others dead')];
-    const paths = ['', '/effects/x'].map((suffix) => `/v1/dead-letters/${other}${suffix}`);
-    expect((await call('GET', paths[0] ?? '')).status).toBe(404);
-    expect((await call('PATCH', paths[0] ?? '', { note: 'x' })).status).toBe(404);
-    expect((await call('POST', paths[1] ?? '', { state: 'done' })).status).toBe(404);
+    const path = `/v1/dead-letters/${other}`;
+    expect((await call('GET', path)).status).toBe(404);
+    expect((await call('PATCH', path, { note: 'x' })).status).toBe(404);
     for (const verb of ['redrive', 'discard']) {
       const order = { job_ids: [other], reason: 'r' };
       expect((await call('POST', `/v1/dead-letters/${verb}`, order)).body).toEqual({

@@ -5,6 +5,7 @@ import { enqueue } from './enqueue.ts';
 import { HUMAN_TOOLS } from './human.ts';
 import { LEASE_TOOLS } from './lease.ts';
 import { READ_TOOLS } from './read-tools.ts';
+import { STEP_TOOLS } from './steps.ts';
 
 /** All tools, in the order in which agents see them. */
 export const TOOLS: readonly Tool[] = [
@@ -14,4 +15,5 @@ export const TOOLS: readonly Tool[] = [
   enqueue,
   ...READ_TOOLS,
   ...HUMAN_TOOLS,
+  ...STEP_TOOLS,
 ];

@@ -9,7 +9,7 @@ export const askAHuman = tool({
   title: 'Ask a person',
   description:
     'Ends your attempt and gives the job to people, with your question. Use it for what only a person can decide, allow or know. ' +
-    'For failures that may pass, use `fail`. The job is no longer yours. A person completes it, discards it, or sends it back with ' +
+    'For failures that may pass, use `fail`. The job is no longer yours. A person completes it, cancels it, or sends it back with ' +
     'a note; the next worker finds that answer in `job.note`. Do not wait for it: claim the next job. ' +
     'The outcome is `escalated`, or `cancelled` if the job was cancelled before. The outcome `lease_lost` means that the job ' +
     'was no longer yours.',

@@ -54,11 +54,6 @@ export const claim = tool({
         'A new UUID that you create. If you lose the answer, repeat the call with the same one, and you get the same job.',
       ),
   }),
-  output: z.object({
-    claim_id: uuidText,
-    job: heldJob.nullable(),
-    ...adviceField,
-  }),
   request: ({ queues, wait_seconds: wait, ...others }, caller) =>
     requestOf('claimFromQueues', {
       ...others,
@@ -66,14 +61,20 @@ export const claim = tool({
       wait,
       queues: queues ?? queuesOf(caller),
     }),
-  answer: (body) => {
-    const [job] = Array.isArray(body['jobs']) ? (body['jobs'] as readonly JsonObject[]) : [];
-    const claimed = { claim_id: body['claim_id'] ?? null, job: job ?? null };
-    if (job !== undefined) return claimed;
-    const advice = 'Nothing is due now. Claim again with wait_seconds, or do something else first.';
-    return { ...claimed, advice };
-  },
+  ...oneJob('Nothing is due now. Claim again with wait_seconds, or do something else first.'),
 });
+
+/** The answer of a tool that claims: one job, or null with this advice. */
+export function oneJob(advice: string) {
+  return {
+    output: z.object({ claim_id: uuidText, job: heldJob.nullable(), ...adviceField }),
+    answer: (body: JsonObject): JsonObject => {
+      const [job] = Array.isArray(body['jobs']) ? (body['jobs'] as readonly JsonObject[]) : [];
+      const claimed = { claim_id: body['claim_id'] ?? null, job: job ?? null };
+      return job === undefined ? { ...claimed, advice } : claimed;
+    },
+  };
+}
 
 function queuesOf({ queues }: ToolCaller): readonly string[] {
   if (queues !== undefined && queues.size > 0 && queues.size <= MAX_CLAIM_QUEUES) {

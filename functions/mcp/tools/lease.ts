@@ -30,7 +30,7 @@ export const heartbeat = tool({
     'lease ends. The lease is only renewed if `progress` has changed or `step` has grown since the last call. So a worker without ' +
     'progress loses the job. Returns `outcome: "held"` with the new `lease_expires_at`. ' +
     `If \`cancel_requested\` is true, someone has cancelled the job: stop now and \`release\` it. ${LOST}`,
-  scope: 'work',
+  scope: ['work', 'human'],
   hints: CHANGES,
   input: z.strictObject({
     ...leaseFields,
@@ -64,14 +64,14 @@ export const complete = tool({
     '`fail` or `ask_a_human`. You can safely repeat the call if you lost its answer. With `claim_next`, the answer also has the next ' +
     'job of that queue in `next`, under a lease as from `claim`; `next` is null when nothing is due. ' +
     `The outcome \`cancelled\` means that someone had cancelled the job; there is nothing left to do. ${LOST}`,
-  scope: 'work',
+  scope: ['work', 'human'],
   hints: REPEATABLE,
   input: z.strictObject({
     ...leaseFields,
     result: jsonWithin(MAX_RESULT_BYTES)
       .optional()
       .describe(
-        `The result for the people who asked, as any JSON, at most ${MAX_RESULT_BYTES} bytes.`,
+        `The result for the people who asked, as any JSON, at most ${MAX_RESULT_BYTES} bytes. For a question: the person's answer.`,
       ),
     claim_next: z
       .strictObject({ queue: queueName, lease_seconds: leaseSeconds })
@@ -134,7 +134,7 @@ export const release = tool({
   description:
     'Returns the job at once, so that any worker can take it. It uses up no attempt. Use it for a job that is not for you, or when ' +
     `you have to stop. For failures, use \`fail\`. ${LOST}`,
-  scope: 'work',
+  scope: ['work', 'human'],
   hints: REPEATABLE,
   input: z.strictObject({
     ...leaseFields,
@@ -168,9 +168,9 @@ export const snooze = tool({
 
 export const LEASE_TOOLS = [heartbeat, complete, fail, release, snooze];
 
-function returnedOutput(): z.ZodType {
+export function returnedOutput(): z.ZodType {
   return z.object({
-    outcome: z.enum(['pending', 'cancelled', 'lease_lost']),
+    outcome: z.enum(['pending', 'escalated', 'cancelled', 'lease_lost']),
     due_at: instantText.optional(),
     ...adviceField,
   });

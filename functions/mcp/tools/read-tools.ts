@@ -60,7 +60,7 @@ export const getJob = tool({
   name: 'get_job',
   title: 'Look at one job',
   description:
-    'Returns everything about one job: payload, state, who has it, progress, the last attempts with their errors, and its result. ' +
+    'Returns everything about one job: payload, state, who has it, progress, its steps and waits, the last attempts with their errors, and its result. ' +
     'This does not take the job: only the worker with the lease may work on it.',
   scope: 'read',
   hints: READ_ONLY,

@@ -34,8 +34,8 @@ interface ToolTexts {
   readonly title: string;
   /** Everything an agent must know: what the tool does, when to use it, what it returns, and what to do then. */
   readonly description: string;
-  /** The scope that the token needs. */
-  readonly scope: Scope;
+  /** The scope that the token needs. A list: one of them is enough. */
+  readonly scope: Scope | readonly Scope[];
   readonly hints: ToolAnnotations;
   /** Schema of a successful answer. Undefined: the answer is the document that the description names. */
   readonly output?: z.ZodType;

@@ -34,7 +34,7 @@ export const deadCommands: Register = (program) => {
 
   dead
     .command('get')
-    .description('show a dead job with its attempts and effects')
+    .description('show a dead job with its attempts and steps')
     .argument('<job>', 'its id')
     .option('--payload', 'also show payload, headers and result')
     .runs(async (cli, id: string, options: { readonly payload?: boolean }) => {
@@ -57,6 +57,7 @@ export const deadCommands: Register = (program) => {
 
   settleCommand(dead, 'redrive')
     .description('retry dead jobs, with all their attempts again')
+    .option('--from-step <name>', 'with ids: run this step and all later ones again')
     .option(
       '--per-second <n>',
       'start at most this many jobs per second',

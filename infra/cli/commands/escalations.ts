@@ -1,12 +1,8 @@
-import type { HeldJobAnswer, SettledEscalation } from '../../../shared/api/escalations.ts';
-import type { ApiClient, LeaseLost } from '../../../shared/client/api.ts';
-import type { LeaseName } from '../../../shared/client/leases.ts';
-import { MAX_HOLD_SECONDS } from '../../../shared/limits.ts';
-import { refused } from '../cli-error.ts';
-import type { Cli } from '../cli.ts';
+import { MAX_PERSON_LEASE_SECONDS } from '../../../shared/limits.ts';
 import type { CliCommand, Register } from '../cli-command.ts';
+import { refused } from '../cli-error.ts';
+import { decide } from '../decide.ts';
 import { EXIT } from '../exit-code.ts';
-import { holdOn } from '../hold.ts';
 import { errorText, setAsideColumns } from '../job-columns.ts';
 import { secondsWithin } from '../option-values.ts';
 import { printPages, withPaging } from '../pages.ts';
@@ -14,10 +10,6 @@ import type { PageOptions } from '../pages.ts';
 import { printableJson } from '../printable.ts';
 import { readJsonInput } from '../read-input.ts';
 import { facts } from '../table.ts';
-
-interface SettleOptions {
-  readonly fencingToken?: string;
-}
 
 const SETTLE_HELP = `
 You need not claim the job first: the command does it if necessary.`;
@@ -44,116 +36,98 @@ export const escalationCommands: Register = (program) => {
     .description('take a job, so that only you can decide it')
     .argument('[job]', 'its id; default: the job that has waited longest')
     .option('--queue <queue>', 'take a job of this queue')
-    .option('--hold <duration>', 'how long you hold the job', secondsWithin(1, MAX_HOLD_SECONDS))
+    .option(
+      '--lease <duration>',
+      'how long you hold the job',
+      secondsWithin(1, MAX_PERSON_LEASE_SECONDS),
+    )
     .option('--payload', 'also show the payload')
     .addHelpText(
       'after',
       `
-The exit code is ${EXIT.notFound} if there is no free job. The other commands find the fencing token of your hold themselves.`,
+The exit code is ${EXIT.notFound} if there is no free job.`,
     )
     .runs(
       async (
         cli,
         id: string | undefined,
-        options: { readonly queue?: string; readonly hold?: number; readonly payload?: boolean },
+        options: { readonly queue?: string; readonly lease?: number; readonly payload?: boolean },
       ) => {
-        const wanted = { queue: options.queue, job_id: id, lease_seconds: options.hold };
-        const claimed = await cli.client().api.claimEscalation(wanted);
-        const { job } = claimed;
-        if (job === null) {
+        const { api } = cli.client();
+        const queues = options.queue === undefined ? undefined : [options.queue];
+        const claimed = await api.claimFromQueues({
+          as_person: true,
+          queues,
+          job_id: id,
+          lease_seconds: options.lease,
+        });
+        const [job] = claimed.jobs;
+        if (job === undefined) {
           if (cli.json) cli.answer(claimed, () => '');
           else cli.terminal.err('No free job.\n');
           cli.endWith(EXIT.notFound);
           return;
         }
-        cli.answer(claimed, () => heldText(job, options.payload === true));
+        // Without the scope "read", the person does not see why the job waits.
+        const why = (await api.getJob({ id: job.id }).catch(() => undefined))?.escalated;
+        const text = facts([
+          ['id', job.id],
+          ['queue', job.queue],
+          ['type', job.type],
+          ['reason', why?.reason],
+          ['error', errorText(why?.error) ?? undefined],
+          ['note', why?.note ?? undefined],
+          ['waits since', why?.since],
+          ['yours until', job.lease_expires_at],
+        ]);
+        const payload =
+          options.payload === true ? `\npayload\n${printableJson(job.payload)}\n` : '';
+        cli.answer(claimed, () => text + payload);
       },
     );
 
-  withHoldOptions(escalations.command('complete'), 'end the job as succeeded')
+  const decision = (name: string, description: string): CliCommand =>
+    escalations
+      .command(name)
+      .description(description)
+      .argument('<job>', 'its id')
+      .addHelpText('after', SETTLE_HELP);
+
+  decision('answer', 'answer a question; the job that asked continues')
+    .argument('<answer>', 'a text, or one of the choices')
+    .runs(async (cli, id: string, result: string) => {
+      await decide(cli, id, async (api, lease, type) => {
+        if (type !== 'leasehold.question') {
+          throw refused('not_a_question', 'This job is not a question. Use send-back or complete.');
+        }
+        return await api.completeLease({ ...lease, result });
+      });
+    });
+
+  decision('complete', 'end the job as succeeded')
     .option('--result <json>', 'the result: JSON, @file, or - for standard input')
-    .option('--note <text>', 'a note for the log')
-    .runs(
-      async (
-        cli,
-        id: string,
-        options: SettleOptions & { readonly result?: string; readonly note?: string },
-      ) => {
-        const { result: given, note } = options;
-        const result =
-          given === undefined ? undefined : await readJsonInput(cli.terminal, '--result', given);
-        await settle(cli, id, options, (api, held) =>
-          api.completeEscalation({ ...held, result, note }),
-        );
-      },
-    );
+    .runs(async (cli, id: string, { result: given }: { readonly result?: string }) => {
+      const result =
+        given === undefined ? undefined : await readJsonInput(cli.terminal, '--result', given);
+      await decide(cli, id, (api, lease) => api.completeLease({ ...lease, result }));
+    });
 
-  withHoldOptions(
-    escalations.command('send-back'),
-    'send the job back to its queue, with a note and all its attempts',
-  )
+  decision('send-back', 'send the job back to its queue, with a note and all its attempts')
     .requiredOption('--note <text>', 'a note for the next worker')
-    .runs(async (cli, id: string, options: SettleOptions & { readonly note: string }) => {
-      await settle(cli, id, options, (api, held) =>
-        api.sendBackEscalation({ ...held, note: options.note }),
+    .option('--from-step <name>', 'run this step and all later ones again')
+    .runs(async (cli, id: string, { note, fromStep }: { note: string; fromStep?: string }) => {
+      await decide(cli, id, (api, lease) =>
+        api.sendBackLease({ ...lease, note, from_step: fromStep }),
       );
     });
 
-  withHoldOptions(escalations.command('discard'), 'discard the job permanently')
+  decision('cancel', 'cancel the job permanently')
     .requiredOption('--reason <text>', 'the reason, for the log')
-    .runs(async (cli, id: string, options: SettleOptions & { readonly reason: string }) => {
-      await settle(cli, id, options, (api, held) =>
-        api.discardEscalation({ ...held, reason: options.reason }),
-      );
+    .runs(async (cli, id: string, { reason }: { readonly reason: string }) => {
+      await decide(cli, id, (api) => api.cancelJob({ id, reason }));
     });
 
-  withHoldOptions(
-    escalations.command('release'),
-    'end your hold, so that another person can take the job',
-  ).runs(async (cli, id: string, options: SettleOptions) => {
-    await settle(cli, id, options, (api, held) => api.releaseEscalation(held));
-  });
+  decision('release', 'end your lease, so that another person can take the job').runs(
+    (cli, id: string) => decide(cli, id, (api, lease) => api.releaseLease(lease)),
+  );
 };
-
-function withHoldOptions(command: CliCommand, description: string): CliCommand {
-  return command
-    .description(description)
-    .argument('<job>', 'its id')
-    .option('--fencing-token <n>', 'fencing token of your hold; default: found automatically')
-    .addHelpText('after', SETTLE_HELP);
-}
-
-async function settle(
-  cli: Cli,
-  id: string,
-  { fencingToken }: SettleOptions,
-  by: (api: ApiClient, held: LeaseName) => Promise<SettledEscalation | LeaseLost>,
-): Promise<void> {
-  const client = cli.client();
-  const held = await holdOn(cli, client, id, fencingToken);
-  const lease = { id, fencing_token: held.fencing_token };
-  const settled = await by(client.api, lease).catch(async (error: unknown) => {
-    // End a hold that this command took. If that fails too, the hold ends by itself later.
-    if (held.isNew) await client.api.releaseEscalation(lease).catch(() => undefined);
-    throw error;
-  });
-  if (settled.outcome === 'lease_lost') {
-    throw refused('lease_lost', 'Your hold has ended. Another person may have taken the job.');
-  }
-  cli.answer({ id, ...settled }, () => `${id} is now ${settled.outcome}.\n`);
-}
-
-function heldText(job: HeldJobAnswer, withPayload: boolean): string {
-  const text = facts([
-    ['id', job.id],
-    ['queue', job.queue],
-    ['type', job.type],
-    ['reason', job.reason],
-    ['error', errorText(job.error) ?? undefined],
-    ['note', job.note ?? undefined],
-    ['waits since', job.escalated_at],
-    ['yours until', job.lease_expires_at],
-    ['fencing token', job.fencing_token],
-  ]);
-  return withPayload ? `${text}\npayload\n${printableJson(job.payload)}\n` : text;
-}

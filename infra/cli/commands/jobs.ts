@@ -36,9 +36,9 @@ Examples
 export const jobCommands: Register = (program) => {
   program
     .command('get')
-    .description('show a job with its attempts')
+    .description('show a job with its attempts and steps')
     .argument('<job>', 'its id')
-    .option('--payload', 'also show payload, headers and result')
+    .option('--payload', 'also show payload, headers and results')
     .option('--wait <duration>', 'wait this long for the job to end', secondsWithin(1, MAX_WAIT))
     .addHelpText(
       'after',
@@ -87,16 +87,23 @@ Example
     .description('cancel a job; a running one stops at its next heartbeat')
     .argument('<job>', 'its id')
     .option('--reason <text>', 'the reason, for the log')
-    .runs(async (cli, id: string, options: { readonly reason?: string }) => {
-      const outcome = await cli.client().cancel(id, options);
-      if (outcome === 'not_found') throw notFound(`job ${id}`);
-      if (outcome === 'already_ended') throw refused('job_ended', 'The job has already ended.');
-      const text = {
-        cancelled: 'Cancelled.',
-        cancel_requested: 'The job is running. It stops at its next heartbeat.',
-      }[outcome];
-      cli.answer({ id, outcome }, () => `${text}\n`);
-    });
+    .option('--children', 'also cancel its open children')
+    .runs(
+      async (
+        cli,
+        id: string,
+        options: { readonly reason?: string; readonly children?: boolean },
+      ) => {
+        const outcome = await cli.client().cancel(id, options);
+        if (outcome === 'not_found') throw notFound(`job ${id}`);
+        if (outcome === 'already_ended') throw refused('job_ended', 'The job has already ended.');
+        const text = {
+          cancelled: 'Cancelled.',
+          cancel_requested: 'The job is running. It stops at its next heartbeat.',
+        }[outcome];
+        cli.answer({ id, outcome }, () => `${text}\n`);
+      },
+    );
 
   program
     .command('edit')

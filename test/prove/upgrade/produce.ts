@@ -37,7 +37,7 @@ export class Pace {
   async look(pool: pg.Pool, signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       const { rows } = await pool.query<{ live: number }>(
-        'select count(*)::int as live from leasehold.job_state',
+        'select count(*)::int as live from leasehold.job_state where lane <> 8',
       );
       this.live = rows[0]?.live ?? 0;
       await pause(LOOK_EVERY_MS, undefined, { signal }).catch(() => undefined);

@@ -2,8 +2,8 @@ import { setTimeout as pause } from 'node:timers/promises';
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import type { ApiClient } from '../../../shared/client/api.ts';
-import { claimEscalated } from '../../../shared/queue/people/claim-escalated.ts';
-import { settleEscalated } from '../../../shared/queue/people/settle-escalated.ts';
+import { claimAsPerson } from '../../../shared/queue/people/claim-as-person.ts';
+import { complete } from '../../../shared/queue/leases/complete.ts';
 import { createPgSql } from '../../../functions/node/pg-sql.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 import type { Ledger } from './ledger.ts';
@@ -96,13 +96,13 @@ export async function helpOut(pool: pg.Pool, signal: AbortSignal): Promise<void>
   const sql = createPgSql(pool, NODE_PORTS);
   const owner = 'maria';
   while (!signal.aborted) {
-    const held = await claimEscalated(sql, { owner, claimId: uuidv7() });
+    const held = await claimAsPerson(sql, { owner, claimId: uuidv7() });
     if (held === undefined) {
       await pause(IDLE_MS);
       continue;
     }
     const { jobId, fencingToken } = held;
-    await settleEscalated(sql, { jobId, owner, fencingToken, action: 'complete', note: 'Done.' });
+    await complete(sql, { jobId, owner, fencingToken });
   }
 }
 

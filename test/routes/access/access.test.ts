@@ -23,7 +23,7 @@ const ID = '01900000-0000-7000-8000-000000000001';
 const CLOSED = ALL_ROUTES.filter(({ access }) => access.kind !== 'public').map((route) => ({
   method: route.method,
   path: route.path.replace(':id', ID).replaceAll(/:[a-z]+/g, 'x'),
-  scope: 'scope' in route.access ? route.access.scope : undefined,
+  scopes: 'scopes' in route.access ? route.access.scopes : [],
 }));
 
 function withToken(token: string): Promise<Answer> {
@@ -51,10 +51,11 @@ describe('S2.8 callers need a valid token', () => {
     expect(app.http.endpoint.requests).toBe(before);
   });
 
-  test.each(CLOSED.filter(({ scope }) => scope !== undefined))(
-    '$method $path is 403 without the scope $scope',
-    async ({ method, path, scope }) => {
-      const others = [...SCOPES, 'readx'].filter((name) => name !== scope).join(' ');
+  test.each(CLOSED.filter(({ scopes }) => scopes.length > 0))(
+    '$method $path is 403 without one of $scopes',
+    async ({ method, path, scopes }) => {
+      const [scope] = scopes;
+      const others = [...SCOPES.filter((name) => !scopes.includes(name)), 'readx'].join(' ');
       const { status, headers, body } = await app.call(method, path, { scope: others });
       expect(status).toBe(403);
       expect(body['detail']).toContain(`"${scope}"`);

@@ -57,7 +57,7 @@ describe('S2.8 calling the API with a session cookie', () => {
     const cookie = await session(SCOPES.join(' '));
     const changing = ALL_ROUTES.filter(({ method }) => method !== 'GET');
     expect(changing.map(({ path }) => path)).toEqual(
-      expect.arrayContaining(['/mcp', '/v1/work', '/board/sign-out', '/v1/escalations/claims']),
+      expect.arrayContaining(['/mcp', '/v1/work', '/board/sign-out', '/v1/claims']),
     );
     for (const { method, path } of changing) {
       const headers = { cookie, 'sec-fetch-site': 'cross-site' };

@@ -44,10 +44,10 @@ test('S2.4 a handler asks a person, and its next attempt gets the answer', async
     state: 'escalated',
     escalated: { reason: 'asked_for_human', error: { message: QUESTION } },
   });
-  const { body } = await app.call('POST', '/v1/escalations/claims', { body: { job_id: id } });
-  const { fencing_token } = body['job'] as { readonly fencing_token: string };
+  const { body } = await app.call('POST', '/v1/claims', { body: { as_person: true, job_id: id } });
+  const [{ fencing_token }] = body['jobs'] as [{ readonly fencing_token: string }];
   const answer = { fencing_token, note: 'The second.' };
-  await app.call('POST', `/v1/escalations/${id}/send-back`, { body: answer });
+  await app.call('POST', `/v1/leases/${id}/send-back`, { body: answer });
   expect(await poke()).toMatchObject({ outcome: 'succeeded', job_id: id });
   expect((await readJob(app, id))['result']).toBe('The second.');
 });
@@ -69,11 +69,10 @@ test('S2.4 a pull worker asks a person, and its next attempt gets the answer', a
     return ended.join();
   };
   expect(await run()).toBe('escalated');
-  const { job } = await client.api.claimEscalation({ job_id: id });
-  expect(job).toMatchObject({ reason: 'asked_for_human', error: { message: QUESTION } });
-  if (job === null) throw new Error('the job was not free');
+  const [job] = (await client.api.claimFromQueues({ as_person: true, job_id: id })).jobs;
+  if (job === undefined) throw new Error('the job was not free');
   const { id: held, fencing_token } = job;
-  await client.api.sendBackEscalation({ id: held, fencing_token, note: 'The first.' });
+  await client.api.sendBackLease({ id: held, fencing_token, note: 'The first.' });
   expect(await run()).toBe('succeeded');
   expect((await client.api.getJob({ id }))?.result).toBe('The first.');
 });

@@ -32,26 +32,28 @@ const configureQueue = (queue: string, settings: object = {}): Promise<Answer> =
     body: { on_exhausted: 'escalate', backoff_base_ms: 0, ...settings },
   });
 
-interface Hold {
+interface Lease {
   readonly id: string;
   readonly fencing_token: string;
 }
 
-async function claimHold(wanted: object, options: CallOptions = {}): Promise<Hold | null> {
-  const call = { body: wanted, actor: 'maria', ...options };
-  const answer = await app.call('POST', '/v1/escalations/claims', call);
+const claimAsPerson = (wanted: object, options: CallOptions): Promise<Answer> =>
+  app.call('POST', '/v1/claims', { body: { as_person: true, ...wanted }, ...options });
+
+async function claimLease(wanted: object, options: CallOptions = {}): Promise<Lease | null> {
+  const answer = await claimAsPerson(wanted, { actor: 'maria', ...options });
   expect(answer.status).toBe(200);
-  return answer.body['job'] as Hold | null;
+  return (answer.body['jobs'] as Lease[])[0] ?? null;
 }
 
-async function holdJob(id: string, actor = 'maria'): Promise<Hold> {
-  const job = await claimHold({ job_id: id }, { actor });
+async function holdJob(id: string, actor = 'maria'): Promise<Lease> {
+  const job = await claimLease({ job_id: id }, { actor });
   if (job === null) throw new Error('the job was not free');
   return job;
 }
 
-const settle = (job: Hold, verb: string, body: object = {}, actor = 'maria'): Promise<Answer> =>
-  app.call('POST', `/v1/escalations/${job.id}/${verb}`, {
+const settle = (job: Lease, verb: string, body: object = {}, actor = 'maria'): Promise<Answer> =>
+  app.call('POST', `/v1/leases/${job.id}/${verb}`, {
     body: { fencing_token: job.fencing_token, ...body },
     actor,
   });
@@ -93,8 +95,8 @@ describe('S2.4 after the third failure a job needs a person', () => {
     });
 
     const job = await holdJob(id);
-    expect(job).toMatchObject({ id, payload: { n: 1 }, attempt: 3, error: FAILED.error });
-    const done = await settle(job, 'complete', { result: { paid: true }, note: 'By hand.' });
+    expect(job).toMatchObject({ id, payload: { n: 1 }, attempt: 3 });
+    const done = await settle(job, 'complete', { result: { paid: true } });
     expect(done).toMatchObject({ status: 200, body: { outcome: 'succeeded' } });
     expect(await readJob(app, id)).toMatchObject({
       state: 'succeeded',
@@ -130,16 +132,6 @@ describe('S2.4 after the third failure a job needs a person', () => {
     expect((await readJob(app, id))['note']).toBe('Ask the bank first.');
   });
 
-  test('discarded: the job ends as cancelled', async () => {
-    const id = await addEscalatedJob('given-up');
-    const end = await settle(await holdJob(id), 'discard', { reason: 'The order was withdrawn.' });
-    expect(end).toMatchObject({ status: 200, body: { outcome: 'cancelled' } });
-    expect(await readJob(app, id)).toMatchObject({
-      state: 'cancelled',
-      reason: 'The order was withdrawn.',
-    });
-  });
-
   test('released: the next person can take it, and the first cannot decide any more', async () => {
     const id = await addEscalatedJob('let-go');
     const job = await holdJob(id);
@@ -166,7 +158,7 @@ describe('S2.4 after the third failure a job needs a person', () => {
       body: { state: 'escalated', escalated: { owner: 'tom', note: 'asked' } },
     });
     expect((await app.call('GET', path)).status).toBe(404);
-    expect((await app.call('POST', `/v1/jobs/${id}/cancel`)).body['code']).toBe('job_ended');
+    expect((await app.call('POST', `/v1/jobs/${id}/cancel`)).body['outcome']).toBe('cancelled');
   });
 });
 
@@ -179,7 +171,7 @@ describe('a worker asks a person', () => {
       status: 200,
       body: { outcome: 'escalated', more_due: false },
     });
-    expect(await holdJob(id)).toMatchObject({
+    expect((await readJob(app, id))['escalated']).toMatchObject({
       reason: 'asked_for_human',
       error: { message: question },
     });
@@ -192,12 +184,9 @@ describe('S2.8 the token says who a person is', () => {
   test('S2.4 only the scope human can take these jobs', async () => {
     const id = await addEscalatedJob('scoped');
     const others = { scope: 'enqueue work operate read' };
-    const claim = await app.call('POST', '/v1/escalations/claims', {
-      body: { job_id: id, lease_seconds: 60 },
-      ...others,
-    });
+    const claim = await claimAsPerson({ job_id: id }, others);
     expect(claim).toMatchObject({ status: 403, body: { code: 'forbidden' } });
-    expect(await claimHold({ queue: 'scoped' }, { scope: 'human' })).toMatchObject({ id });
+    expect(await claimLease({ queues: ['scoped'] }, { scope: 'human' })).toMatchObject({ id });
   });
 
   test('only the person who took a job can decide about it', async () => {
@@ -206,7 +195,6 @@ describe('S2.8 the token says who a person is', () => {
     for (const [verb, body] of [
       ['complete', {}],
       ['send-back', { note: 'n' }],
-      ['discard', { reason: 'r' }],
       ['release', {}],
     ] as const) {
       const answer = await settle(job, verb, body, 'eve');
@@ -222,14 +210,13 @@ describe('S2.8 the token says who a person is', () => {
     const { body } = await app.call('GET', '/v1/escalations', some);
     expect((body['jobs'] as { id: string }[]).map(({ id }) => id)).toEqual([seen]);
     expect((await app.call('GET', '/v1/escalations?queue=hidden', some)).status).toBe(403);
-    const claim = async (wanted: object): Promise<Answer> =>
-      await app.call('POST', '/v1/escalations/claims', { body: wanted, ...some });
+    const claim = async (wanted: object): Promise<Answer> => await claimAsPerson(wanted, some);
     expect((await claim({ job_id: hidden })).status).toBe(404);
-    expect((await claim({ queue: 'hidden' })).status).toBe(403);
-    expect((await claim({})).body['job']).toMatchObject({ id: seen });
-    expect((await claim({})).body['job']).toBeNull();
+    expect((await claim({ queues: ['hidden'] })).status).toBe(403);
+    expect((await claim({})).body['jobs']).toMatchObject([{ id: seen }]);
+    expect((await claim({})).body['jobs']).toEqual([]);
     const token = await holdJob(hidden);
-    const foreign = await app.call('POST', `/v1/escalations/${hidden}/complete`, {
+    const foreign = await app.call('POST', `/v1/leases/${hidden}/complete`, {
       body: { fencing_token: token.fencing_token },
       actor: 'maria',
       ...some,
@@ -239,23 +226,18 @@ describe('S2.8 the token says who a person is', () => {
 });
 
 describe('taking a job as a person', () => {
-  test('a repeated claim returns the same hold, and each answer has a claim id', async () => {
+  test('a repeated claim returns the same lease, and each answer has a claim id', async () => {
     const id = await addEscalatedJob('repeated');
     const claim_id = webIds.uuidv7();
-    const first = await claimHold({ queue: 'repeated', claim_id });
-    expect(await claimHold({ queue: 'repeated', claim_id })).toMatchObject({
+    const first = await claimLease({ queues: ['repeated'], claim_id });
+    expect(await claimLease({ queues: ['repeated'], claim_id })).toMatchObject({
       ...first,
+      run_remaining_ms: expect.any(Number) as number,
       lease_remaining_ms: expect.any(Number) as number,
     });
-    const { body } = await app.call('POST', '/v1/escalations/claims', {
-      body: { job_id: id },
-      actor: 'tom',
-    });
-    expect(body).toEqual({ claim_id: expect.any(String) as string, job: null });
-    const stolen = await app.call('POST', '/v1/escalations/claims', {
-      body: { claim_id },
-      actor: 'tom',
-    });
+    const { body } = await claimAsPerson({ job_id: id }, { actor: 'tom' });
+    expect(body).toEqual({ claim_id: expect.any(String) as string, jobs: [] });
+    const stolen = await claimAsPerson({ claim_id }, { actor: 'tom' });
     expect(stolen).toMatchObject({ status: 400, body: { code: 'invalid_request' } });
   });
 
@@ -265,25 +247,25 @@ describe('taking a job as a person', () => {
     ['send-back', {}, 'note'],
     ['send-back', { note: '' }, 'note'],
     ['send-back', { note: 'x'.repeat(4001) }, 'note'],
-    ['complete', { note: 'x'.repeat(4001) }, 'note'],
-    ['discard', { reason: 'x'.repeat(1001) }, 'reason'],
+    ['claims', { as_person: false, queues: ['q'], lease_seconds: 3601 }, 'lease_seconds'],
     ['complete', { result: 'x'.repeat(256 * 1024) }, 'result'],
   ])('%s names the invalid field: %#', async (verb, fields, path) => {
-    const body = verb === 'claims' ? fields : { fencing_token: '1', ...fields };
-    const at = verb === 'claims' ? verb : `${webIds.uuidv7()}/${verb}`;
-    const answer = await app.call('POST', `/v1/escalations/${at}`, { body });
+    const body =
+      verb === 'claims' ? { as_person: true, ...fields } : { fencing_token: '1', ...fields };
+    const at = verb === 'claims' ? verb : `leases/${webIds.uuidv7()}/${verb}`;
+    const answer = await app.call('POST', `/v1/${at}`, { body });
     expect(answer).toMatchObject({ status: 400, body: { problems: [{ path }] } });
   });
 
-  test('accepts the longest hold and the longest note', async () => {
+  test('accepts the longest lease and the longest note', async () => {
     const id = await addEscalatedJob('edges');
-    const job = await claimHold({ job_id: id, lease_seconds: 86_400 });
+    const job = await claimLease({ job_id: id, lease_seconds: 86_400 });
     if (job === null) throw new Error('the job was not free');
     expect((await settle(job, 'send-back', { note: 'x'.repeat(4000) })).status).toBe(200);
     expect((await claimJob(app, 'edges'))['note']).toHaveLength(4000);
   });
 
-  test('refuses to send back a job whose dedup key is in use, and keeps the hold', async () => {
+  test('refuses to send back a job whose dedup key is in use, and keeps the lease', async () => {
     const id = await addEscalatedJob('dedup', { dedup_key: 'order-7' });
     const clash = await addJob(app, 'dedup', { dedup_key: 'order-7' });
     const job = await holdJob(id);
@@ -291,6 +273,6 @@ describe('taking a job as a person', () => {
       status: 409,
       body: { code: 'dedup_key_taken', clash },
     });
-    expect((await settle(job, 'discard', { reason: 'r' })).status).toBe(200);
+    expect((await settle(job, 'complete')).status).toBe(200);
   });
 });

@@ -56,9 +56,8 @@ const TEMPLATES: readonly Template[] = [
   { path: '/release', body: held, optional: 'reason' },
   { path: '/snooze', body: { ...held, delay_seconds: 1 }, optional: 'delay_seconds reason' },
   { path: '/escalate', body: { ...held, question: 'q' }, optional: 'question' },
-  { path: '/escalations/claims', body: {}, optional: 'queue job_id claim_id lease_seconds' },
-  { path: '/send-back', body: { ...held, note: 'n' }, optional: 'note' },
-  { path: '/cancel', body: {}, optional: 'reason' },
+  { path: '/send-back', body: { ...held, note: 'n' }, optional: 'note from_step' },
+  { path: '/cancel', body: {}, optional: 'reason children' },
   {
     path: '/queues/:queue',
     body: { weight: 2 },
@@ -67,7 +66,11 @@ const TEMPLATES: readonly Template[] = [
       'backoff_base_ms delivery target_url on_dead on_exhausted escalate_after max_snoozes',
   },
   { path: '/pause', body: {}, optional: 'reason' },
-  { path: '/redrive', body: { job_ids: ids, reason: 'r' }, optional: 'job_ids per_second' },
+  {
+    path: '/redrive',
+    body: { job_ids: ids, reason: 'r' },
+    optional: 'job_ids per_second from_step',
+  },
   { path: '/discard', body: { job_ids: ids, reason: 'r' }, optional: 'job_ids' },
   {
     path: '/redrive-matching',
@@ -80,7 +83,9 @@ const TEMPLATES: readonly Template[] = [
     optional: 'filter expected_count dry_run',
   },
   { path: '/dead-letters/:id', body: { note: 'n' }, optional: 'owner note' },
-  { path: '/effects/:key', body: { state: 'done' }, optional: 'state result' },
+  { path: '/settle-step', body: { name: 'n', happened: true }, optional: 'result' },
+  { path: '/:id/signals', body: { name: 'n' }, optional: 'payload signal_id' },
+  { path: '/:queue/signals', body: { name: 'n', dedup_key: 'k' }, optional: 'payload signal_id' },
   { path: '/work', body: { queue: 'fuzz', depth: 0 }, optional: 'depth' },
   {
     path: '/schedules/:name',

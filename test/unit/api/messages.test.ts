@@ -4,13 +4,14 @@ import { describe, expect, test } from 'vitest';
 import { CLAIM_API } from '../../../shared/api/claims.ts';
 import { DEAD_LETTER_API } from '../../../shared/api/dead-letters.ts';
 import { JOB_API } from '../../../shared/api/jobs.ts';
+import { STEP_API } from '../../../shared/api/steps.ts';
 import { LEASE_API } from '../../../shared/api/leases.ts';
 import { QUEUE_API } from '../../../shared/api/queues.ts';
 import {
   MAX_CLAIM_BATCH,
   MAX_CLAIM_QUEUES,
   MAX_DELAY_SECONDS,
-  MAX_EFFECT_RESULT_BYTES,
+  MAX_STEP_INPUT_BYTES,
   MAX_ERROR_CODE_CHARS,
   MAX_KEY_CHARS,
   MAX_LEASE_SECONDS,
@@ -47,7 +48,7 @@ const queueSettingsRequest = QUEUE_API.putQueue.body;
 const redriveRequest = DEAD_LETTER_API.redriveDeadLetters.body;
 const discardMatchingRequest = DEAD_LETTER_API.discardMatching.body;
 const noteDeadLetterRequest = DEAD_LETTER_API.noteDeadLetter.body;
-const settleEffectRequest = DEAD_LETTER_API.settleEffect.body;
+const settleStepRequest = STEP_API.settleStep.body;
 const listDeadLettersQuery = DEAD_LETTER_API.listDeadLetters.query;
 
 const JOB = { queue: 'q', type: 't', payload: null };
@@ -112,13 +113,13 @@ const EDGES: readonly Row[] = [
   [noteDeadLetterRequest, {}, 'note', 'n'.repeat(MAX_NOTE_CHARS), 'n'.repeat(MAX_NOTE_CHARS + 1)],
   [noteDeadLetterRequest, {}, 'owner', 'o'.repeat(200), ''],
   [
-    settleEffectRequest,
-    { state: 'done' },
+    settleStepRequest,
+    { name: 'n', happened: true },
     'result',
-    jsonOf(MAX_EFFECT_RESULT_BYTES),
-    jsonOf(MAX_EFFECT_RESULT_BYTES + 1),
+    jsonOf(MAX_STEP_INPUT_BYTES),
+    jsonOf(MAX_STEP_INPUT_BYTES + 1),
   ],
-  [settleEffectRequest, {}, 'state', 'not_done', 'uncertain'],
+  [settleStepRequest, { happened: false }, 'name', 'n'.repeat(500), 'n'.repeat(501)],
   [queueSettingsRequest, {}, 'concurrency_limit', 10_000, 10_001],
   [queueSettingsRequest, {}, 'concurrency_limit', null, 0],
   [queueSettingsRequest, {}, 'lease_seconds', 3600, null],
@@ -233,7 +234,7 @@ test('fields that exclude each other are refused by name', () => {
   };
   expect(path(completeRequest, { ...HELD, result: 1, result_problem: 'x' })).toBe('result_problem');
   expect(path(enqueueRequest, { ...JOB, on_duplicate: 'replace' })).toBe('on_duplicate');
-  expect(path(settleEffectRequest, { state: 'not_done', result: 1 })).toBe('result');
+  expect(path(settleStepRequest, { name: 'n', happened: false, result: 1 })).toBe('result');
   expect(path(editJobRequest, {})).toBe('$');
   expect(path(noteDeadLetterRequest, {})).toBe('$');
 });

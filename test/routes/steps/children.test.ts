@@ -1,0 +1,144 @@
+import { afterAll, describe, expect, test } from 'vitest';
+
+import { drain } from '../../../functions/cron/drain.ts';
+import type { Claim } from '../../../shared/api/claims.ts';
+import { createAppHarness } from '../support/app-harness.ts';
+import type { CallOptions } from '../support/app-harness.ts';
+import { addJob, claimJob, readJob, report } from '../support/pull.ts';
+import { startJob } from '../support/steps.ts';
+
+const app = await createAppHarness();
+afterAll(() => app.close());
+
+const post = (path: string, body: object, options?: CallOptions) =>
+  app.call('POST', `/v1/${path}`, { body, ...options });
+
+/** Makes a call, and runs the drain if the call has asked for one at once. Returns whether it has. */
+async function drainsAfter(call: () => Promise<unknown>): Promise<boolean> {
+  await app.backgroundDone();
+  app.wakes.length = 0;
+  await call();
+  await app.backgroundDone();
+  const asked = app.wakes.some((at) => at <= Date.now());
+  if (asked) await drain(app.deps());
+  return asked;
+}
+
+async function parentOf(queue: string, options = {}) {
+  const parent = await startJob(app, `parent-${queue}`);
+  const [id = ''] = await parent.spawn('mails', [queue]);
+  await parent.join('mails', options);
+  return { parent, id };
+}
+
+async function expectWoken(
+  parent: { readonly id: string },
+  call: () => Promise<unknown>,
+): Promise<void> {
+  expect((await readJob(app, parent.id))['waiting_for']).not.toBeNull();
+  await drainsAfter(call);
+  expect(await readJob(app, parent.id)).toMatchObject({ state: 'pending', waiting_for: null });
+}
+
+type Leased = Awaited<ReturnType<typeof claimJob>>;
+const SUCCESSES = Object.entries({
+  complete: (job: Leased) => report(app, job, 'complete'),
+  'claim-next': (job: Leased) => report(app, job, 'complete', { claim_next: { queue: 'none' } }),
+  batch: ({ id, fencing_token }: Leased) =>
+    post('leases/complete', { reports: [{ id, fencing_token }] }),
+});
+
+describe('D.7 the parent continues after its last child', () => {
+  test.each(SUCCESSES)('%s, also when repeated; other jobs cost no drain', async (queue, end) => {
+    const { parent } = await parentOf(queue);
+    const child = await claimJob(app, queue);
+    await expectWoken(parent, () => end(child));
+    expect(await drainsAfter(() => end(child))).toBe(true);
+    await addJob(app, queue, { ordering_key: 'k' });
+    const other = await claimJob(app, queue);
+    expect(await drainsAfter(() => end(other))).toBe(false);
+  });
+
+  test('the child dies', async () => {
+    const { parent } = await parentOf('dying');
+    const child = await claimJob(app, 'dying');
+    await expectWoken(parent, () => report(app, child, 'fail', { class: 'permanent' }));
+  });
+
+  test.each([
+    ['fail', {}],
+    ['release', {}],
+    ['snooze', { delay_seconds: 60 }],
+    ['escalate', { question: 'Why?' }],
+  ])('%s of a child that was cancelled while it ran', async (verb, body) => {
+    const { parent, id } = await parentOf(verb);
+    const child = await claimJob(app, verb);
+    await post(`jobs/${id}/cancel`, {});
+    await expectWoken(parent, () => report(app, child, verb, body));
+  });
+
+  test('the child is cancelled', async () => {
+    const { parent, id } = await parentOf('cancelled');
+    await expectWoken(parent, () => post(`jobs/${id}/cancel`, {}));
+  });
+
+  test('the dead child is discarded', async () => {
+    const { parent, id } = await parentOf('discarded', { on_dead: 'wait' });
+    const child = await claimJob(app, 'discarded');
+    await drainsAfter(() => report(app, child, 'fail', { class: 'permanent' }));
+    await expectWoken(parent, () => post('dead-letters/discard', { job_ids: [id], reason: 'r' }));
+  });
+
+  test('a person answers its question', async () => {
+    const parent = await startJob(app, 'asking');
+    const id = await parent.ask();
+    const { jobs } = (await post('claims', { as_person: true, job_id: id })).body as Claim;
+    const answer = { fencing_token: jobs[0]?.fencing_token, result: 'yes' };
+    await expectWoken(parent, () => post(`leases/${id}/complete`, answer, { scope: 'human' }));
+  });
+});
+
+describe('cancel with children', () => {
+  test('S2.8 reaches only the children that the token may use, and only when asked', async () => {
+    const parent = await startJob(app, 'family');
+    const [running = ''] = await parent.spawn('mails', ['busy', 'family', 'foreign']);
+    await claimJob(app, 'busy');
+    await parent.join('mails');
+    const some = { queues: ['family', 'busy'] };
+    const list = async (options = {}) =>
+      (await app.call('GET', `/v1/jobs/${parent.id}/children?step=mails`, options)).body[
+        'children'
+      ];
+    await post(`jobs/${parent.id}/cancel`, {});
+    expect(await list(some)).toMatchObject([{ state: 'open' }, { state: 'open' }]);
+    await post(`jobs/${parent.id}/cancel`, { children: true, reason: 'r' }, some);
+    expect(await list()).toMatchObject([
+      { state: 'open' },
+      { state: 'cancelled' },
+      { state: 'open' },
+    ]);
+    expect(await readJob(app, running)).toMatchObject({
+      parent_id: parent.id,
+      cancel_requested: { reason: 'r' },
+    });
+  });
+
+  test('ends 1,000 per call, and says when there are more', { timeout: 120_000 }, async () => {
+    const parent = await startJob(app, 'many');
+    await parent.spawn('first', Array<string>(1000).fill('many'));
+    await parent.spawn('second', ['many']);
+    const deps = app.deps({ sql: app.database.sql });
+    for (const children of [
+      { count: 1000, capped: true },
+      { count: 1, capped: false },
+    ]) {
+      const request = await app.request('POST', `/v1/jobs/${parent.id}/cancel`, {
+        body: { children: true },
+      });
+      expect(await app.callApp({ deps }, request)).toMatchObject({
+        status: 202,
+        body: { children },
+      });
+    }
+  });
+});
