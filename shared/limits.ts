@@ -156,8 +156,6 @@ export const MAX_SAMPLE_IDS = 20;
 export const MAX_REDRIVES_PER_SECOND = 1000;
 /** Size of what a job gets from outside, as JSON text: a signal's payload, or the result that a person gives a step. */
 export const MAX_STEP_INPUT_BYTES = 64 * 1024;
-/** Size of an effect's result as JSON text. */
-export const MAX_EFFECT_RESULT_BYTES = 64 * 1024;
 
 /** Queues in a token that is limited to certain queues. */
 export const MAX_TOKEN_QUEUES = 100;

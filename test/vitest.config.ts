@@ -30,6 +30,7 @@ const SLOW_TESTS = [
   'test/routes/{fuzz,rotation}.test.ts',
   'test/simulation/**/*.test.ts',
   'test/start/**/*.test.ts',
+  'test/steps/{idle,kills}.test.ts',
   'test/wake/{chains,lost-wakes}.test.ts',
 ];
 const SLOW_RUNTIME_TESTS = [

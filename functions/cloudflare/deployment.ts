@@ -49,6 +49,12 @@ export function keepIsolate(deps: IsolateDeps): Isolate {
 }
 
 /**
+ * A Worker cannot ask how many subrequests it has left. This many steps fit into the 50 of the free plan. An app that allows
+ * more jobs per invocation gets as many steps.
+ */
+const MIN_STEPS = 10;
+
+/**
  * Creates the ports for one invocation of the Worker.
  *
  * **Pokes call the Worker itself.** A Worker cannot `fetch` its own hostname: within its zone, the request skips Workers and
@@ -73,6 +79,7 @@ export function invocationDeps(runtime: Runtime, isolate: Isolate): AppDeps {
     metrics: metricsOf(runtime),
     ...(limit === undefined ? {} : { rateLimit: rateLimitOf(limit) }),
     invocationMs: INVOCATION_MS,
+    maxSteps: Math.max(MIN_STEPS, deps.config.jobsPerInvocation),
   };
 }
 

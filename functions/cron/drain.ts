@@ -83,8 +83,9 @@ export async function drain(
   });
   if (settled > 0) deps.feed.changed();
   const outcomes: Record<PokeOutcome, number> = { taken: 0, sent: 0, idle: 0, held: 0, failed: 0 };
+  const woken = work.woken.filter((queue) => handlers.serves(queue));
   await inParallel(
-    spreadPokes(toPoke, MAX_DRAIN_POKES, random.next()),
+    [...woken, ...spreadPokes(toPoke, MAX_DRAIN_POKES, random.next())].slice(0, MAX_DRAIN_POKES),
     MAX_CONCURRENT_POKES,
     async (queue) => {
       signal?.throwIfAborted();
@@ -154,7 +155,7 @@ function nextWakeInMs(work: DueWork): number | undefined {
   const waits: number[] = [];
   // Add one, because the time was cut to whole milliseconds.
   if (nextAt !== null) waits.push(nextAt.getTime() - now.getTime() + 1);
-  const age = oldestAgeMs(work);
+  const age = work.woken.length > 0 ? 0 : oldestAgeMs(work);
   if (age !== undefined) waits.push(lookAgainAfterMs(age));
   return waits.length === 0 ? undefined : Math.min(...waits);
 }

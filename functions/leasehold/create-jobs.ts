@@ -8,6 +8,10 @@ import type { CancelOutcome } from '../../shared/queue/jobs/cancel.ts';
 import { enqueue } from '../../shared/queue/jobs/enqueue.ts';
 import { enqueueBatch } from '../../shared/queue/jobs/enqueue-batch.ts';
 import { getJob } from '../../shared/queue/jobs/get-job.ts';
+import type { JsonValue } from '../../shared/json/json-value.ts';
+import { signal } from '../../shared/queue/steps/signal.ts';
+import type { SignalOutcome } from '../../shared/queue/steps/signal.ts';
+import { signalByKey } from '../../shared/queue/steps/signal-by-key.ts';
 import type { NeonHttp } from '../../shared/transaction/neon-http.ts';
 import type { InTransaction, Transactional } from '../../shared/transaction/open-transaction.ts';
 import type { AppDeps } from '../deps.ts';
@@ -60,6 +64,21 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
   get(id: string): Promise<JobStatus | undefined>;
   /** Cancels a job. A running one is asked to stop. */
   cancel(id: string, options?: { readonly reason?: string }): Promise<CancelOutcome>;
+  /**
+   * Sends a signal for `waitFor`. `woken`: the job continues now. `kept`: a later wait will find the signal. `ended` and
+   * `not_found`: nothing was stored.
+   *
+   * @param to the id of the job, or its queue and dedup key
+   * @param payload JSON of up to 64 KiB
+   * @param options.id a UUID. If you send a signal again with the same id, nothing changes
+   * @example await jobs.signal({ queue: fulfilOrder.queue, dedupKey: order.id }, 'accepted', { by: 'ada' });
+   */
+  signal(
+    to: string | { readonly queue: string; readonly dedupKey: string },
+    name: string,
+    payload?: unknown,
+    options?: { readonly id?: string },
+  ): Promise<SignalOutcome['outcome']>;
   /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
   wake(): Promise<void>;
 }
@@ -101,8 +120,23 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
     cancel: async (id, { reason } = {}) => {
       const ready = await deps();
       const outcome = await cancel(ready.sql, { jobId: id, ...APP, ...(reason && { reason }) });
-      ready.feed.changed();
+      // Its parent, or the next job of its ordering key, may start now.
+      await starterOf(ports, ready)(outcome === 'cancelled' ? { drainInMs: 0 } : {});
       return outcome;
+    },
+    signal: async (to, name, payload, { id } = {}) => {
+      const ready = await deps();
+      const input = {
+        name,
+        payload: payload as JsonValue,
+        signalId: id ?? ready.ids.uuidv7(),
+        ...APP,
+      };
+      const sent = await (typeof to === 'string'
+        ? signal(ready.sql, { ...input, jobId: to })
+        : signalByKey(ready.sql, { ...to, ...input }));
+      await starterOf(ports, ready)({ queues: sent.outcome === 'woken' ? [sent.queue] : [] });
+      return sent.outcome;
     },
     wake: async () => {
       const ready = await deps();

@@ -6,6 +6,7 @@ import type { Log } from '../../shared/ports.ts';
 import { logWith } from '../../shared/tracing/log-with.ts';
 import { completeIn, completeStatement } from '../../shared/transaction/complete-in-transaction.ts';
 import { errorWithState } from '../../shared/transaction/sql-state.ts';
+import { stepStatement } from '../../shared/transaction/step-in-transaction.ts';
 import { runBatch } from './batch.ts';
 import { starterOf } from './create-jobs.ts';
 import type { JobsPorts } from './create-jobs.ts';
@@ -34,6 +35,28 @@ export function extendContext(app: AppAround): NonNullable<Surroundings['extend'
       type,
       attempt: context.attempt,
     }),
+    // Afterwards, `step` saves the result or the error as usual. The answer tells it whether the transaction has committed.
+    transaction: (name, db, run, options) =>
+      context.step(
+        name,
+        async (step) =>
+          await runTransaction(
+            db,
+            run,
+            starterOf(app, await app.deps()),
+            async (tx, result) => await tx.run(stepStatement(context.lease, step.name, result)),
+          ),
+        options,
+      ),
+    batch: (name, sql, queries) =>
+      context.step(name, async (step) => {
+        await runBatch(
+          sql,
+          queries,
+          starterOf(app, await app.deps()),
+          stepStatement(context.lease, step.name),
+        );
+      }),
     finish: async (db, run) => {
       const start = starterOf(app, await app.deps());
       await once(() =>

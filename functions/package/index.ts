@@ -21,7 +21,16 @@ export {
   Snooze,
   TransientError,
 } from '../../shared/jobs/handler-errors.ts';
-export { EffectNotDone } from '../../shared/jobs/effects.ts';
+export { StepNotDone } from '../../shared/jobs/steps/step-errors.ts';
+export type {
+  EndedChild,
+  JoinOptions,
+  PersonAnswer,
+  ReceivedSignal,
+  StepContext,
+  StepOptions,
+  Stored,
+} from '../../shared/jobs/steps/steps.ts';
 export { LeaseholdError } from '../../shared/errors.ts';
 export type { Duration } from '../../shared/duration.ts';
 export type { Log } from '../../shared/ports.ts';

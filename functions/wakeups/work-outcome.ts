@@ -31,7 +31,7 @@ export interface WorkDone {
   readonly jobsBuried: number;
   /** When the returned jobs are due again, including the last one. */
   readonly dueAts: readonly Date[];
-  /** Whether a job had an ordering key. The key's next job may be due at a time that only the database knows. */
+  /** Whether a job had an ordering key or a parent. The job that waits for it may be due at a time that only the database knows. */
   readonly keyed: boolean;
   /** Whether nothing could be claimed although work was due. The database knows until when. */
   readonly heldBack?: boolean;
@@ -48,6 +48,11 @@ export function toWorkDone(
     job,
     run,
     dueAts: [...(before?.dueAts ?? []), ...('dueAt' in run ? [run.dueAt] : [])],
-    keyed: before?.keyed === true || job.orderingKey !== null,
+    keyed: before?.keyed === true || job.orderingKey !== null || parentOf(job) !== undefined,
   };
+}
+
+/** The id of the job that has spawned this one, or undefined. */
+export function parentOf(job: ClaimedJob): unknown {
+  return job.headers['parent_id'];
 }

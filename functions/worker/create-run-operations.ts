@@ -1,12 +1,10 @@
 import { defined } from '../../shared/defined.ts';
 import type { EventFeed, Sql } from '../../shared/ports.ts';
-import { beginEffect } from '../../shared/queue/leases/begin-effect.ts';
 import { complete } from '../../shared/queue/leases/complete.ts';
 import { decline } from '../../shared/queue/leases/decline.ts';
 import { escalate } from '../../shared/queue/leases/escalate.ts';
 import { fail } from '../../shared/queue/leases/fail.ts';
 import { heartbeat } from '../../shared/queue/leases/heartbeat.ts';
-import { settleEffect } from '../../shared/queue/leases/settle-effect.ts';
 import { snooze } from '../../shared/queue/leases/snooze.ts';
 import type { RunOperations } from '../../shared/jobs/run-operations.ts';
 
@@ -36,7 +34,5 @@ export function createRunOperations(
     decline: (input, options) => thenNotifyFeed(decline(sql, input, options)),
     escalate: (input, options) => thenNotifyFeed(escalate(sql, input, options)),
     snooze: (input, options) => thenNotifyFeed(snooze(sql, input, options)),
-    beginEffect: (input, options) => thenNotifyFeed(beginEffect(sql, input, options)),
-    settleEffect: (input, options) => thenNotifyFeed(settleEffect(sql, input, options)),
   };
 }

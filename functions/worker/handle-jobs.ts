@@ -6,10 +6,11 @@ import type { AppDeps } from '../deps.ts';
 import { giveJobsBack } from './give-jobs-back.ts';
 import { isMoreDue } from './is-more-due.ts';
 import { runAndTakeNext } from './run-and-take-next.ts';
-import { runClaimedBatch } from './run-claimed-batch.ts';
+import { isPaused, runClaimedBatch } from './run-claimed-batch.ts';
 import type { ClaimedBatch, EndedJob } from './run-claimed-batch.ts';
 import { hasTimeLeft, takesMoreUntil } from './time-left.ts';
-import { toWorkDone } from '../wakeups/work-outcome.ts';
+import { afterCommit } from '../wakeups/after-commit.ts';
+import { parentOf, toWorkDone } from '../wakeups/work-outcome.ts';
 import type { WorkDone, WorkOutcome } from '../wakeups/work-outcome.ts';
 
 export type HandleJobsInput = Omit<ClaimInTimeInput, 'leaseSeconds'>;
@@ -65,6 +66,9 @@ export async function handleJobs(deps: AppDeps, input: HandleJobsInput): Promise
     callsLeft -= round.calls;
     done = round.ended.reduce(addJob, done);
     if (done === undefined) return { outcome: 'no_time' };
+    wakeParentsOf(deps, round.ended, round.next);
+    // Where a chain of pokes shares its subrequests, the wake clock continues a paused job instead.
+    if (round.ended.some(isPaused)) return { ...done, moreDue: deps.maxSteps === undefined };
     // After a full batch, assume that more is due. That saves a query.
     const isBusy = released > 0 || (limit > 1 && started.length === limit);
     done = { ...done, moreDue: isBusy || (await isMoreDue(deps.sql, input.queue, done.run)) };
@@ -95,6 +99,17 @@ async function runClaim(
   const wantsNext = (): boolean => staysSingle && input.wantsNext(1);
   const { run, taken } = await runAndTakeNext(deps, { ...input, wantsNext });
   return { ended: [{ job, run }], calls: isUnrunnable(run) ? 0 : 1, next: taken };
+}
+
+/** A parent whose next child is about to run here can wait for that one. */
+function wakeParentsOf(
+  deps: AppDeps,
+  ended: readonly EndedJob[],
+  next: TakenJob | undefined,
+): void {
+  const skipped = [undefined, next && parentOf(next.job)];
+  if (ended.some(({ job }) => !skipped.includes(parentOf(job))))
+    afterCommit(deps, { parents: true });
 }
 
 function addJob(done: WorkDone | undefined, { job, run }: EndedJob): WorkDone {

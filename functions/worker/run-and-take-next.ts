@@ -8,6 +8,7 @@ import { tracedClaim } from './claim-span.ts';
 import type { ClaimInTimeInput, TakenJob } from './claim-in-time.ts';
 import type { AppDeps } from '../deps.ts';
 import { createRunOperations } from './create-run-operations.ts';
+import { createStepStore } from './create-step-store.ts';
 import { hasTimeLeft, leaseAtMost } from './time-left.ts';
 import { afterCommit } from '../wakeups/after-commit.ts';
 
@@ -31,7 +32,7 @@ export async function runAndTakeNext(
   const { job, owner, leaseSeconds, invocationEndsAt } = input;
   const claimId = ids.uuidv7();
   const fused = claimNext<TakenJob>({
-    operations: createRunOperations(deps, job.queue),
+    operations: { ...createRunOperations(deps, job.queue), steps: createStepStore(deps) },
     log,
     wanted: () => input.wantsNext() && hasTimeLeft(clock.now(), invocationEndsAt),
     completeAndClaim: async (report, options) => {

@@ -10,6 +10,7 @@ import { completeBatch } from '../../shared/queue/leases/complete-batch.ts';
 import type { AppDeps } from '../deps.ts';
 import { afterCommit } from '../wakeups/after-commit.ts';
 import { createRunOperations } from './create-run-operations.ts';
+import { createStepStore } from './create-step-store.ts';
 import { giveJobsBack } from './give-jobs-back.ts';
 
 export interface ClaimedBatch extends Omit<RunJobInput, 'job' | 'batchCall'> {
@@ -34,9 +35,10 @@ export async function runClaimedBatch(
   const started = await runInTurns(deps, {
     turns: toTurns(deps, jobs),
     claimSentAt,
-    operations: createRunOperations(deps),
+    operations: { ...createRunOperations(deps), steps: createStepStore(deps) },
     // One more call of `runBatch` is cheaper than giving all its jobs back, so only time can prevent it.
-    mayStart: (turn, calls) => calls === 0 || wantsNext(turn.length > 1 ? 0 : calls),
+    mayStart: (turn, calls) =>
+      calls === 0 || (!ended.some(isPaused) && wantsNext(turn.length > 1 ? 0 : calls)),
     run: async ({ batchCall, ...job }, operations) => {
       const run = await runJob({ ...deps, operations, fetch }, { ...input, job, batchCall });
       ended.push({ job, run });
@@ -54,6 +56,11 @@ export async function runClaimedBatch(
     },
   });
   return { ended, calls: started.length };
+}
+
+/** Whether the job has used up the time or the subrequests of this function. */
+export function isPaused({ run }: EndedJob): boolean {
+  return 'paused' in run;
 }
 
 /** Jobs with the same `runBatch` share a turn. Every other job has its own. */

@@ -56,6 +56,7 @@ const workOutcome = z.object({
     'dead',
     'escalated',
     'snoozed',
+    'suspended',
     'cancelled',
     'handed_over',
     'lease_lost',

@@ -1,7 +1,7 @@
 import { claimNext } from '../jobs/claim-next.ts';
 import { defined } from '../defined.ts';
 import { secondsOf } from '../duration.ts';
-import type { Handler, HandlerContext } from '../jobs/handler.ts';
+import type { AttemptContext, Handler } from '../jobs/handler.ts';
 import { Snooze } from '../jobs/handler-errors.ts';
 import type { Log } from '../ports.ts';
 import type { ClaimedJob } from '../queue/leases/claimed-job.ts';
@@ -14,8 +14,8 @@ import { pullComplete } from './pull-operations.ts';
 import type { PulledJob } from './pull-operations.ts';
 import type { WorkOptions } from './work.ts';
 
-/** The context of a pull worker's handler. It lacks the parts of `HandlerContext` that need the database or the deployment. */
-export type PullContext = Omit<HandlerContext, 'effect' | 'lease' | 'fetch'>;
+/** The context of a pull worker's handler. It lacks steps, and the other parts that need the database or the deployment. */
+export type PullContext = Omit<AttemptContext, 'lease' | 'fetch'>;
 
 /** Runs one job. The return value is stored as the result. An error ends the attempt, as in other handlers. */
 export type PullHandler = (job: LeasedJob, context: PullContext) => unknown;
@@ -89,7 +89,7 @@ function toHandler({ handler, taken: { job }, stopNow, ...times }: PullJobInput)
     maxRunSeconds: secondsOf(times.timeout),
     prepare: async () => ({
       ok: true,
-      run: async ({ headers }, { effect: _effect, lease: _lease, fetch: _fetch, ...context }) => {
+      run: async ({ headers }, { lease: _lease, fetch: _fetch, ...context }) => {
         const signal = AbortSignal.any([context.signal, stopNow]);
         try {
           return await handler({ ...job, headers }, { ...context, signal });

@@ -60,8 +60,6 @@ export function pullOperations(client: Connected): RunOperations {
         : { outcome: end.outcome };
     },
     decline: async () => await Promise.reject(takesAllTypes()),
-    beginEffect: async () => await Promise.reject(noEffects()),
-    settleEffect: async () => await Promise.reject(noEffects()),
   };
 }
 
@@ -115,8 +113,4 @@ async function markRefusal<Value>(call: Promise<Value>): Promise<Value> {
 
 function takesAllTypes(): LeaseholdError {
   return new LeaseholdError('invalid_request', 'A pull worker has one handler for all types.');
-}
-
-function noEffects(): LeaseholdError {
-  return new LeaseholdError('invalid_request', 'Effects are not available in pull workers.');
 }

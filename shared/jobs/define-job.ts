@@ -112,7 +112,7 @@ export interface JobOptions<Type extends string, Input, Output> {
 export interface Job<Type extends string = string, Input = any, Output = any> {
   readonly type: Type;
   readonly queue: string;
-  /** This job with a payload, for `enqueueAll` and `batch`. */
+  /** This job with a payload, for `enqueueAll`, `batch` and `spawn`. */
   job(...args: PayloadArgs<Input>): JobRequest;
   /** The same job with the code that runs it. */
   implement(run: Run<Output> | { readonly runBatch: RunBatch<Output> }): Job<Type, Input, Output>;

@@ -19,8 +19,17 @@ export type Ending =
   | { readonly kind: 'snoozed'; readonly delayMs: number; readonly reason: string | undefined }
   /** The job needs a person. */
   | { readonly kind: 'asked'; readonly question: string }
+  /** The function has done its share of the steps, and another one continues. */
+  | { readonly kind: 'paused' }
+  /** A wait has ended the lease, so there is nothing to report. */
+  | { readonly kind: 'suspended'; readonly dueAt: Date }
+  /** A wait has found that the job was cancelled, and has ended it. */
+  | { readonly kind: 'cancelled' }
   /** The database said that the lease is lost, so there is nothing to report. */
   | { readonly kind: 'lease_lost' };
+
+/** The report of a worker that has stopped because its job was cancelled. */
+export const CANCELLED = failed('cancelled', 'The job was cancelled while it ran.', 'permanent');
 
 /** Creates a failure with one of our own codes. */
 export function failed(code: string, message: string, failureClass: FailureClass): Ending {

@@ -1,6 +1,7 @@
 import { secondsOf } from '../duration.ts';
 import { LeaseholdError } from '../errors.ts';
 import { isKind } from '../error-kind.ts';
+import type { Log } from '../ports.ts';
 import { createBatchCall } from './batch/batch-call.ts';
 import { checkPayload } from './define-job.ts';
 import type { Job } from './define-job.ts';
@@ -20,7 +21,7 @@ export interface Surroundings {
   readonly extend?: (
     context: HandlerContext,
     job: Pick<HandlerJob<unknown>, 'queue' | 'type'>,
-  ) => JobContext;
+  ) => Omit<JobContext, 'loop'>;
   readonly onError?: OnError;
 }
 
@@ -31,6 +32,11 @@ export function handlerOf(
 ): Handler | undefined {
   const { run, runBatch } = options;
   if (run === undefined && runBatch === undefined) return undefined;
+  const toJobContext = (context: HandlerContext): JobContext => ({
+    ...extend(context, { queue, type }),
+    loop: (name, first, round) =>
+      context.loop(name, first, (value, inner) => round(value, toJobContext(inner))),
+  });
   return {
     queue,
     type,
@@ -40,6 +46,7 @@ export function handlerOf(
     maxRunSeconds: secondsOf(options.timeout),
     takesBatches: runBatch !== undefined,
     batchSize: options.batchSize,
+    onError: (error, job, log) => void reportError(onError, error, job, log),
     async prepare(payload) {
       const checked = await checkPayload(options.schema, payload);
       if (!checked.ok) return checked;
@@ -47,7 +54,7 @@ export function handlerOf(
         ok: true,
         run: async (job, context, batchCall) => {
           try {
-            const jobContext = extend(context, { queue, type });
+            const jobContext = toJobContext(context);
             const checkedJob = { ...job, payload: checked.value };
             if (runBatch === undefined) return (await run?.(checkedJob, jobContext)) as unknown;
             return await (batchCall ?? createBatchCall([job.id])).join(
@@ -56,7 +63,7 @@ export function handlerOf(
               jobContext,
             );
           } catch (error) {
-            if (isFailure(error)) void reportError(onError, error, job, context);
+            void reportError(onError, error, job, context.log);
             throw error;
           }
         },
@@ -78,8 +85,9 @@ async function reportError(
   onError: OnError | undefined,
   error: unknown,
   { id, type, queue, attempt, maxAttempts }: Omit<HandlerJob<unknown>, 'payload'>,
-  { log }: HandlerContext,
+  log: Log,
 ): Promise<void> {
+  if (!isFailure(error)) return;
   try {
     await (onError?.(error, { id, type, queue, attempt, maxAttempts }) as unknown);
   } catch {
@@ -87,8 +95,16 @@ async function reportError(
   }
 }
 
-function withoutApp(context: HandlerContext): JobContext {
+function withoutApp(context: HandlerContext): Omit<JobContext, 'loop'> {
   const missing = (): Promise<never> =>
     Promise.reject(new LeaseholdError('config_invalid', 'There is no app around this job.'));
-  return { ...context, env: {}, enqueue: missing, finish: missing, finishBatch: missing };
+  return {
+    ...context,
+    env: {},
+    enqueue: missing,
+    transaction: missing,
+    batch: missing,
+    finish: missing,
+    finishBatch: missing,
+  };
 }

@@ -1,10 +1,10 @@
 import type { BatchCall } from './batch/batch-call.ts';
-import type { Effect } from './effects.ts';
 import type { FieldProblem } from '../errors.ts';
 import type { GuardedFetch } from '../http/guarded-fetch.ts';
 import type { JsonObject, JsonValue } from '../json/json-value.ts';
 import type { Clock, Log } from '../ports.ts';
 import type { Lease } from '../queue/leases/lease.ts';
+import type { Steps } from './steps/steps.ts';
 
 /** The job, as its handler gets it. */
 export interface HandlerJob<Payload> {
@@ -23,9 +23,12 @@ export interface HandlerJob<Payload> {
 }
 
 /** What a handler may use while it runs. */
-export interface HandlerContext {
+export interface HandlerContext extends AttemptContext, Steps<HandlerContext> {}
+
+/** The part of the context that needs no steps. */
+export interface AttemptContext {
   /**
-   * Fires when the lease is lost, the time is up or the job was cancelled. Its reason is a `JobStopped` that says which.
+   * Fires when the lease is lost, the time is up, or the job waits or was cancelled. Its reason is a `JobStopped` that says which.
    * Pass it to every call that you wait for: if you go on after it fires, another worker may do the same work.
    */
   readonly signal: AbortSignal;
@@ -44,8 +47,6 @@ export interface HandlerContext {
   readonly note: string | null;
   /** The lease, for your own SQL. To save changes and the end of the job together, use `finish`. */
   readonly lease: Lease;
-  /** Runs a side effect, such as a payment, and avoids running it twice (docs/guides/side-effects-once.md). */
-  readonly effect: Effect;
   /**
    * Like the global `fetch`, but safe for URLs from outside, such as one in the payload. It never reaches private networks,
    * follows no redirects, and stops when `signal` fires.
@@ -70,6 +71,8 @@ export interface Handler {
   /** Whether it has `runBatch`. */
   readonly takesBatches?: boolean;
   readonly batchSize?: number | undefined;
+  /** Tells the app about an error of a step, which the handler itself never gets. */
+  onError?(error: unknown, job: Omit<HandlerJob<unknown>, 'payload'>, log: Log): void;
   /** Checks a payload and returns a function that runs the handler with it. Throws if code inside the schema throws. */
   prepare(payload: JsonValue): Promise<PreparedRun>;
 }

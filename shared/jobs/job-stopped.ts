@@ -7,9 +7,10 @@ import type { StopReason } from './keep-lease.ts';
  * @example if (signal.reason instanceof JobStopped && signal.reason.why === 'cancelled') await undo();
  */
 export class JobStopped extends DOMException {
-  readonly why: StopReason;
+  /** `interrupted`: a step has ended the attempt, because the job waits, pauses or has failed. */
+  readonly why: StopReason | 'interrupted';
 
-  constructor(why: StopReason) {
+  constructor(why: JobStopped['why']) {
     super(`The job must stop: ${why}.`, 'AbortError');
     this.why = why;
   }

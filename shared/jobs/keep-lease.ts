@@ -64,6 +64,8 @@ export async function keepLease(
     const now = clock.now();
     if (now >= input.deadlineAt) return 'run_deadline_exceeded';
     if (now >= local.stopAt) return unproven ? 'no_progress' : 'lease_expired';
+    // A step may have renewed the lease meanwhile.
+    beatAt = Math.max(beatAt, local.nextBeatAt);
     if (now < beatAt) continue;
 
     if (!progress.hasEvidence()) {

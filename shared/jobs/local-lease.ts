@@ -20,7 +20,7 @@ export class LocalLease {
     this.#remainingMs = remainingMs;
   }
 
-  /** Call this after an answered heartbeat. */
+  /** Call this after an answered heartbeat or step. */
   renew(sentAt: number, remainingMs: number): void {
     this.#grantedAt = sentAt;
     this.#remainingMs = remainingMs;

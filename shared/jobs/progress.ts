@@ -26,6 +26,11 @@ export class Progress {
     const text = safeText(String(marker), MAX_PROGRESS_CHARS);
     if (text === this.#marker) return;
     this.#marker = text;
+    this.move();
+  }
+
+  /** Reports progress without a new marker, such as a finished step. */
+  move(): void {
     this.#movedAt = this.#clock.now();
     this.#moves += 1;
   }

@@ -30,6 +30,8 @@ export type RunOutcome =
   | { readonly outcome: 'dead' | 'escalated'; readonly code: string; readonly moreDue: boolean }
   /** The job waits until `dueAt`, and no attempt was spent. */
   | { readonly outcome: 'snoozed'; readonly dueAt: Date }
+  /** The job waits at a step, at most until `dueAt`. `paused`: it only waits for another function. */
+  | { readonly outcome: 'suspended'; readonly dueAt: Date; readonly paused?: true }
   | { readonly outcome: 'lease_lost' }
   /** The report got no answer or was refused. If it was not stored, another worker takes the job when the lease ends. */
   | { readonly outcome: 'unknown' };
@@ -61,7 +63,24 @@ export async function reportEnding(input: ReportInput, ending: Ending): Promise<
       return await reportSnoozed(input, ending);
     case 'asked':
       return await reportAsked(input, ending.question);
+    case 'paused':
+      return await reportPaused(input);
+    case 'suspended':
+      input.log.info('job_suspended');
+      return { outcome: 'suspended', dueAt: ending.dueAt };
+    case 'cancelled':
+      input.log.info('job_cancelled');
+      return { outcome: 'cancelled' };
   }
+}
+
+async function reportPaused(input: ReportInput): Promise<RunOutcome> {
+  const { steps } = input.operations;
+  if (steps === undefined) return notReported(input.log, 'unknown');
+  const answer = await sendReport(input, () => steps.pause(input.lease));
+  if (answer.outcome !== 'pending') return failureOutcome(input, { code: 'no_progress' }, answer);
+  input.log.info('job_suspended');
+  return { outcome: 'suspended', dueAt: answer.dueAt, paused: true };
 }
 
 async function reportReturned(input: ReportInput, value: unknown): Promise<RunOutcome> {

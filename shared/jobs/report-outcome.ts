@@ -9,7 +9,10 @@ import type { RunOperations } from './run-operations.ts';
 import type { StorableResult } from './storable-result.ts';
 
 export interface ReportInput extends WaitPorts {
-  readonly operations: Pick<RunOperations, 'complete' | 'fail' | 'decline' | 'snooze' | 'escalate'>;
+  readonly operations: Pick<
+    RunOperations,
+    'complete' | 'fail' | 'decline' | 'snooze' | 'escalate' | 'steps'
+  >;
   readonly lease: Lease;
   /** Local milliseconds until which an unanswered report is repeated. */
   readonly until: number;
@@ -40,7 +43,7 @@ export async function reportSuccess(
 
 /** Sends a report, and repeats it while its outcome is unknown and the lease lasts. Throws if the database refuses it. */
 export async function sendReport<Outcome>(
-  input: ReportInput,
+  input: Omit<ReportInput, 'operations'>,
   call: () => Promise<Outcome>,
 ): Promise<Outcome | Unanswered> {
   for (;;) {

@@ -2,11 +2,10 @@ import type { BatchCall } from './batch/batch-call.ts';
 import { beginAttempt } from './begin-attempt.ts';
 import type { TimedJob } from './begin-attempt.ts';
 import { pause } from '../waiting/bounded-wait.ts';
-import { effectsOf } from './effects.ts';
-import { failed, invalidPayload } from './ending.ts';
+import { CANCELLED, failed, invalidPayload } from './ending.ts';
 import type { Ending } from './ending.ts';
 import type { GuardedFetch } from '../http/guarded-fetch.ts';
-import type { Handler, HandlerContext, HandlerJob } from './handler.ts';
+import type { AttemptContext, Handler, HandlerContext, HandlerJob } from './handler.ts';
 import type { HandlerRegistry } from './handler-registry.ts';
 import { endJobSpan, startJobSpan } from '../tracing/job-span.ts';
 import { JobStopped } from './job-stopped.ts';
@@ -22,6 +21,9 @@ import type { Lease } from '../queue/leases/lease.ts';
 import { reportEnding } from './report-ending.ts';
 import type { RunOutcome } from './report-ending.ts';
 import type { RunOperations } from './run-operations.ts';
+import { StepGate } from './steps/step-gate.ts';
+import { StepJournal } from './steps/step-journal.ts';
+import { withSteps } from './steps/with-steps.ts';
 import { thrownEnding } from './thrown-ending.ts';
 import type { Tracer } from '../tracing/tracer.ts';
 
@@ -32,6 +34,8 @@ export interface RunJobDeps extends WaitPorts {
   readonly fetch: GuardedFetch;
   /** Creates the span of the attempt. Without it, tracing is off. */
   readonly tracer?: Tracer;
+  /** An attempt pauses after this many steps. Default: no limit. */
+  readonly maxSteps?: number;
 }
 
 export interface RunJobInput extends TimedJob {
@@ -118,23 +122,29 @@ async function runUnderLease(attempt: Attempt, handler: Handler): Promise<Ending
   const done = new AbortController();
 
   const { signal } = stopHandler;
-  const running = runHandler(deps.clock, handler, input, {
+  const { clock, timer, log, maxSteps } = deps;
+  const gate = new StepGate({
+    clock,
     signal,
-    progress: (marker) => progress.report(marker),
-    idempotencyKey: job.jobId,
-    fencingToken: job.fencingToken,
-    attempt: job.attempt,
-    note: job.note,
-    lease,
-    effect: effectsOf({ operations: deps.operations, lease, signal }),
-    fetch: (url, init = {}) => {
-      const stops = init.signal === undefined ? signal : AbortSignal.any([signal, init.signal]);
-      return deps.fetch(url, { ...init, signal: stops });
-    },
-    timeLeftMs: () => Math.max(0, deadlineAt - deps.clock.now()),
-    clock: deps.clock,
-    log: deps.log,
+    onError: (error) => handler.onError?.(error, handlerJob(job), log),
   });
+  const store = handler.takesBatches === true ? undefined : deps.operations.steps;
+  const onProgress = (): void => progress.move();
+  const journal = new StepJournal({
+    clock,
+    timer,
+    log,
+    store,
+    lease,
+    local,
+    deadlineAt,
+    maxSteps,
+    onProgress,
+  });
+  const context = createContext(attempt, signal, progress, deadlineAt);
+  const running = gate.run(() =>
+    runHandler(clock, handler, input, withSteps({ context, gate, journal, timer })),
+  );
   const keeping = keepLease(
     {
       ...deps,
@@ -151,12 +161,50 @@ async function runUnderLease(attempt: Attempt, handler: Handler): Promise<Ending
 
   const first = await Promise.race([running, keeping]);
   done.abort();
-  if (typeof first === 'object') return first;
+  if (typeof first === 'object') {
+    if (gate.isInterrupted) stopHandler.abort(new JobStopped(whyInterrupted(first)));
+    return first;
+  }
+  const decided = gate.ending;
   const reason = first ?? 'lease_expired';
   stopHandler.abort(new JobStopped(reason));
   deps.log.warn('handler_stopped', { reason });
   const late = await waitForCleanUp(deps.timer, running);
+  // A heartbeat finds no lease if a wait has just ended it.
+  if (late?.kind === 'suspended') return late;
+  // Earlier steps have used some of the time, so the last one gets a function of its own.
+  if (reason === 'run_deadline_exceeded' && journal.hasProgress)
+    return decided ?? { kind: 'paused' };
   return stoppedEnding(reason, late);
+}
+
+function createContext(
+  { deps, input: { job }, lease }: Attempt,
+  signal: AbortSignal,
+  progress: Progress,
+  deadlineAt: number,
+): AttemptContext {
+  return {
+    signal,
+    progress: (marker) => progress.report(marker),
+    idempotencyKey: job.jobId,
+    fencingToken: job.fencingToken,
+    attempt: job.attempt,
+    note: job.note,
+    lease,
+    fetch: (url, init = {}) => {
+      const stops = init.signal === undefined ? signal : AbortSignal.any([signal, init.signal]);
+      return deps.fetch(url, { ...init, signal: stops });
+    },
+    timeLeftMs: () => Math.max(0, deadlineAt - deps.clock.now()),
+    clock: deps.clock,
+    log: deps.log,
+  };
+}
+
+function whyInterrupted(ending: Ending): JobStopped['why'] {
+  if (ending === CANCELLED) return 'cancelled';
+  return ending.kind === 'cancelled' || ending.kind === 'lease_lost' ? ending.kind : 'interrupted';
 }
 
 /** Never rejects. An error of the handler or its schema becomes an `Ending`. */
@@ -196,7 +244,7 @@ function stoppedEnding(reason: StopReason, late: Ending | undefined): Ending {
     case 'cancelled':
       // The job ends as cancelled in any case. If the handler returned a result after all, store it.
       if (late?.kind === 'returned') return late;
-      return failed(reason, 'The job was cancelled while it ran.', 'permanent');
+      return CANCELLED;
     case 'lease_expired':
       // We only assume that the lease has ended. If the handler finished, report its result and let the database decide.
       if (late?.kind === 'returned') return late;

@@ -1,5 +1,4 @@
 import type { SqlOptions } from '../ports.ts';
-import type { BeginEffectInput, BeginEffectOutcome } from '../queue/leases/begin-effect.ts';
 import type { CompleteOutcome } from '../queue/leases/complete-outcome.ts';
 import type { CompleteInput } from '../queue/leases/complete.ts';
 import type { DeclineInput } from '../queue/leases/decline.ts';
@@ -8,8 +7,8 @@ import type { FailOutcome } from '../queue/leases/fail-outcome.ts';
 import type { FailInput } from '../queue/leases/fail.ts';
 import type { GiveBackOutcome } from '../queue/leases/given-back.ts';
 import type { HeartbeatInput, HeartbeatOutcome } from '../queue/leases/heartbeat.ts';
-import type { SettleEffectInput, SettleEffectOutcome } from '../queue/leases/settle-effect.ts';
 import type { SnoozeInput } from '../queue/leases/snooze.ts';
+import type { StepStore } from './steps/step-store.ts';
 
 /** The calls to the queue while a job runs. A call may reject with its outcome unknown. Each is safe to repeat. */
 export interface RunOperations {
@@ -19,6 +18,6 @@ export interface RunOperations {
   decline(input: DeclineInput, options?: SqlOptions): Promise<FailOutcome>;
   escalate(input: EscalateInput, options?: SqlOptions): Promise<EscalateOutcome>;
   snooze(input: SnoozeInput, options?: SqlOptions): Promise<GiveBackOutcome>;
-  beginEffect(input: BeginEffectInput, options?: SqlOptions): Promise<BeginEffectOutcome>;
-  settleEffect(input: SettleEffectInput, options?: SqlOptions): Promise<SettleEffectOutcome>;
+  /** Undefined in pull workers, because the HTTP API has no calls for steps. */
+  readonly steps?: StepStore;
 }

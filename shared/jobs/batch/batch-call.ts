@@ -1,10 +1,11 @@
 import type { HandlerJob } from '../handler.ts';
 import type { JobContext } from '../job-context.ts';
+import type { Steps } from '../steps/steps.ts';
 
 /** One job, as `runBatch` gets it. Its outcome is saved when `runBatch` ends. */
 export interface BatchJob<Payload> extends HandlerJob<Payload> {
-  /** What `run` would get for this job, such as its own `signal`, `log`, `effect` and `finish`. */
-  readonly context: JobContext;
+  /** What `run` would get for this job, such as its own `signal`, `log` and `finish`. It has no steps, because one job would stop all others. */
+  readonly context: Omit<JobContext, keyof Steps<unknown> | 'transaction' | 'batch'>;
   /** This job succeeds with this result, even if `runBatch` throws later. */
   succeed(result?: unknown): void;
   /** This job ends as if its `run` had thrown the error. `PermanentError`, `Snooze` and the others work too. */

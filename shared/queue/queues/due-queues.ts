@@ -45,6 +45,8 @@ export interface DueWork {
   readonly setAside: readonly JobSetAside[];
   /** The queues for which `freeKeys` must be called. */
   readonly keysToFree: readonly string[];
+  /** The queues of parents that this call has made due. `queues` does not count these jobs yet. */
+  readonly woken: readonly string[];
   /** When the next job or schedule becomes due, apart from what is due now; null when there is none. */
   readonly nextAt: Date | null;
   /** The time of the database clock at this query. */
@@ -53,7 +55,7 @@ export interface DueWork {
 
 /**
  * Finds the queues with work for the caller, and the time when more work is due. This one statement is all that a drain has to
- * ask. It changes nothing.
+ * ask. Its only change is to wake parents whose children have ended.
  *
  * @example const { queues, nextAt } = await dueQueues(sql, { limit: 100, perQueue: 10, served: ['emails'] });
  */
@@ -64,7 +66,7 @@ export async function dueQueues(
 ): Promise<DueWork> {
   const rows = await sql.query<DueWorkRow>(
     `select d.*, (select leasehold.next_wake($3::jsonb)) as next_at, statement_timestamp() as now,
-       (select leasehold.queues_to_free()) as keys_to_free,
+       (select leasehold.queues_to_free()) as keys_to_free, (select leasehold.wake_parents()) as woken,
        (select jsonb_agg(jsonb_build_object(
           'job', a.job_id, 'queue', a.queue, 'sql_state', a.error_code, 'failures', a.failures))
         from leasehold.jobs_set_aside($4::int) a) as set_aside
@@ -85,6 +87,7 @@ export async function dueQueues(
     queues: rows.flatMap((row) => (row.queue === null ? [] : [dueQueue(row)])),
     setAside: first.set_aside ?? [],
     keysToFree: first.keys_to_free ?? [],
+    woken: first.woken ?? [],
     nextAt: first.next_at,
     now: first.now,
   };
@@ -105,6 +108,7 @@ function dueQueue(row: DueQueueRow): DueQueue {
 /** Without due work, there is one row whose queue is null. */
 type DueWorkRow = (DueQueueRow | { queue: null }) & {
   keys_to_free: readonly string[] | null;
+  woken: readonly string[] | null;
   next_at: Date | null;
   now: Date;
   set_aside: JobSetAside[] | null;

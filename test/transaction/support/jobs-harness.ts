@@ -1,8 +1,10 @@
+import type { AppDeps } from '../../../functions/deps.ts';
 import { createJobs } from '../../../functions/leasehold/create-jobs.ts';
 import type { Jobs } from '../../../functions/leasehold/create-jobs.ts';
 import { extendContext } from '../../../functions/leasehold/extend-context.ts';
 import type { Job } from '../../../shared/jobs/define-job.ts';
 import type { HandlerContext } from '../../../shared/jobs/handler.ts';
+import type { OnError } from '../../../shared/jobs/handler-of.ts';
 import { handlerRegistry } from '../../../shared/jobs/handler-registry.ts';
 import type { JobContext } from '../../../shared/jobs/job-context.ts';
 import { getJob } from '../../../shared/queue/jobs/get-job.ts';
@@ -22,12 +24,15 @@ export interface JobsHarness {
    */
   wakeUps(): Promise<number[]>;
   /** Runs the next job of a queue, as the service does. */
-  work(queue: string): Promise<Answer>;
+  work(queue: string, overrides?: Partial<AppDeps>): Promise<Answer>;
   /** What a job with this lease gets to finish itself. */
   holderOf(lease: HeldLease): Pick<JobContext, 'finish' | 'finishBatch'>;
 }
 
-export async function createJobsHarness(list: readonly Job[]): Promise<JobsHarness> {
+export async function createJobsHarness(
+  list: readonly Job[],
+  onError: OnError = () => undefined,
+): Promise<JobsHarness> {
   const app = await createAppHarness({ jobs: list });
   const seen: Promise<number>[] = [];
   const countJobs = async (): Promise<number> => {
@@ -40,7 +45,7 @@ export async function createJobsHarness(list: readonly Job[]): Promise<JobsHarne
   const jobs = createJobs(ports);
   const extend = extendContext({ ...ports, env: {}, enqueue: jobs.enqueue, log: app.log });
   const deps = app.deps({
-    handlers: handlerRegistry(list, { extend }),
+    handlers: handlerRegistry(list, { extend, onError }),
     poker: {
       send: async () => {
         seen.push(countJobs());
@@ -63,8 +68,11 @@ export async function createJobsHarness(list: readonly Job[]): Promise<JobsHarne
       const now = await countJobs();
       return then.map((count) => now - count);
     },
-    work: async (queue) =>
-      await app.callApp({ deps }, await app.request('POST', '/v1/work', { body: { queue } })),
+    work: async (queue, overrides) =>
+      await app.callApp(
+        { deps: { ...deps, ...overrides } },
+        await app.request('POST', '/v1/work', { body: { queue } }),
+      ),
     holderOf: (lease) => extend({ lease, attempt: 1 } as unknown as HandlerContext, lease),
   };
 }

@@ -2,7 +2,6 @@
 import { expect, test } from 'vitest';
 
 import { LeaseholdError } from '../../../shared/errors.ts';
-import { EffectNotDone } from '../../../shared/jobs/effects.ts';
 import { PermanentError } from '../../../shared/jobs/handler-errors.ts';
 import { scriptedRun } from '../support/scripted-run.ts';
 
@@ -12,14 +11,10 @@ const secondCopy = async (file: string): Promise<unknown> =>
 const errors = (await secondCopy(
   'jobs/handler-errors.ts',
 )) as typeof import('../../../shared/jobs/handler-errors.ts');
-const effects = (await secondCopy(
-  'jobs/effects.ts',
-)) as typeof import('../../../shared/jobs/effects.ts');
 const others = (await secondCopy('errors.ts')) as typeof import('../../../shared/errors.ts');
 
 test('the second copy has its own classes', () => {
   expect(new errors.PermanentError('card_declined', 'no')).not.toBeInstanceOf(PermanentError);
-  expect(new effects.EffectNotDone(new Error('no'))).not.toBeInstanceOf(EffectNotDone);
   expect(new others.LeaseholdError('not_found', 'no')).not.toBeInstanceOf(LeaseholdError);
 });
 
@@ -58,14 +53,3 @@ test.each([
     expect(run.calls[call]).toMatchObject([report]);
   },
 );
-
-test('EffectNotDone of another copy records that the effect did not happen', async () => {
-  const run = scriptedRun();
-  await run.start(({ effect }) =>
-    effect('charge', () => {
-      throw new effects.EffectNotDone(new errors.PermanentError('card_declined', 'no'));
-    }),
-  );
-  expect(run.calls.settleEffect).toMatchObject([{ state: 'not_done' }]);
-  expect(run.calls.fail).toMatchObject([{ failureClass: 'permanent' }]);
-});

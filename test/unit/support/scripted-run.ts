@@ -7,10 +7,6 @@ import type { OnError } from '../../../shared/jobs/handler-of.ts';
 import type { HandlerContext } from '../../../shared/jobs/handler.ts';
 import { handlerRegistry } from '../../../shared/jobs/handler-registry.ts';
 import type { ClaimedJob } from '../../../shared/queue/leases/claimed-job.ts';
-import type {
-  BeginEffectInput,
-  BeginEffectOutcome,
-} from '../../../shared/queue/leases/begin-effect.ts';
 import type { CompleteOutcome } from '../../../shared/queue/leases/complete-outcome.ts';
 import type { CompleteInput } from '../../../shared/queue/leases/complete.ts';
 import type { DeclineInput } from '../../../shared/queue/leases/decline.ts';
@@ -19,10 +15,6 @@ import type { FailOutcome } from '../../../shared/queue/leases/fail-outcome.ts';
 import type { FailInput } from '../../../shared/queue/leases/fail.ts';
 import type { GiveBackOutcome } from '../../../shared/queue/leases/given-back.ts';
 import type { HeartbeatInput, HeartbeatOutcome } from '../../../shared/queue/leases/heartbeat.ts';
-import type {
-  SettleEffectInput,
-  SettleEffectOutcome,
-} from '../../../shared/queue/leases/settle-effect.ts';
 import type { SnoozeInput } from '../../../shared/queue/leases/snooze.ts';
 import type { RunOutcome } from '../../../shared/jobs/report-ending.ts';
 import { runJob } from '../../../shared/jobs/run-job.ts';
@@ -39,8 +31,6 @@ export interface Script {
   decline: (input: DeclineInput) => Promise<FailOutcome>;
   escalate: (input: EscalateInput) => Promise<EscalateOutcome>;
   snooze: (input: SnoozeInput) => Promise<GiveBackOutcome>;
-  beginEffect: (input: BeginEffectInput) => Promise<BeginEffectOutcome>;
-  settleEffect: (input: SettleEffectInput) => Promise<SettleEffectOutcome>;
 }
 
 export interface ScriptedRun {
@@ -55,8 +45,6 @@ export interface ScriptedRun {
     readonly decline: DeclineInput[];
     readonly escalate: EscalateInput[];
     readonly snooze: SnoozeInput[];
-    readonly beginEffect: BeginEffectInput[];
-    readonly settleEffect: SettleEffectInput[];
   };
   start(run: (context: HandlerContext) => unknown, options?: RunOptions): Promise<RunOutcome>;
 }
@@ -88,8 +76,6 @@ export function scriptedRun(): ScriptedRun {
     decline: [],
     escalate: [],
     snooze: [],
-    beginEffect: [],
-    settleEffect: [],
   };
   const script: Script = {
     heartbeat: async ({ leaseSeconds = 30 }) => ({
@@ -110,8 +96,6 @@ export function scriptedRun(): ScriptedRun {
       outcome: 'pending',
       dueAt: new Date(time.now() + delayMs),
     }),
-    beginEffect: async () => ({ outcome: 'run' }),
-    settleEffect: async () => 'settled',
   };
   return {
     time,
@@ -163,14 +147,6 @@ export function scriptedRun(): ScriptedRun {
             snooze: (input) => {
               calls.snooze.push(input);
               return script.snooze(input);
-            },
-            beginEffect: (input) => {
-              calls.beginEffect.push(input);
-              return script.beginEffect(input);
-            },
-            settleEffect: (input) => {
-              calls.settleEffect.push(input);
-              return script.settleEffect(input);
             },
           },
         },

@@ -192,6 +192,7 @@ async function age(app: AppHarness, alarm: FakeAlarm, milliseconds: number): Pro
          set next_slot_at = next_slot_at - $1::interval, decided_until = decided_until - $1::interval),
        q as (update leasehold.queues set push_resume_at = push_resume_at - $1::interval
          where push_resume_at is not null),
+       w as (update leasehold.steps set until = until - $1::interval where state = 'open'),
        t as (update leasehold.turns set taken_at = taken_at - $1::interval)
      update leasehold.rate_starts set at = at - $1::interval`,
     [`${milliseconds} milliseconds`],

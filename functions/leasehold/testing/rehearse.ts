@@ -1,0 +1,170 @@
+import { isKind } from '../../../shared/error-kind.ts';
+import { newJobOf } from '../../../shared/jobs/define-job.ts';
+import type { InputOf, Job } from '../../../shared/jobs/define-job.ts';
+import { AskPerson } from '../../../shared/jobs/handler-errors.ts';
+import { LeaseLost } from '../../../shared/jobs/thrown-ending.ts';
+import type { NewJob } from '../../../shared/queue/jobs/new-job.ts';
+import type { LoadedStep } from '../../../shared/queue/steps/load-steps.ts';
+import { webTimer } from '../../web-ports.ts';
+import { createMemorySteps } from './memory-steps.ts';
+import type { AddedJob } from './memory-steps.ts';
+import { runInTest } from './run-in-test.ts';
+import type { ContextArgs, Given } from './run-in-test.ts';
+import type { Ran } from './run-once.ts';
+
+export type RehearseOptions = Given & {
+  /** Called before each run of the job. Reset your fakes and tables here. */
+  readonly reset?: () => unknown;
+  /** Called after each run. Return what your fakes have seen, as JSON. It must be the same each time. */
+  readonly observe?: () => unknown;
+};
+
+/** The end that all runs have reached. */
+export interface Rehearsed extends Ran {
+  /** The names of the steps, in the order in which they ended. A round of a loop is `<loop>/<round>`. */
+  readonly steps: readonly string[];
+}
+
+/**
+ * Tests that a job survives crashes, without a database. It runs the job whole. Then it runs it again for each step: it cuts
+ * the job off after this step, and resumes it. A step with a `check` is also cut off before its result is stored.
+ *
+ * Steps may return random values or the time. A second whole run finds these steps, and later runs get their first results.
+ * `rehearse` needs real timers.
+ *
+ * @throws if a step runs twice, or if a resumed job ends with other steps, results or added jobs
+ * @example await rehearse(fulfilOrder, order, { answers: { approve: 'ship' }, reset: () => bank.clear() });
+ */
+export async function rehearse<J extends Job>(
+  job: J,
+  ...[payload, options = {}]: ContextArgs<InputOf<J>, RehearseOptions>
+): Promise<Rehearsed> {
+  const stage: Stage = { job, options, added: await newJobOf(job, [payload]) };
+  const whole = await perform(stage);
+  // Let the clock move, so that a step that returns the time differs.
+  await webTimer.sleep(2);
+  const varying = new Set<string>();
+  const again = await perform(stage, (name, result) => {
+    if (result !== whole.steps.get(name)) varying.add(name);
+    return whole.steps.get(name) ?? result;
+  });
+  compare('Run a second time', whole, again);
+
+  const pin: Pin = (name, result) => (varying.has(name) ? (whole.steps.get(name) ?? null) : result);
+  const steps = [...whole.steps.keys()];
+  const cuts: Cut[] = [
+    ...steps.map((name) => ({ name, when: 'after' as const })),
+    ...whole.begun.map((name) => ({ name, when: 'inside' as const })),
+  ];
+  for (const cut of cuts) {
+    const place = `Cut off ${cut.when} "${cut.name}"`;
+    const resumed = await perform(stage, pin, cut).catch((error: unknown) => {
+      // This is what `check: 'person'` promises.
+      if (cut.when === 'inside' && isKind(error, AskPerson)) return whole;
+      throw new Error(`${place}, the job threw: ${String(error)}`, { cause: error });
+    });
+    compare(place, whole, resumed);
+  }
+  return { result: whole.result, enqueued: whole.enqueued, steps };
+}
+
+interface Stage {
+  readonly job: Job;
+  readonly added: NewJob;
+  readonly options: RehearseOptions;
+}
+
+interface Cut {
+  readonly name: string;
+  readonly when: 'after' | 'inside';
+}
+
+/** Returns the result to store for a step. */
+type Pin = (name: string, result: string | null) => string | null;
+
+interface Performance extends Ran {
+  readonly observed: unknown;
+  /** The result of each step, as JSON text. */
+  readonly steps: ReadonlyMap<string, string | null>;
+  /** Each start of a step with a `check`, unless the step has failed. */
+  readonly begun: readonly string[];
+}
+
+/** Runs a job from its start to its end. */
+async function perform(
+  { job, added, options }: Stage,
+  pin: Pin = (_name, result) => result,
+  cut?: Cut,
+): Promise<Performance> {
+  const enqueued: AddedJob[] = [];
+  const steps = new Map<string, string | null>();
+  const begun: string[] = [];
+  const failed = new Set<string>();
+  let wasCut = false;
+  const store = createMemorySteps(options, enqueued, (step, keep) => {
+    const name = nameOf(step);
+    if (step.state === 'begun' && step.count === 0) begun.push(name);
+    if (step.state === 'begun' || step.state === 'retrying') return keep(step);
+    const when = !wasCut && cut?.name === name ? cut.when : undefined;
+    wasCut ||= when !== undefined;
+    if (when === 'inside') return { outcome: 'lease_lost' };
+    if (step.state === 'failed') failed.add(name);
+    // Errors are not compared, because their stacks differ.
+    const result = step.state === 'failed' ? step.result : pin(name, step.result);
+    steps.set(name, step.state === 'failed' ? 'an error' : result);
+    const answer = keep({ ...step, result });
+    return when === 'after' ? { outcome: 'lease_lost' } : answer;
+  });
+  const attempt = (fencingToken: string): Promise<unknown> =>
+    runInTest(job, added, { ...options, fencingToken }, { enqueued, steps: store });
+
+  await options.reset?.();
+  const result = await attempt('1').catch((error: unknown) => {
+    if (!isKind(error, LeaseLost)) throw error;
+    return attempt('2');
+  });
+  // Copy it, because the next run changes the fakes.
+  const observed: unknown = structuredClone(await options.observe?.());
+  return { result, enqueued, steps, observed, begun: begun.filter((name) => !failed.has(name)) };
+}
+
+function nameOf({ kind, name, count }: LoadedStep): string {
+  return kind === 'loop' ? `${name}/${count - 1}` : name;
+}
+
+function compare(place: string, whole: Performance, other: Performance): void {
+  const fail = (problem: string): never => {
+    throw new Error(`${place}, ${problem}`);
+  };
+  for (const [at, name] of other.begun.entries()) {
+    if (other.begun.indexOf(name) < at)
+      fail(`the step "${name}" ran twice. Its check did not find the first run.`);
+  }
+  for (const name of other.steps.keys()) {
+    if (!whole.steps.has(name))
+      fail(`the job ran the new step "${name}". Names must not depend on time or chance.`);
+  }
+  for (const [name, expected] of whole.steps) {
+    const found = other.steps.get(name);
+    if (found === undefined) fail(`the job skipped the step "${name}".`);
+    // For a step without a result, a check returns true.
+    if (found !== expected && (expected !== null || found !== 'true')) {
+      fail(`the step "${name}" gave ${String(found)} instead of ${String(expected)}.`);
+    }
+  }
+  for (const part of ['result', 'enqueued', 'observed'] as const) {
+    const [expected, found] = [whole, other].map((run) =>
+      // Parallel steps may add their jobs in any order.
+      part === 'enqueued'
+        ? `[${run.enqueued
+            .map((one) => JSON.stringify(one))
+            .toSorted()
+            .join()}]`
+        : JSON.stringify(run[part]),
+    );
+    if (found !== expected)
+      fail(
+        `"${part}" was ${String(found)} instead of ${String(expected)}. Code outside a step may run again.`,
+      );
+  }
+}

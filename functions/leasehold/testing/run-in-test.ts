@@ -1,0 +1,168 @@
+import { LeaseholdError } from '../../../shared/errors.ts';
+import type { BatchCall } from '../../../shared/jobs/batch/batch-call.ts';
+import { newJobOf } from '../../../shared/jobs/define-job.ts';
+import type { Enqueue, Job } from '../../../shared/jobs/define-job.ts';
+import { handlerOf } from '../../../shared/jobs/handler-of.ts';
+import type { Surroundings } from '../../../shared/jobs/handler-of.ts';
+import type { AttemptContext } from '../../../shared/jobs/handler.ts';
+import type { Env, JobContext } from '../../../shared/jobs/job-context.ts';
+import { JobStopped } from '../../../shared/jobs/job-stopped.ts';
+import { LocalLease } from '../../../shared/jobs/local-lease.ts';
+import { StepGate } from '../../../shared/jobs/steps/step-gate.ts';
+import { StepJournal } from '../../../shared/jobs/steps/step-journal.ts';
+import type { StepStore } from '../../../shared/jobs/steps/step-store.ts';
+import { withSteps } from '../../../shared/jobs/steps/with-steps.ts';
+import { LeaseLost, thrownEnding } from '../../../shared/jobs/thrown-ending.ts';
+import type { Log, Timer } from '../../../shared/ports.ts';
+import type { NewJob } from '../../../shared/queue/jobs/new-job.ts';
+import type { NeonHttp } from '../../../shared/transaction/neon-http.ts';
+import { openTransactionOf } from '../../../shared/transaction/open-transaction.ts';
+import type { InTransaction } from '../../../shared/transaction/open-transaction.ts';
+import { webClock } from '../../web-ports.ts';
+import { createMemorySteps } from './memory-steps.ts';
+import type { AddedJob, Replies } from './memory-steps.ts';
+
+/** Parts of what the job gets. A test names only the bindings that the job uses. */
+export type Given = Partial<Omit<JobContext, 'env' | 'loop'>> &
+  Replies & { readonly env?: Partial<Env> };
+
+export type ContextArgs<Input, Context = Given> = [Input] extends [undefined]
+  ? [payload?: undefined, context?: Context]
+  : [payload: Input, context?: Context];
+
+interface TestRun {
+  readonly enqueued: AddedJob[];
+  readonly batchCall?: BatchCall;
+  readonly steps?: StepStore;
+}
+
+const QUIET: Log = { info: () => undefined, warn: () => undefined, error: () => undefined };
+/** Needs no real timer, so that it also works in a test with fake ones. */
+const NO_DELAY: Timer = {
+  sleep: async () => {
+    // Enough turns for a handler without `await` to return.
+    for (let turn = 0; turn < 20; turn += 1) await Promise.resolve();
+  },
+};
+
+/** Runs one attempt without a database. Returns its result, or throws the error that has ended it. */
+export async function runInTest(
+  job: Job,
+  { id, payload }: NewJob,
+  given: Given,
+  { enqueued, batchCall, steps = createMemorySteps(given, enqueued) }: TestRun,
+): Promise<unknown> {
+  let finished: unknown;
+  const handler = handlerOf(job, {
+    extend: extendInTest(given, enqueued, (result) => void (finished = result)),
+  });
+  const prepared = await handler?.prepare(payload);
+  if (prepared?.ok !== true) {
+    throw new LeaseholdError('invalid_request', `The job "${job.type}" has no \`run\` function.`);
+  }
+  const stop = new AbortController();
+  const context = createContext(id, stop.signal, given);
+  const errors: unknown[] = [];
+  const gate = new StepGate({ ...context, onError: (error) => void errors.push(error) });
+  const journal = new StepJournal({
+    ...context,
+    timer: NO_DELAY,
+    store: handler?.takesBatches === true ? undefined : steps,
+    local: new LocalLease(0, 0),
+    deadlineAt: Infinity,
+    onProgress: () => undefined,
+  });
+  const { queue, type } = job;
+  const createdAt = new Date(uuidTime(id));
+  const facts = {
+    id,
+    queue,
+    type,
+    headers: {},
+    schemaVersion: 1,
+    attempt: context.attempt,
+    maxAttempts: 1,
+    createdAt,
+  };
+  const ending = await gate.run(async () => {
+    try {
+      return {
+        kind: 'returned',
+        value: await prepared.run(
+          facts,
+          withSteps({ context, gate, journal, timer: NO_DELAY }),
+          batchCall,
+        ),
+      };
+    } catch (error) {
+      errors.push(error);
+      return thrownEnding(error, context.clock.now());
+    }
+  });
+  if (ending.kind === 'returned') return ending.value ?? finished;
+  if (gate.isInterrupted) stop.abort(new JobStopped('interrupted'));
+  if (errors.length > 0) throw errors[0];
+  given.signal?.throwIfAborted();
+  throw new LeaseLost('The attempt was cut off.');
+}
+
+/** The time in a UUID of version 7. So all attempts of a job get the same `createdAt`. */
+function uuidTime(id: string): number {
+  return Number.parseInt(id.replace('-', '').slice(0, 12), 16);
+}
+
+function createContext(id: string, signal: AbortSignal, given: Given): AttemptContext {
+  const { fencingToken = '1' } = given;
+  return {
+    signal,
+    progress: () => undefined,
+    idempotencyKey: id,
+    fencingToken,
+    attempt: 1,
+    note: null,
+    lease: { jobId: id, owner: 'test', fencingToken },
+    fetch: (url, init) => fetch(url, init),
+    timeLeftMs: () => Number.POSITIVE_INFINITY,
+    clock: webClock,
+    log: QUIET,
+    ...given,
+  };
+}
+
+function extendInTest(
+  { env = {}, ...given }: Given,
+  enqueued: AddedJob[],
+  onFinish: (result: unknown) => void,
+): NonNullable<Surroundings['extend']> {
+  const enqueue: Enqueue = async (other, ...args) => {
+    const added = await newJobOf(other, args);
+    enqueued.push({ type: added.type, payload: added.payload });
+    return { id: added.id, outcome: 'created', dueAt: new Date(added.dueAt ?? webClock.now()) };
+  };
+  // The test's own database: there, your changes are committed, and no table of Leasehold is needed.
+  const commit = <Db, Value>(db: Db, run: InTransaction<Db, Value>): Promise<Value> =>
+    openTransactionOf(db)(async (tx) => await run(tx, enqueue, refuseEvent));
+  return (context) => ({
+    ...context,
+    env: env as Env,
+    enqueue,
+    transaction: (name, db, run, options) => context.step(name, () => commit(db, run), options),
+    batch: (name, sql, queries) => context.step(name, () => sendBatch(sql, queries)),
+    finish: async (db, run) => onFinish(await commit(db, run)),
+    finishBatch: async (sql, queries, result) => {
+      await sendBatch(sql, queries);
+      onFinish(result);
+    },
+    ...given,
+  });
+}
+
+async function sendBatch(sql: NeonHttp, queries: readonly unknown[]): Promise<void> {
+  await ('batch' in sql ? sql.batch(queries) : sql.transaction([...queries]));
+}
+
+function refuseEvent(): Promise<never> {
+  return Promise.reject(
+    new LeaseholdError('invalid_request', 'runOnce has no outbox, so it cannot publish.'),
+  );
+}
