@@ -7,6 +7,8 @@ language sql
 stable
 security definer
 set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
 as $$
   select c.child_id, j.queue, j.type, c.state
   from leasehold.steps t

@@ -28,7 +28,8 @@ begin
     set due_at = least(s.due_at, clock_timestamp())
     where s.job_id = r.job_id and r.lane between 1 and 4 and exists (
       select from leasehold.steps t
-      where t.job_id = r.job_id and t.name = r.waits_for and t.kind in ('join', 'question') and leasehold.join_state(t) <> 'open'
+      where t.job_id = r.job_id and t.name = r.waits_for and t.kind in ('join', 'question')
+        and (t.until <= clock_timestamp() or leasehold.join_state(t) <> 'open')
     );
     if found then
       v_queues := v_queues || r.queue;

@@ -11,6 +11,8 @@ language sql
 stable
 security definer
 set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
 as $$
   select leasehold.job_document(j)
     || jsonb_build_object(

@@ -25,6 +25,8 @@ returns table (job_id uuid, outcome text, clash uuid)
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
 as $$
 #variable_conflict use_column
 declare
@@ -41,6 +43,8 @@ begin
   end if;
   select array_agg(distinct i.id::uuid order by i.id::uuid) into v_ids from jsonb_array_elements_text(p_job_ids) i (id);
   perform leasehold.lock_keys_of(v_ids);
+  -- Lock all rows first. A retry from a step locks the records of children, and a child may be in this list too.
+  perform from leasehold.job_state s where s.job_id = any (v_ids) and s.lane + 0 = 8 order by s.job_id for update;
   -- Get the transaction id before reading the clock: claim floors rely on this order.
   perform pg_current_xact_id();
   v_now := clock_timestamp();

@@ -8,6 +8,8 @@ language sql
 stable
 security definer
 set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
 as $$
   select t.name, t.kind, t.state, t.result, t.count
   from leasehold.job_state s

@@ -12,7 +12,7 @@
 --   kept       a later wait of the job will find it
 --   ended      the job has succeeded or was cancelled
 --   not_found
--- Raises LH001, also if the job keeps 1,000 signals already.
+-- Raises LH001, also if the job keeps 1,000 signals already. A job still gets the signal that it waits for, or it would be stuck.
 -- Example: select * from leasehold.signal('…', 'accepted', '{"by": "ada"}');
 create or replace function leasehold.signal(
   p_job_id uuid,
@@ -52,15 +52,19 @@ begin
   select s.* into r from leasehold.job_state s where s.job_id = p_job_id for no key update;
   select g.woke into v_woke from leasehold.signals g where g.job_id = p_job_id and g.id = p_signal_id;
   if not found and r.job_id is not null then
-    if (select count(*) from leasehold.signals g where g.job_id = p_job_id and not g.taken) >= 1000 then
-      raise exception using errcode = 'LH001', message = 'name: the job has 1000 signals that it has not taken yet; try again later';
-    end if;
     -- The due time of a running job is its lease, so it must not change.
     update leasehold.job_state s
     set due_at = least(s.due_at, clock_timestamp())
     where s.job_id = p_job_id and r.lane between 1 and 4
       and exists (select from leasehold.steps t where t.job_id = p_job_id and t.name = r.waits_for and t.options -> 'signals' ? p_name);
     v_woke := found;
+    if (
+      select count(*) >= 1000 and (not v_woke or bool_or(g.name = p_name))
+      from leasehold.signals g
+      where g.job_id = p_job_id and not g.taken
+    ) then
+      raise exception using errcode = 'LH001', message = 'name: the job has 1000 signals that it has not taken yet; try again later';
+    end if;
     insert into leasehold.signals (job_id, id, name, payload, at, woke)
     values (p_job_id, p_signal_id, p_name, p_payload, clock_timestamp(), v_woke);
     insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
