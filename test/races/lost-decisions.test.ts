@@ -1,9 +1,9 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { Fault } from '../../infra/local/sql-endpoint/faults.ts';
-import { claimEscalated } from '../../shared/queue/people/claim-escalated.ts';
+import { claimAsPerson } from '../../shared/queue/people/claim-as-person.ts';
 import { escalate } from '../../shared/queue/leases/escalate.ts';
-import { settleEscalated, type Decision } from '../../shared/queue/people/settle-escalated.ts';
+import { sendDecision, type Decision } from '../sql/support/decisions.ts';
 import { addEscalatedJob, createEscalatingQueue, holdJob } from '../sql/support/escalated.ts';
 import { addJob, claimJob, eventTypes, snapshot } from '../sql/support/lease-core.ts';
 import { createTestDatabase, type TestDatabase } from '../support/database.ts';
@@ -43,13 +43,13 @@ describe.each(FAULTS)('B.3 a repeat after a lost answer ($kind)', (fault) => {
     expect(await eventTypes(db.pool, jobId)).toEqual(['created', 'claimed', 'escalated']);
   });
 
-  test('a person who takes a job gets one hold', async () => {
+  test('a person who takes a job gets one lease', async () => {
     const own = `${queue} takes`;
     await createEscalatingQueue(db, own);
     const jobId = await addEscalatedJob(db, { queue: own });
     const other = await addEscalatedJob(db, { queue: own });
-    const answerLost = loseAnswerOf('claim_escalated');
-    const job = await claimEscalated(http.sql, { owner: 'maria', claimId: uuidv7(), queue: own });
+    const answerLost = loseAnswerOf('claim_as_person');
+    const job = await claimAsPerson(http.sql, { owner: 'maria', claimId: uuidv7(), queues: [own] });
     await answerLost;
     expect(job).toMatchObject({ jobId, fencingToken: '2' });
     expect((await holdJob(db, other, 'tom')).jobId).toBe(other);
@@ -58,20 +58,21 @@ describe.each(FAULTS)('B.3 a repeat after a lost answer ($kind)', (fault) => {
   test.each([
     [{ action: 'complete', result: 1 }, 'succeeded'],
     [{ action: 'send_back', note: 'n' }, 'pending'],
-    [{ action: 'discard', reason: 'r' }, 'cancelled'],
+    [{ action: 'cancel', reason: 'r' }, 'cancelled'],
     [{ action: 'release' }, 'escalated'],
   ] as const)('a decision is carried out once: %j', async (decision: Decision, outcome) => {
     const own = `${queue} ${decision.action}`;
     await createEscalatingQueue(db, own);
     const jobId = await addEscalatedJob(db, { queue: own });
     const { owner, fencingToken } = await holdJob(db, jobId);
-    const input = { jobId, owner, fencingToken, ...decision };
-    const answerLost = loseAnswerOf('settle_escalated');
-    const first = await settleEscalated(http.sql, input);
+    const input = { jobId, owner, fencingToken };
+    const answerLost = loseAnswerOf(decision.action);
+    const first = await sendDecision(http.sql, input, decision);
     await answerLost;
-    expect(first.outcome).toBe(outcome);
+    const repeated = decision.action === 'cancel' ? 'already_ended' : outcome;
+    expect(first).toBe(fault.kind === 'drop_before' ? outcome : repeated);
     const after = await snapshot(db.pool, jobId);
-    expect(await settleEscalated(http.sql, input)).toEqual(first);
+    expect(await sendDecision(http.sql, input, decision)).toBe(repeated);
     expect(await snapshot(db.pool, jobId)).toBe(after);
   });
 });
@@ -84,13 +85,13 @@ describe('S2.4 two decisions about one job at the same time', () => {
       const { owner, fencingToken } = await holdJob(db, jobId);
       const lease = { jobId, owner, fencingToken };
       const outcomes = await Promise.all([
-        settleEscalated(db.sql, { ...lease, action: 'complete' }),
-        settleEscalated(db.sql, { ...lease, action: 'discard', reason: 'r' }),
+        sendDecision(db.sql, lease, { action: 'complete' }),
+        sendDecision(db.sql, lease, { action: 'release' }),
       ]);
-      const lost = outcomes.filter(({ outcome }) => outcome === 'lease_lost');
+      const lost = outcomes.filter((outcome) => outcome === 'lease_lost');
       expect(lost).toHaveLength(1);
       const types = await eventTypes(db.pool, jobId);
-      expect(types.filter((type) => type === 'completed' || type === 'discarded')).toHaveLength(1);
+      expect(types.filter((type) => type === 'completed' || type === 'released')).toHaveLength(1);
     }
   });
 });

@@ -1,11 +1,11 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { beginEffect } from '../../shared/queue/leases/begin-effect.ts';
 import { getJob } from '../../shared/queue/jobs/get-job.ts';
 import { snooze } from '../../shared/queue/leases/snooze.ts';
 import { createTestDatabase, type TestDatabase } from '../support/database.ts';
 import { sourceFiles } from '../tidy/source-files.ts';
 import { addJob, claimJob } from './support/lease-core.ts';
+import { callStep } from './support/step-calls.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -13,9 +13,16 @@ beforeAll(async () => {
 });
 afterAll(() => db.drop());
 
-const PRODUCER = ['enqueue', 'enqueue_batch', 'new_job_id', 'append_event'];
+const PRODUCER = [
+  'enqueue',
+  'enqueue_batch',
+  'new_job_id',
+  'append_event',
+  'signal',
+  'signal_by_key',
+  'spawn',
+];
 const WORKER = [
-  'begin_effect',
   'claim',
   'complete_and_claim',
   'complete_batch',
@@ -27,7 +34,11 @@ const WORKER = [
   'heartbeat',
   'release',
   'set_aside_broken',
-  'settle_effect',
+  'load_steps',
+  'save_step',
+  'next_round',
+  'wait',
+  'pause',
   'snooze',
 ];
 const CONSUMER = ['accept_event', 'aggregate_events', 'events_since', 'park_event', 'parked_event'];
@@ -46,6 +57,7 @@ const READER = [
   'job_queues',
   'jobs_set_aside',
   'last_turn',
+  'list_children',
   'list_dead_letters',
   'list_escalations',
   'list_jobs',
@@ -66,7 +78,10 @@ const READER = [
 const OPERATOR = [
   ...READER,
   'cancel',
-  'claim_escalated',
+  'claim_as_person',
+  'heartbeat',
+  'complete',
+  'release',
   'configure_queue',
   'delete_queue',
   'delete_schedule',
@@ -78,8 +93,8 @@ const OPERATOR = [
   'replay_events',
   'set_queue_paused',
   'set_schedule_paused',
-  'settle_effect_by_person',
-  'settle_escalated',
+  'settle_step',
+  'send_back',
   'skip_events',
 ];
 const SERVICE = [
@@ -103,6 +118,7 @@ const SERVICE = [
   'free_keys',
   'settle_events',
   'take_turn',
+  'wake_parents',
 ];
 
 /** Runs statements as this role. */
@@ -218,10 +234,10 @@ describe('leasehold.apply_grants', () => {
     });
   });
 
-  test('F.35 a worker can end an effect only under its lease, not as a person', async () => {
+  test('F.35 a worker can end a step only under its lease, not as a person', async () => {
     const jobId = await addJob(db.sql, { queue: 'charges' });
     const lease = await claimJob(db.sql, 'charges', 'w');
-    await beginEffect(db.sql, { ...lease, key: 'charge' });
+    await callStep(db.sql, lease, 'save_step', 'charge', 'begun');
     await snooze(db.sql, { ...lease, delayMs: 60_000 });
     await runAs('leasehold_worker', async (query) => {
       for (const [owner, token] of [
@@ -231,22 +247,22 @@ describe('leasehold.apply_grants', () => {
         [null, null],
       ]) {
         expect(
-          await query(`select leasehold.settle_effect($1, 'charge', 'not_done', null, $2, $3)`, [
+          await query(`select outcome from leasehold.save_step($1, $2, $3, 'charge', 'done')`, [
             jobId,
             owner,
             token,
           ]),
-        ).toEqual([{ settle_effect: 'lease_lost' }]);
+        ).toEqual([{ outcome: 'lease_lost' }]);
       }
       for (const text of [
-        `select leasehold.settle_effect_by_person('${jobId}', 'charge', 'not_done', null, 'maria')`,
-        `select leasehold.end_effect('${jobId}', 'charge', 'not_done', null, 'maria', null)`,
+        `select leasehold.settle_step('${jobId}', 'charge', false, null, 'maria')`,
+        `select leasehold.claim_as_person('maria', gen_random_uuid())`,
         `select leasehold.record_push('charges', false)`,
       ]) {
         await expect(query(text)).rejects.toMatchObject({ code: '42501' });
       }
     });
-    expect((await getJob(db.sql, { jobId }))?.effects).toMatchObject([{ state: 'uncertain' }]);
+    expect((await getJob(db.sql, { jobId }))?.steps).toMatchObject([{ state: 'uncertain' }]);
   });
 
   test('the service role can execute every operation of the product', async () => {

@@ -7,7 +7,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { claim } from '../../../shared/queue/leases/claim.ts';
 import { claimBatch } from '../../../shared/queue/leases/claim-batch.ts';
-import { claimEscalated } from '../../../shared/queue/people/claim-escalated.ts';
+import { claimAsPerson } from '../../../shared/queue/people/claim-as-person.ts';
 import { completeAndClaim } from '../../../shared/queue/leases/complete-and-claim.ts';
 import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
 import { heartbeat } from '../../../shared/queue/leases/heartbeat.ts';
@@ -257,20 +257,20 @@ test('F.2 retention looks for broken jobs in queues whose first job has been due
   expect((await jobsSetAside()).map((one) => one.job_id)).toContain(jobId);
 });
 
-test('F.2 an expired hold that cannot be ended does not stop a person from taking the next job', async () => {
+test('F.2 an expired lease that cannot be ended does not stop a person from taking the next job', async () => {
   await createEscalatingQueue(db, 'people');
   const first = await addEscalatedJob(db, { queue: 'people' });
   const second = await addEscalatedJob(db, { queue: 'people' });
-  const held = await claimEscalated(db.sql, { owner: 'maria', claimId: uuidv7(), queue: 'people' });
+  const held = await claimAsPerson(db.sql, { owner: 'maria', claimId: uuidv7() });
   expect(held).toMatchObject({ jobId: first });
   await db.pool.query(
-    `update leasehold.dead_letters set held_until = clock_timestamp() where job_id = $1`,
+    `update leasehold.job_state set due_at = clock_timestamp() where job_id = $1`,
     [first],
   );
   await db.pool.query(
     `alter table leasehold.job_events add check (job_id <> '${first}') not valid`,
   );
-  const next = await claimEscalated(db.sql, { owner: 'tom', claimId: uuidv7(), queue: 'people' });
+  const next = await claimAsPerson(db.sql, { owner: 'tom', claimId: uuidv7() });
   expect(next).toMatchObject({ jobId: second });
   expect(await jobsSetAside()).toContainEqual({
     job_id: first,

@@ -47,9 +47,6 @@ describe('leasehold.escalates_after: a job needs a person', () => {
       escalated: {
         reason: 'failures_used_up',
         error: { code: 'no_answer', message: 'The shop did not answer.' },
-        held_by: null,
-        held_until: null,
-        fencing_token: null,
       },
     });
     expect(job?.attempts.map(({ outcome, next_state }) => [outcome, next_state])).toEqual([
@@ -213,8 +210,8 @@ describe('a job that needs a person is not dead', () => {
     const order = { jobIds: [jobId], reason: 'all of them', actor: 'maria' };
     expect(await redrive(db.sql, order)).toMatchObject([{ outcome: 'not_dead' }]);
     expect(await discard(db.sql, order)).toMatchObject([{ outcome: 'not_dead' }]);
-    expect(await cancel(db.sql, { jobId, actor: 'maria' })).toBe('already_ended');
     expect(await snapshot(db.pool, jobId)).toBe(before);
+    expect(await cancel(db.sql, { jobId, actor: 'maria' })).toBe('cancelled');
   });
 
   test('another job of the queue can still be retried', async () => {

@@ -24,9 +24,9 @@ beforeAll(async () => {
        where j.id = $1
        returning id, queue
      )
-     insert into leasehold.job_state (job_id, queue, lane, stop_reason, max_attempts, home_lane, due_at)
+     insert into leasehold.job_state (job_id, queue, lane, stop_reason, max_attempts, home_lane, due_at, stopped_at)
      select m.id, m.queue, case when n % 2 = 0 then 8 else 7 end, 'failures_used_up', 3, 3,
-       clock_timestamp() - make_interval(secs => n)
+       now() - make_interval(secs => n), now() - make_interval(secs => n)
      from (select made.*, row_number() over () as n from made) m`,
     [model, ROWS],
   );
@@ -38,8 +38,12 @@ afterAll(async () => {
 });
 
 test.each([
-  ['a claim of any queue', `select * from leasehold.claim_escalated('maria', $1)`],
-  ['a claim of one queue', `select * from leasehold.claim_escalated('maria', $1, 'people 7')`],
+  ['a claim of any queue', `select * from leasehold.claim_as_person('maria', $1)`],
+  ['a claim of one queue', `select * from leasehold.claim_as_person('maria', $1, '["people 7"]')`],
+  [
+    'a claim of an empty queue',
+    `select * from leasehold.claim_as_person('maria', $1, '["model"]')`,
+  ],
   ['a page of all', `select leasehold.list_escalations(null, 1, null), $1::uuid`],
   ['a page of one queue', `select leasehold.list_escalations('people 7', 1, null), $1::uuid`],
 ])('%s reads only its index, however many jobs wait', async (_, call) => {
@@ -49,8 +53,8 @@ test.each([
     await run();
     await run();
     const statements = await run();
-    // Jobs that other people hold are skipped, and jobs of the same microsecond are sorted by id.
-    const harmless = /^\d+ rows removed|^Incremental Sort/;
+    // A page is merged with the jobs that people have. The limit on pages shows that only few rows are sorted.
+    const harmless = /^\d+ rows removed|^(Incremental )?Sort/;
     expect(planFaults(statements).filter((fault) => !harmless.test(fault))).toEqual([]);
     expect(pagesOf(statements)).toBeLessThan(100);
     const indexes = statements

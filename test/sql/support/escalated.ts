@@ -1,9 +1,10 @@
 import { uuidv7 } from 'uuidv7';
 import { expect } from 'vitest';
-import { claimEscalated, type HeldJob } from '../../../shared/queue/people/claim-escalated.ts';
+import { claimAsPerson } from '../../../shared/queue/people/claim-as-person.ts';
 import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
 import { fail } from '../../../shared/queue/leases/fail.ts';
 import type { FailureClass } from '../../../shared/jobs/failure-class.ts';
+import type { ClaimedJob } from '../../../shared/queue/leases/claimed-job.ts';
 import type { Lease } from '../../../shared/queue/leases/lease.ts';
 import type { NewJob } from '../../../shared/queue/jobs/new-job.ts';
 import type { QueueDocument, QueueSettings } from '../../../shared/api/queues.ts';
@@ -64,20 +65,20 @@ export async function holdJob(
   db: TestDatabase,
   jobId: string,
   owner = 'maria',
-): Promise<HeldJob & Lease> {
-  const job = await claimEscalated(db.sql, { owner, claimId: uuidv7(), jobId });
+): Promise<ClaimedJob & Lease> {
+  const job = await claimAsPerson(db.sql, { owner, claimId: uuidv7(), jobId });
   if (job === undefined) throw new Error('the job was not free');
   return { ...job, owner };
 }
 
-/** Ends a hold at once, as if its time had passed. */
+/** Ends the lease of a person at once, as if its time had passed. */
 export async function expireHold(db: TestDatabase, jobId: string): Promise<void> {
   const { rowCount } = await db.pool.query(
-    `update leasehold.dead_letters set held_until = clock_timestamp() - interval '1 millisecond'
-     where job_id = $1 and held_by is not null`,
+    `update leasehold.job_state set due_at = clock_timestamp() - interval '1 millisecond'
+     where job_id = $1 and lane = 6`,
     [jobId],
   );
-  if (rowCount !== 1) throw new Error('nobody holds the job');
+  if (rowCount !== 1) throw new Error('no person has the job');
 }
 
 /** The events of a job, oldest first. */

@@ -1,11 +1,12 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { claimEscalated } from '../../../shared/queue/people/claim-escalated.ts';
+import { claimAsPerson } from '../../../shared/queue/people/claim-as-person.ts';
+import { complete } from '../../../shared/queue/leases/complete.ts';
+import { heartbeat } from '../../../shared/queue/leases/heartbeat.ts';
 import { getJob } from '../../../shared/queue/jobs/get-job.ts';
 import { listEscalations } from '../../../shared/queue/people/list-escalations.ts';
 import { noteDeadLetter } from '../../../shared/queue/people/note-dead-letter.ts';
 import { setQueuePaused } from '../../../shared/queue/queues/set-queue-paused.ts';
-import { settleEscalated } from '../../../shared/queue/people/settle-escalated.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import {
   addEscalatedJob,
@@ -22,16 +23,16 @@ beforeAll(async () => {
 });
 afterAll(() => db.drop());
 
-const take = async (owner: string, wanted: { queue?: string; jobId?: string } = {}) =>
-  await claimEscalated(db.sql, { owner, claimId: uuidv7(), ...wanted });
+const take = async (owner: string, wanted: { queues?: string[]; jobId?: string } = {}) =>
+  await claimAsPerson(db.sql, { owner, claimId: uuidv7(), ...wanted });
 
-describe('leasehold.claim_escalated and leasehold.expire_hold', () => {
+describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.leases_of', () => {
   test('S2.1 twenty people want ten jobs at the same time: each gets a different job, or none', async () => {
     await createEscalatingQueue(db, 'race');
     const ids: string[] = [];
     for (let i = 0; i < 10; i += 1) ids.push(await addEscalatedJob(db, { queue: 'race' }));
     const taken = await Promise.all(
-      Array.from({ length: 20 }, (_, i) => take(`person-${i}`, { queue: 'race' })),
+      Array.from({ length: 20 }, (_, i) => take(`person-${i}`, { queues: ['race'] })),
     );
     const got = taken.flatMap((job) => (job === undefined ? [] : [job.jobId]));
     expect(got.toSorted()).toEqual(ids.toSorted());
@@ -51,20 +52,18 @@ describe('leasehold.claim_escalated and leasehold.expire_hold', () => {
     const first = await addEscalatedJob(db, { queue: 'oldest', payload: { order: 7 } });
     const second = await addEscalatedJob(db, { queue: 'oldest' });
     await noteDeadLetter(db.sql, { jobId: first, owner: 'tom', note: 'asked', actor: 'tom' });
-    expect(await take('maria', { queue: 'oldest' })).toMatchObject({
+    expect(await take('maria', { queues: ['oldest'] })).toMatchObject({
       jobId: first,
       queue: 'oldest',
       payload: { order: 7 },
       fencingToken: '2',
-      attempt: 1,
-      reason: 'permanent_failure',
-      error: { code: 'no_answer' },
+      attempt: 2,
       note: 'asked',
     });
-    expect((await getJob(db.sql, { jobId: first }))?.escalated).toMatchObject({
-      held_by: 'maria',
-      fencing_token: '2',
-      owner: 'tom',
+    expect(await getJob(db.sql, { jobId: first })).toMatchObject({
+      state: 'escalated',
+      lease: { owner: 'maria', fencing_token: '2' },
+      escalated: { owner: 'tom', reason: 'permanent_failure', error: { code: 'no_answer' } },
     });
     expect((await eventsOf(db, first)).at(-1)).toMatchObject({
       type: 'claimed',
@@ -72,27 +71,34 @@ describe('leasehold.claim_escalated and leasehold.expire_hold', () => {
       token: '2',
       details: { lane: 'human', lease_seconds: 900 },
     });
-    expect((await take('tom', { queue: 'oldest' }))?.jobId).toBe(second);
-    expect(await take('eve', { queue: 'oldest' })).toBeUndefined();
+    expect((await take('tom', { queues: ['oldest'] }))?.jobId).toBe(second);
+    expect(await take('eve', { queues: ['oldest'] })).toBeUndefined();
   });
 
-  test('the same claim id returns the same hold, and can make it longer', async () => {
+  test('the same claim id returns the same lease, and a heartbeat can make it longer', async () => {
     await createEscalatingQueue(db, 'repeats');
     const jobId = await addEscalatedJob(db, { queue: 'repeats' });
     await addEscalatedJob(db, { queue: 'repeats' });
-    const input = { owner: 'maria', claimId: uuidv7(), queue: 'repeats' };
-    const first = await claimEscalated(db.sql, input);
+    const input = { owner: 'maria', claimId: uuidv7(), queues: ['repeats'] };
+    const first = await claimAsPerson(db.sql, input);
     expect(first?.jobId).toBe(jobId);
     const before = await snapshot(db.pool, jobId);
-    expect(await claimEscalated(db.sql, input)).toEqual({
+    expect(await claimAsPerson(db.sql, input)).toEqual({
       ...first,
       leaseRemainingMs: expect.any(Number) as number,
+      runRemainingMs: expect.any(Number) as number,
     });
     expect(await snapshot(db.pool, jobId)).toBe(before);
-    const longer = await claimEscalated(db.sql, { ...input, leaseSeconds: 86_400 });
-    expect(longer).toMatchObject({ jobId, fencingToken: first?.fencingToken });
-    expect(longer?.leaseRemainingMs).toBeGreaterThan(86_000_000);
-    expect((await claimEscalated(db.sql, { ...input, leaseSeconds: 1 }))?.leaseExpiresAt).toEqual(
+    await heartbeat(db.sql, {
+      jobId,
+      owner: 'maria',
+      fencingToken: '2',
+      step: 1,
+      leaseSeconds: 3600,
+    });
+    const longer = await claimAsPerson(db.sql, input);
+    expect(longer?.leaseRemainingMs).toBeGreaterThan(3_500_000);
+    expect((await claimAsPerson(db.sql, { ...input, leaseSeconds: 1 }))?.leaseExpiresAt).toEqual(
       longer?.leaseExpiresAt,
     );
     // Maria can take the same job again by its id, for example in another window. Tom cannot.
@@ -100,17 +106,17 @@ describe('leasehold.claim_escalated and leasehold.expire_hold', () => {
     expect(await take('tom', { jobId })).toBeUndefined();
   });
 
-  test('refuses the claim id of another person, and invalid values', async () => {
+  test('never returns the lease of another person, and refuses invalid values', async () => {
     await createEscalatingQueue(db, 'refused');
     await addEscalatedJob(db, { queue: 'refused' });
     const claimId = uuidv7();
-    await claimEscalated(db.sql, { owner: 'maria', claimId, queue: 'refused' });
-    await expect(claimEscalated(db.sql, { owner: 'tom', claimId })).rejects.toThrow(
-      /claim_id: is in use/,
-    );
+    await claimAsPerson(db.sql, { owner: 'maria', claimId, queues: ['refused'] });
+    expect(
+      await claimAsPerson(db.sql, { owner: 'tom', claimId, queues: ['refused'] }),
+    ).toBeUndefined();
     for (const leaseSeconds of [0, 86_401]) {
       await expect(
-        claimEscalated(db.sql, { owner: 'tom', claimId: uuidv7(), leaseSeconds }),
+        claimAsPerson(db.sql, { owner: 'tom', claimId: uuidv7(), leaseSeconds }),
       ).rejects.toThrow(/lease_seconds: must be between 1 and 86400/);
     }
     await expect(take('')).rejects.toThrow(/owner: give 1 to 200/);
@@ -121,32 +127,26 @@ describe('leasehold.claim_escalated and leasehold.expire_hold', () => {
     const jobId = await addEscalatedJob(db, { queue: 'wide' });
     const other = await addEscalatedJob(db, { queue: 'wide' });
     const input = { owner: 'maria', claimId: uuidv7() };
-    await claimEscalated(db.sql, { ...input, jobId });
-    for (const wish of [{ only: ['narrow'] }, { queue: 'narrow' }, { jobId: other }]) {
-      await expect(claimEscalated(db.sql, { ...input, ...wish })).rejects.toThrow(
+    await claimAsPerson(db.sql, { ...input, jobId });
+    for (const wish of [{ queues: ['narrow'] }, { jobId: other }]) {
+      await expect(claimAsPerson(db.sql, { ...input, ...wish })).rejects.toThrow(
         /claim_id: is in use/,
       );
     }
-    for (const wish of [{ only: ['wide'] }, { queue: 'wide' }, { jobId }, {}]) {
-      expect((await claimEscalated(db.sql, { ...input, ...wish }))?.jobId).toBe(jobId);
+    for (const wish of [{ queues: ['wide'] }, { jobId }, {}]) {
+      expect((await claimAsPerson(db.sql, { ...input, ...wish }))?.jobId).toBe(jobId);
     }
   });
 
-  test('S2.2 after a hold has expired, the next person can take the job, and the end of the hold is stored', async () => {
+  test('S2.2 after a lease has expired, the next person can take the job, and the end of the lease is stored', async () => {
     await createEscalatingQueue(db, 'expired');
     const jobId = await addEscalatedJob(db, { queue: 'expired' });
     const lost = await holdJob(db, jobId, 'maria');
     await expireHold(db, jobId);
-    expect((await getJob(db.sql, { jobId }))?.escalated?.held_by).toBeNull();
-    const late = async () =>
-      await settleEscalated(db.sql, {
-        jobId,
-        owner: 'maria',
-        fencingToken: lost.fencingToken,
-        action: 'complete',
-      });
+    expect((await getJob(db.sql, { jobId }))?.lease).toBeNull();
+    const late = () => complete(db.sql, lost);
     expect(await late()).toEqual({ outcome: 'lease_lost' });
-    expect(await take('tom', { queue: 'expired' })).toMatchObject({ jobId, fencingToken: '3' });
+    expect(await take('tom', { queues: ['expired'] })).toMatchObject({ jobId, fencingToken: '3' });
     expect((await eventsOf(db, jobId)).slice(-2)).toMatchObject([
       {
         type: 'lease_expired',
@@ -164,13 +164,13 @@ describe('leasehold.claim_escalated and leasehold.expire_hold', () => {
     });
   });
 
-  test('S2.2 the claim id of an expired hold takes the job again', async () => {
+  test('S2.2 the claim id of an expired lease takes the job again', async () => {
     await createEscalatingQueue(db, 'again');
     const jobId = await addEscalatedJob(db, { queue: 'again' });
-    const input = { owner: 'maria', claimId: uuidv7(), queue: 'again' };
-    await claimEscalated(db.sql, input);
+    const input = { owner: 'maria', claimId: uuidv7(), queues: ['again'] };
+    await claimAsPerson(db.sql, input);
     await expireHold(db, jobId);
-    expect(await claimEscalated(db.sql, input)).toMatchObject({ jobId, fencingToken: '3' });
+    expect(await claimAsPerson(db.sql, input)).toMatchObject({ jobId, fencingToken: '3' });
   });
 
   test('people can take jobs of a paused queue, but only of queues that they may use', async () => {
@@ -178,7 +178,7 @@ describe('leasehold.claim_escalated and leasehold.expire_hold', () => {
     const jobId = await addEscalatedJob(db, { queue: 'paused' });
     await setQueuePaused(db.sql, { queue: 'paused', paused: true, actor: 'maria' });
     const claimFor = async (only: readonly string[], more: { jobId?: string } = {}) =>
-      await claimEscalated(db.sql, { owner: 'tom', claimId: uuidv7(), only, ...more });
+      await claimAsPerson(db.sql, { owner: 'tom', claimId: uuidv7(), queues: only, ...more });
     expect(await claimFor(['elsewhere'])).toBeUndefined();
     expect(await claimFor(['elsewhere'], { jobId })).toBeUndefined();
     expect((await claimFor(['paused']))?.jobId).toBe(jobId);

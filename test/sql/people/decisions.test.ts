@@ -4,7 +4,8 @@ import { blockedKeys } from '../../../shared/queue/queues/blocked-keys.ts';
 import { claim } from '../../../shared/queue/leases/claim.ts';
 import { getJob } from '../../../shared/queue/jobs/get-job.ts';
 import type { Lease } from '../../../shared/queue/leases/lease.ts';
-import { settleEscalated, type Decision } from '../../../shared/queue/people/settle-escalated.ts';
+import { sendBack } from '../../../shared/queue/people/send-back.ts';
+import { sendDecision, type Decision } from '../support/decisions.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import {
   addEscalatedJob,
@@ -21,18 +22,17 @@ beforeAll(async () => {
 });
 afterAll(() => db.drop());
 
-const decide = async ({ jobId, owner, fencingToken }: Lease, decision: Decision) =>
-  await settleEscalated(db.sql, { jobId, owner, fencingToken, ...decision });
+const decide = (lease: Lease, decision: Decision) => sendDecision(db.sql, lease, decision);
 
-describe('leasehold.settle_escalated, leasehold.revive and leasehold.end_hold', () => {
+describe('how a person ends a lease, and leasehold.revive', () => {
   test('S2.4 complete: the job has succeeded, finished by that person', async () => {
     await createEscalatingQueue(db, 'complete');
     const jobId = await addEscalatedJob(db, { queue: 'complete' });
     const job = await holdJob(db, jobId);
-    const end = { action: 'complete', result: { paid: true }, note: 'By hand.' } as const;
-    expect(await decide(job, end)).toEqual({ outcome: 'succeeded' });
+    const end = { action: 'complete', result: { paid: true } } as const;
+    expect(await decide(job, end)).toBe('succeeded');
     const once = await snapshot(db.pool, jobId);
-    expect(await decide(job, end)).toEqual({ outcome: 'succeeded' });
+    expect(await decide(job, end)).toBe('succeeded');
     expect(await snapshot(db.pool, jobId)).toBe(once);
     expect(await getJob(db.sql, { jobId })).toMatchObject({
       state: 'succeeded',
@@ -47,7 +47,7 @@ describe('leasehold.settle_escalated, leasehold.revive and leasehold.end_hold', 
     expect((await eventsOf(db, jobId)).at(-1)).toMatchObject({
       type: 'completed',
       actor: 'maria',
-      details: { lane: 'human', note: 'By hand.' },
+      details: { lane: 'human' },
     });
   });
 
@@ -58,7 +58,7 @@ describe('leasehold.settle_escalated, leasehold.revive and leasehold.end_hold', 
     const job = await holdJob(db, jobId);
     const back = { action: 'send_back', note: 'Use the invoice address.' } as const;
     const sent = await decide(job, back);
-    expect(sent.outcome).toBe('pending');
+    expect(sent).toBe('pending');
     expect(await decide(job, back)).toEqual(sent);
     expect((await eventsOf(db, jobId)).at(-1)).toMatchObject({
       type: 'redriven',
@@ -85,14 +85,14 @@ describe('leasehold.settle_escalated, leasehold.revive and leasehold.end_hold', 
     expect((await holdJob(db, jobId)).note).toBe('Use the invoice address.');
   });
 
-  test('S2.4 discard: the job ends as cancelled', async () => {
-    await createEscalatingQueue(db, 'discard');
-    const jobId = await addEscalatedJob(db, { queue: 'discard' });
+  test('S2.4 cancel: the job ends as cancelled', async () => {
+    await createEscalatingQueue(db, 'cancel');
+    const jobId = await addEscalatedJob(db, { queue: 'cancel' });
     const job = await holdJob(db, jobId);
-    const end = { action: 'discard', reason: 'The order was withdrawn.' } as const;
-    expect(await decide(job, end)).toEqual({ outcome: 'cancelled' });
+    const end = { action: 'cancel', reason: 'The order was withdrawn.' } as const;
+    expect(await decide(job, end)).toBe('cancelled');
     const once = await snapshot(db.pool, jobId);
-    expect(await decide(job, end)).toEqual({ outcome: 'cancelled' });
+    expect(await decide(job, end)).toBe('already_ended');
     expect(await snapshot(db.pool, jobId)).toBe(once);
     expect(await getJob(db.sql, { jobId })).toMatchObject({
       state: 'cancelled',
@@ -105,12 +105,8 @@ describe('leasehold.settle_escalated, leasehold.revive and leasehold.end_hold', 
     await createEscalatingQueue(db, 'release');
     const jobId = await addEscalatedJob(db, { queue: 'release' });
     const job = await holdJob(db, jobId);
-    expect(await decide(job, { action: 'release' })).toEqual({
-      outcome: 'escalated',
-    });
-    expect(await decide(job, { action: 'release' })).toEqual({
-      outcome: 'escalated',
-    });
+    expect(await decide(job, { action: 'release' })).toBe('escalated');
+    expect(await decide(job, { action: 'release' })).toBe('escalated');
     expect((await eventsOf(db, jobId)).at(-1)).toMatchObject({ type: 'released', actor: 'maria' });
     expect(await holdJob(db, jobId, 'tom')).toMatchObject({ fencingToken: '3' });
   });
@@ -124,30 +120,22 @@ describe('leasehold.settle_escalated, leasehold.revive and leasehold.end_hold', 
       for (const decision of [
         { action: 'complete' },
         { action: 'send_back', note: 'x' },
-        { action: 'discard', reason: 'x' },
         { action: 'release' },
       ] as const) {
-        expect(await decide({ ...job, ...other }, decision)).toEqual({
-          outcome: 'lease_lost',
-        });
+        expect(await decide({ ...job, ...other }, decision)).toBe('lease_lost');
       }
     }
     expect(await snapshot(db.pool, jobId)).toBe(before);
-    await decide(job, { action: 'discard', reason: 'x' });
-    expect(await decide(job, { action: 'complete' })).toEqual({
-      outcome: 'lease_lost',
-    });
+    await decide(job, { action: 'cancel', reason: 'x' });
+    expect(await decide(job, { action: 'complete' })).toBe('lease_lost');
   });
 
   test.each([
     [{ action: 'send_back', note: '' }, /note: give 1 to 4000/],
     [{ action: 'send_back', note: 'x'.repeat(4001) }, /note: give 1 to 4000/],
-    [{ action: 'complete', note: 'x'.repeat(4001) }, /note: give at most 4000/],
-    [{ action: 'discard', reason: '' }, /reason: give 1 to 1000/],
-    [{ action: 'discard', reason: 'x'.repeat(1001) }, /reason: give 1 to 1000/],
   ] as const)('invalid texts are refused: %j', async (decision, problem) => {
     const lease = { jobId: uuidv7(), owner: 'maria', fencingToken: '1' };
-    await expect(settleEscalated(db.sql, { ...lease, ...decision })).rejects.toThrow(problem);
+    await expect(decide(lease, decision)).rejects.toThrow(problem);
   });
 });
 
@@ -177,17 +165,17 @@ describe('keys of jobs that need a person', () => {
     expect((await claimJob(db.sql, 'goes-on')).jobId).toBe(next);
   });
 
-  test('a job whose dedup key is in use again cannot be sent back, and the hold stays', async () => {
+  test('a job whose dedup key is in use again cannot be sent back, and the lease stays', async () => {
     await createEscalatingQueue(db, 'dedup');
     const jobId = await addEscalatedJob(db, { queue: 'dedup', dedupKey: 'order-7' });
     const clash = await addJob(db.sql, { queue: 'dedup', dedupKey: 'order-7' });
     const job = await holdJob(db, jobId);
     const before = await snapshot(db.pool, jobId);
-    expect(await decide(job, { action: 'send_back', note: 'x' })).toEqual({
+    expect(await sendBack(db.sql, { ...job, note: 'x' })).toEqual({
       outcome: 'dedup_key_taken',
       clash,
     });
     expect(await snapshot(db.pool, jobId)).toBe(before);
-    expect((await decide(job, { action: 'complete' })).outcome).toBe('succeeded');
+    expect(await decide(job, { action: 'complete' })).toBe('succeeded');
   });
 });

@@ -1,0 +1,110 @@
+import { uuidv7 } from 'uuidv7';
+import { expect, test } from 'vitest';
+import type { Sql } from '../../shared/ports.ts';
+import { cancel } from '../../shared/queue/jobs/cancel.ts';
+import { complete } from '../../shared/queue/leases/complete.ts';
+import { completeBatch } from '../../shared/queue/leases/complete-batch.ts';
+import { discard } from '../../shared/queue/people/discard.ts';
+import { signalByKey } from '../../shared/queue/steps/signal-by-key.ts';
+import { addJob } from '../sql/support/lease-core.ts';
+import { callStep } from '../sql/support/step-calls.ts';
+import { createStepLab } from '../sql/support/step-lab.ts';
+
+const lab = await createStepLab();
+const { db } = lab;
+
+/** A running parent with keys, a question that a person has, a running child and a dead child. */
+async function createFamily() {
+  lab.queue = uuidv7();
+  const first = await lab.start({ orderingKey: 'parent', dedupKey: 'parent' });
+  await lab.spawn(first, [{ ordering_key: 'child', dedup_key: 'child', priority: 'high' }, {}]);
+  const [child, dead] = [await lab.claim(), await lab.claim()];
+  await lab.kill(dead);
+  await lab.ask(first);
+  return { child, dead, question: await lab.claimAsPerson(), parent: await lab.timeOut(first) };
+}
+
+type Family = Awaited<ReturnType<typeof createFamily>>;
+
+const OPERATIONS = Object.entries<(sql: Sql, family: Family) => Promise<unknown>>({
+  'a step': (sql, { parent }) => callStep(sql, parent, 'save_step', 'a', 'done'),
+  'a spawn': (sql, { parent }) =>
+    callStep(sql, parent, 'spawn', 'more', [
+      { id: uuidv7(), queue: lab.queue, type: 't', payload: 1, ordering_key: 'child' },
+      { id: uuidv7(), queue: lab.queue, type: 't', payload: 1, dedup_key: 'parent' },
+    ]),
+  'a join': (sql, { parent }) => lab.join(parent, 'continue', sql),
+  'a timeout': (sql, { parent }) => lab.ask(parent, sql),
+  'a signal by key': (sql) =>
+    signalByKey(sql, {
+      queue: lab.queue,
+      dedupKey: 'parent',
+      name: 'go',
+      signalId: uuidv7(),
+      actor: 'ada',
+    }),
+  'an answer': (sql, { question }) => complete(sql, { ...question, result: 'yes' }),
+  'the end of a child': (sql, { child }) => complete(sql, child),
+  'the end of the parent': (sql, { parent }) => complete(sql, parent),
+  'a batch': (sql, { parent, child }) =>
+    completeBatch(sql, { ...parent, reports: [child, parent] }),
+  'a cancellation': (sql, { parent }) => cancel(sql, { ...parent, actor: 'tom' }),
+  'a retry': (sql, { dead }) => lab.retry(dead, null, sql),
+  'a wake-up': (sql) => sql.query('select leasehold.wake_parents()', []),
+});
+
+// Each operation writes an event after its first locks. While the log is locked, the first operation stops there, and the
+// second takes the locks that it can get. Then both continue.
+test.each(OPERATIONS)(
+  'D.16 %s deadlocks with no operation that starts in its middle',
+  async (_, first) => {
+    for (const [name, second] of OPERATIONS) {
+      const family = await createFamily();
+      const running: Promise<unknown>[] = [];
+      const errors: unknown[] = [];
+      await lab.inTransaction(async (gate) => {
+        await gate.query('lock leasehold.job_events in share mode', []);
+        let ended = 0;
+        for (const operation of [first, second]) {
+          running.push(
+            lab
+              .inTransaction((sql) => operation(sql, family))
+              .catch((error: unknown) => errors.push(error))
+              .finally(() => (ended += 1)),
+          );
+          await lab.untilBlocked(() => running.length - ended);
+        }
+      });
+      await Promise.all(running);
+      expect(errors, name).toEqual([]);
+    }
+  },
+);
+
+test('D.16 a cancelled job that waits locks its key before its row', async () => {
+  const job = await lab.start({ orderingKey: 'k' });
+  await cancel(db.sql, { ...job, actor: 'tom' });
+  const answer = await lab.overlap(
+    (sql) => addJob(sql, { queue: lab.queue, orderingKey: 'k' }),
+    (sql) => lab.waitFor(job, { sql }),
+    (sql) => lab.signal(job, { sql }),
+  );
+  expect(answer.outcome).toBe('cancelled');
+});
+
+test('D.16 a retry of a parent and its child does not deadlock with discarding that child', async () => {
+  const [parent, child] = await lab.family();
+  await lab.kill(parent);
+  await lab.kill(child);
+  const outcomes = await lab.overlap(
+    // The first half of discarding: it has the row of the child, and needs the parent's record of it next.
+    (sql) =>
+      sql.query('select from leasehold.job_state where job_id = $1 for update', [child.jobId]),
+    (sql) =>
+      sql.query(`select outcome from leasehold.redrive($1, 'r', 'maria', null, 'parts')`, [
+        JSON.stringify([parent.jobId, child.jobId]),
+      ]),
+    (sql) => discard(sql, { jobIds: [child.jobId], reason: 'r', actor: 'tom' }),
+  );
+  expect(outcomes).toEqual([{ outcome: 'redriven' }, { outcome: 'not_dead' }]);
+});

@@ -1,0 +1,162 @@
+import { uuidv7 } from 'uuidv7';
+import { describe, expect, test } from 'vitest';
+import { cancel } from '../../../shared/queue/jobs/cancel.ts';
+import { complete } from '../../../shared/queue/leases/complete.ts';
+import { completeBatch } from '../../../shared/queue/leases/complete-batch.ts';
+import { completeAndClaim } from '../../../shared/queue/leases/complete-and-claim.ts';
+import { release } from '../../../shared/queue/leases/release.ts';
+import { discard } from '../../../shared/queue/people/discard.ts';
+import { spawn } from '../../../shared/queue/steps/spawn.ts';
+import { wakeParents } from '../../../shared/queue/steps/wake-parents.ts';
+import { listChildren } from '../../../shared/queue/steps/list-children.ts';
+import { addJob, expireLease } from '../support/lease-core.ts';
+import { createStepLab } from '../support/step-lab.ts';
+
+const lab = await createStepLab();
+const { db } = lab;
+
+const outcomes = ({ result }: { result: string | null }): unknown => JSON.parse(result ?? 'null');
+
+describe('leasehold.spawn', () => {
+  test('D.6 a repeat gets the children of the first call', async () => {
+    const job = await lab.start();
+    const first = await lab.spawn(job, [{}, {}]);
+    expect(await lab.spawn(job, [{}])).toEqual({ ...first, outcome: 'exists' });
+    const children = await listChildren(db.sql, { ...job, step: 'parts' });
+    expect(children.map(({ id }) => id)).toEqual(outcomes(first));
+    expect(
+      await lab.value('select count(*)::int from leasehold.jobs where queue = $1', lab.queue),
+    ).toBe(3);
+    expect((await lab.claim()).headers).toEqual({ parent_id: job.jobId });
+  });
+
+  test.each([
+    [{ ordering_key: 'mine' }, /jobs\[1\].ordering_key: the parent has this key/],
+    [{ dedup_key: 'k', on_duplicate: 'replace' }, /on_duplicate:/],
+    [{ priority: 'soon' }, /priority:/],
+  ])(
+    'D.6 with the invalid child %j, there is neither a step nor a child',
+    async (child, problem) => {
+      const job = await lab.start({ orderingKey: 'mine' });
+      const before = await lab.snapshot(job);
+      await expect(lab.spawn(job, [{}, child])).rejects.toThrow(problem);
+      expect(await lab.snapshot(job)).toEqual(before);
+    },
+  );
+
+  test('a join does not wait for a duplicate, which may be the parent itself', async () => {
+    const job = await lab.start({ dedupKey: 'k' });
+    await lab.spawn(job, [{ dedup_key: 'k' }]);
+    expect(outcomes(await lab.join(job))).toMatchObject([{ id: job.jobId, state: 'duplicate' }]);
+  });
+
+  test('a join of no children is over at once', async () => {
+    const job = await lab.start();
+    await spawn(db.sql, { ...job, name: 'parts', jobs: [] });
+    expect(outcomes(await lab.join(job))).toEqual([]);
+  });
+});
+
+describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents', () => {
+  type Child = Awaited<ReturnType<typeof lab.claim>>;
+  const ENDS: Record<string, (child: Child) => Promise<unknown>> = {
+    completes: (child) => complete(db.sql, child),
+    'completes in a batch': (child) => completeBatch(db.sql, { ...child, reports: [child] }),
+    'completes with a claim': (child) => completeAndClaim(db.sql, { ...child, claimId: uuidv7() }),
+    fails: (child) => lab.kill(child),
+    'is cancelled': async (child) => {
+      await cancel(db.sql, { ...child, actor: 'tom' });
+      await release(db.sql, child);
+    },
+    'is replaced': async (child) => {
+      await release(db.sql, child);
+      await addJob(db.sql, {
+        queue: lab.queue,
+        dedupKey: 'k',
+        onDuplicate: 'replace',
+        delayMs: 60_000,
+      });
+    },
+    'loses its last lease': async (child) => {
+      await expireLease(db.pool, child.jobId);
+      await expect(lab.claim()).rejects.toThrow(/nothing was due/);
+    },
+  };
+
+  test.each(Object.entries(ENDS))(
+    'D.7 the parent continues when its last child %s',
+    async (how, end) => {
+      const parent = await lab.start();
+      await lab.spawn(parent, [
+        { priority: 'high' },
+        { max_attempts: 1, ...(how === 'is replaced' && { dedup_key: 'k' }) },
+      ]);
+      await lab.join(parent);
+      await complete(db.sql, { ...(await lab.claim()), result: 7 });
+      const last = await lab.claim();
+      expect(await lab.wakes()).toBe(false);
+      await end(last);
+      expect(await wakeParents(db.sql)).toEqual([lab.queue]);
+      expect(outcomes(await lab.join(await lab.claim()))).toMatchObject([
+        { state: 'succeeded', result: 7 },
+        { id: last.jobId },
+      ]);
+    },
+  );
+
+  test('on_dead: fail ends the join at once, and a retry of the parent joins again', async () => {
+    const [parent, first] = await lab.family();
+    await lab.join(parent, 'fail');
+    await lab.kill(first);
+    await lab.wakes();
+    const resumed = await lab.claim();
+    const answer = await lab.join(resumed, 'fail');
+    expect(answer.state).toBe('failed');
+    expect(outcomes(answer)).toMatchObject([
+      { state: 'dead', error: { code: 'broken' } },
+      { state: 'open' },
+    ]);
+    await lab.kill(resumed);
+    await lab.retry(first);
+    await lab.claim();
+    await lab.retry(parent);
+    expect((await lab.join(await lab.claim(), 'fail')).outcome).toBe('suspended');
+  });
+
+  test('on_dead: wait lasts until a person has decided on the dead child', async () => {
+    const [parent, first, second] = await lab.family();
+    await lab.join(parent, 'wait');
+    await lab.kill(first);
+    await complete(db.sql, second);
+    expect(await lab.wakes()).toBe(false);
+    await discard(db.sql, { jobIds: [first.jobId], reason: 'r', actor: 'tom' });
+    expect(await lab.wakes()).toBe(true);
+  });
+
+  test('D.11 a child that is retried before the join is decided is open again', async () => {
+    const [parent, first, second] = await lab.family();
+    await lab.kill(first);
+    await complete(db.sql, second);
+    await lab.retry(first);
+    expect((await lab.join(parent)).outcome).toBe('suspended');
+    await complete(db.sql, await lab.claim());
+    expect(await lab.wakes()).toBe(true);
+  });
+});
+
+test('retention keeps the result of a child for its parent, and deletes all records with the parent', async () => {
+  const [parent, first, second] = await lab.family();
+  const remove = (jobId: string) => lab.value('leasehold.remove_jobs(array[$1::uuid])', jobId);
+  for (const child of [first, second]) {
+    await complete(db.sql, { ...child, result: 7 });
+    expect(await remove(child.jobId)).toBe(1);
+  }
+  expect(outcomes(await lab.join(parent))).toMatchObject([{ result: 7 }, { result: 7 }]);
+  await lab.signal(parent);
+  await complete(db.sql, parent);
+  await remove(parent.jobId);
+  await lab.wakes();
+  const isLeft = `$1 in (select job_id from leasehold.steps union select job_id from leasehold.signals
+    union select parent_id from leasehold.children union select parent_id from leasehold.parents_to_wake)`;
+  expect(await lab.value(isLeft, parent.jobId)).toBe(false);
+});

@@ -1,0 +1,102 @@
+import { uuidv7 } from 'uuidv7';
+import { expect, test } from 'vitest';
+import type { Sql } from '../../../shared/ports.ts';
+import { cancel } from '../../../shared/queue/jobs/cancel.ts';
+import { getJob } from '../../../shared/queue/jobs/get-job.ts';
+import { complete } from '../../../shared/queue/leases/complete.ts';
+import { completeBatch } from '../../../shared/queue/leases/complete-batch.ts';
+import { completeAndClaim } from '../../../shared/queue/leases/complete-and-claim.ts';
+import { release } from '../../../shared/queue/leases/release.ts';
+import { fail } from '../../../shared/queue/leases/fail.ts';
+import { heartbeat } from '../../../shared/queue/leases/heartbeat.ts';
+import { discard } from '../../../shared/queue/people/discard.ts';
+import { listChildren } from '../../../shared/queue/steps/list-children.ts';
+import { addJob, claimJob } from '../support/lease-core.ts';
+import { callStep } from '../support/step-calls.ts';
+import { createStepLab } from '../support/step-lab.ts';
+
+const lab = await createStepLab();
+const { db } = lab;
+
+const TABLES = ['steps', 'signals', 'children', 'parents_to_wake'];
+
+test('D.10 a plain job touches none of the tables of steps', async () => {
+  const { queue } = lab;
+  await lab.configure({ backoff_base_ms: 0 });
+  const locked = await lab.inTransaction(async (sql) => {
+    const take = () => claimJob(sql, queue);
+    for (let i = 0; i < 5; i += 1) await addJob(sql, { queue });
+    const job = await take();
+    await heartbeat(sql, { ...job, step: 1 });
+    await release(sql, job);
+    await fail(sql, {
+      ...(await take()),
+      error: { code: 'busy', message: 'M.' },
+      failureClass: 'transient',
+    });
+    await lab.kill(await take(), sql);
+    await complete(sql, await take());
+    await completeBatch(sql, { owner: job.owner, reports: [await take()] });
+    await completeAndClaim(sql, { ...(await take()), claimId: uuidv7() });
+    await cancel(sql, { jobId: await addJob(sql, { queue }), actor: 'tom' });
+    // A transaction keeps a lock on each table that it has read or written.
+    return await sql.query<{ relname: string }>(
+      'select relname from pg_locks join pg_class c on c.oid = relation where pid = pg_backend_pid()',
+      [],
+    );
+  });
+  expect(locked).toContainEqual({ relname: 'job_state' });
+  expect(locked.filter(({ relname }) => TABLES.includes(relname))).toEqual([]);
+});
+
+test('no call reads the steps, signals or children of other jobs, even with plans from a small database', async () => {
+  await db.pool.query('vacuum analyze');
+  const rowsRead = await lab.inTransaction(async (sql) => {
+    // From the sixth call on, Postgres may keep a plan.
+    for (let i = 0; i < 7; i += 1) await useEverything(sql);
+    for (const rows of [
+      `steps (job_id, name, kind, state, fencing_token, started_at) select gen_random_uuid(), 'a', 'step', 'done', 1, now()`,
+      `signals (job_id, id, name, at, woke) select gen_random_uuid(), gen_random_uuid(), 'go', now(), false`,
+      `children select gen_random_uuid(), 1, 1, gen_random_uuid(), 'open'`,
+    ]) {
+      await sql.query(`insert into leasehold.${rows} from generate_series(1, 5000)`, []);
+    }
+    const before = await countRowsRead(sql);
+    await useEverything(sql);
+    return (await countRowsRead(sql)) - before;
+  });
+  expect(rowsRead).toBeGreaterThan(0);
+  expect(rowsRead).toBeLessThan(1000);
+});
+
+async function useEverything(sql: Sql): Promise<void> {
+  const { queue } = lab;
+  const take = () => claimJob(sql, queue);
+  await addJob(sql, { queue });
+  const job = await take();
+  await sql.query('select from leasehold.load_steps($1, $2, 1)', [job.jobId, job.owner]);
+  await lab.signal(job, { sql });
+  await lab.waitFor(job, { name: 'copy/0/reply', sql });
+  await callStep(sql, job, 'next_round', 'copy', 1, null);
+  await lab.spawn(job, [{}, {}], sql);
+  await lab.join(job, 'continue', sql);
+  await complete(sql, await take());
+  const child = await take();
+  await lab.kill(child, sql);
+  await discard(sql, { jobIds: [child.jobId], reason: 'r', actor: 'tom' });
+  await sql.query('select leasehold.wake_parents()', []);
+  await getJob(sql, job);
+  await listChildren(sql, { ...job, step: 'parts' });
+  await lab.kill(await take(), sql);
+  await lab.retry(job, 'parts', sql);
+  await lab.ask(await take(), sql);
+  await cancel(sql, { ...job, actor: 'tom' });
+}
+
+async function countRowsRead(sql: Sql): Promise<number> {
+  const [row] = await sql.query<{ rows: number }>(
+    `select sum(pg_stat_get_xact_tuples_returned(oid))::int as rows from pg_class where relname ~ $1`,
+    [`^(${TABLES.join('|')})`],
+  );
+  return row?.rows ?? 0;
+}

@@ -1,0 +1,96 @@
+import { describe, expect, test } from 'vitest';
+import { cancel } from '../../../shared/queue/jobs/cancel.ts';
+import { complete } from '../../../shared/queue/leases/complete.ts';
+import { release } from '../../../shared/queue/leases/release.ts';
+import { heartbeat } from '../../../shared/queue/leases/heartbeat.ts';
+import { sendBack } from '../../../shared/queue/people/send-back.ts';
+import { addJob } from '../support/lease-core.ts';
+import { createStepLab } from '../support/step-lab.ts';
+
+const lab = await createStepLab();
+const { db } = lab;
+
+async function askAndClaim() {
+  const parent = await lab.start({ dedupKey: 'k' });
+  await lab.ask(parent);
+  return { parent, question: await lab.claimAsPerson() };
+}
+
+describe('leasehold.add_question', () => {
+  test('D.15 no worker gets a question, whatever its person does', async () => {
+    const { question } = await askAndClaim();
+    await expect(sendBack(db.sql, { ...question, note: 'You.' })).rejects.toThrow(
+      /a question cannot go to a worker/,
+    );
+    expect((await lab.kill(question)).outcome).toBe('lease_lost');
+    await db.pool.query('update leasehold.job_state set due_at = now() where job_id = $1', [
+      question.jobId,
+    ]);
+    await expect(lab.claim()).rejects.toThrow(/nothing was due/);
+    await release(db.sql, await lab.claimAsPerson());
+    expect(await lab.retry(question)).toEqual([{ outcome: 'not_dead' }]);
+    expect(await lab.wakes()).toBe(false);
+  });
+
+  test('an answer must be one of the choices, and then reaches the job', async () => {
+    const { question } = await askAndClaim();
+    for (const result of ['maybe', ['yes'], null]) {
+      await expect(complete(db.sql, { ...question, result })).rejects.toThrow(/result:/);
+    }
+    await complete(db.sql, { ...question, result: 'yes' });
+    await lab.wakes();
+    const { result } = await lab.ask(await lab.claim());
+    expect(JSON.parse(result ?? '')).toEqual({ state: 'succeeded', answer: 'yes', by: 'maria' });
+  });
+
+  test('after its timeout, the job waits for the person who has the question', async () => {
+    const { parent, question } = await askAndClaim();
+    expect((await lab.ask(await lab.timeOut(parent))).outcome).toBe('suspended');
+    await complete(db.sql, { ...question, result: 'yes' });
+    await lab.wakes();
+    expect((await lab.ask(await lab.claim())).result).toContain('yes');
+  });
+
+  test('after its timeout, the job stops waiting when the person releases the question', async () => {
+    const { parent, question } = await askAndClaim();
+    await lab.ask(await lab.timeOut(parent));
+    await release(db.sql, question);
+    expect(await lab.wakes()).toBe(true);
+    expect(await lab.ask(await lab.claim())).toMatchObject({ state: 'done', result: null });
+  });
+});
+
+describe('leasehold.withdraw_question and leasehold.drop_children', () => {
+  const ENDS: Record<string, (parent: Awaited<ReturnType<typeof lab.claim>>) => Promise<unknown>> =
+    {
+      'is cancelled': (parent) => cancel(db.sql, { ...parent, actor: 'tom' }),
+      'is replaced': () =>
+        addJob(db.sql, { queue: lab.queue, dedupKey: 'k', onDuplicate: 'replace' }),
+      'stops waiting': async (parent) => await lab.ask(await lab.timeOut(parent)),
+      'succeeds without asking again': async (parent) =>
+        await complete(db.sql, await lab.timeOut(parent)),
+      'is retried from the question': async (parent) => {
+        await lab.kill(await lab.timeOut(parent));
+        await lab.retry(parent, 'approve');
+      },
+    };
+
+  test.each(Object.entries(ENDS))(
+    'D.15 a question is withdrawn when its job %s',
+    async (_, end) => {
+      const { parent, question } = await askAndClaim();
+      await release(db.sql, question);
+      await end(parent);
+      expect(await lab.stateOf(question)).toBe('cancelled');
+    },
+  );
+
+  test('D.15 the person who has a withdrawn question learns of it', async () => {
+    const { parent, question } = await askAndClaim();
+    await cancel(db.sql, { ...parent, actor: 'tom' });
+    expect(await heartbeat(db.sql, { ...question, step: 1 })).toMatchObject({
+      cancelRequested: true,
+    });
+    expect((await complete(db.sql, { ...question, result: 'yes' })).outcome).toBe('cancelled');
+  });
+});

@@ -1,0 +1,201 @@
+import { describe, expect, test } from 'vitest';
+import { getJob } from '../../../shared/queue/jobs/get-job.ts';
+import { fail } from '../../../shared/queue/leases/fail.ts';
+import { sendBack } from '../../../shared/queue/people/send-back.ts';
+import { loadSteps } from '../../../shared/queue/steps/load-steps.ts';
+import { nextRound } from '../../../shared/queue/steps/next-round.ts';
+import { pause } from '../../../shared/queue/steps/pause.ts';
+import { saveStep } from '../../../shared/queue/steps/save-step.ts';
+import { settleStep } from '../../../shared/queue/steps/settle-step.ts';
+import { eventTypes, expireLease } from '../support/lease-core.ts';
+import { callStep } from '../support/step-calls.ts';
+import { createStepLab } from '../support/step-lab.ts';
+
+const lab = await createStepLab();
+const { db } = lab;
+
+describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step and leasehold.answer_step', () => {
+  test.each(['done', 'failed'])(
+    'D.1 a step that is %s keeps its bytes in every attempt',
+    async (state) => {
+      const result = '{"b": 1.0,  "a": "\\u0000", "n": 12345678901234567890}';
+      const first = await lab.start();
+      expect(await lab.save(first, 'a', state, result)).toEqual({
+        outcome: 'saved',
+        state,
+        result,
+      });
+      await expireLease(db.pool, first.jobId);
+      const second = await lab.claim();
+      for (const other of ['done', 'failed', 'retrying', 'begun']) {
+        expect(await lab.save(second, 'a', other)).toEqual({ outcome: 'exists', state, result });
+      }
+      expect(await loadSteps(db.sql, second)).toMatchObject({ steps: [{ result }] });
+      expect((await lab.waitFor(second, { name: 'a' })).outcome).toBe('step_changed');
+    },
+  );
+
+  test.each(['has expired', 'was taken over', 'is from before a sleep'])(
+    'D.2 S1.4 a lease that %s records nothing and starts no child',
+    async (how) => {
+      const old = await lab.start();
+      if (how === 'is from before a sleep') {
+        await callStep(db.sql, old, 'wait', 'nap', 'sleep', 60_000);
+        await lab.timeOut(old);
+      } else {
+        await expireLease(db.pool, old.jobId);
+        if (how === 'was taken over') await lab.claim();
+      }
+      const before = await lab.snapshot(old);
+      expect((await lab.save(old, 'a')).outcome).toBe('lease_lost');
+      expect((await lab.spawn(old, [{}])).outcome).toBe('lease_lost');
+      expect((await callStep(db.sql, old, 'next_round', 'copy', 1, '1')).outcome).toBe(
+        'lease_lost',
+      );
+      await lab.ask(old);
+      await pause(db.sql, old);
+      expect(await lab.snapshot(old)).toEqual(before);
+    },
+  );
+
+  test('D.13 B.3 calls that come again or late change nothing', async () => {
+    const job = await lab.start();
+    const calls = [
+      () => lab.save(job, 'a', 'begun'),
+      () => saveStep(db.sql, { ...job, name: 'a', state: 'retrying', failures: 1 }),
+      () => lab.save(job, 'a', 'begun', '{}', 1),
+      () => lab.save(job, 'a'),
+      () => lab.save(job, 'copy/0/inner/0/read'),
+      () => callStep(db.sql, job, 'next_round', 'copy/0/inner', 1, null),
+      () => callStep(db.sql, job, 'wait', 'copy/0/nap', 'sleep', 0),
+      () => callStep(db.sql, job, 'next_round', 'copy', 1, '500'),
+      () => callStep(db.sql, job, 'next_round', 'copy', 2, '1000'),
+      () => lab.spawn(job, [{}]),
+      () => lab.ask(job),
+    ];
+    for (const [index, call] of calls.entries()) {
+      await call();
+      const before = await lab.snapshot(job);
+      for (const late of calls.slice(0, index + 1)) await late();
+      expect(await lab.snapshot(job)).toEqual(before);
+    }
+    expect(await lab.steps(job)).toEqual(['a done', 'copy open', 'parts done', 'approve open']);
+  });
+
+  test.each([
+    ['done', 'pending'],
+    ['begun', 'dead'],
+    ['retrying', 'dead'],
+  ])(
+    'only progress gives back the attempts and leasehold.retry_budget: after %s, the job is %s',
+    async (state, outcome) => {
+      const { jobId } = await lab.start({ maxAttempts: 2 });
+      await expireLease(db.pool, jobId);
+      const last = await lab.claim();
+      await db.pool.query('update leasehold.job_state set retry_until = now() where job_id = $1', [
+        jobId,
+      ]);
+      await lab.save(last, 'a', state);
+      const error = { code: 'busy', message: 'M.' };
+      expect(await fail(db.sql, { ...last, error, failureClass: 'transient' })).toMatchObject({
+        outcome,
+      });
+    },
+  );
+
+  test('a job has at most 1,000 steps, and leasehold.next_round makes room again', async () => {
+    const job = await lab.start();
+    await db.pool.query(
+      `select leasehold.save_step($1, $2, 1, 'copy/0/' || i, 'done') from generate_series(1, 999) i`,
+      [job.jobId, job.owner],
+    );
+    expect((await lab.save(job, 'copy/0/last', 'begun')).outcome).toBe('saved');
+    expect((await lab.save(job, 'more')).outcome).toBe('too_many_steps');
+    expect((await lab.save(job, 'copy/0/last')).outcome).toBe('saved');
+    await nextRound(db.sql, { ...job, name: 'copy', round: 1, value: '1' });
+    expect((await lab.save(job, 'more')).outcome).toBe('saved');
+  });
+
+  test('a result has at most 1 MiB, all results 4 MiB, and a name 500 characters', async () => {
+    const job = await lab.start();
+    const large = JSON.stringify('x'.repeat(2 ** 20 - 2));
+    await expect(lab.save(job, 'a', 'done', `${large} `)).rejects.toThrow(/result: give at most/);
+    for (const name of 'abcd')
+      expect((await lab.save(job, name, 'done', large)).outcome).toBe('saved');
+    expect((await lab.save(job, 'e')).outcome).toBe('too_many_steps');
+    for (const name of ['', 'k'.repeat(501), 'a\u0001'])
+      await expect(lab.save(job, name)).rejects.toThrow(/name: give/);
+  });
+});
+
+describe('a step with a check, as leasehold.step_documents shows it', () => {
+  test.each([
+    [true, 'done'],
+    [false, 'retrying'],
+  ])(
+    'S1.12 it is uncertain after a crash, until a person decides (happened: %s)',
+    async (happened, state) => {
+      const job = await lab.start();
+      const steps = async () => (await getJob(db.sql, job))?.steps;
+      const decision = {
+        jobId: job.jobId,
+        name: 'charge',
+        happened,
+        result: 'seen',
+        actor: 'maria',
+      };
+      await lab.save(job, 'charge', 'begun');
+      expect(await steps()).toMatchObject([{ state: 'running' }]);
+      expect(await settleStep(db.sql, decision)).toBe('running');
+      await expireLease(db.pool, job.jobId);
+      expect(await steps()).toMatchObject([{ state: 'uncertain' }]);
+      expect(await settleStep(db.sql, decision)).toBe('settled');
+      expect(await settleStep(db.sql, decision)).toBe('settled');
+      expect(await settleStep(db.sql, { ...decision, happened: !happened })).toBe('known');
+      expect(await settleStep(db.sql, { ...decision, name: 'other' })).toBe('not_found');
+      expect(await steps()).toMatchObject([{ state }]);
+      expect(await eventTypes(db.pool, job.jobId)).toEqual([
+        'created',
+        'claimed',
+        'step',
+        'step_settled',
+      ]);
+    },
+  );
+});
+
+describe('leasehold.reset_steps', () => {
+  test.each([
+    [null, ['a done', 'b done', 'charge begun', 'parts done']],
+    ['b', ['a done', 'charge begun']],
+  ])(
+    'a retry from the step %s forgets errors, but never a step that may have happened',
+    async (from, left) => {
+      const job = await lab.start();
+      await lab.save(job, 'a');
+      await lab.save(job, 'caught', 'failed');
+      await lab.save(job, 'b');
+      await lab.save(job, 'charge', 'begun');
+      await lab.save(job, 'charge', 'failed');
+      await lab.spawn(job, [{}]);
+      await lab.kill(job);
+      await expect(lab.retry(job, 'typo')).rejects.toThrow(/from_step: the job has no step/);
+      await lab.retry(job, from);
+      expect(await lab.steps(job)).toEqual(left);
+      expect(
+        await lab.value('exists (select from leasehold.children where parent_id = $1)', job.jobId),
+      ).toBe(from === null);
+    },
+  );
+
+  test('a person can send a job back from a step, but cannot record one', async () => {
+    await lab.configure({ on_exhausted: 'escalate' });
+    const job = await lab.start();
+    for (const name of 'abc') await lab.save(job, name);
+    await lab.kill(job);
+    const lease = await lab.claimAsPerson();
+    expect((await lab.save(lease, 'd')).outcome).toBe('lease_lost');
+    await sendBack(db.sql, { ...lease, note: 'Again.', fromStep: 'b' });
+    expect(await lab.steps(job)).toEqual(['a done']);
+  });
+});

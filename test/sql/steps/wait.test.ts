@@ -1,0 +1,153 @@
+import { uuidv7 } from 'uuidv7';
+import { describe, expect, test } from 'vitest';
+import { cancel } from '../../../shared/queue/jobs/cancel.ts';
+import { getJob } from '../../../shared/queue/jobs/get-job.ts';
+import { complete } from '../../../shared/queue/leases/complete.ts';
+import { fail } from '../../../shared/queue/leases/fail.ts';
+import { pause } from '../../../shared/queue/steps/pause.ts';
+import { wait } from '../../../shared/queue/steps/wait.ts';
+import { signal } from '../../../shared/queue/steps/signal.ts';
+import { signalByKey } from '../../../shared/queue/steps/signal-by-key.ts';
+import { makeDue } from '../support/lease-core.ts';
+import { callStep } from '../support/step-calls.ts';
+import { createStepLab } from '../support/step-lab.ts';
+
+const lab = await createStepLab();
+const { db } = lab;
+
+describe('leasehold.wait and leasehold.suspend', () => {
+  test('D.5 a waiting job has no lease, no place in a limit, and spends no attempt', async () => {
+    await lab.configure({ concurrency_limit: 1 });
+    const job = await lab.start({ maxAttempts: 1 });
+    await lab.waitFor(job);
+    expect(await getJob(db.sql, job)).toMatchObject({
+      state: 'pending',
+      lease: null,
+      waiting_for: 'signal',
+    });
+    await complete(db.sql, await lab.start());
+    await lab.signal(job);
+    expect(await lab.claim()).toMatchObject({ jobId: job.jobId, attempt: 1, fencingToken: '2' });
+  });
+
+  test('D.5 leasehold.pause spends an attempt only without progress', async () => {
+    const first = await lab.start({ maxAttempts: 1 });
+    await lab.save(first, 'a');
+    expect((await pause(db.sql, first)).outcome).toBe('pending');
+    const second = await lab.claim();
+    await lab.save(second, 'b', 'begun');
+    expect((await pause(db.sql, second)).outcome).toBe('dead');
+    expect((await pause(db.sql, second)).outcome).toBe('dead');
+  });
+
+  test.each([{ rate_limit: 2 }, { key_rate_limit: 2 }])(
+    'D.5 only the first claim counts towards %j',
+    async (limit) => {
+      await lab.configure(limit);
+      let job = await lab.start({ orderingKey: 'a' });
+      for (const name of 'abc') {
+        await lab.waitFor(job, { name });
+        job = await lab.timeOut(job);
+      }
+      await complete(db.sql, job);
+      await complete(db.sql, await lab.start({ orderingKey: 'a' }));
+      await expect(lab.start({ orderingKey: 'a' })).rejects.toThrow(/nothing was due/);
+    },
+  );
+
+  test('a job that starts too early sleeps again, until the time of the first call', async () => {
+    const job = await lab.start();
+    await wait(db.sql, { ...job, name: 'nap', kind: 'sleep', timeoutMs: 60_000 });
+    const before = await getJob(db.sql, job);
+    await makeDue(db.pool, job.jobId);
+    await callStep(db.sql, await lab.claim(), 'wait', 'nap', 'sleep', 0);
+    expect(await getJob(db.sql, job)).toMatchObject({ state: 'pending', due_at: before?.due_at });
+  });
+
+  test('a cancelled job starts no child, and ends instead of waiting', async () => {
+    const job = await lab.start();
+    await cancel(db.sql, { ...job, actor: 'tom' });
+    expect((await lab.spawn(job, [{}])).outcome).toBe('cancel_requested');
+    expect((await lab.waitFor(job)).outcome).toBe('cancelled');
+    expect(await lab.signal(job)).toBe('ended');
+  });
+
+  test.each([
+    ['sleep', {}, /timeout_ms:/],
+    ['signal', { signals: [] }, /signals:/],
+    ['signal', { signals: ['a'], signal: 'b' }, /signal: is not a known/],
+    ['join', { on_dead: 'ignore' }, /on_dead:/],
+    ['join', {}, /no children were spawned/],
+    ['question', { question: 'Q?', choices: [] }, /choices:/],
+  ])('leasehold.wait_problem refuses %s with %j', async (kind, options, problem) => {
+    await expect(
+      callStep(db.sql, await lab.start(), 'wait', 'a', kind, null, options),
+    ).rejects.toThrow(problem);
+  });
+});
+
+describe('signals, and leasehold.decide_wait', () => {
+  test('D.3 a signal wakes the job, also if the answers of both calls were lost', async () => {
+    const job = await lab.start();
+    const input = { jobId: job.jobId, name: 'go', payload: 7, signalId: uuidv7(), actor: 'ada' };
+    await lab.waitFor(job);
+    expect(await lab.signal(job, { name: 'other' })).toBe('kept');
+    expect(await lab.wakes()).toBe(false);
+    expect((await signal(db.sql, input)).outcome).toBe('woken');
+    expect(await lab.waitFor(job)).toMatchObject({ outcome: 'suspended', result: null });
+    const { result } = await lab.waitFor(await lab.claim());
+    expect(JSON.parse(result ?? '')).toMatchObject({ signal: 'go', payload: 7 });
+    expect((await signal(db.sql, input)).outcome).toBe('woken');
+  });
+
+  test('D.3 1,000 other signals do not keep out the one that the job waits for', async () => {
+    const job = await lab.start();
+    await db.pool.query(`select leasehold.signal($1, 'other') from generate_series(1, 1000)`, [
+      job.jobId,
+    ]);
+    await lab.waitFor(job);
+    await expect(lab.signal(job, { name: 'third' })).rejects.toThrow(/has 1000 signals/);
+    expect(await lab.signal(job)).toBe('woken');
+    await expect(lab.signal(job)).rejects.toThrow(/has 1000 signals/);
+  });
+
+  test('D.4 each signal is taken once, in the order of arrival', async () => {
+    const job = await lab.start();
+    const ids = [uuidv7(), uuidv7()].toReversed();
+    for (const id of ids) await lab.signal(job, { id });
+    for (const id of ids) {
+      expect((await lab.waitFor(job, { name: id })).result).toContain(id);
+      await lab.signal(job, { id });
+    }
+    expect((await lab.waitFor(job)).outcome).toBe('suspended');
+  });
+
+  test('a signal by key finds no job before it exists, and a repeat never reaches the next job', async () => {
+    const input = {
+      queue: lab.queue,
+      dedupKey: 'order',
+      name: 'go',
+      signalId: uuidv7(),
+      actor: 'ada',
+    };
+    expect(await signalByKey(db.sql, input)).toEqual({ outcome: 'not_found' });
+    const job = await lab.start({ dedupKey: 'order' });
+    const first = await signalByKey(db.sql, input);
+    expect(first).toMatchObject({ outcome: 'kept', jobId: job.jobId });
+    await complete(db.sql, job);
+    await lab.start({ dedupKey: 'order' });
+    expect(await signalByKey(db.sql, input)).toEqual(first);
+  });
+
+  test('a signal shortens neither a lease nor a backoff', async () => {
+    const first = await lab.start();
+    await lab.waitFor(first);
+    const job = await lab.timeOut(first);
+    expect(await lab.signal(job)).toBe('kept');
+    const error = { code: 'busy', message: 'M.' };
+    expect((await fail(db.sql, { ...job, error, failureClass: 'transient' })).outcome).toBe(
+      'pending',
+    );
+    expect(await lab.signal(job)).toBe('kept');
+  });
+});

@@ -1,0 +1,38 @@
+import type { Sql } from '../../../shared/ports.ts';
+import type { Lease } from '../../../shared/queue/leases/lease.ts';
+
+export type StepRoutine = 'save_step' | 'next_round' | 'wait' | 'spawn';
+export type StepAnswer = { outcome: string; state: string | null; result: string | null };
+
+/** Calls a routine with exactly these arguments after the lease. Objects and arrays are sent as JSON. */
+export async function callStep(
+  sql: Sql,
+  { jobId, owner, fencingToken }: Lease,
+  routine: StepRoutine,
+  ...rest: readonly (string | number | boolean | object | null)[]
+): Promise<StepAnswer> {
+  const values = [jobId, owner, fencingToken, ...rest].map((value) =>
+    typeof value === 'object' && value !== null ? JSON.stringify(value) : value,
+  );
+  const places = values.map((_, index) => `$${index + 1}`).join(', ');
+  const [answer] = await sql.query<StepAnswer>(
+    `select outcome, state, result from leasehold.${routine}(${places})`,
+    values,
+  );
+  if (answer === undefined) throw new Error(`${routine} returned no row`);
+  return answer;
+}
+
+/** Sends a signal with its id as the payload, and returns the outcome. */
+export async function sendSignal(
+  sql: Sql,
+  jobId: string,
+  name: string,
+  id: string,
+): Promise<string | undefined> {
+  const [row] = await sql.query<{ outcome: string }>(
+    'select outcome from leasehold.signal($1, $2, to_json($3::uuid), $3)',
+    [jobId, name, id],
+  );
+  return row?.outcome;
+}

@@ -1,0 +1,202 @@
+import { uuidv7 } from 'uuidv7';
+import { afterAll, beforeEach, expect } from 'vitest';
+import type { QueueSettings } from '../../../shared/api/queues.ts';
+import type { Sql, SqlRow } from '../../../shared/ports.ts';
+import type { NewJob } from '../../../shared/queue/jobs/new-job.ts';
+import { fail } from '../../../shared/queue/leases/fail.ts';
+import type { Lease } from '../../../shared/queue/leases/lease.ts';
+import { claimAsPerson } from '../../../shared/queue/people/claim-as-person.ts';
+import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
+import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { addJob, claimJob, snapshot } from './lease-core.ts';
+import { callStep, sendSignal } from './step-calls.ts';
+
+/** Creates a database for one test file, with a new queue for each test. */
+export async function createStepLab(): Promise<StepLab> {
+  const lab = new StepLab(await createTestDatabase());
+  beforeEach(() => {
+    lab.queue = uuidv7();
+  });
+  afterAll(() => lab.db.drop());
+  return lab;
+}
+
+/** Short forms of the calls that tests of steps repeat. Give `sql` to make a call in an open transaction. */
+class StepLab {
+  readonly db: TestDatabase;
+  queue = '';
+
+  constructor(db: TestDatabase) {
+    this.db = db;
+  }
+
+  configure(settings: QueueSettings) {
+    return configureQueue(this.db.sql, { queue: this.queue, settings, actor: 'test' });
+  }
+
+  /** Adds a job and claims it. */
+  async start(job: Partial<NewJob> = {}) {
+    await addJob(this.db.sql, { queue: this.queue, ...job });
+    return await this.claim();
+  }
+
+  claim() {
+    return claimJob(this.db.sql, this.queue);
+  }
+
+  async claimAsPerson(sql = this.db.sql) {
+    const owner = 'maria';
+    const job = await claimAsPerson(sql, { owner, claimId: uuidv7(), queues: [this.queue] });
+    if (job === undefined) throw new Error('no job needs a person');
+    return { ...job, owner };
+  }
+
+  save(lease: Lease, name: string, state = 'done', result = '1', failures = 0) {
+    return callStep(this.db.sql, lease, 'save_step', name, state, result, failures);
+  }
+
+  waitFor(lease: Lease, { name = 'reply', sql = this.db.sql } = {}) {
+    return callStep(sql, lease, 'wait', name, 'signal', null, { signals: ['go'] });
+  }
+
+  signal({ jobId }: Lease, { name = 'go', id = uuidv7(), sql = this.db.sql } = {}) {
+    return sendSignal(sql, jobId, name, id);
+  }
+
+  spawn(lease: Lease, children: readonly object[], sql = this.db.sql) {
+    const jobs = children.map((child) => ({
+      id: uuidv7(),
+      queue: this.queue,
+      type: 'child',
+      payload: {},
+      ...child,
+    }));
+    return callStep(sql, lease, 'spawn', 'parts', jobs);
+  }
+
+  /** Starts a parent and its two children. */
+  async family() {
+    const parent = await this.start();
+    await this.spawn(parent, [{ priority: 'high' }, {}]);
+    return [parent, await this.claim(), await this.claim()] as const;
+  }
+
+  join(lease: Lease, onDead = 'continue', sql = this.db.sql) {
+    return callStep(sql, lease, 'wait', 'parts/joined', 'join', null, { on_dead: onDead });
+  }
+
+  ask(lease: Lease, sql = this.db.sql) {
+    return callStep(sql, lease, 'wait', 'approve', 'question', null, {
+      question: 'Approve?',
+      choices: ['yes', 'no'],
+    });
+  }
+
+  kill(lease: Lease, sql = this.db.sql) {
+    return fail(sql, {
+      ...lease,
+      error: { code: 'broken', message: 'M.' },
+      failureClass: 'permanent',
+    });
+  }
+
+  retry({ jobId }: Lease, fromStep: string | null = null, sql = this.db.sql) {
+    return sql.query(`select outcome from leasehold.redrive($1, 'fixed', 'maria', null, $2)`, [
+      JSON.stringify([jobId]),
+      fromStep,
+    ]);
+  }
+
+  /** Wakes parents, and returns whether the queue has a due job afterwards. */
+  async wakes(): Promise<unknown> {
+    await this.value('leasehold.wake_parents()');
+    return await this.value('leasehold.has_due($1)', this.queue);
+  }
+
+  /** Ends the time of the job's open wait, and claims the job. */
+  async timeOut({ jobId }: Lease) {
+    await this.db.pool.query(
+      `with over as (update leasehold.steps set until = now() where job_id = $1 and state = 'open')
+       update leasehold.job_state set due_at = now() where job_id = $1`,
+      [jobId],
+    );
+    return await this.claim();
+  }
+
+  /** "name state" of each step, in order. */
+  steps({ jobId }: Lease) {
+    return this.value(
+      `array(select name || ' ' || state from leasehold.steps where job_id = $1 order by id)`,
+      jobId,
+    );
+  }
+
+  stateOf({ jobId }: Lease) {
+    return this.value(`leasehold.get_job($1) ->> 'state'`, jobId);
+  }
+
+  /** Everything that a refused call must leave as it is. */
+  async snapshot({ jobId }: Lease) {
+    return [
+      await snapshot(this.db.pool, jobId),
+      await this.value(
+        'select json_agg(t order by id) from leasehold.steps t where job_id = $1',
+        jobId,
+      ),
+      await this.value('select count(*) from leasehold.jobs'),
+    ];
+  }
+
+  async value(expression: string, ...values: unknown[]): Promise<unknown> {
+    const { rows } = await this.db.pool.query<{ value: unknown }>(
+      `select (${expression}) as value`,
+      values,
+    );
+    return rows[0]?.value;
+  }
+
+  /** Resolves when this many connections wait for a lock. */
+  async untilBlocked(count: () => number): Promise<void> {
+    const blocked = `select count(*)::int from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
+    await expect
+      .poll(async () => (await this.value(blocked)) === count(), { interval: 2, timeout: 20_000 })
+      .toBe(true);
+  }
+
+  async inTransaction<Result>(run: (sql: Sql) => Promise<Result>): Promise<Result> {
+    const client = await this.db.pool.connect();
+    try {
+      await client.query('begin');
+      return await run({
+        query: async <Row extends SqlRow>(text: string, values: readonly unknown[]) =>
+          (await client.query<Row>(text, [...values])).rows,
+      });
+    } finally {
+      await client.query('commit'); // rolls back after an error of the database
+      client.release();
+    }
+  }
+
+  /**
+   * Runs `first` in a transaction, and then starts `second` on another connection. When `second` has ended or waits for
+   * a lock, the transaction runs `last` and commits. Returns the result of `second`. Nothing is retried.
+   */
+  async overlap<Result>(
+    first: Work<unknown>,
+    second: Work<Result>,
+    last?: Work<unknown>,
+  ): Promise<Result> {
+    const { running } = await this.inTransaction(async (sql) => {
+      await first(sql);
+      let ended = false;
+      const running = this.inTransaction(second);
+      void Promise.allSettled([running]).then(() => (ended = true));
+      await this.untilBlocked(() => (ended ? 0 : 1));
+      await last?.(sql);
+      return { running };
+    });
+    return await running;
+  }
+}
+
+type Work<Result> = (sql: Sql) => Promise<Result>;
