@@ -7,7 +7,7 @@ const SEEDS = 50;
 
 export const mutations: Experiment = {
   name: 'mutations',
-  summary: `${MUTATIONS.length} SQL routines with a fault, one after another: a seed from 1 to ${SEEDS} must show each fault; --short: starts with a seed known to show it`,
+  summary: `${MUTATIONS.length} SQL routines with a fault, one after another: one of ${SEEDS} seeds must show each fault; --short: starts with a seed known to show it`,
   run: async (lab) => {
     const where = await simulationTemplate(lab);
     const width = Math.max(...MUTATIONS.map(({ name }) => name.length));

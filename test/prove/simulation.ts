@@ -59,6 +59,7 @@ function add(sums: Record<string, number>, { report, tally }: SeedResult): void 
     'events of the log': events,
     claims,
     'claims by people': holds,
+    'waits and pauses': report.suspensions,
     'expired leases': expiries,
     'events published': published,
     'events consumed': consumed,

@@ -26,6 +26,8 @@ export const BATCH_MUTATIONS: readonly Mutation[] = [
     name: 'a batch of claims does not count the attempts',
     rule: 'attempt_budget',
     shownBy: 1,
-    faults: [{ routine: 'claim', from: 'attempt = s.attempt + 1', to: 'attempt = s.attempt' }],
+    faults: [
+      { routine: 'start_leases', from: 'attempt = s.attempt + 1', to: 'attempt = s.attempt' },
+    ],
   },
 ];

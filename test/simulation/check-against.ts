@@ -26,18 +26,19 @@ interface DatabaseJob {
 export async function checkAgainst(pool: pg.Pool, queue: string, model: Model): Promise<void> {
   const { rows } = await pool.query<DatabaseJob>(
     `select j.id, s.lane, s.due_at <= clock_timestamp() as due, s.note,
-       coalesce(s.owner, d.held_by) as owner,
+       coalesce(s.owner, p.owner) as owner,
        coalesce(s.fencing_token, d.fencing_token, f.fencing_token)::text as token,
        coalesce(s.attempt, d.attempt, f.attempt) as attempt,
        d.state as aside,
-       case when d.held_by is null then 'none' when d.held_until > clock_timestamp() then 'held' else 'expired' end as hold,
+       case when p.owner is null then 'none' when p.due_at > clock_timestamp() then 'held' else 'expired' end as hold,
        f.state as finished,
        (s.job_id is not null)::int + (d.job_id is not null)::int + (f.job_id is not null)::int as places,
        (select count(*)::int from leasehold.attempts a where a.job_id = j.id) as ended,
        (select jsonb_agg(jsonb_build_object('type', e.type, 'fencing_token', e.fencing_token::text, 'lane', e.details ->> 'lane') order by e.id)
         from leasehold.job_events e where e.job_id = j.id) as events
      from leasehold.jobs j
-     left join leasehold.job_state s on s.job_id = j.id and s.lane not in (7, 8)
+     left join leasehold.job_state s on s.job_id = j.id and s.lane not in (6, 7, 8)
+     left join leasehold.job_state p on p.job_id = j.id and p.lane = 6
      left join leasehold.dead_letters d on d.job_id = j.id
      left join leasehold.finished_jobs f on f.job_id = j.id
      where j.queue = $1`,

@@ -18,7 +18,6 @@ const AFTER_HOLD: Readonly<Record<string, ReplayedState['state']>> = {
   heartbeat: 'held',
   completed: 'succeeded',
   redriven: 'pending',
-  discarded: 'cancelled',
   released: 'escalated',
   lease_expired: 'escalated',
 };
@@ -67,8 +66,10 @@ export function replay(events: readonly LoggedEvent[]): ReplayedState {
         break;
       case 'heartbeat':
       case 'progressed':
-      case 'cancel_requested':
         expect(state === 'running' && eventToken === token, event);
+        break;
+      case 'cancel_requested':
+        expect((state === 'running' || state === 'held') && eventToken === token, event);
         break;
       case 'completed':
         expect(state === 'running' && eventToken === token, event);

@@ -1,48 +1,52 @@
 import type { Mutation } from './mutations.ts';
 
-const TOKEN_OF_HOLD = 'and l.fencing_token = p_fencing_token';
-const NOT_EXPIRED = 'and l.held_until > clock_timestamp()';
-
 /** Faults in the routines for jobs that need a person. */
 export const HUMAN_MUTATIONS: readonly Mutation[] = [
   {
-    name: 'a decision ignores the token of the hold',
+    name: 'a decision ignores the token',
     rule: 'no_lost_reports',
-    shownBy: 13,
-    faults: [{ routine: 'settle_escalated', from: TOKEN_OF_HOLD, to: '' }],
-  },
-  {
-    name: 'a decision ignores the end of the hold',
-    rule: 'no_lost_reports',
-    shownBy: 4,
-    faults: [{ routine: 'settle_escalated', from: NOT_EXPIRED, to: '' }],
-  },
-  {
-    name: 'a hold keeps the token of the previous holder',
-    rule: 'tokens_grow',
     shownBy: 1,
     faults: [
       {
-        routine: 'claim_escalated',
-        from: 'set fencing_token = l.fencing_token + 1',
-        to: 'set fencing_token = l.fencing_token',
+        routine: 'take_lease',
+        from: 'and s.fencing_token = p_fencing_token',
+        to: 'and (s.lane = 6 or s.fencing_token = p_fencing_token)',
       },
     ],
   },
   {
-    name: 'a person takes a hold that has half a second left',
-    rule: 'leases_overlap',
-    shownBy: 36,
+    name: 'a decision ignores the end of the lease',
+    rule: 'no_lost_reports',
+    shownBy: 1,
     faults: [
       {
-        routine: 'claim_escalated',
-        from: 'l.held_until <= clock_timestamp()',
-        to: `l.held_until <= clock_timestamp() + interval '500 ms'`,
+        routine: 'take_lease',
+        from: 'and s.due_at > clock_timestamp()',
+        to: 'and (s.lane = 6 or s.due_at > clock_timestamp())',
       },
+    ],
+  },
+  {
+    name: 'a person gets the token of the previous holder',
+    rule: 'tokens_grow',
+    shownBy: 1,
+    faults: [
       {
-        routine: 'claim_escalated',
-        from: 'if d.held_until > v_now then',
-        to: `if d.held_until > v_now + interval '500 ms' then`,
+        routine: 'start_leases',
+        from: 's.fencing_token + 1',
+        to: 's.fencing_token + (p_lane = 0)::int',
+      },
+    ],
+  },
+  {
+    name: 'a person takes a lease that has two seconds left',
+    rule: 'leases_overlap',
+    shownBy: 1,
+    faults: [
+      {
+        routine: 'claim_as_person',
+        from: 's.due_at <= clock_timestamp()',
+        to: "s.due_at <= clock_timestamp() + interval '2 s'",
       },
     ],
   },
@@ -64,9 +68,9 @@ export const HUMAN_MUTATIONS: readonly Mutation[] = [
     shownBy: 1,
     faults: [
       {
-        routine: 'settle_escalated',
-        from: `p_action in ('complete', 'discard')`,
-        to: `p_action = 'discard'`,
+        routine: 'end_succeeded',
+        from: 'if r.ordering_key is not null then',
+        to: 'if r.ordering_key is not null and r.lane = 0 then',
       },
     ],
   },

@@ -1,6 +1,6 @@
 import { uuidv7 } from 'uuidv7';
-import { claimEscalated } from '../../shared/queue/people/claim-escalated.ts';
-import { settleEscalated, type Decision } from '../../shared/queue/people/settle-escalated.ts';
+import { claimAsPerson } from '../../shared/queue/people/claim-as-person.ts';
+import { sendDecision, type Decision } from '../sql/support/decisions.ts';
 import type { Model, ModelJob } from './model.ts';
 import type { World } from './run-sequence.ts';
 import { pickJob, equal } from './step-parts.ts';
@@ -12,7 +12,8 @@ export async function actAsPerson(world: World, step: HumanStep): Promise<void> 
   switch (step.do) {
     case 'take': {
       const owner = `person ${uuidv7()}`;
-      const taken = await claimEscalated(sql, { owner, claimId: uuidv7(), queue });
+      const taken = await claimAsPerson(sql, { owner, claimId: uuidv7(), queues: [queue] });
+      model.settlePeople();
       const job = model.nextForPeople;
       equal(taken?.jobId, job?.id);
       if (job === undefined) return;
@@ -27,7 +28,7 @@ export async function actAsPerson(world: World, step: HumanStep): Promise<void> 
       const job = pickJob(heldJobs(model), step.pick);
       if (job === undefined) return;
       await pool.query(
-        'update leasehold.dead_letters set held_until = clock_timestamp() where job_id = $1',
+        'update leasehold.job_state set due_at = clock_timestamp() where job_id = $1',
         [job.id],
       );
       job.hold = 'expired';
@@ -49,14 +50,18 @@ async function settleHeld(
     step.stale ? [...model.jobs.values()].filter(({ token }) => token > 0) : heldJobs(model),
     step.pick,
   );
-  if (job === undefined) return;
+  // Cancelling needs no token, so it cannot be stale.
+  if (job === undefined || (step.stale && step.do === 'discard held')) return;
   const { decision, applyToModel } = decisionOf(model, job, step.do);
-  const { outcome } = await settleEscalated(sql, {
-    jobId: job.id,
-    owner: job.owner ?? 'nobody',
-    fencingToken: String(step.stale ? job.token - 1 : job.token),
-    ...decision,
-  });
+  const outcome = await sendDecision(
+    sql,
+    {
+      jobId: job.id,
+      owner: job.owner ?? 'nobody',
+      fencingToken: String(step.stale ? job.token - 1 : job.token),
+    },
+    decision,
+  );
   equal(outcome, step.stale ? 'lease_lost' : applyToModel());
 }
 
@@ -68,7 +73,7 @@ function decisionOf(
 ): { readonly decision: Decision; readonly applyToModel: () => string } {
   switch (verb) {
     case 'complete held':
-      return { decision: { action: 'complete' }, applyToModel: () => model.completeHeld(job) };
+      return { decision: { action: 'complete' }, applyToModel: () => model.complete(job) };
     case 'send back': {
       const note = `note ${job.token}`;
       return {
@@ -78,8 +83,8 @@ function decisionOf(
     }
     case 'discard held':
       return {
-        decision: { action: 'discard', reason: 'r' },
-        applyToModel: () => model.discardHeld(job),
+        decision: { action: 'cancel', reason: 'r' },
+        applyToModel: () => model.cancelHeld(job),
       };
     case 'let go':
       return { decision: { action: 'release' }, applyToModel: () => model.release(job) };

@@ -4,7 +4,7 @@
  */
 export type ModelState =
   'pending' | 'running' | 'expired' | 'dead' | 'escalated' | 'succeeded' | 'cancelled';
-/** A person's hold on an escalated job. */
+/** The lease of a person on an escalated job. */
 export type Hold = 'none' | 'held' | 'expired';
 
 export interface ModelJob {
@@ -172,26 +172,27 @@ export class Model {
   }
 
   takeEscalated(job: ModelJob, owner: string): void {
-    Object.assign(job, { hold: 'held', owner, token: job.token + 1 });
+    Object.assign(job, { hold: 'held', owner, token: job.token + 1, attempt: job.attempt + 1 });
   }
 
-  completeHeld(job: ModelJob): 'succeeded' {
-    job.attempt += 1;
-    this.#end(job, 'succeeded');
-    return 'succeeded';
+  /** Each claim by a person first ends the expired leases of people. */
+  settlePeople(): void {
+    for (const job of this.jobs.values()) if (job.hold === 'expired') this.release(job);
   }
 
-  discardHeld(job: ModelJob): 'cancelled' {
+  cancelHeld(job: ModelJob): 'cancelled' {
     this.#end(job, 'cancelled');
     return 'cancelled';
   }
 
-  release(job: ModelJob): 'escalated' {
-    Object.assign(job, { hold: 'none', owner: null });
+  release(job: ModelJob): 'escalated' | 'cancelled' {
+    if (job.cancelRequested) return this.cancelHeld(job);
+    Object.assign(job, { hold: 'none', owner: null, attempt: job.attempt - 1 });
     return 'escalated';
   }
 
-  sendBack(job: ModelJob, note: string): 'pending' | 'dedup_key_taken' {
+  sendBack(job: ModelJob, note: string): 'pending' | 'cancelled' | 'dedup_key_taken' {
+    if (job.cancelRequested) return this.cancelHeld(job);
     if (job.dedup !== null && this.holderOfDedup(job.dedup) !== undefined) return 'dedup_key_taken';
     this.#revive(job, note);
     return 'pending';
@@ -207,11 +208,11 @@ export class Model {
   }
 
   cancel(job: ModelJob): 'cancelled' | 'cancel_requested' | 'already_ended' {
-    if (job.state === 'running') {
+    if (job.state === 'running' || job.hold === 'held') {
       job.cancelRequested = true;
       return 'cancel_requested';
     }
-    if (job.state === 'pending' || job.state === 'expired') {
+    if (['pending', 'expired', 'escalated'].includes(job.state)) {
       this.#end(job, 'cancelled');
       return 'cancelled';
     }

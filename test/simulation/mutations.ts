@@ -1,5 +1,6 @@
 import { BATCH_MUTATIONS } from './batch-mutations.ts';
 import { HUMAN_MUTATIONS } from './human-mutations.ts';
+import { STEP_MUTATIONS } from './step-mutations.ts';
 import type { Fault } from './virtual-clock.ts';
 import type { SeedFault } from './world/run-seed.ts';
 
@@ -96,7 +97,7 @@ export const MUTATIONS: readonly Mutation[] = [
     shownBy: 1,
     faults: [
       {
-        routine: 'claim',
+        routine: 'start_leases',
         from: 'fencing_token = s.fencing_token + 1',
         to: 'fencing_token = s.fencing_token + (s.lease_expiries = 0)::int',
       },
@@ -149,7 +150,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'a dead job does not block its ordering key',
     rule: 'ordering_key',
     shownBy: 1,
-    faults: [{ routine: 'unpark', from: 's.lane between 7 and 8', to: 'false' }],
+    faults: [{ routine: 'unpark', from: 's.lane between 6 and 8', to: 'false' }],
   },
   {
     name: 'after a job completes, the next job of its key stays parked',
@@ -216,15 +217,6 @@ export const MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
-    name: 'an effect with an unknown outcome starts again',
-    rule: 'effects_once',
-    shownBy: 3,
-    faults: [
-      { routine: 'begin_effect', from: 'e.fencing_token < p_fencing_token', to: 'false' },
-      { routine: 'begin_effect', from: `e.state is distinct from 'started'`, to: 'true' },
-    ],
-  },
-  {
     name: 'a relay marks events without its token',
     rule: 'shard_leases',
     shownBy: 20,
@@ -250,4 +242,5 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   ...BATCH_MUTATIONS,
   ...HUMAN_MUTATIONS,
+  ...STEP_MUTATIONS,
 ];

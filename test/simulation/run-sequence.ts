@@ -95,7 +95,7 @@ async function take(world: World, step: Step): Promise<void> {
     }
     case 'time passes':
       await pool.query(
-        'update leasehold.job_state set due_at = clock_timestamp() where queue = $1 and lane > 0 and due_at > clock_timestamp()',
+        'update leasehold.job_state set due_at = clock_timestamp() where queue = $1 and lane not in (0, 6) and due_at > clock_timestamp()',
         [queue],
       );
       for (const job of model.live) job.delayed = false;

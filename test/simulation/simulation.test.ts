@@ -34,6 +34,7 @@ describe('the history of a simulated deployment follows every rule', () => {
     const tally = {
       expiries: sum(({ report }) => report.expiries),
       holds: sum(({ report }) => report.holds),
+      suspensions: sum(({ report }) => report.suspensions),
       consumed: sum(({ report }) => report.consumed),
       leasesLost: sum(({ tally }) => tally.leasesLost),
       lostAnswers: sum(({ tally }) => tally.lostAnswers),

@@ -122,9 +122,35 @@ export const BROKEN: readonly (readonly [rule: HistoryRule, what: string, sql: s
   ],
   ['effects_once', 'two effects of one job', `insert into app.job_effects table app.job_effects`],
   [
-    'effects_once',
-    'an effect that started twice',
-    `${log('effect_started', 'running', 1, '0 s', '{"key": "charge"}')}; ${log('effect_started', 'running', 1, '0 s', '{"key": "charge"}')}`,
+    'steps_stay',
+    'a finished step that begins again',
+    log('step', 'done', 2, '0 s', '{"name": "mail", "state": "begun"}'),
+  ],
+  [
+    'steps_stay',
+    'a step outside of its round',
+    log('step', 'running', 1, '0 s', '{"name": "copy/1/read", "state": "done"}'),
+  ],
+  [
+    'waits_end',
+    'a parent that waits without an open child',
+    `update leasehold.steps set job_id = '$waiting', kind = 'join';
+     update leasehold.job_state set waits_for = 'mail', due_at = now() + interval '1 year' where job_id = '$waiting'`,
+  ],
+  [
+    'signals_once',
+    'a signal that was not taken',
+    `update leasehold.steps set kind = 'signal', result = '{}'`,
+  ],
+  [
+    'children_match',
+    'a step without its children',
+    `update leasehold.steps set kind = 'spawn', result = '["$waiting"]'`,
+  ],
+  [
+    'questions',
+    'a worker with a question',
+    `update leasehold.jobs set type = 'leasehold.question' where id = '$running'`,
   ],
   ['effects_once', 'an event applied twice', `${apply(1)}; ${apply(1)}`],
   [
@@ -155,12 +181,12 @@ export const BROKEN: readonly (readonly [rule: HistoryRule, what: string, sql: s
   [
     'log_rebuilds_state',
     'a different holder',
-    `update leasehold.dead_letters set held_by = 'omar' where job_id = '$held'`,
+    `update leasehold.job_state set owner = 'omar' where job_id = '$held'`,
   ],
   [
     'log_rebuilds_state',
     'a different end of a hold',
-    `update leasehold.dead_letters set held_until = held_until + interval '1 s' where job_id = '$held'`,
+    `update leasehold.job_state set due_at = due_at + interval '1 s' where job_id = '$held'`,
   ],
   [
     'log_rebuilds_state',

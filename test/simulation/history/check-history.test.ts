@@ -3,9 +3,8 @@ import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { appendEvent } from '../../../shared/outbox/append-event.ts';
 import { claimEvents } from '../../../shared/outbox/claim-events.ts';
 import { settleEvents } from '../../../shared/outbox/settle-events.ts';
-import { beginEffect } from '../../../shared/queue/leases/begin-effect.ts';
 import { cancel } from '../../../shared/queue/jobs/cancel.ts';
-import { claimEscalated } from '../../../shared/queue/people/claim-escalated.ts';
+import { claimAsPerson } from '../../../shared/queue/people/claim-as-person.ts';
 import { claim } from '../../../shared/queue/leases/claim.ts';
 import type { ClaimedJob } from '../../../shared/queue/leases/claimed-job.ts';
 import { complete } from '../../../shared/queue/leases/complete.ts';
@@ -16,9 +15,8 @@ import { fail } from '../../../shared/queue/leases/fail.ts';
 import { heartbeat } from '../../../shared/queue/leases/heartbeat.ts';
 import type { NewJob } from '../../../shared/queue/jobs/new-job.ts';
 import { redrive } from '../../../shared/queue/people/redrive.ts';
-import { settleEffect } from '../../../shared/queue/leases/settle-effect.ts';
-import { settleEscalated } from '../../../shared/queue/people/settle-escalated.ts';
 import { snooze } from '../../../shared/queue/leases/snooze.ts';
+import { callStep } from '../../sql/support/step-calls.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import { checkHistory, type HistoryOptions } from './check-history.ts';
 import { BROKEN } from './broken-histories.ts';
@@ -57,7 +55,7 @@ beforeAll(async () => {
 afterEach(async () => {
   for (const table of TABLES) {
     await withoutTriggers(
-      `delete from leasehold.${table}; insert into leasehold.${table} select * from kept.${table}`,
+      `delete from leasehold.${table}; insert into leasehold.${table} overriding system value select * from kept.${table}`,
     );
   }
   await db.pool.query(
@@ -124,7 +122,14 @@ describe('the history checker', () => {
   });
 });
 
-const TABLES = ['jobs', 'job_state', 'job_events', 'outbox_events', 'outbox_published'] as const;
+const TABLES = [
+  'jobs',
+  'job_state',
+  'job_events',
+  'outbox_events',
+  'outbox_published',
+  'steps',
+] as const;
 
 /** Triggers refuse changes to the log, so run the statements without triggers. */
 async function withoutTriggers(statements: string): Promise<void> {
@@ -152,8 +157,8 @@ async function makeHistory(): Promise<void> {
   await redrive(sql, { jobIds: [ids['done'] ?? ''], reason: 'again', actor: 'op' });
   const lease = await take();
   await heartbeat(sql, { ...lease, step: 1, progress: 'token 2: half' });
-  await beginEffect(sql, { ...lease, key: 'mail' });
-  await settleEffect(sql, { ...lease, key: 'mail', state: 'done' });
+  await callStep(sql, lease, 'save_step', 'mail', 'begun');
+  await callStep(sql, lease, 'save_step', 'mail', 'done');
   await complete(sql, { ...lease, result: { fencing_token: lease.fencingToken } });
   await db.pool.query('insert into app.job_effects values ($1, $2)', [
     lease.jobId,
@@ -193,14 +198,14 @@ async function makeHistory(): Promise<void> {
   await fail(sql, { ...(await take(ASKING)), ...failed });
   const byHand = async (name: string): Promise<{ jobId: string; fencingToken: string }> => {
     const person = { owner: OWNER, claimId: uuidv7(), jobId: ids[name] ?? '' };
-    const hold = await claimEscalated(sql, person);
+    const hold = await claimAsPerson(sql, person);
     if (hold === undefined) throw new Error('nothing escalated');
     return { ...hold };
   };
   await byHand('held');
   const decided = { ...(await byHand('decided')), owner: OWNER };
   const result = { fencing_token: decided.fencingToken };
-  await settleEscalated(sql, { ...decided, action: 'complete', result });
+  await complete(sql, { ...decided, result });
 
   for (let version = 1; version <= 3; version += 1) {
     const event = { id: uuidv7(), aggregateType: 'order', aggregateId: '1', type: 'e' };

@@ -89,6 +89,8 @@ export class Actor {
       } catch (error) {
         await session.rollback();
         if (!isRetryable(error)) throw error;
+        if (weather.hasSteps && error instanceof Error && error.message.includes('deadlock'))
+          world.fail(this.name, `${what}: deadlock`);
         tally.retries += 1;
         this.note(`${what}: ${error instanceof Error ? error.message : 'failed'}; again`);
         continue;

@@ -1,14 +1,17 @@
-import { claimEscalated } from '../../../shared/queue/people/claim-escalated.ts';
+import { claimAsPerson } from '../../../shared/queue/people/claim-as-person.ts';
 import { claim } from '../../../shared/queue/leases/claim.ts';
 import { complete } from '../../../shared/queue/leases/complete.ts';
 import { fail } from '../../../shared/queue/leases/fail.ts';
-import { settleEscalated } from '../../../shared/queue/people/settle-escalated.ts';
 import { claimEvents } from '../../../shared/outbox/claim-events.ts';
 import { settleEvents } from '../../../shared/outbox/settle-events.ts';
 import { setQueuePaused } from '../../../shared/queue/queues/set-queue-paused.ts';
-import type { Actor } from './actor.ts';
+import { sendDecision } from '../../sql/support/decisions.ts';
+import { sendSignal } from '../../sql/support/step-calls.ts';
+import type { Actor, Steps } from './actor.ts';
 import type { Control } from './control.ts';
 import { handle, type Subscription } from './consumer.ts';
+import { toHeldLease } from './held-lease.ts';
+import { runSteps } from './run-steps.ts';
 import { CALM, QUEUE_NAMES } from './world.ts';
 
 /** One claim settles only a few expired leases. So a queue counts as empty after this many claims without a job. */
@@ -26,9 +29,10 @@ export async function finish(
   actor: Actor,
   control: Control,
   subscriptions: readonly Subscription[],
-  check: () => Promise<void>,
+  check: (isDrained: boolean) => Promise<void>,
 ): Promise<void> {
   const { world, session } = actor;
+  const { hasSteps } = world.weather;
   world.weather = CALM;
   world.note('all processes', 'are killed; one worker does the due jobs');
   for (const queue of QUEUE_NAMES) {
@@ -37,14 +41,17 @@ export async function finish(
     await session.commit();
   }
   await workOff(actor);
-  await check();
+  await check(true);
 
   for (let round = 1; await isLeft(control); round += 1) {
     if (round > MOST_ROUNDS) throw new Error('some jobs cannot be finished');
     world.letPass(LONG_MS);
+    await wakeAll(actor);
     await workOff(actor);
     await settleDead(actor, round);
     await decideAll(actor, round);
+    // A wrong record of a retried child is visible only until that child ends.
+    if (hasSteps && round === 1) await check(false);
   }
   await publishAll(actor);
   for (const subscription of subscriptions) await consumeAll(actor, subscription);
@@ -63,13 +70,14 @@ async function workOff(actor: Actor): Promise<void> {
         continue;
       }
       empty = 0;
-      const lease = { jobId: taken.job.jobId, owner, fencingToken: taken.job.fencingToken };
+      const lease = toHeldLease(actor, owner, taken.job);
       world.note(owner, `works off ${lease.jobId} (${lease.fencingToken})`);
+      if (!(await runAlone(runSteps(actor, lease)))) continue;
       await session.begin();
       const error = { code: 'simulated', message: 'M.', fencing_token: lease.fencingToken };
-      if (taken.job.type === 'in_transaction') {
-        // These jobs need their completion and their effect in one transaction, which this worker does not do. So it
-        // fails them.
+      const isDyingChild = 'parent_id' in taken.job.headers && actor.random.chance(0.4);
+      if (taken.job.type === 'in_transaction' || isDyingChild) {
+        // This worker writes no effects, so it cannot complete a job of the type in_transaction.
         await fail(session.sql, { ...lease, error, failureClass: 'permanent' });
       } else {
         await complete(session.sql, { ...lease, result: { fencing_token: lease.fencingToken } });
@@ -77,6 +85,38 @@ async function workOff(actor: Actor): Promise<void> {
       await session.commit();
     }
   }
+}
+
+async function runAlone<Result>(steps: Steps<Result>): Promise<Result> {
+  for (;;) {
+    const next = await steps.next();
+    if (next.done === true) return next.value;
+  }
+}
+
+/** Wakes parents, and sends a signal to each job that waits and has none yet. */
+async function wakeAll(actor: Actor): Promise<void> {
+  const { session } = actor;
+  await session.begin();
+  await session.sql.query('select leasehold.wake_parents()', []);
+  const rows = await session.sql.query<{ job_id: string }>(
+    `select job_id from leasehold.steps where kind = 'signal' and state = 'open'
+     except select job_id from leasehold.signals where not taken order by 1`,
+    [],
+  );
+  for (const row of rows) await sendSignal(session.sql, row.job_id, 'go', actor.uuid());
+  await session.commit();
+}
+
+async function checkQuestion({ session, world }: Actor, jobId: string): Promise<void> {
+  const waiting = await session.sql.query(
+    `select 1 from leasehold.children c
+     join leasehold.job_state s on s.job_id = c.parent_id
+     join leasehold.steps t on t.job_id = c.parent_id and t.id = c.step_id
+     where c.child_id = $1 and t.state = 'open'`,
+    [jobId],
+  );
+  if (waiting.length === 0) world.breaks('questions', `${jobId}: no job waits for the answer`);
 }
 
 /** Retries dead jobs in the first rounds, and discards them later. */
@@ -96,27 +136,29 @@ async function settleDead({ session, name }: Actor, round: number): Promise<void
 
 /**
  * Decides on all jobs that need a person: sends them back in the first rounds, and completes them later. Where
- * sending back is refused, the hold runs out.
+ * sending back is refused, the lease runs out.
  */
 async function decideAll(actor: Actor, round: number): Promise<void> {
   const { session, name: owner } = actor;
   for (;;) {
     await session.begin();
-    const hold = await claimEscalated(session.sql, {
+    const job = await claimAsPerson(session.sql, {
       owner,
       claimId: actor.uuid(),
       leaseSeconds: 5,
     });
-    if (hold !== undefined) {
-      const { jobId, fencingToken } = hold;
+    if (job !== undefined) {
+      const { jobId, fencingToken } = job;
       actor.world.note(owner, `decides on ${jobId} (${fencingToken})`);
       const byHand = { action: 'complete', result: { fencing_token: fencingToken } } as const;
       const back = { action: 'send_back', note: `token ${fencingToken} decides` } as const;
-      const decision = round < 3 ? back : byHand;
-      await settleEscalated(session.sql, { jobId, owner, fencingToken, ...decision });
+      const isQuestion = job.type === 'leasehold.question';
+      if (isQuestion) await checkQuestion(actor, jobId);
+      const decision = round < 3 && !isQuestion ? back : byHand;
+      await sendDecision(session.sql, { jobId, owner, fencingToken }, decision);
     }
     await session.commit();
-    if (hold === undefined) return;
+    if (job === undefined) return;
   }
 }
 

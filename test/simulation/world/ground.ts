@@ -29,6 +29,7 @@ const APP = `
   create schema app;
   create table app.orders (id uuid primary key, note text);
   create table app.job_effects (job_id uuid, fencing_token bigint);
+  create table app.step_effects (job_id uuid, name text);
   create table app.event_effects (
     at bigint generated always as identity, consumer text, sender text, event_id uuid, aggregate text, version bigint
   )`;

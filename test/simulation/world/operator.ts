@@ -63,6 +63,17 @@ async function* settleDead(actor: Actor): Steps {
     );
     return;
   }
+  if (act === 'redrive' && actor.world.weather.hasSteps && random.chance(0.5)) {
+    yield* actor.ask(`retry ${short(jobId)} from its first step`, (sql) =>
+      sql.query(
+        // A charge is left out, because it must happen only once.
+        `select outcome from leasehold.redrive(jsonb_build_array($1::uuid), 'r', $2, null, (
+           select name from leasehold.steps where job_id = $1 and name <> 'charge' order by id limit 1))`,
+        [jobId, name],
+      ),
+    );
+    return;
+  }
   const call = act === 'redrive' ? redrive : discard;
   yield* actor.ask(`${act} ${input.jobIds.map(short).join(', ')}`, async (sql) =>
     (await call(sql, input)).map(({ outcome }) => outcome),

@@ -61,6 +61,12 @@ export async function* relay(actor: Actor): Steps {
       const { lease } = batch;
       const keep = random.chance(0.4);
       const settings = { leaseSeconds: LEASE_SECONDS, maxAttempts: MAX_ATTEMPTS, more: keep };
+      if (Number(lease.fencingToken) > 2 && random.chance(0.3)) {
+        const old = { lease: { ...lease, fencingToken: '1' }, results, ...settings };
+        yield* actor.ask(`settle shard ${lease.shard} under an old token`, (sql) =>
+          settleEvents(sql, old),
+        );
+      }
       const { outcome } = yield* actor.ask(
         `settle shard ${lease.shard} (${lease.fencingToken})`,
         (sql) => settleEvents(sql, { lease, results, ...settings }),

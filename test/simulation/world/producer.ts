@@ -5,7 +5,9 @@ import { RolledBack, type Actor, type Steps } from './actor.ts';
 import type { QueueName } from './world.ts';
 
 /** Decides what the handler does with the job; see run-job.ts. */
-export const JOB_TYPES = ['plain', 'in_transaction', 'effect'] as const;
+export const JOB_TYPES = ['plain', 'plain', 'in_transaction'] as const;
+/** See run-steps.ts. */
+export const STEP_TYPES = ['charge', 'loop', 'signals', 'children', 'ask'] as const;
 const AGGREGATES = 3;
 
 /** Adds jobs: one, several at once, or one in a transaction with its own rows and events. */
@@ -83,7 +85,7 @@ function newJob(actor: Actor): NewJob {
   return {
     id: actor.uuid(),
     queue,
-    type: random.pick(JOB_TYPES),
+    type: world.weather.hasSteps ? random.pick(STEP_TYPES) : random.pick(JOB_TYPES),
     payload: { from: actor.name },
     priority: random.pick(['urgent', 'high', 'normal', 'normal', 'low']),
     ...(random.chance(0.2) && { delayMs: random.between(50, 2000) }),

@@ -1,6 +1,5 @@
 import pg from 'pg';
 import type { Sql } from '../../../shared/ports.ts';
-import { beginEffect } from '../../../shared/queue/leases/begin-effect.ts';
 import { completeAndClaim } from '../../../shared/queue/leases/complete-and-claim.ts';
 import { completeBatch } from '../../../shared/queue/leases/complete-batch.ts';
 import { complete } from '../../../shared/queue/leases/complete.ts';
@@ -9,18 +8,18 @@ import { escalate } from '../../../shared/queue/leases/escalate.ts';
 import { fail } from '../../../shared/queue/leases/fail.ts';
 import { heartbeat } from '../../../shared/queue/leases/heartbeat.ts';
 import { release } from '../../../shared/queue/leases/release.ts';
-import { settleEffect } from '../../../shared/queue/leases/settle-effect.ts';
 import { snooze } from '../../../shared/queue/leases/snooze.ts';
 import type { Actor, Steps } from './actor.ts';
 import { toHeldLease, type HeldLease } from './held-lease.ts';
 import { short } from './producer.ts';
+import { runSteps } from './run-steps.ts';
 
 /** Share of the holders that go on and report after they lost their lease. */
 const STUBBORN = 0.5;
 const MOST_BEATS = 4;
 
 /**
- * Runs a job under its lease: heartbeats, effects and a report. Each report contains the fencing token of its sender,
+ * Runs a job under its lease: steps, heartbeats and a report. Each report contains the fencing token of its sender,
  * so that the history shows a report accepted under the wrong lease. The job may take longer than the lease, with or
  * without the holder noticing.
  *
@@ -29,6 +28,7 @@ const MOST_BEATS = 4;
 export async function* runJob(actor: Actor, lease: HeldLease): Steps<HeldLease | undefined> {
   const { random, world } = actor;
   if (lease.type === 'plain' && lease.fencingToken !== '1') yield* reportLate(actor, lease);
+  if (!(yield* runSteps(actor, lease))) return undefined;
   const stubborn = random.chance(STUBBORN);
   const beats = random.below(MOST_BEATS);
   let until = lease.until;
@@ -56,7 +56,6 @@ export async function* runJob(actor: Actor, lease: HeldLease): Steps<HeldLease |
   }
   yield* actor.pause(random.chance(0.25) ? random.between(15, 60) : random.below(6));
   if (actor.localNow > until && !stubborn) return undefined;
-  if (lease.type === 'effect' && !(yield* doEffect(actor, lease))) return undefined;
   return yield* report(actor, lease, calledOff);
 }
 
@@ -64,9 +63,16 @@ export async function* runJob(actor: Actor, lease: HeldLease): Steps<HeldLease |
 async function* reportLate(actor: Actor, lease: HeldLease): Steps {
   const old = { ...lease, fencingToken: String(Number(lease.fencingToken) - 1) };
   const late = { ...old, result: resultOf(old) };
-  const inBatch = actor.random.chance(0.5);
-  yield* ask(actor, old, `complete ${name(old)} late`, async (sql) => {
-    await (inBatch ? completeBatch(sql, { ...old, reports: [late] }) : complete(sql, late));
+  const text = `token ${old.fencingToken} is late`;
+  const calls = {
+    complete: (sql: Sql) => complete(sql, late),
+    batch: (sql: Sql) => completeBatch(sql, { ...old, reports: [late] }),
+    heartbeat: (sql: Sql) => heartbeat(sql, { ...old, step: 1, progress: text }),
+    release: (sql: Sql) => release(sql, { ...old, reason: text }),
+  };
+  const kind = actor.random.weighted({ complete: 2, batch: 2, heartbeat: 1, release: 1 });
+  yield* ask(actor, old, `${kind} ${name(old)} late`, async (sql) => {
+    await calls[kind](sql);
   });
 }
 
@@ -199,42 +205,6 @@ async function* succeedInTransaction(actor: Actor, lease: HeldLease): Steps<stri
     if (error.code === 'LH005') return 'succeeded'; // completed earlier, but the answer was lost
     throw error;
   }
-}
-
-/**
- * Does something outside the database, and records it before and after. A later attempt does not repeat an effect
- * that is recorded as done.
- *
- * @returns whether the effect is done and the lease was still held
- */
-async function* doEffect(actor: Actor, lease: HeldLease): Steps<boolean> {
-  const { world } = actor;
-  const key = 'mail';
-  const began = yield* ask(
-    actor,
-    lease,
-    `begin the effect of ${name(lease)}`,
-    async (sql) => (await beginEffect(sql, { ...lease, key })).outcome,
-  );
-  if (began === 'lease_lost') return false;
-  if (began === 'done') return true;
-  const outsideKey = `${lease.jobId}/${key}`;
-  let state: 'done' | 'not_done' = 'done';
-  if (began === 'uncertain') {
-    // Ask the outside system whether the effect happened.
-    state = world.outside.has(outsideKey) ? 'done' : 'not_done';
-  } else {
-    yield* actor.pause(actor.random.below(4));
-    world.outside.set(outsideKey, (world.outside.get(outsideKey) ?? 0) + 1);
-    if (actor.random.chance(0.2)) return false; // the process ends between the effect and its record
-  }
-  const settled = yield* ask(
-    actor,
-    lease,
-    `settle the effect of ${name(lease)} as ${state}`,
-    (sql) => settleEffect(sql, { ...lease, key, state }),
-  );
-  return settled === 'settled' && state === 'done';
 }
 
 function resultOf({ fencingToken }: HeldLease): { fencing_token: string } {

@@ -19,6 +19,7 @@ import { produce } from './producer.ts';
 import { Session } from './session.ts';
 import { readClock } from './simulated-clock.ts';
 import { Stage } from './stage.ts';
+import { wake } from './waker.ts';
 import { serve } from './worker.ts';
 import { COMMON, QUEUE_NAMES, QUEUES, World, type Tally } from './world.ts';
 
@@ -26,7 +27,7 @@ import { COMMON, QUEUE_NAMES, QUEUES, World, type Tally } from './world.ts';
 const STEPS_LEFT = 600;
 const LEAP_MS = 3000;
 /** How often an actor of this role runs, compared with the others. Default 1. */
-const WEIGHTS: Readonly<Record<string, number>> = { worker: 4, producer: 2, relay: 3 };
+const WEIGHTS: Readonly<Record<string, number>> = { worker: 4, producer: 2, relay: 3, waker: 3 };
 
 export interface SeedFault {
   readonly rule: HistoryRule | 'unexpected_error';
@@ -49,6 +50,7 @@ const CHECKS: HistoryOptions = {
   // timestamp of its report, unless the statement has to wait.
   graceMs: 5,
   jobEffects: 'select job_id, fencing_token from app.job_effects',
+  stepEffects: 'select job_id, name from app.step_effects',
   eventEffects:
     'select consumer, sender, event_id, aggregate, version, at as applied_order from app.event_effects',
 };
@@ -95,7 +97,7 @@ export async function runSeed(
       world.random.fork(),
     );
     try {
-      await finish(closing, control, subscriptions, () => check(DRAINED));
+      await finish(closing, control, subscriptions, (isDrained) => check(isDrained && DRAINED));
       await check(DRAINED);
     } catch (error) {
       world.fail(closing.name, error);
@@ -112,6 +114,7 @@ export async function runSeed(
     await pool.end();
   }
   if (report === undefined) throw new Error('no report');
+  faults.push(...world.broken);
   for (const text of world.errors) faults.push({ rule: 'unexpected_error', text });
   return { seed, report, faults, tally: world.tally, log: world.log };
 }
@@ -163,7 +166,8 @@ async function play({ world, control, connections, subscriptions, crash }: Play)
   add('producer', 3, produce);
   add('worker', world.weather.workers, serve);
   add('drain', 1, drain);
-  add('relay', 2, relay);
+  add('waker', world.weather.hasSteps ? 1 : 0, wake);
+  add('relay', world.weather.hasSteps ? 1 : 2, relay);
   add('consumer', subscriptions.length, (actor, at) => {
     const subscription = subscriptions[at - 1];
     if (subscription === undefined) throw new Error('no subscription');

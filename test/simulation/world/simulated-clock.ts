@@ -29,9 +29,16 @@ export async function installSimulatedClock(
       $$ select setval('virtual.now_us', (select last_value from virtual.now_us) + p_us + 1) $$;
     create function virtual.started() returns timestamptz language sql volatile as
       $$ select coalesce(nullif(current_setting('virtual.started', true), '')::timestamptz, virtual.clock()) $$`);
-  await installRoutines(client, faults);
+  await installRoutines(client, [SEEDED_IDS, ...faults]);
   await client.query(DEFAULTS);
 }
+
+/** The ids of questions come from the seed too. */
+const SEEDED_IDS: Fault = {
+  routine: 'new_job_id',
+  from: 'gen_random_uuid()::text',
+  to: `overlay(md5(random()::text) placing '8' from 17)`,
+};
 
 const DEFAULTS = `
   do $$

@@ -1,3 +1,4 @@
+import type { HistoryRule } from '../history/report.ts';
 import { SeededRandom } from './random.ts';
 
 /** The queues of the simulated deployment, with their settings. */
@@ -19,6 +20,10 @@ export const COMMON = {
 };
 
 const JOBS = 40;
+/** Fewer, because each needs several attempts. */
+const JOBS_WITH_STEPS = 25;
+/** In every third seed, the jobs have steps. */
+export const STEPS_EVERY = 3;
 
 /** An event in the broker. */
 export interface BrokerMessage {
@@ -66,10 +71,12 @@ export interface Weather {
   readonly escalateAfter: ReadonlyMap<QueueName, number>;
   /** Whether dead rows pile up behind old snapshots, as after days of work. */
   readonly deadEntries: boolean;
+  /** Whether the jobs have steps, and wait for signals, children and people. */
+  readonly hasSteps: boolean;
 }
 
 /** @param aside separate random numbers for the settings of people */
-export function weatherOf(random: SeededRandom, aside: SeededRandom): Weather {
+export function weatherOf(random: SeededRandom, aside: SeededRandom, hasSteps: boolean): Weather {
   const rough = random.pick([0.3, 1, 1, 2]);
   const queues = QUEUE_NAMES.filter(() => random.chance(0.5));
   return {
@@ -89,14 +96,18 @@ export function weatherOf(random: SeededRandom, aside: SeededRandom): Weather {
     leaps: random.pick([0, 0.003, 0.006, 0.012]),
     lostHints: random.pick([0.1, 0.3, 1]),
     doubledHints: 0.2,
-    ...peopleOf(aside),
+    ...peopleOf(aside, hasSteps),
+    hasSteps,
     deadEntries: random.chance(0.5),
   };
 }
 
-function peopleOf(random: SeededRandom): Pick<Weather, 'people' | 'escalateAfter'> {
-  if (random.chance(0.5)) return { people: 0, escalateAfter: new Map() };
-  const escalating = QUEUE_NAMES.filter(() => random.chance(0.7));
+function peopleOf(
+  random: SeededRandom,
+  hasSteps: boolean,
+): Pick<Weather, 'people' | 'escalateAfter'> {
+  if (random.chance(0.5) && !hasSteps) return { people: 0, escalateAfter: new Map() };
+  const escalating = QUEUE_NAMES.filter(() => random.chance(hasSteps ? 0.3 : 0.7));
   return {
     people: random.between(1, 3),
     escalateAfter: new Map(escalating.map((queue) => [queue, random.between(1, 3)])),
@@ -123,6 +134,7 @@ export const CALM: Weather = {
   people: 0,
   escalateAfter: new Map(),
   deadEntries: false,
+  hasSteps: false,
 };
 
 /** Counts of what happened. Tests use them to see whether a run covered enough. */
@@ -148,7 +160,7 @@ export class World {
   readonly random: SeededRandom;
   weather: Weather;
   /** Jobs that the producers still have to add, all together. */
-  jobsToAdd = JOBS;
+  jobsToAdd: number;
   /** The clock of the database, in milliseconds since 1970. */
   now = 0;
   #notYetInDatabase = 0;
@@ -158,8 +170,11 @@ export class World {
   readonly hints: QueueName[] = [];
   /** All messages that relays have published, in order of arrival. An event may be in it more than once. */
   readonly broker: BrokerMessage[] = [];
-  /** How often the outside world acted on each idempotency key. */
-  readonly outside = new Map<string, number>();
+  /** Jobs whose charge has reached the outside world. */
+  readonly outside = new Set<string>();
+  /** Jobs that are about to wait for a signal. */
+  readonly toSignal: { readonly jobId: string; readonly queue: QueueName }[] = [];
+  readonly broken: { readonly rule: HistoryRule; readonly text: string }[] = [];
   readonly waitedMs = new Map<string, number>();
   readonly errors: string[] = [];
   readonly tally: Tally = {
@@ -180,7 +195,8 @@ export class World {
 
   constructor(seed: number) {
     this.random = new SeededRandom(seed);
-    this.weather = weatherOf(this.random, new SeededRandom(~seed));
+    this.weather = weatherOf(this.random, new SeededRandom(~seed), seed % STEPS_EVERY === 0);
+    this.jobsToAdd = this.weather.hasSteps ? JOBS_WITH_STEPS : JOBS;
   }
 
   /** Moves the clock. The database gets the new time when the next transaction begins or ends. */
@@ -224,6 +240,11 @@ export class World {
     const text = error instanceof Error ? error.message : String(error);
     this.errors.push(text);
     this.note(actor, `fails: ${text}`);
+  }
+
+  /** Records a broken rule that only an actor can see. */
+  breaks(rule: HistoryRule, text: string): void {
+    this.broken.push({ rule, text });
   }
 
   /** Adds a line to the log. The same seed writes the same lines. */

@@ -1,0 +1,171 @@
+import pg from 'pg';
+import { pause } from '../../../shared/queue/steps/pause.ts';
+import { callStep, type StepAnswer } from '../../sql/support/step-calls.ts';
+import type { Actor, Steps } from './actor.ts';
+import type { HeldLease } from './held-lease.ts';
+import { short, STEP_TYPES } from './producer.ts';
+
+type Call = Parameters<typeof callStep> extends [unknown, unknown, ...infer Rest] ? Rest : never;
+
+/** The handler stops here: its job waits, its lease is lost, or its process ends. */
+class Stopped extends Error {}
+
+/** One attempt of a job with steps. Its methods with the name of a job type are the handlers. */
+class Attempt {
+  readonly #actor: Actor;
+  readonly #lease: HeldLease;
+  readonly #sent: Call[] = [];
+  #recorded = new Map<string, { state: string; count: number }>();
+
+  constructor(actor: Actor, lease: HeldLease) {
+    this.#actor = actor;
+    this.#lease = lease;
+  }
+
+  /** Reads what earlier attempts have recorded. A call of the previous attempt may arrive first. */
+  async *load(): Steps {
+    const { jobId, owner, fencingToken } = this.#lease;
+    if (fencingToken === '1') return;
+    const old = { ...this.#lease, fencingToken: String(Number(fencingToken) - 1) };
+    if (this.#chance(0.3))
+      yield* this.#send(['spawn', `token ${old.fencingToken} is late`, []], old);
+    const rows = yield* this.#actor.ask(`load the steps of ${short(jobId)}`, (sql) =>
+      sql.query<{ name: string; state: string; count: number }>(
+        'select name, state, count from leasehold.load_steps($1, $2, $3) order by name',
+        [jobId, owner, fencingToken],
+      ),
+    );
+    if (rows.length === 0) throw new Stopped();
+    this.#recorded = new Map(rows.map((row) => [row.name, row]));
+  }
+
+  /** A step with a check, a step in the handler's own transaction, and a sleep. */
+  async *charge(): Steps {
+    const { outside } = this.#actor.world;
+    const state = this.#recorded.get('charge')?.state;
+    if (state === undefined || !outside.has(this.#lease.jobId)) {
+      const isRepeat = outside.has(this.#lease.jobId);
+      yield* this.#step('save_step', 'charge', 'begun');
+      if (isRepeat) this.#actor.world.breaks('effects_once', `${this.#lease.jobId} charges again`);
+      outside.add(this.#lease.jobId);
+      if (this.#chance(0.4)) throw new Stopped();
+    }
+    yield* this.#step('save_step', 'charge', 'done', this.#lease.fencingToken);
+    yield* this.#book();
+    yield* this.#step('wait', 'cool off', 'sleep', 200);
+  }
+
+  async *loop(): Steps {
+    for (let round = this.#recorded.get('copy')?.count ?? 0; round < 2; round += 1) {
+      yield* this.#step('save_step', `copy/${round}/read`, 'done', this.#lease.fencingToken);
+      if (this.#chance(0.2)) yield* this.#step('wait', `copy/${round}/rest`, 'sleep', 50);
+      yield* this.#step('next_round', 'copy', round + 1, round === 0 ? '1' : null);
+      if (!this.#chance(0.2)) continue;
+      const reportsOn = [this.#lease.jobId];
+      yield* this.#actor.ask('pause', async (sql) => (await pause(sql, this.#lease)).outcome, {
+        reportsOn,
+      });
+      throw new Stopped();
+    }
+  }
+
+  /** Each wait gets one signal, at about the same time. More signals would hide a lost wake-up. */
+  async *signals(): Steps {
+    for (const [name, timeoutMs] of [
+      ['first', null],
+      ['second', 100],
+    ] as const) {
+      if (!this.#recorded.has(name)) this.#actor.world.toSignal.push(this.#lease);
+      yield* this.#step('wait', name, 'signal', timeoutMs, { signals: ['go'] });
+    }
+  }
+
+  async *children(): Steps {
+    const { random } = this.#actor;
+    const jobs = Array.from({ length: random.between(1, 2) }, () => ({
+      id: this.#actor.uuid(),
+      queue: this.#lease.queue,
+      type: 'plain',
+      payload: {},
+      priority: 'urgent',
+      max_attempts: 1,
+      ...(random.chance(0.2) && { ordering_key: 'children' }),
+      ...(random.chance(0.2) && { dedup_key: 'dedup 0' }),
+    }));
+    yield* this.#step('spawn', 'parts', jobs);
+    yield* this.#step('wait', 'parts/joined', 'join', null, {
+      on_dead: random.pick(['continue', 'fail', 'wait']),
+    });
+  }
+
+  async *ask(): Steps {
+    const timeoutMs = this.#actor.random.pick([null, 0, 300]);
+    yield* this.#step('wait', 'approve', 'question', timeoutMs, { question: 'Approve?' });
+  }
+
+  async *#book(): Steps {
+    const { jobId } = this.#lease;
+    try {
+      // Sent even if the step is on record, as after a lost answer.
+      yield* this.#actor.ask(
+        `book ${short(jobId)} in a transaction`,
+        async (sql) => {
+          await sql.query(`insert into app.step_effects values ($1, 'book')`, [jobId]);
+          return await callStep(sql, this.#lease, 'save_step', 'book', 'done', null, 0, 0, true);
+        },
+        { reportsOn: [jobId] },
+      );
+    } catch (error) {
+      const code = error instanceof pg.DatabaseError ? error.code : undefined;
+      if (code === 'LH004') throw new Stopped();
+      if (code !== 'LH005') throw error;
+    }
+  }
+
+  /** Makes the call unless its step is done. Afterwards, any call of this attempt may arrive once more. */
+  async *#step(...call: Call): Steps {
+    const { random, world } = this.#actor;
+    if (this.#recorded.get(call[1] as string)?.state === 'done') return;
+    if (this.#chance(0.08)) yield* this.#actor.pause(random.between(15, 40));
+    const { outcome } = yield* this.#send(call);
+    this.#sent.push(call);
+    if (this.#chance(0.35)) yield* this.#send(random.pick(this.#sent) ?? call);
+    if (outcome === 'saved' || outcome === 'exists') return;
+    if (outcome === 'lease_lost') world.tally.leasesLost += 1;
+    else if (!['suspended', 'cancelled', 'cancel_requested'].includes(outcome))
+      throw new Error(`${call[0]} was refused: ${outcome}`);
+    world.hint(this.#lease.queue, random);
+    throw new Stopped();
+  }
+
+  #send(call: Call, lease = this.#lease): Steps<StepAnswer> {
+    const [routine, name] = call;
+    const what = `${routine} ${JSON.stringify(name)} of ${short(lease.jobId)} (${lease.fencingToken})`;
+    // A wait commits late, so that signals and children often arrive in between.
+    const options = { held: routine === 'wait' ? 3 : 0, reportsOn: [lease.jobId] };
+    return this.#actor.ask(what, (sql) => callStep(sql, lease, ...call), options);
+  }
+
+  #chance(share: number): boolean {
+    return this.#actor.world.weather.hasSteps && this.#actor.random.chance(share);
+  }
+}
+
+/**
+ * Runs the steps of a job, if its type has any.
+ *
+ * @returns whether the handler has reached its end
+ */
+export async function* runSteps(actor: Actor, lease: HeldLease): Steps<boolean> {
+  const type = STEP_TYPES.find((one) => one === lease.type);
+  if (type === undefined) return true;
+  const attempt = new Attempt(actor, lease);
+  try {
+    yield* attempt.load();
+    yield* attempt[type]();
+    return true;
+  } catch (error) {
+    if (error instanceof Stopped) return false;
+    throw error;
+  }
+}

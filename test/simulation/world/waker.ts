@@ -1,0 +1,23 @@
+import { wakeParents } from '../../../shared/queue/steps/wake-parents.ts';
+import { sendSignal } from '../../sql/support/step-calls.ts';
+import type { Actor, Steps } from './actor.ts';
+import { short } from './producer.ts';
+import type { QueueName } from './world.ts';
+
+/** Sends the signals that jobs expect, and wakes parents whose children have ended. */
+export async function* wake(actor: Actor): Steps {
+  const { random, world } = actor;
+  for (;;) {
+    yield;
+    const job = world.toSignal.shift();
+    if (job !== undefined) {
+      const id = actor.uuid();
+      yield* actor.pause(random.pick([0, 0, 1, 8]));
+      yield* actor.ask(`signal ${short(job.jobId)}`, (sql) => sendSignal(sql, job.jobId, 'go', id));
+      world.hint(job.queue, random);
+    } else if (random.chance(0.1)) {
+      for (const queue of yield* actor.ask('wake parents', wakeParents))
+        world.hint(queue as QueueName, random);
+    }
+  }
+}
