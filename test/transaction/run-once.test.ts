@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
-import { runOnce } from '../../functions/leasehold/run-once.ts';
+import { runOnce } from '../../functions/package/testing.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
 import type { Run } from '../../shared/jobs/define-job.ts';
 import { PermanentError } from '../../shared/jobs/handler-errors.ts';

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 
-import { runOnce } from '../../functions/leasehold/run-once.ts';
+import { runOnce } from '../../functions/package/testing.ts';
 import { csvReport } from '../../functions/service/csv-report.ts';
 
 test('report.csv stops after the current part when it is aborted', async () => {

@@ -58,7 +58,8 @@ export class StepGate {
       return await never();
     }
     const entry = { name, isWait };
-    const idle = new Promise<void>((resolve) => void this.#whenIdle.push(resolve));
+    // With `then`, the step that ends last keeps its place in the order too.
+    const idle = new Promise<void>((resolve) => void this.#whenIdle.push(resolve)).then();
     this.#running.add(entry);
     let recorded: RecordedError | undefined;
     try {

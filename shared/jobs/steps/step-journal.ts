@@ -7,7 +7,7 @@ import { CANCELLED } from '../ending.ts';
 import { TransientError } from '../handler-errors.ts';
 import type { LocalLease } from '../local-lease.ts';
 import { sendReport } from '../report-outcome.ts';
-import { Interruption, misuse } from './step-errors.ts';
+import { Interruption, RecordedError, misuse } from './step-errors.ts';
 import type { StepStore } from './step-store.ts';
 
 export interface JournalInput extends WaitPorts {
@@ -113,8 +113,10 @@ export class StepJournal {
     call: (store: StepStore) => Promise<Answer>,
   ): Promise<Answer> {
     const { store, local, deadlineAt } = this.#input;
-    if (store === undefined)
-      throw misuse('invalid_step', name, 'Pull workers and runBatch have no steps.');
+    if (store === undefined) {
+      // Every attempt gets this error. It must reach the handler, or the other jobs of its `runBatch` would hang.
+      throw new RecordedError('invalid_step', 'Pull workers and runBatch have no steps.');
+    }
     const until = Math.min(local.stopAt, deadlineAt);
     const answer = await sendReport({ ...this.#input, until }, () => call(store)).catch(
       (error: unknown) => {

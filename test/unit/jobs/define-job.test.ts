@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
-import { runOnce } from '../../../functions/leasehold/run-once.ts';
+import { runOnce } from '../../../functions/package/testing.ts';
 import { LeaseholdError } from '../../../shared/errors.ts';
 import { defineJob, newJobOf } from '../../../shared/jobs/define-job.ts';
 import type { EnqueueOptions } from '../../../shared/jobs/define-job.ts';

@@ -18,6 +18,7 @@ import type { HeartbeatInput, HeartbeatOutcome } from '../../../shared/queue/lea
 import type { SnoozeInput } from '../../../shared/queue/leases/snooze.ts';
 import type { RunOutcome } from '../../../shared/jobs/report-ending.ts';
 import { runJob } from '../../../shared/jobs/run-job.ts';
+import type { StepStore } from '../../../shared/jobs/steps/step-store.ts';
 import { ManualClock } from './manual-clock.ts';
 import { RecordingLog } from './recording-log.ts';
 
@@ -59,6 +60,7 @@ export interface RunOptions {
   readonly answerMs?: number;
   readonly schema?: z.ZodType;
   readonly schemaVersions?: readonly number[];
+  readonly steps?: StepStore;
   readonly onError?: OnError;
 }
 
@@ -124,6 +126,7 @@ export function scriptedRun(): ScriptedRun {
           handlers: handlerRegistry([handler], defined({ onError: options.onError })),
           fetch: () => Promise.reject(new Error('There is no network here.')),
           operations: {
+            ...defined({ steps: options.steps }),
             heartbeat: (input) => {
               calls.heartbeat.push(input);
               return script.heartbeat(input);

@@ -1,0 +1,64 @@
+/** The order example of the docs on each platform, while its functions are killed. */
+import { randomInt } from 'node:crypto';
+import { setTimeout as pause } from 'node:timers/promises';
+import { expect, onTestFinished, test } from 'vitest';
+import { fulfilOrder, notify } from '../../docs/examples/steps/order.ts';
+import { newJobOf } from '../../shared/jobs/define-job.ts';
+import { enqueue } from '../../shared/queue/jobs/enqueue.ts';
+import { getJob } from '../../shared/queue/jobs/get-job.ts';
+import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
+import { answerQuestion } from './support/answer-question.ts';
+import { onLambda, onNode, onWorkerd } from './support/platforms.ts';
+import { RECIPIENTS, startServices } from './support/services.ts';
+
+test.each([
+  ['workerd', onWorkerd],
+  ['Lambda', onLambda],
+  ['Node', onNode],
+])(
+  'S1.12 on %s, a killed order has every effect once, and no job is stuck',
+  async (_name, deploy) => {
+    // Always between the charge and its answer. Then around random mails, and around the last one, which wakes the parent.
+    const killAt = [1, randomInt(2, 50), randomInt(50, 100), 101];
+    let kills = Promise.resolve();
+    const killIn = (ms: number): Promise<void> =>
+      (kills = kills.then(() => pause(ms)).then(() => platform.kill()));
+    const services = await startServices(async (count) => {
+      if (count === 1) await killIn(0);
+      else if (killAt.includes(count)) void killIn(randomInt(40));
+    });
+    const platform = await deploy({ SERVICES_URL: services.url, COOL_OFF: '1 s' });
+    onTestFinished(async () => {
+      await kills;
+      await platform.close();
+      await services.close();
+    }, 60_000);
+    const { sql, pool } = platform.database;
+    for (const { queue } of [fulfilOrder, notify]) {
+      const settings = { lease_seconds: 3, max_attempts: 20, backoff_base_ms: 1 };
+      await configureQueue(sql, { queue, settings, actor: 'test' });
+    }
+    const job = await newJobOf(fulfilOrder, [{ orderId: 'A', cents: 500 }]);
+    await enqueue(sql, { job, actor: 'test' });
+
+    const unfinished = async (): Promise<unknown[]> => {
+      // One more kill, while the order resumes and spawns its children.
+      if (await answerQuestion(sql, 'ship')) void killIn(randomInt(300));
+      await platform.tick().catch(() => undefined);
+      return (
+        await pool.query<object>(
+          'select queue, lane, waits_for, stop_reason from leasehold.job_state',
+        )
+      ).rows;
+    };
+    await expect.poll(unfinished, { timeout: 120_000, interval: 700 }).toEqual([]);
+
+    expect(services.effects.toSorted()).toEqual(
+      ['charge A', ...RECIPIENTS.map((to) => `send A ${to}`)].toSorted(),
+    );
+    const order = await getJob(sql, { jobId: job.id });
+    expect(order?.result).toEqual({ shipped: true, notified: 100 });
+    expect(order?.attempts.map(({ outcome }) => outcome)).toContain('lease_expired');
+  },
+  180_000,
+);

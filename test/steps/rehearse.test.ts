@@ -1,0 +1,88 @@
+import { afterAll, expect, test } from 'vitest';
+import { fulfilOrder } from '../../docs/examples/steps/order.ts';
+import { PermanentError, defineJob } from '../../functions/package/index.ts';
+import type { JobContext } from '../../functions/package/index.ts';
+import { rehearse, runBatchOnce, runOnce } from '../../functions/package/testing.ts';
+import { startServices } from './support/services.ts';
+import type { Script } from './support/steps-harness.ts';
+
+const services = await startServices();
+afterAll(() => services.close());
+const jobOf = (script: Script) => defineJob({ type: 'flow', run: (_job, ctx) => script(ctx) });
+
+test.each([
+  [{ approve: 'ship' }, 100, ['list recipients', 'notify', 'notify/joined']],
+  [{}, 0, ['refund']],
+])('the order example passes with the answers %o', async (answers, notified, last) => {
+  const end = await rehearse(
+    fulfilOrder,
+    { orderId: 'A', cents: 5 },
+    {
+      env: { SERVICES_URL: services.url },
+      answers,
+      reset: services.reset,
+      observe: () => services.effects,
+    },
+  );
+  expect(end).toMatchObject({
+    result: { notified },
+    steps: ['charge', 'cool off', 'approve', ...last],
+  });
+  expect(end.enqueued).toHaveLength(notified);
+});
+
+test('rehearse accepts random results, caught errors, parallel steps, signals and loops', async () => {
+  const job = jobOf(async (ctx) => [
+    await Promise.all([ctx.step('id', () => Math.random()), ctx.step('now', () => Date.now())]),
+    await ctx.step('fails', () => Promise.reject(new PermanentError('no', 'No.'))).catch(String),
+    await ctx.waitFor('go'),
+    await ctx.loop('count', 0, (at) => (at < 1 ? at + 1 : undefined)).then(() => 'counted'),
+  ]);
+  const { steps } = await rehearse(job, undefined, { signals: [{ signal: 'go' }] });
+  expect(steps).toEqual(['id', 'now', 'fails', 'go', 'count/0', 'count/1']);
+});
+
+let mails = 0;
+test.each<[string, Script]>([
+  [
+    'Cut off after "a", the step "b" gave 0 instead of 5',
+    async (ctx) => {
+      let total = 0;
+      await ctx.step('a', () => (total = 5));
+      await ctx.step('b', () => total);
+    },
+  ],
+  ['"enqueued" was', (ctx) => ctx.enqueue(jobOf(() => 1)).then(() => ctx.sleep('a', '1 day'))],
+  ['"observed" was 2 instead of 1', (ctx) => ctx.sleep('a', `${(mails += 1)} days`)],
+  ['"result" was', (ctx) => ctx.sleep('a', '1 day').then(() => ctx.fencingToken)],
+  ['Names must not depend on time or chance', (ctx) => ctx.step(String(Math.random()), () => 1)],
+  [
+    'Cut off inside "a", the step "a" ran twice',
+    (ctx) => ctx.step('a', () => 1, { check: () => null }),
+  ],
+])('rehearse reports: %s', async (message, script) => {
+  const fakes = { reset: () => (mails = 0), observe: () => mails };
+  await expect(rehearse(jobOf(script), undefined, fakes)).rejects.toThrow(message);
+});
+
+test.each<[string, Script]>([
+  ['boom', (ctx) => ctx.step('a', () => Promise.reject(new Error('boom'))).catch(String)],
+  ['It would wait forever', (ctx) => ctx.waitFor('a')],
+  ['Await each step', async (ctx) => void ctx.sleep('a', '1 day')],
+])('runOnce throws what ends the attempt: %s', async (message, script) => {
+  await expect(runOnce(jobOf(script))).rejects.toThrow(message);
+});
+
+test('a step in runBatch fails all jobs of the call, and none hangs', async () => {
+  const job = defineJob({
+    type: 'batch',
+    runBatch: async (jobs) => {
+      for (const { context } of jobs) await (context as JobContext).step('a', () => 1);
+    },
+  });
+  const failure = { error: { code: 'invalid_step' } };
+  expect((await runBatchOnce(job, [undefined, undefined])).outcomes).toMatchObject([
+    failure,
+    failure,
+  ]);
+});

@@ -1,0 +1,11 @@
+import { uuidv7 } from 'uuidv7';
+import type { Sql } from '../../../shared/ports.ts';
+import { complete } from '../../../shared/queue/leases/complete.ts';
+import { claimAsPerson } from '../../../shared/queue/people/claim-as-person.ts';
+
+/** Maria answers the oldest question, and returns whether there was one. This wakes nothing. */
+export async function answerQuestion(sql: Sql, result: string): Promise<boolean> {
+  const question = await claimAsPerson(sql, { owner: 'maria', claimId: uuidv7() });
+  if (question !== undefined) await complete(sql, { ...question, owner: 'maria', result });
+  return question !== undefined;
+}

@@ -1,0 +1,54 @@
+import { afterAll, beforeEach } from 'vitest';
+import type { AppDeps } from '../../../functions/deps.ts';
+import { PermanentError, defineJob, unchecked } from '../../../functions/package/index.ts';
+import type { EnqueueOptions, JobContext } from '../../../functions/package/index.ts';
+import { createJobsHarness } from '../../transaction/support/jobs-harness.ts';
+
+export type Script = (ctx: JobContext) => unknown;
+
+/** Doubles a number, and dies of a negative one. */
+export const double = defineJob({
+  type: 'double',
+  schema: unchecked<number>(),
+  run: ({ payload }) => {
+    if (payload < 0) throw new PermanentError('negative', 'Too small.');
+    return payload * 2;
+  },
+});
+
+/** An app over a real database, with one job whose handler the test writes. The test starts each attempt. */
+export async function createStepsHarness() {
+  let script: Script;
+  const flow = defineJob({ type: 'flow', attempts: 50, run: (_job, ctx) => script(ctx) });
+  /** What `onError` got. */
+  const errors: unknown[] = [];
+  const harness = await createJobsHarness([flow, double], (error) => void errors.push(error));
+  const { pool, sql } = harness.app.database;
+  afterAll(() => harness.app.close());
+  beforeEach(async () => {
+    await harness.wakeUps();
+    harness.app.http.endpoint.faults.clear();
+    errors.length = 0;
+    await pool.query('delete from leasehold.job_state');
+  });
+  const run = async (overrides?: Partial<AppDeps>) => (await harness.work('flow', overrides)).body;
+  return {
+    ...harness,
+    pool,
+    sql,
+    errors,
+    /** Runs the job if it is due. */
+    run,
+    add: async (handler: Script, options?: EnqueueOptions) => {
+      script = handler;
+      return (await harness.jobs.enqueue(flow, undefined, options)).id;
+    },
+    /** Runs the job as if its backoff, sleep or timeout were over. */
+    runLater: async () => {
+      await pool.query(`update leasehold.job_state set due_at = now() where queue = 'flow' and lane between 1 and 4;
+        update leasehold.steps set until = now() where state = 'open' and until is not null`);
+      return await run();
+    },
+    resultOf: async (id: string) => (await harness.jobs.get(id))?.result,
+  };
+}

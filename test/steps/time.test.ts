@@ -1,0 +1,55 @@
+/** Steps against the lease and the time limit, with a fake database and a clock that the test moves. */
+import { expect, test } from 'vitest';
+import { createMemorySteps } from '../../functions/leasehold/testing/memory-steps.ts';
+import type { StepStore } from '../../shared/jobs/steps/step-store.ts';
+import { scriptedRun } from '../unit/support/scripted-run.ts';
+
+function store(): StepStore {
+  return {
+    ...createMemorySteps({}, [], (step) => ({
+      ...step,
+      outcome: 'saved',
+      leaseRemainingMs: 30_000,
+      cancelRequested: false,
+    })),
+    pause: async () => ({ outcome: 'pending', dueAt: new Date(0), moreDue: true }),
+  };
+}
+
+/** Runs steps of these lengths in a function that has 100 seconds. */
+async function runSteps(seconds: readonly number[]) {
+  const run = scriptedRun();
+  let begun = 0;
+  const ending = run.start(
+    async (ctx) => {
+      for (const length of seconds) {
+        await ctx.step(`step ${begun}`, () => {
+          begun += 1;
+          return run.time.timer.sleep(length * 1000, ctx.signal);
+        });
+      }
+    },
+    { steps: store(), invocationMs: 100_000 },
+  );
+  await run.time.advance(100_000);
+  return { ...(await ending), begun, heartbeats: run.calls.heartbeat.length };
+}
+
+test('steps renew the lease, and none begins after half of the time', async () => {
+  expect(await runSteps(Array.from({ length: 20 }, () => 8))).toMatchObject({
+    paused: true,
+    begun: 7,
+    heartbeats: 0,
+  });
+});
+
+test('D.5 a step that is cut off spends an attempt only if it had all the time', async () => {
+  expect(await runSteps([40, 70])).toMatchObject({ paused: true, begun: 2 });
+  expect(await runSteps([110])).toMatchObject({ code: 'run_deadline_exceeded' });
+});
+
+test('a worker without a store for steps says so', async () => {
+  expect(await scriptedRun().start((ctx) => ctx.step('a', () => 1))).toMatchObject({
+    code: 'invalid_step',
+  });
+});

@@ -1,0 +1,63 @@
+import { neon } from '@neondatabase/serverless';
+import { beforeEach, expect, test } from 'vitest';
+import { faultyPool } from '../transaction/support/faulty-pool.ts';
+import { createNotes, notes } from '../transaction/support/notes.ts';
+import { createStepsHarness } from './support/steps-harness.ts';
+
+const { add, run, runLater, resultOf, app, pool } = await createStepsHarness();
+await createNotes(pool);
+beforeEach(() => pool.query('truncate notes'));
+
+const INSERT = 'insert into notes (note) values ($1)';
+const lose = (): Promise<never> => Promise.reject(new Error('connection lost'));
+
+test.each([
+  ['before', '2'],
+  ['after', '1'],
+])(
+  'D.14 the rows of a step exist once if the connection breaks %s the commit',
+  async (when, token) => {
+    const id = await add(({ fencingToken, transaction }) =>
+      transaction(
+        'book',
+        faultyPool(pool, fencingToken === '1' ? { [when]: lose } : {}),
+        async (tx) => {
+          await tx.query(INSERT, [fencingToken]);
+          return fencingToken;
+        },
+      ),
+    );
+    await run();
+    await runLater();
+    expect(await notes(pool)).toEqual([token]);
+    expect(await resultOf(id)).toBe(token);
+  },
+);
+
+test('D.14 a worker that has lost its lease commits no rows', async () => {
+  await add((ctx) =>
+    ctx.transaction('book', pool, async (tx) => {
+      await tx.query(INSERT, ['late']);
+      await pool.query('update leasehold.job_state set fencing_token = 9');
+    }),
+  );
+  expect(await run()).toMatchObject({ outcome: 'lease_lost' });
+  expect(await notes(pool)).toEqual([]);
+});
+
+test('D.14 over HTTP, each round of a loop commits once, although an answer is lost', async () => {
+  const sql = neon(app.http.connectionString);
+  await add((ctx) =>
+    ctx.loop('rows', 1, async (at, round) => {
+      await round.batch('book', sql, [sql.query(INSERT, [at])]);
+      return at < 2 ? at + 1 : undefined;
+    }),
+  );
+  const lost = app.http.endpoint.faults.next(
+    { kind: 'drop_after_commit' },
+    { match: /insert into notes/ },
+  );
+  expect(await run()).toMatchObject({ outcome: 'succeeded' });
+  await lost.fired;
+  expect(await notes(pool)).toEqual(['1', '2']);
+});

@@ -1,0 +1,146 @@
+import { expect, test, vi } from 'vitest';
+import { wakeParents } from '../../shared/queue/steps/wake-parents.ts';
+import { answerQuestion } from './support/answer-question.ts';
+import { createStepsHarness, double } from './support/steps-harness.ts';
+
+const { add, run, runLater, resultOf, work, wakeUps, app, jobs, pool, sql } =
+  await createStepsHarness();
+
+test('D.5 a sleep stops the handler for good and spends no attempt, even if its answer is lost', async () => {
+  const seen: string[] = [];
+  await add(
+    async (ctx) => {
+      ctx.signal.addEventListener('abort', () => void seen.push('abort'));
+      await ctx.sleep('rest', '3 days').finally(() => seen.push('finally'));
+    },
+    { attempts: 1 },
+  );
+  app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /leasehold\.wait/ });
+  expect(await run()).toMatchObject({ outcome: 'suspended' });
+  expect(await run()).toMatchObject({ outcome: 'empty' });
+  expect(await runLater()).toMatchObject({ outcome: 'succeeded', attempt: 1 });
+  expect(seen).toEqual(['abort', 'finally']);
+});
+
+test('D.3 waits get an early signal, a later one by key, and null after their timeout', async () => {
+  const id = await add(
+    async (ctx) => [
+      await ctx.waitFor('paid'),
+      await ctx.waitFor('reply', { signals: ['yes', 'no'] }),
+      await ctx.waitFor('review', { timeout: '1 day' }),
+    ],
+    { dedupKey: 'order-1' },
+  );
+  expect(await jobs.signal(id, 'paid', { cents: 5 })).toBe('kept');
+  await run();
+  await wakeUps();
+  expect(await jobs.signal({ queue: 'flow', dedupKey: 'order-1' }, 'no')).toBe('woken');
+  expect(await wakeUps()).toHaveLength(1);
+  await run();
+  await runLater();
+  expect(await resultOf(id)).toMatchObject([{ payload: { cents: 5 } }, { signal: 'no' }, null]);
+});
+
+test('a handler gets the answer of a person, and null after the timeout', async () => {
+  const id = await add(async (ctx) => [
+    await ctx.askPerson('first', 'Ship?', { choices: ['yes', 'no'] }),
+    await ctx.askPerson('second', 'Sure?', { timeout: '1 day' }),
+  ]);
+  await run();
+  await answerQuestion(sql, 'yes');
+  await wakeParents(sql);
+  await run();
+  await runLater();
+  expect(await resultOf(id)).toEqual([{ answer: 'yes', by: 'maria' }, null]);
+});
+
+test.each([
+  [
+    'continue',
+    {
+      state: 'succeeded',
+      result: [
+        { result: 4, resultLeftOut: false },
+        { state: 'dead', error: { code: 'negative' } },
+      ],
+    },
+  ],
+  ['fail', { state: 'dead', error: { code: 'child_failed' } }],
+  ['wait', { state: 'pending' }],
+] as const)('D.7 a join with a dead child and onDead "%s" needs no drain', async (onDead, end) => {
+  const id = await add(async (ctx) => {
+    await ctx.spawn('all', [double.job(2), double.job(-1)]);
+    return await ctx.join('all', { onDead });
+  });
+  await run();
+  for (let child = 0; child < 2; child += 1) {
+    await work('double');
+    await wakeUps();
+  }
+  await run();
+  expect(await jobs.get(id)).toMatchObject(end);
+});
+
+test('a loop resumes in its round, and leaves one row', async () => {
+  const ran: unknown[] = [];
+  const id = await add((ctx) =>
+    ctx.loop('pages', 10, async (at, round) => {
+      await round.loop('rows', 0, (row, inner) =>
+        inner.step('copy', ({ name }) => void ran.push([at + row, name])),
+      );
+      await round.sleep('rest', '1 day');
+      return at < 20 ? at + 10 : undefined;
+    }),
+  );
+  await run();
+  await runLater();
+  expect(await runLater()).toMatchObject({ outcome: 'succeeded' });
+  expect(ran).toEqual([
+    [10, 'pages/0/rows/0/copy'],
+    [20, 'pages/1/rows/0/copy'],
+  ]);
+  expect(
+    (await pool.query('select name from leasehold.steps where job_id = $1', [id])).rows,
+  ).toEqual([{ name: 'pages' }]);
+});
+
+test('a job that was cancelled while it ran ends at its next wait', async () => {
+  await add(async (ctx) => {
+    await jobs.cancel(ctx.lease.jobId);
+    await ctx.sleep('rest', '1 day');
+  });
+  expect(await run()).toMatchObject({ outcome: 'cancelled' });
+});
+
+test('D.5 a job pauses when its subrequests run out, and sends no poke that would share them', async () => {
+  const step = vi.fn();
+  await add((ctx) => Promise.all(['a', 'b', 'c'].map((name) => ctx.step(name, step))), {
+    attempts: 1,
+  });
+  expect(await run({ maxSteps: 2 })).toMatchObject({ outcome: 'suspended', more_due: false });
+  expect(step).toHaveBeenCalledTimes(2);
+  expect(await run({ maxSteps: 2 })).toMatchObject({ outcome: 'succeeded' });
+  expect(step).toHaveBeenCalledTimes(3);
+});
+
+test('jobs that sleep in an automatic batch do not hold up the others', async () => {
+  const ran: string[] = [];
+  for (let count = 0; count < 30; count += 1) {
+    await add(async (ctx) => {
+      if ((await ctx.step('a', () => ran.push(ctx.lease.jobId))) % 2 === 0) await ctx.waitFor('go');
+    });
+  }
+  const now = Date.now();
+  const query = vi.spyOn(app.deps().sql, 'query');
+  // With a clock that stands still, jobs are short on any machine.
+  const deps = {
+    clock: { now: () => now },
+    config: { ...app.deps().config, jobsPerInvocation: 100 },
+  };
+  while ((await run(deps))['outcome'] !== 'empty');
+  expect(query.mock.calls.some(([text]) => text.includes('complete_batch'))).toBe(true);
+  const states = await Promise.all(ran.map(async (id) => (await jobs.get(id))?.state));
+  expect(states).toEqual(
+    Array.from({ length: 30 }, (_, at) => (at % 2 === 0 ? 'succeeded' : 'pending')),
+  );
+});
