@@ -103,7 +103,9 @@ describe('S2.9 the document refuses these invalid requests too', () => {
     ['RedriveMatchingRequest', { filter: {}, dry_run: true }],
     ['RedriveMatchingRequest', { filter: { queue: 'q' }, expected_count: 1 }],
     ['DiscardMatchingRequest', { filter: { queue: 'q' }, dry_run: false }],
-    ['SettleEffectRequest', { state: 'not_done', result: 1 }],
+    ['ClaimQueuesRequest', { as_person: false }],
+    ['ClaimQueuesRequest', { queues: ['q'], lease_seconds: 3601 }],
+    ['SettleStepRequest', { name: 'n', happened: false, result: 1 }],
   ];
   test.each(REFUSED)('%s %j', (message, request) => {
     expect(MESSAGES[message]?.safeParse(request).success).toBe(false);

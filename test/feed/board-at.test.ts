@@ -108,6 +108,15 @@ describe('leasehold.board_at, from leasehold.past_job_document and leasehold.pas
     await makeDue(db.pool, first);
     await step('claimed again', claims);
     await step('released', () => release(db.sql, lease));
+    await step('claimed to sleep', claims);
+    await step('sleeps', () =>
+      db.pool.query(`select leasehold.wait($1, $2, $3, 'nap', 'sleep', 60000)`, [
+        first,
+        AGENT,
+        lease.fencingToken,
+      ]),
+    );
+    await makeDue(db.pool, first);
     await step('claimed once more', claims);
     await step('failed', () => failed(lease, 'transient'));
     await makeDue(db.pool, first);

@@ -89,7 +89,9 @@ begin
     'reason', s.details ->> 'reason',
     'attempt', case
       when s.type in ('claimed', 'completed', 'failed', 'lease_expired') then s.attempt
-      when c.type = 'claimed' then c.attempt - (s.type in ('snoozed', 'released'))::int
+      when s.type in ('snoozed', 'released', 'suspended') then s.attempt - 1
+      when v_state = 'escalated' and v_lease_end is not null then case c.type when 'claimed' then c.attempt else 0 end + 1
+      when c.type = 'claimed' then c.attempt
       else 0
     end,
     'fencing_token', s.fencing_token::text,

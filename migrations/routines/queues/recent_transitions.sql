@@ -25,7 +25,8 @@ begin
   with happened as materialized (
     select
       j.queue, e.type, e.attempt, e.next_state, e.error ->> 'code' as error_code,
-      extract(epoch from e.at - e.since)::double precision * 1000 as took_ms,
+      -- People take hours, and would set off the alerts about slow workers.
+      case when e.details ->> 'lane' is distinct from 'human' then extract(epoch from e.at - e.since)::double precision * 1000 end as took_ms,
       extract(epoch from e.at - j.created_at)::double precision * 1000 as total_ms
     from unnest(v_events) e
     join leasehold.jobs j on j.id = e.job_id
@@ -49,7 +50,7 @@ begin
       percentile_cont(array[0.5, 0.95, 0.99]) within group (order by e.took_ms) as run,
       percentile_cont(array[0.5, 0.95, 0.99]) within group (order by e.total_ms) as total
     from happened e
-    where e.type = 'completed'
+    where e.type = 'completed' and e.took_ms is not null
     group by e.queue
   ),
   pairs as (

@@ -12,7 +12,7 @@ export interface ClaimedJob {
   readonly priority: Priority;
   /** Grows each time the job is taken, and is never reset. A 64-bit number as text. */
   readonly fencingToken: string;
-  /** Number of attempts by workers, including the current one. */
+  /** Number of this attempt, from 1. */
   readonly attempt: number;
   readonly maxAttempts: number;
   /** By the database clock. */

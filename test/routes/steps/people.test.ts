@@ -91,3 +91,14 @@ test('S1.12 a person says whether an uncertain step has happened', async () => {
   expect(await settle({ name: 'charge', happened: false })).toBe('step_known');
   expect((await job.read()).steps).toMatchObject([{ state: 'done', result_json: '{"id":"ch_1"}' }]);
 });
+
+test('metrics count the new events, and leave people out of the times of workers', async () => {
+  const id = await (await startJob(app, 'measured')).ask();
+  await post(`leases/${id}/complete`, { ...(await take(id)), result: 'yes' });
+  const { rows } = await app.database.pool.query(
+    `select leasehold.recent_transitions(now() - interval '1 hour', 1000) #> '{queues,measured}' as recent`,
+  );
+  expect(rows).toMatchObject([
+    { recent: { transitions: { claimed: 2, suspended: 1 }, claim_ms: { count: 1 }, run_ms: null } },
+  ]);
+});

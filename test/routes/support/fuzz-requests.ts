@@ -39,7 +39,7 @@ const TEMPLATES: readonly Template[] = [
   {
     path: '/claims',
     body: { queues: ['fuzz', { name: 'other', weight: 3 }] },
-    optional: 'queues claim_id lease_seconds limit seconds_per_job wait',
+    optional: 'queues as_person job_id claim_id lease_seconds limit seconds_per_job wait',
   },
   {
     path: '/:queue/claims',
