@@ -31,6 +31,8 @@ withBrowser('texts of others on the board', () => {
     ['jobs', () => '/board/jobs', 'type <img'],
     ['a job that waits', () => `/board/jobs/${jobs.waiting}`, 'tag <img'],
     ['a job that runs', () => `/board/jobs/${jobs.running}`, 'progress <img'],
+    ['a step', () => `/board/jobs/${jobs.running}`, 'step <img'],
+    ['choices', () => '/board/escalations', 'choice <img'],
     ['a dead job', () => `/board/jobs/${jobs.dead}`, 'message <img'],
     ['dead letters', () => '/board/dead', 'owner <img'],
     ['escalations', () => '/board/escalations', 'question <img'],
@@ -156,7 +158,16 @@ async function fill(
   await add('type');
   await (await agent.claim(queue)).ask(hostile('question'));
   const running = await add('type');
-  await (await agent.claim(queue)).progress(hostile('progress'));
+  const held = await agent.claim(queue);
+  await held.step(hostile('step').replaceAll('/', '|'));
+  await held.progress(hostile('progress'));
+  await add('type');
+  await (
+    await agent.claim(queue)
+  ).wait('ask', 'question', {
+    question: hostile('question'),
+    choices: [hostile('choice').slice(0, 100)],
+  });
   const waiting = await add('type');
   await agent.call('POST', `/v1/queues/${queue}/pause`, { reason: hostile('reason') });
   const event = {

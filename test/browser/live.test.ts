@@ -63,7 +63,7 @@ withBrowser('one board, two people and an agent', () => {
       await open(ben.page, '/board/escalations');
       await ben.page.getByText('Nothing waits for a person').waitFor();
       await held.fail('amount_differs', 'invoice says 120.00');
-      expect(await seen(anna.page.getByText('1. Failed'))).toBe(true);
+      expect(await seen(anna.page.getByText('Attempt 1 Failed'))).toBe(true);
       await (await agent.claim('refunds')).fail('amount_differs', 'invoice says 120.00');
       await (await agent.claim('refunds')).fail('amount_differs', 'invoice says 120.00');
       expect(await seen(anna.page.getByRole('heading', { level: 1 }).getByText('Escalated'))).toBe(
@@ -98,7 +98,7 @@ withBrowser('one board, two people and an agent', () => {
       await anna.page.getByRole('button', { name: 'Take the oldest' }).click();
       await anna.page.getByRole('button', { name: 'Complete', exact: true }).click();
       await ben.page.getByText('anna has it').waitFor();
-      await anna.page.getByLabel('What you did').fill('Paid back by hand.');
+      await anna.page.getByLabel('Result').fill('Paid back by hand.');
       await anna.page.getByRole('button', { name: 'Complete the job' }).click();
       expect(await seen(ben.page.getByText('Nothing waits for a person'))).toBe(true);
       expect(await seen(anna.page.getByRole('heading', { level: 1 }).getByText('Succeeded'))).toBe(
@@ -118,25 +118,21 @@ withBrowser('one board, two people and an agent', () => {
       await anna.page.reload();
       const story = anna.page.getByRole('region', { name: 'Timeline' }).getByRole('listitem');
       await story.filter({ hasText: 'Created' }).waitFor();
-      const texts = await story.locator('.event-what').allTextContents();
-      expect(texts.toReversed()).toEqual([
+      const names = story.locator('.entry-name');
+      expect(await names.allTextContents()).toEqual([
         'Created',
-        'Claimed',
-        'Progress',
-        'Progress',
-        'Failed',
-        'Claimed',
-        'Failed',
-        'Claimed',
-        'Failed',
+        'Attempt 1',
+        'Attempt 2',
+        'Attempt 3',
         'Escalated to a person',
         'Taken by a person',
         'Sent back',
-        'Claimed',
+        'Attempt 1',
         'Escalated to a person',
         'Taken by a person',
-        'Completed',
       ]);
+      await anna.page.getByRole('button', { name: 'All events' }).click();
+      await story.filter({ hasText: 'page 3 of 9' }).waitFor();
     });
   });
 

@@ -1,4 +1,4 @@
-/** Less common tasks: events in quarantine, a delayed job, and an effect with an unknown result. */
+/** Less common tasks: events in quarantine, shortcuts, and a delayed job. */
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { allPublished, claimed, settle } from '../outbox/support/shard-calls.ts';
@@ -19,7 +19,6 @@ withBrowser('operations on the board', () => {
     agent = await createAgent(board, 'agent-7');
     const pull = { delivery: 'pull', max_unknown_attempts: 1 };
     await agent.call('PUT', '/v1/queues/cards', pull);
-    await agent.call('PUT', '/v1/queues/asked', pull);
     anna = await board.person({ subject: 'anna' });
     ({ page } = anna);
   });
@@ -117,49 +116,6 @@ withBrowser('operations on the board', () => {
     const held = await agent.claim('cards');
     expect(held.id).toBe(id);
     await held.complete();
-  });
-
-  /** A job whose attempt started an effect and did not report its result. */
-  async function withOpenEffect(queue: string, end: 'fail' | 'ask'): Promise<string> {
-    await agent.call('POST', '/v1/jobs', { queue, type: 'card.charge', payload: {} });
-    const held = await agent.claim(queue);
-    await board.deployment.database.pool.query(
-      `select leasehold.begin_effect(s.job_id, s.owner, s.fencing_token, 'charge/1')
-       from leasehold.job_state s where s.job_id = $1`,
-      [held.id],
-    );
-    if (end === 'fail') await held.fail('crashed', 'no answer from the card service');
-    else await held.ask('Was the card charged?');
-    return held.id;
-  }
-
-  test('an effect of a dead job is marked as done, with its result', async () => {
-    const id = await withOpenEffect('cards', 'fail');
-    await page.goto(`/board/jobs/${id}`);
-    const effects = page.getByRole('region', { name: 'Effects' });
-    await effects.getByText('charge/1').waitFor();
-    await effects.getByRole('button', { name: 'It was done' }).click();
-    const dialog = page.getByRole('dialog');
-    await dialog.getByText('will not do it again').waitFor();
-    await dialog.getByLabel('Result').fill('{"id": "ch_1"}');
-    await dialog.getByRole('button', { name: 'It was done' }).click();
-    await effects.getByText('settled by anna').waitFor();
-    expect(await effects.getByRole('button').count()).toBe(0);
-    expect((await board.worker.job(id)).effects).toMatchObject([
-      { key: 'charge/1', state: 'done', result: { id: 'ch_1' }, settled_by: 'anna' },
-    ]);
-  });
-
-  test('an effect of a job that needs a person is marked as not done', async () => {
-    const id = await withOpenEffect('asked', 'ask');
-    await page.goto(`/board/jobs/${id}`);
-    const effects = page.getByRole('region', { name: 'Effects' });
-    await effects.getByRole('button', { name: 'It was not done' }).click();
-    const dialog = page.getByRole('dialog');
-    await dialog.getByText('it happens twice').waitFor();
-    await dialog.getByRole('button', { name: 'It was not done' }).click();
-    await effects.getByText('settled by anna').waitFor();
-    expect((await board.worker.job(id)).effects).toMatchObject([{ state: 'not_done' }]);
     expect(anna.complaints).toEqual([]);
   });
 });

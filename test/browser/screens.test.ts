@@ -41,7 +41,8 @@ const SCREENS: Readonly<
 > = {
   overview: () => ['/board', 'refunds'],
   jobs: () => ['/board/jobs', 'invoice.archive'],
-  job: ({ running }) => [`/board/jobs/${running}`, '3,200 of 8,000 products'],
+  job: ({ order }) => [`/board/jobs/${order}`, 'packed · agent-7'],
+  'running-job': ({ running }) => [`/board/jobs/${running}`, '3,200 of 8,000 products'],
   'retried-job': ({ retried }) => [`/board/jobs/${retried}`, 'font_missing'],
   'for-people': () => ['/board/escalations', 'May I approve it?'],
   dead: () => ['/board/dead', 'template_missing'],

@@ -2,7 +2,7 @@
 import type { Board } from './board-state.ts';
 import { plural, shortId } from './parts/format.ts';
 import { omitEmpty } from './router.ts';
-import type { DryRun, JobSummary, Settled } from './wire.ts';
+import type { DryRun, Job, JobSummary, Settled } from './wire.ts';
 
 export const REASON = { name: 'reason', label: 'Reason', required: true, lines: 2, max: 1000 };
 
@@ -39,7 +39,10 @@ export function askResume(board: Board, queue: string): void {
   });
 }
 
-export function askCancel(board: Board, job: JobSummary): void {
+export function askCancel(board: Board, job: JobSummary & Partial<Job>): void {
+  const hasChildren = job.steps?.some(
+    ({ kind, children }) => kind === 'spawn' && children?.['open'],
+  );
   const runs = job.state === 'running';
   board.asked.set({
     title: `Cancel ${nameOfJob(job)}?`,
@@ -49,11 +52,12 @@ export function askCancel(board: Board, job: JobSummary): void {
     confirm: runs ? 'Ask it to stop' : 'Cancel the job',
     danger: true,
     fields: [{ ...REASON, required: false }],
-    async run({ reason }) {
+    option: hasChildren ? 'Cancel its children too' : undefined,
+    async run({ reason }, children) {
       const { outcome } = await board.api.send<{ readonly outcome: string }>(
         'POST',
         `/v1/jobs/${job.id}/cancel`,
-        omitEmpty({ reason }),
+        { ...omitEmpty({ reason }), children },
       );
       return outcome === 'cancelled' ? 'The job is cancelled.' : 'The worker is asked to stop.';
     },
@@ -81,6 +85,7 @@ export function askSettle(
   decision: Decision,
   jobs: readonly JobSummary[],
   done?: () => void,
+  fromStep?: string,
 ): void {
   const [first] = jobs;
   if (first === undefined) return;
@@ -90,7 +95,7 @@ export function askSettle(
   board.asked.set({
     title: `${name} ${one ? nameOfJob(first) : plural(jobs.length, 'dead job')}?`,
     effect: redrives
-      ? `${one ? 'The job goes' : 'The jobs go'} back to ${queuesOf(jobs)} with a full set of attempts, and can start at once.`
+      ? `${one ? 'The job goes' : 'The jobs go'} back to ${queuesOf(jobs)} with a full set of attempts, and can start at once. ${stepsAfterRetry(fromStep)}`
       : `${one ? 'The job' : 'The jobs'} will never run again. The history is kept.`,
     confirm: `${name} ${one ? 'the job' : plural(jobs.length, 'job')}`,
     danger: !redrives,
@@ -105,11 +110,21 @@ export function askSettle(
     async run({ reason }) {
       const job_ids = jobs.map(({ id }) => id);
       const path = `/v1/dead-letters/${decision}`;
-      const answer = await board.api.send<Settled>('POST', path, { job_ids, reason });
+      const answer = await board.api.send<Settled>('POST', path, {
+        job_ids,
+        reason,
+        from_step: fromStep,
+      });
       done?.();
       return resultText(answer, jobs.length, decision);
     },
   });
+}
+
+export function stepsAfterRetry(fromStep: string | undefined): string {
+  return fromStep === undefined
+    ? 'Finished steps do not run again.'
+    : `“${fromStep}” and all later steps run again, even if they have finished.`;
 }
 
 /** First counts the dead jobs of a queue, then asks for confirmation with that count. If it has changed, nothing is done. */

@@ -10,7 +10,7 @@ import { PAGE_NAMES, PAGES, pathTo, type Page, type Place } from './router.ts';
 import { SEARCH, useShortcuts } from './parts/shortcuts.tsx';
 import { ActivityView } from './views/activity.tsx';
 import { DeadView } from './views/dead.tsx';
-import { EscalationsView } from './views/escalations.tsx';
+import { EscalationsView } from './views/people/escalations.tsx';
 import { HistoryView } from './views/history.tsx';
 import { JobView } from './views/job.tsx';
 import { JobsView } from './views/jobs.tsx';
@@ -90,7 +90,7 @@ const VIEWS: Readonly<Record<Page, typeof JobsView>> = {
 };
 
 function View({ place }: { readonly place: Place }) {
-  if (place.page === 'job') return <JobView id={place.id} />;
+  if (place.page === 'job') return <JobView key={place.id} id={place.id} />;
   if (place.page === 'queue') return <QueueView name={place.id} />;
   if (place.page === 'unknown') {
     return (

@@ -36,10 +36,10 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   configured: ['Queue settings changed', 'plain'],
   push_rested: ['Pushes paused after failures', 'warn'],
   deleted: ['Queue deleted', 'warn'],
-  effect_started: ['Effect started', 'plain'],
-  effect_done: ['Effect done', 'good'],
-  effect_settled: ['Effect settled', 'plain'],
-  effect_uncertain: ['Effect uncertain', 'warn'],
+  step: ['Step', 'active'],
+  step_settled: ['Step settled', 'plain'],
+  suspended: ['Suspended', 'plain'],
+  signalled: ['Signal', 'active'],
 };
 
 export function describeEvent({ type, details }: Pick<BoardEvent, 'type' | 'details'>): EventText {
@@ -72,7 +72,8 @@ function detailOf(type: string, given: Details): string {
           text(given, 'question'),
           text(given, 'note'),
           text(given, 'owner', 'owner '),
-          text(given, 'key'),
+          text(given, 'name'),
+          text(given, 'from_step', 'from step '),
           nameAsWords(given, 'state'),
           text(given, 'priority', 'priority '),
         ];

@@ -1,7 +1,7 @@
 /** The API's messages, under the names that the board uses. */
 export type { DryRun, Settled } from '../../../shared/api/dead-letters.ts';
 export type { CappedCount as Count } from '../../../shared/api/fields/response-parts.ts';
-export type { Job, JobAttempt, JobEffect, JobPage, JobSummary } from '../../../shared/api/job.ts';
+export type { Job, JobAttempt, JobPage, JobStep, JobSummary } from '../../../shared/api/job.ts';
 export type {
   LogChanges as Change,
   LogEvent as BoardEvent,
@@ -16,6 +16,7 @@ export type {
 } from '../../../shared/api/overview.ts';
 export type { BlockedKeys, QueueDocument } from '../../../shared/api/queues.ts';
 export type { ScheduleSummary } from '../../../shared/api/schedules.ts';
+export type { JobChild } from '../../../shared/api/steps.ts';
 export { LOG_EVENT_TYPES } from '../../../shared/queue/log/log-event.ts';
 
 /** The session, as `GET /board/session` returns it. */

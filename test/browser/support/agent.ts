@@ -17,6 +17,11 @@ export interface HeldJob {
   progress(marker: string): Promise<void>;
   complete(result?: unknown): Promise<void>;
   fail(code: string, message: string, retryAfterSeconds?: number): Promise<void>;
+  /** Records a step, as a handler does. */
+  step(name: string, state?: 'done' | 'begun', result?: unknown): Promise<void>;
+  /** Waits as a handler does. The lease ends, unless the wait is over. */
+  wait(name: string, kind: string, options?: object, timeoutMs?: number): Promise<void>;
+  spawn(name: string, queue: string, count: number): Promise<void>;
   /** Asks for a person. */
   ask(question: string): Promise<void>;
 }
@@ -49,7 +54,7 @@ export async function createAgent(
       })) as { readonly jobs: readonly Claimed[] };
       const [job] = jobs;
       if (job === undefined) throw new Error(`${queue} has no job to claim`);
-      return heldJob(call, job);
+      return { ...heldJob(call, job), ...stepCalls(deployment.database.pool, job.id) };
     },
   };
 }
@@ -60,7 +65,10 @@ interface Claimed {
   readonly note: string | null;
 }
 
-function heldJob(call: Agent['call'], { id, fencing_token, note }: Claimed): HeldJob {
+function heldJob(
+  call: Agent['call'],
+  { id, fencing_token, note }: Claimed,
+): Omit<HeldJob, keyof StepCalls> {
   let step = 0;
   const report = async (verb: string, body: object): Promise<void> => {
     await call('POST', `/v1/leases/${id}/${verb}`, { fencing_token, ...body });
@@ -73,5 +81,31 @@ function heldJob(call: Agent['call'], { id, fencing_token, note }: Claimed): Hel
     fail: (code, message, retryAfterSeconds = 0) =>
       report('fail', { error: { code, message }, retry_after_seconds: retryAfterSeconds }),
     ask: (question) => report('escalate', { question }),
+  };
+}
+
+type StepCalls = Pick<HeldJob, 'step' | 'wait' | 'spawn'>;
+
+/** The HTTP API has no calls for steps, so these use SQL. The board sees them with the next call of the API. */
+function stepCalls(pool: BoardHarness['deployment']['database']['pool'], id: string): StepCalls {
+  const run = async (routine: string, ...values: readonly unknown[]): Promise<void> => {
+    const parameters = values.map((_, at) => `$${at + 2}`).join(', ');
+    await pool.query(
+      `select leasehold.${routine}(job_id, owner, fencing_token, ${parameters}) from leasehold.job_state where job_id = $1`,
+      [id, ...values],
+    );
+  };
+  return {
+    step: (name, state = 'done', result) =>
+      run('save_step', name, state, JSON.stringify(result), 0, 240),
+    wait: (name, kind, options = {}, timeoutMs) => run('wait', name, kind, timeoutMs, options),
+    spawn: async (name, queue, count) => {
+      const { rows } = await pool.query(
+        `select leasehold.new_job_id() as id, $1::text as queue, 'email.notify' as type, '{}'::json as payload
+         from generate_series(1, $2::int)`,
+        [queue, count],
+      );
+      await run('spawn', name, JSON.stringify(rows));
+    },
   };
 }

@@ -8,6 +8,8 @@ export interface SampleBoard {
   readonly dead: string;
   readonly escalated: string;
   readonly asked: string;
+  /** A job with steps, which waits for an answer. */
+  readonly order: string;
   /** What was so a moment before the last deeds. */
   readonly before: Date;
   /** Lets agents do some work, so that there is something to see. */
@@ -34,8 +36,8 @@ export async function fillBoard(harness: BoardHarness): Promise<SampleBoard> {
   };
   const dead = await add('emails', 'email.welcome', { tags: ['customer-88'] });
   await failed(agent, 'emails', 2, 'smtp_550', 'mailbox unavailable: <maria@example.com>');
-  for (const order of [4712, 4713, 4714]) {
-    await add('emails', 'email.receipt', { payload: { order } });
+  for (const number of [4712, 4713, 4714]) {
+    await add('emails', 'email.receipt', { payload: { order: number } });
     await failed(agent, 'emails', 2, 'template_missing', 'no template “receipt” in language “pt”');
   }
   const escalated = await add('refunds', 'refund.check', { ordering_key: 'customer-88' });
@@ -43,6 +45,10 @@ export async function fillBoard(harness: BoardHarness): Promise<SampleBoard> {
   const asked = await add('refunds', 'refund.approve');
   const question = 'The customer asks for 740 €, above my limit of 500 €. May I approve it?';
   await (await other.claim('refunds')).ask(question);
+
+  await put('orders', { ...QUICK, delivery: 'pull' });
+  const order = await add('orders', 'order.fulfil');
+  await runOrder(agent);
 
   const retried = await add('invoices', 'invoice.render');
   await failed(agent, 'invoices', 1, 'font_missing', 'font “Inter” could not be loaded');
@@ -71,10 +77,28 @@ export async function fillBoard(harness: BoardHarness): Promise<SampleBoard> {
   await pool.query(`
     update leasehold.job_state set due_at = due_at - interval '14 minutes' where queue = 'invoices' and lane = 3;
     update leasehold.job_state set due_at = due_at - interval '130 seconds' where queue = 'imports' and lane between 1 and 4;
-    update leasehold.dead_letters set dead_at = dead_at - interval '5 hours' where state = 'dead';
-    update leasehold.dead_letters set dead_at = dead_at - interval '26 minutes' where state = 'escalated';
+    update leasehold.job_state set due_at = due_at - interval '5 hours', stopped_at = stopped_at - interval '5 hours' where lane = 8;
+    update leasehold.job_state set due_at = due_at - interval '26 minutes', stopped_at = stopped_at - interval '26 minutes'
+    where lane = 7 and queue = 'refunds';
   `);
-  return { running: running.id, retried, dead, escalated, asked, before, addEvents };
+  return { running: running.id, retried, dead, escalated, asked, order, before, addEvents };
+}
+
+async function runOrder(agent: Agent): Promise<void> {
+  const packed = { signals: ['packed'] };
+  let job = await agent.claim('orders');
+  await job.step('charge', 'done', { id: 'ch_1' });
+  await job.wait('warehouse', 'signal', packed);
+  await agent.call('POST', `/v1/jobs/${job.id}/signals`, { name: 'packed' });
+  job = await agent.claim('orders');
+  await job.wait('warehouse', 'signal', packed);
+  await job.spawn('notify', 'orders', 3);
+  await (await agent.claim('orders')).complete();
+  const question = {
+    question: 'The address has changed. Ship order 4711?',
+    choices: ['Ship', 'Refund'],
+  };
+  await job.wait('approve', 'question', question, 3 * 86_400_000);
 }
 
 async function work(agent: Agent, queue: string, marker: string): Promise<HeldJob> {

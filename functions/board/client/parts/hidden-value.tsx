@@ -1,4 +1,4 @@
-import { useState } from 'hono/jsx/dom';
+import { useState, type Child } from 'hono/jsx/dom';
 
 import { Code } from './parts.tsx';
 
@@ -25,5 +25,16 @@ export function Hidden({ title, value }: { readonly title: string; readonly valu
         <p class="quiet">Hidden, because it may contain personal data.</p>
       )}
     </section>
+  );
+}
+
+/** The same within a line. Its content is rendered, and so loaded, only while it is open. */
+export function Folded({ title, children }: { readonly title: string; readonly children: Child }) {
+  const [shown, setShown] = useState(false);
+  return (
+    <details onToggle={(event: Event) => setShown((event.target as HTMLDetailsElement).open)}>
+      <summary>{title}</summary>
+      {shown ? children : null}
+    </details>
   );
 }

@@ -3,6 +3,7 @@ import type { Child } from 'hono/jsx/dom';
 import { memo } from 'hono/jsx/dom';
 
 import { clockTime, pretty, relative, secondsSince, sentence, shortId, span } from './format.ts';
+import { waitingFor } from './waiting-for.ts';
 import { useBoard, useCell, type LiveList } from '../hooks.ts';
 import { describe } from '../problem.ts';
 import { jobPath } from '../router.ts';
@@ -105,7 +106,7 @@ export function JobNow({ job }: { readonly job: JobSummary }) {
   if (job.lease !== null) {
     return (
       <span class="clip">
-        <span class="strong">{job.lease.progress ?? 'running'}</span>
+        <span class="strong">{job.lease.progress ?? (job.escalated ? 'taken' : 'running')}</span>
         <span class="quiet"> · {job.lease.owner}</span>
       </span>
     );
@@ -116,12 +117,7 @@ export function JobNow({ job }: { readonly job: JobSummary }) {
 
 function PendingWhy({ job }: { readonly job: JobSummary }) {
   const now = useCell(useBoard().clock);
-  if (job.waiting_for === 'ordering_key' || job.waiting_for === 'dedup_key') {
-    return <span class="clip">waits for an earlier job</span>;
-  }
-  if (job.waiting_for === 'pause') return <span class="clip">queue is paused</span>;
-  const age = secondsSince(job.due_at, now);
-  return <span class="clip">due {age >= 0 ? `for ${span(age)}` : relative(job.due_at, now)}</span>;
+  return <span class="clip">{waitingFor(job, now)}</span>;
 }
 
 export function errorText(error: unknown): string {
@@ -138,10 +134,15 @@ function endText(job: JobSummary): string {
   return job.finished_by === null ? '' : `by ${job.finished_by}`;
 }
 
+/** Whether a job needs a person because a handler or a worker has asked for one. */
+export function isQuestion(reason: string): boolean {
+  return reason === 'question' || reason === 'asked_for_human';
+}
+
 /** The question of a worker, or the error. */
 export function endedWhy(ended: { readonly reason: string; readonly error: unknown }): string {
   const { reason, error } = ended;
-  if (reason !== 'asked_for_human') return errorText(error) || sentence(reason);
+  if (!isQuestion(reason)) return errorText(error) || sentence(reason);
   const question = typeof error === 'object' && error !== null ? { ...error } : {};
   return 'message' in question && typeof question.message === 'string'
     ? question.message

@@ -21,10 +21,12 @@ export interface AskedAction {
   readonly confirm: string;
   readonly danger?: boolean;
   readonly fields?: readonly ActionField[];
+  /** The label of a checkbox. `run` learns whether it is checked. */
+  readonly option?: string | undefined;
   /** Another action to choose instead. Undefined: the button says "Cancel". */
   readonly instead?: { readonly label: string; readonly run: () => void };
   /** Makes the change. Returns a message for the person, or an empty text. If it throws, the dialog shows the error. */
-  readonly run: (values: Readonly<Record<string, string>>) => Promise<string>;
+  readonly run: (values: Readonly<Record<string, string>>, checked: boolean) => Promise<string>;
 }
 
 /** Shows the dialog for the current action. There is one at a time. */
@@ -66,7 +68,7 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
     }
     setBusy(true);
     setProblem(undefined);
-    action.run(values).then(
+    action.run(values, form.querySelector(':checked') !== null).then(
       (said) => {
         close();
         if (said !== '') notify(said);
@@ -96,6 +98,13 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
         {(action.fields ?? []).map((field, at) => (
           <Field key={field.name} field={field} first={at === 0} />
         ))}
+        {action.option && (
+          <p class="field">
+            <label>
+              <input type="checkbox" class="check" /> {action.option}
+            </label>
+          </p>
+        )}
         <p class="dialog-problem" role="alert">
           {problem ?? ''}
         </p>

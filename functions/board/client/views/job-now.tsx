@@ -1,20 +1,23 @@
 import { secondsSince, sentence, span } from '../parts/format.ts';
 import { useBoard, useCell } from '../hooks.ts';
-import { Ago, endedWhy } from '../parts/parts.tsx';
+import { Ago, endedWhy, isQuestion } from '../parts/parts.tsx';
+import { waitingFor } from '../parts/waiting-for.ts';
 import type { Job } from '../wire.ts';
 
 /** The most important fact about the job right now. */
 export function Now({ job }: { readonly job: Job }) {
-  if (job.lease !== null) return <Running job={job} lease={job.lease} />;
+  const now = useCell(useBoard().clock);
+  if (job.lease !== null && job.escalated === null) return <Running job={job} lease={job.lease} />;
   const ended = job.escalated ?? job.dead;
   if (ended !== null) {
-    const asked = ended.reason === 'asked_for_human';
+    const asked = isQuestion(ended.reason);
     return (
       <section class={`now is-${job.state}`} aria-label="Now">
         <p class="strong">
           {asked ? 'Question for a person' : sentence(ended.reason)} · <Ago at={ended.since} />
         </p>
         <p class="error-text">{endedWhy(ended)}</p>
+        {job.lease === null ? null : <p class="quiet">{job.lease.owner} has it</p>}
         {ended.owner === null ? null : <p class="quiet">Owner: {ended.owner}</p>}
         {ended.note === null || ended.note === '' ? null : <p class="note">{ended.note}</p>}
       </section>
@@ -23,18 +26,7 @@ export function Now({ job }: { readonly job: Job }) {
   if (job.state === 'pending') {
     return (
       <section class="now" aria-label="Now">
-        <p class="strong">
-          {job.waiting_for === 'ordering_key'
-            ? 'Waits for earlier jobs with the same ordering key'
-            : job.waiting_for === 'dedup_key'
-              ? 'Waits for the running job that it replaces'
-              : job.waiting_for === 'pause'
-                ? 'Its queue is paused'
-                : job.waiting_for === 'time'
-                  ? 'Waits for its time'
-                  : 'Ready to be claimed'}{' '}
-          · due <Ago at={job.due_at} />
-        </p>
+        <p class="strong">{waitingFor(job, now)}</p>
         <NoteToHolder job={job} />
       </section>
     );

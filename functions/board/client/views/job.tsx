@@ -1,15 +1,13 @@
 import type { Child } from 'hono/jsx/dom';
-import { useState } from 'hono/jsx/dom';
+import { useEffect, useRef, useState } from 'hono/jsx/dom';
 
 import { askAssign, askCancel, askRunNow, askSettle } from '../actions.ts';
-import { EscalationActions } from './escalation-actions.tsx';
+import { EscalationActions } from './people/escalation-actions.tsx';
 import { words } from '../parts/format.ts';
 import { Hidden } from '../parts/hidden-value.tsx';
 import { useBoard, useCell, useChanges, useLoaded } from '../hooks.ts';
-import { Attempts } from './job-attempts.tsx';
-import { Effects } from './job-effects.tsx';
 import { Now } from './job-now.tsx';
-import { Timeline } from './job-timeline.tsx';
+import { Timeline } from './timeline/timeline.tsx';
 import {
   Button,
   CopyButton,
@@ -22,23 +20,33 @@ import {
   StateBadge,
 } from '../parts/parts.tsx';
 import { Problem } from '../problem.ts';
-import { pathTo, queuePath } from '../router.ts';
+import { jobPath, pathTo, queuePath } from '../router.ts';
 import type { Job, JobSummary } from '../wire.ts';
 
 export function JobView({ id }: { readonly id: string }) {
-  const { generation } = useBoard();
+  const { generation, clock } = useBoard();
   const era = useCell(generation);
   const { value, error, reload } = useLoaded<Job>(`/v1/jobs/${encodeURIComponent(id)}`);
   const [live, setLive] = useState<{ readonly job: JobSummary; readonly era: number } | undefined>(
     undefined,
   );
-  // Show changes from the stream at once, because a loaded answer may be older. Load attempts and effects again when one of
-  // them may have ended.
+  // Steps and children can end many times per second, so load them at most once per second.
+  const stale = useRef(false);
+  useEffect(
+    () =>
+      clock.watch(() => {
+        if (stale.current) reload();
+        stale.current = false;
+      }),
+    [],
+  );
+  // Show changes from the stream at once, because a loaded answer may be older.
   useChanges(({ jobs, events }) => {
+    const types = events.filter((event) => event.job_id === id).map(({ type }) => type);
+    if (types.includes('step') || jobs.some((one) => one.parent_id === id)) stale.current = true;
     const changed = jobs.find((one) => one.id === id);
-    if (changed === undefined) return;
-    setLive({ job: changed, era });
-    if (events.some((event) => event.job_id === id && !QUIET.has(event.type))) reload();
+    if (changed !== undefined) setLive({ job: changed, era });
+    if (types.some((type) => !QUIET.has(type))) reload();
   });
   const job =
     value === undefined ? undefined : live?.era === era ? { ...value, ...live.job } : value;
@@ -66,6 +74,12 @@ export function JobView({ id }: { readonly id: string }) {
       <p class="crumbs">
         <Link to={pathTo('jobs')}>Jobs</Link> <span aria-hidden="true">›</span>{' '}
         <Link to={queuePath(job.queue)}>{job.queue}</Link>
+        {job.parent_id && (
+          <>
+            {' '}
+            <span aria-hidden="true">›</span> <Link to={jobPath(job.parent_id)}>Parent job</Link>
+          </>
+        )}
       </p>
       <PageTitle actions={<JobActions job={job} />}>
         {job.type} <StateBadge state={job.state} />
@@ -73,8 +87,7 @@ export function JobView({ id }: { readonly id: string }) {
       <Now job={job} />
       <div class="columns">
         <div>
-          <Attempts attempts={job.attempts} />
-          <Timeline id={id} />
+          <Timeline job={job} />
         </div>
         <div>
           <Facts job={job} />
@@ -83,15 +96,22 @@ export function JobView({ id }: { readonly id: string }) {
           {Object.keys(job.headers).length > 0 ? (
             <Hidden title="Headers" value={job.headers} />
           ) : null}
-          <Effects job={job} done={reload} />
         </div>
       </div>
     </>
   );
 }
 
-/** After these events, the summary has everything that has changed. */
-const QUIET = new Set(['heartbeat', 'progressed', 'unparked', 'created', 'claimed', 'noted']);
+/** These events do not end an attempt, so the job need not be loaded at once. */
+const QUIET = new Set([
+  'heartbeat',
+  'progressed',
+  'unparked',
+  'created',
+  'claimed',
+  'noted',
+  'step',
+]);
 
 function JobActions({ job }: { readonly job: Job }) {
   const board = useBoard();
@@ -137,7 +157,14 @@ function Facts({ job }: { readonly job: Job }) {
         <Moment at={job.created_at} /> by {job.created_by}
       </>,
     ],
-    ['Ordering key', job.ordering_key],
+    [
+      'Ordering key',
+      job.ordering_key && (
+        <Link to={pathTo('jobs', { queue: job.queue, ordering_key: job.ordering_key })}>
+          {job.ordering_key}
+        </Link>
+      ),
+    ],
     ['Dedup key', job.dedup_key],
     ['Tags', job.tags.length === 0 ? null : job.tags.join(', ')],
   ];

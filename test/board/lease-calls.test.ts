@@ -1,12 +1,12 @@
 /** Which token the board uses to finish a job that needs a person. */
 import { expect, test } from 'vitest';
 
-import { settle } from '../../functions/board/client/views/hold-calls.ts';
-import type { Holder } from '../../functions/board/client/views/hold-calls.ts';
+import { report } from '../../functions/board/client/views/people/lease-calls.ts';
+import type { Holder } from '../../functions/board/client/views/people/lease-calls.ts';
 import type { JobSummary } from '../../functions/board/client/wire.ts';
 import { jobRow } from './support.ts';
 
-type Escalation = NonNullable<JobSummary['escalated']>;
+type Lease = NonNullable<JobSummary['lease']>;
 
 /** A board of maria. The server gives her the job with token 9. */
 function mariasBoard(): {
@@ -16,7 +16,7 @@ function mariasBoard(): {
   const asked: unknown[] = [];
   const send = async (_method: string, path: string, body: unknown): Promise<unknown> => {
     asked.push([path, body]);
-    return { job: { id: 'a', fencing_token: '9' } };
+    return { jobs: [{ id: 'a', fencing_token: '9' }] };
   };
   return {
     asked,
@@ -29,29 +29,31 @@ function mariasBoard(): {
 }
 
 function held(by: string | null, token: string | null): JobSummary {
-  return jobRow('a', { escalated: { held_by: by, fencing_token: token } as Escalation });
+  return jobRow('a', {
+    lease: by === null ? null : ({ owner: by, fencing_token: token } as Lease),
+  });
 }
 
 const CLAIM = [
-  '/v1/escalations/claims',
-  { job_id: 'a', claim_id: 'new', lease_seconds: 3600 },
+  '/v1/claims',
+  { job_id: 'a', as_person: true, claim_id: 'new', lease_seconds: 3600 },
 ] as const;
 
 test('S2.4 a job is finished with the token of the person who has it, wherever she took it', async () => {
   const { asked, board } = mariasBoard();
-  await settle(board, held('maria', '3'), 'complete', { note: 'done' });
+  await report(board, held('maria', '3'), 'complete', { result: 'done' });
   // Her time ran out, and she took the job again in another window.
-  await settle(board, held('maria', '4'), 'complete', { note: 'done' });
+  await report(board, held('maria', '4'), 'complete', { result: 'done' });
   expect(asked).toEqual([
-    ['/v1/escalations/a/complete', { note: 'done', fencing_token: '3' }],
-    ['/v1/escalations/a/complete', { note: 'done', fencing_token: '4' }],
+    ['/v1/leases/a/complete', { result: 'done', fencing_token: '3' }],
+    ['/v1/leases/a/complete', { result: 'done', fencing_token: '4' }],
   ]);
 });
 
 test('S2.4 a job that is free, or was taken by another person, is taken first', async () => {
   for (const job of [held(null, null), held('tom', '3')]) {
     const { asked, board } = mariasBoard();
-    await settle(board, job, 'release', {});
-    expect(asked).toEqual([CLAIM, ['/v1/escalations/a/release', { fencing_token: '9' }]]);
+    await report(board, job, 'release', {});
+    expect(asked).toEqual([CLAIM, ['/v1/leases/a/release', { fencing_token: '9' }]]);
   }
 });

@@ -1,15 +1,24 @@
 import { useMemo } from 'hono/jsx/dom';
 
 import { EscalationActions } from './escalation-actions.tsx';
-import { QueueSelect } from '../parts/filters.tsx';
-import { sentence, shortId } from '../parts/format.ts';
-import { useBoard, useCell, useJobList } from '../hooks.ts';
-import { holderOf, takeJob } from './hold-calls.ts';
-import { waitingJobs } from '../job-list.ts';
-import { Ago, Button, Empty, endedWhy, Link, ListNotice, PageTitle } from '../parts/parts.tsx';
-import { describe } from '../problem.ts';
-import { jobPath, pathTo, withQuery, type Filters } from '../router.ts';
-import type { JobSummary } from '../wire.ts';
+import { QueueSelect } from '../../parts/filters.tsx';
+import { sentence, shortId } from '../../parts/format.ts';
+import { useBoard, useCell, useJobList } from '../../hooks.ts';
+import { holderOf, takeJob } from './lease-calls.ts';
+import { waitingJobs } from '../../job-list.ts';
+import {
+  Ago,
+  Button,
+  Empty,
+  endedWhy,
+  isQuestion,
+  Link,
+  ListNotice,
+  PageTitle,
+} from '../../parts/parts.tsx';
+import { describe } from '../../problem.ts';
+import { jobPath, pathTo, withQuery, type Filters } from '../../router.ts';
+import type { JobSummary } from '../../wire.ts';
 
 export function EscalationsView({ query }: { readonly query: Filters }) {
   const board = useBoard();
@@ -19,11 +28,8 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
   const live = useJobList(path, kind);
   const { list } = live;
   const takeNext = (): void => {
-    takeJob(board, queue === undefined ? {} : { queue }).then(
-      (id) => {
-        if (id === undefined) board.notify('No job is free to take.');
-        else board.go(jobPath(id));
-      },
+    takeJob(board, queue === undefined ? {} : { queues: [queue] }).then(
+      ({ id }) => board.go(jobPath(id)),
       (failure: unknown) => board.notify(describe(failure).what, true),
     );
   };
@@ -70,7 +76,7 @@ function EscalationCard({ job }: { readonly job: JobSummary }) {
   const holder = holderOf(job, useCell(clock));
   const escalation = job.escalated;
   if (escalation === null) return null;
-  const asked = escalation.reason === 'asked_for_human';
+  const asked = isQuestion(escalation.reason);
   return (
     <li class="card">
       <div class="card-head">
@@ -78,6 +84,7 @@ function EscalationCard({ job }: { readonly job: JobSummary }) {
           {job.type} <span class="mono">{shortId(job.id)}</span>
         </Link>
         <span class="quiet">{job.queue}</span>
+        {job.parent_id && <Link to={jobPath(job.parent_id)}>Parent job</Link>}
         <span class="card-age">
           waits <Ago at={escalation.since} plain />
         </span>

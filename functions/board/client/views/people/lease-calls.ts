@@ -1,0 +1,57 @@
+/**
+ * A person has a lease like a worker. The job's summary has its owner and fencing token, so nothing is stored here. That also
+ * works for jobs that were taken in another window.
+ */
+import type { Api } from '../../api.ts';
+import { Problem } from '../../problem.ts';
+import type { JobSummary } from '../../wire.ts';
+
+/** The parts of the board that these calls need. */
+export interface Holder {
+  readonly api: Pick<Api, 'send'>;
+  readonly session: { readonly actor: string };
+  readonly newClaimId: () => string;
+}
+
+interface Claimed {
+  readonly id: string;
+  readonly fencing_token: string;
+}
+
+const LEASE_SECONDS = 60 * 60;
+
+/** The person who has taken the job, or undefined when it is free. */
+export function holderOf({ lease }: JobSummary, now: number): string | undefined {
+  return lease !== null && Date.parse(lease.expires_at) > now ? lease.owner : undefined;
+}
+
+/** Takes this job, or the one that has waited longest. Throws a `Problem` when no job is free. */
+export async function takeJob(
+  board: Holder,
+  wanted: { readonly job_id?: string; readonly queues?: readonly string[] },
+): Promise<Claimed> {
+  const { jobs } = await board.api.send<{ readonly jobs: readonly Claimed[] }>(
+    'POST',
+    '/v1/claims',
+    {
+      ...wanted,
+      as_person: true,
+      claim_id: board.newClaimId(),
+      lease_seconds: LEASE_SECONDS,
+    },
+  );
+  if (jobs[0] !== undefined) return jobs[0];
+  throw new Problem(409, 'not_free', 'Another person has this job, or it no longer needs one.', '');
+}
+
+/** Ends this person's lease. If they have none, takes the job first. */
+export async function report(
+  board: Holder,
+  { id, lease }: Pick<JobSummary, 'id' | 'lease'>,
+  verb: 'complete' | 'release' | 'send-back',
+  body: object,
+): Promise<void> {
+  const { fencing_token } =
+    lease?.owner === board.session.actor ? lease : await takeJob(board, { job_id: id });
+  await board.api.send('POST', `/v1/leases/${id}/${verb}`, { ...body, fencing_token });
+}

@@ -1,0 +1,208 @@
+/** The timeline of a job with steps, and what a person can do on it. */
+import type { Locator, Page } from 'playwright-core';
+import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
+import { createAgent, type Agent, type HeldJob } from './support/agent.ts';
+import { seriousFaults } from './support/axe.ts';
+import { createBoardHarness, type BoardHarness, type Person } from './support/board-harness.ts';
+import { withBrowser } from './support/chromium.ts';
+
+withBrowser('steps on the board', () => {
+  let board: BoardHarness;
+  let agent: Agent;
+  let anna: Person;
+  let page: Page;
+  beforeAll(async () => {
+    board = await createBoardHarness();
+    agent = await createAgent(board, 'agent-7');
+    anna = await board.person({ subject: 'anna' });
+    ({ page } = anna);
+  });
+  afterEach(() => expect(anna.complaints).toEqual([]));
+  afterAll(() => board.close());
+
+  async function start(queue: string): Promise<HeldJob> {
+    await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', max_unknown_attempts: 1 });
+    await agent.call('POST', '/v1/jobs', { queue, type: 'order.fulfil', payload: {} });
+    return await agent.claim(queue);
+  }
+  async function open(path: string): Promise<void> {
+    await page.goto(`/board/${path}`);
+    await page.getByText('Live', { exact: true }).waitFor();
+  }
+  const row = (name: string): Locator =>
+    page.locator('.entry').filter({ has: page.locator(`.entry-name:text-is("${name}")`) });
+  const press = (name: string, within: Locator | Page = page): Promise<void> =>
+    within.getByRole('button', { name, exact: true }).click();
+  async function confirm(name: string): Promise<void> {
+    await press(name, page.getByRole('dialog'));
+    await page.getByRole('dialog').waitFor({ state: 'detached' });
+  }
+  const stepsOf = async ({ id }: HeldJob): Promise<unknown> => (await board.worker.job(id)).steps;
+
+  test('attempts, steps, waits and signals appear in their order, without a reload', async () => {
+    const signals = { signals: ['accepted', 'declined'] };
+    let job = await start('live');
+    await open(`jobs/${job.id}`);
+    await row('Attempt 1').getByText('Running').waitFor();
+    await job.step('charge', 'done', { card: 'secret' });
+    await job.progress('charged');
+    await row('charge').getByText('Done').waitFor();
+    expect(await page.getByText('secret').count()).toBe(0);
+    await row('charge').getByText('Result').click();
+    await page.getByText('secret').waitFor();
+    await job.wait('reply', 'signal', signals);
+    await agent.call('POST', `/v1/jobs/${job.id}/signals`, { name: 'accepted' });
+    await row('reply').getByText('accepted or declined').waitFor();
+    job = await agent.claim('live');
+    await job.wait('reply', 'signal', signals);
+    await job.complete();
+    await row('reply').getByText('accepted', { exact: true }).waitFor();
+    await row('Continued').getByText('Succeeded').waitFor();
+    expect(await page.locator('.entry-name').allTextContents()).toEqual([
+      'Created',
+      'Attempt 1',
+      'charge',
+      'reply',
+      'Signal',
+      'Continued',
+    ]);
+  });
+
+  test('the list says what each job waits for', async () => {
+    await (await start('list')).wait('cool off', 'sleep', {}, 3 * 86_400_000);
+    await (await start('list')).wait('reply', 'signal', { signals: ['accepted'] });
+    await open('jobs?queue=list');
+    await page.getByRole('row', { name: /Sleeps · due in [23]d/ }).waitFor();
+    expect(await page.getByRole('row', { name: /Waits for a signal/ }).count()).toBe(1);
+  });
+
+  test('a parent follows its children, and they link to each other', async () => {
+    const job = await start('family');
+    await job.spawn('mails', 'family', 3);
+    await job.wait('mails/joined', 'join');
+    await open(`jobs/${job.id}`);
+    await row('mails').getByText('Children').click();
+    const children = row('mails').getByRole('listitem');
+    await children.nth(2).waitFor();
+    await (await agent.claim('family')).complete();
+    await row('mails').getByText('2 open, 1 succeeded').waitFor();
+    expect(await seriousFaults(page)).toEqual([]);
+    await children.filter({ hasText: 'Succeeded' }).getByRole('link').click();
+    await page.getByRole('heading', { name: 'email.notify Succeeded' }).waitFor();
+    await page.getByRole('link', { name: 'Parent job' }).click();
+    await page.getByText('Waits for its children').waitFor();
+  });
+
+  test.each([
+    [true, { cancelled: 2 }],
+    [false, { open: 2 }],
+  ])('a parent is cancelled, with its children: %s', async (checked, children) => {
+    const job = await start('cancel');
+    await job.spawn('mails', 'mails', 2);
+    await job.wait('mails/joined', 'join');
+    await open(`jobs/${job.id}`);
+    await press('Cancel');
+    await page.getByLabel('Cancel its children too').setChecked(checked);
+    expect(await seriousFaults(page)).toEqual([]);
+    await confirm('Cancel the job');
+    await row('mails/joined').getByText('Cancelled').waitFor();
+    expect(await stepsOf(job)).toMatchObject([{ children }, {}]);
+  });
+
+  test('a choice answers a question on the timeline, and the job continues with it', async () => {
+    const question = { question: 'Ship it?', choices: ['ship', 'refund'] };
+    let job = await start('choice');
+    await job.wait('approve', 'question', question);
+    await open(`jobs/${job.id}`);
+    await press('refund', row('approve'));
+    await confirm('Send the answer');
+    await expect
+      .poll(async () => (await board.worker.job(job.id)).waiting_for, { timeout: 20_000 })
+      .toBeNull();
+    job = await agent.claim('choice');
+    await job.wait('approve', 'question', question);
+    await job.complete();
+    await row('approve').getByText('Answered by anna').waitFor();
+    await row('approve').getByText('Result').click();
+    await row('approve').getByText('"answer": "refund"').waitFor();
+  });
+
+  test('a free answer is saved as text, but not while another person has the question', async () => {
+    await (await start('free')).wait('amount', 'question', { question: 'How much?' });
+    await open('escalations?queue=free');
+    await press('Answer');
+    await page.getByLabel('Your answer').fill('10');
+    const { pool } = board.deployment.database;
+    const { rows } = await pool.query<{ job_id: string; fencing_token: string }>(
+      `select job_id, fencing_token from leasehold.claim_as_person('ben', gen_random_uuid(), '["free"]')`,
+    );
+    await press('Send the answer');
+    await page.getByText('Another person has this job').waitFor();
+    await pool.query(`select leasehold.release($1, 'ben', $2)`, [
+      rows[0]?.job_id,
+      rows[0]?.fencing_token,
+    ]);
+    await confirm('Send the answer');
+    await page.getByText('Nothing waits for a person').waitFor();
+    expect(await board.worker.job(String(rows[0]?.job_id))).toMatchObject({
+      result: '10',
+      finished_by: 'anna',
+    });
+  });
+
+  test('a person who is no operator can release and cancel the job that they have taken', async () => {
+    const job = await start('support');
+    await job.ask('What now?');
+    const ben = await board.person({ subject: 'ben', scopes: ['read', 'human'] });
+    await ben.page.goto(`/board/jobs/${job.id}`);
+    for (const name of ['Take it', 'Release', 'Take it', 'Cancel', 'Cancel the job'])
+      await press(name, ben.page);
+    await ben.page.getByText('The job is cancelled.').waitFor();
+    expect(await board.worker.job(job.id)).toMatchObject({
+      state: 'cancelled',
+      finished_by: 'ben',
+    });
+    await ben.close();
+  });
+
+  test.each([
+    ['dead', 'Retry the job'],
+    ['escalated', 'Send it back'],
+  ])('a job that is %s is retried from a step', async (state, button) => {
+    const job = await start(state);
+    for (const name of ['load', 'render', 'upload']) await job.step(name);
+    await (state === 'dead' ? job.fail('empty', 'the file is empty') : job.ask('What now?'));
+    await open(`jobs/${job.id}`);
+    await press('Retry from this step', row('render'));
+    await page.getByText('“render” and all later steps run again').waitFor();
+    await page.getByRole('dialog').getByRole('textbox').fill('The font is there now.');
+    await confirm(button);
+    await row('upload').waitFor({ state: 'detached' });
+    expect(await board.worker.job(job.id)).toMatchObject({
+      state: 'pending',
+      steps: [{ name: 'load' }],
+    });
+  });
+
+  test('uncertain steps are marked as done, with a result, or as not done', async () => {
+    const job = await start('cards');
+    await job.step('charge', 'begun');
+    await job.step('ship', 'begun');
+    await job.fail('crashed', 'no answer from the card service');
+    await open(`jobs/${job.id}`);
+    await row('charge').getByText('Uncertain').waitFor();
+    expect(await seriousFaults(page)).toEqual([]);
+    await press('It was done', row('charge'));
+    await page.getByLabel('Result').fill('{"id": "ch_1"}');
+    await confirm('It was done');
+    await press('It was not done', row('ship'));
+    await page.getByText('it happens twice').waitFor();
+    await confirm('It was not done');
+    await row('ship').getByText('Retrying').waitFor();
+    await row('Step settled').getByText('charge · done · anna').waitFor();
+    expect(await stepsOf(job)).toMatchObject([
+      { state: 'done', result_json: '{"id":"ch_1"}' },
+      { state: 'retrying' },
+    ]);
+  });
+});
