@@ -5,9 +5,9 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { effectKey } from '../../shared/inbox/effect-key.ts';
 import { processOnceIn } from '../../shared/inbox/process-once.ts';
 import type { Receipt } from '../../shared/inbox/receipt.ts';
-import { beginEffect } from '../../shared/queue/leases/begin-effect.ts';
 import { getJob } from '../../shared/queue/jobs/get-job.ts';
-import { settleEffect } from '../../shared/queue/leases/settle-effect.ts';
+import { loadSteps } from '../../shared/queue/steps/load-steps.ts';
+import { saveStep } from '../../shared/queue/steps/save-step.ts';
 import { enqueueIn } from '../../shared/transaction/enqueue-in-transaction.ts';
 import { claimJob, expireLease, newJob } from '../sql/support/lease-core.ts';
 import { createTestDatabase, type TestDatabase } from '../support/database.ts';
@@ -77,12 +77,11 @@ test('S4.6 a job that is committed with the event runs once; after a crash, its 
   expect(await deliver()).toEqual({ outcome: 'duplicate' });
 
   const attempt = await claimJob(db.sql, 'charges', 'worker-a');
-  expect(await beginEffect(db.sql, { ...attempt, key: 'charge' })).toEqual({ outcome: 'run' });
+  await saveStep(db.sql, { ...attempt, name: 'charge', state: 'begun' });
   await expireLease(db.pool, attempt.jobId); // the worker died here, so it is unknown if the charge was made
   const next = await claimJob(db.sql, 'charges', 'worker-b');
-  expect(await beginEffect(db.sql, { ...next, key: 'charge' })).toEqual({ outcome: 'uncertain' });
-  const found = { state: 'done', result: { id: 'ch_1' } } as const;
-  expect(await settleEffect(db.sql, { ...next, key: 'charge', ...found })).toBe('settled');
+  expect(await loadSteps(db.sql, next)).toMatchObject({ steps: [{ state: 'begun' }] });
+  await saveStep(db.sql, { ...next, name: 'charge', state: 'done', result: '"ch_1"' });
   const { jobId } = next;
-  expect((await getJob(db.sql, { jobId }))?.effects).toMatchObject([{ state: 'done' }]);
+  expect((await getJob(db.sql, { jobId }))?.steps).toMatchObject([{ state: 'done' }]);
 });

@@ -56,7 +56,7 @@ describe('D.12 a handler only gets errors that are on record', () => {
     ['step', (ctx) => ctx.step('a', away).catch(codeOf)],
     ['round', (ctx) => ctx.loop('a', '', away).catch(codeOf)],
   ])('the error of a %s ends the attempt, and goes to onError', async (_kind, script) => {
-    const after = vi.fn();
+    const after = vi.fn<(value: unknown) => void>();
     await add(async (ctx) => void after(await script(ctx)));
     expect(await run()).toMatchObject({ outcome: 'retrying', code: 'away' });
     expect(after).not.toHaveBeenCalled();
@@ -64,7 +64,7 @@ describe('D.12 a handler only gets errors that are on record', () => {
   });
 
   test('the last of its attempts is caught, also after a resume', async () => {
-    const work = vi.fn(away);
+    const work = vi.fn<typeof away>(away);
     const caught: string[] = [];
     await add(async (ctx) => {
       caught.push(await ctx.step('a', work, { attempts: 2 }).catch(codeOf));
@@ -80,7 +80,7 @@ describe('D.12 a handler only gets errors that are on record', () => {
   });
 
   test('a permanent error that could not be recorded is not caught', async () => {
-    const caught = vi.fn();
+    const caught = vi.fn<(value: unknown) => void>();
     await add((ctx) =>
       ctx
         .step('a', async () => {
@@ -110,7 +110,7 @@ describe('D.12 a handler only gets errors that are on record', () => {
   });
 
   test('a step beside a failing one still ends, and is recorded', async () => {
-    const slow = vi.fn(() => untilStored('fails', 'retrying'));
+    const slow = vi.fn<() => Promise<void>>(() => untilStored('fails', 'retrying'));
     await add((ctx) => Promise.all([ctx.step('slow', slow), ctx.step('fails', away)]));
     await run();
     await runLater();
@@ -123,8 +123,8 @@ describe('S1.12 a step that must not run twice', () => {
     ['ch_1', 'ch_1', 1],
     [null, 'ch_2', 2],
   ])('after a lost answer, its check finds %s', async (found, result, runs) => {
-    const charge = vi.fn(async () => 'ch_2').mockImplementationOnce(away);
-    const check = vi.fn(() => found);
+    const charge = vi.fn<typeof away>(async () => 'ch_2').mockImplementationOnce(away);
+    const check = vi.fn<() => string | null>(() => found);
     const id = await add((ctx) => ctx.step('charge', charge, { check }));
     await run();
     await runLater();
@@ -140,7 +140,7 @@ describe('S1.12 a step that must not run twice', () => {
   });
 
   test('runs again after a refusal, and needs a person after a lost answer', async () => {
-    const charge = vi.fn(away).mockRejectedValueOnce(new StepNotDone(AWAY));
+    const charge = vi.fn<typeof away>(away).mockRejectedValueOnce(new StepNotDone(AWAY));
     const jobId = await add((ctx) => ctx.step('charge', charge, { check: 'person' }));
     expect(await run()).toMatchObject({ code: 'away' });
     await runLater();
@@ -168,7 +168,7 @@ describe('S1.12 a step that must not run twice', () => {
     ['lease_lost', () => pool.query('update leasehold.job_state set fencing_token = 9')],
     ['cancelled', (id: string) => jobs.cancel(id)],
   ])('does not begin after %s, and the signal says why', async (outcome, interfere) => {
-    const charge = vi.fn();
+    const charge = vi.fn<(value: unknown) => void>();
     let signal: AbortSignal | undefined;
     await add(async (ctx) => {
       ({ signal } = ctx);

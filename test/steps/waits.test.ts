@@ -113,7 +113,7 @@ test('a job that was cancelled while it ran ends at its next wait', async () => 
 });
 
 test('D.5 a job pauses when its subrequests run out, and sends no poke that would share them', async () => {
-  const step = vi.fn();
+  const step = vi.fn<(value: unknown) => void>();
   await add((ctx) => Promise.all(['a', 'b', 'c'].map((name) => ctx.step(name, step))), {
     attempts: 1,
   });
