@@ -11,18 +11,21 @@ const GROUPS: readonly (readonly [group: string, count: number])[] = [
   ['S4', 10],
   ['C', 6],
   ['B', 7],
+  ['H', 4],
+  ['D', 16],
 ];
 const IDS = GROUPS.flatMap(([group, count]) =>
   Array.from({ length: count }, (_, index) => `${group}.${index + 1}`),
 );
-const ID = /\b(?:S[1-4]|C|B)\.\d+\b/g;
-const ROW = /^\|\s*((?:S[1-4]|C|B)\.\d+)\s*\|([^|]+)\|([^|]+)\|\s*$/;
+const ID = /\b(?:S[1-4]|[BCDH])\.\d+\b/g;
+const ROW = /^\|\s*((?:S[1-4]|[BCDH])\.\d+)\s*\|([^|]+)\|([^|]+)\|\s*$/;
 
 interface Row {
   readonly id: string;
   readonly sentence: string;
   /** The test files in this row. */
   readonly files: readonly string[];
+  readonly hasBenchmark: boolean;
   readonly open: boolean;
 }
 
@@ -30,7 +33,15 @@ const rows: Row[] = (readIfPresent('docs/requirements.md') ?? '').split('\n').fl
   const [, id, sentence, proof] = ROW.exec(line) ?? [];
   if (id === undefined || sentence === undefined || proof === undefined) return [];
   const files = proof.match(/test\/[\w/.-]+\.test\.ts/g) ?? [];
-  return [{ id, sentence: sentence.trim(), files, open: proof.trim() === 'open' }];
+  return [
+    {
+      id,
+      sentence: sentence.trim(),
+      files,
+      hasBenchmark: proof.includes('npm run bench'),
+      open: proof.trim() === 'open',
+    },
+  ];
 });
 
 const idsByFile = new Map(
@@ -49,8 +60,12 @@ describe('docs/requirements.md', () => {
     expect(rows.filter(({ sentence }) => sentence.length < 10)).toEqual([]);
   });
 
-  test('names test files in each row, or says open', () => {
-    expect(rows.filter(({ files, open }) => open !== (files.length === 0))).toEqual([]);
+  test('names test files or a benchmark in each row, or says open', () => {
+    expect(
+      rows.filter(
+        ({ files, hasBenchmark, open }) => open !== (files.length === 0 && !hasBenchmark),
+      ),
+    ).toEqual([]);
   });
 
   test('each named file has a test with the id in its title', () => {

@@ -31,10 +31,10 @@ declare global {
   }
 
   // Imports
-  const { AskPerson, defineJob, EffectNotDone, PermanentError }: typeof leaseholdCore;
+  const { AskPerson, defineJob, PermanentError, StepNotDone }: typeof leaseholdCore;
   const { leasehold }: typeof leaseholdInNode;
   const { processInOrder }: typeof leaseholdInbox;
-  const { runOnce }: typeof leaseholdTesting;
+  const { rehearse, runOnce }: typeof leaseholdTesting;
   const { neon, neonConfig }: typeof neonDriver;
   const { sql }: typeof drizzle;
   const { Hono }: typeof honoApp;
@@ -56,6 +56,7 @@ declare global {
   // Its jobs
   const { sendWelcome, sendTips }: Record<string, JobFor<{ to: string }>>;
   const { chargeCard, refundOrder }: Record<string, JobFor<{ orderId: string }>>;
+  const fulfilOrder: JobFor<{ orderId: string; cents: number }>;
   const syncCustomer: JobFor<{ id: string }>;
   const sendInvoice: JobFor<{ number: string }>;
   const reserveStock: JobFor<{ email: string }>;
@@ -64,21 +65,21 @@ declare global {
   const account: zod.ZodObject<{ id: zod.ZodString }>;
 
   // What its jobs call
-  const effect: leaseholdCore.JobContext['effect'];
+  const ctx: leaseholdCore.JobContext;
+  const shop: { recipients(orderId: string): Promise<string[]> };
   function sendMail(key: string | undefined, to: string, options?: object): Promise<void>;
   function updateIndex(ids: string[], options: object): Promise<{ missing: string[] }>;
   function createAccount(): Promise<void>;
   function deleteAccount(): Promise<void>;
   function createInvoice(orderId: string): Promise<string>;
   function createAndSendReport(): Promise<void>;
-  function sendReceipt(charge: string, options: { idempotencyKey: string }): Promise<void>;
   function notify(event: unknown, options: { idempotencyKey: string | undefined }): Promise<void>;
   const Sentry: { captureException(error: unknown, hint: object): void };
   const bank: {
     answer: string;
     charges: Charge[];
     charge(order: object, options?: { idempotencyKey: string }): Promise<Charge>;
-    refund(order: object, options: { idempotencyKey: string }): Promise<void>;
+    refund(id: string): Promise<void>;
     find(idempotencyKey: string): Promise<Charge | undefined>;
   };
   const mails: string[];

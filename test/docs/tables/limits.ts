@@ -30,7 +30,7 @@ function jobs(): readonly Row[] {
     ['delay', time(limits.MAX_DELAY_SECONDS)],
     ['attempts', count(limits.MAX_ATTEMPTS)],
     ['name of a type or a queue', characters(limits.MAX_TYPE_NAME_CHARS)],
-    ['`orderingKey`, `dedupKey`, or key of an `effect`', characters(limits.MAX_KEY_CHARS)],
+    ['`orderingKey` or `dedupKey`', characters(limits.MAX_KEY_CHARS)],
     ['tags', `${count(limits.MAX_TAGS)}, each ${characters(limits.MAX_TAG_CHARS)}`],
     ['headers', `${limits.MAX_JOB_HEADERS}, each ${characters(limits.MAX_JOB_HEADER_VALUE_CHARS)}`],
   ];
@@ -43,10 +43,9 @@ function running(): readonly Row[] {
     ['one attempt in Node; the default is 15 minutes', time(limits.MAX_RUN_SECONDS)],
     ['lease; the default is 30 seconds', time(limits.MAX_LEASE_SECONDS)],
     ['time to clean up after `signal` has fired', time(limits.ABORT_GRACE_MS / 1000)],
-    ['result of an `effect`', bytes(limits.MAX_EFFECT_RESULT_BYTES)],
     ['text for `progress`', characters(limits.MAX_PROGRESS_CHARS)],
-    ['question to a person, or the answer', characters(limits.MAX_NOTE_CHARS)],
-    ['how long a person can hold a job', time(limits.MAX_PERSON_LEASE_SECONDS)],
+    ['question to a person, or a note', characters(limits.MAX_NOTE_CHARS)],
+    ['lease of a person', time(limits.MAX_PERSON_LEASE_SECONDS)],
     ['how often a queue can let a job snooze; the default is 1,000', count(limits.MAX_SNOOZES)],
     ['answer to a pushed job', time(limits.PUSH_TIMEOUT_MS / 1000)],
   ];

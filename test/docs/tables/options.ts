@@ -9,7 +9,9 @@ const INTERFACES = {
   'enqueue-options': ['shared/jobs/define-job.ts', 'EnqueueOptions'],
   'app-options': ['functions/leasehold/options.ts', 'LeaseholdOptions'],
   'start-options': ['functions/node/node-jobs.ts', 'StartOptions'],
-  context: ['shared/jobs/job-context.ts', 'JobContext', 'shared/jobs/handler.ts', 'HandlerContext'],
+  context: ['shared/jobs/job-context.ts', 'JobContext', 'shared/jobs/handler.ts', 'AttemptContext'],
+  steps: ['shared/jobs/steps/steps.ts', 'Steps'],
+  'step-options': ['shared/jobs/steps/steps.ts', 'StepOptions'],
   'queue-limits': ['functions/cron/apply-declared.ts', 'QueueLimits'],
   functions: ['functions/leasehold/create-jobs.ts', 'Jobs'],
 } as const;
