@@ -57,7 +57,7 @@ describe('D.12 a handler only gets errors that are on record', () => {
     ['round', (ctx) => ctx.loop('a', '', away).catch(codeOf)],
   ])('the error of a %s ends the attempt, and goes to onError', async (_kind, script) => {
     const after = vi.fn<(value: unknown) => void>();
-    await add(async (ctx) => void after(await script(ctx)));
+    await add(async (ctx) => after(await script(ctx)));
     expect(await run()).toMatchObject({ outcome: 'retrying', code: 'away' });
     expect(after).not.toHaveBeenCalled();
     expect(errors).toEqual([AWAY]);
