@@ -189,7 +189,8 @@ describe('npm run migrate', () => {
 
   test('refuses a schema from before the first release, keeps its jobs, and gives a remedy that works', async () => {
     const pool = new pg.Pool({ connectionString: url });
-    await installBaseline(pool).finally(() => pool.end());
+    await installBaseline(pool);
+    await pool.end();
     await query(url, `select leasehold.enqueue(leasehold.new_job_id(), 'kept', 't', '1')`);
     const { exit, output } = await runMigration('pre-release');
     expect(exit).toBe(1);
