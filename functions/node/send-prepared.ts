@@ -1,5 +1,6 @@
 import { classifyError } from '../../shared/database/classify-error.ts';
 import type { SqlClient } from '../../shared/database/client-sql.ts';
+import { webIds } from '../../shared/web-ports.ts';
 
 type Client = Pick<SqlClient, 'query'>;
 type Statement = Parameters<Client['query']>[0];
@@ -32,7 +33,7 @@ export async function sendPrepared(
   if (connection.names === undefined) return await client.query(statement);
 
   // Random, because two copies of this module may share a pool.
-  const name = connection.names.get(statement.text) ?? `leasehold ${crypto.randomUUID()}`;
+  const name = connection.names.get(statement.text) ?? `leasehold ${webIds.uuidv7()}`;
   connection.names.set(statement.text, name);
   try {
     return await client.query({ ...statement, name });

@@ -97,7 +97,11 @@ begin
       when num_nonnulls(x.paused_at, x.push_resume_at, x.concurrency_limit, x.rate_limit, x.key_rate_limit) > 0 then null
       when x.has_floors then leasehold.plain_floor(p_queue, v_now)
       when not exists (
-        select from leasehold.job_state s where s.queue = p_queue and s.lane = any ('{0,1,2,4}') and s.due_at <= v_now
+        -- With "lane = any (…)", Postgres 15 may read the whole queue.
+        select from (select unnest('{0,1,2,4}'::smallint[])) l (lane)
+        cross join lateral (
+          select from leasehold.job_state s where s.queue = p_queue and s.lane = l.lane and s.due_at <= v_now offset 0
+        ) due
       ) then '-infinity'
     end as plain_from -- null: the queue has more than plain work
   into q
@@ -128,11 +132,11 @@ begin
   if p_limit > 1 then
     p_limit := least(p_limit, greatest(1, floor(q.lease_seconds / coalesce(p_seconds_per_job, 1))));
   end if;
-  if q.plain_from is not null and p_limit = 1 then
+  if q.plain_from = '-infinity' and p_limit = 1 then
     -- The most frequent case has statements of its own. Without arrays and joins, a job costs 7 % less.
     select s.ctid as place, s.job_id, s.due_at, s.fencing_token + 1 as token, s.attempt + 1 as attempt, s.redrives, s.note into r
     from leasehold.job_state s
-    where s.queue = p_queue and s.lane = 3 and s.due_at between q.plain_from and v_now
+    where s.queue = p_queue and s.lane = 3 and s.due_at <= v_now
     order by s.due_at
     limit 1
     for no key update skip locked;
