@@ -18,6 +18,8 @@ async function ground(faults: readonly Fault[] = []): Promise<Ground> {
   const db = await createTestDatabase();
   // The steps decide when dead rows are removed, not autovacuum.
   await db.pool.query('alter table leasehold.job_state set (autovacuum_enabled = off)');
+  // Each sequence has a queue of its own.
+  await db.pool.query('update leasehold.deployment_limits set max_queues = 100000');
   return { db, clock: await installVirtualClock(db.pool, faults) };
 }
 
