@@ -13,6 +13,7 @@ import { manyQueues } from './many-queues.ts';
 import { oldSnapshot } from './old-snapshot.ts';
 import { reclaimStorm } from './reclaim-storm.ts';
 import type { Bench } from './support/bench.ts';
+import { workerCost } from './worker-cost.ts';
 
 /** All benchmarks, in the order of `--help`. */
 export const BENCHES: readonly Bench[] = [
@@ -27,6 +28,7 @@ export const BENCHES: readonly Bench[] = [
   oldSnapshot,
   reclaimStorm,
   httpRoundTrips,
+  workerCost,
   latency,
   crashRecovery,
   controls,

@@ -1,0 +1,134 @@
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { buildWorker, type WorkerBuild } from '../../infra/local/build-worker.ts';
+import type { Bench, BenchResult } from './support/bench.ts';
+import { interleave, type Variant } from './support/rounds.ts';
+import { median, spreadText } from './support/stats.ts';
+import { openMeasuredWorker } from './worker-cost/measured-worker.ts';
+import type { Call, Cost, MeasuredWorker } from './worker-cost/measured-worker.ts';
+
+const EMPTY = 'empty Worker';
+const ADD_TARGET_MS = 1;
+const RUN_TARGET_MS = 3;
+const REPORT = { type: 'report.csv', payload: { rows: [{ id: 1 }] } };
+
+interface Subject {
+  readonly name: string;
+  readonly entry: string;
+  readonly calls: Readonly<Record<string, Call & { readonly targetMs?: number }>>;
+}
+
+const SUBJECTS: readonly Subject[] = [
+  {
+    name: 'fetch',
+    entry: 'test/runtime/worker/fetch-only.ts',
+    calls: {
+      [EMPTY]: { path: '/empty' },
+      'fetch only: add': { path: '/add' },
+      'fetch only: add and run': { path: '/run' },
+    },
+  },
+  {
+    name: 'driver',
+    entry: 'test/runtime/worker/driver-only.ts',
+    calls: {
+      'driver only: add': { path: '/add' },
+      'driver only: add and run': { path: '/run', runsJob: true },
+    },
+  },
+  {
+    name: 'app',
+    entry: 'test/runtime/worker/small-app.ts',
+    calls: {
+      'jobs.enqueue: add': { path: '/add', targetMs: ADD_TARGET_MS },
+      'jobs.enqueue: add and run': { path: '/run', runsJob: true, targetMs: RUN_TARGET_MS },
+    },
+  },
+  {
+    name: 'service',
+    entry: 'functions/service/cloudflare.ts',
+    calls: {
+      'HTTP API: add': {
+        path: '/v1/jobs',
+        body: { ...REPORT, queue: 'elsewhere' },
+        targetMs: ADD_TARGET_MS,
+      },
+      'HTTP API: add and run': {
+        path: '/v1/jobs',
+        body: { ...REPORT, queue: 'reports' },
+        runsJob: true,
+        targetMs: RUN_TARGET_MS,
+      },
+    },
+  },
+];
+
+export const workerCost: Bench<{ requests: number; warmUps: number; repeats: number }> = {
+  name: 'worker-cost',
+  summary: 'processor time of workerd to add a job, and to add and run one (Linux only)',
+  full: { requests: 200, warmUps: 5, repeats: 9 },
+  short: { requests: 30, warmUps: 1, repeats: 3 },
+  run: async ({ server, progress }, { requests, ...rounds }) => {
+    const workers: MeasuredWorker[] = [];
+    const variants: Variant<Cost>[] = [];
+    try {
+      for (const subject of SUBJECTS) {
+        const worker = await openMeasuredWorker(server, subject.name, await build(subject.entry));
+        workers.push(worker);
+        for (const [name, call] of Object.entries(subject.calls)) {
+          variants.push({ name, measure: () => worker.measure(call, requests) });
+        }
+      }
+      return report(await interleave(variants, { ...rounds, progress, what: 'workerd' }));
+    } finally {
+      for (const worker of workers) await worker.close();
+    }
+  },
+};
+
+async function build(entry: string): Promise<WorkerBuild> {
+  const folder = mkdtempSync(join(tmpdir(), 'leasehold-bench-build-'));
+  const built = await buildWorker(folder, entry).finally(() => rmSync(folder, { recursive: true }));
+  // The controls have no clock.
+  return { ...built, classes: built.classes.filter((name) => built.code.includes(name)) };
+}
+
+function report(costs: ReadonlyMap<string, readonly Cost[]>): BenchResult {
+  const times = (name: string): number[] => (costs.get(name) ?? []).map(({ ms }) => ms);
+  const aboveEmpty = (name: string): number => median(times(name)) - median(times(EMPTY));
+  return {
+    tables: [
+      {
+        title: 'Processor time of workerd per request, in milliseconds',
+        columns: ['request', 'median (min–max)', 'above the empty Worker', 'statements'],
+        rows: [...costs].map(([name, rounds]) => [
+          name,
+          spreadText(times(name), 2),
+          aboveEmpty(name),
+          median(rounds.map(({ statements }) => statements)),
+        ]),
+      },
+    ],
+    targets: SUBJECTS.flatMap(({ calls }) => Object.entries(calls)).flatMap(
+      ([name, { targetMs: bound }]) =>
+        bound === undefined
+          ? []
+          : [
+              {
+                name: `${name}, above the empty Worker`,
+                measured: aboveEmpty(name),
+                bound,
+                kind: 'most',
+                unit: 'ms',
+              },
+            ],
+    ),
+    notes: [
+      'Two controls make only the calls that a job needs: one statement to add it, and a call of the Worker to itself with two more to run it.',
+      '"fetch only" sends `select 1`. "driver only" sends the real statements with the driver of Neon, without time-outs, retries or wake-ups.',
+      'The times include the kernel, the compiler, the durable objects, and the Workers that Miniflare puts around ours.',
+      'Requests follow each other at once, so they share their calls of the durable objects. A single job after a pause costs more.',
+    ],
+  };
+}
