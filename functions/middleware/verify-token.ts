@@ -49,6 +49,13 @@ export interface TokenDeps extends JwksDeps {
   readonly config: Pick<Config, 'authSecret' | 'jwksUrl' | 'authIssuer' | 'authAudience'>;
 }
 
+/**
+ * Accepted tokens, for each set of settings. Callers send the same token with every request, and it stays valid until it
+ * expires. Tokens of a sign-in provider are not kept, because the provider can withdraw their key at any time.
+ */
+const ACCEPTED = new WeakMap<TokenDeps['config'], Map<string, VerifiedToken>>();
+export const MAX_KEPT_TOKENS = 100;
+
 const queuesClaim = z.array(queueName).max(MAX_TOKEN_QUEUES).optional();
 
 /**
@@ -60,7 +67,15 @@ const queuesClaim = z.array(queueName).max(MAX_TOKEN_QUEUES).optional();
  * @throws {LeaseholdError} `sign_in_unavailable` when the provider's keys cannot be read
  */
 export async function verifyToken(token: string, deps: TokenDeps): Promise<TokenOutcome> {
-  return await verifyTokenWith(token, deps, claimsOf);
+  const accepted = ACCEPTED.get(deps.config) ?? new Map<string, VerifiedToken>();
+  const kept = accepted.get(token);
+  if (kept !== undefined && deps.clock.now() < kept.expiresAtMs) return { ok: true, token: kept };
+  const outcome = await verifyTokenWith(token, deps, claimsOf);
+  if (outcome.ok && decodeProtectedHeader(token).alg === SHARED_SECRET_ALGORITHM) {
+    if (accepted.size >= MAX_KEPT_TOKENS) accepted.clear();
+    ACCEPTED.set(deps.config, accepted.set(token, outcome.token));
+  }
+  return outcome;
 }
 
 /** Like `verifyToken`, with another function that reads the payload. */
