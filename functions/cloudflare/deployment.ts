@@ -3,7 +3,7 @@ import { codeOf, LeaseholdError } from '../../shared/errors.ts';
 import { POKE_TIMEOUT_MS } from '../../shared/limits.ts';
 import type { MetricsSource } from '../../shared/metrics/kept-metrics.ts';
 import { CLOUDFLARE_WORKERS } from '../../shared/platform.ts';
-import type { PokeOutcome, Poker } from '../../shared/ports.ts';
+import type { Poker } from '../../shared/ports.ts';
 import type { WakeClock } from '../../shared/waiting/wake-clock.ts';
 import type { Background } from '../background.ts';
 import type { TickDeps } from '../cron/tick.ts';
@@ -18,7 +18,7 @@ import { createLimitedPoker } from '../wakeups/limited-poker.ts';
 import type { PokesInFlight } from '../wakeups/limited-poker.ts';
 import { NO_WAKE_CLOCK } from '../wakeups/no-wake-clock.ts';
 import type { Batch } from '../wakeups/send-batched.ts';
-import { pokeRequest } from './runtime.ts';
+import { pokeSelf } from './runtime.ts';
 import type { Runtime } from './runtime.ts';
 
 /**
@@ -49,7 +49,8 @@ export function keepIsolate(deps: IsolateDeps): Isolate {
 }
 
 /**
- * Creates the ports for one invocation of the Worker.
+ * Creates the ports for the invocations of the Worker. All invocations can share them, because `waitUntil` and the calls of the
+ * runtime always belong to the current request.
  *
  * **Pokes call the Worker itself.** A Worker cannot `fetch` its own hostname: within its zone, the request skips Workers and
  * goes to the origin, and on workers.dev it fails with error 1042. Calls through the runtime work, but have three limits:
@@ -128,13 +129,12 @@ function rateLimitOf(binding: RateLimitBinding): RateLimit {
  * Waits for the answer, because the called Worker stops when its caller ends. Nothing depends on the answer: a drain finds the
  * work of a lost poke.
  */
-function pokerOf({ self }: Runtime, { timer, log }: IsolateDeps): Poker {
+function pokerOf(runtime: Runtime, { timer, log }: IsolateDeps): Poker {
   return {
     send: async (poke) => {
-      const sent = await waitAtMost(timer, POKE_TIMEOUT_MS, async (signal) => {
-        const response = await self({ leasehold: 'poke' }).fetch(pokeRequest(poke, signal));
-        return (await response.json()) as PokeOutcome;
-      });
+      const sent = await waitAtMost(timer, POKE_TIMEOUT_MS, (signal) =>
+        pokeSelf(runtime, poke, signal),
+      );
       if (sent.kind === 'value') return sent.value;
       const reason = sent.kind === 'error' ? codeOf(sent.error) : sent.kind;
       log.warn('poke_failed', { queue: poke.queue, depth: poke.depth, reason });

@@ -2,7 +2,7 @@ import { codeOf } from '../../shared/errors.ts';
 import type { Job } from '../../shared/jobs/define-job.ts';
 import type { Env } from '../../shared/jobs/job-context.ts';
 import { CLOUDFLARE_WORKERS } from '../../shared/platform.ts';
-import type { Poke, Sql } from '../../shared/ports.ts';
+import type { Sql } from '../../shared/ports.ts';
 import { mountedRequest, mountOf } from '../board/mount.ts';
 import { cronTick } from '../cron/cron-tick.ts';
 import type { AppDeps } from '../deps.ts';
@@ -19,7 +19,7 @@ import { webClock } from '../web-ports.ts';
 import { tryPoke } from '../worker/answer-poke.ts';
 import { invocationDeps, keepIsolate, registerDeployment } from './deployment.ts';
 import type { Isolate } from './deployment.ts';
-import { runtime } from './runtime.ts';
+import { pokeResponse, runtime } from './runtime.ts';
 import type { Runtime, SelfProps } from './runtime.ts';
 
 export interface CloudflareOptions<
@@ -81,9 +81,12 @@ export function leasehold<const List extends readonly Job[]>(
     );
     return kept;
   };
+  let keptDeps: AppDeps | undefined;
   const deps = async (): Promise<AppDeps> => {
+    if (keptDeps !== undefined) return keptDeps;
     const here = await runtime();
-    return { ...invocationDeps(here, isolate(here)), mount: mountOf(path) };
+    keptDeps = { ...invocationDeps(here, isolate(here)), mount: mountOf(path) };
+    return keptDeps;
   };
   const jobs = createJobs<List>({ deps });
   let isChecked = false;
@@ -116,9 +119,8 @@ export function leasehold<const List extends readonly Job[]>(
       return {
         ...(app as NonNullable<typeof app>),
         fetch: async (request: Request, env: unknown, context: { readonly props?: SelfProps }) => {
-          if (context.props?.leasehold === 'poke') {
-            return Response.json(await tryPoke(await deps(), await request.json<Poke>()));
-          }
+          const poke = context.props?.leaseholdPoke;
+          if (poke !== undefined) return pokeResponse(await tryPoke(await deps(), poke));
           await checkClock();
           const own = mountedRequest(request, path);
           const theirs =
