@@ -1,4 +1,5 @@
-import { Hono } from 'hono';
+// `Hono` itself would add two routers to the bundle that we don't use.
+import { HonoBase } from 'hono/hono-base';
 import { TrieRouter } from 'hono/router/trie-router';
 
 import { defined } from '../shared/defined.ts';
@@ -46,9 +47,9 @@ export function createApp(deps: AppDeps, routes: readonly Route[] = ROUTES): App
 }
 
 /** Built on the first request and then reused: registering the routes takes longer than most requests. */
-const PRODUCT_APPS = new WeakMap<readonly Extension[], Hono<AppEnv>>();
+const PRODUCT_APPS = new WeakMap<readonly Extension[], HonoBase<AppEnv>>();
 
-function productApp(use: readonly Extension[]): Hono<AppEnv> {
+function productApp(use: readonly Extension[]): HonoBase<AppEnv> {
   const kept = PRODUCT_APPS.get(use);
   if (kept !== undefined) return kept;
   const made = buildApp([...ROUTES, ...use.flatMap(({ routes = [] }) => routes)]);
@@ -56,8 +57,8 @@ function productApp(use: readonly Extension[]): Hono<AppEnv> {
   return made;
 }
 
-function buildApp(routes: readonly Route[]): Hono<AppEnv> {
-  const app = new Hono<AppEnv>({ router: new TrieRouter() });
+function buildApp(routes: readonly Route[]): HonoBase<AppEnv> {
+  const app = new HonoBase<AppEnv>({ router: new TrieRouter() });
 
   app.use(async (context, next) => {
     const deps = context.env;
@@ -71,9 +72,11 @@ function buildApp(routes: readonly Route[]): Hono<AppEnv> {
     context.set('trace', span.context);
     await next();
     endRequestSpan(context, deps, span);
-    context.header('x-request-id', context.get('requestId'));
-    if (!context.res.headers.has('cache-control')) context.header('cache-control', 'no-store');
-    context.header('x-content-type-options', 'nosniff');
+    // Not `context.header`, which copies the response for each header, and turns its body into a stream.
+    const { headers } = context.res;
+    headers.set('x-request-id', context.get('requestId'));
+    if (!headers.has('cache-control')) headers.set('cache-control', 'no-store');
+    headers.set('x-content-type-options', 'nosniff');
     setTransportSecurity(context);
     // A HEAD response has no reader. Cancel the body, or a stream would run to its end.
     if (context.req.method === 'HEAD') await context.res.body?.cancel();

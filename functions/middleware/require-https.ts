@@ -20,8 +20,9 @@ const STRICT_TRANSPORT_SECURITY = 'max-age=31536000';
  * @throws {LeaseholdError} `https_required`
  */
 export function requireHttps(context: RouteContext): Response | undefined {
+  if (context.env.mount !== undefined || isHttps(context)) return undefined;
   const url = new URL(context.req.url);
-  if (context.env.mount !== undefined || isSecureUrl(url)) return undefined;
+  if (isSecureUrl(url)) return undefined;
   if (['GET', 'HEAD'].includes(context.req.method) && PAGE.test(url.pathname)) {
     url.protocol = 'https:';
     url.port = '';
@@ -35,6 +36,10 @@ export function requireHttps(context: RouteContext): Response | undefined {
 
 /** Makes browsers use https from now on for the whole host, even when a person types the address without it. */
 export function setTransportSecurity(context: RouteContext): void {
-  if (context.env.mount !== undefined || new URL(context.req.url).protocol !== 'https:') return;
-  context.header('strict-transport-security', STRICT_TRANSPORT_SECURITY);
+  if (context.env.mount !== undefined || !isHttps(context)) return;
+  context.res.headers.set('strict-transport-security', STRICT_TRANSPORT_SECURITY);
+}
+
+function isHttps({ req }: RouteContext): boolean {
+  return req.url.startsWith('https:');
 }

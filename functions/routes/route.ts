@@ -49,5 +49,6 @@ export interface Route {
   readonly largestBody?: () => number;
   /** Set it on a POST that ignores `Idempotency-Key`. Default: every POST supports the header. */
   readonly idempotencyKey?: 'ignored';
+  /** The app adds headers to the response. So don't return one of `fetch` or `Response.redirect`: theirs cannot change. */
   handle(context: RouteContext, deps: AppDeps): Response | Promise<Response>;
 }

@@ -37,7 +37,7 @@ describe('dependencies', () => {
 
   test.each([
     ['@neondatabase/serverless', 'shared/database'],
-    ['hono', 'functions'],
+    ['hono/hono-base', 'functions'],
     ['zod', 'shared/api'],
     ['@aws-sdk/client-scheduler', 'functions/aws'],
     ['miniflare', 'infra/local'],
