@@ -1,4 +1,4 @@
-import { DOCS_API } from '../../shared/api/service.ts';
+import { DOCS_API } from '../../shared/api/extensions.ts';
 import { openapiDocument } from '../../shared/openapi/document.ts';
 import { PAGE_STYLE } from '../../shared/openapi/page-style.ts';
 import { openapiPage } from '../../shared/openapi/page.ts';

@@ -1,4 +1,4 @@
-import { METRICS_API } from '../../shared/api/service.ts';
+import { METRICS_API } from '../../shared/api/extensions.ts';
 import { prometheusText, PROMETHEUS_MEDIA_TYPE } from '../../shared/metrics/prometheus-text.ts';
 import { samplesOf } from '../../shared/metrics/samples.ts';
 import type { Extension } from '../extension.ts';

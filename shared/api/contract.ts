@@ -1,13 +1,14 @@
 import type { CLAIM_API } from './claims.ts';
 import type { DEAD_LETTER_API } from './dead-letters.ts';
 import type { ESCALATION_API } from './escalations.ts';
+import type { DOCS_API, METRICS_API } from './extensions.ts';
 import type { JOB_API } from './jobs.ts';
 import type { LEASE_API } from './leases.ts';
 import type { LOG_API } from './log.ts';
 import type { OUTBOX_API } from './outbox.ts';
 import type { QUEUE_API } from './queues.ts';
 import type { SCHEDULE_API } from './schedules.ts';
-import type { DOCS_API, METRICS_API, SERVICE_API } from './service.ts';
+import type { SERVICE_API } from './service.ts';
 
 /** The types of all calls. This file imports types only, so that the client does not load 90 KB of schemas. */
 export type Contract = typeof CLAIM_API &

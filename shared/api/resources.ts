@@ -3,6 +3,7 @@ import type { z } from 'zod';
 import { CLAIM_API, CLAIM_MESSAGES } from './claims.ts';
 import { DEAD_LETTER_API, DEAD_LETTER_MESSAGES } from './dead-letters.ts';
 import { ESCALATION_API, ESCALATION_MESSAGES } from './escalations.ts';
+import { DOCS_API, METRICS_API } from './extensions.ts';
 import { JOB_API, JOB_MESSAGES } from './jobs.ts';
 import { LEASE_API, LEASE_MESSAGES } from './leases.ts';
 import { LOG_API, LOG_MESSAGES } from './log.ts';
@@ -10,7 +11,7 @@ import type { Api } from './operation.ts';
 import { OUTBOX_API, OUTBOX_MESSAGES } from './outbox.ts';
 import { QUEUE_API, QUEUE_MESSAGES } from './queues.ts';
 import { SCHEDULE_API, SCHEDULE_MESSAGES } from './schedules.ts';
-import { DOCS_API, METRICS_API, SERVICE_API, SERVICE_MESSAGES } from './service.ts';
+import { SERVICE_API, SERVICE_MESSAGES } from './service.ts';
 
 /** All calls, grouped by resource. The document shows them in this order, with the ones for beginners first. */
 export const RESOURCES: readonly { readonly title: string; readonly api: Api }[] = [

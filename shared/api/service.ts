@@ -121,7 +121,8 @@ export const SERVICE_MESSAGES = {
 
 export type WakeRequest = z.input<typeof wakeRequest>;
 
-const open = { access: 'public', queueCheck: 'none', database: false } as const;
+/** A call that needs neither a token nor the database. */
+export const open = { access: 'public', queueCheck: 'none', database: false } as const;
 
 export const SERVICE_API = {
   health: {
@@ -188,36 +189,5 @@ export const SERVICE_API = {
     example: { queues: ['emails'] },
     idempotencyKey: 'ignored',
     answers: { 202: { description: 'The service starts the work.' } },
-  },
-} as const satisfies Api;
-
-/** The description of the API itself, for people and programs. */
-export const DOCS_API = {
-  openapi: {
-    ...open,
-    summary: 'Read this document',
-    description: 'OpenAPI 3.1, for programs.',
-    answers: { 200: { description: 'The document.', mediaType: 'application/json' } },
-  },
-  docs: {
-    ...open,
-    summary: 'Read this document as a web page',
-    description: 'For people. The page has no scripts.',
-    answers: { 200: { description: 'The page.', mediaType: 'text/html' } },
-  },
-} as const satisfies Api;
-
-/** The numbers of this deployment, for a monitoring system. */
-export const METRICS_API = {
-  readMetrics: {
-    summary: 'Read all metrics, for Prometheus',
-    description:
-      'Queries the database only if something has changed since the last query, or once an hour on some platforms. So monitoring does not keep the database awake. With `fresh=1` the call always queries. Ages are calculated for the moment of the call.',
-    access: 'read',
-    queueCheck: 'all',
-    database: false,
-    query: z.strictObject({ fresh: z.literal('1', stating('must be 1')).optional() }),
-    answers: { 200: { description: 'The metrics.', mediaType: 'text/plain' } },
-    errors: DATABASE_ERRORS,
   },
 } as const satisfies Api;

@@ -131,6 +131,13 @@ describe('case R19 invalid JSON is reported, and never causes a crash', () => {
   });
 });
 
+test('a fault has the right path after empty containers, literals and strings that look like syntax', () => {
+  const text = String.raw`{"a":[{},[],null,"],\"{\\",{"b":true,"\u0062":"b"},-1E+400],"b":1}`;
+  expect(parseJsonBytes(new TextEncoder().encode(text))).toMatchObject({
+    problems: [{ path: 'a[4].b' }, { path: 'a[5]' }],
+  });
+});
+
 test('a key named __proto__ is normal data', () => {
   const outcome = parse('{"__proto__":{"admin":true},"constructor":1}');
   if (!outcome.ok) throw new Error('refused');
