@@ -9,10 +9,15 @@ export interface Clock {
   now(): number;
 }
 
-/** Pauses that the caller can abort. */
+/** Pauses and time-outs that the caller can cancel. */
 export interface Timer {
   /** Resolves after `milliseconds`, or rejects with the signal's reason when it aborts first. */
   sleep(milliseconds: number, signal?: AbortSignal): Promise<void>;
+  /**
+   * Calls `ring` after `milliseconds`, and returns a function that cancels the call. Use it for time-outs: nearly all of them
+   * are cancelled, and aborting a `sleep` takes much more processor time.
+   */
+  after(milliseconds: number, ring: () => void): () => void;
 }
 
 /** Random numbers for jitter, not for secrets. */

@@ -1,5 +1,3 @@
-import { uuidv7 } from 'uuidv7';
-
 import type { Clock, Ids, Random, Timer } from './ports.ts';
 
 /** With a longer time, `setTimeout` overflows and fires at once. */
@@ -13,17 +11,24 @@ export const webClock: Clock = { now: () => Date.now() };
 
 export const webRandom: Random = { next: () => Math.random() };
 
-export const webIds: Ids = { uuidv7: () => uuidv7() };
+export const webIds: Ids = createIds(webClock);
 
-/** Creates UUIDs of version 7, as `webIds` does. The client uses it, because the library is as large as half of the client. */
-export function createSmallIds(clock: Clock): Ids {
+/** An id has 12 bits to count within its millisecond. */
+const IDS_PER_MS = 0x1000;
+/** If the clock is set back further, ids follow it, because the database refuses ids from the far future. */
+const MAX_ID_LEAD_MS = 10_000;
+
+/** Creates UUIDs of version 7 in ascending order. */
+export function createIds(clock: Clock): Ids {
   let lastMs = 0;
   let count = 0;
   return {
     uuidv7: () => {
-      const nowMs = Math.max(clock.now(), lastMs);
+      if (lastMs > clock.now() + MAX_ID_LEAD_MS) lastMs = 0;
+      // The clock of a Worker stands still while code runs, so the count can run out. Then use the next millisecond.
+      const nowMs = Math.max(clock.now(), count + 1 < IDS_PER_MS ? lastMs : lastMs + 1);
       // Ids of the same millisecond stay in order, so the jobs of a batch do too.
-      count = nowMs === lastMs ? (count + 1) % 0x1000 : 0;
+      count = nowMs === lastMs ? count + 1 : 0;
       lastMs = nowMs;
       const time = nowMs.toString(16).padStart(12, '0');
       const order = count.toString(16).padStart(3, '0');
@@ -33,6 +38,10 @@ export function createSmallIds(clock: Clock): Ids {
 }
 
 export const webTimer: Timer = {
+  after: (milliseconds, ring) => {
+    const timeout = setTimeout(ring, Math.min(milliseconds, MAX_TIMEOUT_MS));
+    return () => clearTimeout(timeout);
+  },
   sleep: (milliseconds, signal) =>
     new Promise((resolve, reject) => {
       if (signal?.aborted === true) {
@@ -40,16 +49,13 @@ export const webTimer: Timer = {
         return;
       }
       const onAbort = (): void => {
-        clearTimeout(timeout);
+        cancel();
         if (signal !== undefined) reject(reasonOf(signal));
       };
-      const timeout = setTimeout(
-        () => {
-          signal?.removeEventListener('abort', onAbort);
-          resolve();
-        },
-        Math.min(milliseconds, MAX_TIMEOUT_MS),
-      );
+      const cancel = webTimer.after(milliseconds, () => {
+        signal?.removeEventListener('abort', onAbort);
+        resolve();
+      });
       signal?.addEventListener('abort', onAbort, { once: true });
     }),
 };

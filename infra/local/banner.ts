@@ -1,6 +1,6 @@
-import { uuidv7 } from 'uuidv7';
 import type { LocalDatabase } from './local-database.ts';
 import type { StateFolder } from './state-folder.ts';
+import { webIds } from '../../shared/web-ports.ts';
 
 /** A first job to try: it turns rows into a CSV report. */
 const FIRST_JOB = {
@@ -23,7 +23,7 @@ export function banner(run: {
   readonly state: StateFolder;
 }): string {
   const { url, token, database, state } = run;
-  const id = uuidv7();
+  const id = webIds.uuidv7();
   // curl reads the token from a file, so that it does not appear in the shell history or the list of processes.
   const authorization = `-H @${quoted(state.authorization)}`;
   const body = JSON.stringify({ id, ...FIRST_JOB });

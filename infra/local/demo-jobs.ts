@@ -1,5 +1,5 @@
 import { createRequire } from 'node:module';
-import { uuidv7 } from 'uuidv7';
+import { webIds } from '../../shared/web-ports.ts';
 
 /** A job in the format of `POST /v1/jobs/batch`. */
 export interface DemoJob {
@@ -26,7 +26,7 @@ export function demoJobs(queue: string, type: string): DemoJob[] {
   const webhooks = load('@octokit/webhooks-examples') as readonly WebhookExamples[];
   return webhooks.flatMap(({ name, examples }) =>
     examples.map((payload) => ({
-      id: uuidv7(),
+      id: webIds.uuidv7(),
       queue,
       type,
       payload: {

@@ -1,6 +1,6 @@
 import type { Clock, Ids, Random, Timer } from '../ports.ts';
 import type { Tracer } from '../tracing/tracer.ts';
-import { createSmallIds, webClock, webRandom, webTimer } from '../web-ports.ts';
+import { createIds, webClock, webRandom, webTimer } from '../web-ports.ts';
 import { sendOver } from './api.ts';
 import type { Send } from './api.ts';
 import { createTransport } from './transport.ts';
@@ -51,7 +51,7 @@ export function connect({ url, token, fetch: given, tracer, ports }: ClientOptio
     clock,
     timer: webTimer,
     random: webRandom,
-    ids: createSmallIds(clock),
+    ids: createIds(clock),
     ...ports,
     url: url.replace(/\/+$/, ''),
     authorization: async (): Promise<Record<string, string>> => {

@@ -1,5 +1,6 @@
 import { LeaseholdError } from '../errors.ts';
 import type { Clock, Random, Timer } from '../ports.ts';
+import { waitAtMost } from '../waiting/bounded-wait.ts';
 import { isContention } from './classify-error.ts';
 import { DatabaseFailure } from './database-failure.ts';
 import type { OutageLog } from './outage-log.ts';
@@ -77,38 +78,17 @@ async function runOnce<Result>(
   timeoutMs: number,
   signal: AbortSignal | undefined,
 ): Promise<Outcome<Result>> {
-  const stop = new AbortController();
-  const finished = new AbortController();
-  const onAbort = (): void => stop.abort(signal?.reason);
-  signal?.addEventListener('abort', onAbort, { once: true });
-  timer.sleep(timeoutMs, finished.signal).then(
-    () => stop.abort(new DOMException(`No answer within ${timeoutMs} ms`, 'TimeoutError')),
-    () => undefined,
-  );
-  try {
-    return {
-      ok: true,
-      result: await Promise.race([attempt(stop.signal), rejection(stop.signal)]),
-    };
-  } catch (thrown) {
-    signal?.throwIfAborted();
-    return { ok: false, failure: asFailure(thrown, stop.signal) };
-  } finally {
-    finished.abort();
-    signal?.removeEventListener('abort', onAbort);
-  }
+  const answer = await waitAtMost(timer, timeoutMs, attempt, signal);
+  if (answer.kind === 'value') return { ok: true, result: answer.value };
+  signal?.throwIfAborted();
+  if (answer.kind !== 'error') return { ok: false, failure: timedOut(timeoutMs) };
+  if (answer.error instanceof DatabaseFailure) return { ok: false, failure: answer.error };
+  throw answer.error;
 }
 
-function asFailure(thrown: unknown, stop: AbortSignal): DatabaseFailure {
-  if (thrown instanceof DatabaseFailure) return thrown;
-  if (!stop.aborted) throw thrown;
-  return new DatabaseFailure(stop.reason, { abortedByUs: true, redact: (text) => text });
-}
-
-function rejection(signal: AbortSignal): Promise<never> {
-  return new Promise((_resolve, reject) => {
-    signal.addEventListener('abort', () => reject(signal.reason), { once: true });
-  });
+function timedOut(timeoutMs: number): DatabaseFailure {
+  const reason = new DOMException(`No answer within ${timeoutMs} ms`, 'TimeoutError');
+  return new DatabaseFailure(reason, { abortedByUs: true, redact: (text) => text });
 }
 
 function pauseAfter(failure: DatabaseFailure, tries: number, random: Random): number {

@@ -1,5 +1,3 @@
-import { uuidv7 } from 'uuidv7';
-
 import { defined } from '../defined.ts';
 import { milliseconds } from '../duration.ts';
 import type { Duration } from '../duration.ts';
@@ -14,6 +12,7 @@ import type { RunBatch } from './batch/batch-call.ts';
 import type { HandlerJob } from './handler.ts';
 import type { JobContext } from './job-context.ts';
 import type { StandardSchema } from './standard-schema.ts';
+import { webIds } from '../web-ports.ts';
 
 /** How one job is added. */
 export interface EnqueueOptions {
@@ -201,7 +200,7 @@ function wrongPayload(type: string, problems: readonly FieldProblem[]): Leasehol
 
 function newJob(
   job: Pick<NewJob, 'type' | 'queue' | 'payload'>,
-  { id = uuidv7(), delay, at, attempts, ...same }: EnqueueOptions,
+  { id = webIds.uuidv7(), delay, at, attempts, ...same }: EnqueueOptions,
 ): NewJob {
   if (delay !== undefined && at !== undefined) {
     throw new LeaseholdError('invalid_request', 'Give either "delay" or "at", not both.');

@@ -1,6 +1,5 @@
-import { uuidv7 } from 'uuidv7';
-
 import type { JsonObject, JsonValue } from '../json/json-value.ts';
+import { webIds } from '../web-ports.ts';
 
 /** One event for the outbox. Append it in the transaction of the change that it describes. */
 export interface NewEvent {
@@ -39,7 +38,7 @@ export interface AppendedEvent {
 /** The arguments of `leasehold.append_event`, in order. Each is text or null. */
 export function newEventValues(event: NewEvent, actor: string): (string | null)[] {
   return [
-    event.id ?? uuidv7(),
+    event.id ?? webIds.uuidv7(),
     event.aggregateType,
     event.aggregateId,
     event.type,

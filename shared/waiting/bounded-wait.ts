@@ -13,7 +13,7 @@ export type WaitOutcome<Value> =
  * become an unhandled rejection.
  *
  * @param milliseconds with 0 or less, the work still starts, but only an immediate result counts
- * @param work gets a signal that fires when the wait ends for any reason
+ * @param work gets a signal that fires when the wait ends, unless the work has succeeded
  * @param signal ends the wait early
  * @example await waitAtMost(timer, 5_000, (signal) => fetch(url, { signal }))
  */
@@ -25,20 +25,23 @@ export async function waitAtMost<Value>(
 ): Promise<WaitOutcome<Value>> {
   if (signal?.aborted === true) return { kind: 'aborted' };
   const over = new AbortController();
-  const end = (): void => over.abort();
-  signal?.addEventListener('abort', end, { once: true });
-  try {
-    return await Promise.race([
-      settled(work, over.signal),
-      timer.sleep(Math.max(0, milliseconds), over.signal).then(
-        (): WaitOutcome<Value> => ({ kind: 'timeout' }),
-        (): WaitOutcome<Value> => ({ kind: 'aborted' }),
-      ),
-    ]);
-  } finally {
-    signal?.removeEventListener('abort', end);
-    end();
-  }
+  let end!: (outcome: WaitOutcome<Value>) => void;
+  const ended = new Promise<WaitOutcome<Value>>((resolve) => {
+    end = resolve;
+  });
+  const onAbort = (): void => {
+    end({ kind: 'aborted' });
+    over.abort(signal?.reason);
+  };
+  signal?.addEventListener('abort', onAbort, { once: true });
+  const working = settled(work, over.signal);
+  const cancel = timer.after(Math.max(0, milliseconds), () => end({ kind: 'timeout' }));
+  const outcome = await Promise.race([working, ended]);
+  cancel();
+  signal?.removeEventListener('abort', onAbort);
+  // After a success there is nothing to stop, and an abort is expensive in Workers.
+  if (outcome.kind !== 'value') over.abort();
+  return outcome;
 }
 
 /** Sleeps. Returns true after the full time, and false if the signal fired earlier. */

@@ -10,6 +10,7 @@ import { MAX_POLL_MS } from '../../shared/waiting/poll-until.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import type { AppHarness } from '../routes/support/app-harness.ts';
 import { anyField, fieldOf } from '../routes/support/fuzz-values.ts';
+import { timerOf } from '../support/timer-of.ts';
 
 const CALLS = 1500;
 const SEED = 20_261_130;
@@ -25,12 +26,12 @@ beforeAll(async () => {
   app = createApp(
     harness.deps({
       clock: { now: () => clock.now() + passedMs },
-      timer: {
+      timer: timerOf({
         sleep: async (ms, signal) => {
           if (ms > MAX_POLL_MS) return await webTimer.sleep(ms, signal); // a time-out
           passedMs += ms;
         },
-      },
+      }),
     }),
   );
 });

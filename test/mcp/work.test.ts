@@ -7,6 +7,7 @@ import { Agent } from './support/agent.ts';
 import type { HeldJob } from './support/agent.ts';
 import { createMcpHarness } from './support/mcp-harness.ts';
 import type { McpHarness } from './support/mcp-harness.ts';
+import { timerOf } from '../support/timer-of.ts';
 
 let board: McpHarness;
 let agent: Agent;
@@ -183,7 +184,7 @@ describe('B.5 an agent that uses the Model Context Protocol', () => {
     const message = { jsonrpc: '2.0', id: 1, method: 'tools/call', params };
     const request = await app.request('POST', '/mcp', { body: message });
     const answer = app.callApp(
-      { deps: app.deps({ timer: { sleep } }) },
+      { deps: app.deps({ timer: timerOf({ sleep }) }) },
       new Request(request, { signal: gone.signal }),
     );
     await sleeping.promise;

@@ -56,7 +56,6 @@ const SHARED_PACKAGES = new Set([
   'croner',
   'jose',
   'jsonc-parser',
-  'uuidv7',
   'zod',
 ]);
 

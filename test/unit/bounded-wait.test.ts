@@ -37,3 +37,8 @@ test('waitAtMost returns the first of result, error, time-out and abort, and sto
   expect(await waitAtMost(time.timer, 10, () => never, caller.signal)).toEqual({ kind: 'aborted' });
   expect(time.sleeping).toBe(0);
 });
+
+test('waitAtMost does not abort work that has succeeded', async () => {
+  const waited = await waitAtMost(new ManualClock().timer, 10, async (signal) => signal);
+  expect(waited).toMatchObject({ value: { aborted: false } });
+});

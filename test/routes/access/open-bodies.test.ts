@@ -5,6 +5,7 @@ import { MAX_OPEN_BODY_BYTES, OPEN_BODY_TIMEOUT_MS } from '../../../shared/limit
 import { ALL_ROUTES, createAppHarness } from '../support/app-harness.ts';
 import type { AppHarness } from '../support/app-harness.ts';
 import { OWN_PAGE } from '../support/board-calls.ts';
+import { timerOf } from '../../support/timer-of.ts';
 
 let app: AppHarness;
 beforeAll(async () => {
@@ -83,7 +84,7 @@ describe('F.31 the body of a caller without a token', () => {
     });
     const headers = { ...FORM, ...OWN_PAGE };
     const init = { method: 'POST', headers, body: half, duplex: 'half' } as const;
-    const answer = createApp(app.deps({ timer: { sleep } })).fetch(
+    const answer = createApp(app.deps({ timer: timerOf({ sleep }) })).fetch(
       new Request('https://leasehold.test/board/sign-in', init),
     );
     expect(await begun.promise).toBe(OPEN_BODY_TIMEOUT_MS);

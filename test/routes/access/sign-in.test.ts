@@ -16,6 +16,7 @@ import { LEASEHOLD_AUTH_SECRET, createAppHarness, signToken } from '../support/a
 import type { Answer, AppHarness } from '../support/app-harness.ts';
 import { AUDIENCE, startKeyProvider } from '../support/key-provider.ts';
 import type { KeyProvider } from '../support/key-provider.ts';
+import { timerOf } from '../../support/timer-of.ts';
 
 let app: AppHarness;
 let provider: KeyProvider;
@@ -233,9 +234,9 @@ describe('the keys of the provider', () => {
   });
 
   test('a provider that does not answer is 503 after the time limit', async () => {
-    const hanging: AppDeps['timer'] = {
+    const hanging: AppDeps['timer'] = timerOf({
       sleep: (milliseconds, signal) => webTimer.sleep(Math.min(milliseconds, 20), signal),
-    };
+    });
     const deps = depsWith(
       { ...provider.settings, LEASEHOLD_JWKS_URL: 'http://127.0.0.1:9/keys' },
       { timer: hanging },

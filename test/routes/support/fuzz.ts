@@ -26,6 +26,7 @@ import { SCOPES } from '../../../shared/scopes.ts';
 import { RecordingLog } from '../../unit/support/recording-log.ts';
 import { fuzzRequest } from './fuzz-requests.ts';
 import type { FuzzRequest } from './fuzz-requests.ts';
+import { timerOf } from '../../support/timer-of.ts';
 
 const SECRET = 'a-secret-for-the-fuzz-of-32-bytes-or-more';
 /** The longest real time for one request. */
@@ -123,12 +124,12 @@ function fuzzDeps(sql: Sql): AppDeps {
     }),
     sql,
     clock,
-    timer: {
+    timer: timerOf({
       sleep: async (milliseconds, signal) => {
         if (milliseconds > MAX_POLL_MS) return await webTimer.sleep(milliseconds, signal);
         passedMs += milliseconds;
       },
-    },
+    }),
     random: webRandom,
     ids: webIds,
     log: new RecordingLog(),

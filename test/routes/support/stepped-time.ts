@@ -1,6 +1,7 @@
 import { webClock, webTimer } from '../../../functions/web-ports.ts';
 import { BODY_TIMEOUT_MS } from '../../../shared/limits.ts';
 import type { Clock, Timer } from '../../../shared/ports.ts';
+import { timerOf } from '../../support/timer-of.ts';
 
 export interface Pause {
   readonly milliseconds: number;
@@ -27,7 +28,7 @@ export function createSteppedTime(): SteppedTime {
   };
   return {
     clock: { now: () => webClock.now() + passedMs },
-    timer: {
+    timer: timerOf({
       sleep: (milliseconds, signal) => {
         if (milliseconds >= BODY_TIMEOUT_MS) return webTimer.sleep(milliseconds, signal);
         return new Promise((resolve, reject) => {
@@ -43,7 +44,7 @@ export function createSteppedTime(): SteppedTime {
           return undefined;
         });
       },
-    },
+    }),
     nextPause: () => {
       const next = begun.shift();
       return next === undefined

@@ -1,4 +1,5 @@
 import type { Clock, Timer } from '../../../shared/ports.ts';
+import { timerOf } from '../../support/timer-of.ts';
 
 interface Sleeper {
   readonly wakeAt: number;
@@ -26,7 +27,7 @@ export class ManualClock implements Clock {
     return this.#now;
   }
 
-  readonly timer: Timer = {
+  readonly timer: Timer = timerOf({
     sleep: (milliseconds, signal) =>
       new Promise((resolve, reject) => {
         const abort = (): void => {
@@ -45,7 +46,7 @@ export class ManualClock implements Clock {
         this.#sleepers.add(sleeper);
         return undefined;
       }),
-  };
+  });
 
   /** Moves the clock without waking any timer, like a handler that blocks the process. */
   jump(milliseconds: number): void {

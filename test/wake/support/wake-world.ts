@@ -13,6 +13,7 @@ import type { WakeClock } from '../../../shared/waiting/wake-clock.ts';
 import { createAppHarness } from '../../routes/support/app-harness.ts';
 import type { Answer, AppHarness, CallOptions } from '../../routes/support/app-harness.ts';
 import { FakeAlarm } from './fake-alarm.ts';
+import { timerOf } from '../../support/timer-of.ts';
 
 const MINUTE_MS = 60_000;
 /** The platform refuses calls from a function to itself beyond this depth. */
@@ -21,7 +22,9 @@ const MAX_SELF_CALLS_DEEP = 16;
 /** The poke was sent, and its result is unknown. */
 const LOST: Poker = { send: async () => 'sent' };
 /** Short, so that requests are combined without a long wait. */
-const QUICK: Timer = { sleep: (milliseconds, signal) => webTimer.sleep(milliseconds / 25, signal) };
+const QUICK: Timer = timerOf({
+  sleep: (milliseconds, signal) => webTimer.sleep(milliseconds / 25, signal),
+});
 
 export interface WakeWorldOptions {
   readonly jobs: readonly Job[];

@@ -1,0 +1,13 @@
+import type { Timer } from '../../shared/ports.ts';
+
+/** Makes a whole timer from its `sleep`, so that a test controls pauses and time-outs in one place. */
+export function timerOf({ sleep }: Pick<Timer, 'sleep'>): Timer {
+  return {
+    sleep,
+    after: (milliseconds, ring) => {
+      const cancelled = new AbortController();
+      sleep(milliseconds, cancelled.signal).then(ring, () => undefined);
+      return () => cancelled.abort();
+    },
+  };
+}
