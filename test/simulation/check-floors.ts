@@ -194,6 +194,8 @@ const BELOW = `
         'id', s.job_id,
         'text', format('lane %s due %s xid %s, row %s', s.lane, s.due_at, s.xmin, n),
         'suspect', s.xmin::text::bigint = any (array(select x.xid::text::bigint % 4294967296 from unnest(n.suspects) x (xid)))
+          -- An expired lease is ended in a subtransaction, so only the event has the id of the suspect.
+          or (select e.xact_id from leasehold.job_events e where e.job_id = s.job_id order by e.id desc limit 1) = any (n.suspects)
       ))
       from leasehold.job_state s
       where s.queue = n.queue and s.lane <= 4 and s.due_at < n.floors[s.lane + 1]
