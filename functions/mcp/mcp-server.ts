@@ -2,7 +2,7 @@ import { ProtocolError, ProtocolErrorCode, Server } from '@modelcontextprotocol/
 import type { CallToolResult } from '@modelcontextprotocol/server';
 
 import type { JsonObject } from '../../shared/json/json-value.ts';
-import { CONTRACT_VERSION } from '../../shared/openapi/document.ts';
+import { CONTRACT_VERSION } from '../../shared/api/version.ts';
 import { knownError, problemDocument } from '../middleware/problem.ts';
 import type { ContractTexts, ToolDocument } from '../routes/contract-texts.ts';
 import { TOOLS } from './tools/all-tools.ts';

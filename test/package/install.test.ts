@@ -40,6 +40,20 @@ describe('the npm package', { timeout: LONG_MS }, () => {
     await app.run(TSC, [...TSC_OPTIONS, '--skipLibCheck', 'all.ts']);
   });
 
+  test('the API docs are complete, although the routes of the package have no texts', async () => {
+    app.write({
+      'docs.ts': `
+        import { openapiDocument } from './node_modules/leasehold/shared/openapi/document.js';
+        import { PROBLEMS } from './node_modules/leasehold/functions/middleware/problem.js';
+        import { writeFileSync } from 'node:fs';
+        writeFileSync('openapi.json', JSON.stringify(openapiDocument(PROBLEMS)));`,
+    });
+    await app.run('node', ['docs.ts']);
+    const read = (folder: string): unknown =>
+      JSON.parse(readFileSync(join(folder, 'openapi.json'), 'utf8'));
+    expect(read(app.folder)).toEqual(read(join(ROOT, 'docs')));
+  });
+
   test('the types need no optional package, so an app can check them too', async () => {
     app.write({
       'server.ts': "import { leasehold } from 'leasehold/node';\nleasehold({ jobs: [] });",
