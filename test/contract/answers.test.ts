@@ -182,7 +182,7 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await post(`/v1/jobs/${job.id}/settle-step`, { name: 'charge', happened: true });
     await post(`/v1/jobs/${job.id}/signals`, { name: 'paid' });
     await post('/v1/queues/steps/signals', { dedup_key: 'k', name: 'paid' });
-    await post(`/v1/jobs/${job.id}/cancel`, { children: true });
+    expect((await post(`/v1/jobs/${job.id}/cancel`, { children: true })).status).toBe(200);
   });
 
   test('jobs that need a person', async () => {

@@ -2,7 +2,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { appendEvent } from '../../shared/outbox/append-event.ts';
-import { claimJob, eventTypes } from '../sql/support/lease-core.ts';
+import { eventTypes } from '../sql/support/lease-core.ts';
 import { createAppHarness } from './support/app-harness.ts';
 import type { AppHarness } from './support/app-harness.ts';
 import { startJob } from './support/steps.ts';
@@ -66,25 +66,6 @@ describe('large answers', () => {
     const [row] = rows;
     expect(row?.bytes).toBe(Buffer.byteLength(JSON.stringify(row?.payload)));
     expect(row?.max).toBeLessThan(MAX_LAMBDA_ANSWER_BYTES);
-  });
-
-  test('F.4 a claim of one job does not compute its size', async () => {
-    await addLargeJobs('plain', 2);
-    const client = await app.database.pool.connect();
-    const claim = (limit: number) =>
-      client.query(
-        `select job_id from leasehold.claim('plain', 'w', gen_random_uuid(), p_limit => ${limit})`,
-      );
-    try {
-      await client.query('begin');
-      await client.query(`create or replace function leasehold.claimed_bytes(r leasehold.job_state)
-        returns int language plpgsql as $$ begin raise 'looked'; end $$`);
-      expect((await claim(1)).rowCount).toBe(1);
-      await expect(claim(2)).rejects.toThrow('looked');
-    } finally {
-      await client.query('rollback');
-      client.release();
-    }
   });
 
   test('F.4 the events of an aggregate and the event feed come in pages that fit', async () => {

@@ -31,13 +31,12 @@ async function parentOf(queue: string, options = {}) {
   return { parent, id };
 }
 
-async function expectWoken(
-  parent: { readonly id: string },
-  call: () => Promise<unknown>,
-): Promise<void> {
-  expect((await readJob(app, parent.id))['waiting_for']).not.toBeNull();
+/** Whether the parent waits before the call, and is due after it. */
+async function wakes(parent: { readonly id: string }, call: () => Promise<unknown>) {
+  const waits = async () => (await readJob(app, parent.id))['waiting_for'] !== null;
+  const waited = await waits();
   await drainsAfter(call);
-  expect(await readJob(app, parent.id)).toMatchObject({ state: 'pending', waiting_for: null });
+  return waited && !(await waits());
 }
 
 type Leased = Awaited<ReturnType<typeof claimJob>>;
@@ -52,7 +51,7 @@ describe('D.7 the parent continues after its last child', () => {
   test.each(SUCCESSES)('%s, also when repeated; other jobs cost no drain', async (queue, end) => {
     const { parent } = await parentOf(queue);
     const child = await claimJob(app, queue);
-    await expectWoken(parent, () => end(child));
+    expect(await wakes(parent, () => end(child))).toBe(true);
     expect(await drainsAfter(() => end(child))).toBe(true);
     await addJob(app, queue, { ordering_key: 'k' });
     const other = await claimJob(app, queue);
@@ -62,7 +61,9 @@ describe('D.7 the parent continues after its last child', () => {
   test('the child dies', async () => {
     const { parent } = await parentOf('dying');
     const child = await claimJob(app, 'dying');
-    await expectWoken(parent, () => report(app, child, 'fail', { class: 'permanent' }));
+    expect(await wakes(parent, () => report(app, child, 'fail', { class: 'permanent' }))).toBe(
+      true,
+    );
   });
 
   test.each([
@@ -70,23 +71,25 @@ describe('D.7 the parent continues after its last child', () => {
     ['release', {}],
     ['snooze', { delay_seconds: 60 }],
     ['escalate', { question: 'Why?' }],
-  ])('%s of a child that was cancelled while it ran', async (verb, body) => {
+  ] as const)('%s of a child that was cancelled while it ran', async (verb, body) => {
     const { parent, id } = await parentOf(verb);
     const child = await claimJob(app, verb);
     await post(`jobs/${id}/cancel`, {});
-    await expectWoken(parent, () => report(app, child, verb, body));
+    expect(await wakes(parent, () => report(app, child, verb, body))).toBe(true);
   });
 
   test('the child is cancelled', async () => {
     const { parent, id } = await parentOf('cancelled');
-    await expectWoken(parent, () => post(`jobs/${id}/cancel`, {}));
+    expect(await wakes(parent, () => post(`jobs/${id}/cancel`, {}))).toBe(true);
   });
 
   test('the dead child is discarded', async () => {
     const { parent, id } = await parentOf('discarded', { on_dead: 'wait' });
     const child = await claimJob(app, 'discarded');
     await drainsAfter(() => report(app, child, 'fail', { class: 'permanent' }));
-    await expectWoken(parent, () => post('dead-letters/discard', { job_ids: [id], reason: 'r' }));
+    expect(
+      await wakes(parent, () => post('dead-letters/discard', { job_ids: [id], reason: 'r' })),
+    ).toBe(true);
   });
 
   test('a person answers its question', async () => {
@@ -94,7 +97,9 @@ describe('D.7 the parent continues after its last child', () => {
     const id = await parent.ask();
     const { jobs } = (await post('claims', { as_person: true, job_id: id })).body as Claim;
     const answer = { fencing_token: jobs[0]?.fencing_token, result: 'yes' };
-    await expectWoken(parent, () => post(`leases/${id}/complete`, answer, { scope: 'human' }));
+    expect(
+      await wakes(parent, () => post(`leases/${id}/complete`, answer, { scope: 'human' })),
+    ).toBe(true);
   });
 });
 

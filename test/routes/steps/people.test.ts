@@ -3,7 +3,7 @@ import { afterAll, expect, test } from 'vitest';
 import type { Claim } from '../../../shared/api/claims.ts';
 import { createAppHarness } from '../support/app-harness.ts';
 import type { CallOptions } from '../support/app-harness.ts';
-import { addJob, claimJob, claimJobs, readJob, report } from '../support/pull.ts';
+import { addJob, claimJob, claimJobs, readJob } from '../support/pull.ts';
 import { startJob } from '../support/steps.ts';
 
 const app = await createAppHarness();
@@ -58,7 +58,10 @@ test('S2.8 a person cannot claim, report or cancel the jobs of workers', async (
     heartbeat: { step: 1 },
     'send-back': { note: 'n' },
   })) {
-    expect((await report(app, job, verb, body, PERSON)).status).toBe(409);
+    expect(
+      (await post(`leases/${id}/${verb}`, { fencing_token: job.fencing_token, ...body }, PERSON))
+        .status,
+    ).toBe(409);
   }
   expect((await post(`jobs/${id}/cancel`, {}, PERSON)).status).toBe(403);
   expect(await readJob(app, id)).toMatchObject({ state: 'running', cancel_requested: null });
