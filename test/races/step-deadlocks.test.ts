@@ -76,7 +76,7 @@ test.each(OPERATIONS)(
         }
       });
       await Promise.all(running);
-      expect(errors, name).toEqual([]);
+      expect({ name, errors }).toEqual({ name, errors: [] });
     }
   },
 );

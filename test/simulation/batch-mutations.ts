@@ -5,13 +5,13 @@ export const BATCH_MUTATIONS: readonly Mutation[] = [
   {
     name: 'a batch of completions ignores the end of a lease',
     rule: 'no_lost_reports',
-    shownBy: 1,
+    shownBy: 2,
     faults: [{ routine: 'complete_batch', from: 'and s.due_at > clock_timestamp()', to: '' }],
   },
   {
     name: 'a batch of completions ignores the tokens',
     rule: 'no_lost_reports',
-    shownBy: 1,
+    shownBy: 2,
     faults: [
       { routine: 'complete_batch', from: 'and s.fencing_token = v_tokens', to: 'and 0 < v_tokens' },
     ],

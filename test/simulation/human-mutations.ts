@@ -17,7 +17,7 @@ export const HUMAN_MUTATIONS: readonly Mutation[] = [
   {
     name: 'a decision ignores the end of the lease',
     rule: 'no_lost_reports',
-    shownBy: 1,
+    shownBy: 4,
     faults: [
       {
         routine: 'take_lease',
@@ -77,7 +77,7 @@ export const HUMAN_MUTATIONS: readonly Mutation[] = [
   {
     name: 'the attempt of a worker that asks a person is not recorded',
     rule: 'log_rebuilds_state',
-    shownBy: 4,
+    shownBy: 1,
     faults: [
       {
         routine: 'escalate',

@@ -23,19 +23,19 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'complete ignores the token',
     rule: 'no_lost_reports',
-    shownBy: 11,
+    shownBy: 2,
     faults: [{ routine: 'complete', from: TOKEN_OF_LEASE, to: '' }],
   },
   {
     name: 'fail, snooze and release ignore the token',
     rule: 'no_lost_reports',
-    shownBy: 4,
+    shownBy: 1,
     faults: [{ routine: 'take_lease', from: TOKEN_OF_LEASE, to: '' }],
   },
   {
     name: 'heartbeat ignores the token',
     rule: 'no_lost_reports',
-    shownBy: 11,
+    shownBy: 1,
     faults: [{ routine: 'heartbeat', from: TOKEN_OF_LEASE, to: '' }],
   },
   {
@@ -53,7 +53,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'claim selects and updates in one statement: id in (select … limit 1)',
     rule: 'leases_overlap',
-    shownBy: 2,
+    shownBy: 8,
     faults: [
       {
         routine: 'claim',
@@ -70,13 +70,13 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'settle does not lock the lease that it ends',
     rule: 'log_rebuilds_state',
-    shownBy: 2,
+    shownBy: 13,
     faults: [{ routine: 'settle', from: '    for no key update skip locked;', to: ';' }],
   },
   {
     name: 'settle ends a lease that has half a second left',
     rule: 'leases_overlap',
-    shownBy: 3,
+    shownBy: 4,
     faults: [
       {
         routine: 'settle',
@@ -94,7 +94,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'claim keeps the token of a lease that ran out',
     rule: 'tokens_grow',
-    shownBy: 1,
+    shownBy: 2,
     faults: [
       {
         routine: 'start_leases',
@@ -106,7 +106,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'claim takes a lease that has half a second left',
     rule: 'leases_overlap',
-    shownBy: 3,
+    shownBy: 1,
     faults: [
       {
         routine: 'choose_lane',
@@ -129,7 +129,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'fail retries a job without attempts left',
     rule: 'attempt_budget',
-    shownBy: 5,
+    shownBy: 4,
     faults: [
       { routine: 'fail', from: 'r.attempt >= r.max_attempts', to: 'r.attempt > r.max_attempts' },
     ],
@@ -219,13 +219,13 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'a relay marks events without its token',
     rule: 'shard_leases',
-    shownBy: 20,
+    shownBy: 5,
     faults: [{ routine: 'settle_events', from: 'and h.fencing_token = p_fencing_token', to: '' }],
   },
   {
     name: 'events after a failed one are not held back',
     rule: 'aggregate_order',
-    shownBy: 6,
+    shownBy: 13,
     faults: [{ routine: 'sort_held_events', from: 'd.position > (', to: 'd.position < (' }],
   },
   {
@@ -237,7 +237,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'the inbox accepts an older version',
     rule: 'aggregate_order',
-    shownBy: 2,
+    shownBy: 4,
     faults: [{ routine: 'accept_event', from: 'p_version <= applied_version', to: 'false' }],
   },
   ...BATCH_MUTATIONS,

@@ -5,7 +5,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
   {
     name: 'D.1 a finished step is saved again',
     rule: 'steps_stay',
-    shownBy: 1,
+    shownBy: 3,
     faults: [
       {
         routine: 'enter_step',
@@ -17,25 +17,25 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
   {
     name: 'D.2 a step ignores the token',
     rule: 'no_lost_reports',
-    shownBy: 1,
+    shownBy: 3,
     faults: [{ routine: 'enter_step', from: 'and s.fencing_token = p_fencing_token', to: '' }],
   },
   {
     name: 'D.2 a step ignores the end of the lease',
     rule: 'no_lost_reports',
-    shownBy: 1,
+    shownBy: 3,
     faults: [{ routine: 'enter_step', from: 'or job.due_at <= clock_timestamp()', to: '' }],
   },
   {
     name: 'D.3 a signal does not lock its job',
     rule: 'waits_end',
-    shownBy: 1,
+    shownBy: 12,
     faults: [{ routine: 'signal', from: ' for no key update;', to: ';' }],
   },
   {
     name: 'D.4 a wait leaves its signal for the next wait',
     rule: 'signals_once',
-    shownBy: 1,
+    shownBy: 3,
     faults: [
       { routine: 'decide_wait', from: 'set taken = true, payload = null', to: 'set taken = false' },
     ],
@@ -43,13 +43,13 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
   {
     name: 'D.5 a wait spends an attempt',
     rule: 'attempt_budget',
-    shownBy: 1,
+    shownBy: 3,
     faults: [{ routine: 'suspend', from: 'r.attempt - 1', to: 'r.attempt' }],
   },
   {
     name: 'D.6 children are added without their step',
     rule: 'children_match',
-    shownBy: 1,
+    shownBy: 3,
     faults: [
       {
         routine: 'spawn',
@@ -61,7 +61,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
   {
     name: 'D.7 a join ends with its first child',
     rule: 'children_match',
-    shownBy: 1,
+    shownBy: 6,
     faults: [
       { routine: 'join_state', from: "bool_or(c.state = 'open'", to: "bool_and(c.state = 'open'" },
     ],
@@ -69,31 +69,31 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
   {
     name: 'D.7 a batch of completions does not tell the parents',
     rule: 'children_match',
-    shownBy: 1,
+    shownBy: 3,
     faults: [{ routine: 'complete_batch', from: 'and s.is_linked is null', to: '' }],
   },
   {
     name: 'D.7 the end of a child does not wake its parent',
     rule: 'waits_end',
-    shownBy: 1,
+    shownBy: 3,
     faults: [{ routine: 'end_links', from: 'from ended e;', to: 'from ended e where false;' }],
   },
   {
     name: 'D.11 a parent does not learn that its child is dead',
     rule: 'children_match',
-    shownBy: 1,
+    shownBy: 15,
     faults: [{ routine: 'bury', from: "if p_state = 'dead' then", to: 'if false then' }],
   },
   {
     name: 'D.11 a retried child stays dead for its parent',
     rule: 'children_match',
-    shownBy: 1,
+    shownBy: 3,
     faults: [{ routine: 'revive', from: "and c.state = 'dead'", to: 'and false' }],
   },
   {
     name: 'D.13 a late step of a finished round is saved',
     rule: 'steps_stay',
-    shownBy: 1,
+    shownBy: 9,
     faults: [
       { routine: 'enter_step', from: ") then 'round_over'", to: ") and false then 'round_over'" },
     ],
@@ -101,7 +101,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
   {
     name: 'D.14 a repeated transaction commits its rows again',
     rule: 'effects_once',
-    shownBy: 1,
+    shownBy: 3,
     faults: [
       {
         routine: 'save_step',
@@ -113,19 +113,19 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
   {
     name: 'D.15 a question goes to the workers',
     rule: 'questions',
-    shownBy: 1,
+    shownBy: 3,
     faults: [{ routine: 'add_question', from: 'where s.job_id = v_id;', to: 'where false;' }],
   },
   {
     name: 'D.15 a question is never withdrawn',
     rule: 'questions',
-    shownBy: 1,
+    shownBy: 3,
     faults: [{ routine: 'withdraw_question', from: "s.stop_reason = 'question'", to: 'false' }],
   },
   {
     name: 'S1.12 the next attempt does not learn that a step has begun',
     rule: 'effects_once',
-    shownBy: 1,
+    shownBy: 9,
     faults: [
       {
         routine: 'load_steps',

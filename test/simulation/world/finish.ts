@@ -1,6 +1,7 @@
 import { claimAsPerson } from '../../../shared/queue/people/claim-as-person.ts';
 import { claim } from '../../../shared/queue/leases/claim.ts';
 import { complete } from '../../../shared/queue/leases/complete.ts';
+import { completeBatch } from '../../../shared/queue/leases/complete-batch.ts';
 import { fail } from '../../../shared/queue/leases/fail.ts';
 import { claimEvents } from '../../../shared/outbox/claim-events.ts';
 import { settleEvents } from '../../../shared/outbox/settle-events.ts';
@@ -18,7 +19,7 @@ import { CALM, QUEUE_NAMES } from './world.ts';
 const EMPTY_CLAIMS = 4;
 /** Longer than any lease, delay or backoff. */
 const LONG_MS = 12_000;
-const MOST_ROUNDS = 30;
+const MOST_ROUNDS = 60;
 
 /**
  * Finishes the work that a run has left, with one worker and no disturbances.
@@ -78,9 +79,17 @@ async function workOff(actor: Actor): Promise<void> {
       const isDyingChild = 'parent_id' in taken.job.headers && actor.random.chance(0.4);
       if (taken.job.type === 'in_transaction' || isDyingChild) {
         // This worker writes no effects, so it cannot complete a job of the type in_transaction.
-        await fail(session.sql, { ...lease, error, failureClass: 'permanent' });
+        const isRetried = !isDyingChild && lease.fencingToken === '1';
+        await fail(session.sql, {
+          ...lease,
+          error,
+          failureClass: isRetried ? 'transient' : 'permanent',
+        });
       } else {
-        await complete(session.sql, { ...lease, result: { fencing_token: lease.fencingToken } });
+        const report = { ...lease, result: { fencing_token: lease.fencingToken } };
+        if (lease.fencingToken === '1')
+          await completeBatch(session.sql, { owner, reports: [report] });
+        else await complete(session.sql, report);
       }
       await session.commit();
     }
@@ -145,11 +154,18 @@ async function decideAll(actor: Actor, round: number): Promise<void> {
     const job = await claimAsPerson(session.sql, {
       owner,
       claimId: actor.uuid(),
-      leaseSeconds: 5,
+      leaseSeconds: 1,
     });
     if (job !== undefined) {
       const { jobId, fencingToken } = job;
       actor.world.note(owner, `decides on ${jobId} (${fencingToken})`);
+      // Another person wants the same job, and must not get it.
+      await claimAsPerson(session.sql, {
+        owner: 'omar',
+        claimId: actor.uuid(),
+        jobId,
+        leaseSeconds: 5,
+      });
       const byHand = { action: 'complete', result: { fencing_token: fencingToken } } as const;
       const back = { action: 'send_back', note: `token ${fencingToken} decides` } as const;
       const isQuestion = job.type === 'leasehold.question';

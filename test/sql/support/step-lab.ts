@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeEach, expect } from 'vitest';
+import { afterAll, beforeEach, vi } from 'vitest';
 import type { QueueSettings } from '../../../shared/api/queues.ts';
 import type { Sql, SqlRow } from '../../../shared/ports.ts';
 import type { NewJob } from '../../../shared/queue/jobs/new-job.ts';
@@ -158,9 +158,10 @@ class StepLab {
   /** Resolves when this many connections wait for a lock. */
   async untilBlocked(count: () => number): Promise<void> {
     const blocked = `select count(*)::int from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
-    await expect
-      .poll(async () => (await this.value(blocked)) === count(), { interval: 2, timeout: 20_000 })
-      .toBe(true);
+    await vi.waitUntil(async () => (await this.value(blocked)) === count(), {
+      interval: 2,
+      timeout: 20_000,
+    });
   }
 
   async inTransaction<Result>(run: (sql: Sql) => Promise<Result>): Promise<Result> {
