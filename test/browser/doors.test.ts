@@ -32,7 +32,7 @@ withBrowser('doors of the board', () => {
     await page.getByText('printer_jam: out of paper').waitFor();
     expect(await page.getByRole('checkbox').count()).toBe(0);
     await page.getByRole('link', { name: 'parcel.label' }).click();
-    await page.getByText('1. Failed').waitFor();
+    await page.getByText('Attempt 1 Failed').waitFor();
     expect(await page.getByRole('button', { name: 'Retry' }).count()).toBe(0);
     expect(complaints).toEqual([]);
     await close();

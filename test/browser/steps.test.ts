@@ -1,6 +1,6 @@
 /** The timeline of a job with steps, and what a person can do on it. */
 import type { Locator, Page } from 'playwright-core';
-import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent, type HeldJob } from './support/agent.ts';
 import { seriousFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness, type Person } from './support/board-harness.ts';
@@ -12,12 +12,11 @@ withBrowser('steps on the board', () => {
   let anna: Person;
   let page: Page;
   beforeAll(async () => {
-    board = await createBoardHarness();
+    board = await createBoardHarness({ LEASEHOLD_TIMED_WAKES: 'on' });
     agent = await createAgent(board, 'agent-7');
     anna = await board.person({ subject: 'anna' });
     ({ page } = anna);
   });
-  afterEach(() => expect(anna.complaints).toEqual([]));
   afterAll(() => board.close());
 
   async function start(queue: string): Promise<HeldJob> {
@@ -204,5 +203,6 @@ withBrowser('steps on the board', () => {
       { state: 'done', result_json: '{"id":"ch_1"}' },
       { state: 'retrying' },
     ]);
+    expect(anna.complaints).toEqual([]);
   });
 });

@@ -26,7 +26,7 @@ export function EscalationActions({ job }: { readonly job: JobSummary }) {
   ) : null;
   if (!board.may('human') || (holder !== undefined && !mine)) return assign;
   const question =
-    job.escalated?.reason === 'question' ? (job.escalated.error as Question) : undefined;
+    job.escalated?.reason === 'question' ? (job.escalated.error as unknown as Question) : undefined;
   return (
     <>
       {mine ? <Button onClick={() => askCancel(board, job)}>Cancel</Button> : assign}
