@@ -86,7 +86,7 @@ export interface AppDeps extends IsolateDeps {
   readonly invocationMs: number;
   /** How long an invocation claims more jobs after the first, in milliseconds. Default and maximum: half of `invocationMs`. */
   readonly takesMoreMs?: number;
-  /** A job pauses after this many steps, on a platform that limits the subrequests of an invocation. */
+  /** How many steps the jobs of one invocation may run together, on a platform that limits subrequests. */
   readonly maxSteps?: number;
   /** Whether this process still takes jobs after the current one. Undefined: it does. */
   readonly takesMore?: () => boolean;

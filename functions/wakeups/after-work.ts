@@ -11,7 +11,7 @@ import type { Changed } from './after-commit.ts';
  * binding share the budget of the first one. At the bound the chain ends, and a drain starts new chains with new budgets.
  */
 export function afterWork({ config, log }: AppDeps, poke: Poke, done: WorkOutcome): Changed {
-  const { queue, depth, drain } = poke;
+  const { queue, drain } = poke;
   switch (done.outcome) {
     case 'no_handler':
     case 'push_not_configured':
@@ -21,7 +21,9 @@ export function afterWork({ config, log }: AppDeps, poke: Poke, done: WorkOutcom
       // The sender knew of work, but a limit of the queue may hold it back. The database knows until when.
       return drain === true ? {} : { drainInMs: 0 };
     case 'ran': {
-      const { dueAts: dueAt, moreDue, heldBack, keyed } = done;
+      const { dueAts: dueAt, moreDue, heldBack, keyed, stepsUsed = 0 } = done;
+      // A step needs about as many subrequests as a job, so it shortens the chain as much.
+      const depth = poke.depth + stepsUsed;
       const pokesOn = moreDue && config.chainPokes && depth < MAX_POKE_DEPTH;
       if (moreDue && !pokesOn) log.info('poke_chain_ended', { queue, depth });
       if (pokesOn) {

@@ -29,6 +29,8 @@ export interface WorkDone {
   readonly jobsRun: number;
   /** Number of jobs that cannot run here. Each became dead, or was returned for another deployment. */
   readonly jobsBuried: number;
+  /** Number of steps that the jobs ran. It is set only on a platform that limits subrequests. */
+  readonly stepsUsed?: number;
   /** When the returned jobs are due again, including the last one. */
   readonly dueAts: readonly Date[];
   /** Whether a job had an ordering key or a parent. The job that waits for it may be due at a time that only the database knows. */

@@ -38,8 +38,12 @@ export async function handleJobs(deps: AppDeps, input: HandleJobsInput): Promise
   const size = deps.handlers.batchSize(input.queue);
   const takesBatches = deps.handlers.takesBatches(input.queue);
   let callsLeft = deps.config.jobsPerInvocation;
+  const stepBudget = { left: deps.maxSteps ?? Infinity };
   const wantsNext = (calls: number): boolean =>
-    calls < callsLeft && deps.clock.now() < takesUntil && deps.takesMore?.() !== false;
+    calls < callsLeft &&
+    stepBudget.left > 0 &&
+    deps.clock.now() < takesUntil &&
+    deps.takesMore?.() !== false;
   let done: WorkDone | undefined;
   let next: TakenJob | undefined;
   for (;;) {
@@ -57,7 +61,7 @@ export async function handleJobs(deps: AppDeps, input: HandleJobsInput): Promise
     const startedAt = deps.clock.now();
     const round = await runClaim(
       deps,
-      { ...input, ...taken, leaseSeconds, wantsNext },
+      { ...input, ...taken, leaseSeconds, wantsNext, stepBudget },
       size.next() === 1,
     );
     const started = round.ended.map(({ job }) => job);
@@ -66,6 +70,7 @@ export async function handleJobs(deps: AppDeps, input: HandleJobsInput): Promise
     callsLeft -= round.calls;
     done = round.ended.reduce(addJob, done);
     if (done === undefined) return { outcome: 'no_time' };
+    if (deps.maxSteps !== undefined) done = { ...done, stepsUsed: deps.maxSteps - stepBudget.left };
     wakeParentsOf(deps, round.ended, round.next);
     // Where a chain of pokes shares its subrequests, the wake clock continues a paused job instead.
     if (round.ended.some(isPaused)) return { ...done, moreDue: deps.maxSteps === undefined };
@@ -74,7 +79,12 @@ export async function handleJobs(deps: AppDeps, input: HandleJobsInput): Promise
     done = { ...done, moreDue: isBusy || (await isMoreDue(deps.sql, input.queue, done.run)) };
     ({ next } = round);
     if (next === undefined) {
-      if (callsLeft <= 0 || !claimsMore(deps, done, round.ended, takesUntil)) return done;
+      if (
+        callsLeft <= 0 ||
+        stepBudget.left <= 0 ||
+        !claimsMore(deps, done, round.ended, takesUntil)
+      )
+        return done;
     } else if (!hasTimeLeft(deps.clock.now(), input.invocationEndsAt)) {
       // Repeating the report has used up the time for the next job.
       const reason = 'No time was left to run it.';
@@ -91,7 +101,9 @@ export async function handleJobs(deps: AppDeps, input: HandleJobsInput): Promise
  */
 async function runClaim(
   deps: AppDeps,
-  input: ClaimInTimeInput & Extract<ClaimInTimeOutcome, TakenJob> & Pick<ClaimedBatch, 'wantsNext'>,
+  input: ClaimInTimeInput &
+    Extract<ClaimInTimeOutcome, TakenJob> &
+    Pick<ClaimedBatch, 'wantsNext' | 'stepBudget'>,
   staysSingle: boolean,
 ): Promise<{ ended: readonly EndedJob[]; calls: number; next?: TakenJob | undefined }> {
   const { job, others } = input;
@@ -101,7 +113,7 @@ async function runClaim(
   return { ended: [{ job, run }], calls: isUnrunnable(run) ? 0 : 1, next: taken };
 }
 
-/** A parent whose next child is about to run here can wait for that one. */
+/** Wakes the parents of these jobs, except a parent whose next child is about to run here. */
 function wakeParentsOf(
   deps: AppDeps,
   ended: readonly EndedJob[],

@@ -4,6 +4,7 @@ import { guardedFetch } from '../../shared/http/guarded-fetch.ts';
 import { completeAndClaim } from '../../shared/queue/leases/complete-and-claim.ts';
 import type { RunOutcome } from '../../shared/jobs/report-ending.ts';
 import { runJob } from '../../shared/jobs/run-job.ts';
+import type { RunJobInput } from '../../shared/jobs/run-job.ts';
 import { tracedClaim } from './claim-span.ts';
 import type { ClaimInTimeInput, TakenJob } from './claim-in-time.ts';
 import type { AppDeps } from '../deps.ts';
@@ -12,7 +13,8 @@ import { createStepStore } from './create-step-store.ts';
 import { hasTimeLeft, leaseAtMost } from './time-left.ts';
 import { afterCommit } from '../wakeups/after-commit.ts';
 
-export interface RunAndTakeNextInput extends TakenJob, Omit<ClaimInTimeInput, 'queue'> {
+export interface RunAndTakeNextInput
+  extends TakenJob, Omit<ClaimInTimeInput, 'queue'>, Pick<RunJobInput, 'stepBudget'> {
   /** Called when this job is done: whether to claim another one. */
   readonly wantsNext: () => boolean;
 }
@@ -29,7 +31,7 @@ export async function runAndTakeNext(
   input: RunAndTakeNextInput,
 ): Promise<RunAndTaken> {
   const { sql, clock, ids, log } = deps;
-  const { job, owner, leaseSeconds, invocationEndsAt } = input;
+  const { job, owner, leaseSeconds, invocationEndsAt, stepBudget } = input;
   const claimId = ids.uuidv7();
   const fused = claimNext<TakenJob>({
     operations: { ...createRunOperations(deps, job.queue), steps: createStepStore(deps) },
@@ -63,7 +65,7 @@ export async function runAndTakeNext(
       operations: fused.operations,
       fetch: guardedFetch(deps.outbound, deps.config.fetchTargets),
     },
-    { job, owner, claimSentAt: input.claimSentAt, invocationEndsAt },
+    { job, owner, claimSentAt: input.claimSentAt, invocationEndsAt, stepBudget },
   );
   return { run, taken: fused.taken() };
 }

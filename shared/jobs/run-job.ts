@@ -23,6 +23,7 @@ import type { RunOutcome } from './report-ending.ts';
 import type { RunOperations } from './run-operations.ts';
 import { StepGate } from './steps/step-gate.ts';
 import { StepJournal } from './steps/step-journal.ts';
+import type { StepBudget } from './steps/step-journal.ts';
 import { withSteps } from './steps/with-steps.ts';
 import { thrownEnding } from './thrown-ending.ts';
 import type { Tracer } from '../tracing/tracer.ts';
@@ -34,8 +35,6 @@ export interface RunJobDeps extends WaitPorts {
   readonly fetch: GuardedFetch;
   /** Creates the span of the attempt. Without it, tracing is off. */
   readonly tracer?: Tracer;
-  /** An attempt pauses after this many steps. Default: no limit. */
-  readonly maxSteps?: number;
 }
 
 export interface RunJobInput extends TimedJob {
@@ -43,6 +42,7 @@ export interface RunJobInput extends TimedJob {
   readonly owner: string;
   /** The call of `runBatch` that this job shares with others. */
   readonly batchCall?: BatchCall | undefined;
+  readonly stepBudget?: StepBudget | undefined;
 }
 
 /**
@@ -122,7 +122,7 @@ async function runUnderLease(attempt: Attempt, handler: Handler): Promise<Ending
   const done = new AbortController();
 
   const { signal } = stopHandler;
-  const { clock, timer, log, maxSteps } = deps;
+  const { clock, timer, log } = deps;
   const gate = new StepGate({
     clock,
     signal,
@@ -138,7 +138,7 @@ async function runUnderLease(attempt: Attempt, handler: Handler): Promise<Ending
     lease,
     local,
     deadlineAt,
-    maxSteps,
+    stepBudget: input.stepBudget,
     onProgress,
   });
   const context = createContext(attempt, signal, progress, deadlineAt);
@@ -172,9 +172,11 @@ async function runUnderLease(attempt: Attempt, handler: Handler): Promise<Ending
   const late = await waitForCleanUp(deps.timer, running);
   // A heartbeat finds no lease if a wait has just ended it.
   if (late?.kind === 'suspended') return late;
-  // Earlier steps have used some of the time, so the last one gets a function of its own.
-  if (reason === 'run_deadline_exceeded' && journal.hasProgress)
-    return decided ?? { kind: 'paused' };
+  if (reason === 'run_deadline_exceeded') {
+    if (decided !== undefined) return decided;
+    // Earlier steps have used some of the time, so the last one gets a function of its own.
+    if (journal.hasProgress) return { kind: 'paused' };
+  }
   return stoppedEnding(reason, late);
 }
 

@@ -1,3 +1,4 @@
+import { queryObjects } from 'node:v8';
 import { afterAll, expect, test } from 'vitest';
 import { fulfilOrder } from '../../docs/examples/steps/order.ts';
 import { PermanentError, defineJob } from '../../functions/package/index.ts';
@@ -86,3 +87,33 @@ test('a step in runBatch fails all jobs of the call, and none hangs', async () =
     failure,
   ]);
 });
+
+test('rehearse retries a step, so that a test reaches the catch after its last attempt', async () => {
+  const failing = (options: { attempts?: number }) =>
+    jobOf((ctx) =>
+      ctx.step('mail', () => Promise.reject(new Error('Down.')), options).catch(() => 'caught'),
+    );
+  expect(await rehearse(failing({ attempts: 3 }))).toMatchObject({ result: 'caught' });
+  await expect(rehearse(failing({}))).rejects.toThrow('Down.');
+});
+
+test('a test finds a nested step, also after an await', async () => {
+  const job = jobOf((ctx) =>
+    ctx.step('outer', () => Promise.resolve().then(() => ctx.step('inner', () => 1))),
+  );
+  await expect(runOnce(job)).rejects.toMatchObject({ code: 'not_awaited' });
+});
+
+test('a loop beside a long step keeps no promises of finished rounds', async () => {
+  const counts: number[] = [];
+  const job = jobOf((ctx) => {
+    const loop = ctx.loop('count', 0, (at) => {
+      if (at % 1000 === 0) counts.push(queryObjects(Promise, { format: 'count' }));
+      return at < 1000 ? at + 1 : undefined;
+    });
+    return ctx.step('long', () => loop);
+  });
+  await runOnce(job);
+  const [before = 0, after = Infinity] = counts;
+  expect(after - before).toBeLessThan(500);
+}, 60_000);

@@ -1,6 +1,7 @@
 /** Steps against the lease and the time limit, with a fake database and a clock that the test moves. */
 import { expect, test } from 'vitest';
 import { createMemorySteps } from '../../functions/leasehold/testing/memory-steps.ts';
+import { TransientError } from '../../shared/jobs/handler-errors.ts';
 import type { StepStore } from '../../shared/jobs/steps/step-store.ts';
 import { scriptedRun } from '../unit/support/scripted-run.ts';
 
@@ -52,4 +53,18 @@ test('a worker without a store for steps says so', async () => {
   expect(await scriptedRun().start((ctx) => ctx.step('a', () => 1))).toMatchObject({
     code: 'invalid_step',
   });
+});
+
+test('the error of a step is reported, also if a step beside it hangs until the time limit', async () => {
+  const run = scriptedRun();
+  const ending = run.start(
+    (ctx) =>
+      Promise.all([
+        ctx.step('hangs', () => new Promise(() => undefined)),
+        ctx.step('fails', () => Promise.reject(new TransientError('away', 'No answer.'))),
+      ]),
+    { steps: store(), invocationMs: 100_000 },
+  );
+  await run.time.advance(100_000);
+  expect(await ending).toMatchObject({ code: 'away' });
 });

@@ -12,6 +12,9 @@ import { runInTest } from './run-in-test.ts';
 import type { ContextArgs, Given } from './run-in-test.ts';
 import type { Ran } from './run-once.ts';
 
+/** As many attempts as a job can have. */
+const MAX_ATTEMPTS = 100;
+
 export type RehearseOptions = Given & {
   /** Called before each run of the job. Reset your fakes and tables here. */
   readonly reset?: () => unknown;
@@ -30,7 +33,7 @@ export interface Rehearsed extends Ran {
  * the job off after this step, and resumes it. A step with a `check` is also cut off before its result is stored.
  *
  * Steps may return random values or the time. A second whole run finds these steps, and later runs get their first results.
- * `rehearse` needs real timers.
+ * A step that fails is retried at once, up to 100 times. `rehearse` needs real timers.
  *
  * @throws if a step runs twice, or if a resumed job ends with other steps, results or added jobs
  * @example await rehearse(fulfilOrder, order, { answers: { approve: 'ship' }, reset: () => bank.clear() });
@@ -100,11 +103,17 @@ async function perform(
   const steps = new Map<string, string | null>();
   const begun: string[] = [];
   const failed = new Set<string>();
+  const toRetry = new Set<string>();
   let wasCut = false;
   const store = createMemorySteps(options, enqueued, (step, keep) => {
     const name = nameOf(step);
     if (step.state === 'begun' && step.count === 0) begun.push(name);
-    if (step.state === 'begun' || step.state === 'retrying') return keep(step);
+    if (step.state === 'begun' || step.state === 'retrying') {
+      // The result of an unfinished step is its error.
+      if (step.result !== null) toRetry.add(name);
+      return keep(step);
+    }
+    toRetry.delete(name);
     const when = !wasCut && cut?.name === name ? cut.when : undefined;
     wasCut ||= when !== undefined;
     if (when === 'inside') return { outcome: 'lease_lost' };
@@ -115,14 +124,20 @@ async function perform(
     const answer = keep({ ...step, result });
     return when === 'after' ? { outcome: 'lease_lost' } : answer;
   });
-  const attempt = (fencingToken: string): Promise<unknown> =>
-    runInTest(job, added, { ...options, fencingToken }, { enqueued, steps: store });
+  const attempt = async (count: number): Promise<unknown> => {
+    toRetry.clear();
+    try {
+      const given = { ...options, fencingToken: String(count) };
+      return await runInTest(job, added, given, { enqueued, steps: store });
+    } catch (error) {
+      const runsAgain = toRetry.size > 0 || isKind(error, LeaseLost);
+      if (!runsAgain || count > MAX_ATTEMPTS) throw error;
+      return await attempt(count + 1);
+    }
+  };
 
   await options.reset?.();
-  const result = await attempt('1').catch((error: unknown) => {
-    if (!isKind(error, LeaseLost)) throw error;
-    return attempt('2');
-  });
+  const result = await attempt(1);
   // Copy it, because the next run changes the fakes.
   const observed: unknown = structuredClone(await options.observe?.());
   return { result, enqueued, steps, observed, begun: begun.filter((name) => !failed.has(name)) };

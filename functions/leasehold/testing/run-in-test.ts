@@ -8,7 +8,6 @@ import type { AttemptContext } from '../../../shared/jobs/handler.ts';
 import type { Env, JobContext } from '../../../shared/jobs/job-context.ts';
 import { JobStopped } from '../../../shared/jobs/job-stopped.ts';
 import { LocalLease } from '../../../shared/jobs/local-lease.ts';
-import { StepGate } from '../../../shared/jobs/steps/step-gate.ts';
 import { StepJournal } from '../../../shared/jobs/steps/step-journal.ts';
 import type { StepStore } from '../../../shared/jobs/steps/step-store.ts';
 import { withSteps } from '../../../shared/jobs/steps/with-steps.ts';
@@ -19,6 +18,7 @@ import type { NeonHttp } from '../../../shared/transaction/neon-http.ts';
 import { openTransactionOf } from '../../../shared/transaction/open-transaction.ts';
 import type { InTransaction } from '../../../shared/transaction/open-transaction.ts';
 import { webClock } from '../../web-ports.ts';
+import { StrictGate } from './strict-gate.ts';
 import { createMemorySteps } from './memory-steps.ts';
 import type { AddedJob, Replies } from './memory-steps.ts';
 
@@ -63,7 +63,7 @@ export async function runInTest(
   const stop = new AbortController();
   const context = createContext(id, stop.signal, given);
   const errors: unknown[] = [];
-  const gate = new StepGate({ ...context, onError: (error) => void errors.push(error) });
+  const gate = new StrictGate({ ...context, onError: (error) => void errors.push(error) });
   const journal = new StepJournal({
     ...context,
     timer: NO_DELAY,

@@ -25,7 +25,7 @@ export class StepGate {
   readonly loops = new Set<string>();
   readonly #input: GateInput;
   readonly #running = new Set<{ readonly name: string; readonly isWait: boolean }>();
-  readonly #whenIdle: (() => void)[] = [];
+  readonly #whenIdle = new Map<object, () => void>();
   #isInStep = false;
   #resolve: ((ending: Ending) => void) | undefined;
 
@@ -49,7 +49,7 @@ export class StepGate {
 
   /** Runs one step or wait for the handler. */
   async pass<Value>(name: string, work: () => Promise<Value>, isWait = false): Promise<Value> {
-    // A running wait is alone, so it is the first.
+    // A wait runs alone, so it is enough to look at the first entry.
     const [other] = this.#running;
     if (this.#isInStep || (other !== undefined && (isWait || other.isWait))) {
       const ending = this.#interrupt(misuse('not_awaited', name));
@@ -58,13 +58,14 @@ export class StepGate {
       return await never();
     }
     const entry = { name, isWait };
-    // With `then`, the step that ends last keeps its place in the order too.
-    const idle = new Promise<void>((resolve) => void this.#whenIdle.push(resolve)).then();
+    // Without `then`, the error of the step that ends last would always arrive last.
+    const idle = new Promise<void>((resolve) => void this.#whenIdle.set(entry, resolve)).then();
     this.#running.add(entry);
     let recorded: RecordedError | undefined;
     try {
       this.throwIfEnded();
       const value = await work();
+      this.#whenIdle.delete(entry);
       if (this.ending === undefined) return value;
     } catch (thrown) {
       if (thrown instanceof RecordedError) recorded = thrown;
@@ -116,7 +117,8 @@ export class StepGate {
 
   #settle(): void {
     if (this.#running.size > 0) return;
-    for (const resume of this.#whenIdle.splice(0)) resume();
+    for (const resume of this.#whenIdle.values()) resume();
+    this.#whenIdle.clear();
     if (this.ending !== undefined) this.#resolve?.(this.ending);
   }
 }

@@ -10,6 +10,11 @@ import { sendReport } from '../report-outcome.ts';
 import { Interruption, RecordedError, misuse } from './step-errors.ts';
 import type { StepStore } from './step-store.ts';
 
+/** How many more steps and rounds a function may run. Its jobs share this number, and pause when it reaches zero. */
+export interface StepBudget {
+  left: number;
+}
+
 export interface JournalInput extends WaitPorts {
   /** Undefined: this handler cannot have steps. */
   readonly store: StepStore | undefined;
@@ -18,16 +23,15 @@ export interface JournalInput extends WaitPorts {
   readonly onProgress: () => void;
   /** Local milliseconds at which the attempt must end. */
   readonly deadlineAt: number;
-  /** The attempt pauses after this many steps and rounds. Default: no limit. */
-  readonly maxSteps?: number | undefined;
+  /** Default: no limit. */
+  readonly stepBudget?: StepBudget | undefined;
 }
 
 /** Reads and writes the steps of one attempt. Its methods throw if the attempt cannot continue. */
 export class StepJournal {
   /** Whether this attempt has finished a step or a round. */
   hasProgress = false;
-  /** Steps that this attempt has started, and rounds that it has finished. */
-  used = 0;
+  readonly budget: StepBudget;
   readonly #input: JournalInput;
   readonly #pauseAt: number;
   readonly #names = new Set<string>();
@@ -35,6 +39,7 @@ export class StepJournal {
 
   constructor(input: JournalInput) {
     this.#input = input;
+    this.budget = input.stepBudget ?? { left: Infinity };
     // So each step has at least half of the attempt's time.
     this.#pauseAt = (input.clock.now() + input.deadlineAt) / 2;
   }
@@ -51,14 +56,14 @@ export class StepJournal {
 
   /** Forgets the names of a finished round, so that a long loop needs no more memory than a short one. */
   closeRound(prefix: string): void {
-    this.used += 1;
+    this.budget.left -= 1;
     for (const name of this.#names) if (name.startsWith(prefix)) this.#names.delete(name);
   }
 
-  /** Call this before new work. If this function has done its share, another one continues. */
+  /** Call this before new work. If the budget or half of the time is used up, another function continues. */
   pauseIfDue(): void {
-    const { clock, maxSteps = Infinity } = this.#input;
-    if (this.used >= maxSteps || (this.hasProgress && clock.now() >= this.#pauseAt)) {
+    const { clock } = this.#input;
+    if (this.budget.left <= 0 || (this.hasProgress && clock.now() >= this.#pauseAt)) {
       throw new Interruption({ kind: 'paused' });
     }
   }

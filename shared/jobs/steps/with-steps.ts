@@ -115,7 +115,7 @@ function once<Result>(
     if (isWait) await timer.sleep(0);
     else journal.pauseIfDue();
     gate.throwIfEnded();
-    journal.used += 1;
+    journal.budget.left -= 1;
     return await read(wanted, await finish(before));
   };
   // A name always means the same work, so the stored result has the type that the caller expects.

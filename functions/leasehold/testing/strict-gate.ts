@@ -1,0 +1,30 @@
+import { StepGate } from '../../../shared/jobs/steps/step-gate.ts';
+
+interface GateStorage {
+  run<Value>(gate: StepGate, run: () => Value): Value;
+  getStore(): StepGate | undefined;
+}
+
+interface Runtime {
+  readonly process?: {
+    getBuiltinModule?(name: string): { AsyncLocalStorage: new () => GateStorage } | undefined;
+  };
+}
+
+const hooks = (globalThis as Runtime).process?.getBuiltinModule?.('node:async_hooks');
+const storage = hooks && new hooks.AsyncLocalStorage();
+
+/**
+ * A gate for tests, which also finds a step that is nested after an `await`. That needs `AsyncLocalStorage`. Deployed code
+ * does not use it, because some Workers lack it, and it slows down every promise in older versions of Node.
+ */
+export class StrictGate extends StepGate {
+  override inStep<Value>(run: () => Value): Value {
+    return storage === undefined ? super.inStep(run) : storage.run(this, run);
+  }
+
+  override pass<Value>(name: string, work: () => Promise<Value>, isWait?: boolean): Promise<Value> {
+    const pass = (): Promise<Value> => super.pass(name, work, isWait);
+    return storage?.getStore() === this ? super.inStep(pass) : pass();
+  }
+}
