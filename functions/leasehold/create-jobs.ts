@@ -10,7 +10,7 @@ import { enqueueBatch } from '../../shared/queue/jobs/enqueue-batch.ts';
 import { getJob } from '../../shared/queue/jobs/get-job.ts';
 import type { JsonValue } from '../../shared/json/json-value.ts';
 import { signal } from '../../shared/queue/steps/signal.ts';
-import type { SignalOutcome } from '../../shared/queue/steps/signal.ts';
+import type { SignalOutcome } from '../../shared/queue/steps/new-signal.ts';
 import { signalByKey } from '../../shared/queue/steps/signal-by-key.ts';
 import type { NeonHttp } from '../../shared/transaction/neon-http.ts';
 import type { InTransaction, Transactional } from '../../shared/transaction/open-transaction.ts';

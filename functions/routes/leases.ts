@@ -202,7 +202,7 @@ function wakeNext(
     readonly moreDue: boolean;
     /** The job's queue, if the job had an ordering key. */
     readonly keyedQueue?: string | undefined;
-    /** The job has ended, and may have a parent. The drain wakes it. */
+    /** The job has ended, and may have a parent. */
     readonly wakesParent?: boolean | undefined;
     /** The queue of the next job, if the worker took one in the same call. */
     readonly nextFrom?: string | undefined;
@@ -214,9 +214,9 @@ function wakeNext(
     ...(pushed === undefined || pushed === nextFrom ? [] : [pushed]),
     ...(keyedQueue !== undefined && handlers.serves(keyedQueue) ? [keyedQueue] : []),
   ];
-  const drain = ended.wakesParent === true ? { drainInMs: 0 } : {};
-  if (queues.length === 0) return drain;
-  return moreDue ? { queues, ...drain } : { drainInMs: 0 };
+  const parent = ended.wakesParent === true ? { parents: true, drainInMs: 0 } : {};
+  if (queues.length === 0) return parent;
+  return moreDue ? { ...parent, queues } : { ...parent, drainInMs: 0 };
 }
 
 function returnedAnswer(given: GiveBackOutcome) {

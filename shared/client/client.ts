@@ -5,7 +5,7 @@ import { toJobStatus } from '../jobs/job-status.ts';
 import type { JobStatus } from '../jobs/job-status.ts';
 import type { JsonValue } from '../json/json-value.ts';
 import type { CancelOutcome } from '../queue/jobs/cancel.ts';
-import type { SignalOutcome } from '../queue/steps/signal.ts';
+import type { SignalOutcome } from '../queue/steps/new-signal.ts';
 import { queueAttributes } from '../tracing/job-span.ts';
 import type { TraceContext } from '../tracing/trace-context.ts';
 import { LeaseholdApiError } from './api-error.ts';

@@ -1,6 +1,6 @@
 import type { Sql, SqlOptions } from '../../ports.ts';
-import { signalOutcome, signalValues } from './signal.ts';
-import type { NewSignal, SignalOutcome, SignalRow } from './signal.ts';
+import { signalOutcome, signalValues } from './new-signal.ts';
+import type { NewSignal, SignalOutcome, SignalRow } from './new-signal.ts';
 
 /**
  * Sends a signal to the waiting or running job that has a dedup key. A repeat goes to the same job as the first call.
