@@ -17,7 +17,7 @@ import type { NewJob } from '../../../shared/queue/jobs/new-job.ts';
 import type { NeonHttp } from '../../../shared/transaction/neon-http.ts';
 import { openTransactionOf } from '../../../shared/transaction/open-transaction.ts';
 import type { InTransaction } from '../../../shared/transaction/open-transaction.ts';
-import { webClock } from '../../web-ports.ts';
+import { webClock, webTimer } from '../../web-ports.ts';
 import { StrictGate } from './strict-gate.ts';
 import { createMemorySteps } from './memory-steps.ts';
 import type { AddedJob, Replies } from './memory-steps.ts';
@@ -37,8 +37,9 @@ interface TestRun {
 }
 
 const QUIET: Log = { info: () => undefined, warn: () => undefined, error: () => undefined };
-/** Needs no real timer, so that it also works in a test with fake ones. */
+/** Sleeps without a real timer, so that it also works in a test with fake ones. */
 const NO_DELAY: Timer = {
+  ...webTimer,
   sleep: async () => {
     // Enough turns for a handler without `await` to return.
     for (let turn = 0; turn < 20; turn += 1) await Promise.resolve();
