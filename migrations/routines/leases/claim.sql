@@ -66,12 +66,11 @@ begin
   v_now := clock_timestamp();
   v_walked := pg_stat_get_xact_tuples_returned('leasehold.job_state_claim'::regclass);
 
-  -- 1. Read. With another condition beside the claim id, old statistics could make Postgres read every lease.
+  -- 1. Read.
   select
     least(coalesce(p_lease_seconds, x.lease_seconds), x.max_run_seconds, p_lease_at_most) as lease_seconds,
     x.max_run_seconds,
     x.has_floors,
-    exists (select from leasehold.job_state s where s.claim_id = p_claim_id) as is_repeat,
     case
       when num_nonnulls(x.paused_at, x.push_resume_at, x.concurrency_limit, x.rate_limit, x.key_rate_limit) > 0 then null
       when x.has_floors then leasehold.plain_floor(p_queue, v_now)
@@ -87,7 +86,10 @@ begin
   from leasehold.queues x
   where x.name = p_queue;
 
-  if q.is_repeat is not false then
+  -- With another condition beside the claim id, old statistics could make Postgres read every lease. As a part of the
+  -- statement above, this look made claims up to a tenth slower with many clients.
+  perform from leasehold.job_state s where s.claim_id = p_claim_id;
+  if found then
     -- If the leases are of another queue, return nothing. A caller that tries several queues must not get a second job.
     return query select * from leasehold.leases_of(p_claim_id, p_owner, 0) l where l.queue = p_queue;
     if found or exists (select from leasehold.leases_of(p_claim_id, p_owner, 0)) then

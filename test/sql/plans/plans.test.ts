@@ -117,7 +117,7 @@ describe('query plans of the most frequent calls', () => {
     ]);
     expect(rows).toHaveLength(50);
     expect(planFaults([...claimed, ...completed])).toEqual([]);
-    expect(claimed.length + completed.length).toBeLessThanOrEqual(9);
+    expect(claimed.length + completed.length).toBeLessThanOrEqual(10);
   });
 
   test.each([1, 1_000])(
