@@ -206,9 +206,10 @@ async function completeChain(
   return ended;
 }
 
+/** Postgres 15 refuses to read log that is not flushed yet, such as that of other tests. */
 async function walPosition(pool: pg.Pool): Promise<string> {
   const { rows } = await pool.query<{ lsn: string }>(
-    'select pg_current_wal_insert_lsn()::text as lsn',
+    'select pg_current_wal_flush_lsn()::text as lsn',
   );
   return rows[0]?.lsn ?? '';
 }
