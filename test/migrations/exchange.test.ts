@@ -6,7 +6,6 @@ import { createNextRelease } from './support/next-release.ts';
 
 const { host, port, user, password } = inject('cluster');
 const server = `postgres://${user}:${password}@${host}:${port}`;
-const COMPLETE = 'leasehold.complete(uuid, text, bigint, jsonb, text, boolean)';
 const nextRelease = await createNextRelease();
 afterAll(() => nextRelease.remove());
 
@@ -30,7 +29,7 @@ beforeEach(async () => {
   pool.on('error', () => undefined); // an idle connection that the end of its database cut
   // The routine of an earlier release, with fewer columns. It waits for the advisory lock.
   await pool.query(`
-    drop function ${COMPLETE};
+    drop function leasehold.complete;
     create function leasehold.complete(
       p_job_id uuid, p_owner text, p_fencing_token bigint, p_result jsonb default null, p_result_problem text default null,
       p_raise boolean default false
