@@ -11,6 +11,7 @@ import { complete } from '../../../shared/queue/leases/complete.ts';
 import { enqueueBatch } from '../../../shared/queue/jobs/enqueue-batch.ts';
 import { readMetrics } from '../../../shared/queue/upkeep/metrics.ts';
 import { retain } from '../../../shared/queue/upkeep/retain.ts';
+import { median } from '../../bench/support/stats.ts';
 import { installVirtualClock } from '../../simulation/virtual-clock.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import { fillQueue } from '../support/backlog.ts';
@@ -112,10 +113,13 @@ describe('claim floors', () => {
       await ageFloors(db.pool, 'held');
       await pagesOf(client, 'held');
       expect(await rowsOf('held')).toHaveLength(2);
+      const pages: number[] = [];
       for (let i = 0; i < 5; i += 1) {
         expect(await entriesOf(client, 'held')).toBeLessThan(clean.entries + 20);
-        expect(await pagesOf(client, 'held')).toBeLessThan(2 * clean.pages);
+        pages.push(await pagesOf(client, 'held'));
       }
+      // The median, because a claim that refreshes the floors or has to plan again reads more.
+      expect(median(pages)).toBeLessThan(2 * clean.pages);
 
       await db.pool.query(`
         create function public.swallow() returns trigger language plpgsql as 'begin return null; end';
