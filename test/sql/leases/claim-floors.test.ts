@@ -5,7 +5,7 @@
  */
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 import { claim } from '../../../shared/queue/leases/claim.ts';
 import { complete } from '../../../shared/queue/leases/complete.ts';
 import { enqueueBatch } from '../../../shared/queue/jobs/enqueue-batch.ts';
@@ -13,7 +13,7 @@ import { readMetrics } from '../../../shared/queue/upkeep/metrics.ts';
 import { retain } from '../../../shared/queue/upkeep/retain.ts';
 import { median } from '../../bench/support/stats.ts';
 import { installVirtualClock } from '../../simulation/virtual-clock.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase } from '../../support/database.ts';
 import { fillQueue } from '../support/backlog.ts';
 import { buffers, explain } from '../support/explained.ts';
 import { addJob, claimJob, newJob } from '../support/lease-core.ts';
@@ -28,11 +28,8 @@ import {
 const DEAD = 20_000;
 const CLAIM = 'select job_id from leasehold.claim($1, $2, $3)';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-  await withoutAutovacuum(db.pool);
-});
+const db = await createTestDatabase();
+await withoutAutovacuum(db.pool);
 afterAll(() => db.drop());
 
 async function rowsOf(queue: string): Promise<{ floors: (Date | number)[] | null }[]> {
@@ -288,16 +285,13 @@ describe('claim floors', () => {
   });
 
   test('retention deletes them after ten minutes', async () => {
-    const queue = 'kept';
     await db.pool.query(
       `insert into leasehold.claim_floors (queue, at, floors, next_xid)
-       select $1, now() - age, null, '3' from unnest('{11 minutes, 9 minutes}'::interval[]) age`,
-      [queue],
+       select 'kept', now() - age, null, '3' from unnest('{11 minutes, 9 minutes}'::interval[]) age`,
     );
     await retain(db.sql, { limit: 1_000, keyHours: 24 });
     const { rows } = await db.pool.query(
-      `select at < now() - interval '10 minutes' as old from leasehold.claim_floors where queue = $1`,
-      [queue],
+      `select at < now() - interval '10 minutes' as old from leasehold.claim_floors where queue = 'kept'`,
     );
     expect(rows).toEqual([{ old: false }]);
   });
