@@ -31,7 +31,7 @@ begin
     (owner, claim_id, started_at, run_deadline_at, lease_seconds, progress) = (null, null, null, null, null, null),
     (cancel_requested_at, cancel_requested_by, cancel_reason) = (null, null, null)
   where s.job_id = r.job_id;
-  -- If the worker has asked for a person, the end of its attempt is this event already.
+  -- If the worker has asked for a person, leasehold.escalate has already written the event.
   if p_reason <> 'asked_for_human' then
     insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
     values (r.job_id, p_now, p_state, p_actor, r.fencing_token, jsonb_build_object('reason', p_reason));

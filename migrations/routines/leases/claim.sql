@@ -12,7 +12,7 @@
 -- comes from a person who sent the job back. Raises LH001. An error of class 22, 23, 54, P0 or XX comes from the data of one
 -- job: call leasehold.set_aside_broken, then claim again.
 -- It reads, locks with skip locked, and writes. Locking and writing are two statements, because a single one could evaluate
--- its limit again and take too many rows. An empty claim writes nothing. Usually only jobs of normal priority are due, and
+-- its limit again and take too many rows. Usually only jobs of normal priority are due, and
 -- the claim takes the oldest. leasehold.lock_by_turn chooses in all other cases.
 -- Example: select * from leasehold.claim('emails', 'worker-7', gen_random_uuid());
 create or replace function leasehold.claim(
@@ -86,8 +86,8 @@ begin
   from leasehold.queues x
   where x.name = p_queue;
 
-  -- With another condition beside the claim id, old statistics could make Postgres read every lease. As a part of the
-  -- statement above, this look made claims up to a tenth slower with many clients.
+  -- With another condition beside the claim id, old statistics could make Postgres read every lease. This lookup is a
+  -- separate statement, because that is up to a tenth faster with many clients.
   perform from leasehold.job_state s where s.claim_id = p_claim_id;
   if found then
     -- If the leases are of another queue, return nothing. A caller that tries several queues must not get a second job.

@@ -1,5 +1,7 @@
--- leasehold.end_succeeded: the part of leasehold.complete that a plain job skips. It handles a job that has an ordering
--- key or a parent, or was cancelled or replaced, the lease of a person, and a report that comes again or too late. Internal.
+-- leasehold.end_succeeded: the part of leasehold.complete that a plain job skips. Internal. It handles:
+--   - a job that has an ordering key or a parent, or was cancelled or replaced
+--   - the lease of a person
+--   - a report that comes again or too late
 create or replace function leasehold.end_succeeded(
   p_job_id uuid,
   p_owner text,

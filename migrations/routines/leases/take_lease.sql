@@ -2,6 +2,7 @@
 -- lease is lost. If the job has an ordering key, the key is locked first. Internal: complete, fail, snooze, release and
 -- escalate call it.
 --   p_lanes  0 for the lease of a worker, 6 for that of a person
+-- "lane + 0" keeps Postgres from reading every lease in the claim index.
 create or replace function leasehold.take_lease(p_job_id uuid, p_owner text, p_fencing_token bigint, p_lanes int[] default '{0}')
 returns leasehold.job_state
 language plpgsql
