@@ -166,7 +166,7 @@ create table leasehold.job_state (
   -- How much room the job takes in the answer of a claim (leasehold.answer_bytes).
   answer_bytes int not null default 0,
   max_attempts int not null,
-  redrives int not null default 0,
+  manual_retries int not null default 0,
   unknown_failures smallint not null default 0,
   home_lane smallint not null,
   due_at timestamptz not null,
@@ -250,16 +250,16 @@ create type leasehold.claimed_job as (
   run_remaining_ms bigint,
   created_at timestamptz,
   ordering_key text,
-  redrives int,
+  manual_retries int,
   note text
 );
 
 -- Lanes 6 to 8, with the names that the columns have there. These jobs have given up their dedup key. They keep their
 -- ordering key only if they block it.
-create view leasehold.dead_letters as
+create view leasehold.dead_jobs as
   select
     job_id, queue, lane, case lane when 8 then 'dead' else 'escalated' end as state, stop_reason as reason, error, attempt,
-    fencing_token, due_at as dead_at, assignee as owner, note, redrives, ordering_key as blocks_key
+    fencing_token, due_at as dead_at, assignee as owner, note, manual_retries, ordering_key as blocks_key
   from leasehold.job_state
   where stop_reason is not null;
 
@@ -301,7 +301,7 @@ create trigger job_events_stay_with_their_job
 create view leasehold.attempts as
   select
     job_id, id as event_id, fencing_token, attempt, coalesce(details ->> 'owner', actor) as owner, since as started_at,
-    at as ended_at, case type when 'completed' then 'succeeded' when 'redriven' then 'sent_back' else type end as outcome,
+    at as ended_at, case type when 'completed' then 'succeeded' when 'retried' then 'sent_back' else type end as outcome,
     next_state, due_at as retry_at, error ->> 'code' as error_code, error,
     case when type = 'lease_expired' and error is not null then 'transient' else details ->> 'class' end as failure_class
   from leasehold.job_events

@@ -153,7 +153,7 @@ export const MAX_PERSON_LEASE_SECONDS = 24 * 60 * 60;
 export const MAX_SETTLED_JOBS = 1000;
 /** Ids in the answer of a dry run. */
 export const MAX_SAMPLE_IDS = 20;
-export const MAX_REDRIVES_PER_SECOND = 1000;
+export const MAX_RETRIES_PER_SECOND = 1000;
 /** Size of what a job gets from outside, as JSON text: a signal's payload, or the result that a person gives a step. */
 export const MAX_STEP_INPUT_BYTES = 64 * 1024;
 

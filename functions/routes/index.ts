@@ -1,6 +1,6 @@
 import { BOARD_ROUTES } from '../board/board-routes.ts';
 import { claimRoutes } from './claims.ts';
-import { deadLetterRoutes } from './dead-letters.ts';
+import { deadJobRoutes } from './dead-jobs.ts';
 import { escalationRoutes } from './escalations.ts';
 import { jobRoutes } from './jobs.ts';
 import { leaseRoutes } from './leases.ts';
@@ -21,7 +21,7 @@ export const ROUTES: readonly Route[] = [
   ...leaseRoutes,
   ...logRoutes,
   ...queueRoutes,
-  ...deadLetterRoutes,
+  ...deadJobRoutes,
   ...escalationRoutes,
   ...scheduleRoutes,
   ...outboxRoutes,

@@ -14,7 +14,7 @@ export function leaseAnswer(job: ClaimedJob) {
     created_at: job.createdAt.toISOString(),
     attempt: job.attempt,
     max_attempts: job.maxAttempts,
-    redrives: job.redrives,
+    manual_retries: job.manualRetries,
     note: job.note,
     fencing_token: job.fencingToken,
     lease_expires_at: job.leaseExpiresAt.toISOString(),

@@ -32,7 +32,10 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['ordering key', given(job.ordering_key)],
     ['dedup key', given(job.dedup_key)],
     ['tags', job.tags.length === 0 ? undefined : job.tags.join(', ')],
-    ['retried when dead', job.redrives === null || job.redrives === 0 ? undefined : job.redrives],
+    [
+      'retried when dead',
+      job.manual_retries === null || job.manual_retries === 0 ? undefined : job.manual_retries,
+    ],
     ['snoozes', job.snoozes === null || job.snoozes === 0 ? undefined : job.snoozes],
     ['leased by', given(lease?.owner)],
     ['lease ends', when(lease?.expires_at)],

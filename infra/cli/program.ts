@@ -48,7 +48,7 @@ Exit codes
 Examples
   leasehold enqueue email.welcome '{"to":"ada@example.com"}' --wait 30
   leasehold list --state running --json
-  leasehold dead redrive --queue emails --dry-run`;
+  leasehold dead retry --queue emails --dry-run`;
 
 /** Widest line of the help. Longer lines are hard to read. */
 const HELP_COLUMNS = 100;

@@ -1,5 +1,5 @@
 import { defined } from '../../shared/defined.ts';
-import type { DryRun, Settled } from '../../shared/api/dead-letters.ts';
+import type { DryRun, Settled } from '../../shared/api/dead-jobs.ts';
 import { refused, usageError } from './cli-error.ts';
 import type { Cli } from './cli.ts';
 import { EXIT } from './exit-code.ts';
@@ -21,10 +21,10 @@ export interface SettleOptions {
   readonly yes?: boolean;
 }
 
-type Verb = 'redrive' | 'discard';
+type Verb = 'retry' | 'discard';
 
 const WORDS = {
-  redrive: { done: 'Retried', would: 'would be retried', ask: 'Retry' },
+  retry: { done: 'Retried', would: 'would be retried', ask: 'Retry' },
   discard: { done: 'Discarded', would: 'would be discarded', ask: 'Permanently discard' },
 } as const;
 
@@ -46,17 +46,17 @@ export async function settleDead(
     throw usageError('Pass either job ids or a filter such as --queue.');
   const { api } = cli.client();
   const pace =
-    verb === 'redrive' ? { per_second: options.perSecond, from_step: options.fromStep } : {};
+    verb === 'retry' ? { per_second: options.perSecond, from_step: options.fromStep } : {};
   if (!filtered) {
     if ([expect, dryRun, yes].some((option) => option !== undefined)) {
       throw usageError('--expect, --dry-run and --yes need a filter.');
     }
-    const settle = verb === 'redrive' ? api.redriveDeadLetters : api.discardDeadLetters;
+    const settle = verb === 'retry' ? api.retryDeadJobs : api.discardDeadJobs;
     report(cli, verb, await settle({ job_ids: [...ids], reason: reasonOf(options), ...pace }));
     return;
   }
   if (options.fromStep !== undefined) throw usageError('--from-step needs job ids.');
-  const matching = verb === 'redrive' ? api.redriveMatching : api.discardMatching;
+  const matching = verb === 'retry' ? api.retryMatching : api.discardMatching;
   const countMatching = async (): Promise<DryRun> => {
     const seen = await matching({ filter, dry_run: true });
     if (!('dry_run' in seen)) throw new Error('The service changed jobs in a dry run.');
@@ -122,7 +122,7 @@ function reportDryRun(cli: Cli, verb: Verb, seen: DryRun): void {
 /** If some of the jobs could not be changed, the exit code says so, because a script has to notice it. */
 function report(cli: Cli, verb: Verb, settled: DryRun | Settled): void {
   if ('dry_run' in settled) throw new Error('The service answered with a dry run.');
-  const wanted = verb === 'redrive' ? 'redriven' : 'discarded';
+  const wanted = verb === 'retry' ? 'retried' : 'discarded';
   const others = settled.jobs.filter(({ outcome }) => outcome !== wanted);
   cli.answer(settled, () => {
     const head = `${WORDS[verb].done} ${jobsText(settled.settled)}.\n`;

@@ -1,5 +1,5 @@
 import type { CLAIM_API } from './claims.ts';
-import type { DEAD_LETTER_API } from './dead-letters.ts';
+import type { DEAD_JOB_API } from './dead-jobs.ts';
 import type { ESCALATION_API } from './escalations.ts';
 import type { DOCS_API, METRICS_API } from './extensions.ts';
 import type { JOB_API } from './jobs.ts';
@@ -13,7 +13,7 @@ import type { SERVICE_API } from './service.ts';
 
 /** The types of all calls. This file imports types only, so that the client does not load 90 KB of schemas. */
 export type Contract = typeof CLAIM_API &
-  typeof DEAD_LETTER_API &
+  typeof DEAD_JOB_API &
   typeof ESCALATION_API &
   typeof JOB_API &
   typeof LEASE_API &

@@ -1,4 +1,4 @@
-import { setAsideQuery } from './dead-letters.ts';
+import { setAsideQuery } from './dead-jobs.ts';
 import { jobPage } from './job.ts';
 import type { Api } from './operation.ts';
 

@@ -41,7 +41,7 @@ const summaryFields = {
   attempt: count,
   max_attempts: count,
   /** How often a person retried the job or sent it back; null when the job is finished. */
-  redrives: count.nullable(),
+  manual_retries: count.nullable(),
   /** How often it was snoozed since it was added or last retried by a person; null when it neither waits nor runs. */
   snoozes: count.nullable(),
   schema_version: count,

@@ -1,7 +1,7 @@
 import type { z } from 'zod';
 
 import { CLAIM_API, CLAIM_MESSAGES } from './claims.ts';
-import { DEAD_LETTER_API, DEAD_LETTER_MESSAGES } from './dead-letters.ts';
+import { DEAD_JOB_API, DEAD_JOB_MESSAGES } from './dead-jobs.ts';
 import { ESCALATION_API } from './escalations.ts';
 import { DOCS_API, METRICS_API } from './extensions.ts';
 import { JOB_API, JOB_MESSAGES } from './jobs.ts';
@@ -20,7 +20,7 @@ export const RESOURCES: readonly { readonly title: string; readonly api: Api }[]
   { title: 'Steps and signals', api: STEP_API },
   { title: 'Claims and leases', api: { ...CLAIM_API, ...LEASE_API } },
   { title: 'Queues', api: QUEUE_API },
-  { title: 'Dead letters', api: DEAD_LETTER_API },
+  { title: 'Dead jobs', api: DEAD_JOB_API },
   { title: 'Escalations', api: ESCALATION_API },
   { title: 'Event log', api: LOG_API },
   { title: 'Schedules', api: SCHEDULE_API },
@@ -35,7 +35,7 @@ export const MESSAGES: Readonly<Record<string, z.ZodType>> = {
   ...CLAIM_MESSAGES,
   ...LEASE_MESSAGES,
   ...QUEUE_MESSAGES,
-  ...DEAD_LETTER_MESSAGES,
+  ...DEAD_JOB_MESSAGES,
   ...LOG_MESSAGES,
   ...SCHEDULE_MESSAGES,
   ...OUTBOX_MESSAGES,

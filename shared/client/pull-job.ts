@@ -124,7 +124,7 @@ export function claimedJob(job: LeasedJob): ClaimedJob {
     runRemainingMs: job.run_remaining_ms,
     createdAt: new Date(job.created_at),
     orderingKey: job.ordering_key,
-    redrives: job.redrives,
+    manualRetries: job.manual_retries,
     note: job.note,
   };
 }

@@ -106,13 +106,13 @@ export function behaviour(start: StartForm): void {
       target.next.push(400);
       const id = await quiet.enqueue(call());
       expect((await quiet.poke('http')).body).toMatchObject({ outcome: 'dead', code: 'http_400' });
-      const { body } = await quiet.call('GET', '/v1/dead-letters?queue=http');
+      const { body } = await quiet.call('GET', '/v1/dead-jobs?queue=http');
       expect(JSON.stringify(body)).toContain(id);
 
-      const redriven = await quiet.call('POST', '/v1/dead-letters/redrive', {
+      const retried = await quiet.call('POST', '/v1/dead-jobs/retry', {
         body: { job_ids: [id], reason: 'the order exists now' },
       });
-      expect(redriven.status).toBe(200);
+      expect(retried.status).toBe(200);
       expect((await quiet.poke('http')).body).toMatchObject({ outcome: 'succeeded', job_id: id });
       expect(target.keys).toEqual([id, id]);
       expect(await quiet.job(id)).toMatchObject({ state: 'succeeded' });

@@ -95,7 +95,7 @@ describe('descriptions of events', () => {
     expect(describeEvent({ type: 'claimed', details: { lane: 'human' } }).what).toBe(
       'Taken by a person',
     );
-    expect(describeEvent({ type: 'redriven', details: { note: 'Use_this <b>' } }).detail).toBe(
+    expect(describeEvent({ type: 'retried', details: { note: 'Use_this <b>' } }).detail).toBe(
       'Use_this <b>',
     );
   });

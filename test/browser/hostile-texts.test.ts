@@ -34,7 +34,7 @@ withBrowser('texts of others on the board', () => {
     ['a step', () => `/board/jobs/${jobs.running}`, 'step <img'],
     ['choices', () => '/board/escalations', 'choice <img'],
     ['a dead job', () => `/board/jobs/${jobs.dead}`, 'message <img'],
-    ['dead letters', () => '/board/dead', 'owner <img'],
+    ['dead jobs', () => '/board/dead', 'owner <img'],
     ['escalations', () => '/board/escalations', 'question <img'],
     ['a queue', () => `/board/queues/${queue}`, QUEUE],
     ['schedules', () => '/board/schedules', 'schedule <img'],
@@ -151,7 +151,7 @@ async function fill(
   };
   const dead = await add('type');
   await (await agent.claim(queue)).fail(hostile('code').slice(0, 100), hostile('message'));
-  await agent.call('PATCH', `/v1/dead-letters/${dead}`, {
+  await agent.call('PATCH', `/v1/dead-jobs/${dead}`, {
     owner: hostile('owner'),
     note: hostile('note'),
   });

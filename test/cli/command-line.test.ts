@@ -73,7 +73,7 @@ describe('a command that keeps running', () => {
 });
 
 describe('every command', () => {
-  /** `dead redrive`, `get`, … */
+  /** `dead retry`, `get`, … */
   function commandNames(command: Command, prefix: string): string[] {
     return command.commands.flatMap((inner) => {
       const name = `${prefix}${inner.name()}`;

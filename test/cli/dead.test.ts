@@ -54,7 +54,7 @@ describe('dead', () => {
 
   test('retries and discards jobs by id', async () => {
     const [back = '', gone = ''] = await addDeadJobs('chosen', 2);
-    expect(await cli.run(['dead', 'redrive', back, ...withReason])).toEqual({
+    expect(await cli.run(['dead', 'retry', back, ...withReason])).toEqual({
       code: 0,
       out: 'Retried 1 job.\n',
       err: '',
@@ -69,14 +69,14 @@ describe('dead', () => {
   test('exits with 1 when some jobs could not be changed, and names them', async () => {
     const [id = ''] = await addDeadJobs('some', 1);
     const other = uuidv7();
-    const result = await cli.run(['dead', 'redrive', id, other, ...withReason]);
+    const result = await cli.run(['dead', 'retry', id, other, ...withReason]);
     expect(result.code).toBe(1);
     expect(result.out).toMatch(new RegExp(`^Retried 1 job\\.\nNOT CHANGED.*\n${other} +not_dead`));
   });
 
   test('a filter changes exactly the expected number of jobs, or none', async () => {
     const ids = await addDeadJobs('filtered', 3);
-    const filter = ['dead', 'redrive', '--queue', 'filtered', '--dead-reason', 'permanent_failure'];
+    const filter = ['dead', 'retry', '--queue', 'filtered', '--dead-reason', 'permanent_failure'];
     const dry = await cli.run([...filter, '--dry-run']);
     expect(dry).toMatchObject({ code: 0 });
     expect(dry.out).toContain('3 would be retried.\n');
@@ -110,10 +110,10 @@ describe('dead', () => {
   });
 
   test.each([
-    [['dead', 'redrive', ...withReason], /Pass either job ids or a filter/],
-    [['dead', 'redrive', uuidv7(), '--queue', 'q', ...withReason], /Pass either/],
-    [['dead', 'redrive', uuidv7()], /--reason/],
-    [['dead', 'redrive', uuidv7(), '--yes', ...withReason], /need a filter/],
+    [['dead', 'retry', ...withReason], /Pass either job ids or a filter/],
+    [['dead', 'retry', uuidv7(), '--queue', 'q', ...withReason], /Pass either/],
+    [['dead', 'retry', uuidv7()], /--reason/],
+    [['dead', 'retry', uuidv7(), '--yes', ...withReason], /need a filter/],
     [['dead', 'discard', '--queue', 'q', '--per-second', '1', ...withReason], /unknown option/],
   ])('%j is wrong usage, and no request is sent', async (args, reason) => {
     const before = cli.requests.length;
@@ -125,7 +125,7 @@ describe('dead', () => {
 
   test('a token with the scope read alone cannot retry jobs', async () => {
     const [id = ''] = await addDeadJobs('looked', 1);
-    const result = await cli.run(['dead', 'redrive', id, ...withReason], { scope: 'read' });
+    const result = await cli.run(['dead', 'retry', id, ...withReason], { scope: 'read' });
     expect(result).toMatchObject({ code: 1, out: '' });
     expect(result.err).toContain('code forbidden');
     expect(await stateOf(id)).toBe('dead');

@@ -66,7 +66,7 @@ describe('queues', () => {
       ['resume', 'invioces'],
       ['queues', 'keys', 'invioces'],
       ['dead', 'list', '--queue', 'invioces'],
-      ['dead', 'redrive', '--queue', 'invioces', '--dry-run'],
+      ['dead', 'retry', '--queue', 'invioces', '--dry-run'],
     ]) {
       const result = await cli.run(args);
       expect({ args, code: result.code, out: result.out }).toEqual({ args, code: 3, out: '' });

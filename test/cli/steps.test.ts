@@ -44,7 +44,7 @@ test('answer refuses a job that is not a question', async () => {
 });
 
 test.each([
-  ['die', ['dead', 'redrive', '--reason', 'r']],
+  ['die', ['dead', 'retry', '--reason', 'r']],
   ['escalate', ['escalations', 'send-back', '--note', 'n']],
 ] as const)(
   '%s: settles a step, retries from another, cancels with children',

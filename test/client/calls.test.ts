@@ -174,24 +174,24 @@ describe('operators', () => {
       ids.push(job.id);
     }
     const [first = '', second = ''] = ids;
-    const { jobs } = await api.listDeadLetters({ queue: 'letters' });
+    const { jobs } = await api.listDeadJobs({ queue: 'letters' });
     expect(jobs.map(({ id }) => id)).toEqual(ids);
-    expect(await api.noteDeadLetter({ id: first, owner: 'ada' })).toMatchObject({
+    expect(await api.noteDeadJob({ id: first, owner: 'ada' })).toMatchObject({
       dead: { owner: 'ada' },
     });
-    expect(await api.getDeadLetter({ id: webIds.uuidv7() })).toBeUndefined();
+    expect(await api.getDeadJob({ id: webIds.uuidv7() })).toBeUndefined();
     await expect(api.settleStep({ id: first, name: 'none', happened: true })).rejects.toMatchObject(
       { code: 'not_found' },
     );
-    expect(await api.redriveDeadLetters({ job_ids: [first], reason: 'r' })).toEqual({
+    expect(await api.retryDeadJobs({ job_ids: [first], reason: 'r' })).toEqual({
       settled: 1,
-      jobs: [{ id: first, outcome: 'redriven' }],
+      jobs: [{ id: first, outcome: 'retried' }],
     });
-    expect(await api.discardDeadLetters({ job_ids: [second], reason: 'r' })).toMatchObject({
+    expect(await api.discardDeadJobs({ job_ids: [second], reason: 'r' })).toMatchObject({
       settled: 1,
     });
     const filter = { queue: 'letters' };
-    expect(await api.redriveMatching({ filter, dry_run: true })).toMatchObject({
+    expect(await api.retryMatching({ filter, dry_run: true })).toMatchObject({
       count: 1,
     });
     const wrong = api.discardMatching({ filter, expected_count: 7, reason: 'r' });

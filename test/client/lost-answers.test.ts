@@ -105,9 +105,9 @@ describe('a repeat after a lost answer is safe', () => {
     const job = await leaseNewJob('letters');
     await fail(harness.client, job, { error: { code: 'x', message: 'y' }, class: 'permanent' });
     harness.sent.length = 0;
-    harness.befall('/redrive', 'lost');
+    harness.befall('/retry', 'lost');
     const order = { job_ids: [job.id], reason: 'r' };
-    expect(await harness.client.api.redriveDeadLetters(order)).toMatchObject({ settled: 1 });
+    expect(await harness.client.api.retryDeadJobs(order)).toMatchObject({ settled: 1 });
     expectSameRequests(2);
   });
 

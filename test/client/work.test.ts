@@ -114,7 +114,7 @@ describe('S3.7 a pull worker', () => {
       throw faults.shift() ?? new Error('no fault left');
     });
     expect(outcomes.toSorted()).toEqual(['dead', 'retrying']);
-    const { jobs } = await harness.client.api.listDeadLetters({ queue: 'faulty' });
+    const { jobs } = await harness.client.api.listDeadJobs({ queue: 'faulty' });
     expect(jobs).toMatchObject([{ dead: { error: { code: 'no' } } }]);
   });
 

@@ -154,23 +154,23 @@ describe('S2.9 real answers match the OpenAPI document', () => {
   test('dead jobs', async () => {
     const first = await makeDead('dead', { dedup_key: 'd' });
     const second = await makeDead('dead');
-    await call('GET', '/v1/dead-letters?limit=1');
-    await call('PATCH', `/v1/dead-letters/${first}`, { body: { owner: 'ada', note: 'asked' } });
-    await call('GET', `/v1/dead-letters/${first}`);
+    await call('GET', '/v1/dead-jobs?limit=1');
+    await call('PATCH', `/v1/dead-jobs/${first}`, { body: { owner: 'ada', note: 'asked' } });
+    await call('GET', `/v1/dead-jobs/${first}`);
     const filter = { queue: 'dead' };
-    await post('/v1/dead-letters/redrive-matching', { filter, dry_run: true });
+    await post('/v1/dead-jobs/retry-matching', { filter, dry_run: true });
     const wrong = { filter, expected_count: 9, reason: 'r' };
-    expect((await post('/v1/dead-letters/discard-matching', wrong)).status).toBe(409);
+    expect((await post('/v1/dead-jobs/discard-matching', wrong)).status).toBe(409);
     await enqueue('dead', { dedup_key: 'd' });
-    const { body } = await post('/v1/dead-letters/redrive', {
+    const { body } = await post('/v1/dead-jobs/retry', {
       job_ids: [first, second],
       reason: 'r',
     });
     expect(body['settled']).toBe(1);
-    await post('/v1/dead-letters/discard', { job_ids: [first, second], reason: 'r' });
+    await post('/v1/dead-jobs/discard', { job_ids: [first, second], reason: 'r' });
     await makeDead('bulk');
     const all = { filter: { queue: 'bulk' }, expected_count: 1, reason: 'r' };
-    await post('/v1/dead-letters/discard-matching', all);
+    await post('/v1/dead-jobs/discard-matching', all);
   });
 
   test('steps and signals', async () => {
@@ -196,7 +196,7 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     const hold = await taken(id);
     await call('GET', `/v1/jobs/${id}`);
     await call('GET', '/v1/escalations');
-    await call('PATCH', `/v1/dead-letters/${id}`, { body: { owner: 'ada' } });
+    await call('PATCH', `/v1/dead-jobs/${id}`, { body: { owner: 'ada' } });
     await post(`/v1/leases/${id}/release`, hold);
     expect((await post(`/v1/leases/${id}/complete`, hold)).status).toBe(409);
     await post(`/v1/leases/${id}/complete`, { ...(await taken(id)), result: 1 });

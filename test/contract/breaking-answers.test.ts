@@ -100,7 +100,7 @@ const COMPATIBLE: readonly (readonly [name: string, bend: Bend])[] = [
   [
     'a field that is no longer null',
     (d) =>
-      set(at(schema(d, 'Job'), 'properties'), 'redrives', {
+      set(at(schema(d, 'Job'), 'properties'), 'manual_retries', {
         type: 'integer',
         minimum: 0,
         maximum: 9007199254740991,

@@ -17,7 +17,7 @@ import { heartbeat } from '../../shared/queue/leases/heartbeat.ts';
 import type { JobSummary } from '../../shared/api/job.ts';
 import type { Lease } from '../../shared/queue/leases/lease.ts';
 import { listJobs } from '../../shared/queue/jobs/list-jobs.ts';
-import { redrive } from '../../shared/queue/people/redrive.ts';
+import { retry } from '../../shared/queue/people/retry.ts';
 import { release } from '../../shared/queue/leases/release.ts';
 import { setQueuePaused } from '../../shared/queue/queues/set-queue-paused.ts';
 import { sendBack } from '../../shared/queue/people/send-back.ts';
@@ -140,8 +140,8 @@ describe('leasehold.board_at, from leasehold.past_job_document and leasehold.pas
     await step('another', async () => (second = await addJob(db.sql, { queue: QUEUE })));
     await step('claimed', claims);
     await step('dead', () => failed(lease, 'permanent'));
-    await step('redriven', () =>
-      redrive(db.sql, { jobIds: [second], reason: 'mended', actor: PERSON }),
+    await step('retried', () =>
+      retry(db.sql, { jobIds: [second], reason: 'mended', actor: PERSON }),
     );
     await step('claimed', claims);
     await step('dead again', () => failed(lease, 'permanent'));

@@ -27,7 +27,7 @@ const BUSY: Metrics = someMetrics({
     from: secondsBefore(20),
     queues: {
       emails: {
-        transitions: { completed: 50, redriven: 1 },
+        transitions: { completed: 50, retried: 1 },
         claim_ms: { count: 50, p50: 100, p95: 200, p99: 300.5 },
         run_ms: null,
         total_ms: null,

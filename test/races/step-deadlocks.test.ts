@@ -101,10 +101,10 @@ test('D.16 a retry of a parent and its child does not deadlock with discarding t
     (sql) =>
       sql.query('select from leasehold.job_state where job_id = $1 for update', [child.jobId]),
     (sql) =>
-      sql.query(`select outcome from leasehold.redrive($1, 'r', 'maria', null, 'parts')`, [
+      sql.query(`select outcome from leasehold.retry($1, 'r', 'maria', null, 'parts')`, [
         JSON.stringify([parent.jobId, child.jobId]),
       ]),
     (sql) => discard(sql, { jobIds: [child.jobId], reason: 'r', actor: 'tom' }),
   );
-  expect(outcomes).toEqual([{ outcome: 'redriven' }, { outcome: 'not_dead' }]);
+  expect(outcomes).toEqual([{ outcome: 'retried' }, { outcome: 'not_dead' }]);
 });

@@ -9,7 +9,7 @@ import { MAX_CONCURRENT_POKES, MAX_DRAIN_POKES } from '../../shared/limits.ts';
 import { claim } from '../../shared/queue/leases/claim.ts';
 import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
 import { enqueueBatch } from '../../shared/queue/jobs/enqueue-batch.ts';
-import { listDeadLetters } from '../../shared/queue/people/list-dead-letters.ts';
+import { listDeadJobs } from '../../shared/queue/people/list-dead-jobs.ts';
 import { readMetrics } from '../../shared/queue/upkeep/metrics.ts';
 import type { NewJob } from '../../shared/queue/jobs/new-job.ts';
 import { readOverview } from '../../shared/queue/queues/overview.ts';
@@ -149,7 +149,7 @@ test('F.22 leasehold.known_queues: the due jobs of a deleted queue are shown and
 
   expect(await drain(app.deps())).toMatchObject({ queues: 1, pokes: 0, settled: 3 });
   expect(await readDeletedQueue()).toMatchObject({ due: 0, dead: 3 });
-  expect((await listDeadLetters(sql, { queue: 'deleted', limit: 10 })).jobs).toMatchObject(
+  expect((await listDeadJobs(sql, { queue: 'deleted', limit: 10 })).jobs).toMatchObject(
     Array(3).fill({ dead: { reason: 'queue_deleted' } }),
   );
 });

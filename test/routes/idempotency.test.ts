@@ -160,15 +160,15 @@ describe('an Idempotency-Key', () => {
 
   test('retries a dead job once', async () => {
     const id = await addDeadJob(app, 'settled-once');
-    const redrive = (): Promise<Answer> =>
-      app.call('POST', '/v1/dead-letters/redrive', {
+    const retry = (): Promise<Answer> =>
+      app.call('POST', '/v1/dead-jobs/retry', {
         body: { job_ids: [id], reason: 'r' },
-        headers: { 'idempotency-key': 'redrive-1' },
+        headers: { 'idempotency-key': 'retry-1' },
       });
-    const { body } = await redrive();
+    const { body } = await retry();
     expect(body).toMatchObject({ settled: 1 });
-    expect((await redrive()).body).toEqual(body);
-    expect(await readJob(app, id)).toMatchObject({ redrives: 1 });
+    expect((await retry()).body).toEqual(body);
+    expect(await readJob(app, id)).toMatchObject({ manual_retries: 1 });
   });
 
   test('returns the same lease for a repeated claim', async () => {

@@ -41,9 +41,9 @@ describe('a token for certain queues', () => {
     ['POST', '/v1/queues/theirs/pause', {}],
     ['POST', '/v1/queues/theirs/resume', {}],
     ['GET', '/v1/queues/theirs/blocked-keys', undefined],
-    ['GET', '/v1/dead-letters?queue=theirs', undefined],
-    ['POST', '/v1/dead-letters/redrive-matching', { filter: { queue: 'theirs' }, dry_run: true }],
-    ['POST', '/v1/dead-letters/discard-matching', { filter: { queue: 'theirs' }, dry_run: true }],
+    ['GET', '/v1/dead-jobs?queue=theirs', undefined],
+    ['POST', '/v1/dead-jobs/retry-matching', { filter: { queue: 'theirs' }, dry_run: true }],
+    ['POST', '/v1/dead-jobs/discard-matching', { filter: { queue: 'theirs' }, dry_run: true }],
   ])('%s %s is 403 for another queue', async (method, path, body) => {
     const refused = await call(method, path, body);
     expect(refused).toMatchObject({ status: 403, body: { code: 'forbidden' } });
@@ -80,22 +80,22 @@ describe('a token for certain queues', () => {
 
   test('reads and changes only dead jobs of its own queues', async () => {
     const [own, other] = [await addDeadJob(app, 'second'), await addDeadJob(app, 'others dead')];
-    const path = `/v1/dead-letters/${other}`;
+    const path = `/v1/dead-jobs/${other}`;
     expect((await call('GET', path)).status).toBe(404);
     expect((await call('PATCH', path, { note: 'x' })).status).toBe(404);
-    for (const verb of ['redrive', 'discard']) {
+    for (const verb of ['retry', 'discard']) {
       const order = { job_ids: [other], reason: 'r' };
-      expect((await call('POST', `/v1/dead-letters/${verb}`, order)).body).toEqual({
+      expect((await call('POST', `/v1/dead-jobs/${verb}`, order)).body).toEqual({
         settled: 0,
         jobs: [{ id: other, outcome: 'not_dead' }],
       });
     }
     const both = { job_ids: [other, own], reason: 'r' };
-    expect((await call('POST', '/v1/dead-letters/redrive', both, TWO)).body).toEqual({
+    expect((await call('POST', '/v1/dead-jobs/retry', both, TWO)).body).toEqual({
       settled: 1,
       jobs: [
         { id: other, outcome: 'not_dead' },
-        { id: own, outcome: 'redriven' },
+        { id: own, outcome: 'retried' },
       ],
     });
     expect(await readJob(app, other)).toMatchObject({ state: 'dead' });
@@ -106,14 +106,14 @@ describe('a token for certain queues', () => {
     expect(new Set((one.body['jobs'] as { queue: string }[]).map(({ queue }) => queue))).toEqual(
       new Set(['mine']),
     );
-    for (const path of ['/v1/jobs', '/v1/dead-letters']) {
+    for (const path of ['/v1/jobs', '/v1/dead-jobs']) {
       expect((await call('GET', path)).status).toBe(200);
       const several = await call('GET', path, undefined, TWO);
       expect(several).toMatchObject({ status: 400, body: { problems: [{ path: 'queue' }] } });
     }
     const bulk = await call(
       'POST',
-      '/v1/dead-letters/redrive-matching',
+      '/v1/dead-jobs/retry-matching',
       { filter: { type: 'task' }, dry_run: true },
       TWO,
     );

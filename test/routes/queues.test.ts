@@ -69,7 +69,7 @@ describe('a queue', () => {
     const jobId = await addDeadJob(app, 'over');
     expect(await remove()).toMatchObject(inUse);
     const settled = { job_ids: [jobId], reason: 'over' };
-    await app.call('POST', '/v1/dead-letters/discard', { body: settled });
+    await app.call('POST', '/v1/dead-jobs/discard', { body: settled });
 
     expect((await remove()).status).toBe(204);
     expect((await app.call('GET', '/v1/queues/over')).status).toBe(404);
@@ -193,7 +193,7 @@ describe('case E1 E3 S1.14 a blocked ordering key', () => {
       keys: [{ ordering_key: 'A', waiting: 3, blocked_by: head, blocked_by_state: 'dead' }],
       next_cursor: null,
     });
-    await app.call('POST', '/v1/dead-letters/discard', {
+    await app.call('POST', '/v1/dead-jobs/discard', {
       body: { job_ids: [head], reason: 'given up' },
     });
     expect(await claimJobs(app, 'ordered', { limit: 10 })).toHaveLength(1);

@@ -7,7 +7,7 @@ import { claim } from '../../shared/queue/leases/claim.ts';
 import type { ClaimedJob } from '../../shared/queue/leases/claimed-job.ts';
 import { fail } from '../../shared/queue/leases/fail.ts';
 import { getJob } from '../../shared/queue/jobs/get-job.ts';
-import { redrive } from '../../shared/queue/people/redrive.ts';
+import { retry } from '../../shared/queue/people/retry.ts';
 import { createTickWorld } from './support/tick-world.ts';
 import type { TickWorld } from './support/tick-world.ts';
 
@@ -66,12 +66,12 @@ describe('case R2 the payload of a schedule never changes', () => {
             failureClass: 'transient',
           });
         }
-        const [redriven] = await redrive(world.http.sql, {
+        const [retried] = await retry(world.http.sql, {
           jobIds: [jobId],
           reason: 'again',
           actor: 'maria',
         });
-        expect(redriven).toMatchObject({ outcome: 'redriven' });
+        expect(retried).toMatchObject({ outcome: 'retried' });
       }
       expect((await getJob(world.http.sql, { jobId }))?.payload).toEqual(payload);
       const { rows } = await world.database.pool.query<{ stored: unknown; same: boolean }>(

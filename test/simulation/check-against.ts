@@ -39,7 +39,7 @@ export async function checkAgainst(pool: pg.Pool, queue: string, model: Model): 
      from leasehold.jobs j
      left join leasehold.job_state s on s.job_id = j.id and s.lane not in (6, 7, 8)
      left join leasehold.job_state p on p.job_id = j.id and p.lane = 6
-     left join leasehold.dead_letters d on d.job_id = j.id
+     left join leasehold.dead_jobs d on d.job_id = j.id
      left join leasehold.finished_jobs f on f.job_id = j.id
      where j.queue = $1`,
     [queue],
@@ -74,7 +74,7 @@ export async function checkAgainst(pool: pg.Pool, queue: string, model: Model): 
     if (
       logged.state !== expected ||
       logged.token !== job.token ||
-      logged.redrives !== job.redrives
+      logged.manualRetries !== job.manualRetries
     ) {
       throw wrong(`the log says ${JSON.stringify(logged)}`);
     }

@@ -10,14 +10,14 @@ export interface ReplayedState {
   readonly state:
     'none' | 'pending' | 'running' | 'dead' | 'escalated' | 'held' | 'succeeded' | 'cancelled';
   readonly token: number;
-  readonly redrives: number;
+  readonly manualRetries: number;
 }
 
 /** State of a job after each event of a person. */
 const AFTER_HOLD: Readonly<Record<string, ReplayedState['state']>> = {
   heartbeat: 'held',
   completed: 'succeeded',
-  redriven: 'pending',
+  retried: 'pending',
   released: 'escalated',
   lease_expired: 'escalated',
 };
@@ -31,7 +31,7 @@ const AFTER_HOLD: Readonly<Record<string, ReplayedState['state']>> = {
 export function replay(events: readonly LoggedEvent[]): ReplayedState {
   let state: ReplayedState['state'] = 'none';
   let token = 0;
-  let redrives = 0;
+  let manualRetries = 0;
   const expect = (condition: boolean, event: LoggedEvent): void => {
     if (!condition)
       throw new Error(
@@ -51,7 +51,7 @@ export function replay(events: readonly LoggedEvent[]): ReplayedState {
       const next = AFTER_HOLD[event.type];
       if (next === undefined) throw new Error(`unknown event of a person: ${event.type}`);
       state = next;
-      redrives += Number(event.type === 'redriven');
+      manualRetries += Number(event.type === 'retried');
       continue;
     }
     switch (event.type) {
@@ -97,10 +97,10 @@ export function replay(events: readonly LoggedEvent[]): ReplayedState {
         expect(state === 'pending' || state === 'succeeded' || state === 'escalated', event);
         state = 'cancelled';
         break;
-      case 'redriven':
+      case 'retried':
         expect(state === 'dead', event);
         state = 'pending';
-        redrives += 1;
+        manualRetries += 1;
         break;
       case 'discarded':
         expect(state === 'dead', event);
@@ -114,5 +114,5 @@ export function replay(events: readonly LoggedEvent[]): ReplayedState {
         throw new Error(`unknown event ${event.type}`);
     }
   }
-  return { state, token, redrives };
+  return { state, token, manualRetries };
 }

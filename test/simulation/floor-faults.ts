@@ -128,10 +128,10 @@ export const FLOOR_FAULTS: readonly FloorFault[] = [
     ],
   },
   {
-    name: 'a redriven job is due in the past',
+    name: 'a retried job is due in the past',
     faults: [
       {
-        routine: 'redrive',
+        routine: 'retry',
         from: 'v_now := clock_timestamp();',
         to: `v_now := clock_timestamp() - interval '1 minute';`,
       },
@@ -142,7 +142,7 @@ export const FLOOR_FAULTS: readonly FloorFault[] = [
       { do: 'fail for good', slot: 0, pick: 0 },
       pass(600),
       claim(),
-      { do: 'redrive', slot: 0, pick: 0 },
+      { do: 'retry', slot: 0, pick: 0 },
     ],
   },
   {

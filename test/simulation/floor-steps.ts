@@ -21,7 +21,7 @@ export interface StepOnJob {
     | 'edit'
     | 'edit the priority'
     | 'cancel'
-    | 'redrive'
+    | 'retry'
     | 'discard';
   readonly slot: number;
   readonly pick: number;
@@ -102,9 +102,9 @@ const one = fc.oneof(
         'edit' as const,
         'edit the priority' as const,
         'cancel' as const,
-        'redrive' as const,
-        'redrive' as const,
-        'redrive' as const,
+        'retry' as const,
+        'retry' as const,
+        'retry' as const,
         'discard' as const,
       ),
       slot: anySlot,

@@ -104,7 +104,7 @@ export class FloorWorld {
         if (id !== undefined) await transactions.run(step.slot, CALLS[step.do], [id]);
         return;
       }
-      case 'redrive':
+      case 'retry':
       case 'discard':
         return await this.#settleDead(step);
       case 'complete':
@@ -150,7 +150,7 @@ export class FloorWorld {
 
   async #settleDead(step: StepOnJob): Promise<void> {
     const { rows } = await this.pool.query<{ job_id: string }>(
-      'select job_id from leasehold.dead_letters where queue = $1 order by dead_at, job_id',
+      'select job_id from leasehold.dead_jobs where queue = $1 order by dead_at, job_id',
       [this.queue],
     );
     const dead = rows[step.pick % Math.max(1, rows.length)];
@@ -213,6 +213,6 @@ const CALLS: Readonly<Record<StepOnJob['do'], string>> = {
   'edit the priority': `select leasehold.edit_job($1, null, 'low', 'op')`,
   // Not for a running job: this would write no lane, but would hide which transaction wrote the lane last.
   cancel: `select leasehold.cancel(s.job_id, 'op') from leasehold.job_state s where s.job_id = $1 and s.lane > 0`,
-  redrive: `select * from leasehold.redrive($1, 'r', 'op')`,
+  retry: `select * from leasehold.retry($1, 'r', 'op')`,
   discard: `select * from leasehold.discard($1, 'r', 'op')`,
 };

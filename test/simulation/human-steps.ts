@@ -19,8 +19,8 @@ export async function actAsPerson(world: World, step: HumanStep): Promise<void> 
       if (job === undefined) return;
       model.takeEscalated(job, owner);
       equal(
-        [taken?.fencingToken, taken?.attempt, taken?.redrives],
-        [String(job.token), job.attempt, job.redrives],
+        [taken?.fencingToken, taken?.attempt, taken?.manualRetries],
+        [String(job.token), job.attempt, job.manualRetries],
       );
       return;
     }

@@ -43,7 +43,7 @@ describe('the job model', () => {
       [created, event('claimed', 1), event('claimed', 2)],
       [created, event('claimed', 1), event('failed', 1), event('claimed', 1)],
       [created, event('claimed', 1), event('completed', 1), event('claimed', 2)],
-      [created, event('redriven', 0)],
+      [created, event('retried', 0)],
       [created, event('escalated', 0), event('claimed', 1)],
       [created, event('claimed', 1), event('escalated', 2)],
       [created, event('escalated', 0), { ...event('completed', 0), lane: 'human' }],

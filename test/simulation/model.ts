@@ -18,7 +18,7 @@ export interface ModelJob {
   token: number;
   unknownFailures: number;
   expiries: number;
-  redrives: number;
+  manualRetries: number;
   /** Waits for an earlier job of its ordering key. */
   parked: boolean;
   /** Due in the future. */
@@ -72,7 +72,7 @@ export class Model {
       token: 0,
       unknownFailures: 0,
       expiries: 0,
-      redrives: 0,
+      manualRetries: 0,
       parked: options.key !== null,
       delayed: options.delayed,
       cancelRequested: false,
@@ -219,11 +219,11 @@ export class Model {
     return 'already_ended';
   }
 
-  redrive(job: ModelJob): 'redriven' | 'dedup_key_taken' | 'not_dead' {
+  retry(job: ModelJob): 'retried' | 'dedup_key_taken' | 'not_dead' {
     if (job.state !== 'dead') return 'not_dead';
     if (job.dedup !== null && this.holderOfDedup(job.dedup) !== undefined) return 'dedup_key_taken';
     this.#revive(job, null);
-    return 'redriven';
+    return 'retried';
   }
 
   #revive(job: ModelJob, note: string | null): void {
@@ -234,7 +234,7 @@ export class Model {
       attempt: 0,
       unknownFailures: 0,
       expiries: 0,
-      redrives: job.redrives + 1,
+      manualRetries: job.manualRetries + 1,
       parked: job.key !== null,
       delayed: false,
       cancelRequested: false,

@@ -121,7 +121,7 @@ export const MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
-    name: 'redrive resets the token',
+    name: 'retry resets the token',
     rule: 'tokens_grow',
     shownBy: 1,
     faults: [{ routine: 'revive', from: 'attempt = 0,', to: 'attempt = 0, fencing_token = 0,' }],
@@ -178,7 +178,7 @@ export const MUTATIONS: readonly Mutation[] = [
     statements: 'drop index leasehold.job_state_dedup_key',
   },
   {
-    name: 'redrive ignores the dedup key',
+    name: 'retry ignores the dedup key',
     rule: 'dedup_key',
     shownBy: 1,
     faults: [{ routine: 'revive', from: 's.dedup_key = j.dedup_key', to: 'false' }],

@@ -13,7 +13,7 @@ import { enqueue } from '../../shared/queue/jobs/enqueue.ts';
 import { escalate } from '../../shared/queue/leases/escalate.ts';
 import { fail } from '../../shared/queue/leases/fail.ts';
 import { heartbeat } from '../../shared/queue/leases/heartbeat.ts';
-import { redrive } from '../../shared/queue/people/redrive.ts';
+import { retry } from '../../shared/queue/people/retry.ts';
 import { release } from '../../shared/queue/leases/release.ts';
 import { setQueuePaused } from '../../shared/queue/queues/set-queue-paused.ts';
 import { settle } from '../../shared/queue/leases/settle.ts';
@@ -131,7 +131,7 @@ async function take(world: World, step: Step): Promise<void> {
       equal(outcome, job.state === 'pending' ? 'edited' : 'not_pending');
       return;
     }
-    case 'redrive':
+    case 'retry':
     case 'discard': {
       const jobs = [...model.jobs.values()];
       const job =
@@ -141,9 +141,8 @@ async function take(world: World, step: Step): Promise<void> {
         ) ?? pickJob(jobs, step.pick);
       if (job === undefined) return;
       const input = { jobIds: [job.id], reason: 'r', actor: 'model' };
-      const [answer] =
-        step.do === 'redrive' ? await redrive(sql, input) : await discard(sql, input);
-      equal(answer?.outcome, step.do === 'redrive' ? model.redrive(job) : model.discard(job));
+      const [answer] = step.do === 'retry' ? await retry(sql, input) : await discard(sql, input);
+      equal(answer?.outcome, step.do === 'retry' ? model.retry(job) : model.discard(job));
       return;
     }
     case 'complete':

@@ -25,7 +25,7 @@ export type Step =
       readonly stale: boolean;
     }
   | {
-      readonly do: 'expire' | 'cancel' | 'redrive' | 'discard' | 'edit' | 'repeat enqueue';
+      readonly do: 'expire' | 'cancel' | 'retry' | 'discard' | 'edit' | 'repeat enqueue';
       readonly pick: number;
     };
 
@@ -120,8 +120,8 @@ export const steps: fc.Arbitrary<Step[]> = fc.array(
           'expire' as const,
           'expire' as const,
           'cancel' as const,
-          'redrive' as const,
-          'redrive' as const,
+          'retry' as const,
+          'retry' as const,
           'discard' as const,
           'edit' as const,
           'repeat enqueue' as const,

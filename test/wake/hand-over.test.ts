@@ -218,13 +218,13 @@ describe('B.1 S1.16 changes by people', () => {
     await work();
     await work();
     await forget();
-    await app.call('POST', '/v1/dead-letters/redrive', {
+    await app.call('POST', '/v1/dead-jobs/retry', {
       body: { job_ids: [ids[0]], reason: 'mended' },
     });
     expect(await wakes()).toEqual([near(0)]);
     expect(app.pokes).toHaveLength(1);
     await forget();
-    await app.call('POST', '/v1/dead-letters/discard', {
+    await app.call('POST', '/v1/dead-jobs/discard', {
       body: { job_ids: [ids[1]], reason: 'no use' },
     });
     expect(await wakes()).toEqual([near(0)]);

@@ -78,7 +78,7 @@ export function askRunNow(board: Board, job: JobSummary): void {
 }
 
 /** A decision about dead jobs, under its name in the API. */
-export type Decision = 'redrive' | 'discard';
+export type Decision = 'retry' | 'discard';
 
 export function askSettle(
   board: Board,
@@ -90,26 +90,26 @@ export function askSettle(
   const [first] = jobs;
   if (first === undefined) return;
   const one = jobs.length === 1;
-  const redrives = decision === 'redrive';
-  const name = redrives ? 'Retry' : 'Discard';
+  const isRetry = decision === 'retry';
+  const name = isRetry ? 'Retry' : 'Discard';
   board.asked.set({
     title: `${name} ${one ? nameOfJob(first) : plural(jobs.length, 'dead job')}?`,
-    effect: redrives
+    effect: isRetry
       ? `${one ? 'The job goes' : 'The jobs go'} back to ${queuesOf(jobs)} with a full set of attempts, and can start at once. ${stepsAfterRetry(fromStep)}`
       : `${one ? 'The job' : 'The jobs'} will never run again. The history is kept.`,
     confirm: `${name} ${one ? 'the job' : plural(jobs.length, 'job')}`,
-    danger: !redrives,
+    danger: !isRetry,
     fields: [
       {
         ...REASON,
-        hint: redrives
+        hint: isRetry
           ? 'What has changed, so that it works this time? Your answer is stored in the log.'
           : 'Stored in the log.',
       },
     ],
     async run({ reason }) {
       const job_ids = jobs.map(({ id }) => id);
-      const path = `/v1/dead-letters/${decision}`;
+      const path = `/v1/dead-jobs/${decision}`;
       const answer = await board.api.send<Settled>('POST', path, {
         job_ids,
         reason,
@@ -129,7 +129,7 @@ export function stepsAfterRetry(fromStep: string | undefined): string {
 
 /** First counts the dead jobs of a queue, then asks for confirmation with that count. If it has changed, nothing is done. */
 export async function askMatching(board: Board, decision: Decision, queue: string): Promise<void> {
-  const path = `/v1/dead-letters/${decision}-matching`;
+  const path = `/v1/dead-jobs/${decision}-matching`;
   const filter = { queue };
   const look = await board.api.send<DryRun>('POST', path, { filter, dry_run: true });
   const jobs = plural(look.count, 'dead job', 'dead jobs', look.more);
@@ -140,16 +140,16 @@ export async function askMatching(board: Board, decision: Decision, queue: strin
       true,
     );
   }
-  const redrives = decision === 'redrive';
-  const name = redrives ? 'Retry' : 'Discard';
+  const isRetry = decision === 'retry';
+  const name = isRetry ? 'Retry' : 'Discard';
   const one = look.count === 1;
   board.asked.set({
     title: `${name} ${one ? `the ${jobs} that matches` : `all ${jobs} that match`}?`,
     effect: `Queue “${queue}”. ${one ? 'The job' : 'The jobs'} ${
-      redrives ? 'can start again, with a full set of attempts' : 'will never run again'
+      isRetry ? 'can start again, with a full set of attempts' : 'will never run again'
     }. If the number changes before you confirm, nothing happens.`,
     confirm: `${name} ${plural(look.count, 'job')}`,
-    danger: !redrives,
+    danger: !isRetry,
     fields: [{ ...REASON, hint: 'Stored in the log.' }],
     async run({ reason }) {
       const answer = await board.api.send<Settled>('POST', path, {
@@ -180,7 +180,7 @@ export function askAssign(board: Board, job: JobSummary): void {
       { name: 'note', label: 'Note', initial: now?.note ?? '', lines: 3, max: 4000 },
     ],
     async run({ owner, note }) {
-      await board.api.send('PATCH', `/v1/dead-letters/${job.id}`, { owner, note: note ?? '' });
+      await board.api.send('PATCH', `/v1/dead-jobs/${job.id}`, { owner, note: note ?? '' });
       return `${owner} is now the owner.`;
     },
   });
@@ -190,7 +190,7 @@ function resultText(answer: Settled, asked: number, decision: Decision): string 
   const taken = answer.jobs.filter(({ outcome }) => outcome === 'dedup_key_taken').length;
   const left = asked - answer.settled - taken;
   return [
-    `${plural(answer.settled, 'job')} ${decision === 'redrive' ? 'will run again' : 'discarded'}.`,
+    `${plural(answer.settled, 'job')} ${decision === 'retry' ? 'will run again' : 'discarded'}.`,
     taken > 0 ? `${plural(taken, 'job')} skipped: another live job has the same dedup key.` : '',
     left > 0 ? `${plural(left, 'job')} skipped: no longer dead.` : '',
   ]

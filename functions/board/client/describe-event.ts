@@ -22,7 +22,7 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   lease_expired: ['Lease ran out', 'warn'],
   dead: ['Dead', 'bad'],
   escalated: ['Escalated to a person', 'warn'],
-  redriven: ['Sent back', 'plain'],
+  retried: ['Sent back', 'plain'],
   discarded: ['Discarded', 'plain'],
   cancelled: ['Cancelled', 'plain'],
   cancel_requested: ['Asked to stop', 'warn'],

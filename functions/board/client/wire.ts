@@ -1,5 +1,5 @@
 /** The API's messages, under the names that the board uses. */
-export type { DryRun, Settled } from '../../../shared/api/dead-letters.ts';
+export type { DryRun, Settled } from '../../../shared/api/dead-jobs.ts';
 export type { CappedCount as Count } from '../../../shared/api/fields/response-parts.ts';
 export type { Job, JobAttempt, JobPage, JobStep, JobSummary } from '../../../shared/api/job.ts';
 export type {

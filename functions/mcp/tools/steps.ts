@@ -1,7 +1,7 @@
 import * as z from 'zod';
 
 import { requestOf } from '../../../shared/api/calls.ts';
-import { DEAD_LETTER_API } from '../../../shared/api/dead-letters.ts';
+import { DEAD_JOB_API } from '../../../shared/api/dead-jobs.ts';
 import { jobId } from '../../../shared/api/fields/job-id.ts';
 import { queueName } from '../../../shared/api/fields/names.ts';
 import { stepName } from '../../../shared/api/fields/step-name.ts';
@@ -11,7 +11,7 @@ import { requestOfJob } from './lease-fields.ts';
 import { CHANGES, REPEATABLE, tool } from './tool.ts';
 
 const job = jobId.describe('`id` of the job.');
-const reason = DEAD_LETTER_API.redriveDeadLetters.body.shape.reason.describe(
+const reason = DEAD_JOB_API.retryDeadJobs.body.shape.reason.describe(
   'Why, for people who read the log.',
 );
 const signalFields = STEP_API.signalByKey.body.shape;
@@ -75,9 +75,8 @@ const retry = tool({
   scope: 'operate',
   hints: CHANGES,
   input: z.strictObject({ job_id: job, reason, from_step: fromStep }),
-  output: DEAD_LETTER_API.redriveDeadLetters.answers[200].body,
-  request: ({ job_id: id, ...others }) =>
-    requestOf('redriveDeadLetters', { job_ids: [id], ...others }),
+  output: DEAD_JOB_API.retryDeadJobs.answers[200].body,
+  request: ({ job_id: id, ...others }) => requestOf('retryDeadJobs', { job_ids: [id], ...others }),
 });
 
 const cancel = tool({

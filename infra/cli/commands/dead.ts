@@ -1,4 +1,4 @@
-import { MAX_REDRIVES_PER_SECOND } from '../../../shared/limits.ts';
+import { MAX_RETRIES_PER_SECOND } from '../../../shared/limits.ts';
 import { notFound, usageError } from '../cli-error.ts';
 import type { CliCommand, Register } from '../cli-command.ts';
 import { setAsideColumns } from '../job-columns.ts';
@@ -28,7 +28,7 @@ export const deadCommands: Register = (program) => {
   withPaging(list).runs(async (cli, options: PageOptions & { readonly queue?: string }) => {
     const { api } = cli.client();
     await printPages(cli, options, 'jobs', setAsideColumns(cli, 'dead'), 'No dead jobs.', (page) =>
-      api.listDeadLetters({ queue: options.queue, ...page }),
+      api.listDeadJobs({ queue: options.queue, ...page }),
     );
   });
 
@@ -38,7 +38,7 @@ export const deadCommands: Register = (program) => {
     .argument('<job>', 'its id')
     .option('--payload', 'also show payload, headers and result')
     .runs(async (cli, id: string, options: { readonly payload?: boolean }) => {
-      const job = await cli.client().api.getDeadLetter({ id });
+      const job = await cli.client().api.getDeadJob({ id });
       if (job === undefined) throw notFound(`dead job ${id}`);
       cli.answer(job, () => jobText(cli, job, options.payload));
     });
@@ -51,23 +51,23 @@ export const deadCommands: Register = (program) => {
     .option('--note <text>', 'what is known')
     .runs(async (cli, id: string, options: { readonly owner?: string; readonly note?: string }) => {
       if (Object.keys(options).length === 0) throw usageError('Use --owner or --note.');
-      const job = await cli.client().api.noteDeadLetter({ id, ...options });
+      const job = await cli.client().api.noteDeadJob({ id, ...options });
       cli.answer(job, () => jobText(cli, job));
     });
 
-  settleCommand(dead, 'redrive')
+  settleCommand(dead, 'retry')
     .description('retry dead jobs, with all their attempts again')
     .option('--from-step <name>', 'with ids: run this step and all later ones again')
     .option(
       '--per-second <n>',
       'start at most this many jobs per second',
-      wholeNumber(1, MAX_REDRIVES_PER_SECOND),
+      wholeNumber(1, MAX_RETRIES_PER_SECOND),
     );
 
   settleCommand(dead, 'discard').description('discard dead jobs permanently');
 };
 
-function settleCommand(dead: CliCommand, verb: 'redrive' | 'discard'): CliCommand {
+function settleCommand(dead: CliCommand, verb: 'retry' | 'discard'): CliCommand {
   return dead
     .command(verb)
     .argument('[jobs...]', 'their ids')

@@ -38,7 +38,7 @@ as $$
     'due_at', leasehold.iso(case when s.lane > 0 and s.stop_reason is null and s.after_job_id is null then s.due_at else j.due_at end),
     'attempt', coalesce(s.attempt, f.attempt),
     'max_attempts', j.max_attempts,
-    'redrives', s.redrives,
+    'manual_retries', s.manual_retries,
     'snoozes', case when s.job_id is not null and s.stop_reason is null then coalesce(s.snoozes, 0) end,
     'schema_version', j.schema_version,
     'ordering_key', j.ordering_key,

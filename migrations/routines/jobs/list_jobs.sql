@@ -50,7 +50,7 @@ begin
       select x.*
       from (
         select d.job_id
-        from leasehold.dead_letters d
+        from leasehold.dead_jobs d
         where d.job_id < v_high and d.job_id >= v_low
         order by d.job_id desc
         limit v_scan
@@ -85,7 +85,7 @@ begin
       and (case
         when v_state is null then true
         when v_state in ('dead', 'escalated') then
-          exists (select from leasehold.dead_letters d where d.job_id = j.id and d.state = v_state)
+          exists (select from leasehold.dead_jobs d where d.job_id = j.id and d.state = v_state)
         when v_state in ('pending', 'running') then
           exists (
             select from leasehold.job_state s

@@ -2,11 +2,11 @@
 -- fencing token continues to grow.
 -- Returns null. If another live job has the same dedup key, returns the id of that job and changes nothing.
 -- The caller has locked the job's keys and its row, and got its transaction id before it read the clock: claim floors
--- rely on this order. Internal: redrive and send_back call it.
+-- rely on this order. Internal: retry and send_back call it.
 --
 --   p_due_at   when the job is due
 --   p_note     for the workers that take the job next
---   p_details  details for the event "redriven"; the number of redrives is added
+--   p_details  details for the event "retried"; the number of manual_retries is added
 create or replace function leasehold.revive(
   d leasehold.job_state,
   p_now timestamptz,
@@ -45,7 +45,7 @@ begin
     retry_until = p_now + leasehold.retry_budget(j.id),
     ordering_key = j.ordering_key,
     dedup_key = j.dedup_key,
-    redrives = s.redrives + 1,
+    manual_retries = s.manual_retries + 1,
     note = p_note,
     answer_bytes = leasehold.answer_bytes(jsonb_build_array(j.payload, j.headers, p_note)),
     step = 0,
@@ -55,12 +55,12 @@ begin
   perform leasehold.reset_steps(d.job_id, p_from_step);
   -- A parent whose join is not decided waits for this child again.
   update leasehold.children c set state = 'open', result = null, ended_by = null where c.child_id = d.job_id and c.state = 'dead';
-  p_details := p_details || jsonb_strip_nulls(jsonb_build_object('redrives', d.redrives + 1, 'from_step', p_from_step));
+  p_details := p_details || jsonb_strip_nulls(jsonb_build_object('manual_retries', d.manual_retries + 1, 'from_step', p_from_step));
   if d.lane = 8 then
     insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
-    values (d.job_id, p_now, 'redriven', p_actor, d.fencing_token, p_details);
+    values (d.job_id, p_now, 'retried', p_actor, d.fencing_token, p_details);
   else
-    perform leasehold.end_attempt(d, p_now, p_actor, 'redriven', 'pending', p_due_at, null, p_details);
+    perform leasehold.end_attempt(d, p_now, p_actor, 'retried', 'pending', p_due_at, null, p_details);
   end if;
   if j.ordering_key is not null then
     perform leasehold.unpark(j.queue, j.ordering_key, p_actor);

@@ -51,7 +51,7 @@ as $$
   ) w (waiting)
   left join lateral (
     select l.job_id, l.state
-    from leasehold.dead_letters l
+    from leasehold.dead_jobs l
     where l.queue = p_queue
       and l.blocks_key = p.key
       and l.lane between 6 and 8

@@ -104,7 +104,7 @@ begin
   end if;
   if q.plain_from = '-infinity' and p_limit = 1 then
     -- The most frequent case has statements of its own. Without arrays and joins, a job costs 7 % less.
-    select s.ctid as place, s.job_id, s.due_at, s.fencing_token + 1 as token, s.attempt + 1 as attempt, s.redrives, s.note into r
+    select s.ctid as place, s.job_id, s.due_at, s.fencing_token + 1 as token, s.attempt + 1 as attempt, s.manual_retries, s.note into r
     from leasehold.job_state s
     where s.queue = p_queue and s.lane = 3 and s.due_at <= v_now
     order by s.due_at
@@ -123,7 +123,7 @@ begin
       return query
       select j.id, j.queue, j.type, j.payload, j.headers, j.schema_version, 'normal', r.token, r.attempt, j.max_attempts,
         q.lease_seconds, v_until, q.lease_seconds * 1000::bigint, v_deadline, q.max_run_seconds * 1000::bigint, j.created_at,
-        j.ordering_key, r.redrives, r.note
+        j.ordering_key, r.manual_retries, r.note
       from leasehold.jobs j
       where j.id = r.job_id;
     end if;

@@ -42,7 +42,7 @@ returns table (
   created_at timestamptz,
   more_due boolean,
   ordering_key text,
-  redrives int,
+  manual_retries int,
   note text,
   wakes_parent boolean
 )
@@ -64,7 +64,7 @@ begin
     return query
     select v_outcome, c.job_id, c.queue, c.type, c.payload, c.headers, c.schema_version, c.priority, c.fencing_token,
       c.attempt, c.max_attempts, c.lease_seconds, c.lease_expires_at, c.lease_remaining_ms, c.run_deadline_at,
-      c.run_remaining_ms, c.created_at, true, c.ordering_key, c.redrives, c.note, v_end.wakes_parent
+      c.run_remaining_ms, c.created_at, true, c.ordering_key, c.manual_retries, c.note, v_end.wakes_parent
     from leasehold.claim(p_queue, p_owner, p_claim_id, p_lease_seconds, p_lease_at_most) c;
   end if;
   if not found or v_outcome = 'lease_lost' then

@@ -7,7 +7,7 @@ as $$
   select j.id, j.queue, j.type, j.payload, j.headers, j.schema_version, leasehold.lane_priority(s.home_lane),
     s.fencing_token, s.attempt, s.max_attempts, s.lease_seconds, s.due_at,
     floor(extract(epoch from s.due_at - clock_timestamp()) * 1000)::bigint, s.run_deadline_at,
-    floor(extract(epoch from s.run_deadline_at - clock_timestamp()) * 1000)::bigint, j.created_at, j.ordering_key, s.redrives,
+    floor(extract(epoch from s.run_deadline_at - clock_timestamp()) * 1000)::bigint, j.created_at, j.ordering_key, s.manual_retries,
     s.note
   from leasehold.job_state s
   join leasehold.jobs j on j.id = s.job_id

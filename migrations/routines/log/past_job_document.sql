@@ -25,7 +25,7 @@ begin
     and e.at <= p_at
     and (
       e.type in (
-        'created', 'completed', 'failed', 'dead', 'escalated', 'snoozed', 'suspended', 'cancelled', 'redriven', 'discarded'
+        'created', 'completed', 'failed', 'dead', 'escalated', 'snoozed', 'suspended', 'cancelled', 'retried', 'discarded'
       )
       or e.type in ('claimed', 'released', 'lease_expired') and e.details ->> 'lane' is distinct from 'human'
     )
@@ -44,14 +44,14 @@ begin
     else 'pending'
   end;
   -- Find the claim that led to this state, unless a retry of the dead job has reset its attempts since.
-  if s.type in ('claimed', 'redriven') then
+  if s.type in ('claimed', 'retried') then
     c := s;
   else
     select e.* into c
     from leasehold.job_events e
     where e.job_id = j.id
       and e.id < s.id
-      and (e.type = 'redriven' or e.type = 'claimed' and e.details ->> 'lane' is distinct from 'human')
+      and (e.type = 'retried' or e.type = 'claimed' and e.details ->> 'lane' is distinct from 'human')
     order by e.id desc
     limit 1;
   end if;

@@ -1,4 +1,4 @@
--- leasehold.check_settling: checks the ids, reason and actor of a redrive or discard. Raises LH001 when one is invalid.
+-- leasehold.check_settling: checks the ids, reason and actor of a retry or discard. Raises LH001 when one is invalid.
 -- Internal.
 create or replace function leasehold.check_settling(p_job_ids jsonb, p_reason text, p_actor text)
 returns void

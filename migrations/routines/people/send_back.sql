@@ -2,7 +2,7 @@
 --
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
 --   p_note       1 to 4,000 characters. The next workers get it with the claim
---   p_from_step  as for leasehold.redrive
+--   p_from_step  as for leasehold.retry
 --
 -- Returns one row: pending; cancelled; lease_lost; or dedup_key_taken: the live job in clash has the same dedup key, and the
 -- person keeps the lease. A repeat returns the same. Raises LH001, also for a question.

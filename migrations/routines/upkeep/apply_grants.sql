@@ -26,14 +26,14 @@ declare
     'accept_event', 'park_event', 'parked_event', 'aggregate_events', 'events_since'
   ];
   v_reader constant text[] := array[
-    'get_job', 'list_jobs', 'list_dead_letters', 'list_escalations', 'matching_dead_letters', 'blocked_keys',
+    'get_job', 'list_jobs', 'list_dead_jobs', 'list_escalations', 'matching_dead_jobs', 'blocked_keys',
     'queue_document', 'list_queues', 'get_schedule', 'list_schedules', 'due_queues', 'jobs_set_aside', 'next_wake', 'schema_version', 'job_queues', 'last_turn',
     'get_outbox_event', 'list_outbox_events', 'aggregate_events', 'events_since', 'outbox_metrics', 'outbox_next_due',
     'overview', 'metrics', 'job_history', 'job_events_since', 'job_events_before',
     'list_children', 'log_changes', 'board_at', 'suggest_name'
   ];
   v_operator constant text[] := v_reader || array[
-    'cancel', 'edit_job', 'set_queue_paused', 'configure_queue', 'delete_queue', 'redrive', 'discard', 'note_dead_letter',
+    'cancel', 'edit_job', 'set_queue_paused', 'configure_queue', 'delete_queue', 'retry', 'discard', 'note_dead_job',
     'settle_step', 'claim_as_person', 'heartbeat', 'complete', 'release', 'send_back',
     'put_schedule', 'set_schedule_paused', 'delete_schedule', 'replay_events',
     'skip_events'

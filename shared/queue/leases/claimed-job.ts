@@ -25,7 +25,7 @@ export interface ClaimedJob {
   readonly createdAt: Date;
   readonly orderingKey: string | null;
   /** How often a person retried the job or sent it back. */
-  readonly redrives: number;
+  readonly manualRetries: number;
   /** A message from the person who sent the job back to its queue. */
   readonly note: string | null;
 }
@@ -49,7 +49,7 @@ export function claimedJob(row: ClaimedRow): ClaimedJob {
     runRemainingMs: Number(row.run_remaining_ms),
     createdAt: row.created_at,
     orderingKey: row.ordering_key,
-    redrives: row.redrives,
+    manualRetries: row.manual_retries,
     note: row.note,
   };
 }
@@ -72,6 +72,6 @@ export type ClaimedRow = {
   run_remaining_ms: string;
   created_at: Date;
   ordering_key: string | null;
-  redrives: number;
+  manual_retries: number;
   note: string | null;
 };

@@ -15,7 +15,7 @@ export const LOG_EVENT_TYPES = [
   'cancelled',
   'edited',
   'unparked',
-  'redriven',
+  'retried',
   'discarded',
   'noted',
   'step',

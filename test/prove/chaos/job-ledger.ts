@@ -57,7 +57,7 @@ export class JobLedger {
     const { rows } = await pool.query<{ job_id: string; state: string; token: number }>(
       `select job_id, state, fencing_token::float8 as token from leasehold.finished_jobs
        union all
-       select job_id, 'dead', fencing_token::float8 from leasehold.dead_letters`,
+       select job_id, 'dead', fencing_token::float8 from leasehold.dead_jobs`,
     );
     for (const { job_id: id, state, token } of rows) {
       const before = this.#settled.get(id);

@@ -93,7 +93,7 @@ async function checkEnds(
   const faults = new Set<string>();
   const { rows } = await pool.query<{ id: string; state: string; by: string; tokens: number }>(
     `select job_id as id, state, finished_by as by, fencing_token::int as tokens from leasehold.finished_jobs
-     union all select job_id, state, '', fencing_token::int from leasehold.dead_letters`,
+     union all select job_id, state, '', fencing_token::int from leasehold.dead_jobs`,
   );
   const ends = new Map(rows.map((row) => [row.id, row]));
   for (const [id, queue] of ledger.accepted) {

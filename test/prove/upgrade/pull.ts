@@ -119,7 +119,7 @@ export async function readAround(
     },
     jobs: () => api.listJobs({ limit: 20 }),
     queues: () => api.listQueues({}),
-    'dead jobs': () => api.listDeadLetters({ limit: 20 }),
+    'dead jobs': () => api.listDeadJobs({ limit: 20 }),
     schedules: () => api.listSchedules({}),
     'outbox events': () => api.listEvents({ limit: 20 }),
   };

@@ -134,7 +134,7 @@ export function claimedJob(now: number, changes: Partial<ClaimedJob> = {}): Clai
     runRemainingMs: 900_000,
     createdAt: new Date(now - 1000),
     orderingKey: null,
-    redrives: 0,
+    manualRetries: 0,
     note: null,
     ...changes,
   };

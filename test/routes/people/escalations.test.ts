@@ -127,7 +127,7 @@ describe('S2.4 after the third failure a job needs a person', () => {
     expect(await claimJob(app, 'pulled')).toMatchObject({
       id,
       note: 'Ask the bank first.',
-      redrives: 1,
+      manual_retries: 1,
     });
     expect((await readJob(app, id))['note']).toBe('Ask the bank first.');
   });
@@ -151,7 +151,7 @@ describe('S2.4 after the third failure a job needs a person', () => {
 
   test('the job can get an owner and a note, like a dead job', async () => {
     const id = await addEscalatedJob('noted');
-    const path = `/v1/dead-letters/${id}`;
+    const path = `/v1/dead-jobs/${id}`;
     const noted = await app.call('PATCH', path, { body: { owner: 'tom', note: 'asked' } });
     expect(noted).toMatchObject({
       status: 200,

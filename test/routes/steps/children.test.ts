@@ -88,7 +88,7 @@ describe('D.7 the parent continues after its last child', () => {
     const child = await claimJob(app, 'discarded');
     await drainsAfter(() => report(app, child, 'fail', { class: 'permanent' }));
     expect(
-      await wakes(parent, () => post('dead-letters/discard', { job_ids: [id], reason: 'r' })),
+      await wakes(parent, () => post('dead-jobs/discard', { job_ids: [id], reason: 'r' })),
     ).toBe(true);
   });
 

@@ -78,7 +78,7 @@ async function send(
     ({ outcome } = (await app.callApp({ deps }, request)).body);
   }
   const { rows } = await app.database.pool.query<{ error: Sent['dead'][number] }>(
-    'delete from leasehold.dead_letters returning error',
+    'delete from leasehold.dead_jobs returning error',
   );
   return { requests, dead: rows.map(({ error }) => error) };
 }

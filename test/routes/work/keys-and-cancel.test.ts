@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { cancel } from '../../../shared/queue/jobs/cancel.ts';
-import { redrive } from '../../../shared/queue/people/redrive.ts';
+import { retry } from '../../../shared/queue/people/retry.ts';
 import { TransientError } from '../../../shared/jobs/handler-errors.ts';
 import { createScriptedWork } from '../support/scripted-work.ts';
 import type { ScriptedWork } from '../support/scripted-work.ts';
@@ -38,7 +38,7 @@ describe('what a handler passes to other services', () => {
     await scripted.work();
     await makeDue();
     await scripted.work();
-    await redrive(scripted.app.database.sql, { jobIds: [id], reason: 'again', actor: 'maria' });
+    await retry(scripted.app.database.sql, { jobIds: [id], reason: 'again', actor: 'maria' });
     await scripted.work();
     expect(seen).toEqual([
       { key: id, token: '1' },

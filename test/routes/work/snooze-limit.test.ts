@@ -42,7 +42,7 @@ test('F.20 after max_snoozes, each further snooze of a handler spends an attempt
   });
 
   const body = { job_ids: [id], reason: 'The parcel is here.' };
-  await scripted.app.call('POST', '/v1/dead-letters/redrive', { body });
+  await scripted.app.call('POST', '/v1/dead-jobs/retry', { body });
   expect(await scripted.job(id)).toMatchObject({ state: 'pending', snoozes: 0 });
 });
 

@@ -44,12 +44,12 @@ export const BROKEN: readonly (readonly [rule: HistoryRule, what: string, sql: s
   ['no_lost_reports', 'a report under an old token', log('failed', 'running', 0)],
   ['no_lost_reports', 'a question from a worker without the lease', log('escalated', 'running', 0)],
   ['no_lost_reports', 'a decision after the hold', person('completed', 'held', 2, '1 hour')],
-  ['no_lost_reports', 'a decision under an old token', person('redriven', 'held', 1)],
+  ['no_lost_reports', 'a decision under an old token', person('retried', 'held', 1)],
   ['no_lost_reports', 'a decision without a hold', person('released', 'asked', 1)],
   [
     'no_lost_reports',
     'a note from another holder',
-    person('redriven', 'held', 2, '0 s', '{"note": "token 1 was for this"}'),
+    person('retried', 'held', 2, '0 s', '{"note": "token 1 was for this"}'),
   ],
   [
     'no_lost_reports',
@@ -156,7 +156,7 @@ export const BROKEN: readonly (readonly [rule: HistoryRule, what: string, sql: s
   [
     'log_rebuilds_state',
     'a missing event',
-    `delete from leasehold.job_events where type = 'redriven'`,
+    `delete from leasehold.job_events where type = 'retried'`,
   ],
   [
     'log_rebuilds_state',
@@ -176,7 +176,7 @@ export const BROKEN: readonly (readonly [rule: HistoryRule, what: string, sql: s
   [
     'log_rebuilds_state',
     'dead instead of escalated',
-    `update leasehold.dead_letters set lane = 8 where job_id = '$asked'`,
+    `update leasehold.dead_jobs set lane = 8 where job_id = '$asked'`,
   ],
   [
     'log_rebuilds_state',

@@ -14,7 +14,7 @@ import { escalate } from '../../../shared/queue/leases/escalate.ts';
 import { fail } from '../../../shared/queue/leases/fail.ts';
 import { heartbeat } from '../../../shared/queue/leases/heartbeat.ts';
 import type { NewJob } from '../../../shared/queue/jobs/new-job.ts';
-import { redrive } from '../../../shared/queue/people/redrive.ts';
+import { retry } from '../../../shared/queue/people/retry.ts';
 import { snooze } from '../../../shared/queue/leases/snooze.ts';
 import { callStep } from '../../sql/support/step-calls.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
@@ -154,7 +154,7 @@ async function makeHistory(): Promise<void> {
   await add('done', { maxAttempts: 3 });
   const error = { code: 'x', message: 'M.', fencing_token: '1' };
   await fail(sql, { ...(await take()), error, failureClass: 'permanent' });
-  await redrive(sql, { jobIds: [ids['done'] ?? ''], reason: 'again', actor: 'op' });
+  await retry(sql, { jobIds: [ids['done'] ?? ''], reason: 'again', actor: 'op' });
   const lease = await take();
   await heartbeat(sql, { ...lease, step: 1, progress: 'token 2: half' });
   await callStep(sql, lease, 'save_step', 'mail', 'begun');

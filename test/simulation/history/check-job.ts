@@ -70,7 +70,11 @@ function checkPlace(rows: JobRows, replay: JobReplay, fault: Fault): void {
   differs('fencing token', place.token, replay.token);
   differs('attempt', place.attempt, replay.attempt);
   if (finished[0] === undefined) {
-    differs('redrives', live[0]?.redrives ?? dead[0]?.redrives, replay.redrives);
+    differs(
+      'manualRetries',
+      live[0]?.manual_retries ?? dead[0]?.manual_retries,
+      replay.manualRetries,
+    );
   }
   const leaseEndsAt = (at: number): void => {
     if (Math.abs(at - replay.leaseUntil) <= ROUNDING_MS) return;

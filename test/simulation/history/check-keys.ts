@@ -29,7 +29,7 @@ const eventsOfKeys = (column: 'ordering_key' | 'dedup_key'): string =>
          select c.xact_id from leasehold.job_events c where c.job_id = e.job_id and c.type = 'created'
        )
      )
-     and e.type in ('created', 'unparked', 'claimed', 'completed', 'cancelled', 'dead', 'escalated', 'redriven', 'discarded',
+     and e.type in ('created', 'unparked', 'claimed', 'completed', 'cancelled', 'dead', 'escalated', 'retried', 'discarded',
        'failed', 'snoozed', 'released', 'suspended', 'lease_expired')
    order by j.queue, j.${column}, e.id`;
 
@@ -41,7 +41,7 @@ export async function checkDedupKeys(client: pg.ClientBase, report: ReportBuilde
     const name = `${event.queue} / ${event.key}`;
     if (name !== key) live.clear();
     key = name;
-    if (event.type !== 'created' && event.type !== 'redriven') {
+    if (event.type !== 'created' && event.type !== 'retried') {
       if (ENDS.has(event.type)) live.delete(event.job_id);
       else if (live.has(event.job_id))
         live.set(event.job_id, event.type === 'claimed' ? 'runs' : 'waits');
@@ -99,7 +99,7 @@ function step(
 ): void {
   const { job_id: id, type, key_seq: seq, room, dead_block: blocks } = event;
   const job = jobs.get(id);
-  if (type === 'created' || type === 'redriven') {
+  if (type === 'created' || type === 'retried') {
     jobs.set(id, { seq: seq ?? 0, blocks, state: 'parked' });
   } else if (type === 'unparked' && job !== undefined) {
     const others = [...jobs.values()].filter((other) => other !== job);

@@ -39,7 +39,7 @@ export class JobReplay {
   token = 0;
   attempt = 0;
   owner: string | null = null;
-  redrives = 0;
+  manualRetries = 0;
   unknownFailures = 0;
   claims = 0;
   /** Claims by people. */
@@ -122,9 +122,9 @@ export class JobReplay {
           this.#fault('leases_overlap', `lease ${this.token} was ended ${early} ms too early`);
         }
         return;
-      case 'redriven':
+      case 'retried':
         this.steps.reset(event.details?.['from_step']);
-        this.redrives += 1;
+        this.manualRetries += 1;
         this.attempt = 0;
         this.unknownFailures = 0;
         this.cancelRequested = false;

@@ -37,7 +37,7 @@ export const STEPS: Readonly<Record<string, Step>> = {
   escalated: { from: ['pending'], to: 'escalated' },
   // A job that was cancelled while it ran ends as cancelled, even if its attempt succeeded or asked a person.
   cancelled: { from: ['pending', 'succeeded', 'escalated'], to: 'cancelled' },
-  redriven: { from: ['dead'], to: 'pending' },
+  retried: { from: ['dead'], to: 'pending' },
   discarded: { from: ['dead'], to: 'cancelled' },
   noted: { from: ['dead', 'escalated', 'held'] },
   unparked: { from: ['pending'] },
@@ -54,7 +54,7 @@ export const STEPS_OF_PEOPLE: Readonly<Record<string, Step>> = {
   claimed: { from: ['escalated'], to: 'held' },
   heartbeat: { from: ['held'], report: true },
   completed: { from: ['held'], to: 'succeeded', outcome: 'succeeded', report: true },
-  redriven: { from: ['held'], to: 'pending', outcome: 'sent_back', report: true },
+  retried: { from: ['held'], to: 'pending', outcome: 'sent_back', report: true },
   progressed: { from: ['held'], report: true },
   released: { from: ['held'], to: 'escalated', outcome: 'released', report: true },
   lease_expired: { from: ['held'], to: 'escalated', outcome: 'lease_expired' },

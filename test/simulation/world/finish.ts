@@ -132,11 +132,11 @@ async function checkQuestion({ session, world }: Actor, jobId: string): Promise<
 async function settleDead({ session, name }: Actor, round: number): Promise<void> {
   await session.begin();
   const rows = await session.sql.query<{ job_id: string }>(
-    'select job_id from leasehold.dead_letters',
+    'select job_id from leasehold.dead_jobs',
     [],
   );
   const ids = JSON.stringify(rows.map(({ job_id: id }) => id));
-  const verb = round < 3 ? 'redrive' : 'discard';
+  const verb = round < 3 ? 'retry' : 'discard';
   if (rows.length > 0) {
     await session.sql.query(`select * from leasehold.${verb}($1, 'the end', $2)`, [ids, name]);
   }

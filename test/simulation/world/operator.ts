@@ -1,8 +1,8 @@
 import { cancel } from '../../../shared/queue/jobs/cancel.ts';
 import { discard } from '../../../shared/queue/people/discard.ts';
 import { editJob } from '../../../shared/queue/jobs/edit-job.ts';
-import { noteDeadLetter } from '../../../shared/queue/people/note-dead-letter.ts';
-import { redrive } from '../../../shared/queue/people/redrive.ts';
+import { noteDeadJob } from '../../../shared/queue/people/note-dead-job.ts';
+import { retry } from '../../../shared/queue/people/retry.ts';
 import { setQueuePaused } from '../../../shared/queue/queues/set-queue-paused.ts';
 import type { Actor, Steps } from './actor.ts';
 import { short } from './producer.ts';
@@ -48,33 +48,33 @@ async function* settleDead(actor: Actor): Steps {
   const { random, name } = actor;
   const dead = yield* actor.ask('list the dead jobs', async (sql) => {
     const rows = await sql.query<{ job_id: string }>(
-      'select job_id from leasehold.dead_letters order by dead_at, job_id limit 4',
+      'select job_id from leasehold.dead_jobs order by dead_at, job_id limit 4',
       [],
     );
     return rows.map(({ job_id: id }) => id);
   });
   const jobId = random.pick(dead);
   if (jobId === undefined) return;
-  const act = random.weighted({ redrive: 6, discard: 2, note: 1 });
+  const act = random.weighted({ retry: 6, discard: 2, note: 1 });
   const input = { jobIds: random.chance(0.3) ? dead : [jobId], reason: 'r', actor: name };
   if (act === 'note') {
     yield* actor.ask(`note ${short(jobId)}`, (sql) =>
-      noteDeadLetter(sql, { jobId, note: 'seen', actor: name }),
+      noteDeadJob(sql, { jobId, note: 'seen', actor: name }),
     );
     return;
   }
-  if (act === 'redrive' && actor.world.weather.hasSteps && random.chance(0.5)) {
+  if (act === 'retry' && actor.world.weather.hasSteps && random.chance(0.5)) {
     yield* actor.ask(`retry ${short(jobId)} from its first step`, (sql) =>
       sql.query(
         // A charge is left out, because it must happen only once.
-        `select outcome from leasehold.redrive(jsonb_build_array($1::uuid), 'r', $2, null, (
+        `select outcome from leasehold.retry(jsonb_build_array($1::uuid), 'r', $2, null, (
            select name from leasehold.steps where job_id = $1 and name <> 'charge' order by id limit 1))`,
         [jobId, name],
       ),
     );
     return;
   }
-  const call = act === 'redrive' ? redrive : discard;
+  const call = act === 'retry' ? retry : discard;
   yield* actor.ask(`${act} ${input.jobIds.map(short).join(', ')}`, async (sql) =>
     (await call(sql, input)).map(({ outcome }) => outcome),
   );

@@ -80,7 +80,7 @@ async function* take(actor: Actor): Steps<HeldLease | undefined> {
 async function* choose(actor: Actor): Steps<string | undefined> {
   const waiting = yield* actor.ask('list the jobs that need a person', async (sql) => {
     const rows = await sql.query<{ job_id: string }>(
-      `select job_id from leasehold.dead_letters where state = 'escalated' order by dead_at, job_id limit 3`,
+      `select job_id from leasehold.dead_jobs where state = 'escalated' order by dead_at, job_id limit 3`,
       [],
     );
     return rows.map(({ job_id: id }) => id);

@@ -3,7 +3,7 @@ import { afterAll, expect, test } from 'vitest';
 import { getJob } from '../../../shared/queue/jobs/get-job.ts';
 import { complete } from '../../../shared/queue/leases/complete.ts';
 import { fail } from '../../../shared/queue/leases/fail.ts';
-import { redrive } from '../../../shared/queue/people/redrive.ts';
+import { retry } from '../../../shared/queue/people/retry.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, eventTypes } from '../support/lease-core.ts';
 
@@ -17,12 +17,12 @@ test('H.1 a job has one row per transition, and one state row until it has ended
   const error = { code: 'declined', message: 'secret error' };
   await fail(db.sql, { ...(await claimJob(db.sql)), error, failureClass: 'permanent' });
   expect(await lanes()).toEqual([{ lane: 8 }]);
-  await redrive(db.sql, { jobIds: [jobId], reason: 'fixed', actor: 'maria' });
+  await retry(db.sql, { jobIds: [jobId], reason: 'fixed', actor: 'maria' });
   await complete(db.sql, { ...(await claimJob(db.sql)), result: 'secret result' });
   expect(await lanes()).toEqual([]);
 
   expect(await eventTypes(db.pool, jobId)).toEqual(
-    'created claimed failed dead redriven claimed completed'.split(' '),
+    'created claimed failed dead retried claimed completed'.split(' '),
   );
   expect(await getJob(db.sql, { jobId })).toMatchObject({
     result: 'secret result',

@@ -84,7 +84,7 @@ describe('leasehold.claim: which job it takes', () => {
       const ask = { queue: 'graves', owner: 'w', claimId: uuidv7() };
       expect(await claim(db.sql, ask)).toEqual({ outcome: 'empty' });
       const { rows } = await db.pool.query(
-        `select count(*)::int as dead from leasehold.dead_letters where queue = 'graves'`,
+        `select count(*)::int as dead from leasehold.dead_jobs where queue = 'graves'`,
       );
       expect(rows).toEqual([{ dead }]);
     }

@@ -5,7 +5,7 @@ import { decline } from '../../../shared/queue/leases/decline.ts';
 import { fail } from '../../../shared/queue/leases/fail.ts';
 import type { FailOutcome } from '../../../shared/queue/leases/fail-outcome.ts';
 import { getJob } from '../../../shared/queue/jobs/get-job.ts';
-import { redrive } from '../../../shared/queue/people/redrive.ts';
+import { retry } from '../../../shared/queue/people/retry.ts';
 import { dueQueues } from '../../../shared/queue/queues/due-queues.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import { addJob, attemptsOf, claimJob, makeDue, rewriteHistory } from '../support/lease-core.ts';
@@ -96,7 +96,7 @@ describe('F.5 leasehold.decline', () => {
     await claimAndDecline('again');
     await moveBack(jobId, WEEK_MINUTES);
     expect(await claimAndDecline('again')).toMatchObject({ outcome: 'dead' });
-    await redrive(db.sql, { jobIds: [jobId], reason: 'deployed', actor: 'maria' });
+    await retry(db.sql, { jobIds: [jobId], reason: 'deployed', actor: 'maria' });
     expect(await claimAndDecline('again')).toMatchObject({ outcome: 'pending' });
     await moveBack(jobId, WEEK_MINUTES);
     await fail(db.sql, { ...(await claimJob(db.sql, 'again')), error, failureClass: 'transient' });

@@ -111,7 +111,7 @@ describe('leasehold.settle_expired_lease, as part of a claim', () => {
       });
     }
     const { rows } = await db.pool.query(
-      `select count(*)::int as n from leasehold.dead_letters where queue = 'graves'`,
+      `select count(*)::int as n from leasehold.dead_jobs where queue = 'graves'`,
     );
     expect(rows).toEqual([{ n: 9 }]);
   });

@@ -5,7 +5,7 @@ import { complete } from '../../../shared/queue/leases/complete.ts';
 import { heartbeat } from '../../../shared/queue/leases/heartbeat.ts';
 import { getJob } from '../../../shared/queue/jobs/get-job.ts';
 import { listEscalations } from '../../../shared/queue/people/list-escalations.ts';
-import { noteDeadLetter } from '../../../shared/queue/people/note-dead-letter.ts';
+import { noteDeadJob } from '../../../shared/queue/people/note-dead-job.ts';
 import { setQueuePaused } from '../../../shared/queue/queues/set-queue-paused.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import {
@@ -51,7 +51,7 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.l
     await createEscalatingQueue(db, 'oldest');
     const first = await addEscalatedJob(db, { queue: 'oldest', payload: { order: 7 } });
     const second = await addEscalatedJob(db, { queue: 'oldest' });
-    await noteDeadLetter(db.sql, { jobId: first, owner: 'tom', note: 'asked', actor: 'tom' });
+    await noteDeadJob(db.sql, { jobId: first, owner: 'tom', note: 'asked', actor: 'tom' });
     expect(await take('maria', { queues: ['oldest'] })).toMatchObject({
       jobId: first,
       queue: 'oldest',

@@ -61,21 +61,21 @@ describe('how a person ends a lease, and leasehold.revive', () => {
     expect(sent).toBe('pending');
     expect(await decide(job, back)).toEqual(sent);
     expect((await eventsOf(db, jobId)).at(-1)).toMatchObject({
-      type: 'redriven',
+      type: 'retried',
       actor: 'maria',
       token: job.fencingToken,
       details: {
         lane: 'human',
         reason: 'sent_back',
         note: 'Use the invoice address.',
-        redrives: 1,
+        manual_retries: 1,
       },
     });
 
     expect(await claimJob(db.sql, 'back')).toMatchObject({
       jobId,
       attempt: 1,
-      redrives: 1,
+      manualRetries: 1,
       note: 'Use the invoice address.',
       fencingToken: '5',
     });

@@ -6,9 +6,9 @@ import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts'
 import { discard } from '../../../shared/queue/people/discard.ts';
 import { escalate } from '../../../shared/queue/leases/escalate.ts';
 import { getJob } from '../../../shared/queue/jobs/get-job.ts';
-import { listDeadLetters } from '../../../shared/queue/people/list-dead-letters.ts';
-import { matchingDeadLetters } from '../../../shared/queue/people/matching-dead-letters.ts';
-import { redrive } from '../../../shared/queue/people/redrive.ts';
+import { listDeadJobs } from '../../../shared/queue/people/list-dead-jobs.ts';
+import { matchingDeadJobs } from '../../../shared/queue/people/matching-dead-jobs.ts';
+import { retry } from '../../../shared/queue/people/retry.ts';
 import { settle } from '../../../shared/queue/leases/settle.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import {
@@ -203,12 +203,12 @@ describe('a job that needs a person is not dead', () => {
     await createEscalatingQueue(db, 'not-dead');
     const jobId = await addEscalatedJob(db, { queue: 'not-dead' });
     const before = await snapshot(db.pool, jobId);
-    const page = await listDeadLetters(db.sql, { queue: 'not-dead', limit: 10 });
+    const page = await listDeadJobs(db.sql, { queue: 'not-dead', limit: 10 });
     expect(page.jobs).toEqual([]);
     const filter = { queue: 'not-dead' };
-    expect(await matchingDeadLetters(db.sql, { filter, limit: 10 })).toEqual([]);
+    expect(await matchingDeadJobs(db.sql, { filter, limit: 10 })).toEqual([]);
     const order = { jobIds: [jobId], reason: 'all of them', actor: 'maria' };
-    expect(await redrive(db.sql, order)).toMatchObject([{ outcome: 'not_dead' }]);
+    expect(await retry(db.sql, order)).toMatchObject([{ outcome: 'not_dead' }]);
     expect(await discard(db.sql, order)).toMatchObject([{ outcome: 'not_dead' }]);
     expect(await snapshot(db.pool, jobId)).toBe(before);
     expect(await cancel(db.sql, { jobId, actor: 'maria' })).toBe('cancelled');

@@ -186,7 +186,7 @@ describe('S1.19 leasehold.metrics', () => {
       const read = statements
         .flatMap(({ plan }) => nodes(plan))
         .filter((node) =>
-          /job_state|job_events|attempts|dead_letters|lost_reports|outbox_pending|^jobs$/.test(
+          /job_state|job_events|attempts|dead_jobs|lost_reports|outbox_pending|^jobs$/.test(
             node['Relation Name'] ?? '',
           ),
         );

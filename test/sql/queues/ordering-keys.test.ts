@@ -9,7 +9,7 @@ import { discard } from '../../../shared/queue/people/discard.ts';
 import { enqueueBatch } from '../../../shared/queue/jobs/enqueue-batch.ts';
 import { fail } from '../../../shared/queue/leases/fail.ts';
 import { getJob } from '../../../shared/queue/jobs/get-job.ts';
-import { redrive } from '../../../shared/queue/people/redrive.ts';
+import { retry } from '../../../shared/queue/people/retry.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, expireLease, makeDue, newJob } from '../support/lease-core.ts';
 
@@ -105,7 +105,7 @@ describe('an ordering key', () => {
     const a1 = await addKeyedJob('again', 'A');
     const a2 = await addKeyedJob('again', 'A');
     await fail(db.sql, { ...(await claimJob(db.sql, 'again')), error, failureClass: 'permanent' });
-    await redrive(db.sql, { jobIds: [a1], reason: 'fixed', actor: 'maria' });
+    await retry(db.sql, { jobIds: [a1], reason: 'fixed', actor: 'maria' });
     const back = await claimJob(db.sql, 'again');
     expect(back.jobId).toBe(a1);
     await expectEmpty('again');
@@ -256,7 +256,7 @@ describe('an ordering key', () => {
         `update leasehold.job_state set due_at = clock_timestamp() where queue = 'mixed' and lane = 0 and owner in ('w3', 'w4')`,
       );
       const { rows } = await db.pool.query<{ job_id: string }>(
-        `select job_id from leasehold.dead_letters where queue = 'mixed'`,
+        `select job_id from leasehold.dead_jobs where queue = 'mixed'`,
       );
       const dead = rows.map((row) => row.job_id);
       await Promise.all([
@@ -265,7 +265,7 @@ describe('an ordering key', () => {
         work('y'),
         ...(dead.length > 0
           ? [
-              redrive(db.sql, { jobIds: dead, reason: 'round', actor: 'test' }),
+              retry(db.sql, { jobIds: dead, reason: 'round', actor: 'test' }),
               discard(db.sql, { jobIds: dead.toReversed(), reason: 'round', actor: 'test' }),
             ]
           : []),

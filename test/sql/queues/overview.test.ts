@@ -70,7 +70,7 @@ describe('S1.19 leasehold.overview', () => {
     ).rows;
     const [settled] = (
       await db.pool.query<{ at: Date }>(
-        'select dead_at as at from leasehold.dead_letters where job_id = $1',
+        'select dead_at as at from leasehold.dead_jobs where job_id = $1',
         [firstDead],
       )
     ).rows;
@@ -169,7 +169,7 @@ describe('S1.19 leasehold.overview', () => {
       const read = statements
         .flatMap(({ plan }) => nodes(plan))
         .filter((node) =>
-          /job_state|job_events|dead_letters|^jobs$/.test(node['Relation Name'] ?? ''),
+          /job_state|job_events|dead_jobs|^jobs$/.test(node['Relation Name'] ?? ''),
         );
       expect(read.length).toBeGreaterThan(10);
       expect(read.filter((node) => !node['Node Type'].startsWith('Index'))).toEqual([]);

@@ -93,7 +93,7 @@ export async function snapshot(pool: pg.Pool, jobId: string): Promise<string> {
        'state', (select to_jsonb(s) from leasehold.job_state s where s.job_id = $1),
        'attempts', (select jsonb_agg(a order by a.fencing_token) from leasehold.attempts a where a.job_id = $1),
        'finished', (select to_jsonb(f) from leasehold.finished_jobs f where f.job_id = $1),
-       'dead', (select to_jsonb(d) from leasehold.dead_letters d where d.job_id = $1),
+       'dead', (select to_jsonb(d) from leasehold.dead_jobs d where d.job_id = $1),
        'events', (select count(*) from leasehold.job_events e where e.job_id = $1)
      )::text as everything`,
     [jobId],

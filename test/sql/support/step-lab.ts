@@ -101,7 +101,7 @@ class StepLab {
   }
 
   retry({ jobId }: Lease, fromStep: string | null = null, sql = this.db.sql) {
-    return sql.query(`select outcome from leasehold.redrive($1, 'fixed', 'maria', null, $2)`, [
+    return sql.query(`select outcome from leasehold.retry($1, 'fixed', 'maria', null, $2)`, [
       JSON.stringify([jobId]),
       fromStep,
     ]);

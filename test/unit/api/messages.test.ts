@@ -2,7 +2,7 @@ import type { z } from 'zod';
 import { describe, expect, test } from 'vitest';
 
 import { CLAIM_API } from '../../../shared/api/claims.ts';
-import { DEAD_LETTER_API } from '../../../shared/api/dead-letters.ts';
+import { DEAD_JOB_API } from '../../../shared/api/dead-jobs.ts';
 import { JOB_API } from '../../../shared/api/jobs.ts';
 import { STEP_API } from '../../../shared/api/steps.ts';
 import { LEASE_API } from '../../../shared/api/leases.ts';
@@ -18,7 +18,7 @@ import {
   MAX_NOTE_CHARS,
   MAX_PROGRESS_CHARS,
   MAX_REASON_CHARS,
-  MAX_REDRIVES_PER_SECOND,
+  MAX_RETRIES_PER_SECOND,
   MAX_RESULT_BYTES,
   MAX_RESULT_PROBLEM_CHARS,
   MAX_RETRY_AFTER_SECONDS,
@@ -45,11 +45,11 @@ const escalateRequest = LEASE_API.escalateLease.body;
 const releaseRequest = LEASE_API.releaseLease.body;
 const snoozeRequest = LEASE_API.snoozeLease.body;
 const queueSettingsRequest = QUEUE_API.putQueue.body;
-const redriveRequest = DEAD_LETTER_API.redriveDeadLetters.body;
-const discardMatchingRequest = DEAD_LETTER_API.discardMatching.body;
-const noteDeadLetterRequest = DEAD_LETTER_API.noteDeadLetter.body;
+const retryRequest = DEAD_JOB_API.retryDeadJobs.body;
+const discardMatchingRequest = DEAD_JOB_API.discardMatching.body;
+const noteDeadJobRequest = DEAD_JOB_API.noteDeadJob.body;
 const settleStepRequest = STEP_API.settleStep.body;
-const listDeadLettersQuery = DEAD_LETTER_API.listDeadLetters.query;
+const listDeadJobsQuery = DEAD_JOB_API.listDeadJobs.query;
 
 const JOB = { queue: 'q', type: 't', payload: null };
 const HELD = { fencing_token: '1' };
@@ -98,10 +98,10 @@ const EDGES: readonly Row[] = [
   [snoozeRequest, HELD, 'delay_seconds', MIN_SNOOZE_SECONDS, MIN_SNOOZE_SECONDS - 0.001],
   [snoozeRequest, HELD, 'delay_seconds', MAX_DELAY_SECONDS, MAX_DELAY_SECONDS + 1],
   [editJobRequest, {}, 'priority', 'low', 'lowest'],
-  [redriveRequest, { reason: 'r' }, 'job_ids', Array(MAX_SETTLED_JOBS).fill(ID), []],
-  [redriveRequest, { reason: 'r' }, 'job_ids', [ID], Array(MAX_SETTLED_JOBS + 1).fill(ID)],
-  [redriveRequest, { job_ids: [ID] }, 'reason', 'r'.repeat(MAX_REASON_CHARS), ''],
-  [redriveRequest, { job_ids: [ID], reason: 'r' }, 'per_second', MAX_REDRIVES_PER_SECOND, 0],
+  [retryRequest, { reason: 'r' }, 'job_ids', Array(MAX_SETTLED_JOBS).fill(ID), []],
+  [retryRequest, { reason: 'r' }, 'job_ids', [ID], Array(MAX_SETTLED_JOBS + 1).fill(ID)],
+  [retryRequest, { job_ids: [ID] }, 'reason', 'r'.repeat(MAX_REASON_CHARS), ''],
+  [retryRequest, { job_ids: [ID], reason: 'r' }, 'per_second', MAX_RETRIES_PER_SECOND, 0],
   [
     discardMatchingRequest,
     { filter: { queue: 'q' }, reason: 'r' },
@@ -110,8 +110,8 @@ const EDGES: readonly Row[] = [
     MAX_SETTLED_JOBS + 1,
   ],
   [discardMatchingRequest, { expected_count: 1, reason: 'r' }, 'filter', { type: 't' }, {}],
-  [noteDeadLetterRequest, {}, 'note', 'n'.repeat(MAX_NOTE_CHARS), 'n'.repeat(MAX_NOTE_CHARS + 1)],
-  [noteDeadLetterRequest, {}, 'owner', 'o'.repeat(200), ''],
+  [noteDeadJobRequest, {}, 'note', 'n'.repeat(MAX_NOTE_CHARS), 'n'.repeat(MAX_NOTE_CHARS + 1)],
+  [noteDeadJobRequest, {}, 'owner', 'o'.repeat(200), ''],
   [
     settleStepRequest,
     { name: 'n', happened: true },
@@ -132,8 +132,8 @@ const EDGES: readonly Row[] = [
   [queueSettingsRequest, {}, 'key_concurrency', 100, 101],
   [waitQuery, {}, 'wait', '20', '21'],
   [waitQuery, {}, 'wait', '0', '-1'],
-  [listDeadLettersQuery, {}, 'limit', '200', '201'],
-  [listDeadLettersQuery, {}, 'cursor', `99999999999999999_${ID}`, `999999999999999999_${ID}`],
+  [listDeadJobsQuery, {}, 'limit', '200', '201'],
+  [listDeadJobsQuery, {}, 'cursor', `99999999999999999_${ID}`, `999999999999999999_${ID}`],
 ];
 
 describe('each field accepts its limit, and refuses more', () => {
@@ -236,5 +236,5 @@ test('fields that exclude each other are refused by name', () => {
   expect(path(enqueueRequest, { ...JOB, on_duplicate: 'replace' })).toBe('on_duplicate');
   expect(path(settleStepRequest, { name: 'n', happened: false, result: 1 })).toBe('result');
   expect(path(editJobRequest, {})).toBe('$');
-  expect(path(noteDeadLetterRequest, {})).toBe('$');
+  expect(path(noteDeadJobRequest, {})).toBe('$');
 });

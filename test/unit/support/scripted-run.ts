@@ -183,7 +183,7 @@ function claimedJob(now: number): ClaimedJob {
     runRemainingMs: 900_000,
     createdAt: new Date(now - 1000),
     orderingKey: null,
-    redrives: 0,
+    manualRetries: 0,
     note: null,
   };
 }

@@ -23,7 +23,7 @@ export function DeadView({ query }: { readonly query: Filters }) {
   const board = useBoard();
   const { queue } = query;
   const kind = useMemo(() => waitingJobs((job) => job.dead?.since, queue), [queue]);
-  const path = withQuery('/v1/dead-letters', { queue, limit: '200' });
+  const path = withQuery('/v1/dead-jobs', { queue, limit: '200' });
   const live = useJobList(path, kind);
   const { rows } = live.list;
   const [chosen, setChosen] = useState<ReadonlySet<string>>(new Set());
@@ -76,7 +76,7 @@ export function DeadView({ query }: { readonly query: Filters }) {
         />
         {mayOperate && queue !== undefined && rows.length > 0 ? (
           <>
-            <Button onClick={() => settleAll('redrive')}>Retry all of {queue}</Button>
+            <Button onClick={() => settleAll('retry')}>Retry all of {queue}</Button>
             <Button onClick={() => settleAll('discard')}>Discard all of {queue}</Button>
           </>
         ) : null}
@@ -105,7 +105,7 @@ export function DeadView({ query }: { readonly query: Filters }) {
               <Button onClick={() => askAssign(board, only)}>Assign</Button>
             )}
             <Button onClick={() => askSettle(board, 'discard', jobs, none)}>Discard</Button>
-            <Button class="primary" onClick={() => askSettle(board, 'redrive', jobs, none)}>
+            <Button class="primary" onClick={() => askSettle(board, 'retry', jobs, none)}>
               Retry
             </Button>
           </span>

@@ -128,7 +128,7 @@ function JobActions({ job }: { readonly job: Job }) {
         <>
           <Button onClick={() => askAssign(board, job)}>Assign</Button>
           <Button onClick={() => askSettle(board, 'discard', [job])}>Discard</Button>
-          <Button class="primary" onClick={() => askSettle(board, 'redrive', [job])}>
+          <Button class="primary" onClick={() => askSettle(board, 'retry', [job])}>
             Retry
           </Button>
         </>
@@ -148,7 +148,7 @@ function Facts({ job }: { readonly job: Job }) {
     ['Queue', <Link to={queuePath(job.queue)}>{job.queue}</Link>],
     [
       'Attempts',
-      `${job.attempt} of ${job.max_attempts}${job.redrives ? `, retried by a person ${job.redrives}×` : ''}${job.snoozes ? `, snoozed ${job.snoozes}×` : ''}`,
+      `${job.attempt} of ${job.max_attempts}${job.manual_retries ? `, retried by a person ${job.manual_retries}×` : ''}${job.snoozes ? `, snoozed ${job.snoozes}×` : ''}`,
     ],
     ['Priority', job.priority],
     [

@@ -33,7 +33,7 @@ export function StepDetails({ job, step }: Props) {
   const { question = 'Question', choices } = (step.options ?? {}) as WaitOptions;
   const waits = state === 'open' && job.finished_at === null;
   const retry = (): void =>
-    job.dead ? askSettle(board, 'redrive', [job], undefined, name) : askSendBack(board, job, name);
+    job.dead ? askSettle(board, 'retry', [job], undefined, name) : askSendBack(board, job, name);
   return (
     <>
       {question_id && <Link to={jobPath(question_id)}>{question}</Link>}

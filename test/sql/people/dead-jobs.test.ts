@@ -4,10 +4,10 @@ import { complete } from '../../../shared/queue/leases/complete.ts';
 import { discard } from '../../../shared/queue/people/discard.ts';
 import { fail } from '../../../shared/queue/leases/fail.ts';
 import { getJob } from '../../../shared/queue/jobs/get-job.ts';
-import { listDeadLetters } from '../../../shared/queue/people/list-dead-letters.ts';
-import { matchingDeadLetters } from '../../../shared/queue/people/matching-dead-letters.ts';
-import { noteDeadLetter } from '../../../shared/queue/people/note-dead-letter.ts';
-import { redrive } from '../../../shared/queue/people/redrive.ts';
+import { listDeadJobs } from '../../../shared/queue/people/list-dead-jobs.ts';
+import { matchingDeadJobs } from '../../../shared/queue/people/matching-dead-jobs.ts';
+import { noteDeadJob } from '../../../shared/queue/people/note-dead-job.ts';
+import { retry } from '../../../shared/queue/people/retry.ts';
 import type { NewJob } from '../../../shared/queue/jobs/new-job.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, eventTypes, expireLease, snapshot } from '../support/lease-core.ts';
@@ -27,8 +27,8 @@ async function addDeadJob(queue: string, more: Partial<NewJob> = {}): Promise<st
   return jobId;
 }
 
-const retry = (jobIds: readonly string[], perSecond?: number) =>
-  redrive(db.sql, {
+const retryJobs = (jobIds: readonly string[], perSecond?: number) =>
+  retry(db.sql, {
     jobIds,
     reason: 'the bug is fixed',
     actor: 'maria',
@@ -61,7 +61,7 @@ describe('leasehold.bury', () => {
   });
 });
 
-describe('leasehold.redrive and leasehold.lock_keys_of', () => {
+describe('leasehold.retry and leasehold.lock_keys_of', () => {
   test('S1.11 case G3 a retried job keeps its data and gets all its attempts again, each time', async () => {
     const jobId = await addJob(db.sql, {
       queue: 'g3',
@@ -82,7 +82,7 @@ describe('leasehold.redrive and leasehold.lock_keys_of', () => {
           jobId,
           attempt,
           fencingToken: String(token),
-          redrives: round,
+          manualRetries: round,
           priority: 'low',
           payload: { kept: true },
           headers: { traceparent: 't' },
@@ -101,30 +101,34 @@ describe('leasehold.redrive and leasehold.lock_keys_of', () => {
       }
       expect(await getJob(db.sql, { jobId })).toMatchObject({
         state: 'dead',
-        redrives: round,
+        manual_retries: round,
         dedup_key: 'D',
         tags: ['x'],
       });
-      expect(await retry([jobId])).toEqual([{ jobId, outcome: 'redriven', clash: null }]);
+      expect(await retryJobs([jobId])).toEqual([{ jobId, outcome: 'retried', clash: null }]);
       expect(await getJob(db.sql, { jobId })).toMatchObject({
         state: 'pending',
         attempt: 0,
-        redrives: round + 1,
+        manual_retries: round + 1,
       });
     }
     const { rows } = await db.pool.query(
-      `select actor, details ->> 'reason' as reason, details ->> 'redrives' as redrives
-       from leasehold.job_events where job_id = $1 and type = 'redriven' order by id`,
+      `select actor, details ->> 'reason' as reason, details ->> 'manual_retries' as manual_retries
+       from leasehold.job_events where job_id = $1 and type = 'retried' order by id`,
       [jobId],
     );
     expect(rows).toEqual(
-      ['1', '2', '3'].map((redrives) => ({ actor: 'maria', reason: 'the bug is fixed', redrives })),
+      ['1', '2', '3'].map((manual_retries) => ({
+        actor: 'maria',
+        reason: 'the bug is fixed',
+        manual_retries,
+      })),
     );
   });
 
   test('case R4 a retried job keeps its keys', async () => {
     const jobId = await addDeadJob('r4', { dedupKey: 'D', orderingKey: 'O' });
-    await retry([jobId]);
+    await retryJobs([jobId]);
     const { rows } = await db.pool.query(
       'select dedup_key, ordering_key, key_seq is not null as placed from leasehold.job_state where job_id = $1',
       [jobId],
@@ -136,11 +140,11 @@ describe('leasehold.redrive and leasehold.lock_keys_of', () => {
     const first = await addDeadJob('clash', { dedupKey: 'K' });
     const free = await addDeadJob('clash');
     const live = await addJob(db.sql, { queue: 'clash', dedupKey: 'K' });
-    const answers = await retry([first, free]);
+    const answers = await retryJobs([first, free]);
     expect(answers).toEqual(
       expect.arrayContaining([
         { jobId: first, outcome: 'dedup_key_taken', clash: live },
-        { jobId: free, outcome: 'redriven', clash: null },
+        { jobId: free, outcome: 'retried', clash: null },
       ]),
     );
     expect((await getJob(db.sql, { jobId: first }))?.state).toBe('dead');
@@ -149,40 +153,38 @@ describe('leasehold.redrive and leasehold.lock_keys_of', () => {
   test('of two dead jobs with the same dedup key, only one is retried', async () => {
     const a = await addDeadJob('pair', { dedupKey: 'K' });
     const b = await addDeadJob('pair', { dedupKey: 'K' });
-    const outcomes = (await retry([a, b])).map((one) => one.outcome).sort();
-    expect(outcomes).toEqual(['dedup_key_taken', 'redriven']);
+    const outcomes = (await retryJobs([a, b])).map((one) => one.outcome).sort();
+    expect(outcomes).toEqual(['dedup_key_taken', 'retried']);
   });
 
   test('a retried job, an unknown id and a finished job are reported as not dead', async () => {
     const jobId = await addDeadJob('repeat');
-    await retry([jobId]);
+    await retryJobs([jobId]);
     const before = await snapshot(db.pool, jobId);
     const done = await addJob(db.sql, { queue: 'finished' });
     await complete(db.sql, await claimJob(db.sql, 'finished'));
     const unknown = uuidv7();
-    const outcomes = await retry([jobId, done, unknown]);
+    const outcomes = await retryJobs([jobId, done, unknown]);
     expect(outcomes.map((one) => one.outcome)).toEqual(['not_dead', 'not_dead', 'not_dead']);
     expect(await snapshot(db.pool, jobId)).toBe(before);
   });
 
   test('a job is retried once, even if several people do so at the same time', async () => {
     const jobId = await addDeadJob('both');
-    const answers = await Promise.all([retry([jobId]), retry([jobId]), retry([jobId])]);
+    const answers = await Promise.all([retryJobs([jobId]), retryJobs([jobId]), retryJobs([jobId])]);
     expect(
       answers
         .flat()
         .map((one) => one.outcome)
         .sort(),
-    ).toEqual(['not_dead', 'not_dead', 'redriven']);
-    expect((await eventTypes(db.pool, jobId)).filter((type) => type === 'redriven')).toHaveLength(
-      1,
-    );
+    ).toEqual(['not_dead', 'not_dead', 'retried']);
+    expect((await eventTypes(db.pool, jobId)).filter((type) => type === 'retried')).toHaveLength(1);
   });
 
   test('a rate spreads the jobs over time', async () => {
     const ids = [];
     for (let i = 0; i < 5; i += 1) ids.push(await addDeadJob('slow'));
-    await retry(ids, 2);
+    await retryJobs(ids, 2);
     const { rows } = await db.pool.query(
       `select extract(epoch from max(due_at) - min(due_at))::float as spread from leasehold.job_state where queue = 'slow'`,
     );
@@ -191,22 +193,22 @@ describe('leasehold.redrive and leasehold.lock_keys_of', () => {
 
   test('S1.11 an invalid reason, list of ids or rate is refused by name', async () => {
     const jobId = await addDeadJob('checked');
-    await expect(redrive(db.sql, { jobIds: [jobId], reason: '', actor: 'm' })).rejects.toThrow(
+    await expect(retry(db.sql, { jobIds: [jobId], reason: '', actor: 'm' })).rejects.toThrow(
       /reason: give 1 to 1000/,
     );
-    await expect(redrive(db.sql, { jobIds: [], reason: 'r', actor: 'm' })).rejects.toThrow(
+    await expect(retry(db.sql, { jobIds: [], reason: 'r', actor: 'm' })).rejects.toThrow(
       /job_ids: give/,
     );
     const tooMany = Array.from({ length: 1001 }, () => jobId);
-    await expect(redrive(db.sql, { jobIds: tooMany, reason: 'r', actor: 'm' })).rejects.toThrow(
+    await expect(retry(db.sql, { jobIds: tooMany, reason: 'r', actor: 'm' })).rejects.toThrow(
       /1 to 1000 ids/,
     );
-    await expect(redrive(db.sql, { jobIds: [jobId], reason: 'r', actor: '' })).rejects.toThrow(
+    await expect(retry(db.sql, { jobIds: [jobId], reason: 'r', actor: '' })).rejects.toThrow(
       /actor/,
     );
     for (const perSecond of [0, 1001]) {
       await expect(
-        redrive(db.sql, { jobIds: [jobId], reason: 'r', actor: 'm', perSecond }),
+        retry(db.sql, { jobIds: [jobId], reason: 'r', actor: 'm', perSecond }),
       ).rejects.toThrow(/per_second/);
     }
     await expect(discard(db.sql, { jobIds: [jobId], reason: '', actor: 'm' })).rejects.toThrow(
@@ -238,32 +240,30 @@ describe('leasehold.discard', () => {
   });
 });
 
-describe('leasehold.note_dead_letter, list_dead_letters, matching_dead_letters', () => {
+describe('leasehold.note_dead_job, list_dead_jobs, matching_dead_jobs', () => {
   test('S1.11 a dead job can have an owner and a note', async () => {
     const jobId = await addDeadJob('noted');
     expect(
-      await noteDeadLetter(db.sql, {
+      await noteDeadJob(db.sql, {
         jobId,
         owner: 'maria',
         note: 'asked the bank',
         actor: 'paul',
       }),
     ).toBe('noted');
-    expect(await noteDeadLetter(db.sql, { jobId, note: 'bank says no', actor: 'paul' })).toBe(
-      'noted',
-    );
+    expect(await noteDeadJob(db.sql, { jobId, note: 'bank says no', actor: 'paul' })).toBe('noted');
     expect((await getJob(db.sql, { jobId }))?.dead).toMatchObject({
       owner: 'maria',
       note: 'bank says no',
     });
-    expect(await noteDeadLetter(db.sql, { jobId: uuidv7(), note: 'x', actor: 'paul' })).toBe(
+    expect(await noteDeadJob(db.sql, { jobId: uuidv7(), note: 'x', actor: 'paul' })).toBe(
       'not_dead',
     );
     await expect(
-      noteDeadLetter(db.sql, { jobId, note: 'n'.repeat(4001), actor: 'paul' }),
+      noteDeadJob(db.sql, { jobId, note: 'n'.repeat(4001), actor: 'paul' }),
     ).rejects.toThrow(/note/);
     await expect(
-      noteDeadLetter(db.sql, { jobId, owner: 'o'.repeat(201), actor: 'paul' }),
+      noteDeadJob(db.sql, { jobId, owner: 'o'.repeat(201), actor: 'paul' }),
     ).rejects.toThrow(/owner/);
   });
 
@@ -273,7 +273,7 @@ describe('leasehold.note_dead_letter, list_dead_letters, matching_dead_letters',
     const seen: string[] = [];
     let cursor: string | null = null;
     do {
-      const page: Awaited<ReturnType<typeof listDeadLetters>> = await listDeadLetters(db.sql, {
+      const page: Awaited<ReturnType<typeof listDeadJobs>> = await listDeadJobs(db.sql, {
         queue: 'paged',
         limit: 3,
         ...(cursor !== null && { cursor }),
@@ -283,18 +283,18 @@ describe('leasehold.note_dead_letter, list_dead_letters, matching_dead_letters',
     } while (cursor !== null);
     expect(seen).toEqual(ids);
     for (const limit of [0, 201])
-      await expect(listDeadLetters(db.sql, { limit })).rejects.toThrow(/limit/);
+      await expect(listDeadJobs(db.sql, { limit })).rejects.toThrow(/limit/);
   });
 
   test('a filter returns only the jobs that match', async () => {
     const mine = await addDeadJob('filter', { type: 'a' });
     await addDeadJob('filter', { type: 'b' });
-    const find = (filter: object) => matchingDeadLetters(db.sql, { filter, limit: 100 });
+    const find = (filter: object) => matchingDeadJobs(db.sql, { filter, limit: 100 });
     expect(await find({ queue: 'filter', type: 'a' })).toEqual([mine]);
     expect(await find({ queue: 'filter', reason: 'permanent_failure' })).toHaveLength(2);
     expect(await find({ queue: 'filter', reason: 'lease_expired' })).toEqual([]);
     expect(await find({ queue: 'filter', until: '2020-01-01T00:00:00Z' })).toEqual([]);
     expect(await find({ queue: 'filter', from: '2020-01-01T00:00:00Z' })).toHaveLength(2);
-    expect(await matchingDeadLetters(db.sql, { filter: {}, limit: 2 })).toHaveLength(2);
+    expect(await matchingDeadJobs(db.sql, { filter: {}, limit: 2 })).toHaveLength(2);
   });
 });

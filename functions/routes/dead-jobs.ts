@@ -1,5 +1,5 @@
-import { DEAD_LETTER_API } from '../../shared/api/dead-letters.ts';
-import type { DiscardMatchingRequest, Settled } from '../../shared/api/dead-letters.ts';
+import { DEAD_JOB_API } from '../../shared/api/dead-jobs.ts';
+import type { DiscardMatchingRequest, Settled } from '../../shared/api/dead-jobs.ts';
 import type { Job } from '../../shared/api/job.ts';
 import { defined } from '../../shared/defined.ts';
 import { LeaseholdError } from '../../shared/errors.ts';
@@ -8,10 +8,10 @@ import { discard } from '../../shared/queue/people/discard.ts';
 import { getJob } from '../../shared/queue/jobs/get-job.ts';
 import type { JobState } from '../../shared/queue/jobs/job.ts';
 import { jobQueues } from '../../shared/queue/jobs/job-queues.ts';
-import { listDeadLetters } from '../../shared/queue/people/list-dead-letters.ts';
-import { matchingDeadLetters } from '../../shared/queue/people/matching-dead-letters.ts';
-import { noteDeadLetter } from '../../shared/queue/people/note-dead-letter.ts';
-import { redrive } from '../../shared/queue/people/redrive.ts';
+import { listDeadJobs } from '../../shared/queue/people/list-dead-jobs.ts';
+import { matchingDeadJobs } from '../../shared/queue/people/matching-dead-jobs.ts';
+import { noteDeadJob } from '../../shared/queue/people/note-dead-job.ts';
+import { retry } from '../../shared/queue/people/retry.ts';
 import { implement } from '../implement.ts';
 import type { Call } from '../implement.ts';
 import { allowedJobs, allowsQueue, listedQueue } from '../middleware/queue-access.ts';
@@ -34,27 +34,27 @@ type Settle = (
   },
 ) => Promise<Outcome>;
 
-export const deadLetterRoutes = implement(DEAD_LETTER_API, {
-  listDeadLetters: async (query, call) => {
+export const deadJobRoutes = implement(DEAD_JOB_API, {
+  listDeadJobs: async (query, call) => {
     const queue = listedQueue(call, query.queue, 'queue');
-    const page = await listDeadLetters(call.sql, defined({ ...query, queue }));
+    const page = await listDeadJobs(call.sql, defined({ ...query, queue }));
     if (page.jobs.length === 0 && query.queue !== undefined) {
       await requireExisting(call, query.queue);
     }
     return { body: { jobs: page.jobs, next_cursor: page.nextCursor } };
   },
 
-  getDeadLetter: async ({ id }, call) => ({ body: await deadJob(call, id, ['dead']) }),
+  getDeadJob: async ({ id }, call) => ({ body: await deadJob(call, id, ['dead']) }),
 
-  noteDeadLetter: async ({ id, ...note }, call) => {
-    const noted = await noteDeadLetter(call.sql, { jobId: id, ...note, actor: call.actor });
+  noteDeadJob: async ({ id, ...note }, call) => {
+    const noted = await noteDeadJob(call.sql, { jobId: id, ...note, actor: call.actor });
     if (noted === 'not_dead') throw notDead();
     return { body: await deadJob(call, id, ['dead', 'escalated']) };
   },
 
-  redriveDeadLetters: async (request, call) => await settleChosen(call, request, redriveJobs),
-  discardDeadLetters: async (request, call) => await settleChosen(call, request, discardJobs),
-  redriveMatching: async (request, call) => await settleMatching(call, request, redriveJobs),
+  retryDeadJobs: async (request, call) => await settleChosen(call, request, retryJobs),
+  discardDeadJobs: async (request, call) => await settleChosen(call, request, discardJobs),
+  retryMatching: async (request, call) => await settleMatching(call, request, retryJobs),
   discardMatching: async (request, call) => await settleMatching(call, request, discardJobs),
 });
 
@@ -86,7 +86,7 @@ async function settleMatching(
 ) {
   const queue = listedQueue(call, request.filter.queue, 'filter.queue');
   const filter = defined({ ...request.filter, queue });
-  const ids = await matchingDeadLetters(call.sql, { filter, limit: MAX_SETTLED_JOBS + 1 });
+  const ids = await matchingDeadJobs(call.sql, { filter, limit: MAX_SETTLED_JOBS + 1 });
   const { queue: named } = request.filter;
   if (ids.length === 0 && named !== undefined) await requireExisting(call, named);
   const found = ids.slice(0, MAX_SETTLED_JOBS);
@@ -107,15 +107,15 @@ async function settleMatching(
   return settledAnswer(await settle(call, found, { reason, per_second: request.per_second }));
 }
 
-async function redriveJobs(
+async function retryJobs(
   ...[
     { sql, actor },
     jobIds,
     { reason, per_second: perSecond, from_step: fromStep },
   ]: Parameters<Settle>
 ): Promise<Outcome> {
-  const jobs = await redrive(sql, defined({ jobIds, reason, actor, perSecond, fromStep }));
-  const sent = jobs.filter(({ outcome }) => outcome === 'redriven').map(({ jobId }) => jobId);
+  const jobs = await retry(sql, defined({ jobIds, reason, actor, perSecond, fromStep }));
+  const sent = jobs.filter(({ outcome }) => outcome === 'retried').map(({ jobId }) => jobId);
   const queues = sent.length === 0 ? [] : (await jobQueues(sql, { jobIds: sent })).values();
   return {
     jobs: jobs.map(({ jobId, outcome, clash }) => ({
@@ -140,7 +140,7 @@ async function discardJobs(
 }
 
 function settledAnswer({ jobs, changed }: Outcome) {
-  const settled = jobs.filter(({ outcome }) => outcome === 'redriven' || outcome === 'discarded');
+  const settled = jobs.filter(({ outcome }) => outcome === 'retried' || outcome === 'discarded');
   return { body: { settled: settled.length, jobs }, changed };
 }
 

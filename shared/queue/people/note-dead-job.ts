@@ -1,6 +1,6 @@
 import type { Sql, SqlOptions } from '../../ports.ts';
 
-export interface NoteDeadLetterInput {
+export interface NoteDeadJobInput {
   readonly jobId: string;
   /** The person who takes care of it, 1 to 200 characters. If left out, the owner stays the same. */
   readonly owner?: string;
@@ -13,15 +13,15 @@ export interface NoteDeadLetterInput {
  * Sets the owner and the note of a job that is dead or needs a person.
  *
  * @throws {LeaseholdError} `invalid_request` naming the field.
- * @example await noteDeadLetter(sql, { jobId, owner: 'maria', note: 'asked the bank', actor: 'maria' });
+ * @example await noteDeadJob(sql, { jobId, owner: 'maria', note: 'asked the bank', actor: 'maria' });
  */
-export async function noteDeadLetter(
+export async function noteDeadJob(
   sql: Sql,
-  input: NoteDeadLetterInput,
+  input: NoteDeadJobInput,
   options?: SqlOptions,
 ): Promise<'noted' | 'not_dead'> {
   const [row] = await sql.query<{ noted: boolean }>(
-    'select leasehold.note_dead_letter($1::uuid, $2::text, $3::text, $4::text) as noted',
+    'select leasehold.note_dead_job($1::uuid, $2::text, $3::text, $4::text) as noted',
     [input.jobId, input.owner ?? null, input.note ?? null, input.actor],
     options,
   );

@@ -4,7 +4,7 @@ import {
   MAX_NOTE_CHARS,
   MAX_OWNER_CHARS,
   MAX_REASON_CHARS,
-  MAX_REDRIVES_PER_SECOND,
+  MAX_RETRIES_PER_SECOND,
   MAX_SETTLED_JOBS,
 } from '../limits.ts';
 import { JOB_ID } from './examples.ts';
@@ -21,7 +21,7 @@ import { job, jobPage } from './job.ts';
 import type { Api } from './operation.ts';
 
 /** Sets who takes care of a dead job, and a note about it. */
-const noteDeadLetterRequest = z
+const noteDeadJobRequest = z
   .strictObject(
     {
       owner: keyText(MAX_OWNER_CHARS).optional(),
@@ -40,13 +40,13 @@ const settledIds = z
   .min(1, IDS_RULE)
   .max(MAX_SETTLED_JOBS, IDS_RULE);
 const reason = text(1, MAX_REASON_CHARS);
-const perSecond = integer(1, MAX_REDRIVES_PER_SECOND).meta({
+const perSecond = integer(1, MAX_RETRIES_PER_SECOND).meta({
   description:
     'limits how many of the jobs become due per second, so that they do not all start at once',
 });
 
 /** Retries chosen dead jobs. */
-const redriveRequest = z.strictObject(
+const retryRequest = z.strictObject(
   { job_ids: settledIds, reason, per_second: perSecond.optional(), from_step: stepName.optional() },
   stating('must be an object with "job_ids" and "reason"'),
 );
@@ -95,7 +95,7 @@ const COUNT_AND_REASON = {
 };
 
 /** Retries the dead jobs that match a filter, if there are as many as expected. */
-const redriveMatchingRequest = z
+const retryMatchingRequest = z
   .strictObject({ ...matchingFields, per_second: perSecond.optional() }, stating(MATCHING_RULE))
   .superRefine(requireCountAndReason)
   .meta(COUNT_AND_REASON);
@@ -128,7 +128,7 @@ const settled = z.object({
   jobs: z.array(
     z.object({
       id: uuidText,
-      outcome: openEnum(['redriven', 'discarded', 'dedup_key_taken', 'not_dead']),
+      outcome: openEnum(['retried', 'discarded', 'dedup_key_taken', 'not_dead']),
       clash: uuidText.optional(),
     }),
   ),
@@ -146,11 +146,11 @@ const dryRun = z.object({
 const matchingOutcome = z.union([dryRun, settled]);
 
 /** The schemas by their names in the API document. */
-export const DEAD_LETTER_MESSAGES = {
-  NoteDeadLetterRequest: noteDeadLetterRequest,
-  RedriveRequest: redriveRequest,
+export const DEAD_JOB_MESSAGES = {
+  NoteDeadJobRequest: noteDeadJobRequest,
+  RetryRequest: retryRequest,
   DiscardRequest: discardRequest,
-  RedriveMatchingRequest: redriveMatchingRequest,
+  RetryMatchingRequest: retryMatchingRequest,
   DiscardMatchingRequest: discardMatchingRequest,
   Settled: settled,
   DryRun: dryRun,
@@ -189,8 +189,8 @@ const settledAnswer = (outcome: string) => ({
   },
 });
 
-export const DEAD_LETTER_API = {
-  listDeadLetters: {
+export const DEAD_JOB_API = {
+  listDeadJobs: {
     summary: 'List dead jobs',
     description: 'The oldest first, each with its owner and note.',
     access: 'read',
@@ -199,7 +199,7 @@ export const DEAD_LETTER_API = {
     answers: { 200: { description: 'A page of dead jobs.', body: jobPage } },
     errors: ['not_found'],
   },
-  getDeadLetter: {
+  getDeadJob: {
     summary: 'Read a dead job',
     description: 'With payload, attempts and steps.',
     access: 'read',
@@ -208,29 +208,29 @@ export const DEAD_LETTER_API = {
     answers: { 200: { description: 'The dead job.', body: job } },
     errors: ['not_found'],
   },
-  noteDeadLetter: {
+  noteDeadJob: {
     summary: 'Set the owner and the note of a dead job',
     description:
       'Also works for a job that needs a person. Fields that you leave out keep their value.',
     access: 'operate',
     queueCheck: 'job',
     params,
-    body: noteDeadLetterRequest,
+    body: noteDeadJobRequest,
     example: { owner: 'ada', note: 'Asked the bank, ticket 4711.' },
     answers: { 200: { description: 'The job as it is now.', body: job } },
     errors: ['not_found'],
   },
-  redriveDeadLetters: {
+  retryDeadJobs: {
     summary: 'Retry chosen dead jobs',
     description:
       'Each job gets all its attempts again. If another job with the same dedup key is waiting or running, the dead job stays dead and its outcome is `dedup_key_taken`.',
     access: 'operate',
     queueCheck: 'handler',
-    body: redriveRequest,
+    body: retryRequest,
     example: { job_ids: [JOB_ID], reason: 'bank is back', per_second: 10 },
-    answers: settledAnswer('redriven'),
+    answers: settledAnswer('retried'),
   },
-  discardDeadLetters: {
+  discardDeadJobs: {
     summary: 'Discard chosen dead jobs',
     description:
       'A discarded job cannot be retried. It can be read until the retention time of its queue is over.',
@@ -240,10 +240,10 @@ export const DEAD_LETTER_API = {
     example: { job_ids: [JOB_ID], reason: 'the order was withdrawn' },
     answers: settledAnswer('discarded'),
   },
-  redriveMatching: {
+  retryMatching: {
     ...bulk,
     summary: 'Retry the dead jobs that match a filter',
-    body: redriveMatchingRequest,
+    body: retryMatchingRequest,
     example: { filter: { queue: 'emails' }, expected_count: 12, reason: 'bank is back' },
   },
   discardMatching: {

@@ -14,7 +14,7 @@ afterAll(() => app.close());
 const TRACE = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01';
 
 const post = (verb: string, body: unknown): Promise<Answer> =>
-  app.call('POST', `/v1/dead-letters/${verb}`, { body, actor: 'maria' });
+  app.call('POST', `/v1/dead-jobs/${verb}`, { body, actor: 'maria' });
 
 async function addDeadJobs(queue: string, count: number): Promise<string[]> {
   const ids: string[] = [];
@@ -25,10 +25,10 @@ async function addDeadJobs(queue: string, count: number): Promise<string[]> {
 describe('S1.11 reading dead jobs', () => {
   test('lists them by pages, oldest first', async () => {
     const ids = await addDeadJobs('listed', 3);
-    const first = await app.call('GET', '/v1/dead-letters?queue=listed&limit=2');
+    const first = await app.call('GET', '/v1/dead-jobs?queue=listed&limit=2');
     expect((first.body['jobs'] as { id: string }[]).map(({ id }) => id)).toEqual(ids.slice(0, 2));
     const cursor = String(first.body['next_cursor']);
-    const second = await app.call('GET', `/v1/dead-letters?queue=listed&limit=2&cursor=${cursor}`);
+    const second = await app.call('GET', `/v1/dead-jobs?queue=listed&limit=2&cursor=${cursor}`);
     expect(second.body).toMatchObject({ jobs: [{ id: ids[2] }], next_cursor: null });
   });
 
@@ -39,7 +39,7 @@ describe('S1.11 reading dead jobs', () => {
       const job = await claimJob(app, 'thrice');
       await report(app, job, 'fail', { error: { code: 'e', message }, class: 'transient' });
     }
-    const { status, body } = await app.call('GET', `/v1/dead-letters/${id}`);
+    const { status, body } = await app.call('GET', `/v1/dead-jobs/${id}`);
     expect(status).toBe(200);
     expect(body).toMatchObject({
       dead: { reason: 'attempts_used_up', error: { message: 'third' } },
@@ -49,15 +49,15 @@ describe('S1.11 reading dead jobs', () => {
 
   test('a live job is 404 here', async () => {
     const id = await addJob(app, 'alive');
-    expect((await app.call('GET', `/v1/dead-letters/${id}`)).status).toBe(404);
-    const noted = await app.call('PATCH', `/v1/dead-letters/${id}`, { body: { note: 'x' } });
+    expect((await app.call('GET', `/v1/dead-jobs/${id}`)).status).toBe(404);
+    const noted = await app.call('PATCH', `/v1/dead-jobs/${id}`, { body: { note: 'x' } });
     expect(noted.status).toBe(404);
-    expect((await app.call('GET', '/v1/dead-letters/nonsense')).status).toBe(400);
+    expect((await app.call('GET', '/v1/dead-jobs/nonsense')).status).toBe(400);
   });
 
   test('a dead job can get an owner and a note', async () => {
     const id = await addDeadJob(app, 'noted');
-    const path = `/v1/dead-letters/${id}`;
+    const path = `/v1/dead-jobs/${id}`;
     const owned = await app.call('PATCH', path, { body: { owner: 'maria' } });
     expect(owned.body).toMatchObject({ id, dead: { owner: 'maria', note: null } });
     const noted = await app.call('PATCH', path, { body: { note: 'asked the bank\nagain' } });
@@ -76,33 +76,33 @@ describe('S1.11 retrying dead jobs by id', () => {
       tags: ['kept'],
       headers: { traceparent: TRACE },
     });
-    for (const redrives of [0, 1, 2]) {
+    for (const manual_retries of [0, 1, 2]) {
       const job = await claimJob(app, 'twice');
       expect(job).toMatchObject({
         id,
         attempt: 1,
-        redrives,
-        fencing_token: String(redrives + 1),
+        manual_retries,
+        fencing_token: String(manual_retries + 1),
         payload: { keep: true },
         priority: 'high',
         ordering_key: 'O',
         headers: { traceparent: TRACE },
       });
       await report(app, job, 'fail', { error: { code: 'e', message: 'm' }, class: 'transient' });
-      const { body } = await app.call('GET', `/v1/dead-letters/${id}`);
+      const { body } = await app.call('GET', `/v1/dead-jobs/${id}`);
       expect(body).toMatchObject({
         dead: { reason: 'attempts_used_up' },
-        redrives,
+        manual_retries,
         tags: ['kept'],
       });
-      expect(body['attempts']).toHaveLength(redrives + 1);
-      if (redrives === 2) break;
-      const sent = await post('redrive', { job_ids: [id], reason: `round ${redrives}` });
-      expect(sent.body).toEqual({ settled: 1, jobs: [{ id, outcome: 'redriven' }] });
+      expect(body['attempts']).toHaveLength(manual_retries + 1);
+      if (manual_retries === 2) break;
+      const sent = await post('retry', { job_ids: [id], reason: `round ${manual_retries}` });
+      expect(sent.body).toEqual({ settled: 1, jobs: [{ id, outcome: 'retried' }] });
     }
     const { rows } = await app.database.pool.query(
       `select actor, details ->> 'reason' as reason
-       from leasehold.job_events where job_id = $1 and type = 'redriven' order by id`,
+       from leasehold.job_events where job_id = $1 and type = 'retried' order by id`,
       [id],
     );
     expect(rows).toEqual([
@@ -119,7 +119,7 @@ describe('S1.11 retrying dead jobs by id', () => {
       { job_ids: [], reason: 'r' },
       { reason: 'all of them' },
     ]) {
-      expect((await post('redrive', body)).status).toBe(400);
+      expect((await post('retry', body)).status).toBe(400);
       expect((await post('discard', body)).status).toBe(400);
     }
     expect(await readJob(app, id)).toMatchObject({ state: 'dead' });
@@ -130,12 +130,12 @@ describe('S1.11 retrying dead jobs by id', () => {
     const [other = ''] = await addDeadJobs('clash', 1);
     const live = await addJob(app, 'clash', { dedup_key: 'D' });
     const missing = webIds.uuidv7();
-    const { body } = await post('redrive', { job_ids: [old, other, missing], reason: 'r' });
+    const { body } = await post('retry', { job_ids: [old, other, missing], reason: 'r' });
     expect(body).toEqual({
       settled: 1,
       jobs: [
         { id: old, outcome: 'dedup_key_taken', clash: live },
-        { id: other, outcome: 'redriven' },
+        { id: other, outcome: 'retried' },
         { id: missing, outcome: 'not_dead' },
       ],
     });
@@ -144,7 +144,7 @@ describe('S1.11 retrying dead jobs by id', () => {
 
   test('a rate spreads the jobs over time', async () => {
     const ids = await addDeadJobs('slowly', 3);
-    await post('redrive', { job_ids: ids, reason: 'r', per_second: 1 });
+    await post('retry', { job_ids: ids, reason: 'r', per_second: 1 });
     expect(await claimJobs(app, 'slowly', { limit: 10 })).toHaveLength(1);
     const { rows } = await app.database.pool.query<{ spread: number }>(
       `select extract(epoch from max(due_at) - min(due_at))::int as spread
@@ -175,7 +175,7 @@ describe('S1.11 retrying dead jobs by id', () => {
 describe('S1.11 retrying or discarding all jobs that match a filter', () => {
   test('a dry run returns the count and a sample, and changes nothing', async () => {
     const ids = await addDeadJobs('dry', 3);
-    for (const verb of ['redrive-matching', 'discard-matching']) {
+    for (const verb of ['retry-matching', 'discard-matching']) {
       expect((await post(verb, { filter: { queue: 'dry' }, dry_run: true })).body).toEqual({
         dry_run: true,
         count: 3,
@@ -189,8 +189,8 @@ describe('S1.11 retrying or discarding all jobs that match a filter', () => {
   test('a wrong count is 409 with the actual one, and nothing changes', async () => {
     await addDeadJobs('counted', 2);
     for (const [verb, expected] of [
-      ['redrive-matching', 1],
-      ['redrive-matching', 3],
+      ['retry-matching', 1],
+      ['retry-matching', 3],
       ['discard-matching', 0],
     ] as const) {
       const refused = await post(verb, {
@@ -203,7 +203,7 @@ describe('S1.11 retrying or discarding all jobs that match a filter', () => {
         body: { code: 'count_mismatch', actual_count: 2, expected_count: expected, more: false },
       });
     }
-    const { body } = await app.call('GET', '/v1/dead-letters?queue=counted');
+    const { body } = await app.call('GET', '/v1/dead-jobs?queue=counted');
     expect(body['jobs']).toHaveLength(2);
   });
 
@@ -211,7 +211,7 @@ describe('S1.11 retrying or discarding all jobs that match a filter', () => {
     const ids = await addDeadJobs('matched', 2);
     const other = await addDeadJob(app, 'matched', { type: 'other' });
     const order = { filter: { queue: 'matched', type: 'task' }, expected_count: 2, reason: 'r' };
-    const sent = await post('redrive-matching', { ...order, per_second: 1000 });
+    const sent = await post('retry-matching', { ...order, per_second: 1000 });
     expect(sent.body).toMatchObject({ settled: 2, jobs: ids.map((id) => ({ id })) });
     expect(await readJob(app, other)).toMatchObject({ state: 'dead' });
     const rest = { filter: { queue: 'matched' }, expected_count: 1, reason: 'r' };
@@ -234,7 +234,7 @@ describe('S1.11 retrying or discarding all jobs that match a filter', () => {
     const order = { filter: { queue: 'many' }, expected_count: 1000, reason: 'r' };
     const refused = await post('discard-matching', order);
     expect(refused).toMatchObject({ status: 409, body: { actual_count: 1000, more: true } });
-    const [one] = (await app.call('GET', '/v1/dead-letters?queue=many&limit=1')).body['jobs'] as {
+    const [one] = (await app.call('GET', '/v1/dead-jobs?queue=many&limit=1')).body['jobs'] as {
       id: string;
     }[];
     await post('discard', { job_ids: [one?.id], reason: 'r' });

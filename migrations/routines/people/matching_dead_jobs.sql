@@ -1,8 +1,8 @@
--- leasehold.matching_dead_letters: ids of dead jobs that match a filter, oldest first, at most p_limit. A null matches
--- every job. Takes no locks, because redrive and discard check each job again. Used for dry runs and for retrying or
+-- leasehold.matching_dead_jobs: ids of dead jobs that match a filter, oldest first, at most p_limit. A null matches
+-- every job. Takes no locks, because retry and discard check each job again. Used for dry runs and for retrying or
 -- discarding many jobs.
--- Example: select * from leasehold.matching_dead_letters('emails', null, 'attempts_used_up', null, null, 1001);
-create or replace function leasehold.matching_dead_letters(
+-- Example: select * from leasehold.matching_dead_jobs('emails', null, 'attempts_used_up', null, null, 1001);
+create or replace function leasehold.matching_dead_jobs(
   p_queue text,
   p_type text,
   p_reason text,
@@ -17,7 +17,7 @@ security definer
 set search_path = pg_catalog, pg_temp
 as $$
   select d.job_id
-  from leasehold.dead_letters d
+  from leasehold.dead_jobs d
   join leasehold.jobs j on j.id = d.job_id
   where d.lane = 8
     and (p_queue is null or d.queue = p_queue)

@@ -1,7 +1,7 @@
 import type { Sql, SqlOptions } from '../../ports.ts';
 import type { JobSummary } from '../../api/job.ts';
 
-export interface ListDeadLettersInput {
+export interface ListDeadJobsInput {
   readonly queue?: string;
   /** 1 to 200. */
   readonly limit: number;
@@ -13,15 +13,15 @@ export interface ListDeadLettersInput {
  * Lists dead jobs, the oldest first, each with its owner and note.
  *
  * @throws {LeaseholdError} `invalid_request` naming the field.
- * @example const page = await listDeadLetters(sql, { queue: 'emails', limit: 50 });
+ * @example const page = await listDeadJobs(sql, { queue: 'emails', limit: 50 });
  */
-export async function listDeadLetters(
+export async function listDeadJobs(
   sql: Sql,
-  input: ListDeadLettersInput,
+  input: ListDeadJobsInput,
   options?: SqlOptions,
 ): Promise<{ readonly jobs: readonly JobSummary[]; readonly nextCursor: string | null }> {
   const [row] = await sql.query<{ page: { jobs: JobSummary[]; next_cursor: string | null } }>(
-    'select leasehold.list_dead_letters($1::text, $2::int, $3::text) as page',
+    'select leasehold.list_dead_jobs($1::text, $2::int, $3::text) as page',
     [input.queue ?? null, input.limit, input.cursor ?? null],
     options,
   );

@@ -1,6 +1,6 @@
 import type { Sql, SqlOptions } from '../../ports.ts';
 
-export interface RedriveInput {
+export interface RetryInput {
   /** 1 to 1,000. */
   readonly jobIds: readonly string[];
   /** Required, 1 to 1,000 characters. */
@@ -12,10 +12,10 @@ export interface RedriveInput {
   readonly fromStep?: string;
 }
 
-export interface RedrivenJob {
+export interface RetriedJob {
   readonly jobId: string;
   /** `dedup_key_taken`: the job stays dead, because another job with the same dedup key is waiting or running. */
-  readonly outcome: 'redriven' | 'dedup_key_taken' | 'not_dead';
+  readonly outcome: 'retried' | 'dedup_key_taken' | 'not_dead';
   /** The id of that other job, or null. */
   readonly clash: string | null;
 }
@@ -25,19 +25,19 @@ export interface RedrivenJob {
  * job that was retried before has the outcome `not_dead`.
  *
  * @throws {LeaseholdError} `invalid_request` naming the field.
- * @example await redrive(sql, { jobIds: [id], reason: 'the bug is fixed', actor: 'maria' });
+ * @example await retry(sql, { jobIds: [id], reason: 'the bug is fixed', actor: 'maria' });
  */
-export async function redrive(
+export async function retry(
   sql: Sql,
-  input: RedriveInput,
+  input: RetryInput,
   options?: SqlOptions,
-): Promise<RedrivenJob[]> {
+): Promise<RetriedJob[]> {
   const rows = await sql.query<{
     job_id: string;
-    outcome: RedrivenJob['outcome'];
+    outcome: RetriedJob['outcome'];
     clash: string | null;
   }>(
-    'select * from leasehold.redrive($1::jsonb, $2::text, $3::text, $4::int, $5::text)',
+    'select * from leasehold.retry($1::jsonb, $2::text, $3::text, $4::int, $5::text)',
     [
       JSON.stringify(input.jobIds),
       input.reason,

@@ -1,8 +1,8 @@
--- leasehold.list_dead_letters: dead jobs in pages, oldest first, with owner and note.
+-- leasehold.list_dead_jobs: dead jobs in pages, oldest first, with owner and note.
 --   p_queue  only this queue, or null;  p_limit  1 to 200;  p_after  next_cursor of the previous page, or null
 -- Returns {"jobs": [...], "next_cursor": text or null}.
--- Example: select leasehold.list_dead_letters('emails', 50, null);
-create or replace function leasehold.list_dead_letters(p_queue text, p_limit int, p_after text)
+-- Example: select leasehold.list_dead_jobs('emails', 50, null);
+create or replace function leasehold.list_dead_jobs(p_queue text, p_limit int, p_after text)
 returns jsonb
 language plpgsql
 stable
@@ -27,7 +27,7 @@ begin
   into v_jobs, v_count, v_cursor
   from (
     select l.job_id, l.dead_at
-    from leasehold.dead_letters l
+    from leasehold.dead_jobs l
     where l.lane = 8 and (p_queue is null or l.queue = p_queue) and (l.dead_at, l.job_id) > (v_after_at, v_after_id)
     order by l.dead_at, l.job_id
     limit p_limit

@@ -1,4 +1,4 @@
--- leasehold.redrive: retries dead jobs. Each keeps its id, payload, keys, tags and history, and gets all its attempts
+-- leasehold.retry: retries dead jobs. Each keeps its id, payload, keys, tags and history, and gets all its attempts
 -- back. Its fencing token continues to grow.
 --
 --   p_job_ids     a JSON array of 1 to 1,000 ids
@@ -8,13 +8,13 @@
 --   p_from_step   this step and all later ones run again. By default, only the steps that failed do
 --
 -- Returns one row per id:
---   redriven
+--   retried
 --   dedup_key_taken  another live job, named in clash, has the same dedup key. This job stays dead
 --   not_dead         an escalated job is not_dead either: the person who has taken it can send it back with
 --                    leasehold.send_back
 -- A job with an ordering key gets its old place in the key back. Raises LH001.
--- Example: select * from leasehold.redrive('["…"]', 'the bug is fixed', 'maria');
-create or replace function leasehold.redrive(
+-- Example: select * from leasehold.retry('["…"]', 'the bug is fixed', 'maria');
+create or replace function leasehold.retry(
   p_job_ids jsonb,
   p_reason text,
   p_actor text,
@@ -65,7 +65,7 @@ begin
       continue;
     end if;
     v_sent := v_sent + 1;
-    return query select v_id, 'redriven', null::uuid;
+    return query select v_id, 'retried', null::uuid;
   end loop;
 end
 $$;

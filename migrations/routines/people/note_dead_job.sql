@@ -1,12 +1,12 @@
--- leasehold.note_dead_letter: gives a dead or escalated job an owner and a note.
+-- leasehold.note_dead_job: gives a dead or escalated job an owner and a note.
 --
 --   p_owner  the person who looks after it, up to 200 characters; null: unchanged
 --   p_note   up to 4,000 characters; null: unchanged
 --   p_actor  who writes this, 1 to 200 characters
 --
 -- Returns whether the job is dead or escalated. Raises LH001.
--- Example: select leasehold.note_dead_letter('…', 'maria', 'asked the bank', 'maria');
-create or replace function leasehold.note_dead_letter(p_job_id uuid, p_owner text, p_note text, p_actor text)
+-- Example: select leasehold.note_dead_job('…', 'maria', 'asked the bank', 'maria');
+create or replace function leasehold.note_dead_job(p_job_id uuid, p_owner text, p_note text, p_actor text)
 returns boolean
 language plpgsql
 security definer
@@ -21,7 +21,7 @@ begin
   if char_length(p_note) > 4000 then
     raise exception using errcode = 'LH001', message = 'note: give at most 4000 characters';
   end if;
-  update leasehold.dead_letters
+  update leasehold.dead_jobs
   set owner = coalesce(p_owner, owner),
     note = coalesce(p_note, note)
   where job_id = p_job_id
