@@ -177,7 +177,7 @@ export const MAX_SESSION_TOKEN_CHARS = 3800;
 /** A browser session ends after this time, even if its token is valid for longer. */
 export const MAX_SESSION_SECONDS = 7 * 24 * 60 * 60;
 /** What the board adds to the code of a deployment, compressed. */
-export const MAX_BOARD_BYTES = 40_000;
+export const MAX_BOARD_BYTES = 150_000;
 
 /** Highest number of snoozes per job that a queue can allow. */
 export const MAX_SNOOZES = 100_000;
