@@ -17,8 +17,8 @@ const ENTRIES = [
   { in: `${CLIENT}/main.tsx`, out: 'board' },
   { in: `${CLIENT}/styles/board.css`, out: 'board' },
 ];
-/** Covers browsers of about the last three years. */
-const TARGET = ['chrome115', 'firefox115', 'safari17'];
+/** The first versions with `light-dark()` and popovers, from spring 2024. */
+const TARGET = ['chrome123', 'firefox125', 'safari17.5'];
 
 /**
  * Bundles the script and the style, and returns the text of the module that holds them.

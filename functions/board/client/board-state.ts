@@ -3,10 +3,12 @@ import type { Mount } from '../mount.ts';
 import { createApi, type Api } from './api.ts';
 import { everySecond, newClaimId, nowMs, random, wait } from './browser-ports.ts';
 import { cell, type Cell } from './parts/cell.ts';
+import { stored } from './parts/stored.ts';
 import { changeMemory, type ChangeMemory } from './change-memory.ts';
 import type { AskedAction } from './views/action-dialog.tsx';
 import { withSwitches } from './health.ts';
 import { followStream, type Connection } from './live-stream.ts';
+import { watchPageUse } from './page-use.ts';
 import { placeOf, type Place } from './router.ts';
 import { goToSignIn } from './session.ts';
 import type { BoardEvent, Change, JobSummary, Overview, Session } from './wire.ts';
@@ -40,6 +42,12 @@ export interface Board {
   readonly place: Cell<Place>;
   readonly notices: Cell<readonly Notice[]>;
   readonly asked: Cell<AskedAction | undefined>;
+  /** The pinned filters; see `usePins`. */
+  readonly pins: Cell<string>;
+  /** `light`, `dark`, or empty to follow the system. */
+  readonly theme: Cell<string>;
+  /** Not empty if the person has turned the single-key shortcuts off. */
+  readonly keysOff: Cell<string>;
   /** Opens a place of the board; see `router.ts`. */
   readonly go: (path: string, how?: 'push' | 'replace') => void;
   readonly notify: (text: string, bad?: boolean) => void;
@@ -104,6 +112,7 @@ export function createBoard(session: Session, mount: Mount): Board {
         }),
       wait,
       random,
+      ...watchPageUse(),
     },
     {
       message({ event, data }) {
@@ -137,6 +146,9 @@ export function createBoard(session: Session, mount: Mount): Board {
     place,
     notices,
     asked,
+    pins: stored('pins'),
+    theme: stored('theme'),
+    keysOff: stored('keys_off'),
     go(path, how = 'push') {
       const address = mount.board + path;
       if (how === 'push') history.pushState(null, '', address);

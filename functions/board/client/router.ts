@@ -3,16 +3,15 @@
  * shows the same view.
  */
 
-/** The pages of the menu, in its order. */
 export const PAGE_NAMES = {
   overview: 'Overview',
+  errors: 'Errors',
   jobs: 'Jobs',
-  escalations: 'For people',
-  dead: 'Dead jobs',
-  activity: 'Activity',
-  history: 'Past',
+  'needs-a-person': 'Needs a person',
   schedules: 'Schedules',
   outbox: 'Outbox',
+  history: 'History',
+  'new-job': 'New job',
 };
 export type Page = keyof typeof PAGE_NAMES;
 export const PAGES = Object.keys(PAGE_NAMES) as Page[];

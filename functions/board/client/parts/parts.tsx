@@ -3,6 +3,7 @@ import type { Child } from 'hono/jsx/dom';
 import { memo } from 'hono/jsx/dom';
 
 import { clockTime, pretty, relative, secondsSince, sentence, shortId, span } from './format.ts';
+import { Icon } from './icon.tsx';
 import { waitingFor } from './waiting-for.ts';
 import { useBoard, useCell, type LiveList } from '../hooks.ts';
 import { describe } from '../problem.ts';
@@ -40,7 +41,7 @@ export function Link(props: {
 
 /** A button that acts at once or opens a dialog. */
 export function Button(props: {
-  /** More classes, such as `primary` or `small`. */
+  /** More classes, such as `primary` or `little`. */
   readonly class?: string;
   readonly label?: string;
   readonly onClick: () => void;
@@ -66,7 +67,7 @@ export function JobName(props: {
   const { id, type, queue } = props.job;
   return (
     <>
-      <Link to={jobPath(id)} class="row-name" tabindex={props.tabindex}>
+      <Link to={jobPath(id)} class="name" tabindex={props.tabindex}>
         {type}
       </Link>{' '}
       <span class="quiet">
@@ -162,7 +163,7 @@ export function PageTitle(props: { readonly children?: Child; readonly actions?:
 export function Empty({ title, children }: { readonly title: string; readonly children?: Child }) {
   return (
     <div class="empty">
-      <p class="strong">{title}</p>
+      <b>{title}</b>
       <p>{children}</p>
     </div>
   );
@@ -172,7 +173,7 @@ export function Failure(props: { readonly error: unknown; readonly retry: () => 
   const { what, remedy } = describe(props.error);
   return (
     <div class="failure" role="alert">
-      <p class="strong">{what}</p>
+      <b>{what}</b>
       <p>{remedy}</p>
       <Button onClick={props.retry}>Try again</Button>
     </div>
@@ -195,22 +196,30 @@ export function Loading() {
   );
 }
 
-export function CopyButton({ text, label }: { readonly text: string; readonly label: string }) {
+export function CopyButton(props: {
+  readonly text: string;
+  readonly label: string;
+  readonly class?: string;
+  readonly children?: Child;
+}) {
   const { notify } = useBoard();
+  const copy = async (): Promise<void> => {
+    try {
+      await navigator.clipboard.writeText(props.text);
+      notify('Copied.');
+    } catch {
+      notify('The browser does not allow copying here.', true);
+    }
+  };
   return (
-    <button
-      type="button"
-      class="link"
-      aria-label={label}
-      onClick={() => {
-        navigator.clipboard.writeText(text).then(
-          () => notify('Copied.'),
-          () => notify('The browser does not allow copying here.', true),
-        );
-      }}
-    >
-      Copy
-    </button>
+    <Button class={props.class ?? 'little plain'} label={props.label} onClick={() => void copy()}>
+      {props.children ?? (
+        <>
+          <Icon name="copy" />
+          Copy
+        </>
+      )}
+    </Button>
   );
 }
 

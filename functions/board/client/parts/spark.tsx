@@ -1,58 +1,34 @@
-import { clockTime, span, wholeNumber } from './format.ts';
-import type { Series } from '../wire.ts';
+import { bars, line } from './plot.ts';
 
-/** A chart of the jobs that ended recently. Each bar shows all jobs, with the failed ones in front. */
-export function Spark({ series, large }: { readonly series: Series; readonly large?: boolean }) {
-  const { succeeded, failed } = series;
-  const all = succeeded.map((count, at) => count + (failed[at] ?? 0));
-  const most = Math.max(1, ...all);
+/** A small trend beside a number: a line, or bars of the given kind. */
+export function Spark(props: {
+  readonly values: readonly number[];
+  readonly bars?: 'dead' | 'retry' | 'known';
+  /** The value at the upper edge. Give all trends of a list the same, so that people can compare them. */
+  readonly top?: number;
+  readonly class?: string;
+}) {
+  const { values } = props;
+  const top = Math.max(1, props.top ?? 0, ...values);
   return (
-    <div
-      class={large === true ? 'chart' : 'spark'}
-      role="img"
-      aria-label={inWords(series)}
-      title={inWords(series)}
+    <svg
+      class={`spark ${props.class ?? ''}`}
+      viewBox={`0 0 ${values.length} 100`}
+      preserveAspectRatio="none"
+      aria-hidden="true"
     >
-      <svg viewBox={`0 0 ${all.length} ${most}`} preserveAspectRatio="none">
-        <path class="good-bars" d={barsOf(all, most)} />
-        <path class="bad-bars" d={barsOf(failed, most)} />
-      </svg>
-      {large === true ? <Axes series={series} most={most} /> : null}
-    </div>
+      <path
+        class={props.bars ? 'floor' : 'area'}
+        d={props.bars ? `M0 100h${values.length}` : line(values, top, true)}
+      />
+      <path
+        class={props.bars ? `bar-${props.bars}` : 'stroke'}
+        d={(props.bars ? bars : line)(values, top)}
+      />
+    </svg>
   );
-}
-
-function Axes({ series, most }: { readonly series: Series; readonly most: number }) {
-  const from = Date.parse(series.from);
-  const lastsMs = series.succeeded.length * series.step_seconds * 1000;
-  return (
-    <>
-      <p class="chart-counts">
-        <span>{wholeNumber(most)}</span>
-        <span>0</span>
-      </p>
-      <p class="chart-times">
-        {[0, 1, 2, 3].map((third) => {
-          const at = from + (third * lastsMs) / 3;
-          return <span key={third}>{clockTime(new Date(at).toISOString(), at).slice(0, 5)}</span>;
-        })}
-      </p>
-    </>
-  );
-}
-
-/** The outlines of the bars. A step is 1 wide, and a job is 1 high. */
-function barsOf(counts: readonly number[], most: number): string {
-  return counts
-    .map((count, at) => (count === 0 ? '' : `M${at} ${most}v-${count}h.8v${count}z`))
-    .join('');
 }
 
 export function sum(values: readonly number[]): number {
   return values.reduce((all, one) => all + one, 0);
-}
-
-function inWords(series: Series): string {
-  const time = span(series.step_seconds * series.succeeded.length);
-  return `Last ${time}: ${wholeNumber(sum(series.succeeded))} succeeded, ${wholeNumber(sum(series.failed))} failed`;
 }

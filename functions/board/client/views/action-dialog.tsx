@@ -1,6 +1,10 @@
-import { useEffect, useRef, useState } from 'hono/jsx/dom';
+import { useState } from 'hono/jsx/dom';
 
 import { useBoard, useCell } from '../hooks.ts';
+import { Field, ProblemLine } from '../parts/field.tsx';
+import { Icon } from '../parts/icon.tsx';
+import { Modal } from '../parts/modal.tsx';
+import { Button } from '../parts/parts.tsx';
 import { describe } from '../problem.ts';
 
 export interface ActionField {
@@ -11,6 +15,9 @@ export interface ActionField {
   readonly required?: boolean;
   readonly lines?: number;
   readonly max?: number;
+  readonly type?: 'datetime-local' | 'number';
+  /** Radio buttons instead of a text: labels by value. */
+  readonly choices?: Readonly<Record<string, string>>;
 }
 
 /** A change that a person must confirm. The dialog says beforehand what will happen. */
@@ -18,15 +25,20 @@ export interface AskedAction {
   readonly title: string;
   /** What will happen, in a sentence. */
   readonly effect: string;
+  readonly warning?: string | undefined;
   readonly confirm: string;
   readonly danger?: boolean;
   readonly fields?: readonly ActionField[];
   /** The label of a checkbox. `run` learns whether it is checked. */
   readonly option?: string | undefined;
-  /** Another action to choose instead. Undefined: the button says "Cancel". */
-  readonly instead?: { readonly label: string; readonly run: () => void };
+  /** A second way to confirm, such as "Try one first". */
+  readonly instead?: { readonly label: string; readonly run: AskedAction['run'] } | undefined;
   /** Makes the change. Returns a message for the person, or an empty text. If it throws, the dialog shows the error. */
-  readonly run: (values: Readonly<Record<string, string>>, checked: boolean) => Promise<string>;
+  readonly run: (
+    values: Readonly<Record<string, string>>,
+    checked: boolean,
+    progress: (text: string) => void,
+  ) => Promise<string>;
 }
 
 /** Shows the dialog for the current action. There is one at a time. */
@@ -38,127 +50,161 @@ export function ActionDialog() {
 
 function OpenDialog({ action }: { readonly action: AskedAction }) {
   const { asked, notify } = useBoard();
-  const dialog = useRef<HTMLDialogElement>(null);
-  const [busy, setBusy] = useState(false);
-  const [problem, setProblem] = useState<string | undefined>(undefined);
-  const close = (): void => asked.set(undefined);
-  useEffect(() => {
-    const before = document.activeElement;
-    const element = dialog.current;
-    element?.showModal();
-    return () => {
-      element?.close(); // an open dialog keeps the focus, so close it first
-      if (before instanceof HTMLElement && before.isConnected) before.focus();
-    };
-  }, []);
+  const { fields = [], instead } = action;
+  const [values, setValues] = useState(
+    Object.fromEntries(fields.map(({ name, initial = '' }) => [name, initial])),
+  );
+  const [checked, setChecked] = useState(false);
+  const [progress, setProgress] = useState('');
+  const [missing, setMissing] = useState<ActionField | undefined>(undefined);
+  const [problem, setProblem] = useState('');
+  const close = (): void => {
+    if (asked.get() === action) asked.set(undefined);
+  };
 
-  const submit = (event: Event): void => {
-    event.preventDefault();
-    if (busy) return;
-    const form = event.target as HTMLFormElement;
-    const values: Record<string, string> = {};
-    for (const { name, required } of action.fields ?? []) {
-      const field = form.elements.namedItem(name) as HTMLInputElement;
-      values[name] = field.value.trim();
-      if (required === true && values[name] === '') {
-        setProblem('This field is required.');
-        field.focus();
-        return;
-      }
-    }
-    setBusy(true);
-    setProblem(undefined);
-    action.run(values, form.querySelector(':checked') !== null).then(
-      (said) => {
-        close();
-        if (said !== '') notify(said);
-      },
-      (error: unknown) => {
-        const { what, remedy } = describe(error);
-        setProblem(`${what} ${remedy}`);
-        setBusy(false);
-      },
+  const confirm = async (run: AskedAction['run']): Promise<void> => {
+    if (progress !== '') return;
+    const trimmed = Object.fromEntries(
+      Object.entries(values).map(([name, text]) => [name, text.trim()]),
     );
+    const empty = fields.find(({ name, required }) => required === true && trimmed[name] === '');
+    setMissing(empty);
+    setProblem('');
+    if (empty !== undefined) {
+      document.getElementById(`field-${empty.name}`)?.focus();
+      return;
+    }
+    setProgress('One moment …');
+    try {
+      const message = await run(trimmed, checked, setProgress);
+      close();
+      if (message !== '') notify(message);
+    } catch (error) {
+      const { what, remedy } = describe(error);
+      // The person may have closed the dialog while the request was running.
+      if (asked.get() !== action) notify(what, true);
+      setProblem(`${what} ${remedy}`);
+      setProgress('');
+    }
   };
 
   return (
-    <dialog
-      ref={dialog}
-      class="dialog"
-      aria-labelledby="dialog-title"
-      aria-describedby="dialog-effect"
-      onCancel={(event: Event) => {
-        event.preventDefault();
-        close();
-      }}
-    >
-      <form onSubmit={submit} noValidate>
-        <h2 id="dialog-title">{action.title}</h2>
-        <p id="dialog-effect">{action.effect}</p>
-        {(action.fields ?? []).map((field, at) => (
-          <Field key={field.name} field={field} first={at === 0} />
-        ))}
-        {action.option && (
-          <p class="field">
-            <label>
-              <input type="checkbox" class="check" /> {action.option}
-            </label>
+    <Modal label={action.title} describedBy="dialog-effect" onClose={close}>
+      <form
+        noValidate
+        onSubmit={(event: Event) => {
+          event.preventDefault();
+          void confirm(action.run);
+        }}
+      >
+        <div class="dialog-body">
+          <h2>{action.title}</h2>
+          <p class="quiet" id="dialog-effect">
+            {action.effect}
           </p>
-        )}
-        <p class="dialog-problem" role="alert">
-          {problem ?? ''}
-        </p>
-        <div class="dialog-buttons">
-          <button
-            type="button"
-            class="button"
-            onClick={() => {
-              action.instead?.run();
-              close();
-            }}
-          >
-            {action.instead?.label ?? 'Cancel'}
-          </button>
+          {action.warning && (
+            <p class="note watch">
+              <Icon name="late" />
+              <span>{action.warning}</span>
+            </p>
+          )}
+          {fields.map((field) => {
+            const Input = field.choices ? Radios : Text;
+            return (
+              <Input
+                key={field.name}
+                field={field}
+                value={values[field.name] ?? ''}
+                missing={field === missing}
+                onInput={(text) => setValues((was) => ({ ...was, [field.name]: text }))}
+              />
+            );
+          })}
+          {action.option && (
+            <label class="option">
+              <input type="checkbox" class="check" onChange={() => setChecked(!checked)} />
+              {action.option}
+            </label>
+          )}
+          {problem === '' ? null : <ProblemLine>{problem}</ProblemLine>}
+        </div>
+        <div class="dialog-foot">
+          <Button onClick={close}>Cancel</Button>
+          {instead && <Button onClick={() => void confirm(instead.run)}>{instead.label}</Button>}
           <button
             type="submit"
             class={action.danger === true ? 'button danger' : 'button primary'}
-            aria-disabled={busy ? 'true' : 'false'}
+            autofocus={fields.length === 0 && action.danger !== true}
+            aria-disabled={String(progress !== '')}
           >
-            {busy ? 'One moment …' : action.confirm}
+            {progress || action.confirm}
           </button>
         </div>
       </form>
-    </dialog>
+    </Modal>
   );
 }
 
-function Field({ field, first }: { readonly field: ActionField; readonly first: boolean }) {
-  const id = `field-${field.name}`;
-  const hintId = `${id}-hint`;
-  const shared = {
-    id,
-    name: field.name,
-    autofocus: first,
-    maxlength: field.max ?? 1000,
-    'aria-required': field.required === true ? 'true' : 'false',
-    ...(field.hint === undefined ? {} : { 'aria-describedby': hintId }),
-  };
+interface InputProps {
+  readonly field: ActionField;
+  readonly value: string;
+  readonly missing: boolean;
+  readonly onInput: (text: string) => void;
+}
+
+function Text({ field, value, missing, onInput }: InputProps) {
+  const { name, label, required = false } = field;
+  const demand = name === 'reason' ? 'Enter a reason.' : 'This field is required.';
   return (
-    <div class="field">
-      <label for={id}>
-        {field.label}
-        {field.required === true ? '' : <span class="quiet"> (optional)</span>}
-      </label>
-      {(field.lines ?? 1) > 1 ? (
-        <textarea {...shared} rows={field.lines} value={field.initial ?? ''} />
-      ) : (
-        <input {...shared} type="text" autocomplete="off" value={field.initial ?? ''} />
-      )}
-      {field.hint === undefined ? null : (
-        <p class="hint" id={hintId}>
-          {field.hint}
-        </p>
-      )}
-    </div>
+    <Field
+      id={`field-${name}`}
+      label={
+        <>
+          {label}
+          {required ? null : <span class="quiet"> (optional)</span>}
+        </>
+      }
+      value={value}
+      onInput={onInput}
+      hint={field.hint}
+      rows={field.lines}
+      problem={missing ? demand : undefined}
+      input={{
+        type: field.type,
+        required,
+        maxlength: field.max ?? 1000,
+        onKeyDown: confirmOnEnter,
+      }}
+    />
+  );
+}
+
+/** Enter confirms in text areas too. Shift+Enter starts a new line. */
+function confirmOnEnter(event: KeyboardEvent): void {
+  const { target, key, shiftKey, isComposing } = event;
+  if (!(target instanceof HTMLTextAreaElement) || key !== 'Enter' || shiftKey || isComposing)
+    return;
+  event.preventDefault();
+  target.form?.requestSubmit();
+}
+
+function Radios({ field, value, missing, onInput }: InputProps) {
+  return (
+    <fieldset class="field">
+      <legend>{field.label}</legend>
+      {Object.entries(field.choices ?? {}).map(([choice, label]) => (
+        <label key={choice} class="option">
+          <input
+            type="radio"
+            name={field.name}
+            checked={choice === value}
+            onChange={() => onInput(choice)}
+          />
+          {label}
+        </label>
+      ))}
+      {field.hint && <p class="hint">{field.hint}</p>}
+      {missing ? <ProblemLine>Choose one.</ProblemLine> : null}
+    </fieldset>
   );
 }

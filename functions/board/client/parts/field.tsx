@@ -1,0 +1,62 @@
+import type { Child } from 'hono/jsx/dom';
+
+import { Icon } from './icon.tsx';
+
+/** A labelled input with its hint and its problem. With `options` it is a select, with `rows` a text area. */
+export function Field(props: {
+  readonly id: string;
+  readonly label: Child;
+  readonly value: string;
+  readonly onInput: (value: string) => void;
+  readonly hint?: Child;
+  readonly problem?: string | undefined;
+  /** Labels by value. */
+  readonly options?: Readonly<Record<string, string>> | undefined;
+  readonly rows?: number | undefined;
+  /** More attributes of the input, such as `type`, `list` or `required`. */
+  readonly input?: Readonly<Record<string, unknown>>;
+}) {
+  const { id, value, hint, problem, options, rows = 1 } = props;
+  const shared = {
+    id,
+    class: 'input',
+    'aria-invalid': problem ? 'true' : 'false',
+    'aria-describedby': problem || hint ? `${id}-note` : undefined,
+    onInput: (event: Event) => props.onInput((event.target as HTMLInputElement).value),
+    ...props.input,
+  };
+  return (
+    <div class="field">
+      <label for={id}>{props.label}</label>
+      {options ? (
+        <select {...shared}>
+          {Object.entries(options).map(([key, label]) => (
+            <option key={key} value={key} selected={key === value}>
+              {label}
+            </option>
+          ))}
+        </select>
+      ) : rows > 1 ? (
+        <textarea {...shared} rows={rows} value={value} />
+      ) : (
+        <input autocomplete="off" {...shared} value={value} />
+      )}
+      {problem ? <ProblemLine id={`${id}-note`}>{problem}</ProblemLine> : null}
+      {hint && !problem ? (
+        <p class="hint" id={`${id}-note`}>
+          {hint}
+        </p>
+      ) : null}
+    </div>
+  );
+}
+
+/** What is wrong with a field or a form. */
+export function ProblemLine(props: { readonly id?: string; readonly children?: Child }) {
+  return (
+    <p class="problem" id={props.id} role="alert">
+      <Icon name="errors" />
+      <span>{props.children}</span>
+    </p>
+  );
+}

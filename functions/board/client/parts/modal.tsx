@@ -1,0 +1,40 @@
+import { useEffect, useRef, type Child } from 'hono/jsx/dom';
+
+/** A dialog that is open while it is rendered. Afterwards the focus returns to where it was. */
+export function Modal(props: {
+  readonly label: string;
+  readonly describedBy?: string;
+  readonly class?: string;
+  /** A click outside closes it. Not for forms, which would lose their input. */
+  readonly light?: boolean;
+  readonly onClose: () => void;
+  readonly children?: Child;
+}) {
+  const dialog = useRef<HTMLDialogElement>(null);
+  useEffect(() => {
+    const before = document.activeElement;
+    const element = dialog.current;
+    element?.showModal();
+    element?.addEventListener('click', ({ target }) => {
+      if (props.light === true && target === element) props.onClose();
+    });
+    return () => {
+      element?.close(); // an open dialog keeps the focus, so close it first
+      if (before instanceof HTMLElement && before.isConnected) before.focus();
+    };
+  }, []);
+  return (
+    <dialog
+      ref={dialog}
+      class={props.class}
+      aria-label={props.label}
+      aria-describedby={props.describedBy}
+      onCancel={(event: Event) => {
+        event.preventDefault();
+        props.onClose();
+      }}
+    >
+      {props.children}
+    </dialog>
+  );
+}
