@@ -289,8 +289,7 @@ create table leasehold.job_events (
 );
 -- Readers page by (xact_id, id) below the oldest running transaction, so that a late commit is never skipped.
 create index job_events_feed on leasehold.job_events (xact_id, id);
-create trigger job_events_append_only
-  before update or truncate on leasehold.job_events
+create trigger job_events_append_only before update or truncate on leasehold.job_events
   for each statement execute function leasehold.refuse_change();
 create trigger job_events_stay_with_their_job
   after delete on leasehold.job_events referencing old table as deleted
@@ -317,22 +316,54 @@ create view leasehold.finished_jobs as
   from leasehold.job_events
   where next_state = 'succeeded' or type in ('cancelled', 'discarded');
 
--- The event log of queues, append-only like that of jobs.
+-- The event log of queues, append-only like that of jobs. Rows without xact_id: see leasehold.log_job_action.
 create table leasehold.queue_events (
   id bigint generated always as identity primary key,
   queue text collate "C" not null,
-  xact_id xid8 not null default pg_current_xact_id(),
+  xact_id xid8 default pg_current_xact_id(),
   at timestamptz not null default clock_timestamp(),
-  type text not null
-    constraint queue_event_type_is_known check (type in ('configured', 'paused', 'resumed', 'push_rested', 'deleted')),
+  type text not null,
   actor text not null,
   details jsonb
 );
-create index queue_events_by_queue on leasehold.queue_events (queue, id);
+create index queue_events_by_queue on leasehold.queue_events (queue, id) where xact_id is not null;
+create index queue_events_by_time on leasehold.queue_events (at, id);
 create index queue_events_feed on leasehold.queue_events (xact_id, id);
-create trigger queue_events_append_only
-  before update or delete or truncate on leasehold.queue_events
+create trigger queue_events_stay before delete on leasehold.queue_events
+  for each row when (old.xact_id is not null) execute function leasehold.refuse_change();
+create trigger queue_events_append_only before update or truncate on leasehold.queue_events
   for each statement execute function leasehold.refuse_change();
+
+-- The numbers behind the charts, per step of time. leasehold.roll_up_stats derives them from job_events.
+create table leasehold.stats (
+  step_seconds int not null,
+  at timestamptz not null,
+  queue text collate "C" not null,
+  type text collate "C" not null,
+  -- Empty in the row that has all numbers of the type. A row with an error code counts only the retries with that code.
+  code text collate "C" not null,
+  done bigint not null,
+  retried bigint not null,
+  dead bigint not null,
+  -- Histograms with twelve digits per bin, so that + and sum() merge them. A time near 2^(n/4) ms adds 10^(12n).
+  waits numeric not null,
+  runs numeric not null,
+  -- Only in rows with a code.
+  first_at timestamptz,
+  last_at timestamptz,
+  last_job_id uuid,
+  primary key (step_seconds, at, queue, type, code)
+) with (fillfactor = 80);
+
+-- The last event that leasehold.stats includes.
+create table leasehold.stats_cursor (
+  only_row boolean primary key default true constraint stats_cursor_has_one_row check (only_row),
+  xact_id xid8 not null default '0',
+  event_id bigint not null default 0,
+  -- Events up to this id were counted on another server, before a dump was restored here.
+  restored_id bigint not null default 0
+);
+insert into leasehold.stats_cursor default values;
 
 -- One row per start of a job in a queue or ordering key with a rate limit. Claims count these rows. With a counter in a
 -- single row, all claims would wait for each other.

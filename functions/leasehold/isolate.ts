@@ -10,6 +10,7 @@ import { extendContext } from './extend-context.ts';
 import type { AppAround } from './extend-context.ts';
 import { createIdentify } from './identify.ts';
 import type { LeaseholdOptions } from './options.ts';
+import { testJob } from './test-job.ts';
 
 export interface Around extends AppAround, Pick<IsolatePorts, 'sql' | 'outbound' | 'use'> {
   /** The settings, if they are not only in `env`. */
@@ -26,13 +27,14 @@ export function createIsolate(
   options: LeaseholdOptions,
   { variables, platform, sql, outbound, use = options.use ?? [], ...app }: Around,
 ): IsolateDeps {
-  checkTypes(options.jobs);
+  const jobs = [...options.jobs, testJob];
+  checkTypes(jobs);
   const settings = variables ?? app.env;
   // Without a log of the app, show only problems of Leasehold itself. What jobs write is shown in any case.
   const log = options.log === undefined ? { ...app.log, info: () => undefined } : app.log;
   const onError = options.onError ?? (isDevelopment(settings) ? logErrors(log) : undefined);
   const handlers = handlerRegistry(
-    options.jobs,
+    jobs,
     defined({ platform, onError, extend: extendContext(app) }),
   );
   const identify = createIdentify(options, app.env, settings);

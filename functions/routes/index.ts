@@ -1,4 +1,5 @@
 import { BOARD_ROUTES } from '../board/board-routes.ts';
+import { changeRoutes } from './changes.ts';
 import { claimRoutes } from './claims.ts';
 import { deadJobRoutes } from './dead-jobs.ts';
 import { escalationRoutes } from './escalations.ts';
@@ -10,6 +11,7 @@ import { queueRoutes } from './queues.ts';
 import type { Route } from './route.ts';
 import { scheduleRoutes } from './schedules.ts';
 import { serviceRoutes } from './service.ts';
+import { statsRoutes } from './stats.ts';
 import { stepRoutes } from './steps.ts';
 
 /** The routes that every deployment has: the API and the board. */
@@ -20,7 +22,9 @@ export const ROUTES: readonly Route[] = [
   ...claimRoutes,
   ...leaseRoutes,
   ...logRoutes,
+  ...changeRoutes,
   ...queueRoutes,
+  ...statsRoutes,
   ...deadJobRoutes,
   ...escalationRoutes,
   ...scheduleRoutes,

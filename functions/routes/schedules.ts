@@ -21,6 +21,9 @@ export const scheduleRoutes = implement(SCHEDULE_API, {
     return { body: { schedules: page.schedules, next_cursor: page.nextCursor } };
   },
 
+  previewSchedule: ({ cron, zone }, { clock }) =>
+    Promise.resolve({ body: { next_slots: nextSlots(cron, zone, clock.now()) } }),
+
   getSchedule: async ({ name }, call) => ({
     body: scheduleAnswer(call, await allowedSchedule(call, name)),
   }),
@@ -58,19 +61,21 @@ export const scheduleRoutes = implement(SCHEDULE_API, {
 
   deleteSchedule: async ({ name }, call) => {
     await allowedSchedule(call, name);
-    await deleteSchedule(call.sql, { name });
+    await deleteSchedule(call.sql, { name, actor: call.actor });
     return { status: 204 };
   },
 
   pauseSchedule: async ({ name }, call) => {
     await allowedSchedule(call, name);
-    const paused = await setSchedulePaused(call.sql, { name, paused: true });
+    const paused = await setSchedulePaused(call.sql, { name, paused: true, actor: call.actor });
     return { body: scheduleAnswer(call, requireStored(paused)) };
   },
 
   resumeSchedule: async ({ name }, call) => {
     await allowedSchedule(call, name);
-    const resumed = requireStored(await setSchedulePaused(call.sql, { name, paused: false }));
+    const resumed = requireStored(
+      await setSchedulePaused(call.sql, { name, paused: false, actor: call.actor }),
+    );
     return { body: scheduleAnswer(call, resumed), changed: nextSlotOf(resumed) };
   },
 });
@@ -101,14 +106,19 @@ function scheduleAnswer({ clock }: Call, schedule: Schedule) {
   const isKnown =
     cronProblem(schedule.cron) === undefined && zoneProblem(schedule.zone) === undefined;
   if (schedule.paused || !isKnown) return { ...schedule, next_slots: [] };
-  const times = slotTimes(schedule.cron, schedule.zone);
+  const afterMs = Math.max(clock.now(), Date.parse(schedule.decided_until));
+  return { ...schedule, next_slots: nextSlots(schedule.cron, schedule.zone, afterMs) };
+}
+
+function nextSlots(cron: string, zone: string, afterMs: number): string[] {
+  const times = slotTimes(cron, zone);
   const slots: string[] = [];
-  let slot = times.nextAfter(Math.max(clock.now(), Date.parse(schedule.decided_until)));
+  let slot = times.nextAfter(afterMs);
   while (slot !== null && slots.length < SHOWN_SLOTS) {
     slots.push(new Date(slot).toISOString());
     slot = times.nextAfter(slot);
   }
-  return { ...schedule, next_slots: slots };
+  return slots;
 }
 
 function isoOrNull(instantMs: number | null): string | null {

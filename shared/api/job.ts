@@ -68,6 +68,8 @@ const summaryFields = {
   reason: z.string().nullable(),
   /** A message from the person who sent the job back. Every worker gets it with the job. */
   note: z.string().nullable(),
+  /** The newest error, with the first 200 characters of its message; null when the job has succeeded or was cancelled. */
+  last_error: z.object({ code: z.string(), message: z.string() }).nullable(),
   dead: z.object(setAsideFields).nullable(),
   /** Set when the job needs a person; `lease` says who has it. With the reason `question`, `error` has `message` and `choices`. */
   escalated: z.object(setAsideFields).nullable(),
@@ -121,6 +123,10 @@ export const job = z.object({
   ...summaryFields,
   payload: anyJson,
   headers: anyObject,
+  /** Null for this or one of the next two options means the setting of the queue. */
+  max_unknown_attempts: count.nullable(),
+  retry_budget_seconds: count.nullable(),
+  escalate_after: count.nullable(),
   result: anyJson,
   /** Why a job that succeeded has no result, or null. */
   result_problem: z.string().nullable(),
@@ -134,6 +140,12 @@ export const job = z.object({
 
 export const jobPage = z.object({ jobs: z.array(jobSummary), next_cursor: nextCursor });
 
+export const jobSearchPage = jobPage.extend({
+  /** Jobs that were created before this time have not been searched yet; null on the last page. */
+  searched_back_to: instantText.nullable(),
+});
+
+export type JobSearchPage = z.infer<typeof jobSearchPage>;
 export type JobSummary = z.infer<typeof jobSummary>;
 export type JobAttempt = z.infer<typeof jobAttempt>;
 export type JobStep = z.infer<typeof jobStep>;

@@ -3,6 +3,7 @@ import * as z from 'zod';
 import {
   MAX_BATCH_JOBS,
   MAX_DELAY_SECONDS,
+  MAX_ERROR_CODE_CHARS,
   MAX_KEY_CHARS,
   MAX_PAYLOAD_BYTES,
   MAX_REASON_CHARS,
@@ -23,7 +24,7 @@ import { oneOf } from './fields/one-of.ts';
 import { pageLimit } from './fields/page-limit.ts';
 import { cappedCount, count, instantText, uuidText } from './fields/response-parts.ts';
 import { keyText, reportedText } from './fields/text.ts';
-import { job, jobAttempt, jobStep, jobPage, jobSummary } from './job.ts';
+import { job, jobAttempt, jobStep, jobPage, jobSearchPage, jobSummary } from './job.ts';
 import type { Api } from './operation.ts';
 
 /** One new job. Unknown fields are refused, because a job with a misspelt `delay_second` would run at once. */
@@ -137,6 +138,7 @@ export const JOB_MESSAGES = {
   JobAttempt: jobAttempt,
   JobStep: jobStep,
   JobPage: jobPage,
+  JobSearchPage: jobSearchPage,
   CancelRequest: cancelRequest,
   CancelOutcome: cancelOutcome,
   EditJobRequest: editJobRequest,
@@ -144,6 +146,7 @@ export const JOB_MESSAGES = {
 
 export type EnqueueRequest = z.infer<typeof enqueueRequest>;
 
+const MAX_SEARCH_CHARS = 300;
 const CURSOR_RULE = 'must be the next_cursor of an earlier answer';
 const params = { id: jobId };
 
@@ -197,7 +200,7 @@ export const JOB_API = {
   listJobs: {
     summary: 'Find jobs',
     description:
-      'Newest first, without payloads and results. A page can be short or empty although more pages follow: continue until `next_cursor` is null.',
+      'Newest first, without payloads and results. A page can be short or empty although more pages follow: continue until `next_cursor` is null. `search` has up to five words, and each must match: an id or its last 8 characters, a part of the type, a tag, a key, a whole value in the payload (`cus_4711`), or a field at any depth with its value (`customer.id:cus_4711`). Put a value with spaces in double quotes. In a payload that takes more than 128 KiB in Postgres, only top-level values and fields with their whole path are found, and nothing in arrays. `code` is the code of `last_error`. `due` selects pending jobs whose time has come (`now`) or not (`later`).',
     access: 'read',
     queueCheck: 'handler',
     query: z.strictObject({
@@ -207,6 +210,9 @@ export const JOB_API = {
       tag: keyText(MAX_TAG_CHARS).optional(),
       ordering_key: keyText(MAX_KEY_CHARS).optional(),
       dedup_key: keyText(MAX_KEY_CHARS).optional(),
+      search: keyText(MAX_SEARCH_CHARS).optional(),
+      code: keyText(MAX_ERROR_CODE_CHARS).optional(),
+      due: oneOf(['now', 'later']).optional(),
       from: instant.optional(),
       until: instant.optional(),
       limit: pageLimit,
@@ -215,8 +221,8 @@ export const JOB_API = {
     answers: {
       200: {
         description: 'A page of jobs.',
-        body: jobPage,
-        example: { jobs: [JOB_SUMMARY], next_cursor: null },
+        body: jobSearchPage,
+        example: { jobs: [JOB_SUMMARY], next_cursor: null, searched_back_to: null },
       },
     },
   },

@@ -171,12 +171,13 @@ export const LOG_API = {
   readEventLog: {
     summary: 'Read the event log',
     description:
-      'The events of all jobs and queues, oldest first. Continue with `next_cursor`: immediately while `more` is true, even after a short or empty page, and later otherwise. You never miss an event, because the log ends before the oldest transaction that is still running. With `order=newest` the newest events come first, also those after that transaction; their `cursor` is null. Then `next_cursor` leads to older events until it is null.',
+      'The events of all jobs and queues, oldest first. Continue with `next_cursor`: immediately while `more` is true, even after a short or empty page, and later otherwise. You never miss an event, because the log ends before the oldest transaction that is still running. With `order=newest` the newest events come first, also those after that transaction; their `cursor` is null. Then `next_cursor` leads to older events until it is null. `since` leaves out older events, and may leave out those of a transaction that began before that time.',
     access: 'read',
     queueCheck: 'handler',
     query: z.strictObject({
       order: z.enum(LOG_ORDERS, stating(ORDER_RULE)).default('oldest'),
       cursor: logCursor.optional(),
+      since: instant.optional(),
       queue: queueName.optional(),
       actor: keyText(MAX_OWNER_CHARS).optional(),
       type: z.enum(LOG_EVENT_TYPES, stating(TYPE_RULE)).optional(),
@@ -208,7 +209,7 @@ export const LOG_API = {
   followEventLog: {
     summary: 'Follow the event log live',
     description:
-      'A stream of server-sent events with four messages. `change` has `events` as in `GET /v1/events`, and `jobs`, the current state of their jobs as in `GET /v1/jobs`. `overview` is the answer of `GET /v1/overview`. `reset` means that you must read everything again. `hand_over` means that the stream ends: connect again with `Last-Event-ID`. Without `Last-Event-ID` or `cursor` the stream starts now; its first `change` is empty and gives you the cursor. An event whose `cursor` is null comes again later with the same `id`.',
+      'A stream of server-sent events with four messages. `change` has `events` as in `GET /v1/events`, and `jobs`, the current state of their jobs as in `GET /v1/jobs`. `overview` is the answer of `GET /v1/overview`. `reset` means that you must read everything again. `hand_over` means that the stream ends: connect again with `Last-Event-ID`. Without `Last-Event-ID` or `cursor` the stream starts now; its first `change` is empty and gives you the cursor. An event whose `cursor` is null comes again later with the same `id`. The header `Leasehold-Feed: polls` means that the open stream queries the database every 2 seconds.',
     access: 'read',
     queueCheck: 'handler',
     // On some platforms one shared object reads the log for all viewers. Then a resumed stream does not query the database.

@@ -1,5 +1,6 @@
 import type { z } from 'zod';
 
+import { CHANGE_API, CHANGE_MESSAGES } from './changes.ts';
 import { CLAIM_API, CLAIM_MESSAGES } from './claims.ts';
 import { DEAD_JOB_API, DEAD_JOB_MESSAGES } from './dead-jobs.ts';
 import { ESCALATION_API } from './escalations.ts';
@@ -11,6 +12,7 @@ import type { Api } from './operation.ts';
 import { OUTBOX_API, OUTBOX_MESSAGES } from './outbox.ts';
 import { QUEUE_API, QUEUE_MESSAGES } from './queues.ts';
 import { SCHEDULE_API, SCHEDULE_MESSAGES } from './schedules.ts';
+import { STATS_API, STATS_MESSAGES } from './stats.ts';
 import { STEP_API, STEP_MESSAGES } from './steps.ts';
 import { SERVICE_API, SERVICE_MESSAGES } from './service.ts';
 
@@ -20,9 +22,10 @@ export const RESOURCES: readonly { readonly title: string; readonly api: Api }[]
   { title: 'Steps and signals', api: STEP_API },
   { title: 'Claims and leases', api: { ...CLAIM_API, ...LEASE_API } },
   { title: 'Queues', api: QUEUE_API },
+  { title: 'Charts and errors', api: STATS_API },
   { title: 'Dead jobs', api: DEAD_JOB_API },
   { title: 'Escalations', api: ESCALATION_API },
-  { title: 'Event log', api: LOG_API },
+  { title: 'Event log', api: { ...LOG_API, ...CHANGE_API } },
   { title: 'Schedules', api: SCHEDULE_API },
   { title: 'Outbox', api: OUTBOX_API },
   { title: 'Service', api: { ...SERVICE_API, ...METRICS_API, ...DOCS_API } },
@@ -35,8 +38,10 @@ export const MESSAGES: Readonly<Record<string, z.ZodType>> = {
   ...CLAIM_MESSAGES,
   ...LEASE_MESSAGES,
   ...QUEUE_MESSAGES,
+  ...STATS_MESSAGES,
   ...DEAD_JOB_MESSAGES,
   ...LOG_MESSAGES,
+  ...CHANGE_MESSAGES,
   ...SCHEDULE_MESSAGES,
   ...OUTBOX_MESSAGES,
   ...SERVICE_MESSAGES,

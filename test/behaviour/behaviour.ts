@@ -50,7 +50,7 @@ export function behaviour(start: StartForm): void {
   });
 
   describe('a job', () => {
-    test('starts when it is added, runs and succeeds', async () => {
+    test('O.6 starts when it is added, runs and succeeds, as does the test job', async () => {
       const lively = await startCaller(start, {});
       try {
         const id = await lively.enqueue(REPORT);
@@ -58,6 +58,8 @@ export function behaviour(start: StartForm): void {
           attempt: 1,
           result: { rows: 1, csv: 'city\r\nOslo\r\n' },
         });
+        const testId = await lively.enqueue({ type: 'leasehold.test', payload: {} });
+        expect(await lively.reaches(testId, 'succeeded')).toMatchObject({ result: { ok: true } });
       } finally {
         await lively.form.close();
       }

@@ -141,6 +141,8 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await post('/v1/queues/q/pause', { reason: 'r' });
     await call('GET', '/v1/queues/q');
     expect((await call('GET', '/v1/overview')).body['queues']).not.toEqual([]);
+    expect((await call('GET', '/v1/stats')).body['parts']).not.toEqual([]);
+    await call('GET', '/v1/errors');
     await post('/v1/queues/q/resume');
     expect((await call('DELETE', '/v1/queues/q')).status).toBe(204);
     expect((await call('GET', '/v1/queues/none')).status).toBe(404);
@@ -225,6 +227,8 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await call('PUT', '/v1/schedules/daily', { body });
     await call('PUT', '/v1/schedules/daily', { body: { ...body, zone: 'Mars/Olympus' } });
     await call('GET', '/v1/schedules/daily');
+    await call('GET', '/v1/schedule-preview?cron=0+7+*+*+*&zone=UTC');
+    await call('GET', '/v1/changes');
     await call('GET', '/v1/schedules?limit=1');
     await call('PATCH', '/v1/schedules/daily', { body: { priority: 'low' } });
     for (const verb of ['pause', 'resume']) await post(`/v1/schedules/daily/${verb}`);

@@ -91,7 +91,7 @@ describe('schedules and limits in the code', () => {
     first.release();
     expect(await second).toEqual({ changed: false, notApplied: [] });
     const { rows: events } = await pool.query(
-      `select actor from leasehold.queue_events where queue = 'emails' and details = '{"concurrency_limit": 5}'`,
+      `select actor from leasehold.queue_events where queue = 'emails' and details -> 'fields' @> '[{"name": "concurrency_limit", "new": 5}]'`,
     );
     expect(events).toEqual([{ actor: 'code:shop' }]);
   });
@@ -128,7 +128,7 @@ describe('a schedule in the code', () => {
 
   test('stays paused, even if its line changes or leaves the code for a while', async () => {
     await apply();
-    await setSchedulePaused(world.database.sql, { name: 'nightly', paused: true });
+    await setSchedulePaused(world.database.sql, { name: 'nightly', paused: true, actor: 'maria' });
     await apply({ schedules: [{ ...NIGHTLY, cron: '0 3 * * *' }] });
     expect(await schedule()).toMatchObject({ paused: true, cron: '0 3 * * *' });
     await apply({ schedules: [] });
@@ -154,7 +154,7 @@ describe('a schedule in the code', () => {
 
   test('comes back after a person has deleted it', async () => {
     await apply();
-    await deleteSchedule(world.database.sql, { name: 'nightly' });
+    await deleteSchedule(world.database.sql, { name: 'nightly', actor: 'maria' });
     expect(await apply()).toMatchObject({ changed: true });
     expect(await schedule()).toBeDefined();
   });

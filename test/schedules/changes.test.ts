@@ -17,7 +17,7 @@ beforeEach(() => world.reset());
 const MINUTE_MS = 60_000;
 
 async function pause(name: string, paused: boolean): ReturnType<typeof setSchedulePaused> {
-  return await setSchedulePaused(world.http.sql, { name, paused });
+  return await setSchedulePaused(world.http.sql, { name, paused, actor: 'maria' });
 }
 
 /** Every minute since the last decision that is not in a pause. Call this before a tick. */
@@ -76,7 +76,7 @@ describe('case R12 a schedule that is changed', () => {
     await world.ticksStoppedFor('again', 300);
     await fireSchedules(world.deps());
     const before = await world.fired('again');
-    await deleteSchedule(world.http.sql, { name: 'again' });
+    await deleteSchedule(world.http.sql, { name: 'again', actor: 'maria' });
     expect(await fireSchedules(world.deps())).toMatchObject({ decided: 0 });
     await world.put('again', { cron: dailyAt(-60), missed: 'all' });
     await fireSchedules(world.deps());
@@ -88,7 +88,7 @@ describe('case R12 a schedule that is changed', () => {
     await world.ticksStoppedFor('again', 61);
     await fireSchedules(world.deps());
     const [{ jobId } = { jobId: null }] = (await world.fired('again')).toReversed();
-    await deleteSchedule(world.http.sql, { name: 'again' });
+    await deleteSchedule(world.http.sql, { name: 'again', actor: 'maria' });
     expect(await world.put('again', { overlap: 'skip' })).toMatchObject({ last_job_id: jobId });
   });
 

@@ -71,13 +71,17 @@ test('F.9 a correction, a resume or a deletion removes the error', async () => {
   await breakZone('broken');
   await fireSchedules(world.deps());
   expect(await setAside()).toHaveLength(1);
-  await setSchedulePaused(world.http.sql, { name: 'broken', paused: true });
-  const resumed = await setSchedulePaused(world.http.sql, { name: 'broken', paused: false });
+  await setSchedulePaused(world.http.sql, { name: 'broken', paused: true, actor: 'maria' });
+  const resumed = await setSchedulePaused(world.http.sql, {
+    name: 'broken',
+    paused: false,
+    actor: 'maria',
+  });
   expect(resumed).toMatchObject({ failure: null });
 
   await fireSchedules(world.deps());
   expect(await setAside()).toHaveLength(1);
-  await deleteSchedule(world.http.sql, { name: 'broken' });
+  await deleteSchedule(world.http.sql, { name: 'broken', actor: 'maria' });
   expect(await setAside()).toEqual([]);
 });
 

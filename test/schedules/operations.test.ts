@@ -77,7 +77,7 @@ test('saving a schedule again changes it and keeps its creator', async () => {
 
 test('a tick that has already read a schedule creates no job once the schedule is paused', async () => {
   const { decided_until: decidedUntil } = await put();
-  await setSchedulePaused(database.sql, { name: 'nightly', paused: true });
+  await setSchedulePaused(database.sql, { name: 'nightly', paused: true, actor: 'maria' });
   const slots = [{ at: NEXT, job_id: uuidv7() }];
   const firing = { name: 'nightly', decidedUntil, slots, until: NEXT, nextSlotAt: null };
   expect(await fireSchedule(database.sql, firing)).toEqual({ outcome: 'decided_elsewhere' });

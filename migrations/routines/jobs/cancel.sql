@@ -35,6 +35,9 @@ begin
     end if;
     return 'not_found';
   end if;
+  if r.cancel_requested_at is null then
+    perform leasehold.log_job_action('cancelled', array[p_job_id], p_actor, p_reason);
+  end if;
   if r.lane in (0, 6) and r.due_at > clock_timestamp() then
     if r.cancel_requested_at is null then
       update leasehold.job_state

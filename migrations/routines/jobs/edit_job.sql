@@ -21,6 +21,8 @@ as $$
 declare
   v_lane smallint := leasehold.priority_lane(p_priority);
   r leasehold.job_state;
+  v_old jsonb;
+  v_new jsonb;
 begin
   if p_actor is null or char_length(p_actor) not between 1 and 200 then
     raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
@@ -39,6 +41,7 @@ begin
     end if;
     return 'not_found';
   end if;
+  v_old := jsonb_build_object('due_at', leasehold.iso(r.due_at), 'priority', leasehold.lane_priority(r.home_lane));
   if p_due_at is not null and r.lane < 9 and r.ordering_key is not null then
     -- Not earlier than the rate limit of its ordering key allows.
     select leasehold.key_start_at(q, r.ordering_key, greatest(p_due_at, clock_timestamp()))
@@ -54,9 +57,11 @@ begin
     retry_until = s.retry_until + greatest(interval '0', coalesce(p_due_at, s.due_at) - s.due_at)
   where s.job_id = p_job_id
   returning s.* into r;
+  v_new := jsonb_build_object('due_at', leasehold.iso(r.due_at), 'priority', leasehold.lane_priority(r.home_lane));
   insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
-  values (p_job_id, 'edited', p_actor, r.fencing_token,
-    jsonb_build_object('due_at', leasehold.iso(r.due_at), 'priority', leasehold.lane_priority(r.home_lane)));
+  values (p_job_id, 'edited', p_actor, r.fencing_token, v_new);
+  perform leasehold.log_job_action('edited', array[p_job_id], p_actor, null,
+    leasehold.changed_fields(v_old, case when p_due_at is null then v_old || (v_new - 'due_at') else v_new end));
   return 'edited';
 end
 $$;

@@ -18,6 +18,9 @@ as $$
     || jsonb_build_object(
       'payload', j.payload,
       'headers', j.headers,
+      'max_unknown_attempts', j.max_unknown_attempts,
+      'retry_budget_seconds', j.retry_budget_seconds,
+      'escalate_after', j.escalate_after,
       'result', f.result,
       'result_problem', f.result_problem,
       'attempts', (

@@ -17,13 +17,7 @@ as $$
     'id', j.id,
     'queue', j.queue,
     'type', j.type,
-    'state', case
-      when s.lane = 0 and s.due_at > clock_timestamp() then 'running'
-      when s.lane = 8 then 'dead'
-      when s.lane in (6, 7) then 'escalated'
-      when s.job_id is not null then 'pending'
-      else f.state
-    end,
+    'state', coalesce(leasehold.live_state(s), f.state),
     'waiting_for', case
       when s.stop_reason is not null then null
       when s.lane = 9 then 'ordering_key'
@@ -64,6 +58,7 @@ as $$
     'finished_by', f.finished_by,
     'reason', f.reason,
     'note', case when s.stop_reason is null then s.note end,
+    'last_error', leasehold.last_error(s),
     'dead', case when s.lane = 8 then a.side end,
     'escalated', case when s.lane in (6, 7) then a.side end,
     'parent_id', (select c.parent_id from leasehold.children c where c.child_id = j.id and c.state <> 'duplicate')

@@ -54,6 +54,9 @@ begin
     return;
   end if;
   outcome := 'succeeded';
+  if r.lane = 6 then
+    perform leasehold.log_job_action(case r.stop_reason when 'question' then 'answered' else 'completed' end, array[r.job_id], r.owner, null);
+  end if;
   delete from leasehold.job_state s where s.job_id = r.job_id;
   perform leasehold.end_attempt(r, clock_timestamp(), r.owner, 'completed', outcome, null, null, null, p_result, p_result_problem);
   perform leasehold.end_links(r, outcome, r.owner, p_result);

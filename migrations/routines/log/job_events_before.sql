@@ -2,7 +2,8 @@
 -- while an older transaction is still running; their cursor is null.
 --
 --   p_cursor  next_cursor of the previous page, or null for the newest
---   p_filter  a JSON object, any of: queue, queues (a list: only events of these), actor, type
+--   p_filter  a JSON object, any of: queue, queues (a list: only events of these), actor, type, since (a time;
+--             events of a transaction that began before it may be left out)
 --   p_limit   1 to 200
 --
 -- With a filter, each call reads at most 2,000 events. So a page may be short or empty and still not be the last:
@@ -21,6 +22,7 @@ declare
   v_queues jsonb := p_filter -> 'queues';
   v_actor text := p_filter ->> 'actor';
   v_type text := p_filter ->> 'type';
+  v_since timestamptz := p_filter ->> 'since';
   v_scan int;
   v_page jsonb;
 begin
@@ -37,12 +39,14 @@ begin
       and (v_queues is null or v_queues ? s.queue)
       and (v_actor is null or s.actor = v_actor)
       and (v_type is null or s.type = v_type)
+      and (v_since is null or s.at >= v_since)
     order by s.ord
     limit p_limit
   ), last as (
     select f.xact_id, f.kind, f.id from found f where f.ord = (select max(ord) from found having count(*) = p_limit)
     union all
     select s.xact_id, s.kind, s.id from seen s where s.ord = (select max(ord) from seen having count(*) = v_scan)
+      and (v_since is null or s.at >= v_since)
     limit 1
   )
   select jsonb_build_object(

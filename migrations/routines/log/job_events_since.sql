@@ -2,7 +2,8 @@
 -- event is ever skipped, because the feed ends before the oldest transaction that is still running.
 --
 --   p_cursor  next_cursor of the previous page, or null for the beginning
---   p_filter  a JSON object, any of: queue, queues (a list: only events of these), actor, type
+--   p_filter  a JSON object, any of: queue, queues (a list: only events of these), actor, type, since (a time;
+--             events of a transaction that began before it may be left out)
 --   p_limit   1 to 200
 --
 -- With a filter, each call reads at most 2,000 events. So a page may be short or empty and still not be the last:
@@ -21,12 +22,14 @@ declare
   v_queues jsonb := p_filter -> 'queues';
   v_actor text := p_filter ->> 'actor';
   v_type text := p_filter ->> 'type';
+  v_since timestamptz := p_filter ->> 'since';
   v_scan int;
   v_page jsonb;
 begin
   if p_limit is null or p_limit not between 1 and 200 then
     raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 200';
   end if;
+  p_cursor := coalesce(p_cursor, leasehold.log_cursor_at(v_since));
   v_scan := case when coalesce(v_queue, v_queues::text, v_actor, v_type) is null then p_limit else 2000 end;
   with seen as materialized (
     select l.*, row_number() over () as ord from leasehold.settled_log(p_cursor, v_scan) l
@@ -37,6 +40,7 @@ begin
       and (v_queues is null or v_queues ? s.queue)
       and (v_actor is null or s.actor = v_actor)
       and (v_type is null or s.type = v_type)
+      and (v_since is null or s.at >= v_since)
     order by s.ord
     limit p_limit
   ), last as (

@@ -23,7 +23,7 @@ as $$
     left join lateral (
       select e.type, e.at, e.actor, e.details
       from leasehold.queue_events e
-      where e.queue = n.name and e.type in ('paused', 'resumed') and e.at <= p_at
+      where e.queue = n.name and e.xact_id is not null and e.type in ('paused', 'resumed') and e.at <= p_at
       order by e.id desc
       limit 1
     ) s on true

@@ -20,6 +20,7 @@ as $$
 declare
   v_ids uuid[];
   v_id uuid;
+  v_discarded uuid[];
   d leasehold.job_state;
 begin
   perform leasehold.check_settling(p_job_ids, p_reason, p_actor);
@@ -38,7 +39,9 @@ begin
     if d.ordering_key is not null then
       perform leasehold.unpark(d.queue, d.ordering_key, p_actor);
     end if;
+    v_discarded := v_discarded || v_id;
     return query select v_id, 'discarded';
   end loop;
+  perform leasehold.log_job_action('discarded', v_discarded, p_actor, p_reason);
 end
 $$;

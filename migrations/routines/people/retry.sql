@@ -6,6 +6,7 @@
 --   p_actor       who retries them, 1 to 200 characters
 --   p_per_second  1 to 1,000: how many jobs become due per second (default: all at once)
 --   p_from_step   this step and all later ones run again. By default, only the steps that failed do
+--   p_ahead       with p_per_second: how many jobs of earlier calls become due before these
 --
 -- Returns one row per id:
 --   retried
@@ -19,7 +20,8 @@ create or replace function leasehold.retry(
   p_reason text,
   p_actor text,
   p_per_second int default null,
-  p_from_step text default null
+  p_from_step text default null,
+  p_ahead int default 0
 )
 returns table (job_id uuid, outcome text, clash uuid)
 language plpgsql
@@ -33,7 +35,7 @@ declare
   v_ids uuid[];
   v_id uuid;
   v_now timestamptz;
-  v_sent int := 0;
+  v_retried uuid[] := '{}';
   v_clash uuid;
   d leasehold.job_state;
 begin
@@ -57,15 +59,16 @@ begin
       continue;
     end if;
     v_clash := leasehold.revive(
-      d, v_now, v_now + make_interval(secs => coalesce(v_sent / p_per_second::double precision, 0)), p_actor, null,
+      d, v_now, v_now + make_interval(secs => coalesce(cardinality(v_retried) / p_per_second::double precision, 0)), p_actor, null,
       jsonb_build_object('reason', p_reason), p_from_step
     );
     if v_clash is not null then
       return query select v_id, 'dedup_key_taken', v_clash;
       continue;
     end if;
-    v_sent := v_sent + 1;
+    v_retried := v_retried || v_id;
     return query select v_id, 'retried', null::uuid;
   end loop;
+  perform leasehold.log_job_action('retried', v_retried, p_actor, p_reason);
 end
 $$;

@@ -45,6 +45,9 @@ begin
     due_at := clock_timestamp();
     clash := leasehold.revive(r, due_at, due_at, p_owner, p_note, jsonb_build_object('reason', 'sent_back', 'note', p_note), p_from_step);
     outcome := case when clash is null then 'pending' else 'dedup_key_taken' end;
+    if clash is null then
+      perform leasehold.log_job_action('sent_back', array[p_job_id], p_owner, p_note);
+    end if;
   end if;
 end
 $$;

@@ -13,7 +13,8 @@ as $$
   select q, u.is_in_use
   from leasehold.known_queues() q
   cross join lateral (
-    select q.name = any (coalesce(p_claimed, '{}')) or exists (select 1 from leasehold.queue_events e where e.queue = q.name)
+    select q.name = any (coalesce(p_claimed, '{}'))
+      or exists (select 1 from leasehold.queue_events e where e.queue = q.name and e.xact_id is not null)
   ) u (is_in_use)
   where p_only is null or p_only ? q.name
   order by

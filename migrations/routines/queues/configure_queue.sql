@@ -90,7 +90,8 @@ begin
     push_resume_at = case when (queues.delivery, queues.target_url) is distinct from (q.delivery, q.target_url)
       then null else queues.push_resume_at end
   where name = p_queue;
-  insert into leasehold.queue_events (queue, type, actor, details) values (p_queue, 'configured', p_actor, p_settings);
+  insert into leasehold.queue_events (queue, type, actor, details)
+  values (p_queue, 'configured', p_actor, jsonb_build_object('fields', leasehold.changed_fields(to_jsonb(v_before), to_jsonb(q))));
   return leasehold.queue_document(p_queue);
 end
 $$;

@@ -1,18 +1,21 @@
 -- leasehold.delete_schedule: deletes a schedule. Its jobs stay. Its slots stay too, so that a new schedule of the same
 -- name does not repeat an old slot. Returns false if there was no such schedule.
--- Example: select leasehold.delete_schedule('nightly');
-create or replace function leasehold.delete_schedule(p_name text)
+-- Example: select leasehold.delete_schedule('nightly', 'maria');
+create or replace function leasehold.delete_schedule(p_name text, p_actor text default session_user)
 returns boolean
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
 as $$
+declare
+  s leasehold.schedules;
 begin
-  delete from leasehold.schedules where name = p_name;
+  delete from leasehold.schedules where name = p_name returning * into s;
   if not found then
     return false;
   end if;
   delete from leasehold.set_aside where kind = 'schedule' and id = p_name;
+  perform leasehold.log_schedule_change(s, null, p_actor);
   return true;
 end
 $$;

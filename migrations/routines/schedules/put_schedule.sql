@@ -35,7 +35,7 @@ declare
     'on_duplicate', 'tags', 'headers'
   ];
   v_problem text := leasehold.unknown_name(p_schedule, v_fields || v_options);
-  v_old_queue text;
+  v_old leasehold.schedules;
   s leasehold.schedules;
 begin
   if v_problem is not null then
@@ -45,7 +45,7 @@ begin
   if s.name is null and p_must_exist then
     return null;
   end if;
-  v_old_queue := s.queue;
+  v_old := s;
   s := jsonb_populate_record(s, p_schedule);
   s.options := coalesce(s.options, '{}') || (p_schedule - v_fields);
   v_problem := coalesce(
@@ -56,7 +56,7 @@ begin
   if v_problem is not null then
     raise exception using errcode = 'LH001', message = v_problem;
   end if;
-  if s.queue is distinct from v_old_queue then
+  if s.queue is distinct from v_old.queue then
     insert into leasehold.queues (name) values (s.queue) on conflict do nothing;
   end if;
   insert into leasehold.schedules as old
@@ -94,6 +94,7 @@ begin
     updated_at = clock_timestamp()
   returning * into s;
   delete from leasehold.set_aside where kind = 'schedule' and id = s.name;
+  perform leasehold.log_schedule_change(v_old, s, p_actor);
   return leasehold.schedule_document(s);
 end
 $$;

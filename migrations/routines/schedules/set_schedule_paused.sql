@@ -1,8 +1,8 @@
 -- leasehold.set_schedule_paused: pauses or resumes a schedule. Slots during the pause create no jobs. A slot that was
 -- due before the pause creates its job after the schedule is resumed. The next scheduled pass decides both.
 -- If the schedule had failed, resuming also tries it again at once. Returns the schedule, or null when there is none.
--- Example: select leasehold.set_schedule_paused('nightly', true);
-create or replace function leasehold.set_schedule_paused(p_name text, p_paused boolean)
+-- Example: select leasehold.set_schedule_paused('nightly', true, 'maria');
+create or replace function leasehold.set_schedule_paused(p_name text, p_paused boolean, p_actor text default session_user)
 returns jsonb
 language plpgsql
 security definer
@@ -10,7 +10,12 @@ set search_path = pg_catalog, pg_temp
 as $$
 declare
   s leasehold.schedules;
+  v_old leasehold.schedules;
 begin
+  select * into v_old from leasehold.schedules where name = p_name for no key update;
+  if not found then
+    return null;
+  end if;
   update leasehold.schedules
   set paused_at = case when p_paused then coalesce(paused_at, clock_timestamp()) end,
     pauses = case
@@ -22,9 +27,7 @@ begin
     updated_at = clock_timestamp()
   where name = p_name
   returning * into s;
-  if s.name is null then
-    return null;
-  end if;
+  perform leasehold.log_schedule_change(v_old, s, p_actor);
   if not p_paused then
     delete from leasehold.set_aside where kind = 'schedule' and id = p_name;
   end if;

@@ -51,7 +51,7 @@ begin
     )
     select d.name from dropped d where d.declared_by = '{}' order by d.name
   loop
-    perform leasehold.delete_schedule(v_name);
+    perform leasehold.delete_schedule(v_name, v_actor);
     changed := true;
   end loop;
 

@@ -27,10 +27,11 @@ declare
   ];
   v_reader constant text[] := array[
     'get_job', 'list_jobs', 'list_dead_jobs', 'list_escalations', 'matching_dead_jobs', 'blocked_keys',
-    'queue_document', 'list_queues', 'get_schedule', 'list_schedules', 'due_queues', 'jobs_set_aside', 'next_wake', 'schema_version', 'job_queues', 'last_turn',
+    'queue_document', 'list_queues', 'get_schedule', 'list_schedules', 'due_queues', 'log_end',
+    'jobs_set_aside', 'next_wake', 'schema_version', 'job_queues', 'last_turn',
     'get_outbox_event', 'list_outbox_events', 'aggregate_events', 'events_since', 'outbox_metrics', 'outbox_next_due',
-    'overview', 'metrics', 'job_history', 'job_events_since', 'job_events_before',
-    'list_children', 'log_changes', 'board_at', 'suggest_name'
+    'overview', 'read_stats', 'list_errors', 'stats_gap', 'metrics', 'job_history', 'job_events_since', 'job_events_before',
+    'list_changes', 'list_children', 'log_changes', 'board_at', 'suggest_name'
   ];
   v_operator constant text[] := v_reader || array[
     'cancel', 'edit_job', 'set_queue_paused', 'configure_queue', 'delete_queue', 'retry', 'discard', 'note_dead_job',
@@ -40,7 +41,7 @@ declare
   ];
   v_service constant text[] := v_producer || v_worker || v_consumer || v_operator || array[
     'apply_declarations', 'wake_parents', 'settle', 'queues_to_free', 'free_keys', 'due_schedules', 'fire_schedule', 'set_schedule_aside', 'retain',
-    'take_turn', 'begin_request', 'end_request', 'claim_events', 'settle_events', 'renew_shard', 'retain_outbox', 'record_push'
+    'roll_up_stats', 'take_turn', 'begin_request', 'end_request', 'claim_events', 'settle_events', 'renew_shard', 'retain_outbox', 'record_push'
   ];
   v_role text;
   v_names text[];

@@ -2,6 +2,7 @@
 --
 -- Jobs that ended longer ago than the retention of their queue are deleted with their history, at most p_limit per call.
 -- Live and dead jobs stay. A job that cannot be deleted is set aside, and a locked row waits for the next pass.
+-- The records of leasehold.log_job_action have the retention of their queue too.
 -- Idempotency keys are deleted after p_key_hours, starts of rate limits and lost reports after two days, and claim
 -- floors after ten minutes.
 --
@@ -86,6 +87,20 @@ begin
   end loop;
   delete from leasehold.set_aside a
   where a.kind = 'job' and not leasehold.is_set_aside(a.id::uuid, a.since, a.retry_at);
+
+  delete from leasehold.queue_events e
+  where e.id = any (
+    array(
+      select a.id
+      from leasehold.queue_events a
+      left join leasehold.queues q on q.name = a.queue
+      where a.xact_id is null and a.at < now() - make_interval(days => coalesce(q.retention_days, 30))
+      limit v_limit
+      for update of a skip locked
+    )
+  );
+  get diagnostics v_count = row_count;
+  v_gone := v_gone + v_count;
 
   delete from leasehold.idempotency_keys k
   where k.ctid = any (

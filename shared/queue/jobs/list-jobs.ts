@@ -1,6 +1,6 @@
 import type { Sql, SqlOptions } from '../../ports.ts';
 import type { JobState } from './job.ts';
-import type { JobSummary } from '../../api/job.ts';
+import type { JobSearchPage, JobSummary } from '../../api/job.ts';
 
 /** Selects jobs. Every field is optional. */
 export interface JobFilter {
@@ -10,6 +10,12 @@ export interface JobFilter {
   readonly tag?: string;
   readonly orderingKey?: string;
   readonly dedupKey?: string;
+  /** Up to five words that must all match. It searches payloads, so the caller must be allowed to read them. */
+  readonly search?: string;
+  /** The code of `last_error`. */
+  readonly code?: string;
+  /** Only pending jobs whose time has come, or has not. */
+  readonly due?: 'now' | 'later';
   /** Only jobs created at this time or later. ISO 8601 with an offset. */
   readonly from?: string;
   /** Only jobs created before this time. ISO 8601 with an offset. */
@@ -39,7 +45,7 @@ export async function listJobs(
   sql: Sql,
   input: ListJobsInput,
   options?: SqlOptions,
-): Promise<JobPage> {
+): Promise<JobPage & { readonly searchedBackTo: string | null }> {
   const filter = {
     queue: input.queue,
     type: input.type,
@@ -47,13 +53,20 @@ export async function listJobs(
     tag: input.tag,
     ordering_key: input.orderingKey,
     dedup_key: input.dedupKey,
+    search: input.search,
+    code: input.code,
+    due: input.due,
     from: input.from,
     until: input.until,
   };
-  const [row] = await sql.query<{ page: { jobs: JobSummary[]; next_cursor: string | null } }>(
+  const [row] = await sql.query<{ page: JobSearchPage }>(
     'select leasehold.list_jobs($1::jsonb, $2::int, $3::uuid) as page',
     [JSON.stringify(filter), input.limit, input.cursor ?? null],
     options,
   );
-  return { jobs: row?.page.jobs ?? [], nextCursor: row?.page.next_cursor ?? null };
+  return {
+    jobs: row?.page.jobs ?? [],
+    nextCursor: row?.page.next_cursor ?? null,
+    searchedBackTo: row?.page.searched_back_to ?? null,
+  };
 }

@@ -27,10 +27,10 @@ export async function jobEventsBefore(
   input: JobEventsBeforeInput,
   options?: SqlOptions,
 ): Promise<NewestLogEvents> {
-  const { cursor, limit, queue, queues, actor, type } = input;
+  const { cursor, limit, queue, queues, actor, type, since } = input;
   const [row] = await sql.query<{ page: { events: LogEvent[]; next_cursor: string | null } }>(
     'select leasehold.job_events_before($1::text, $2::jsonb, $3::int) as page',
-    [cursor ?? null, JSON.stringify({ queue, queues, actor, type }), limit],
+    [cursor ?? null, JSON.stringify({ queue, queues, actor, type, since }), limit],
     options,
   );
   const page = row?.page;

@@ -34,6 +34,7 @@ export async function jobEventsSince(
     queues: input.queues,
     actor: input.actor,
     type: input.type,
+    since: input.since,
   };
   const [row] = await sql.query<{
     page: { events: LogEvent[]; next_cursor: string | null; more: boolean };

@@ -1,3 +1,28 @@
+/** Changes of queues and schedules. */
+const SETTING_EVENT_TYPES = [
+  'configured',
+  'paused',
+  'resumed',
+  'deleted',
+  'schedule_created',
+  'schedule_edited',
+  'schedule_paused',
+  'schedule_resumed',
+  'schedule_deleted',
+] as const;
+
+/** What people can change. `answered` is for questions, `completed` for other jobs that a person has finished. */
+export const CHANGE_TYPES = [
+  ...SETTING_EVENT_TYPES,
+  'retried',
+  'discarded',
+  'cancelled',
+  'edited',
+  'answered',
+  'completed',
+  'sent_back',
+] as const;
+
 /** The types of events in the log. Later versions may add more. */
 export const LOG_EVENT_TYPES = [
   'created',
@@ -22,11 +47,8 @@ export const LOG_EVENT_TYPES = [
   'step_settled',
   'suspended',
   'signalled',
-  'configured',
-  'paused',
-  'resumed',
   'push_rested',
-  'deleted',
+  ...SETTING_EVENT_TYPES,
 ] as const;
 export type LogEventType = (typeof LOG_EVENT_TYPES)[number];
 
@@ -39,6 +61,8 @@ export interface LogFilter {
   readonly queue?: string;
   /** Only events of these queues. */
   readonly queues?: readonly string[];
+  /** Only events at this time or later. ISO 8601 with an offset. */
+  readonly since?: string;
   readonly actor?: string;
   readonly type?: LogEventType;
 }

@@ -116,26 +116,6 @@ describe('leasehold.list_jobs', () => {
     );
   });
 
-  test('searches for rare jobs in limited steps, and returns a cursor for the next step', async () => {
-    const rare = await addJob(db.sql, { queue: 'rare' });
-    for (let i = 0; i < 3; i += 1) {
-      await enqueueBatch(db.sql, {
-        jobs: Array.from({ length: 1000 }, () => newJob({ queue: 'common' })),
-        actor: 'test',
-      });
-    }
-    const first = await listJobs(db.sql, { queue: 'rare', limit: 10 });
-    expect(first.jobs).toEqual([]);
-    expect(first.nextCursor).not.toBeNull();
-    const second = await listJobs(db.sql, {
-      queue: 'rare',
-      limit: 10,
-      cursor: first.nextCursor ?? '',
-    });
-    expect(second.jobs.map((job) => job.id)).toEqual([rare]);
-    expect(second.nextCursor).toBeNull();
-  });
-
   test('F.34 finds jobs by state without reading other jobs in full', async () => {
     const dead = await addJob(db.sql, { queue: 'fallen' });
     const error = { code: 'x', message: 'X.' };
@@ -161,8 +141,8 @@ describe('leasehold.list_jobs', () => {
       };
       for (const filter of [
         { state: 'dead', queue: 'alive' },
-        { state: 'running' },
-        { state: 'cancelled' },
+        { state: 'running', queue: 'alive' },
+        { state: 'cancelled', queue: 'alive' },
         { state: 'dead', tag: 'all' },
       ]) {
         await client.query('select leasehold.list_jobs($1, 10, null)', [filter]);

@@ -123,7 +123,7 @@ describe('B.1 leasehold.next_wake', () => {
     await addJob(db.sql, { queue: 'mine', delayMs: 60_000 });
     expect(await nextIn()).toBe(60);
     await db.pool.query('delete from leasehold.job_state');
-    await setSchedulePaused(db.sql, { name, paused: true });
+    await setSchedulePaused(db.sql, { name, paused: true, actor: 'maria' });
     expect(await nextIn()).toBeNull();
   });
 

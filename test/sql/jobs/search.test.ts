@@ -1,0 +1,136 @@
+import { afterAll, describe, expect, test } from 'vitest';
+
+import { getJob } from '../../../shared/queue/jobs/get-job.ts';
+import { listJobs } from '../../../shared/queue/jobs/list-jobs.ts';
+import type { JobFilter } from '../../../shared/queue/jobs/list-jobs.ts';
+import { fail } from '../../../shared/queue/leases/fail.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import { addJob, claimJob } from '../support/lease-core.ts';
+
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+
+const ORDER = '11111111-2222-4333-8444-555555555555';
+const refund = await addJob(db.sql, {
+  queue: 'billing',
+  type: 'Refund.issue',
+  tags: ['tenant:7'],
+  orderingKey: 'account-1',
+  dedupKey: 'once',
+  escalateAfter: 4,
+  payload: {
+    order: ORDER,
+    customer: { id: 'cus_4711', name: 'Ada L', url: 'https://a.example/\\x' },
+    items: [{ amount: 856, sizes: [41, 42], gift: true, zip: '007' }],
+  },
+});
+const running = await addJob(db.sql, { queue: 'runs' });
+await db.pool.query(`select leasehold.configure_queue('runs', '{"lease_seconds": 3600}')`);
+await claimJob(db.sql, 'runs');
+const dead = await addFailed('permanent');
+const retrying = await addFailed('transient');
+await db.pool.query(`select leasehold.edit_job($1, now() + '1 hour', null, 'test')`, [retrying]);
+
+async function addFailed(failureClass: 'permanent' | 'transient'): Promise<string> {
+  const id = await addJob(db.sql);
+  const error = { code: failureClass, message: 'm'.repeat(500) };
+  await fail(db.sql, { ...(await claimJob(db.sql)), error, failureClass });
+  return id;
+}
+
+/** The ids of each page, up to the last one. */
+async function pages(filter: JobFilter, cursor?: string): Promise<string[][]> {
+  const page = await listJobs(db.sql, { ...filter, limit: 200, ...(cursor && { cursor }) });
+  expect(page.searchedBackTo === null).toBe(page.nextCursor === null);
+  const rest = page.nextCursor === null ? [] : await pages(filter, page.nextCursor);
+  return [page.jobs.map(({ id }) => id), ...rest];
+}
+
+test('O.2 finds a job by id, type, tag, key and payload', async () => {
+  const words = `${refund} ${refund.slice(-8).toUpperCase()} refund tenant:7 account-1 once ${ORDER} cus_4711 id:cus_4711
+    customer.id:cus_4711 856 items.amount:856 sizes:42 gift:true zip:007 https://a.example/\\x`;
+  for (const search of [...words.split(/\s+/), 'name:"Ada L"', 'refund 856 once']) {
+    expect(await pages({ search }), search).toEqual([[refund]]);
+  }
+});
+
+test('O.2 every word and every filter must match, and no character is a pattern', async () => {
+  const words = String.raw`cus_47 customer name:cus_4711 % *:856 \ a..b: x")||(1==1 1e999999`;
+  for (const search of [...words.split(' '), 'refund 857', '857 refund', `${refund} 857`]) {
+    expect(await pages({ search }), search).toEqual([[]]);
+  }
+  expect(await pages({ search: refund, queue: 'emails' })).toEqual([[]]);
+  await expect(pages({ search: 'a b c d e f' })).rejects.toThrow(/5 words/);
+});
+
+test('O.2 a very large payload is searched at the top level and by whole paths', async () => {
+  const payload = { file: 'x'.repeat(140_000), user: { id: 'deep' }, kind: 'top' };
+  const id = await addJob(db.sql, { payload });
+  await db.pool.query(`select leasehold.cancel($1, 'test')`, [id]);
+  expect((await pages({ search: 'top user.id:deep' })).flat()).toEqual([id]);
+  expect((await pages({ search: 'deep' })).flat()).toEqual([]);
+});
+
+test('O.4 a job shows its own options and the start of its last error', async () => {
+  expect(await getJob(db.sql, { jobId: refund })).toMatchObject({
+    escalate_after: 4,
+    retry_budget_seconds: null,
+    last_error: null,
+  });
+  expect(await getJob(db.sql, { jobId: retrying })).toMatchObject({
+    last_error: { code: 'transient', message: 'm'.repeat(200) },
+  });
+});
+
+describe('behind many newer jobs', () => {
+  async function addRows(count: number, numbers: number): Promise<void> {
+    await db.pool.query(
+      `with first as (
+         insert into leasehold.jobs (id, due_at, created_at, max_attempts, home_lane, queue, type, created_by, payload)
+         values (leasehold.new_job_id(), now(), now(), 1, 3, 'done', 't', 'test', to_jsonb(array_fill(1, array[$2::int])))
+         returning *
+       )
+       insert into leasehold.jobs (id, due_at, created_at, max_attempts, home_lane, queue, type, created_by, payload)
+       select leasehold.new_job_id(), now(), now(), 1, 3, queue, type, created_by, payload from first, generate_series(2, $1)`,
+      [count, numbers],
+    );
+  }
+
+  test('O.2 a search through large payloads stops early, and continues by cursor', async () => {
+    await addRows(300, 10_000);
+    const found = await pages({ search: 'id:cus_4711' });
+    expect(found[0]).toEqual([]);
+    expect(found.flat()).toEqual([refund]);
+  });
+
+  test('O.2 unfinished jobs and whole ids come on the first page, and others by cursor', async () => {
+    await addRows(100_000, 1);
+    for (const [filter, id] of [
+      [{ due: 'now' }, refund],
+      [{ state: 'pending', due: 'later' }, retrying],
+      [{ state: 'running' }, running],
+      [{ state: 'dead' }, dead],
+      [{ code: 'permanent' }, dead],
+      [{ code: 'transient' }, retrying],
+      [{ search: refund }, refund],
+    ] as const) {
+      expect(await pages(filter)).toEqual([[id]]);
+    }
+    const found = await pages({ queue: 'billing' });
+    expect(found[0]).toEqual([]);
+    expect(found.flat()).toEqual([refund]);
+  });
+
+  test('O.2 a backlog hides no other state, and lists each of its jobs once, newest first', async () => {
+    await db.pool.query(
+      `insert into leasehold.job_state (job_id, max_attempts, home_lane, lane, due_at, queue)
+       select id, 1, 3, 3, due_at, queue from leasehold.jobs where queue = 'done' limit 5100`,
+    );
+    expect(await pages({ state: 'running' })).toEqual([[running]]);
+    expect(await pages({ due: 'later' })).toEqual([[retrying]]);
+    expect((await pages({ due: 'now', type: 'Refund.issue' })).flat()).toEqual([refund]);
+    const ids = (await pages({ due: 'now' })).flat();
+    expect(ids).toHaveLength(5101);
+    expect(ids).toEqual([...new Set(ids)].sort().reverse());
+  });
+});
