@@ -34,7 +34,7 @@ const SLOW_TESTS = [
   'test/wake/{chains,lost-wakes}.test.ts',
 ];
 const SLOW_RUNTIME_TESTS = [
-  'test/browser/{hostile-texts,long-list,screens}.test.ts',
+  'test/browser/{hostile-texts,long-list,screens,ten-tasks}.test.ts',
   'test/runtime/{kills,poke-storm,relay-kills,wake-clock}.test.ts',
 ];
 /** Tests of the database, without the tests of the tools around it. */

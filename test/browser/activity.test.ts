@@ -1,4 +1,4 @@
-/** The activity page: recent events, older events on request, and new events as they happen. */
+/** All events in the history: recent events, older events on request, and new events as they happen. */
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
@@ -8,7 +8,7 @@ import { withBrowser } from './support/chromium.ts';
 /** More than one page of the log. */
 const JOBS = 120;
 
-withBrowser('S2.6 S2.7 the activity page', () => {
+withBrowser('S2.6 S2.7 all events in the history', () => {
   let board: BoardHarness;
   let agent: Agent;
   let anna: Person;
@@ -39,7 +39,7 @@ withBrowser('S2.6 S2.7 the activity page', () => {
   }
 
   test('S2.6 starts with recent events, and loads older ones on request', async () => {
-    await page.goto('/board/activity');
+    await page.goto('/board/history?view=events');
     await items('parcel.119').waitFor();
     await page.getByText('Live', { exact: true }).waitFor();
     expect(await items(/parcel\./).count()).toBeLessThan(JOBS);
@@ -59,6 +59,7 @@ withBrowser('S2.6 S2.7 the activity page', () => {
   });
 
   test('S2.7 shows new events as they happen', async () => {
+    await page.mouse.move(0, 0);
     await add('letters', 'letter.second');
     await items('letter.second').waitFor();
     expect(await page.locator('.events li').first().innerText()).toContain('letter.second');
@@ -71,11 +72,11 @@ withBrowser('S2.6 S2.7 the activity page', () => {
     expect(await items(/parcel\./).count()).toBe(0);
     await page.getByLabel('Kind of event').selectOption('Claimed');
     await expect.poll(() => page.locator('.event-what').allTextContents()).toEqual(['Claimed']);
-    await page.getByLabel('Actor').fill('nobody');
+    await page.getByRole('searchbox', { name: 'Name' }).fill('nobody');
     await page.keyboard.press('Enter');
     await page.getByText('No events match these filters').waitFor();
     expect(page.url()).toContain('queue=letters&type=claimed&actor=nobody');
-    await page.getByLabel('Actor').fill('agent-7');
+    await page.getByRole('searchbox', { name: 'Name' }).fill('agent-7');
     await page.keyboard.press('Enter');
     await items('Claimed').waitFor();
     // Filters also apply to new events.

@@ -1,10 +1,9 @@
 /**
- * The main screens in light mode, in dark mode and on a phone. axe must find no serious problem, and the browser must
- * report no error. `npm run screens` saves the pictures in docs/screens.
+ * Every page and dialog, in both themes and at five widths. axe must find nothing, nothing may scroll sideways, and the
+ * browser must report no error. `npm run screens` saves the pictures in docs/screens.
  */
-import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
-import type { BrowserContextOptions, Page } from 'playwright-core';
+import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { ROOT } from '../../infra/local/state-folder.ts';
 import { seriousFaults } from './support/axe.ts';
@@ -12,88 +11,132 @@ import { createBoardHarness, type BoardHarness, type Person } from './support/bo
 import { withBrowser } from './support/chromium.ts';
 import { fillBoard, type SampleBoard } from './support/sample-board.ts';
 
-const FOLDER = join(ROOT, 'docs/screens');
-/** Screens whose pictures are saved. */
-const KEPT = new Set(
-  process.env['SCREENS'] === 'keep'
-    ? ['overview', 'jobs', 'job', 'for-people', 'dead', 'queue']
-    : [],
-);
+const KEEPS_PICTURES = process.env['SCREENS'] === 'keep';
+const WINDOWS = [
+  { width: 320, height: 640, colorScheme: 'dark', axe: true },
+  { width: 390, height: 844, colorScheme: 'light', axe: false },
+  { width: 820, height: 1000, colorScheme: 'light', axe: false },
+  { width: 1920, height: 1000, colorScheme: 'dark', axe: true },
+  { width: 1280, height: 1000, colorScheme: 'light', axe: true },
+] as const;
 
-const LOOKS: Readonly<Record<string, BrowserContextOptions>> = {
-  light: { colorScheme: 'light', viewport: { width: 1280, height: 800 } },
-  dark: { colorScheme: 'dark', viewport: { width: 1280, height: 800 } },
-  'F.40 half a laptop screen': { colorScheme: 'light', viewport: { width: 800, height: 800 } },
-  phone: {
-    colorScheme: 'light',
-    viewport: { width: 390, height: 844 },
-    deviceScaleFactor: 2,
-    isMobile: true,
-    hasTouch: true,
-  },
-};
+/** `:dead` in a path is that job of the sample. The sign is a text that shows when the page has loaded. */
+type Screen = readonly [name: string, path: string, sign: string];
 
-/** Modes whose pictures are saved. */
-const PICTURES = { light: true, dark: true, phone: true };
+const PICTURED: readonly Screen[] = [
+  ['overview', '', 'Run time'],
+  ['errors', '/errors', 'gateway_auth'],
+  ['jobs', '/jobs', 'image.resize'],
+  ['job', '/jobs/:dead', '27 other'],
+  ['job-with-steps', '/jobs/:order', 'print-label'],
+  ['new-job', '/new-job?from=:dead', 'More options'],
+  ['queue', '/queues/images', 'Run time'],
+  ['needs-a-person', '/needs-a-person', 'cus_8810'],
+  ['schedules', '/schedules', 'Next 7 days'],
+  ['schedule', '/schedules?edit=weekly-report', 'Time zone'],
+  ['outbox', '/outbox', 'Payload'],
+  ['history', '/history', 'Warehouse upgrade'],
+];
+const OTHERS: readonly Screen[] = [
+  ['dead jobs', '/jobs?state=dead', 'payment.refund'],
+  ['running job', '/jobs/:running', '4 of 6 sizes'],
+  ['free question', '/needs-a-person?job=:asked', 'cus_8810'],
+  ['new schedule', '/schedules?new=1', 'Time zone'],
+  ['all events', '/history?view=events', 'image.resize'],
+  ['past jobs', '/history?view=jobs', 'As it was at'],
+];
+/** The buttons that open dialogs, with their pages. */
+const DIALOGS = [
+  ['Search or jump to', ''],
+  ['Pause emails', ''],
+  ['Retry 28', '/errors'],
+  ['Discard', '/jobs/:dead'],
+  ['Reschedule', '/jobs/:delayed'],
+  ['Cancel', '/jobs/:running'],
+  ['I did it myself', '/needs-a-person?job=:asked'],
+  ['Assign', '/needs-a-person'],
+  ['Delete', '/schedules?edit=weekly-report'],
+  ['Send again', '/outbox'],
+  ['Set back', '/history'],
+] as const;
 
-const SCREENS: Readonly<
-  Record<string, (sample: SampleBoard) => readonly [path: string, sign: string]>
-> = {
-  overview: () => ['/board', 'refunds'],
-  jobs: () => ['/board/jobs', 'invoice.archive'],
-  job: ({ order }) => [`/board/jobs/${order}`, 'packed · agent-7'],
-  'running-job': ({ running }) => [`/board/jobs/${running}`, '3,200 of 8,000 products'],
-  'retried-job': ({ retried }) => [`/board/jobs/${retried}`, 'font_missing'],
-  'for-people': () => ['/board/escalations', 'May I approve it?'],
-  dead: () => ['/board/dead', 'template_missing'],
-  queue: () => ['/board/queues/refunds', 'needs a person, after'],
-  schedules: () => ['/board/schedules', 'nightly-import'],
-  activity: () => ['/board/activity', 'Activity'],
-  past: ({ before }) => [`/board/history?at=${before.toISOString()}`, 'As it was at'],
-  outbox: () => ['/board/outbox', 'No event is quarantined'],
-};
-
-/** Screens that show new events. The test creates some before it takes the picture. */
-const SHOWS_EVENTS = new Set(['overview', 'activity']);
-
-withBrowser('the screens of the board', () => {
+withBrowser('O.5 F.40 the screens of the board', () => {
   let board: BoardHarness;
   let sample: SampleBoard;
+  let maria: Person;
+  const options = { reducedMotion: 'reduce', timezoneId: afternoonZone() } as const;
   beforeAll(async () => {
     board = await createBoardHarness();
-    sample = await fillBoard(board);
-    if (KEPT.size > 0) mkdirSync(FOLDER, { recursive: true });
+    maria = await board.person({ subject: 'maria@acme.test' }, options);
   });
   afterAll(() => board.close());
 
-  describe.each(Object.entries(LOOKS))('%s', (look, options) => {
-    let person: Person;
-    beforeAll(async () => {
-      person = await board.person({ subject: 'maria' }, options);
-    });
-    afterAll(() => person.close());
+  test('sign-in', async () => {
+    const { page, close } = await board.stranger(options);
+    await page.goto('/board/sign-in');
+    expect(await faultsOf(page, 'sign-in')).toEqual([]);
+    await close();
+  });
 
-    test.each(Object.entries(SCREENS))('%s', async (name, place) => {
-      const [path, sign] = place(sample);
-      const complained = person.complaints.length;
-      await person.page.goto(path);
-      await person.page.getByText(sign).first().waitFor();
-      await person.page.getByText('Live', { exact: true }).waitFor();
-      if (SHOWS_EVENTS.has(name)) {
-        await sample.addEvents();
-        await person.page.getByRole('listitem').filter({ hasText: 'Progress' }).nth(1).waitFor();
-      }
-      if (KEPT.has(name) && look in PICTURES)
-        await person.page.screenshot({ path: join(FOLDER, `${name}-${look}.png`) });
-      expect(await seriousFaults(person.page)).toEqual([]);
-      expect(await overflow(person.page)).toBe(0);
-      expect(person.complaints.slice(complained)).toEqual([]);
+  test('first-run', async () => {
+    await maria.page.getByRole('button', { name: 'Send a test job' }).waitFor();
+    expect(await faultsOf(maria.page, 'first-run')).toEqual([]);
+  });
+
+  describe('with data', () => {
+    beforeAll(async () => {
+      await maria.page.goto('about:blank');
+      sample = await fillBoard(board);
+    });
+
+    async function open(path: string): Promise<Page> {
+      const { page } = maria;
+      await page.goto(
+        `/board${path.replace(/:(\w+)/, (_, job: keyof SampleBoard) => sample[job])}`,
+      );
+      await page.getByText('Live', { exact: true }).first().waitFor();
+      return page;
+    }
+
+    test.each([...PICTURED, ...OTHERS])('%s', async (name, path, sign) => {
+      const page = await open(path);
+      await page.getByRole('main').getByText(sign).filter({ visible: true }).first().waitFor();
+      await page.locator('.loading').first().waitFor({ state: 'detached' });
+      expect(await faultsOf(page, PICTURED.find(([one]) => one === name)?.[0])).toEqual([]);
+      expect(maria.complaints).toEqual([]);
+    });
+
+    test.each(DIALOGS)('the dialog "%s"', async (name, path) => {
+      const page = await open(path);
+      await page.getByRole('button', { name }).first().click();
+      await page.getByRole('dialog').waitFor();
+      expect(await faultsOf(page)).toEqual([]);
     });
   });
 });
 
-/** How many pixels the page is wider than its window. */
-async function overflow(page: Page): Promise<number> {
-  const root = 'document.documentElement';
-  return await page.evaluate<number>(`${root}.scrollWidth - ${root}.clientWidth`);
+async function faultsOf(page: Page, picture?: string): Promise<string[]> {
+  const faults: string[] = [];
+  await page.mouse.move(0, 0);
+  for (const { width, height, colorScheme, axe } of WINDOWS) {
+    await page.setViewportSize({ width, height });
+    await page.emulateMedia({ colorScheme });
+    const overflow = await page.evaluate(async () => {
+      // Charts follow a new size in the next frame.
+      await new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)));
+      const boxes = [...document.querySelectorAll('html, main, dialog[open], .drawer')];
+      return Math.max(...boxes.map((box) => box.scrollWidth - box.clientWidth));
+    });
+    if (overflow > 0) faults.push(`${width} px: ${overflow} px too wide`);
+    if (KEEPS_PICTURES && picture && width > 320)
+      await page.screenshot({ path: join(ROOT, `docs/screens/${picture}-${width}.png`) });
+    if (axe) faults.push(...(await seriousFaults(page)).map((fault) => `${width} px: ${fault}`));
+  }
+  return faults;
+}
+
+/** A time zone in which it is now between 14:00 and 15:00. */
+function afternoonZone(): string {
+  const behind = new Date().getUTCHours() - 14;
+  return `Etc/GMT${behind < 0 ? '' : '+'}${behind}`;
 }

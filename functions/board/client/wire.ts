@@ -15,7 +15,8 @@ export type {
   QueueOverview as QueueHealth,
 } from '../../../shared/api/overview.ts';
 export type { BlockedKeys, QueueDocument } from '../../../shared/api/queues.ts';
-export type { ScheduleSummary } from '../../../shared/api/schedules.ts';
+export type { Change as LoggedChange, ChangePage } from '../../../shared/api/changes.ts';
+export type { ScheduleAnswer as Schedule, ScheduleSummary } from '../../../shared/api/schedules.ts';
 export type { JobChild } from '../../../shared/api/steps.ts';
 export { LOG_EVENT_TYPES } from '../../../shared/queue/log/log-event.ts';
 

@@ -5,14 +5,12 @@ import type { Page } from 'playwright-core';
 
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 
-/** Problems that axe rates as serious or critical, with their elements. */
+/** All problems that axe finds, with their elements. */
 export async function seriousFaults(page: Page): Promise<string[]> {
   // The policy of the page forbids foreign scripts. It does not apply to scripts from the debugger.
   await page.evaluate(`(() => { if (!window.axe) { ${AXE} } })()`);
   const results = await page.evaluate<AxeResults>('window.axe.run()');
-  return results.violations
-    .filter(({ impact }) => impact === 'serious' || impact === 'critical')
-    .flatMap(({ id, nodes }) =>
-      nodes.map(({ html, failureSummary }) => `${id}: ${html} ${failureSummary ?? ''}`),
-    );
+  return results.violations.flatMap(({ id, nodes }) =>
+    nodes.map(({ html, failureSummary }) => `${id}: ${html} ${failureSummary ?? ''}`),
+  );
 }

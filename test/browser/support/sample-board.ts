@@ -1,142 +1,135 @@
-import { createAgent, type Agent, type HeldJob } from './agent.ts';
+/** An afternoon at a shop: refunds have failed for three hours, images fall behind, and exports are paused. */
+import { readFileSync } from 'node:fs';
+import { createAgent, type Agent } from './agent.ts';
 import type { BoardHarness } from './board-harness.ts';
+import { appendEvent, quarantine } from './outbox.ts';
 
 /** Ids of jobs on the sample board. */
 export interface SampleBoard {
   readonly running: string;
-  readonly retried: string;
+  readonly delayed: string;
+  /** The refund of customer cus_4711, one of 28 dead jobs with the error gateway_auth. */
   readonly dead: string;
-  readonly escalated: string;
+  /** Its agent has asked for a person. */
   readonly asked: string;
-  /** A job with steps, which waits for an answer. */
+  /** A job with steps and a retry, which waits for an answer. */
   readonly order: string;
-  /** What was so a moment before the last deeds. */
-  readonly before: Date;
-  /** Lets agents do some work, so that there is something to see. */
-  addEvents(): Promise<void>;
 }
 
-const QUICK = { backoff_base_ms: 0, backoff_cap_ms: 0 };
+const QUEUES = ['payments', 'images', 'emails', 'crm-sync', 'exports'];
+const SCHEDULES = [
+  ['half-hourly-sync', '*/30 * * * *', 'crm-sync', 'crm.update'],
+  ['nightly-invoices', '0 3 * * *', 'payments', 'invoice.create'],
+  ['thumbnail-cleanup', '15 22 * * 0', 'images', 'image.cleanup'],
+  ['weekly-report', '0 9 * * 1', 'exports', 'report.csv'],
+  ['newsletter', '0 10 1 * *', 'emails', 'email.newsletter'],
+] as const;
 
-/** Fills a board with a little of everything, like after a working day. */
 export async function fillBoard(harness: BoardHarness): Promise<SampleBoard> {
-  const agent = await createAgent(harness, 'agent-7');
-  const other = await createAgent(harness, 'agent-12');
-  const put = async (queue: string, settings: object): Promise<unknown> =>
-    await agent.call('PUT', `/v1/queues/${queue}`, settings);
-  await put('refunds', { ...QUICK, on_exhausted: 'escalate', delivery: 'pull' });
-  await put('emails', { ...QUICK, max_attempts: 2, max_unknown_attempts: 2 });
-  await put('invoices', { ...QUICK, delivery: 'pull' });
-  await put('imports', { ...QUICK, delivery: 'pull' });
-  await pastHour(harness, agent);
-
-  const add = async (queue: string, type: string, more: object = {}): Promise<string> => {
-    const job = { queue, type, payload: { order: 4711, to: 'maria@example.com' }, ...more };
-    return ((await agent.call('POST', '/v1/jobs', job)) as { readonly id: string }).id;
-  };
-  const dead = await add('emails', 'email.welcome', { tags: ['customer-88'] });
-  await failed(agent, 'emails', 2, 'smtp_550', 'mailbox unavailable: <maria@example.com>');
-  for (const number of [4712, 4713, 4714]) {
-    await add('emails', 'email.receipt', { payload: { order: number } });
-    await failed(agent, 'emails', 2, 'template_missing', 'no template “receipt” in language “pt”');
-  }
-  const escalated = await add('refunds', 'refund.check', { ordering_key: 'customer-88' });
-  await failed(agent, 'refunds', 3, 'amount_differs', 'invoice says 120.00, order says 99.90');
-  const asked = await add('refunds', 'refund.approve');
-  const question = 'The customer asks for 740 €, above my limit of 500 €. May I approve it?';
-  await (await other.claim('refunds')).ask(question);
-
-  await put('orders', { ...QUICK, delivery: 'pull' });
-  const order = await add('orders', 'order.fulfil');
-  await runOrder(agent);
-
-  const retried = await add('invoices', 'invoice.render');
-  await failed(agent, 'invoices', 1, 'font_missing', 'font “Inter” could not be loaded');
-  await add('invoices', 'invoice.render', { priority: 'high' });
-  await add('invoices', 'invoice.archive', { delay_seconds: 5400 });
-  for (let at = 0; at < 6; at += 1) await add('imports', 'import.products', { tags: ['nightly'] });
-  const before = new Date();
-  const running = await work(agent, 'imports', '3,200 of 8,000 products');
-  const busy = await work(other, 'imports', 'reading the catalogue');
-  await agent.call('POST', '/v1/queues/emails/pause', { reason: 'the mail provider is down' });
-  await agent.call('PUT', '/v1/schedules/nightly-import', {
-    cron: '15 3 * * *',
-    zone: 'Europe/Lisbon',
-    queue: 'imports',
-    type: 'import.products',
-    payload: {},
-  });
-  let pages = 0;
-  const addEvents = async (): Promise<void> => {
-    await busy.progress(`page ${(pages += 1)} of 60`);
-    await add('invoices', 'invoice.archive', { delay_seconds: 5400 });
-    await busy.progress(`page ${(pages += 1)} of 60`);
-  };
-  // Change the ages to those of a working day. The log cannot be changed, so this affects only other tables.
   const { pool } = harness.deployment.database;
-  await pool.query(`
-    update leasehold.job_state set due_at = due_at - interval '14 minutes' where queue = 'invoices' and lane = 3;
-    update leasehold.job_state set due_at = due_at - interval '130 seconds' where queue = 'imports' and lane between 1 and 4;
-    update leasehold.job_state set due_at = due_at - interval '5 hours', stopped_at = stopped_at - interval '5 hours' where lane = 8;
-    update leasehold.job_state set due_at = due_at - interval '26 minutes', stopped_at = stopped_at - interval '26 minutes'
-    where lane = 7 and queue = 'refunds';
-  `);
-  return { running: running.id, retried, dead, escalated, asked, order, before, addEvents };
+  await addChanges(harness);
+  await pool.query(readFileSync(new URL('sample-week.sql', import.meta.url), 'utf8'));
+  const shop = await createAgent(harness, 'shop');
+  const order = await add(shop, 'payments', 'order.return');
+  await runOrder(await createAgent(harness, 'refund-agent'));
+  const asked = await add(shop, 'crm-sync', 'crm.merge');
+  const merge = await (await createAgent(harness, 'crm-agent')).claim('crm-sync');
+  await merge.ask('Are these two the same customer?');
+  const delayed = await add(shop, 'emails', 'email.reminder', { delay_seconds: 15 * 3600 });
+  const running = await addBacklog(harness, shop);
+  await addOutbox(harness, shop);
+  await pool.query('analyze');
+  const { rows } = await pool.query<{ id: string }>(
+    `select id from leasehold.jobs where payload ->> 'customer_id' = 'cus_4711'`,
+  );
+  return { running, delayed, dead: rows[0]?.id ?? '', asked, order };
+}
+
+async function add(agent: Agent, queue: string, type: string, more: object = {}): Promise<string> {
+  const payload = { customer_id: 'cus_8810', order_id: 'ord_20655' };
+  const job = await agent.call('POST', '/v1/jobs', { queue, type, payload, ...more });
+  return (job as { readonly id: string }).id;
+}
+
+/** Sets up queues and schedules, and changes some of them over several days. */
+async function addChanges(harness: BoardHarness): Promise<void> {
+  const sam = await createAgent(harness, 'sam@acme.test');
+  const jonas = await createAgent(harness, 'jonas@acme.test');
+  // The log refuses updates, so this transaction turns its triggers off.
+  const letPass = (time: string): Promise<unknown> =>
+    harness.deployment.database.pool.query(`
+      set local session_replication_role = replica;
+      update leasehold.queue_events set at = at - interval '${time}';
+      update leasehold.queues set paused_at = paused_at - interval '${time}', created_at = created_at - interval '${time}'`);
+  for (const queue of QUEUES) {
+    const settings = { delivery: 'pull', backoff_base_ms: 0, concurrency_limit: 40 };
+    await jonas.call('PUT', `/v1/queues/${queue}`, { ...settings, max_run_seconds: 3600 });
+  }
+  for (const [name, cron, queue, type] of SCHEDULES) {
+    const job = { queue, type, payload: { scope: 'all', send_to: 'finance@acme.test' } };
+    await jonas.call('PUT', `/v1/schedules/${name}`, { cron, zone: 'Europe/Berlin', ...job });
+  }
+  await letPass('7 days');
+  await sam.call('POST', '/v1/queues/emails/pause', { reason: 'The mail provider is down' });
+  await letPass('22 minutes');
+  await sam.call('POST', '/v1/queues/emails/resume', {});
+  await letPass('3 hours');
+  await jonas.call('PATCH', '/v1/schedules/weekly-report', { cron: '30 7 * * 1' });
+  await letPass('19 hours');
+  await sam.call('POST', '/v1/schedules/newsletter/pause', {});
+  await letPass('43 minutes');
+  await sam.call('POST', '/v1/queues/exports/pause', { reason: 'Warehouse upgrade' });
+  await letPass('73 minutes');
+  await jonas.call('PUT', '/v1/queues/images', { concurrency_limit: 4 });
+  await letPass('24 minutes');
 }
 
 async function runOrder(agent: Agent): Promise<void> {
-  const packed = { signals: ['packed'] };
-  let job = await agent.claim('orders');
-  await job.step('charge', 'done', { id: 'ch_1' });
-  await job.wait('warehouse', 'signal', packed);
-  await agent.call('POST', `/v1/jobs/${job.id}/signals`, { name: 'packed' });
-  job = await agent.claim('orders');
-  await job.wait('warehouse', 'signal', packed);
-  await job.spawn('notify', 'orders', 3);
-  await (await agent.claim('orders')).complete();
+  const received = { signals: ['received'] };
+  let job = await agent.claim('payments');
+  await job.step('find-order', 'done', { paid: '1,280.00 €' });
+  await job.fail('carrier_timeout', 'The carrier did not answer within 10 s');
+  job = await agent.claim('payments');
+  await job.step('print-label', 'done', { parcel: 'JD0146' });
+  await job.wait('warehouse', 'signal', received);
+  await agent.call('POST', `/v1/jobs/${job.id}/signals`, { name: 'received' });
+  job = await agent.claim('payments');
+  await job.wait('warehouse', 'signal', received);
+  await job.spawn('notify', 'emails', 2);
+  await (await agent.claim('emails')).complete();
+  await (await agent.claim('emails')).complete();
   const question = {
-    question: 'The address has changed. Ship order 4711?',
-    choices: ['Ship', 'Refund'],
+    question: 'Only 2 of 3 chairs came back. How much may I refund?',
+    choices: ['Refund 856 €', 'Refund 1,280 €', 'No refund'],
   };
   await job.wait('approve', 'question', question, 3 * 86_400_000);
 }
 
-async function work(agent: Agent, queue: string, marker: string): Promise<HeldJob> {
-  const job = await agent.claim(queue, 600);
-  await job.progress(marker);
-  return job;
+/** Adds waiting and running jobs, and returns the id of a running one. */
+async function addBacklog(harness: BoardHarness, shop: Agent): Promise<string> {
+  for (let at = 0; at < 12; at += 1) {
+    await add(shop, 'images', 'image.resize', { payload: { file: `chair-${at}.jpg`, width: 640 } });
+    if (at % 4 === 0) await add(shop, 'exports', 'report.csv', { payload: { scope: 'stock' } });
+  }
+  let id = '';
+  for (const number of [1, 2, 3, 4]) {
+    const job = await (await createAgent(harness, `images-worker-${number}`)).claim('images', 3000);
+    await job.progress(`${number} of 6 sizes`);
+    id = job.id;
+  }
+  await harness.deployment.database.pool.query(`
+    update leasehold.job_state set due_at = due_at - interval '14 minutes' where queue in ('images', 'exports') and lane = 3;
+    update leasehold.job_state set due_at = due_at - interval '18 minutes', stopped_at = stopped_at - interval '18 minutes'
+    where lane = 7`);
+  return id;
 }
 
-async function failed(
-  agent: Agent,
-  queue: string,
-  times: number,
-  code: string,
-  message: string,
-): Promise<void> {
-  for (let time = 0; time < times; time += 1) {
-    await (await agent.claim(queue)).fail(code, message);
+async function addOutbox(harness: BoardHarness, shop: Agent): Promise<void> {
+  const order = { aggregate_type: 'order', aggregate_id: 'ord_20655' };
+  const error = { code: 'http_422', message: 'Schema version 4 is unknown' };
+  await quarantine(harness, shop, { ...order, type: 'refund.created' }, error);
+  for (const type of ['refund.approved', 'order.changed', 'refund.sent']) {
+    await appendEvent(shop, { ...order, type });
   }
-}
-
-/** Writes one hour of attempts to the log, oldest first. Only its owner may do this. */
-async function pastHour(harness: BoardHarness, agent: Agent): Promise<void> {
-  const busy = { emails: 9, imports: 14, invoices: 5, refunds: 2 };
-  const jobs: string[] = [];
-  for (const queue of Object.keys(busy)) {
-    const job = { queue, type: 'first.of.day', payload: {} };
-    jobs.push(((await agent.call('POST', '/v1/jobs', job)) as { readonly id: string }).id);
-    await (await agent.claim(queue)).complete();
-  }
-  await harness.deployment.database.pool.query(
-    `insert into leasehold.job_events (job_id, at, type, actor, fencing_token)
-     select b.job_id, now() - make_interval(mins => 55 - minute),
-       case when (minute * 7 + n * 5) % 31 = 0 then 'failed' else 'completed' end, 'agent-7', 1
-     from generate_series(1, 54) minute
-     cross join unnest($1::uuid[], $2::int[]) b (job_id, jobs)
-     cross join lateral generate_series(1, b.jobs) n
-     where (minute * 5 + n * 3) % 11 < 5 + (minute / 12)
-     order by minute`,
-    [jobs, Object.values(busy)],
-  );
+  await appendEvent(shop, { ...order, aggregate_id: 'ord_20873', type: 'order.created' });
 }

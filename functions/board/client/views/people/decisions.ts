@@ -12,6 +12,16 @@ const RESULT = {
   hint: 'JSON or plain text. Everyone who opens the job can read it.',
 };
 
+interface Question {
+  readonly message: string;
+  readonly choices?: readonly string[];
+}
+
+/** The question of a step, if this job is one. */
+export function questionOf({ escalated }: JobSummary): Question | undefined {
+  return escalated?.reason === 'question' ? (escalated.error as unknown as Question) : undefined;
+}
+
 /** Without a `choice`, the person writes the answer. */
 export function askAnswer(board: Board, id: string, question: string, choice?: string): void {
   board.asked.set({

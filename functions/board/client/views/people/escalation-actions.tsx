@@ -1,38 +1,23 @@
 import { askAssign, askCancel } from '../../actions.ts';
-import { useBoard, useCell } from '../../hooks.ts';
+import { useBoard } from '../../hooks.ts';
 import { Button } from '../../parts/parts.tsx';
-import { describe } from '../../problem.ts';
 import type { JobSummary } from '../../wire.ts';
-import { askAnswer, askComplete, askSendBack } from './decisions.ts';
-import { holderOf, report, takeJob } from './lease-calls.ts';
+import { askAnswer, askComplete, askSendBack, questionOf } from './decisions.ts';
+import { HoldButtons, useHolder } from './holder.tsx';
 
 /** What this person may do with a job that needs a person. They can answer a question without taking it first. */
 export function EscalationActions({ job }: { readonly job: JobSummary }) {
   const board = useBoard();
-  const holder = holderOf(job, useCell(board.clock));
-  const mine = holder === board.session.actor;
-  const notify = (work: Promise<unknown>, message: string): void => {
-    work.then(
-      () => board.notify(message),
-      (error: unknown) => board.notify(describe(error).what, true),
-    );
-  };
-  const take = (): void =>
-    notify(takeJob(board, { job_id: job.id }), 'You have the job for an hour.');
-  const release = (): void =>
-    notify(report(board, job, 'release', {}), 'Another person can take the job now.');
+  const { mine, mayAct } = useHolder(job);
   const assign = board.may('operate') ? (
     <Button onClick={() => askAssign(board, job)}>Assign</Button>
   ) : null;
-  if (!board.may('human') || (holder !== undefined && !mine)) return assign;
-  const question =
-    job.escalated?.reason === 'question' ? (job.escalated.error as unknown as Question) : undefined;
+  if (!mayAct) return assign;
+  const question = questionOf(job);
   return (
     <>
       {mine ? <Button onClick={() => askCancel(board, job)}>Cancel</Button> : assign}
-      <Button class={mine || question ? '' : 'primary'} onClick={mine ? release : take}>
-        {mine ? 'Release' : 'Take it'}
-      </Button>
+      <HoldButtons job={job} class={mine || question ? '' : 'primary'} />
       {question ? (
         <Answers id={job.id} text={question.message} choices={question.choices} />
       ) : mine ? (
@@ -47,11 +32,6 @@ export function EscalationActions({ job }: { readonly job: JobSummary }) {
   );
 }
 
-interface Question {
-  readonly message: string;
-  readonly choices?: readonly string[];
-}
-
 /** One button per choice of a question, or one for a free answer. */
 export function Answers(props: {
   readonly id: string;
@@ -60,7 +40,7 @@ export function Answers(props: {
 }) {
   const board = useBoard();
   return (
-    <span class="actions answers" role="group" aria-label="Answer">
+    <span class="actions" role="group" aria-label="Answer">
       {(props.choices ?? [undefined]).map((choice) => (
         <Button class="primary" onClick={() => askAnswer(board, props.id, props.text, choice)}>
           {choice ?? 'Answer'}

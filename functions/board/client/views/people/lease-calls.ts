@@ -18,7 +18,7 @@ interface Claimed {
   readonly fencing_token: string;
 }
 
-const LEASE_SECONDS = 60 * 60;
+export const LEASE_SECONDS = 60 * 60;
 
 /** The person who has taken the job, or undefined when it is free. */
 export function holderOf({ lease }: JobSummary, now: number): string | undefined {
@@ -44,11 +44,11 @@ export async function takeJob(
   throw new Problem(409, 'not_free', 'Another person has this job, or it no longer needs one.', '');
 }
 
-/** Ends this person's lease. If they have none, takes the job first. */
+/** Ends or renews this person's lease. If they have none, takes the job first. */
 export async function report(
   board: Holder,
   { id, lease }: Pick<JobSummary, 'id' | 'lease'>,
-  verb: 'complete' | 'release' | 'send-back',
+  verb: 'complete' | 'heartbeat' | 'release' | 'send-back',
   body: object,
 ): Promise<void> {
   const { fencing_token } =

@@ -1,70 +1,52 @@
-import { EventLine } from '../parts/event-line.tsx';
-import { FilterSelect, QueueSelect } from '../parts/filters.tsx';
-import { useBoard } from '../hooks.ts';
-import { useLiveLog, type LiveLog } from '../live-log.ts';
-import { Button, Empty, Failure, Link, Loading, PageTitle } from '../parts/parts.tsx';
-import { pathTo, type Filters, type Query } from '../router.ts';
-import { LOG_EVENT_TYPES } from '../wire.ts';
+import { useState } from 'hono/jsx/dom';
 
-/** The event log, newest first. New events appear by themselves. */
-export function ActivityView({ query }: { readonly query: Filters }) {
-  const { go } = useBoard();
+import { EventLine } from '../../parts/event-line.tsx';
+import { FilterSelect, QueueSelect } from '../../parts/filters.tsx';
+import { useLiveLog, type LiveLog } from '../../live-log.ts';
+import { Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
+import { pathTo } from '../../router.ts';
+import { LOG_EVENT_TYPES } from '../../wire.ts';
+import { ActorFilter, type TabProps } from './tab.tsx';
+
+/** The event log, newest first. New events appear automatically, except while the pointer is on the list. */
+export function AllEvents({ query, change }: TabProps) {
   const { queue, actor, type } = query;
   const log = useLiveLog({ queue, actor, type });
-  const change = (next: Query): void => go(pathTo('activity', { ...query, ...next }), 'replace');
   const isFiltered = (queue ?? actor ?? type) !== undefined;
   return (
     <>
-      <PageTitle>Activity</PageTitle>
       <div class="filters">
         <QueueSelect value={queue} change={change} />
         <FilterSelect
           name="type"
           label="Kind of event"
-          all="All but heartbeats"
+          all="All events"
           options={LOG_EVENT_TYPES}
           value={type}
           change={change}
         />
-        <form
-          class="search"
-          role="search"
-          onSubmit={(event: Event) => {
-            event.preventDefault();
-            const { elements } = event.target as HTMLFormElement;
-            const { value } = elements.namedItem('actor') as HTMLInputElement;
-            change({ actor: value.trim() || undefined });
-          }}
-        >
-          <input
-            type="search"
-            name="actor"
-            aria-label="Actor"
-            placeholder="exact actor"
-            autocomplete="off"
-            spellcheck={false}
-            value={actor ?? ''}
-          />
-          <button type="submit" class="button">
-            Search
-          </button>
-        </form>
+        <ActorFilter query={query} change={change} />
       </div>
       {log.error === undefined ? null : <Failure error={log.error} retry={log.reload} />}
-      <Events log={log} isFiltered={isFiltered} />
+      <Events key={JSON.stringify(query)} log={log} isFiltered={isFiltered} />
     </>
   );
 }
 
 function Events({ log, isFiltered }: { readonly log: LiveLog; readonly isFiltered: boolean }) {
   const { list, loading, error } = log;
+  const [held, setHeld] = useState<typeof list | undefined>(undefined);
   return (
     <>
       {list.events.length === 0 && error === undefined ? (
         <Nothing loading={loading} isFiltered={isFiltered} mayBeOlder={list.older !== null} />
       ) : (
-        <ol class="events">
-          {list.events.map((event) => (
+        <ol
+          class="feed events"
+          onPointerMove={() => setHeld(held ?? list)}
+          onPointerLeave={() => setHeld(undefined)}
+        >
+          {(held?.older === list.older ? held : list).events.map((event) => (
             <EventLine key={event.id} event={event} />
           ))}
         </ol>
@@ -90,7 +72,7 @@ function Nothing(props: {
   return (
     <Empty title={props.isFiltered ? 'No events match these filters' : 'Nothing has happened yet'}>
       {props.isFiltered ? (
-        <Link to={pathTo('activity')}>Show all events</Link>
+        <Link to={pathTo('history', { view: 'events' })}>Show all events</Link>
       ) : (
         'New events appear here automatically.'
       )}

@@ -1,19 +1,14 @@
 import { useState } from 'hono/jsx/dom';
 
-import { FilterSelect, QueueSelect, STATES } from '../parts/filters.tsx';
-import { clockTime, localInput, sentence, wholeNumber } from '../parts/format.ts';
-import { useBoard, useLoaded } from '../hooks.ts';
-import {
-  Button,
-  Empty,
-  Failure,
-  JobName,
-  Loading,
-  PageTitle,
-  StateBadge,
-} from '../parts/parts.tsx';
-import { pathTo, withQuery, type Filters, type Query } from '../router.ts';
-import type { PastBoard } from '../wire.ts';
+import { FilterSelect, QueueSelect, STATES } from '../../parts/filters.tsx';
+import { clockTime, localInput, sentence, wholeNumber } from '../../parts/format.ts';
+import { useBoard, useLoaded } from '../../hooks.ts';
+import { Button, Empty, Failure, JobName, Loading } from '../../parts/parts.tsx';
+import { Answer } from '../../parts/page.tsx';
+import { lookOfState, State } from '../../parts/state.tsx';
+import { withQuery } from '../../router.ts';
+import type { PastBoard } from '../../wire.ts';
+import type { TabProps } from './tab.tsx';
 
 const HOUR_MS = 60 * 60 * 1000;
 const STEPS = [
@@ -23,25 +18,23 @@ const STEPS = [
 ] as const;
 
 /** The board as it was at a chosen time, reconstructed from the event log. */
-export function HistoryView({ query }: { readonly query: Filters }) {
+export function PastJobs({ query, change }: TabProps) {
   const board = useBoard();
-  const { at, queue, state } = query;
-  const change = (next: Query): void =>
-    board.go(pathTo('history', { ...query, ...next }), 'replace');
+  const [anHourAgo] = useState(new Date(board.clock.get() - HOUR_MS).toISOString());
+  const { at = anHourAgo, queue, state } = query;
   const now = board.clock.get();
   const choose = (ms: number): void => change({ at: new Date(ms).toISOString() });
   return (
     <>
-      <PageTitle>Jobs at an earlier time</PageTitle>
       <div class="filters">
-        <label class="labelled">
+        <label>
           Time
           <input
             type="datetime-local"
             class="input"
             step={1}
             max={localInput(now)}
-            value={localInput(at === undefined ? now : Date.parse(at))}
+            value={localInput(Date.parse(at))}
             onChange={(event: Event) => {
               const chosen = new Date((event.target as HTMLInputElement).value).getTime();
               if (!Number.isNaN(chosen)) choose(chosen);
@@ -63,11 +56,7 @@ export function HistoryView({ query }: { readonly query: Filters }) {
           </Button>
         ))}
       </div>
-      {at === undefined ? (
-        <Empty title="Choose a time">You then see each job as it was at that time.</Empty>
-      ) : (
-        <Past key={JSON.stringify(query)} at={at} queue={queue} state={state} />
-      )}
+      <Past key={JSON.stringify(query)} at={at} queue={queue} state={state} />
     </>
   );
 }
@@ -95,10 +84,10 @@ function Past(filter: {
   };
   return (
     <>
-      <p class="banner" role="status">
-        As it was at <strong>{clockTime(filter.at, clock.get())}</strong>. This page does not
+      <Answer>
+        <strong>As it was at {clockTime(filter.at, clock.get())}.</strong> This page does not
         update.
-      </p>
+      </Answer>
       <Then first={value} />
       {jobs.length === 0 && next === null ? (
         <Empty title="No jobs at that time">
@@ -106,7 +95,7 @@ function Past(filter: {
         </Empty>
       ) : null}
       {jobs.length === 0 ? null : (
-        <table class="table stack">
+        <table class="table past">
           <caption class="unseen">Jobs as they were</caption>
           <thead>
             <tr>
@@ -122,11 +111,11 @@ function Past(filter: {
                 <th scope="row">
                   <JobName job={job} />
                 </th>
-                <td data-label="State then">
-                  <StateBadge state={job.state} />
+                <td>
+                  <State look={lookOfState(job.state)} />
                 </td>
-                <td data-label="Attempt">{job.attempt}</td>
-                <td data-label="Worker or reason">
+                <td>{job.attempt}</td>
+                <td>
                   {job.owner === null ? sentence(job.reason ?? '') : job.owner}
                   {job.progress === null ? '' : ` · ${job.progress}`}
                 </td>
@@ -149,14 +138,19 @@ function Past(filter: {
 function Then({ first }: { readonly first: PastBoard }) {
   const counts = STATES.flatMap((state) => {
     const count = first.counts?.[state as keyof typeof first.counts] ?? 0;
-    return count === 0 ? [] : [`${wholeNumber(count)} ${sentence(state).toLowerCase()}`];
+    return count === 0
+      ? []
+      : [
+          <span key={state}>
+            <State look={lookOfState(state)} /> <b>{wholeNumber(count)}</b>
+          </span>,
+        ];
   });
   const paused = (first.queues ?? []).filter((queue) => queue.paused !== null);
   return (
     <p class="then">
-      {counts.length === 0
-        ? ''
-        : `${counts.join(' · ')}${first.capped === true ? ', among the newest 2,000 jobs' : ''}. `}
+      {counts}
+      {first.capped === true && <span class="quiet">among the newest 2,000 jobs</span>}
       {paused
         .map(
           (queue) =>

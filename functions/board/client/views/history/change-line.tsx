@@ -1,0 +1,81 @@
+import { useBoard } from '../../hooks.ts';
+import { minuteText } from '../../parts/calendar.ts';
+import { plural, shortId, words } from '../../parts/format.ts';
+import { OldAndNew } from '../../parts/old-and-new.tsx';
+import { Button, Link } from '../../parts/parts.tsx';
+import { Face } from '../../parts/state.tsx';
+import { jobPath, pathTo, queuePath } from '../../router.ts';
+import type { LoggedChange } from '../../wire.ts';
+import { askSetBack, canSetBack, describeField, isLogged } from './changed-fields.ts';
+
+const VERBS: Readonly<Record<string, string>> = { configured: 'changed', edited: 'changed' };
+
+/** Who changed what, and why. */
+export function ChangeLine(props: { readonly change: LoggedChange; readonly changed: () => void }) {
+  const { change } = props;
+  const { actor, at, reason } = change;
+  const board = useBoard();
+  const verb = change.type.replace('schedule_', '');
+  const fields = verb === 'created' || verb === 'deleted' ? [] : change.fields;
+  return (
+    <li>
+      <Face name={actor} agent={/^code(:|$)/.test(actor)} />
+      <p>
+        <b>{actor === board.session.actor ? 'You' : actor}</b> {VERBS[verb] ?? words(verb)}{' '}
+        <Subject change={change} />
+        {fields.map((field) => {
+          const texts = describeField(change, field);
+          return isLogged(field) ? (
+            <OldAndNew key={field.name} {...texts} />
+          ) : (
+            <span key={field.name} class="was">
+              {texts.label} <b>changed</b>
+            </span>
+          );
+        })}
+        {reason && <small>“{reason}”</small>}
+      </p>
+      {board.may('operate') && canSetBack(change) && (
+        <Button
+          class="little plain on-hover"
+          onClick={() => askSetBack(board, change, props.changed)}
+        >
+          Set back
+        </Button>
+      )}
+      <time datetime={at}>{minuteText(at)}</time>
+    </li>
+  );
+}
+
+function Subject({ change }: { readonly change: LoggedChange }) {
+  const { type, queue, schedule, count, job_id: id, job_type: jobType } = change;
+  if (type.endsWith('deleted'))
+    return (
+      <>
+        the {schedule ? 'schedule' : 'queue'} {schedule ?? queue}
+      </>
+    );
+  if (schedule)
+    return (
+      <>
+        the schedule <Link to={pathTo('schedules', { edit: schedule })}>{schedule}</Link>
+      </>
+    );
+  const queueLink = <Link to={queuePath(queue)}>{queue}</Link>;
+  if (count === null) return queueLink;
+  if (id === null)
+    return (
+      <>
+        {plural(count, jobType ? `${jobType} job` : 'job')} in {queueLink}
+      </>
+    );
+  return (
+    <>
+      <Link to={jobPath(id)}>
+        {type === 'answered' ? 'a question' : `${jobType ?? 'job'} ${shortId(id)}`}
+      </Link>{' '}
+      in {queueLink}
+    </>
+  );
+}

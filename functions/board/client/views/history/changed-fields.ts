@@ -1,0 +1,85 @@
+/** The old and new values of a change: how they read, and how to set them back. */
+import type { Board } from '../../board-state.ts';
+import { dayText, minuteText } from '../../parts/calendar.ts';
+import { sentence } from '../../parts/format.ts';
+import { Problem } from '../../problem.ts';
+import type { LoggedChange } from '../../wire.ts';
+import { SETTINGS, settingText } from '../queue/setting-fields.ts';
+import { SCHEDULE_SETTINGS, settingWords, type SettingName } from '../schedules/draft.ts';
+import { scheduleUrl } from '../schedules/schedule-actions.ts';
+
+type Field = LoggedChange['fields'][number];
+type Values = Readonly<Record<string, unknown>>;
+
+/** The log does not keep the values of payloads and headers. */
+export function isLogged(field: Field): boolean {
+  return field.old !== null || field.new !== null;
+}
+
+export function describeField({ type, schedule }: LoggedChange, field: Field) {
+  const { name } = field;
+  const described = (label: string, words: (value: unknown) => string) => ({
+    label,
+    old: words(field.old),
+    new: words(field.new),
+  });
+  if (type === 'configured' && name in SETTINGS) {
+    const setting = SETTINGS[name as keyof typeof SETTINGS];
+    return described(setting.label, (value) =>
+      settingText(setting, value as string | number | null),
+    );
+  }
+  if (schedule && name in SCHEDULE_SETTINGS) {
+    const setting = name as SettingName;
+    return described(SCHEDULE_SETTINGS[setting].label, (value) =>
+      settingWords(setting, plain(value ?? '')),
+    );
+  }
+  return name.endsWith('_at')
+    ? described('Run at', (at) => `${dayText(plain(at))} ${minuteText(plain(at))}`)
+    : described(sentence(name), (value) => plain(value ?? 'None'));
+}
+
+function plain(value: unknown): string {
+  return typeof value === 'string' ? value : JSON.stringify(value);
+}
+
+export function canSetBack({ type, fields }: LoggedChange): boolean {
+  return (
+    (type === 'configured' || type === 'schedule_edited') &&
+    fields.length > 0 &&
+    fields.every(isLogged)
+  );
+}
+
+export function askSetBack(board: Board, change: LoggedChange, done: () => void): void {
+  const { schedule, queue, fields } = change;
+  const url = schedule ? scheduleUrl(schedule) : `/v1/queues/${encodeURIComponent(queue)}`;
+  board.asked.set({
+    title: `Set ${schedule ?? queue} back?`,
+    effect: fields
+      .map((field) => describeField(change, field))
+      .map((texts) => `${texts.label} ${texts.new} → ${texts.old}.`)
+      .join(' '),
+    confirm: 'Set back',
+    async run() {
+      const current = await board.api.get<Values & { readonly settings?: Values }>(url);
+      const values = current.settings ?? current;
+      if (fields.some((field) => plain(values[field.name]) !== plain(field.new))) {
+        throw new Problem(
+          409,
+          'changed_again',
+          'These settings have changed again since then. Nothing was set back.',
+          '',
+        );
+      }
+      await board.api.send(
+        schedule ? 'PATCH' : 'PUT',
+        url,
+        Object.fromEntries(fields.map(({ name, old }) => [name, old])),
+      );
+      done();
+      return `${schedule ?? queue} is set back.`;
+    },
+  });
+}

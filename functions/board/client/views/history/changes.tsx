@@ -1,0 +1,131 @@
+import { useState } from 'hono/jsx/dom';
+
+import { CHANGE_TYPES } from '../../../../../shared/queue/log/log-event.ts';
+import { useBoard, useChanges, usePages } from '../../hooks.ts';
+import { fitsLog } from '../../log-list.ts';
+import { dayText, midnight, minuteText } from '../../parts/calendar.ts';
+import { QueueSelect } from '../../parts/filters.tsx';
+import { plural } from '../../parts/format.ts';
+import { Fresh } from '../../parts/fresh.tsx';
+import { Answer } from '../../parts/page.tsx';
+import { Button, Empty, Failure, Loading } from '../../parts/parts.tsx';
+import { stored } from '../../parts/stored.ts';
+import { withQuery } from '../../router.ts';
+import type { BoardEvent, ChangePage, LoggedChange } from '../../wire.ts';
+import { ChangeLine } from './change-line.tsx';
+import { ActorFilter, type TabProps } from './tab.tsx';
+
+const DAY_MS = 86_400_000;
+const lastVisit = stored('history_visit');
+
+/** What people changed, by day. New changes wait behind a button, so that no row moves under the pointer. */
+export function Changes({ query, change }: TabProps) {
+  const { api, clock } = useBoard();
+  const { queue, actor } = query;
+  const [visit] = useState(Number(lastVisit.get()));
+  const [list, setList] = useState<ChangePage | undefined>(undefined);
+  const [hasNews, setHasNews] = useState(false);
+  const { error, reload, loadMore } = usePages(
+    [queue, actor],
+    list?.next_cursor ?? null,
+    async (cursor, signal) => {
+      if (cursor === null) setHasNews(false);
+      const page = await api.get<ChangePage>(
+        withQuery('/v1/changes', { queue, actor, limit: '100', cursor: cursor ?? undefined }),
+        signal,
+      );
+      return () => {
+        setList((was) =>
+          cursor && was ? { ...page, changes: [...was.changes, ...page.changes] } : page,
+        );
+        // The clock only moves once per second, so the newest change can be ahead of it.
+        if (!(cursor ?? queue ?? actor))
+          lastVisit.set(
+            String(Math.max(clock.get(), ...page.changes.map(({ at }) => Date.parse(at)))),
+          );
+      };
+    },
+  );
+  useChanges(({ events }) => {
+    if (events.some((event) => isChange(event) && fitsLog({ queue, actor }, event)))
+      setHasNews(true);
+  });
+  const failure = error !== undefined && <Failure error={error} retry={reload} />;
+  if (list === undefined) return failure || <Loading />;
+  const { changes, next_cursor: next } = list;
+  const recent = changes.filter(
+    ({ at }) => Date.parse(at) > (visit || clock.get() - DAY_MS),
+  ).length;
+  return (
+    <>
+      <Answer>
+        <strong>
+          {recent === 0
+            ? 'No changes'
+            : plural(recent, 'change', 'changes', next !== null && recent === changes.length)}{' '}
+          {visit ? 'since your last visit' : 'in the last 24 hours'}.
+        </strong>
+      </Answer>
+      <div class="filters">
+        <QueueSelect value={queue} change={change} />
+        <ActorFilter query={query} change={change} />
+      </div>
+      {failure}
+      <Fresh news={hasNews && 'Show new changes'} calm="Newest first" show={reload} />
+      {changes.length === 0 && (
+        <Empty title="No changes found">Pauses, settings, retries and schedules appear here.</Empty>
+      )}
+      <Days
+        changes={changes}
+        visit={visit}
+        firstSeen={visit && recent ? changes[recent] : undefined}
+        changed={reload}
+      />
+      {next !== null && (
+        <Button class="more" onClick={loadMore}>
+          Load older changes
+        </Button>
+      )}
+    </>
+  );
+}
+
+function isChange({ type, details }: BoardEvent): boolean {
+  return type === 'completed'
+    ? details?.['lane'] === 'human'
+    : CHANGE_TYPES.some((one) => one === type);
+}
+
+function Days(props: {
+  readonly changes: readonly LoggedChange[];
+  readonly visit: number;
+  readonly firstSeen: LoggedChange | undefined;
+  readonly changed: () => void;
+}) {
+  const { changes, visit } = props;
+  const now = useBoard().clock.get();
+  const names = { [midnight(now)]: 'Today', [midnight(now, -1)]: 'Yesterday' };
+  return (
+    <>
+      {[...new Set(changes.map(({ at }) => midnight(at)))].map((day) => (
+        <section key={day}>
+          <h2 class="band-head">
+            {names[day]} <span class={names[day] && 'quiet'}>{dayText(day)}</span>
+          </h2>
+          <ol class="log">
+            {changes
+              .filter(({ at }) => midnight(at) === day)
+              .flatMap((change) => [
+                change === props.firstSeen && (
+                  <li key="seen" class="seen">
+                    You were last here on {dayText(visit)} at {minuteText(visit)}
+                  </li>
+                ),
+                <ChangeLine key={change.id} change={change} changed={props.changed} />,
+              ])}
+          </ol>
+        </section>
+      ))}
+    </>
+  );
+}

@@ -1,0 +1,130 @@
+import { useState } from 'hono/jsx/dom';
+
+import { REASON } from '../../actions.ts';
+import type { Board } from '../../board-state.ts';
+import { useBoard, useLoaded } from '../../hooks.ts';
+import { plural } from '../../parts/format.ts';
+import { JsonSection } from '../../parts/json-tree.tsx';
+import { Ago, Button, errorText, Failure, Loading, Moment } from '../../parts/parts.tsx';
+import { State } from '../../parts/state.tsx';
+import type { OutboxEvent } from '../../wire.ts';
+
+export interface EventPage {
+  readonly events: readonly OutboxEvent[];
+  readonly next_cursor: string | null;
+}
+
+const SHOWN_BEHIND = 5;
+
+/** A quarantined event, and the events that wait behind it. */
+export function Quarantined(props: {
+  readonly event: OutboxEvent;
+  readonly held: EventPage;
+  readonly isFirst: boolean;
+  readonly changed: () => void;
+}) {
+  const { event, held, changed } = props;
+  const board = useBoard();
+  const [isOpen, setOpen] = useState(props.isFirst);
+  const behind = held.events.filter((other) => other.held_by === event.id);
+  return (
+    <li class={isOpen ? 'group is-open' : 'group'}>
+      <div class="group-row">
+        <State look="dead">{''}</State>
+        <div class="group-what">
+          <h3>
+            <button
+              type="button"
+              class="group-name"
+              aria-expanded={String(isOpen)}
+              onClick={() => setOpen(!isOpen)}
+            >
+              {event.type}
+            </button>
+          </h3>
+          <p class="clip">{errorText(event.last_error)}</p>
+          <p class="small quiet">
+            {event.aggregate_type} {event.aggregate_id}, version {event.version}
+          </p>
+        </div>
+        <span class="runs group-trend" aria-hidden="true">
+          {behind.slice(0, 14).map(({ id }) => (
+            <i key={id} class="none" />
+          ))}
+        </span>
+        <p class="group-count">
+          <b>{plural(behind.length, 'waits', 'wait', held.next_cursor !== null)}</b>
+          <small>behind it</small>
+        </p>
+        <p class="group-seen">
+          <Ago at={event.created_at} />
+          <small>{plural(event.attempts, 'attempt')}</small>
+        </p>
+        <div class="group-do">
+          {board.may('operate') && (
+            <Button onClick={() => askSettle(board, 'replay', event, changed)}>Send again</Button>
+          )}
+        </div>
+      </div>
+      {isOpen && (
+        <div class="group-open">
+          {behind.length > 0 && (
+            <section>
+              <h4>Next in line</h4>
+              <ul class="latest">
+                {behind.slice(0, SHOWN_BEHIND).map(({ id, version, type, created_at }) => (
+                  <li key={id}>
+                    <span class="quiet">{version}</span> {type} <Moment at={created_at} />
+                  </li>
+                ))}
+              </ul>
+            </section>
+          )}
+          <Payload id={event.id} />
+          {board.may('operate') && (
+            <p class="group-more">
+              <Button class="link" onClick={() => askSettle(board, 'skip', event, changed)}>
+                Skip it…
+              </Button>
+            </p>
+          )}
+        </div>
+      )}
+    </li>
+  );
+}
+
+function Payload({ id }: { readonly id: string }) {
+  const { value, error, reload } = useLoaded<{ readonly payload: unknown }>(
+    `/v1/outbox/events/${id}`,
+  );
+  if (error !== undefined) return <Failure error={error} retry={reload} />;
+  return value ? <JsonSection title="Payload" value={value.payload} personal /> : <Loading />;
+}
+
+function askSettle(
+  board: Board,
+  verb: 'replay' | 'skip',
+  event: OutboxEvent,
+  done: () => void,
+): void {
+  const behind = `Later events of ${event.aggregate_type} ${event.aggregate_id} can then be published.`;
+  const replay = verb === 'replay';
+  board.asked.set({
+    title: replay ? `Send ${event.type} again?` : `Skip ${event.type}?`,
+    effect: `${replay ? 'It keeps its id, so the receiver can recognise a repeat.' : 'The event is never published.'} ${behind}`,
+    confirm: replay ? 'Send again' : 'Skip the event',
+    danger: !replay,
+    fields: [{ ...REASON, hint: 'Saved in the event’s history.' }],
+    async run({ reason }) {
+      const { settled } = await board.api.send<{ readonly settled: number }>(
+        'POST',
+        `/v1/outbox/${verb}`,
+        { event_ids: [event.id], reason },
+      );
+      done();
+      if (settled === 0) return 'The event is no longer quarantined. Nothing changed.';
+      return replay ? 'The event will be sent again.' : 'The event is skipped.';
+    },
+  });
+}

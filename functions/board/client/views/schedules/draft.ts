@@ -1,0 +1,97 @@
+/** The settings of a schedule, as the texts in its form. */
+import { jsonText, readJson } from '../../parts/json-text.ts';
+import { Problem } from '../../problem.ts';
+import type { Schedule } from '../../wire.ts';
+import { cronWords } from './timetable.ts';
+
+export interface Setting {
+  readonly label: string;
+  readonly kind?: 'number' | 'json' | 'list';
+  readonly options?: Readonly<Record<string, string>>;
+}
+
+const JOB_OPTIONS = {
+  priority: {
+    label: 'Priority',
+    options: { urgent: 'Urgent', high: 'High', normal: 'Normal', low: 'Low' },
+  },
+  max_attempts: { label: 'Attempts', kind: 'number' },
+  max_unknown_attempts: { label: 'Attempts for unclassified errors', kind: 'number' },
+  escalate_after: { label: 'Failures until it needs a person', kind: 'number' },
+  retry_budget_seconds: { label: 'Retry for (seconds)', kind: 'number' },
+  schema_version: { label: 'Schema version', kind: 'number' },
+  ordering_key: { label: 'Ordering key' },
+  dedup_key: { label: 'Dedup key' },
+  on_duplicate: {
+    label: 'If the key is taken',
+    options: { '': 'Default', return: 'Keep the old job', replace: 'Replace it' },
+  },
+  tags: { label: 'Tags, with commas', kind: 'list' },
+  headers: { label: 'Headers, as JSON', kind: 'json' },
+} satisfies Record<string, Setting>;
+
+export const MORE_SETTINGS = {
+  overlap: {
+    label: 'If the last job still runs',
+    options: { allow: 'Run anyway', skip: 'Skip this run' },
+  },
+  missed: {
+    label: 'Missed runs',
+    options: { latest: 'Run the latest', all: 'Run all', skip: 'Skip them' },
+  },
+  missed_limit: { label: 'Most runs to catch up', kind: 'number' },
+  ...JOB_OPTIONS,
+} satisfies Record<string, Setting>;
+
+export type SettingName =
+  'cron' | 'zone' | 'queue' | 'type' | 'payload' | keyof typeof MORE_SETTINGS;
+export type Draft = Readonly<Partial<Record<SettingName, string>>>;
+
+export const SCHEDULE_SETTINGS: Readonly<Record<SettingName, Setting>> = {
+  cron: { label: 'When' },
+  zone: { label: 'Time zone' },
+  queue: { label: 'Queue' },
+  type: { label: 'Job type' },
+  payload: { label: 'Payload', kind: 'json' },
+  ...MORE_SETTINGS,
+};
+
+export function textOf(schedule: Schedule, name: SettingName): string {
+  const value = schedule[name];
+  if (name === 'payload') return jsonText(value);
+  if (value === null) return '';
+  if (Array.isArray(value)) return value.join(', ');
+  return typeof value === 'string' ? value : JSON.stringify(value);
+}
+
+export function settingWords(name: SettingName, text: string): string {
+  return name === 'cron'
+    ? cronWords(text)
+    : (SCHEDULE_SETTINGS[name].options?.[text] ?? (text || 'Default'));
+}
+
+/** The request for these texts. An empty field restores the default. Throws a `Problem` for invalid JSON. */
+export function requestOf(texts: readonly (readonly [SettingName, string])[]): object {
+  return Object.fromEntries(texts.map(([name, text]) => [name, valueOf(name, text.trim())]));
+}
+
+function valueOf(name: SettingName, text: string): unknown {
+  const { label, kind } = SCHEDULE_SETTINGS[name];
+  if (text === '' && name !== 'payload') return null;
+  if (kind === 'number') return Number(text);
+  if (kind === 'list') return text.split(/\s*,\s*/).filter(Boolean);
+  if (kind !== 'json') return text;
+  const { value, problem } = readJson(text);
+  if (problem) throw new Problem(400, 'invalid_request', `${label}: ${problem}`, '');
+  return value;
+}
+
+/** The job that the schedule would add at this time. */
+export function jobOf(schedule: Schedule, atMs: number): object {
+  const { name, queue, type, payload } = schedule;
+  const options = Object.entries(schedule).filter(
+    ([key, value]) => key in JOB_OPTIONS && value !== null,
+  );
+  const headers = { ...schedule.headers, schedule: name, slot_at: new Date(atMs).toISOString() };
+  return { ...Object.fromEntries(options), queue, type, payload, headers };
+}

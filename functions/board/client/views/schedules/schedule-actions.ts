@@ -1,0 +1,57 @@
+import { createIds } from '../../../../../shared/web-ports.ts';
+import type { Board } from '../../board-state.ts';
+import { jobPath, pathTo } from '../../router.ts';
+import type { Schedule } from '../../wire.ts';
+import { jobOf } from './draft.ts';
+
+export function scheduleUrl(name: string): string {
+  return `/v1/schedules/${encodeURIComponent(name)}`;
+}
+
+export function askSwitch(board: Board, { name, type, paused }: Schedule, done: () => void): void {
+  board.asked.set({
+    title: `${paused ? 'Resume' : 'Pause'} ${name}?`,
+    effect: paused
+      ? `It adds jobs of type ${type} again. Times during the pause are skipped.`
+      : 'It adds no jobs until you resume it. Jobs that it has already added still run.',
+    confirm: paused ? 'Resume the schedule' : 'Pause the schedule',
+    async run() {
+      await board.api.send('POST', `${scheduleUrl(name)}/${paused ? 'resume' : 'pause'}`, {});
+      done();
+      return `${name} ${paused ? 'resumed' : 'paused'}.`;
+    },
+  });
+}
+
+export function askRun(board: Board, schedule: Schedule): void {
+  // A second try after a lost response has the same id, so it adds no second job.
+  const id = createIds({ now: board.clock.get }).uuidv7();
+  board.asked.set({
+    title: `Run ${schedule.name} now?`,
+    effect: `This adds one ${schedule.type} job with the saved payload, even if an earlier one is still running. The timetable stays the same.`,
+    confirm: 'Add the job',
+    async run() {
+      const job = await board.api.send<{ readonly id: string }>('POST', '/v1/jobs', {
+        id,
+        ...jobOf(schedule, board.clock.get()),
+      });
+      board.go(jobPath(job.id));
+      return job.id === id ? 'Job added.' : 'This job has the same dedup key, so no job was added.';
+    },
+  });
+}
+
+export function askDelete(board: Board, { name }: Schedule, done: () => void): void {
+  board.asked.set({
+    title: `Delete ${name}?`,
+    effect: 'You cannot undo this. Jobs that it has already added still run.',
+    confirm: 'Delete the schedule',
+    danger: true,
+    async run() {
+      await board.api.send('DELETE', scheduleUrl(name), undefined);
+      board.go(pathTo('schedules'), 'replace');
+      done();
+      return `${name} deleted.`;
+    },
+  });
+}

@@ -1,0 +1,101 @@
+import { cronProblem, zoneProblem } from '../../../../../shared/schedules/cron.ts';
+import { useBoard } from '../../hooks.ts';
+import { dayText, minuteText } from '../../parts/calendar.ts';
+import { Choice } from '../../parts/choice.tsx';
+import { Field } from '../../parts/field.tsx';
+import { JsonField } from '../../parts/json-field.tsx';
+import { MORE_SETTINGS, SCHEDULE_SETTINGS, type SettingName } from './draft.ts';
+import { cronWords, nextRuns } from './timetable.ts';
+
+const PRESETS = {
+  '0 * * * *': 'Hourly',
+  '30 7 * * *': 'Daily',
+  '30 7 * * 1-5': 'Weekdays',
+  '30 7 * * 1': 'Weekly',
+};
+
+export function ScheduleFields(props: {
+  readonly text: (name: SettingName) => string;
+  readonly edit: (name: SettingName, text: string) => void;
+}) {
+  const { may, overview } = useBoard();
+  const disabled = !may('operate');
+  const field = (name: SettingName, input: object = {}) => {
+    const { label, options, kind } = SCHEDULE_SETTINGS[name];
+    return {
+      id: `schedule-${name}`,
+      label,
+      options,
+      value: props.text(name),
+      onInput: (text: string) => props.edit(name, text),
+      input: { spellcheck: false, ...(kind === 'number' && { type: 'number' }), ...input },
+    };
+  };
+  const code = { class: 'input mono', required: true };
+  return (
+    <fieldset class="schedule-fields" disabled={disabled}>
+      <Field {...field('cron', code)} hint="Minute, hour, day, month, weekday" />
+      {!disabled && (
+        <Choice
+          label="Common times"
+          class="presets"
+          options={PRESETS}
+          value={props.text('cron')}
+          onChange={(cron) => props.edit('cron', cron)}
+        />
+      )}
+      <Preview cron={props.text('cron')} zone={props.text('zone')} />
+      <div class="pair">
+        <Field {...field('zone', { list: 'zones', required: true })} />
+        <Field {...field('queue', { list: 'queues' })} />
+      </div>
+      <Suggestions id="zones" values={Intl.supportedValuesOf('timeZone')} />
+      <Suggestions id="queues" values={overview.get()?.queues.map(({ name }) => name) ?? []} />
+      <Field {...field('type', code)} />
+      <JsonField {...field('payload')} rows={4} />
+      <details class="fold">
+        <summary>More options</summary>
+        <div class="pair">
+          {(Object.keys(MORE_SETTINGS) as SettingName[]).map((name) => (
+            <Field key={name} {...field(name)} />
+          ))}
+        </div>
+      </details>
+    </fieldset>
+  );
+}
+
+function Preview({ cron, zone }: { readonly cron: string; readonly zone: string }) {
+  const runs = nextRuns({ cron, zone }, useBoard().clock.get(), { count: 5 });
+  const inZone = zoneProblem(zone);
+  return (
+    <div class="said">
+      <p aria-live="polite">
+        {runs.length > 0 ? (
+          <b>{cronWords(cron)}</b>
+        ) : inZone ? (
+          `The time zone ${inZone}.`
+        ) : (
+          `The timetable ${cronProblem(cron) ?? 'has no more runs'}.`
+        )}
+      </p>
+      <ol aria-label="Next runs">
+        {runs.map((run) => (
+          <li key={run}>
+            <span>{dayText(run, zone)}</span> {minuteText(run, zone)}
+          </li>
+        ))}
+      </ol>
+    </div>
+  );
+}
+
+function Suggestions({ id, values }: { readonly id: string; readonly values: readonly string[] }) {
+  return (
+    <datalist id={id}>
+      {values.map((value) => (
+        <option key={value}>{value}</option>
+      ))}
+    </datalist>
+  );
+}

@@ -1,0 +1,170 @@
+import { useLayoutEffect, useRef, useState } from 'hono/jsx/dom';
+
+import type { Api } from '../../api.ts';
+import { useBoard, useChanges, useLoaded } from '../../hooks.ts';
+import { viewerZone } from '../../parts/calendar.ts';
+import { Field, ProblemLine } from '../../parts/field.tsx';
+import { Icon } from '../../parts/icon.tsx';
+import { OldAndNew } from '../../parts/old-and-new.tsx';
+import { Button, Failure, Link, Loading } from '../../parts/parts.tsx';
+import { useSubmit } from '../../parts/use-submit.ts';
+import { Problem } from '../../problem.ts';
+import { pathTo } from '../../router.ts';
+import type { Schedule } from '../../wire.ts';
+import {
+  requestOf,
+  SCHEDULE_SETTINGS,
+  settingWords,
+  textOf,
+  type Draft,
+  type SettingName,
+} from './draft.ts';
+import { askDelete, askRun, askSwitch, scheduleUrl } from './schedule-actions.ts';
+import { ScheduleFields } from './schedule-fields.tsx';
+
+interface Props {
+  /** Missing for a new schedule. */
+  readonly schedule?: Schedule | undefined;
+  readonly changed: () => void;
+}
+
+export function EditSchedule({ name, changed }: Props & { readonly name: string }) {
+  const { value, error, reload } = useLoaded<Schedule>(scheduleUrl(name));
+  useChanges(({ events }) => {
+    if (events.some(({ type }) => type.startsWith('schedule_') && type !== 'schedule_deleted'))
+      reload();
+  });
+  if (value) return <ScheduleForm schedule={value} changed={changed} />;
+  return (
+    <div class="edit">
+      {error === undefined ? <Loading /> : <Failure error={error} retry={reload} />}
+    </div>
+  );
+}
+
+/** Sends only what the person has edited, so all other settings stay, even if a colleague changes them meanwhile. */
+export function ScheduleForm({ schedule, changed }: Props) {
+  const board = useBoard();
+  const [name, setName] = useState(schedule?.name ?? '');
+  const [draft, setDraft] = useState<Draft>(
+    schedule ? {} : { cron: '30 7 * * *', zone: viewerZone(), payload: '{}', priority: 'normal' },
+  );
+  const saved = (key: SettingName): string => (schedule ? textOf(schedule, key) : '');
+  const edits = (Object.entries(draft) as [SettingName, string][]).filter(
+    ([key, text]) => text !== saved(key),
+  );
+  const { problem, submit } = useSubmit(async () => {
+    if (!schedule) await create(board.api, name.trim(), requestOf(edits));
+    else if (edits.length > 0) await board.api.send('PATCH', scheduleUrl(name), requestOf(edits));
+    board.notify(`${name} saved.`);
+    board.go(pathTo('schedules'));
+    document.querySelector('h1')?.focus();
+    changed();
+  });
+  return (
+    <form class="edit drawer" aria-labelledby="edit-title" onSubmit={submit}>
+      <FormHead schedule={schedule} changed={changed} />
+      {!schedule && (
+        <Field
+          id="schedule-name"
+          label="Name"
+          value={name}
+          onInput={setName}
+          input={{ required: true, pattern: '.*\\S.*', placeholder: 'For example: daily-export' }}
+        />
+      )}
+      <ScheduleFields
+        text={(key) => draft[key] ?? saved(key)}
+        edit={(key, text) => setDraft((was) => ({ ...was, [key]: text }))}
+      />
+      {schedule && edits.length > 0 && (
+        <p class="said">
+          {edits.map(([key, text]) => (
+            <Edit key={key} name={key} old={saved(key)} new={text} />
+          ))}
+        </p>
+      )}
+      {board.may('operate') && (
+        <div class="send">
+          {problem && <ProblemLine>{problem}</ProblemLine>}
+          <button type="submit" class="button primary">
+            {schedule ? 'Save' : 'Create schedule'}
+          </button>
+          <Link to={pathTo('schedules')} class="button plain">
+            Cancel
+          </Link>
+          {schedule && (
+            <Button class="plain" onClick={() => askDelete(board, schedule, changed)}>
+              Delete…
+            </Button>
+          )}
+        </div>
+      )}
+    </form>
+  );
+}
+
+/** PUT would replace a schedule with the same name, so look for one first. */
+async function create(api: Api, name: string, request: object): Promise<void> {
+  const other = await api.get(scheduleUrl(name)).catch((error: unknown) => {
+    if (!(error instanceof Problem && error.status === 404)) throw error;
+  });
+  if (other)
+    throw new Problem(409, 'name_taken', `${name} already exists. Choose another name.`, '');
+  await api.send('PUT', scheduleUrl(name), request);
+}
+
+function FormHead({ schedule, changed }: Props) {
+  const board = useBoard();
+  const title = useRef<HTMLElement>(null);
+  useLayoutEffect(() => title.current?.focus(), []);
+  const verb = schedule?.paused ? 'Resume' : 'Pause';
+  return (
+    <div class="section-head">
+      <Link to={pathTo('schedules')} class="button plain square back" label="Back to all schedules">
+        <Icon name="back" />
+      </Link>
+      <h2 id="edit-title" tabindex={-1} ref={title}>
+        {schedule?.name ?? 'New schedule'}
+      </h2>
+      {schedule && (
+        <div class="end">
+          {board.may('enqueue') && (
+            <Button class="plain little" onClick={() => askRun(board, schedule)}>
+              <Icon name="play" />
+              Run now
+            </Button>
+          )}
+          {board.may('operate') && (
+            <Button
+              class="plain little"
+              label={`${verb} ${schedule.name}`}
+              onClick={() => askSwitch(board, schedule, changed)}
+            >
+              <Icon name={schedule.paused ? 'play' : 'pause'} />
+              {verb}
+            </Button>
+          )}
+        </div>
+      )}
+    </div>
+  );
+}
+
+/** A changed setting of a schedule. */
+function Edit(props: { readonly name: SettingName; readonly old: string; readonly new: string }) {
+  const { label, kind } = SCHEDULE_SETTINGS[props.name];
+  if (kind === 'json')
+    return (
+      <span class="was">
+        {label} <b>changed</b>
+      </span>
+    );
+  return (
+    <OldAndNew
+      label={label}
+      old={settingWords(props.name, props.old)}
+      new={settingWords(props.name, props.new)}
+    />
+  );
+}

@@ -1,0 +1,186 @@
+import { useState } from 'hono/jsx/dom';
+
+import { useBoard, useChanges, usePages } from '../../hooks.ts';
+import { dayText, minuteText, viewerZone } from '../../parts/calendar.ts';
+import { plural, shortId } from '../../parts/format.ts';
+import { Icon } from '../../parts/icon.tsx';
+import { Answer, Head } from '../../parts/page.tsx';
+import { Ago, Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
+import { State } from '../../parts/state.tsx';
+import { jobPath, pathTo, withQuery, type Filters } from '../../router.ts';
+import type { ScheduleSummary } from '../../wire.ts';
+import { EditSchedule, ScheduleForm } from './schedule-form.tsx';
+import { cronWords } from './timetable.ts';
+import { Week } from './week.tsx';
+
+interface Page {
+  readonly schedules: readonly ScheduleSummary[];
+  readonly next_cursor: string | null;
+}
+
+/** The list is sorted by name, so a row stays in its place when its schedule runs. */
+export function SchedulesView({ query }: { readonly query: Filters }) {
+  const { api, may } = useBoard();
+  const { edit } = query;
+  const isNew = 'new' in query && edit === undefined && may('operate');
+  const [{ schedules, next_cursor: next }, setList] = useState<Page>({
+    schedules: [],
+    next_cursor: null,
+  });
+  const { error, loading, reload, loadMore } = usePages([], next, async (cursor, signal) => {
+    const page = await api.get<Page>(
+      withQuery('/v1/schedules', { limit: '200', cursor: cursor ?? undefined }),
+      signal,
+    );
+    return () =>
+      setList((was) => ({
+        ...page,
+        schedules: [...(cursor ? was.schedules : []), ...page.schedules],
+      }));
+  });
+  useChanges(({ events }) => {
+    if (
+      events.some(
+        ({ type, actor }) => type.startsWith('schedule_') || actor.startsWith('schedule:'),
+      )
+    )
+      reload();
+  });
+  const nothing = loading ? (
+    <Loading />
+  ) : (
+    <Empty title="No schedules">A schedule runs a job on a timetable.</Empty>
+  );
+  return (
+    <>
+      <Head title="Schedules">
+        {may('operate') && (
+          <Link to={pathTo('schedules', { new: '1' })} class="button">
+            <Icon name="plus" />
+            New schedule
+          </Link>
+        )}
+      </Head>
+      <div class={isNew || edit ? 'plans' : ''}>
+        <div>
+          {error === undefined ? (
+            schedules.length === 0 && nothing
+          ) : (
+            <Failure error={error} retry={reload} />
+          )}
+          {schedules.length > 0 && <List schedules={schedules} open={edit} />}
+          {next !== null && (
+            <Button class="more" onClick={loadMore}>
+              Load more schedules
+            </Button>
+          )}
+        </div>
+        {edit && <EditSchedule key={edit} name={edit} changed={reload} />}
+        {isNew && <ScheduleForm changed={reload} />}
+      </div>
+    </>
+  );
+}
+
+function List({
+  schedules,
+  open,
+}: Pick<Page, 'schedules'> & { readonly open: string | undefined }) {
+  const [first] = schedules
+    .flatMap(({ name, paused, failure, next_slot_at: at }) =>
+      paused || failure || !at ? [] : [{ name, at }],
+    )
+    .toSorted((left, right) => left.at.localeCompare(right.at));
+  const paused = schedules.filter((schedule) => schedule.paused).length;
+  const failed = schedules.filter((schedule) => schedule.failure).length;
+  return (
+    <>
+      <Answer>
+        <strong>
+          {failed > 0 && `${plural(failed, 'schedule')} failed. `}
+          {first ? (
+            <>
+              Next: {first.name} <Ago at={first.at} />.
+            </>
+          ) : (
+            'No run is planned.'
+          )}
+        </strong>{' '}
+        {paused > 0 && `${plural(paused, 'is', 'are')} paused.`}
+      </Answer>
+      <table class="table schedules">
+        <caption class="unseen">Schedules by name</caption>
+        <thead>
+          <tr>
+            <th scope="col">Schedule</th>
+            <th scope="col">Job</th>
+            <th scope="col">Last job</th>
+            <th scope="col" class="num">
+              Next run
+            </th>
+          </tr>
+        </thead>
+        <tbody>
+          {schedules.map((one) => (
+            <tr key={one.name} class={one.name === open ? 'is-on' : ''}>
+              <th scope="row">
+                <Link
+                  to={pathTo('schedules', { edit: one.name })}
+                  class="name"
+                  current={one.name === open}
+                >
+                  {one.name}
+                </Link>
+                <small>
+                  {cronWords(one.cron)}
+                  {one.zone !== viewerZone() && ` (${one.zone})`}
+                </small>
+                {one.failure && <small>{one.failure.message}</small>}
+              </th>
+              <td class="s-queue">
+                {one.type}
+                <small>{one.queue}</small>
+              </td>
+              <td class="s-queue">
+                {one.last_job_id ? (
+                  <Link to={jobPath(one.last_job_id)} class="mono">
+                    {shortId(one.last_job_id)}
+                  </Link>
+                ) : (
+                  <span class="quiet">–</span>
+                )}
+              </td>
+              <td class="num s-next">
+                <NextRun schedule={one} />
+              </td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      <Week schedules={schedules} />
+    </>
+  );
+}
+
+function NextRun({ schedule }: { readonly schedule: ScheduleSummary }) {
+  const { next_slot_at: next, failure } = schedule;
+  if (schedule.paused) return <State look="paused" />;
+  if (failure)
+    return (
+      <>
+        <State look="dead">Failed</State>
+        <small>
+          next attempt <Ago at={failure.retry_at} />
+        </small>
+      </>
+    );
+  if (next === null) return <span class="quiet">–</span>;
+  return (
+    <>
+      {dayText(next).slice(0, 3)} {minuteText(next)}
+      <small>
+        <Ago at={next} />
+      </small>
+    </>
+  );
+}

@@ -1,0 +1,161 @@
+/** Schedules, the history of changes, and the time that a person has for a job. */
+import type { Page } from 'playwright-core';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import { createAgent, type Agent } from './support/agent.ts';
+import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { withBrowser } from './support/chromium.ts';
+
+const JOB = {
+  queue: 'cards',
+  type: 'card.print',
+  payload: { scope: 'all' },
+  tags: ['a, b'],
+  max_attempts: 4,
+  headers: { team: 'ops' },
+};
+
+let board: BoardHarness;
+let sam: Agent;
+let page: Page;
+
+const press = (name: string) => page.getByRole('button', { name }).first().click();
+const field = (name: string) => page.getByLabel(name, { exact: true });
+const see = (text: string | RegExp) => page.getByText(text).first().waitFor();
+const confirm = (name: string) => page.getByRole('dialog').getByRole('button', { name }).click();
+
+async function open(path: string): Promise<void> {
+  await page.goto(`/board/${path}`);
+  await page.getByText('Live', { exact: true }).first().waitFor();
+}
+
+async function addSchedule(name: string): Promise<string> {
+  await sam.call('PUT', `/v1/schedules/${name}`, { ...JOB, cron: '0 3 * * *', zone: 'Asia/Tokyo' });
+  return `/v1/schedules/${name}`;
+}
+
+withBrowser('schedules and history', () => {
+  beforeAll(async () => {
+    board = await createBoardHarness();
+    sam = await createAgent(board, 'sam');
+    await sam.call('PUT', '/v1/queues/cards', { delivery: 'pull', concurrency_limit: 8 });
+    ({ page } = await board.person({ subject: 'anna' }));
+  });
+  afterAll(() => board.close());
+
+  test('O.4 an edit shows the next five runs, keeps all other settings, and can be set back', async () => {
+    const url = await addSchedule('edited');
+    await open('schedules?edit=edited');
+    await field('When').fill('30 7 * * 1');
+    await see('Every day at 03:00 → Every Monday at 07:30');
+    const runs = await page.getByLabel('Next runs').getByRole('listitem').allTextContents();
+    expect(runs.filter((run) => /^Mon .* 07:30$/.test(run))).toHaveLength(5);
+    await sam.call('PATCH', url, { priority: 'high' });
+    await press('Save');
+    await see('edited saved.');
+    expect(await sam.call('GET', url)).toMatchObject({
+      ...JOB,
+      cron: '30 7 * * 1',
+      priority: 'high',
+    });
+    await open('history');
+    await press('Set back');
+    await confirm('Set back');
+    await see('edited is set back.');
+    expect(await sam.call('GET', url)).toMatchObject({
+      ...JOB,
+      cron: '0 3 * * *',
+      priority: 'high',
+    });
+  });
+
+  test('O.4 a new schedule does not replace another one, and errors keep the input', async () => {
+    const url = await addSchedule('taken');
+    await open('schedules?new=1');
+    await field('Name').fill('taken');
+    await field('Queue').fill('cards');
+    await field('Job type').fill('card.cut');
+    await press('Create schedule');
+    await see('taken already exists');
+    expect(await sam.call('GET', url)).toMatchObject(JOB);
+    await field('Name').fill('free');
+    await field('When').fill('0 25 * * *');
+    await press('Create schedule');
+    await page.getByRole('alert').getByText('wrong hour').waitFor();
+    await press('Hourly');
+    await press('Create schedule');
+    await see('free saved.');
+    expect(await sam.call('GET', '/v1/schedules/free')).toMatchObject({
+      cron: '0 * * * *',
+      type: 'card.cut',
+    });
+  });
+
+  test('O.4 a schedule runs now with all its options, and can be deleted', async () => {
+    const url = await addSchedule('once');
+    await open('schedules?edit=once');
+    await press('Run now');
+    await confirm('Add the job');
+    await page.waitForURL('**/jobs/*');
+    expect(await board.worker.job(page.url().slice(-36))).toMatchObject(JOB);
+    await page.goBack();
+    await press('Delete');
+    await confirm('Delete the schedule');
+    await see('once deleted.');
+    await expect(sam.call('GET', url)).rejects.toThrow('404');
+  });
+
+  test('O.5 the history marks the last visit, holds new changes back, and only sets back a current value', async () => {
+    const setLimit = (limit: number) =>
+      sam.call('PUT', '/v1/queues/cards', { concurrency_limit: limit });
+    await open('history');
+    await see('sam changed cards');
+    await open('outbox');
+    await setLimit(12);
+    await page.getByRole('link', { name: 'History' }).click();
+    await see('1 change since your last visit');
+    await see('You were last here');
+    await setLimit(20);
+    await see('Show new changes');
+    expect(await page.locator('.log li').first().innerText()).toContain('Jobs at once 8 → 12');
+    await press('Set back');
+    await confirm('Set back');
+    await see('changed again');
+    await confirm('Cancel');
+    await press('Show new changes');
+    await see('Jobs at once 12 → 20');
+    await press('Set back');
+    await confirm('Set back');
+    await see(/You changed cards.*20 → 12/);
+  });
+
+  test('O.4 a person sees the time that is left for a job, and keeps it longer', async () => {
+    await sam.call('POST', '/v1/jobs', JOB);
+    await (await sam.claim('cards')).ask('Which paper?');
+    await board.deployment.database.pool.query(
+      `select from leasehold.claim_as_person('anna', gen_random_uuid(), p_lease_seconds => 900)`,
+    );
+    await open('needs-a-person');
+    await see(/Yours for 1\d\smin/);
+    await field('Note for the next worker').fill('Matte');
+    await press('Keep longer');
+    await see(/Yours for (5\d\smin|1\sh)/);
+    expect(await field('Note for the next worker').inputValue()).toBe('Matte');
+  });
+
+  test('O.4 a person who may only read sees no action', async () => {
+    const reader = await board.person({ subject: 'ben', scopes: ['read'] });
+    const signs = {
+      'schedules?edit=taken': 'Time zone',
+      history: 'Jobs at once',
+      'needs-a-person': 'Which paper?',
+    };
+    for (const [path, sign] of Object.entries(signs)) {
+      await reader.page.goto(`/board/${path}`);
+      await reader.page.getByText(sign).first().waitFor();
+      const actions = reader.page.getByRole('button', {
+        name: /Save|Delete|Pause|Run now|Set back|Take|Send|Assign/,
+      });
+      expect(await actions.allTextContents()).toEqual([]);
+    }
+  });
+});
