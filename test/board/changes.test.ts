@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { changeMemory } from '../../functions/board/client/change-memory.ts';
 import {
   EMPTY_LIST,
-  jobsLike,
+  type ListKind,
   waitingJobs,
   withChanges,
   withPage,
@@ -46,7 +46,10 @@ describe('changes from the stream', () => {
 });
 
 describe('a list of jobs', () => {
-  const pending = jobsLike({ state: 'pending', queue: 'emails' });
+  const pending: ListKind = {
+    holds: ({ state, queue }) => state === 'pending' && queue === 'emails',
+    order: (left, right) => right.id.localeCompare(left.id),
+  };
   const page = (
     text: string,
     next: string | null,
@@ -86,13 +89,6 @@ describe('a list of jobs', () => {
   test('is not replaced when a change does not affect it', () => {
     const list = withPage(pending, EMPTY_LIST, page('yv', null));
     expect(withChanges(pending, list, [jobRow('z', { queue: 'other' })])).toBe(list);
-  });
-
-  test('can be filtered by tag and keys', () => {
-    const job = jobRow('a', { tags: ['vip'], ordering_key: 'k', dedup_key: 'd' });
-    expect(jobsLike({ tag: 'vip', ordering_key: 'k', dedup_key: 'd' }).holds(job)).toBe(true);
-    expect(jobsLike({ tag: 'v' }).holds(job)).toBe(false);
-    expect(jobsLike({ ordering_key: 'other' }).holds(job)).toBe(false);
   });
 
   test('shows the jobs that have been dead for the longest time first, when it lists dead jobs', () => {

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { createApi, type Api } from '../../functions/board/client/api.ts';
 import { describe as describeFault, Problem } from '../../functions/board/client/problem.ts';
 import { jobPath, pathTo, placeOf, queuePath } from '../../functions/board/client/router.ts';
-import { rowAfterKey, rowWindow } from '../../functions/board/client/parts/virtual.ts';
+import { rowAfterKey, rowWindow } from '../../functions/board/client/views/jobs/virtual.ts';
 
 describe('addresses of the board', () => {
   test.each([

@@ -1,19 +1,15 @@
 import { expect, test } from 'vitest';
 
-import { axisOf, entriesOf } from '../../functions/board/client/views/timeline/entries.ts';
+import { axisOf } from '../../functions/board/client/views/timeline/axis.ts';
+import { entriesOf } from '../../functions/board/client/views/timeline/entries.ts';
 import type { Job } from '../../functions/board/client/wire.ts';
 
 const at = (ms: number): string => new Date(ms).toISOString();
 
 test('a short step stays visible next to a wait of three days', () => {
-  const end = at(3 * 86_400_000);
-  const axis = axisOf([
-    { key: 'a', name: 'charge', started_at: at(0), ended_at: at(200) },
-    { key: 'b', name: 'cool off', started_at: at(200), ended_at: end },
-  ]);
-  expect(axis(at(200))).toBeGreaterThan(10);
-  expect(axis(at(200))).toBeLessThan(axis(end) / 2);
-  expect(axis(end)).toBeLessThan(axis(null));
+  const { place, stretches } = axisOf({ from: 0, to: 3 * 86_400_000 }, [{ from: 0, to: 300 }]);
+  expect([0, 100, 300, 3 * 86_400_000].map(place)).toEqual([0, 25, 75, 100]);
+  expect(stretches.map(({ shortened }) => shortened)).toEqual([false, true]);
 });
 
 test('an attempt that finishes a step does not repeat the number of an earlier one', () => {

@@ -17,7 +17,7 @@ type Marked = typeof globalThis & { readonly ran?: number };
 withBrowser('texts of others on the board', () => {
   let board: BoardHarness;
   let person: Person;
-  let jobs: { readonly waiting: string; readonly running: string; readonly dead: string };
+  let jobs: Awaited<ReturnType<typeof fill>>;
   beforeAll(async () => {
     board = await createBoardHarness();
     jobs = await fill(board);
@@ -32,36 +32,28 @@ withBrowser('texts of others on the board', () => {
     ['a job that waits', () => `/board/jobs/${jobs.waiting}`, 'tag <img'],
     ['a job that runs', () => `/board/jobs/${jobs.running}`, 'progress <img'],
     ['a step', () => `/board/jobs/${jobs.running}`, 'step <img'],
-    ['choices', () => '/board/escalations', 'choice <img'],
+    ['choices', () => '/board/needs-a-person', 'choice <img'],
     ['a dead job', () => `/board/jobs/${jobs.dead}`, 'message <img'],
-    ['dead jobs', () => '/board/dead', 'owner <img'],
-    ['escalations', () => '/board/escalations', 'question <img'],
+    ['dead jobs', () => '/board/jobs?state=dead', 'owner <img'],
+    ['errors', () => '/board/errors', 'code <img'],
+    ['a copy', () => `/board/new-job?from=${jobs.dead}`, 'A copy of type <img'],
+    ['a payload', () => `/board/jobs/${jobs.waiting}`, 'payload <img'],
+    ['changes', () => '/board/history', 'reason <img'],
+    ['needs a person', () => '/board/needs-a-person', 'question <img'],
     ['a queue', () => `/board/queues/${queue}`, QUEUE],
     ['schedules', () => '/board/schedules', 'schedule <img'],
-    ['activity', () => '/board/activity', 'progress <img'],
-    ['activity of a queue', () => `/board/activity?queue=${queue}`, 'type <img'],
+    ['activity', () => '/board/history?view=events', 'progress <img'],
+    ['activity of a queue', () => `/board/history?view=events&queue=${queue}`, 'type <img'],
     ['the outbox', () => '/board/outbox', 'event error <img'],
-    ['the past', () => `/board/history?at=${new Date().toISOString()}`, 'type <img'],
+    ['the past', () => `/board/history?view=jobs&at=${new Date().toISOString()}`, 'type <img'],
   ];
 
   test.each(PAGES)('%s: shown as text', async (_name, path, sign) => {
     await person.page.goto(path());
     await person.page.getByText(sign).first().waitFor();
-    for (const button of await person.page.getByRole('button', { name: /^Show / }).all()) {
-      await button.click();
-    }
     expect(await person.page.evaluate(() => (globalThis as Marked).ran)).toBeUndefined();
     expect(await person.page.locator('img, svg[onload]').count()).toBe(0);
     expect(person.complaints).toEqual([]);
-  });
-
-  test('a payload is hidden until a person opens it, and is then shown as text', async () => {
-    await person.page.goto(`/board/jobs/${jobs.waiting}`);
-    await person.page.getByText('tag <img').first().waitFor();
-    expect(await person.page.getByText('payload <img').count()).toBe(0);
-    await person.page.getByRole('button', { name: 'Show payload' }).click();
-    await person.page.getByText('payload <img').first().waitFor();
-    expect(await person.page.evaluate(() => (globalThis as Marked).ran)).toBeUndefined();
   });
 
   test('markup in a search or an address is also shown as text', async () => {
@@ -136,7 +128,7 @@ withBrowser('texts of others on the board', () => {
 
 async function fill(
   board: BoardHarness,
-): Promise<{ waiting: string; running: string; dead: string }> {
+): Promise<{ waiting: string; running: string; dead: string; asking: string }> {
   const agent = await createAgent(board, hostile('agent'));
   const queue = encodeURIComponent(QUEUE);
   await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', max_unknown_attempts: 1 });
@@ -161,7 +153,7 @@ async function fill(
   const held = await agent.claim(queue);
   await held.step(hostile('step').replaceAll('/', '|'));
   await held.progress(hostile('progress'));
-  await add('type');
+  const asking = await add('type');
   await (
     await agent.claim(queue)
   ).wait('ask', 'question', {
@@ -188,5 +180,5 @@ async function fill(
     type: 'nightly',
     payload: {},
   });
-  return { waiting, running, dead };
+  return { waiting, running, dead, asking };
 }

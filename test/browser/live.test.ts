@@ -40,16 +40,16 @@ withBrowser('one board, two people and an agent', () => {
         payload: { iban: 'PT50-secret' },
       })) as { id: string });
       expect(
-        await seen(anna.page.getByRole('row', { name: /refund\.check/ }).getByText('Pending')),
+        await seen(anna.page.getByRole('row', { name: /refund\.check/ }).getByText('Waiting')),
       ).toBe(true);
       expect(await seen(ben.page.getByRole('listitem').filter({ hasText: 'Created' }))).toBe(true);
     });
 
     test('S2.1 is claimed, and its page shows the progress', async () => {
       await anna.page.getByRole('link', { name: 'refund.check' }).click();
-      await anna.page.getByText('Ready to be claimed').waitFor();
+      await anna.page.getByText('Waiting for a worker').waitFor();
       held = await agent.claim('refunds');
-      expect(await seen(anna.page.getByText('Attempt 1 runs on agent-7'))).toBe(true);
+      expect(await seen(anna.page.getByText('Attempt 1, running on agent-7'))).toBe(true);
       await held.progress('page 3 of 9');
       expect(await seen(anna.page.getByText('page 3 of 9').first())).toBe(true);
       await held.progress('page 4 of 9');
@@ -60,75 +60,67 @@ withBrowser('one board, two people and an agent', () => {
     });
 
     test('fails three times, and then needs a person', async () => {
-      await open(ben.page, '/board/escalations');
-      await ben.page.getByText('Nothing waits for a person').waitFor();
+      await open(ben.page, '/board/needs-a-person');
+      await ben.page.getByText('No job needs a person').waitFor();
       await held.fail('amount_differs', 'invoice says 120.00');
-      expect(await seen(anna.page.getByText('Attempt 1 Failed'))).toBe(true);
+      expect(await seen(anna.page.getByText('Failed · amount_differs'))).toBe(true);
       await (await agent.claim('refunds')).fail('amount_differs', 'invoice says 120.00');
       await (await agent.claim('refunds')).fail('amount_differs', 'invoice says 120.00');
-      expect(await seen(anna.page.getByRole('heading', { level: 1 }).getByText('Escalated'))).toBe(
-        true,
-      );
-      expect(await seen(ben.page.getByText('amount_differs: invoice says 120.00'))).toBe(true);
-      await ben.page.getByRole('link', { name: 'For people 1' }).waitFor(); // counts are updated every two seconds
+      expect(await seen(anna.page.getByText('Needs a person.'))).toBe(true);
+      expect(
+        await seen(ben.page.getByRole('heading', { name: 'amount_differs: invoice says 120.00' })),
+      ).toBe(true);
+      await ben.page.getByRole('link', { name: /Needs a person.*1/ }).waitFor(); // counts are updated every two seconds
       await expect(agent.claim('refunds')).rejects.toThrow('no job');
     });
 
     test('is taken by one person, and the other sees who has it', async () => {
       await ben.page.getByRole('button', { name: 'Take it' }).click();
-      expect(await seen(ben.page.getByText('You have it'))).toBe(true);
-      await open(anna.page, '/board/escalations');
-      await anna.page.getByText('ben has it').waitFor();
-      expect(await anna.page.getByRole('button', { name: 'Complete' }).count()).toBe(0);
+      expect(await seen(ben.page.getByText(/Yours for (59 min|1 h)/))).toBe(true);
+      await open(anna.page, '/board/needs-a-person');
+      await anna.page.getByText('ben has it').first().waitFor();
+      expect(await anna.page.getByRole('button', { name: 'I did it myself' }).count()).toBe(0);
     });
 
     test('stays taken after a reload, and is sent back with a note for the next worker', async () => {
       await ben.page.reload();
-      await ben.page.getByRole('button', { name: 'Send back' }).click();
       await ben.page.getByLabel('Note for the next worker').fill('Use the amount on the order.');
       await ben.page.getByRole('button', { name: 'Send it back' }).click();
-      expect(await seen(anna.page.getByText('Nothing waits for a person'))).toBe(true);
+      expect(await seen(anna.page.getByText('No job needs a person'))).toBe(true);
       held = await agent.claim('refunds');
       expect(held.note).toBe('Use the amount on the order.');
     });
 
     test('needs a person again, who takes and completes it', async () => {
       await held.ask('The order has no amount. What now?');
-      expect(await seen(anna.page.getByText('The order has no amount. What now?'))).toBe(true);
+      expect(
+        await seen(anna.page.getByRole('heading', { name: 'The order has no amount. What now?' })),
+      ).toBe(true);
       await anna.page.getByRole('button', { name: 'Take the oldest' }).click();
-      await anna.page.getByRole('button', { name: 'Complete', exact: true }).click();
-      await ben.page.getByText('anna has it').waitFor();
+      await anna.page.getByRole('button', { name: 'I did it myself' }).click();
+      await ben.page.getByText('anna has it').first().waitFor();
       await anna.page.getByLabel('Result').fill('Paid back by hand.');
       await anna.page.getByRole('button', { name: 'Complete the job' }).click();
-      expect(await seen(ben.page.getByText('Nothing waits for a person'))).toBe(true);
-      expect(await seen(anna.page.getByRole('heading', { level: 1 }).getByText('Succeeded'))).toBe(
-        true,
-      );
+      for (const { page } of [anna, ben])
+        expect(await seen(page.getByText('No job needs a person'))).toBe(true);
       const job = await board.worker.job(id);
       expect(job).toMatchObject({ state: 'succeeded', finished_by: 'anna' });
     });
 
-    test('hides its payload until a person opens it', async () => {
-      expect(await anna.page.getByText('PT50-secret').count()).toBe(0);
-      await anna.page.getByRole('button', { name: 'Show payload' }).click();
-      await anna.page.getByText('PT50-secret').waitFor();
-    });
-
     test('shows its whole history on its page', async () => {
-      await anna.page.reload();
+      await open(anna.page, `/board/jobs/${id}`);
       const story = anna.page.getByRole('region', { name: 'Timeline' }).getByRole('listitem');
-      await story.filter({ hasText: 'Created' }).waitFor();
+      await story.locator('.entry-name', { hasText: 'Sent back' }).waitFor();
       const names = story.locator('.entry-name');
       expect(await names.allTextContents()).toEqual([
-        'Created',
         'Attempt 1',
         'Attempt 2',
         'Attempt 3',
-        'Escalated to a person',
+        'Needs a person',
         'Taken by a person',
         'Sent back',
         'Attempt 1',
-        'Escalated to a person',
+        'Needs a person',
         'Taken by a person',
       ]);
       await anna.page.getByRole('button', { name: 'All events' }).click();
@@ -138,9 +130,9 @@ withBrowser('one board, two people and an agent', () => {
 
   describe('dead jobs', () => {
     test('a dead job is assigned, retried with a reason, and runs again', async () => {
-      await open(anna.page, '/board/dead');
-      await anna.page.getByText('Nothing is dead').waitFor();
-      await open(ben.page, '/board/dead');
+      await open(anna.page, '/board/jobs?state=dead');
+      await anna.page.getByText('No jobs match').waitFor();
+      await open(ben.page, '/board/jobs?state=dead');
       const { id } = (await agent.call('POST', '/v1/jobs', {
         queue: 'parcels',
         type: 'parcel.label',
@@ -148,8 +140,8 @@ withBrowser('one board, two people and an agent', () => {
       })) as { id: string };
       await (await agent.claim('parcels')).fail('printer_jam', 'out of paper');
       const row = anna.page.getByRole('row', { name: /parcel\.label/ });
-      expect(await seen(row.getByText('printer_jam: out of paper'))).toBe(true);
-      await row.getByRole('checkbox').check();
+      expect(await seen(row.getByText('printer_jam out of paper'))).toBe(true);
+      await row.getByRole('link').click();
       await anna.page.getByRole('button', { name: 'Assign' }).click();
       await anna.page.getByRole('button', { name: 'Save' }).click();
       expect(
@@ -157,41 +149,15 @@ withBrowser('one board, two people and an agent', () => {
       ).toBe(true);
       await anna.page.getByRole('button', { name: 'Retry', exact: true }).click();
       const dialog = anna.page.getByRole('dialog');
-      await dialog.getByText('back to “parcels” with a full set of attempts').waitFor();
+      await dialog.getByText('with a full set of attempts').waitFor();
       await dialog.getByRole('button', { name: 'Retry the job' }).click();
-      await dialog.getByText('This field is required').waitFor();
-      await dialog.getByLabel('Reason').fill('paper is there again');
+      await dialog.getByText('Enter a reason').waitFor();
+      await dialog.getByLabel('What changed?').fill('paper is there again');
       await dialog.getByRole('button', { name: 'Retry the job' }).click();
-      expect(await seen(ben.page.getByText('Nothing is dead'))).toBe(true);
+      expect(await seen(ben.page.getByText('Waiting for a worker'))).toBe(true);
       const again = await agent.claim('parcels');
       expect(again.id).toBe(id);
       await again.complete();
-    });
-
-    test('discarding all dead jobs of a queue is refused if their number has changed', async () => {
-      for (let at = 0; at < 3; at += 1) {
-        await agent.call('POST', '/v1/jobs', {
-          queue: 'parcels',
-          type: 'parcel.label',
-          payload: {},
-        });
-        await (await agent.claim('parcels')).fail('printer_jam', 'out of paper');
-      }
-      await open(anna.page, '/board/dead?queue=parcels');
-      await anna.page.getByRole('button', { name: 'Discard all of parcels' }).click();
-      const dialog = anna.page.getByRole('dialog');
-      await dialog.getByText('Discard all 3 dead jobs that match?').waitFor();
-      await agent.call('POST', '/v1/jobs', { queue: 'parcels', type: 'parcel.label', payload: {} });
-      await (await agent.claim('parcels')).fail('printer_jam', 'out of paper');
-      await dialog.getByLabel('Reason').fill('old labels');
-      await dialog.getByRole('button', { name: 'Discard 3 jobs' }).click();
-      await dialog.getByText('The filter matches 4 dead jobs, not 3').waitFor();
-      await dialog.getByRole('button', { name: 'Cancel' }).click();
-      await anna.page.getByRole('button', { name: 'Discard all of parcels' }).click();
-      await dialog.getByText('Discard all 4 dead jobs that match?').waitFor();
-      await dialog.getByLabel('Reason').fill('old labels');
-      await dialog.getByRole('button', { name: 'Discard 4 jobs' }).click();
-      expect(await seen(ben.page.getByText('Nothing is dead'))).toBe(true);
     });
   });
 
@@ -200,10 +166,9 @@ withBrowser('one board, two people and an agent', () => {
     await open(ben.page, '/board/queues/parcels');
     await anna.page.getByRole('button', { name: 'Pause parcels' }).click();
     await anna.page.getByLabel('Reason').fill('stocktaking');
-    await anna.page.getByRole('button', { name: 'Pause the queue' }).click();
-    expect(await seen(ben.page.getByText('by anna: stocktaking'))).toBe(true);
+    await anna.page.getByRole('dialog').getByRole('button', { name: 'Pause parcels' }).click();
+    expect(await seen(ben.page.getByText(/anna.*stocktaking/))).toBe(true);
     await ben.page.getByRole('button', { name: 'Resume parcels' }).click();
-    await ben.page.getByRole('button', { name: 'Resume the queue' }).click();
     expect(await seen(anna.page.getByRole('button', { name: 'Pause parcels' }))).toBe(true);
   });
 
@@ -221,17 +186,14 @@ withBrowser('one board, two people and an agent', () => {
   });
 
   test('each change was visible within a second', () => {
-    expect(delays.length).toBeGreaterThan(20);
+    expect(delays.length).toBeGreaterThan(15);
     // On a busy machine, a few changes may take longer.
     const usual = delays.toSorted((left, right) => left - right)[Math.floor(delays.length * 0.75)];
     expect(usual).toBeLessThan(SECOND);
   });
 
   test('no browser reported an error', () => {
-    // The refusal because of a changed count is expected.
-    const refused = 'status of 409 (Conflict)';
-    const complaints = [...anna.complaints, ...ben.complaints];
-    expect(complaints.filter((complaint) => !complaint.includes(refused))).toEqual([]);
+    expect([...anna.complaints, ...ben.complaints]).toEqual([]);
   });
 });
 

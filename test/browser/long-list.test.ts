@@ -45,7 +45,7 @@ withBrowser('a list of ten thousand jobs', () => {
   }, 120_000);
 
   test('can be used with the keyboard, and the selected row stays visible', async () => {
-    const focused = page.locator('[role=row]:focus');
+    const focused = page.locator('tr:focus');
     await page.getByRole('row', { name: /job\.0 / }).focus();
     await page.keyboard.press('Home');
     await expect.poll(() => focused.getAttribute('aria-rowindex')).toBe('2');
@@ -61,7 +61,7 @@ withBrowser('a list of ten thousand jobs', () => {
   });
 
   test('keeps up when keys are pressed faster than rows are drawn', async () => {
-    const focused = page.locator('[role=row]:focus');
+    const focused = page.locator('tr:focus');
     await page.evaluate(`(() => {
       for (const key of ['j', 'j', 'j', 'k', 'ArrowDown', 'k']) {
         document.activeElement.dispatchEvent(new KeyboardEvent('keydown', { key, bubbles: true }));
@@ -73,11 +73,11 @@ withBrowser('a list of ten thousand jobs', () => {
   });
 
   test('keeps the same job selected when a new one arrives', async () => {
-    const focused = page.locator('[role=row]:focus');
+    const focused = page.locator('tr:focus');
     await agent.call('POST', '/v1/jobs', { queue: 'bulk', type: 'job.new', payload: {} });
-    await page.getByRole('row', { name: /job\.new/ }).waitFor();
+    await page.getByText('1 new job').waitFor();
     expect(await focused.innerText()).toContain('job.9999');
-    expect(await focused.getAttribute('aria-rowindex')).toBe('3');
+    expect(await focused.getAttribute('aria-rowindex')).toBe('2');
   });
 
   test('opens the selected job with Enter, and the page shows where it is', async () => {
@@ -86,8 +86,8 @@ withBrowser('a list of ten thousand jobs', () => {
     await expect.poll(() => page.evaluate('document.activeElement.tagName')).toBe('H1');
     expect(await page.title()).toBe('Job · Leasehold');
     await page.keyboard.press('g');
-    await page.keyboard.press('d');
-    await page.getByRole('heading', { level: 1, name: 'Dead jobs' }).waitFor();
+    await page.keyboard.press('e');
+    await page.getByRole('heading', { level: 1, name: 'Errors' }).waitFor();
     expect(anna.complaints).toEqual([]);
   });
 });

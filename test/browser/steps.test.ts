@@ -47,7 +47,7 @@ withBrowser('steps on the board', () => {
     await job.progress('charged');
     await row('charge').getByText('Done').waitFor();
     expect(await page.getByText('secret').count()).toBe(0);
-    await row('charge').getByText('Result').click();
+    await press('charge');
     await page.getByText('secret').waitFor();
     await job.wait('reply', 'signal', signals);
     await agent.call('POST', `/v1/jobs/${job.id}/signals`, { name: 'accepted' });
@@ -56,9 +56,8 @@ withBrowser('steps on the board', () => {
     await job.wait('reply', 'signal', signals);
     await job.complete();
     await row('reply').getByText('accepted', { exact: true }).waitFor();
-    await row('Continued').getByText('Succeeded').waitFor();
+    await row('Continued').getByText('Done').waitFor();
     expect(await page.locator('.entry-name').allTextContents()).toEqual([
-      'Created',
       'Attempt 1',
       'charge',
       'reply',
@@ -71,8 +70,8 @@ withBrowser('steps on the board', () => {
     await (await start('list')).wait('cool off', 'sleep', {}, 3 * 86_400_000);
     await (await start('list')).wait('reply', 'signal', { signals: ['accepted'] });
     await open('jobs?queue=list');
-    await page.getByRole('row', { name: /Sleeps · due in [23]d/ }).waitFor();
-    expect(await page.getByRole('row', { name: /Waits for a signal/ }).count()).toBe(1);
+    await page.getByRole('row', { name: /Sleeping, continues in [23] ?d/ }).waitFor();
+    expect(await page.getByRole('row', { name: /Waiting for a signal/ }).count()).toBe(1);
   });
 
   test('a parent follows its children, and they link to each other', async () => {
@@ -80,16 +79,16 @@ withBrowser('steps on the board', () => {
     await job.spawn('mails', 'family', 3);
     await job.wait('mails/joined', 'join');
     await open(`jobs/${job.id}`);
-    await row('mails').getByText('Children').click();
+    await press('mails');
     const children = row('mails').getByRole('listitem');
     await children.nth(2).waitFor();
     await (await agent.claim('family')).complete();
     await row('mails').getByText('2 open, 1 succeeded').waitFor();
     expect(await seriousFaults(page)).toEqual([]);
-    await children.filter({ hasText: 'Succeeded' }).getByRole('link').click();
-    await page.getByRole('heading', { name: 'email.notify Succeeded' }).waitFor();
+    await children.filter({ hasText: 'Done' }).getByRole('link').click();
+    await page.getByRole('heading', { name: 'email.notify' }).waitFor();
     await page.getByRole('link', { name: 'Parent job' }).click();
-    await page.getByText('Waits for its children').waitFor();
+    await page.getByText('Waiting for its children').waitFor();
   });
 
   test.each([
@@ -122,14 +121,13 @@ withBrowser('steps on the board', () => {
     await job.wait('approve', 'question', question);
     await job.complete();
     await row('approve').getByText('Answered by anna').waitFor();
-    await row('approve').getByText('Result').click();
-    await row('approve').getByText('"answer": "refund"').waitFor();
+    await press('approve');
+    await row('approve').getByText('answer "refund"').waitFor();
   });
 
   test('a free answer is saved as text, but not while another person has the question', async () => {
     await (await start('free')).wait('amount', 'question', { question: 'How much?' });
-    await open('escalations?queue=free');
-    await press('Answer');
+    await open('needs-a-person?queue=free');
     await page.getByLabel('Your answer').fill('10');
     const { pool } = board.deployment.database;
     const { rows } = await pool.query<{ job_id: string; fencing_token: string }>(
@@ -141,8 +139,8 @@ withBrowser('steps on the board', () => {
       rows[0]?.job_id,
       rows[0]?.fencing_token,
     ]);
-    await confirm('Send the answer');
-    await page.getByText('Nothing waits for a person').waitFor();
+    await press('Send the answer');
+    await page.getByText('No job needs a person').waitFor();
     expect(await board.worker.job(String(rows[0]?.job_id))).toMatchObject({
       result: '10',
       finished_by: 'anna',
@@ -172,6 +170,7 @@ withBrowser('steps on the board', () => {
     for (const name of ['load', 'render', 'upload']) await job.step(name);
     await (state === 'dead' ? job.fail('empty', 'the file is empty') : job.ask('What now?'));
     await open(`jobs/${job.id}`);
+    await press('render');
     await press('Retry from this step', row('render'));
     await page.getByText('“render” and all later steps run again').waitFor();
     await page.getByRole('dialog').getByRole('textbox').fill('The font is there now.');

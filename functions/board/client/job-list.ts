@@ -58,30 +58,7 @@ function merge(
   return [...merged, ...sorted.slice(taken)];
 }
 
-export interface JobFilter {
-  readonly queue?: string;
-  readonly state?: string;
-  readonly type?: string;
-  readonly tag?: string;
-  readonly ordering_key?: string;
-  readonly dedup_key?: string;
-}
-
-/** Sorts newest first. Ids are UUIDs of version 7, so their order is the order of time. */
-export function jobsLike(filter: JobFilter): ListKind {
-  return {
-    holds: (job) =>
-      fits(filter.queue, job.queue) &&
-      fits(filter.state, job.state) &&
-      fits(filter.type, job.type) &&
-      fits(filter.ordering_key, job.ordering_key) &&
-      fits(filter.dedup_key, job.dedup_key) &&
-      (filter.tag === undefined || job.tags.includes(filter.tag)),
-    order: (left, right) => compare(right.id, left.id),
-  };
-}
-
-/** A list of dead or escalated jobs, longest waiting first. */
+/** A list of jobs that wait for a decision, longest waiting first. */
 export function waitingJobs(
   since: (job: JobSummary) => string | undefined,
   queue: string | undefined,

@@ -2,20 +2,19 @@ import type { JobSummary } from '../wire.ts';
 import { relative } from './format.ts';
 
 const REASONS: Readonly<Record<string, string>> = {
-  ordering_key: 'Waits for earlier jobs with the same ordering key',
-  dedup_key: 'Waits for the running job that it replaces',
+  dedup_key: 'Waiting for the running job that it replaces',
   pause: 'Its queue is paused',
-  signal: 'Waits for a signal',
-  join: 'Waits for its children',
-  question: 'Waits for an answer',
+  signal: 'Waiting for a signal',
+  join: 'Waiting for its children',
+  question: 'Waiting for an answer',
 };
 
 /** Why a pending job does not run. */
-export function waitingFor({ waiting_for, due_at }: JobSummary, now: number): string {
-  const early = waiting_for === 'sleep' ? 'Sleeps' : 'Waits for its time';
-  const due = waiting_for === null || Date.parse(due_at) <= now;
-  return (
-    REASONS[waiting_for ?? ''] ??
-    `${due ? 'Ready to be claimed' : early} · due ${relative(due_at, now)}`
-  );
+export function waitingFor(job: JobSummary, now: number): string {
+  const { waiting_for, due_at } = job;
+  if (waiting_for === 'ordering_key') return `Waiting for an earlier job of ${job.ordering_key}`;
+  const runs = job.attempt > 0 ? 'Runs again' : 'Runs';
+  const later = `${waiting_for === 'sleep' ? 'Sleeping, continues' : runs} ${relative(due_at, now)}`;
+  const isDue = waiting_for === null || Date.parse(due_at) <= now;
+  return REASONS[waiting_for ?? ''] ?? (isDue ? 'Waiting for a worker' : later);
 }

@@ -1,4 +1,4 @@
-/** Merges the attempts, steps and events of a job into one list, and places them on one axis of time. */
+/** Merges the attempts, steps and events of a job into one list. */
 import { describeEvent } from '../../describe-event.ts';
 import type { BoardEvent, Job, JobAttempt, JobStep } from '../../wire.ts';
 
@@ -11,12 +11,17 @@ export interface Entry {
   /** Events have no state. */
   readonly state?: string;
   readonly detail?: string;
+  /** For attempts: when the wait before it began. */
+  readonly waited_from?: string;
+  readonly byPerson?: boolean;
   readonly attempt?: JobAttempt;
   readonly step?: JobStep;
 }
 
 /** Attempts and steps already show these events. */
 const COVERED = new Set([
+  'created',
+  'dead',
   'claimed',
   'heartbeat',
   'progressed',
@@ -35,7 +40,7 @@ export function entriesOf(job: Job, events: readonly BoardEvent[], allEvents: bo
     ...attempts.map((attempt, at) => ({
       ...attempt,
       key: attempt.fencing_token,
-      name: attemptName(job, attempt.attempt, attempts[at - 1]),
+      ...attemptStart(job, attempt.attempt, attempts[at - 1]),
       state: attempt.outcome,
       detail: attempt.owner,
       attempt,
@@ -46,11 +51,25 @@ export function entriesOf(job: Job, events: readonly BoardEvent[], allEvents: bo
     const claim = events.find((event) => event.fencing_token === lease.fencing_token);
     entries.push({
       key: lease.fencing_token,
-      name: attemptName(job, job.attempt, last),
+      ...attemptStart(job, job.attempt, last),
       started_at: claim?.at ?? last?.ended_at ?? job.created_at,
       ended_at: null,
       state: 'running',
       detail: lease.owner,
+    });
+  }
+  if (
+    lease === null &&
+    (job.state === 'pending' || job.escalated) &&
+    !job.steps.some(({ state }) => state === 'open')
+  ) {
+    entries.push({
+      key: 'next',
+      name: job.escalated ? 'Needs a person' : 'Next attempt',
+      byPerson: job.escalated !== null,
+      started_at: job.escalated?.since ?? last?.ended_at ?? job.created_at,
+      ended_at: null,
+      state: 'waiting',
     });
   }
   for (const step of job.steps) {
@@ -64,9 +83,9 @@ export function entriesOf(job: Job, events: readonly BoardEvent[], allEvents: bo
     const ended_at = step.ended_at ?? stopped?.ended_at ?? job.finished_at;
     entries.push({ ...step, key: `/${step.name}`, state, ended_at, step });
   }
-  return entries.toSorted(
-    (left, right) => Date.parse(left.started_at) - Date.parse(right.started_at),
-  );
+  const position = ({ key, started_at }: Entry): number =>
+    key === 'next' ? Infinity : Date.parse(started_at);
+  return entries.toSorted((left, right) => position(left) - position(right));
 }
 
 function eventEntry(event: BoardEvent): Entry {
@@ -80,29 +99,14 @@ function eventEntry(event: BoardEvent): Entry {
   };
 }
 
-function attemptName(job: Job, number: number, before: JobAttempt | undefined): string {
-  if (before?.next_state === 'escalated' || job.type === 'leasehold.question')
-    return 'Taken by a person';
+function attemptStart(job: Job, number: number, before: JobAttempt | undefined) {
+  const byPerson = before?.next_state === 'escalated' || job.type === 'leasehold.question';
+  const name = byPerson ? 'Taken by a person' : attemptName(number, before);
+  return { name, byPerson, waited_from: before?.ended_at ?? job.created_at };
+}
+
+function attemptName(number: number, before: JobAttempt | undefined): string {
   // A wait spends no attempt, and a finished step starts the count again.
   const wasQueued = before?.next_state === 'pending' && before.outcome !== 'sent_back';
   return wasQueued && number <= before.attempt ? 'Continued' : `Attempt ${number}`;
-}
-
-/**
- * Returns the position of a start or an end, from 0 to 100. The time between two of them counts by its logarithm, so that a
- * step of 200 ms is still visible next to a wait of three days.
- */
-export function axisOf(entries: readonly Entry[]): (instant: string | null) => number {
-  const instants = entries.flatMap((entry) => [
-    entry.started_at,
-    entry.ended_at ?? entry.started_at,
-  ]);
-  const times = instants.map(Date.parse).toSorted((left, right) => left - right);
-  let length = 0;
-  const places = new Map(
-    times.map((time, at) => [time, (length += Math.log1p(time - (times[at - 1] ?? time)))]),
-  );
-  // Leave room for entries that have not ended.
-  return (instant) =>
-    instant === null ? 100 : (90 * (places.get(Date.parse(instant)) ?? 0)) / (length || 1);
 }

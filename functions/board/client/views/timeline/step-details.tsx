@@ -1,12 +1,13 @@
 import { useEffect, useMemo } from 'hono/jsx/dom';
 
-import { askSettle } from '../../actions.ts';
 import { useBoard, useLoaded } from '../../hooks.ts';
-import { plural, shortId } from '../../parts/format.ts';
-import { Folded } from '../../parts/hidden-value.tsx';
-import { Ago, Button, Code, errorText, Failure, Link, StateBadge } from '../../parts/parts.tsx';
+import { plural, sentence, shortId } from '../../parts/format.ts';
+import { JsonTree } from '../../parts/json-tree.tsx';
+import { Ago, Button, errorText, Failure, Link } from '../../parts/parts.tsx';
+import { lookOfState, State } from '../../parts/state.tsx';
 import { jobPath, withQuery } from '../../router.ts';
 import type { Job, JobChild, JobStep } from '../../wire.ts';
+import { settleAction } from '../job/dead-actions.ts';
 import { askSendBack, askSettleStep } from '../people/decisions.ts';
 import { Answers } from '../people/escalation-actions.tsx';
 
@@ -21,59 +22,69 @@ interface WaitOptions {
   readonly choices?: readonly string[];
 }
 
-/** What a step waits for or has returned, and what a person can do with it. */
-export function StepDetails({ job, step }: Props) {
+/** What a step waits for, and the buttons with which a person lets it continue. */
+export function StepNeeds({ job, step }: Props) {
   const board = useBoard();
   const { name, state, question_id } = step;
-  const result: unknown = useMemo(
-    () => JSON.parse(step.result_json ?? 'null') as unknown,
-    [step.result_json],
-  );
   const mayDecide = board.may('operate') || job.lease?.owner === board.session.actor;
   const { question = 'Question', choices } = (step.options ?? {}) as WaitOptions;
   const waits = state === 'open' && job.finished_at === null;
-  const retry = (): void =>
-    job.dead ? askSettle(board, 'retry', [job], undefined, name) : askSendBack(board, job, name);
   return (
-    <>
-      {question_id && <Link to={jobPath(question_id)}>{question}</Link>}
-      <span class="quiet">{summary(step, result)}</span>
+    <div class={question_id || state === 'uncertain' ? 'entry-needs note watch' : 'entry-needs'}>
+      {question_id && (
+        <p>
+          <Link to={jobPath(question_id)}>{question}</Link>
+        </p>
+      )}
       {waits && step.until && (
-        <span class="quiet">
-          ends <Ago at={step.until} />
+        <span class="small quiet">
+          Ends <Ago at={step.until} />
         </span>
       )}
       {waits && question_id && step.children?.['open'] === 1 && board.may('human') && (
         <Answers id={question_id} text={question} choices={choices} />
       )}
+      {state === 'uncertain' && <p>The step started, but did not report its end.</p>}
       {state === 'uncertain' &&
         mayDecide &&
         [true, false].map((happened) => (
-          <Button class="small" onClick={() => askSettleStep(board, job.id, name, happened)}>
+          <Button class="little" onClick={() => askSettleStep(board, job.id, name, happened)}>
             {happened ? 'It was done' : 'It was not done'}
           </Button>
         ))}
-      {(job.dead ? board.may('operate') : job.escalated && board.may('human')) && (
-        <button type="button" class="link" onClick={retry}>
-          Retry from this step
-        </button>
-      )}
+    </div>
+  );
+}
+
+/** The result or the children of a step. */
+export function StepDetails({ job, step }: Props) {
+  const board = useBoard();
+  const result = useMemo(() => resultOf(step), [step]);
+  const retry = (): void =>
+    job.dead
+      ? board.asked.set(settleAction(board, 'retry', [job], step.name))
+      : askSendBack(board, job, step.name);
+  return (
+    <>
       {step.kind === 'spawn' ? (
-        <Folded title="Children">
-          <Children job={job} step={step} />
-        </Folded>
+        <Children job={job} step={step} />
       ) : (
-        result !== null && (
-          <Folded title="Result">
-            <Code value={result} />
-          </Folded>
-        )
+        result !== null && <JsonTree value={result} />
+      )}
+      {(job.dead ? board.may('operate') : job.escalated && board.may('human')) && (
+        <Button class="little" onClick={retry}>
+          Retry from this step
+        </Button>
       )}
     </>
   );
 }
 
-function summary(step: JobStep, result?: unknown): string {
+function resultOf(step: JobStep): unknown {
+  return JSON.parse(step.result_json ?? 'null');
+}
+
+export function stepSummary(step: JobStep): string {
   const { kind, state, result_left_out, options, children, rounds } = step;
   if (kind === 'spawn')
     return Object.entries(children ?? {})
@@ -81,9 +92,10 @@ function summary(step: JobStep, result?: unknown): string {
       .join(', ');
   if (kind === 'loop') return plural(rounds ?? 0, 'round');
   if (result_left_out) return 'Result is too large to show';
-  if (kind === 'step') return state === 'done' ? '' : errorText(result);
+  if (kind === 'step') return state === 'done' ? '' : errorText(resultOf(step));
   if (kind === 'sleep') return 'Sleep';
   if (state === 'open') return (options as WaitOptions | null)?.signals?.join(' or ') ?? '';
+  const result = resultOf(step);
   if (result === null) return 'Timed out';
   const end = result as Readonly<Record<string, string | undefined>>;
   if (kind === 'question')
@@ -95,16 +107,18 @@ function Children({ job, step }: Props) {
   const { value, error, reload } = useLoaded<{ readonly children: readonly JobChild[] }>(
     withQuery(`/v1/jobs/${job.id}/children`, { step: step.name }),
   );
-  useEffect(reload, [summary(step)]);
+  useEffect(reload, [stepSummary(step)]);
   if (error !== undefined) return <Failure error={error} retry={reload} />;
   return (
-    <ul class="plain">
+    <ul class="latest">
       {value?.children.map(({ id, type, state }) => (
         <li key={id}>
           <Link to={jobPath(id)}>
             {type} <span class="mono">{shortId(id)}</span>
           </Link>{' '}
-          <StateBadge state={state} />
+          <State look={lookOfState(state)}>
+            {state === 'open' || state === 'duplicate' ? sentence(state) : undefined}
+          </State>
         </li>
       ))}
     </ul>

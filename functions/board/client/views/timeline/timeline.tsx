@@ -1,12 +1,16 @@
 import { useEffect, useState } from 'hono/jsx/dom';
 
-import { useBoard, useChanges, useLoaded } from '../../hooks.ts';
-import { duration } from '../../parts/format.ts';
-import { Folded } from '../../parts/hidden-value.tsx';
-import { Ago, Button, Code, errorText, Failure, Moment, StateBadge } from '../../parts/parts.tsx';
+import { useBoard, useCell, useChanges, useLoaded } from '../../hooks.ts';
+import { millis } from '../../parts/format.ts';
+import { Button, Failure } from '../../parts/parts.tsx';
+import { describe } from '../../problem.ts';
 import type { BoardEvent, Job } from '../../wire.ts';
-import { axisOf, entriesOf, type Entry } from './entries.ts';
-import { StepDetails } from './step-details.tsx';
+import { axisOf } from './axis.ts';
+import { entriesOf } from './entries.ts';
+import { BarRow, EventRow } from './row.tsx';
+
+/** A narrower part of the ruler has no room for its duration. */
+const MIN_LABEL_PERCENT = 11;
 
 interface History {
   readonly events: readonly BoardEvent[];
@@ -16,7 +20,8 @@ interface History {
 /** Attempts, steps, waits, signals, children and questions, oldest first. All other events show on demand. */
 export function Timeline({ job }: { readonly job: Job }) {
   const { id } = job;
-  const { api } = useBoard();
+  const { api, clock, notify } = useBoard();
+  const now = new Date(useCell(clock)).toISOString();
   const path = `/v1/jobs/${encodeURIComponent(id)}/events?limit=200`;
   const first = useLoaded<History>(path);
   const [more, setMore] = useState<readonly BoardEvent[]>([]);
@@ -30,75 +35,88 @@ export function Timeline({ job }: { readonly job: Job }) {
   const all = new Map([...(first.value?.events ?? []), ...more].map((event) => [event.id, event]));
   const events = [...all.values()].toSorted((left, right) => sequence(left) - sequence(right));
   const entries = entriesOf(job, events, allEvents);
-  const axis = axisOf(entries);
+  const periods = entries
+    .filter(({ state }) => state)
+    .map((entry) => ({
+      from: Date.parse(entry.started_at),
+      to: Date.parse(entry.ended_at ?? now),
+      isWork: entry.waited_from !== undefined && !entry.byPerson,
+    }));
+  const from = Date.parse(job.created_at);
+  const to = Math.max(from, ...periods.map((period) => period.to));
+  const axis = axisOf(
+    { from, to },
+    periods.filter(({ isWork }) => isWork),
+  );
   return (
-    <section class="panel" aria-labelledby="timeline">
-      <div class="panel-head">
-        <h2 id="timeline">Timeline</h2>
-        <button
-          type="button"
-          class="link"
-          aria-pressed={allEvents ? 'true' : 'false'}
-          onClick={() => setAllEvents(!allEvents)}
-        >
-          All events
-        </button>
+    <section class="section fall-section" aria-label="Timeline">
+      <div class="section-head">
+        <h2>Timeline</h2>
+        <span class="small quiet">
+          {axis.workMs > 0 && `${millis(to - from)} in total, ${millis(axis.workMs)} of work`}
+        </span>
+        <span class="end">
+          {axis.stretches.some(({ shortened }) => shortened) && (
+            <span class="small quiet shorter">
+              <i />
+              Long waits are shortened
+            </span>
+          )}
+          <Button class="plain little" onClick={() => setAllEvents(!allEvents)}>
+            {allEvents ? 'Fewer events' : 'All events'}
+          </Button>
+        </span>
       </div>
       {first.error === undefined ? null : <Failure error={first.error} retry={first.reload} />}
-      <ol class="timeline">
-        {entries.map((entry) => (
-          <Row key={entry.key} job={job} entry={entry} axis={axis} />
-        ))}
-      </ol>
+      {job.earlier_attempts && (
+        <p class="quiet">Only the last {job.attempts.length} attempts have a bar.</p>
+      )}
+      <div class="fall">
+        <div class="ruler" aria-hidden="true">
+          <div>
+            {axis.stretches.map((part) => (
+              <span
+                class={part.shortened ? 'short' : ''}
+                style={{ left: `${part.left}%`, width: `${part.width}%` }}
+              >
+                {part.width >= MIN_LABEL_PERCENT && <b>{millis(part.to - part.from)}</b>}
+              </span>
+            ))}
+          </div>
+        </div>
+        <div class="bars">
+          <div class="guides">
+            {axis.stretches.map(({ left }) => (
+              <i style={{ left: `${left}%` }} />
+            ))}
+          </div>
+          <ol>
+            {entries.map((entry) =>
+              entry.state ? (
+                <BarRow key={entry.key} job={job} entry={entry} axis={axis} now={now} />
+              ) : (
+                <EventRow key={entry.key} entry={entry} />
+              ),
+            )}
+          </ol>
+        </div>
+      </div>
       {after === null ? null : (
         <Button
           onClick={() => {
-            void api.get<History>(`${path}&after=${after}`).then((page) => {
-              setMore((was) => [...was, ...page.events]);
-              setAfter(page.next_after);
-            });
+            void api.get<History>(`${path}&after=${after}`).then(
+              (page) => {
+                setMore((was) => [...was, ...page.events]);
+                setAfter(page.next_after);
+              },
+              (error: unknown) => notify(describe(error).what, true),
+            );
           }}
         >
           Load later events
         </Button>
       )}
     </section>
-  );
-}
-
-function Row(props: {
-  readonly job: Job;
-  readonly entry: Entry;
-  readonly axis: ReturnType<typeof axisOf>;
-}) {
-  const { job, entry, axis } = props;
-  const { started_at, ended_at, state, attempt, step } = entry;
-  return (
-    <li class={`entry is-${state ?? 'event'} ${step ? 'step' : ''}`}>
-      <Moment at={started_at} />
-      <p>
-        <span class="entry-name">{entry.name}</span> {state && <StateBadge state={state} />}{' '}
-        <span class="quiet">{entry.detail}</span>
-      </p>
-      <span class="track">
-        <i style={{ left: `${axis(started_at)}%`, right: `${100 - axis(ended_at)}%` }} />
-      </span>
-      <span class="event-actor quiet">
-        {state &&
-          (ended_at === null ? <Ago at={started_at} plain /> : duration(started_at, ended_at))}
-      </span>
-      <div class="actions">
-        {step && <StepDetails job={job} step={step} />}
-        {attempt?.error ? (
-          <>
-            <span class="error-text">{errorText(attempt.error)}</span>
-            <Folded title="Diagnostics">
-              <Code value={attempt} />
-            </Folded>
-          </>
-        ) : null}
-      </div>
-    </li>
   );
 }
 

@@ -1,0 +1,12 @@
+/** Announces new rows, such as "12 new jobs". It is always there, so that the rows below it never move. */
+export function Fresh(props: {
+  readonly news: string | false | undefined;
+  readonly calm: string;
+  readonly show: () => void;
+}) {
+  return (
+    <button type="button" class={props.news ? 'fresh' : 'fresh calm'} onClick={props.show}>
+      {props.news || `${props.calm} · Refresh`}
+    </button>
+  );
+}

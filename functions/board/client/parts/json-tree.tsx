@@ -1,0 +1,118 @@
+/** Payloads, results and errors as a tree. */
+import { useMemo, useState } from 'hono/jsx/dom';
+
+import { useCell } from '../hooks.ts';
+import { pathTo } from '../router.ts';
+import { plural } from './format.ts';
+import { jsonText } from './json-text.ts';
+import { Button, CopyButton, Link } from './parts.tsx';
+import { stored } from './stored.ts';
+
+const ENTRIES_AT_ONCE = 100;
+const MAX_OPEN_ENTRIES = 8;
+/** Texts that look like an id or an address, such as `cus_4711`. */
+const SEARCHABLE = /^(?=.*[\d@])[\w@.+-]{4,64}$/;
+
+interface Props {
+  readonly value: unknown;
+  /** Links ids to the jobs that have them in their payload. */
+  readonly searchable?: boolean | undefined;
+}
+
+/** A value with a heading and "Copy". A `personal` one can be hidden, and this browser remembers that for its title. */
+export function JsonSection(
+  props: Props & { readonly title: string; readonly personal?: boolean },
+) {
+  const { title, value } = props;
+  const name = title.toLowerCase();
+  const choice = useMemo(() => stored(`hide_${name}`), [name]);
+  const hidden = useCell(choice) !== '';
+  const action = hidden ? 'Show' : 'Hide';
+  const toggle = (): void => choice.set(hidden ? '' : 'yes');
+  return (
+    <section aria-label={title}>
+      <div class="section-head">
+        <h2>{title}</h2>
+        <span class="end">
+          {props.personal && (
+            <Button class="plain little" label={`${action} ${name}`} onClick={toggle}>
+              {action}
+            </Button>
+          )}
+          <CopyButton text={jsonText(value)} label={`Copy ${name}`} />
+        </span>
+      </div>
+      {hidden ? (
+        <p class="quiet">Hidden for all jobs in this browser.</p>
+      ) : (
+        <JsonTree value={value} searchable={props.searchable} />
+      )}
+    </section>
+  );
+}
+
+/** Only open branches are rendered, so a large value stays fast. */
+export function JsonTree(props: Props) {
+  return (
+    <div class="tree">
+      {entriesOf(props.value).length === 0 ? <Leaf {...props} /> : <Entries {...props} top />}
+    </div>
+  );
+}
+
+function Entries({ value, searchable, top = false }: Props & { readonly top?: boolean }) {
+  const [shown, setShown] = useState(ENTRIES_AT_ONCE);
+  const entries = entriesOf(value);
+  return (
+    <ul>
+      {entries.slice(0, shown).map(([name, child]) => (
+        <Entry key={name} name={name} value={child} searchable={searchable} top={top} />
+      ))}
+      {entries.length > shown && (
+        <li class="leaf">
+          <Button class="link" onClick={() => setShown(shown * 2)}>
+            Show more ({entries.length - shown} left)
+          </Button>
+        </li>
+      )}
+    </ul>
+  );
+}
+
+function Entry({ name, top, ...props }: Props & { readonly name: string; readonly top: boolean }) {
+  const size = entriesOf(props.value).length;
+  const [open, setOpen] = useState(top && size <= MAX_OPEN_ENTRIES);
+  const key = <span class="key">{name}</span>;
+  if (size === 0) {
+    return (
+      <li class="leaf">
+        {key} <Leaf {...props} />
+      </li>
+    );
+  }
+  return (
+    <li>
+      <details
+        open={open}
+        onToggle={(event: Event) => setOpen((event.target as HTMLDetailsElement).open)}
+      >
+        <summary>
+          {key}{' '}
+          <span class="quiet">{plural(size, Array.isArray(props.value) ? 'item' : 'field')}</span>
+        </summary>
+        {open && <Entries {...props} />}
+      </details>
+    </li>
+  );
+}
+
+function Leaf({ value, searchable }: Props) {
+  if (typeof value !== 'string') return <span class="value">{jsonText(value)}</span>;
+  if (searchable && SEARCHABLE.test(value))
+    return <Link to={pathTo('jobs', { search: value })}>"{value}"</Link>;
+  return <span class="text">"{value}"</span>;
+}
+
+function entriesOf(value: unknown): [string, unknown][] {
+  return typeof value === 'object' && value !== null ? Object.entries(value) : [];
+}

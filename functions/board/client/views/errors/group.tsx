@@ -1,0 +1,117 @@
+import { useState } from 'hono/jsx/dom';
+
+import type { ErrorGroup } from '../../../../../shared/api/stats.ts';
+import { useBoard, useLoaded } from '../../hooks.ts';
+import { plural, shortId, wholeNumber } from '../../parts/format.ts';
+import { Icon } from '../../parts/icon.tsx';
+import { Ago, Button, Failure, Link, Moment } from '../../parts/parts.tsx';
+import { Spark } from '../../parts/spark.tsx';
+import { jobPath, pathTo, withQuery } from '../../router.ts';
+import type { JobPage } from '../../wire.ts';
+import { askSettleGroup } from '../job/dead-actions.ts';
+
+/** The API counts rare types and codes under this name. No job has it. */
+const OTHER = '(other)';
+
+/** The jobs of one queue and type that failed with the same code. */
+export function Group(props: { readonly group: ErrorGroup; readonly open?: boolean }) {
+  const board = useBoard();
+  const { group } = props;
+  const { dead, retried } = group;
+  const [open, setOpen] = useState(props.open === true);
+  const state = dead > 0 ? 'dead' : 'retrying';
+  const counts = [
+    `${dead ? wholeNumber(dead) : 'none'} dead`,
+    `${retried ? wholeNumber(retried) : 'none'} retried`,
+  ];
+  if (dead === 0 && retried > 0) counts.reverse();
+  return (
+    <li class={open ? 'group is-open' : 'group'}>
+      <div class="group-row">
+        <span class={`state ${state}`}>
+          <Icon name={state} />
+        </span>
+        <div class="group-what">
+          <h3>
+            <button
+              type="button"
+              class="group-name"
+              aria-expanded={open ? 'true' : 'false'}
+              onClick={() => setOpen(!open)}
+            >
+              {group.code}
+            </button>
+          </h3>
+          <p class="clip">{group.sample.message}</p>
+          <p class="small quiet">
+            {group.queue} · {group.type}
+          </p>
+        </div>
+        <div class="group-trend">
+          <Spark values={group.trend} bars={dead > 0 ? 'dead' : 'known'} />
+        </div>
+        <p class="group-count">
+          <b>{counts[0]}</b>
+          <small>{counts[1]}</small>
+        </p>
+        <p class="group-seen">
+          <Ago at={group.last_at} />
+          <small>
+            first <Moment at={group.first_at} />
+          </small>
+        </p>
+        <div class="group-do">
+          {dead === 0 && <span class="small quiet">No action needed</span>}
+          {dead > 0 && board.may('operate') && (
+            <Button onClick={() => void askSettleGroup(board, 'retry', group)}>
+              <Icon name="retry" />
+              Retry {wholeNumber(dead)}
+            </Button>
+          )}
+        </div>
+      </div>
+      {open && <Details group={group} />}
+    </li>
+  );
+}
+
+function Details({ group }: { readonly group: ErrorGroup }) {
+  const board = useBoard();
+  const { queue, type, code, dead } = group;
+  const filter = { queue, type, code, state: dead > 0 ? 'dead' : '' };
+  const { value, error, reload } = useLoaded<JobPage>(
+    withQuery('/v1/jobs', { ...filter, limit: '3' }),
+  );
+  return (
+    <div class="group-open">
+      {error !== undefined && <Failure error={error} retry={reload} />}
+      <ul class="latest" aria-label="Latest jobs">
+        {value?.jobs.map((job) => (
+          <li key={job.id}>
+            <Link to={jobPath(job.id)}>
+              <code>{shortId(job.id)}</code>
+            </Link>
+            <span>
+              {[job.ordering_key, ...job.tags].filter(Boolean).join(', ') ||
+                job.last_error?.message}
+            </span>
+            <Ago at={job.dead?.since ?? job.created_at} />
+          </li>
+        ))}
+      </ul>
+      <p class="group-more">
+        {type !== OTHER && code !== OTHER && (
+          <Link to={pathTo('jobs', filter)}>
+            Show {dead > 0 ? plural(dead, 'dead job') : 'jobs that are still retrying'}
+          </Link>
+        )}
+        <Link to={jobPath(group.sample.job_id)}>Open the latest job</Link>
+        {dead > 0 && board.may('operate') && (
+          <Button class="link" onClick={() => void askSettleGroup(board, 'discard', group)}>
+            Discard {wholeNumber(dead)}
+          </Button>
+        )}
+      </p>
+    </div>
+  );
+}

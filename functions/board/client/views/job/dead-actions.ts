@@ -1,0 +1,124 @@
+/** Retries or discards dead jobs: chosen ones, or a whole group of errors. */
+import { MAX_SETTLED_JOBS } from '../../../../../shared/limits.ts';
+import { nameOfJobs, REASON, stepsAfterRetry, theJobs } from '../../actions.ts';
+import type { Board } from '../../board-state.ts';
+import { plural, sentence } from '../../parts/format.ts';
+import { describe } from '../../problem.ts';
+import { jobPath } from '../../router.ts';
+import type { DryRun, JobSummary, Settled } from '../../wire.ts';
+import type { AskedAction } from '../action-dialog.tsx';
+import { inParts, progressText, skipped } from '../jobs/bulk.ts';
+
+type Decision = 'retry' | 'discard';
+type Outcome = Settled['jobs'][number];
+
+export function settleAction(
+  board: Board,
+  decision: Decision,
+  jobs: readonly JobSummary[],
+  fromStep?: string,
+): AskedAction {
+  const run = inParts<Outcome>(board, jobs, MAX_SETTLED_JOBS);
+  return {
+    ...wording(decision, jobs.length, fromStep),
+    title: `${sentence(decision)} ${nameOfJobs(jobs)}?`,
+    async run({ reason }, _checked, progress) {
+      const outcomes = await run(async (part) => {
+        const body = { job_ids: part.map(({ id }) => id), reason, from_step: fromStep };
+        return (await board.api.send<Settled>('POST', `/v1/dead-jobs/${decision}`, body)).jobs;
+      }, progress);
+      return resultText(decision, outcomes);
+    },
+  };
+}
+
+/** Counts the group first. The server does nothing if the count has changed when the person confirms. */
+export async function askSettleGroup(
+  board: Board,
+  decision: Decision,
+  { queue, type, code }: { readonly queue: string; readonly type: string; readonly code: string },
+): Promise<void> {
+  const send = <T>(body: object): Promise<T> =>
+    board.api.send('POST', `/v1/dead-jobs/${decision}-matching`, {
+      filter: { queue, type, code },
+      ...body,
+    });
+  const found = await send<DryRun>({ dry_run: true }).catch((error: unknown) =>
+    board.notify(describe(error).what, true),
+  );
+  if (!found) return;
+  const { count, more } = found;
+  if (count === 0) return board.notify('These jobs are no longer dead.');
+  if (more)
+    return board.notify(
+      `This group has more than ${plural(count, 'job')}. Select some of them in Jobs.`,
+      true,
+    );
+  const words = wording(decision, count);
+  const outcomes: Outcome[] = [];
+  let cursor: string | undefined;
+  const action: AskedAction = {
+    ...words,
+    title: `${sentence(decision)} ${plural(count, 'dead job')} with ${code}?`,
+    effect: `Only ${type} in ${queue}. ${words.effect} If the number changes before you confirm, nothing happens.`,
+    instead:
+      decision === 'retry' && count > 1
+        ? { label: 'Try one first', run: ({ reason }) => tryOne(board, found, reason) }
+        : undefined,
+    async run({ reason }, _checked, progress) {
+      do {
+        const answer = await send<Settled>({ reason, expected_count: count, cursor });
+        outcomes.push(...answer.jobs);
+        cursor = answer.next_cursor;
+        progress(progressText(outcomes.length, count));
+      } while (cursor && board.asked.get() === action);
+      return resultText(decision, outcomes);
+    },
+  };
+  board.asked.set(action);
+}
+
+/** Retries one job and opens it, so that the person can watch it run. */
+async function tryOne(
+  board: Board,
+  { sample: [id = ''] }: DryRun,
+  reason?: string,
+): Promise<string> {
+  const { jobs } = await board.api.send<Settled>('POST', '/v1/dead-jobs/retry', {
+    job_ids: [id],
+    reason,
+  });
+  board.go(jobPath(id));
+  return resultText('retry', jobs);
+}
+
+function wording(decision: Decision, count: number, fromStep?: string) {
+  const isRetry = decision === 'retry';
+  const subject = count === 1 ? 'The job' : 'The jobs';
+  return {
+    effect: isRetry
+      ? `${subject} will run again with a full set of attempts. ${stepsAfterRetry(fromStep)}`
+      : `${subject} will never run again. The history is kept.`,
+    confirm: `${sentence(decision)} ${theJobs(count)}`,
+    danger: !isRetry,
+    fields: [
+      {
+        ...REASON,
+        lines: 1,
+        label: isRetry ? 'What changed?' : 'Reason',
+        hint: 'Saved in each job’s history.',
+      },
+    ],
+  };
+}
+
+function resultText(decision: Decision, outcomes: readonly Outcome[]): string {
+  const count = (name: string): number => outcomes.filter(({ outcome }) => outcome === name).length;
+  return (
+    (decision === 'retry'
+      ? `${plural(count('retried'), 'job')} will run again.`
+      : `${plural(count('discarded'), 'job')} discarded.`) +
+    skipped(count('dedup_key_taken'), 'another job has the same dedup key') +
+    skipped(count('not_dead'), 'no longer dead')
+  );
+}

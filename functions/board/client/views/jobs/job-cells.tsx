@@ -1,0 +1,50 @@
+import { useBoard, useCell } from '../../hooks.ts';
+import { shortId } from '../../parts/format.ts';
+import { Ago, isQuestion, Link } from '../../parts/parts.tsx';
+import { lookOf, State } from '../../parts/state.tsx';
+import { waitingFor } from '../../parts/waiting-for.ts';
+import { jobPath } from '../../router.ts';
+import type { JobSummary } from '../../wire.ts';
+
+export function JobCells({ job }: { readonly job: JobSummary }) {
+  const hasError = job.last_error && !job.lease && !isQuestion(job.escalated?.reason ?? '');
+  const now = useCell(useBoard().clock);
+  const text = latest(job, now);
+  return (
+    <>
+      <td class="j-state">
+        <State look={lookOf(job, now)} />
+      </td>
+      <th scope="row" class="clip">
+        <Link class="name" to={jobPath(job.id)} tabindex={-1}>
+          {job.type}
+        </Link>{' '}
+        <code class="quiet">{shortId(job.id)}</code>
+      </th>
+      <td class="j-what clip" title={text}>
+        {hasError && <code>{job.last_error?.code}</code>} {text}
+      </td>
+      <td class="j-who clip quiet">{job.queue}</td>
+      <td class="num j-tries quiet">
+        {job.attempt > 0 && `${job.attempt} of ${job.max_attempts}`}
+      </td>
+      <td class="num j-age">
+        <Ago at={job.created_at} plain />
+      </td>
+    </>
+  );
+}
+
+function latest(job: JobSummary, now: number): string {
+  if (job.state === 'pending') return waitingFor(job, now);
+  const owner = (job.dead ?? job.escalated)?.owner;
+  const parts = job.lease
+    ? [job.lease.progress, job.lease.owner]
+    : [
+        job.last_error?.message,
+        owner && `Owner: ${owner}`,
+        job.reason,
+        job.finished_by && `by ${job.finished_by}`,
+      ];
+  return parts.filter(Boolean).join(' · ');
+}

@@ -1,0 +1,65 @@
+/** The filters of the Jobs page. They have the names of `listJobs`. */
+import { omitEmpty, type Filters } from '../../router.ts';
+import type { JobSummary } from '../../wire.ts';
+
+/** What people type before a colon, the filter that it sets, and a hint. */
+export const TOKENS = [
+  ['error', 'code', 'an error code'],
+  ['queue', 'queue', 'the name of a queue'],
+  ['type', 'type', 'a whole job type'],
+  ['tag', 'tag', 'a tag'],
+  ['key', 'ordering_key', 'an ordering key'],
+  ['dedup', 'dedup_key', 'a dedup key'],
+  ['since', 'from', 'added after: 30m, 2h, 7d or 11:47'],
+  ['until', 'until', 'added before'],
+] as const;
+
+const UNIT_MS: Readonly<Record<string, number>> = { m: 60_000, h: 3_600_000, d: 86_400_000 };
+
+export function filterOf(query: Filters): Filters {
+  const names = ['state', 'due', 'search', ...TOKENS.map(([, name]) => name)];
+  return omitEmpty(Object.fromEntries(names.map((name) => [name, query[name]])));
+}
+
+/** Splits a text at spaces, except within quotes. */
+export function wordsOf(text = ''): string[] {
+  return text.match(/(?:"[^"]*"|\S)+/g) ?? [];
+}
+
+/** Adds what a person has typed. `queue:emails` sets a filter; other words go to the search. */
+export function withTyped(filter: Filters, text: string, now: number): Filters {
+  const next = { ...filter };
+  const search = new Set(wordsOf(filter['search']));
+  for (const word of wordsOf(text)) {
+    const name = TOKENS.find(([prefix]) => word.startsWith(`${prefix}:`))?.[1];
+    const value = word.slice(word.indexOf(':') + 1).replace(/^"(.*)"$/, '$1');
+    if (name === undefined) search.add(word);
+    else next[name] = name === 'from' || name === 'until' ? instantOf(value, now) : value;
+  }
+  return omitEmpty({ ...next, search: [...search].join(' ') });
+}
+
+/** A text that is not a time stays unchanged, so that the API explains the mistake. */
+function instantOf(text: string, now: number): string {
+  const [, count, unit = ''] = /^(\d{1,4})([mhd])$/.exec(text) ?? [];
+  const today = /^\d\d?:\d\d$/.test(text) ? `${new Date(now).toDateString()} ` : '';
+  const ms = count ? now - Number(count) * (UNIT_MS[unit] ?? 0) : Date.parse(today + text);
+  return Number.isNaN(ms) ? text : new Date(ms).toISOString();
+}
+
+/** Tests everything but `search`, for which the server must read payloads. */
+export function matches(filter: Filters, job: JobSummary, now: number): boolean {
+  const { tag, code, due, from, until } = filter;
+  const created = Date.parse(job.created_at);
+  const isLater = job.waiting_for !== null && Date.parse(job.due_at) > now;
+  return (
+    (['queue', 'state', 'type', 'ordering_key', 'dedup_key'] as const).every(
+      (name) => !filter[name] || filter[name] === job[name],
+    ) &&
+    (!tag || job.tags.includes(tag)) &&
+    (!code || job.last_error?.code === code) &&
+    (!due || (job.state === 'pending' && isLater === (due === 'later'))) &&
+    (!from || created >= Date.parse(from)) &&
+    (!until || created < Date.parse(until))
+  );
+}

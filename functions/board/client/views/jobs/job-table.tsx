@@ -1,0 +1,179 @@
+import { useEffect, useRef, useState } from 'hono/jsx/dom';
+
+import { useBoard } from '../../hooks.ts';
+import { shortId } from '../../parts/format.ts';
+import { jobPath } from '../../router.ts';
+import { JobCells } from './job-cells.tsx';
+import type { ListState, StillList } from './still-list.ts';
+import { rowAfterKey, rowWindow } from './virtual.ts';
+
+const EXTRA_ROWS = 8;
+/** The next page is loaded when this many rows are left below the visible ones. */
+const ROWS_AHEAD = 80;
+/** The room for the bars that float above and below the rows. */
+const BAR_PX = 130;
+
+/** Draws only the visible rows. Arrow keys (or j and k), Page Up, Page Down, Home and End move; Enter opens; Space selects. */
+export function JobTable({ list, state }: { readonly list: StillList; readonly state: ListState }) {
+  const { go, may } = useBoard();
+  const { rows, selected } = state;
+  const { place } = list;
+  const maySelect = may('operate');
+  const { body, view, measure } = useViewport();
+  const { first, end } = rowWindow({ rows: rows.length, ...view, extra: EXTRA_ROWS });
+  const drawn = rows.slice(first, end);
+  const tabStop = drawn.find(({ id }) => id === place.jobId) ?? drawn[0];
+  const indexOf = (id?: string | null): number => rows.findIndex((row) => row.id === id);
+  const anchor = useRef<string>(null);
+  const wantsFocus = useRef(place.jobId !== undefined);
+  const hasAll = rows.every(({ id }) => selected.has(id));
+
+  useEffect(() => {
+    if (end >= rows.length - ROWS_AHEAD) list.loadMore();
+  }, [end, rows.length]);
+  useEffect(() => {
+    if (!wantsFocus.current) return;
+    requestAnimationFrame(() => {
+      const row = document.getElementById(`row-${place.jobId}`);
+      row?.focus({ preventScroll: true });
+      if (row) wantsFocus.current = false;
+    });
+  }, [view]);
+
+  const toggle = (id: string, asRange: boolean): void => {
+    const next = new Set(list.state.get().selected);
+    const change = next.has(id) ? 'delete' : 'add';
+    const ends = [id, asRange ? anchor.current : id].map(indexOf).filter((at) => at >= 0);
+    for (const row of rows.slice(Math.min(...ends), Math.max(...ends) + 1)) next[change](row.id);
+    anchor.current = id;
+    list.select(next);
+  };
+  const onKeyDown = (event: KeyboardEvent): void => {
+    const { key } = event;
+    const id = place.jobId;
+    if (id === undefined || event.metaKey || event.ctrlKey || event.altKey) return;
+    if (key === 'Enter') return go(jobPath(id));
+    if (key === ' ' && maySelect) {
+      event.preventDefault();
+      return toggle(id, event.shiftKey);
+    }
+    const page = Math.max(1, Math.floor((view.height - 2 * BAR_PX) / view.rowHeight));
+    const at = rowAfterKey(key, indexOf(id), rows.length, page) ?? -1;
+    if (rows[at] === undefined) return;
+    event.preventDefault();
+    place.jobId = rows[at].id;
+    wantsFocus.current = true;
+    const top = (body.current?.getBoundingClientRect().top ?? 0) + at * view.rowHeight;
+    scrollBy(0, Math.min(0, top - BAR_PX) + Math.max(0, top + BAR_PX - innerHeight));
+    measure();
+  };
+  const gap = (key: string, count: number) => (
+    <tr
+      key={key}
+      class="gap"
+      aria-hidden="true"
+      style={{ height: `calc(${count} * var(--row))` }}
+    />
+  );
+
+  return (
+    <table
+      class="table jobs"
+      role="grid"
+      aria-label="Jobs, newest first"
+      aria-rowcount={state.page?.next_cursor ? -1 : rows.length + 1}
+    >
+      <thead>
+        <tr aria-rowindex={1}>
+          <td class="j-check">
+            {maySelect && (
+              <Check
+                label="Select all rows"
+                checked={hasAll}
+                tabindex={0}
+                onClick={() => list.select(hasAll ? [] : rows.map(({ id }) => id))}
+              />
+            )}
+          </td>
+          {['State', 'Job', 'Latest', 'Queue'].map((name) => (
+            <th scope="col">{name}</th>
+          ))}
+          {['Attempt', 'Age'].map((name) => (
+            <th scope="col" class="num">
+              {name}
+            </th>
+          ))}
+        </tr>
+      </thead>
+      <tbody ref={body}>
+        {gap('above', first)}
+        {drawn.map((job, offset) => (
+          <tr
+            key={job.id}
+            id={`row-${job.id}`}
+            class={selected.has(job.id) ? 'is-on' : ''}
+            aria-rowindex={first + offset + 2}
+            tabindex={job === tabStop ? 0 : -1}
+            onFocusIn={() => (place.jobId = job.id)}
+            onKeyDown={onKeyDown}
+            onClick={(event: MouseEvent) => {
+              if ((event.target as HTMLElement).closest('a,.j-check')) return;
+              if (event.shiftKey && maySelect) toggle(job.id, true);
+              else if (getSelection()?.type !== 'Range') go(jobPath(job.id));
+            }}
+          >
+            <td class="j-check">
+              {maySelect && (
+                <Check
+                  label={`Select ${shortId(job.id)}`}
+                  checked={selected.has(job.id)}
+                  tabindex={-1}
+                  onClick={(event) => toggle(job.id, event.shiftKey)}
+                />
+              )}
+            </td>
+            <JobCells job={job} />
+          </tr>
+        ))}
+        {gap('below', rows.length - end)}
+      </tbody>
+    </table>
+  );
+}
+
+function Check({
+  label,
+  ...input
+}: {
+  readonly label: string;
+  readonly checked: boolean;
+  readonly tabindex: number;
+  readonly onClick: (event: MouseEvent) => void;
+}) {
+  return (
+    <label class="hit">
+      <input class="check" type="checkbox" aria-label={label} {...input} />
+    </label>
+  );
+}
+
+function useViewport() {
+  const body = useRef<HTMLElement>(null);
+  const [view, setView] = useState({ scrolled: 0, height: innerHeight, rowHeight: 40 });
+  const measure = (): void => {
+    if (!body.current?.isConnected) return;
+    setView({
+      scrolled: -body.current.getBoundingClientRect().top,
+      height: innerHeight,
+      rowHeight: Number.parseFloat(getComputedStyle(body.current).getPropertyValue('--row')),
+    });
+  };
+  useEffect(() => {
+    const gone = new AbortController();
+    measure();
+    for (const name of ['scroll', 'resize'])
+      addEventListener(name, measure, { signal: gone.signal });
+    return () => gone.abort();
+  }, []);
+  return { body, view, measure };
+}

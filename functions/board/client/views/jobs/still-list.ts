@@ -1,0 +1,141 @@
+/** A list of jobs that holds still: rows change in place, and new jobs are only counted until the person asks for them. */
+import type { JobSearchPage } from '../../../../../shared/api/job.ts';
+import { MAX_PAGE_SIZE } from '../../../../../shared/limits.ts';
+import type { Board } from '../../board-state.ts';
+import { cell, type Cell } from '../../parts/cell.ts';
+import { withQuery, type Filters } from '../../router.ts';
+import type { JobSummary } from '../../wire.ts';
+import { matches } from './job-filter.ts';
+
+export const MAX_FRESH_JOBS = MAX_PAGE_SIZE;
+/** "Select all that match" reads at most this many pages per click. */
+const MAX_SELECTED_PAGES = 50;
+
+export interface ListState {
+  readonly rows: readonly JobSummary[];
+  /** The last page that was loaded. */
+  readonly page?: JobSearchPage;
+  /** The ids of matching jobs that are not shown yet. */
+  readonly fresh: ReadonlySet<string>;
+  readonly selected: ReadonlySet<string>;
+  readonly loading: boolean;
+  /** The stream had a gap, so rows after the first page may be out of date. */
+  readonly stale?: boolean;
+  readonly error?: unknown;
+}
+
+export interface StillList {
+  readonly state: Cell<ListState>;
+  /** Where the person was, for Back. */
+  readonly place: { scrollY: number; jobId?: string };
+  readonly reload: () => void;
+  readonly loadMore: () => void;
+  readonly select: (ids: Iterable<string>) => void;
+  readonly selectAll: () => Promise<void>;
+  /** Asks the server for new jobs, but only if the stream has reported one that the search may match. */
+  readonly check: () => void;
+  readonly close: () => void;
+}
+
+export function createStillList(board: Board, filter: Filters): StillList {
+  const { api, memory, generation, clock } = board;
+  const state = cell<ListState>({ rows: [], fresh: new Set(), selected: new Set(), loading: true });
+  const set = (change: Partial<ListState>): void => state.set({ ...state.get(), ...change });
+  let request = new AbortController();
+  let mustCheck = false;
+
+  const read = (cursor?: string): Promise<JobSearchPage> =>
+    api.get(
+      withQuery('/v1/jobs', { ...filter, limit: `${MAX_PAGE_SIZE}`, cursor }),
+      request.signal,
+    );
+
+  /** @param searched whether the jobs are known to match the search */
+  function apply(jobs: readonly JobSummary[], searched = !filter['search']): void {
+    const was = state.get();
+    if (was.page === undefined || jobs.length === 0) return;
+    const changed = new Map(jobs.map((job) => [job.id, job]));
+    const rows = was.rows.map((row) => changed.get(row.id) ?? row);
+    for (const { id } of rows) changed.delete(id);
+    const fresh = new Set(was.fresh);
+    for (const job of changed.values()) {
+      const isOnLaterPage = job.id < (was.page.next_cursor ?? '');
+      if (isOnLaterPage || !matches(filter, job, clock.get())) fresh.delete(job.id);
+      else if (!searched) mustCheck = true;
+      // An empty list has no rows that could move.
+      else if (was.rows.length === 0) rows.push(job);
+      else if (fresh.size < MAX_FRESH_JOBS) fresh.add(job.id);
+    }
+    if (was.rows.length === 0) rows.sort((left, right) => (left.id < right.id ? 1 : -1));
+    set({ rows, fresh });
+  }
+
+  async function load(cursor?: string, pages = 1): Promise<boolean> {
+    request.abort();
+    request = new AbortController();
+    const { signal } = request;
+    const mark = memory.mark();
+    set({ loading: true, error: undefined });
+    try {
+      let page = await read(cursor);
+      const jobs = [...page.jobs];
+      for (let count = 1; count < pages && page.next_cursor !== null; count += 1) {
+        page = await read(page.next_cursor);
+        jobs.push(...page.jobs);
+      }
+      if (signal.aborted) return false;
+      if (cursor) set({ page, loading: false, rows: [...state.get().rows, ...jobs] });
+      else set({ page, loading: false, rows: jobs, fresh: new Set(), stale: false });
+      apply(memory.changedSince(mark));
+      return true;
+    } catch (error) {
+      if (!signal.aborted) set({ loading: false, error });
+      return false;
+    }
+  }
+
+  async function compareWithServer(): Promise<void> {
+    mustCheck = false;
+    const mark = memory.mark();
+    const page = await read().catch(() => undefined);
+    if (page === undefined) return set({ stale: true });
+    apply(page.jobs, true);
+    apply(memory.changedSince(mark));
+  }
+
+  function onStreamStart(): void {
+    if (state.get().page === undefined) return void load();
+    // The first page cannot show that a job has left its state, or what happened further down.
+    set({ stale: state.get().rows.length > (filter['state'] ? 0 : MAX_PAGE_SIZE) });
+    void compareWithServer();
+  }
+
+  const stops = [board.onChange(({ jobs }) => apply(jobs)), generation.watch(onStreamStart)];
+  if (generation.get() > 0) void load();
+  const select = (ids: Iterable<string>): void => set({ selected: new Set(ids) });
+  return {
+    state,
+    place: { scrollY: 0 },
+    select,
+    reload() {
+      // Read far enough to keep the selection.
+      const { rows, selected, fresh } = state.get();
+      const last = rows.findLastIndex(({ id }) => selected.has(id));
+      void load(undefined, Math.ceil((last + 1 + fresh.size) / MAX_PAGE_SIZE));
+    },
+    loadMore() {
+      const { loading, page } = state.get();
+      if (!loading && page?.next_cursor) void load(page.next_cursor);
+    },
+    async selectAll() {
+      if (await load(undefined, MAX_SELECTED_PAGES)) select(state.get().rows.map(({ id }) => id));
+    },
+    check() {
+      if (mustCheck) void compareWithServer();
+    },
+    close() {
+      request.abort();
+      for (const stop of stops) stop();
+    },
+  };
+}

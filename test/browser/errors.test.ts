@@ -1,0 +1,82 @@
+import type { Page } from 'playwright-core';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import { createAgent, type Agent } from './support/agent.ts';
+import { seriousFaults } from './support/axe.ts';
+import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { withBrowser } from './support/chromium.ts';
+import { addDeadJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
+
+withBrowser('the Errors page', () => {
+  let board: BoardHarness;
+  let agent: Agent;
+  let page: Page;
+  beforeAll(async () => {
+    board = await createBoardHarness();
+    agent = await createAgent(board, 'agent-7');
+    ({ page } = await board.person({ subject: 'anna' }));
+  });
+  afterAll(() => board.close());
+
+  test('O.1 three clicks retry a group, and no job with another code', async () => {
+    const refused = await addDeadJobs(agent, 'payments', 3, 'gateway_auth');
+    await addDeadJobs(agent, 'payments', 2, 'card_declined');
+    await openLive(page, '');
+    await page.getByRole('navigation').getByRole('link', { name: 'Errors' }).click();
+    await page.getByText('5 jobs are dead for 2 reasons.').waitFor();
+    expect(await seriousFaults(page)).toEqual([]);
+    await press(page, 'Retry 3');
+    await page.getByLabel('What changed?').fill('New key');
+    await confirm(page, 'Retry 3 jobs');
+    await page.getByText('2 jobs are dead for 1 reason.').waitFor();
+    expect(await listIds(agent, 'state=pending')).toEqual(refused);
+  });
+
+  test('O.1 a group is not discarded if its count has changed', async () => {
+    await addDeadJobs(agent, 'parcels', 2, 'printer_jam');
+    await openLive(page, '/errors?queue=parcels');
+    await press(page, 'Discard 2');
+    await page.getByLabel('Reason').fill('Old labels');
+    await addDeadJobs(agent, 'parcels', 1, 'printer_jam');
+    await press(page, 'Discard 2 jobs');
+    await page.getByText('matches 3 dead jobs, not 2').waitFor();
+    await confirm(page, 'Cancel');
+    await press(page, 'Discard 3');
+    await page.getByLabel('Reason').fill('Old labels');
+    await confirm(page, 'Discard 3 jobs');
+    expect(await listIds(agent, 'queue=parcels&state=dead')).toEqual([]);
+  });
+
+  test('O.1 a dead job leads to the others, and one of them can be tried first', async () => {
+    const [id] = await addDeadJobs(agent, 'mails', 3, 'mailbox_full');
+    await openLive(page, `/jobs/${id}`);
+    await page.getByRole('link', { name: '2 other jobs' }).click();
+    await press(page, 'Retry 3');
+    await page.getByLabel('What changed?').fill('More space');
+    await confirm(page, 'Try one first');
+    await page.getByText('Waiting for a worker').waitFor();
+    expect(await listIds(agent, 'queue=mails&state=dead')).toHaveLength(2);
+  });
+
+  test('F.41 a new group waits until the person asks for it', async () => {
+    await addDeadJobs(agent, 'images', 1, 'too_large');
+    await openLive(page, '/errors?queue=images');
+    const names = page.getByRole('heading', { level: 3 });
+    await names.waitFor();
+    await addDeadJobs(agent, 'images', 2, 'no_memory');
+    await page.getByText('3 jobs are dead').waitFor();
+    expect(await names.allTextContents()).toEqual(['too_large']);
+    await press(page, '1 new error');
+    await expect.poll(() => names.allTextContents()).toEqual(['no_memory', 'too_large']);
+  });
+
+  test('a person who may only read gets no actions', async () => {
+    const [id] = await addDeadJobs(agent, 'audit', 1, 'denied');
+    const reader = await board.person({ scopes: ['read'] });
+    for (const path of ['/errors?queue=audit', '/jobs?queue=audit', `/jobs/${id}`]) {
+      await openLive(reader.page, path);
+      await reader.page.getByText('The gateway said no').first().waitFor();
+      expect(await reader.page.getByText(/^(Retry|Discard|Assign|New job|Run as)/).count()).toBe(0);
+      expect(await reader.page.getByRole('checkbox').count()).toBe(0);
+    }
+  });
+});

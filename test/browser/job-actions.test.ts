@@ -1,0 +1,127 @@
+import type { Page } from 'playwright-core';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import { createAgent, type Agent } from './support/agent.ts';
+import { seriousFaults } from './support/axe.ts';
+import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { withBrowser } from './support/chromium.ts';
+import { addJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
+
+withBrowser('actions on one job', () => {
+  let board: BoardHarness;
+  let agent: Agent;
+  let page: Page;
+  beforeAll(async () => {
+    board = await createBoardHarness();
+    agent = await createAgent(board, 'agent-7');
+    ({ page } = await board.person({ subject: 'anna' }));
+  });
+  afterAll(() => board.close());
+
+  const read = (id = ''): Promise<unknown> => agent.call('GET', `/v1/jobs/${id}`);
+
+  test('O.4 a new job is added once, after a lost answer and a double click', async () => {
+    const [old] = await addJobs(agent, 'hand', 1);
+    await openLive(page, '/jobs?queue=hand');
+    await page.getByRole('link', { name: 'New job' }).click();
+    await page.getByLabel('Job type').fill('email.send');
+    await page.getByLabel('Payload').fill('{"order": 9007199254740993}');
+    await press(page, 'Add job');
+    await page.getByText('9007199254740993 would be rounded').waitFor();
+    expect(await seriousFaults(page)).toEqual([]);
+    expect(await listIds(agent, 'queue=hand')).toEqual([old]);
+    await page.getByLabel('Payload').fill('{"order": "9007199254740993"}');
+    await press(page, 'In 10 min');
+    await page.evaluate(() => {
+      const send = globalThis.fetch.bind(globalThis);
+      globalThis.fetch = async (url, init) => {
+        const answer = await send(url, init);
+        if (init?.method !== 'POST') return answer;
+        globalThis.fetch = send;
+        throw new Error('The answer is lost.');
+      };
+    });
+    await press(page, 'Add job');
+    await page.getByText('The server cannot be reached').waitFor();
+    await page.getByRole('button', { name: 'Add job' }).dblclick();
+    await page.getByRole('heading', { name: 'email.send' }).waitFor();
+    const ids = await listIds(agent, 'type=email.send');
+    expect(await Promise.all(ids.map(read))).toMatchObject([
+      { queue: 'hand', waiting_for: 'time', payload: { order: '9007199254740993' } },
+    ]);
+  });
+
+  test('O.4 a copy has the edited payload, and all tags, keys and options', async () => {
+    const options = {
+      tags: ['a, b', 'vip'],
+      ordering_key: 'cus_1',
+      dedup_key: 'refund-1',
+      priority: 'high',
+      max_attempts: 9,
+      max_unknown_attempts: 4,
+      escalate_after: 7,
+      retry_budget_seconds: 600,
+      schema_version: 2,
+      headers: { tenant: 'acme' },
+    };
+    const [id] = await addJobs(agent, 'copies', 1, { ...options, payload: { cents: 1 } });
+    await openLive(page, `/jobs/${id}`);
+    await page.getByRole('link', { name: 'Run as new job' }).click();
+    const payload = page.getByRole('textbox', { name: 'Payload' });
+    await payload.fill((await payload.inputValue()).replace('1', '2'));
+    await press(page, 'Add job');
+    await page.getByText('has the same dedup key').waitFor();
+    await (await agent.claim('copies')).complete();
+    await press(page, 'Add job');
+    await page.getByText('Job added.').waitFor();
+    const [, copy] = await listIds(agent, 'queue=copies');
+    expect(await read(copy)).toMatchObject({ ...options, payload: { cents: 2 } });
+  });
+
+  test('O.4 the copy of a job with a very large number has a warning', async () => {
+    const [id] = await addJobs(agent, 'large', 1, { payload: { orders: [2 ** 53] } });
+    await openLive(page, `/new-job?from=${id}`);
+    expect(await page.getByText('very large number').innerText()).toContain('may be rounded');
+  });
+
+  test('O.4 a job is rescheduled in the time zone of the person, and gets another priority', async () => {
+    const [id] = await addJobs(agent, 'later', 1);
+    const ben = await board.person({ subject: 'ben' }, { timezoneId: 'Asia/Tokyo' });
+    const day = new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10);
+    await openLive(ben.page, `/jobs/${id}`);
+    await press(ben.page, 'Reschedule');
+    await ben.page.getByLabel('Run at').fill(`${day}T12:30`);
+    await confirm(ben.page, 'Reschedule the job');
+    await press(ben.page, 'Priority');
+    await ben.page.getByLabel('Urgent').check();
+    await confirm(ben.page, 'Change the job');
+    expect(await read(id)).toMatchObject({
+      priority: 'urgent',
+      due_at: expect.stringContaining(`${day}T03:30`) as unknown,
+    });
+    await ben.close();
+  });
+
+  test('O.4 a signal wakes a job', async () => {
+    const [id] = await addJobs(agent, 'signals', 1);
+    await (await agent.claim('signals')).wait('reply', 'signal', { signals: ['accepted'] });
+    await openLive(page, `/jobs/${id}`);
+    await press(page, 'Send signal');
+    await confirm(page, 'Send the signal');
+    expect(await read(id)).toMatchObject({ waiting_for: null });
+  });
+
+  test('a payload can be copied, and stays hidden for other jobs once it is hidden', async () => {
+    const payload = { card: { holder: 'Ada' } };
+    const [first, second] = await addJobs(agent, 'private', 2, { payload });
+    await page.context().grantPermissions(['clipboard-read', 'clipboard-write']);
+    await openLive(page, `/jobs/${first}`);
+    await page.getByText('"Ada"').waitFor();
+    await press(page, 'Copy payload');
+    await page.getByText('Copied.').waitFor();
+    expect(JSON.parse(await page.evaluate('navigator.clipboard.readText()'))).toEqual(payload);
+    await press(page, 'Hide payload');
+    await openLive(page, `/jobs/${second}`);
+    await page.getByRole('button', { name: 'Show payload' }).waitFor();
+    expect(await page.getByText('"Ada"').count()).toBe(0);
+  });
+});
