@@ -103,25 +103,39 @@ function formPage(
     context,
     {
       title: 'Sign in · Leasehold',
-      body: html`<main class="sign-in">
-        <h1>Leasehold</h1>
+      body: html`<main class="door">
+        <h1><i class="mark"></i>Sign in to Leasehold</h1>
         <form method="post" action="${addressOf(PATH, mount)}">
-          ${error === undefined ? raw('') : html`<p role="alert">${error.message}</p>`}
+          ${error === undefined ? raw('') : html`<p class="problem" role="alert">${error.message}</p>`}
           <input type="hidden" name="next" value="${next ?? addressOf('/board', mount)}" />
-          <label for="token">Token</label>
-          <input
-            id="token"
-            name="token"
-            type="password"
-            required
-            autofocus
-            spellcheck="false"
-            autocapitalize="off"
-            autocomplete="current-password"
-          />
-          <p>A bearer token of this deployment with the scope <code>read</code>.</p>
-          <button type="submit">Sign in</button>
+          <div class="field">
+            <label for="token">Access token</label>
+            <input
+              class="input mono"
+              id="token"
+              name="token"
+              type="password"
+              required
+              autofocus
+              spellcheck="false"
+              autocapitalize="off"
+              autocomplete="current-password"
+            />
+          </div>
+          <button type="submit" class="button primary">Sign in</button>
         </form>
+        <section>
+          <h2>No token yet?</h2>
+          ${
+            config.authSecret === undefined
+              ? raw('')
+              : html`<p>Run this in your project:</p>
+                  <pre class="code">npx leasehold token</pre>`
+          }
+          <p class="quiet">
+            A colleague who runs this board can give you one. It needs the scope <code>read</code>.
+          </p>
+        </section>
       </main>`,
     },
     status as ContentfulStatusCode,
@@ -133,8 +147,8 @@ function closedPage(context: RouteContext, appDecides: boolean): Response | Prom
   const board = addressOf('/board', context.env.mount);
   return boardPage(context, {
     title: 'Closed · Leasehold',
-    body: html`<main class="sign-in">
-      <h1>Leasehold</h1>
+    body: html`<main class="door">
+      <h1><i class="mark"></i>Leasehold</h1>
       ${
         appDecides
           ? html`<p>Sign in to the app first. Then <a href="${board}">open the board again</a>.</p>`

@@ -17,30 +17,30 @@ const ago = (seconds: number): string => new Date(NOW - seconds * 1000).toISOStr
 
 describe('times on the board', () => {
   test.each([
-    [-5, '0s'],
-    [0, '0s'],
-    [59.9, '59s'],
-    [60, '1m'],
-    [75, '1m 15s'],
-    [600, '10m'],
-    [3599, '59m'],
-    [18_720, '5h 12m'],
-    [7200, '2h'],
-    [273_600, '3d 4h'],
+    [-5, '0 s'],
+    [0, '0 s'],
+    [59.9, '59 s'],
+    [60, '1 min'],
+    [75, '1 min 15 s'],
+    [600, '10 min'],
+    [3599, '59 min'],
+    [18_720, '5 h 12 min'],
+    [7200, '2 h'],
+    [273_600, '3 d 4 h'],
   ])('%d seconds are shown as %s', (seconds, text) => {
     expect(span(seconds)).toBe(text);
   });
 
   test('are relative to now, in the past and in the future', () => {
-    expect(relative(ago(75), NOW)).toBe('1m 15s ago');
-    expect(relative(ago(-300), NOW)).toBe('in 5m');
+    expect(relative(ago(75), NOW)).toBe('1 min 15 s ago');
+    expect(relative(ago(-300), NOW)).toBe('in 5 min');
     expect(relative(ago(0.4), NOW)).toBe('now');
   });
 
   test('use a suitable unit for the duration of an attempt', () => {
     expect(duration(ago(0.24), ago(0))).toBe('240 ms');
     expect(duration(ago(3.4), ago(0))).toBe('3.4 s');
-    expect(duration(ago(100), ago(0))).toBe('1m 40s');
+    expect(duration(ago(100), ago(0))).toBe('1 min 40 s');
     expect(duration(ago(0), ago(5))).toBe('0 ms');
   });
 

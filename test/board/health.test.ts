@@ -1,15 +1,15 @@
 import { describe, expect, test } from 'vitest';
 import { describeEvent } from '../../functions/board/client/describe-event.ts';
 import {
-  byAge,
+  byNeed,
   healthOf,
   LATE_SECONDS,
-  oldest,
+  isIdle,
   total,
-  WAITING_SECONDS,
   withSwitches,
 } from '../../functions/board/client/health.ts';
 import type { Overview, QueueHealth } from '../../functions/board/client/wire.ts';
+import type { Stats } from '../../shared/api/stats.ts';
 import { LOG_EVENT_TYPES } from '../../shared/queue/log/log-event.ts';
 import { logEvent } from './support.ts';
 
@@ -20,6 +20,8 @@ const queue = (dueForSeconds: number | null, more: Partial<QueueHealth> = {}): Q
     name: 'emails',
     paused: null,
     running: count(0),
+    dead: count(0),
+    escalated: count(0),
     oldest_due_at:
       dueForSeconds === null ? null : new Date(NOW - dueForSeconds * 1000).toISOString(),
     ...more,
@@ -27,11 +29,11 @@ const queue = (dueForSeconds: number | null, more: Partial<QueueHealth> = {}): Q
 
 describe('the health of a queue', () => {
   test.each([
-    ['idle', queue(null)],
-    ['well', queue(null, { running: count(1) })],
-    ['well', queue(WAITING_SECONDS - 1)],
-    ['waiting', queue(WAITING_SECONDS)],
-    ['waiting', queue(LATE_SECONDS - 1)],
+    ['well', queue(null)],
+    ['well', queue(LATE_SECONDS - 1)],
+    ['dead', queue(LATE_SECONDS, { dead: count(1) })],
+    ['person', queue(1, { escalated: count(1) })],
+    ['resting', queue(1, { resting_until: '2030-05-17T12:01:00Z' })],
     ['late', queue(LATE_SECONDS)],
     ['paused', queue(LATE_SECONDS, { paused: { since: '', by: '', reason: null } })],
   ])('%s', (health, seen) => {
@@ -39,22 +41,30 @@ describe('the health of a queue', () => {
   });
 
   test('F.43 a queue whose last attempt ended a minute ago is not idle', () => {
-    const worked = (...succeeded: number[]): QueueHealth =>
-      queue(null, { series: { from: '', step_seconds: 60, succeeded, failed: [] } });
-    expect(healthOf(worked(0, 0, 11, 0), NOW)).toBe('well');
-    expect(healthOf(worked(11, 0, 0, 0, 0, 0), NOW)).toBe('idle');
+    const hour = {
+      from: '2030-05-17T11:56:00Z',
+      step_seconds: 60,
+      parts: [{ name: 'emails', done: [0, 0, 11, 0] }],
+    } as Stats;
+    expect(isIdle(queue(null), hour, NOW)).toBe(false);
+    expect(isIdle(queue(null), hour, NOW + 5 * 60_000)).toBe(true);
   });
 
-  test('queues are sorted by the longest wait, then by name', () => {
+  test('queues are sorted by need, then by a long wait, then by name', () => {
     const queues = [
       queue(null, { name: 'b' }),
       queue(5, { name: 'deep' }),
       queue(null, { name: 'a' }),
+      queue(null, { name: 'dead', dead: count(1) }),
+      queue(900, { name: 'older' }),
       queue(500, { name: 'old' }),
     ];
-    expect(queues.toSorted(byAge).map(({ name }) => name)).toEqual(['old', 'deep', 'a', 'b']);
-    expect(oldest([null, '2030-02', '2030-01'])).toBe('2030-01');
-    expect(oldest([null])).toBeNull();
+    expect(
+      queues
+        .toSorted(byNeed(NOW))
+        .map(({ name }) => name)
+        .join(' '),
+    ).toBe('dead older old a b deep');
   });
 
   test('counts are added, and the sum still shows when there are more', () => {

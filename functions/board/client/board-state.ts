@@ -32,6 +32,10 @@ export interface Board {
   readonly may: (scope: string) => boolean;
   readonly memory: ChangeMemory;
   readonly overview: Cell<Overview | undefined>;
+  /** Why the overview could not be loaded. */
+  readonly overviewFailure: Cell<unknown>;
+  /** Loads the overview and the data of all views again. */
+  readonly reload: () => void;
   readonly connection: Cell<Connection>;
   /** Grows when loaded data may have missed a change; views then load again. 0: wait a moment before the first load. */
   readonly generation: Cell<number>;
@@ -42,6 +46,7 @@ export interface Board {
   readonly place: Cell<Place>;
   readonly notices: Cell<readonly Notice[]>;
   readonly asked: Cell<AskedAction | undefined>;
+  readonly overlay: Cell<'search' | 'shortcuts' | undefined>;
   /** The pinned filters; see `usePins`. */
   readonly pins: Cell<string>;
   /** `light`, `dark`, or empty to follow the system. */
@@ -60,10 +65,11 @@ const STREAM_HEAD_START_MS = 400;
 const NOTICE_MS = 6000;
 const LATEST_EVENTS = 1000;
 
-export function createBoard(session: Session, mount: Mount): Board {
+export function createBoard(session: Session, mount: Mount, theme: Cell<string>): Board {
   const listeners = new Set<(change: FreshChange) => void>();
   const memory = changeMemory();
   const overview = cell<Overview | undefined>(undefined);
+  const overviewFailure = cell<unknown>(undefined);
   const connection = cell<Connection>('connecting');
   const generation = cell(0);
   const clock = cell(nowMs());
@@ -80,6 +86,7 @@ export function createBoard(session: Session, mount: Mount): Board {
     aheadMs = Date.parse(seen.at) - nowMs();
     clock.set(nowMs() + aheadMs);
     overview.set(seen);
+    overviewFailure.set(undefined);
   };
   const api = createApi({
     fetch: (path, init) => fetch(mount.api + path, init),
@@ -87,7 +94,7 @@ export function createBoard(session: Session, mount: Mount): Board {
   });
   const renew = (): void => {
     generation.set(generation.get() + 1);
-    void api.get<Overview>('/v1/overview').then(takeOverview, () => undefined);
+    void api.get<Overview>('/v1/overview').then(takeOverview, overviewFailure.set);
   };
   const applyChange = (change: Change): void => {
     const events = memory.take(change);
@@ -139,6 +146,8 @@ export function createBoard(session: Session, mount: Mount): Board {
     may: (scope) => session.scopes.includes(scope),
     memory,
     overview,
+    overviewFailure,
+    reload: renew,
     connection,
     generation,
     clock,
@@ -146,8 +155,9 @@ export function createBoard(session: Session, mount: Mount): Board {
     place,
     notices,
     asked,
+    overlay: cell<'search' | 'shortcuts' | undefined>(undefined),
     pins: stored('pins'),
-    theme: stored('theme'),
+    theme,
     keysOff: stored('keys_off'),
     go(path, how = 'push') {
       const address = mount.board + path;

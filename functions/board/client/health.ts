@@ -1,44 +1,43 @@
 /** The state of a queue. Age counts more than depth: a long queue that moves is fine, but one old job may mean trouble. */
+import type { Stats } from '../../../shared/api/stats.ts';
 import { secondsSince } from './parts/format.ts';
 import type { BoardEvent, Count, Overview, QueueHealth } from './wire.ts';
 
-export type Health = 'well' | 'waiting' | 'late' | 'idle' | 'paused';
+/** In the order of how much a queue needs a person. */
+const HEALTHS = ['dead', 'resting', 'late', 'person', 'paused', 'well'] as const;
 
-/** If a job has been due for longer than this, the queue is `waiting`. */
-export const WAITING_SECONDS = 60;
-/** If a job has been due for longer than this, the queue is `late`. */
-export const LATE_SECONDS = 10 * 60;
-/** A queue whose last attempt ended within this time is not idle. */
+/** If a job has been due for this long, the queue is `late`. */
+export const LATE_SECONDS = 5 * 60;
+/** A queue that finished a job within this time is not idle. */
 const BUSY_SECONDS = 5 * 60;
 
-export function healthOf(
-  queue: Pick<QueueHealth, 'paused' | 'oldest_due_at' | 'running'> & Partial<QueueHealth>,
-  nowMs: number,
-): Health {
+export function healthOf(queue: QueueHealth, nowMs: number): (typeof HEALTHS)[number] {
+  const { resting_until, oldest_due_at } = queue;
+  if (queue.dead.count > 0) return 'dead';
   if (queue.paused !== null) return 'paused';
-  if (queue.oldest_due_at === null) {
-    return queue.running.count > 0 || wasBusy(queue.series) ? 'well' : 'idle';
-  }
-  const age = secondsSince(queue.oldest_due_at, nowMs);
-  if (age >= LATE_SECONDS) return 'late';
-  return age >= WAITING_SECONDS ? 'waiting' : 'well';
+  if (resting_until && secondsSince(resting_until, nowMs) < 0) return 'resting';
+  if (oldest_due_at && secondsSince(oldest_due_at, nowMs) >= LATE_SECONDS) return 'late';
+  return queue.escalated.count > 0 ? 'person' : 'well';
 }
 
-/** Whether an attempt has ended within the last few minutes. */
-function wasBusy(series: QueueHealth['series'] | undefined): boolean {
-  if (series === undefined) return false;
-  const steps = Math.ceil(BUSY_SECONDS / series.step_seconds);
-  return [...series.succeeded.slice(-steps), ...series.failed.slice(-steps)].some(Boolean);
+/** Whether no job is due or running, and none has finished for a few minutes. */
+export function isIdle(queue: QueueHealth, hour: Stats, nowMs: number): boolean {
+  if (queue.oldest_due_at !== null || queue.running.count > 0) return false;
+  const done = hour.parts.find(({ name }) => name === queue.name)?.done ?? [];
+  const firstRecent = (secondsSince(hour.from, nowMs) - BUSY_SECONDS) / hour.step_seconds;
+  return !done.slice(Math.max(0, firstRecent)).some(Boolean);
 }
 
-/** Sorts queues by the age of their oldest due job, then by name, so that those in trouble come first. */
-export function byAge(left: QueueHealth, right: QueueHealth): number {
-  const age = (queue: QueueHealth): number =>
-    queue.oldest_due_at === null ? Infinity : Date.parse(queue.oldest_due_at);
-  const leftAge = age(left);
-  const rightAge = age(right);
-  if (leftAge !== rightAge) return leftAge < rightAge ? -1 : 1;
-  return left.name < right.name ? -1 : 1;
+/** Sorts queues in trouble first, the worst on top. Healthy queues are sorted by name, so that they stay in place. */
+export function byNeed(nowMs: number): (left: QueueHealth, right: QueueHealth) => number {
+  const rank = (queue: QueueHealth): number => HEALTHS.indexOf(healthOf(queue, nowMs));
+  const wait = ({ oldest_due_at: since }: QueueHealth): number =>
+    Math.max(LATE_SECONDS, since === null ? 0 : secondsSince(since, nowMs));
+  return (left, right) =>
+    rank(left) - rank(right) ||
+    right.dead.count - left.dead.count ||
+    wait(right) - wait(left) ||
+    left.name.localeCompare(right.name);
 }
 
 export function total(queues: readonly QueueHealth[], pick: (queue: QueueHealth) => Count): Count {
@@ -48,13 +47,6 @@ export function total(queues: readonly QueueHealth[], pick: (queue: QueueHealth)
       capped: sum.capped || pick(queue).capped,
     }),
     { count: 0, capped: false },
-  );
-}
-
-export function oldest(instants: readonly (string | null)[]): string | null {
-  return instants.reduce<string | null>(
-    (first, one) => (one !== null && (first === null || one < first) ? one : first),
-    null,
   );
 }
 

@@ -23,7 +23,7 @@ export function Choice<Value extends string>(props: {
   );
 }
 
-const RANGES = { '1h': '1 h', '24h': '24 h', '7d': '7 d' };
+export const RANGES = { '1h': '1 h', '24h': '24 h', '7d': '7 d' };
 export type Range = keyof typeof RANGES;
 
 /** The words that follow "last". */

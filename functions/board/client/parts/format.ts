@@ -5,35 +5,39 @@ const MINUTE = 60;
 const HOUR = 60 * MINUTE;
 const DAY = 24 * HOUR;
 
-/** 0 → "0s", 75 → "1m 15s", 2820 → "47m", 18720 → "5h 12m", 273600 → "3d 4h". Never negative. */
+/** 0 → "0 s", 75 → "1 min 15 s", 2820 → "47 min", 18720 → "5 h 12 min", 273600 → "3 d 4 h". Never negative. */
 export function span(seconds: number): string {
   const whole = Math.max(0, Math.floor(seconds));
-  if (whole < MINUTE) return `${whole}s`;
-  if (whole < 10 * MINUTE) return parts(whole, MINUTE, 'm', 1, 's');
-  if (whole < HOUR) return `${Math.floor(whole / MINUTE)}m`;
-  if (whole < 2 * DAY) return parts(whole, HOUR, 'h', MINUTE, 'm');
+  if (whole < MINUTE) return `${whole} s`;
+  if (whole < 10 * MINUTE) return parts(whole, MINUTE, 'min', 1, 's');
+  if (whole < HOUR) return `${Math.floor(whole / MINUTE)} min`;
+  if (whole < 2 * DAY) return parts(whole, HOUR, 'h', MINUTE, 'min');
   return parts(whole, DAY, 'd', HOUR, 'h');
 }
 
 function parts(whole: number, big: number, bigUnit: string, small: number, unit: string): string {
   const rest = Math.floor((whole % big) / small);
-  return `${Math.floor(whole / big)}${bigUnit}${rest === 0 ? '' : ` ${rest}${unit}`}`;
+  return `${Math.floor(whole / big)} ${bigUnit}${rest === 0 ? '' : ` ${rest} ${unit}`}`;
 }
 
 export function secondsSince(instant: string, nowMs: number): number {
   return (nowMs - Date.parse(instant)) / 1000;
 }
 
-/** "5m ago", "in 5m", "now". */
+/** "5 min ago", "in 5 min", "now". */
 export function relative(instant: string, nowMs: number): string {
   const seconds = secondsSince(instant, nowMs);
   if (Math.abs(seconds) < 1) return 'now';
   return seconds < 0 ? `in ${span(Math.ceil(-seconds))}` : `${span(seconds)} ago`;
 }
 
-/** Duration of an attempt: 240 ms → "240 ms", 3400 ms → "3.4 s", longer ones as in `span`. */
 export function duration(fromInstant: string, toInstant: string): string {
-  const ms = Math.max(0, Date.parse(toInstant) - Date.parse(fromInstant));
+  return millis(Math.max(0, Date.parse(toInstant) - Date.parse(fromInstant)));
+}
+
+/** 240 → "240 ms", 3400 → "3.4 s", longer times as in `span`. Null: nothing was measured. */
+export function millis(ms: number | null): string {
+  if (ms === null) return '–';
   if (ms < 1000) return `${Math.round(ms)} ms`;
   return ms < 10_000 ? `${(ms / 1000).toFixed(1)} s` : span(ms / 1000);
 }

@@ -1,4 +1,4 @@
-import { useEffect, useRef, type Child } from 'hono/jsx/dom';
+import { useLayoutEffect, useRef, type Child } from 'hono/jsx/dom';
 
 /** A dialog that is open while it is rendered. Afterwards the focus returns to where it was. */
 export function Modal(props: {
@@ -11,10 +11,11 @@ export function Modal(props: {
   readonly children?: Child;
 }) {
   const dialog = useRef<HTMLDialogElement>(null);
-  useEffect(() => {
+  useLayoutEffect(() => {
     const before = document.activeElement;
     const element = dialog.current;
-    element?.showModal();
+    // Open it as soon as it is in the page. A frame later, the first typed keys would be lost.
+    queueMicrotask(() => element?.showModal());
     element?.addEventListener('click', ({ target }) => {
       if (props.light === true && target === element) props.onClose();
     });

@@ -4,7 +4,6 @@ import { memo } from 'hono/jsx/dom';
 
 import { clockTime, pretty, relative, secondsSince, sentence, shortId, span } from './format.ts';
 import { Icon } from './icon.tsx';
-import { waitingFor } from './waiting-for.ts';
 import { useBoard, useCell, type LiveList } from '../hooks.ts';
 import { describe } from '../problem.ts';
 import { jobPath } from '../router.ts';
@@ -77,7 +76,7 @@ export function JobName(props: {
   );
 }
 
-/** A time as "5m ago" or "in 5m". It is updated every second. */
+/** A time as "5 min ago" or "in 5 min". It is updated every second. */
 export const Ago = memo(({ at, plain }: { readonly at: string; readonly plain?: boolean }) => {
   const now = useCell(useBoard().clock);
   return (
@@ -102,37 +101,11 @@ export function StateBadge({ state }: { readonly state: string }) {
   return <span class={`badge is-${state}`}>{sentence(state)}</span>;
 }
 
-/** What a row shows about a job besides its state: who runs it and its progress, when it is due, or why it waits. */
-export function JobNow({ job }: { readonly job: JobSummary }) {
-  if (job.lease !== null) {
-    return (
-      <span class="clip">
-        <span class="strong">{job.lease.progress ?? (job.escalated ? 'taken' : 'running')}</span>
-        <span class="quiet"> · {job.lease.owner}</span>
-      </span>
-    );
-  }
-  if (job.state === 'pending') return <PendingWhy job={job} />;
-  return <span class="clip quiet">{endText(job)}</span>;
-}
-
-function PendingWhy({ job }: { readonly job: JobSummary }) {
-  const now = useCell(useBoard().clock);
-  return <span class="clip">{waitingFor(job, now)}</span>;
-}
-
 export function errorText(error: unknown): string {
   if (typeof error === 'string') return error;
   if (typeof error !== 'object' || error === null) return '';
   const { code, message } = error as { readonly code?: unknown; readonly message?: unknown };
   return [code, message].filter((part) => typeof part === 'string' && part !== '').join(': ');
-}
-
-function endText(job: JobSummary): string {
-  const ended = job.dead ?? job.escalated;
-  if (ended !== null) return endedWhy(ended);
-  if (job.state === 'cancelled') return job.reason ?? '';
-  return job.finished_by === null ? '' : `by ${job.finished_by}`;
 }
 
 /** Whether a job needs a person because a handler or a worker has asked for one. */

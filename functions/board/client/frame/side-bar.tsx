@@ -1,0 +1,162 @@
+import { total } from '../health.ts';
+import { useBoard, useCell } from '../hooks.ts';
+import { counted } from '../parts/format.ts';
+import { Icon } from '../parts/icon.tsx';
+import { Button, Link } from '../parts/parts.tsx';
+import { usePins } from '../parts/pins.tsx';
+import { Face } from '../parts/state.tsx';
+import { PAGE_NAMES, pathTo, type Page } from '../router.ts';
+import { signOut } from '../session.ts';
+import { menuFor, type MenuEntry } from './menu.ts';
+
+/** The bottom bar of a phone has room for this many pages. The rest are behind "More". */
+const PHONE_PAGES = 4;
+const PARENTS: Readonly<Record<string, Page>> = {
+  job: 'jobs',
+  'new-job': 'jobs',
+  queue: 'overview',
+};
+const CONNECTION_WORDS = {
+  live: 'Live',
+  connecting: 'Connecting …',
+  lost: 'Connection lost',
+  paused: 'Updates paused',
+};
+const THEMES = [
+  { value: '', label: 'Same as system', icon: 'system' },
+  { value: 'light', label: 'Light', icon: 'sun' },
+  { value: 'dark', label: 'Dark', icon: 'moon' },
+] as const;
+
+/** The side bar. On phones it becomes the top and bottom bars. */
+export function SideBar() {
+  const { session, overlay, connection } = useBoard();
+  const state = useCell(connection);
+  const menu = menuFor(session);
+  return (
+    <header class="side">
+      <Link to={pathTo('overview')} class="brand" label="Leasehold">
+        <i class="mark" />
+        <span>Leasehold</span>
+      </Link>
+      <button
+        type="button"
+        class="find"
+        aria-label="Search or jump to, Ctrl K"
+        onClick={() => overlay.set('search')}
+      >
+        <Icon name="search" />
+        <span>Search or jump to</span> <kbd>Ctrl K</kbd>
+      </button>
+      <nav class="nav" aria-label="Pages">
+        <ul>
+          {menu.map((entry, at) => (
+            <li key={entry.page} class={at < PHONE_PAGES ? undefined : 'not-phone'}>
+              <PageLink {...entry} />
+            </li>
+          ))}
+          <li class="only-phone">
+            <button type="button" popovertarget="more">
+              <Icon name="more" />
+              More
+            </button>
+          </li>
+        </ul>
+      </nav>
+      <Pins />
+      <div class="side-foot">
+        <div>
+          <output class={`live is-${state}`}>{CONNECTION_WORDS[state]}</output>
+          <ThemeSwitch />
+        </div>
+        <div class="who" title={`${session.actor}: ${session.scopes.join(', ')}`}>
+          <Face name={session.actor} />
+          <span class="clip">{session.actor}</span>
+        </div>
+        <div>
+          <Button class="link" onClick={() => overlay.set('shortcuts')}>
+            Shortcuts
+          </Button>
+          <SignOut />
+        </div>
+      </div>
+      <div class="more" id="more" popover="auto">
+        {menu.slice(PHONE_PAGES).map((entry) => (
+          <PageLink key={entry.page} {...entry} />
+        ))}
+        <ThemeSwitch />
+        <SignOut />
+      </div>
+    </header>
+  );
+}
+
+function PageLink({ page, icon, count }: MenuEntry) {
+  const { overview, place } = useBoard();
+  const here = useCell(place).page;
+  const queues = useCell(overview)?.queues ?? [];
+  const jobs = count && total(queues, (queue) => queue[count]);
+  return (
+    <Link to={pathTo(page)} current={(PARENTS[here] ?? here) === page}>
+      <Icon name={icon} />
+      {PAGE_NAMES[page]}
+      {jobs?.count ? (
+        <span class={count === 'dead' ? 'count act' : 'count watch'}> {counted(jobs)}</span>
+      ) : null}
+    </Link>
+  );
+}
+
+function Pins() {
+  const [pins, toggle] = usePins();
+  return (
+    <nav class="nav pins" aria-label="Pinned filters" hidden={pins.length === 0}>
+      <h2>Pinned</h2>
+      <ul>
+        {pins.map((pin) => (
+          <li key={pin.to}>
+            <Link to={pin.to}>
+              <Icon name="pin" />
+              <span class="clip">{pin.name}</span>
+            </Link>
+            <Button class="on-hover" label={`Unpin ${pin.name}`} onClick={() => toggle(pin)}>
+              <Icon name="close" />
+            </Button>
+          </li>
+        ))}
+      </ul>
+    </nav>
+  );
+}
+
+function ThemeSwitch() {
+  const { theme } = useBoard();
+  const chosen = useCell(theme);
+  return (
+    <fieldset class="theme" aria-label="Theme">
+      {THEMES.map(({ value, label, icon }) => (
+        <button
+          key={label}
+          type="button"
+          title={label}
+          aria-label={label}
+          aria-pressed={String(value === chosen)}
+          onClick={() => theme.set(value)}
+        >
+          <Icon name={icon} />
+        </button>
+      ))}
+    </fieldset>
+  );
+}
+
+function SignOut() {
+  const { session, mount, notify } = useBoard();
+  if (session.expires_at === null) return null;
+  const failed = (): void => notify('Signing out did not work. Try again.', true);
+  return (
+    <Button class="link" onClick={() => void signOut(mount).catch(failed)}>
+      Sign out
+    </Button>
+  );
+}

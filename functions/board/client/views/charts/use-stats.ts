@@ -1,0 +1,26 @@
+import type { ErrorGroups, Stats } from '../../../../../shared/api/stats.ts';
+import type { Loaded } from '../../hooks.ts';
+import type { Range } from '../../parts/choice.tsx';
+import { eventsOf, useLive } from '../../parts/use-live.ts';
+import { withQuery } from '../../router.ts';
+
+const FAILURES = ['failed', 'lease_expired', 'dead'] as const;
+
+export function useStats(range: Range, queue?: string, type?: string): Loaded<Stats> {
+  return useLive(
+    withQuery('/v1/stats', { range, queue, type }),
+    eventsOf(['completed', ...FAILURES], queue),
+  );
+}
+
+export function useErrors(
+  range: Range,
+  queue?: string,
+  type?: string,
+  code?: string,
+): Loaded<ErrorGroups> {
+  return useLive(
+    withQuery('/v1/errors', { range, queue, type, code }),
+    eventsOf(['retried', 'discarded', ...FAILURES], queue),
+  );
+}

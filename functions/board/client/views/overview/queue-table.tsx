@@ -1,0 +1,169 @@
+import { useRef } from 'hono/jsx/dom';
+
+import type { Stats } from '../../../../../shared/api/stats.ts';
+import { byNeed, isIdle, LATE_SECONDS } from '../../health.ts';
+import { useBoard, useCell } from '../../hooks.ts';
+import { RANGES, type Range } from '../../parts/choice.tsx';
+import { counted, secondsSince, span, wholeNumber } from '../../parts/format.ts';
+import { Link } from '../../parts/parts.tsx';
+import { Spark } from '../../parts/spark.tsx';
+import { State } from '../../parts/state.tsx';
+import { pathTo, queuePath, type Filters } from '../../router.ts';
+import type { Count, QueueHealth } from '../../wire.ts';
+import { useErrors, useStats } from '../charts/use-stats.ts';
+import { PauseButton } from '../queue/pause.tsx';
+import { statusOf, type Status } from './status.ts';
+
+const IDLE: Status = { look: 'waiting', title: 'Idle' };
+const WELL: Status = { look: 'running', title: 'Keeps up' };
+
+export function QueueTable(props: {
+  readonly queues: readonly QueueHealth[];
+  readonly range: Range;
+  readonly stats: Stats | undefined;
+}) {
+  const now = useCell(useBoard().clock);
+  const groups = useErrors('1h').value?.groups ?? [];
+  const hour = useStats('1h').value;
+  const parts = props.stats?.parts ?? [];
+  const top = Math.max(0, ...parts.map(({ done }) => Math.max(...done)));
+  const table = useRef<HTMLTableElement>(null);
+  const places = useRef(new Map<string, number>());
+  const queues = props.queues.toSorted(byNeed(now));
+  // Rows keep their places while the pointer or the focus is in the table.
+  if (table.current?.matches(':hover, :focus-within')) {
+    const placeOf = ({ name }: QueueHealth): number =>
+      places.current.get(name) ?? places.current.size;
+    queues.sort((left, right) => placeOf(left) - placeOf(right));
+  }
+  places.current = new Map(queues.map(({ name }, at) => [name, at]));
+  return (
+    <table class="table queues" ref={table}>
+      <caption class="unseen">Queues, the one that needs you most first</caption>
+      <thead>
+        <tr>
+          <th scope="col">Queue</th>
+          <th scope="col">
+            <span class="unseen">Status</span>
+          </th>
+          {['Longest wait', 'Waiting', 'Scheduled', 'Running'].map((name) => (
+            <th key={name} scope="col" class="num">
+              {name}
+            </th>
+          ))}
+          <th scope="col" class="num total" colspan={2}>
+            Done in {RANGES[props.range]}
+          </th>
+          <th scope="col">
+            <span class="unseen">Action</span>
+          </th>
+        </tr>
+      </thead>
+      <tbody>
+        {queues.map((queue) => (
+          <Row
+            key={queue.name}
+            queue={queue}
+            now={now}
+            top={top}
+            part={parts.find(({ name }) => name === queue.name)}
+            status={
+              statusOf(queue, groups, now) ?? (hour && isIdle(queue, hour, now) ? IDLE : WELL)
+            }
+          />
+        ))}
+      </tbody>
+    </table>
+  );
+}
+
+function Row(props: {
+  readonly queue: QueueHealth;
+  readonly status: Status;
+  readonly part: Stats['parts'][number] | undefined;
+  readonly top: number;
+  readonly now: number;
+}) {
+  const { queue, status, part } = props;
+  const { name, due, parked } = queue;
+  return (
+    <tr>
+      <th scope="row">
+        <State look={status.look}>
+          <Link to={queuePath(name)} class="name clip">
+            {name}
+          </Link>
+        </State>
+      </th>
+      <td class={status === IDLE || status === WELL ? 'why quiet' : 'why'}>
+        {status.to ? (
+          <Link to={status.to} class={status.look === 'dead' ? 'act' : 'watch'}>
+            {status.title}
+          </Link>
+        ) : (
+          status.title
+        )}
+        <small title={status.detail}>{status.detail}</small>
+      </td>
+      <td class="num" data-label="Longest wait">
+        <LongestWait queue={queue} now={props.now} />
+      </td>
+      <CountCell
+        label="Waiting"
+        jobs={{ count: due.count + parked.count, capped: due.capped || parked.capped }}
+        filter={{ queue: name, state: 'pending', due: 'now' }}
+      />
+      <CountCell
+        label="Scheduled"
+        jobs={queue.delayed}
+        filter={{ queue: name, state: 'pending', due: 'later' }}
+      />
+      <CountCell label="Running" jobs={queue.running} filter={{ queue: name, state: 'running' }} />
+      <td class="trend">
+        {part?.total.done ? <Spark values={part.done} top={props.top} /> : null}
+      </td>
+      <td class="num total">
+        {part ? wholeNumber(part.total.done) : <span class="quiet">–</span>}
+      </td>
+      <td class="num do">
+        <PauseButton queue={queue} class={queue.paused ? 'little' : 'little plain on-hover'} />
+      </td>
+    </tr>
+  );
+}
+
+function LongestWait({ queue, now }: { readonly queue: QueueHealth; readonly now: number }) {
+  if (queue.paused !== null) return <span class="quiet">paused</span>;
+  if (queue.oldest_due_at === null) return <span class="quiet">–</span>;
+  const seconds = secondsSince(queue.oldest_due_at, now);
+  return seconds < LATE_SECONDS ? (
+    <span>{span(seconds)}</span>
+  ) : (
+    <b class="watch">{span(seconds)}</b>
+  );
+}
+
+function CountCell({
+  label,
+  jobs,
+  filter,
+}: {
+  readonly label: string;
+  readonly jobs: Count;
+  readonly filter: Filters;
+}) {
+  return (
+    <td class={jobs.count === 0 ? 'num zero' : 'num'} data-label={label}>
+      {jobs.count === 0 ? (
+        '0'
+      ) : (
+        <Link
+          to={pathTo('jobs', filter)}
+          label={`${counted(jobs)} ${label.toLowerCase()} in ${filter['queue']}`}
+        >
+          {counted(jobs)}
+        </Link>
+      )}
+    </td>
+  );
+}

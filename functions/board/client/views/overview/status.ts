@@ -1,0 +1,72 @@
+import type { ErrorGroup } from '../../../../../shared/api/stats.ts';
+import { healthOf } from '../../health.ts';
+import { plural, relative, secondsSince, span } from '../../parts/format.ts';
+import type { Look } from '../../parts/state.tsx';
+import { pathTo } from '../../router.ts';
+import type { QueueHealth } from '../../wire.ts';
+
+export interface Status {
+  readonly look: Look;
+  readonly title: string;
+  readonly detail?: string;
+  /** The page where a person can act on it. */
+  readonly to?: string;
+}
+
+/** The most important fact about a queue, in words. Undefined: all is well. */
+export function statusOf(
+  queue: QueueHealth,
+  groups: readonly ErrorGroup[],
+  nowMs: number,
+): Status | undefined {
+  const { name, paused, dead, escalated } = queue;
+  if (paused !== null) {
+    return {
+      look: 'paused',
+      title: `Paused ${span(secondsSince(paused.since, nowMs))} ago`,
+      detail: `By ${paused.by}${paused.reason === null ? '' : `: “${paused.reason}”`}`,
+    };
+  }
+  switch (healthOf(queue, nowMs)) {
+    case 'dead':
+      return {
+        look: 'dead',
+        title: plural(dead.count, 'dead job', 'dead jobs', dead.capped),
+        detail: commonErrors(groups, name),
+        to: pathTo('errors', { queue: name }),
+      };
+    case 'resting':
+      return {
+        look: 'late',
+        title: 'The target keeps failing',
+        detail: `Next push ${relative(queue.resting_until ?? '', nowMs)}`,
+      };
+    case 'late':
+      return { look: 'late', title: 'Falling behind', detail: whyLate(queue) };
+    case 'person':
+      return {
+        look: 'person',
+        title: `${plural(escalated.count, 'job needs', 'jobs need', escalated.capped)} a person`,
+        to: pathTo('needs-a-person', { queue: name }),
+      };
+    case 'paused':
+    case 'well':
+      return undefined;
+  }
+}
+
+function commonErrors(groups: readonly ErrorGroup[], queue: string): string {
+  const [first, ...others] = new Set(
+    groups.filter((group) => group.queue === queue && group.dead > 0).map(({ code }) => code),
+  );
+  return others.length === 0
+    ? (first ?? '')
+    : `${first} and ${plural(others.length, 'other error')}`;
+}
+
+function whyLate({ running, concurrency_limit: limit }: QueueHealth): string {
+  if (running.count === 0) return 'Jobs are due, but none is running';
+  return limit !== null && running.count >= limit
+    ? `At its limit of ${plural(limit, 'job')} at once`
+    : '';
+}

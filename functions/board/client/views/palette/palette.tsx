@@ -1,0 +1,226 @@
+/* oxlint-disable jsx-a11y/prefer-tag-over-role -- a native select cannot show links or rich rows */
+import { useEffect, useState } from 'hono/jsx/dom';
+
+import { wait } from '../../browser-ports.ts';
+import { useBoard, useCell } from '../../hooks.ts';
+import { clockTime, shortId } from '../../parts/format.ts';
+import { Icon } from '../../parts/icon.tsx';
+import { Modal } from '../../parts/modal.tsx';
+import { Ago, Button } from '../../parts/parts.tsx';
+import { usePins } from '../../parts/pins.tsx';
+import { lookOf, State } from '../../parts/state.tsx';
+import { describe } from '../../problem.ts';
+import { jobPath, pathTo } from '../../router.ts';
+import type { JobSummary } from '../../wire.ts';
+import { findJobs, type FoundJobs } from './find-jobs.ts';
+import { actionOptions, matching, pageOptions, queueOptions, type Option } from './options.ts';
+
+const TYPING_PAUSE_MS = 200;
+
+interface Search extends FoundJobs {
+  readonly text: string;
+  readonly error?: unknown;
+}
+
+/** The search box of every page. It finds jobs, queues, pages and actions. */
+export function Palette() {
+  const { overlay, go, clock } = useBoard();
+  const [text, setText] = useState('');
+  const [chosenKey, setChosenKey] = useState('');
+  const [entered, setEntered] = useState(false);
+  const search = useSearch(text);
+  const groups = useGroups(search);
+  const options = groups.flatMap(([, members]) => members);
+  const at = Math.max(
+    0,
+    options.findIndex((option) => keyOf(option) === chosenKey),
+  );
+  const chosen = options[at];
+  const close = (): void => overlay.set(undefined);
+  const open = ({ to, run }: Option): void => {
+    close();
+    if (to !== undefined) go(to);
+    run?.();
+  };
+  // If the person presses Enter before the results are there, open the first one when it arrives.
+  useEffect(() => {
+    if (entered && chosen) open(chosen);
+  }, [entered, chosen === undefined]);
+  useEffect(() => {
+    document.getElementById(`found-${at}`)?.scrollIntoView({ block: 'nearest' });
+  }, [at]);
+
+  const onKeyDown = (event: KeyboardEvent): void => {
+    const step = { ArrowDown: 1, ArrowUp: -1, Enter: 0 }[event.key];
+    if (step === undefined || event.isComposing) return;
+    event.preventDefault();
+    const next = options.at((at + step) % options.length);
+    if (next === undefined) setEntered(step === 0);
+    else if (step === 0) open(next);
+    else setChosenKey(keyOf(next));
+  };
+  const onInput = (event: Event): void => {
+    setText((event.target as HTMLInputElement).value.trim());
+    setChosenKey('');
+    setEntered(false);
+  };
+
+  return (
+    <Modal label="Search or jump to" class="palette" light onClose={close}>
+      <div class="palette-find">
+        <Icon name="search" />
+        <input
+          role="combobox"
+          aria-label="Search"
+          aria-controls="found"
+          aria-expanded={String(chosen !== undefined)}
+          aria-activedescendant={chosen && `found-${at}`}
+          placeholder="Id, type, tag or payload value"
+          autocomplete="off"
+          autocapitalize="off"
+          onInput={onInput}
+          onKeyDown={onKeyDown}
+        />
+        <Button class="plain square" label="Close" onClick={close}>
+          <Icon name="close" />
+        </Button>
+      </div>
+      <div id="found" role="listbox" aria-label="Results" hidden={chosen === undefined}>
+        {groups.map(([name, members]) => (
+          <div key={name} role="group" aria-label={name}>
+            <p aria-hidden="true">{name}</p>
+            {members.map((option) => (
+              <Row
+                key={keyOf(option)}
+                id={`found-${options.indexOf(option)}`}
+                option={option}
+                selected={option === chosen}
+                open={open}
+              />
+            ))}
+          </div>
+        ))}
+      </div>
+      <p class="palette-foot">
+        <output>{statusOf(search, clock.get())}</output>
+        <span>
+          <kbd>↑</kbd> <kbd>↓</kbd> choose
+        </span>
+        <span>
+          <kbd>Enter</kbd> open
+        </span>
+      </p>
+    </Modal>
+  );
+}
+
+function useSearch(text: string): Search {
+  const { api } = useBoard();
+  const nothing = { text, jobs: [], backTo: null, done: text === '' };
+  const [search, setSearch] = useState<Search>(nothing);
+  useEffect(() => {
+    const gone = new AbortController();
+    const run = async (): Promise<void> => {
+      await wait(TYPING_PAUSE_MS, gone.signal);
+      for await (const found of findJobs(api, text, gone.signal)) setSearch({ text, ...found });
+    };
+    const failed = (error: unknown): void => {
+      if (!gone.signal.aborted) setSearch({ ...nothing, done: true, error });
+    };
+    if (text !== '') run().catch(failed);
+    return () => gone.abort();
+  }, [text]);
+  return search.text === text ? search : nothing;
+}
+
+/** Jobs come last, so that their late arrival does not move the other rows. */
+function useGroups({ text, jobs, backTo, done }: Search): [string, readonly Option[]][] {
+  const board = useBoard();
+  useCell(board.overview);
+  const [pins, togglePin] = usePins();
+  const to = pathTo('jobs', { search: text });
+  const found = jobs.map((job): Option => ({
+    name: job.type,
+    icon: 'jobs',
+    to: jobPath(job.id),
+    job,
+  }));
+  if (jobs.length > 0) found.push({ name: 'Show all jobs that match', icon: 'search', to });
+  else if (done && backTo !== null) found.push({ name: 'Search older jobs', icon: 'search', to });
+  if (jobs.length > 0 && !pins.some((pin) => pin.to === to)) {
+    found.push({ name: `Pin “${text}”`, icon: 'pin', run: () => togglePin({ name: text, to }) });
+  }
+  return Object.entries({
+    Pinned: text === '' ? pins.map((pin): Option => ({ ...pin, icon: 'pin' })) : [],
+    Pages: matching(pageOptions(board), text),
+    Queues: matching(queueOptions(board), text),
+    Actions: matching(actionOptions(board), text),
+    Jobs: found,
+  }).filter(([, members]) => members.length > 0);
+}
+
+function keyOf({ icon, name, to = '' }: Option): string {
+  return `${icon} ${name} ${to}`;
+}
+
+function statusOf({ text, jobs, backTo, done, error }: Search, nowMs: number): string {
+  if (text === '') return 'Try cus_4711, customer_id:cus_4711 or pause.';
+  if (error !== undefined) return describe(error).what;
+  if (!done) return 'Searching …';
+  const reach = backTo === null ? 'all jobs' : `back to ${clockTime(backTo, nowMs)}`;
+  return `${jobs.length === 0 ? 'No jobs match. ' : ''}Searched ${reach}.`;
+}
+
+function Row(props: {
+  readonly id: string;
+  readonly option: Option;
+  readonly selected: boolean;
+  readonly open: (option: Option) => void;
+}) {
+  const { mount } = useBoard();
+  const { name, icon, to, job } = props.option;
+  return (
+    <a
+      id={props.id}
+      role="option"
+      tabindex={-1}
+      aria-selected={String(props.selected)}
+      href={to === undefined ? undefined : mount.board + to}
+      onClick={(event: MouseEvent) => {
+        if (event.metaKey || event.ctrlKey) return;
+        event.preventDefault();
+        props.open(props.option);
+      }}
+    >
+      {job ? (
+        <FoundJob job={job} />
+      ) : (
+        <>
+          <Icon name={icon} />
+          <span class="clip">{name}</span>
+        </>
+      )}
+    </a>
+  );
+}
+
+function FoundJob({ job }: { readonly job: JobSummary }) {
+  const { clock } = useBoard();
+  const error = job.last_error;
+  return (
+    <>
+      <State look={lookOf(job, clock.get())} bare />
+      <span class="clip">
+        {job.type} <code class="quiet">{shortId(job.id)}</code>
+        {error && (
+          <small class="clip">
+            {error.code}: {error.message}
+          </small>
+        )}
+      </span>
+      <span class="end quiet">
+        <Ago at={job.created_at} />
+      </span>
+    </>
+  );
+}

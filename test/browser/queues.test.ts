@@ -1,0 +1,110 @@
+import type { Page } from 'playwright-core';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import { createAgent, type Agent } from './support/agent.ts';
+import { seriousFaults } from './support/axe.ts';
+import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { withBrowser } from './support/chromium.ts';
+
+withBrowser('the charts and settings of queues', () => {
+  let board: BoardHarness;
+  let agent: Agent;
+  let page: Page;
+  beforeAll(async () => {
+    board = await createBoardHarness();
+    agent = await createAgent(board, 'agent-7');
+    for (const queue of ['emails', 'images'])
+      await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', concurrency_limit: 8 });
+    for (const type of ['email.welcome', 'email.welcome', 'email.receipt'])
+      await run('emails', type);
+    await run('images', 'image.resize');
+    ({ page } = await board.person({ subject: 'anna' }));
+  });
+  afterAll(() => board.close());
+
+  async function run(queue: string, type: string): Promise<void> {
+    await agent.call('POST', '/v1/jobs', { queue, type, payload: {} });
+    await (await agent.claim(queue)).complete();
+  }
+
+  /** Waits until the chart of this range says this to a screen reader. */
+  const chartSays = (name: string, text: string): Promise<void> =>
+    page
+      .getByRole('slider', { name })
+      .and(page.locator(`[aria-valuetext*="${text}"]`))
+      .waitFor();
+
+  test('O.3 the charts cover three ranges, for all queues, one queue and one type', async () => {
+    await chartSays('Last 24 hours', 'In total: 4 done');
+    expect(await page.getByRole('slider').innerText()).toMatch(
+      /Waiting time, median\s+\d.*95% within \d.*Run time, median\s+\d.*95% within \d/s,
+    );
+    await page.getByRole('button', { name: '7 d' }).click();
+    await chartSays('Last 7 days', 'In total: 4 done');
+    await page.getByRole('table').getByRole('link', { name: 'emails', exact: true }).click();
+    await chartSays('Last 24 hours', 'In total: 3 done');
+    await page.getByRole('button', { name: '1 h' }).click();
+    await chartSays('Last hour', 'In total: 3 done');
+    expect(await page.getByRole('slider').getAttribute('aria-valuemax')).toBe('60');
+    await page.getByRole('link', { name: 'email.welcome' }).click();
+    await chartSays('Last hour', 'In total: 2 done');
+  });
+
+  test('O.3 the keyboard and the pointer read single steps', async () => {
+    await page.goto('/board?range=1h');
+    const chart = page.getByRole('slider');
+    await chart.press('Home');
+    await chartSays('Last hour', ': 0 done');
+    await chart.press('ArrowRight');
+    expect(await chart.getAttribute('aria-valuenow')).toBe('1');
+    await chart.press('Escape');
+    await chartSays('Last hour', 'In total');
+    await chart.locator('.plot').first().hover();
+    await chartSays('Last hour', ': 0 done');
+    expect(['29', '30']).toContain(await chart.getAttribute('aria-valuenow'));
+    await page.mouse.move(0, 0);
+  });
+
+  test('O.3 a finished job and a pause appear without a reload', async () => {
+    await page.goto('/board/queues/images');
+    await chartSays('Last 24 hours', 'In total: 1 done');
+    await run('images', 'image.resize');
+    await chartSays('Last 24 hours', 'In total: 2 done');
+    await agent.call('POST', '/v1/queues/images/pause');
+    expect(await page.locator('.pause-mark').innerText()).toBe('images paused');
+  });
+
+  test('O.4 settings show old and new values, and only the changed ones are saved', async () => {
+    await page.goto('/board/queues/emails');
+    await page.getByLabel('Jobs at once').fill('12');
+    await page.getByLabel('Lease', { exact: true }).fill('1.5 min');
+    await page.getByText('Jobs at once 8 → 12').waitFor();
+    await page.getByText('Lease 30 s → 90 s').waitFor();
+    const request = page.waitForRequest((each) => each.method() === 'PUT');
+    await page.getByRole('button', { name: 'Save 2 changes' }).click();
+    const changed = { concurrency_limit: 12, lease_seconds: 90 };
+    expect((await request).postDataJSON()).toEqual(changed);
+    await page.getByText('emails saved.').waitFor();
+    expect(await agent.call('GET', '/v1/queues/emails')).toMatchObject(changed);
+  });
+
+  test('O.4 a refused setting keeps the input, and an empty limit means no limit', async () => {
+    await page.goto('/board/queues/images');
+    const limit = page.getByLabel('Jobs at once');
+    for (const [text, problem] of Object.entries({
+      many: 'whole number',
+      '99999': 'Jobs at once must',
+    })) {
+      await limit.fill(text);
+      await limit.press('Enter');
+      await page.getByRole('alert').getByText(problem).waitFor();
+      expect(await limit.inputValue()).toBe(text);
+    }
+    expect(await seriousFaults(page)).toEqual([]);
+    await page.getByRole('button', { name: 'Undo' }).click();
+    expect(await limit.inputValue()).toBe('8');
+    await limit.fill('');
+    await limit.press('Enter');
+    await page.getByText('images saved.').waitFor();
+    expect(await agent.call('GET', '/v1/queues/images')).toMatchObject({ concurrency_limit: null });
+  });
+});
