@@ -9,6 +9,7 @@ import { relayOnTick } from './relay-on-tick.ts';
 import type { RelayDeps } from './relay-on-tick.ts';
 import { retainHourly } from './retain.ts';
 import { fireSchedules } from './schedules.ts';
+import { updateStats } from './stats.ts';
 
 export type TickDeps = RelayDeps &
   Pick<AppDeps, 'sql' | 'schema' | 'handlers' | 'poker' | 'wake' | 'random' | 'log'> & {
@@ -19,8 +20,8 @@ export type TickDeps = RelayDeps &
 
 /**
  * The scheduled pass. It creates the jobs of schedules, drains (so these jobs are poked for), publishes events of the outbox,
- * and once per hour deletes old data. If a part fails, the other parts still run. Then the tick throws, so that the platform
- * shows the failure. The next tick continues, because everything unfinished is recorded in the database.
+ * updates the charts, and once per hour deletes old data. If a part fails, the other parts still run. Then the tick throws, so
+ * that the platform shows the failure. The next tick continues, because everything unfinished is recorded in the database.
  *
  * Ticks may overlap, stop anywhere and come late: each step is one transaction, which checks whether it is still needed. A
  * successful tick is recorded as `last_tick_at` (see `GET /v1/ready`), but only every few minutes.
@@ -35,6 +36,7 @@ export async function tick(deps: TickDeps, signal?: AbortSignal): Promise<void> 
     schedules: fireSchedules,
     drain,
     relay: relayOnTick,
+    stats: updateStats,
     retain: retainHourly,
   };
   let failure: Error | undefined;

@@ -3,7 +3,7 @@ import type { DiscardMatchingRequest, Settled } from '../../shared/api/dead-jobs
 import type { Job } from '../../shared/api/job.ts';
 import { defined } from '../../shared/defined.ts';
 import { LeaseholdError } from '../../shared/errors.ts';
-import { MAX_SAMPLE_IDS, MAX_SETTLED_JOBS } from '../../shared/limits.ts';
+import { MAX_MATCHING_JOBS, MAX_SAMPLE_IDS, MAX_SETTLED_JOBS } from '../../shared/limits.ts';
 import { discard } from '../../shared/queue/people/discard.ts';
 import { getJob } from '../../shared/queue/jobs/get-job.ts';
 import type { JobState } from '../../shared/queue/jobs/job.ts';
@@ -31,6 +31,7 @@ type Settle = (
     readonly reason: string;
     readonly per_second?: number | undefined;
     readonly from_step?: string;
+    readonly ahead?: number;
   },
 ) => Promise<Outcome>;
 
@@ -77,7 +78,8 @@ async function settleChosen(
 
 /**
  * Settles the dead jobs that match a filter. The number of matches must still be the number that the person saw; otherwise,
- * nothing is settled. If a job changes between this check and the change, its own outcome says so.
+ * nothing is settled. If a job changes between this check and the change, its own outcome says so. A call with a
+ * cursor continues with jobs that the first call has counted.
  */
 async function settleMatching(
   call: Call,
@@ -86,35 +88,41 @@ async function settleMatching(
 ) {
   const queue = listedQueue(call, request.filter.queue, 'filter.queue');
   const filter = defined({ ...request.filter, queue });
-  const ids = await matchingDeadJobs(call.sql, { filter, limit: MAX_SETTLED_JOBS + 1 });
+  const { expected_count: expected, reason, dry_run: dryRun = false } = request;
+  const cursor = dryRun ? undefined : request.cursor;
+  const found = await matchingDeadJobs(
+    call.sql,
+    defined({ filter, cursor, limit: MAX_SETTLED_JOBS }),
+  );
+  const { ids, ahead } = found;
   const { queue: named } = request.filter;
   if (ids.length === 0 && named !== undefined) await requireExisting(call, named);
-  const found = ids.slice(0, MAX_SETTLED_JOBS);
-  const more = ids.length > MAX_SETTLED_JOBS;
-  const { expected_count: expected, reason, dry_run: dryRun = false } = request;
+  const count = Math.min(found.count, MAX_MATCHING_JOBS);
+  const more = found.count > count;
   if (dryRun || expected === undefined || reason === undefined) {
-    const sample = found.slice(0, MAX_SAMPLE_IDS);
-    return { body: { dry_run: true as const, count: found.length, more, sample } };
+    return { body: { dry_run: true as const, count, more, sample: ids.slice(0, MAX_SAMPLE_IDS) } };
   }
-  if (more || found.length !== expected) {
+  if (cursor === undefined && found.count !== expected) {
     throw new LeaseholdError(
       'count_mismatch',
-      `The filter matches ${more ? `more than ${MAX_SETTLED_JOBS}` : found.length} dead jobs, not ${expected}.`,
-      { facts: { actual_count: found.length, more, expected_count: expected } },
+      `The filter matches ${more ? 'more than ' : ''}${count} dead jobs, not ${expected}.`,
+      { facts: { actual_count: count, more, expected_count: expected } },
     );
   }
-  if (found.length === 0) return settledAnswer({ jobs: [], changed: {} });
-  return settledAnswer(await settle(call, found, { reason, per_second: request.per_second }));
+  if (ids.length === 0) return settledAnswer({ jobs: [], changed: {} });
+  const outcome = await settle(call, ids, { reason, per_second: request.per_second, ahead });
+  const { body, changed } = settledAnswer(outcome);
+  return { body: { ...body, ...defined({ next_cursor: found.nextCursor }) }, changed };
 }
 
 async function retryJobs(
   ...[
     { sql, actor },
     jobIds,
-    { reason, per_second: perSecond, from_step: fromStep },
+    { reason, per_second: perSecond, from_step: fromStep, ahead },
   ]: Parameters<Settle>
 ): Promise<Outcome> {
-  const jobs = await retry(sql, defined({ jobIds, reason, actor, perSecond, fromStep }));
+  const jobs = await retry(sql, defined({ jobIds, reason, actor, perSecond, fromStep, ahead }));
   const sent = jobs.filter(({ outcome }) => outcome === 'retried').map(({ jobId }) => jobId);
   const queues = sent.length === 0 ? [] : (await jobQueues(sql, { jobIds: sent })).values();
   return {

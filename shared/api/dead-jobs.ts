@@ -1,6 +1,8 @@
 import * as z from 'zod';
 
 import {
+  MAX_ERROR_CODE_CHARS,
+  MAX_MATCHING_JOBS,
   MAX_NOTE_CHARS,
   MAX_OWNER_CHARS,
   MAX_REASON_CHARS,
@@ -58,7 +60,8 @@ const discardRequest = z.strictObject(
 );
 
 const MAX_DEAD_REASON_CHARS = 100;
-const FILTER_RULE = 'must be an object with any of "queue", "type", "reason", "from" and "until"';
+const FILTER_RULE =
+  'must be an object with any of "queue", "type", "code", "reason", "from" and "until"';
 
 /** Selects dead jobs. At least one field is required, so that an empty filter never selects all of them by mistake. */
 const filter = z
@@ -66,6 +69,7 @@ const filter = z
     {
       queue: queueName.optional(),
       type: typeName.optional(),
+      code: text(1, MAX_ERROR_CODE_CHARS).optional(),
       reason: keyText(MAX_DEAD_REASON_CHARS).optional(),
       from: instant.optional(),
       until: instant.optional(),
@@ -75,10 +79,15 @@ const filter = z
   .refine((parts) => Object.values(parts).some((part) => part !== undefined), FILTER_RULE)
   .meta({ minProperties: 1, description: FILTER_RULE });
 
+const CURSOR_RULE = 'must be the next_cursor of an earlier answer';
+const BULK_CURSOR =
+  /^[0-9]{1,6}_[0-9]{1,16}_[0-9]{1,16}_[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
+
 /** The fields that both bulk calls share. A dry run changes nothing, so it needs neither count nor reason. */
 const matchingFields = {
   filter,
-  expected_count: integer(0, MAX_SETTLED_JOBS).optional(),
+  expected_count: integer(0, MAX_MATCHING_JOBS).optional(),
+  cursor: z.string(stating(CURSOR_RULE)).regex(BULK_CURSOR, CURSOR_RULE).optional(),
   reason: reason.optional(),
   dry_run: z.boolean(stating('must be true or false')).optional(),
 };
@@ -132,6 +141,8 @@ const settled = z.object({
       clash: uuidText.optional(),
     }),
   ),
+  /** Only when a filter matches more jobs than one call settles. */
+  next_cursor: z.string().optional(),
 });
 
 /** The jobs that a bulk call would change. Nothing has changed yet. */
@@ -161,7 +172,6 @@ export type DiscardMatchingRequest = z.infer<typeof discardMatchingRequest>;
 export type Settled = z.infer<typeof settled>;
 export type DryRun = z.infer<typeof dryRun>;
 
-const CURSOR_RULE = 'must be the next_cursor of an earlier answer';
 const CURSOR = /^[0-9]{1,17}_[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 
 /** The query of the lists of dead jobs and of jobs that need a person. */
@@ -172,7 +182,7 @@ export const setAsideQuery = z.strictObject({
 });
 
 const BULK_RULES =
-  'Send the request with `dry_run` first, then again with the count that you got. If the count has changed since, the call answers `count_mismatch` and changes nothing.';
+  'Send the request with `dry_run` first, then again with the count that you got. If the count has changed since, the call answers `count_mismatch` and changes nothing. One call handles the oldest 1,000 jobs. While the answer has a `next_cursor`, send the same request again with it as `cursor`. Jobs that die in the meantime are left alone.';
 const params = { id: jobId };
 const bulk = {
   access: 'operate',

@@ -24,7 +24,7 @@ export const RESOURCES: readonly { readonly title: string; readonly api: Api }[]
   { title: 'Queues', api: QUEUE_API },
   { title: 'Charts and errors', api: STATS_API },
   { title: 'Dead jobs', api: DEAD_JOB_API },
-  { title: 'Escalations', api: ESCALATION_API },
+  { title: 'Jobs that need a person', api: ESCALATION_API },
   { title: 'Event log', api: { ...LOG_API, ...CHANGE_API } },
   { title: 'Schedules', api: SCHEDULE_API },
   { title: 'Outbox', api: OUTBOX_API },

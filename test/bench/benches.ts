@@ -1,4 +1,5 @@
 import { blockedKey } from './blocked-key.ts';
+import { board } from './board.ts';
 import { burnDown } from './burn-down.ts';
 import { claimCost } from './claim-cost.ts';
 import { claimers } from './claimers.ts';
@@ -29,6 +30,7 @@ export const BENCHES: readonly Bench[] = [
   reclaimStorm,
   httpRoundTrips,
   workerCost,
+  board,
   latency,
   crashRecovery,
   controls,

@@ -22,6 +22,7 @@ import { release } from '../../shared/queue/leases/release.ts';
 import { setQueuePaused } from '../../shared/queue/queues/set-queue-paused.ts';
 import { sendBack } from '../../shared/queue/people/send-back.ts';
 import { snooze } from '../../shared/queue/leases/snooze.ts';
+import { fillQueue } from '../sql/support/backlog.ts';
 import { addJob, claimJob, makeDue } from '../sql/support/lease-core.ts';
 import { createTestDatabase, type TestDatabase } from '../support/database.ts';
 
@@ -244,4 +245,12 @@ describe('leasehold.board_at, from leasehold.past_job_document and leasehold.pas
       refused,
     );
   });
+});
+
+test('the first page of a past board skips the jobs that were added later', async () => {
+  const id = await addJob(db.sql, { queue: 'earlier' });
+  const { rows } = await db.pool.query<{ at: string }>('select to_json(now()) as at');
+  await fillQueue(db.pool, 'later', 2100);
+  const page = await boardAt(db.sql, { at: rows[0]?.at ?? '', queue: 'earlier', limit: 5 });
+  expect(page).toMatchObject({ jobs: [{ id }], capped: false });
 });

@@ -7,7 +7,8 @@
 --   p_limit   1 to 200
 --   p_before  "next_before" of the previous page, or null
 --
--- Each call reads at most 2,000 jobs. So a page may be short and still have a "next_before": continue until it is null.
+-- Each call reads at most 2,000 jobs, and skips up to 100,000 that were added after p_at. So a page may be short and
+-- still have a "next_before": continue until it is null.
 -- Jobs that retention has deleted since are missing.
 -- Returns {"at", "jobs": [...], "next_before": id or null, "counts": {state: number among the jobs read}, "capped":
 -- whether there were more jobs to read, "queues": [...]}. Only the first page has the last three; later pages have
@@ -19,14 +20,19 @@ language plpgsql
 stable
 security definer
 set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
 as $$
 declare
   v_scan constant int := 2000;
+  v_skip constant int := 100000;
   v_queue constant text := p_filter ->> 'queue';
   v_queues constant jsonb := p_filter -> 'queues';
   v_state constant text := p_filter ->> 'state';
   -- The time in an id may be up to a day later than the creation of the job.
-  v_high constant uuid := least(p_before, leasehold.job_id_floor(p_at + interval '1 day'));
+  v_high uuid := least(p_before, leasehold.job_id_floor(p_at + interval '1 day'));
   v_jobs jsonb[] := '{}';
   v_counts jsonb := '{}';
   v_seen int := 0;
@@ -46,6 +52,16 @@ begin
       errcode = 'LH001',
       message = 'state: must be pending, running, succeeded, dead, escalated or cancelled';
   end if;
+  -- Start just above the newest job that existed at that time.
+  select coalesce(n.above, v_high) into v_high
+  from (
+    select x.created_at, lag(x.id) over w as above, lead(x.id) over w as below, row_number() over w as place
+    from leasehold.jobs x
+    where x.id < v_high
+    window w as (order by x.id desc rows unbounded preceding)
+  ) n
+  where n.created_at <= p_at or n.place > v_skip or n.below is null
+  limit 1;
   for j in
     select * from leasehold.jobs x where x.id < v_high order by x.id desc limit v_scan
   loop

@@ -1,16 +1,11 @@
 -- leasehold.past_job_document: one job as it was at a given time, from the event log. The last transition before that
--- time gives its state. Null when the job did not exist yet. Internal: board_at calls it.
+-- time gives its state. Null when the job did not exist yet. Internal: it runs with the settings of board_at.
 --
 -- Events that do not change the state are ignored. The same is true when a person took or released an escalated job,
 -- because it stayed escalated. A job whose lease had expired counts as pending, as it does in the present.
 create or replace function leasehold.past_job_document(j leasehold.jobs, p_at timestamptz) returns jsonb
 language plpgsql
 stable
-set search_path = pg_catalog, pg_temp
-set plan_cache_mode = force_generic_plan
-set enable_seqscan = off
-set jit = off
-set enable_bitmapscan = off
 as $$
 declare
   s leasehold.job_events;

@@ -1,30 +1,36 @@
--- leasehold.matching_dead_jobs: ids of dead jobs that match a filter, oldest first, at most p_limit. A null matches
--- every job. Takes no locks, because retry and discard check each job again. Used for dry runs and for retrying or
--- discarding many jobs.
--- Example: select * from leasehold.matching_dead_jobs('emails', null, 'attempts_used_up', null, null, 1001);
+-- leasehold.matching_dead_jobs: dead jobs that match a filter, oldest first, at most p_limit (up to 100,001). A null
+-- matches every job. Takes no locks, because retry and discard check each job again. Used for dry runs and for retrying
+-- or discarding many jobs. To continue, pass the last row as p_after_at and p_after_id.
+-- Example: select * from leasehold.matching_dead_jobs('emails', null, 'attempts_used_up', null, null, 1000);
 create or replace function leasehold.matching_dead_jobs(
   p_queue text,
   p_type text,
   p_reason text,
   p_from timestamptz,
   p_until timestamptz,
-  p_limit int
+  p_limit int,
+  p_code text default null,
+  p_after_at timestamptz default null,
+  p_after_id uuid default null
 )
-returns table (job_id uuid)
+returns table (job_id uuid, dead_at timestamptz)
 language sql
 stable
 security definer
 set search_path = pg_catalog, pg_temp
+set jit = off
 as $$
-  select d.job_id
+  select d.job_id, d.dead_at
   from leasehold.dead_jobs d
   join leasehold.jobs j on j.id = d.job_id
   where d.lane = 8
     and (p_queue is null or d.queue = p_queue)
     and (p_type is null or j.type = p_type)
+    and (p_code is null or leasehold.error_code(d.error, d.reason) = p_code)
     and (p_reason is null or d.reason = p_reason)
     and (p_from is null or d.dead_at >= p_from)
     and (p_until is null or d.dead_at < p_until)
+    and (p_after_at is null or (d.dead_at, d.job_id) > (p_after_at, p_after_id))
   order by d.dead_at, d.job_id
-  limit least(greatest(p_limit, 0), 1001)
+  limit least(greatest(p_limit, 0), 100001)
 $$;

@@ -59,8 +59,8 @@ begin
       continue;
     end if;
     v_clash := leasehold.revive(
-      d, v_now, v_now + make_interval(secs => coalesce(cardinality(v_retried) / p_per_second::double precision, 0)), p_actor, null,
-      jsonb_build_object('reason', p_reason), p_from_step
+      d, v_now, v_now + make_interval(secs => coalesce((p_ahead + cardinality(v_retried)) / p_per_second::double precision, 0)),
+      p_actor, null, jsonb_build_object('reason', p_reason), p_from_step
     );
     if v_clash is not null then
       return query select v_id, 'dedup_key_taken', v_clash;

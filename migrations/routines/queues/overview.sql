@@ -8,8 +8,6 @@
 --   counts {"count", "capped"} that stop at 1,000: due, delayed, parked, running, leases_close_to_expiry, expired,
 --     dead, escalated
 --   times or null: oldest_due_at, next_due_at, oldest_expired_at, oldest_dead_at, oldest_escalated_at
---   series {"from", "step_seconds", "succeeded": [...], "failed": [...]}: how many attempts succeeded and failed in
---     each step. It covers the last hour, or less if there were more than 10,000 events
 -- Raises LH001. Example: select leasehold.overview('["emails"]');
 create or replace function leasehold.overview(p_queues jsonb default null, p_limit int default 200)
 returns jsonb
@@ -26,10 +24,6 @@ declare
   v_most_events constant int := 10000;
   v_considered constant int := 1000;
   v_now timestamptz := statement_timestamp();
-  v_from timestamptz := v_now - interval '1 hour';
-  v_step int;
-  v_steps int;
-  v_events leasehold.job_events[];
   v_there bigint;
   v_claimed text[];
   v_queues jsonb;
@@ -38,17 +32,6 @@ begin
     raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 200';
   end if;
 
-  -- At most sixty steps of a round length. The last one ends now.
-  v_events := array(select e from leasehold.newest_events(v_from, v_most_events) e);
-  if cardinality(v_events) = v_most_events then
-    v_from := v_events[v_most_events].at;
-  end if;
-  select min(s.step) into v_step from unnest(array[1, 2, 5, 10, 20, 30, 60]) s (step)
-  where s.step * 60 >= extract(epoch from v_now - v_from);
-  v_step := coalesce(v_step, 60);
-  v_steps := greatest(1, floor(extract(epoch from v_now - v_from) / v_step))::int;
-  v_from := v_now - make_interval(secs => v_steps * v_step);
-
   select count(*)
   into v_there
   from leasehold.known_queues() q
@@ -56,7 +39,10 @@ begin
 
   if v_there > p_limit then
     v_claimed := array(
-      select distinct j.queue from unnest(v_events) e join leasehold.jobs j on j.id = e.job_id where e.type = 'claimed'
+      select distinct j.queue
+      from leasehold.newest_events(v_now - interval '1 hour', v_most_events) e
+      join leasehold.jobs j on j.id = e.job_id
+      where e.type = 'claimed'
     );
   end if;
 
@@ -77,17 +63,6 @@ begin
       ) as place
     from considered q
     cross join lateral leasehold.queue_heads(q.name) h
-  ),
-  ended as (
-    select
-      j.queue,
-      least(floor(extract(epoch from e.at - v_from) / v_step)::int, v_steps - 1) as step,
-      count(*) filter (where e.type = 'completed') as succeeded,
-      count(*) filter (where e.type <> 'completed') as failed
-    from unnest(v_events) e
-    join leasehold.jobs j on j.id = e.job_id
-    where e.type in ('completed', 'failed', 'lease_expired') and e.at >= v_from
-    group by 1, 2
   )
   select jsonb_agg(
     jsonb_build_object(
@@ -111,26 +86,13 @@ begin
       'next_due_at', case when q.first_due_at > v_now then leasehold.iso(q.first_due_at) end,
       'oldest_expired_at', case when q.first_lease_end_at <= v_now then leasehold.iso(q.first_lease_end_at) end,
       'oldest_dead_at', leasehold.iso(q.oldest_dead_at),
-      'oldest_escalated_at', leasehold.iso(q.oldest_escalated_at),
-      'series', jsonb_build_object(
-        'from', leasehold.iso(v_from),
-        'step_seconds', v_step,
-        'succeeded', series.succeeded,
-        'failed', series.failed
-      )
+      'oldest_escalated_at', leasehold.iso(q.oldest_escalated_at)
     )
     order by q.place
   )
   into v_queues
   from (select c.*, row_number() over (order by c.is_in_use desc, c.place) as rank from chosen c) q
   cross join lateral leasehold.queue_counts(q.name, v_now, v_cap) c
-  cross join lateral (
-    select
-      jsonb_agg(coalesce(e.succeeded, 0) order by n.step) as succeeded,
-      jsonb_agg(coalesce(e.failed, 0) order by n.step) as failed
-    from generate_series(0, v_steps - 1) n (step)
-    left join ended e on e.queue = q.name and e.step = n.step
-  ) series
   where q.rank <= p_limit;
 
   return jsonb_build_object(

@@ -8,6 +8,8 @@ export interface RetryInput {
   readonly actor: string;
   /** How many of the jobs become due per second, 1 to 1,000; default: all at once. */
   readonly perSecond?: number;
+  /** With `perSecond`: how many jobs of earlier calls become due before these. */
+  readonly ahead?: number;
   /** This step and all later ones run again. Every job must have it. */
   readonly fromStep?: string;
 }
@@ -37,13 +39,14 @@ export async function retry(
     outcome: RetriedJob['outcome'];
     clash: string | null;
   }>(
-    'select * from leasehold.retry($1::jsonb, $2::text, $3::text, $4::int, $5::text)',
+    'select * from leasehold.retry($1::jsonb, $2::text, $3::text, $4::int, $5::text, $6::int)',
     [
       JSON.stringify(input.jobIds),
       input.reason,
       input.actor,
       input.perSecond ?? null,
       input.fromStep ?? null,
+      input.ahead ?? 0,
     ],
     options,
   );

@@ -8,7 +8,7 @@ import type pg from 'pg';
  *
  * @throws if the backend is not a visible process on this Linux machine
  */
-export async function openBackendTime(client: pg.Client): Promise<() => Promise<number>> {
+export async function openBackendTime(client: pg.Client | pg.Pool): Promise<() => Promise<number>> {
   const { rows } = await client.query<{ pid: number; name: string }>(
     'select pg_backend_pid() as pid, current_database() as name',
   );
@@ -27,6 +27,6 @@ export async function openBackendTime(client: pg.Client): Promise<() => Promise<
     // The message below also explains a missing file.
   }
   throw new Error(
-    `Cannot read the processor time of Postgres from /proc/${pid}/schedstat. job-cost needs Linux, with Postgres on the same machine and in the same container. Run it on Linux without DATABASE_URL.`,
+    `Cannot read the processor time of Postgres from /proc/${pid}/schedstat. This benchmark needs Linux, with Postgres on the same machine and in the same container. Run it on Linux without DATABASE_URL.`,
   );
 }

@@ -222,22 +222,4 @@ describe('S1.11 retrying or discarding all jobs that match a filter', () => {
     const none = { ...rest, expected_count: 0 };
     expect((await post('discard-matching', none)).body).toEqual({ settled: 0, jobs: [] });
   });
-
-  test('one call changes at most 1,000 jobs', async () => {
-    const jobs = Array.from({ length: 1000 }, () => ({ queue: 'many', type: 't', payload: 0 }));
-    await app.call('POST', '/v1/jobs/batch', { body: { jobs } });
-    await addJob(app, 'many');
-    await app.database.pool.query(
-      `select leasehold.bury(s, clock_timestamp(), 'test', 'attempts_used_up', '{}')
-       from leasehold.job_state s where s.queue = 'many'`,
-    );
-    const order = { filter: { queue: 'many' }, expected_count: 1000, reason: 'r' };
-    const refused = await post('discard-matching', order);
-    expect(refused).toMatchObject({ status: 409, body: { actual_count: 1000, more: true } });
-    const [one] = (await app.call('GET', '/v1/dead-jobs?queue=many&limit=1')).body['jobs'] as {
-      id: string;
-    }[];
-    await post('discard', { job_ids: [one?.id], reason: 'r' });
-    expect((await post('discard-matching', order)).body).toMatchObject({ settled: 1000 });
-  });
 });

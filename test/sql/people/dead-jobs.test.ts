@@ -289,12 +289,13 @@ describe('leasehold.note_dead_job, list_dead_jobs, matching_dead_jobs', () => {
   test('a filter returns only the jobs that match', async () => {
     const mine = await addDeadJob('filter', { type: 'a' });
     await addDeadJob('filter', { type: 'b' });
-    const find = (filter: object) => matchingDeadJobs(db.sql, { filter, limit: 100 });
+    const find = async (filter: object) =>
+      (await matchingDeadJobs(db.sql, { filter, limit: 100 })).ids;
     expect(await find({ queue: 'filter', type: 'a' })).toEqual([mine]);
     expect(await find({ queue: 'filter', reason: 'permanent_failure' })).toHaveLength(2);
     expect(await find({ queue: 'filter', reason: 'lease_expired' })).toEqual([]);
     expect(await find({ queue: 'filter', until: '2020-01-01T00:00:00Z' })).toEqual([]);
     expect(await find({ queue: 'filter', from: '2020-01-01T00:00:00Z' })).toHaveLength(2);
-    expect(await matchingDeadJobs(db.sql, { filter: {}, limit: 2 })).toHaveLength(2);
+    expect((await matchingDeadJobs(db.sql, { filter: {}, limit: 2 })).ids).toHaveLength(2);
   });
 });

@@ -206,7 +206,7 @@ describe('a job that needs a person is not dead', () => {
     const page = await listDeadJobs(db.sql, { queue: 'not-dead', limit: 10 });
     expect(page.jobs).toEqual([]);
     const filter = { queue: 'not-dead' };
-    expect(await matchingDeadJobs(db.sql, { filter, limit: 10 })).toEqual([]);
+    expect((await matchingDeadJobs(db.sql, { filter, limit: 10 })).ids).toEqual([]);
     const order = { jobIds: [jobId], reason: 'all of them', actor: 'maria' };
     expect(await retry(db.sql, order)).toMatchObject([{ outcome: 'not_dead' }]);
     expect(await discard(db.sql, order)).toMatchObject([{ outcome: 'not_dead' }]);

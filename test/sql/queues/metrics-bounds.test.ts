@@ -35,15 +35,6 @@ test('S1.19 metrics count the newest 10,000 events, and say how much time these 
   const coveredMs = Date.parse(newest.at) - Date.parse(newest.recent.from);
   expect(coveredMs).toBeGreaterThanOrEqual((MOST_EVENTS - 1) * APART_MS);
   expect(coveredMs).toBeLessThan((MOST_EVENTS - 1) * APART_MS + 60_000);
-
-  // The overview makes a series from the same events. Its steps are 2 s instead of 60 s, or 5 s on a slow machine.
-  const { queues } = await readOverview(db.sql, { queues: ['busy'] });
-  const series = queues[0]?.series;
-  expect([2, 5]).toContain(series?.step_seconds);
-  expect(series?.succeeded.length).toBeLessThanOrEqual(60);
-  const counted = series?.succeeded.reduce((sum, one) => sum + one, 0) ?? 0;
-  expect(counted).toBeGreaterThan(MOST_EVENTS * 0.9);
-  expect(counted).toBeLessThanOrEqual(MOST_EVENTS);
 });
 
 test('S1.19 with more than 100 queues each is counted less far, and with more than 1,000 some are left out', async () => {

@@ -1,5 +1,4 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { complete } from '../../../shared/queue/leases/complete.ts';
 import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
 import { fail } from '../../../shared/queue/leases/fail.ts';
 import { readOverview } from '../../../shared/queue/queues/overview.ts';
@@ -33,8 +32,6 @@ async function addDeadJob(queue: string): Promise<string> {
   await fail(db.sql, { ...lease, error: ERROR, failureClass: 'permanent' });
   return jobId;
 }
-
-const sum = (counts: readonly number[]): number => counts.reduce((all, one) => all + one, 0);
 
 describe('S1.19 leasehold.overview', () => {
   test('counts jobs by state, and returns since when the oldest ones wait', async () => {
@@ -94,7 +91,6 @@ describe('S1.19 leasehold.overview', () => {
       oldest_expired_at: expect.stringMatching(/Z$/) as string,
       oldest_dead_at: settled?.at.toISOString(),
       oldest_escalated_at: '2030-01-01T00:00:00.000Z',
-      series: expect.anything() as object,
     });
   });
 
@@ -108,25 +104,6 @@ describe('S1.19 leasehold.overview', () => {
       next_due_at: LATER,
       oldest_expired_at: null,
     });
-  });
-
-  test('counts attempts per minute, by their end', async () => {
-    const queue = 'series';
-    for (let i = 0; i < 3; i += 1) {
-      await addJob(db.sql, { queue });
-      await complete(db.sql, await claimJob(db.sql, queue));
-    }
-    await addDeadJob(queue);
-    const hourAgo = await db.pool.query<{ at: Date }>('select now() as at');
-    const { series } = await overviewOf(queue);
-    expect(series.step_seconds).toBe(60);
-    expect(series.succeeded).toHaveLength(60);
-    expect(series.succeeded.at(-1)).toBe(3);
-    expect(sum(series.succeeded)).toBe(3);
-    expect(series.failed).toHaveLength(60);
-    expect(sum(series.failed)).toBe(1);
-    const from = Date.parse(series.from);
-    expect(from).toBeGreaterThanOrEqual(hourAgo.rows[0]!.at.getTime() - 3_600_000);
   });
 
   test('counts up to 1,000, and says when there are more', async () => {

@@ -1,0 +1,15 @@
+-- leasehold.stats_gap: the time of the first event that read_stats and list_errors leave out, because
+-- leasehold.roll_up_stats is more than 5,000 events behind. No row if they count everything.
+-- Example: select min(since) from leasehold.stats_gap();
+create or replace function leasehold.stats_gap()
+returns table (since timestamptz)
+language sql
+stable
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+as $$
+  select e.at from leasehold.uncounted_events(pg_snapshot_xmax(pg_current_snapshot()), 5001) e order by e.xact_id, e.id offset 5000
+$$;

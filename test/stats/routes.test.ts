@@ -1,0 +1,168 @@
+import { afterAll, expect, test } from 'vitest';
+import { updateStats } from '../../functions/cron/stats.ts';
+import { tick } from '../../functions/cron/tick.ts';
+import { STATS_MESSAGES } from '../../shared/api/stats.ts';
+import { MAX_ROLL_UP_CALLS_PER_PASS, MAX_ROLL_UP_EVENTS } from '../../shared/limits.ts';
+import { complete } from '../../shared/queue/leases/complete.ts';
+import { fail } from '../../shared/queue/leases/fail.ts';
+import { createAppHarness } from '../routes/support/app-harness.ts';
+import type { CallOptions } from '../routes/support/app-harness.ts';
+import { addJob, claimJob, expireLease, makeDue } from '../sql/support/lease-core.ts';
+import { waitForSettledLog } from '../support/settled-log.ts';
+import { addCompletions, rollUpAll } from './support/history.ts';
+
+const app = await createAppHarness();
+afterAll(() => app.close());
+const { sql, pool } = app.database;
+
+const stats = async (query: string, options?: CallOptions) =>
+  STATS_MESSAGES.Stats.parse((await app.call('GET', `/v1/stats?${query}`, options)).body);
+const errors = async (query: string, options?: CallOptions) =>
+  STATS_MESSAGES.ErrorGroups.parse((await app.call('GET', `/v1/errors?${query}`, options)).body);
+const retryMatching = async (body: object) =>
+  (await app.call('POST', '/v1/dead-jobs/retry-matching', { body })).body;
+
+/** Adds a job that fails once with each code, and is then dead. */
+async function failWith(queue: string, type: string, codes: readonly string[]): Promise<string> {
+  const id = await addJob(sql, { queue, type, maxAttempts: codes.length });
+  for (const code of codes) {
+    await makeDue(pool, id);
+    await fail(sql, {
+      ...(await claimJob(sql, queue)),
+      failureClass: 'transient',
+      error: { code, message: `${code} of ${id}` },
+    });
+  }
+  return id;
+}
+
+async function addJobs(queue: string, count: number, typeOf = (_: number) => 't'): Promise<void> {
+  const jobs = Array.from({ length: count }, (_, n) => ({ queue, type: typeOf(n), payload: 0 }));
+  await app.call('POST', '/v1/jobs/batch', { body: { jobs } });
+}
+
+/** All waiting jobs of the queue die at the same time, without an error. */
+async function buryAll(queue: string): Promise<void> {
+  await pool.query(
+    `select leasehold.bury(s, now(), 'test', 'attempts_used_up', null) from leasehold.job_state s where s.queue = $1 and s.lane <> 8`,
+    [queue],
+  );
+}
+
+test('O.3 successes, retries, deaths and times are counted per queue and type', async () => {
+  await failWith('mail', 'digest', ['busy', 'busy', 'busy']);
+  const id = await addJob(sql, { queue: 'mail', type: 'receipt' });
+  await pool.query(
+    `update leasehold.job_state set due_at = now() - interval '1 hour' where job_id = $1`,
+    [id],
+  );
+  await claimJob(sql, 'mail');
+  await expireLease(pool, id);
+  await complete(sql, await claimJob(sql, 'mail'));
+
+  const all = await stats('');
+  expect(all.parts).toMatchObject([{ name: 'mail', total: { done: 1, retried: 3, dead: 1 } }]);
+  expect(Number(all.total.wait_p95_ms) / 3_600_000).toBeCloseTo(1, 1);
+  expect((await stats('queue=mail')).parts).toMatchObject([
+    { name: 'digest', total: { done: 0, retried: 2, dead: 1, run_p50_ms: null } },
+    { name: 'receipt', total: { done: 1, retried: 1, dead: 0 } },
+  ]);
+  expect((await stats('type=receipt')).total).toMatchObject({ done: 1, dead: 0 });
+});
+
+test('O.1 errors are grouped by queue, type and code, and one group can be retried', async () => {
+  const old = await failWith('pay', 'refund', ['auth']);
+  const longAgo = '2020-01-01T00:00:00.000Z';
+  await pool.query('update leasehold.job_state set due_at = $2 where job_id = $1', [old, longAgo]);
+  const newest = await failWith('pay', 'refund', ['busy', 'auth', 'auth']);
+  await rollUpAll(app.database);
+  const declined = await failWith('pay', 'refund', ['busy', 'declined']);
+  await failWith('pay', 'charge', ['auth']);
+
+  const { groups } = await errors('queue=pay');
+  expect(groups).toMatchObject([
+    { code: 'auth', dead: 2, retried: 1, first_at: longAgo, sample: { job_id: newest } },
+    { code: 'auth', type: 'charge', dead: 1, retried: 0 },
+    { code: 'declined', dead: 1, sample: { message: `declined of ${declined}` } },
+    { code: 'busy', dead: 0, retried: 2, sample: { message: `busy of ${declined}` } },
+  ]);
+  expect(groups.map(({ trend }) => trend.reduce((sum, one) => sum + one))).toEqual([2, 1, 1, 2]);
+
+  const filter = { queue: 'pay', type: 'refund', code: 'auth' };
+  expect(await retryMatching({ filter, expected_count: 2, reason: 'r' })).toMatchObject({
+    settled: 2,
+  });
+  expect((await errors('type=refund&code=auth')).groups).toMatchObject([{ dead: 0, retried: 1 }]);
+});
+
+test('O.1 a token sees only the errors and numbers of its queues', async () => {
+  await failWith('mine', 't', ['busy', 'busy']);
+  await failWith('theirs', 't', ['busy', 'busy']);
+  const token = { queues: ['mine', 'none'] };
+  expect(await errors('', token)).toMatchObject({ groups: [{ queue: 'mine' }], left_out: 0 });
+  expect(await stats('', token)).toMatchObject({ parts: [{ name: 'mine' }], total: { dead: 1 } });
+  for (const path of ['/v1/stats', '/v1/errors']) {
+    expect((await app.call('GET', `${path}?queue=theirs`, token)).status).toBe(403);
+    expect((await app.call('GET', `${path}?queue=none`, token)).status).toBe(404);
+  }
+});
+
+test('O.1 an answer has at most 200 groups', async () => {
+  await addJobs('varied', 203, (n) => `t${n}`);
+  await buryAll('varied');
+  const { groups, left_out: leftOut } = await errors('queue=varied');
+  expect([groups.length, leftOut]).toEqual([200, 3]);
+});
+
+test('O.1 a large group is retried 1,000 at a time, each job once, at one pace', async () => {
+  await addJobs('many', 1000);
+  await addJobs('many', 2);
+  await buryAll('many');
+  const filter = { queue: 'many', code: (await errors('queue=many')).groups[0]?.code };
+  expect(filter.code).toBe('attempts_used_up');
+  const order = { filter, expected_count: 1002, reason: 'r', per_second: 1 };
+  expect(await retryMatching({ ...order, expected_count: 1000 })).toMatchObject({
+    actual_count: 1002,
+    more: false,
+  });
+  const first = await retryMatching(order);
+  await buryAll('many');
+  const second = await retryMatching({ ...order, cursor: first['next_cursor'] });
+  expect([first['settled'], second['settled'], second['next_cursor']]).toEqual([
+    1000,
+    2,
+    undefined,
+  ]);
+  const later = await pool.query(
+    `select from leasehold.job_state where queue = 'many' and due_at > now() + interval '10 min'`,
+  );
+  expect(later.rowCount).toBe(2);
+});
+
+test('O.3 a read catches up when the last pass was long ago', async () => {
+  await addCompletions(pool, await addJob(sql, { queue: 'busy' }), 16_000);
+  await waitForSettledLog(sql);
+  expect(await stats('queue=busy')).toMatchObject({
+    complete_until: null,
+    total: { done: 16_000 },
+  });
+});
+
+test('O.3 the scheduled pass rolls up, and asks for another pass only while it is behind', async () => {
+  const count = MAX_ROLL_UP_CALLS_PER_PASS * MAX_ROLL_UP_EVENTS + 1;
+  await addCompletions(pool, await addJob(sql, { queue: 'flood' }), count);
+  await waitForSettledLog(sql);
+  await app.backgroundDone();
+  const countWakeUps = async () => {
+    app.wakes.length = 0;
+    await updateStats(app.deps());
+    return app.wakes.length;
+  };
+  expect(await countWakeUps()).toBe(1);
+  await tick(app.deps());
+  const { rows } = await pool.query(
+    `select distinct done::int from leasehold.stats where queue = 'flood'`,
+  );
+  expect(rows).toEqual([{ done: count }]);
+  expect(await countWakeUps()).toBe(0);
+});
