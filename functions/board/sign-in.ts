@@ -14,6 +14,8 @@ import { addressOf, isBoardRoute, routeOf } from './mount.ts';
 import { boardPage } from './page.ts';
 import { setSession } from './store-session.ts';
 
+const TOKEN_COMMAND =
+  'npx leasehold token --actor your-name \\\n  --scope read,operate,enqueue,human';
 const PATH = '/board/sign-in';
 const FORM_TYPE = /^application\/x-www-form-urlencoded(?:;|$)/i;
 
@@ -130,7 +132,7 @@ function formPage(
             config.authSecret === undefined
               ? raw('')
               : html`<p>Run this in your project:</p>
-                  <pre class="code">npx leasehold token</pre>`
+                  <pre class="code">${TOKEN_COMMAND}</pre>`
           }
           <p class="quiet">
             A colleague who runs this board can give you one. It needs the scope <code>read</code>.

@@ -28,11 +28,11 @@ withBrowser('doors of the board', () => {
     await page.goto('/board');
     await page.getByRole('link', { name: 'parcels', exact: true }).waitFor();
     expect(await page.getByRole('button', { name: 'Pause' }).count()).toBe(0);
-    await page.goto('/board/dead');
-    await page.getByText('printer_jam: out of paper').waitFor();
+    await page.goto('/board/jobs?state=dead');
+    await page.getByText('out of paper').waitFor();
     expect(await page.getByRole('checkbox').count()).toBe(0);
     await page.getByRole('link', { name: 'parcel.label' }).click();
-    await page.getByText('Attempt 1 Failed').waitFor();
+    await page.getByText('Attempt 1').first().waitFor();
     expect(await page.getByRole('button', { name: 'Retry' }).count()).toBe(0);
     expect(complaints).toEqual([]);
     await close();

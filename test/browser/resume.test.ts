@@ -30,7 +30,7 @@ withBrowser('S2.7 a stream that is cut', () => {
     page.on('request', (request) => {
       if (request.url().endsWith('/v1/events/stream')) streams.push(request);
     });
-    await page.goto('/board/activity');
+    await page.goto('/board/history?view=events');
     await page.getByText('Live', { exact: true }).waitFor();
     await page.evaluate('window.sameAsBefore = true');
     await add(agent, 'before.cut');
@@ -54,7 +54,7 @@ withBrowser('S2.7 a stream that is cut', () => {
   test('the lists are also correct again, and stay up to date', async () => {
     const { page } = anna;
     await page.goto('/board/jobs?type=third.kind');
-    await page.getByText('No jobs match these filters').waitFor();
+    await page.getByText('No jobs match').waitFor();
     proxy.cut();
     await page.getByText('Connection lost').waitFor();
     await add(agent, 'third.kind');
@@ -62,6 +62,7 @@ withBrowser('S2.7 a stream that is cut', () => {
     const rows = page.getByRole('row', { name: /third\.kind/ });
     await rows.first().waitFor();
     await add(agent, 'third.kind');
+    await page.getByRole('button', { name: '1 new job' }).click();
     await rows.nth(1).waitFor();
     expect(await rows.count()).toBe(2);
   });

@@ -2,7 +2,7 @@
 import type { Child } from 'hono/jsx/dom';
 import { memo } from 'hono/jsx/dom';
 
-import { clockTime, pretty, relative, secondsSince, sentence, shortId, span } from './format.ts';
+import { clockTime, relative, secondsSince, sentence, shortId, span } from './format.ts';
 import { Icon } from './icon.tsx';
 import { useBoard, useCell, type LiveList } from '../hooks.ts';
 import { describe } from '../problem.ts';
@@ -97,10 +97,6 @@ export const Moment = memo(({ at }: { readonly at: string }) => {
   );
 });
 
-export function StateBadge({ state }: { readonly state: string }) {
-  return <span class={`badge is-${state}`}>{sentence(state)}</span>;
-}
-
 export function errorText(error: unknown): string {
   if (typeof error === 'string') return error;
   if (typeof error !== 'object' || error === null) return '';
@@ -121,16 +117,6 @@ export function endedWhy(ended: { readonly reason: string; readonly error: unkno
   return 'message' in question && typeof question.message === 'string'
     ? question.message
     : errorText(error);
-}
-
-/** The heading of a page. It gets the focus when the page opens. */
-export function PageTitle(props: { readonly children?: Child; readonly actions?: Child }) {
-  return (
-    <header class="page-title">
-      <h1 tabindex={-1}>{props.children}</h1>
-      <div class="actions">{props.actions}</div>
-    </header>
-  );
 }
 
 export function Empty({ title, children }: { readonly title: string; readonly children?: Child }) {
@@ -194,10 +180,4 @@ export function CopyButton(props: {
       )}
     </Button>
   );
-}
-
-/** A value as JSON, in a box with a maximum height. */
-export function Code({ value }: { readonly value: unknown }) {
-  // oxlint-disable-next-line jsx-a11y/no-noninteractive-tabindex -- only a box with the focus can be scrolled with keys
-  return <pre tabindex={0}>{pretty(value)}</pre>;
 }

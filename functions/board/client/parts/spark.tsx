@@ -28,7 +28,3 @@ export function Spark(props: {
     </svg>
   );
 }
-
-export function sum(values: readonly number[]): number {
-  return values.reduce((all, one) => all + one, 0);
-}

@@ -1,4 +1,3 @@
-/* oxlint-disable jsx-a11y/prefer-tag-over-role -- an input cannot contain the chart that it moves through */
 import { useMemo, useState } from 'hono/jsx/dom';
 
 import type { ChangePage } from '../../../../../shared/api/changes.ts';

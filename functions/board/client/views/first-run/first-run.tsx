@@ -5,7 +5,8 @@ import { pathTo } from '../../router.ts';
 import { snippetsFor, TEST_TYPE } from './snippets.ts';
 import { TestJob } from './test-job.tsx';
 
-const TOKEN_COMMAND = 'export LEASEHOLD_TOKEN=$(npx leasehold token --scope enqueue)';
+const TOKEN_COMMAND =
+  'export LEASEHOLD_TOKEN=$(npx leasehold token \\\n  --scope enqueue --actor my-app)';
 
 /** What an empty board shows: how to add the first job. */
 export function FirstRun() {
@@ -26,7 +27,7 @@ export function FirstRun() {
       {snippetsFor(location.origin + mount.api).map((snippet) => (
         <Snippet key={snippet.title} {...snippet} />
       ))}
-      <p class="then quiet">
+      <p class="section quiet">
         Next: write your own handler with <code>defineJob</code>, or{' '}
         <Link to={pathTo('schedules')}>run a job on a timetable</Link>.
       </p>

@@ -86,14 +86,17 @@ function Row(props: {
 }) {
   const { queue, status, part } = props;
   const { name, due, parked } = queue;
+  const link = (
+    <Link to={queuePath(name)} class="name clip">
+      {name}
+    </Link>
+  );
+  // The last step is still running, and would look like a drop.
+  const trend = part?.done.slice(0, -1) ?? [];
   return (
     <tr>
       <th scope="row">
-        <State look={status.look}>
-          <Link to={queuePath(name)} class="name clip">
-            {name}
-          </Link>
-        </State>
+        <State look={status.look}>{link}</State>
       </th>
       <td class={status === IDLE || status === WELL ? 'why quiet' : 'why'}>
         {status.to ? (
@@ -119,9 +122,7 @@ function Row(props: {
         filter={{ queue: name, state: 'pending', due: 'later' }}
       />
       <CountCell label="Running" jobs={queue.running} filter={{ queue: name, state: 'running' }} />
-      <td class="trend">
-        {part?.total.done ? <Spark values={part.done} top={props.top} /> : null}
-      </td>
+      <td class="trend">{trend.some(Boolean) ? <Spark values={trend} top={props.top} /> : null}</td>
       <td class="num total">
         {part ? wholeNumber(part.total.done) : <span class="quiet">–</span>}
       </td>

@@ -20,10 +20,11 @@ export function statusOf(
   nowMs: number,
 ): Status | undefined {
   const { name, paused, dead, escalated } = queue;
+  const deadJobs = plural(dead.count, 'dead job', 'dead jobs', dead.capped);
   if (paused !== null) {
     return {
       look: 'paused',
-      title: `Paused ${span(secondsSince(paused.since, nowMs))} ago`,
+      title: `Paused ${span(secondsSince(paused.since, nowMs))} ago${dead.count > 0 ? `, ${deadJobs}` : ''}`,
       detail: `By ${paused.by}${paused.reason === null ? '' : `: “${paused.reason}”`}`,
     };
   }
@@ -31,7 +32,7 @@ export function statusOf(
     case 'dead':
       return {
         look: 'dead',
-        title: plural(dead.count, 'dead job', 'dead jobs', dead.capped),
+        title: deadJobs,
         detail: commonErrors(groups, name),
         to: pathTo('errors', { queue: name }),
       };
@@ -59,9 +60,8 @@ function commonErrors(groups: readonly ErrorGroup[], queue: string): string {
   const [first, ...others] = new Set(
     groups.filter((group) => group.queue === queue && group.dead > 0).map(({ code }) => code),
   );
-  return others.length === 0
-    ? (first ?? '')
-    : `${first} and ${plural(others.length, 'other error')}`;
+  if (first === undefined) return '';
+  return `Failed with ${first}${others.length === 0 ? '' : ` and ${plural(others.length, 'other error')}`}`;
 }
 
 function whyLate({ running, concurrency_limit: limit }: QueueHealth): string {

@@ -1,4 +1,3 @@
-/* oxlint-disable jsx-a11y/prefer-tag-over-role -- a native select cannot show links or rich rows */
 import { useEffect, useState } from 'hono/jsx/dom';
 
 import { wait } from '../../browser-ports.ts';

@@ -39,6 +39,11 @@ export function QueueView({ name, query }: { readonly name: string; readonly que
   return (
     <>
       <Head title={name} crumb={{ name: 'Overview', to: pathTo('overview') }}>
+        {queue && (
+          <a class="button plain not-phone" href="#settings-title">
+            Settings
+          </a>
+        )}
         {current && <PauseButton queue={current} class={current.paused ? 'primary' : ''} />}
         {board.may('enqueue') && (
           <Link to={pathTo('new-job', { queue: name })} class="button not-phone">

@@ -36,7 +36,7 @@ export function Running({ queue }: { readonly queue: QueueDocument }) {
                 <code class="quiet">{shortId(id)}</code>
               </span>
               <span class="state small quiet">
-                {left > 0 ? `Must report within ${span(left)}` : 'Lease expired'}
+                {left > 0 ? `Lease: ${span(left)}` : 'No recent report'}
                 <Ring left={left / queue.lease_seconds} />
               </span>
               <small class="clip">
