@@ -32,6 +32,8 @@ export interface Cli {
     rows: readonly Row[],
     none: string,
   ) => void;
+  /** Prints a line on standard error, but not with `--json`. */
+  readonly note: (text: string) => void;
   /** Says on standard error that there are more rows, if there is a cursor. */
   readonly more: (cursor: string | null) => void;
   /** Sets the exit code of a command that throws no error. */
@@ -46,7 +48,11 @@ export function openCli(
   const json = options.json === true;
   const write = (value: unknown): void => terminal.out(`${printableJson(value)}\n`);
   const connection = (): Connection => connectionOf(terminal, options);
+  const note = (text: string): void => {
+    if (!json) terminal.err(`${text}\n`);
+  };
   return {
+    note,
     terminal,
     json,
     paint: painter(mayColour(terminal, options, 'out')),
@@ -62,8 +68,7 @@ export function openCli(
       else terminal.out(table(columns, rows, terminal.columns));
     },
     more: (cursor) => {
-      if (cursor !== null && !json)
-        terminal.err(`There are more: use --all, or --cursor ${cursor}\n`);
+      if (cursor !== null) note(`There are more: use --all, or --cursor ${cursor}`);
     },
     endWith,
   };

@@ -2,6 +2,7 @@ import type { ApiClient } from '../../shared/client/api.ts';
 import type { LeaseName } from '../../shared/client/leases.ts';
 import { notFound, refused } from './cli-error.ts';
 import type { Cli } from './cli.ts';
+import { inWords } from './words.ts';
 
 /**
  * Claims a job as a person, sends a decision and prints the outcome. A person who has the job already gets the same lease.
@@ -18,7 +19,10 @@ export async function decide(
   const before = await api.getJob({ id }).catch(() => null);
   if (before === undefined) throw notFound(`job ${id}`);
   if (before?.escalated === null) {
-    throw refused('not_escalated', `The job is ${before.state} and does not need a person.`);
+    throw refused(
+      'not_escalated',
+      `The job is ${inWords(before.state)} and does not need a person.`,
+    );
   }
   const other = before?.lease;
   const [job] = (await api.claimFromQueues({ as_person: true, job_id: id })).jobs;
@@ -37,5 +41,5 @@ export async function decide(
   if (end.outcome === 'lease_lost') {
     throw refused('lease_lost', 'Your lease has ended. Another person may have taken the job.');
   }
-  cli.answer({ id, ...end }, () => `${id} is now ${end.outcome}.\n`);
+  cli.answer({ id, ...end }, () => `${id} is now ${inWords(end.outcome)}.\n`);
 }

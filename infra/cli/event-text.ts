@@ -1,8 +1,10 @@
+import type { Change } from '../../shared/api/changes.ts';
 import type { LogEvent } from '../../shared/api/log.ts';
 import type { Paint } from './paint.ts';
 import { paintEvent } from './paint.ts';
 import { printable } from './printable.ts';
 import type { Column } from './table.ts';
+import { eventName } from './words.ts';
 
 const TYPE_CHARS = 16;
 
@@ -12,7 +14,7 @@ export function eventColumns(paint: Paint): readonly Column<LogEvent>[] {
     { title: 'AT', value: ({ at }) => at },
     {
       title: 'EVENT',
-      value: ({ type }) => type,
+      value: ({ type }) => eventName(type),
       paint: (cell, { type }) => paintEvent(paint, type, cell),
     },
     { title: 'BY', value: ({ actor }) => actor, mayShrink: true },
@@ -35,7 +37,7 @@ export function feedColumns(paint: Paint): readonly Column<LogEvent>[] {
 
 /** One line for `tail`. It has no fixed columns, because the widths of later lines are unknown. */
 export function eventLine(paint: Paint, event: LogEvent): string {
-  const type = paintEvent(paint, event.type, printable(event.type).padEnd(TYPE_CHARS));
+  const type = paintEvent(paint, event.type, printable(eventName(event.type)).padEnd(TYPE_CHARS));
   const about = [event.queue, event.job_type, event.job_id].filter((part) => part !== null);
   const details = detailsText(event.details);
   const line = [
@@ -55,6 +57,24 @@ function detailsText(details: LogEvent['details']): string | null {
   }
   const parts = Object.entries(details)
     .filter(([, value]) => value !== null)
-    .map(([name, value]) => `${name}=${typeof value === 'string' ? value : JSON.stringify(value)}`);
+    .map(([name, value]) =>
+      name === 'fields' ? fieldsText(value as Change['fields']) : `${name}=${valueText(value)}`,
+    );
   return parts.length === 0 ? null : parts.join(' ');
+}
+
+/** Writes changes as `max_attempts 5 → 8`. The log has no values for payloads and headers. */
+export function fieldsText(fields: Change['fields']): string {
+  return fields
+    .map((field) =>
+      field.old === field.new
+        ? `${field.name} changed`
+        : `${field.name} ${valueText(field.old)} → ${valueText(field.new)}`,
+    )
+    .join(', ');
+}
+
+function valueText(value: unknown): string {
+  if (value === null) return 'none';
+  return typeof value === 'string' ? value : JSON.stringify(value);
 }

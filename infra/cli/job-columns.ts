@@ -3,6 +3,7 @@ import type { Cli } from './cli.ts';
 import { paintState } from './paint.ts';
 import { relativeText } from './time-text.ts';
 import type { Column } from './table.ts';
+import { inWords, stateText } from './words.ts';
 
 /** The columns for lists of jobs. */
 export function jobColumns({ terminal, paint }: Cli): readonly Column<JobSummary>[] {
@@ -10,15 +11,14 @@ export function jobColumns({ terminal, paint }: Cli): readonly Column<JobSummary
     { title: 'ID', value: ({ id }) => id },
     {
       title: 'STATE',
-      value: ({ state, waiting_for }) =>
-        waiting_for === null ? state : `${state} (${waiting_for.replace('_', ' ')})`,
+      value: stateText,
       paint: (cell, { state }) => paintState(paint, state, cell),
     },
     { title: 'QUEUE', value: ({ queue }) => queue, mayShrink: true },
     { title: 'TYPE', value: ({ type }) => type, mayShrink: true },
     { title: 'ATTEMPT', value: ({ attempt, max_attempts }) => `${attempt}/${max_attempts}` },
     { title: 'WHEN', value: (job) => whenText(job, terminal.now()) },
-    { title: 'MORE', value: moreText, mayShrink: true },
+    { title: 'LATEST', value: moreText, mayShrink: true },
   ];
 }
 
@@ -37,7 +37,7 @@ export function setAsideColumns(
     { title: 'TYPE', value: ({ type }) => type, mayShrink: true },
     {
       title: 'REASON',
-      value: (job) => job[state]?.reason,
+      value: (job) => inWords(job[state]?.reason ?? ''),
       paint: (cell) => paintState(paint, state, cell),
     },
     { title: 'OWNER', value: (job) => job[state]?.owner, mayShrink: true },
@@ -45,7 +45,7 @@ export function setAsideColumns(
       ? []
       : [
           {
-            title: 'HELD BY',
+            title: 'TAKEN BY',
             value: ({ lease }: JobSummary) => lease?.owner,
             mayShrink: true,
           },
@@ -72,18 +72,18 @@ export function errorText(error: unknown): string | null {
 function whenText(job: JobSummary, now: number): string {
   if (job.lease !== null) return `lease ends ${relativeText(job.lease.expires_at, now)}`;
   if (job.dead !== null) return `dead ${relativeText(job.dead.since, now)}`;
-  if (job.escalated !== null) return `escalated ${relativeText(job.escalated.since, now)}`;
+  if (job.escalated !== null) return `asked ${relativeText(job.escalated.since, now)}`;
   if (job.finished_at !== null) return `ended ${relativeText(job.finished_at, now)}`;
   return `due ${relativeText(job.due_at, now)}`;
 }
 
 function moreText(job: JobSummary): string | null {
-  const { lease, finished_by, reason, cancel_requested } = job;
+  const { lease, finished_by, reason, cancel_requested, escalated, last_error: error } = job;
   if (cancel_requested !== null) return `${cancel_requested.by} asked to cancel it`;
   if (lease !== null) {
     return lease.progress === null ? lease.owner : `${lease.owner}: ${lease.progress}`;
   }
-  const aside = job.dead ?? job.escalated;
-  if (aside !== null) return errorText(aside.error) ?? aside.reason;
+  if (escalated !== null) return errorText(escalated.error) ?? inWords(escalated.reason);
+  if (error !== null) return `${error.code}: ${error.message}`;
   return reason ?? finished_by;
 }

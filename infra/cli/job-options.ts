@@ -26,9 +26,9 @@ export interface JobOptions {
 export function withJobOptions(command: CliCommand): CliCommand {
   const attempts = wholeNumber(1, MAX_ATTEMPTS);
   return command
-    .addOption(new Option('--priority <class>', 'default: normal').choices([...PRIORITIES]))
-    .option('--max-attempts <n>', "default: the queue's", attempts)
-    .option('--max-unknown-attempts <n>', 'attempts after errors without a class', attempts)
+    .addOption(new Option('--priority <class>', 'which jobs start first').choices([...PRIORITIES]))
+    .option('--max-attempts <n>', "instead of the queue's setting", attempts)
+    .option('--max-unknown-attempts <n>', 'attempts after unclassified errors', attempts)
     .option(
       '--escalate-after <n>',
       'failures until the job needs a person, if the queue allows that',

@@ -6,6 +6,7 @@ import { printable, printableJson } from './printable.ts';
 import { durationText, relativeText } from './time-text.ts';
 import { facts, table } from './table.ts';
 import type { Column } from './table.ts';
+import { inWords, stateText } from './words.ts';
 
 /**
  * Shows everything about a job.
@@ -24,7 +25,6 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['queue', job.queue],
     ['type', job.type],
     ['parent', given(job.parent_id)],
-    ['waits for', given(job.waiting_for)],
     ['priority', job.priority],
     ['attempt', `${job.attempt} of ${job.max_attempts}`],
     ['due', when(job.due_at)],
@@ -43,14 +43,15 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['cancel requested', cancel === null ? undefined : `${when(cancel.at)} by ${cancel.by}`],
     ['ended', when(job.finished_at)],
     ['ended by', given(job.finished_by)],
-    ['reason', job.reason ?? aside?.reason],
-    ['error', errorText(aside?.error) ?? undefined],
-    [`${job.state} since`, when(aside?.since)],
+    ['reason', job.reason ?? (aside === null ? undefined : inWords(aside.reason))],
+    ['error code', job.last_error?.code],
+    ['error', errorText(aside?.error) ?? job.last_error?.message],
+    [`${inWords(job.state)} since`, when(aside?.since)],
     ['owner', given(aside?.owner)],
     ['note', given(aside?.note ?? job.note)],
     ['no result', given(job.result_problem)],
   ]);
-  const state = `${paint(printable(job.type), 'bold')}  ${paintState(paint, job.state, printable(job.state))}\n\n`;
+  const state = `${paint(printable(job.type), 'bold')}  ${paintState(paint, job.state, printable(stateText(job)))}\n\n`;
   return [
     state,
     head,
@@ -64,7 +65,7 @@ function attemptsText({ terminal }: Cli, { attempts }: Job): string {
   if (attempts.length === 0) return '';
   const columns: readonly Column<JobAttempt>[] = [
     { title: '#', value: ({ attempt }) => attempt },
-    { title: 'OUTCOME', value: ({ outcome }) => outcome },
+    { title: 'OUTCOME', value: ({ outcome }) => inWords(outcome) },
     { title: 'OWNER', value: ({ owner }) => owner, mayShrink: true },
     { title: 'STARTED', value: ({ started_at }) => started_at },
     {

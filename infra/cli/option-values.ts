@@ -1,5 +1,7 @@
 import { InvalidArgumentError } from 'commander';
 
+import { usageError } from './cli-error.ts';
+
 const DURATION = /^(\d+(?:\.\d+)?)(ms|s|m|min|h|d)?$/;
 const SECONDS: Readonly<Record<string, number>> = {
   ms: 0.001,
@@ -58,4 +60,25 @@ export function namedValues(
   const at = text.indexOf('=');
   if (at < 1) throw new InvalidArgumentError('It must be name=value.');
   return { ...before, [text.slice(0, at)]: text.slice(at + 1) };
+}
+
+export const SINCE_HELP = 'from this time on: 2h, 3d, today, yesterday, or 2030-01-31T12:00Z';
+
+/**
+ * Converts a duration ago, `today`, `yesterday`, a date or a time to an instant. Days start at local midnight.
+ *
+ * @throws {CliError} for any other text
+ */
+export function pastTime(text: string | undefined, nowMs: number): string | undefined {
+  if (text === undefined) return undefined;
+  let time = new Date(Number.NaN);
+  if (DURATION.test(text)) time = new Date(nowMs - seconds(text) * 1000);
+  else if (/^\d{4}-\d\d-\d\d/.test(text))
+    time = new Date(text.includes(':') ? text : `${text}T00:00`);
+  else if (text === 'today' || text === 'yesterday') {
+    time = new Date(nowMs);
+    time.setHours(text === 'today' ? 0 : -24, 0, 0, 0);
+  }
+  if (!Number.isNaN(time.getTime())) return time.toISOString();
+  throw usageError(`"${text}" is not a time. Use 2h, 3d, today, yesterday, or 2030-01-31T12:00Z.`);
 }

@@ -3,11 +3,15 @@ import type { CliCommand } from './cli-command.ts';
 import type { Cli } from './cli.ts';
 import { wholeNumber } from './option-values.ts';
 import type { Column } from './table.ts';
+import { refuseTypos } from './unknown-names.ts';
+import type { NamedFilter } from './unknown-names.ts';
 
 export interface PageOptions {
   readonly limit?: number;
   readonly cursor?: string;
   readonly all?: boolean;
+  /** Without `all`, stop after this many pages, even if they had too few items. */
+  readonly maxRequests?: number;
 }
 
 export interface Page<Item> {
@@ -42,7 +46,7 @@ export function withPaging(command: CliCommand): CliCommand {
  */
 export async function printPages<Field extends string, Item>(
   cli: Cli,
-  options: PageOptions,
+  options: PageOptions & NamedFilter,
   field: Field,
   columns: readonly Column<Item>[],
   none: string,
@@ -55,25 +59,33 @@ export async function printPages<Field extends string, Item>(
     const page = await read({ limit, cursor: at });
     return { items: page[field], cursor: page.next_cursor };
   });
+  if (items.length === 0) await refuseTypos(cli, options);
   cli.rows({ [field]: items, next_cursor: cursor }, columns, items, none);
   cli.more(cursor);
 }
 
 /** Reads pages until it has as many items as requested. A short page is not always the last one. */
 export async function readPages<Item>(
-  { limit = DEFAULT_PAGE_SIZE, cursor: from, all }: PageOptions,
+  {
+    limit = DEFAULT_PAGE_SIZE,
+    cursor: from,
+    all,
+    maxRequests = Number.POSITIVE_INFINITY,
+  }: PageOptions,
   read: (limit: number, cursor: string | undefined) => Promise<Page<Item>>,
 ): Promise<Page<Item>> {
   const wanted = all === true ? Number.POSITIVE_INFINITY : limit;
   const items: Item[] = [];
   let cursor: string | null | undefined = from;
+  let requests = 0;
   do {
+    requests += 1;
     const page: Page<Item> = await read(
       Math.min(MAX_PAGE_SIZE, wanted - items.length),
       cursor ?? undefined,
     );
     items.push(...page.items);
     ({ cursor } = page);
-  } while (cursor !== null && items.length < wanted);
+  } while (cursor !== null && items.length < wanted && (all === true || requests < maxRequests));
   return { items, cursor };
 }

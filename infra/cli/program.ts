@@ -8,16 +8,18 @@ import type { Register } from './cli-command.ts';
 import { CliError, usageError } from './cli-error.ts';
 import { mayColour, openCli } from './cli.ts';
 import type { GlobalOptions } from './cli.ts';
+import { changesCommand } from './commands/changes.ts';
 import { deadCommands } from './commands/dead.ts';
 import { devCommand } from './commands/dev.ts';
 import { doctorCommand } from './commands/doctor.ts';
 import { enqueueCommands } from './commands/enqueue.ts';
-import { escalationCommands } from './commands/escalations.ts';
 import { eventCommands } from './commands/events.ts';
 import { jobCommands } from './commands/jobs.ts';
 import { migrateCommand } from './commands/migrate.ts';
+import { personCommands } from './commands/needs-a-person.ts';
 import { queueCommands } from './commands/queues.ts';
 import { scheduleCommands } from './commands/schedules.ts';
+import { statsCommands } from './commands/stats.ts';
 import { statusCommand } from './commands/status.ts';
 import { stepCommands } from './commands/steps.ts';
 import { tokenCommand } from './commands/token.ts';
@@ -30,13 +32,15 @@ import type { Terminal } from './terminal.ts';
 
 const GROUPS: readonly (readonly [heading: string, commands: readonly Register[]])[] = [
   ['Jobs:', [enqueueCommands, jobCommands, stepCommands, wakeCommand]],
-  ['Status and events:', [statusCommand, eventCommands]],
-  ['Dead jobs, and jobs that need a person:', [deadCommands, escalationCommands]],
+  ['Status, errors and history:', [statusCommand, statsCommands, changesCommand, eventCommands]],
+  ['Dead jobs, and jobs that need a person:', [deadCommands, personCommands]],
   ['Queues and schedules:', [queueCommands, scheduleCommands]],
   ['Your app:', [devCommand, migrateCommand, tokenCommand, doctorCommand]],
 ];
 
 const HELP = `
+For <job>, pass the whole id or its last 8 characters.
+
 Environment
   LEASEHOLD_URL    address of Leasehold in your app, such as https://shop.example.com/leasehold
   LEASEHOLD_TOKEN  a bearer token; not needed for an app on this machine that "leasehold dev" runs
@@ -47,8 +51,9 @@ Exit codes
 
 Examples
   leasehold enqueue email.welcome '{"to":"ada@example.com"}' --wait 30
-  leasehold list --state running --json
-  leasehold dead retry --queue emails --dry-run`;
+  leasehold list cus_4711 --state dead
+  leasehold retry --error gateway_auth --reason 'The key is renewed.'
+  leasehold changes --since yesterday`;
 
 /** Widest line of the help. Longer lines are hard to read. */
 const HELP_COLUMNS = 100;

@@ -3,9 +3,13 @@ import type { DryRun, Settled } from '../../shared/api/dead-jobs.ts';
 import { refused, usageError } from './cli-error.ts';
 import type { Cli } from './cli.ts';
 import { EXIT } from './exit-code.ts';
+import { pastTime } from './option-values.ts';
 import { printable } from './printable.ts';
 import { table } from './table.ts';
 import type { Column } from './table.ts';
+import { refuseTypos } from './unknown-names.ts';
+import { wholeId } from './whole-id.ts';
+import { jobsText } from './words.ts';
 
 export interface SettleOptions {
   readonly reason?: string;
@@ -13,8 +17,8 @@ export interface SettleOptions {
   readonly fromStep?: string;
   readonly queue?: string;
   readonly type?: string;
-  readonly deadReason?: string;
-  readonly from?: string;
+  readonly error?: string;
+  readonly since?: string;
   readonly until?: string;
   readonly expect?: number;
   readonly dryRun?: boolean;
@@ -39,11 +43,13 @@ export async function settleDead(
   ids: readonly string[],
   options: SettleOptions,
 ): Promise<void> {
-  const { queue, type, deadReason, from, until, expect, dryRun, yes } = options;
-  const filter = defined({ queue, type, reason: deadReason, from, until });
+  const { queue, type, error, expect, dryRun, yes } = options;
+  const from = pastTime(options.since, cli.terminal.now());
+  const until = pastTime(options.until, cli.terminal.now());
+  const filter = defined({ queue, type, code: error, from, until });
   const filtered = Object.keys(filter).length > 0;
   if (filtered === ids.length > 0)
-    throw usageError('Pass either job ids or a filter such as --queue.');
+    throw usageError('Pass either job ids or a filter such as --error or --queue.');
   const { api } = cli.client();
   const pace =
     verb === 'retry' ? { per_second: options.perSecond, from_step: options.fromStep } : {};
@@ -52,7 +58,10 @@ export async function settleDead(
       throw usageError('--expect, --dry-run and --yes need a filter.');
     }
     const settle = verb === 'retry' ? api.retryDeadJobs : api.discardDeadJobs;
-    report(cli, verb, await settle({ job_ids: [...ids], reason: reasonOf(options), ...pace }));
+    const reason = reasonOf(options);
+    const job_ids: string[] = [];
+    for (const id of ids) job_ids.push(await wholeId(cli, id));
+    report(cli, verb, await settle({ job_ids, reason, ...pace }));
     return;
   }
   if (options.fromStep !== undefined) throw usageError('--from-step needs job ids.');
@@ -60,6 +69,7 @@ export async function settleDead(
   const countMatching = async (): Promise<DryRun> => {
     const seen = await matching({ filter, dry_run: true });
     if (!('dry_run' in seen)) throw new Error('The service changed jobs in a dry run.');
+    if (seen.count === 0) await refuseTypos(cli, options);
     return seen;
   };
   if (dryRun === true) {
@@ -68,7 +78,26 @@ export async function settleDead(
   }
   const reason = reasonOf(options);
   const expected_count = expect ?? (await agreedCount(cli, verb, yes, filter, countMatching));
-  report(cli, verb, await matching({ filter, expected_count, reason, ...pace }));
+  const request = { filter, expected_count, reason, ...pace };
+  report(cli, verb, await settleAll(cli, (cursor) => matching({ ...request, cursor })));
+}
+
+/** One call changes a limited number of jobs. This repeats it until all are done, and adds up the answers. */
+async function settleAll(
+  cli: Cli,
+  send: (cursor: string | undefined) => Promise<DryRun | Settled>,
+): Promise<Settled> {
+  const all: Settled = { settled: 0, jobs: [] };
+  let cursor: string | undefined;
+  do {
+    const part = await send(cursor);
+    if ('dry_run' in part) throw new Error('The service answered with a dry run.');
+    all.settled += part.settled;
+    all.jobs.push(...part.jobs);
+    cursor = part.next_cursor;
+    if (cursor !== undefined) cli.note(`${jobsText(all.settled)} so far…`);
+  } while (cursor !== undefined);
+  return all;
 }
 
 /** The number of matching jobs, confirmed by the person or by `--yes`. */
@@ -100,10 +129,6 @@ async function agreedCount(
   return seen.count;
 }
 
-function jobsText(count: number): string {
-  return count === 1 ? '1 job' : `${count} jobs`;
-}
-
 function reasonOf({ reason }: SettleOptions): string {
   if (reason === undefined)
     throw usageError('Use --reason to say why. The reason goes into the log.');
@@ -120,8 +145,7 @@ function reportDryRun(cli: Cli, verb: Verb, seen: DryRun): void {
 }
 
 /** If some of the jobs could not be changed, the exit code says so, because a script has to notice it. */
-function report(cli: Cli, verb: Verb, settled: DryRun | Settled): void {
-  if ('dry_run' in settled) throw new Error('The service answered with a dry run.');
+function report(cli: Cli, verb: Verb, settled: Settled): void {
   const wanted = verb === 'retry' ? 'retried' : 'discarded';
   const others = settled.jobs.filter(({ outcome }) => outcome !== wanted);
   cli.answer(settled, () => {

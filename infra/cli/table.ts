@@ -14,6 +14,8 @@ type Fact = string | number | boolean | null | undefined;
 const GAP = '  ';
 const NOTHING = '-';
 const LEAST_CHARS = 8;
+/** Most cells are plain ASCII, and `Intl.Segmenter` is slow. */
+const ASCII = /^[ -~]*$/;
 /** Characters that are two columns wide on a terminal: East Asian letters and emoji. */
 const WIDE =
   /[\p{Emoji_Presentation}\u1100-\u115f\u2e80-\ua4cf\uac00-\ud7a3\uf900-\ufaff\ufe30-\ufe6f\uff00-\uff60\uffe0-\uffe6\u{20000}-\u{3fffd}]/u;
@@ -97,6 +99,7 @@ function fit(text: string, width: number): string {
 
 /** Width of a text on a terminal, in columns. */
 function length(text: string): number {
+  if (ASCII.test(text)) return text.length;
   let columns = 0;
   for (const { segment } of new Intl.Segmenter().segment(text)) columns += segmentWidth(segment);
   return columns;

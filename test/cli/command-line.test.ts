@@ -63,7 +63,7 @@ describe('a command that keeps running', () => {
     const { events } = await cli.client.api.readEventLog({ limit: 1 });
     await cli.client.cancel(id);
     const since = events[0]?.cursor ?? '';
-    const running = spawn(BIN, ['tail', '--since', since], { cwd: folder, env });
+    const running = spawn(BIN, ['tail', '--cursor', since], { cwd: folder, env });
     const ended = once(running, 'exit');
     const seen = once(running.stdout, 'data');
     await seen;
@@ -73,7 +73,7 @@ describe('a command that keeps running', () => {
 });
 
 describe('every command', () => {
-  /** `dead retry`, `get`, … */
+  /** `dead list`, `get`, … */
   function commandNames(command: Command, prefix: string): string[] {
     return command.commands.flatMap((inner) => {
       const name = `${prefix}${inner.name()}`;
@@ -156,7 +156,11 @@ describe('--json', () => {
   });
 
   test('prints an empty list as a JSON document', async () => {
-    expect(await cli.json(['list', '--queue', 'nowhere'])).toEqual({ jobs: [], next_cursor: null });
+    expect(await cli.json(['list', '--tag', 'nowhere'])).toEqual({
+      jobs: [],
+      next_cursor: null,
+      searched_back_to: null,
+    });
   });
 });
 

@@ -3,6 +3,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import type { Job, JobPage } from '../../shared/api/job.ts';
 import { claim, fail } from '../../shared/client/leases.ts';
+import { MAX_SETTLED_JOBS } from '../../shared/limits.ts';
 import { createCliHarness } from './support/cli-harness.ts';
 import type { CliHarness } from './support/cli-harness.ts';
 
@@ -38,7 +39,7 @@ describe('dead', () => {
     const [title, ...lines] = out.trimEnd().split('\n');
     expect(title).toMatch(/^ID +SINCE +QUEUE +TYPE +REASON +OWNER +ERROR$/);
     expect(lines.map((line) => line.split(' ')[0])).toEqual(ids);
-    expect(lines[0]).toMatch(/permanent_failure +- +No user 0$/);
+    expect(lines[0]).toMatch(/permanent failure +- +No user 0$/);
     const page = await cli.json<JobPage>(['dead', 'list', '--queue', 'listed']);
     expect(page.jobs.map(({ id }) => id)).toEqual(ids);
   });
@@ -54,29 +55,27 @@ describe('dead', () => {
 
   test('retries and discards jobs by id', async () => {
     const [back = '', gone = ''] = await addDeadJobs('chosen', 2);
-    expect(await cli.run(['dead', 'retry', back, ...withReason])).toEqual({
+    expect(await cli.run(['retry', back, ...withReason])).toEqual({
       code: 0,
       out: 'Retried 1 job.\n',
       err: '',
     });
     expect(await stateOf(back)).toBe('pending');
-    expect((await cli.run(['dead', 'discard', gone, ...withReason])).out).toBe(
-      'Discarded 1 job.\n',
-    );
+    expect((await cli.run(['discard', gone, ...withReason])).out).toBe('Discarded 1 job.\n');
     expect(await stateOf(gone)).toBe('cancelled');
   });
 
   test('exits with 1 when some jobs could not be changed, and names them', async () => {
     const [id = ''] = await addDeadJobs('some', 1);
     const other = uuidv7();
-    const result = await cli.run(['dead', 'retry', id, other, ...withReason]);
+    const result = await cli.run(['retry', id, other, ...withReason]);
     expect(result.code).toBe(1);
     expect(result.out).toMatch(new RegExp(`^Retried 1 job\\.\nNOT CHANGED.*\n${other} +not_dead`));
   });
 
   test('a filter changes exactly the expected number of jobs, or none', async () => {
     const ids = await addDeadJobs('filtered', 3);
-    const filter = ['dead', 'retry', '--queue', 'filtered', '--dead-reason', 'permanent_failure'];
+    const filter = ['retry', '--queue', 'filtered', '--error', 'no_such_user'];
     const dry = await cli.run([...filter, '--dry-run']);
     expect(dry).toMatchObject({ code: 0 });
     expect(dry.out).toContain('3 would be retried.\n');
@@ -92,9 +91,24 @@ describe('dead', () => {
     expect(new Set(jobs.map((job) => job?.due_at)).size).toBe(3);
   });
 
+  test('O.1 retries a group that is too large for one call', async () => {
+    const { sql } = cli.app.deps();
+    await sql.query(
+      `select leasehold.enqueue(leasehold.new_job_id(), 'many', 't', '1') from generate_series(0, $1::int)`,
+      [MAX_SETTLED_JOBS],
+    );
+    await sql.query(
+      `update leasehold.job_state set lane = 8, stop_reason = 'permanent_failure', stopped_at = due_at,
+         error = '{"code": "outage"}' where queue = 'many'`,
+      [],
+    );
+    const { out } = await cli.run(['retry', '--error', 'outage', '--yes', ...withReason]);
+    expect(out).toBe(`Retried ${MAX_SETTLED_JOBS + 1} jobs.\n`);
+  });
+
   test('asks for confirmation, and changes nothing after a no', async () => {
     const [id = ''] = await addDeadJobs('asked', 1);
-    const discardAsked = ['dead', 'discard', '--queue', 'asked', ...withReason];
+    const discardAsked = ['discard', '--queue', 'asked', ...withReason];
     const withoutTerminal = await cli.run(discardAsked);
     expect(withoutTerminal).toMatchObject({ code: 2, out: '' });
     expect(withoutTerminal.err).toContain('--expect');
@@ -110,11 +124,11 @@ describe('dead', () => {
   });
 
   test.each([
-    [['dead', 'retry', ...withReason], /Pass either job ids or a filter/],
-    [['dead', 'retry', uuidv7(), '--queue', 'q', ...withReason], /Pass either/],
-    [['dead', 'retry', uuidv7()], /--reason/],
-    [['dead', 'retry', uuidv7(), '--yes', ...withReason], /need a filter/],
-    [['dead', 'discard', '--queue', 'q', '--per-second', '1', ...withReason], /unknown option/],
+    [['retry', ...withReason], /Pass either job ids or a filter/],
+    [['retry', uuidv7(), '--queue', 'q', ...withReason], /Pass either/],
+    [['retry', uuidv7()], /--reason/],
+    [['retry', uuidv7(), '--yes', ...withReason], /need a filter/],
+    [['discard', '--queue', 'q', '--per-second', '1', ...withReason], /unknown option/],
   ])('%j is wrong usage, and no request is sent', async (args, reason) => {
     const before = cli.requests.length;
     const result = await cli.run(args);
@@ -125,7 +139,7 @@ describe('dead', () => {
 
   test('a token with the scope read alone cannot retry jobs', async () => {
     const [id = ''] = await addDeadJobs('looked', 1);
-    const result = await cli.run(['dead', 'retry', id, ...withReason], { scope: 'read' });
+    const result = await cli.run(['retry', id, ...withReason], { scope: 'read' });
     expect(result).toMatchObject({ code: 1, out: '' });
     expect(result.err).toContain('code forbidden');
     expect(await stateOf(id)).toBe('dead');

@@ -38,7 +38,7 @@ async function endOfLog(): Promise<string | undefined> {
 /** Follows the log from its present end, so that no event is missed while the stream opens. */
 async function tail(...args: readonly string[]): Promise<Tail> {
   const last = await endOfLog();
-  const since = last === undefined ? [] : ['--since', last];
+  const since = last === undefined ? [] : ['--cursor', last];
   const lines: string[] = [];
   const waiting: { readonly count: number; readonly done: () => void }[] = [];
   const stop = new AbortController();

@@ -229,12 +229,12 @@ describe('list', () => {
       '--tag',
       'yes',
       '--state',
-      'pending',
+      'waiting',
       '--type',
       'try',
     ]);
     expect(jobs).toHaveLength(1);
-    expect(await cli.run(['list', '--queue', 'nowhere'])).toEqual({
+    expect(await cli.run(['list', '--tag', 'nowhere'])).toEqual({
       code: 0,
       out: '',
       err: 'No jobs match.\n',

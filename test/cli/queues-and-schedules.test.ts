@@ -28,7 +28,7 @@ describe('queues', () => {
     expect((await cli.json<QueueDocument>(cleared)).concurrency_limit).toBeNull();
     expect((await cli.run(['queues', 'get', 'emails'])).out).toMatch(/\nmax_attempts +8\n/);
     const { out } = await cli.run(['queues']);
-    expect(out).toMatch(/^QUEUE +STATE .*\nemails +running +handler +8 /);
+    expect(out).toMatch(/^QUEUE +STATE .*\nemails +active +handler +8 /);
     expect(await cli.run(['queues', 'get', 'nowhere'])).toMatchObject({ code: 3 });
   });
 
@@ -55,7 +55,7 @@ describe('queues', () => {
     expect((await cli.run(pause)).out).toBe('paused is paused.\n');
     expect((await cli.run(pause)).out).toBe('paused was already paused.\n');
     expect((await cli.run(['queues'])).out).toMatch(/paused +paused .*by cli-tests +the bank is/);
-    expect((await cli.run(['resume', 'paused'])).out).toBe('paused is running.\n');
+    expect((await cli.run(['resume', 'paused'])).out).toBe('paused is active.\n');
     expect((await cli.client.api.getQueue({ queue: 'paused' }))?.paused).toBeNull();
   });
 
@@ -66,7 +66,7 @@ describe('queues', () => {
       ['resume', 'invioces'],
       ['queues', 'keys', 'invioces'],
       ['dead', 'list', '--queue', 'invioces'],
-      ['dead', 'retry', '--queue', 'invioces', '--dry-run'],
+      ['retry', '--queue', 'invioces', '--dry-run'],
     ]) {
       const result = await cli.run(args);
       expect({ args, code: result.code, out: result.out }).toEqual({ args, code: 3, out: '' });
@@ -99,11 +99,11 @@ describe('status', () => {
     const oneHourLater = { now: () => Date.now() + 3_600_000, colours: true };
     const { code, out } = await cli.run(['status'], oneHourLater);
     expect(code).toBe(0);
-    expect(out).toMatch(/^QUEUE +STATE +OLDEST DUE +DUE /);
+    expect(out).toMatch(/^QUEUE +STATE +LONGEST WAIT +WAITING /);
     const line = out.split('\n').find((one) => one.startsWith('fares'));
     expect(line).toContain('\u001b[31m1 h');
     const plain = await cli.run(['status']);
-    expect(plain.out).toMatch(/\nfares +running +\d+ m?s +1 +0 +1 +0 +1 +0 +0 \/ 1\n/);
+    expect(plain.out).toMatch(/\nfares +active +\d+ m?s +1 +0 +1 +0 +1 +0 +0 +1\n/);
     expect(await cli.json(['status'])).toMatchObject({ left_out: 0 });
   });
 });

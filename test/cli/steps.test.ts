@@ -30,22 +30,24 @@ test('get shows steps, and their results only with --payload; a person answers t
   expect(out).toMatch(new RegExp(`load +step +done.*\ndiscount +question +open .* question ${id}`));
   expect(out).not.toContain('secret');
   expect((await cli.run(['get', job.id, '--payload'])).out).toContain('"secret"');
-  expect((await cli.run(['escalations'])).out).toContain('10 %? (yes | no)');
-  expect((await cli.run(['escalations', 'answer', id, 'maybe'])).err).toContain('must be one of');
-  await cli.run(['escalations', 'answer', id, 'yes'], { scope: 'human' });
+  expect((await cli.run(['needs-a-person'])).out).toContain('10 %? (yes | no)');
+  expect((await cli.run(['needs-a-person', 'answer', id, 'maybe'])).err).toContain(
+    'must be one of',
+  );
+  await cli.run(['needs-a-person', 'answer', id, 'yes'], { scope: 'human' });
   expect(await cli.client.get(id)).toMatchObject({ state: 'succeeded', result: 'yes' });
 });
 
 test('answer refuses a job that is not a question', async () => {
   const job = await startJob(cli.app, 'escalated');
   await job.escalate();
-  expect((await cli.run(['escalations', 'answer', job.id, 'yes'])).code).toBe(1);
+  expect((await cli.run(['needs-a-person', 'answer', job.id, 'yes'])).code).toBe(1);
   expect(await job.read()).toMatchObject({ state: 'escalated', lease: null });
 });
 
 test.each([
-  ['die', ['dead', 'retry', '--reason', 'r']],
-  ['escalate', ['escalations', 'send-back', '--note', 'n']],
+  ['die', ['retry', '--reason', 'r']],
+  ['escalate', ['needs-a-person', 'send-back', '--note', 'n']],
 ] as const)(
   '%s: settles a step, retries from another, cancels with children',
   async (end, retry) => {

@@ -192,6 +192,14 @@ describe('B.5 an agent that uses the Model Context Protocol', () => {
     expect(await answer).toMatchObject({ body: { result: { structuredContent: { job: null } } } });
   });
 
+  test('O.1 O.2 can search payloads and list errors', async () => {
+    for (const customer of ['cus_1', 'cus_2']) {
+      await agent.done('enqueue', { queue: 'searched', type: 'write', payload: { customer } });
+    }
+    expect((await agent.done('list_jobs', { search: 'customer:cus_2' }))['jobs']).toHaveLength(1);
+    expect(await agent.done('list_errors', { queue: 'searched' })).toMatchObject({ groups: [] });
+  });
+
   test('can list jobs by state, in pages', async () => {
     for (const payload of [1, 2, 3]) {
       await agent.done('enqueue', { queue: 'listed', type: 'write', payload });

@@ -48,12 +48,34 @@ export const listJobs = tool({
     state: z.enum(JOB_STATES).optional().describe('Only jobs in this state.'),
     type: typeName.optional().describe('Only jobs of this type.'),
     tag: keyText(MAX_TAG_CHARS).optional().describe('Only jobs with this tag.'),
+    search: z
+      .string()
+      .optional()
+      .describe(
+        'Words that must all match: a short id, part of a type, a tag, a key, a payload value, or `field:value`.',
+      ),
+    code: z.string().optional().describe('Only jobs whose last error has this code.'),
     from: instant.optional().describe('Only jobs created at this time or later.'),
     until: instant.optional().describe('Only jobs created before this time.'),
     limit,
     cursor,
   }),
   request: (query) => requestOf('listJobs', query),
+});
+
+export const listErrors = tool({
+  name: 'list_errors',
+  title: 'List errors',
+  description:
+    'Groups errors by queue, type and code: how many jobs are dead now, how many attempts were retried in the last 24 hours, and ' +
+    'a sample. Pass a `code` to `list_jobs` to find the jobs. Returns `{groups, left_out}`.',
+  scope: 'read',
+  hints: READ_ONLY,
+  input: z.strictObject({
+    queue: queueName.optional().describe('Only errors of this queue.'),
+    type: typeName.optional().describe('Only errors of this job type.'),
+  }),
+  request: (query) => requestOf('listErrors', query),
 });
 
 export const getJob = tool({
@@ -84,4 +106,4 @@ export const getJobHistory = tool({
   request: (input) => requestOfJob('getJobHistory', input),
 });
 
-export const READ_TOOLS = [listQueues, listJobs, getJob, getJobHistory];
+export const READ_TOOLS = [listQueues, listJobs, listErrors, getJob, getJobHistory];

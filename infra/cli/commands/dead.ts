@@ -1,9 +1,9 @@
-import { MAX_RETRIES_PER_SECOND } from '../../../shared/limits.ts';
+import { MAX_MATCHING_JOBS, MAX_RETRIES_PER_SECOND } from '../../../shared/limits.ts';
 import { notFound, usageError } from '../cli-error.ts';
 import type { CliCommand, Register } from '../cli-command.ts';
 import { setAsideColumns } from '../job-columns.ts';
 import { jobText } from '../job-page-text.ts';
-import { wholeNumber } from '../option-values.ts';
+import { SINCE_HELP, wholeNumber } from '../option-values.ts';
 import { printPages, withPaging } from '../pages.ts';
 import type { PageOptions } from '../pages.ts';
 import { settleDead } from '../settle-dead.ts';
@@ -14,15 +14,15 @@ Pass the ids of the jobs, or a filter. With a filter, nothing changes unless the
 that you give with --expect or confirm when asked. --yes accepts the current number without asking.
 
 Examples
-  leasehold dead VERB 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --reason 'the mail server is back'
-  leasehold dead VERB --queue emails --dead-reason attempts_used_up --dry-run
-  leasehold dead VERB --queue emails --expect 42 --reason 'the mail server is back'`;
+  leasehold VERB 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --reason 'the mail server is back'
+  leasehold VERB --error gateway_auth --dry-run
+  leasehold VERB --queue emails --expect 42 --reason 'the mail server is back'`;
 
 export const deadCommands: Register = (program) => {
-  const dead = program.command('dead').description('list, show, retry and discard dead jobs');
+  const dead = program.command('dead').description('list and show dead jobs, and add notes');
 
   const list = dead
-    .command('list', { isDefault: true })
+    .listCommand()
     .description('list dead jobs, the oldest first')
     .option('--queue <queue>');
   withPaging(list).runs(async (cli, options: PageOptions & { readonly queue?: string }) => {
@@ -55,8 +55,8 @@ export const deadCommands: Register = (program) => {
       cli.answer(job, () => jobText(cli, job));
     });
 
-  settleCommand(dead, 'retry')
-    .description('retry dead jobs, with all their attempts again')
+  settleCommand(program, 'retry')
+    .description('retry dead jobs, with a full set of attempts')
     .option('--from-step <name>', 'with ids: run this step and all later ones again')
     .option(
       '--per-second <n>',
@@ -64,20 +64,24 @@ export const deadCommands: Register = (program) => {
       wholeNumber(1, MAX_RETRIES_PER_SECOND),
     );
 
-  settleCommand(dead, 'discard').description('discard dead jobs permanently');
+  settleCommand(program, 'discard').description('discard dead jobs: they never run again');
 };
 
-function settleCommand(dead: CliCommand, verb: 'retry' | 'discard'): CliCommand {
-  return dead
+function settleCommand(program: CliCommand, verb: 'retry' | 'discard'): CliCommand {
+  return program
     .command(verb)
     .argument('[jobs...]', 'their ids')
     .option('--reason <text>', 'the reason, for the log; required except with --dry-run')
     .option('--queue <queue>', 'filter: jobs of this queue')
     .option('--type <type>', 'filter: jobs of this type')
-    .option('--dead-reason <reason>', 'filter: jobs that are dead for this reason')
-    .option('--from <time>', 'filter: jobs that died at this time or later')
+    .option('--error <code>', 'filter: jobs with this error code; see leasehold errors')
+    .option('--since <time>', `filter: jobs that died ${SINCE_HELP}`)
     .option('--until <time>', 'filter: jobs that died before this time')
-    .option('--expect <n>', 'with a filter: the exact number of jobs', wholeNumber(0, 1000))
+    .option(
+      '--expect <n>',
+      'with a filter: the exact number of jobs',
+      wholeNumber(0, MAX_MATCHING_JOBS),
+    )
     .option('--dry-run', 'with a filter: only show which jobs match')
     .option('--yes', 'with a filter: do not ask for confirmation')
     .addHelpText('after', SETTLE_HELP.replaceAll('VERB', verb))

@@ -1,13 +1,14 @@
 import type { InputOf, ResultOf } from '../../../shared/client/api.ts';
 import { defined } from '../../../shared/defined.ts';
 import { MAX_BATCH_JOBS } from '../../../shared/limits.ts';
-import { usageError } from '../cli-error.ts';
+import { notFound, usageError } from '../cli-error.ts';
 import type { Cli } from '../cli.ts';
-import type { Register } from '../cli-command.ts';
+import type { CliCommand, Register } from '../cli-command.ts';
+import { copyOf, withFields } from '../clone-job.ts';
 import { jobFields, withJobOptions } from '../job-options.ts';
 import type { JobOptions } from '../job-options.ts';
 import { jobText } from '../job-page-text.ts';
-import { seconds, secondsWithin } from '../option-values.ts';
+import { namedValues, seconds, secondsWithin } from '../option-values.ts';
 import { printable } from '../printable.ts';
 import { readInput, readJsonInput } from '../read-input.ts';
 import { relativeText } from '../time-text.ts';
@@ -21,6 +22,7 @@ interface EnqueueOptions extends JobOptions {
   readonly wait?: number;
 }
 
+type CloneOptions = EnqueueOptions & { readonly set?: Readonly<Record<string, string>> };
 type NewJob = InputOf<'enqueueJob'>;
 
 const MAX_WAIT = 24 * 60 * 60;
@@ -35,36 +37,40 @@ Examples
 Without --id, every call adds a new job. With --id, repeating the command does not add a second one, so a script can run again
 safely. The id must be a UUID version 7 that was created today.`;
 
+const CLONE_HELP = `
+The new job keeps the queue, tags, keys, headers and options of the old one, unless you pass others. With --set, a field that
+holds a text stays a text. Other values are read as JSON if possible.
+
+Example
+  leasehold clone 456789ab --set amount=1200 --set customer.email=ada@example.com`;
+
 export const enqueueCommands: Register = (program) => {
-  withJobOptions(
-    program
-      .command('enqueue')
-      .description('add a job')
-      .argument('<type>')
-      .argument('[payload]', 'JSON, @file, or - for standard input', 'null')
-      .option('--queue <queue>', 'default: the queue of the type')
-      .option('--id <uuid>', 'the id of the job, to make repeats safe')
-      .option('--delay <duration>', 'start after this time, such as 90s, 15m or 2h', seconds)
-      .option('--due-at <time>', 'start at this time, such as 2030-01-31T12:00:00Z'),
-  )
-    .option('--wait <duration>', 'wait this long for the job to end', secondsWithin(1, MAX_WAIT))
+  withNewJobOptions(program.command('enqueue'), 'the queue of the type')
+    .description('add a job')
+    .argument('<type>')
+    .argument('[payload]', 'JSON, @file, or - for standard input', 'null')
     .addHelpText('after', EXAMPLES)
-    .runs(async (cli, type: string, payload: string, options: EnqueueOptions) => {
-      const client = cli.client();
-      const { queue, id, delay, dueAt } = options;
-      const stored = await client.api.enqueueJob({
-        type,
-        payload: await readJsonInput(cli.terminal, 'The payload', payload),
-        ...defined({ queue, id, delay_seconds: delay, due_at: dueAt }),
-        ...jobFields(options),
-      });
-      if (options.wait === undefined) {
-        cli.answer(stored, () => storedText(cli, stored));
-        return;
-      }
-      const ended = await waitForEnd(client, cli.terminal, stored.id, options.wait);
-      cli.answer(ended, () => jobText(cli, ended));
-      cli.endWith(exitCodeOf(ended));
+    .runs(async (cli, type: string, given: string, options: EnqueueOptions) => {
+      const payload = await readJsonInput(cli.terminal, 'The payload', given);
+      await addJob(cli, { type, payload }, options);
+    });
+
+  withNewJobOptions(program.command('clone'), 'the same queue')
+    .description('run a job again as a new job, with the same or an edited payload')
+    .argument('<job>', 'its id')
+    .argument('[payload]', 'a new payload: JSON, @file, or - for standard input')
+    .option(
+      '--set <field=value>',
+      'change one field of the payload; repeat it for more',
+      namedValues,
+    )
+    .addHelpText('after', CLONE_HELP)
+    .runs(async (cli, id: string, given: string | undefined, options: CloneOptions) => {
+      const job = await cli.client().api.getJob({ id });
+      if (job === undefined) throw notFound(`job ${id}`);
+      const base =
+        given === undefined ? job.payload : await readJsonInput(cli.terminal, 'The payload', given);
+      await addJob(cli, { ...copyOf(job), payload: withFields(base, options.set ?? {}) }, options);
     });
 
   program
@@ -85,6 +91,33 @@ Each line has the fields of POST /v1/jobs:
       cli.answer(stored, () => `${created} created, ${others} existed already\n`);
     });
 };
+
+function withNewJobOptions(command: CliCommand, defaultQueue: string): CliCommand {
+  command
+    .option('--queue <queue>', `default: ${defaultQueue}`)
+    .option('--id <uuid>', 'the id of the new job, to make repeats safe')
+    .option('--delay <duration>', 'start after this time, such as 90s, 15m or 2h', seconds)
+    .option('--due-at <time>', 'start at this time, such as 2030-01-31T12:00:00Z')
+    .option('--wait <duration>', 'wait this long for the job to end', secondsWithin(1, MAX_WAIT));
+  return withJobOptions(command);
+}
+
+async function addJob(cli: Cli, job: NewJob, options: EnqueueOptions): Promise<void> {
+  const client = cli.client();
+  const { queue, id, delay, dueAt } = options;
+  const stored = await client.api.enqueueJob({
+    ...job,
+    ...defined({ queue, id, delay_seconds: delay, due_at: dueAt }),
+    ...jobFields(options),
+  });
+  if (options.wait === undefined) {
+    cli.answer(stored, () => storedText(cli, stored));
+    return;
+  }
+  const ended = await waitForEnd(client, cli.terminal, stored.id, options.wait);
+  cli.answer(ended, () => jobText(cli, ended));
+  cli.endWith(exitCodeOf(ended));
+}
 
 function storedText({ terminal }: Cli, job: ResultOf<'enqueueJob'>): string {
   const what = {

@@ -4,26 +4,27 @@ import type { InputOf } from '../../../shared/client/api.ts';
 import { followLog } from '../../../shared/client/follow-log.ts';
 import { defined } from '../../../shared/defined.ts';
 import { LOG_EVENT_TYPES } from '../../../shared/queue/log/log-event.ts';
-import type { LogEventType } from '../../../shared/queue/log/log-event.ts';
 import type { LogEvent } from '../../../shared/api/log.ts';
 import { notFound } from '../cli-error.ts';
 import type { Cli } from '../cli.ts';
 import type { CliCommand, Register } from '../cli-command.ts';
 import { eventColumns, eventLine, feedColumns } from '../event-text.ts';
-import { secondsWithin, wholeNumber } from '../option-values.ts';
+import { SINCE_HELP, pastTime, secondsWithin, wholeNumber } from '../option-values.ts';
 import { readPages, withPaging } from '../pages.ts';
 import type { PageOptions } from '../pages.ts';
 import { printableJson } from '../printable.ts';
+import { refuseTypos } from '../unknown-names.ts';
+import { eventName } from '../words.ts';
 
 interface EventFilter {
   readonly queue?: string;
   readonly actor?: string;
-  readonly type?: LogEventType;
+  readonly type?: string;
 }
 
 interface TailOptions extends EventFilter {
   readonly job?: string;
-  readonly since?: string;
+  readonly cursor?: string;
   readonly limit?: number;
   readonly for?: number;
 }
@@ -35,14 +36,14 @@ export const eventCommands: Register = (program) => {
   filtered(program.command('tail'))
     .description('show events as they happen')
     .option('--job <job>', 'events of this job')
-    .option('--since <cursor>', 'start after this event; default: start now')
+    .option('--cursor <cursor>', 'start after this event; default: start now')
     .option('--limit <n>', 'stop after this many events', wholeNumber(1, MAX_TAIL_EVENTS))
     .option('--for <duration>', 'stop after this time', secondsWithin(1, MAX_TAIL_SECONDS))
     .addHelpText(
       'after',
       `
 It runs until you press Ctrl-C. If the connection breaks, it continues where it was, and no event is lost. With --json, each
-event is one line. To continue later, pass the last "cursor" to --since.
+event is one line. To continue later, pass the last "cursor" to --cursor.
 
 Examples
   leasehold tail --queue emails
@@ -66,24 +67,26 @@ Examples
 
   withPaging(filtered(program.command('events')))
     .description('show the event log, the oldest event first')
+    .option('--since <time>', SINCE_HELP)
     .option('--newest', 'show the newest event first')
     .addHelpText(
       'after',
       `
-With --json, each event has a "cursor". Pass it to --cursor, or to tail --since, to continue after that event. With --newest,
+With --json, each event has a "cursor". Pass it to --cursor, here or in tail, to continue after that event. With --newest,
 --cursor continues with older events.
 
 Examples
-  leasehold events --newest --queue emails
+  leasehold events --since 2h --queue emails
   leasehold events --actor maria --all --json`,
     )
-    .runs(async (cli, options: PageOptions & EventFilter & { newest?: true }) => {
+    .runs(async (cli, options: PageOptions & EventFilter & { newest?: true; since?: string }) => {
       const client = cli.client();
       const query: InputOf<'readEventLog'> = defined({
         order: options.newest === true ? ('newest' as const) : undefined,
         queue: options.queue,
         actor: options.actor,
-        type: options.type,
+        type: LOG_EVENT_TYPES.find((type) => eventName(type) === options.type),
+        since: pastTime(options.since, cli.terminal.now()),
       });
       let reached: string | null = options.cursor ?? null;
       const { items, cursor } = await readPages<LogEvent>(options, async (limit, at) => {
@@ -91,6 +94,7 @@ Examples
         reached = options.newest === true ? page.next_cursor : (page.next_cursor ?? reached);
         return { items: page.events, cursor: page.more ? page.next_cursor : null };
       });
+      if (items.length === 0) await refuseTypos(cli, options);
       const value = { events: items, next_cursor: reached };
       cli.rows(value, feedColumns(cli.paint), items, 'No events match.');
       cli.more(cursor);
@@ -101,7 +105,9 @@ function filtered(command: CliCommand): CliCommand {
   return command
     .option('--queue <queue>')
     .option('--actor <name>', 'events caused by this user or worker')
-    .addOption(new Option('--type <type>', 'type of event').choices([...LOG_EVENT_TYPES]));
+    .addOption(
+      new Option('--type <type>', 'type of event').choices(LOG_EVENT_TYPES.map(eventName)),
+    );
 }
 
 async function follow(cli: Cli, options: TailOptions): Promise<void> {
@@ -113,7 +119,7 @@ async function follow(cli: Cli, options: TailOptions): Promise<void> {
   const enough = new AbortController();
   const timeUp = options.for === undefined ? [] : [AbortSignal.timeout(options.for * 1000)];
   const signal = AbortSignal.any([terminal.signal, enough.signal, ...timeUp]);
-  const stream = followLog(cli.client(), { queue: options.queue, cursor: options.since, signal });
+  const stream = followLog(cli.client(), { queue: options.queue, cursor: options.cursor, signal });
   let shown = 0;
   for await (const message of stream) {
     if (message.kind === 'cut') say('The connection was lost. Reconnecting…');
@@ -131,8 +137,8 @@ async function follow(cli: Cli, options: TailOptions): Promise<void> {
 /** The service filters the stream only by queue, so the other filters apply here. */
 function matches(event: LogEvent, { job, actor, type }: TailOptions): boolean {
   return (
-    (job === undefined || event.job_id === job) &&
+    (job === undefined || event.job_id?.endsWith(job) === true) &&
     (actor === undefined || event.actor === actor) &&
-    (type === undefined || event.type === type)
+    (type === undefined || eventName(event.type) === type)
   );
 }

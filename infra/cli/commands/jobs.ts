@@ -1,37 +1,43 @@
 import { Option } from 'commander';
 
 import { defined } from '../../../shared/defined.ts';
-import { JOB_STATES } from '../../../shared/queue/jobs/job.ts';
-import type { JobState } from '../../../shared/queue/jobs/job.ts';
 import { PRIORITIES } from '../../../shared/queue/jobs/new-job.ts';
 import type { Priority } from '../../../shared/queue/jobs/new-job.ts';
 import { notFound, refused, usageError } from '../cli-error.ts';
 import type { Register } from '../cli-command.ts';
+import type { Cli } from '../cli.ts';
 import { EXIT } from '../exit-code.ts';
 import { jobColumns } from '../job-columns.ts';
 import { jobText } from '../job-page-text.ts';
-import { secondsWithin, seconds } from '../option-values.ts';
-import { printPages, withPaging } from '../pages.ts';
+import { SINCE_HELP, pastTime, secondsWithin, seconds } from '../option-values.ts';
+import { readPages, withPaging } from '../pages.ts';
 import type { PageOptions } from '../pages.ts';
 import { exitCodeOf, waitForEnd } from '../wait-for-end.ts';
+import { refuseTypos } from '../unknown-names.ts';
+import { STATE_FILTERS } from '../words.ts';
 
 interface ListOptions extends PageOptions {
   readonly queue?: string;
-  readonly state?: JobState;
+  readonly state?: keyof typeof STATE_FILTERS;
+  readonly error?: string;
   readonly type?: string;
   readonly tag?: string;
   readonly orderingKey?: string;
   readonly dedupKey?: string;
-  readonly from?: string;
+  readonly since?: string;
   readonly until?: string;
 }
 
 const MAX_WAIT = 24 * 60 * 60;
+/** A search for a rare word would otherwise read all jobs. */
+const MAX_SEARCH_REQUESTS = 5;
 
 const LIST_EXAMPLES = `
 Examples
+  leasehold list cus_4711 --state dead
+  leasehold list refund customer_id:cus_4711
   leasehold list --queue emails --state running
-  leasehold list --tag nightly --from 2030-01-31T00:00:00Z --all --json`;
+  leasehold list --tag nightly --since yesterday --all --json`;
 
 export const jobCommands: Register = (program) => {
   program
@@ -63,24 +69,22 @@ Example
 
   const list = program
     .command('list')
-    .description('list jobs, the newest first')
+    .description('list or search jobs, the newest first')
+    .argument(
+      '[words...]',
+      'a short id, part of a type, a tag, a key, a payload value, or field:value',
+    )
+    .option('--error <code>', 'jobs whose last error has this code')
     .option('--queue <queue>')
-    .addOption(new Option('--state <state>').choices([...JOB_STATES]))
+    .addOption(new Option('--state <state>').choices(Object.keys(STATE_FILTERS)))
     .option('--type <type>')
     .option('--tag <tag>')
     .option('--ordering-key <key>')
     .option('--dedup-key <key>')
-    .option('--from <time>', 'jobs created at this time or later')
+    .option('--since <time>', `jobs created ${SINCE_HELP}`)
     .option('--until <time>', 'jobs created before this time')
     .addHelpText('after', LIST_EXAMPLES);
-  withPaging(list).runs(async (cli, options: ListOptions) => {
-    const { api } = cli.client();
-    const { queue, state, type, tag, from, until } = options;
-    const keys = { ordering_key: options.orderingKey, dedup_key: options.dedupKey };
-    await printPages(cli, options, 'jobs', jobColumns(cli), 'No jobs match.', (page) =>
-      api.listJobs({ queue, state, type, tag, from, until, ...keys, ...page }),
-    );
-  });
+  withPaging(list).runs(listJobs);
 
   program
     .command('cancel')
@@ -107,7 +111,7 @@ Example
 
   program
     .command('edit')
-    .description('change the due time or the priority of a pending job')
+    .description('reschedule a waiting job, or change its priority')
     .argument('<job>', 'its id')
     .option('--due-at <time>', 'start at this time, such as 2030-01-31T12:00:00Z')
     .option('--delay <duration>', 'start after this time, such as 15m; 0 means now', seconds)
@@ -138,3 +142,34 @@ Example
       },
     );
 };
+
+async function listJobs(cli: Cli, words: readonly string[], options: ListOptions): Promise<void> {
+  const { api } = cli.client();
+  const { queue, state, type, tag } = options;
+  const filter = {
+    queue,
+    type,
+    tag,
+    ...(state === undefined ? {} : STATE_FILTERS[state]),
+    search: words.join(' ') || undefined,
+    code: options.error,
+    ordering_key: options.orderingKey,
+    dedup_key: options.dedupKey,
+    from: pastTime(options.since, cli.terminal.now()),
+    until: pastTime(options.until, cli.terminal.now()),
+  };
+  const isSearch = words.length > 0;
+  const paging = isSearch ? { ...options, maxRequests: MAX_SEARCH_REQUESTS } : options;
+  let backTo = null as string | null;
+  const { items, cursor } = await readPages(paging, async (limit, at) => {
+    const page = await api.listJobs({ ...filter, limit, cursor: at });
+    backTo = page.searched_back_to;
+    return { items: page.jobs, cursor: page.next_cursor };
+  });
+  if (items.length === 0) await refuseTypos(cli, options);
+  const answer = { jobs: items, next_cursor: cursor, searched_back_to: backTo };
+  cli.rows(answer, jobColumns(cli), items, 'No jobs match.');
+  if (isSearch && cursor !== null) {
+    cli.note(`Searched back to ${backTo}. For older jobs, use --all, or --cursor ${cursor}`);
+  } else cli.more(cursor);
+}

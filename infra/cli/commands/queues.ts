@@ -1,6 +1,6 @@
 import type { JsonObject, JsonValue } from '../../../shared/json/json-value.ts';
 import type { BlockedKeys, QueueDocument, SwitchedQueue } from '../../../shared/api/queues.ts';
-import { notFound, usageError } from '../cli-error.ts';
+import { usageError } from '../cli-error.ts';
 import type { Cli } from '../cli.ts';
 import type { Register } from '../cli-command.ts';
 import { printPages, withPaging } from '../pages.ts';
@@ -9,6 +9,7 @@ import { facts } from '../table.ts';
 import type { Column } from '../table.ts';
 import { printable } from '../printable.ts';
 import { relativeText } from '../time-text.ts';
+import { unknownName } from '../unknown-names.ts';
 
 interface SwitchOptions {
   readonly reason?: string;
@@ -17,7 +18,7 @@ interface SwitchOptions {
 export const queueCommands: Register = (program) => {
   const queues = program.command('queues').description('list, show and configure queues');
 
-  withPaging(queues.command('list', { isDefault: true }).description('list queues by name')).runs(
+  withPaging(queues.listCommand().description('list queues by name')).runs(
     async (cli, options: PageOptions) => {
       const { listQueues } = cli.client().api;
       await printPages(cli, options, 'queues', queueColumns(cli), 'No queues.', listQueues);
@@ -30,7 +31,7 @@ export const queueCommands: Register = (program) => {
     .argument('<queue>')
     .runs(async (cli, name: string) => {
       const queue = await cli.client().api.getQueue({ queue: name });
-      if (queue === undefined) throw notFound(`queue ${name}`);
+      if (queue === undefined) throw await unknownName(cli, 'queue', name);
       cli.answer(queue, () => queueText(queue));
     });
 
@@ -59,7 +60,7 @@ Examples
         const client = cli.client();
         const wanted = settingsOf(settings);
         if (!create && (await client.api.getQueue({ queue: name })) === undefined) {
-          throw notFound(`queue ${name}`, 'Use --create to create it.');
+          throw await unknownName(cli, 'queue', name, 'Use --create to create it.');
         }
         const queue = await client.api.putQueue({ ...wanted, queue: name });
         cli.answer(queue, () => queueText(queue));
@@ -73,7 +74,7 @@ Examples
     .runs(async (cli, name: string) => {
       const client = cli.client();
       if ((await client.api.getQueue({ queue: name })) === undefined)
-        throw notFound(`queue ${name}`);
+        throw await unknownName(cli, 'queue', name);
       await client.api.deleteQueue({ queue: name });
       cli.answer({ name, outcome: 'deleted' }, () => `Deleted the queue ${printable(name)}.\n`);
     });
@@ -98,7 +99,7 @@ Examples
 
   program
     .command('pause')
-    .description('pause a queue: no new jobs start, and running jobs continue')
+    .description('pause a queue: no new jobs start, and running jobs finish')
     .argument('<queue>')
     .option('--reason <text>', 'the reason, for the log')
     .runs(async (cli, name: string, { reason }: SwitchOptions) => {
@@ -113,7 +114,7 @@ Examples
     .option('--reason <text>', 'the reason, for the log')
     .runs(async (cli, name: string, { reason }: SwitchOptions) => {
       const queue = await cli.client().api.resumeQueue({ queue: name, reason });
-      cli.answer(queue, () => switchText(queue, 'running'));
+      cli.answer(queue, () => switchText(queue, 'active'));
     });
 };
 
@@ -123,7 +124,7 @@ function queueColumns({ terminal, paint }: Cli): readonly Column<QueueDocument>[
     {
       title: 'STATE',
       value: ({ paused, push_resume_at }) =>
-        paused === null ? (push_resume_at === null ? 'running' : 'resting') : 'paused',
+        paused === null ? (push_resume_at === null ? 'active' : 'resting') : 'paused',
       paint: (cell, { paused }) => (paused === null ? cell : paint(cell, 'yellow')),
     },
     { title: 'DELIVERY', value: ({ delivery }) => delivery },

@@ -7,7 +7,7 @@ import { MAX_MISSED_SLOTS } from '../../../shared/limits.ts';
 import { MISSED_POLICIES, OVERLAP_POLICIES } from '../../../shared/queue/schedules/schedule.ts';
 import type { MissedPolicy, OverlapPolicy } from '../../../shared/queue/schedules/schedule.ts';
 import type { ScheduleAnswer, ScheduleSummary } from '../../../shared/api/schedules.ts';
-import { notFound, refused } from '../cli-error.ts';
+import { refused } from '../cli-error.ts';
 import type { Cli } from '../cli.ts';
 import type { CliCommand, Register } from '../cli-command.ts';
 import { jobFields, withJobOptions } from '../job-options.ts';
@@ -20,6 +20,7 @@ import { readJsonInput } from '../read-input.ts';
 import { facts } from '../table.ts';
 import type { Column } from '../table.ts';
 import { relativeText } from '../time-text.ts';
+import { unknownName } from '../unknown-names.ts';
 
 const CRON_HELP = 'five fields, such as "0 3 * * 1-5"';
 const ZONE_HELP = 'IANA time zone, such as Europe/Berlin';
@@ -43,13 +44,13 @@ export const scheduleCommands: Register = (program) => {
     .command('schedules')
     .description('list, show and change recurring jobs');
 
-  withPaging(
-    schedules.command('list', { isDefault: true }).description('list schedules by name'),
-  ).runs(async (cli, options: PageOptions) => {
-    const { listSchedules } = cli.client().api;
-    const columns = scheduleColumns(cli);
-    await printPages(cli, options, 'schedules', columns, 'No schedules.', listSchedules);
-  });
+  withPaging(schedules.listCommand().description('list schedules by name')).runs(
+    async (cli, options: PageOptions) => {
+      const { listSchedules } = cli.client().api;
+      const columns = scheduleColumns(cli);
+      await printPages(cli, options, 'schedules', columns, 'No schedules.', listSchedules);
+    },
+  );
 
   schedules
     .command('get')
@@ -57,7 +58,7 @@ export const scheduleCommands: Register = (program) => {
     .argument('<name>')
     .runs(async (cli, name: string) => {
       const schedule = await cli.client().api.getSchedule({ name });
-      if (schedule === undefined) throw notFound(`schedule ${name}`);
+      if (schedule === undefined) throw await unknownName(cli, 'schedule', name);
       show(cli, schedule);
     });
 
@@ -120,7 +121,7 @@ Examples
     .runs(async (cli, name: string) => {
       const client = cli.client();
       if ((await client.api.getSchedule({ name })) === undefined)
-        throw notFound(`schedule ${name}`);
+        throw await unknownName(cli, 'schedule', name);
       await client.api.deleteSchedule({ name });
       cli.answer({ name, outcome: 'deleted' }, () => `Deleted the schedule ${printable(name)}.\n`);
     });

@@ -1,9 +1,11 @@
 import type { CappedCount } from '../../../shared/api/fields/response-parts.ts';
 import type { QueueOverview } from '../../../shared/api/overview.ts';
+import type { Stats } from '../../../shared/api/stats.ts';
 import type { Cli } from '../cli.ts';
 import type { Register } from '../cli-command.ts';
 import type { Column } from '../table.ts';
 import { durationText } from '../time-text.ts';
+import { noteIfIncomplete } from './stats.ts';
 
 /** Work that has been due for longer than this is shown in red. */
 const LONG_WAIT_MS = 10 * 60 * 1000;
@@ -11,26 +13,31 @@ const LONG_WAIT_MS = 10 * 60 * 1000;
 export const statusCommand: Register = (program) => {
   program
     .command('status')
-    .description('show all queues, the one that waits longest first')
+    .description('show the health of all queues, longest wait first')
     .addHelpText(
       'after',
       `
-A + means that there are more jobs than were counted. ESCALATED jobs need a person. ENDED shows the successful and failed
-attempts of the last hour.
+A + means that there are more jobs than were counted. BLOCKED jobs wait for an earlier job with the same ordering key.
+OK 1H and FAILED 1H count the attempts of the last hour.
 
 Example
   leasehold status --json | jq '.queues[] | select(.dead.count > 0) | .name'`,
     )
     .runs(async (cli) => {
-      const overview = await cli.client().api.readOverview({});
-      cli.rows(overview, columns(cli), overview.queues, 'No queues.');
-      if (overview.left_out > 0 && !cli.json) {
-        cli.terminal.err(`${overview.left_out} more queues are not shown.\n`);
-      }
+      const { api } = cli.client();
+      const [overview, hour] = await Promise.all([
+        api.readOverview({}),
+        api.readStats({ range: '1h' }),
+      ]);
+      cli.rows(overview, columns(cli, hour), overview.queues, 'No queues.');
+      if (overview.left_out > 0) cli.note(`${overview.left_out} more queues are not shown.`);
+      noteIfIncomplete(cli, hour);
     });
 };
 
-function columns({ terminal, paint }: Cli): readonly Column<QueueOverview>[] {
+function columns({ terminal, paint }: Cli, { parts }: Stats): readonly Column<QueueOverview>[] {
+  const hourOf = ({ name }: QueueOverview) =>
+    parts.find((part) => part.name === name)?.total ?? { done: 0, retried: 0, dead: 0 };
   const ageMs = ({ oldest_due_at: at }: QueueOverview): number =>
     at === null ? 0 : Math.max(0, terminal.now() - Date.parse(at));
   return [
@@ -38,39 +45,33 @@ function columns({ terminal, paint }: Cli): readonly Column<QueueOverview>[] {
     {
       title: 'STATE',
       value: ({ paused, resting_until }) =>
-        paused === null ? (resting_until === null ? 'running' : 'resting') : 'paused',
+        paused === null ? (resting_until === null ? 'active' : 'resting') : 'paused',
       paint: (cell, { paused }) => (paused === null ? cell : paint(cell, 'yellow')),
     },
     {
-      title: 'OLDEST DUE',
+      title: 'LONGEST WAIT',
       value: (queue) => (queue.oldest_due_at === null ? null : durationText(ageMs(queue))),
       paint: (cell, queue) => (ageMs(queue) > LONG_WAIT_MS ? paint(cell, 'red') : cell),
     },
-    { title: 'DUE', value: ({ due }) => countText(due) },
+    { title: 'WAITING', value: ({ due }) => countText(due) },
     { title: 'RUNNING', value: ({ running }) => countText(running) },
-    { title: 'DELAYED', value: ({ delayed }) => countText(delayed) },
-    { title: 'PARKED', value: ({ parked }) => countText(parked) },
+    { title: 'SCHEDULED', value: ({ delayed }) => countText(delayed) },
+    { title: 'BLOCKED', value: ({ parked }) => countText(parked) },
     {
       title: 'DEAD',
       value: ({ dead }) => countText(dead),
       paint: (cell, { dead }) => (dead.count > 0 ? paint(cell, 'red') : cell),
     },
     {
-      title: 'ESCALATED',
+      title: 'NEEDS A PERSON',
       value: ({ escalated }) => countText(escalated),
       paint: (cell, { escalated }) => (escalated.count > 0 ? paint(cell, 'yellow') : cell),
     },
-    {
-      title: 'ENDED',
-      value: ({ series: { succeeded, failed } }) => `${sum(succeeded)} / ${sum(failed)}`,
-    },
+    { title: 'OK 1H', value: (queue) => hourOf(queue).done },
+    { title: 'FAILED 1H', value: (queue) => hourOf(queue).retried + hourOf(queue).dead },
   ];
 }
 
 function countText({ count, capped }: CappedCount): string {
   return capped ? `${count}+` : String(count);
-}
-
-function sum(numbers: readonly number[]): number {
-  return numbers.reduce((total, one) => total + one, 0);
 }

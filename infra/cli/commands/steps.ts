@@ -5,6 +5,8 @@ import type { Register } from '../cli-command.ts';
 import { EXIT } from '../exit-code.ts';
 import { readJsonInput } from '../read-input.ts';
 import { table } from '../table.ts';
+import { wholeId } from '../whole-id.ts';
+import { inWords } from '../words.ts';
 
 const SIGNAL_HELP = `
 The exit code is ${EXIT.failed} if the job has ended.
@@ -21,14 +23,14 @@ const SIGNAL_TEXTS = {
 
 const CHILD_COLUMNS = (['id', 'state', 'queue', 'type'] as const).map((field) => ({
   title: field.toUpperCase(),
-  value: (child: JobChild) => child[field],
+  value: (child: JobChild) => (field === 'state' ? inWords(child.state) : child[field]),
 }));
 
 export const stepCommands: Register = (program) => {
   program
     .command('signal')
     .description('send a signal to a job')
-    .argument('<job>', 'its id; with --queue, its dedup key')
+    .argument('<job-or-key>', 'its id; with --queue, its dedup key')
     .argument('<name>', 'the name of the signal')
     .argument('[payload]', 'JSON, @file, or - for standard input')
     .option('--queue <queue>', 'find the job by its dedup key in this queue')
@@ -47,7 +49,7 @@ export const stepCommands: Register = (program) => {
           given === undefined ? undefined : await readJsonInput(cli.terminal, 'payload', given);
         const signal = { name, payload, signal_id: id };
         const sent = await (queue === undefined
-          ? api.signalJob({ id: job, ...signal })
+          ? api.signalJob({ id: await wholeId(cli, job), ...signal })
           : api.signalByKey({ queue, dedup_key: job, ...signal }));
         cli.answer(sent, () => `${SIGNAL_TEXTS[sent.outcome]}\n`);
         if (sent.outcome === 'ended') cli.endWith(EXIT.failed);

@@ -12,16 +12,16 @@ import { readJsonInput } from '../read-input.ts';
 import { facts } from '../table.ts';
 
 const SETTLE_HELP = `
-You need not claim the job first: the command does it if necessary.`;
+You need not take the job first: the command does it if necessary.`;
 
-export const escalationCommands: Register = (program) => {
-  const escalations = program
-    .command('escalations')
+export const personCommands: Register = (program) => {
+  const group = program
+    .command('needs-a-person')
     .description('list, take and decide jobs that need a person');
 
-  const list = escalations
-    .command('list', { isDefault: true })
-    .description('list jobs that need a person, the one that waits longest first')
+  const list = group
+    .listCommand()
+    .description('list jobs that need a person, longest wait first')
     .option('--queue <queue>');
   withPaging(list).runs(async (cli, options: PageOptions & { readonly queue?: string }) => {
     const { api } = cli.client();
@@ -31,8 +31,8 @@ export const escalationCommands: Register = (program) => {
     );
   });
 
-  escalations
-    .command('claim')
+  group
+    .command('take')
     .description('take a job, so that only you can decide it')
     .argument('[job]', 'its id; default: the job that has waited longest')
     .option('--queue <queue>', 'take a job of this queue')
@@ -87,7 +87,7 @@ The exit code is ${EXIT.notFound} if there is no free job.`,
     );
 
   const decision = (name: string, description: string): CliCommand =>
-    escalations
+    group
       .command(name)
       .description(description)
       .argument('<job>', 'its id')
@@ -104,7 +104,7 @@ The exit code is ${EXIT.notFound} if there is no free job.`,
       });
     });
 
-  decision('complete', 'end the job as succeeded')
+  decision('complete', 'end the job as done')
     .option('--result <json>', 'the result: JSON, @file, or - for standard input')
     .runs(async (cli, id: string, { result: given }: { readonly result?: string }) => {
       const result =

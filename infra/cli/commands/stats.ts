@@ -1,0 +1,116 @@
+import { Option } from 'commander';
+
+import type { ErrorGroup, Stats, StatsPeriod, StatsRange } from '../../../shared/api/stats.ts';
+import type { CliCommand, Register } from '../cli-command.ts';
+import type { Cli } from '../cli.ts';
+import type { Column } from '../table.ts';
+import { durationText, relativeText } from '../time-text.ts';
+import { refuseTypos } from '../unknown-names.ts';
+
+interface StatsOptions {
+  readonly range: StatsRange;
+  readonly queue?: string;
+  readonly type?: string;
+}
+
+const BARS = '·▁▂▃▄▅▆▇█';
+const TREND_CHARS = 12;
+
+const STATS_HELP = `
+WAIT is the time from due to started, and RUN from started to done. Both show the median, and then the 95th percentile.
+With --queue, there is one row per job type.
+
+Example
+  leasehold stats --queue emails --range 7d`;
+
+const ERRORS_HELP = `
+DEAD counts the jobs that are dead now. RETRIED counts the automatic retries in the range.
+
+Examples
+  leasehold errors --queue payments
+  leasehold list --error gateway_auth
+  leasehold retry --error gateway_auth --reason 'The key is renewed.'`;
+
+export const statsCommands: Register = (program) => {
+  withRange(program.command('stats'))
+    .description('show throughput, waiting time and run time')
+    .addHelpText('after', STATS_HELP)
+    .runs(async (cli, options: StatsOptions) => {
+      const stats = await cli.client().api.readStats(options);
+      const all = { name: '(all)', total: stats.total, done: stats.series.done };
+      const rows = stats.parts.length > 1 ? [...stats.parts, all] : stats.parts;
+      const columns = statsColumns(options.queue === undefined ? 'QUEUE' : 'TYPE');
+      cli.rows(stats, columns, rows, `No jobs ran in the last ${options.range}.`);
+      noteIfIncomplete(cli, stats);
+    });
+
+  withRange(program.command('errors'))
+    .description('show errors, grouped by queue, type and code')
+    .option('--error <code>', 'only this error code')
+    .addHelpText('after', ERRORS_HELP)
+    .runs(async (cli, options: StatsOptions & { readonly error?: string }) => {
+      const { error, ...filter } = options;
+      const found = await cli.client().api.listErrors({ ...filter, code: error });
+      if (found.groups.length === 0) await refuseTypos(cli, options);
+      cli.rows(found, errorColumns(cli), found.groups, `No errors in the last ${options.range}.`);
+      if (found.left_out > 0) cli.note(`${found.left_out} more groups are not shown.`);
+      noteIfIncomplete(cli, found);
+    });
+};
+
+export function noteIfIncomplete(cli: Cli, { complete_until: until }: StatsPeriod): void {
+  if (until !== null) cli.note(`Counted up to ${until}. Run the command again to count more.`);
+}
+
+function withRange(command: CliCommand): CliCommand {
+  return command
+    .addOption(new Option('--range <range>').choices(['1h', '24h', '7d']).default('24h'))
+    .option('--queue <queue>', 'only this queue')
+    .option('--type <type>', 'only this job type');
+}
+
+function statsColumns(title: string): readonly Column<Stats['parts'][number]>[] {
+  return [
+    { title, value: ({ name }) => name, mayShrink: true },
+    { title: 'DONE', value: ({ total }) => total.done },
+    { title: 'TREND', value: ({ done }) => trendText(done) },
+    { title: 'RETRIED', value: ({ total }) => total.retried },
+    { title: 'DIED', value: ({ total }) => total.dead },
+    { title: 'WAIT', value: ({ total }) => timeText(total.wait_p50_ms) },
+    { title: 'WAIT 95%', value: ({ total }) => timeText(total.wait_p95_ms) },
+    { title: 'RUN', value: ({ total }) => timeText(total.run_p50_ms) },
+    { title: 'RUN 95%', value: ({ total }) => timeText(total.run_p95_ms) },
+  ];
+}
+
+function errorColumns({ terminal, paint }: Cli): readonly Column<ErrorGroup>[] {
+  return [
+    { title: 'ERROR', value: ({ code }) => code },
+    { title: 'QUEUE', value: ({ queue }) => queue, mayShrink: true },
+    { title: 'TYPE', value: ({ type }) => type, mayShrink: true },
+    {
+      title: 'DEAD',
+      value: ({ dead }) => dead,
+      paint: (cell, { dead }) => (dead > 0 ? paint(cell, 'red') : cell),
+    },
+    { title: 'RETRIED', value: ({ retried }) => retried },
+    { title: 'TREND', value: ({ trend }) => trendText(trend) },
+    { title: 'FIRST', value: ({ first_at }) => relativeText(first_at, terminal.now()) },
+    { title: 'LAST', value: ({ last_at }) => relativeText(last_at, terminal.now()) },
+    { title: 'SAMPLE', value: ({ sample }) => sample.message, mayShrink: true },
+  ];
+}
+
+function timeText(ms: number | null): string | null {
+  return ms === null ? null : durationText(ms);
+}
+
+/** Draws counts as bars, such as `··▁▃█`. */
+function trendText(counts: readonly number[]): string {
+  const size = Math.ceil(counts.length / TREND_CHARS);
+  const sums = Array.from({ length: TREND_CHARS }, (_, at) =>
+    counts.slice(at * size, (at + 1) * size).reduce((sum, count) => sum + count, 0),
+  );
+  const most = Math.max(1, ...sums);
+  return sums.map((sum) => BARS[Math.ceil((sum / most) * (BARS.length - 1))]).join('');
+}

@@ -1,0 +1,33 @@
+import { uuidv7 } from 'uuidv7';
+import { afterAll, expect, test } from 'vitest';
+
+import { pastTime } from '../../infra/cli/option-values.ts';
+import { createCliHarness } from './support/cli-harness.ts';
+
+const cli = await createCliHarness();
+afterAll(() => cli.close());
+
+test('a short id never selects a job by its payload, or one of two jobs', async () => {
+  const job = { type: 't', payload: { ref: 'abcdef01' } };
+  await cli.client.api.enqueueJob(job);
+  expect(await cli.run(['cancel', 'abcdef01'])).toMatchObject({ code: 3 });
+  const ids = [uuidv7(), uuidv7()].map((id) => `${id.slice(0, -8)}abcdef01`);
+  for (const id of ids) await cli.client.api.enqueueJob({ ...job, id });
+  const { code, err } = await cli.run(['cancel', 'abcdef01']);
+  expect(code).toBe(1);
+  for (const id of ids) expect(err).toContain(id);
+});
+
+test.each([
+  ['2h', '2030-03-01T10:30'],
+  ['today', '2030-03-01T00:00'],
+  ['yesterday', '2030-02-28T00:00'],
+  ['2030-01-31', '2030-01-31T00:00'],
+  ['2030-01-31T12:00+02:00', '2030-01-31T10:00Z'],
+])('--since %s means %s', (text, time) => {
+  expect(pastTime(text, Date.parse('2030-03-01T12:30'))).toBe(new Date(time).toISOString());
+});
+
+test('--since refuses other texts', async () => {
+  expect(await cli.run(['events', '--since', 'monday 1'])).toMatchObject({ code: 2 });
+});
