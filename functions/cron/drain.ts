@@ -51,7 +51,7 @@ export async function drain(
   deps: Pick<
     AppDeps,
     'sql' | 'schema' | 'handlers' | 'poker' | 'wake' | 'clock' | 'random' | 'log'
-  > & { readonly feed: EventFeed },
+  > & { readonly feed: EventFeed; readonly onLogEnd?: (end: DueWork['logEnd']) => void },
   signal?: AbortSignal,
 ): Promise<DrainReport> {
   const { sql, handlers, poker, wake, clock, random, log } = deps;
@@ -61,6 +61,7 @@ export async function drain(
     perQueue: MAX_DRAIN_POKES + 1, // one more shows that there is more
     served: handlers.queues,
   });
+  deps.onLogEnd?.(work.logEnd);
   for (const job of work.setAside) log.error('job_set_aside', { ...job });
   const startedAt = clock.now();
   const wakeInMs = nextWakeInMs(work);

@@ -1,5 +1,5 @@
 import type { JsonObject } from '../../shared/json/json-value.ts';
-import { FEED_PACE_MS, MAX_FEED_EVENTS } from '../../shared/limits.ts';
+import { MAX_FEED_EVENTS } from '../../shared/limits.ts';
 import { logChanges } from '../../shared/queue/log/log-changes.ts';
 import { readOverview } from '../../shared/queue/queues/overview.ts';
 import type { IsolateDeps } from '../deps.ts';
@@ -14,7 +14,7 @@ export type HubPorts = Pick<IsolateDeps, 'sql' | 'clock' | 'timer' | 'random' | 
 /** Creates a feed that reads the event log of this database. */
 export function createFeedHub(
   { sql, ...ports }: HubPorts,
-  options: Pick<FeedHubOptions, 'paceMs' | 'maxStreamMs'> = {},
+  options: Pick<FeedHubOptions, 'polls' | 'maxStreamMs'> = {},
 ): FeedHub {
   return new FeedHub({
     ...ports,
@@ -36,10 +36,11 @@ export function createPacedFeed(
   options: Pick<FeedHubOptions, 'maxStreamMs'> = {},
 ): LiveFeed {
   return {
+    polls: true,
     changed: () => undefined,
     open: async (viewer) => {
       await ensureSchema(ports.sql, ports.schema);
-      return await createFeedHub(ports, { paceMs: FEED_PACE_MS, ...options }).open(viewer);
+      return await createFeedHub(ports, { polls: () => true, ...options }).open(viewer);
     },
   };
 }

@@ -4,6 +4,7 @@ import type { JsonObject } from '../../shared/json/json-value.ts';
 import {
   FEED_GAP_MS,
   FEED_OVERVIEW_GAP_MS,
+  FEED_PACE_MS,
   MAX_FEED_RETRY_MS,
   MAX_STREAM_MS,
   MAX_UNSETTLED_LOOK_MS,
@@ -28,8 +29,8 @@ export interface FeedHubOptions extends WaitPorts {
   readonly read: (place?: KnownPlace) => Promise<LogChangesPage>;
   /** The body of `GET /v1/overview`. */
   readonly overview?: () => Promise<JsonObject>;
-  /** Milliseconds between two reads while someone watches. For platforms where no notices arrive. */
-  readonly paceMs?: number;
+  /** Whether changes can happen without a notice. The feed then reads every `FEED_PACE_MS` while it has viewers. */
+  readonly polls?: () => boolean;
   /** Maximum length of a stream in milliseconds. Default and upper limit: `MAX_STREAM_MS`. */
   readonly maxStreamMs?: number;
 }
@@ -78,6 +79,10 @@ export class FeedHub implements LiveFeed {
     return this.#viewers.backlog;
   }
 
+  get polls(): boolean {
+    return this.#options.polls?.() ?? false;
+  }
+
   changed(): void {
     if (this.#viewers.size === 0) {
       this.#isBehind = true;
@@ -90,7 +95,7 @@ export class FeedHub implements LiveFeed {
   /** @throws {LeaseholdError} `feed_full` beyond `MAX_FEED_VIEWERS` */
   async open(request: ViewerRequest): Promise<ReadableStream<Uint8Array>> {
     this.#viewers.requireRoom();
-    const { clock, paceMs, maxStreamMs = MAX_STREAM_MS } = this.#options;
+    const { clock, maxStreamMs = MAX_STREAM_MS } = this.#options;
     const boundAt = clock.now() + Math.min(maxStreamMs, MAX_STREAM_MS);
     const { endsAt = NEVER } = request;
     const viewer = new Viewer({
@@ -101,7 +106,7 @@ export class FeedHub implements LiveFeed {
     });
     // The old position is only valid if nothing has changed since the last viewer left. Otherwise, find the end of the log.
     // Without this check, one viewer that reconnects every few minutes would keep the database awake.
-    if (this.#viewers.size === 0 && (this.#isBehind || paceMs !== undefined)) {
+    if (this.#viewers.size === 0 && (this.#isBehind || this.polls)) {
       this.#place = undefined;
       this.#isBehind = false;
     }
@@ -186,7 +191,7 @@ export class FeedHub implements LiveFeed {
 
   /** Reads one page of changes and sends it to all live viewers. */
   async #look(): Promise<void> {
-    const { clock, log, read, paceMs = NEVER } = this.#options;
+    const { clock, log, read } = this.#options;
     const from = this.#place;
     this.#lookAt = NEVER;
     this.#lookedAt = clock.now();
@@ -203,7 +208,7 @@ export class FeedHub implements LiveFeed {
       if (page.unsettled) this.#unsettledLooks += 1;
       if (page.more) this.#lookBy(clock.now());
       if (page.unsettled) this.#lookBy(clock.now() + unsettledPauseMs(this.#unsettledLooks));
-      this.#lookBy(clock.now() + paceMs);
+      if (this.polls) this.#lookBy(clock.now() + FEED_PACE_MS);
       if (page.events.length > 0) this.#overviewIsDue();
     } catch (error) {
       log.warn('feed_read_failed', { code: codeOf(error) });

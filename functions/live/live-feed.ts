@@ -18,6 +18,8 @@ export interface ViewerRequest {
 
 /** A live feed of the event log. */
 export interface LiveFeed extends EventFeed {
+  /** True if an open stream queries the database even while nothing changes. An unused board then closes its stream. */
+  readonly polls?: boolean;
   /**
    * Opens a stream of server-sent events: changes, heartbeats, and a hand-over message before the stream ends.
    *

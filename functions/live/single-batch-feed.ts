@@ -1,8 +1,10 @@
 import { defined } from '../../shared/defined.ts';
 import { LeaseholdError } from '../../shared/errors.ts';
+import type { JsonObject } from '../../shared/json/json-value.ts';
 import { FEED_PACE_MS, MAX_FEED_EVENTS, MAX_SINGLE_BATCH_PAGES } from '../../shared/limits.ts';
 import type { Sql } from '../../shared/ports.ts';
 import { logChanges } from '../../shared/queue/log/log-changes.ts';
+import { readOverview } from '../../shared/queue/queues/overview.ts';
 import { ensureSchema } from '../schema-gate.ts';
 import type { SchemaGate } from '../schema-gate.ts';
 import type { LiveFeed } from './live-feed.ts';
@@ -21,6 +23,7 @@ export function createSingleBatchFeed({
   readonly schema: SchemaGate;
 }): LiveFeed {
   return {
+    polls: true,
     changed: () => undefined,
     open: async (request) => {
       await ensureSchema(sql, schema);
@@ -36,6 +39,9 @@ export function createSingleBatchFeed({
         if (!(error instanceof LeaseholdError) || error.code !== 'invalid_request') throw error;
         // The cursor belongs to another database.
         await sendBatch(sql, viewer, true);
+      }
+      if (request.cursor !== undefined && viewer.at !== request.cursor) {
+        viewer.sendOverview((await readOverview(sql)) as unknown as JsonObject, new Map());
       }
       viewer.handOver(FEED_PACE_MS);
       return viewer.stream;

@@ -4,6 +4,7 @@ import type { LiveFeed } from './live-feed.ts';
 /** Returns a feed that also tells the metrics cache about each change. */
 export function withMetrics(metrics: MetricsSource, feed: LiveFeed): LiveFeed {
   return {
+    polls: feed.polls ?? false,
     changed: () => {
       void metrics.changed();
       feed.changed();

@@ -93,6 +93,8 @@ export function createNodeJobs<const List extends readonly Job[]>(
   let concurrency = DEFAULT_CONCURRENCY;
   let busy = 0;
   let isHeld = false;
+  /** Frequent looks notice the changes of all processes, so the live feed need not poll. */
+  let looksOften = false;
 
   const isolate = keepOnce(async () =>
     createIsolate(options, {
@@ -137,7 +139,7 @@ export function createNodeJobs<const List extends readonly Job[]>(
   };
   const deps = async (): Promise<AppDeps> => {
     const made = await isolate();
-    hub ??= createFeedHub(made, { paceMs: FEED_PACE_MS });
+    hub ??= createFeedHub(made, { polls: () => !looksOften });
     return {
       ...made,
       background,
@@ -172,7 +174,12 @@ export function createNodeJobs<const List extends readonly Job[]>(
         clock: webClock,
         timer: webTimer,
         log: made.log,
-        tick: async (signal) => await tick(await deps(), signal),
+        tick: async (signal) => {
+          const ready = await deps();
+          // A pass reports a change even if it made none. The next look knows better.
+          const feed = looksOften ? { changed: () => void made.metrics.changed() } : ready.feed;
+          await tick({ ...ready, feed }, signal);
+        },
         sweepMs: () => (lookEvery === false ? made.config.safetySweepMs : FULL_TICK_MS),
       });
       clock = started;
@@ -180,6 +187,7 @@ export function createNodeJobs<const List extends readonly Job[]>(
       await started.check();
       const stopping = new AbortController();
       if (lookEvery !== false) {
+        looksOften = milliseconds(lookEvery) <= FEED_PACE_MS;
         background.run(() => look(deps, milliseconds(lookEvery), stopping.signal));
       }
       return {
@@ -188,6 +196,8 @@ export function createNodeJobs<const List extends readonly Job[]>(
           clock = undefined;
           alarm.end();
           stopping.abort();
+          looksOften = false;
+          hub?.changed(); // Open streams start to poll.
           await waitAtMost(webTimer, milliseconds(within), async () => {
             while (tasks.size > 0) await Promise.all(tasks);
           });
@@ -197,13 +207,19 @@ export function createNodeJobs<const List extends readonly Job[]>(
   };
 }
 
-/** Looks for due jobs, again and again. If a look fails, the next one tries again. */
+/** Looks for due jobs and for new events, again and again. If a look fails, the next one tries again. */
 async function look(
   deps: () => Promise<AppDeps>,
   everyMs: number,
   signal: AbortSignal,
 ): Promise<void> {
+  let logEnd: string | null | undefined;
   while (await pause(webTimer, everyMs, signal)) {
-    await drain(await deps(), signal).catch(() => undefined);
+    const ready = await deps();
+    const onLogEnd = (end: string | null): void => {
+      if (end !== logEnd) ready.feed.changed();
+      logEnd = end;
+    };
+    await drain({ ...ready, onLogEnd }, signal).catch(() => undefined);
   }
 }

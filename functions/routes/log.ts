@@ -49,6 +49,6 @@ export const logRoutes = implement(LOG_API, {
         endsAt: call.expiresAtMs,
       }),
     );
-    return streamAnswer(stream);
+    return streamAnswer(stream, call.feed.polls);
   },
 });

@@ -35,6 +35,9 @@ describe('following the stream', () => {
         return Promise.resolve();
       },
       random: () => 1,
+      now: () => 0,
+      lastUse: () => 0,
+      nextUse: () => Promise.resolve(),
     };
     const listener: StreamListener = {
       message: ({ event, data }) => void world.notices.push(`${event} ${data}`),

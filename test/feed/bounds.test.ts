@@ -169,7 +169,7 @@ describe('a reader', () => {
           );
           const cursor = events.at(-1)?.cursor ?? '';
           const answer = { events, jobs: [], cursor, seen: '', more: true, unsettled: false };
-          return [{ page: answer }] as unknown as Row[];
+          return [{ page: answer, overview: { queues: [] } }] as unknown as Row[];
         },
       },
     });

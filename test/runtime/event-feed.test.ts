@@ -22,6 +22,7 @@ interface Viewer {
   readonly lastEventId: () => string | undefined;
   seen(jobId: string): Promise<void>;
   started(): Promise<void>;
+  heartbeat(): Promise<void>;
   leave(): void;
 }
 
@@ -43,7 +44,9 @@ async function watch(lastEventId?: string): Promise<Viewer> {
   const created: string[] = [];
   let last = lastEventId;
   const waiting = new Set<() => void>();
+  const beat = Promise.withResolvers<void>();
   const parser = createParser({
+    onComment: () => beat.resolve(),
     onEvent: ({ event, data, id }) => {
       last = id ?? last;
       if (event === 'change') {
@@ -71,6 +74,7 @@ async function watch(lastEventId?: string): Promise<Viewer> {
     lastEventId: () => last,
     seen: async (jobId) => await until(() => created.includes(jobId)),
     started: async () => await until(() => last !== undefined),
+    heartbeat: () => beat.promise,
     leave: () => leaving.abort(),
   };
 }
@@ -113,6 +117,19 @@ describe('the live feed of a deployment', () => {
     expect(again.created).toEqual([...missed, live]);
     again.leave();
   });
+
+  test('B.1 an open board sends no statement while nothing happens, also when it reconnects', async () => {
+    let viewer = await watch();
+    await viewer.started();
+    const before = deployment.endpoint.requests;
+    for (let round = 0; round < 5; round += 1) {
+      viewer.leave();
+      viewer = await watch(viewer.lastEventId());
+    }
+    await viewer.heartbeat();
+    expect(deployment.endpoint.requests).toBe(before);
+    viewer.leave();
+  }, 60_000);
 
   test('after a viewer disconnects, the feed stops reading', async () => {
     const one = await watch();

@@ -1,12 +1,23 @@
 /**
  * Follows the stream of changes while the page is open. After a break it continues at the last event, with a longer wait after
  * each failure. A stream without heartbeats counts as broken. If it cannot continue, the views load their data again.
+ *
+ * On some platforms, an open stream makes the server poll the database. There, a quiet and unused page pauses its stream.
  */
 import { EventStreamParser, type StreamMessage } from '../../../shared/http/event-stream.ts';
+import type { Change } from './wire.ts';
 
-export type Connection = 'connecting' | 'live' | 'lost';
+export type Connection = 'connecting' | 'live' | 'paused' | 'lost';
 
-export interface StreamPorts {
+/** Times are in milliseconds. */
+export interface PageUse {
+  readonly now: () => number;
+  readonly lastUse: () => number;
+  /** Resolves when a person next uses the page. */
+  readonly nextUse: () => Promise<void>;
+}
+
+export interface StreamPorts extends PageUse {
   readonly open: (lastEventId: string | undefined, signal: AbortSignal) => Promise<Response>;
   /** Resolves after this time, or as soon as the signal fires. */
   readonly wait: (ms: number, signal: AbortSignal) => Promise<void>;
@@ -27,6 +38,10 @@ export interface StreamListener {
 const SILENCE_MS = 45_000;
 const FIRST_WAIT_MS = 500;
 const LONGEST_WAIT_MS = 15_000;
+/** A stream that polls is paused after this time without a change or a use of the page. */
+export const QUIET_MS = 60_000;
+/** After a longer pause, loading again is cheaper than reading all missed events. */
+const MAX_CATCH_UP_MS = 10 * 60_000;
 
 export async function followStream(
   ports: StreamPorts,
@@ -35,7 +50,9 @@ export async function followStream(
 ): Promise<void> {
   let lastEventId: string | undefined;
   let failures = 0;
+  let changedAt = ports.now();
   while (!signal.aborted) {
+    let isQuiet = false;
     const parser = new EventStreamParser();
     const connection = new AbortController();
     const stop = (): void => connection.abort();
@@ -44,6 +61,7 @@ export async function followStream(
       const response = await ports.open(lastEventId, connection.signal);
       if (response.status === 401) return listener.signedOut();
       if (!response.ok || response.body === null) throw new Error(`status ${response.status}`);
+      const polls = response.headers.get('leasehold-feed') === 'polls';
       let isFresh = lastEventId === undefined;
       await readAll(response.body, ports, connection, (piece) => {
         const messages = parser.push(piece);
@@ -56,6 +74,9 @@ export async function followStream(
         }
         for (const message of messages) listener.message(message);
         lastEventId = parser.lastEventId ?? lastEventId;
+        if (polls && messages.some(hasEvents)) changedAt = ports.now();
+        isQuiet = polls && ports.now() - Math.max(changedAt, ports.lastUse()) >= QUIET_MS;
+        return !isQuiet;
       });
     } catch {
       failures += 1;
@@ -64,6 +85,13 @@ export async function followStream(
       signal.removeEventListener('abort', stop);
     }
     if (signal.aborted) return;
+    if (isQuiet) {
+      const pausedAt = ports.now();
+      listener.connection('paused');
+      await ports.nextUse();
+      if (ports.now() - pausedAt > MAX_CATCH_UP_MS) lastEventId = undefined;
+      continue;
+    }
     if (failures > 0) listener.connection(failures > 1 ? 'lost' : 'connecting');
     await ports.wait(pause(failures, parser.retryMs, ports.random()), signal);
   }
@@ -76,11 +104,16 @@ export function pause(failures: number, retryMs: number | undefined, random: num
   return most / 2 + (most / 2) * random;
 }
 
+function hasEvents({ event, data }: StreamMessage): boolean {
+  return event === 'change' && (JSON.parse(data) as Change).events.length > 0;
+}
+
+/** @param take returns whether to read on */
 async function readAll(
   body: ReadableStream<Uint8Array>,
   ports: StreamPorts,
   connection: AbortController,
-  take: (piece: string) => void,
+  take: (piece: string) => boolean,
 ): Promise<void> {
   const reader = body.getReader();
   const decoder = new TextDecoder();
@@ -91,8 +124,7 @@ async function readAll(
     });
     try {
       const { value, done } = await Promise.race([reader.read(), silent(connection.signal)]);
-      if (done) return;
-      take(decoder.decode(value, { stream: true }));
+      if (done || !take(decoder.decode(value, { stream: true }))) return;
     } finally {
       watch.abort();
       await silence;

@@ -49,6 +49,8 @@ export interface DueWork {
   readonly woken: readonly string[];
   /** When the next job or schedule becomes due, apart from what is due now; null when there is none. */
   readonly nextAt: Date | null;
+  /** Changes when the event log grows; null while the log is empty. */
+  readonly logEnd: string | null;
   /** The time of the database clock at this query. */
   readonly now: Date;
 }
@@ -67,6 +69,7 @@ export async function dueQueues(
   const rows = await sql.query<DueWorkRow>(
     `select d.*, (select leasehold.next_wake($3::jsonb)) as next_at, statement_timestamp() as now,
        (select leasehold.queues_to_free()) as keys_to_free, (select leasehold.wake_parents()) as woken,
+       (select string_agg(e.xact_id, ',' order by e.xact_id) from leasehold.log_end() e) as log_end,
        (select jsonb_agg(jsonb_build_object(
           'job', a.job_id, 'queue', a.queue, 'sql_state', a.error_code, 'failures', a.failures))
         from leasehold.jobs_set_aside($4::int) a) as set_aside
@@ -89,6 +92,7 @@ export async function dueQueues(
     keysToFree: first.keys_to_free ?? [],
     woken: first.woken ?? [],
     nextAt: first.next_at,
+    logEnd: first.log_end,
     now: first.now,
   };
 }
@@ -110,6 +114,7 @@ type DueWorkRow = (DueQueueRow | { queue: null }) & {
   keys_to_free: readonly string[] | null;
   woken: readonly string[] | null;
   next_at: Date | null;
+  log_end: string | null;
   now: Date;
   set_aside: JobSetAside[] | null;
 };

@@ -1,0 +1,75 @@
+/** The board's stream against the feeds of Lambda, which must poll. */
+import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
+
+import { createApp } from '../../functions/app.ts';
+import { QUIET_MS, followStream } from '../../functions/board/client/live-stream.ts';
+import { createPacedFeed } from '../../functions/live/create-feed-hub.ts';
+import { createSingleBatchFeed } from '../../functions/live/single-batch-feed.ts';
+import { FEED_PACE_MS } from '../../shared/limits.ts';
+import { pause } from '../../shared/waiting/bounded-wait.ts';
+import { createAppHarness } from '../routes/support/app-harness.ts';
+import { waitForSettledLog } from '../support/settled-log.ts';
+import { ManualClock } from '../unit/support/manual-clock.ts';
+
+const app = await createAppHarness();
+afterAll(() => app.close());
+
+test.each([
+  ['streams', createPacedFeed],
+  ['buffers responses', createSingleBatchFeed],
+])(
+  'B.1 on a platform that %s, a quiet board says that it is paused, sends no statement, and catches up when used',
+  async (_, createFeed) => {
+    const time = new ManualClock(Date.now());
+    const { sql } = app.deps();
+    const query = vi.spyOn(sql, 'query');
+    const feed = createFeed({ ...app.deps(), sql, clock: time, timer: time.timer });
+    const use = Promise.withResolvers<void>();
+    const page = { state: '', messages: '', usedAt: time.now() };
+    const closed = new AbortController();
+    onTestFinished(() => closed.abort());
+    void followStream(
+      {
+        open: async (id, signal) => {
+          const headers = id === undefined ? {} : { 'last-event-id': id };
+          const request = await app.request('GET', '/v1/events/stream', { headers });
+          const answer = await createApp(app.deps({ feed })).fetch(request);
+          return new Response(answer.body?.pipeThrough(new TransformStream(), { signal }), answer);
+        },
+        wait: async (ms, signal) => void (await pause(time.timer, ms, signal)),
+        random: () => 0,
+        now: () => time.now(),
+        lastUse: () => page.usedAt,
+        nextUse: () => use.promise,
+      },
+      {
+        message: ({ event, data }) => void (page.messages += `${event} ${data}\n`),
+        connection: (state) => void (page.state = state),
+        fresh: () => undefined,
+        signedOut: () => undefined,
+      },
+      closed.signal,
+    );
+    const within = { interval: 10, timeout: 15_000 };
+    const stateLater = (): Promise<string> => time.advance(FEED_PACE_MS).then(() => page.state);
+    await expect.poll(() => page.state, within).toBe('live');
+    await expect.poll(stateLater, within).toBe('paused');
+    expect(time.now() - page.usedAt).toBeGreaterThanOrEqual(QUIET_MS);
+    expect(query).toHaveBeenCalled();
+
+    query.mockClear();
+    await time.advance(5 * QUIET_MS);
+    expect(query).not.toHaveBeenCalled();
+    expect(time.sleeping).toBe(0);
+
+    const job = { queue: 'quiet', type: 't', payload: 1 };
+    const { body } = await app.call('POST', '/v1/jobs', { body: job });
+    await waitForSettledLog(sql);
+    page.usedAt = time.now();
+    use.resolve();
+    await expect
+      .poll(() => page.messages, within)
+      .toMatch(new RegExp(`${String(body['id'])}.*overview`, 's'));
+    expect(page.state).toBe('live');
+  },
+);

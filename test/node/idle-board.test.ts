@@ -1,0 +1,84 @@
+/** What an open board costs the database in a server process. */
+import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
+import { Client } from 'pg';
+import { z } from 'zod';
+
+import { createNodeJobs } from '../../functions/node/node-jobs.ts';
+import type { NodeJobs } from '../../functions/node/node-jobs.ts';
+import { defineJob } from '../../shared/jobs/define-job.ts';
+import { FEED_PACE_MS } from '../../shared/limits.ts';
+import { dueQueues } from '../../shared/queue/queues/due-queues.ts';
+import { view } from '../feed/support/viewer.ts';
+import { createTestDatabase } from '../support/database.ts';
+import { waitForSettledLog } from '../support/settled-log.ts';
+import { RecordingLog } from '../unit/support/recording-log.ts';
+
+const LOOK_MS = 100;
+const sendMail = defineJob({ type: 'mail.send', schema: z.null(), run: () => undefined });
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+
+function newProcess(): NodeJobs {
+  return createNodeJobs({
+    jobs: [sendMail],
+    database: db.pool,
+    log: new RecordingLog(),
+    access: () => ({ name: 'sam' }),
+  });
+}
+
+async function openBoard(jobs: NodeJobs) {
+  const response = await jobs.fetch(new Request('http://localhost/leasehold/v1/events/stream'));
+  const viewer = view(response.body as ReadableStream<Uint8Array>);
+  onTestFinished(() => viewer.leave());
+  await viewer.until(({ messages }) => messages.length > 0);
+  return { viewer, polls: response.headers.has('leasehold-feed') };
+}
+
+test('B.1 in a process that looks for jobs, an open board adds no statement, and sees other processes', async () => {
+  const query = vi.spyOn(Client.prototype, 'query');
+  const count = (pattern: RegExp): number =>
+    query.mock.calls.filter(([statement]) => pattern.test(JSON.stringify(statement))).length;
+  const afterLooks = async (looks: number): Promise<void> => {
+    query.mockClear();
+    await expect.poll(() => count(/due_queues/), { timeout: 20_000 }).toBeGreaterThan(looks);
+  };
+  const jobs = newProcess();
+  const running = await jobs.start({ lookEvery: `${LOOK_MS} ms` });
+  onTestFinished(() => running.stop());
+  await waitForSettledLog(db.sql);
+  await afterLooks(5);
+  const { viewer, polls } = await openBoard(jobs);
+
+  await afterLooks(FEED_PACE_MS / LOOK_MS + 5);
+  expect(count(/log_changes|overview/)).toBe(0);
+  expect(polls).toBe(false);
+
+  // This process has no work with a delayed job, so only the look can notice it.
+  const { id } = await newProcess().enqueue(sendMail, null, { delay: '1 h' });
+  await viewer.sees(id);
+  expect(count(/log_changes/)).toBeGreaterThan(0);
+});
+
+test('B.1 a process that does not look for jobs polls, and tells the board so', async () => {
+  const { viewer, polls } = await openBoard(newProcess());
+  expect(polls).toBe(true);
+  await viewer.sees((await newProcess().enqueue(sendMail, null)).id);
+});
+
+test('a look also notices a change of a queue, after an action on a job', async () => {
+  const logEnd = async () => (await dueQueues(db.sql, { limit: 1, perQueue: 1 })).logEnd;
+  // Actions on jobs leave such rows, which are not part of the stream.
+  await db.pool.query(
+    `insert into leasehold.queue_events (xact_id, queue, type, actor, at) values (null, 'q', 'retried', 'sam', now())`,
+  );
+  const before = await logEnd();
+  await newProcess().fetch(
+    new Request('http://localhost/leasehold/v1/queues/q', {
+      method: 'PUT',
+      headers: { 'content-type': 'application/json', 'sec-fetch-site': 'same-origin' },
+      body: '{"max_attempts":2}',
+    }),
+  );
+  expect(await logEnd()).not.toBe(before);
+});
