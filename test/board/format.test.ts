@@ -5,7 +5,6 @@ import {
   duration,
   localInput,
   plural,
-  pretty,
   relative,
   span,
   wholeNumber,
@@ -63,11 +62,5 @@ describe('counts and names', () => {
     expect(plural(2, 'job')).toBe('2 jobs');
     expect(plural(1, 'job', 'jobs', true)).toBe('1+ jobs');
     expect(words('attempts_used_up')).toBe('attempts used up');
-  });
-
-  test('values are shown as JSON, and text as text', () => {
-    expect(pretty({ a: [1] })).toBe('{\n  "a": [\n    1\n  ]\n}');
-    expect(pretty('<b>')).toBe('<b>');
-    expect(pretty(undefined)).toBe('');
   });
 });
