@@ -32,15 +32,16 @@ withBrowser('operations on the board', () => {
     const id = await quarantine(board, agent, order, { code: 'no_topic', message: 'none fits' });
     const behind = await appendEvent(agent, { ...order, type: 'order.paid' });
     await page.goto('/board/outbox');
-    const card = page.getByRole('region', { name: 'Quarantine' }).getByRole('listitem');
+    const card = page.getByRole('region', { name: 'Quarantine' }).locator('.group');
+    await card.getByText('1 waits').waitFor();
     await card.getByText('no_topic: none fits').waitFor();
-    await card.getByRole('button', { name: 'Replay' }).click();
+    await card.getByRole('button', { name: 'Send again' }).click();
     const dialog = page.getByRole('dialog');
     await dialog.getByText('Later events of order 4711 can then be published').waitFor();
-    await dialog.getByRole('button', { name: 'Replay the event' }).click();
-    await dialog.getByText('This field is required').waitFor();
+    await dialog.getByRole('button', { name: 'Send again' }).click();
+    await dialog.getByRole('alert').waitFor();
     await dialog.getByLabel('Reason').fill('the topic is there by now');
-    await dialog.getByRole('button', { name: 'Replay the event' }).click();
+    await dialog.getByRole('button', { name: 'Send again' }).click();
     await page.getByText('No event is quarantined').waitFor();
     expect(await event(id)).toMatchObject({
       state: 'held', // until a relay has tried it again
@@ -60,7 +61,7 @@ withBrowser('operations on the board', () => {
     const order = { ...ORDER, aggregate_id: '4712' };
     const id = await quarantine(board, agent, order, { code: 'too_large', message: 'too large' });
     await page.goto('/board/outbox');
-    const card = page.getByRole('listitem').filter({ hasText: 'order 4712' });
+    const card = page.locator('.group').filter({ hasText: 'order 4712' });
     await card.getByRole('button', { name: 'Skip' }).click();
     const dialog = page.getByRole('dialog');
     await dialog.getByText('The event is never published').waitFor();
@@ -78,8 +79,7 @@ withBrowser('operations on the board', () => {
     await dialog.getByRole('button', { name: 'Close' }).click();
     await dialog.waitFor({ state: 'detached' });
     await page.keyboard.press('/');
-    await page.waitForURL((url) => url.pathname === '/board/jobs');
-    const search = page.locator('#search:focus');
+    const search = dialog.locator('input:focus');
     await search.waitFor();
     expect(await search.inputValue()).toBe('');
   });
@@ -108,11 +108,11 @@ withBrowser('operations on the board', () => {
       delay_seconds: 3600,
     })) as { readonly id: string };
     await page.goto(`/board/jobs/${id}`);
-    await page.getByText('Waits for its time').waitFor();
+    await page.getByText('Runs in').waitFor();
     await page.getByRole('button', { name: 'Run now' }).click();
-    await page.getByRole('dialog').getByText('instead of waiting for its time').waitFor();
+    await page.getByRole('dialog').getByText('The scheduled time no longer applies').waitFor();
     await page.getByRole('button', { name: 'Run the job now' }).click();
-    await page.getByText('Ready to be claimed').waitFor();
+    await page.getByText('Waiting for a worker').waitFor();
     const held = await agent.claim('cards');
     expect(held.id).toBe(id);
     await held.complete();

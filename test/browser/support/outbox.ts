@@ -13,7 +13,7 @@ export interface Named {
 export async function appendEvent(agent: Agent, event: Named): Promise<string> {
   const { id } = (await agent.call('POST', '/v1/outbox/events', {
     ...event,
-    payload: {},
+    payload: { customer_id: 'cus_8810', cents: 85_600 },
   })) as { readonly id: string };
   return id;
 }

@@ -1,5 +1,6 @@
 /** An afternoon at a shop: refunds have failed for three hours, images fall behind, and exports are paused. */
 import { readFileSync } from 'node:fs';
+import { allPublished, claimed, settle } from '../../outbox/support/shard-calls.ts';
 import { createAgent, type Agent } from './agent.ts';
 import type { BoardHarness } from './board-harness.ts';
 import { appendEvent, quarantine } from './outbox.ts';
@@ -126,6 +127,12 @@ async function addBacklog(harness: BoardHarness, shop: Agent): Promise<string> {
 
 async function addOutbox(harness: BoardHarness, shop: Agent): Promise<void> {
   const order = { aggregate_type: 'order', aggregate_id: 'ord_20655' };
+  const { sql } = harness.deployment.database;
+  for (const type of ['order.created', 'payment.captured', 'order.shipped']) {
+    await appendEvent(shop, { ...order, type });
+    const batch = await claimed(sql);
+    await settle(sql, batch, allPublished(batch));
+  }
   const error = { code: 'http_422', message: 'Schema version 4 is unknown' };
   await quarantine(harness, shop, { ...order, type: 'refund.created' }, error);
   for (const type of ['refund.approved', 'order.changed', 'refund.sent']) {

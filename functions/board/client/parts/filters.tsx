@@ -6,6 +6,13 @@ import { sentence } from './format.ts';
 /** The states of a job, in the order in which the board offers them. */
 export const STATES = ['pending', 'running', 'escalated', 'dead', 'succeeded', 'cancelled'];
 
+const WORDS: Readonly<Record<string, string>> = {
+  pending: 'Waiting',
+  escalated: 'Needs a person',
+  succeeded: 'Done',
+};
+const optionText = (option: string): string => WORDS[option] ?? sentence(option);
+
 interface FilterProps {
   readonly value: string | undefined;
   /** Gets the filter's new value, by its name in the address. */
@@ -21,11 +28,12 @@ interface SelectProps extends FilterProps {
   readonly textOf?: (option: string) => string;
 }
 
-export function FilterSelect({ textOf = sentence, ...props }: SelectProps) {
+export function FilterSelect({ textOf = optionText, ...props }: SelectProps) {
   return (
     <label class="select">
       <span class="unseen">{props.label}</span>
       <select
+        class="input"
         value={props.value ?? ''}
         onChange={(event: Event) =>
           props.change({ [props.name]: (event.target as HTMLSelectElement).value || undefined })

@@ -82,7 +82,7 @@ export function Changes({ query, change }: TabProps) {
         changed={reload}
       />
       {next !== null && (
-        <Button class="more" onClick={loadMore}>
+        <Button class="load-more" onClick={loadMore}>
           Load older changes
         </Button>
       )}
@@ -92,7 +92,7 @@ export function Changes({ query, change }: TabProps) {
 
 function isChange({ type, details }: BoardEvent): boolean {
   return type === 'completed'
-    ? details?.['lane'] === 'human'
+    ? (details as { readonly lane?: string } | null)?.lane === 'human'
     : CHANGE_TYPES.some((one) => one === type);
 }
 

@@ -42,7 +42,7 @@ function Events({ log, isFiltered }: { readonly log: LiveLog; readonly isFiltere
         <Nothing loading={loading} isFiltered={isFiltered} mayBeOlder={list.older !== null} />
       ) : (
         <ol
-          class="feed events"
+          class="events"
           onPointerMove={() => setHeld(held ?? list)}
           onPointerLeave={() => setHeld(undefined)}
         >
@@ -52,7 +52,7 @@ function Events({ log, isFiltered }: { readonly log: LiveLog; readonly isFiltere
         </ol>
       )}
       {list.older === null ? null : (
-        <Button class="more" onClick={log.loadMore}>
+        <Button class="load-more" onClick={log.loadMore}>
           {loading ? 'Loading …' : 'Load older events'}
         </Button>
       )}

@@ -7,7 +7,7 @@ import { AllEvents } from './events.tsx';
 import { PastJobs } from './past-jobs.tsx';
 
 const TABS = [
-  { view: undefined, name: 'What people changed', Tab: Changes },
+  { view: undefined, name: 'Changes', Tab: Changes },
   { view: 'events', name: 'All events', Tab: AllEvents },
   { view: 'jobs', name: 'Jobs at a point in time', Tab: PastJobs },
 ] as const;

@@ -126,7 +126,7 @@ function Past(filter: {
       )}
       {failure === undefined ? null : <Failure error={failure} retry={more} />}
       {next === null ? null : (
-        <Button class="more" onClick={more}>
+        <Button class="load-more" onClick={more}>
           Load more
         </Button>
       )}

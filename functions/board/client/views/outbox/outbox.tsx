@@ -15,7 +15,7 @@ const LOOKS: Readonly<Record<string, Look>> = {
 /** Loads when it opens, and again on demand. The stream only has events of jobs and queues, not of the outbox. */
 export function OutboxView() {
   const metrics = useLoaded<OutboxMetrics>('/v1/outbox/metrics');
-  const stopped = useLoaded<EventPage>('/v1/outbox/events?state=quarantined&limit=100');
+  const stopped = useLoaded<EventPage>('/v1/outbox/events?state=quarantined&limit=20');
   const held = useLoaded<EventPage>('/v1/outbox/events?state=held&limit=200');
   const latest = useLoaded<EventPage>('/v1/outbox/events?limit=12');
   const all = [metrics, stopped, held, latest];
@@ -36,17 +36,13 @@ export function OutboxView() {
               <section key="quarantined" aria-labelledby="quarantined">
                 <div class="band-head">
                   <h2 id="quarantined">Quarantined</h2>
-                  <span class="quiet">Not sent again until you decide</span>
+                  <span class="quiet">
+                    {stopped.value.next_cursor && 'The oldest 20. '}Not sent again until you decide
+                  </span>
                 </div>
                 <ul class="groups">
                   {stopped.value.events.map((event, at) => (
-                    <Quarantined
-                      key={event.id}
-                      event={event}
-                      held={waiting}
-                      isFirst={at === 0}
-                      changed={reload}
-                    />
+                    <Quarantined key={event.id} event={event} isFirst={at === 0} changed={reload} />
                   ))}
                 </ul>
               </section>

@@ -1,4 +1,4 @@
-import { useState } from 'hono/jsx/dom';
+import { useEffect, useState } from 'hono/jsx/dom';
 
 import { REASON } from '../../actions.ts';
 import type { Board } from '../../board-state.ts';
@@ -7,6 +7,7 @@ import { plural } from '../../parts/format.ts';
 import { JsonSection } from '../../parts/json-tree.tsx';
 import { Ago, Button, errorText, Failure, Loading, Moment } from '../../parts/parts.tsx';
 import { State } from '../../parts/state.tsx';
+import { withQuery } from '../../router.ts';
 import type { OutboxEvent } from '../../wire.ts';
 
 export interface EventPage {
@@ -19,14 +20,22 @@ const SHOWN_BEHIND = 5;
 /** A quarantined event, and the events that wait behind it. */
 export function Quarantined(props: {
   readonly event: OutboxEvent;
-  readonly held: EventPage;
   readonly isFirst: boolean;
   readonly changed: () => void;
 }) {
-  const { event, held, changed } = props;
+  const { event, changed } = props;
   const board = useBoard();
   const [isOpen, setOpen] = useState(props.isFirst);
-  const behind = held.events.filter((other) => other.held_by === event.id);
+  const { aggregate_type, aggregate_id } = event;
+  const line = useLoaded<EventPage>(
+    withQuery('/v1/outbox/events', { aggregate_type, aggregate_id, limit: '200' }),
+  );
+  useEffect(() => {
+    if (line.value ?? line.error) line.reload();
+  }, [event]);
+  const newest = line.value?.events ?? [];
+  const behind = newest.filter((other) => other.held_by === event.id).toReversed();
+  const isWhole = newest.some(({ id }) => id === event.id);
   return (
     <li class={isOpen ? 'group is-open' : 'group'}>
       <div class="group-row">
@@ -53,7 +62,7 @@ export function Quarantined(props: {
           ))}
         </span>
         <p class="group-count">
-          <b>{plural(behind.length, 'waits', 'wait', held.next_cursor !== null)}</b>
+          <b>{line.value ? plural(behind.length, 'waits', 'wait', !isWhole) : '–'}</b>
           <small>behind it</small>
         </p>
         <p class="group-seen">
@@ -68,7 +77,7 @@ export function Quarantined(props: {
       </div>
       {isOpen && (
         <div class="group-open">
-          {behind.length > 0 && (
+          {isWhole && behind.length > 0 && (
             <section>
               <h4>Next in line</h4>
               <ul class="latest">

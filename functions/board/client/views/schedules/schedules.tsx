@@ -70,7 +70,7 @@ export function SchedulesView({ query }: { readonly query: Filters }) {
           )}
           {schedules.length > 0 && <List schedules={schedules} open={edit} />}
           {next !== null && (
-            <Button class="more" onClick={loadMore}>
+            <Button class="load-more" onClick={loadMore}>
               Load more schedules
             </Button>
           )}
