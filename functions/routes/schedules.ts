@@ -21,9 +21,6 @@ export const scheduleRoutes = implement(SCHEDULE_API, {
     return { body: { schedules: page.schedules, next_cursor: page.nextCursor } };
   },
 
-  previewSchedule: ({ cron, zone }, { clock }) =>
-    Promise.resolve({ body: { next_slots: nextSlots(cron, zone, clock.now()) } }),
-
   getSchedule: async ({ name }, call) => ({
     body: scheduleAnswer(call, await allowedSchedule(call, name)),
   }),
@@ -106,19 +103,14 @@ function scheduleAnswer({ clock }: Call, schedule: Schedule) {
   const isKnown =
     cronProblem(schedule.cron) === undefined && zoneProblem(schedule.zone) === undefined;
   if (schedule.paused || !isKnown) return { ...schedule, next_slots: [] };
-  const afterMs = Math.max(clock.now(), Date.parse(schedule.decided_until));
-  return { ...schedule, next_slots: nextSlots(schedule.cron, schedule.zone, afterMs) };
-}
-
-function nextSlots(cron: string, zone: string, afterMs: number): string[] {
-  const times = slotTimes(cron, zone);
+  const times = slotTimes(schedule.cron, schedule.zone);
   const slots: string[] = [];
-  let slot = times.nextAfter(afterMs);
+  let slot = times.nextAfter(Math.max(clock.now(), Date.parse(schedule.decided_until)));
   while (slot !== null && slots.length < SHOWN_SLOTS) {
     slots.push(new Date(slot).toISOString());
     slot = times.nextAfter(slot);
   }
-  return slots;
+  return { ...schedule, next_slots: slots };
 }
 
 function isoOrNull(instantMs: number | null): string | null {

@@ -102,15 +102,12 @@ const schedule = z.object({
 
 const schedulePage = z.object({ schedules: z.array(scheduleSummary), next_cursor: nextCursor });
 
-const schedulePreview = schedule.pick({ next_slots: true });
-
 /** The schemas by their names in the API document. */
 export const SCHEDULE_MESSAGES = {
   ScheduleRequest: scheduleRequest,
   EditScheduleRequest: editScheduleRequest,
   Schedule: schedule,
   ScheduleSummary: scheduleSummary,
-  SchedulePreview: schedulePreview,
   SchedulePage: schedulePage,
 };
 
@@ -150,15 +147,6 @@ export const SCHEDULE_API = {
     queueCheck: 'handler',
     query: z.strictObject({ limit: pageLimit, cursor: scheduleName.optional() }),
     answers: { 200: { description: 'A page of schedules.', body: schedulePage } },
-  },
-  previewSchedule: {
-    summary: 'Preview the times of a schedule',
-    description: 'The next five times of a cron expression in a time zone. Nothing is stored.',
-    access: 'read',
-    queueCheck: 'none',
-    database: false,
-    query: z.strictObject({ cron, zone }),
-    answers: { 200: { description: 'The next times.', body: schedulePreview } },
   },
   getSchedule: {
     summary: 'Read a schedule',

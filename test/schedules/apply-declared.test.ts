@@ -91,7 +91,7 @@ describe('schedules and limits in the code', () => {
     first.release();
     expect(await second).toEqual({ changed: false, notApplied: [] });
     const { rows: events } = await pool.query(
-      `select actor from leasehold.queue_events where queue = 'emails' and details -> 'fields' @> '[{"name": "concurrency_limit", "new": 5}]'`,
+      `select actor from leasehold.queue_events where queue = 'emails' and details @@ '$.fields.size() == 1 && $.fields[0].new == 5'`,
     );
     expect(events).toEqual([{ actor: 'code:shop' }]);
   });

@@ -35,6 +35,7 @@ export function pageCalls(jobId: string): Readonly<Record<string, readonly strin
     Job: [`jobs/${jobId}`, `jobs/${jobId}/events`, 'errors?queue=queue-1&type=type.1&code=code_1'],
     'New job': ['queues'],
     'Needs a person': ['escalations'],
+    Schedules: ['schedules'],
     Outbox: ['outbox/metrics', 'outbox/events?state=quarantined'],
     History: [
       'changes',

@@ -1,7 +1,9 @@
+/** Also covers leasehold.changed_fields, leasehold.log_schedule_change, leasehold.log_job_action and leasehold.log_cursor_at. */
 import { afterAll, expect, test } from 'vitest';
 
 import type { Change } from '../../../shared/api/changes.ts';
 import { fail } from '../../../shared/queue/leases/fail.ts';
+import { listChanges } from '../../../shared/queue/log/list-changes.ts';
 import { addJob, claimJob, rewriteHistory } from '../../sql/support/lease-core.ts';
 import { waitForSettledLog } from '../../support/settled-log.ts';
 import { createAppHarness } from '../support/app-harness.ts';
@@ -15,7 +17,7 @@ const SCHEDULE = { cron: '0 7 * * *', zone: 'UTC', type: 't', payload: 'secret' 
 
 async function act(method: string, path: string, body?: object) {
   const answer = await app.call(method, `/v1/${path}`, { body, actor: 'maria' });
-  expect(answer.status, JSON.stringify(answer.body)).toBeLessThan(300);
+  expect(answer.status).toBeLessThan(300);
   return answer.body;
 }
 
@@ -34,7 +36,7 @@ async function addDead(queue: string): Promise<string> {
   return id;
 }
 
-test('F.41 settings are listed with old and new values, and pauses with their reason', async () => {
+test('settings are listed with old and new values, and pauses with their reason', async () => {
   await act('PUT', 'queues/set', { concurrency_limit: 8, weight: 2 });
   await act('PUT', 'queues/set', { concurrency_limit: 12, weight: 2 });
   await act('POST', 'queues/set/pause', { reason: 'outage' });
@@ -47,7 +49,7 @@ test('F.41 settings are listed with old and new values, and pauses with their re
   expect(await changes('since=2099-01-01T00:00:00Z')).toEqual([]);
 });
 
-test('F.41 each change of a schedule is logged once, without payload and headers', async () => {
+test('each change of a schedule is logged once, without payload and headers', async () => {
   const edit = { cron: '0 8 * * *', payload: 'new secret', headers: { key: 'secret' } };
   for (const [method, path, body] of [
     ['PUT', '', { ...SCHEDULE, queue: 'cron' }],
@@ -75,7 +77,7 @@ test('F.41 each change of a schedule is logged once, without payload and headers
   expect(JSON.stringify([listed, rows])).not.toContain('secret');
 });
 
-test('F.41 an action on jobs is one entry per queue, and is not repeated in the event log', async () => {
+test('an action on jobs is one entry per queue, and is not repeated in the event log', async () => {
   const ids = [await addDead('bulk'), await addDead('bulk'), await addDead('other')];
   await act('POST', 'dead-jobs/discard', { job_ids: [await addDead('bulk')], reason: 'left' });
   await act('POST', 'dead-jobs/retry', { job_ids: ids, reason: 'fixed' });
@@ -95,7 +97,7 @@ test.each([
   ['answered', 'question', 'complete', { result: 'yes' }],
   ['completed', 'asked_for_human', 'complete', {}],
   ['sent_back', 'asked_for_human', 'send-back', { note: 'Try again.' }],
-])('F.41 the decision of a person is listed as %s', async (queue, reason, call, body) => {
+])('the decision of a person is listed as %s', async (queue, reason, call, body) => {
   const id = await addDead(queue);
   await pool.query('update leasehold.job_state set lane = 7 where job_id = $1', [id]);
   await act('POST', 'claims', { queues: [queue], as_person: true });
@@ -109,7 +111,7 @@ test.each([
   ]);
 });
 
-test('F.41 a limited token sees nothing of other queues, also when a schedule moves', async () => {
+test('a limited token sees nothing of other queues, also when a schedule moves', async () => {
   await act('PUT', 'schedules/moves', { ...SCHEDULE, queue: 'hidden' });
   await act('PATCH', 'schedules/moves', { queue: 'mine' });
   const token = { queues: ['mine'] };
@@ -119,7 +121,7 @@ test('F.41 a limited token sees nothing of other queues, also when a schedule mo
   expect((await app.call('GET', '/v1/changes?queue=hidden', token)).status).toBe(403);
 });
 
-test('F.41 the event log starts or ends at "since"', async () => {
+test('the event log starts or ends at "since"', async () => {
   const id = await addJob(sql);
   await rewriteHistory(
     pool,
@@ -133,7 +135,7 @@ test('F.41 the event log starts or ends at "since"', async () => {
   }
 });
 
-test('F.41 retention deletes old actions on jobs, and keeps settings', async () => {
+test('retention deletes old actions on jobs, and keeps settings', async () => {
   await rewriteHistory(
     pool,
     `update leasehold.queue_events set at = at - interval '31 days' where type <> $1`,
@@ -144,17 +146,10 @@ test('F.41 retention deletes old actions on jobs, and keeps settings', async () 
   expect(await changes('queue=set')).toHaveLength(3);
 });
 
-test('F.41 a rare change is found in limited steps', async () => {
+test('a rare change is found in limited steps', async () => {
   await pool.query(
     `insert into leasehold.queue_events (queue, type, actor) select 'noisy', 'paused', 'bot' from generate_series(1, 20000)`,
   );
-  expect((await act('GET', 'changes?queue=set'))['changes']).toEqual([]);
+  expect((await listChanges(sql, { queue: 'set', limit: 50 })).changes).toEqual([]);
   expect(await changes('queue=set')).toHaveLength(3);
-});
-
-test('O.4 the preview shows the next five times in the zone, and refuses a wrong cron', async () => {
-  const preview = await act('GET', 'schedule-preview?cron=0+7+*+*+*&zone=Asia/Tokyo');
-  expect(preview['next_slots']).toEqual(Array(5).fill(expect.stringContaining('T22:00:00')));
-  const { body } = await app.call('GET', '/v1/schedule-preview?cron=soon&zone=UTC');
-  expect(body).toMatchObject({ problems: [{ path: 'cron' }] });
 });

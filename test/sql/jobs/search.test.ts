@@ -1,3 +1,4 @@
+/** Also covers leasehold.candidate_jobs, leasehold.matches_word, leasehold.payload_path, leasehold.last_error and leasehold.live_state. */
 import { afterAll, describe, expect, test } from 'vitest';
 
 import { getJob } from '../../../shared/queue/jobs/get-job.ts';
@@ -50,14 +51,14 @@ test('O.2 finds a job by id, type, tag, key and payload', async () => {
   const words = `${refund} ${refund.slice(-8).toUpperCase()} refund tenant:7 account-1 once ${ORDER} cus_4711 id:cus_4711
     customer.id:cus_4711 856 items.amount:856 sizes:42 gift:true zip:007 https://a.example/\\x`;
   for (const search of [...words.split(/\s+/), 'name:"Ada L"', 'refund 856 once']) {
-    expect(await pages({ search }), search).toEqual([[refund]]);
+    expect(await pages({ search }), `search for ${search}`).toEqual([[refund]]);
   }
 });
 
 test('O.2 every word and every filter must match, and no character is a pattern', async () => {
   const words = String.raw`cus_47 customer name:cus_4711 % *:856 \ a..b: x")||(1==1 1e999999`;
   for (const search of [...words.split(' '), 'refund 857', '857 refund', `${refund} 857`]) {
-    expect(await pages({ search }), search).toEqual([[]]);
+    expect(await pages({ search }), `search for ${search}`).toEqual([[]]);
   }
   expect(await pages({ search: refund, queue: 'emails' })).toEqual([[]]);
   await expect(pages({ search: 'a b c d e f' })).rejects.toThrow(/5 words/);
