@@ -69,6 +69,22 @@ withBrowser('the Errors page', () => {
     await expect.poll(() => names.allTextContents()).toEqual(['no_memory', 'too_large']);
   });
 
+  test('O.1 a group that is too large for one request is retried completely', async () => {
+    const { pool } = board.deployment.database;
+    await addDeadJobs(agent, 'outage', 1, 'down');
+    await pool.query(
+      `select leasehold.enqueue(leasehold.new_job_id(), 'outage', 'payment.refund', '{}') from generate_series(1, 1000)`,
+    );
+    const failSome = `select leasehold.fail(job_id, 'w', fencing_token, '{"code": "down", "message": "Down"}'::jsonb)
+      from leasehold.claim('outage', 'w', gen_random_uuid(), p_limit => 100)`;
+    for (let failed = 0; failed < 1000; failed += 100) await pool.query(failSome);
+    await openLive(page, '/errors?queue=outage');
+    await press(page, 'Retry 1,001');
+    await page.getByLabel('What changed?').fill('It is back');
+    await confirm(page, 'Retry 1,001 jobs');
+    expect(await listIds(agent, 'queue=outage&state=dead')).toEqual([]);
+  });
+
   test('a person who may only read gets no actions', async () => {
     const [id] = await addDeadJobs(agent, 'audit', 1, 'denied');
     const reader = await board.person({ scopes: ['read'] });

@@ -32,7 +32,7 @@ withBrowser('texts of others on the board', () => {
     ['a job that waits', () => `/board/jobs/${jobs.waiting}`, 'tag <img'],
     ['a job that runs', () => `/board/jobs/${jobs.running}`, 'progress <img'],
     ['a step', () => `/board/jobs/${jobs.running}`, 'step <img'],
-    ['choices', () => '/board/needs-a-person', 'choice <img'],
+    ['choices', () => `/board/jobs/${jobs.asking}`, 'choice <img'],
     ['a dead job', () => `/board/jobs/${jobs.dead}`, 'message <img'],
     ['dead jobs', () => '/board/jobs?state=dead', 'owner <img'],
     ['errors', () => '/board/errors', 'code <img'],

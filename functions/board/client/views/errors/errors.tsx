@@ -56,6 +56,7 @@ function Groups(props: {
   const current = new Map(groups.map((group) => [keyOf(group), group]));
   const known = new Set(shown.map(keyOf));
   const fresh = groups.filter((group) => !known.has(keyOf(group))).length;
+  const top = Math.max(0, ...groups.map(({ trend }) => Math.max(...trend)));
   const band = (title: string, members: readonly ErrorGroup[]) =>
     members.length > 0 && (
       <section key={title} aria-label={title}>
@@ -73,6 +74,7 @@ function Groups(props: {
             <Group
               key={keyOf(group)}
               group={current.get(keyOf(group)) ?? { ...group, dead: 0 }}
+              top={top}
               open={shown.length === 1}
             />
           ))}
@@ -85,7 +87,7 @@ function Groups(props: {
       {shown.length > 0 && (
         <Fresh
           news={fresh > 0 && plural(fresh, 'new error')}
-          calm="No new errors"
+          calm="No new kinds of errors"
           show={() => {
             setShown(groups);
             props.reload();

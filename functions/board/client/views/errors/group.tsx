@@ -14,7 +14,12 @@ import { askSettleGroup } from '../job/dead-actions.ts';
 const OTHER = '(other)';
 
 /** The jobs of one queue and type that failed with the same code. */
-export function Group(props: { readonly group: ErrorGroup; readonly open?: boolean }) {
+export function Group(props: {
+  readonly group: ErrorGroup;
+  readonly open?: boolean;
+  /** The largest value of all trends in the list. */
+  readonly top?: number;
+}) {
   const board = useBoard();
   const { group } = props;
   const { dead, retried } = group;
@@ -48,7 +53,7 @@ export function Group(props: { readonly group: ErrorGroup; readonly open?: boole
           </p>
         </div>
         <div class="group-trend">
-          <Spark values={group.trend} bars={dead > 0 ? 'dead' : 'known'} />
+          <Spark values={group.trend} top={props.top ?? 0} bars={dead > 0 ? 'dead' : 'known'} />
         </div>
         <p class="group-count">
           <b>{counts[0]}</b>

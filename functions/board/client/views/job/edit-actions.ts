@@ -13,6 +13,7 @@ import { oneByOne } from '../jobs/bulk.ts';
 type Jobs = readonly JobSummary[];
 
 export const PRIORITY_NAMES = Object.fromEntries(PRIORITIES.map((name) => [name, sentence(name)]));
+const STEP_WAITS = new Set(['sleep', 'signal', 'join', 'question']);
 const HOUR_MS = 3_600_000;
 
 export function runNowAction(board: Board, jobs: Jobs): AskedAction {
@@ -31,6 +32,9 @@ export function rescheduleAction(board: Board, jobs: Jobs): AskedAction {
   return {
     title: `Reschedule ${nameOfJobs(jobs)}?`,
     effect: `Enter the time in your time zone, ${new Intl.DateTimeFormat().resolvedOptions().timeZone}. A time in the past means now.`,
+    warning: jobs.some(({ waiting_for }) => STEP_WAITS.has(waiting_for ?? ''))
+      ? 'An earlier time does not end a sleep or a wait within the job.'
+      : undefined,
     confirm: `Reschedule ${theJobs(jobs.length)}`,
     fields: [{ name: 'at', label: 'Run at', type: 'datetime-local', required: true, initial }],
     run: edit(board, jobs, 'rescheduled', ({ at = '' }) => ({ due_at: new Date(at) })),

@@ -2,7 +2,7 @@ import type { ErrorGroups } from '../../../../../shared/api/stats.ts';
 import { useBoard, useCell, useLoaded } from '../../hooks.ts';
 import { plural, relative, secondsSince, sentence, span } from '../../parts/format.ts';
 import { Answer } from '../../parts/page.tsx';
-import { Link, Moment } from '../../parts/parts.tsx';
+import { endedWhy, Link, Moment } from '../../parts/parts.tsx';
 import { waitingFor } from '../../parts/waiting-for.ts';
 import { pathTo, withQuery, type Filters } from '../../router.ts';
 import type { Job } from '../../wire.ts';
@@ -42,7 +42,8 @@ function sentencesOf(job: Job, now: number): Sentence[] {
       error,
       dead.blocks_ordering_key && `It blocks later jobs of ${job.ordering_key}`,
     ];
-  if (job.escalated) return ['Needs a person', error, lease && `${lease.owner} has it`];
+  if (job.escalated)
+    return ['Needs a person', endedWhy(job.escalated), lease && `${lease.owner} has it`];
   if (lease) {
     const left = -secondsSince(lease.expires_at, now);
     return [
@@ -52,7 +53,11 @@ function sentencesOf(job: Job, now: number): Sentence[] {
       stop && `Asked to stop by ${stop.by}${stop.reason ? `: ${stop.reason}` : ''}`,
     ];
   }
-  if (job.finished_at === null) return [waitingFor(job, now), error && `Last error: ${error}`];
+  if (job.finished_at === null)
+    return [
+      waitingFor(job, now),
+      job.attempts.at(-1)?.outcome === 'failed' && error && `Last error: ${error}`,
+    ];
   const when = relative(job.finished_at, now);
   if (job.state === 'succeeded') return ['Done', `${job.finished_by} finished it ${when}`];
   return [`Cancelled ${when} by ${job.finished_by}`, job.reason];

@@ -69,7 +69,8 @@ function Facts({ job }: { readonly job: Job }) {
     ),
     'Runs at': job.waiting_for === 'time' && <Moment at={job.due_at} />,
     Ended: ended && <Moment at={ended} />,
-    Attempts: `${job.attempt} of ${job.max_attempts}`,
+    'Why it ended': job.dead && sentence(job.dead.reason),
+    Attempts: job.attempt > 0 && `${job.attempt} of ${job.max_attempts}`,
     'Retried by a person': manual_retries && plural(manual_retries, 'time'),
     Snoozed: snoozes && plural(snoozes, 'time'),
     Priority: sentence(job.priority),
@@ -83,7 +84,7 @@ function Facts({ job }: { readonly job: Job }) {
   return (
     <dl class="facts">
       {Object.entries(facts)
-        .filter(([, value]) => value)
+        .filter(([, value]) => Boolean(value))
         .map(([name, value]) => (
           <div key={name}>
             <dt>{name}</dt>
@@ -103,8 +104,7 @@ function tagLink(text: string, filter: Filters) {
 }
 
 function Data({ job }: { readonly job: Job }) {
-  const error =
-    (job.dead ?? job.escalated)?.error ?? job.attempts.findLast((one) => one.error)?.error;
+  const error = (job.dead ?? job.escalated)?.error ?? job.attempts.at(-1)?.error;
   const hasError =
     Boolean(error) && job.state !== 'succeeded' && !isQuestion(job.escalated?.reason ?? '');
   return (

@@ -1,6 +1,6 @@
 import { useBoard, useCell } from '../../hooks.ts';
-import { shortId } from '../../parts/format.ts';
-import { Ago, isQuestion, Link } from '../../parts/parts.tsx';
+import { clockTime, secondsSince, shortId, span } from '../../parts/format.ts';
+import { isQuestion, Link } from '../../parts/parts.tsx';
 import { lookOf, State } from '../../parts/state.tsx';
 import { waitingFor } from '../../parts/waiting-for.ts';
 import { jobPath } from '../../router.ts';
@@ -9,6 +9,8 @@ import type { JobSummary } from '../../wire.ts';
 export function JobCells({ job }: { readonly job: JobSummary }) {
   const hasError = job.last_error && !job.lease && !isQuestion(job.escalated?.reason ?? '');
   const now = useCell(useBoard().clock);
+  // Only the largest unit, so that the column does not change every second.
+  const age = span(secondsSince(job.created_at, now)).split(' ', 2).join(' ');
   const text = latest(job, now);
   return (
     <>
@@ -29,7 +31,9 @@ export function JobCells({ job }: { readonly job: JobSummary }) {
         {job.attempt > 0 && `${job.attempt} of ${job.max_attempts}`}
       </td>
       <td class="num j-age">
-        <Ago at={job.created_at} plain />
+        <time datetime={job.created_at} title={clockTime(job.created_at, now)}>
+          {age}
+        </time>
       </td>
     </>
   );

@@ -79,6 +79,7 @@ export function JobTable({ list, state }: { readonly list: StillList; readonly s
   return (
     <table
       class="table jobs"
+      // oxlint-disable-next-line jsx-a11y/no-noninteractive-element-to-interactive-role -- ARIA allows it, and rows take keys
       role="grid"
       aria-label="Jobs, newest first"
       aria-rowcount={state.page?.next_cursor ? -1 : rows.length + 1}

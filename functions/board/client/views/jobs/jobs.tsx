@@ -1,4 +1,4 @@
-import { useMemo } from 'hono/jsx/dom';
+import { useEffect, useMemo } from 'hono/jsx/dom';
 
 import { total } from '../../health.ts';
 import { useBoard, useCell } from '../../hooks.ts';
@@ -66,6 +66,11 @@ function Tabs({ tokens, current }: { readonly tokens: Filters; readonly current:
   // The overview counts whole queues, so its numbers are wrong for any other filter.
   const queues =
     Object.keys(others).length > 0 ? [] : all.filter(({ name }) => !queue || name === queue);
+  useEffect(() => {
+    // On a phone, the current tab may be out of view.
+    const tab = document.querySelector<HTMLElement>('.tabs [aria-current]');
+    tab?.parentElement?.scrollTo({ left: tab.offsetLeft - innerWidth / 2 });
+  }, [current]);
   return (
     <nav class="tabs" aria-label="State">
       {TABS.map(([name, state, due, fields]) => {

@@ -96,7 +96,7 @@ export function JobForm({
               ))}
             </datalist>
           </div>
-          <JsonField {...field('payload')} label="Payload" />
+          <JsonField {...field('payload')} label="Payload" rows={12} />
           <fieldset class="field">
             <legend>When</legend>
             <Choice

@@ -50,7 +50,7 @@ export function BarRow(props: {
         {bar(tone, started_at, ended_at)}
       </div>
       <span class="dur">{duration(started_at, ended_at)}</span>
-      <span class="outcome clip" title={outcome}>
+      <span class={`outcome clip ${tone === 'ok' && !outcome ? 'is-plain' : ''}`} title={outcome}>
         <span class={tone === 'dead' ? 'act' : ''}>{WORDS[state] ?? sentence(state)}</span>
         {outcome && ' · '}
         <span>{outcome}</span>
