@@ -21,6 +21,7 @@ const SLOW_TESTS = [
   'test/aws/**/*.test.ts',
   'test/broker/**/*.test.ts',
   'test/examples/**/*.test.ts',
+  'test/front/**/*.test.ts',
   'test/lambda/{events,kills,lost-wakes}.test.ts',
   'test/migrations/{exchange,oldest-postgres}.test.ts',
   'test/outbox/{late-commits,racing-relays}.test.ts',
