@@ -51,7 +51,7 @@ withBrowser('doors of the board', () => {
 
   test('a schedule can be paused and resumed with the keyboard, and the board says what happens next', async () => {
     const { page, complaints, close } = await board.person({ subject: 'anna' });
-    await page.goto('/board/schedules');
+    await page.goto('/board/schedules?edit=nightly');
     await page.getByRole('button', { name: 'Pause nightly' }).focus();
     await page.keyboard.press('Enter');
     const dialog = page.getByRole('dialog', { name: 'Pause nightly?' });

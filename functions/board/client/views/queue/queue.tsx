@@ -104,6 +104,7 @@ function Errors({
   readonly queue: string;
   readonly groups: readonly ErrorGroup[];
 }) {
+  const top = Math.max(...groups.map(({ trend }) => Math.max(...trend)));
   return (
     <section aria-labelledby="errors-title">
       <div class="band-head">
@@ -114,7 +115,7 @@ function Errors({
       </div>
       <ul class="groups">
         {groups.slice(0, SHOWN_GROUPS).map((group) => (
-          <Group key={`${group.type} ${group.code}`} group={group} />
+          <Group key={`${group.type} ${group.code}`} group={group} top={top} />
         ))}
       </ul>
     </section>
