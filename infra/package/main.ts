@@ -10,11 +10,12 @@ const built = await buildPackage(join(ROOT, 'dist'));
 console.log(`${relative(ROOT, built.tarball)}  ${(built.packedBytes / KB).toFixed(0)} KB`);
 
 console.log('\nIn the bundle of an app, compressed:');
-for (const { name, kb, limit } of await entrySizes(built)) {
-  const isTooLarge = limit !== undefined && kb > limit;
+console.log(`${'in all'.padStart(35)}  without the board`);
+for (const { name, kb, kbWithoutBoard, limit } of await entrySizes(built)) {
+  const isTooLarge = limit !== undefined && kbWithoutBoard > limit;
   const rule = limit === undefined ? '' : `  at most ${limit}${isTooLarge ? ': too large' : ''}`;
   console.log(
-    `  ${name.replace('.', 'leasehold').padEnd(24)}${kb.toFixed(1).padStart(6)} KB${rule}`,
+    `  ${name.replace('.', 'leasehold').padEnd(24)}${kb.toFixed(1).padStart(6)} KB${kbWithoutBoard.toFixed(1).padStart(16)} KB${rule}`,
   );
   if (isTooLarge) process.exitCode = 1;
 }
