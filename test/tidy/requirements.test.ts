@@ -13,12 +13,13 @@ const GROUPS: readonly (readonly [group: string, count: number])[] = [
   ['B', 7],
   ['H', 4],
   ['D', 16],
+  ['O', 6],
 ];
 const IDS = GROUPS.flatMap(([group, count]) =>
   Array.from({ length: count }, (_, index) => `${group}.${index + 1}`),
 );
-const ID = /\b(?:S[1-4]|[BCDH])\.\d+\b/g;
-const ROW = /^\|\s*((?:S[1-4]|[BCDH])\.\d+)\s*\|([^|]+)\|([^|]+)\|\s*$/;
+const ID = /\b(?:S[1-4]|[BCDHO])\.\d+\b/g;
+const ROW = /^\|\s*((?:S[1-4]|[BCDHO])\.\d+)\s*\|([^|]+)\|([^|]+)\|\s*$/;
 
 interface Row {
   readonly id: string;
