@@ -217,14 +217,6 @@ export const RETENTION_EVERY_SECONDS = 60 * 60;
 /** Rows per table that one retention call deletes, and calls per pass. */
 export const MAX_RETENTION_ROWS = 5000;
 export const MAX_RETENTION_CALLS = 20;
-/** Events that one call adds to the charts, and calls per scheduled pass and per read. */
-export const MAX_ROLL_UP_EVENTS = 10_000;
-export const MAX_ROLL_UP_CALLS_PER_PASS = 10;
-export const MAX_ROLL_UP_CALLS_PER_READ = 5;
-/** A read counts fewer new events than this without storing the result. */
-export const MIN_ROLL_UP_EVENTS_PER_READ = 1000;
-/** Groups of errors, or parts of a chart, per answer. */
-export const MAX_STATS_GROUPS = 200;
 /** Responses are stored for their idempotency keys for at least this long. */
 export const IDEMPOTENCY_KEY_HOURS = 24;
 

@@ -1,5 +1,5 @@
 import { defined } from '../../shared/defined.ts';
-import { MAX_ROLL_UP_CALLS_PER_PASS } from '../../shared/limits.ts';
+import { MAX_ROLL_UP_CALLS_PER_PASS } from '../../shared/queue/stats/limits.ts';
 import { rollUpStats } from '../../shared/queue/stats/roll-up-stats.ts';
 import type { AppDeps } from '../deps.ts';
 

@@ -1,7 +1,10 @@
 import { STATS_API } from '../../shared/api/stats.ts';
 import { defined } from '../../shared/defined.ts';
 import { codeOf } from '../../shared/errors.ts';
-import { MAX_ROLL_UP_CALLS_PER_READ, MIN_ROLL_UP_EVENTS_PER_READ } from '../../shared/limits.ts';
+import {
+  MAX_ROLL_UP_CALLS_PER_READ,
+  MIN_ROLL_UP_EVENTS_PER_READ,
+} from '../../shared/queue/stats/limits.ts';
 import { listErrors } from '../../shared/queue/stats/list-errors.ts';
 import { readStats } from '../../shared/queue/stats/read-stats.ts';
 import { rollUpStats } from '../../shared/queue/stats/roll-up-stats.ts';

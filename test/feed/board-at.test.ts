@@ -251,6 +251,17 @@ test('the first page of a past board skips the jobs that were added later', asyn
   const id = await addJob(db.sql, { queue: 'earlier' });
   const { rows } = await db.pool.query<{ at: string }>('select to_json(now()) as at');
   await fillQueue(db.pool, 'later', 2100);
+  await db.pool.query(`update leasehold.jobs set created_at = now() where queue = 'later'`);
   const page = await boardAt(db.sql, { at: rows[0]?.at ?? '', queue: 'earlier', limit: 5 });
   expect(page).toMatchObject({ jobs: [{ id }], capped: false });
+});
+
+test('jobs that are not on the page count with their state at that time', async () => {
+  const queue = 'counted';
+  for (let i = 0; i < 3; i += 1) await addJob(db.sql, { queue });
+  await complete(db.sql, await claimJob(db.sql, queue));
+  const { rows } = await db.pool.query<{ at: string }>('select to_json(now()) as at');
+  await complete(db.sql, await claimJob(db.sql, queue));
+  const { counts } = await boardAt(db.sql, { at: rows[0]?.at ?? '', queue, limit: 1 });
+  expect(counts).toEqual({ succeeded: 1, pending: 2 });
 });

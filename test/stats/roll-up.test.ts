@@ -20,7 +20,7 @@ const stats = (queue: string, range: StatsRange = '1h') =>
 const done = async (queue: string) => (await stats(queue)).total.done;
 const rows = async (text: string) => (await db.pool.query<object>(text)).rows;
 
-test('O.3 an event counts in the step of its own time, before and after the roll-up', async () => {
+test('O.3 leasehold.current_stats: an event counts in the step of its own time, before and after the roll-up', async () => {
   const job = await addJob(db.sql, { queue: 'ages' });
   const ages = ['10 min', '90 min', '30 hours', '10 days', '20 days'];
   for (const [index, ago] of ages.entries()) await addCompletions(db.pool, job, 2 ** index, ago);
@@ -40,7 +40,7 @@ test('O.3 an event counts in the step of its own time, before and after the roll
   }
 });
 
-test('O.3 percentiles are within 10%, across steps, roll-ups and new events', async () => {
+test('O.3 leasehold.count_events: percentiles are within 10%, across steps, roll-ups and new events', async () => {
   const job = await addJob(db.sql, { queue: 'times' });
   await addCompletions(db.pool, job, 3000, '20 min');
   await waitForSettledLog(db.sql);
@@ -53,7 +53,7 @@ test('O.3 percentiles are within 10%, across steps, roll-ups and new events', as
   expect(Math.abs(Number(total.run_p95_ms) - 2800)).toBeLessThan(280);
 });
 
-test('O.3 an event that commits late counts once, and does not hide later ones', async () => {
+test('O.3 leasehold.uncounted_events: a late commit counts once, and hides no later event', async () => {
   const job = await addJob(db.sql, { queue: 'late' });
   await session.query('begin');
   await addCompletions(session, job, 1);
@@ -89,7 +89,7 @@ test('O.3 a roll-up without new events writes nothing', async () => {
   ).toEqual([{ events: 0, id: null }]);
 });
 
-test('O.3 a read says from when on it has left events out', async () => {
+test('O.3 leasehold.stats_gap: a read says from when on it has left events out', async () => {
   const job = await addJob(db.sql, { queue: 'behind' });
   await rollUpAll(db);
   await addCompletions(db.pool, job, 5000, '9 min');

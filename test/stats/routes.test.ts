@@ -2,7 +2,7 @@ import { afterAll, expect, test } from 'vitest';
 import { updateStats } from '../../functions/cron/stats.ts';
 import { tick } from '../../functions/cron/tick.ts';
 import { STATS_MESSAGES } from '../../shared/api/stats.ts';
-import { MAX_ROLL_UP_CALLS_PER_PASS, MAX_ROLL_UP_EVENTS } from '../../shared/limits.ts';
+import { MAX_ROLL_UP_CALLS_PER_PASS, MAX_ROLL_UP_EVENTS } from '../../shared/queue/stats/limits.ts';
 import { complete } from '../../shared/queue/leases/complete.ts';
 import { fail } from '../../shared/queue/leases/fail.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
@@ -36,8 +36,12 @@ async function failWith(queue: string, type: string, codes: readonly string[]): 
   return id;
 }
 
-async function addJobs(queue: string, count: number, typeOf = (_: number) => 't'): Promise<void> {
-  const jobs = Array.from({ length: count }, (_, n) => ({ queue, type: typeOf(n), payload: 0 }));
+async function addJobs(queue: string, count: number, types = 1): Promise<void> {
+  const jobs = Array.from({ length: count }, (_, n) => ({
+    queue,
+    type: `t${n % types}`,
+    payload: 0,
+  }));
   await app.call('POST', '/v1/jobs/batch', { body: { jobs } });
 }
 
@@ -108,7 +112,7 @@ test('O.1 a token sees only the errors and numbers of its queues', async () => {
 });
 
 test('O.1 an answer has at most 200 groups', async () => {
-  await addJobs('varied', 203, (n) => `t${n}`);
+  await addJobs('varied', 203, 203);
   await buryAll('varied');
   const { groups, left_out: leftOut } = await errors('queue=varied');
   expect([groups.length, leftOut]).toEqual([200, 3]);
@@ -119,6 +123,7 @@ test('O.1 a large group is retried 1,000 at a time, each job once, at one pace',
   await addJobs('many', 2);
   await buryAll('many');
   const filter = { queue: 'many', code: (await errors('queue=many')).groups[0]?.code };
+  // These jobs have no error, so leasehold.error_code uses the reason.
   expect(filter.code).toBe('attempts_used_up');
   const order = { filter, expected_count: 1002, reason: 'r', per_second: 1 };
   expect(await retryMatching({ ...order, expected_count: 1000 })).toMatchObject({

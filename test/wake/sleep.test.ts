@@ -9,8 +9,8 @@ import type { WakeWorld, WakeWorldOptions } from './support/wake-world.ts';
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
 const QUEUE = 'mine';
-/** One check of the database runs four queries: schedules, drain, retention and last tick. */
-const STATEMENTS_A_LOOK = 4;
+/** One check of the database runs five queries: schedules, drain, charts, retention and last tick. */
+const STATEMENTS_A_LOOK = 5;
 
 let world: WakeWorld;
 afterEach(() => world.close());

@@ -70,7 +70,14 @@ begin
     continue when j.created_at > p_at
       or v_queue is not null and j.queue <> v_queue
       or v_queues is not null and not v_queues ? j.queue;
-    v_document := leasehold.past_job_document(j, p_at);
+    -- Most jobs had succeeded. If such a job is only counted, it needs no document.
+    v_document := null;
+    if cardinality(v_jobs) >= p_limit or v_state <> 'succeeded' then
+      select '{"state": "succeeded"}'::jsonb into v_document
+      from leasehold.job_events e
+      where e.job_id = j.id and e.next_state = 'succeeded' and e.at <= p_at;
+    end if;
+    v_document := coalesce(v_document, leasehold.past_job_document(j, p_at));
     continue when v_document is null;
     if p_before is null then
       v_counts := v_counts || jsonb_build_object(

@@ -45,16 +45,14 @@ as $$
   steps as (
     select
       f.queue, f.type, f.code, f.step, sum(f.dead)::int as dead, sum(f.retried) as retried, min(f.first_at) as first_at,
-      max(f.last_at) as last_at,
-      -- The id of the newest dead job, or else of the newest failure. Unlike an ordered aggregate, max() needs no sort.
-      max(encode(int4send(f.dead) || timestamptz_send(f.last_at) || uuid_send(f.job_id), 'hex') collate "C") as newest
+      max(f.last_at) as last_at, (array_agg(f.job_id order by f.dead desc, f.last_at desc))[1] as job_id
     from failures f
     group by 1, 2, 3, 4
   ),
   chosen as (
     select
       s.queue, s.type, s.code, sum(s.dead) as dead, sum(s.retried) as retried, min(s.first_at) as first_at,
-      max(s.last_at) as last_at, right(max(s.newest), 32)::uuid as job_id,
+      max(s.last_at) as last_at, (array_agg(s.job_id order by s.dead > 0 desc, s.step desc))[1] as job_id,
       jsonb_object_agg(s.step, s.dead + s.retried) as trend, count(*) over () as groups
     from steps s
     group by 1, 2, 3

@@ -1,5 +1,5 @@
 import type { ErrorGroup, ErrorGroups } from '../../api/stats.ts';
-import { MAX_STATS_GROUPS } from '../../limits.ts';
+import { MAX_STATS_GROUPS } from './limits.ts';
 import type { Sql, SqlOptions } from '../../ports.ts';
 import { fillSteps, filterValues, toPeriod, WITH_PERIOD } from './period.ts';
 import type { ByStep, PeriodRow, StatsFilter } from './period.ts';
@@ -11,6 +11,7 @@ const STATEMENT = `${WITH_PERIOD},
   )
   select
     to_jsonb(p) as period,
+    (select to_jsonb(min(g.since)) from leasehold.stats_gap() g) as gap,
     (select jsonb_agg(to_jsonb(f) - 'left_out' order by dead desc, retried desc, queue, type, code) from found f) as groups,
     (select coalesce(sum(1 + left_out), 0)::int from found) as count
   from period p`;
@@ -25,14 +26,15 @@ export async function listErrors(
   input: StatsFilter & { readonly code?: string },
   options?: SqlOptions,
 ): Promise<ErrorGroups> {
-  const [row] = await sql.query<{
-    period: PeriodRow;
-    groups: (Omit<ErrorGroup, 'trend'> & { trend: ByStep<number> })[] | null;
-    count: number;
-  }>(STATEMENT, [...filterValues(input), input.code ?? null, MAX_STATS_GROUPS], options);
+  const [row] = await sql.query<
+    PeriodRow & {
+      groups: (Omit<ErrorGroup, 'trend'> & { trend: ByStep<number> })[] | null;
+      count: number;
+    }
+  >(STATEMENT, [...filterValues(input), input.code ?? null, MAX_STATS_GROUPS], options);
   if (row === undefined) throw new TypeError('leasehold.list_errors returned no row');
   const groups = (row.groups ?? [])
     .slice(0, MAX_STATS_GROUPS)
     .map((group) => ({ ...group, trend: fillSteps(input.range, group.trend, 0) }));
-  return { ...toPeriod(input.range, row.period), groups, left_out: row.count - groups.length };
+  return { ...toPeriod(input.range, row), groups, left_out: row.count - groups.length };
 }

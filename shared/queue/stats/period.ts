@@ -1,7 +1,7 @@
 import type { StatsRange } from '../../api/stats.ts';
 
 /** The steps of each range. `leasehold.roll_up_stats` keeps numbers for these lengths. */
-export const RANGES = {
+const RANGES = {
   '1h': { stepSeconds: 60, steps: 60 },
   '24h': { stepSeconds: 1800, steps: 48 },
   '7d': { stepSeconds: 7200, steps: 84 },
@@ -18,14 +18,12 @@ export interface StatsFilter {
 export const WITH_PERIOD = `with period as (
   select
     date_bin(make_interval(secs => $1::int), now(), 'epoch') - make_interval(secs => $1::int * ($2::int - 1)) as start,
-    now() as at,
-    (select min(g.since) from leasehold.stats_gap() g) as gap
+    now() as at
 )`;
 
-/** The row of `WITH_PERIOD`, as JSON. */
+/** The columns that both statements return. Times are JSON texts. */
 export interface PeriodRow {
-  readonly start: string;
-  readonly at: string;
+  readonly period: { readonly start: string; readonly at: string };
   readonly gap: string | null;
 }
 
@@ -35,7 +33,7 @@ export function filterValues({ range, queues, type }: StatsFilter) {
   return [stepSeconds, steps, queues === undefined ? null : JSON.stringify(queues), type ?? null];
 }
 
-export function toPeriod(range: StatsRange, { start, at, gap }: PeriodRow) {
+export function toPeriod(range: StatsRange, { period: { start, at }, gap }: PeriodRow) {
   return {
     at: new Date(at).toISOString(),
     from: new Date(start).toISOString(),

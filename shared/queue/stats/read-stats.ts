@@ -1,5 +1,5 @@
 import type { Stats, StatsTotals } from '../../api/stats.ts';
-import { MAX_STATS_GROUPS } from '../../limits.ts';
+import { MAX_STATS_GROUPS } from './limits.ts';
 import type { Sql, SqlOptions } from '../../ports.ts';
 import { percentileMs } from './histogram.ts';
 import { fillSteps, filterValues, toPeriod, WITH_PERIOD } from './period.ts';
@@ -30,6 +30,7 @@ const STATEMENT = `${WITH_PERIOD},
   )
   select
     to_jsonb(p) as period,
+    (select to_jsonb(min(g.since)) from leasehold.stats_gap() g) as gap,
     (select jsonb_object_agg(step, sums) from summed where step is not null) as steps,
     (select sums from summed where step is null and name is null) as total,
     (select jsonb_agg(parts order by ended desc, name) from parts) as parts,
@@ -50,18 +51,19 @@ export async function readStats(
   input: StatsFilter & { readonly byType: boolean },
   options?: SqlOptions,
 ): Promise<Stats> {
-  const [row] = await sql.query<{
-    period: PeriodRow;
-    steps: ByStep<Sums> | null;
-    total: Sums | null;
-    parts: { name: string; sums: Sums; done: ByStep<number> }[] | null;
-    done_before: number | null;
-  }>(STATEMENT, [...filterValues(input), input.byType, MAX_STATS_GROUPS], options);
+  const [row] = await sql.query<
+    PeriodRow & {
+      steps: ByStep<Sums> | null;
+      total: Sums | null;
+      parts: { name: string; sums: Sums; done: ByStep<number> }[] | null;
+      done_before: number | null;
+    }
+  >(STATEMENT, [...filterValues(input), input.byType, MAX_STATS_GROUPS], options);
   if (row === undefined) throw new TypeError('leasehold.read_stats returned no row');
   const steps = fillSteps(input.range, row.steps ?? {}, NOTHING).map(toTotals);
   const series = <Name extends keyof StatsTotals>(name: Name) => steps.map((step) => step[name]);
   return {
-    ...toPeriod(input.range, row.period),
+    ...toPeriod(input.range, row),
     series: {
       done: series('done'),
       retried: series('retried'),

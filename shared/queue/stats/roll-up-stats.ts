@@ -1,4 +1,4 @@
-import { MAX_ROLL_UP_EVENTS } from '../../limits.ts';
+import { MAX_ROLL_UP_EVENTS } from './limits.ts';
 import type { Sql, SqlOptions } from '../../ports.ts';
 
 /**

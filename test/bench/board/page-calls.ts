@@ -14,7 +14,8 @@ export function pageCalls(jobId: string): Readonly<Record<string, readonly strin
       'jobs?queue=queue-1&state=running',
     ],
     Jobs: [
-      'jobs?limit=200',
+      'jobs',
+
       'jobs?state=pending&due=now',
       'jobs?state=pending&due=later',
       'jobs?state=succeeded',
@@ -36,7 +37,13 @@ export function pageCalls(jobId: string): Readonly<Record<string, readonly strin
     'New job': ['queues'],
     'Needs a person': ['escalations'],
     Schedules: ['schedules'],
-    Outbox: ['outbox/metrics', 'outbox/events?state=quarantined'],
+    Schedules: ['schedules'],
+    Outbox: [
+      'outbox/events?limit=12',
+      'outbox/events?state=held',
+      'outbox/metrics',
+      'outbox/events?state=quarantined',
+    ],
     History: [
       'changes',
       'events?order=newest',
