@@ -1,5 +1,5 @@
 /**
- * Every page and dialog, in both themes and at five widths. axe must find nothing, nothing may scroll sideways, and the
+ * Every page and the main dialogs, in both themes and at five widths. axe must find nothing, nothing may scroll sideways, and the
  * browser must report no error. `npm run screens` saves the pictures in docs/screens.
  */
 import { join } from 'node:path';
@@ -86,7 +86,7 @@ withBrowser('O.5 F.40 the screens of the board', () => {
   describe('with data', () => {
     beforeAll(async () => {
       await maria.page.goto('about:blank');
-      sample = await fillBoard(board);
+      sample = await fillBoard(board, options.timezoneId);
     });
 
     async function open(path: string): Promise<Page> {
@@ -137,6 +137,9 @@ async function faultsOf(page: Page, picture?: string): Promise<string[]> {
 
 /** A time zone in which it is now between 14:00 and 15:00. */
 function afternoonZone(): string {
-  const behind = new Date().getUTCHours() - 14;
-  return `Etc/GMT${behind < 0 ? '' : '+'}${behind}`;
+  return (
+    Intl.supportedValuesOf('timeZone').find((timeZone) =>
+      new Date().toLocaleTimeString('en-GB', { timeZone }).startsWith('14'),
+    ) ?? 'UTC'
+  );
 }

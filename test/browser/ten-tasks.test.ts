@@ -185,7 +185,7 @@ withBrowser('the ten daily tasks', () => {
       ({ page } = person);
     });
     afterAll(async () => {
-      console.log(report.join('\n'));
+      process.stdout.write(`${report.join('\n')}\n`);
       await board.close();
     });
 

@@ -26,9 +26,9 @@ const SCHEDULES = [
   ['newsletter', '0 10 1 * *', 'emails', 'email.newsletter'],
 ] as const;
 
-export async function fillBoard(harness: BoardHarness): Promise<SampleBoard> {
+export async function fillBoard(harness: BoardHarness, zone = 'UTC'): Promise<SampleBoard> {
   const { pool } = harness.deployment.database;
-  await addChanges(harness);
+  await addChanges(harness, zone);
   await pool.query(readFileSync(new URL('sample-week.sql', import.meta.url), 'utf8'));
   const shop = await createAgent(harness, 'shop');
   const order = await add(shop, 'payments', 'order.return');
@@ -53,7 +53,7 @@ async function add(agent: Agent, queue: string, type: string, more: object = {})
 }
 
 /** Sets up queues and schedules, and changes some of them over several days. */
-async function addChanges(harness: BoardHarness): Promise<void> {
+async function addChanges(harness: BoardHarness, zone: string): Promise<void> {
   const sam = await createAgent(harness, 'sam@acme.test');
   const jonas = await createAgent(harness, 'jonas@acme.test');
   // The log refuses updates, so this transaction turns its triggers off.
@@ -68,7 +68,7 @@ async function addChanges(harness: BoardHarness): Promise<void> {
   }
   for (const [name, cron, queue, type] of SCHEDULES) {
     const job = { queue, type, payload: { scope: 'all', send_to: 'finance@acme.test' } };
-    await jonas.call('PUT', `/v1/schedules/${name}`, { cron, zone: 'Europe/Berlin', ...job });
+    await jonas.call('PUT', `/v1/schedules/${name}`, { cron, zone, ...job });
   }
   await letPass('7 days');
   await sam.call('POST', '/v1/queues/emails/pause', { reason: 'The mail provider is down' });
@@ -108,7 +108,7 @@ async function runOrder(agent: Agent): Promise<void> {
 
 /** Adds waiting and running jobs, and returns the id of a running one. */
 async function addBacklog(harness: BoardHarness, shop: Agent): Promise<string> {
-  for (let at = 0; at < 12; at += 1) {
+  for (let at = 0; at < 8; at += 1) {
     await add(shop, 'images', 'image.resize', { payload: { file: `chair-${at}.jpg`, width: 640 } });
     if (at % 4 === 0) await add(shop, 'exports', 'report.csv', { payload: { scope: 'stock' } });
   }

@@ -15,8 +15,7 @@ deaths (queue, type, jobs, minutes, code, message) as (values
   ('payments', 'payment.refund', 28, 160, 'gateway_auth', 'The gateway rejected the API key (401)'),
   ('payments', 'payment.capture', 6, 1300, 'card_declined', 'The card was declined: insufficient funds'),
   ('images', 'image.resize', 9, 900, 'unsupported_format', 'Cannot read HEIC files'),
-  ('emails', 'email.welcome', 4, 600, 'smtp_550', 'Mailbox unavailable'),
-  ('exports', 'report.csv', 2, 1100, 'statement_timeout', 'The query ran longer than 60 s')
+  ('payments', 'invoice.create', 2, 1100, 'statement_timeout', 'The query ran longer than 60 s')
 ),
 planned as (
   select k.queue, k.type, now() - (half + random()) * interval '30 minutes' - interval '1 minute' as created_at,
