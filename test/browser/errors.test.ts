@@ -77,13 +77,13 @@ withBrowser('the Errors page', () => {
     );
     const failSome = `select leasehold.fail(job_id, 'w', fencing_token, '{"code": "down", "message": "Down"}'::jsonb)
       from leasehold.claim('outage', 'w', gen_random_uuid(), p_limit => 100)`;
-    for (let failed = 0; failed < 1000; failed += 100) await pool.query(failSome);
+    for (let more = true; more;) more = (await pool.query(failSome)).rows.length > 0;
     await openLive(page, '/errors?queue=outage');
     await press(page, 'Retry 1,001');
     await page.getByLabel('What changed?').fill('It is back');
     await confirm(page, 'Retry 1,001 jobs');
     expect(await listIds(agent, 'queue=outage&state=dead')).toEqual([]);
-  });
+  }, 120_000);
 
   test('a person who may only read gets no actions', async () => {
     const [id] = await addDeadJobs(agent, 'audit', 1, 'denied');

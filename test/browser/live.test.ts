@@ -110,7 +110,7 @@ withBrowser('one board, two people and an agent', () => {
     test('shows its whole history on its page', async () => {
       await open(anna.page, `/board/jobs/${id}`);
       const story = anna.page.getByRole('region', { name: 'Timeline' }).getByRole('listitem');
-      await story.locator('.entry-name', { hasText: 'Sent back' }).waitFor();
+      await story.locator('.entry-name', { hasText: 'Retried' }).waitFor();
       const names = story.locator('.entry-name');
       expect(await names.allTextContents()).toEqual([
         'Attempt 1',
@@ -118,7 +118,7 @@ withBrowser('one board, two people and an agent', () => {
         'Attempt 3',
         'Needs a person',
         'Taken by a person',
-        'Sent back',
+        'Retried',
         'Attempt 1',
         'Needs a person',
         'Taken by a person',

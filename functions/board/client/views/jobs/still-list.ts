@@ -10,6 +10,9 @@ import { matches } from './job-filter.ts';
 export const MAX_FRESH_JOBS = MAX_PAGE_SIZE;
 /** "Select all that match" reads at most this many pages per click. */
 const MAX_SELECTED_PAGES = 50;
+/** The pages of a search can be empty. So it reads on until it has enough jobs to fill the window. */
+const ENOUGH_JOBS = 20;
+const MAX_SEARCH_PAGES = 10;
 
 export interface ListState {
   readonly rows: readonly JobSummary[];
@@ -79,7 +82,8 @@ export function createStillList(board: Board, filter: Filters): StillList {
     try {
       let page = await read(cursor);
       const jobs = [...page.jobs];
-      for (let count = 1; count < pages && page.next_cursor !== null; count += 1) {
+      for (let count = 1; page.next_cursor !== null; count += 1) {
+        if (count >= pages && (jobs.length >= ENOUGH_JOBS || count >= MAX_SEARCH_PAGES)) break;
         page = await read(page.next_cursor);
         jobs.push(...page.jobs);
       }
