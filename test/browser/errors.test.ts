@@ -1,7 +1,7 @@
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
-import { seriousFaults } from './support/axe.ts';
+import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { addDeadJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
@@ -23,7 +23,7 @@ withBrowser('the Errors page', () => {
     await openLive(page, '');
     await page.getByRole('navigation').getByRole('link', { name: 'Errors' }).click();
     await page.getByText('5 jobs are dead for 2 reasons.').waitFor();
-    expect(await seriousFaults(page)).toEqual([]);
+    expect(await axeFaults(page)).toEqual([]);
     await press(page, 'Retry 3');
     await page.getByLabel('What changed?').fill('New key');
     await confirm(page, 'Retry 3 jobs');

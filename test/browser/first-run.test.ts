@@ -3,7 +3,7 @@ import { promisify } from 'node:util';
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
-import { seriousFaults } from './support/axe.ts';
+import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
@@ -25,7 +25,7 @@ withBrowser('an empty board', () => {
   test('O.6 one click sends a test job, and the page shows it finish', async () => {
     await page.getByRole('button', { name: 'Send a test job' }).click();
     await page.getByText(/Done after \d/).waitFor();
-    expect(await seriousFaults(page)).toEqual([]);
+    expect(await axeFaults(page)).toEqual([]);
     expect(await agent.call('GET', '/v1/jobs')).toMatchObject({
       jobs: [{ state: 'succeeded', created_by: 'anna' }],
     });

@@ -1,7 +1,7 @@
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
-import { seriousFaults } from './support/axe.ts';
+import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { addJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
@@ -27,7 +27,7 @@ withBrowser('actions on one job', () => {
     await page.getByLabel('Payload').fill('{"order": 9007199254740993}');
     await press(page, 'Add job');
     await page.getByText('9007199254740993 would be rounded').waitFor();
-    expect(await seriousFaults(page)).toEqual([]);
+    expect(await axeFaults(page)).toEqual([]);
     expect(await listIds(agent, 'queue=hand')).toEqual([old]);
     await page.getByLabel('Payload').fill('{"order": "9007199254740993"}');
     await press(page, 'In 10 min');

@@ -1,7 +1,7 @@
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
-import { seriousFaults } from './support/axe.ts';
+import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { addDeadJobs, addJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
@@ -84,7 +84,7 @@ withBrowser('the list of jobs', () => {
       ids.push(...(await addJobs(agent, 'many', count, { tags: ['old'] })));
     await openLive(page, '/jobs?tag=old');
     await row(ids.at(-1)).getByRole('checkbox').click();
-    expect(await seriousFaults(page)).toEqual([]);
+    expect(await axeFaults(page)).toEqual([]);
     await press(page, 'Select all that match');
     await page.getByText('210 selected').waitFor();
     await press(page, 'Cancel jobs');

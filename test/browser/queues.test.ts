@@ -1,7 +1,7 @@
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
-import { seriousFaults } from './support/axe.ts';
+import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
@@ -99,7 +99,7 @@ withBrowser('the charts and settings of queues', () => {
       await page.getByRole('alert').getByText(problem).waitFor();
       expect(await limit.inputValue()).toBe(text);
     }
-    expect(await seriousFaults(page)).toEqual([]);
+    expect(await axeFaults(page)).toEqual([]);
     await page.getByRole('button', { name: 'Undo' }).click();
     expect(await limit.inputValue()).toBe('8');
     await limit.fill('');

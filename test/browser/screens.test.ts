@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { ROOT } from '../../infra/local/state-folder.ts';
-import { seriousFaults } from './support/axe.ts';
+import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness, type Person } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { fillBoard, type SampleBoard } from './support/sample-board.ts';
@@ -130,7 +130,7 @@ async function faultsOf(page: Page, picture?: string): Promise<string[]> {
     if (overflow > 0) faults.push(`${width} px: ${overflow} px too wide`);
     if (KEEPS_PICTURES && picture && width > 320)
       await page.screenshot({ path: join(ROOT, `docs/screens/${picture}-${width}.png`) });
-    if (axe) faults.push(...(await seriousFaults(page)).map((fault) => `${width} px: ${fault}`));
+    if (axe) faults.push(...(await axeFaults(page)).map((fault) => `${width} px: ${fault}`));
   }
   return faults;
 }

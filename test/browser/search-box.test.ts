@@ -2,7 +2,7 @@ import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { MAX_REQUESTS } from '../../functions/board/client/views/palette/find-jobs.ts';
 import { createAgent, type Agent } from './support/agent.ts';
-import { seriousFaults } from './support/axe.ts';
+import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
@@ -39,7 +39,7 @@ withBrowser('the search box', () => {
     expect(await page.getByRole('option', { selected: true }).innerText()).toContain(
       'gateway_auth: The key was revoked',
     );
-    expect(await seriousFaults(page)).toEqual([]);
+    expect(await axeFaults(page)).toEqual([]);
     await page.keyboard.press('ArrowDown');
     await page.getByRole('option', { selected: true, name: 'payment.capture' }).waitFor();
   });
@@ -103,5 +103,23 @@ withBrowser('the search box', () => {
     expect(await page.evaluate('getComputedStyle(document.body).colorScheme')).toBe('dark');
     await page.getByRole('button', { name: 'Unpin vip' }).click();
     await page.getByRole('navigation', { name: 'Pinned filters' }).waitFor({ state: 'hidden' });
+  });
+
+  test('O.2 keys that arrive within one frame start only one search', async () => {
+    const typist = await board.person();
+    await typist.page.getByRole('button', { name: 'Search or jump to' }).click();
+    const first = typist.page.waitForRequest(/search=/);
+    await typist.page
+      .getByRole('combobox', { name: 'Search' })
+      .evaluate(async (input: HTMLInputElement) => {
+        for (const text of ['cus', 'cus_4711']) {
+          input.value = text;
+          input.dispatchEvent(new Event('input'));
+          // The board renders in microtasks. Let them run, without waiting for a frame.
+          for (let turn = 0; turn < 50; turn += 1) await Promise.resolve();
+        }
+      });
+    expect((await first).url()).toContain('search=cus_4711');
+    await typist.close();
   });
 });

@@ -2,7 +2,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { MAX_SESSION_TOKEN_CHARS } from '../../shared/limits.ts';
 import { SCOPES } from '../../shared/scopes.ts';
 import { startLoopbackServer } from '../support/loopback-server.ts';
-import { seriousFaults } from './support/axe.ts';
+import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, signIn } from './support/board-harness.ts';
 import type { BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
@@ -50,7 +50,7 @@ withBrowser('signing in to the board', () => {
       await bo.page.getByLabel('Token').fill('hunter2');
       await bo.page.keyboard.press('Enter');
       await bo.page.getByRole('alert').waitFor();
-      expect(await seriousFaults(bo.page)).toEqual([]);
+      expect(await axeFaults(bo.page)).toEqual([]);
       await bo.close();
     },
   );

@@ -2,7 +2,7 @@
 import type { Locator, Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent, type HeldJob } from './support/agent.ts';
-import { seriousFaults } from './support/axe.ts';
+import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness, type Person } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
@@ -84,7 +84,7 @@ withBrowser('steps on the board', () => {
     await children.nth(2).waitFor();
     await (await agent.claim('family')).complete();
     await row('mails').getByText('2 open, 1 succeeded').waitFor();
-    expect(await seriousFaults(page)).toEqual([]);
+    expect(await axeFaults(page)).toEqual([]);
     await children.filter({ hasText: 'Done' }).getByRole('link').click();
     await page.getByRole('heading', { name: 'email.notify' }).waitFor();
     await page.getByRole('link', { name: 'Parent job' }).click();
@@ -101,7 +101,7 @@ withBrowser('steps on the board', () => {
     await open(`jobs/${job.id}`);
     await press('Cancel');
     await page.getByLabel('Cancel its children too').setChecked(checked);
-    expect(await seriousFaults(page)).toEqual([]);
+    expect(await axeFaults(page)).toEqual([]);
     await confirm('Cancel the job');
     await row('mails/joined').getByText('Cancelled').waitFor();
     expect(await stepsOf(job)).toMatchObject([{ children }, {}]);
@@ -189,7 +189,7 @@ withBrowser('steps on the board', () => {
     await job.fail('crashed', 'no answer from the card service');
     await open(`jobs/${job.id}`);
     await row('charge').getByText('Uncertain').waitFor();
-    expect(await seriousFaults(page)).toEqual([]);
+    expect(await axeFaults(page)).toEqual([]);
     await press('It was done', row('charge'));
     await page.getByLabel('Result').fill('{"id": "ch_1"}');
     await confirm('It was done');

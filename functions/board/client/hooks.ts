@@ -4,6 +4,7 @@ import {
   useCallback,
   useContext,
   useEffect,
+  useLayoutEffect,
   useRef,
   useState,
   useSyncExternalStore,
@@ -51,7 +52,8 @@ export function useLoaded<T>(path: string): Loaded<T> {
     readonly value?: T | undefined;
     readonly error?: unknown;
   }>({ path });
-  useEffect(() => {
+  // With useEffect, hono skips the clean-up if an input changes twice within one frame, and an old answer could win.
+  useLayoutEffect(() => {
     if (era === 0) return undefined;
     const gone = new AbortController();
     api.get<T>(path, gone.signal).then(

@@ -6,7 +6,7 @@ import type { Page } from 'playwright-core';
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 
 /** All problems that axe finds, with their elements. */
-export async function seriousFaults(page: Page): Promise<string[]> {
+export async function axeFaults(page: Page): Promise<string[]> {
   // The policy of the page forbids foreign scripts. It does not apply to scripts from the debugger.
   await page.evaluate(`(() => { if (!window.axe) { ${AXE} } })()`);
   const results = await page.evaluate<AxeResults>('window.axe.run()');

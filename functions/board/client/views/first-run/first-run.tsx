@@ -51,7 +51,7 @@ function Snippet({
         <p class="quiet">{about}</p>
       </div>
       <div class="code-box">
-        <pre class="code">
+        <pre class="code wrapped">
           {code.split(/('[^']*'|"[^"]*")/).map((part, at) =>
             at % 2 === 0 ? (
               part

@@ -1,4 +1,4 @@
-import { useEffect, useState } from 'hono/jsx/dom';
+import { useEffect, useLayoutEffect, useState } from 'hono/jsx/dom';
 
 import { wait } from '../../browser-ports.ts';
 import { useBoard, useCell } from '../../hooks.ts';
@@ -117,7 +117,8 @@ function useSearch(text: string): Search {
   const { api } = useBoard();
   const nothing = { text, jobs: [], backTo: null, done: text === '' };
   const [search, setSearch] = useState<Search>(nothing);
-  useEffect(() => {
+  // With useEffect, hono skips the clean-up if an input changes twice within one frame, and an old answer could win.
+  useLayoutEffect(() => {
     const gone = new AbortController();
     const run = async (): Promise<void> => {
       await wait(TYPING_PAUSE_MS, gone.signal);
