@@ -22,10 +22,10 @@ export const WITH_PERIOD = `with period as (
 )`;
 
 /** The columns that both statements return. Times are JSON texts. */
-export interface PeriodRow {
-  readonly period: { readonly start: string; readonly at: string };
-  readonly gap: string | null;
-}
+export type PeriodRow = Readonly<{
+  period: { start: string; at: string };
+  gap: string | null;
+}>;
 
 /** The parameters $1 to $4 of both reading statements. */
 export function filterValues({ range, queues, type }: StatsFilter) {

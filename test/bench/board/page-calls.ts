@@ -37,7 +37,6 @@ export function pageCalls(jobId: string): Readonly<Record<string, readonly strin
     'New job': ['queues'],
     'Needs a person': ['escalations'],
     Schedules: ['schedules'],
-    Schedules: ['schedules'],
     Outbox: [
       'outbox/events?limit=12',
       'outbox/events?state=held',

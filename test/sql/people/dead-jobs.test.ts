@@ -289,8 +289,7 @@ describe('leasehold.note_dead_job, list_dead_jobs, matching_dead_jobs', () => {
   test('a filter returns only the jobs that match', async () => {
     const mine = await addDeadJob('filter', { type: 'a' });
     await addDeadJob('filter', { type: 'b' });
-    const find = async (filter: object) =>
-      (await matchingDeadJobs(db.sql, { filter, limit: 100 })).ids;
+    const find = async (filter = {}) => (await matchingDeadJobs(db.sql, { filter, limit: 99 })).ids;
     expect(await find({ queue: 'filter', type: 'a' })).toEqual([mine]);
     expect(await find({ queue: 'filter', reason: 'permanent_failure' })).toHaveLength(2);
     expect(await find({ queue: 'filter', reason: 'lease_expired' })).toEqual([]);
