@@ -66,7 +66,7 @@ test('B.1 a process that does not look for jobs polls, and tells the board so', 
   await viewer.sees((await newProcess().enqueue(sendMail, null)).id);
 });
 
-test('a look also notices a change of a queue, after an action on a job', async () => {
+test('leasehold.log_end notices a change of a queue, also after an action on a job', async () => {
   const logEnd = async () => (await dueQueues(db.sql, { limit: 1, perQueue: 1 })).logEnd;
   // Actions on jobs leave such rows, which are not part of the stream.
   await db.pool.query(
