@@ -10,7 +10,6 @@ export type {
 export type { OutboxMetrics } from '../../../shared/api/outbox-metrics.ts';
 export type { OutboxEventSummary as OutboxEvent } from '../../../shared/api/outbox.ts';
 export type {
-  AttemptSeries as Series,
   Overview,
   QueueOverview as QueueHealth,
 } from '../../../shared/api/overview.ts';
