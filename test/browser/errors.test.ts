@@ -1,7 +1,7 @@
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
-import { seriousFaults } from './support/axe.ts';
+import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { addDeadJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
@@ -23,7 +23,7 @@ withBrowser('the Errors page', () => {
     await openLive(page, '');
     await page.getByRole('navigation').getByRole('link', { name: 'Errors' }).click();
     await page.getByText('5 jobs are dead for 2 reasons.').waitFor();
-    expect(await seriousFaults(page)).toEqual([]);
+    expect(await axeFaults(page)).toEqual([]);
     await press(page, 'Retry 3');
     await page.getByLabel('What changed?').fill('New key');
     await confirm(page, 'Retry 3 jobs');
@@ -77,13 +77,13 @@ withBrowser('the Errors page', () => {
     );
     const failSome = `select leasehold.fail(job_id, 'w', fencing_token, '{"code": "down", "message": "Down"}'::jsonb)
       from leasehold.claim('outage', 'w', gen_random_uuid(), p_limit => 100)`;
-    for (let failed = 0; failed < 1000; failed += 100) await pool.query(failSome);
+    for (let more = true; more;) more = (await pool.query(failSome)).rows.length > 0;
     await openLive(page, '/errors?queue=outage');
     await press(page, 'Retry 1,001');
     await page.getByLabel('What changed?').fill('It is back');
     await confirm(page, 'Retry 1,001 jobs');
     expect(await listIds(agent, 'queue=outage&state=dead')).toEqual([]);
-  });
+  }, 120_000);
 
   test('a person who may only read gets no actions', async () => {
     const [id] = await addDeadJobs(agent, 'audit', 1, 'denied');

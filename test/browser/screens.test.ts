@@ -1,12 +1,12 @@
 /**
- * Every page and dialog, in both themes and at five widths. axe must find nothing, nothing may scroll sideways, and the
+ * Every page and the main dialogs, in both themes and at five widths. axe must find nothing, nothing may scroll sideways, and the
  * browser must report no error. `npm run screens` saves the pictures in docs/screens.
  */
 import { join } from 'node:path';
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { ROOT } from '../../infra/local/state-folder.ts';
-import { seriousFaults } from './support/axe.ts';
+import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness, type Person } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { fillBoard, type SampleBoard } from './support/sample-board.ts';
@@ -86,7 +86,7 @@ withBrowser('O.5 F.40 the screens of the board', () => {
   describe('with data', () => {
     beforeAll(async () => {
       await maria.page.goto('about:blank');
-      sample = await fillBoard(board);
+      sample = await fillBoard(board, options.timezoneId);
     });
 
     async function open(path: string): Promise<Page> {
@@ -130,13 +130,16 @@ async function faultsOf(page: Page, picture?: string): Promise<string[]> {
     if (overflow > 0) faults.push(`${width} px: ${overflow} px too wide`);
     if (KEEPS_PICTURES && picture && width > 320)
       await page.screenshot({ path: join(ROOT, `docs/screens/${picture}-${width}.png`) });
-    if (axe) faults.push(...(await seriousFaults(page)).map((fault) => `${width} px: ${fault}`));
+    if (axe) faults.push(...(await axeFaults(page)).map((fault) => `${width} px: ${fault}`));
   }
   return faults;
 }
 
 /** A time zone in which it is now between 14:00 and 15:00. */
 function afternoonZone(): string {
-  const behind = new Date().getUTCHours() - 14;
-  return `Etc/GMT${behind < 0 ? '' : '+'}${behind}`;
+  return (
+    Intl.supportedValuesOf('timeZone').find((timeZone) =>
+      new Date().toLocaleTimeString('en-GB', { timeZone }).startsWith('14'),
+    ) ?? 'UTC'
+  );
 }
