@@ -48,6 +48,8 @@ export type SqlRow = Record<string, unknown>;
 export interface SqlOptions {
   /** Aborts the statement. The outcome of an aborted write is unknown. */
   readonly signal?: AbortSignal;
+  /** Don't retry if a front reports that the database behind it is down. */
+  readonly failIfDown?: boolean;
 }
 
 /**

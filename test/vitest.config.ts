@@ -36,6 +36,7 @@ const SLOW_TESTS = [
 ];
 const SLOW_RUNTIME_TESTS = [
   'test/browser/{hostile-texts,long-list,screens,ten-tasks}.test.ts',
+  'test/front/workerd.test.ts',
   'test/runtime/{kills,poke-storm,relay-kills,wake-clock}.test.ts',
 ];
 /** Tests of the database, without the tests of the tools around it. */
@@ -67,7 +68,7 @@ export default defineConfig({
       }),
       project('workerd', RUNTIME_TESTS, { exclude: SLOW_RUNTIME_TESTS, ...builds }),
       project('counts', COUNTS),
-      project('slow', SLOW_TESTS),
+      project('slow', SLOW_TESTS, { exclude: [...SLOW_RUNTIME_TESTS, '**/node_modules/**'] }),
       project('slow-workerd', SLOW_RUNTIME_TESTS, builds),
       // Case L1: the same tests behind PgBouncer in transaction mode, with two server connections.
       ...(poolerBinary() === undefined

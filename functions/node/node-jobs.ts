@@ -1,3 +1,4 @@
+import { isDatabaseDown } from '../../shared/database/classify-error.ts';
 import { milliseconds } from '../../shared/duration.ts';
 import type { Duration } from '../../shared/duration.ts';
 import { LeaseholdError } from '../../shared/errors.ts';
@@ -163,7 +164,15 @@ export function createNodeJobs<const List extends readonly Job[]>(
     start: async ({ lookEvery = '2 s', ...given } = {}) => {
       const made = await isolate();
       await explainMissingTables(ensureSchema(made.sql, made.schema));
-      await declared.apply(made);
+      // Start even if one database behind a front is down. Passes then try again.
+      let isDeclared = false;
+      const declare = async (): Promise<void> => {
+        if (!isDeclared) await declared.apply(made);
+        isDeclared = true;
+      };
+      await declare().catch((error: unknown) => {
+        if (!isDatabaseDown(error)) throw error;
+      });
       if (clock !== undefined) {
         throw new LeaseholdError('invalid_request', 'This process runs jobs already.');
       }
@@ -178,7 +187,7 @@ export function createNodeJobs<const List extends readonly Job[]>(
           const ready = await deps();
           // A pass reports a change even if it made none. The next look knows better.
           const feed = looksOften ? { changed: () => void made.metrics.changed() } : ready.feed;
-          await tick({ ...ready, feed }, signal);
+          await tick({ ...ready, feed, declare }, signal);
         },
         sweepMs: () => (lookEvery === false ? made.config.safetySweepMs : FULL_TICK_MS),
       });

@@ -1,5 +1,6 @@
 import { CLAIM_API } from '../../shared/api/claims.ts';
 import type { ClaimRequest } from '../../shared/api/claims.ts';
+import { isDatabaseDown } from '../../shared/database/classify-error.ts';
 import { defined } from '../../shared/defined.ts';
 import { weightedOrder } from '../../shared/waiting/fairness.ts';
 import { claimBatch } from '../../shared/queue/leases/claim-batch.ts';
@@ -54,9 +55,18 @@ async function claimJobs(call: Call, request: ClaimRequest, queues: () => readon
     queues(),
     async () =>
       await waitForCaller(call, request.wait ?? 0, async () => {
-        for (const queue of queues()) {
-          const jobs = await claimBatch(call.sql, defined({ ...claim, queue }));
-          if (jobs.length > 0) return jobs;
+        const names = queues();
+        let skipped = 0;
+        for (const queue of names) {
+          // Skip a queue whose database is down, unless all other queues were skipped too.
+          const failIfDown = skipped < names.length - 1;
+          try {
+            const jobs = await claimBatch(call.sql, defined({ ...claim, queue }), { failIfDown });
+            if (jobs.length > 0) return jobs;
+          } catch (error) {
+            if (!failIfDown || !isDatabaseDown(error)) throw error;
+            skipped += 1;
+          }
         }
         return undefined;
       }),

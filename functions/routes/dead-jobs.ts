@@ -38,11 +38,11 @@ type Settle = (
 export const deadJobRoutes = implement(DEAD_JOB_API, {
   listDeadJobs: async (query, call) => {
     const queue = listedQueue(call, query.queue, 'queue');
-    const page = await listDeadJobs(call.sql, defined({ ...query, queue }));
+    const { nextCursor, ...page } = await listDeadJobs(call.sql, defined({ ...query, queue }));
     if (page.jobs.length === 0 && query.queue !== undefined) {
       await requireExisting(call, query.queue);
     }
-    return { body: { jobs: page.jobs, next_cursor: page.nextCursor } };
+    return { body: { ...page, next_cursor: nextCursor } };
   },
 
   getDeadJob: async ({ id }, call) => ({ body: await deadJob(call, id, ['dead']) }),

@@ -7,7 +7,10 @@ import { requireQueue } from '../middleware/queue-access.ts';
 export const escalationRoutes = implement(ESCALATION_API, {
   listEscalations: async (query, call) => {
     if (query.queue !== undefined) requireQueue(call, query.queue);
-    const page = await listEscalations(call.sql, defined({ ...query, only: call.onlyQueues }));
-    return { body: { jobs: page.jobs, next_cursor: page.nextCursor } };
+    const { nextCursor, ...page } = await listEscalations(
+      call.sql,
+      defined({ ...query, only: call.onlyQueues }),
+    );
+    return { body: { ...page, next_cursor: nextCursor } };
   },
 });

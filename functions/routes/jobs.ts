@@ -46,14 +46,9 @@ export const jobRoutes = implement(JOB_API, {
 
   listJobs: async ({ ordering_key: orderingKey, dedup_key: dedupKey, ...query }, call) => {
     const queue = listedQueue(call, query.queue, 'queue');
-    const page = await listJobs(call.sql, defined({ ...query, queue, orderingKey, dedupKey }));
-    return {
-      body: {
-        jobs: page.jobs,
-        next_cursor: page.nextCursor,
-        searched_back_to: page.searchedBackTo,
-      },
-    };
+    const filter = defined({ ...query, queue, orderingKey, dedupKey });
+    const { nextCursor, searchedBackTo, ...page } = await listJobs(call.sql, filter);
+    return { body: { ...page, next_cursor: nextCursor, searched_back_to: searchedBackTo } };
   },
 
   // While it waits, it holds no database connection.

@@ -19,13 +19,13 @@ export const logRoutes = implement(LOG_API, {
     if (query.queue !== undefined) requireQueue(call, query.queue);
     const asked = defined({ ...query, queues: call.onlyQueues });
     if (order === 'newest') {
-      const { events, nextCursor } = await jobEventsBefore(call.sql, asked);
+      const { nextCursor, ...page } = await jobEventsBefore(call.sql, asked);
       return {
-        body: { events, next_cursor: nextCursor ?? null, more: nextCursor !== undefined },
+        body: { ...page, next_cursor: nextCursor ?? null, more: nextCursor !== undefined },
       };
     }
-    const { events, nextCursor, more } = await jobEventsSince(call.sql, asked);
-    return { body: { events, next_cursor: nextCursor ?? null, more } };
+    const { nextCursor, ...page } = await jobEventsSince(call.sql, asked);
+    return { body: { ...page, next_cursor: nextCursor ?? null } };
   },
 
   readPastBoard: async (query, call) => {

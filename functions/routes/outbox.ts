@@ -45,8 +45,11 @@ export const outboxRoutes = implement(OUTBOX_API, {
 
   listEvents: async (query, { sql }) => {
     const { aggregate_type: aggregateType, aggregate_id: aggregateId, ...others } = query;
-    const page = await listOutboxEvents(sql, defined({ ...others, aggregateType, aggregateId }));
-    return { body: { events: page.events, next_cursor: page.nextCursor } };
+    const { nextCursor, ...page } = await listOutboxEvents(
+      sql,
+      defined({ ...others, aggregateType, aggregateId }),
+    );
+    return { body: { ...page, next_cursor: nextCursor } };
   },
 
   getEvent: async ({ id }, { sql }) => {

@@ -17,8 +17,11 @@ import type { Changed } from '../wakeups/after-commit.ts';
 
 export const scheduleRoutes = implement(SCHEDULE_API, {
   listSchedules: async (query, call) => {
-    const page = await listSchedules(call.sql, defined({ ...query, only: call.onlyQueues }));
-    return { body: { schedules: page.schedules, next_cursor: page.nextCursor } };
+    const { nextCursor, ...page } = await listSchedules(
+      call.sql,
+      defined({ ...query, only: call.onlyQueues }),
+    );
+    return { body: { ...page, next_cursor: nextCursor } };
   },
 
   getSchedule: async ({ name }, call) => ({

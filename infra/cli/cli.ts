@@ -1,3 +1,4 @@
+import type { Coverage } from '../../shared/api/fields/response-parts.ts';
 import { createClient } from '../../shared/client/client.ts';
 import type { Client } from '../../shared/client/client.ts';
 import { connectionOf } from './connection.ts';
@@ -36,6 +37,8 @@ export interface Cli {
   readonly note: (text: string) => void;
   /** Says on standard error that there are more rows, if there is a cursor. */
   readonly more: (cursor: string | null) => void;
+  /** Says once on standard error, also with `--json`, that an answer does not cover all databases. */
+  readonly noteCoverage: (answer: Coverage) => void;
   /** Sets the exit code of a command that throws no error. */
   readonly endWith: (code: number) => void;
 }
@@ -51,8 +54,15 @@ export function openCli(
   const note = (text: string): void => {
     if (!json) terminal.err(`${text}\n`);
   };
+  let noted = '';
   return {
     note,
+    noteCoverage: ({ databases_left_out: down = [], covers_database: only }) => {
+      let text = down.map((name) => `Database "${name}" is down and left out.\n`).join('');
+      if (only !== undefined) text += `This covers only the database "${only}".\n`;
+      if (text !== noted) terminal.err(text);
+      noted = text;
+    },
     terminal,
     json,
     paint: painter(mayColour(terminal, options, 'out')),

@@ -1,3 +1,4 @@
+import type { Coverage } from '../../shared/api/fields/response-parts.ts';
 import { DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE } from '../../shared/limits.ts';
 import type { CliCommand } from './cli-command.ts';
 import type { Cli } from './cli.ts';
@@ -53,10 +54,11 @@ export async function printPages<Field extends string, Item>(
   read: (page: {
     readonly limit: number;
     readonly cursor: string | undefined;
-  }) => Promise<ApiPage<Field, NoInfer<Item>>>,
+  }) => Promise<ApiPage<Field, NoInfer<Item>> & Coverage>,
 ): Promise<void> {
   const { items, cursor } = await readPages<Item>(options, async (limit, at) => {
     const page = await read({ limit, cursor: at });
+    cli.noteCoverage(page);
     return { items: page[field], cursor: page.next_cursor };
   });
   if (items.length === 0) await refuseTypos(cli, options);

@@ -8,6 +8,7 @@ import {
   anyObject,
   bigIntText,
   count,
+  coverage,
   instantText,
   nextCursor,
   openEnum,
@@ -138,7 +139,7 @@ export const job = z.object({
   steps: z.array(jobStep),
 });
 
-export const jobPage = z.object({ jobs: z.array(jobSummary), next_cursor: nextCursor });
+export const jobPage = coverage.extend({ jobs: z.array(jobSummary), next_cursor: nextCursor });
 
 export const jobSearchPage = jobPage.extend({
   /** Jobs that were created before this time have not been searched yet; null on the last page. */

@@ -14,6 +14,7 @@ import {
   anyJson,
   bigIntText,
   count,
+  coverage,
   instantText,
   openEnum,
   uuidText,
@@ -60,7 +61,7 @@ const logEvent = z.object({
  * Read on with `next_cursor`, without a pause while `more` is true. With the oldest events first, `next_cursor` is null only
  * when there is no event at all. With the newest first, it is null when there are no older events.
  */
-const logEventPage = z.object({
+const logEventPage = coverage.extend({
   events: z.array(logEvent),
   next_cursor: z.string().nullable(),
   more: z.boolean(),
@@ -97,7 +98,7 @@ const pastJob = z.object({
 });
 
 /** The board at a past moment. Only the first page has `counts`, `capped` and `queues`. */
-const pastBoard = z.object({
+const pastBoard = coverage.extend({
   at: instantText,
   /** Newest first. */
   jobs: z.array(pastJob),

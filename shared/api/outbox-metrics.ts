@@ -1,11 +1,11 @@
 import * as z from 'zod';
 
-import { cappedCount, count, instantText } from './fields/response-parts.ts';
+import { cappedCount, count, coverage, instantText } from './fields/response-parts.ts';
 
 const milliseconds = z.int().nullable();
 
 /** The state of the outbox and the inbox, for people and monitors. */
-export const outboxMetrics = z.object({
+export const outboxMetrics = coverage.extend({
   /** Age of the oldest event that waits, also if it is held or quarantined; null when no event waits. */
   oldest_unpublished_seconds: z.int().nullable(),
   pending: cappedCount,

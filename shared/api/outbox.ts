@@ -22,6 +22,7 @@ import {
   anyJson,
   anyObject,
   count,
+  coverage,
   instantText,
   nextCursor,
   openEnum,
@@ -105,7 +106,7 @@ const event = z.object({
   ),
 });
 
-const eventPage = z.object({ events: z.array(eventSummary), next_cursor: nextCursor });
+const eventPage = coverage.extend({ events: z.array(eventSummary), next_cursor: nextCursor });
 
 const fedFields = {
   id: uuidText,

@@ -16,6 +16,7 @@ import {
   anyJson,
   anyObject,
   count,
+  coverage,
   instantText,
   nextCursor,
   openEnum,
@@ -100,7 +101,10 @@ const schedule = z.object({
   next_slots: z.array(instantText),
 });
 
-const schedulePage = z.object({ schedules: z.array(scheduleSummary), next_cursor: nextCursor });
+const schedulePage = coverage.extend({
+  schedules: z.array(scheduleSummary),
+  next_cursor: nextCursor,
+});
 
 /** The schemas by their names in the API document. */
 export const SCHEDULE_MESSAGES = {

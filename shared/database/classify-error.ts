@@ -57,6 +57,11 @@ export function isContention(sqlState: string | undefined): boolean {
   return sqlState !== undefined && CONTENTION.includes(sqlState);
 }
 
+/** Whether a front reports that one of its databases is down. Its other databases may still work. */
+export function isDatabaseDown(error: unknown): boolean {
+  return error instanceof Error && 'sqlState' in error && error.sqlState === '08LH1';
+}
+
 function kindOfSqlState(sqlState: string, context: FailureContext): FailureKind {
   if (isContention(sqlState)) return 'retryable';
   if (sqlState === READ_ONLY || sqlState.startsWith(INSUFFICIENT_RESOURCES)) return 'retryable';

@@ -25,13 +25,14 @@ export function createSql(send: SendStatement, ports: SqlPorts): Sql {
     query: async <Row extends SqlRow>(
       text: string,
       values: readonly SqlValue[],
-      { signal }: SqlOptions = {},
+      { signal, failIfDown }: SqlOptions = {},
     ): Promise<Row[]> => {
       checkBindable(values);
       const rows = await withRetry(
         (stop) => send(text, values, stop),
         { ...ports, outages },
         signal,
+        failIfDown,
       );
       return rows as Row[];
     },

@@ -1,7 +1,7 @@
 import { LeaseholdError } from '../errors.ts';
 import type { Clock, Random, Timer } from '../ports.ts';
 import { waitAtMost } from '../waiting/bounded-wait.ts';
-import { isContention } from './classify-error.ts';
+import { isContention, isDatabaseDown } from './classify-error.ts';
 import { DatabaseFailure } from './database-failure.ts';
 import type { OutageLog } from './outage-log.ts';
 import { sqlError } from './sql-error.ts';
@@ -42,6 +42,7 @@ export async function withRetry<Result>(
   attempt: Attempt<Result>,
   ports: RetryPorts,
   signal?: AbortSignal,
+  failIfDown = false,
 ): Promise<Result> {
   const began = ports.clock.now();
   for (let tries = 1; ; tries += 1) {
@@ -57,6 +58,7 @@ export async function withRetry<Result>(
       ports.outages.succeeded(); // The database answered, so it is available.
       throw sqlError(failure);
     }
+    if (failIfDown && isDatabaseDown(failure)) throw unavailable(failure);
     const pauseMs = pauseAfter(failure, tries, ports.random);
     const spentMs = ports.clock.now() - began;
     if (tries >= MAX_TRIES || spentMs + pauseMs > RETRY_BUDGET_MS) {

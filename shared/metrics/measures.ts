@@ -78,6 +78,7 @@ export const MEASURES = {
     help: 'Queues missing here, because only a thousand are reported.',
     labels: [],
   },
+  leasehold_databases_left_out: { help: 'Databases behind a front that are down.', labels: [] },
   leasehold_lock_waits: { help: 'Waiting lock requests of the database server.', labels: [] },
   leasehold_connections: { help: 'Open connections of the database server.', labels: [] },
   leasehold_connections_limit: {

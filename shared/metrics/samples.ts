@@ -39,6 +39,7 @@ export function samplesOf(metrics: Metrics, nowMs: number): readonly Sample[] {
     sample('leasehold_jobs_counted_up_to', metrics.counted_up_to),
     sample('leasehold_window_seconds', windowSeconds),
     sample('leasehold_queues_left_out', metrics.left_out),
+    sample('leasehold_databases_left_out', metrics.databases_left_out?.length ?? 0),
     ...ofDatabase(metrics.database),
     sample(
       'leasehold_outbox_oldest_unpublished_age_seconds',

@@ -1,6 +1,7 @@
 import type { Sql, SqlOptions } from '../ports.ts';
 import type { OutboxState } from './outbox-event.ts';
 import type { OutboxEventSummary } from '../api/outbox.ts';
+import { toPage, type Page } from '../queue/page.ts';
 
 export interface ListOutboxEventsInput {
   readonly state?: OutboxState;
@@ -13,11 +14,8 @@ export interface ListOutboxEventsInput {
   readonly cursor?: string;
 }
 
-export interface OutboxEventPage {
-  readonly events: readonly OutboxEventSummary[];
-  /** Null on the last page. A page may be short although more pages follow. */
-  readonly nextCursor: string | null;
-}
+/** A page may be short although more pages follow. */
+export type OutboxEventPage = Page<{ events: readonly OutboxEventSummary[] }>;
 
 /**
  * Lists events of the outbox, without payloads. With the state `pending`, `held` or `quarantined` the oldest come first,
@@ -43,5 +41,5 @@ export async function listOutboxEvents(
     [JSON.stringify(filter), input.limit, input.cursor ?? null],
     options,
   );
-  return { events: row?.page.events ?? [], nextCursor: row?.page.next_cursor ?? null };
+  return toPage(row);
 }

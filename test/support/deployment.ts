@@ -57,13 +57,17 @@ const DEATH_POLL_MS = 10;
  * Creates a deployment without Workers.
  *
  * @param build default: the Worker as it is deployed
+ * @param given default: a new database
  * @example
  * const deployment = await createDeployment();
  * const worker = await deployment.start({ LEASEHOLD_INSERT_POKES: 'off' });
  * afterAll(() => deployment.close());
  */
-export async function createDeployment(build: WorkerBuild = inject('worker')): Promise<Deployment> {
-  const database = await createTestDatabase();
+export async function createDeployment(
+  build: WorkerBuild = inject('worker'),
+  given?: TestDatabase,
+): Promise<Deployment> {
+  const database = given ?? (await createTestDatabase());
   const { endpoint, connectionString } = await createHttpSql(database);
   const authSecret = randomBytes(32).toString('base64url');
   const token = await localToken(authSecret, {

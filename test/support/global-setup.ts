@@ -9,6 +9,7 @@ import { startPostgres } from '../../infra/local/postgres.ts';
 import { isAlive } from '../../infra/local/processes.ts';
 import { migrate } from '../../infra/migrate.ts';
 import { NO_CHROMIUM, chromiumBinary } from '../browser/support/chromium-binary.ts';
+import { NO_PLPROXY, runsFrontTests } from '../front/support/plproxy.ts';
 import { poolerBinary, startPooler, type Pooler } from './pooler.ts';
 
 declare module 'vitest' {
@@ -54,6 +55,8 @@ export default async function setup(project: TestProject): Promise<() => Promise
   if (chromiumBinary() === undefined) {
     process.stderr.write(`The tests of the board in a browser are left out. ${NO_CHROMIUM}\n`);
   }
+  if (!runsFrontTests())
+    process.stderr.write(`The tests of the front are left out. ${NO_PLPROXY}\n`);
   await removeLeftovers();
   const folder = mkdtempSync(join(tmpdir(), `${PREFIX}${process.pid}-`));
   chmodSync(folder, 0o755); // Postgres may run as another user

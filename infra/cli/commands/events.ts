@@ -91,6 +91,7 @@ Examples
       let reached: string | null = options.cursor ?? null;
       const { items, cursor } = await readPages<LogEvent>(options, async (limit, at) => {
         const page = await client.api.readEventLog({ ...query, limit, cursor: at });
+        cli.noteCoverage(page);
         reached = options.newest === true ? page.next_cursor : (page.next_cursor ?? reached);
         return { items: page.events, cursor: page.more ? page.next_cursor : null };
       });
@@ -120,6 +121,9 @@ async function follow(cli: Cli, options: TailOptions): Promise<void> {
   const timeUp = options.for === undefined ? [] : [AbortSignal.timeout(options.for * 1000)];
   const signal = AbortSignal.any([terminal.signal, enough.signal, ...timeUp]);
   const stream = followLog(cli.client(), { queue: options.queue, cursor: options.cursor, signal });
+  // The stream covers the same database as the log without a filter.
+  const newest = cli.client().api.readEventLog({ order: 'newest', limit: 1 }, { signal });
+  void newest.then(cli.noteCoverage, () => undefined);
   let shown = 0;
   for await (const message of stream) {
     if (message.kind === 'cut') say('The connection was lost. Reconnecting…');

@@ -31,6 +31,7 @@ Example
       ]);
       cli.rows(overview, columns(cli, hour), overview.queues, 'No queues.');
       if (overview.left_out > 0) cli.note(`${overview.left_out} more queues are not shown.`);
+      cli.noteCoverage(overview);
       noteIfIncomplete(cli, hour);
     });
 };

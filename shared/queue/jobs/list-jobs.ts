@@ -1,6 +1,7 @@
 import type { Sql, SqlOptions } from '../../ports.ts';
 import type { JobState } from './job.ts';
 import type { JobSearchPage, JobSummary } from '../../api/job.ts';
+import { toPage, type Page } from '../page.ts';
 
 /** Selects jobs. Every field is optional. */
 export interface JobFilter {
@@ -29,11 +30,8 @@ export interface ListJobsInput extends JobFilter {
   readonly cursor?: string;
 }
 
-export interface JobPage {
-  readonly jobs: readonly JobSummary[];
-  /** Null on the last page. Other pages can be short or empty too, because each call examines a limited number of jobs. */
-  readonly nextCursor: string | null;
-}
+/** A page may be short although more pages follow. */
+export type JobPage = Page<{ jobs: readonly JobSummary[] }>;
 
 /**
  * Lists jobs, newest first, without payloads and results.
@@ -64,9 +62,6 @@ export async function listJobs(
     [JSON.stringify(filter), input.limit, input.cursor ?? null],
     options,
   );
-  return {
-    jobs: row?.page.jobs ?? [],
-    nextCursor: row?.page.next_cursor ?? null,
-    searchedBackTo: row?.page.searched_back_to ?? null,
-  };
+  const { searched_back_to: searchedBackTo, ...page } = toPage(row);
+  return { ...page, searchedBackTo };
 }

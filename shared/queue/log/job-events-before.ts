@@ -1,6 +1,7 @@
 import type { Sql, SqlOptions } from '../../ports.ts';
 import type { LogFilter } from './log-event.ts';
 import type { LogEvent } from '../../api/log.ts';
+import { toPage } from '../page.ts';
 
 export interface JobEventsBeforeInput extends LogFilter {
   /** `nextCursor` of the previous page; default: starts with the newest event. */
@@ -33,6 +34,6 @@ export async function jobEventsBefore(
     [cursor ?? null, JSON.stringify({ queue, queues, actor, type, since }), limit],
     options,
   );
-  const page = row?.page;
-  return { events: page?.events ?? [], nextCursor: page?.next_cursor ?? undefined };
+  const page = toPage(row);
+  return { ...page, nextCursor: page.nextCursor ?? undefined };
 }

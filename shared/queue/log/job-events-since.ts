@@ -1,6 +1,7 @@
 import type { Sql, SqlOptions } from '../../ports.ts';
 import type { LogFilter } from './log-event.ts';
 import type { LogEvent } from '../../api/log.ts';
+import { toPage } from '../page.ts';
 
 export interface JobEventsSinceInput extends LogFilter {
   /** `nextCursor` of the previous page; default: starts at the beginning. */
@@ -43,10 +44,6 @@ export async function jobEventsSince(
     [input.cursor ?? null, JSON.stringify(filter), input.limit],
     options,
   );
-  const page = row?.page;
-  return {
-    events: page?.events ?? [],
-    nextCursor: page?.next_cursor ?? undefined,
-    more: page?.more ?? false,
-  };
+  const page = toPage(row);
+  return { ...page, nextCursor: page.nextCursor ?? undefined };
 }

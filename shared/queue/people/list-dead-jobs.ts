@@ -1,5 +1,6 @@
 import type { Sql, SqlOptions } from '../../ports.ts';
 import type { JobSummary } from '../../api/job.ts';
+import { toPage, type Page } from '../page.ts';
 
 export interface ListDeadJobsInput {
   readonly queue?: string;
@@ -19,11 +20,11 @@ export async function listDeadJobs(
   sql: Sql,
   input: ListDeadJobsInput,
   options?: SqlOptions,
-): Promise<{ readonly jobs: readonly JobSummary[]; readonly nextCursor: string | null }> {
+): Promise<Page<{ jobs: readonly JobSummary[] }>> {
   const [row] = await sql.query<{ page: { jobs: JobSummary[]; next_cursor: string | null } }>(
     'select leasehold.list_dead_jobs($1::text, $2::int, $3::text) as page',
     [input.queue ?? null, input.limit, input.cursor ?? null],
     options,
   );
-  return { jobs: row?.page.jobs ?? [], nextCursor: row?.page.next_cursor ?? null };
+  return toPage(row);
 }

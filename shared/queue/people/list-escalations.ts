@@ -1,5 +1,6 @@
 import type { Sql, SqlOptions } from '../../ports.ts';
 import type { JobSummary } from '../../api/job.ts';
+import { toPage, type Page } from '../page.ts';
 
 export interface ListEscalationsInput {
   readonly queue?: string;
@@ -21,7 +22,7 @@ export async function listEscalations(
   sql: Sql,
   input: ListEscalationsInput,
   options?: SqlOptions,
-): Promise<{ readonly jobs: readonly JobSummary[]; readonly nextCursor: string | null }> {
+): Promise<Page<{ jobs: readonly JobSummary[] }>> {
   const [row] = await sql.query<{ page: { jobs: JobSummary[]; next_cursor: string | null } }>(
     'select leasehold.list_escalations($1::text, $2::int, $3::text, $4::jsonb) as page',
     [
@@ -32,5 +33,5 @@ export async function listEscalations(
     ],
     options,
   );
-  return { jobs: row?.page.jobs ?? [], nextCursor: row?.page.next_cursor ?? null };
+  return toPage(row);
 }

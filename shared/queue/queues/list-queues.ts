@@ -1,5 +1,6 @@
 import type { Sql, SqlOptions } from '../../ports.ts';
 import type { QueueDocument } from '../../api/queues.ts';
+import { toPage, type Page } from '../page.ts';
 
 export interface ListQueuesInput {
   /** 1 to 200. */
@@ -20,7 +21,7 @@ export async function listQueues(
   sql: Sql,
   input: ListQueuesInput,
   options?: SqlOptions,
-): Promise<{ readonly queues: readonly QueueDocument[]; readonly nextCursor: string | null }> {
+): Promise<Page<{ queues: readonly QueueDocument[] }>> {
   const [row] = await sql.query<{ page: { queues: QueueDocument[]; next_cursor: string | null } }>(
     'select leasehold.list_queues($1::text, $2::int, $3::jsonb) as page',
     [
@@ -30,5 +31,5 @@ export async function listQueues(
     ],
     options,
   );
-  return { queues: row?.page.queues ?? [], nextCursor: row?.page.next_cursor ?? null };
+  return toPage(row);
 }

@@ -1,5 +1,6 @@
 import type { Sql, SqlOptions } from '../../ports.ts';
 import type { ScheduleSummary } from '../../api/schedules.ts';
+import { toPage, type Page } from '../page.ts';
 
 /**
  * Lists schedules, sorted by name, without payloads and headers.
@@ -13,7 +14,7 @@ export async function listSchedules(
   sql: Sql,
   input: { readonly limit: number; readonly cursor?: string; readonly only?: readonly string[] },
   options?: SqlOptions,
-): Promise<{ readonly schedules: readonly ScheduleSummary[]; readonly nextCursor: string | null }> {
+): Promise<Page<{ schedules: readonly ScheduleSummary[] }>> {
   const [row] = await sql.query<{
     page: { schedules: ScheduleSummary[]; next_cursor: string | null };
   }>(
@@ -25,5 +26,5 @@ export async function listSchedules(
     ],
     options,
   );
-  return { schedules: row?.page.schedules ?? [], nextCursor: row?.page.next_cursor ?? null };
+  return toPage(row);
 }

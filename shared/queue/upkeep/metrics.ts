@@ -11,6 +11,7 @@ export interface Metrics {
   readonly queues: readonly QueueMetrics[];
   /** The number of queues that are not listed. */
   readonly left_out: number;
+  readonly databases_left_out?: readonly string[];
   /** The last five minutes, or less when there were more events than the query reads. */
   readonly recent: {
     readonly from: string;

@@ -1,3 +1,5 @@
+import type { TestDatabase } from '../../support/database.ts';
+
 /** One form of the deployment: the same code on another platform. */
 export interface Form {
   /** Calls the API from outside. */
@@ -13,5 +15,8 @@ export interface FormRequest {
   readonly body?: string;
 }
 
-/** Starts a form with these variables, in addition to those for its database. */
-export type StartForm = (variables: Readonly<Record<string, string>>) => Promise<Form>;
+/** Starts a form with these variables, in addition to those for its database. By default, the database is new. */
+export type StartForm = (
+  variables: Readonly<Record<string, string>>,
+  database?: TestDatabase,
+) => Promise<Form>;

@@ -10,8 +10,8 @@ import type { StartForm } from './form.ts';
 const ORIGIN = 'https://leasehold.test';
 
 /** The app in this Node process. It does its own work behind each answer, as in Next.js, and has no wake clock. */
-export const startProcessForm: StartForm = async (variables) => {
-  const database = await createTestDatabase();
+export const startProcessForm: StartForm = async (variables, given) => {
+  const database = given ?? (await createTestDatabase());
   const background = new Set<Promise<void>>();
   const jobs = createNodeJobs(
     { jobs: JOBS, path: '/', database: database.pool, use: [mcp], log: new RecordingLog() },

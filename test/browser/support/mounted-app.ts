@@ -3,7 +3,11 @@ import { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 import { createApp } from '../../../functions/app.ts';
 import { mountOf, mountedRequest } from '../../../functions/board/mount.ts';
-import { createAppHarness, type AppHarness } from '../../routes/support/app-harness.ts';
+import {
+  createAppHarness,
+  type AppHarness,
+  type HarnessOptions,
+} from '../../routes/support/app-harness.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 
 /** A web app that serves Leasehold under a path. It has no pages of its own. */
@@ -13,8 +17,11 @@ export interface MountedApp {
   close(): Promise<void>;
 }
 
-export async function createMountedApp(path: string): Promise<MountedApp> {
-  const leasehold = await createAppHarness();
+export async function createMountedApp(
+  path: string,
+  options?: HarnessOptions,
+): Promise<MountedApp> {
+  const leasehold = await createAppHarness(options);
   const deps = leasehold.deps({ mount: mountOf(path) });
   const server = await startLoopbackServer();
   server.serve((incoming, outgoing) => {

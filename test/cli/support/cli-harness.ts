@@ -14,7 +14,7 @@ import { createClient } from '../../../shared/client/client.ts';
 import type { Client } from '../../../shared/client/client.ts';
 import { SCOPES } from '../../../shared/scopes.ts';
 import { createAppHarness, signToken } from '../../routes/support/app-harness.ts';
-import type { AppHarness } from '../../routes/support/app-harness.ts';
+import type { AppHarness, HarnessOptions } from '../../routes/support/app-harness.ts';
 
 /** How a command ended: its exit code and its output. */
 export interface CommandResult {
@@ -59,8 +59,8 @@ export interface CliHarness {
   close(): Promise<void>;
 }
 
-export async function createCliHarness(): Promise<CliHarness> {
-  const app = await createAppHarness();
+export async function createCliHarness(appOptions?: HarnessOptions): Promise<CliHarness> {
+  const app = await createAppHarness(appOptions);
   const requests: string[] = [];
   const questions: string[] = [];
   const server = createServer((incoming, outgoing) => {

@@ -76,13 +76,15 @@ export interface AppHarness {
 }
 
 export interface HarnessOptions {
+  /** Default: a new one. `close` drops it. */
+  readonly database?: TestDatabase;
   /** The jobs that the app runs. */
   readonly jobs?: readonly Job[];
   readonly config?: Readonly<Record<string, string>>;
 }
 
 export async function createAppHarness(options: HarnessOptions = {}): Promise<AppHarness> {
-  const database = await createTestDatabase();
+  const database = options.database ?? (await createTestDatabase());
   const http = await createHttpSql(database);
   const log = new RecordingLog();
   const pokes: Poke[] = [];
