@@ -1,0 +1,88 @@
+import { redactor } from '../../../shared/database/redact.ts';
+import type { Register } from '../../cli/cli-command.ts';
+import { CliError, errorCode, refused } from '../../cli/cli-error.ts';
+import { settingsOf } from '../../cli/settings.ts';
+import type { Terminal } from '../../cli/terminal.ts';
+import type { MoveResult } from './move-queues.ts';
+import type { OnProgress, Phase } from './move.ts';
+
+interface Options {
+  readonly to: string;
+  readonly envFile?: string;
+}
+
+export const moveCommand: Register = (front) => {
+  const command = front.command('move');
+  command
+    .description('move queues to another database, or choose the database of a new queue')
+    .argument('<queues...>', 'names of the queues')
+    .requiredOption('--to <database>', 'name of the database')
+    .option('--env-file <file>', 'file that sets DATABASE_URL and DATABASE_URL_<NAME>')
+    .addHelpText(
+      'after',
+      `
+Producers and workers keep running. If the command is interrupted, run it again. To undo a move, run it with the name of the
+old database. Use direct connections, not pooled ones.
+
+Example
+  leasehold front move emails --to second --env-file .env`,
+    )
+    .runs(async (cli, queues: string[]) => {
+      const { to, envFile } = command.optsWithGlobals<Options>();
+      const { readAddresses } = await import('../addresses.ts');
+      const { moveQueues } = await import('./move-queues.ts');
+      const addresses = readAddresses(settingsOf(cli.terminal, envFile));
+      try {
+        const result = await moveQueues(addresses, {
+          queues,
+          to,
+          onProgress: showProgress(cli.terminal),
+        });
+        const { moved, placed, frozenMs } = result;
+        cli.answer({ database: to, moved, placed, frozen_ms: frozenMs }, () =>
+          resultText(result, to),
+        );
+      } catch (error) {
+        if (error instanceof CliError) throw error;
+        const reason = [addresses.front, ...Object.values(addresses.databases)].reduce(
+          (text, url) => redactor(url)(text),
+          (error instanceof Error && error.message) || errorCode(error) || 'no reason',
+        );
+        throw refused(
+          'move_failed',
+          `The move stopped: ${reason}. Run the command again. Until then, the queues may refuse writes.`,
+        );
+      }
+    });
+};
+
+const PHASE_TEXTS: Record<Phase, string> = {
+  history: 'Copying finished jobs',
+  live: 'Copying unfinished and changed jobs',
+  frozen: 'Writes are waiting',
+  copied: 'Copied the last changed jobs',
+  committed: 'Switching the front',
+  switched: 'Writes go to the new database',
+  deleting: 'Deleting jobs from the old database',
+  undoing: 'Deleting the copies of an unfinished move',
+};
+
+/** Prints one line per phase, and one more per second. Ctrl-C stops the move, except while the front is switching. */
+function showProgress(terminal: Terminal): OnProgress {
+  let last = { phase: '', at: 0 };
+  return (phase, jobs) => {
+    if (terminal.signal.aborted && phase !== 'committed') throw new Error('it was interrupted');
+    if (phase === last.phase && terminal.now() < last.at + 1000) return;
+    last = { phase, at: terminal.now() };
+    terminal.err(`${PHASE_TEXTS[phase]}${jobs > 0 ? `: ${jobs.toLocaleString('en-US')}` : ''}\n`);
+  };
+}
+
+function resultText({ moved, placed, frozenMs }: MoveResult, to: string): string {
+  const lines = placed.map(
+    (queue) => `"${queue}" does not exist yet. It will be created in "${to}".\n`,
+  );
+  if (moved.length > 0)
+    lines.push(`Moved ${moved.join(', ')} to "${to}". Writes waited for ${frozenMs} ms.\n`);
+  return lines.join('') || `The queues are in "${to}".\n`;
+}

@@ -1,0 +1,173 @@
+import { refused, usageError } from '../../cli/cli-error.ts';
+import type { Addresses } from '../addresses.ts';
+import { checkMove } from './checks.ts';
+import { deleteQueues } from './delete-rows.ts';
+import { prepareHandOver } from './hand-over.ts';
+import { setState, type Move, type OnProgress } from './move.ts';
+import { Session } from './session.ts';
+
+const OLD_CALLS_WAIT_MS = 60_000;
+
+export interface MoveOptions {
+  readonly queues: readonly string[];
+  readonly to: string;
+  readonly onProgress?: OnProgress;
+}
+
+export interface MoveResult {
+  /** The queues that lived in another database. */
+  readonly moved: readonly string[];
+  /** The queues that do not exist yet. Their first job creates them in the target. */
+  readonly placed: readonly string[];
+  /** How long writes had to wait, in milliseconds. */
+  readonly frozenMs: number;
+}
+
+/**
+ * Moves queues from one database behind the front to another, while producers and workers run. If an earlier move was
+ * interrupted, it first finishes or undoes that one. Decision 0024 explains the phases.
+ *
+ * @example
+ * const { frozenMs } = await moveQueues(addresses, { queues: ['emails'], to: 'second' });
+ */
+export async function moveQueues(
+  addresses: Addresses,
+  { queues, to, onProgress: report = () => undefined }: MoveOptions,
+): Promise<MoveResult> {
+  const front = new Session('front', addresses.front);
+  const sessions = new Map<string, Session>();
+  const open = async (name: string): Promise<Session> => {
+    const known = sessions.get(name);
+    if (known !== undefined) return known;
+    const url = addresses.databases[name];
+    if (url === undefined) throw usageError(`DATABASE_URL_${name.toUpperCase()} is not set.`);
+    const session = new Session(name, url);
+    sessions.set(name, session);
+    await session.open();
+    return session;
+  };
+  const toMove = async (plan: Plan): Promise<Move> => ({
+    queues: plan.queues,
+    front,
+    source: await open(plan.source),
+    target: await open(plan.target),
+    report,
+  });
+  try {
+    await front.open();
+    const unfinished = await readUnfinishedMove(front);
+    if (unfinished !== undefined) await recover(await toMove(unfinished));
+    const plan = await planMove(front, queues, to);
+    return plan === undefined
+      ? { moved: [], placed: [], frozenMs: 0 }
+      : await run(await toMove(plan));
+  } finally {
+    await Promise.all([front, ...sessions.values()].map((session) => session.close()));
+  }
+}
+
+type Plan = { queues: string[]; source: string; target: string };
+
+async function readUnfinishedMove(front: Session): Promise<Plan | undefined> {
+  if (await front.value<boolean>(`to_regclass('leasehold_front.placements') is null`)) {
+    throw usageError('DATABASE_URL is not a front. Run "leasehold front" first.');
+  }
+  await front.rows(
+    'create table if not exists leasehold_front.unfinished_move (queues text[] not null, source text not null, target text not null)',
+  );
+  return (
+    await front.rows<Plan>('select queues, source, target from leasehold_front.unfinished_move')
+  )[0];
+}
+
+async function planMove(
+  front: Session,
+  queues: readonly string[],
+  to: string,
+): Promise<Plan | undefined> {
+  const names = await front.value<string[]>(
+    'array(select name from leasehold_front.databases order by 1)',
+  );
+  if (!names.includes(to)) {
+    throw usageError(`The front has no database "${to}". It has: ${names.join(', ')}.`);
+  }
+  const plans = await front.rows<Plan>(
+    `select array_agg(distinct q) as queues, coalesce(p.database, 'home') as source, $2::text as target
+     from unnest($1::text[]) q left join leasehold_front.placements p on p.queue = q
+     where coalesce(p.database, 'home') <> $2 group by 2`,
+    [queues, to],
+  );
+  if (plans.length > 1) {
+    const places = plans.map((plan) => `${plan.queues.join(', ')} in "${plan.source}"`);
+    throw refused('move_refused', `Use one command per database: ${places.join('; ')}.`);
+  }
+  return plans[0];
+}
+
+async function run(move: Move): Promise<MoveResult> {
+  const { front, source, target, queues } = move;
+  await checkMove(move);
+  const moved = await source.value<string[]>(
+    'array(select name from leasehold.queues where name = any ($1) order by 1)',
+    [queues],
+  );
+  await setState(target, queues, 'away');
+  await front.rows('insert into leasehold_front.unfinished_move values ($1, $2, $3)', [
+    queues,
+    source.name,
+    target.name,
+  ]);
+  const frozenAt = await prepareHandOver(move).catch(async (error: unknown) => {
+    await undo(move).catch(() => undefined); // the next run tries again
+    throw error;
+  });
+  // This commit decides. If its answer is lost, the source must stay frozen until the next run has asked the target.
+  await target.rows('commit');
+  await move.report('committed', 0);
+  await switchFront(move);
+  const frozenMs = Math.round(performance.now() - frozenAt);
+  await cleanSource(move);
+  return { moved, placed: queues.filter((queue) => !moved.includes(queue)), frozenMs };
+}
+
+async function recover(move: Move): Promise<void> {
+  const hasArrived = await move.target.value<boolean>(
+    `exists (select from leasehold_guard.queues where name = any ($1) and state = 'here')`,
+    [move.queues],
+  );
+  if (!hasArrived) return undo(move);
+  await switchFront(move);
+  await cleanSource(move);
+}
+
+/** Only for a move whose target has not committed. The source comes first, because the target may be down. */
+async function undo({ front, source, target, queues, report }: Move): Promise<void> {
+  await source.rows('rollback');
+  await setState(source, queues, 'here');
+  await target.rows('rollback');
+  await deleteQueues(target, queues, (jobs) => report('undoing', jobs));
+  await source.rows('delete from leasehold_guard.changed_jobs');
+  await front.rows('delete from leasehold_front.unfinished_move');
+}
+
+async function switchFront({ front, target, queues }: Move): Promise<void> {
+  await front.rows(
+    `insert into leasehold_front.placements (queue, database) select unnest($1::text[]), $2
+     on conflict (queue) do update set database = excluded.database`,
+    [queues, target.name],
+  );
+}
+
+async function cleanSource({ front, source, queues, report }: Move): Promise<void> {
+  await report('switched', 0);
+  // A call that has read the old placement must still find its job. Otherwise it would answer lease_lost or not_found.
+  const readers = `relation in ('leasehold_front.placements'::regclass, 'leasehold_front.databases'::regclass)`;
+  if (!(await front.waitForHolders(readers, [], OLD_CALLS_WAIT_MS))) {
+    throw new Error(
+      'the queues have moved, but an open transaction at the front may still need their old rows',
+    );
+  }
+  await setState(source, queues, 'away');
+  await deleteQueues(source, queues, (jobs) => report('deleting', jobs));
+  await front.rows('delete from leasehold_front.unfinished_move');
+}

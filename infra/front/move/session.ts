@@ -1,0 +1,100 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import pg from 'pg';
+import { errorCode, refused } from '../../cli/cli-error.ts';
+import { WRITER_LOCKS } from '../guard.ts';
+
+const MOVE_LOCK = `${WRITER_LOCKS + 1}, 0`;
+const STATEMENT_TIMEOUT_MS = 600_000;
+
+/** The connection of a move to the front or to one database. */
+export class Session {
+  readonly name: string;
+  /** Statements that have no answer at this time of `performance.now()` fail. */
+  deadline = Infinity;
+  readonly #client: pg.Client;
+
+  constructor(name: string, url: string) {
+    this.name = name;
+    this.#client = new pg.Client({
+      connectionString: url,
+      application_name: 'leasehold move',
+      connectionTimeoutMillis: 10_000,
+    });
+    this.#client.on('error', () => undefined); // the next statement reports it
+  }
+
+  /** Connects and takes the lock of moves. From then on, no commit of an earlier move can still be under way. */
+  async open(): Promise<void> {
+    await this.#client.connect();
+    await this.rows(
+      `select set_config(s.name, s.value, false) from json_each_text($1) s (name, value)`,
+      [
+        {
+          'leasehold.is_move': 'on',
+          datestyle: 'iso',
+          default_transaction_isolation: 'read committed',
+          synchronous_commit: 'on',
+          jit: 'off',
+          enable_seqscan: 'off', // the statistics of the target do not know the copied rows yet
+          lock_timeout: '2s',
+          statement_timeout: '0',
+          idle_in_transaction_session_timeout: '0',
+          tcp_keepalives_idle: '10',
+          tcp_keepalives_interval: '2',
+        },
+      ],
+    );
+    try {
+      await this.rows(`select pg_advisory_lock(${MOVE_LOCK})`);
+      await this.rows(`set lock_timeout = '60s'`);
+    } catch (error) {
+      if (errorCode(error) !== '55P03') throw error;
+      throw refused('move_refused', 'Another move is running. Wait until it has ended.');
+    }
+  }
+
+  async rows<Row extends pg.QueryResultRow>(text: string, values: unknown[] = []): Promise<Row[]> {
+    const timeout = Math.min(STATEMENT_TIMEOUT_MS, this.deadline - performance.now());
+    const query = { text, values, query_timeout: Math.max(1, timeout) };
+    return (await this.#client.query<Row>(query)).rows;
+  }
+
+  /** The value of one SQL expression. */
+  async value<Value>(expression: string, values: unknown[] = []): Promise<Value> {
+    const [row] = await this.rows(`select (${expression}) as value`, values);
+    return row?.['value'] as Value;
+  }
+
+  /** If `work` throws, the transaction stays open. The move then rolls it back, or closes the session. */
+  async transaction(work: () => Promise<void>, isolation = 'read committed'): Promise<void> {
+    await this.rows(`begin isolation level ${isolation}`);
+    await work();
+    await this.rows('commit');
+  }
+
+  /**
+   * Waits for the end of the transactions that now hold a lock. Returns false after `timeoutMs`. It takes no lock itself,
+   * so it cannot block them, or the transactions after them.
+   *
+   * @param lock a condition on `pg_locks`
+   */
+  async waitForHolders(lock: string, values: unknown[], timeoutMs: number): Promise<boolean> {
+    const read = (): Promise<string[]> =>
+      this.value(
+        `array(select case when pid is null then 'prepared' else virtualtransaction end from pg_locks
+         where database = (select oid from pg_database where datname = current_database()) and ${lock})`,
+        values,
+      );
+    const end = performance.now() + timeoutMs;
+    const holders = new Set(['prepared', ...(await read())]);
+    while ((await read()).some((holder) => holders.has(holder))) {
+      if (performance.now() > end) return false;
+      await sleep(10);
+    }
+    return true;
+  }
+
+  close(): Promise<void> {
+    return this.#client.end();
+  }
+}

@@ -1,0 +1,68 @@
+import pg from 'pg';
+import { onTestFinished } from 'vitest';
+import { guardSql } from '../../../../infra/front/guard.ts';
+import { moveQueues, type MoveResult } from '../../../../infra/front/move/move-queues.ts';
+import type { Phase } from '../../../../infra/front/move/move.ts';
+import { createTestDatabase, type TestDatabase } from '../../../support/database.ts';
+
+/** What a test does when the move first reaches a phase. */
+export type Hooks = Partial<Record<Phase, () => Promise<unknown>>>;
+
+export interface TwoDatabases {
+  readonly home: TestDatabase;
+  readonly second: TestDatabase;
+  readonly front: TestDatabase;
+  readonly move: (to: string, hooks?: Hooks, queues?: string[]) => Promise<MoveResult>;
+}
+
+/** Two guarded databases for one test. The front has only its tables, so this needs no PL/Proxy. */
+export async function createTwoDatabases(): Promise<TwoDatabases> {
+  const all = await Promise.all([createTestDatabase(), createTestDatabase(), createTestDatabase()]);
+  onTestFinished(async () => void (await Promise.all(all.map((database) => database.drop()))));
+  const [home, second, front] = all;
+  await home.pool.query(guardSql('home'));
+  await second.pool.query(guardSql('second'));
+  await front.pool.query(`
+    create schema leasehold_front;
+    create table leasehold_front.databases as select unnest(array['home', 'second']) as name;
+    create table leasehold_front.placements (queue text primary key, database text)`);
+  const addresses = { front: front.pgUrl, databases: { home: home.pgUrl, second: second.pgUrl } };
+  return {
+    home,
+    second,
+    front,
+    move: (to, hooks = {}, queues = ['emails']) =>
+      moveQueues(addresses, { queues, to, onProgress: runOnce(hooks) }),
+  };
+}
+
+export function runOnce(hooks: Hooks): (phase: Phase) => Promise<void> {
+  const seen = new Set<Phase>();
+  return async (phase) => {
+    if (seen.has(phase)) return;
+    seen.add(phase);
+    await hooks[phase]?.();
+  };
+}
+
+/** The value of one SQL expression. */
+export async function valueOf<Value>(
+  { pool }: { pool: pg.Pool },
+  expression: string,
+  ...values: unknown[]
+): Promise<Value> {
+  const { rows } = await pool.query<{ value: Value }>(`select (${expression}) as value`, values);
+  return rows[0]?.value as Value;
+}
+
+/** Runs statements on a connection of their own, which stays open until the test ends. */
+export async function openSession({ pgUrl }: TestDatabase, statements: string): Promise<pg.Client> {
+  const client = new pg.Client(pgUrl);
+  client.on('error', () => undefined);
+  onTestFinished(() => client.end());
+  await client.connect();
+  await client.query(statements);
+  return client;
+}
+
+export const ENQUEUE = `select leasehold.enqueue(leasehold.new_job_id(), 'emails', 'email.send', '{}')`;
