@@ -10,7 +10,7 @@ import { filesOf, subPathsOf, type SubPath } from './sub-paths.ts';
 /** Compiled files keep their places, so they find `migrations/` and each other in the same way as here. */
 const COMPILED = ['functions', 'infra', 'shared'];
 const COPIED = ['migrations', 'CHANGELOG.md', 'LICENSE', 'README.md'];
-const COPIED_INTO_FOLDERS = ['infra/local/wrangler-variables.cjs'];
+const COPIED_INTO_FOLDERS = ['infra/local/wrangler-variables.cjs', 'infra/front/sql'];
 
 export interface BuiltPackage {
   /** The folder that is published. */

@@ -1,3 +1,4 @@
+import { AUTOCOMMIT } from '../database/autocommit.ts';
 import { LeaseholdError } from '../errors.ts';
 import type { Sql, SqlOptions } from '../ports.ts';
 import { newEventValues, type AppendedEvent, type NewEvent } from './new-event.ts';
@@ -25,7 +26,7 @@ export async function appendEvent(
     `select outcome, event_id, version, created_at
      from leasehold.append_event(
        $1::uuid, $2::text, $3::text, $4::text, $5::jsonb, $6::bigint, $7::int, $8::jsonb, $9::timestamptz, $10::text
-     )`,
+     ) ${AUTOCOMMIT}`,
     newEventValues(input.event, input.actor),
     options,
   );

@@ -1,3 +1,4 @@
+import { AUTOCOMMIT } from '../../database/autocommit.ts';
 import type { Sql, SqlOptions } from '../../ports.ts';
 import { enqueuedJob, type EnqueuedJob, type EnqueuedRow } from './enqueued-job.ts';
 import { newJobsAsJson, type NewJob } from './new-job.ts';
@@ -22,7 +23,7 @@ export async function enqueueBatch(
 ): Promise<EnqueuedJob[]> {
   const values = [newJobsAsJson(input.jobs), input.actor];
   if (input.jobs.length < GROUPED_FROM) {
-    return (await sql.query<EnqueuedRow>(`select * from ${CALL}`, values, options)).map(
+    return (await sql.query<EnqueuedRow>(`select * from ${CALL} ${AUTOCOMMIT}`, values, options)).map(
       enqueuedJob,
     );
   }
@@ -43,6 +44,6 @@ const CALL = 'leasehold.enqueue_batch($1::jsonb, $2::text)';
 const GROUPED_FROM = 20;
 const GROUPED = `select outcome, queue, type, priority, max_attempts, created_at,
   date_bin('1 millisecond', due_at, 'epoch') as due_at, json_object_agg(ordinality - 1, job_id) as ids
-  from ${CALL} with ordinality group by 1, 2, 3, 4, 5, 6, 7`;
+  from ${CALL} with ordinality group by 1, 2, 3, 4, 5, 6, 7 ${AUTOCOMMIT}`;
 
 type GroupRow = Omit<EnqueuedRow, 'job_id'> & { ids: Record<string, string> };

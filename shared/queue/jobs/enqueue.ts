@@ -1,3 +1,4 @@
+import { AUTOCOMMIT } from '../../database/autocommit.ts';
 import { LeaseholdError } from '../../errors.ts';
 import type { Sql, SqlOptions } from '../../ports.ts';
 import { enqueuedJob, type EnqueuedJob, type EnqueuedRow } from './enqueued-job.ts';
@@ -22,7 +23,7 @@ export async function enqueue(
 ): Promise<EnqueuedJob> {
   const [row] = await sql
     .query<EnqueuedRow>(
-      'select * from leasehold.enqueue_batch($1::jsonb, $2::text)',
+      `select * from leasehold.enqueue_batch($1::jsonb, $2::text) ${AUTOCOMMIT}`,
       [newJobsAsJson([input.job]), input.actor],
       options,
     )

@@ -1,0 +1,59 @@
+import pg from 'pg';
+
+import { redactor } from '../../shared/database/redact.ts';
+import { errorCode, usageError } from '../cli/cli-error.ts';
+import type { Settings } from '../cli/settings.ts';
+
+/** The connection strings of a front, and of its databases by name. One of them is `home`. */
+export interface Addresses {
+  readonly front: string;
+  readonly databases: Readonly<Record<string, string>>;
+}
+
+const CONNECT_TIMEOUT_MS = 20_000;
+/** Some platforms set DATABASE_URL_UNPOOLED to a second address of DATABASE_URL. */
+const DATABASE_VARIABLE = /^DATABASE_URL_(?!UNPOOLED$)([A-Z][A-Z0-9_]{0,39})$/;
+
+/**
+ * Reads `DATABASE_URL` for the front, and `DATABASE_URL_<NAME>` for each database.
+ *
+ * @throws {CliError} if the front or the home database is missing, or if a value is no connection string
+ */
+export function readAddresses(settings: Settings): Addresses {
+  const read = (variable: string, what: string): string => {
+    const url = settings[variable] ?? '';
+    if (/^postgres(ql)?:\/\//.test(url) && URL.canParse(url)) return url;
+    throw usageError(`Set ${variable} to the connection string of ${what} (postgres://…).`);
+  };
+  const front = read('DATABASE_URL', 'the front');
+  const databases: Record<string, string> = {};
+  for (const variable of ['DATABASE_URL_HOME', ...Object.keys(settings)]) {
+    const name = DATABASE_VARIABLE.exec(variable)?.[1]?.toLowerCase();
+    if (name !== undefined) databases[name] = read(variable, `the database "${name}"`);
+  }
+  return { front, databases };
+}
+
+/** Does the work on a connection of its own. An open transaction is rolled back at the end. */
+export async function withClient<Result>(
+  url: string,
+  work: (client: pg.Client) => Promise<Result>,
+): Promise<Result> {
+  const client = new pg.Client({
+    connectionString: url,
+    connectionTimeoutMillis: CONNECT_TIMEOUT_MS,
+    fallback_application_name: 'leasehold front',
+  });
+  // If the connection breaks between two queries, the next query reports it.
+  client.on('error', () => undefined);
+  await client.connect().catch((error: unknown) => {
+    const { host, pathname } = new URL(url);
+    const reason = (error instanceof Error && error.message) || errorCode(error) || 'no reason';
+    throw new Error(`Cannot connect to ${host}${pathname}: ${redactor(url)(reason)}`);
+  });
+  try {
+    return await work(client);
+  } finally {
+    await client.end();
+  }
+}

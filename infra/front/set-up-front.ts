@@ -1,0 +1,95 @@
+import type pg from 'pg';
+
+import { withClient, type Addresses } from './addresses.ts';
+import { checkDatabase, checkFront } from './check-set-up.ts';
+import { routinesSql } from './generate/routines-sql.ts';
+import { serversSql } from './generate/servers-sql.ts';
+import { readSignatures } from './generate/signatures.ts';
+import { readSqlFolder } from './generate/sql-files.ts';
+import { guardSql } from './guard.ts';
+
+/** With its margin, this is less than the driver waits for its first try. */
+const DEFAULT_TIMEOUT_SECONDS = 10;
+
+export interface FrontOptions extends Addresses {
+  /** The databases of queues that do not exist yet. A queue that has a placement keeps it. */
+  readonly place?: Readonly<Record<string, string>>;
+  /** How long the front waits for an answer of a database. */
+  readonly timeoutSeconds?: number | undefined;
+}
+
+/**
+ * Creates or updates a front, and prepares its migrated databases. You can run it again at any time; placements stay.
+ *
+ * @example await setUpFront({ front, databases: { home, second } });
+ */
+export async function setUpFront(options: FrontOptions): Promise<void> {
+  const databases = Object.entries(options.databases);
+  await withClient(options.front, async (front) => {
+    await front.query(
+      `begin; set local statement_timeout = 0; select pg_advisory_xact_lock(hashtext('leasehold front'))`,
+    );
+    const known = await checkFront(front, Object.keys(options.databases));
+    await front.query(await frontSql(options, known));
+    const placed = await placeQueues(front, options.place ?? {});
+    for (const [name, url] of databases) {
+      await withClient(url, async (client) => {
+        // Again, because two variables may name the same database.
+        await checkDatabase(client, name, known);
+        await prepareDatabase(client, name, placed);
+        await front.query('select leasehold_front.put_password($1, $2, $3)', [name, client.user, client.password ?? '']);
+      });
+    }
+    await front.query(`set local statement_timeout = '30s'`);
+    for (const [name] of databases) {
+      await front.query('select from leasehold_proxy.schema_version($1)', [name]).catch((cause: unknown) => {
+        throw new Error(`The front cannot reach the database "${name}". ${String(cause)}`, { cause });
+      });
+    }
+    await front.query('commit');
+  });
+}
+
+/**
+ * Writes the SQL of the front from the routines of its databases. It has no passwords. Changes nothing.
+ *
+ * @param known the databases that the front has already
+ */
+export async function frontSql(
+  { databases, timeoutSeconds = DEFAULT_TIMEOUT_SECONDS }: FrontOptions,
+  known: readonly string[] = [],
+): Promise<string> {
+  const texts = new Set<string>();
+  for (const [name, url] of Object.entries(databases)) {
+    await withClient(url, async (client) => {
+      await checkDatabase(client, name, known);
+      texts.add(routinesSql(await readSignatures(client)));
+    });
+  }
+  if (texts.size > 1) {
+    throw new Error('The databases have different versions. Run "leasehold migrate" on each of them.');
+  }
+  return ['create extension if not exists plproxy;', ...texts, serversSql(databases, timeoutSeconds)].join('\n');
+}
+
+type Placement = { readonly queue: string; readonly database: string };
+
+async function placeQueues(front: pg.Client, place: FrontOptions['place']): Promise<Placement[]> {
+  const { rows } = await front.query<Placement>(
+    `insert into leasehold_front.placements select * from json_each_text($1)
+     on conflict do nothing returning queue, database`,
+    [place],
+  );
+  return rows;
+}
+
+async function prepareDatabase(client: pg.Client, name: string, placed: readonly Placement[]): Promise<void> {
+  await client.query(`${readSqlFolder('part')}
+    revoke all on all functions in schema leasehold_part from public;
+    comment on schema leasehold_part is ${client.escapeLiteral(name)};`);
+  await client.query(guardSql(name));
+  for (const { queue, database } of placed) {
+    const state = database === name ? 'here' : 'away';
+    await client.query('select leasehold_guard.set_state($1, $2)', [[queue], state]);
+  }
+}

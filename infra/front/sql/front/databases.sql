@@ -1,0 +1,30 @@
+-- The name under which PL/Proxy knows a database.
+create or replace function leasehold_front.server_of(p_database text)
+returns text language sql immutable as $$ select 'leasehold_' || p_database $$;
+
+-- Adds a database, or changes its address.
+create or replace function leasehold_front.put_database(p_name text, p_address text, p_timeout_seconds int)
+returns void language plpgsql as $$
+begin
+  insert into leasehold_front.databases (name) values (p_name) on conflict do nothing;
+  execute format(
+    case when found
+      then 'create server %I foreign data wrapper plproxy options (p0 %L, query_timeout %L, disable_binary ''1'')'
+      else 'alter server %I options (set p0 %L, set query_timeout %L)'
+    end,
+    leasehold_front.server_of(p_name), p_address, p_timeout_seconds
+  );
+  -- When a call of this database last timed out, in Unix seconds; 0 if it has answered since.
+  execute format('create unlogged sequence if not exists leasehold_front.%I minvalue 0', 'hanging_' || p_name);
+end $$;
+
+-- Stores how the front signs in to a database. Only the owner of the front and superusers can read it.
+create or replace function leasehold_front.put_password(p_name text, p_user text, p_password text)
+returns void language plpgsql as $$
+declare
+  v_owner constant regrole := (select n.nspowner from pg_namespace n where n.nspname = 'leasehold_front');
+  v_mapping constant text := format('for %s server %I', v_owner, leasehold_front.server_of(p_name));
+begin
+  execute format('create user mapping if not exists %s options (user %L, password %L)', v_mapping, p_user, '');
+  execute format('alter user mapping %s options (set user %L, set password %L)', v_mapping, p_user, p_password);
+end $$;

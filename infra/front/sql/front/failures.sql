@@ -1,0 +1,93 @@
+-- Makes leasehold.next_wake ask for another look, because this call may have missed due work.
+create or replace function leasehold_front.look_again_soon()
+returns void language sql as $$
+  select setval('leasehold_front.last_failure', extract(epoch from clock_timestamp())::bigint)
+  where not current_setting('transaction_read_only')::boolean
+$$;
+
+-- Raises an error that the driver retries. Does nothing for null.
+create or replace function leasehold_front.raise_unavailable(p_database text)
+returns void language plpgsql strict as $$
+begin
+  perform leasehold_front.look_again_soon();
+  raise sqlstate '08LH1' using
+    message = format('The database "%s" is not available.', p_database), hint = 'The log of the front has the reason.';
+end $$;
+
+create or replace function leasehold_front.set_hanging(p_database text, p_is_hanging boolean)
+returns void language sql as $$
+  select setval('leasehold_front.hanging_' || p_database, p_is_hanging::int * extract(epoch from clock_timestamp())::bigint)
+  where not current_setting('transaction_read_only')::boolean
+$$;
+
+-- When a call last timed out. Null if the database has answered since.
+create or replace function leasehold_front.hanging_at(p_database text)
+returns timestamptz language sql as $$
+  select to_timestamp(nullif(pg_sequence_last_value(('leasehold_front.hanging_' || p_database)::regclass), 0))
+$$;
+
+-- After a time-out, calls over all databases leave that database out for a while.
+create or replace function leasehold_front.refuse_if_hanging(p_database text)
+returns void language plpgsql as $$
+begin
+  if leasehold_front.hanging_at(p_database) > clock_timestamp() - interval '30 seconds' then
+    perform leasehold_front.raise_unavailable(p_database);
+  end if;
+end $$;
+
+-- Lets only one call at a time wait for a hanging database, so that it cannot use up the connections of the app.
+-- Returns whether the database was hanging.
+create or replace function leasehold_front.admit_call(p_database text)
+returns boolean language plpgsql as $$
+begin
+  if leasehold_front.hanging_at(p_database) is null then
+    return false;
+  elsif not pg_try_advisory_xact_lock(hashtext('leasehold_front.hanging'), hashtext(p_database)) then
+    perform leasehold_front.raise_unavailable(p_database);
+  end if;
+  return true;
+end $$;
+
+-- Raises the error of a call as the database would have, or reports the database as unavailable.
+-- Returns only if the call should be repeated, because its connection may have been stale.
+create or replace function leasehold_front.handle_error(
+  p_database text, p_began timestamptz, p_may_repeat boolean, p_state text, p_message text, p_hint text
+)
+returns void language plpgsql as $$
+declare
+  v_remote constant text := substring(p_message from '^\S+\(\d+\): \[[^]]*\] REMOTE [^:]+: (.*)$');
+  v_is_slow constant boolean := clock_timestamp() - p_began >= interval '1 second';
+  v_deadline constant timestamptz := statement_timestamp() + nullif(current_setting('statement_timeout'), '0')::interval;
+begin
+  if p_state ~ '^(08|57P0)'
+    or p_state = 'XX000' and v_remote is null and p_message like 'PL/Proxy function %'
+    or p_state = '57014' and v_remote is null and v_is_slow and clock_timestamp() >= v_deadline
+  then
+    if p_may_repeat and not v_is_slow then
+      return;
+    end if;
+    -- A database that refuses connections costs no time, so each call may try it.
+    perform leasehold_front.set_hanging(p_database, v_is_slow);
+    raise log 'leasehold: database "%": %', p_database, p_message;
+    perform leasehold_front.raise_unavailable(p_database);
+  elsif p_hint <> '' then
+    raise using errcode = p_state, message = coalesce(v_remote, p_message), hint = regexp_replace(p_hint, '^Remote hint: ', '');
+  end if;
+  raise using errcode = p_state, message = coalesce(v_remote, p_message);
+end $$;
+
+-- Waits until the queue has left p_database, or for a moment. Raises an error that the driver retries when the call has
+-- waited for 5 seconds, or for half of its time-out.
+create or replace function leasehold_front.wait_for_move(p_queue text, p_database text)
+returns void language plpgsql as $$
+begin
+  if clock_timestamp() - statement_timestamp() > least('5 seconds', nullif(current_setting('statement_timeout'), '0')::interval / 2) then
+    perform leasehold_front.look_again_soon();
+    raise serialization_failure using message = format('The queue "%s" is moving to another database. Try again.', p_queue);
+  end if;
+  -- Each refused call costs a new connection, so watch the placement instead.
+  for i in 1 .. 10 loop
+    perform pg_sleep(0.025);
+    exit when leasehold_front.database_of(p_queue) <> p_database;
+  end loop;
+end $$;

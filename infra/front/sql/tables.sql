@@ -1,0 +1,50 @@
+create table if not exists leasehold_front.databases (
+  name text primary key check (name ~ '^[a-z][a-z0-9_]{0,39}$')
+);
+
+-- A queue that is not listed lives in the home database.
+create table if not exists leasehold_front.placements (
+  queue text primary key,
+  database text not null references leasehold_front.databases
+);
+
+-- The queues of recently claimed jobs. A job replaces the one in its slot, so the table has at most 65,536 rows.
+create unlogged table if not exists leasehold_front.claimed_jobs (
+  slot int primary key,
+  job_id uuid not null,
+  queue text not null
+) with (fillfactor = 70);
+
+-- When a database last failed to answer, in Unix seconds. Unlike a row, a sequence keeps its value when the call fails.
+create unlogged sequence if not exists leasehold_front.last_failure;
+
+create table if not exists leasehold_front.signatures (name text primary key, signature jsonb not null);
+
+-- Drops the functions whose parameters or results have changed, and creates the row types of new ones.
+-- All other functions are replaced in place, so that their running calls can finish.
+create or replace function leasehold_front.renew_signatures(p_signatures jsonb)
+returns void language plpgsql as $$
+declare
+  v_name text;
+  v_columns text;
+  v_function regprocedure;
+begin
+  for v_name in
+    delete from leasehold_front.signatures s where s.signature is distinct from p_signatures -> s.name returning s.name
+  loop
+    for v_function in
+      select p.oid from pg_proc p
+      where p.proname = v_name and p.pronamespace::regnamespace::text ~ '^leasehold(_all|_queue|_one|_proxy)?$'
+    loop
+      execute format('drop function %s', v_function);
+    end loop;
+    execute format('drop type if exists leasehold_proxy.%I', v_name);
+  end loop;
+  for v_name, v_columns in
+    insert into leasehold_front.signatures select * from jsonb_each(p_signatures)
+    on conflict do nothing returning name, signature ->> 'columns'
+  loop
+    continue when v_columns is null;
+    execute format('create type leasehold_proxy.%I as (%s)', v_name, v_columns);
+  end loop;
+end $$;
