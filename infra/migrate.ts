@@ -16,6 +16,8 @@ import { readRoutines } from './routines.ts';
 
 /** The oldest major version of Postgres that has all that the SQL functions use. */
 export const OLDEST_POSTGRES = 15;
+/** Returns a row if the database is a front for other databases. */
+export const IS_FRONT = "select from pg_namespace where nspname = 'leasehold_front'";
 const MIGRATION_FILE = /^\d{4}_[a-z0-9_]+\.sql$/;
 /** An arbitrary number that all migrators of this schema use. */
 const MIGRATE_LOCK_ID = 5_147_301_922;
@@ -59,6 +61,9 @@ export async function migrate(options: MigrateOptions): Promise<MigrateResult> {
   await client.connect();
   try {
     await refuseOldPostgres(client);
+    if ((await client.query(IS_FRONT)).rowCount !== 0) {
+      throw new Error('This is a front. Migrate each of its databases, then run: leasehold front');
+    }
     if ((await client.query(PRE_RELEASE_SCHEMA.query)).rowCount !== 0)
       throw new PreReleaseSchemaError();
     const applied = await withMigrateLock(client, log, (before) =>

@@ -3,6 +3,7 @@ import { CommanderError } from 'commander';
 import { LeaseholdApiError } from '../../shared/client/api-error.ts';
 import { LeaseholdError } from '../../shared/errors.ts';
 import type { FieldProblem } from '../../shared/errors.ts';
+import { frontCommands } from '../front/command.ts';
 import { CliCommand } from './cli-command.ts';
 import type { Register } from './cli-command.ts';
 import { CliError, usageError } from './cli-error.ts';
@@ -35,7 +36,7 @@ const GROUPS: readonly (readonly [heading: string, commands: readonly Register[]
   ['Status, errors and history:', [statusCommand, statsCommands, changesCommand, eventCommands]],
   ['Dead jobs, and jobs that need a person:', [deadCommands, personCommands]],
   ['Queues and schedules:', [queueCommands, scheduleCommands]],
-  ['Your app:', [devCommand, migrateCommand, tokenCommand, doctorCommand]],
+  ['Your app:', [devCommand, migrateCommand, tokenCommand, doctorCommand, frontCommands]],
 ];
 
 const HELP = `

@@ -17,7 +17,9 @@ export async function checkFront(front: pg.Client, names: readonly string[]): Pr
     );
   }
   if (!(await hasTable(front, 'leasehold_front.databases'))) return [];
-  const { rows } = await front.query<{ name: string }>('select name from leasehold_front.databases');
+  const { rows } = await front.query<{ name: string }>(
+    'select name from leasehold_front.databases',
+  );
   const known = rows.map(({ name }) => name);
   const missing = known.find((name) => !names.includes(name));
   if (missing !== undefined) {
@@ -27,22 +29,33 @@ export async function checkFront(front: pg.Client, names: readonly string[]): Pr
 }
 
 /** Refuses a wrong address, which would hide queues and their jobs. */
-export async function checkDatabase(client: pg.Client, name: string, known: readonly string[]): Promise<void> {
+export async function checkDatabase(
+  client: pg.Client,
+  name: string,
+  known: readonly string[],
+): Promise<void> {
   const variable = variableOf(name);
   if (!(await hasTable(client, 'leasehold.jobs'))) {
     throw new Error(
       `The database "${name}" has no tables of Leasehold. Run: DATABASE_URL="$${variable}" npx leasehold migrate`,
     );
   }
-  const ownName = await valueOf(client, `obj_description(to_regnamespace('leasehold_part'), 'pg_namespace')`);
+  const ownName = await valueOf(
+    client,
+    `obj_description(to_regnamespace('leasehold_part'), 'pg_namespace')`,
+  );
   if (ownName === name) return;
   if (ownName !== undefined) throw new Error(`${variable} names the database "${ownName}".`);
   if (known.includes(name)) {
-    throw new Error(`${variable} names another database than before. Give a new database a new name.`);
+    throw new Error(
+      `${variable} names another database than before. Give a new database a new name.`,
+    );
   }
   const queue = await valueOf(client, 'select min(name) from leasehold.queues');
   if (name !== 'home' && queue !== undefined) {
-    throw new Error(`The database "${name}" has the queue "${queue}". Only the home database may have queues when you add it.`);
+    throw new Error(
+      `The database "${name}" has the queue "${queue}". Only the home database may have queues when you add it.`,
+    );
   }
 }
 
@@ -50,8 +63,15 @@ export async function hasTable(client: pg.Client, table: string): Promise<boolea
   return (await valueOf(client, 'to_regclass($1)', table)) !== undefined;
 }
 
-async function valueOf(client: pg.Client, expression: string, ...values: string[]): Promise<string | undefined> {
-  const { rows } = await client.query<{ value: string | null }>(`select (${expression})::text as value`, values);
+async function valueOf(
+  client: pg.Client,
+  expression: string,
+  ...values: string[]
+): Promise<string | undefined> {
+  const { rows } = await client.query<{ value: string | null }>(
+    `select (${expression})::text as value`,
+    values,
+  );
   return rows[0]?.value ?? undefined;
 }
 

@@ -1,4 +1,13 @@
-import { after, allRows, byHand, byQueue, byQueueOr, merged, mergedBy, oneLog } from './generate/route-kinds.ts';
+import {
+  after,
+  allRows,
+  byHand,
+  byQueue,
+  byQueueOr,
+  merged,
+  mergedBy,
+  oneLog,
+} from './generate/route-kinds.ts';
 import type { Route } from './generate/route-kinds.ts';
 
 const JOB_QUEUE = 'leasehold_front.queue_of_job(p_job_id)';
@@ -12,7 +21,9 @@ const homeAutocommit = after('require_autocommit(null)', home);
 /** Only callers in a transaction pass `p_raise`. */
 const jobAutocommit = after(`refuse_transaction(${JOB_QUEUE}) where p_raise`, job);
 const sum = merged('select coalesce(sum(answer), 0) from answers');
-const queueNames = merged('select jsonb_agg(distinct q) from answers, jsonb_array_elements(answer) q');
+const queueNames = merged(
+  'select jsonb_agg(distinct q) from answers, jsonb_array_elements(answer) q',
+);
 
 /** During a move, two databases have rows of the queue. Only those of its current database count. */
 const placed = (name: string): string => `and leasehold_front.database_of(${name}) = database`;
@@ -22,7 +33,10 @@ export const ROUTES: Readonly<Record<string, Route | 'local'>> = {
   // Jobs
   new_job_id: 'local',
   enqueue: after('require_autocommit(p_queue)', queue),
-  enqueue_batch: after("require_autocommit(p_jobs -> 0 ->> 'queue')", byQueue('leasehold_front.queue_of_batch(p_jobs)')),
+  enqueue_batch: after(
+    "require_autocommit(p_jobs -> 0 ->> 'queue')",
+    byQueue('leasehold_front.queue_of_batch(p_jobs)'),
+  ),
   get_job: job,
   cancel: job,
   edit_job: job,
@@ -62,8 +76,14 @@ export const ROUTES: Readonly<Record<string, Route | 'local'>> = {
   discard: byHand,
   send_back: job,
   note_dead_job: job,
-  list_dead_jobs: byQueueOr('p_queue', () => 'return leasehold_front.list_stopped(true, p_limit, p_after, null);'),
-  list_escalations: byQueueOr('p_queue', () => 'return leasehold_front.list_stopped(false, p_limit, p_after, p_only);'),
+  list_dead_jobs: byQueueOr(
+    'p_queue',
+    () => 'return leasehold_front.list_stopped(true, p_limit, p_after, null);',
+  ),
+  list_escalations: byQueueOr(
+    'p_queue',
+    () => 'return leasehold_front.list_stopped(false, p_limit, p_after, p_only);',
+  ),
   matching_dead_jobs: byQueueOr('p_queue', byHand),
 
   // Queues
@@ -76,7 +96,9 @@ export const ROUTES: Readonly<Record<string, Route | 'local'>> = {
   blocked_keys: queue,
   free_keys: queue,
   list_queues: mergedBy('merge_pages', "'queues'", "'name'", 'p_limit'),
-  suggest_name: merged("select leasehold.nearest_name(p_name, array_remove(array_agg(answer), null)) from answers"),
+  suggest_name: merged(
+    'select leasehold.nearest_name(p_name, array_remove(array_agg(answer), null)) from answers',
+  ),
 
   // Schedules
   put_schedule: byHand,
@@ -86,8 +108,16 @@ export const ROUTES: Readonly<Record<string, Route | 'local'>> = {
   set_schedule_paused: schedule,
   set_schedule_aside: schedule,
   fire_schedule: schedule,
-  list_schedules: after('deliver_schedules()', mergedBy('merge_pages', "'schedules'", "'name'", 'p_limit')),
-  due_schedules: after('deliver_schedules()', allRows(`${placed("(answer).schedule ->> 'queue'")} order by (answer).schedule ->> 'next_slot_at' limit p_limit`)),
+  list_schedules: after(
+    'deliver_schedules()',
+    mergedBy('merge_pages', "'schedules'", "'name'", 'p_limit'),
+  ),
+  due_schedules: after(
+    'deliver_schedules()',
+    allRows(
+      `${placed("(answer).schedule ->> 'queue'")} order by (answer).schedule ->> 'next_slot_at' limit p_limit`,
+    ),
+  ),
 
   // The scheduled pass
   due_queues: byHand,
@@ -103,7 +133,9 @@ export const ROUTES: Readonly<Record<string, Route | 'local'>> = {
   // Figures. The callers add up the rows of read_stats and list_errors.
   overview: mergedBy('merge_overviews', 'p_limit'),
   metrics: mergedBy('merge_metrics'),
-  read_stats: allRows(`and (p_by_type or (answer).step < 0 or leasehold_front.database_of((answer).name) = database)`),
+  read_stats: allRows(
+    `and (p_by_type or (answer).step < 0 or leasehold_front.database_of((answer).name) = database)`,
+  ),
   stats_gap: allRows(),
   list_errors: allRows(placed('(answer).queue')),
 

@@ -5,8 +5,9 @@ import { checkDatabase, checkFront } from './check-set-up.ts';
 import { routinesSql } from './generate/routines-sql.ts';
 import { serversSql } from './generate/servers-sql.ts';
 import { readSignatures } from './generate/signatures.ts';
-import { readSqlFolder } from './generate/sql-files.ts';
+import { readSqlFile, readSqlFolder } from './generate/sql-files.ts';
 import { guardSql } from './guard.ts';
+import { reachProblem } from './status.ts';
 
 /** With its margin, this is less than the driver waits for its first try. */
 const DEFAULT_TIMEOUT_SECONDS = 10;
@@ -37,14 +38,18 @@ export async function setUpFront(options: FrontOptions): Promise<void> {
         // Again, because two variables may name the same database.
         await checkDatabase(client, name, known);
         await prepareDatabase(client, name, placed);
-        await front.query('select leasehold_front.put_password($1, $2, $3)', [name, client.user, client.password ?? '']);
+        await front.query('select leasehold_front.put_password($1, $2, $3)', [
+          name,
+          client.user,
+          client.password ?? '',
+        ]);
       });
     }
     await front.query(`set local statement_timeout = '30s'`);
     for (const [name] of databases) {
-      await front.query('select from leasehold_proxy.schema_version($1)', [name]).catch((cause: unknown) => {
-        throw new Error(`The front cannot reach the database "${name}". ${String(cause)}`, { cause });
-      });
+      const problem = await reachProblem(front, name);
+      if (problem !== null)
+        throw new Error(`The front cannot reach the database "${name}": ${problem}`);
     }
     await front.query('commit');
   });
@@ -67,9 +72,15 @@ export async function frontSql(
     });
   }
   if (texts.size > 1) {
-    throw new Error('The databases have different versions. Run "leasehold migrate" on each of them.');
+    throw new Error(
+      'The databases have different versions. Run "leasehold migrate" on each of them.',
+    );
   }
-  return ['create extension if not exists plproxy;', ...texts, serversSql(databases, timeoutSeconds)].join('\n');
+  return [
+    'create extension if not exists plproxy;',
+    ...texts,
+    serversSql(databases, timeoutSeconds),
+  ].join('\n');
 }
 
 type Placement = { readonly queue: string; readonly database: string };
@@ -83,8 +94,13 @@ async function placeQueues(front: pg.Client, place: FrontOptions['place']): Prom
   return rows;
 }
 
-async function prepareDatabase(client: pg.Client, name: string, placed: readonly Placement[]): Promise<void> {
+async function prepareDatabase(
+  client: pg.Client,
+  name: string,
+  placed: readonly Placement[],
+): Promise<void> {
   await client.query(`${readSqlFolder('part')}
+    ${name === 'home' ? '' : readSqlFile('no-outbox.sql')}
     revoke all on all functions in schema leasehold_part from public;
     comment on schema leasehold_part is ${client.escapeLiteral(name)};`);
   await client.query(guardSql(name));

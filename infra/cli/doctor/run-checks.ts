@@ -1,3 +1,5 @@
+import { checkFrontDatabases } from '../../front/doctor.ts';
+import { IS_FRONT } from '../../migrate.ts';
 import type { Cli } from '../cli.ts';
 import { CliError } from '../cli-error.ts';
 import type { Connection } from '../connection.ts';
@@ -64,6 +66,10 @@ async function databaseFindings(
     return [fail(check, textOf(error), todo)];
   }
   try {
+    if ((await database.query(IS_FRONT).catch(() => [])).length > 0) {
+      const front = await guarded('database.front', () => checkFrontDatabases(database));
+      return [ok(check, database.description), ...front];
+    }
     const schema = await guarded('database.schema', () => checkSchema(database));
     const first = [
       ok(check, database.description),

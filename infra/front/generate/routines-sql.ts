@@ -31,8 +31,14 @@ export function routinesSql(routines: readonly Signature[]): string {
   for (const [schema, write] of Object.entries(LAYERS)) {
     functions = [...calledIn(schema).map((routine) => write(routine)), functions].join('\n\n');
   }
-  const typed = routines.filter(({ name }) => name in ROUTES || functions.includes(`_proxy.${name}(`));
-  const signatures = Object.fromEntries(typed.map(({ name, parameters, columns, type, isSet }) => [name, { parameters, columns, type, isSet }]));
+  const typed = routines.filter(
+    ({ name }) => name in ROUTES || functions.includes(`_proxy.${name}(`),
+  );
+  // Routines of one name share their route and their row type.
+  const signatures: Record<string, object[]> = {};
+  for (const { name, parameters, columns, type, isSet } of typed) {
+    (signatures[name] ??= []).push({ parameters, columns, type, isSet });
+  }
   return [
     'set local check_function_bodies = off;',
     ...SCHEMAS.map((schema) => `create schema if not exists ${schema};`),
@@ -63,7 +69,8 @@ function checkRoutes(routines: readonly Signature[]): void {
 /** It runs with the rights of the front's owner, because only the owner may connect to the databases. */
 function publicFunction(routine: Signature, route: Route): string {
   const parameters = routine.parameters.map(
-    ({ name, type, default: value }) => `${name} ${type}${value === null ? '' : ` default ${value}`}`,
+    ({ name, type, default: value }) =>
+      `${name} ${type}${value === null ? '' : ` default ${value}`}`,
   );
   const result = routine.type === 'void' ? 'void' : rowType(routine);
   return `create or replace function leasehold.${routine.name}(${parameters.join(', ')})

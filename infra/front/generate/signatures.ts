@@ -44,7 +44,7 @@ const SIGNATURES = `
     where t.oid = p.prorettype
   ) composite (columns)
   where n.nspname in ('leasehold', 'leasehold_part') and not starts_with(p.proname, 'retired_')
-  order by p.proname`;
+  order by p.proname, pg_get_function_identity_arguments(p.oid) collate "C"`;
 
 /** Reads the routines of a migrated database, with those that a front adds to it. Changes nothing. */
 export async function readSignatures(client: pg.ClientBase): Promise<Signature[]> {

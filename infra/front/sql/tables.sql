@@ -42,7 +42,7 @@ begin
   end loop;
   for v_name, v_columns in
     insert into leasehold_front.signatures select * from jsonb_each(p_signatures)
-    on conflict do nothing returning name, signature ->> 'columns'
+    on conflict do nothing returning name, signature -> 0 ->> 'columns'
   loop
     continue when v_columns is null;
     execute format('create type leasehold_proxy.%I as (%s)', v_name, v_columns);

@@ -23,9 +23,9 @@ export async function enqueueBatch(
 ): Promise<EnqueuedJob[]> {
   const values = [newJobsAsJson(input.jobs), input.actor];
   if (input.jobs.length < GROUPED_FROM) {
-    return (await sql.query<EnqueuedRow>(`select * from ${CALL} ${AUTOCOMMIT}`, values, options)).map(
-      enqueuedJob,
-    );
+    return (
+      await sql.query<EnqueuedRow>(`select * from ${CALL} ${AUTOCOMMIT}`, values, options)
+    ).map(enqueuedJob);
   }
   const jobs: EnqueuedJob[] = [];
   for (const group of await sql.query<GroupRow>(GROUPED, values, options)) {

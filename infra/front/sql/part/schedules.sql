@@ -61,3 +61,16 @@ end $$;
 
 create or replace function leasehold_part.forget_sent_schedule(p_id uuid)
 returns void language sql as $$ delete from leasehold_part.schedule_outbox o where o.id = p_id $$;
+
+-- leasehold.apply_declarations for the share of this database. p_names are all schedules of the app. One of the others may have
+-- just arrived with its moving queue, and must not be deleted as if the code had dropped it.
+create or replace function leasehold_part.declare_share(p_app text, p_names text[], p_schedules jsonb, p_queues jsonb)
+returns table (changed boolean, not_applied text[]) language sql as $$
+  select pg_advisory_xact_lock(hashtextextended('leasehold.apply_declarations', 0));
+  select d.changed, d.not_applied
+  from leasehold.apply_declarations(p_app, (
+    select coalesce(jsonb_object_agg(s.name, s.declared), '{}') || p_schedules
+    from leasehold.schedules s
+    where s.name = any (p_names) and p_app = any (s.declared_by)
+  ), p_queues) d
+$$;

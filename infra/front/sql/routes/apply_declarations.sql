@@ -1,9 +1,10 @@
 -- Gives each database its share. If one is down, the others still get theirs, and then the call fails, so that it is repeated.
 declare
-  v_found constant record := leasehold_front.find_schedules(array(select jsonb_object_keys(p_schedules)));
+  v_names constant text[] := array(select jsonb_object_keys(p_schedules));
+  v_found constant record := leasehold_front.find_schedules(v_names);
   -- The queue of each schedule. Unlike the declared one, it includes changes that people have made.
   v_queues jsonb := '{}';
-  v_rows leasehold_proxy.apply_declarations[] := '{}';
+  v_rows leasehold_proxy.declare_share[] := '{}';
   v_database text;
   s record;
 begin
@@ -20,11 +21,12 @@ begin
   end loop;
 
   for v_database in select d.name from leasehold_front.databases d where d.name <> all (v_found.left_out) order by d.name loop
-    v_rows := v_rows || leasehold_one.apply_declarations(
+    v_rows := v_rows || leasehold_one.declare_share(
       v_database,
       p_app,
+      v_names,
       p_schedules - array(
-        select n from jsonb_object_keys(p_schedules) n where not v_queues ? n or leasehold_front.database_of(v_queues ->> n) <> v_database
+        select n from unnest(v_names) n where not v_queues ? n or leasehold_front.database_of(v_queues ->> n) <> v_database
       ),
       p_queues - array(select n from jsonb_object_keys(p_queues) n where leasehold_front.database_of(n) <> v_database)
     );

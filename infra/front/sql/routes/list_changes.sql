@@ -8,5 +8,7 @@ return query
     where not a.is_left_out
     window newest as (order by (a.answer).at desc, (a.answer).id desc rows between unbounded preceding and 1 preceding)
   ) r
-  where r.place <= p_limit and r.is_beyond is not true
-  order by r.place;
+  where r.is_beyond is not true
+  order by r.place
+  -- With an invalid limit, the databases must still be called, so that they refuse it.
+  limit greatest(p_limit, 1);

@@ -1,0 +1,56 @@
+import type pg from 'pg';
+
+import { facts } from '../cli/table.ts';
+import { hasTable } from './check-set-up.ts';
+
+type DatabaseStatus = { name: string; queues: string[]; problem: string | null };
+type UnfinishedMove = { queues: string[]; source: string; target: string };
+
+export interface FrontStatus {
+  readonly databases: readonly DatabaseStatus[];
+  readonly unfinished_moves: readonly UnfinishedMove[];
+}
+
+/** Reads the placements, and calls each database from the front. Needs the rights of the front's owner. */
+export async function readStatus(front: pg.Client): Promise<FrontStatus> {
+  if (!(await hasTable(front, 'leasehold_front.databases'))) {
+    throw new Error('DATABASE_URL names no front. To create one, run: npx leasehold front');
+  }
+  const { rows: databases } = await front.query<DatabaseStatus>(
+    `select d.name, array(select p.queue from leasehold_front.placements p where p.database = d.name order by 1) as queues
+     from leasehold_front.databases d order by d.name <> 'home', d.name`,
+  );
+  for (const database of databases) database.problem = await reachProblem(front, database.name);
+  const moves = (await hasTable(front, 'leasehold_front.unfinished_move'))
+    ? await front.query<UnfinishedMove>(
+        'select queues, source, target from leasehold_front.unfinished_move',
+      )
+    : undefined;
+  return { databases, unfinished_moves: moves?.rows ?? [] };
+}
+
+/** Why the front cannot reach this database. Null if it can. */
+export async function reachProblem(front: pg.Client, name: string): Promise<string | null> {
+  try {
+    await front.query('select from leasehold_proxy.schema_version($1)', [name]);
+    return null;
+  } catch (error) {
+    return String(error)
+      .replace(/^.*?\(\d+\): (\[.*?\] \w+: )?/, '')
+      .replaceAll(/\s+/g, ' ')
+      .trim();
+  }
+}
+
+export function statusText({ databases, unfinished_moves: moves }: FrontStatus): string {
+  return facts([
+    ...databases.map(({ name, queues, problem }): [string, string] => {
+      const placed = name === 'home' ? 'all other queues' : queues.join(', ') || 'no queues';
+      return [name, problem === null ? `up    ${placed}` : `down  ${placed} (${problem})`];
+    }),
+    ...moves.map(({ queues, target }): [string, string] => [
+      'moving',
+      `If it was interrupted, run: leasehold front move ${queues.join(' ')} --to ${target}`,
+    ]),
+  ]);
+}

@@ -1,0 +1,102 @@
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import { createCliHarness, type CliHarness } from '../../cli/support/cli-harness.ts';
+import { addJob } from '../../sql/support/lease-core.ts';
+import { call, useCluster } from '../support/sql-front.ts';
+import { withFront } from '../support/with-front.ts';
+
+withFront('X.1 leasehold front', () => {
+  const cluster = useCluster();
+  let cli: CliHarness;
+  beforeAll(async () => {
+    cli = await createCliHarness();
+  });
+  afterAll(() => cli.close());
+  const run = (line: string, env: Record<string, string> = {}) =>
+    cli.run(line.split(' '), {
+      env: {
+        DATABASE_URL: cluster.front.pgUrl,
+        DATABASE_URL_HOME: cluster.home.pgUrl,
+        DATABASE_URL_SECOND: cluster.second.pgUrl,
+        ...env,
+      },
+    });
+
+  test('X.1 it prints SQL that runs and has no password', async () => {
+    const { out } = await run('front --print');
+    expect(out).toContain('language plproxy');
+    expect(out.includes(new URL(cluster.second.pgUrl).password)).toBe(false);
+    await cluster.front.pool.query(out);
+  });
+
+  test('X.1 it runs again while jobs are added, and keeps the placements', async () => {
+    const done = new AbortController();
+    const applied = run('front').finally(() => done.abort());
+    while (!done.signal.aborted) await addJob(cluster.front.sql, { queue: 'in-second' });
+    expect(await applied).toMatchObject({ code: 0, err: '' });
+    expect((await run('front status')).out).toMatch(/^second +up +in-second$/m);
+  });
+
+  test('X.1 it refuses addresses that would hide jobs', async () => {
+    const other = cli.app.database.pgUrl;
+    await addJob(cli.app.database.sql);
+    for (const [env, text] of [
+      [{ DATABASE_URL: other }, 'a database with the tables of Leasehold'],
+      [
+        { DATABASE_URL_HOME: cluster.second.pgUrl },
+        'DATABASE_URL_HOME names the database "second"',
+      ],
+      [{ DATABASE_URL_SECOND: other }, 'another database than before'],
+      [{ DATABASE_URL_THIRD: other }, 'has the queue "emails"'],
+      [{ DATABASE_URL_THIRD: cluster.front.pgUrl }, 'has no tables of Leasehold'],
+      [{ DATABASE_URL_HOME: '' }, 'Set DATABASE_URL_HOME'],
+    ] as const) {
+      expect((await run('front', env)).err).toContain(text);
+    }
+  });
+
+  test('X.1 migrate refuses the front, and works in a database behind it', async () => {
+    expect((await run('migrate')).err).toContain('This is a front. Migrate each of its databases');
+    expect(await run('migrate', { DATABASE_URL: cluster.second.pgUrl })).toMatchObject({ code: 0 });
+    expect((await run('doctor', { DATABASE_URL: cluster.second.pgUrl })).out).toMatch(
+      /^ok +database\.schema/m,
+    );
+    expect(await call(cluster.front, 'has_due', 'in-second')).toEqual([true]);
+  });
+
+  test('X.1 doctor and status name a database that is down', async () => {
+    expect((await run('doctor')).out).toMatch(/^ok +database\.front/m);
+    await cluster.second.stop();
+    expect((await run('doctor')).out).toMatch(
+      /^fail +database\.front +the front cannot reach: second/m,
+    );
+    const { code, out } = await run('front status');
+    expect(out).toMatch(/^second +down +in-second \(connection to server/m);
+    expect(code).toBe(1);
+  });
+
+  test('X.1 it adds a further database', async () => {
+    await cluster.second.pool.query('create database third');
+    const url = new URL('third', cluster.second.pgUrl).href;
+    await run('migrate', { DATABASE_URL: url });
+    expect((await run('front', { DATABASE_URL_THIRD: url })).out).toContain('home, second, third');
+    expect((await run('front status')).out).toMatch(/^third +up +no queues$/m);
+    expect((await run('front')).err).toContain('Set DATABASE_URL_THIRD');
+    await cluster.front.pool.query(
+      `delete from leasehold_front.databases where name = 'third'; drop server leasehold_third cascade`,
+    );
+  });
+
+  test('X.1 the databases are updated in turn, and then the front', async () => {
+    const update = `drop function leasehold.blocked_keys;
+      create function leasehold.blocked_keys(p_queue text, p_after text, p_limit int, p_more int default 7)
+      returns table (ordering_key text, waiting int, blocked_by uuid, blocked_by_state text, more int)
+      language sql as $$ select 'key', 1, null::uuid, 'dead', p_more $$`;
+    const blocked = () => call(cluster.front, 'blocked_keys', 'in-second', null, 1);
+    await cluster.second.pool.query(update);
+    expect(await blocked()).toMatchObject([{ ordering_key: 'key' }]);
+    expect((await run('front')).err).toContain('different versions');
+    await cluster.home.pool.query(update);
+    expect(await run('front')).toMatchObject({ code: 0 });
+    expect(await blocked()).toMatchObject([{ more: 7 }]);
+  });
+});

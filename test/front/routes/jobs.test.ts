@@ -1,0 +1,128 @@
+import { randomUUID } from 'node:crypto';
+import { expect, test } from 'vitest';
+import { withClient } from '../../../infra/front/addresses.ts';
+import { setUpFront } from '../../../infra/front/set-up-front.ts';
+import { enqueueBatch } from '../../../shared/queue/jobs/enqueue-batch.ts';
+import { addJob, claimJob, newJob } from '../../sql/support/lease-core.ts';
+import { call, stoppedJob, useCluster } from '../support/sql-front.ts';
+import { PATIENTLY } from '../support/two-queues.ts';
+import { withFront } from '../support/with-front.ts';
+
+withFront('X.1 jobs in two databases', () => {
+  const cluster = useCluster();
+  const running = async (queue: string): Promise<string> => {
+    await addJob(cluster.front.sql, { queue });
+    return (await claimJob(cluster.front.sql, queue, 'w')).jobId;
+  };
+
+  test('X.1 a person who takes any job gets the oldest, and the same one in a repeat', async () => {
+    const { front } = cluster;
+    const ids = [];
+    for (const queue of ['in-second', 'in-home', 'in-second'])
+      ids.push(await stoppedJob(front, queue, 'escalated'));
+    for (const id of ids) {
+      const claimId = randomUUID();
+      const answers = await Promise.all(
+        [1, 2].map(() => call(front, 'claim_as_person', 'maria', claimId)),
+      );
+      expect(answers).toMatchObject([[{ job_id: id }], [{ job_id: id }]]);
+    }
+    expect(await call(front, 'claim_as_person', 'maria', randomUUID())).toEqual([]);
+    await expect(call(front, 'claim_as_person', '', randomUUID())).rejects.toMatchObject({
+      code: 'LH001',
+      message: 'owner: give 1 to 200 characters',
+    });
+  });
+
+  test('X.1 a worker completes a job and takes the next one from another database', async () => {
+    const first = await running('in-home');
+    const next = await addJob(cluster.front.sql, { queue: 'in-second', payload: { n: 1 } });
+    const claimId = randomUUID();
+    const report = (token: number) =>
+      call(cluster.front, 'complete_and_claim', first, 'w', token, 'in-second', claimId);
+    expect(await report(7)).toMatchObject([{ outcome: 'lease_lost', job_id: null }]);
+    const taken = [{ outcome: 'succeeded', job_id: next, payload: { n: 1 }, attempt: 1 }];
+    expect([await report(1), await report(1)]).toMatchObject([taken, taken]);
+  });
+
+  test('X.1 a batch of reports keeps its order, also when the front has forgotten the jobs', async () => {
+    const ids = [await running('in-second'), randomUUID(), await running('in-home')];
+    await cluster.front.pool.query('truncate leasehold_front.claimed_jobs');
+    ids.push(await running('in-second'));
+    const reports = ids.map((id) => ({ job_id: id, fencing_token: 1 }));
+    expect(await call(cluster.front, 'complete_batch', 'w', reports)).toMatchObject(
+      ids.map((id, at) => ({ job_id: id, outcome: at === 1 ? 'lease_lost' : 'succeeded' })),
+    );
+  });
+
+  test('X.1 a batch over two databases, or children in another one, are refused by name', async () => {
+    const jobs = [newJob({ queue: 'in-home' }), newJob({ queue: 'in-second' })];
+    const names = 'the queue "in-home" lives in the database "home", and "in-second" in "second"';
+    await expect(enqueueBatch(cluster.front.sql, { jobs, actor: 'test' })).rejects.toThrow(names);
+    await expect(
+      call(cluster.front, 'spawn', await running('in-home'), 'w', 1, 'step', jobs.slice(1)),
+    ).rejects.toThrow(names);
+    expect(
+      await call(
+        cluster.front,
+        'job_queues',
+        jobs.map(({ id }) => id),
+      ),
+    ).toEqual([]);
+  });
+
+  test.each([
+    ['discard', 'discarded'],
+    ['retry', 'retried'],
+  ])('X.1 %s takes dead jobs of both databases', async (routine, outcome) => {
+    const ids = [
+      await stoppedJob(cluster.front, 'in-second', 'dead'),
+      await stoppedJob(cluster.front, 'in-home', 'dead'),
+      newJob().id,
+    ];
+    expect(await call(cluster.front, routine, ids, 'fixed', 'maria')).toMatchObject([
+      { outcome },
+      { outcome },
+      { outcome: 'not_dead' },
+    ]);
+  });
+
+  test('X.1 a job that becomes due during the statement of the drain is not missed', async () => {
+    await addJob(cluster.front.sql, { queue: 'soon', delayMs: 500 });
+    const { rows } = await cluster.front.pool.query(
+      `select (select count(*) from leasehold.due_queues(9, 1) where queue = 'soon') = 1
+         or pg_sleep(0.5) is null or leasehold.next_wake() <= clock_timestamp() as is_noticed`,
+    );
+    expect(rows).toEqual([{ is_noticed: true }]);
+  });
+
+  test('X.1 a stale connection does not fail the first call', async () => {
+    await withClient(cluster.front.pgUrl, async (client) => {
+      await client.query(`select leasehold.has_due('in-second')`);
+      await cluster.second.pool.query(
+        `select pg_terminate_backend(pid, 5000) from pg_stat_activity where application_name = 'leasehold proxy'`,
+      );
+      expect((await client.query(`select leasehold.has_due('in-second')`)).rowCount).toBe(1);
+    });
+  });
+
+  test('X.1 a hanging database is left out without being asked again, until it answers', async () => {
+    await setUpFront({ ...cluster.addresses, timeoutSeconds: 1 });
+    const timeOuts = (): number =>
+      cluster.front.log.filter((line) => line.includes('leasehold: database')).length;
+    cluster.second.freeze();
+    // A new session has to connect first, and PL/Proxy has no time-out for that.
+    await withClient(cluster.front.pgUrl, async (client) => {
+      for (let round = 0; round < 3; round += 1) {
+        const { rows } = await client.query(
+          `select leasehold.overview() -> 'databases_left_out' as names, leasehold.next_wake() <= clock_timestamp() + '5s' as is_soon`,
+        );
+        expect(rows).toEqual([{ names: ['second'], is_soon: true }]);
+      }
+    });
+    await expect.poll(timeOuts, PATIENTLY).toBe(1);
+    await cluster.second.start();
+    await call(cluster.front, 'has_due', 'in-second');
+    expect((await call(cluster.front, 'overview'))[0]).not.toHaveProperty('databases_left_out');
+  });
+});

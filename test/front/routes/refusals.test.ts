@@ -1,0 +1,144 @@
+import { expect, test } from 'vitest';
+import { withClient } from '../../../infra/front/addresses.ts';
+import { readSignatures } from '../../../infra/front/generate/signatures.ts';
+import { appendEvent } from '../../../shared/outbox/append-event.ts';
+import { appendStatement } from '../../../shared/transaction/append-in-transaction.ts';
+import { completeStatement } from '../../../shared/transaction/complete-in-transaction.ts';
+import { enqueueStatement } from '../../../shared/transaction/enqueue-in-transaction.ts';
+import { stepStatement } from '../../../shared/transaction/step-in-transaction.ts';
+import { addJob, claimJob, newJob } from '../../sql/support/lease-core.ts';
+import { call, useCluster } from '../support/sql-front.ts';
+import { withFront } from '../support/with-front.ts';
+
+const ENQUEUE = `leasehold.enqueue(leasehold.new_job_id(), 'in-second', 't', '{}')`;
+const ROLES = ['producer', 'worker', 'consumer', 'reader', 'operator', 'service'].map(
+  (role) => `leasehold_${role}`,
+);
+const ALLOWED = `select pronamespace::regnamespace || '.' || proname as name from pg_proc
+  where pronamespace::regnamespace::text like 'leasehold%' and has_function_privilege($1, oid, 'execute') order by 1`;
+const newEvent = () => ({
+  id: newJob().id,
+  aggregateType: 'order',
+  aggregateId: '1',
+  type: 'paid',
+  payload: {},
+});
+
+withFront('X.1 what the front refuses', () => {
+  const cluster = useCluster();
+  const run = (text: string, values: readonly unknown[] = [], before = '') =>
+    withClient(cluster.front.pgUrl, async (client) => {
+      await client.query(before);
+      return await client.query(text, [...values]);
+    });
+
+  test('X.1 a call that would commit with a transaction is refused, and names the right database', async () => {
+    await addJob(cluster.front.sql, { queue: 'in-second' });
+    const lease = await claimJob(cluster.front.sql, 'in-second');
+    for (const [database, { text, values }] of [
+      ['second', enqueueStatement([newJob({ queue: 'in-second' })], { actor: 'shop' })],
+      ['second', completeStatement(lease)],
+      ['second', stepStatement(lease, 'charge')],
+      ['home', appendStatement(newEvent(), { actor: 'shop' })],
+      ['home', { text: `select leasehold.accept_event('shop', '1')`, values: [] }],
+      [
+        'home',
+        { text: `select leasehold.park_event('shop', '1', 'order', '1', 2, '{}')`, values: [] },
+      ],
+    ] as const) {
+      await expect(run(text, values, 'begin')).rejects.toThrow(
+        `Connect directly to the database "${database}"`,
+      );
+    }
+    expect(await call(cluster.second, 'list_jobs', {}, 9, null)).toMatchObject([
+      { jobs: [{ state: 'running' }] },
+    ]);
+  });
+
+  test.each([
+    ['alone', `select ${ENQUEUE}`],
+    ['after begin in one message', `begin; select ${ENQUEUE}; rollback`],
+    ['with the mark only in a value', `select ${ENQUEUE}, '/* autocommit */'`],
+    [
+      'in a trigger',
+      `create table orders (id int);
+       create function on_order() returns trigger language plpgsql as $$ begin perform ${ENQUEUE}; return null; end $$;
+       create trigger on_order after insert on orders execute function on_order();
+       insert into orders values (1) /* autocommit */`,
+    ],
+  ])('X.1 enqueue in plain SQL is refused %s', async (_, text) => {
+    await expect(run(text)).rejects.toMatchObject({ code: 'LH0F1' });
+    expect(await call(cluster.second, 'has_due', 'in-second')).toEqual([false]);
+  });
+
+  test('X.1 a marked statement adds its job in the name of the user at the front', async () => {
+    await run(
+      `select ${ENQUEUE} /* autocommit */;`,
+      [],
+      'set session authorization leasehold_producer',
+    );
+    expect(await call(cluster.second, 'list_jobs', {}, 1, null)).toMatchObject([
+      { jobs: [{ created_by: 'leasehold_producer' }] },
+    ]);
+  });
+
+  test('X.1 only the home database accepts events, because no relay reads the others', async () => {
+    const input = { event: newEvent(), actor: 'shop' };
+    await expect(appendEvent(cluster.second.sql, input)).rejects.toThrow(
+      'the outbox is in the database "home"',
+    );
+    expect(await appendEvent(cluster.front.sql, input)).toMatchObject({ outcome: 'appended' });
+  });
+
+  test.each([...ROLES, 'public'])(
+    'X.1 %s has the rights that it has in a database, and no more',
+    async (role) => {
+      expect((await run(ALLOWED, [role])).rows).toEqual(
+        (await cluster.second.pool.query(ALLOWED, [role])).rows,
+      );
+      const { rows } = await run(
+        `select nspname from pg_namespace where nspname ~ '^leasehold_' and has_schema_privilege($1, oid, 'usage, create')
+       union all select srvname from pg_foreign_server where has_server_privilege($1, oid, 'usage')`,
+        [role],
+      );
+      expect(rows).toEqual([]);
+    },
+  );
+
+  test.each(ROLES)(
+    'X.1 each routine accepts or refuses %s as it does in a database',
+    async (role) => {
+      const routines = (await withClient(cluster.home.pgUrl, readSignatures)).filter(
+        ({ isPublic }) => isPublic,
+      );
+      const outcomes = (url: string) =>
+        withClient(url, async (client) => {
+          await client.query(`set role ${role}`);
+          const found: Record<string, string> = {};
+          for (const { name, parameters } of routines) {
+            found[name] = await client
+              .query(
+                `select * from leasehold.${name}(${parameters.map(({ type }) => `null::${type}`).join(', ')}) /* autocommit */`,
+              )
+              .then(
+                ({ fields }) =>
+                  fields.map((field) => `${field.name} ${field.dataTypeID}`).join(', '),
+                String,
+              );
+          }
+          return found;
+        });
+      expect(await outcomes(cluster.front.pgUrl)).toEqual(await outcomes(cluster.home.pgUrl));
+    },
+  );
+
+  test('X.1 a role cannot read the password of a database', async () => {
+    const { rows } = await run(
+      `select umoptions::text from pg_user_mappings union all select srvoptions::text from pg_foreign_server
+       union all select prosrc from pg_proc`,
+      [],
+      'set session authorization leasehold_service',
+    );
+    expect(JSON.stringify(rows).includes(new URL(cluster.second.pgUrl).password)).toBe(false);
+  });
+});

@@ -1,0 +1,35 @@
+import { afterAll, expect, test } from 'vitest';
+import { withClient } from '../../infra/front/addresses.ts';
+import { routinesSql } from '../../infra/front/generate/routines-sql.ts';
+import { readSignatures } from '../../infra/front/generate/signatures.ts';
+import { ROUTES } from '../../infra/front/routes.ts';
+import { createTestDatabase } from '../support/database.ts';
+
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+const routines = await withClient(db.pgUrl, readSignatures);
+
+test('X.1 infra/front/routes.ts has a route for each public routine, and no other', () => {
+  const names = routines.filter(({ isPublic }) => isPublic).map(({ name }) => name);
+  expect(Object.keys(ROUTES).toSorted()).toEqual([...new Set(names)].toSorted());
+});
+
+test('X.1 each route uses all parameters of its routine', () => {
+  const unused = routines.flatMap((routine) => {
+    const route = ROUTES[routine.name];
+    if (typeof route !== 'function') return [];
+    const words = new Set(route(routine).split(/\W/));
+    return routine.parameters
+      .filter(({ name }) => !words.has(name))
+      .map(({ name }) => `${routine.name}: ${name}`);
+  });
+  expect(unused).toEqual([]);
+});
+
+test('X.1 no front is written for a database with other routines', async () => {
+  await db.pool.query('alter function leasehold.cancel rename to call_off');
+  const renamed = await withClient(db.pgUrl, readSignatures);
+  expect(() => routinesSql(renamed)).toThrow(
+    'the routine call_off has no route, the route cancel has no routine',
+  );
+});
