@@ -32,11 +32,15 @@ Example
       const { readAddresses } = await import('../addresses.ts');
       const { moveQueues } = await import('./move-queues.ts');
       const addresses = readAddresses(settingsOf(cli.terminal, envFile));
+      // Without this handler, Ctrl-C could leave the queues frozen. A second Ctrl-C ends the process.
+      const interrupt = new AbortController();
+      const onInterrupt = (): void => interrupt.abort();
+      process.once('SIGINT', onInterrupt);
       try {
         const result = await moveQueues(addresses, {
           queues,
           to,
-          onProgress: showProgress(cli.terminal),
+          onProgress: showProgress(cli.terminal, interrupt.signal),
         });
         const { moved, placed, frozenMs } = result;
         cli.answer({ database: to, moved, placed, frozen_ms: frozenMs }, () =>
@@ -52,6 +56,8 @@ Example
           'move_failed',
           `The move stopped: ${reason}. Run the command again. Until then, the queues may refuse writes.`,
         );
+      } finally {
+        process.off('SIGINT', onInterrupt);
       }
     });
 };
@@ -68,10 +74,10 @@ const PHASE_TEXTS: Record<Phase, string> = {
 };
 
 /** Prints one line per phase, and one more per second. Ctrl-C stops the move, except while the front is switching. */
-function showProgress(terminal: Terminal): OnProgress {
+function showProgress(terminal: Terminal, interrupt: AbortSignal): OnProgress {
   let last = { phase: '', at: 0 };
   return (phase, jobs) => {
-    if (terminal.signal.aborted && phase !== 'committed') throw new Error('it was interrupted');
+    if (interrupt.aborted && phase !== 'committed') throw new Error('it was interrupted');
     if (phase === last.phase && terminal.now() < last.at + 1000) return;
     last = { phase, at: terminal.now() };
     terminal.err(`${PHASE_TEXTS[phase]}${jobs > 0 ? `: ${jobs.toLocaleString('en-US')}` : ''}\n`);

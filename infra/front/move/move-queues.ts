@@ -1,6 +1,7 @@
 import { refused, usageError } from '../../cli/cli-error.ts';
 import type { Addresses } from '../addresses.ts';
 import { checkMove } from './checks.ts';
+import { rollUpStats } from './copy-queues.ts';
 import { deleteQueues } from './delete-rows.ts';
 import { prepareHandOver } from './hand-over.ts';
 import { setState, type Move, type OnProgress } from './move.ts';
@@ -127,6 +128,11 @@ async function run(move: Move): Promise<MoveResult> {
   await switchFront(move);
   const frozenMs = Math.round(performance.now() - frozenAt);
   await cleanSource(move);
+  // Until autovacuum comes, the planner would not know the new rows.
+  if (moved.length > 0)
+    await target.rows(
+      'analyze (skip_locked) leasehold.jobs, leasehold.job_state, leasehold.job_events, leasehold.steps',
+    );
   return { moved, placed: queues.filter((queue) => !moved.includes(queue)), frozenMs };
 }
 
@@ -168,6 +174,8 @@ async function cleanSource({ front, source, queues, report }: Move): Promise<voi
     );
   }
   await setState(source, queues, 'away');
+  // Charts also show events that are not counted yet, so these would count twice until their jobs are deleted.
+  await rollUpStats(source);
   await deleteQueues(source, queues, (jobs) => report('deleting', jobs));
   await front.rows('delete from leasehold_front.unfinished_move');
 }

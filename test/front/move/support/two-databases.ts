@@ -51,7 +51,10 @@ export async function valueOf<Value>(
   expression: string,
   ...values: unknown[]
 ): Promise<Value> {
-  const { rows } = await pool.query<{ value: Value }>(`select (${expression}) as value`, values);
+  const { rows } = await pool.query<{ value: Value }>(
+    `select (${expression}) as value /* autocommit */`,
+    values,
+  );
   return rows[0]?.value as Value;
 }
 
