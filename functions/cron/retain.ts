@@ -20,13 +20,13 @@ export interface RetentionReport {
 }
 
 /**
- * Deletes data whose retention time is over, at most once per hour. The first tick of the hour does it, until nothing is left
- * or a limit is reached. It never deletes live jobs, dead jobs or unpublished events. It may be cut off after any call.
+ * Deletes data whose retention time is over, once per hour. If there is too much for one pass, the next pass follows at
+ * once. It never deletes live jobs, dead jobs or unpublished events. It may be cut off after any call.
  *
  * @param signal stops between two calls
  */
 export async function retainHourly(
-  { sql, log, config }: Pick<AppDeps, 'sql' | 'log' | 'config'>,
+  { sql, log, config, wake, clock }: Pick<AppDeps, 'sql' | 'log' | 'config' | 'wake' | 'clock'>,
   signal?: AbortSignal,
 ): Promise<RetentionReport> {
   const { taken } = await takeTurn(sql, {
@@ -48,9 +48,12 @@ export async function retainHourly(
       signal?.throwIfAborted();
       rest = (await retainSome()).removed;
       total += rest;
+      // Give the turn back now, because a long pass may be cut off.
+      if (rest >= limit) await takeTurn(sql, { name: 'retention', everySeconds: 0 });
     }
-    finished &&= rest === 0;
+    finished &&= rest < limit; // in a busy database, each call finds a few more rows
   }
+  if (!finished) await wake.wakeAt(clock.now());
   log.info('retained', { removed: total, finished });
   return { ran: true, removed: total, finished };
 }

@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from 'vitest';
 
 import { retainHourly } from '../../functions/cron/retain.ts';
 import { MAX_RETENTION_CALLS, MAX_RETENTION_ROWS } from '../../shared/limits.ts';
@@ -88,26 +88,47 @@ describe('a pass of retention is limited', () => {
     expect(world.http.endpoint.requests - before).toBe(4);
   });
 
-  test('it stops at its limit, and the next pass continues', async () => {
-    let calls = 0;
+  /** Each call reports as many deleted rows as `removed` returns. */
+  function deleting(removed: () => number) {
     const { sql } = world.deps();
-    const endless = world.deps({
-      sql: {
-        query: async (text, values, options) => {
-          const rows = await sql.query(text, values, options);
-          if (!text.includes('leasehold.retain')) return rows as never;
-          calls += 1;
-          return [{ removed: MAX_RETENTION_ROWS }] as never;
-        },
-      },
-    });
-    expect(await retainHourly(endless)).toEqual({
+    const wakeAt = vi.fn<() => Promise<void>>();
+    const query: typeof sql.query = async (text, values, options) =>
+      text.includes('leasehold.retain')
+        ? ([{ removed: removed() }] as never)
+        : await sql.query(text, values, options);
+    return { deps: world.deps({ sql: { query }, wake: { wakeAt } }), wakeAt };
+  }
+
+  test('it stops at its limit, and the next pass continues at once', async () => {
+    const id = await oldJob('finished', 100);
+    const { deps, wakeAt } = deleting(() => MAX_RETENTION_ROWS);
+    expect(await retainHourly(deps)).toEqual({
       ran: true,
+      // Jobs have their limit, and outbox and inbox have another.
       removed: 2 * MAX_RETENTION_CALLS * MAX_RETENTION_ROWS,
       finished: false,
     });
-    // One call for jobs, and one for outbox and inbox.
-    expect(calls).toBe(2 * MAX_RETENTION_CALLS);
+    expect(wakeAt).toHaveBeenCalledOnce();
+    expect(await retainHourly(world.deps())).toMatchObject({ ran: true, finished: true });
+    expect(await left([id])).toEqual([false]);
+    expect(await retainHourly(world.deps())).toMatchObject({ ran: false });
+  });
+
+  test('the next pass continues a long pass that was cut off', async () => {
+    const caller = new AbortController();
+    const { deps } = deleting(() => {
+      caller.abort(new Error('called off'));
+      return MAX_RETENTION_ROWS;
+    });
+    await expect(retainHourly(deps, caller.signal)).rejects.toThrow('called off');
+    expect(await retainHourly(world.deps())).toMatchObject({ ran: true });
+  });
+
+  test('a few newly expired rows in each call do not start another pass', async () => {
+    const { deps, wakeAt } = deleting(() => 3);
+    await retainHourly(deps);
+    expect(wakeAt).not.toHaveBeenCalled();
+    expect(await retainHourly(deps)).toMatchObject({ ran: false });
   });
 
   test('one call deletes no more than its limit', async () => {

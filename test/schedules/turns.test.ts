@@ -81,7 +81,7 @@ test.each([
   [null, 60],
   ['', 60],
   ['x'.repeat(129), 60],
-  ['tick', 0],
+  ['tick', -1],
   ['tick', 86_401],
   ['tick', null],
 ])('refuses %j every %j seconds', async (name, seconds) => {

@@ -2,7 +2,7 @@
 -- time: only one per interval gets true. If it is too early, the call costs one read and no lock.
 --
 --   p_name           the periodic pass, 1 to 128 characters
---   p_every_seconds  1 to 86,400
+--   p_every_seconds  1 to 86,400. 0 gives the turn back, so that the next caller continues the pass
 --
 -- Raises LH001. Safe to repeat: after a lost answer, the repeat returns false, and the pass runs at its next turn.
 -- Example: select leasehold.take_turn('retention', 3600);
@@ -18,8 +18,11 @@ begin
   if p_name is null or char_length(p_name) not between 1 and 128 then
     raise exception using errcode = 'LH001', message = 'name: give 1 to 128 characters';
   end if;
-  if p_every_seconds is null or p_every_seconds not between 1 and 86400 then
-    raise exception using errcode = 'LH001', message = 'every_seconds: must be between 1 and 86400';
+  if p_every_seconds is null or p_every_seconds not between 0 and 86400 then
+    raise exception using errcode = 'LH001', message = 'every_seconds: must be between 0 and 86400';
+  elsif p_every_seconds = 0 then
+    delete from leasehold.turns t where t.name = p_name;
+    return false;
   end if;
   if exists (select 1 from leasehold.turns t where t.name = p_name and t.taken_at > v_before) then
     return false;

@@ -5,7 +5,7 @@ export type TurnName = 'tick' | 'retention';
 
 export interface TakeTurnInput {
   readonly name: TurnName;
-  /** 1 to 86,400. */
+  /** 1 to 86,400. 0 gives the turn back, so that the next caller continues the task. */
   readonly everySeconds: number;
 }
 
