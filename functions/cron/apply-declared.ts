@@ -30,8 +30,10 @@ export interface QueueLimits {
   readonly concurrency?: number | null;
   /** How many jobs may start within a time. Default: no limit. (`rate_limit`, `rate_interval_ms`) */
   readonly rate?: Rate | null;
-  /** How many jobs of one ordering key may run at the same time, 1 to 100. Default: 1, in strict order. (`key_concurrency`) */
+  /** How many jobs of one ordering key may run at the same time, 1 to 100. Default: 1, in strict order; 10 with `fairShare`. (`key_concurrency`) */
   readonly keyConcurrency?: number;
+  /** Whether a dead job holds up the next jobs of its ordering key. Default: `'block'`; `'continue'` with `fairShare`. (`on_dead`) */
+  readonly onDead?: 'block' | 'continue';
   /** How many jobs of one ordering key may start within a time. Default: no limit. (`key_rate_limit`, `key_rate_interval_ms`) */
   readonly keyRate?: Rate | null;
   /** The longest time of one attempt. A longer `timeout` of a job raises it. Default: 15 minutes. (`max_run_seconds`) */
@@ -124,8 +126,8 @@ function storedSchedule({ name, cron, zone, queue, type, attempts }: DeclaredSch
 }
 
 function storedLimits(queue: string, limits: QueueLimits): QueueSettings {
-  const { concurrency, rate, keyConcurrency, keyRate, timeout, unknownAttempts, backoff, ...rest } =
-    limits;
+  const { concurrency, rate, timeout, unknownAttempts, backoff, ...perKey } = limits;
+  const { keyConcurrency, keyRate, onDead, ...rest } = perKey;
   const [unknown] = Object.keys(rest);
   if (unknown !== undefined)
     throw invalid(`${unknown} of queue "${queue}"`, 'is not a known limit');
@@ -134,6 +136,7 @@ function storedLimits(queue: string, limits: QueueLimits): QueueSettings {
     rate_limit: rate && rate.jobs,
     rate_interval_ms: rate ? milliseconds(rate.per) : undefined,
     key_concurrency: keyConcurrency,
+    on_dead: onDead,
     key_rate_limit: keyRate && keyRate.jobs,
     key_rate_interval_ms: keyRate ? milliseconds(keyRate.per) : undefined,
     max_run_seconds: timeout && Math.ceil(milliseconds(timeout) / 1000),

@@ -1,4 +1,5 @@
 import { milliseconds } from '../../shared/duration.ts';
+import { LeaseholdError } from '../../shared/errors.ts';
 import type { Job } from '../../shared/jobs/define-job.ts';
 import { applyDeclared, declaredHash } from '../cron/apply-declared.ts';
 import type { Declarations } from '../cron/apply-declared.ts';
@@ -17,7 +18,7 @@ export function declaredBy({ name, jobs, queues = {} }: LeaseholdOptions): Decla
   const declarations: Declarations = {
     ...(name === undefined ? {} : { app: name }),
     schedules: jobs.flatMap((job) => scheduleOf(job)),
-    queues: withTimeouts(queues, jobs),
+    queues: withTimeouts(withFairShare(queues, jobs), jobs),
   };
   return {
     hash: declaredHash(declarations),
@@ -26,6 +27,18 @@ export function declaredBy({ name, jobs, queues = {} }: LeaseholdOptions): Decla
       for (const schedule of notApplied) log.warn('schedule_not_applied', { schedule });
     },
   };
+}
+
+/** Other jobs must not be in a queue with fair share: they would skip the turns, or lose the order of their keys. */
+function withFairShare(queues: Declarations['queues'], jobs: readonly Job[]) {
+  const limits = { ...queues };
+  for (const { queue, '~options': options } of jobs) {
+    if (options.fairShare === undefined || !(options.run ?? options.runBatch)) continue;
+    if (jobs.some((job) => job.queue === queue && !job['~options'].fairShare))
+      throw new LeaseholdError('config_invalid', `All jobs of queue "${queue}" need "fairShare".`);
+    limits[queue] = { keyConcurrency: 10, onDead: 'continue', ...limits[queue] };
+  }
+  return limits;
 }
 
 /** A new queue stops each attempt after 15 minutes. If a job may run longer, its queue gets the longest `timeout`. */

@@ -82,6 +82,8 @@ export interface JobOptions<Type extends string, Input, Output> {
   readonly queue?: string;
   /** Checks the payload: a schema of zod, valibot, arktype or another library with Standard Schema. Default: no payload. */
   readonly schema?: StandardSchema<Input, Output>;
+  /** Returns the tenant of a job, 1 to 200 characters. Tenants take turns, each with up to 10 jobs at once (`keyConcurrency`). */
+  readonly fairShare?: (payload: Output) => string;
   /** Attempts before the job is dead, 1 to 100. Default: the setting of the queue. */
   readonly attempts?: number;
   /** The longest time of one attempt, up to the limit of the platform. Default: the setting of the queue, 15 minutes. */
@@ -134,7 +136,7 @@ export interface Job<Type extends string = string, Input = any, Output = any> {
 export function defineJob<const Type extends string, Input = undefined, Output = Input>(
   options: JobOptions<Type, Input, Output>,
 ): Job<Type, Input, Output> {
-  const { type, queue = type, schema, attempts } = options;
+  const { type, queue = type, schema, attempts, fairShare } = options;
   return {
     type,
     queue,
@@ -143,9 +145,15 @@ export function defineJob<const Type extends string, Input = undefined, Output =
         const stored = asStored(type, payload);
         const checked = await checkPayload(schema, stored, ['payload']);
         if (!checked.ok) throw wrongPayload(type, checked.problems);
+        if (fairShare !== undefined && given.orderingKey !== undefined)
+          throw new LeaseholdError(
+            'invalid_request',
+            'Use "fairShare" or "orderingKey", not both.',
+          );
+        const orderingKey = fairShare?.(checked.value as Output);
         // Callers may also pass `attempts: undefined`.
-        const most = defined({ attempts: given.attempts ?? attempts });
-        return newJob({ type, queue, payload: stored }, { ...given, ...most });
+        const own = defined({ attempts: given.attempts ?? attempts, orderingKey });
+        return newJob({ type, queue, payload: stored }, { ...given, ...own });
       },
     }),
     implement: (run) => {

@@ -1,0 +1,61 @@
+/** `fairShare` from the definition of a job to its handler. test/simulation/fair-share/ proves the bound. */
+import { afterAll, expect, onTestFinished, test } from 'vitest';
+import { z } from 'zod';
+
+import { createNodeJobs } from '../../functions/node/node-jobs.ts';
+import { defineJob } from '../../shared/jobs/define-job.ts';
+import { PermanentError } from '../../shared/jobs/handler-errors.ts';
+import { getQueue } from '../../shared/queue/queues/get-queue.ts';
+import { createTestDatabase } from '../support/database.ts';
+import { RecordingLog } from '../unit/support/recording-log.ts';
+
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+
+const app = { database: db.pool, log: new RecordingLog() };
+const fairJob = (type: string) =>
+  defineJob({ type, schema: z.object({ tenant: z.string() }), fairShare: ({ tenant }) => tenant });
+
+test('X.3 a small tenant waits for ten jobs of a large one, and a dead job stops neither', async () => {
+  const started: string[] = [];
+  const report = fairJob('report').implement(({ payload }) => {
+    if (started.push(payload.tenant) === 1) throw new PermanentError('broken');
+  });
+  const options = { ...app, jobs: [report], queues: { report: { concurrency: 1 } } };
+  await createNodeJobs(options).tick(); // stores the settings of the queue
+  const jobs = createNodeJobs(options);
+  await jobs.enqueueAll(Array.from({ length: 30 }, () => report.job({ tenant: 'large' })));
+  await jobs.enqueue(report, { tenant: 'small' });
+
+  const running = await jobs.start();
+  onTestFinished(() => running.stop());
+  await expect.poll(() => started, { timeout: 25_000 }).toHaveLength(31);
+  expect(started.indexOf('small')).toBe(10);
+});
+
+test('X.3 keyConcurrency sets the places, and an app that only adds jobs leaves them alone', async () => {
+  const job = fairJob('wide');
+  const queues = { wide: { keyConcurrency: 40 } };
+  await createNodeJobs({ ...app, jobs: [job.implement(() => null)], queues }).tick();
+  await createNodeJobs({ ...app, jobs: [job] }).tick();
+  expect(await getQueue(db.sql, { queue: 'wide' })).toMatchObject({
+    key_concurrency: 40,
+    on_dead: 'continue',
+  });
+});
+
+test('X.3 a job with fair share refuses an ordering key, because it keeps no order', async () => {
+  const job = fairJob('ordered');
+  const jobs = createNodeJobs({ ...app, jobs: [job] });
+  await expect(jobs.enqueue(job, { tenant: 'a' }, { orderingKey: 'k' })).rejects.toThrow(
+    'not both',
+  );
+});
+
+test('X.3 a queue cannot mix jobs with and without fair share', () => {
+  const jobs = [
+    fairJob('mixed').implement(() => null),
+    defineJob({ type: 'other', queue: 'mixed' }),
+  ];
+  expect(() => createNodeJobs({ ...app, jobs })).toThrow('All jobs of queue "mixed" need');
+});

@@ -1,0 +1,86 @@
+/** The bound of docs/guides/fair-share.md. FAIR_SHARE_SEEDS=200 runs more seeds. */
+import { expect, onTestFinished, test } from 'vitest';
+import type { Fault } from '../virtual-clock.ts';
+import { runTenants } from './run-tenants.ts';
+import { createSimulatedDatabase } from './tenants.ts';
+
+const SEEDS = Number(process.env['FAIR_SHARE_SEEDS'] ?? 12);
+const timeout = SEEDS * 10_000;
+
+test(
+  'X.3 while a job waits for its turn, no tenant starts more jobs than it has places',
+  { timeout },
+  async () => {
+    const db = await createSimulatedDatabase();
+    onTestFinished(() => db.drop());
+    const seen = new Set<string>();
+    for (let seed = 1; seed <= SEEDS; seed += 1) {
+      const turns = await runTenants(db, seed);
+      expect(turns.violations).toEqual([]);
+      for (const what of turns.seen) seen.add(what);
+    }
+    const wanted = [
+      'failed',
+      'dead',
+      'escalated',
+      'snoozed',
+      'released',
+      'suspended',
+      'restart',
+      'restart_after_step',
+      'bound_reached',
+    ];
+    expect(wanted.filter((what) => !seen.has(what))).toEqual([]);
+  },
+);
+
+const BROKEN: Readonly<Record<string, Fault>> = {
+  'the next job of a tenant keeps its old due time': {
+    routine: 'unpark',
+    from: 'greatest(s.due_at, clock_timestamp())',
+    to: 's.due_at',
+  },
+  'a tenant gets one place too many': {
+    routine: 'unpark',
+    from: 'v_gone < coalesce',
+    to: 'v_gone <= coalesce',
+  },
+  'a dead job does not pass its place on': {
+    routine: 'bury',
+    from: "q.on_dead = 'block'",
+    to: 'true',
+  },
+  'a retry goes to the head of the queue': {
+    routine: 'put_back',
+    from: 'stopped_at, p_due_at',
+    to: "stopped_at, p_due_at - interval '1 hour'",
+  },
+  'a claim takes the newest job': {
+    routine: 'claim',
+    from: 'order by s.due_at',
+    to: 'order by s.due_at desc',
+  },
+  'a claim under a limit takes the newest job': {
+    routine: 'lock_by_turn',
+    from: 'order by s.due_at',
+    to: 'order by s.due_at desc',
+  },
+  'a batch of completions does not pass its places on': {
+    routine: 'complete_batch',
+    from: 'and s.ordering_key is null',
+    to: '',
+  },
+};
+
+test.each(Object.entries(BROKEN))(
+  'X.3 the bound is violated if %s',
+  { timeout },
+  async (_, fault) => {
+    const db = await createSimulatedDatabase([fault]);
+    onTestFinished(() => db.drop());
+    let violations: string[] = [];
+    for (let seed = 1; seed <= SEEDS && violations.length === 0; seed += 1)
+      ({ violations } = await runTenants(db, seed));
+    expect(violations).not.toEqual([]);
+  },
+);
