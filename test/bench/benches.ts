@@ -7,6 +7,8 @@ import { controls } from './controls.ts';
 import { crashRecovery } from './crash-recovery.ts';
 import { delayedBacklog } from './delayed-backlog.ts';
 import { enqueue } from './enqueue.ts';
+import { featureCost } from './feature-cost.ts';
+import { frontCost } from './front-cost.ts';
 import { httpRoundTrips } from './http-round-trips.ts';
 import { jobCost } from './job-cost.ts';
 import { latency } from './latency.ts';
@@ -19,6 +21,8 @@ import { workerCost } from './worker-cost.ts';
 /** All benchmarks, in the order of `--help`. */
 export const BENCHES: readonly Bench[] = [
   jobCost,
+  featureCost,
+  frontCost,
   burnDown,
   claimCost,
   delayedBacklog,

@@ -62,7 +62,7 @@ async function addJobs(pool: pg.Pool, count: number): Promise<void> {
   }
 }
 
-async function walPosition(pool: pg.Pool): Promise<number> {
+export async function walPosition(pool: pg.Pool): Promise<number> {
   const { rows } = await pool.query<{ bytes: number }>(
     `select (pg_current_wal_insert_lsn() - '0/0')::float8 as bytes`,
   );

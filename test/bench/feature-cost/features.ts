@@ -1,0 +1,144 @@
+/** The life of a job with each feature, through the same functions that producers and workers call. */
+import { randomBytes } from 'node:crypto';
+import { uuidv7 } from 'uuidv7';
+import { appendEvent } from '../../../shared/outbox/append-event.ts';
+import { claimEvents } from '../../../shared/outbox/claim-events.ts';
+import { settleEvents } from '../../../shared/outbox/settle-events.ts';
+import type { Sql } from '../../../shared/ports.ts';
+import { enqueueBatch } from '../../../shared/queue/jobs/enqueue-batch.ts';
+import type { NewJob } from '../../../shared/queue/jobs/new-job.ts';
+import { claimBatch } from '../../../shared/queue/leases/claim-batch.ts';
+import { completeBatch } from '../../../shared/queue/leases/complete-batch.ts';
+import { complete } from '../../../shared/queue/leases/complete.ts';
+import { fail } from '../../../shared/queue/leases/fail.ts';
+import { heartbeat } from '../../../shared/queue/leases/heartbeat.ts';
+import type { Lease } from '../../../shared/queue/leases/lease.ts';
+import { loadSteps } from '../../../shared/queue/steps/load-steps.ts';
+import { saveStep } from '../../../shared/queue/steps/save-step.ts';
+import { OWNER as owner } from '../job-cost/loops.ts';
+import {
+  BATCH_LEASE_SECONDS as leaseSeconds,
+  BATCH_SIZE,
+} from '../support/systems/leasehold-calls.ts';
+
+export interface Feature {
+  readonly name: string;
+  /** Settings of its queue. */
+  readonly settings?: object;
+  /** Adds `count` jobs and finishes them. */
+  run(sql: Sql, queue: string, count: number): Promise<void>;
+}
+
+interface Life {
+  readonly perCall?: number;
+  readonly options?: (index: number) => Partial<NewJob>;
+  readonly work?: (sql: Sql, lease: Lease) => Promise<unknown>;
+  readonly failsOnce?: boolean;
+}
+
+const FAIR = { key_concurrency: 10, on_dead: 'continue' };
+const tenant = (index: number) => ({ orderingKey: `tenant-${index % 5}` });
+/** Postgres cannot compress random text. */
+const text = (bytes: number): string => randomBytes(bytes * 0.75).toString('base64');
+
+export const PLAIN: Feature = { name: 'plain', run: jobs({}) };
+export const BATCHED: Feature = { name: 'batches of 50', run: jobs({ perCall: BATCH_SIZE }) };
+
+export const FEATURES: readonly Feature[] = [
+  PLAIN,
+  BATCHED,
+  { name: 'ordering key', run: jobs({ options: tenant }) },
+  { name: 'fair share', settings: FAIR, run: jobs({ options: tenant }) },
+  {
+    name: 'fair share, batches of 50',
+    settings: FAIR,
+    run: jobs({ options: tenant, perCall: BATCH_SIZE }),
+  },
+  { name: 'dedup key', run: jobs({ options: () => ({ dedupKey: uuidv7() }) }) },
+  { name: 'three tags', run: jobs({ options: () => ({ tags: ['shop', 'europe', text(12)] }) }) },
+  { name: 'concurrency limit', settings: { concurrency_limit: 100 }, run: jobs({}) },
+  { name: 'rate limit', settings: { rate_limit: 10_000, rate_interval_ms: 1000 }, run: jobs({}) },
+  { name: 'one retry', settings: { backoff_base_ms: 0 }, run: jobs({ failsOnce: true }) },
+  {
+    name: 'one heartbeat',
+    run: jobs({ work: (sql, lease) => heartbeat(sql, { ...lease, step: 1 }) }),
+  },
+  { name: 'one step', run: jobs({ work: (sql, lease) => steps(sql, lease, 1) }) },
+  { name: 'three steps', run: jobs({ work: (sql, lease) => steps(sql, lease, 3) }) },
+  ...[1, 10, 100].map((kb) => ({
+    name: `payload of ${kb} kB`,
+    run: jobs({ options: () => ({ payload: text(kb * 1000) }) }),
+  })),
+  { name: 'outbox event, without a job', run: events },
+];
+
+function jobs({ perCall = 1, options, work, failsOnce = false }: Life): Feature['run'] {
+  return async (sql, queue, count) => {
+    const waiting = Array.from({ length: count }, (_, index) => ({
+      id: uuidv7(),
+      queue,
+      type: 'bench',
+      payload: text(100),
+      ...options?.(index),
+    }));
+    while (waiting.length > 0)
+      await enqueueBatch(sql, { jobs: waiting.splice(0, perCall), actor: owner });
+    for (let left = count; left > 0;) {
+      const reports = await claimBatch(sql, {
+        queue,
+        owner,
+        claimId: uuidv7(),
+        limit: perCall,
+        leaseSeconds,
+      });
+      if (reports[0] === undefined) throw new Error(`A claim found none of ${left} jobs.`);
+      const lease = { ...reports[0], owner };
+      await work?.(sql, lease);
+      if (failsOnce && lease.attempt === 1) {
+        const error = { code: 'timeout', message: text(100) };
+        await fail(sql, { ...lease, error, failureClass: 'transient' });
+        continue;
+      }
+      const ends =
+        perCall > 1 ? await completeBatch(sql, { owner, reports }) : [await complete(sql, lease)];
+      left -= ends.filter(({ outcome }) => outcome === 'succeeded').length;
+    }
+  };
+}
+
+async function steps(sql: Sql, lease: Lease, count: number): Promise<void> {
+  await loadSteps(sql, lease);
+  for (let step = 0; step < count; step += 1)
+    await saveStep(sql, {
+      ...lease,
+      name: `step-${step}`,
+      state: 'done',
+      result: `"${text(100)}"`,
+    });
+}
+
+async function events(sql: Sql, _queue: string, count: number): Promise<void> {
+  for (let done = 0; done < count; done += 1) {
+    const event = {
+      id: uuidv7(),
+      aggregateType: 'order',
+      aggregateId: uuidv7(),
+      type: 'placed',
+      payload: text(100),
+    };
+    await appendEvent(sql, { event, actor: owner });
+  }
+  for (let left = count; left > 0;) {
+    const claimed = await claimEvents(sql, { owner, claimId: uuidv7(), leaseSeconds, limit: 100 });
+    if (claimed === undefined) throw new Error(`A claim found none of ${left} events.`);
+    const results = claimed.events.map(({ id }) => ({ id, outcome: 'published' as const }));
+    await settleEvents(sql, {
+      lease: claimed.lease,
+      results,
+      more: false,
+      leaseSeconds,
+      maxAttempts: 10,
+    });
+    left -= results.length;
+  }
+}
