@@ -35,7 +35,7 @@ const SLOW_TESTS = [
   'test/wake/{chains,lost-wakes}.test.ts',
 ];
 const SLOW_RUNTIME_TESTS = [
-  'test/browser/{hostile-texts,long-list,screens,ten-tasks}.test.ts',
+  'test/browser/{front,hostile-texts,long-list,screens,ten-tasks}.test.ts',
   'test/front/workerd.test.ts',
   'test/runtime/{kills,poke-storm,relay-kills,wake-clock}.test.ts',
 ];

@@ -1,6 +1,7 @@
 import { ErrorBoundary, useEffect, useRef } from 'hono/jsx/dom';
 
 import type { Board } from './board-state.ts';
+import { FrontNote } from './frame/front-note.tsx';
 import { ShortcutHelp, useShortcuts } from './frame/shortcuts.tsx';
 import { SideBar } from './frame/side-bar.tsx';
 import { BoardContext, useBoard, useCell } from './hooks.ts';
@@ -52,6 +53,7 @@ function Sheet() {
   }, [where]);
   return (
     <main class="sheet" id="main">
+      <FrontNote />
       <ErrorBoundary
         key={where}
         fallbackRender={() => (

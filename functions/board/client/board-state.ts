@@ -80,6 +80,7 @@ export function createBoard(session: Session, mount: Mount, theme: Cell<string>)
   const asked = cell<AskedAction | undefined>(undefined);
   let aheadMs = 0;
   let lastNotice = 0;
+  let hasSent = false;
   const signedOut = (): void => goToSignIn(mount);
 
   const takeOverview = (seen: Overview): void => {
@@ -89,12 +90,15 @@ export function createBoard(session: Session, mount: Mount, theme: Cell<string>)
     overviewFailure.set(undefined);
   };
   const api = createApi({
-    fetch: (path, init) => fetch(mount.api + path, init),
+    fetch: (path, init) =>
+      fetch(mount.api + path, init).finally(() => (hasSent ||= 'body' in init)),
     signedOut,
   });
+  const loadOverview = (): void =>
+    void api.get<Overview>('/v1/overview').then(takeOverview, overviewFailure.set);
   const renew = (): void => {
     generation.set(generation.get() + 1);
-    void api.get<Overview>('/v1/overview').then(takeOverview, overviewFailure.set);
+    loadOverview();
   };
   const applyChange = (change: Change): void => {
     const events = memory.take(change);
@@ -136,7 +140,13 @@ export function createBoard(session: Session, mount: Mount, theme: Cell<string>)
   void wait(STREAM_HEAD_START_MS).then(() => {
     if (generation.get() === 0) renew();
   });
-  everySecond(() => clock.set(nowMs() + aheadMs));
+  // Behind a front, the stream covers only one database. So load again after each action, and on each new page.
+  place.watch(() => overview.get()?.live_database && loadOverview());
+  everySecond(() => {
+    clock.set(nowMs() + aheadMs);
+    if (hasSent && overview.get()?.live_database) renew();
+    hasSent = false;
+  });
   addEventListener('popstate', () => place.set(here()));
 
   return {

@@ -89,10 +89,10 @@ function oneDatabase(routine: Signature): string {
 returns ${rowType(routine)}[] language plpgsql set client_min_messages = error as $$
 declare
   v_began constant timestamptz := clock_timestamp();
-  v_was_hanging constant boolean := leasehold_front.admit_call(at_database);
   v_rows ${rowType(routine)}[];
   v_hint text;
 begin
+  perform leasehold_front.admit_call(at_database);
   for v_try in 1 .. 2 loop
     begin
       v_rows := array(select leasehold_proxy.${routine.name}(${argumentsOf(routine, 'at_database')}));
@@ -102,9 +102,7 @@ begin
       perform leasehold_front.handle_error(at_database, v_began, v_try = 1, sqlstate, sqlerrm, v_hint);
     end;
   end loop;
-  if v_was_hanging then
-    perform leasehold_front.set_hanging(at_database, false);
-  end if;
+  perform leasehold_front.set_hanging(at_database, null);
   return v_rows;
 end $$;`;
 }

@@ -30,8 +30,9 @@ const THEMES = [
 
 /** The side bar. On phones it becomes the top and bottom bars. */
 export function SideBar() {
-  const { session, overlay, connection } = useBoard();
+  const { session, overlay, connection, overview } = useBoard();
   const state = useCell(connection);
+  const isPartlyLive = useCell(overview)?.live_database !== undefined && state === 'live';
   const menu = menuFor(session);
   return (
     <header class="side">
@@ -66,7 +67,9 @@ export function SideBar() {
       <Pins />
       <div class="side-foot">
         <div>
-          <output class={`live is-${state}`}>{CONNECTION_WORDS[state]}</output>
+          <output class={`live is-${state}`}>
+            {isPartlyLive ? 'Partly live' : CONNECTION_WORDS[state]}
+          </output>
           <ThemeSwitch />
         </div>
         <div class="who" title={`${session.actor}: ${session.scopes.join(', ')}`}>

@@ -3,18 +3,18 @@ create or replace function leasehold_front.server_of(p_database text)
 returns text language sql immutable as $$ select 'leasehold_' || p_database $$;
 
 -- Adds a database, or changes its address.
-create or replace function leasehold_front.put_database(p_name text, p_address text, p_timeout_seconds int)
+create or replace function leasehold_front.put_database(p_name text, p_address text)
 returns void language plpgsql as $$
 begin
   insert into leasehold_front.databases (name) values (p_name) on conflict do nothing;
   execute format(
     case when found
-      then 'create server %I foreign data wrapper plproxy options (p0 %L, query_timeout %L, disable_binary ''1'')'
-      else 'alter server %I options (set p0 %L, set query_timeout %L)'
+      then 'create server %I foreign data wrapper plproxy options (p0 %L, disable_binary ''1'')'
+      else 'alter server %I options (set p0 %L)'
     end,
-    leasehold_front.server_of(p_name), p_address, p_timeout_seconds
+    leasehold_front.server_of(p_name), p_address
   );
-  -- When a call of this database last timed out, in Unix seconds; 0 if it has answered since.
+  -- See hanging_at: Unix seconds, or 0.
   execute format('create unlogged sequence if not exists leasehold_front.%I minvalue 0', 'hanging_' || p_name);
 end $$;
 

@@ -14,38 +14,55 @@ begin
     message = format('The database "%s" is not available.', p_database), hint = 'The log of the front has the reason.';
 end $$;
 
-create or replace function leasehold_front.set_hanging(p_database text, p_is_hanging boolean)
-returns void language sql as $$
-  select setval('leasehold_front.hanging_' || p_database, p_is_hanging::int * extract(epoch from clock_timestamp())::bigint)
-  where not current_setting('transaction_read_only')::boolean
-$$;
+-- The database counts as hanging from p_from on. Null: it has answered.
+create or replace function leasehold_front.set_hanging(p_database text, p_from timestamptz)
+returns void language plpgsql as $$
+begin
+  if not current_setting('transaction_read_only')::boolean then
+    perform setval('leasehold_front.hanging_' || p_database, coalesce(floor(extract(epoch from p_from))::bigint, 0));
+  end if;
+end $$;
 
--- When a call last timed out. Null if the database has answered since.
+-- When a call has timed out, or when a running one will. Null if the database has answered since.
 create or replace function leasehold_front.hanging_at(p_database text)
 returns timestamptz language sql as $$
   select to_timestamp(nullif(pg_sequence_last_value(('leasehold_front.hanging_' || p_database)::regclass), 0))
 $$;
 
--- After a time-out, calls over all databases leave that database out for a while.
+-- After a time-out, claims and calls over all databases leave that database out for a while.
 create or replace function leasehold_front.refuse_if_hanging(p_database text)
 returns void language plpgsql as $$
 begin
-  if leasehold_front.hanging_at(p_database) > clock_timestamp() - interval '30 seconds' then
+  if clock_timestamp() - leasehold_front.hanging_at(p_database) between '0' and '30 seconds' then
     perform leasehold_front.raise_unavailable(p_database);
   end if;
 end $$;
 
 -- Lets only one call at a time wait for a hanging database, so that it cannot use up the connections of the app.
--- Returns whether the database was hanging.
+-- The deadline is noted before the call. After a time-out, PL/Proxy waits until the database confirms the cancel request, so a
+-- call to a frozen server never gets to report it.
 create or replace function leasehold_front.admit_call(p_database text)
-returns boolean language plpgsql as $$
+returns void language plpgsql as $$
+declare
+  v_from constant timestamptz := leasehold_front.hanging_at(p_database);
 begin
-  if leasehold_front.hanging_at(p_database) is null then
-    return false;
+  if v_from is null then
+    perform leasehold_front.set_hanging(p_database, clock_timestamp() + nullif(current_setting('statement_timeout'), '0')::interval);
+  elsif v_from > clock_timestamp() then
+    return;
   elsif not pg_try_advisory_xact_lock(hashtext('leasehold_front.hanging'), hashtext(p_database)) then
     perform leasehold_front.raise_unavailable(p_database);
   end if;
-  return true;
+end $$;
+
+-- Waits for an earlier try of the same claim, unless that may be stuck in a hanging database.
+create or replace function leasehold_front.lock_claim(p_claim_id uuid)
+returns void language plpgsql as $$
+begin
+  while not pg_try_advisory_xact_lock(uuid_hash_extended(p_claim_id, 0)) loop
+    exit when exists (select from leasehold_front.databases d where leasehold_front.hanging_at(d.name) <= clock_timestamp());
+    perform pg_sleep(0.025);
+  end loop;
 end $$;
 
 -- Raises the error of a call as the database would have, or reports the database as unavailable.
@@ -67,10 +84,12 @@ begin
       return;
     end if;
     -- A database that refuses connections costs no time, so each call may try it.
-    perform leasehold_front.set_hanging(p_database, v_is_slow);
+    perform leasehold_front.set_hanging(p_database, case when v_is_slow then clock_timestamp() end);
     raise log 'leasehold: database "%": %', p_database, p_message;
     perform leasehold_front.raise_unavailable(p_database);
-  elsif p_hint <> '' then
+  end if;
+  perform leasehold_front.set_hanging(p_database, null);
+  if p_hint <> '' then
     raise using errcode = p_state, message = coalesce(v_remote, p_message), hint = regexp_replace(p_hint, '^Remote hint: ', '');
   end if;
   raise using errcode = p_state, message = coalesce(v_remote, p_message);

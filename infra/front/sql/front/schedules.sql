@@ -27,6 +27,8 @@ language plpgsql as $$
 declare
   v_is_under_way boolean;
 begin
+  -- Ask once without locks. A call that gets stuck in a hanging database would keep them, and stop schedules elsewhere.
+  perform from leasehold_all.schedule_queues('{}');
   perform pg_advisory_xact_lock(hashtext('leasehold_front.schedule'), hashtext(n)) from unnest(p_names) n order by n;
   loop
     select

@@ -5,7 +5,9 @@ declare
   v_claim constant uuid := encode(substr(sha256(uuid_send(p_claim_id) || convert_to(p_owner, 'utf8')), 1, 16), 'hex');
   v_job leasehold_proxy.claim;
 begin
-  perform pg_advisory_xact_lock(uuid_hash_extended(p_claim_id, 0));
+  -- A worker with several queues must not wait for a hanging database in each claim.
+  perform leasehold_front.refuse_if_hanging(leasehold_front.database_of(p_queue));
+  perform leasehold_front.lock_claim(p_claim_id);
   if leasehold_front.remembered_queue(v_claim) <> p_queue then
     return;
   end if;

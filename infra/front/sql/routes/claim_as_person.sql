@@ -8,7 +8,7 @@ begin
     ));
     return;
   end if;
-  perform pg_advisory_xact_lock(uuid_hash_extended(p_claim_id, 0));
+  perform leasehold_front.lock_claim(p_claim_id);
   for q in
     select (a.answer).* from leasehold_all.queues_for_person(p_owner, p_claim_id, p_queues) a
     where not a.is_left_out

@@ -108,7 +108,7 @@ export function createStillList(board: Board, filter: Filters): StillList {
   }
 
   function onStreamStart(): void {
-    if (state.get().page === undefined) return void load();
+    if (!state.get().page || board.overview.get()?.live_database) return void load();
     // The first page cannot show that a job has left its state, or what happened further down.
     set({ stale: state.get().rows.length > (filter['state'] ? 0 : MAX_PAGE_SIZE) });
     void compareWithServer();
