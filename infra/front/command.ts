@@ -30,8 +30,8 @@ export const frontCommands: Register = (program) => {
     .option(...ENV_FILE)
     .option(
       '--timeout <duration>',
-      'how long the front waits for a database (default: 10s)',
-      secondsWithin(1, 15),
+      'how long the front waits for a database (default: 15s)',
+      secondsWithin(2, 19),
     )
     .option('--print', 'change nothing, and print the SQL of the front, without passwords')
     .addHelpText('after', HELP)

@@ -9,8 +9,8 @@ import { readSqlFile, readSqlFolder } from './generate/sql-files.ts';
 import { guardSql } from './guard.ts';
 import { reachProblem } from './status.ts';
 
-/** With its margin, this is less than the driver waits for its first try. */
-const DEFAULT_TIMEOUT_SECONDS = 10;
+/** Less than the driver waits for its first try. */
+const DEFAULT_TIMEOUT_SECONDS = 15;
 
 export interface FrontOptions extends Addresses {
   /** The databases of queues that do not exist yet. A queue that has a placement keeps it. */

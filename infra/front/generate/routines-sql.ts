@@ -75,7 +75,7 @@ function publicFunction(routine: Signature, route: Route): string {
   const result = routine.type === 'void' ? 'void' : rowType(routine);
   return `create or replace function leasehold.${routine.name}(${parameters.join(', ')})
 returns ${routine.isSet ? 'setof ' : ''}${result} language plpgsql
-security definer set search_path = pg_catalog, pg_temp set jit = off as $$
+security definer set search_path = pg_catalog, pg_temp set jit = off set plan_cache_mode = force_generic_plan as $$
 begin
 ${route(routine)}
 end $$;`;

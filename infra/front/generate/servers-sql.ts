@@ -2,8 +2,8 @@ import pg from 'pg';
 
 import type { Addresses } from '../addresses.ts';
 
-/** PL/Proxy notices its own time-out up to 2 seconds late. The time-out of the statement must come after that. */
-const STATEMENT_MARGIN_SECONDS = 3;
+/** Ends a connection within about 5 seconds when its host has vanished. */
+const KEEPALIVE = { keepalives_idle: '2', keepalives_interval: '1', tcp_user_timeout: '5000' };
 /** The options of a connection string that the front passes on. None of them is a secret. */
 const PASSED_ON = /^(?:host|port|options|channel_binding|ssl(?:mode|rootcert|cert|key))$/;
 
@@ -11,12 +11,12 @@ const PASSED_ON = /^(?:host|port|options|channel_binding|ssl(?:mode|rootcert|cer
 export function serversSql(databases: Addresses['databases'], timeoutSeconds: number): string {
   const servers = Object.entries(databases).map(([name, url]) => {
     const given = [name, connectionInfo(url)].map((text) => pg.escapeLiteral(text));
-    return `select leasehold_front.put_database(${given.join(', ')}, ${timeoutSeconds});`;
+    return `select leasehold_front.put_database(${given.join(', ')});`;
   });
   return `${servers.join('\n')}
--- PL/Proxy has no time-out for opening a connection. This one ends the wait.
+-- PL/Proxy has no time-out that works while a database is silent.
 do $$ begin
-  execute format('alter database %I set statement_timeout = %L', current_database(), '${timeoutSeconds + STATEMENT_MARGIN_SECONDS}s');
+  execute format('alter database %I set statement_timeout = %L', current_database(), '${timeoutSeconds}s');
 end $$;`;
 }
 
@@ -27,6 +27,7 @@ function connectionInfo(url: string): string {
     port: port || '5432',
     dbname: decodeURIComponent(pathname.slice(1)),
     application_name: 'leasehold proxy',
+    ...KEEPALIVE,
     ...Object.fromEntries([...searchParams].filter(([key]) => PASSED_ON.test(key))),
   })
     .map(([key, value]) => `${key}='${value.replaceAll(/['\\]/g, '\\$&')}'`)

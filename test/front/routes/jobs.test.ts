@@ -107,7 +107,7 @@ withFront('X.1 jobs in two databases', () => {
   });
 
   test('X.1 a hanging database is left out without being asked again, until it answers', async () => {
-    await setUpFront({ ...cluster.addresses, timeoutSeconds: 1 });
+    await setUpFront({ ...cluster.addresses, timeoutSeconds: 4 });
     const timeOuts = (): number =>
       cluster.front.log.filter((line) => line.includes('leasehold: database')).length;
     cluster.second.freeze();

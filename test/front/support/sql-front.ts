@@ -7,9 +7,9 @@ import { startWithTwoQueues } from './two-queues.ts';
 export type Row = Record<string, unknown>;
 
 /** Starts a cluster for the tests of one suite. It has the queues `in-home` and `in-second`. */
-export function useCluster(timeoutSeconds = 10): Cluster {
+export function useCluster(): Cluster {
   const cluster = {} as Cluster;
-  beforeAll(async () => void Object.assign(cluster, await startWithTwoQueues(timeoutSeconds)));
+  beforeAll(async () => void Object.assign(cluster, await startWithTwoQueues(15)));
   afterEach(() => cluster.startAll());
   afterAll(() => cluster.close());
   return cluster;

@@ -15,14 +15,18 @@ end $$;
 create or replace function leasehold_front.queue_of_batch(p_jobs jsonb, p_parent_queue text default null)
 returns text language plpgsql stable as $$
 declare
-  v_queues constant text[] := array(
+  v_queues text[];
+begin
+  if p_parent_queue is null and p_jobs -> 1 is null then
+    return p_jobs -> 0 ->> 'queue';
+  end if;
+  v_queues := array(
     select min(q.name)
     from (select jsonb_path_query(p_jobs, '$[*].queue') #>> '{}' union select p_parent_queue) q (name)
     where q.name is not null
     group by leasehold_front.database_of(q.name)
     order by 1
   );
-begin
   if cardinality(v_queues) > 1 then
     raise using errcode = 'LH001', message = format(
       'jobs: the queue "%s" lives in the database "%s", and "%s" in "%s"; %s, or move the queues to one database',
@@ -81,11 +85,13 @@ end $$;
 -- Null for an unknown job. The call then goes to the home database, which gives the usual answer.
 create or replace function leasehold_front.queue_of_job(p_job_id uuid)
 returns text language plpgsql as $$
+declare
+  v_queue text := leasehold_front.remembered_queue(p_job_id);
 begin
-  return coalesce(
-    leasehold_front.remembered_queue(p_job_id),
-    (select f.queue from leasehold_front.find_jobs(jsonb_build_array(p_job_id)) f)
-  );
+  if v_queue is null then
+    select f.queue into v_queue from leasehold_front.find_jobs(jsonb_build_array(p_job_id)) f;
+  end if;
+  return v_queue;
 end $$;
 
 -- Splits a JSON array of job ids, or of objects with a job_id, by queue. "places" are the positions in the array.
