@@ -19,7 +19,7 @@ const fairJob = (type: string) =>
 test('X.3 a small tenant waits for ten jobs of a large one, and a dead job stops neither', async () => {
   const started: string[] = [];
   const report = fairJob('report').implement(({ payload }) => {
-    if (started.push(payload.tenant) === 1) throw new PermanentError('broken');
+    if (started.push(payload.tenant) === 1) throw new PermanentError('broken', 'Broken.');
   });
   const options = { ...app, jobs: [report], queues: { report: { concurrency: 1 } } };
   await createNodeJobs(options).tick(); // stores the settings of the queue
