@@ -109,8 +109,8 @@ withFront('X.1 crashes behind the HTTP API', () => {
     expect((await checkDatabases([home, second], options)).faults).toEqual([]);
     for (const { pool } of [home, second]) {
       const { rows } = await pool.query<{ numbers: number[] }>(
-        `select array_agg((j.payload ->> 'number')::int order by e.at) as numbers
-         from leasehold.jobs j join leasehold.job_events e on e.job_id = j.id and e.type = 'succeeded'
+        `select array_agg((j.payload ->> 'number')::int order by a.started_at) as numbers
+         from leasehold.jobs j join leasehold.attempts a on a.job_id = j.id and a.outcome = 'succeeded'
          where j.ordering_key is not null group by j.ordering_key`,
       );
       expect(rows).not.toEqual([]);

@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import pg from 'pg';
-import { afterAll, beforeAll, expect } from 'vitest';
+import { afterAll, beforeAll, expect, vi } from 'vitest';
 import { createPgSql } from '../../../functions/node/pg-sql.ts';
 import { setUpFront } from '../../../infra/front/set-up-front.ts';
 import type { StartForm } from '../../behaviour/support/form.ts';
@@ -12,6 +12,8 @@ import type { Server } from './server.ts';
 
 /** Puts a form of the behaviour suite on a front. These queues live in the second database, all others at home. */
 export function throughFront(start: StartForm, queues: readonly string[]): StartForm {
+  // Some tests set up a front of their own.
+  vi.setConfig({ testTimeout: 120_000 });
   let cluster: Cluster;
   const databases: (readonly [home: TestDatabase, second: TestDatabase])[] = [];
   beforeAll(async () => {
