@@ -1,6 +1,6 @@
 /** What callers of the HTTP API and users of the command line see while one database is down. */
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { tick } from '../../functions/cron/tick.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
 import { createCliHarness, type CliHarness } from '../cli/support/cli-harness.ts';
@@ -58,6 +58,19 @@ withFront('X.1 the HTTP API on two databases', () => {
     expect(again.body['jobs']).toMatchObject([{ id: (first.body['jobs'] as Lease[])[0]?.id }]);
   });
 
+  test('X.1 the jobs and queues of a stopped database are unavailable, not missing or empty', async () => {
+    const stranded = await add('in-second');
+    await cluster.second.stop();
+    onTestFinished(() => cluster.startAll());
+    const answers = await Promise.all([
+      app.call('GET', `/v1/jobs/${stranded}`),
+      app.call('GET', '/v1/queues/in-second'),
+      post('queues/in-second/claims', {}),
+      post(`leases/${stranded}/complete`, { fencing_token: '1' }),
+    ]);
+    expect(answers.map(({ status }) => status)).toEqual([503, 503, 503, 503]);
+  });
+
   describe.each([
     { down: 'second', up: 'home', how: 'stop' },
     { down: 'home', up: 'second', how: 'stop' },
@@ -105,18 +118,6 @@ withFront('X.1 the HTTP API on two databases', () => {
       const report = { fencing_token: lease?.fencing_token };
       expect((await post(`leases/${lease?.id}/complete`, report)).status).toBe(200);
     });
-
-    // With a hanging database, the same answer takes half a minute of retries.
-    if (how === 'stop')
-      test('X.1 its jobs and queues are unavailable, not missing or empty', async () => {
-        const answers = await Promise.all([
-          app.call('GET', `/v1/jobs/${stranded}`),
-          app.call('GET', `/v1/queues/${stopped}`),
-          post(`queues/${stopped}/claims`, {}),
-          post(`leases/${stranded}/complete`, { fencing_token: '1' }),
-        ]);
-        expect(answers.map(({ status }) => status)).toEqual([503, 503, 503, 503]);
-      });
 
     test('X.1 the scheduled pass of a new function fires schedules and wakes workers in the other database', async () => {
       await cluster[up].pool.query(

@@ -60,7 +60,8 @@ export class HttpLoad {
   }
 
   async #produce(queue: string, key: string): Promise<void> {
-    for (let number = 1; this.#produces;) {
+    let number = 1;
+    while (this.#produces) {
       if (number > (this.#started.get(key) ?? 0) + MAX_BACKLOG) {
         await pause(IDLE_MS);
         continue;
