@@ -19,7 +19,8 @@ const schedule = byQueue('leasehold_front.queue_of_schedule(p_name)');
 const home = byQueue('null');
 const homeAutocommit = after('require_autocommit(null)', home);
 /** Only callers in a transaction pass `p_raise`. */
-const jobAutocommit = after(`refuse_transaction(${JOB_QUEUE}) where p_raise`, job);
+const jobAutocommit: Route = (routine) =>
+  `if p_raise then perform leasehold_front.refuse_transaction(${JOB_QUEUE}); end if;\n${job(routine)}`;
 const sum = merged('select coalesce(sum(answer), 0) from answers');
 const queueNames = merged(
   'select jsonb_agg(distinct q) from answers, jsonb_array_elements(answer) q',

@@ -86,13 +86,14 @@ end $$;`;
 
 function oneDatabase(routine: Signature): string {
   return `${head('leasehold_one', routine, 'at_database text')}
-returns ${rowType(routine)}[] language plpgsql set client_min_messages = error as $$
+returns ${rowType(routine)}[] language plpgsql as $$
 declare
   v_began constant timestamptz := clock_timestamp();
   v_rows ${rowType(routine)}[];
   v_hint text;
+  -- An assignment is cheaper than "perform", which runs a whole query.
+  v_unused text := leasehold_front.admit_call(at_database);
 begin
-  perform leasehold_front.admit_call(at_database);
   for v_try in 1 .. 2 loop
     begin
       v_rows := array(select leasehold_proxy.${routine.name}(${argumentsOf(routine, 'at_database')}));
@@ -102,7 +103,7 @@ begin
       perform leasehold_front.handle_error(at_database, v_began, v_try = 1, sqlstate, sqlerrm, v_hint);
     end;
   end loop;
-  perform leasehold_front.set_hanging(at_database, null);
+  v_unused := leasehold_front.set_hanging(at_database, null);
   return v_rows;
 end $$;`;
 }

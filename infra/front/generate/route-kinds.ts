@@ -50,7 +50,8 @@ export function oneLog(queue: string): Route {
 
 /** Runs a function of `sql/front/` first. */
 export function after(call: string, route: Route): Route {
-  return (routine) => `perform leasehold_front.${call};\n${route(routine)}`;
+  return (routine) =>
+    `declare v_unused text := leasehold_front.${call};\nbegin\n${route(routine)}\nend;`;
 }
 
 /** The body is in `sql/routes/<name>.sql`. */

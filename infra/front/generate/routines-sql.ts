@@ -72,10 +72,12 @@ function publicFunction(routine: Signature, route: Route): string {
     ({ name, type, default: value }) =>
       `${name} ${type}${value === null ? '' : ` default ${value}`}`,
   );
+  // Times travel as text. In the caller's style, the database could take the day for the month.
+  const style = routine.parameters.some(({ type }) => type.startsWith('timestamp')) ? ' set datestyle = iso' : '';
   const result = routine.type === 'void' ? 'void' : rowType(routine);
   return `create or replace function leasehold.${routine.name}(${parameters.join(', ')})
-returns ${routine.isSet ? 'setof ' : ''}${result} language plpgsql
-security definer set search_path = pg_catalog, pg_temp set jit = off set plan_cache_mode = force_generic_plan as $$
+returns ${routine.isSet ? 'setof ' : ''}${result} language plpgsql${style}
+security definer set search_path = pg_catalog, pg_temp set jit = off set enable_seqscan = off set client_min_messages = error as $$
 begin
 ${route(routine)}
 end $$;`;

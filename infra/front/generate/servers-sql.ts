@@ -17,10 +17,14 @@ export function serversSql(databases: Addresses['databases'], timeoutSeconds: nu
 -- PL/Proxy has no time-out that works while a database is silent.
 do $$ begin
   execute format('alter database %I set statement_timeout = %L', current_database(), '${timeoutSeconds}s');
-end $$;`;
+end $$;
+-- The same limit, which a caller cannot change.
+create or replace function leasehold_front.time_out() returns interval language sql stable return interval '${timeoutSeconds}s';
+revoke all on function leasehold_front.time_out from public;`;
 }
 
-function connectionInfo(url: string): string {
+/** The address of a database as the front stores it. */
+export function connectionInfo(url: string): string {
   const { hostname, port, pathname, searchParams } = new URL(url);
   return Object.entries({
     host: decodeURIComponent(hostname).replaceAll(/[[\]]/g, ''),

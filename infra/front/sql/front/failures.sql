@@ -16,12 +16,11 @@ end $$;
 
 -- The database counts as hanging from p_from on. Null: it has answered.
 create or replace function leasehold_front.set_hanging(p_database text, p_from timestamptz)
-returns void language plpgsql as $$
-begin
-  if not current_setting('transaction_read_only')::boolean then
-    perform setval('leasehold_front.hanging_' || p_database, coalesce(floor(extract(epoch from p_from))::bigint, 0));
-  end if;
-end $$;
+returns bigint language sql as $$
+  select case when current_setting('transaction_read_only') = 'off' then
+    setval('leasehold_front.hanging_' || p_database, coalesce(floor(date_part('epoch', p_from))::bigint, 0))
+  end
+$$;
 
 -- When a call has timed out, or when a running one will. Null if the database has answered since.
 create or replace function leasehold_front.hanging_at(p_database text)
@@ -45,9 +44,10 @@ create or replace function leasehold_front.admit_call(p_database text)
 returns void language plpgsql as $$
 declare
   v_from constant timestamptz := leasehold_front.hanging_at(p_database);
+  v_unused bigint;
 begin
   if v_from is null then
-    perform leasehold_front.set_hanging(p_database, clock_timestamp() + nullif(current_setting('statement_timeout'), '0')::interval);
+    v_unused := leasehold_front.set_hanging(p_database, clock_timestamp() + leasehold_front.time_out());
   elsif v_from > clock_timestamp() then
     return;
   elsif not pg_try_advisory_xact_lock(hashtext('leasehold_front.hanging'), hashtext(p_database)) then
@@ -84,7 +84,10 @@ begin
       return;
     end if;
     -- A database that refuses connections costs no time, so each call may try it.
-    perform leasehold_front.set_hanging(p_database, case when v_is_slow then clock_timestamp() end);
+    -- A caller with a short time-out of its own must not stop the claims of all others.
+    perform leasehold_front.set_hanging(p_database, case
+      when v_is_slow and (p_state <> '57014' or clock_timestamp() - p_began >= leasehold_front.time_out() / 2) then clock_timestamp()
+    end);
     raise log 'leasehold: database "%": %', p_database, p_message;
     perform leasehold_front.raise_unavailable(p_database);
   end if;

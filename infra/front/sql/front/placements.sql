@@ -1,7 +1,10 @@
 create or replace function leasehold_front.database_of(p_queue text)
 returns text language plpgsql stable as $$
+declare
+  v_database text;
 begin
-  return coalesce((select p.database from leasehold_front.placements p where p.queue = p_queue collate "default"), 'home');
+  select p.database into v_database from leasehold_front.placements p where p.queue = p_queue collate "default";
+  return coalesce(v_database, 'home');
 end $$;
 
 -- Changes when a queue moves.
@@ -50,7 +53,7 @@ begin
 end $$;
 
 create or replace function leasehold_front.remembered_queue(p_job_id uuid)
-returns text language plpgsql stable set enable_seqscan = off as $$
+returns text language plpgsql stable as $$
 begin
   return (select c.queue from leasehold_front.claimed_jobs c where c.slot = uuid_hash(p_job_id) & 65535 and c.job_id = p_job_id);
 end $$;
