@@ -2,7 +2,8 @@ import pg from 'pg';
 
 import { redactor } from '../../shared/database/redact.ts';
 import { errorCode, usageError } from '../cli/cli-error.ts';
-import type { Settings } from '../cli/settings.ts';
+import { settingsOf } from '../cli/settings.ts';
+import type { Terminal } from '../cli/terminal.ts';
 
 /** The connection strings of a front, and of its databases by name. One of them is `home`. */
 export interface Addresses {
@@ -15,11 +16,14 @@ const CONNECT_TIMEOUT_MS = 20_000;
 const DATABASE_VARIABLE = /^DATABASE_URL_(?!UNPOOLED$)([A-Z][A-Z0-9_]{0,39})$/;
 
 /**
- * Reads `DATABASE_URL` for the front, and `DATABASE_URL_<NAME>` for each database.
+ * Reads `DATABASE_URL` for the front, and `DATABASE_URL_<NAME>` for each database. With a file, it ignores the
+ * environment, where a variable such as `DATABASE_URL_TEST` would add a database for good.
  *
  * @throws {CliError} if the front or the home database is missing, or if a value is no connection string
  */
-export function readAddresses(settings: Settings): Addresses {
+export function readAddresses(terminal: Terminal, envFile: string | undefined): Addresses {
+  const settings =
+    envFile === undefined ? terminal.env : settingsOf({ ...terminal, env: {} }, envFile);
   const read = (variable: string, what: string): string => {
     const url = settings[variable] ?? '';
     if (/^postgres(ql)?:\/\//.test(url) && URL.canParse(url)) return url;

@@ -37,7 +37,7 @@ export async function checkDatabase(
   const variable = variableOf(name);
   if (!(await hasTable(client, 'leasehold.jobs'))) {
     throw new Error(
-      `The database "${name}" has no tables of Leasehold. Run: DATABASE_URL="$${variable}" npx leasehold migrate`,
+      `The database "${name}" has no tables of Leasehold. Run "leasehold migrate" with DATABASE_URL set to its address.`,
     );
   }
   const ownName = await valueOf(
@@ -45,7 +45,10 @@ export async function checkDatabase(
     `obj_description(to_regnamespace('leasehold_part'), 'pg_namespace')`,
   );
   if (ownName === name) return;
-  if (ownName !== undefined) throw new Error(`${variable} names the database "${ownName}".`);
+  if (ownName !== undefined)
+    throw new Error(
+      `${variable} names the database "${ownName}". Correct the address, or call the variable ${variableOf(ownName)}.`,
+    );
   if (known.includes(name)) {
     throw new Error(
       `${variable} names another database than before. Give a new database a new name.`,

@@ -2,7 +2,6 @@ import type { Register } from '../cli/cli-command.ts';
 import { refused } from '../cli/cli-error.ts';
 import { EXIT } from '../cli/exit-code.ts';
 import { secondsWithin } from '../cli/option-values.ts';
-import { settingsOf } from '../cli/settings.ts';
 import { moveCommand } from './move/command.ts';
 
 interface Options {
@@ -39,7 +38,7 @@ export const frontCommands: Register = (program) => {
       const { readAddresses } = await import('./addresses.ts');
       const { frontSql, setUpFront } = await import('./set-up-front.ts');
       const options = {
-        ...readAddresses(settingsOf(cli.terminal, envFile)),
+        ...readAddresses(cli.terminal, envFile),
         timeoutSeconds: timeout,
       };
       if (print === true) {
@@ -61,7 +60,7 @@ export const frontCommands: Register = (program) => {
     .runs(async (cli, { envFile }: Options) => {
       const { readAddresses, withClient } = await import('./addresses.ts');
       const { readStatus, statusText } = await import('./status.ts');
-      const addresses = readAddresses(settingsOf(cli.terminal, envFile));
+      const addresses = readAddresses(cli.terminal, envFile);
       const status = await withClient(addresses.front, readStatus).catch(refuse);
       cli.answer(status, () => statusText(status));
       if (status.databases.some(({ problem }) => problem !== null)) cli.endWith(EXIT.failed);

@@ -1,5 +1,6 @@
 import type pg from 'pg';
 
+import { errorCode } from '../cli/cli-error.ts';
 import { withClient, type Addresses } from './addresses.ts';
 import { checkDatabase, checkFront } from './check-set-up.ts';
 import { routinesSql } from './generate/routines-sql.ts';
@@ -11,6 +12,7 @@ import { reachProblem } from './status.ts';
 
 /** Less than the driver waits for its first try. */
 const DEFAULT_TIMEOUT_SECONDS = 15;
+const INVALID_FUNCTION_DEFINITION = '42P13';
 
 export interface FrontOptions extends Addresses {
   /** The databases of queues that do not exist yet. A queue that has a placement keeps it. */
@@ -31,7 +33,7 @@ export async function setUpFront(options: FrontOptions): Promise<void> {
       `begin; set local statement_timeout = 0; select pg_advisory_xact_lock(hashtext('leasehold front'))`,
     );
     const known = await checkFront(front, Object.keys(options.databases));
-    await front.query(await frontSql(options, known));
+    await replaceFunctions(front, await frontSql(options, known));
     const placed = await placeQueues(front, options.place ?? {});
     for (const [name, url] of databases) {
       await withClient(url, async (client) => {
@@ -45,6 +47,7 @@ export async function setUpFront(options: FrontOptions): Promise<void> {
         ]);
       });
     }
+    await restorePlacements(front, options.databases);
     await front.query(`set local statement_timeout = '30s'`);
     for (const [name] of databases) {
       const problem = await reachProblem(front, name);
@@ -83,6 +86,21 @@ export async function frontSql(
   ].join('\n');
 }
 
+/** Drops the helpers of the front only if an update has changed a signature, because dropping can fail running calls. */
+async function replaceFunctions(front: pg.Client, sql: string): Promise<void> {
+  try {
+    await front.query(`savepoint unchanged; ${sql}`);
+  } catch (error) {
+    if (errorCode(error) !== INVALID_FUNCTION_DEFINITION) throw error;
+    await front.query(`rollback to unchanged;
+      do $$ begin
+        execute (select 'drop function ' || string_agg(oid::regprocedure::text, ', ')
+          from pg_proc where pronamespace = 'leasehold_front'::regnamespace);
+      end $$;
+      ${sql}`);
+  }
+}
+
 type Placement = { readonly queue: string; readonly database: string };
 
 async function placeQueues(front: pg.Client, place: FrontOptions['place']): Promise<Placement[]> {
@@ -92,6 +110,33 @@ async function placeQueues(front: pg.Client, place: FrontOptions['place']): Prom
     [place],
   );
   return rows;
+}
+
+/** Learns from the guards where the queues live. Otherwise a front that replaces a lost one would look for all of them at home. */
+async function restorePlacements(
+  front: pg.Client,
+  databases: Addresses['databases'],
+): Promise<void> {
+  let leftHome: string[] = [];
+  for (const [name, url] of Object.entries(databases)) {
+    const { rows } = await withClient(url, (client) =>
+      client.query<{ name: string }>(
+        `select name from leasehold_guard.queues where state ${name === 'home' ? '=' : '<>'} 'away'`,
+      ),
+    );
+    const queues = rows.map((row) => row.name);
+    if (name === 'home') leftHome = queues;
+    else await placeQueues(front, Object.fromEntries(queues.map((queue) => [queue, name])));
+  }
+  const { rows: lost } = await front.query<{ queue: string }>(
+    'select unnest($1::text[]) as queue except select queue from leasehold_front.placements',
+    [leftHome],
+  );
+  if (lost[0] !== undefined) {
+    throw new Error(
+      `The queue "${lost[0].queue}" lives in none of these databases. Add DATABASE_URL_<NAME> for its database.`,
+    );
+  }
 }
 
 async function prepareDatabase(

@@ -73,7 +73,9 @@ function publicFunction(routine: Signature, route: Route): string {
       `${name} ${type}${value === null ? '' : ` default ${value}`}`,
   );
   // Times travel as text. In the caller's style, the database could take the day for the month.
-  const style = routine.parameters.some(({ type }) => type.startsWith('timestamp')) ? ' set datestyle = iso' : '';
+  const style = routine.parameters.some(({ type }) => type.startsWith('timestamp'))
+    ? ' set datestyle = iso'
+    : '';
   const result = routine.type === 'void' ? 'void' : rowType(routine);
   return `create or replace function leasehold.${routine.name}(${parameters.join(', ')})
 returns ${routine.isSet ? 'setof ' : ''}${result} language plpgsql${style}

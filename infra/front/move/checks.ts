@@ -1,5 +1,7 @@
 import { refused } from '../../cli/cli-error.ts';
+import { connectionInfo } from '../generate/servers-sql.ts';
 import type { Move } from './move.ts';
+import type { Session } from './session.ts';
 import { JOB_TABLES, QUEUE_TABLES, STAYING_TABLES } from './tables.ts';
 
 const MAX_CLOCK_DIFFERENCE_MS = 1000;
@@ -8,8 +10,23 @@ const MAX_CLOCK_DIFFERENCE_MS = 1000;
 export async function checkMove(move: Move): Promise<void> {
   await checkSchemas(move);
   await checkClocks(move);
+  await checkSource(move);
   await checkTarget(move);
   await checkLinks(move, null);
+}
+
+/** Throws if the front has another address for this database. The jobs would go where the front never looks. */
+export async function checkAddress(front: Session, name: string, url: string): Promise<void> {
+  const differs = await front.value<boolean>(
+    'exists (select from pg_foreign_server where srvname = $1 and $2 <> all (srvoptions))',
+    [`leasehold_${name}`, `p0=${connectionInfo(url)}`],
+  );
+  if (differs) {
+    throw refused(
+      'move_refused',
+      `DATABASE_URL_${name.toUpperCase()} differs from the address that the front uses. Correct it, or run "leasehold front" if the database has a new address.`,
+    );
+  }
 }
 
 /** Throws unless both databases have the same tables, and the move knows each of them. */
@@ -48,6 +65,23 @@ async function checkClocks({ source, target }: Move): Promise<void> {
       `The clocks of "${source.name}" and "${target.name}" differ by ${difference} ms, so leases would end at the wrong time. Synchronize the clocks.`,
     );
   }
+}
+
+async function checkSource({ source, queues }: Move): Promise<void> {
+  const problem = await source.value<string | null>(
+    `select min(leasehold.name_problem(format('queue "%s"', q), q)) from unnest($1::text[]) q`,
+    [queues],
+  );
+  if (problem !== null) throw refused('move_refused', problem);
+  // These queues would then accept jobs in two databases.
+  refuseAny(
+    await source.value(
+      `array(select name from leasehold_guard.queues where name = any ($1) and state = 'away')`,
+      [queues],
+    ),
+    `These queues have already left "${source.name}"`,
+    'The front is out of date. Create a new one in an empty database.',
+  );
 }
 
 async function checkTarget({ source, target, queues }: Move): Promise<void> {

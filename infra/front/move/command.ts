@@ -1,7 +1,6 @@
 import { redactor } from '../../../shared/database/redact.ts';
 import type { Register } from '../../cli/cli-command.ts';
 import { CliError, errorCode, refused } from '../../cli/cli-error.ts';
-import { settingsOf } from '../../cli/settings.ts';
 import type { Terminal } from '../../cli/terminal.ts';
 import type { MoveResult } from './move-queues.ts';
 import type { OnProgress, Phase } from './move.ts';
@@ -25,22 +24,29 @@ Producers and workers keep running. If the command is interrupted, run it again.
 old database. Use direct connections, not pooled ones.
 
 Example
-  leasehold front move emails --to second --env-file .env`,
+  leasehold front move emails --to second --env-file front.env`,
     )
     .runs(async (cli, queues: string[]) => {
       const { to, envFile } = command.optsWithGlobals<Options>();
       const { readAddresses } = await import('../addresses.ts');
       const { moveQueues } = await import('./move-queues.ts');
-      const addresses = readAddresses(settingsOf(cli.terminal, envFile));
-      // Without this handler, Ctrl-C could leave the queues frozen. A second Ctrl-C ends the process.
-      const interrupt = new AbortController();
-      const onInterrupt = (): void => interrupt.abort();
-      process.once('SIGINT', onInterrupt);
+      const addresses = readAddresses(cli.terminal, envFile);
+      // Without this handler, Ctrl-C could leave the queues frozen. Only the third signal ends the process,
+      // because one Ctrl-C can arrive twice: from the terminal and from npx.
+      let signals = 0;
+      const onSignal = (): void => {
+        signals += 1;
+        if (signals === 1) cli.terminal.err('Stopping as soon as it is safe.\n');
+        else removeHandler();
+      };
+      const removeHandler = (): void =>
+        void process.off('SIGINT', onSignal).off('SIGTERM', onSignal);
+      process.on('SIGINT', onSignal).on('SIGTERM', onSignal);
       try {
         const result = await moveQueues(addresses, {
           queues,
           to,
-          onProgress: showProgress(cli.terminal, interrupt.signal),
+          onProgress: showProgress(cli.terminal, () => signals > 0),
         });
         const { moved, placed, frozenMs } = result;
         cli.answer({ database: to, moved, placed, frozen_ms: frozenMs }, () =>
@@ -57,7 +63,7 @@ Example
           `The move stopped: ${reason}. Run the command again. Until then, the queues may refuse writes.`,
         );
       } finally {
-        process.off('SIGINT', onInterrupt);
+        removeHandler();
       }
     });
 };
@@ -73,11 +79,19 @@ const PHASE_TEXTS: Record<Phase, string> = {
   undoing: 'Deleting the copies of an unfinished move',
 };
 
-/** Prints one line per phase, and one more per second. Ctrl-C stops the move, except while the front is switching. */
-function showProgress(terminal: Terminal, interrupt: AbortSignal): OnProgress {
+/** In these phases, Ctrl-C undoes the move. The later ones run to their end. */
+const BEFORE_COMMIT = new Set<Phase>(['history', 'live', 'frozen', 'copied']);
+
+/** Prints one line per phase, and one more per second. */
+function showProgress(terminal: Terminal, isInterrupted: () => boolean): OnProgress {
   let last = { phase: '', at: 0 };
   return (phase, jobs) => {
-    if (interrupt.aborted && phase !== 'committed') throw new Error('it was interrupted');
+    if (isInterrupted() && BEFORE_COMMIT.has(phase)) {
+      throw refused(
+        'move_failed',
+        'The move was interrupted. The queues stay in their old database.',
+      );
+    }
     if (phase === last.phase && terminal.now() < last.at + 1000) return;
     last = { phase, at: terminal.now() };
     terminal.err(`${PHASE_TEXTS[phase]}${jobs > 0 ? `: ${jobs.toLocaleString('en-US')}` : ''}\n`);

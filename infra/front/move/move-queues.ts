@@ -1,6 +1,6 @@
 import { refused, usageError } from '../../cli/cli-error.ts';
 import type { Addresses } from '../addresses.ts';
-import { checkMove } from './checks.ts';
+import { checkAddress, checkMove } from './checks.ts';
 import { rollUpStats } from './copy-queues.ts';
 import { deleteQueues } from './delete-rows.ts';
 import { prepareHandOver } from './hand-over.ts';
@@ -42,6 +42,7 @@ export async function moveQueues(
     if (known !== undefined) return known;
     const url = addresses.databases[name];
     if (url === undefined) throw usageError(`DATABASE_URL_${name.toUpperCase()} is not set.`);
+    await checkAddress(front, name, url);
     const session = new Session(name, url);
     sessions.set(name, session);
     await session.open();

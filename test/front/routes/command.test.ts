@@ -1,4 +1,7 @@
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { createCliHarness, type CliHarness } from '../../cli/support/cli-harness.ts';
 import { addJob } from '../../sql/support/lease-core.ts';
 import { call, useCluster } from '../support/sql-front.ts';
@@ -52,6 +55,24 @@ withFront('X.1 leasehold front', () => {
     ] as const) {
       expect((await run('front', env)).err).toContain(text);
     }
+  });
+
+  test('X.1 with a file, it takes no database from the environment', async () => {
+    const folder = mkdtempSync(join(tmpdir(), 'leasehold-front-'));
+    onTestFinished(() => rmSync(folder, { recursive: true }));
+    const file = join(folder, 'front.env');
+    writeFileSync(
+      file,
+      `DATABASE_URL=${cluster.front.pgUrl}\nDATABASE_URL_HOME=${cluster.home.pgUrl}`,
+    );
+    expect((await run(`front --env-file ${file}`)).err).toContain('Set DATABASE_URL_SECOND');
+  });
+
+  test('X.1 it updates a front whose helpers had other signatures', async () => {
+    await cluster.front.pool.query(`drop function leasehold_front.database_of;
+      create function leasehold_front.database_of(text) returns int return 1`);
+    expect(await run('front')).toMatchObject({ code: 0, err: '' });
+    expect(await call(cluster.front, 'has_due', 'in-second')).toEqual([true]);
   });
 
   test('X.1 migrate refuses the front, and works in a database behind it', async () => {

@@ -59,7 +59,10 @@ export async function valueOf<Value>(
 }
 
 /** Runs statements on a connection of their own, which stays open until the test ends. */
-export async function openSession({ pgUrl }: TestDatabase, statements: string): Promise<pg.Client> {
+export async function openSession(
+  { pgUrl }: { pgUrl: string },
+  statements: string,
+): Promise<pg.Client> {
   const client = new pg.Client(pgUrl);
   client.on('error', () => undefined);
   onTestFinished(() => client.end());
