@@ -38,10 +38,9 @@ withBrowser('the Errors page', () => {
     await page.getByLabel('Reason').fill('Old labels');
     await addDeadJobs(agent, 'parcels', 1, 'printer_jam');
     await press(page, 'Discard 2 jobs');
-    await page.getByText('matches 3 dead jobs, not 2').waitFor();
-    await confirm(page, 'Cancel');
-    await press(page, 'Discard 3');
-    await page.getByLabel('Reason').fill('Old labels');
+    await page.getByText('The number has changed').waitFor();
+    expect(await listIds(agent, 'queue=parcels&state=dead')).toHaveLength(3);
+    expect(await page.getByLabel('Reason').inputValue()).toBe('Old labels');
     await confirm(page, 'Discard 3 jobs');
     expect(await listIds(agent, 'queue=parcels&state=dead')).toEqual([]);
   });

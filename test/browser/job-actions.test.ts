@@ -1,3 +1,5 @@
+import { execFile } from 'node:child_process';
+import { promisify } from 'node:util';
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
@@ -98,6 +100,27 @@ withBrowser('actions on one job', () => {
       priority: 'urgent',
       due_at: expect.stringContaining(`${day}T03:30`) as unknown,
     });
+    await ben.close();
+  });
+
+  test('O.4 the command beside the form adds the same job', async () => {
+    const payload = { name: "O'Neil $HOME `id`" };
+    const [id] = await addJobs(agent, 'shell', 1, { payload, priority: 'high' });
+    await openLive(page, `/new-job?from=${id}`);
+    const token = await board.deployment.token({ subject: 'shell', scopes: ['enqueue'] });
+    await promisify(execFile)('sh', ['-c', await page.locator('pre').innerText()], {
+      env: { PATH: process.env['PATH'], LEASEHOLD_TOKEN: token },
+    });
+    const [, copy] = await listIds(agent, 'queue=shell');
+    expect(await read(copy)).toMatchObject({ payload, priority: 'high' });
+  });
+
+  test('O.4 a date in a filter is a day in the time zone of the person', async () => {
+    const ben = await board.person({}, { timezoneId: 'Asia/Tokyo' });
+    await openLive(ben.page, '/jobs');
+    await ben.page.getByLabel('Add a filter').pressSequentially('since:2026-03-02\n');
+    await ben.page.waitForURL(/from=/);
+    expect(ben.page.url()).toContain('from=2026-03-01T15');
     await ben.close();
   });
 

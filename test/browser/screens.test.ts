@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { ROOT } from '../../infra/local/state-folder.ts';
+import { createAgent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness, type Person } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
@@ -112,6 +113,25 @@ withBrowser('O.5 F.40 the screens of the board', () => {
       await page.getByRole('dialog').waitFor();
       expect(await faultsOf(page)).toEqual([]);
     });
+
+    test('long names stay within their tables', async () => {
+      const job = { queue: 'q'.repeat(60), type: 'm'.repeat(90), payload: {} };
+      const agent = await createAgent(board, 'shop');
+      await agent.call('PUT', `/v1/schedules/${job.queue}`, {
+        ...job,
+        cron: '0 3 1 * *',
+        zone: 'UTC',
+      });
+      await agent.call('POST', '/v1/jobs', job);
+      for (const path of [
+        '/schedules',
+        `/history?view=jobs&queue=${job.queue}&at=${encodeURIComponent(new Date().toISOString())}`,
+      ]) {
+        const page = await open(path);
+        await page.getByRole('table').getByText(job.type).waitFor();
+        expect(await faultsOf(page)).toEqual([]);
+      }
+    });
   });
 });
 
@@ -135,11 +155,18 @@ async function faultsOf(page: Page, picture?: string): Promise<string[]> {
   return faults;
 }
 
-/** A time zone in which it is now between 14:00 and 15:00. */
+/** A well-known time zone in which it is now afternoon. */
 function afternoonZone(): string {
+  const zones = [
+    'Europe/Berlin',
+    'America/New_York',
+    'Pacific/Honolulu',
+    'Asia/Tokyo',
+    'Asia/Dubai',
+  ];
   return (
-    Intl.supportedValuesOf('timeZone').find((timeZone) =>
-      new Date().toLocaleTimeString('en-GB', { timeZone }).startsWith('14'),
+    zones.find((timeZone) =>
+      /^1[2-8]/.test(new Date().toLocaleTimeString('en-GB', { timeZone })),
     ) ?? 'UTC'
   );
 }

@@ -21,6 +21,8 @@ export function createApi(ports: ApiPorts): Api {
     if (response.status === 401) ports.signedOut();
     const body: unknown = await response.json().catch(() => undefined);
     if (!response.ok) throw problemOf(response.status, body);
+    // The connection broke, or the request was aborted, in the middle of the answer.
+    if (body === undefined && response.status !== 204) throw unreachable();
     return body as T;
   };
   return {

@@ -78,6 +78,7 @@ export function createBoard(session: Session, mount: Mount, theme: Cell<string>)
   const place = cell(here());
   const notices = cell<readonly Notice[]>([]);
   const asked = cell<AskedAction | undefined>(undefined);
+  const overlay = cell<'search' | 'shortcuts' | undefined>(undefined);
   let aheadMs = 0;
   let lastNotice = 0;
   const signedOut = (): void => goToSignIn(mount);
@@ -137,7 +138,11 @@ export function createBoard(session: Session, mount: Mount, theme: Cell<string>)
     if (generation.get() === 0) renew();
   });
   everySecond(() => clock.set(nowMs() + aheadMs));
-  addEventListener('popstate', () => place.set(here()));
+  addEventListener('popstate', () => {
+    asked.set(undefined);
+    overlay.set(undefined);
+    place.set(here());
+  });
 
   return {
     api,
@@ -155,7 +160,7 @@ export function createBoard(session: Session, mount: Mount, theme: Cell<string>)
     place,
     notices,
     asked,
-    overlay: cell<'search' | 'shortcuts' | undefined>(undefined),
+    overlay,
     pins: stored('pins'),
     theme,
     keysOff: stored('keys_off'),

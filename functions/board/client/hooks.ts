@@ -1,13 +1,16 @@
-/** Hooks with which views read the board's state and load their data. */
+/**
+ * Hooks with which views read the board's state and load their data.
+ *
+ * An effect with a clean-up must be a `useLayoutEffect`. hono starts a `useEffect` one frame later, and never cleans it up
+ * if an input changes or the view closes before then. Its `useSyncExternalStore` has the same fault.
+ */
 import {
   createContext,
   useCallback,
   useContext,
-  useEffect,
   useLayoutEffect,
   useRef,
   useState,
-  useSyncExternalStore,
 } from 'hono/jsx/dom';
 
 import type { Board, FreshChange } from './board-state.ts';
@@ -24,7 +27,14 @@ export function useBoard(): Board {
 }
 
 export function useCell<T>(watched: Cell<T>): T {
-  return useSyncExternalStore(watched.watch, watched.get);
+  const value = watched.get();
+  const [, setTurn] = useState(0);
+  useLayoutEffect(() => {
+    const update = (): void => setTurn((last) => last + 1);
+    if (!Object.is(value, watched.get())) update();
+    return watched.watch(update);
+  }, [watched]);
+  return value;
 }
 
 /** Calls the listener with each change while the view is shown. It always calls the newest listener. */
@@ -32,7 +42,21 @@ export function useChanges(listener: (change: FreshChange) => void): void {
   const { onChange } = useBoard();
   const latest = useRef(listener);
   latest.current = listener;
-  useEffect(() => onChange((change) => latest.current(change)), [onChange]);
+  useLayoutEffect(() => onChange((change) => latest.current(change)), [onChange]);
+}
+
+/** Calls the listener once per second while the view is shown in a visible tab. */
+export function useTicks(listener: () => void): void {
+  const { clock } = useBoard();
+  const latest = useRef(listener);
+  latest.current = listener;
+  useLayoutEffect(
+    () =>
+      clock.watch(() => {
+        if (!document.hidden) latest.current();
+      }),
+    [clock],
+  );
 }
 
 export interface Loaded<T> {
@@ -43,7 +67,7 @@ export interface Loaded<T> {
 }
 
 /** Loads a path, and loads it again when the stream starts anew. The old value stays visible until the new one arrives. */
-export function useLoaded<T>(path: string): Loaded<T> {
+export function useLoaded<T>(path: string): Loaded<T> & Pick<Pages, 'isBusy'> {
   const { api, generation } = useBoard();
   const era = useCell(generation);
   const [turn, setTurn] = useState(0);
@@ -52,24 +76,31 @@ export function useLoaded<T>(path: string): Loaded<T> {
     readonly value?: T | undefined;
     readonly error?: unknown;
   }>({ path });
-  // With useEffect, hono skips the clean-up if an input changes twice within one frame, and an old answer could win.
+  const running = useRef<AbortController | undefined>(undefined);
   useLayoutEffect(() => {
     if (era === 0) return undefined;
     const gone = new AbortController();
-    api.get<T>(path, gone.signal).then(
-      (value) => setState({ path, value }),
-      (error: unknown) => {
-        if (!gone.signal.aborted) {
-          setState((was) => ({ path, value: was.path === path ? was.value : undefined, error }));
-        }
-      },
-    );
+    running.current = gone;
+    api
+      .get<T>(path, gone.signal)
+      .finally(() => {
+        if (running.current === gone) running.current = undefined;
+      })
+      .then(
+        (value) => setState({ path, value }),
+        (error: unknown) => {
+          if (!gone.signal.aborted) {
+            setState((was) => ({ path, value: was.path === path ? was.value : undefined, error }));
+          }
+        },
+      );
     return () => gone.abort();
   }, [path, era, turn]);
   const isOurs = state.path === path;
   return {
     value: isOurs ? state.value : undefined,
     error: isOurs ? state.error : undefined,
+    isBusy: () => running.current !== undefined,
     reload: useCallback(() => setTurn((last) => last + 1), []),
   };
 }
@@ -118,7 +149,7 @@ export function usePages(
     };
     read(cursor, request.signal).then((show) => end(undefined, show), end);
   }, inputs);
-  useEffect(() => {
+  useLayoutEffect(() => {
     if (era === 0) return undefined;
     load(null);
     return () => latest.current.request?.abort();

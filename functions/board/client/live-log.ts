@@ -1,4 +1,4 @@
-import { useEffect, useRef, useState } from 'hono/jsx/dom';
+import { useLayoutEffect, useRef, useState } from 'hono/jsx/dom';
 
 import type { Api } from './api.ts';
 import { useBoard, useChanges, usePages, type Pages } from './hooks.ts';
@@ -34,7 +34,7 @@ export function useLiveLog({ queue, actor, type }: LogFilter): LiveLog {
   const [list, setList] = useState<LogList>(NONE);
   /** Events that arrived since the newest page was requested. */
   const news = useRef<readonly BoardEvent[]>([]);
-  useEffect(() => setList(NONE), inputs);
+  useLayoutEffect(() => setList(NONE), inputs);
   const pages = usePages(inputs, list.older, async (from, signal) => {
     if (from === null) news.current = [];
     const page = await readDown(api, { queue, actor, type }, from, signal);

@@ -1,9 +1,8 @@
 /** Payloads, results and errors as a tree. */
-import { useMemo, useState } from 'hono/jsx/dom';
+import { useState } from 'hono/jsx/dom';
 
 import { useCell } from '../hooks.ts';
 import { pathTo } from '../router.ts';
-import { plural } from './format.ts';
 import { jsonText } from './json-text.ts';
 import { Button, CopyButton, Link } from './parts.tsx';
 import { stored } from './stored.ts';
@@ -25,7 +24,7 @@ export function JsonSection(
 ) {
   const { title, value } = props;
   const name = title.toLowerCase();
-  const choice = useMemo(() => stored(`hide_${name}`), [name]);
+  const choice = stored(`hide_${name}`);
   const hidden = useCell(choice) !== '';
   const action = hidden ? 'Show' : 'Hide';
   const toggle = (): void => choice.set(hidden ? '' : 'yes');
@@ -97,8 +96,7 @@ function Entry({ name, top, ...props }: Props & { readonly name: string; readonl
         onToggle={(event: Event) => setOpen((event.target as HTMLDetailsElement).open)}
       >
         <summary>
-          {key}{' '}
-          <span class="quiet">{plural(size, Array.isArray(props.value) ? 'item' : 'field')}</span>
+          {key} <span class="quiet">{Array.isArray(props.value) ? `[${size}]` : `{${size}}`}</span>
         </summary>
         {open && <Entries {...props} />}
       </details>

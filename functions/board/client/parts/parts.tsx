@@ -38,7 +38,7 @@ export function Link(props: {
   );
 }
 
-/** A button that acts at once or opens a dialog. */
+/** A button that acts at once or opens a dialog. A double click counts once. */
 export function Button(props: {
   /** More classes, such as `primary` or `little`. */
   readonly class?: string;
@@ -51,7 +51,9 @@ export function Button(props: {
       type="button"
       class={`button ${props.class ?? ''}`}
       aria-label={props.label}
-      onClick={props.onClick}
+      onClick={({ detail }: MouseEvent) => {
+        if (detail < 2) props.onClick();
+      }}
     >
       {props.children}
     </button>

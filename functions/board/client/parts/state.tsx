@@ -2,6 +2,7 @@ import type { Child } from 'hono/jsx/dom';
 
 import type { JobSummary } from '../wire.ts';
 import { Icon } from './icon.tsx';
+import { waitsInStep } from './waiting-for.ts';
 
 const LOOKS = {
   waiting: { icon: 'waiting', word: 'Waiting' },
@@ -45,7 +46,7 @@ export function lookOfState(state: string): Look {
 export function lookOf(job: JobSummary, nowMs: number): Look {
   if (job.state !== 'pending') return lookOfState(job.state);
   if (Date.parse(job.due_at) <= nowMs) return 'waiting';
-  return job.last_error ? 'retrying' : 'scheduled';
+  return job.last_error && !waitsInStep(job) ? 'retrying' : 'scheduled';
 }
 
 /** The initials of a person in a circle, or of an agent in a square. */

@@ -1,35 +1,35 @@
-import { useEffect, useRef } from 'hono/jsx/dom';
+import { useRef } from 'hono/jsx/dom';
 
-import { wait } from '../browser-ports.ts';
-import { useChanges, useLoaded, type Loaded } from '../hooks.ts';
+import { nowMs } from '../browser-ports.ts';
+import { useChanges, useLoaded, useTicks, type Loaded, type Pages } from '../hooks.ts';
 import type { BoardEvent } from '../wire.ts';
 
 const RELOAD_GAP_MS = 5000;
 
-/** Loads a path, and loads it again after events that matter: at once, and then at most every five seconds. */
+/** Loads a path, and loads it again after events that matter. */
 export function useLive<T>(path: string, matters: (event: BoardEvent) => boolean): Loaded<T> {
   const loaded = useLoaded<T>(path);
-  const state = useRef({ stale: false, waiting: false }).current;
-  const refresh = async (): Promise<void> => {
-    state.waiting = true;
-    while (state.stale) {
-      state.stale = false;
-      loaded.reload();
-      await wait(RELOAD_GAP_MS);
-    }
-    state.waiting = false;
+  useReloads(loaded, matters);
+  return loaded;
+}
+
+/** Reloads at once, and then at most every five seconds. It waits while the tab is hidden or a request is running. */
+export function useReloads(
+  { reload, isBusy }: Pick<Pages, 'reload' | 'isBusy'>,
+  matters: (event: BoardEvent) => boolean,
+): void {
+  const state = useRef({ stale: false, at: 0 }).current;
+  const refresh = (): void => {
+    if (!state.stale || document.hidden || isBusy() || nowMs() - state.at < RELOAD_GAP_MS) return;
+    state.stale = false;
+    state.at = nowMs();
+    reload();
   };
   useChanges(({ events }) => {
     state.stale ||= events.some(matters);
-    if (!state.waiting) void refresh();
+    refresh();
   });
-  useEffect(
-    () => () => {
-      state.stale = false;
-    },
-    [],
-  );
-  return loaded;
+  useTicks(refresh);
 }
 
 /** Matches events of these types, in one queue or in all. */

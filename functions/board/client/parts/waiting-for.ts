@@ -18,3 +18,8 @@ export function waitingFor(job: JobSummary, now: number): string {
   const isDue = waiting_for === null || Date.parse(due_at) <= now;
   return REASONS[waiting_for ?? ''] ?? (isDue ? 'Waiting for a worker' : later);
 }
+
+/** Whether the job's own handler waits. Its last error, if any, is then over. */
+export function waitsInStep({ waiting_for }: JobSummary): boolean {
+  return ['sleep', 'signal', 'join', 'question'].includes(waiting_for ?? '');
+}

@@ -1,4 +1,4 @@
-import { useState } from 'hono/jsx/dom';
+import { useMemo, useState } from 'hono/jsx/dom';
 
 import { useBoard, useCell } from '../hooks.ts';
 import { Field, ProblemLine } from '../parts/field.tsx';
@@ -43,9 +43,10 @@ export interface AskedAction {
 
 /** Shows the dialog for the current action. There is one at a time. */
 export function ActionDialog() {
-  const { asked } = useBoard();
+  const { asked, newClaimId } = useBoard();
   const action = useCell(asked);
-  return action === undefined ? null : <OpenDialog key={action.title} action={action} />;
+  const key = useMemo(newClaimId, [action]);
+  return action === undefined ? null : <OpenDialog key={key} action={action} />;
 }
 
 function OpenDialog({ action }: { readonly action: AskedAction }) {
@@ -129,7 +130,9 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
           {problem === '' ? null : <ProblemLine>{problem}</ProblemLine>}
         </div>
         <div class="dialog-foot">
-          <Button onClick={close}>Cancel</Button>
+          <Button onClick={close}>
+            {action.title.startsWith('Cancel') ? 'Go back' : 'Cancel'}
+          </Button>
           {instead && <Button onClick={() => void confirm(instead.run)}>{instead.label}</Button>}
           <button
             type="submit"

@@ -1,5 +1,6 @@
 /** Places and names times on a chart, in the viewer's time zone. */
 import type { Stats } from '../../../../../shared/api/stats.ts';
+import { dayText, minuteText } from '../../parts/calendar.ts';
 import type { Range } from '../../parts/choice.tsx';
 
 const MINUTE_MS = 60_000;
@@ -18,21 +19,17 @@ export function ticksOf(stats: Stats, range: Range): { label: string; percent: n
     const percent = percentAt(stats, ms);
     const isRound = (date.getHours() * 60 + date.getMinutes()) % TICK_MINUTES[range] === 0;
     if (isRound && percent > 2)
-      ticks.push({ label: range === '7d' ? day(date) : time(date), percent });
+      ticks.push({ label: range === '7d' ? day(ms) : minuteText(ms), percent });
   }
   return ticks;
 }
 
 /** "Fri 25, 14:00 to 14:30". */
 export function stepName({ from, step_seconds }: Stats, step: number): string {
-  const startOf = (at: number): Date => new Date(Date.parse(from) + at * step_seconds * 1000);
-  return `${day(startOf(step))}, ${time(startOf(step))} to ${time(startOf(step + 1))}`;
+  const startOf = (at: number): number => Date.parse(from) + at * step_seconds * 1000;
+  return `${day(startOf(step))}, ${minuteText(startOf(step))} to ${minuteText(startOf(step + 1))}`;
 }
 
-function day(date: Date): string {
-  return `${date.toDateString().slice(0, 3)} ${date.getDate()}`;
-}
-
-function time(date: Date): string {
-  return date.toTimeString().slice(0, 5);
+function day(ms: number): string {
+  return dayText(ms).split(' ', 2).join(' ');
 }

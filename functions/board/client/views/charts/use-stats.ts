@@ -4,6 +4,9 @@ import type { Range } from '../../parts/choice.tsx';
 import { eventsOf, useLive } from '../../parts/use-live.ts';
 import { withQuery } from '../../router.ts';
 
+/** The API counts rare types and codes under this name. No job has it. */
+export const OTHER = '(other)';
+
 const FAILURES = ['failed', 'lease_expired', 'dead'] as const;
 
 export function useStats(range: Range, queue?: string, type?: string): Loaded<Stats> {

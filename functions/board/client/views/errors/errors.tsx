@@ -19,7 +19,7 @@ export function ErrorsView({ query }: { readonly query: Filters }) {
   const only = [queue, type, code].filter(Boolean).join(' · ');
   return (
     <>
-      <Head title="Errors">
+      <Head title={only ? `Errors in ${only}` : 'Errors'}>
         <RangeChoice
           value={range}
           onChange={(next) => go(pathTo('errors', { ...query, range: next }), 'replace')}
@@ -33,7 +33,7 @@ export function ErrorsView({ query }: { readonly query: Filters }) {
       {error !== undefined && <Failure error={error} retry={reload} />}
       {only && (
         <p class="older quiet">
-          Only {only}. <Link to={pathTo('errors', { range })}>Show all errors</Link>
+          <Link to={pathTo('errors', { range })}>Show all errors</Link>
         </p>
       )}
     </>
@@ -54,8 +54,11 @@ function Groups(props: {
     if (shown.length === 0) setShown(groups);
   }, [groups]);
   const current = new Map(groups.map((group) => [keyOf(group), group]));
-  const known = new Set(shown.map(keyOf));
-  const fresh = groups.filter((group) => !known.has(keyOf(group))).length;
+  const known = new Map(shown.map((group) => [keyOf(group), group.dead]));
+  const fresh = groups.filter((group) => {
+    const dead = known.get(keyOf(group));
+    return dead === undefined || (dead === 0 && group.dead > 0);
+  }).length;
   const top = Math.max(0, ...groups.map(({ trend }) => Math.max(...trend)));
   const band = (title: string, members: readonly ErrorGroup[]) =>
     members.length > 0 && (
@@ -75,7 +78,7 @@ function Groups(props: {
               key={keyOf(group)}
               group={current.get(keyOf(group)) ?? { ...group, dead: 0 }}
               top={top}
-              open={shown.length === 1}
+              open={group === shown[0]}
             />
           ))}
         </ul>

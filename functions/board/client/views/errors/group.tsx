@@ -1,4 +1,4 @@
-import { useState } from 'hono/jsx/dom';
+import { useEffect, useState } from 'hono/jsx/dom';
 
 import type { ErrorGroup } from '../../../../../shared/api/stats.ts';
 import { useBoard, useLoaded } from '../../hooks.ts';
@@ -8,10 +8,8 @@ import { Ago, Button, Failure, Link, Moment } from '../../parts/parts.tsx';
 import { Spark } from '../../parts/spark.tsx';
 import { jobPath, pathTo, withQuery } from '../../router.ts';
 import type { JobPage } from '../../wire.ts';
+import { OTHER } from '../charts/use-stats.ts';
 import { askSettleGroup } from '../job/dead-actions.ts';
-
-/** The API counts rare types and codes under this name. No job has it. */
-const OTHER = '(other)';
 
 /** The jobs of one queue and type that failed with the same code. */
 export function Group(props: {
@@ -87,6 +85,9 @@ function Details({ group }: { readonly group: ErrorGroup }) {
   const { value, error, reload } = useLoaded<JobPage>(
     withQuery('/v1/jobs', { ...filter, limit: '3' }),
   );
+  useEffect(() => {
+    if (value) reload();
+  }, [group.last_at, dead]);
   return (
     <div class="group-open">
       {error !== undefined && <Failure error={error} retry={reload} />}

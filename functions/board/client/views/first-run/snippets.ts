@@ -7,10 +7,7 @@ export function snippetsFor(url: string) {
     {
       title: 'From any language',
       about: 'One HTTP request.',
-      code: `curl ${url}/v1/jobs \\
-  -H "authorization: Bearer $LEASEHOLD_TOKEN" \\
-  -H "content-type: application/json" \\
-  -d '{"type":"${TEST_TYPE}","payload":{"from":"curl"}}'`,
+      code: curlCommand(url, JSON.stringify({ type: TEST_TYPE, payload: { from: 'curl' } })),
     },
     {
       title: 'From TypeScript',
@@ -31,4 +28,12 @@ await client.enqueue('${TEST_TYPE}', { from: 'TypeScript' });`,
   '{"from":"SQL"}');`,
     },
   ] as const;
+}
+
+/** A shell command that adds the job with this JSON. */
+export function curlCommand(url: string, json: string): string {
+  return `curl ${url}/v1/jobs \\
+  -H "authorization: Bearer $LEASEHOLD_TOKEN" \\
+  -H "content-type: application/json" \\
+  -d '${json.replaceAll("'", String.raw`\u0027`)}'`;
 }

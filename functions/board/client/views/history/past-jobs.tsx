@@ -78,9 +78,10 @@ function Past(filter: {
   const next = pages.at(-1)?.next_before ?? null;
   const more = (): void => {
     if (next === null) return;
-    api
-      .get<PastBoard>(`${path}&before=${encodeURIComponent(next)}`)
-      .then((page) => setOlder((was) => [...was, page]), setFailure);
+    api.get<PastBoard>(`${path}&before=${encodeURIComponent(next)}`).then((page) => {
+      setOlder([...older, page]);
+      setFailure(undefined);
+    }, setFailure);
   };
   return (
     <>

@@ -3,7 +3,7 @@ import { MAX_SETTLED_JOBS } from '../../../../../shared/limits.ts';
 import { nameOfJobs, REASON, stepsAfterRetry, theJobs } from '../../actions.ts';
 import type { Board } from '../../board-state.ts';
 import { plural, sentence } from '../../parts/format.ts';
-import { describe } from '../../problem.ts';
+import { describe, Problem } from '../../problem.ts';
 import { jobPath } from '../../router.ts';
 import type { DryRun, JobSummary, Settled } from '../../wire.ts';
 import type { AskedAction } from '../action-dialog.tsx';
@@ -32,11 +32,24 @@ export function settleAction(
   };
 }
 
-/** Counts the group first. The server does nothing if the count has changed when the person confirms. */
+/**
+ * Counts the group first. If the count has changed when the person confirms, the server does nothing, and the dialog asks again.
+ *
+ * @param typed the reason from the dialog before
+ */
 export async function askSettleGroup(
   board: Board,
   decision: Decision,
-  { queue, type, code }: { readonly queue: string; readonly type: string; readonly code: string },
+  {
+    queue,
+    type,
+    code,
+  }: {
+    readonly queue: string;
+    readonly type?: string | undefined;
+    readonly code?: string | undefined;
+  },
+  typed?: string,
 ): Promise<void> {
   const send = <T>(body: object): Promise<T> =>
     board.api.send('POST', `/v1/dead-jobs/${decision}-matching`, {
@@ -59,15 +72,25 @@ export async function askSettleGroup(
   let cursor: string | undefined;
   const action: AskedAction = {
     ...words,
-    title: `${sentence(decision)} ${plural(count, 'dead job')} with ${code}?`,
-    effect: `Only ${type} in ${queue}. ${words.effect} If the number changes before you confirm, nothing happens.`,
+    title: `${sentence(decision)} ${plural(count, 'dead job')} ${code ? `with ${code}` : `of ${queue}`}?`,
+    effect: `${type ? `Only ${type} in ${queue}. ` : ''}${words.effect} If the number changes before you confirm, nothing happens.`,
+    warning:
+      typed && 'The number has changed, so nothing has happened yet. Confirm the new number.',
+    fields: [{ ...words.fields[0], initial: typed ?? '' }],
     instead:
       decision === 'retry' && count > 1
         ? { label: 'Try one first', run: ({ reason }) => tryOne(board, found, reason) }
         : undefined,
     async run({ reason }, _checked, progress) {
       do {
-        const answer = await send<Settled>({ reason, expected_count: count, cursor });
+        const answer = await send<Settled>({ reason, expected_count: count, cursor }).catch(
+          async (error: unknown) => {
+            const isMismatch = error instanceof Problem && error.code === 'count_mismatch';
+            if (!isMismatch || cursor || board.asked.get() !== action) throw error;
+            await askSettleGroup(board, decision, { queue, type, code }, reason);
+          },
+        );
+        if (!answer) return '';
         outcomes.push(...answer.jobs);
         cursor = answer.next_cursor;
         progress(progressText(outcomes.length, count));
@@ -108,7 +131,7 @@ function wording(decision: Decision, count: number, fromStep?: string) {
         label: isRetry ? 'What changed?' : 'Reason',
         hint: 'Saved in each job’s history.',
       },
-    ],
+    ] as const,
   };
 }
 

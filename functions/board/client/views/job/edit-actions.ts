@@ -1,9 +1,11 @@
 /** The dialogs for jobs that have not ended. */
-import { PRIORITIES } from '../../../../../shared/queue/jobs/new-job.ts';
 import { nameOfJobs, REASON, theJobs } from '../../actions.ts';
 import type { Board } from '../../board-state.ts';
-import { localInput, sentence } from '../../parts/format.ts';
+import { viewerZone } from '../../parts/calendar.ts';
+import { localInput } from '../../parts/format.ts';
+import { PRIORITY_NAMES } from '../../parts/job-options.ts';
 import { readJson } from '../../parts/json-text.ts';
+import { waitsInStep } from '../../parts/waiting-for.ts';
 import { Problem } from '../../problem.ts';
 import { omitEmpty } from '../../router.ts';
 import type { Job, JobSummary } from '../../wire.ts';
@@ -12,8 +14,6 @@ import { oneByOne } from '../jobs/bulk.ts';
 
 type Jobs = readonly JobSummary[];
 
-export const PRIORITY_NAMES = Object.fromEntries(PRIORITIES.map((name) => [name, sentence(name)]));
-const STEP_WAITS = new Set(['sleep', 'signal', 'join', 'question']);
 const HOUR_MS = 3_600_000;
 
 export function runNowAction(board: Board, jobs: Jobs): AskedAction {
@@ -31,8 +31,8 @@ export function rescheduleAction(board: Board, jobs: Jobs): AskedAction {
   const initial = localInput(due > now ? due : now + HOUR_MS).slice(0, 16);
   return {
     title: `Reschedule ${nameOfJobs(jobs)}?`,
-    effect: `Enter the time in your time zone, ${new Intl.DateTimeFormat().resolvedOptions().timeZone}. A time in the past means now.`,
-    warning: jobs.some(({ waiting_for }) => STEP_WAITS.has(waiting_for ?? ''))
+    effect: `Enter the time in your time zone, ${viewerZone()}. A time in the past means now.`,
+    warning: jobs.some(waitsInStep)
       ? 'An earlier time does not end a sleep or a wait within the job.'
       : undefined,
     confirm: `Reschedule ${theJobs(jobs.length)}`,

@@ -27,6 +27,13 @@ export function JobView({ id }: { readonly id: string }) {
   return (
     <div class="job">
       <Head crumb={{ name: 'Jobs', to: pathTo('jobs') }} title={job?.type ?? 'Job'}>
+        <CopyButton
+          class="plain square copy-link"
+          label="Copy link"
+          text={location.origin + location.pathname}
+        >
+          <Icon name="link" />
+        </CopyButton>
         {job && <JobActions job={job} />}
       </Head>
       {isUnknown ? (

@@ -1,6 +1,6 @@
-import { useEffect, useRef, useState } from 'hono/jsx/dom';
+import { useRef, useState } from 'hono/jsx/dom';
 
-import { useBoard, useCell, useChanges, useLoaded, type Loaded } from '../../hooks.ts';
+import { useBoard, useCell, useChanges, useLoaded, useTicks, type Loaded } from '../../hooks.ts';
 import type { Job, JobSummary } from '../../wire.ts';
 
 /** These events do not end an attempt, so the job need not be loaded at once. */
@@ -16,7 +16,7 @@ const QUIET = new Set([
 
 /** Loads a job, and keeps it up to date from the stream. */
 export function useJob(id: string): Loaded<Job> {
-  const { generation, clock } = useBoard();
+  const { generation } = useBoard();
   const era = useCell(generation);
   const { value, error, reload } = useLoaded<Job>(`/v1/jobs/${encodeURIComponent(id)}`);
   const [live, setLive] = useState<{ readonly job: JobSummary; readonly era: number } | undefined>(
@@ -24,14 +24,10 @@ export function useJob(id: string): Loaded<Job> {
   );
   // Steps and children can end many times per second, so load them at most once per second.
   const stale = useRef(false);
-  useEffect(
-    () =>
-      clock.watch(() => {
-        if (stale.current) reload();
-        stale.current = false;
-      }),
-    [],
-  );
+  useTicks(() => {
+    if (stale.current) reload();
+    stale.current = false;
+  });
   // Show changes from the stream at once, because a loaded answer may be older.
   useChanges(({ jobs, events }) => {
     const types = events.filter((event) => event.job_id === id).map(({ type }) => type);

@@ -1,13 +1,14 @@
 import { useBoard, useCell } from '../../hooks.ts';
 import { clockTime, secondsSince, shortId, span } from '../../parts/format.ts';
-import { isQuestion, Link } from '../../parts/parts.tsx';
+import { endedWhy, isQuestion, Link } from '../../parts/parts.tsx';
 import { lookOf, State } from '../../parts/state.tsx';
-import { waitingFor } from '../../parts/waiting-for.ts';
+import { waitingFor, waitsInStep } from '../../parts/waiting-for.ts';
 import { jobPath } from '../../router.ts';
 import type { JobSummary } from '../../wire.ts';
 
 export function JobCells({ job }: { readonly job: JobSummary }) {
-  const hasError = job.last_error && !job.lease && !isQuestion(job.escalated?.reason ?? '');
+  const hasError =
+    job.last_error && !job.lease && !waitsInStep(job) && !isQuestion(job.escalated?.reason ?? '');
   const now = useCell(useBoard().clock);
   // Only the largest unit, so that the column does not change every second.
   const age = span(secondsSince(job.created_at, now)).split(' ', 2).join(' ');
@@ -45,7 +46,7 @@ function latest(job: JobSummary, now: number): string {
   const parts = job.lease
     ? [job.lease.progress, job.lease.owner]
     : [
-        job.last_error?.message,
+        job.last_error?.message ?? (job.escalated && endedWhy(job.escalated)),
         owner && `Owner: ${owner}`,
         job.reason,
         job.finished_by && `by ${job.finished_by}`,

@@ -43,7 +43,9 @@ export function withTyped(filter: Filters, text: string, now: number): Filters {
 function instantOf(text: string, now: number): string {
   const [, count, unit = ''] = /^(\d{1,4})([mhd])$/.exec(text) ?? [];
   const today = /^\d\d?:\d\d$/.test(text) ? `${new Date(now).toDateString()} ` : '';
-  const ms = count ? now - Number(count) * (UNIT_MS[unit] ?? 0) : Date.parse(today + text);
+  // JavaScript reads a date without a time as UTC, but the person means their own day.
+  const time = /^\d{4}-\d\d-\d\d$/.test(text) ? 'T00:00' : '';
+  const ms = count ? now - Number(count) * (UNIT_MS[unit] ?? 0) : Date.parse(today + text + time);
   return Number.isNaN(ms) ? text : new Date(ms).toISOString();
 }
 

@@ -1,4 +1,4 @@
-import { useEffect, useRef, useState } from 'hono/jsx/dom';
+import { useEffect, useLayoutEffect, useRef, useState } from 'hono/jsx/dom';
 
 import { useBoard } from '../../hooks.ts';
 import { shortId } from '../../parts/format.ts';
@@ -169,9 +169,9 @@ function useViewport() {
       rowHeight: Number.parseFloat(getComputedStyle(body.current).getPropertyValue('--row')),
     });
   };
-  useEffect(() => {
+  useEffect(measure, []);
+  useLayoutEffect(() => {
     const gone = new AbortController();
-    measure();
     for (const name of ['scroll', 'resize'])
       addEventListener(name, measure, { signal: gone.signal });
     return () => gone.abort();

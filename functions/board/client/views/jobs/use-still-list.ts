@@ -1,7 +1,7 @@
-import { useEffect, useMemo } from 'hono/jsx/dom';
+import { useEffect, useLayoutEffect, useMemo, useRef } from 'hono/jsx/dom';
 
 import type { Board } from '../../board-state.ts';
-import { useBoard } from '../../hooks.ts';
+import { useBoard, useTicks } from '../../hooks.ts';
 import type { Filters } from '../../router.ts';
 import { createStillList, type StillList } from './still-list.ts';
 
@@ -18,20 +18,19 @@ export function useStillList(filter: Filters): StillList {
   useEffect(() => {
     // Wait one frame, because the app first scrolls each new page to the top.
     if (top > 0) requestAnimationFrame(() => scrollTo(0, top));
+  }, [list]);
+  useLayoutEffect(() => {
     const remember = (): void => {
       if (kept.get(history.state) === list) list.place.scrollY = scrollY;
     };
     addEventListener('scroll', remember, { passive: true });
-    let seconds = 0;
-    const stop = board.clock.watch(() => {
-      seconds += 1;
-      if (seconds % CHECK_SECONDS === 0 && !document.hidden) list.check();
-    });
-    return () => {
-      stop();
-      removeEventListener('scroll', remember);
-    };
+    return () => removeEventListener('scroll', remember);
   }, [list]);
+  const seconds = useRef(0);
+  useTicks(() => {
+    seconds.current += 1;
+    if (seconds.current % CHECK_SECONDS === 0) list.check();
+  });
   return list;
 }
 

@@ -1,4 +1,5 @@
 /** The form of a new job, and the request that it makes. */
+import { NUMBER_FIELDS } from '../../parts/job-options.ts';
 import { jsonText, readJson } from '../../parts/json-text.ts';
 import { omitEmpty } from '../../router.ts';
 import type { Job } from '../../wire.ts';
@@ -6,13 +7,7 @@ import type { Job } from '../../wire.ts';
 /** The text of each field, by its name in the API. `when` is a delay in seconds, or `at`. */
 export type Draft = Readonly<Record<string, string>>;
 
-export const NUMBER_OPTIONS = [
-  ['max_attempts', 'Attempts'],
-  ['max_unknown_attempts', 'Attempts for unclassified errors'],
-  ['escalate_after', 'Failures until it needs a person'],
-  ['retry_budget_seconds', 'Stop retrying after (seconds)'],
-  ['schema_version', 'Schema version'],
-] as const;
+export const NUMBER_OPTIONS = Object.keys(NUMBER_FIELDS) as (keyof typeof NUMBER_FIELDS)[];
 
 /** These headers tie a job to its trace and its parent. A copy belongs to neither. */
 const UNCOPIED_HEADERS = new Set(['traceparent', 'tracestate', 'parent_id']);
@@ -26,7 +21,7 @@ export function draftOf(source: Job | undefined, queue = ''): Draft {
     'priority',
     'ordering_key',
     'dedup_key',
-    ...NUMBER_OPTIONS.map(([name]) => name),
+    ...NUMBER_OPTIONS,
   ] as const;
   const headers = Object.entries(source.headers).filter(([name]) => !UNCOPIED_HEADERS.has(name));
   return {
@@ -41,12 +36,12 @@ export function draftOf(source: Job | undefined, queue = ''): Draft {
 /** The mistakes in a draft, by field. */
 export function problemsOf(draft: Draft): Draft {
   const { type, payload = '', headers = '', when, at = '' } = draft;
-  const numbers = NUMBER_OPTIONS.filter(([name]) => !/^\d*$/.test(draft[name] ?? ''));
+  const numbers = NUMBER_OPTIONS.filter((name) => !/^\d*$/.test(draft[name] ?? ''));
   return omitEmpty({
     type: type?.trim() ? '' : 'Enter a job type.',
     payload: readJson(payload).problem,
     at: when === 'at' && Number.isNaN(Date.parse(at)) ? 'Enter a time.' : '',
-    ...Object.fromEntries(numbers.map(([name]) => [name, 'Enter a whole number.'])),
+    ...Object.fromEntries(numbers.map((name) => [name, 'Enter a whole number.'])),
     headers: readJson(headers).problem,
   });
 }
@@ -55,7 +50,7 @@ export function problemsOf(draft: Draft): Draft {
 export function requestOf(draft: Draft): object {
   const { queue, type, priority, ordering_key, dedup_key, on_duplicate, tags, when } = draft;
   const { payload = '', headers = '', at = '' } = draft;
-  const numbers = NUMBER_OPTIONS.filter(([name]) => draft[name]);
+  const numbers = NUMBER_OPTIONS.filter((name) => draft[name]);
   return {
     ...omitEmpty({
       queue: queue?.trim(),
@@ -66,7 +61,7 @@ export function requestOf(draft: Draft): object {
       on_duplicate: dedup_key && on_duplicate,
     }),
     ...(when === 'at' ? { due_at: new Date(at) } : { delay_seconds: Number(when) || undefined }),
-    ...Object.fromEntries(numbers.map(([name]) => [name, Number(draft[name])])),
+    ...Object.fromEntries(numbers.map((name) => [name, Number(draft[name])])),
     tags: tags ? tags.split('\n').filter(Boolean) : undefined,
     headers: headers === '{}' ? undefined : readJson(headers).value,
     payload: readJson(payload).value,

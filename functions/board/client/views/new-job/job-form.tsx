@@ -4,8 +4,9 @@ import { createIds } from '../../../../../shared/web-ports.ts';
 import { nameOfJob } from '../../actions.ts';
 import { useBoard, useCell, useLoaded } from '../../hooks.ts';
 import { Choice } from '../../parts/choice.tsx';
-import { Field, ProblemLine } from '../../parts/field.tsx';
+import { Field, ProblemLine, Suggestions } from '../../parts/field.tsx';
 import { shortId } from '../../parts/format.ts';
+import { NUMBER_FIELDS, PRIORITY_NAMES } from '../../parts/job-options.ts';
 import { JsonField } from '../../parts/json-field.tsx';
 import { jsonText } from '../../parts/json-text.ts';
 import { Answer } from '../../parts/page.tsx';
@@ -13,7 +14,7 @@ import { CopyButton, Link } from '../../parts/parts.tsx';
 import { describe, Problem } from '../../problem.ts';
 import { jobPath, pathTo } from '../../router.ts';
 import type { Job, JobPage, QueueHealth } from '../../wire.ts';
-import { PRIORITY_NAMES } from '../job/edit-actions.ts';
+import { curlCommand } from '../first-run/snippets.ts';
 import {
   draftOf,
   hasUnsafeNumber,
@@ -33,7 +34,8 @@ export function JobForm({
   readonly source?: Job;
   readonly queue?: string | undefined;
 }) {
-  const queues = useCell(useBoard().overview)?.queues;
+  const { overview, mount } = useBoard();
+  const queues = useCell(overview)?.queues;
   const [draft, setDraft] = useState(() => draftOf(source, queue));
   const [submitted, setSubmitted] = useState(false);
   const { add, busy, failure } = useAddJob();
@@ -57,7 +59,7 @@ export function JobForm({
     input?.closest('details')?.setAttribute('open', '');
     input?.focus();
   };
-  const code = `await client.enqueue(${jsonText(requestOf(draft))});`;
+  const code = curlCommand(location.origin + mount.api, jsonText(requestOf(draft)));
   return (
     <form class="plans" noValidate onSubmit={submit}>
       <div>
@@ -85,16 +87,8 @@ export function JobForm({
               label="Job type"
               input={{ list: 'types', required: true, spellcheck: false }}
             />
-            <datalist id="queues">
-              {queues?.map(({ name }) => (
-                <option key={name}>{name}</option>
-              ))}
-            </datalist>
-            <datalist id="types">
-              {[...types].map((name) => (
-                <option key={name}>{name}</option>
-              ))}
-            </datalist>
+            <Suggestions id="queues" values={queues?.map(({ name }) => name) ?? []} />
+            <Suggestions id="types" values={[...types]} />
           </div>
           <JsonField {...field('payload')} label="Payload" rows={12} />
           <fieldset class="field">
@@ -136,8 +130,12 @@ export function JobForm({
               />
               <Field {...field('tags')} label="Tags" rows={3} hint="One per line." />
               <JsonField {...field('headers')} label="Headers" rows={3} />
-              {NUMBER_OPTIONS.map(([name, label]) => (
-                <Field {...field(name)} label={label} input={{ inputmode: 'numeric' }} />
+              {NUMBER_OPTIONS.map((name) => (
+                <Field
+                  {...field(name)}
+                  label={NUMBER_FIELDS[name].label}
+                  input={{ inputmode: 'numeric' }}
+                />
               ))}
             </div>
           </details>
@@ -157,10 +155,10 @@ export function JobForm({
           </div>
         </div>
       </div>
-      <section class="edit" aria-label="The same in code">
+      <section class="edit" aria-label="The same with curl">
         <div class="section-head">
-          <h2>The same in code</h2>
-          <CopyButton class="plain little end" text={code} label="Copy the code" />
+          <h2>The same with curl</h2>
+          <CopyButton class="plain little end" text={code} label="Copy the command" />
         </div>
         <pre class="code wrapped">{code}</pre>
       </section>

@@ -8,21 +8,27 @@ import { jobPath, pathTo, queuePath } from '../../router.ts';
 import type { BoardEvent } from '../../wire.ts';
 
 const SHOWN_EVENTS = 10;
-const LOOKS: Readonly<Record<string, Look>> = {
-  claimed: 'running',
-  progressed: 'running',
-  step: 'running',
-  completed: 'done',
-  failed: 'retrying',
-  lease_expired: 'retrying',
-  dead: 'dead',
-  escalated: 'person',
-  paused: 'paused',
-  cancelled: 'cancelled',
-  discarded: 'discarded',
+/** The shape of an event, and the words after the name of its job or queue. */
+const LINES: Readonly<Record<string, readonly [Look, string]>> = {
+  created: ['waiting', 'was added'],
+  claimed: ['running', 'started'],
+  progressed: ['running', 'is running'],
+  step: ['running', 'is running'],
+  suspended: ['waiting', 'is waiting'],
+  completed: ['done', 'is done'],
+  failed: ['retrying', 'failed'],
+  lease_expired: ['retrying', 'lost its worker'],
+  retried: ['waiting', 'was retried'],
+  dead: ['dead', 'is dead'],
+  escalated: ['person', 'needs a person'],
+  cancelled: ['cancelled', 'was cancelled'],
+  discarded: ['discarded', 'was discarded'],
+  paused: ['paused', 'was paused'],
+  resumed: ['running', 'was resumed'],
+  configured: ['done', 'has new settings'],
 };
 
-/** The latest event of each job or queue. The list holds still while the pointer or the focus is in it. */
+/** The latest event of each job or queue, without repeats. The list holds still while the pointer or the focus is in it. */
 export function Feed() {
   const { latest, clock } = useBoard();
   const live = useCell(latest);
@@ -61,20 +67,26 @@ function newestOf(events: readonly BoardEvent[]): readonly BoardEvent[] {
     const subject = event.job_id ?? event.queue;
     if (event.type !== 'heartbeat' && !bySubject.has(subject)) bySubject.set(subject, event);
   }
-  return [...bySubject.values()].slice(0, SHOWN_EVENTS);
+  const byKind = new Map<string, BoardEvent>();
+  for (const event of bySubject.values()) {
+    const kind = `${event.type} ${event.queue} ${event.job_type}`;
+    if (!byKind.has(kind)) byKind.set(kind, event);
+  }
+  return [...byKind.values()].slice(0, SHOWN_EVENTS);
 }
 
 function Line({ event }: { readonly event: BoardEvent }) {
   const { what, detail } = describeEvent(event);
   const { job_id, job_type, queue, actor } = event;
+  const [look, words] = LINES[event.type] ?? ['waiting', `· ${what}`];
   return (
     <li>
-      <State look={LOOKS[event.type] ?? 'waiting'}>{''}</State>
+      <State look={look}>{''}</State>
       <p class="clip">
-        <b>{what}</b>{' '}
         <Link to={job_id === null ? queuePath(queue ?? '') : jobPath(job_id)}>
           {job_type ?? queue ?? 'job'}
-        </Link>
+        </Link>{' '}
+        {words}
         <small>{detail === '' ? actor : `${detail} · ${actor}`}</small>
       </p>
       <Moment at={event.at} />

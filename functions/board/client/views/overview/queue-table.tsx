@@ -108,7 +108,10 @@ function Row(props: {
         )}
         <small title={status.detail}>{status.detail}</small>
       </td>
-      <td class="num" data-label="Longest wait">
+      <td
+        class={queue.paused || !queue.oldest_due_at ? 'num zero' : 'num'}
+        data-label="Longest wait"
+      >
         <LongestWait queue={queue} now={props.now} />
       </td>
       <CountCell
@@ -127,7 +130,16 @@ function Row(props: {
         {part ? wholeNumber(part.total.done) : <span class="quiet">–</span>}
       </td>
       <td class="num do">
-        <PauseButton queue={queue} class={queue.paused ? 'little' : 'little plain on-hover'} />
+        <PauseButton
+          queue={queue}
+          class={queue.paused ? 'little' : 'little plain on-hover'}
+          compact={status.to !== undefined}
+        />
+        {status.to && (
+          <Link to={status.to} class="button little">
+            {status.action}
+          </Link>
+        )}
       </td>
     </tr>
   );

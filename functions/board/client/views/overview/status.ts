@@ -1,8 +1,8 @@
 import type { ErrorGroup } from '../../../../../shared/api/stats.ts';
-import { healthOf } from '../../health.ts';
+import { healthOf, LATE_SECONDS } from '../../health.ts';
 import { plural, relative, secondsSince, span } from '../../parts/format.ts';
 import type { Look } from '../../parts/state.tsx';
-import { pathTo } from '../../router.ts';
+import { pathTo, queuePath } from '../../router.ts';
 import type { QueueHealth } from '../../wire.ts';
 
 export interface Status {
@@ -11,6 +11,8 @@ export interface Status {
   readonly detail?: string;
   /** The page where a person can act on it. */
   readonly to?: string;
+  /** The label of the button that opens that page. */
+  readonly action?: string;
 }
 
 /** The most important fact about a queue, in words. Undefined: all is well. */
@@ -28,13 +30,15 @@ export function statusOf(
       detail: `By ${paused.by}${paused.reason === null ? '' : `: “${paused.reason}”`}`,
     };
   }
+  const wait = queue.oldest_due_at ? secondsSince(queue.oldest_due_at, nowMs) : 0;
   switch (healthOf(queue, nowMs)) {
     case 'dead':
       return {
         look: 'dead',
-        title: deadJobs,
+        title: wait < LATE_SECONDS ? deadJobs : `${deadJobs}, ${span(wait - (wait % 60))} behind`,
         detail: commonErrors(groups, name),
         to: pathTo('errors', { queue: name }),
+        action: 'Open errors',
       };
     case 'resting':
       return {
@@ -43,12 +47,19 @@ export function statusOf(
         detail: `Next push ${relative(queue.resting_until ?? '', nowMs)}`,
       };
     case 'late':
-      return { look: 'late', title: 'Falling behind', detail: whyLate(queue) };
+      return {
+        look: 'late',
+        title: 'Falling behind',
+        detail: whyLate(queue),
+        to: queuePath(name),
+        action: 'Open queue',
+      };
     case 'person':
       return {
         look: 'person',
         title: `${plural(escalated.count, 'job needs', 'jobs need', escalated.capped)} a person`,
         to: pathTo('needs-a-person', { queue: name }),
+        action: 'Review',
       };
     case 'paused':
     case 'well':

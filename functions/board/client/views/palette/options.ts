@@ -3,7 +3,8 @@ import { menuFor } from '../../frame/menu.ts';
 import type { IconName } from '../../parts/icon.tsx';
 import { PAGE_NAMES, pathTo, queuePath } from '../../router.ts';
 import type { JobSummary } from '../../wire.ts';
-import { askPause, resume } from '../queue/pause.tsx';
+import { askSettleGroup } from '../job/dead-actions.ts';
+import { askPause, askResume } from '../queue/pause.tsx';
 
 /** A line of the search box. It opens a place, or runs an action. */
 export interface Option {
@@ -51,12 +52,18 @@ export function actionOptions(board: Board): readonly Option[] {
   if (board.may('enqueue')) options.push({ name: 'New job', icon: 'plus', to: pathTo('new-job') });
   if (!board.may('operate')) return options;
   options.push({ name: 'New schedule', icon: 'plus', to: pathTo('schedules', { new: '1' }) });
-  for (const { name, paused } of board.overview.get()?.queues ?? []) {
+  for (const { name, paused, dead } of board.overview.get()?.queues ?? []) {
     options.push(
       paused === null
         ? { name: `Pause ${name}`, icon: 'pause', run: () => askPause(board, name) }
-        : { name: `Resume ${name}`, icon: 'play', run: () => resume(board, name) },
+        : { name: `Resume ${name}`, icon: 'play', run: () => askResume(board, name) },
     );
+    if (dead.count > 0)
+      options.push({
+        name: `Retry the dead jobs of ${name}`,
+        icon: 'retry',
+        run: () => void askSettleGroup(board, 'retry', { queue: name }),
+      });
   }
   return options;
 }

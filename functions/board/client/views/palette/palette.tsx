@@ -117,7 +117,6 @@ function useSearch(text: string): Search {
   const { api } = useBoard();
   const nothing = { text, jobs: [], backTo: null, done: text === '' };
   const [search, setSearch] = useState<Search>(nothing);
-  // With useEffect, hono skips the clean-up if an input changes twice within one frame, and an old answer could win.
   useLayoutEffect(() => {
     const gone = new AbortController();
     const run = async (): Promise<void> => {

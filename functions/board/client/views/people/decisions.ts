@@ -1,6 +1,7 @@
 /** Dialogs for what only a person can decide. */
 import { nameOfJob, stepsAfterRetry } from '../../actions.ts';
 import type { Board } from '../../board-state.ts';
+import { readJson } from '../../parts/json-text.ts';
 import type { JobSummary } from '../../wire.ts';
 import { report } from './lease-calls.ts';
 
@@ -43,8 +44,7 @@ export function askAnswer(board: Board, id: string, question: string, choice?: s
 export function askComplete(board: Board, job: JobSummary): void {
   board.asked.set({
     title: `Complete ${nameOfJob(job)}?`,
-    effect:
-      'Use this if you did the work yourself. The job ends as succeeded and does not run again.',
+    effect: 'Use this if you did the work yourself. The job counts as done and does not run again.',
     confirm: 'Complete the job',
     fields: [RESULT],
     async run({ result }) {
@@ -98,11 +98,8 @@ export function askSettleStep(board: Board, id: string, name: string, happened: 
   });
 }
 
-/** An empty field has no value. */
+/** An empty field has no value. A number that would be rounded stays text. */
 function jsonOrText(text = ''): unknown {
-  try {
-    return JSON.parse(text) as unknown;
-  } catch {
-    return text || undefined;
-  }
+  const { value, problem } = readJson(text);
+  return problem ? text || undefined : value;
 }

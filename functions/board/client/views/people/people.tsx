@@ -1,13 +1,14 @@
-import { useMemo } from 'hono/jsx/dom';
+import { useMemo, useState } from 'hono/jsx/dom';
 
-import { useBoard, useJobList } from '../../hooks.ts';
+import { useBoard, useChanges, useJobList } from '../../hooks.ts';
 import { waitingJobs } from '../../job-list.ts';
 import { QueueSelect } from '../../parts/filters.tsx';
 import { plural } from '../../parts/format.ts';
 import { Head } from '../../parts/page.tsx';
 import { Button, Empty, endedWhy, Link, ListNotice } from '../../parts/parts.tsx';
 import { describe } from '../../problem.ts';
-import { pathTo, withQuery, type Filters } from '../../router.ts';
+import { jobPath, pathTo, withQuery, type Filters } from '../../router.ts';
+import type { JobSummary } from '../../wire.ts';
 import { HolderLine } from './holder.tsx';
 import { takeJob } from './lease-calls.ts';
 import { Question } from './question.tsx';
@@ -15,11 +16,12 @@ import { Question } from './question.tsx';
 /** The jobs that need a person, with one of them open. */
 export function PeopleView({ query }: { readonly query: Filters }) {
   const board = useBoard();
-  const { queue, job: wanted } = query;
+  const { queue } = query;
   const kind = useMemo(() => waitingJobs((job) => job.escalated?.since, queue), [queue]);
   const live = useJobList(withQuery('/v1/escalations', { queue, limit: '50' }), kind);
   const { rows, next } = live.list;
-  const open = rows.find(({ id }) => id === wanted) ?? rows[0];
+  const { open, lost } = useOpenJob(rows, query);
+  const [oldest] = rows;
   const pathOf = (job: string): string => pathTo('needs-a-person', { queue, job });
   const takeOldest = (): void => {
     takeJob(board, queue === undefined ? {} : { queues: [queue] }).then(
@@ -34,7 +36,7 @@ export function PeopleView({ query }: { readonly query: Filters }) {
           value={queue}
           change={(to) => board.go(pathTo('needs-a-person', to), 'replace')}
         />
-        {board.may('human') && open && <Button onClick={takeOldest}>Take the oldest</Button>}
+        {board.may('human') && oldest && <Button onClick={takeOldest}>Take the oldest</Button>}
       </Head>
       <ListNotice live={live}>
         <Empty title="No job needs a person">
@@ -42,7 +44,7 @@ export function PeopleView({ query }: { readonly query: Filters }) {
           people.
         </Empty>
       </ListNotice>
-      {open && (
+      {oldest && (
         <div class="desk">
           <nav class="asks" aria-label="Questions">
             <p class="asks-head">
@@ -63,9 +65,40 @@ export function PeopleView({ query }: { readonly query: Filters }) {
               </Button>
             )}
           </nav>
-          <Question key={open.id} job={open} />
+          {open && <Question key={open.id} job={open} />}
+          {lost && (
+            <div role="alert">
+              <Empty title="This job no longer needs a person">
+                <Link to={jobPath(lost)}>See what happened</Link> ·{' '}
+                <Link to={pathOf(oldest.id)}>Open the next one</Link>
+              </Empty>
+            </div>
+          )}
         </div>
       )}
     </>
   );
+}
+
+/**
+ * After the person's own answer, the oldest job opens. After a colleague's, the job is `lost` and none opens, because the
+ * next click would answer a question that the person has not read.
+ */
+function useOpenJob(rows: readonly JobSummary[], query: Filters) {
+  const { session } = useBoard();
+  const visit = useMemo(() => ({ id: undefined as string | undefined, lastActor: '' }), [query]);
+  const [, setTurn] = useState(0);
+  useChanges(({ events }) => {
+    const last = events.findLast(({ job_id }) => job_id === visit.id);
+    if (last === undefined) return;
+    visit.lastActor = last.actor;
+    setTurn((turn) => turn + 1);
+  });
+  const find = (id?: string) => rows.find((row) => row.id === id);
+  const kept = find(query['job']) ?? find(visit.id);
+  const byOther = visit.lastActor !== '' && visit.lastActor !== session.actor;
+  if (!kept && byOther && rows.length > 0) return { lost: visit.id };
+  const open = kept ?? rows[0];
+  if (open?.id !== visit.id) Object.assign(visit, { id: open?.id, lastActor: '' });
+  return { open };
 }

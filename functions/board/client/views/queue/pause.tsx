@@ -1,5 +1,6 @@
 import type { Board } from '../../board-state.ts';
 import { useBoard } from '../../hooks.ts';
+import { Icon } from '../../parts/icon.tsx';
 import { Button } from '../../parts/parts.tsx';
 import { describe } from '../../problem.ts';
 import { omitEmpty, queuePath } from '../../router.ts';
@@ -9,6 +10,8 @@ import type { QueueHealth } from '../../wire.ts';
 export function PauseButton(props: {
   readonly queue: Pick<QueueHealth, 'name' | 'paused'>;
   readonly class: string;
+  /** An icon instead of the word. */
+  readonly compact?: boolean;
 }) {
   const board = useBoard();
   const { name, paused } = props.queue;
@@ -20,7 +23,7 @@ export function PauseButton(props: {
       label={`${verb} ${name}`}
       onClick={() => (paused ? resume : askPause)(board, name)}
     >
-      {verb}
+      {props.compact ? <Icon name={paused ? 'play' : 'pause'} /> : verb}
     </Button>
   );
 }
@@ -38,9 +41,23 @@ export function askPause({ asked, api }: Board, queue: string): void {
   });
 }
 
-export function resume({ api, notify }: Board, queue: string): void {
-  api.send('POST', `/v1${queuePath(queue)}/resume`, {}).then(
-    () => notify(`${queue} resumed.`),
-    (error: unknown) => notify(describe(error).what, true),
+/** The search box asks first, because Enter after "res" may have been meant for `image.resize`. */
+export function askResume(board: Board, queue: string): void {
+  board.asked.set({
+    title: `Resume ${queue}?`,
+    effect: 'Its waiting jobs can start at once.',
+    confirm: `Resume ${queue}`,
+    run: () => sendResume(board, queue),
+  });
+}
+
+function resume(board: Board, queue: string): void {
+  sendResume(board, queue).then(board.notify, (error: unknown) =>
+    board.notify(describe(error).what, true),
   );
+}
+
+async function sendResume({ api }: Board, queue: string): Promise<string> {
+  await api.send('POST', `/v1${queuePath(queue)}/resume`, {});
+  return `${queue} resumed.`;
 }

@@ -5,6 +5,7 @@ import { ProblemLine } from '../../parts/field.tsx';
 import { plural } from '../../parts/format.ts';
 import { OldAndNew } from '../../parts/old-and-new.tsx';
 import { Button } from '../../parts/parts.tsx';
+import { useSubmit } from '../../parts/use-submit.ts';
 import { describe } from '../../problem.ts';
 import { queuePath } from '../../router.ts';
 import type { QueueDocument } from '../../wire.ts';
@@ -45,7 +46,8 @@ export function Settings({
     setProblem('');
     document.getElementById('settings-title')?.focus({ preventScroll: true }); // the buttons disappear
   };
-  const save = async (): Promise<void> => {
+  const { submit } = useSubmit(async () => {
+    if (changes.length === 0) return;
     const wrong = changes.find(({ value }) => value === undefined);
     if (wrong) {
       setProblem(`${wrong.setting.label}: ${ruleOf(wrong.setting)}`);
@@ -70,7 +72,7 @@ export function Settings({
         ),
       );
     }
-  };
+  });
   const rows = NAMES.map((name) => (
     <Row
       key={name}
@@ -84,14 +86,7 @@ export function Settings({
     />
   ));
   return (
-    <form
-      class="settings"
-      aria-labelledby="settings-title"
-      onSubmit={(event: Event) => {
-        event.preventDefault();
-        void save();
-      }}
-    >
+    <form class="settings" aria-labelledby="settings-title" onSubmit={submit}>
       <div class="section-head">
         <h2 id="settings-title" tabindex={-1}>
           Limits and settings

@@ -7,10 +7,7 @@ import { millis, wholeNumber } from '../../parts/format.ts';
 import { Link } from '../../parts/parts.tsx';
 import { queuePath, withQuery, type Query } from '../../router.ts';
 import { Charts } from '../charts/charts.tsx';
-import { useStats } from '../charts/use-stats.ts';
-
-/** Stands for the types beyond the most that are counted separately. */
-const OTHER_TYPES = '(other)';
+import { OTHER, useStats } from '../charts/use-stats.ts';
 
 /** The charts of a queue, and its job types. Choosing a type narrows the charts to it. */
 export function TypeCharts({
@@ -56,7 +53,7 @@ export function TypeCharts({
             {parts.current.map(({ name, total }) => (
               <tr key={name}>
                 <th scope="row">
-                  {name === OTHER_TYPES ? name : <Link to={pathWith({ type: name })}>{name}</Link>}
+                  {name === OTHER ? name : <Link to={pathWith({ type: name })}>{name}</Link>}
                 </th>
                 <td class="num">{wholeNumber(total.done)}</td>
                 <td class="num">{wholeNumber(total.dead + total.retried)}</td>

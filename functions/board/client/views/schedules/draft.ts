@@ -1,4 +1,5 @@
 /** The settings of a schedule, as the texts in its form. */
+import { NUMBER_FIELDS, PRIORITY_NAMES } from '../../parts/job-options.ts';
 import { jsonText, readJson } from '../../parts/json-text.ts';
 import { Problem } from '../../problem.ts';
 import type { Schedule } from '../../wire.ts';
@@ -11,22 +12,15 @@ export interface Setting {
 }
 
 const JOB_OPTIONS = {
-  priority: {
-    label: 'Priority',
-    options: { urgent: 'Urgent', high: 'High', normal: 'Normal', low: 'Low' },
-  },
-  max_attempts: { label: 'Attempts', kind: 'number' },
-  max_unknown_attempts: { label: 'Attempts for unclassified errors', kind: 'number' },
-  escalate_after: { label: 'Failures until it needs a person', kind: 'number' },
-  retry_budget_seconds: { label: 'Retry for (seconds)', kind: 'number' },
-  schema_version: { label: 'Schema version', kind: 'number' },
+  priority: { label: 'Priority', options: PRIORITY_NAMES },
+  ...NUMBER_FIELDS,
   ordering_key: { label: 'Ordering key' },
   dedup_key: { label: 'Dedup key' },
   on_duplicate: {
     label: 'If the key is taken',
-    options: { '': 'Default', return: 'Keep the old job', replace: 'Replace it' },
+    options: { '': 'Default', return: 'Keep the other job', replace: 'Replace the other job' },
   },
-  tags: { label: 'Tags, with commas', kind: 'list' },
+  tags: { label: 'Tags, one per line', kind: 'list' },
   headers: { label: 'Headers, as JSON', kind: 'json' },
 } satisfies Record<string, Setting>;
 
@@ -60,7 +54,7 @@ export function textOf(schedule: Schedule, name: SettingName): string {
   const value = schedule[name];
   if (name === 'payload') return jsonText(value);
   if (value === null) return '';
-  if (Array.isArray(value)) return value.join(', ');
+  if (Array.isArray(value)) return value.join('\n');
   return typeof value === 'string' ? value : JSON.stringify(value);
 }
 
@@ -79,7 +73,7 @@ function valueOf(name: SettingName, text: string): unknown {
   const { label, kind } = SCHEDULE_SETTINGS[name];
   if (text === '' && name !== 'payload') return null;
   if (kind === 'number') return Number(text);
-  if (kind === 'list') return text.split(/\s*,\s*/).filter(Boolean);
+  if (kind === 'list') return text.split('\n').filter(Boolean);
   if (kind !== 'json') return text;
   const { value, problem } = readJson(text);
   if (problem) throw new Problem(400, 'invalid_request', `${label}: ${problem}`, '');

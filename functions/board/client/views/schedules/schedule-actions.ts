@@ -24,17 +24,15 @@ export function askSwitch(board: Board, { name, type, paused }: Schedule, done: 
 }
 
 export function askRun(board: Board, schedule: Schedule): void {
-  // A second try after a lost response has the same id, so it adds no second job.
+  // A second try after a lost response sends the same id and job, so it adds no second job.
   const id = createIds({ now: board.clock.get }).uuidv7();
+  const request = { id, ...jobOf(schedule, board.clock.get()) };
   board.asked.set({
     title: `Run ${schedule.name} now?`,
     effect: `This adds one ${schedule.type} job with the saved payload, even if an earlier one is still running. The timetable stays the same.`,
     confirm: 'Add the job',
     async run() {
-      const job = await board.api.send<{ readonly id: string }>('POST', '/v1/jobs', {
-        id,
-        ...jobOf(schedule, board.clock.get()),
-      });
+      const job = await board.api.send<{ readonly id: string }>('POST', '/v1/jobs', request);
       board.go(jobPath(job.id));
       return job.id === id ? 'Job added.' : 'This job has the same dedup key, so no job was added.';
     },

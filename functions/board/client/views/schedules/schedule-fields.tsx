@@ -1,8 +1,8 @@
 import { cronProblem, zoneProblem } from '../../../../../shared/schedules/cron.ts';
 import { useBoard } from '../../hooks.ts';
-import { dayText, minuteText } from '../../parts/calendar.ts';
+import { dayText, minuteText, viewerZone } from '../../parts/calendar.ts';
 import { Choice } from '../../parts/choice.tsx';
-import { Field } from '../../parts/field.tsx';
+import { Field, Suggestions } from '../../parts/field.tsx';
 import { JsonField } from '../../parts/json-field.tsx';
 import { MORE_SETTINGS, SCHEDULE_SETTINGS, type SettingName } from './draft.ts';
 import { cronWords, nextRuns } from './timetable.ts';
@@ -26,6 +26,7 @@ export function ScheduleFields(props: {
       id: `schedule-${name}`,
       label,
       options,
+      rows: kind === 'list' ? 3 : 1,
       value: props.text(name),
       onInput: (text: string) => props.edit(name, text),
       input: { spellcheck: false, ...(kind === 'number' && { type: 'number' }), ...input },
@@ -72,7 +73,10 @@ function Preview({ cron, zone }: { readonly cron: string; readonly zone: string 
     <div class="said">
       <p aria-live="polite">
         {runs.length > 0 ? (
-          <b>{cronWords(cron)}</b>
+          <>
+            <b>{cronWords(cron)}</b>
+            {zone !== viewerZone() && ` (${zone})`}
+          </>
         ) : inZone ? (
           `The time zone ${inZone}.`
         ) : (
@@ -87,15 +91,5 @@ function Preview({ cron, zone }: { readonly cron: string; readonly zone: string 
         ))}
       </ol>
     </div>
-  );
-}
-
-function Suggestions({ id, values }: { readonly id: string; readonly values: readonly string[] }) {
-  return (
-    <datalist id={id}>
-      {values.map((value) => (
-        <option key={value}>{value}</option>
-      ))}
-    </datalist>
   );
 }

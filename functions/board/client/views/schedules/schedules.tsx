@@ -1,12 +1,13 @@
 import { useState } from 'hono/jsx/dom';
 
-import { useBoard, useChanges, usePages } from '../../hooks.ts';
+import { useBoard, usePages } from '../../hooks.ts';
 import { dayText, minuteText, viewerZone } from '../../parts/calendar.ts';
 import { plural, shortId } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Answer, Head } from '../../parts/page.tsx';
 import { Ago, Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
 import { State } from '../../parts/state.tsx';
+import { useReloads } from '../../parts/use-live.ts';
 import { jobPath, pathTo, withQuery, type Filters } from '../../router.ts';
 import type { ScheduleSummary } from '../../wire.ts';
 import { EditSchedule, ScheduleForm } from './schedule-form.tsx';
@@ -27,25 +28,25 @@ export function SchedulesView({ query }: { readonly query: Filters }) {
     schedules: [],
     next_cursor: null,
   });
-  const { error, loading, reload, loadMore } = usePages([], next, async (cursor, signal) => {
-    const page = await api.get<Page>(
-      withQuery('/v1/schedules', { limit: '200', cursor: cursor ?? undefined }),
-      signal,
-    );
-    return () =>
-      setList((was) => ({
-        ...page,
-        schedules: [...(cursor ? was.schedules : []), ...page.schedules],
-      }));
-  });
-  useChanges(({ events }) => {
-    if (
-      events.some(
-        ({ type, actor }) => type.startsWith('schedule_') || actor.startsWith('schedule:'),
-      )
-    )
-      reload();
-  });
+  const { error, loading, reload, loadMore, isBusy } = usePages(
+    [],
+    next,
+    async (cursor, signal) => {
+      const page = await api.get<Page>(
+        withQuery('/v1/schedules', { limit: '200', cursor: cursor ?? undefined }),
+        signal,
+      );
+      return () =>
+        setList((was) => ({
+          ...page,
+          schedules: [...(cursor ? was.schedules : []), ...page.schedules],
+        }));
+    },
+  );
+  useReloads(
+    { reload, isBusy },
+    ({ type, actor }) => type.startsWith('schedule_') || actor.startsWith('schedule:'),
+  );
   const nothing = loading ? (
     <Loading />
   ) : (
@@ -106,7 +107,7 @@ function List({
             'No run is planned.'
           )}
         </strong>{' '}
-        {paused > 0 && `${plural(paused, 'is', 'are')} paused.`}
+        {paused > 0 && `${plural(paused, 'schedule is', 'schedules are')} paused.`}
       </Answer>
       <table class="table schedules">
         <caption class="unseen">Schedules by name</caption>
@@ -177,7 +178,7 @@ function NextRun({ schedule }: { readonly schedule: ScheduleSummary }) {
   if (next === null) return <span class="quiet">–</span>;
   return (
     <>
-      {dayText(next).slice(0, 3)} {minuteText(next)}
+      {dayText(next)} {minuteText(next)}
       <small>
         <Ago at={next} />
       </small>
