@@ -14,7 +14,7 @@ export const PAGE_NAMES = {
   'new-job': 'New job',
 };
 export type Page = keyof typeof PAGE_NAMES;
-const PAGES = Object.keys(PAGE_NAMES) as Page[];
+export const PAGES = Object.keys(PAGE_NAMES) as Page[];
 
 /** The filters of a page. */
 export type Filters = Readonly<Record<string, string>>;

@@ -9,10 +9,7 @@ export type {
 } from '../../../shared/api/log.ts';
 export type { OutboxMetrics } from '../../../shared/api/outbox-metrics.ts';
 export type { OutboxEventSummary as OutboxEvent } from '../../../shared/api/outbox.ts';
-export type {
-  Overview,
-  QueueOverview as QueueHealth,
-} from '../../../shared/api/overview.ts';
+export type { Overview, QueueOverview as QueueHealth } from '../../../shared/api/overview.ts';
 export type { BlockedKeys, QueueDocument } from '../../../shared/api/queues.ts';
 export type { Change as LoggedChange, ChangePage } from '../../../shared/api/changes.ts';
 export type { ScheduleAnswer as Schedule, ScheduleSummary } from '../../../shared/api/schedules.ts';
