@@ -18,7 +18,7 @@ import { queueName, typeName } from './fields/names.ts';
 import { pageLimit } from './fields/page-limit.ts';
 import { count, openEnum, uuidText } from './fields/response-parts.ts';
 import { stepName } from './fields/step-name.ts';
-import { keyText, text } from './fields/text.ts';
+import { keyText, reportedTextFilter, text } from './fields/text.ts';
 import { job, jobPage } from './job.ts';
 import type { Api } from './operation.ts';
 
@@ -69,7 +69,7 @@ const filter = z
     {
       queue: queueName.optional(),
       type: typeName.optional(),
-      code: text(1, MAX_ERROR_CODE_CHARS).optional(),
+      code: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
       reason: keyText(MAX_DEAD_REASON_CHARS).optional(),
       from: instant.optional(),
       until: instant.optional(),

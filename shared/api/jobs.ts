@@ -23,7 +23,7 @@ import { queueName, typeName } from './fields/names.ts';
 import { oneOf } from './fields/one-of.ts';
 import { pageLimit } from './fields/page-limit.ts';
 import { cappedCount, count, instantText, uuidText } from './fields/response-parts.ts';
-import { keyText, reportedText } from './fields/text.ts';
+import { keyText, reportedText, reportedTextFilter } from './fields/text.ts';
 import { job, jobAttempt, jobStep, jobPage, jobSearchPage, jobSummary } from './job.ts';
 import type { Api } from './operation.ts';
 
@@ -211,7 +211,7 @@ export const JOB_API = {
       ordering_key: keyText(MAX_KEY_CHARS).optional(),
       dedup_key: keyText(MAX_KEY_CHARS).optional(),
       search: keyText(MAX_SEARCH_CHARS).optional(),
-      code: keyText(MAX_ERROR_CODE_CHARS).optional(),
+      code: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
       due: oneOf(['now', 'later']).optional(),
       from: instant.optional(),
       until: instant.optional(),

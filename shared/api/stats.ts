@@ -4,7 +4,7 @@ import { MAX_ERROR_CODE_CHARS } from '../limits.ts';
 import { queueName, typeName } from './fields/names.ts';
 import { oneOf } from './fields/one-of.ts';
 import { count, instantText, uuidText } from './fields/response-parts.ts';
-import { text } from './fields/text.ts';
+import { reportedTextFilter } from './fields/text.ts';
 import type { Api } from './operation.ts';
 
 const range = oneOf(['1h', '24h', '7d']);
@@ -106,7 +106,7 @@ export const STATS_API = {
       'Counts the jobs that are dead now (the newest 100,000), and the automatic retries in the range (24 hours by default). Lists up to 200 groups, those with the most dead jobs first. If a queue has more than 100 groups in one step, the retries of the rest count as `(other)`.',
     access: 'read',
     queueCheck: 'handler',
-    query: z.strictObject({ ...filter, code: text(1, MAX_ERROR_CODE_CHARS).optional() }),
+    query: z.strictObject({ ...filter, code: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional() }),
     answers: { 200: { description: 'The groups.', body: errorGroups } },
     errors: ['not_found'],
   },

@@ -144,6 +144,36 @@ test('O.1 a large group is retried 1,000 at a time, each job once, at one pace',
   expect(later.rowCount).toBe(2);
 });
 
+test.each(['two\nlines', '\u001b[31mred'])(
+  'O.1 jobs with the code %j can be found and retried',
+  async (code) => {
+    const queue = `odd-${code.charCodeAt(0)}`;
+    const id = await failWith(queue, 't', [code]);
+    const query = `code=${encodeURIComponent(code)}`;
+    expect(await errors(query)).toMatchObject({ groups: [{ code }] });
+    expect((await app.call('GET', `/v1/jobs?${query}`)).body).toMatchObject({ jobs: [{ id }] });
+    expect((await app.call('GET', `/v1/jobs?${query}%00`)).status).toBe(400);
+    expect(await retryMatching({ filter: { code }, expected_count: 1, reason: 'r' })).toMatchObject(
+      { settled: 1 },
+    );
+  },
+);
+
+test('O.1 waiting for its turn in a slow retry costs a job none of its retry budget', async () => {
+  await addJobs('paced', 3);
+  await buryAll('paced');
+  await retryMatching({
+    filter: { queue: 'paced' },
+    expected_count: 3,
+    reason: 'r',
+    per_second: 1,
+  });
+  const { rows } = await pool.query(
+    `select distinct (retry_until - due_at)::text as budget from leasehold.job_state where queue = 'paced'`,
+  );
+  expect(rows).toEqual([{ budget: '7 days' }]);
+});
+
 test('O.3 a read catches up when the last pass was long ago', async () => {
   await addCompletions(pool, await addJob(sql, { queue: 'busy' }), 16_000);
   await waitForSettledLog(sql);

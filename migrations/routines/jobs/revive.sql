@@ -6,7 +6,7 @@
 --
 --   p_due_at   when the job is due
 --   p_note     for the workers that take the job next
---   p_details  details for the event "retried"; the number of manual_retries is added
+--   p_details  details for the event "retried"; manual_retries is added
 create or replace function leasehold.revive(
   d leasehold.job_state,
   p_now timestamptz,
@@ -42,7 +42,7 @@ begin
     unknown_failures = 0,
     lease_expiries = 0,
     max_unknown_attempts = coalesce(j.max_unknown_attempts, q.max_unknown_attempts),
-    retry_until = p_now + leasehold.retry_budget(j.id),
+    retry_until = p_due_at + leasehold.retry_budget(j.id),
     ordering_key = j.ordering_key,
     dedup_key = j.dedup_key,
     manual_retries = s.manual_retries + 1,

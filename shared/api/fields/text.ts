@@ -45,6 +45,15 @@ export function keyText(max: number): z.ZodType<string, string> {
     .meta({ minLength: 1, maxLength: max, pattern: '^\\P{Cc}*$', description: rule });
 }
 
+/** Selects by a text that a worker has reported, so it allows every character that `reportedText` keeps. */
+export function reportedTextFilter(max: number): z.ZodType<string, string> {
+  const rule = `must be a text of 1 to ${max} characters`;
+  return z
+    .string(stating(rule))
+    .refine((value) => value !== '' && value === safeText(value, max), rule)
+    .meta({ minLength: 1, maxLength: max, description: rule });
+}
+
 /** Compares the number of code points. A text that is far too long is refused without counting them. */
 function hasLength(value: string, min: number, max: number): boolean {
   if (value.length > 2 * max) return false;
