@@ -1,4 +1,5 @@
 import { InvalidArgumentError } from 'commander';
+import * as z from 'zod';
 
 import { usageError } from './cli-error.ts';
 
@@ -72,8 +73,9 @@ export const SINCE_HELP = 'from this time on: 2h, 3d, today, yesterday, or 2030-
 export function pastTime(text: string | undefined, nowMs: number): string | undefined {
   if (text === undefined) return undefined;
   let time = new Date(Number.NaN);
-  if (DURATION.test(text)) time = new Date(nowMs - seconds(text) * 1000);
-  else if (/^\d{4}-\d\d-\d\d/.test(text))
+  // The unit is required. Otherwise `discard --until 2026` would mean 2,026 seconds ago.
+  if (DURATION.test(text) && /\D$/.test(text)) time = new Date(nowMs - seconds(text) * 1000);
+  else if (z.iso.date().safeParse(text.slice(0, 10)).success)
     time = new Date(text.includes(':') ? text : `${text}T00:00`);
   else if (text === 'today' || text === 'yesterday') {
     time = new Date(nowMs);

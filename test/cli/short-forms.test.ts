@@ -2,6 +2,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, expect, test } from 'vitest';
 
 import { pastTime } from '../../infra/cli/option-values.ts';
+import { signToken } from '../routes/support/app-harness.ts';
 import { createCliHarness } from './support/cli-harness.ts';
 
 const cli = await createCliHarness();
@@ -18,6 +19,21 @@ test('a short id never selects a job by its payload, or one of two jobs', async 
   for (const id of ids) expect(err).toContain(id);
 });
 
+test('a short id is refused if the second job is on a later page of the search', async () => {
+  const job = () => ({ id: `${uuidv7().slice(0, -8)}abcdef02`, type: 't', payload: null });
+  await cli.client.api.enqueueJob(job());
+  const jobs = Array.from({ length: 200 }, () => ({ ...job(), id: uuidv7(), payload: 'abcdef02' }));
+  await cli.client.api.enqueueJobs({ jobs: [...jobs, job()] });
+  expect((await cli.run(['cancel', 'abcdef02'])).err).toContain('Several ids');
+});
+
+test('a token that cannot search is told to use the whole id', async () => {
+  const env = { LEASEHOLD_TOKEN: await signToken('read operate', { queues: ['a', 'b'] }) };
+  for (const options of [{ env }, { scope: 'operate' }]) {
+    expect((await cli.run(['cancel', 'abcdef03'], options)).err).toContain('Use the whole id');
+  }
+});
+
 test.each([
   ['2h', '2030-03-01T10:30'],
   ['today', '2030-03-01T00:00'],
@@ -28,6 +44,6 @@ test.each([
   expect(pastTime(text, Date.parse('2030-03-01T12:30'))).toBe(new Date(time).toISOString());
 });
 
-test('--since refuses other texts', async () => {
-  expect(await cli.run(['events', '--since', 'monday 1'])).toMatchObject({ code: 2 });
+test.each(['monday 1', '2026', '2030-02-30'])('--since refuses %s', async (text) => {
+  expect(await cli.run(['events', '--since', text])).toMatchObject({ code: 2 });
 });
