@@ -465,7 +465,7 @@ Resources:
   DeadJobsAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: Jobs are dead. GET /v1/dead-letters lists them.
+      AlarmDescription: Jobs are dead. GET /v1/dead-jobs lists them.
       Namespace: !Sub 'Leasehold/${Name}'
       MetricName: DeadJobs
       Statistic: Sum
