@@ -42,7 +42,7 @@ withBrowser('one board, two people and an agent', () => {
       expect(
         await seen(anna.page.getByRole('row', { name: /refund\.check/ }).getByText('Waiting')),
       ).toBe(true);
-      expect(await seen(ben.page.getByRole('listitem').filter({ hasText: 'Created' }))).toBe(true);
+      expect(await seen(ben.page.getByText('refund.check was added'))).toBe(true);
     });
 
     test('S2.1 is claimed, and its page shows the progress', async () => {

@@ -95,7 +95,7 @@ withBrowser('operations on the board', () => {
     await page.getByRole('button', { name: 'Cancel' }).click();
     const dialog = page.getByRole('dialog');
     await dialog.getByText('The job ends as cancelled, even if the work is finished').waitFor();
-    await dialog.getByRole('button', { name: 'Cancel', exact: true }).click();
+    await dialog.getByRole('button', { name: 'Go back' }).click();
     await dialog.waitFor({ state: 'detached' });
     expect(await agent.call('GET', `/v1/jobs/${id}`)).toMatchObject({ state: 'running' });
   });
