@@ -54,6 +54,16 @@ withBrowser('an operator in a hurry, on a busy board', () => {
     await page.getByRole('heading', { name: 'Refund Bob?' }).waitFor();
   });
 
+  test('O.4 a link opens its question, also beyond the first page', async () => {
+    await addJobs(agent, 'many', 51);
+    for (let n = 1; n <= 51; n += 1) await (await agent.claim('many')).ask(`Refund ${n}?`);
+    const { jobs } = (await agent.call('GET', '/v1/escalations?queue=many&limit=51')) as {
+      jobs: { id: string }[];
+    };
+    await openLive(page, `/needs-a-person?queue=many&job=${jobs.at(-1)?.id}`);
+    expect(await page.getByRole('heading', { name: /^Refund/ }).textContent()).toBe('Refund 51?');
+  });
+
   test('O.4 Back closes a dialog', async () => {
     await addJobs(agent, 'back', 1);
     await openLive(page, '/jobs?queue=back');

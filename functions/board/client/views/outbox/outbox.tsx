@@ -82,8 +82,11 @@ function Summary({ metrics }: { readonly metrics: OutboxMetrics }) {
 
 function Numbers({ metrics }: { readonly metrics: OutboxMetrics }) {
   const numbers = {
-    Waiting: counted(metrics.pending),
-    'Held back': counted(metrics.held),
+    // One number, because an event counts as held only after the relay has seen it.
+    Waiting: counted({
+      count: metrics.pending.count + metrics.held.count,
+      capped: metrics.pending.capped || metrics.held.capped,
+    }),
     'Published (last 5 min)': wholeNumber(metrics.last_minutes.published),
     'Failed (last 5 min)': wholeNumber(metrics.last_minutes.failures),
   };

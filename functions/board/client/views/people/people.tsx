@@ -1,6 +1,6 @@
-import { useMemo, useState } from 'hono/jsx/dom';
+import { useEffect, useMemo, useState } from 'hono/jsx/dom';
 
-import { useBoard, useChanges, useJobList } from '../../hooks.ts';
+import { useBoard, useChanges, useJobList, type LiveList } from '../../hooks.ts';
 import { waitingJobs } from '../../job-list.ts';
 import { QueueSelect } from '../../parts/filters.tsx';
 import { plural } from '../../parts/format.ts';
@@ -8,7 +8,6 @@ import { Head } from '../../parts/page.tsx';
 import { Button, Empty, endedWhy, Link, ListNotice } from '../../parts/parts.tsx';
 import { describe } from '../../problem.ts';
 import { jobPath, pathTo, withQuery, type Filters } from '../../router.ts';
-import type { JobSummary } from '../../wire.ts';
 import { HolderLine } from './holder.tsx';
 import { takeJob } from './lease-calls.ts';
 import { Question } from './question.tsx';
@@ -20,7 +19,7 @@ export function PeopleView({ query }: { readonly query: Filters }) {
   const kind = useMemo(() => waitingJobs((job) => job.escalated?.since, queue), [queue]);
   const live = useJobList(withQuery('/v1/escalations', { queue, limit: '50' }), kind);
   const { rows, next } = live.list;
-  const { open, lost } = useOpenJob(rows, query);
+  const { open, lost } = useOpenJob(live, query);
   const [oldest] = rows;
   const pathOf = (job: string): string => pathTo('needs-a-person', { queue, job });
   const takeOldest = (): void => {
@@ -84,7 +83,8 @@ export function PeopleView({ query }: { readonly query: Filters }) {
  * After the person's own answer, the oldest job opens. After a colleague's, the job is `lost` and none opens, because the
  * next click would answer a question that the person has not read.
  */
-function useOpenJob(rows: readonly JobSummary[], query: Filters) {
+function useOpenJob(live: LiveList, query: Filters) {
+  const { rows, next } = live.list;
   const { session } = useBoard();
   const visit = useMemo(() => ({ id: undefined as string | undefined, lastActor: '' }), [query]);
   const [, setTurn] = useState(0);
@@ -96,6 +96,12 @@ function useOpenJob(rows: readonly JobSummary[], query: Filters) {
   });
   const find = (id?: string) => rows.find((row) => row.id === id);
   const kept = find(query['job']) ?? find(visit.id);
+  // A link may name a job on a later page, or one that was answered long ago.
+  const sought = kept || visit.id ? undefined : query['job'];
+  useEffect(() => {
+    if (sought) live.loadMore();
+  }, [sought, next]);
+  if (sought) return next === null ? { lost: sought } : {};
   const byOther = visit.lastActor !== '' && visit.lastActor !== session.actor;
   if (!kept && byOther && rows.length > 0) return { lost: visit.id };
   const open = kept ?? rows[0];
