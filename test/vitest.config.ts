@@ -21,6 +21,7 @@ const SLOW_TESTS = [
   'test/aws/**/*.test.ts',
   'test/broker/**/*.test.ts',
   'test/examples/**/*.test.ts',
+  'test/front/**/*.test.ts',
   'test/lambda/{events,kills,lost-wakes}.test.ts',
   'test/migrations/{exchange,oldest-postgres}.test.ts',
   'test/outbox/{late-commits,racing-relays}.test.ts',
@@ -34,7 +35,8 @@ const SLOW_TESTS = [
   'test/wake/{chains,lost-wakes}.test.ts',
 ];
 const SLOW_RUNTIME_TESTS = [
-  'test/browser/{hostile-texts,long-list,screens,ten-tasks}.test.ts',
+  'test/browser/{front,hostile-texts,long-list,screens,ten-tasks}.test.ts',
+  'test/front/workerd.test.ts',
   'test/runtime/{kills,poke-storm,relay-kills,wake-clock}.test.ts',
 ];
 /** Tests of the database, without the tests of the tools around it. */
@@ -66,7 +68,7 @@ export default defineConfig({
       }),
       project('workerd', RUNTIME_TESTS, { exclude: SLOW_RUNTIME_TESTS, ...builds }),
       project('counts', COUNTS),
-      project('slow', SLOW_TESTS),
+      project('slow', SLOW_TESTS, { exclude: [...SLOW_RUNTIME_TESTS, '**/node_modules/**'] }),
       project('slow-workerd', SLOW_RUNTIME_TESTS, builds),
       // Case L1: the same tests behind PgBouncer in transaction mode, with two server connections.
       ...(poolerBinary() === undefined
