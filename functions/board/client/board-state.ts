@@ -78,6 +78,7 @@ export function createBoard(session: Session, mount: Mount, theme: Cell<string>)
   const place = cell(here());
   const notices = cell<readonly Notice[]>([]);
   const asked = cell<AskedAction | undefined>(undefined);
+  const overlay = cell<'search' | 'shortcuts' | undefined>(undefined);
   let aheadMs = 0;
   let lastNotice = 0;
   let hasSent = false;
@@ -147,7 +148,11 @@ export function createBoard(session: Session, mount: Mount, theme: Cell<string>)
     if (hasSent && overview.get()?.live_database) renew();
     hasSent = false;
   });
-  addEventListener('popstate', () => place.set(here()));
+  addEventListener('popstate', () => {
+    asked.set(undefined);
+    overlay.set(undefined);
+    place.set(here());
+  });
 
   return {
     api,
@@ -165,7 +170,7 @@ export function createBoard(session: Session, mount: Mount, theme: Cell<string>)
     place,
     notices,
     asked,
-    overlay: cell<'search' | 'shortcuts' | undefined>(undefined),
+    overlay,
     pins: stored('pins'),
     theme,
     keysOff: stored('keys_off'),

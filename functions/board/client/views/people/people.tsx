@@ -1,13 +1,13 @@
-import { useMemo } from 'hono/jsx/dom';
+import { useEffect, useMemo, useState } from 'hono/jsx/dom';
 
-import { useBoard, useJobList } from '../../hooks.ts';
+import { useBoard, useChanges, useJobList, type LiveList } from '../../hooks.ts';
 import { waitingJobs } from '../../job-list.ts';
 import { QueueSelect } from '../../parts/filters.tsx';
 import { plural } from '../../parts/format.ts';
 import { Head } from '../../parts/page.tsx';
 import { Button, Empty, endedWhy, Link, ListNotice } from '../../parts/parts.tsx';
 import { describe } from '../../problem.ts';
-import { pathTo, withQuery, type Filters } from '../../router.ts';
+import { jobPath, pathTo, withQuery, type Filters } from '../../router.ts';
 import { HolderLine } from './holder.tsx';
 import { takeJob } from './lease-calls.ts';
 import { Question } from './question.tsx';
@@ -15,11 +15,12 @@ import { Question } from './question.tsx';
 /** The jobs that need a person, with one of them open. */
 export function PeopleView({ query }: { readonly query: Filters }) {
   const board = useBoard();
-  const { queue, job: wanted } = query;
+  const { queue } = query;
   const kind = useMemo(() => waitingJobs((job) => job.escalated?.since, queue), [queue]);
   const live = useJobList(withQuery('/v1/escalations', { queue, limit: '50' }), kind);
   const { rows, next } = live.list;
-  const open = rows.find(({ id }) => id === wanted) ?? rows[0];
+  const { open, lost } = useOpenJob(live, query);
+  const [oldest] = rows;
   const pathOf = (job: string): string => pathTo('needs-a-person', { queue, job });
   const takeOldest = (): void => {
     takeJob(board, queue === undefined ? {} : { queues: [queue] }).then(
@@ -34,7 +35,7 @@ export function PeopleView({ query }: { readonly query: Filters }) {
           value={queue}
           change={(to) => board.go(pathTo('needs-a-person', to), 'replace')}
         />
-        {board.may('human') && open && <Button onClick={takeOldest}>Take the oldest</Button>}
+        {board.may('human') && oldest && <Button onClick={takeOldest}>Take the oldest</Button>}
       </Head>
       <ListNotice live={live}>
         <Empty title="No job needs a person">
@@ -42,7 +43,7 @@ export function PeopleView({ query }: { readonly query: Filters }) {
           people.
         </Empty>
       </ListNotice>
-      {open && (
+      {oldest && (
         <div class="desk">
           <nav class="asks" aria-label="Questions">
             <p class="asks-head">
@@ -63,9 +64,47 @@ export function PeopleView({ query }: { readonly query: Filters }) {
               </Button>
             )}
           </nav>
-          <Question key={open.id} job={open} />
+          {open && <Question key={open.id} job={open} />}
+          {lost && (
+            <div role="alert">
+              <Empty title="This job no longer needs a person">
+                <Link to={jobPath(lost)}>See what happened</Link> ·{' '}
+                <Link to={pathOf(oldest.id)}>Open the next one</Link>
+              </Empty>
+            </div>
+          )}
         </div>
       )}
     </>
   );
+}
+
+/**
+ * After the person's own answer, the oldest job opens. After a colleague's, the job is `lost` and none opens, because the
+ * next click would answer a question that the person has not read.
+ */
+function useOpenJob(live: LiveList, query: Filters) {
+  const { rows, next } = live.list;
+  const { session } = useBoard();
+  const visit = useMemo(() => ({ id: undefined as string | undefined, lastActor: '' }), [query]);
+  const [, setTurn] = useState(0);
+  useChanges(({ events }) => {
+    const last = events.findLast(({ job_id }) => job_id === visit.id);
+    if (last === undefined) return;
+    visit.lastActor = last.actor;
+    setTurn((turn) => turn + 1);
+  });
+  const find = (id?: string) => rows.find((row) => row.id === id);
+  const kept = find(query['job']) ?? find(visit.id);
+  // A link may name a job on a later page, or one that was answered long ago.
+  const sought = kept || visit.id ? undefined : query['job'];
+  useEffect(() => {
+    if (sought) live.loadMore();
+  }, [sought, next]);
+  if (sought) return next === null ? { lost: sought } : {};
+  const byOther = visit.lastActor !== '' && visit.lastActor !== session.actor;
+  if (!kept && byOther && rows.length > 0) return { lost: visit.id };
+  const open = kept ?? rows[0];
+  if (open?.id !== visit.id) Object.assign(visit, { id: open?.id, lastActor: '' });
+  return { open };
 }
