@@ -28,7 +28,7 @@ const BREAKING: readonly (readonly [name: string, bend: Bend, expected: string])
   ],
   [
     'a field of an answer that may be missing',
-    (d) => set(schema(d, 'JobPage'), 'required', ['jobs']),
+    (d) => set(schema(d, 'JobSearchPage'), 'required', ['jobs', 'searched_back_to']),
     'GET /v1/jobs: answer 200: body.next_cursor: may be missing from now on',
   ],
   [

@@ -5,6 +5,8 @@ import { cancel } from '../../shared/queue/jobs/cancel.ts';
 import { complete } from '../../shared/queue/leases/complete.ts';
 import { release } from '../../shared/queue/leases/release.ts';
 import { signalByKey } from '../../shared/queue/steps/signal-by-key.ts';
+import { completeStatement } from '../../shared/transaction/complete-in-transaction.ts';
+import { stepStatement } from '../../shared/transaction/step-in-transaction.ts';
 import { addJob, expireLease } from '../sql/support/lease-core.ts';
 import { callStep } from '../sql/support/step-calls.ts';
 import { createStepLab } from '../sql/support/step-lab.ts';
@@ -181,4 +183,12 @@ test('an answer that commits during the timeout is not lost', async () => {
   );
   await lab.wakes();
   expect((await lab.ask(await lab.claim())).result).toContain('yes');
+});
+
+test('leasehold.require_job: a transaction in the wrong database fails with the remedy', async () => {
+  const job = { ...(await lab.start()), jobId: uuidv7() };
+  const remedy = /open the transaction in the database of its queue/;
+  for (const { text, values } of [completeStatement(job), stepStatement(job, 'book')]) {
+    await expect(db.pool.query(text, [...values])).rejects.toThrow(remedy);
+  }
 });

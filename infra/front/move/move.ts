@@ -1,10 +1,10 @@
 import type { Session } from './session.ts';
 
-/** The phases of a move, in their order. After an error up to `copied`, the move goes on with `undoing`. */
+/** The phases of a move, in their order. After an error up to `copied`, the move continues with `undoing`. */
 export type Phase =
   'history' | 'live' | 'frozen' | 'copied' | 'committed' | 'switched' | 'deleting' | 'undoing';
 
-/** Is told the phase, and how many jobs the phase has handled so far. The move waits for it. */
+/** Receives the phase, and how many jobs the phase has handled so far. The move waits for it. */
 export type OnProgress = (phase: Phase, jobs: number) => void | Promise<void>;
 
 /** A move that is under way. */

@@ -29,6 +29,7 @@ begin
     if p_raise and outcome is not null then
       raise exception using errcode = 'LH005', message = 'already_completed: this attempt has already succeeded';
     elsif p_raise then
+      perform leasehold.require_job(p_job_id);
       raise exception using errcode = 'LH004', message = 'lease_lost: the lease has expired, or another worker has the job';
     end if;
     if outcome is null then

@@ -42,6 +42,7 @@ begin
   r := e.job;
   t := e.step;
   if e.refusal is not null and p_raise then
+    perform leasehold.require_job(p_job_id);
     raise exception using
       errcode = case e.refusal when 'exists' then 'LH005' when 'lease_lost' then 'LH004' else 'LH001' end,
       message = e.refusal || ': the step was not saved';

@@ -37,7 +37,7 @@ test.for([
   },
 );
 
-test('X.2 if the new database is lost during the freeze, the queue goes on in the old one', async () => {
+test('X.2 if the new database is lost during the freeze, the queue continues in the old one', async () => {
   const { home, second, move } = await createTwoDatabases();
   await fillQueue(home);
   await expect(move('second', { frozen: () => disconnectMove(second) })).rejects.toThrow(
