@@ -10,7 +10,7 @@ import { readSqlFile, readSqlFolder } from './generate/sql-files.ts';
 import { guardSql } from './guard.ts';
 import { reachProblem } from './status.ts';
 
-/** Less than the driver waits for its first try. */
+/** Shorter than the time-out of the driver's first try. */
 const DEFAULT_TIMEOUT_SECONDS = 15;
 const INVALID_FUNCTION_DEFINITION = '42P13';
 

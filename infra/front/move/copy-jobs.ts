@@ -48,7 +48,7 @@ export async function copyChangedJobs(
   let count = 0;
   let ids: string[] = [];
   do {
-    // One snapshot serves the list and the rows. So a later change keeps its entry in the list.
+    // Read the list and the rows in one snapshot, so that a later change stays in the list.
     await source.transaction(async () => {
       ids = await source.value(
         `array(select distinct job_id from leasehold_guard.changed_jobs

@@ -123,13 +123,13 @@ async function run(move: Move): Promise<MoveResult> {
     await undo(move).catch(() => undefined); // the next run tries again
     throw error;
   });
-  // This commit decides. If its answer is lost, the source must stay frozen until the next run has asked the target.
+  // This commit moves the queues. If its answer is lost, the source must stay frozen until the next run has asked the target.
   await target.rows('commit');
   await move.report('committed', 0);
   await switchFront(move);
   const frozenMs = Math.round(performance.now() - frozenAt);
   await cleanSource(move);
-  // Until autovacuum comes, the planner would not know the new rows.
+  // Update the planner's statistics now, instead of waiting for autovacuum.
   if (moved.length > 0)
     await target.rows(
       'analyze (skip_locked) leasehold.jobs, leasehold.job_state, leasehold.job_events, leasehold.steps',
