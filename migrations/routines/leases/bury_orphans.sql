@@ -21,6 +21,8 @@ begin
       select s.* into r
       from leasehold.job_state s
       where s.queue = p_queue and s.lane = v_lane and s.due_at <= p_now and s.job_id <> all (v_busy)
+        -- Check again in this statement: a new job may have created the queue since the caller looked.
+        and not exists (select from leasehold.queues q where q.name = p_queue)
       order by s.due_at
       limit 1
       for no key update skip locked;

@@ -141,6 +141,9 @@ begin
       ) s
     ) l
     where l.bytes_before < leasehold.answer_limit();
+  elsif q.lease_seconds is null then
+    -- Step 1 found no queue. If it exists by now, the next claim reads its settings and takes its jobs.
+    perform leasehold.bury_orphans(p_queue, v_now, p_owner);
   else
     select l.places, l.due_ats into v_places, v_due_ats from leasehold.lock_by_turn(p_queue, p_owner, p_limit) l;
   end if;

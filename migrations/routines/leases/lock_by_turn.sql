@@ -39,11 +39,7 @@ declare
   r leasehold.job_state;
 begin
   select * into q from leasehold.queues where name = p_queue;
-  if not found then
-    -- The queue was deleted. Jobs cannot run without its settings, so they become dead and a person decides.
-    perform leasehold.bury_orphans(p_queue, v_now, p_actor);
-    return;
-  elsif q.paused_at is not null or q.push_resume_at > v_now then
+  if not found or q.paused_at is not null or q.push_resume_at > v_now then
     return;
   elsif q.concurrency_limit is not null or q.rate_limit is not null then
     p_limit := least(p_limit, leasehold.starts_left(q));

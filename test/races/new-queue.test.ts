@@ -1,0 +1,42 @@
+/** The first job of a queue also creates the queue. Both can commit in the middle of a call that has found no queue. */
+import { uuidv7 } from 'uuidv7';
+import { beforeAll, expect, test } from 'vitest';
+import type { Sql } from '../../shared/ports.ts';
+import { claim } from '../../shared/queue/leases/claim.ts';
+import { addJob, eventTypes } from '../sql/support/lease-core.ts';
+import { createStepLab } from '../sql/support/step-lab.ts';
+
+const lab = await createStepLab();
+const { pool } = lab.db;
+
+const GATE = 'pg_advisory_xact_lock(1)';
+
+// These routines run after the first look at the queue. No lock can stop a call just there, so the test adds one.
+beforeAll(async () => {
+  for (const routine of ['leasehold.lock_by_turn', 'leasehold.bury_orphans']) {
+    const { rows } = await pool.query<{ source: string }>(
+      'select pg_get_functiondef($1::regproc) as source',
+      [routine],
+    );
+    await pool.query(String(rows[0]?.source).replace(/^begin$/m, `begin perform ${GATE};`));
+  }
+});
+
+const CALLS = Object.entries<(sql: Sql, queue: string) => Promise<unknown>>({
+  'a claim': (sql, queue) => claim(sql, { queue, owner: 'early', claimId: uuidv7() }),
+  'the drain': (sql, queue) => sql.query(`select leasehold.settle($1, 20, 'drain')`, [queue]),
+});
+
+test.each(CALLS)('%s that finds no queue leaves its first job pending', async (_, call) => {
+  let jobId = '';
+  await lab.overlap(
+    async (sql) => {
+      jobId = await addJob(sql, { queue: lab.queue });
+      await sql.query(`select ${GATE}`, []);
+    },
+    (sql) => call(sql, lab.queue),
+    () => lab.untilBlocked(() => 1),
+  );
+  expect(await eventTypes(pool, jobId)).toEqual(['created']);
+  expect(await lab.claim()).toMatchObject({ jobId, attempt: 1 });
+});
