@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { afterEach, describe, expect, test } from 'vitest';
 import { freePort } from '../../infra/local/free-port.ts';
 import { ROOT } from '../../infra/local/state-folder.ts';
+import { OWN_INSPECTOR_PORT } from '../package/support/app.ts';
 import type { Program } from '../support/program.ts';
 import { openExample } from './support/example.ts';
 import type { Example } from './support/example.ts';
@@ -20,9 +21,10 @@ afterEach(async () => {
 }, LONG_MS);
 
 /** Starts `npm run dev` of an example, and waits for this text. Returns the address of the app. */
-async function start(opened: Example, ready: string, port: number): Promise<string> {
+async function start(opened: Example, ready: string, ...flags: string[]): Promise<string> {
   example = opened;
-  const args = ['run', 'dev', '--', '--port', String(port)];
+  const port = await freePort();
+  const args = ['run', 'dev', '--', '--port', String(port), ...flags];
   const env = { DATABASE_URL: opened.databaseUrl, PORT: String(port) };
   server = opened.app.start('npm', args, env);
   await server.until(ready);
@@ -55,7 +57,7 @@ const ONE_JOB = {
 
 describe('P.1 P.5 a user and a job commit together, and the job runs', { timeout: LONG_MS }, () => {
   test('cloudflare-hono', async () => {
-    const url = await start(await openExample('cloudflare-hono'), 'Ready on', await freePort());
+    const url = await start(await openExample('cloudflare-hono'), 'Ready on', OWN_INSPECTOR_PORT);
     expect(await signUpTwice(`${url}/signup`, ADA)).toEqual(ONE_JOB);
     const board = await fetch(`${url}/leasehold`);
     expect(await board.text()).toContain('<title>Leasehold</title>');
@@ -63,12 +65,12 @@ describe('P.1 P.5 a user and a job commit together, and the job runs', { timeout
   });
 
   test('nextjs', async () => {
-    const url = await start(await openExample('nextjs'), 'Ready in', await freePort());
+    const url = await start(await openExample('nextjs'), 'Ready in');
     expect(await signUpTwice(`${url}/signup`, ADA)).toEqual(ONE_JOB);
   });
 
   test('node-drizzle', async () => {
-    const url = await start(await openExample('node-drizzle'), 'listening', await freePort());
+    const url = await start(await openExample('node-drizzle'), 'listening');
     const get = `${url}/?email=ada@example.com`;
     expect(await signUpTwice(get, {})).toEqual(ONE_JOB);
   });
@@ -102,7 +104,7 @@ export default`,
       'public/hello.txt': 'hello from my assets',
       'wrangler.jsonc': config.replace('{', '{ "assets": { "directory": "public" },'),
     });
-    const url = await start(opened, 'Ready on', await freePort());
+    const url = await start(opened, 'Ready on', OWN_INSPECTOR_PORT);
     const texts = ['/v1/jobs', '/board', '/hello.txt'].map(async (path) =>
       (await fetch(`${url}${path}`)).text(),
     );

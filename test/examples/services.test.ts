@@ -6,6 +6,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { freePort } from '../../infra/local/free-port.ts';
 import { signingKey } from '../../infra/local/secrets.ts';
 import { ROOT } from '../../infra/local/state-folder.ts';
+import { OWN_INSPECTOR_PORT } from '../package/support/app.ts';
 import type { Program } from '../support/program.ts';
 import { openExample } from './support/example.ts';
 import type { Example } from './support/example.ts';
@@ -36,7 +37,7 @@ beforeAll(async () => {
   };
   const lines = Object.entries(settings).map(([name, value]) => `${name}=${value}\n`);
   app.write({ '.dev.vars': lines.join('') });
-  const args = ['run', 'dev', '--', '--port', String(port)];
+  const args = ['run', 'dev', '--', '--port', String(port), OWN_INSPECTOR_PORT];
   server = app.start('npm', args, { DATABASE_URL: databaseUrl });
   programs.push(server);
   await server.until('Ready on');

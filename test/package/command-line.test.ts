@@ -7,7 +7,7 @@ import { processesWith } from '../../infra/local/processes.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { Program } from '../support/program.ts';
 import { ROOT } from '../tidy/source-files.ts';
-import { createApp, type App } from './support/app.ts';
+import { createApp, OWN_INSPECTOR_PORT, type App } from './support/app.ts';
 
 const LONG_MS = 240_000;
 
@@ -51,7 +51,9 @@ beforeAll(async () => {
   app = await createApp({
     'package.json': JSON.stringify({
       type: 'module',
-      scripts: { dev: `node node_modules/wrangler/bin/wrangler.js dev --port ${port}` },
+      scripts: {
+        dev: `node node_modules/wrangler/bin/wrangler.js dev --port ${port} ${OWN_INSPECTOR_PORT}`,
+      },
     }),
     'both.js': BOTH,
     'server.js': SERVER,

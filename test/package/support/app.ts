@@ -5,6 +5,9 @@ import { plainEnvironment } from '../../start/checkout.ts';
 import { startProgram, type Program } from '../../support/program.ts';
 import { packedPackage } from './packed-package.ts';
 
+/** Pass this to `wrangler dev`. Otherwise two tests that start it together choose the same port for the debugger, and one fails. */
+export const OWN_INSPECTOR_PORT = '--inspector-port=0';
+
 export interface App {
   readonly folder: string;
   /** Writes files of the app: their text, by path. */
@@ -71,5 +74,12 @@ export async function createApp(
 /** The environment of a user's shell, with the version of Node that runs this test. */
 function appEnvironment(): NodeJS.ProcessEnv {
   const env = plainEnvironment();
-  return { ...env, PATH: [dirname(process.execPath), env['PATH']].join(delimiter) };
+  return {
+    ...env,
+    PATH: [dirname(process.execPath), env['PATH']].join(delimiter),
+    // Next.js sends telemetry from a detached process, which would write into the app's folder while the test removes it.
+    NEXT_TELEMETRY_DISABLED: '1',
+    WRANGLER_SEND_METRICS: 'false',
+    CLOUDFLARE_CF_FETCH_ENABLED: 'false',
+  };
 }
