@@ -1,6 +1,7 @@
 import type { Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
+import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { addDeadJobs, addJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
@@ -176,10 +177,13 @@ withBrowser('an operator in a hurry, on a busy board', () => {
       await press(page, name);
     };
     await start('Run later');
+    await page.getByRole('dialog').waitFor();
+    expect(await axeFaults(page)).toEqual([]);
     await confirm(page, 'Reschedule 6 jobs');
     await page.getByRole('grid').getByText('Scheduled').nth(5).waitFor();
     await start('Priority');
     await page.getByLabel('Urgent').check();
+    expect(await axeFaults(page)).toEqual([]);
     await confirm(page, 'Change 6 jobs');
     await start('Run now');
     await confirm(page, 'Run 6 jobs now');

@@ -129,6 +129,8 @@ withBrowser('actions on one job', () => {
     await (await agent.claim('signals')).wait('reply', 'signal', { signals: ['accepted'] });
     await openLive(page, `/jobs/${id}`);
     await press(page, 'Send signal');
+    await page.getByRole('dialog').waitFor();
+    expect(await axeFaults(page)).toEqual([]);
     await confirm(page, 'Send the signal');
     expect(await read(id)).toMatchObject({ waiting_for: null });
   });

@@ -92,6 +92,7 @@ withBrowser('the list of jobs', () => {
     await page.route(`**/${ids[100]}/cancel`, (route) => route.abort(), { times: 1 });
     await press(page, 'Cancel 210 jobs');
     await page.getByText('The server cannot be reached').waitFor();
+    expect(await axeFaults(page)).toEqual([]);
     await confirm(page, 'Cancel 210 jobs');
     await page.getByText('210 jobs cancelled.').waitFor();
     expect(await listIds(agent, 'queue=many&state=pending')).toEqual([spared, late]);

@@ -3,6 +3,7 @@ import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { allPublished, claimed, settle } from '../outbox/support/shard-calls.ts';
 import { createAgent, type Agent } from './support/agent.ts';
+import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness, type Person } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { appendEvent, quarantine } from './support/outbox.ts';
@@ -66,6 +67,7 @@ withBrowser('operations on the board', () => {
     const dialog = page.getByRole('dialog');
     await dialog.getByText('The event is never published').waitFor();
     await dialog.getByLabel('Reason').fill('a test order');
+    expect(await axeFaults(page)).toEqual([]);
     await dialog.getByRole('button', { name: 'Skip the event' }).click();
     await card.waitFor({ state: 'detached' });
     expect(await event(id)).toMatchObject({ state: 'skipped' });
