@@ -3,6 +3,7 @@ import { uuidv7 } from 'uuidv7';
 import { beforeAll, expect, test } from 'vitest';
 import type { Sql } from '../../shared/ports.ts';
 import { claim } from '../../shared/queue/leases/claim.ts';
+import { settle } from '../../shared/queue/leases/settle.ts';
 import { addJob, eventTypes } from '../sql/support/lease-core.ts';
 import { createStepLab } from '../sql/support/step-lab.ts';
 
@@ -11,7 +12,7 @@ const { pool } = lab.db;
 
 const GATE = 'pg_advisory_xact_lock(1)';
 
-// These routines run after the first look at the queue. No lock can stop a call just there, so the test adds one.
+// A call reaches these routines after it has looked for the queue. The test adds a lock to pause the call there.
 beforeAll(async () => {
   for (const routine of ['leasehold.lock_by_turn', 'leasehold.bury_orphans']) {
     const { rows } = await pool.query<{ source: string }>(
@@ -24,10 +25,10 @@ beforeAll(async () => {
 
 const CALLS = Object.entries<(sql: Sql, queue: string) => Promise<unknown>>({
   'a claim': (sql, queue) => claim(sql, { queue, owner: 'early', claimId: uuidv7() }),
-  'the drain': (sql, queue) => sql.query(`select leasehold.settle($1, 20, 'drain')`, [queue]),
+  'the drain': (sql, queue) => settle(sql, { queue, limit: 20, actor: 'drain' }),
 });
 
-test.each(CALLS)('%s that finds no queue leaves its first job pending', async (_, call) => {
+test.each(CALLS)('%s that finds no queue leaves the first job pending', async (_, call) => {
   let jobId = '';
   await lab.overlap(
     async (sql) => {

@@ -79,7 +79,7 @@ async function oneBatch(
      cross join generate_series(1, $2::int / $3::int) i`,
     [run, events, aggregates],
   );
-  // A claim starts at a random shard, and reads pages for each empty one. With a seed, it always starts at the same one.
+  // A claim starts at a random shard, and each empty shard costs pages. The seed keeps that cost constant.
   await client.query('select setseed(0)');
   const claimId = uuidv7();
   const claim = await explain(client, 'select * from leasehold.claim_events($1, $2, 30, 500)', [
