@@ -208,9 +208,9 @@ const fail = tool({
   ]).omit({ escalated: true }),
   request: ({ code, message, ...others }) =>
     requestOfJob('failLease', { ...others, error: { code, message } }),
-  toResult: ({ escalated, ...end }) =>
-    escalated === true
-      ? { ...end, outcome: 'escalated', advice: 'People have the job now. Claim the next one.' }
+  toResult: (end) =>
+    end['outcome'] === 'escalated'
+      ? { ...end, advice: 'People have the job now. Claim the next one.' }
       : end,
 });
 

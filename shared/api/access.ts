@@ -1,13 +1,9 @@
 import { callSql, callValue } from '../database/call-sql.ts';
 import type { Job } from '../jobs/schemas.ts';
-import { defined } from '../lib/collections.ts';
 import { HttpError, invalidRequest, LeaseholdError } from '../lib/errors.ts';
 import type { Scope } from '../lib/names.ts';
 import type { Sql } from '../lib/ports.ts';
-import { getQueue } from '../queue/queues/get-queue.ts';
-import { suggestName } from '../queue/queues/suggest-name.ts';
-import type { SuggestNameInput } from '../queue/queues/suggest-name.ts';
-import type { QueueDocument } from '../queues/api.ts';
+import type { QueueDocument } from '../queues/schemas.ts';
 import type { Call } from './operation.ts';
 
 /** The part of a caller that queue checks need. */
@@ -145,7 +141,8 @@ export async function requireOperatorOrLease(
  * @throws {LeaseholdError} `not_found`, with the most similar name
  */
 export async function requireExisting(call: Call, queue: string): Promise<QueueDocument> {
-  return (await getQueue(call.sql, { queue })) ?? (await refuseUnknown(call, 'queue', queue));
+  const found: QueueDocument | null = await callValue(call.sql, 'queue_document', { queue });
+  return found ?? (await refuseUnknown(call, 'queue', queue));
 }
 
 /**
@@ -155,12 +152,12 @@ export async function requireExisting(call: Call, queue: string): Promise<QueueD
  */
 export async function refuseUnknown(
   { sql, onlyQueues }: Call,
-  kind: SuggestNameInput['kind'],
+  kind: 'queue' | 'schedule',
   name: string,
 ): Promise<never> {
-  const similar = await suggestName(sql, defined({ kind, name, only: onlyQueues }));
+  const similar = await callValue(sql, 'suggest_name', { kind, name, only: onlyQueues });
   const howToCreate =
     kind === 'queue' ? ' Its first job creates it, or PUT /v1/queues/{queue}.' : '';
-  const suggestion = similar === undefined ? howToCreate : ` Did you mean "${similar}"?`;
+  const suggestion = similar === null ? howToCreate : ` Did you mean "${similar}"?`;
   throw new LeaseholdError('not_found', `There is no ${kind} "${name}".${suggestion}`);
 }

@@ -3,11 +3,11 @@ import { attemptError } from '../jobs/attempt-error.ts';
 import type { LeasedJob } from '../leases/claims.ts';
 import { orOn } from './connection.ts';
 import type {
+  ApiInput,
+  ApiResult,
   CallOptions,
   Connected,
-  ApiInput,
   LeaseLost,
-  ApiResult,
   SendOptions,
 } from './connection.ts';
 
@@ -91,13 +91,10 @@ export async function fail(
   lease: LeaseName,
   failure: Report<'failLease'>,
   options?: SendOptions,
-): Promise<ApiResult<'failLease'> | ApiResult<'escalateLease'> | LeaseLost> {
+): Promise<ApiResult<'failLease'> | LeaseLost> {
   // The service shortens errors too, but rejects a body of more than 4 MiB.
   const body = { ...failure, error: attemptError(failure.error) };
-  const end = await report(client, 'failLease', lease, body, options);
-  return end.outcome === 'dead' && end.escalated === true
-    ? { outcome: 'escalated', more_due: end.more_due }
-    : end;
+  return await report(client, 'failLease', lease, body, options);
 }
 
 /** Ends the attempt and asks a person. `question` has 1 to 4,000 characters. */

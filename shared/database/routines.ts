@@ -89,7 +89,7 @@ export interface Routines {
   retain: { args: { limit: number | null; key_hours: number | null }; row: { removed: number; more: boolean } };
   retain_outbox: { args: { limit: number | null; payload_days: number | null; event_days: number | null; inbox_days: number | null }; row: { removed: number; more: boolean } };
   retention_backlog: { args: Record<string, never>; row: { kind: string; since: Date } };
-  retry: { args: { job_ids: unknown; reason: string | null; actor: string | null; per_second?: number | null | undefined; from_step?: string | null | undefined; ahead?: number | null | undefined }; row: { job_id: string; outcome: string; clash: string } };
+  retry: { args: { job_ids: unknown; reason: string | null; actor: string | null; per_second?: number | null | undefined; from_step?: string | null | undefined; ahead?: number | null | undefined }; row: { job_id: string; outcome: string; clash: string; queue: string } };
   roll_up_stats: { args: { limit: number | null; least?: number | null | undefined }; row: { roll_up_stats: number } };
   save_step: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; state: string | null; result?: string | null | undefined; failures?: number | null | undefined; took_ms?: number | null | undefined; raise?: boolean | null | undefined }; row: { outcome: string; state: string; result: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
   schema_version: { args: Record<string, never>; row: { version: number; oldest_code: number } };

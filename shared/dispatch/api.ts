@@ -1,4 +1,3 @@
-import { callValue } from '../database/call-sql.ts';
 import * as z from 'zod';
 
 import { requireAllQueues, requireQueue } from '../api/access.ts';
@@ -13,14 +12,14 @@ import {
 } from '../api/fields.ts';
 import { DATABASE_ERRORS, operation } from '../api/operation.ts';
 import type { Call } from '../api/operation.ts';
+import { callValue } from '../database/call-sql.ts';
 import { checkSchema, SCHEMA_VERSION } from '../database/schema.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { defined } from '../lib/collections.ts';
 import { ERROR_CODES, errorFields, LeaseholdError } from '../lib/errors.ts';
 import { MAX_DELAY_SECONDS, MAX_WAKE_QUEUES, REPORT_MARGIN_MS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import { getQueue } from '../queue/queues/get-queue.ts';
-import { hasDue } from '../queue/queues/has-due.ts';
+import type { QueueDocument } from '../queues/schemas.ts';
 import type { DispatchDeps } from './platform.ts';
 import { runRelay, runWork } from './tasks.ts';
 
@@ -260,7 +259,7 @@ export const SERVICE_API = {
           changed: { dispatch: true },
         };
       const { job, outcome, code, runAt, resultProblem } = last;
-      const moreDue = await hasDue(call.sql, { queue }).catch(() => true);
+      const moreDue = (await callValue(call.sql, 'has_due', { queue }).catch(() => true)) === true;
       const body = {
         outcome,
         queue,
@@ -319,7 +318,8 @@ async function explainIdle(
 ) {
   const served = handlers.ofQueue(queue);
   if (served === undefined) {
-    if ((await getQueue(sql, { queue }))?.delivery !== 'push') return 'no_handler';
+    const found: QueueDocument | null = await callValue(sql, 'queue_document', { queue });
+    if (found?.delivery !== 'push') return 'no_handler';
     if (config.pushSecrets.length === 0) return 'push_not_configured';
   }
   const neededMs = (served?.maxRunSeconds ?? 0) * 1000 + REPORT_MARGIN_MS;

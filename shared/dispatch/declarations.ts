@@ -3,7 +3,6 @@
  * `leasehold()`, and each tick calls its `apply`. The database merges what all running versions of the code declare
  * (`resolve_declarations`), and writes only what has changed (`apply_declarations`).
  */
-import type { Declarer } from './platform.ts';
 import { isDatabaseDown } from '../database/errors.ts';
 import type { Job } from '../jobs/define-job.ts';
 import { newestVersion } from '../jobs/payload.ts';
@@ -13,10 +12,10 @@ import { parseWith } from '../lib/parse.ts';
 import type { Sql, SqlOptions } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
-import { queueSettings } from '../queues/api.ts';
-import type { QueueSettings } from '../queues/api.ts';
+import { queueSettings } from '../queues/schemas.ts';
+import type { QueueSettings } from '../queues/schemas.ts';
 import { cronProblem, zoneProblem } from '../schedules/slots.ts';
-import type { Declared } from './platform.ts';
+import type { Declared, Declarer } from './platform.ts';
 
 /** A version of the code counts as gone when its next tick is this late. */
 export const GONE_AFTER_SECONDS = 120;

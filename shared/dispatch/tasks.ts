@@ -1,22 +1,22 @@
 /** What a launched invocation does. Here the worker of `shared/worker/` gets its database, its handlers and its wake-ups. */
 import type { Completed } from '../../shared/worker/store.ts';
-import { callSql, queryClaim } from '../database/call-sql.ts';
+import { callSql, callValue, queryClaim } from '../database/call-sql.ts';
 import { ensureSchema, reportMismatch } from '../database/schema.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { errorFields } from '../lib/errors.ts';
 import {
   DEFAULT_LEASE_SECONDS,
   MAX_WAKE_QUEUES,
-  RELAY_LEASE_SECONDS,
   PUBLISH_ATTEMPTS,
+  RELAY_LEASE_SECONDS,
 } from '../lib/limits.ts';
 import type { RelayReport } from '../outbox/relay.ts';
-import { getQueue } from '../queue/queues/get-queue.ts';
 import { loadSteps } from '../queue/steps/load-steps.ts';
 import { nextRound } from '../queue/steps/next-round.ts';
 import { saveStep } from '../queue/steps/save-step.ts';
 import { spawn } from '../queue/steps/spawn.ts';
 import { wait } from '../queue/steps/wait.ts';
+import type { QueueDocument } from '../queues/schemas.ts';
 import { tracedClaim } from '../tracing/job-span.ts';
 import { guardedFetch } from '../worker/guarded-fetch.ts';
 import { createPushHandler } from '../worker/push.ts';
@@ -151,7 +151,8 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
     });
     // A person can change the target at any time, so each claim reads it.
     const claim: Store['claim'] = async (request, stop) => {
-      const settings = config.pushSecrets.length > 0 ? await getQueue(sql, { queue }) : undefined;
+      const settings: QueueDocument | null =
+        config.pushSecrets.length > 0 ? await callValue(sql, 'queue_document', { queue }) : null;
       if (settings?.delivery !== 'push' || !settings.target_url) return { jobs: [], sentAt: 0 };
       target = { url: settings.target_url, leaseSeconds: settings.lease_seconds };
       // After a pause, one job finds out whether the target is back.

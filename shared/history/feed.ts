@@ -35,7 +35,6 @@ import {
   STREAM_HEARTBEAT_MS,
 } from '../lib/limits.ts';
 import type { Random, Sql, WaitPorts } from '../lib/ports.ts';
-import { readOverview } from '../queue/queues/overview.ts';
 import type { LogChanges, LogEvent } from './api.ts';
 import type { LiveFeed, ViewerRequest } from './log.ts';
 import { Viewer, Viewers } from './viewers.ts';
@@ -55,7 +54,7 @@ export function createFeedHub(
     ...ports,
     ...options,
     read: (from) => readChanges(sql, from),
-    overview: async () => (await readOverview(sql)) as unknown as JsonObject,
+    overview: async () => (await callValue(sql, 'overview', {})) as JsonObject,
   });
 }
 
@@ -109,7 +108,7 @@ export function createSingleBatchFeed({
         await sendBatch(sql, viewer, true);
       }
       if (request.cursor !== undefined && viewer.at !== request.cursor) {
-        viewer.sendOverview((await readOverview(sql)) as unknown as JsonObject, new Map());
+        viewer.sendOverview((await callValue(sql, 'overview', {})) as JsonObject, new Map());
       }
       viewer.handOver(FEED_PACE_MS);
       return viewer.stream;

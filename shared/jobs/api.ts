@@ -60,7 +60,6 @@ import {
   MAX_WAIT_SECONDS,
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import { getQueue } from '../queue/queues/get-queue.ts';
 import { cancelChildren, getVisibleJob } from '../steps/children.ts';
 import { enqueue, enqueueBatch } from './enqueue.ts';
 import type { EnqueuedJob } from './enqueue.ts';
@@ -454,7 +453,7 @@ async function requireKnownQueue(call: Call, queue: string): Promise<void> {
   const { mount, scopes, onlyQueues, handlers, sql } = call;
   if (!mount || onlyQueues || scopes.has('operate') || handlers.serves(queue)) return;
   const found = FOUND_QUEUES.get(handlers) ?? new Set();
-  if (!found.has(queue) && (await getQueue(sql, { queue })) === undefined) {
+  if (!found.has(queue) && (await callValue(sql, 'queue_document', { queue })) === null) {
     throw new LeaseholdError(
       'forbidden',
       `This app has no queue "${queue}". Check "type" and "queue". To create it, define its job in the app, or use the scope "operate".`,

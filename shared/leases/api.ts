@@ -1,3 +1,22 @@
+/**
+ * Leases over HTTP: how a worker in another process, or a person, holds a job and reports its end.
+ *
+ * A claim (`claims.ts`) gives the caller a lease: the right to work on one job until a certain time. Job, owner and fencing token
+ * name the lease. The owner is always the caller, and the token grows with each claim of the job. So a worker whose lease has
+ * expired cannot overwrite the work of the next one: it gets `lease_lost`, and nothing changes.
+ *
+ * The holder renews the lease with `heartbeat`, and ends it with one report:
+ *
+ *   complete    the job has succeeded; the same call can claim the next job
+ *   fail        the job is retried after a backoff, is dead, or needs a person
+ *   release     another worker can take the job at once
+ *   snooze      the job is due again after a delay
+ *   escalate    the job waits for a person
+ *   send-back   a person returns the job to the workers
+ *
+ * Each report is one routine of `migrations/routines/`, which holds the rules and is safe to repeat. A handler here calls it, and
+ * says in `changed` who must wake up. Workers of this deployment call the same routines directly: see `shared/worker/`.
+ */
 import * as z from 'zod';
 
 import { allowedJobs, requireQueue, requireScope } from '../api/access.ts';
@@ -44,7 +63,7 @@ import {
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import type { Heartbeat } from '../worker/store.ts';
-import { claimFields, leaseAnswer, leasedJob } from './claims.ts';
+import { claimFields, leasedJob, toLeasedJob } from './claims.ts';
 import type { LeaseRow } from './claims.ts';
 
 /** Renews a lease. The worker proves progress with a higher `step` or a new `progress`. */
@@ -63,7 +82,7 @@ const heartbeatRequest = named(
 
 const SECONDS_RULE = 'must be a number of seconds';
 
-/** Any value is accepted. If a report were refused, the job would stay leased and the reason would be lost. */
+/** Any value is accepted. If a report were rejected, the job would stay leased and the reason would be lost. */
 const reportedError = z
   .unknown()
   .optional()
@@ -86,10 +105,10 @@ const failRequest = named(
       fencing_token: fencingToken,
       error: reportedError,
       class: oneOf(FAILURE_CLASSES).default('unknown'),
-      // Workers pass on what another service asked for, so a value outside the range is adjusted, not refused.
+      // Workers pass on what another service asked for, so a value outside the range is adjusted, not rejected.
       retry_after_seconds: z
         .number(stating(SECONDS_RULE))
-        .transform((given) => Math.min(Math.max(given, 0), MAX_RETRY_AFTER_SECONDS))
+        .transform((value) => Math.min(Math.max(value, 0), MAX_RETRY_AFTER_SECONDS))
         .meta({ description: `${SECONDS_RULE}; larger values count as ${MAX_RETRY_AFTER_SECONDS}` })
         .optional(),
     },
@@ -97,7 +116,7 @@ const failRequest = named(
   ),
 );
 
-/** Gives the job back, so that any worker can take it at once. */
+/** Releases the job, so that any worker can take it at once. */
 const releaseRequest = named(
   'ReleaseRequest',
   z.strictObject(
@@ -152,19 +171,12 @@ const heartbeatOutcome = named(
   }),
 );
 
-/**
- * The state of the job after a failed attempt. `dead` with `escalated: true` means that the job needs a person. Older clients
- * do not know `escalated` and treat the job as dead.
- */
+/** The state of the job after a failed attempt. `escalated`: it needs a person. */
 const failOutcome = named(
   'FailOutcome',
   z.union([
     z.object({ outcome: z.literal('pending'), run_at: instantText, more_due: z.boolean() }),
-    z.object({
-      outcome: z.enum(['dead', 'cancelled']),
-      escalated: z.boolean().optional(),
-      more_due: z.boolean(),
-    }),
+    z.object({ outcome: z.enum(['dead', 'escalated', 'cancelled']), more_due: z.boolean() }),
   ]),
 );
 
@@ -177,9 +189,9 @@ const escalateOutcome = named(
   }),
 );
 
-/** The state of a job that was given back or snoozed. */
-const givenBackOutcome = named(
-  'GivenBackOutcome',
+/** The state of a job that was released, snoozed or sent back. */
+const requeueOutcome = named(
+  'RequeueOutcome',
   z.union([
     z.object({ outcome: z.literal('pending'), run_at: instantText }),
     z.object({ outcome: z.literal('cancelled') }),
@@ -189,20 +201,8 @@ const givenBackOutcome = named(
 /** `escalated`: the job waits for a person, because a person had it or workers have released it too often. */
 const releaseOutcome = named(
   'ReleaseOutcome',
-  z.union([givenBackOutcome, z.object({ outcome: z.literal('escalated') })]),
+  z.union([requeueOutcome, z.object({ outcome: z.literal('escalated') })]),
 );
-
-const lease = {
-  access: 'work',
-  queueCheck: 'job',
-  params: { id: jobId },
-  errors: ['lease_lost', 'not_found'],
-} as const;
-const leaseOfAnyone = { ...lease, access: ['work', 'human'] } as const;
-const example = <Body extends JsonObject>(body: Body) => ({ fencing_token: '7', ...body });
-const newState = <Body extends z.ZodType>(body: Body, shown: JsonObject) => ({
-  200: { description: 'The state of the job now.', body, example: shown },
-});
 
 /** Any value is accepted. If the report were rejected, the work would be done again. */
 export const reportedResult = z
@@ -228,7 +228,7 @@ const claimNextRequest = z.strictObject(
  * Reports success. `result_problem` says why the worker could not send a result. `claim_next` takes the next job in the same
  * round trip.
  */
-export const completeRequest = named(
+const completeRequest = named(
   'CompleteRequest',
   withResultOrProblem(
     z.strictObject(
@@ -239,7 +239,7 @@ export const completeRequest = named(
 );
 
 /** The job has ended; `cancelled` if it was cancelled while it ran. `next` is the job that `claim_next` took, or null. */
-export const completeOutcome = named(
+const completeOutcome = named(
   'CompleteOutcome',
   z.object({
     outcome: z.enum(['succeeded', 'cancelled']),
@@ -257,7 +257,7 @@ const report = withResultOrProblem(
 );
 
 /** Reports the success of many jobs. */
-export const completeBatchRequest = named(
+const completeBatchRequest = named(
   'CompleteBatchRequest',
   z.strictObject(
     {
@@ -275,7 +275,7 @@ export const completeBatchRequest = named(
 );
 
 /** One outcome per report, in the same order. */
-export const completeBatchOutcome = named(
+const completeBatchOutcome = named(
   'CompleteBatchOutcome',
   z.object({
     jobs: z.array(
@@ -294,6 +294,18 @@ function withResultOrProblem<
     })
     .meta({ not: { required: ['result', 'result_problem'] } });
 }
+
+const lease = {
+  access: 'work',
+  queueCheck: 'job',
+  params: { id: jobId },
+  errors: ['lease_lost', 'not_found'],
+} as const;
+const leaseOfAnyone = { ...lease, access: ['work', 'human'] } as const;
+const example = <Body extends JsonObject>(body: Body) => ({ fencing_token: '7', ...body });
+const newState = <Body extends z.ZodType>(body: Body, sample: JsonObject) => ({
+  200: { description: 'The state of the job now.', body, example: sample },
+});
 
 export const LEASE_API = {
   heartbeatLease: operation(
@@ -339,7 +351,7 @@ export const LEASE_API = {
       ...leaseOfAnyone,
       summary: 'Report success',
       description:
-        'Ends the job. For a question, `result` is the answer. With `claim_next`, which is only for workers, the answer contains your next job, so a busy worker needs only one call per job. If you get no answer, repeat the call: you get the same answer and, with the same `claim_id`, the same next job. After `lease_lost` you get no next job.',
+        'Ends the job. For a question, `result` is the answer. With `claim_next`, which is only for workers, the response contains your next job, so a busy worker needs only one call per job. If you get no response, repeat the call: you get the same response and, with the same `claim_id`, the same next job. After `lease_lost` you get no next job.',
       body: completeRequest,
       example: example({
         result: { sent: true },
@@ -375,7 +387,7 @@ export const LEASE_API = {
       );
       const next = end.job_id === null ? undefined : end;
       return {
-        body: { outcome: end.outcome, next: next ? leaseAnswer(next) : null },
+        body: { outcome: end.outcome, next: next ? toLeasedJob(next) : null },
         changed: {
           ...wakeNext(call, [end], next && claim.queue),
           runAt: next ? [next.lease_expires_at] : [],
@@ -388,7 +400,7 @@ export const LEASE_API = {
       route: 'POST /v1/leases/complete',
       summary: 'Report the success of many jobs',
       description:
-        'Each job has its own outcome. It is `lease_lost` if you do not hold the job, or if your token may not use its queue. If you get no answer, repeat the call.',
+        'Each job has its own outcome. It is `lease_lost` if you do not hold the job, or if your token may not use its queue. If you get no response, repeat the call.',
       access: 'work',
       queueCheck: 'handler',
       body: completeBatchRequest,
@@ -401,10 +413,10 @@ export const LEASE_API = {
         },
       },
     },
-    async ({ reports: given }, call) => {
-      const ids = given.map(({ id }) => id);
+    async (request, call) => {
+      const ids = request.reports.map(({ id }) => id);
       const allowed = await allowedJobs(call, ids);
-      const reports = given
+      const reports = request.reports
         .filter(({ id }) => allowed.includes(id))
         .map((one) => toReport(one, call));
       const ends: Completed[] =
@@ -424,7 +436,7 @@ export const LEASE_API = {
       ...lease,
       summary: 'Report a failure',
       description:
-        'Ends the attempt. The job waits for a retry or, when none is left, is dead. In a queue with `on_exhausted: escalate` it needs a person instead: the answer is `dead` with `escalated: true`. Send the class `permanent` when no retry can help, and `transient` when the problem will pass.',
+        'Ends the attempt. The job waits for a retry or, when none is left, is dead. In a queue with `on_exhausted: escalate` it needs a person instead: the outcome is `escalated`. Send the class `permanent` when no retry can help, and `transient` when the problem will pass.',
       body: failRequest,
       example: example({
         error: { code: 'smtp_timeout', message: 'No answer in 10 s.' },
@@ -449,9 +461,6 @@ export const LEASE_API = {
       const changed = wakeNext(call, [
         { wakes_parent: outcome === 'dead' || outcome === 'cancelled' },
       ]);
-      // Older clients don't know `escalated`, so report `dead` with a flag.
-      if (outcome === 'escalated')
-        return { body: { outcome: 'dead', escalated: true, more_due }, changed };
       if (outcome !== 'pending') return { body: { outcome, more_due }, changed };
       const body = { outcome, run_at: (runAt as Date).toISOString(), more_due };
       return { body, changed: { ...changed, runAt: [runAt as Date] } };
@@ -461,7 +470,7 @@ export const LEASE_API = {
     {
       route: 'POST /v1/leases/:id/release',
       ...leaseOfAnyone,
-      summary: 'Give a job back',
+      summary: 'Release a job',
       description:
         'Any worker can take the job at once, or any person if a person had it. This does not count as an attempt. After 1,000 releases by workers, the next one hands the job to a person: the outcome is `escalated`.',
       body: releaseRequest,
@@ -473,13 +482,13 @@ export const LEASE_API = {
     },
     async (request, call) => {
       await guardWorkersLease(call, request.id);
-      const end = requireLease<Returned | { outcome: 'escalated' }>(
+      const end = requireLease<Requeued | { outcome: 'escalated' }>(
         await callSql(call.sql, 'release', withLease(request, call)),
       );
       // The time of a question may have ended while the person had it.
       if (end.outcome === 'escalated')
         return { body: { outcome: end.outcome }, changed: { dispatch: true } };
-      return returnedAnswer(end);
+      return toRequeueResponse(end);
     },
   ),
   escalateLease: operation(
@@ -510,17 +519,17 @@ export const LEASE_API = {
       ...lease,
       summary: 'Snooze a job',
       description:
-        'The job waits for `delay_seconds` and is then due again. This does not count as an attempt. A job can be snoozed `max_snoozes` times, a setting of its queue; after that the call is refused.',
+        'The job waits for `delay_seconds` and is then due again. This does not count as an attempt. A job can be snoozed `max_snoozes` times, a setting of its queue; after that the call is rejected.',
       body: snoozeRequest,
       example: example({ delay_seconds: 3600, reason: 'The shop opens at nine.' }),
-      responses: newState(givenBackOutcome, {
+      responses: newState(requeueOutcome, {
         outcome: 'pending',
         run_at: '2030-01-31T13:00:00.000Z',
       }),
     },
     async ({ delay_seconds: delay, ...request }, call) => {
       const args = { ...withLease(request, call), delay_ms: Math.round(delay * 1000) };
-      return returnedAnswer(requireLease<Returned>(await callSql(call.sql, 'snooze', args)));
+      return toRequeueResponse(requireLease<Requeued>(await callSql(call.sql, 'snooze', args)));
     },
   ),
   sendBackLease: operation(
@@ -533,14 +542,14 @@ export const LEASE_API = {
         'For a job that you have claimed as a person. It gets all its attempts again, and the worker gets your note.',
       body: sendBackRequest,
       example: example({ note: 'Use the address on the invoice.' }),
-      responses: newState(givenBackOutcome, {
+      responses: newState(requeueOutcome, {
         outcome: 'pending',
         run_at: '2030-01-31T13:00:00.000Z',
       }),
       errors: [...lease.errors, 'dedup_key_taken'],
     },
     async (request, call) => {
-      const end = requireLease<Returned | { outcome: 'dedup_key_taken'; clash: string }>(
+      const end = requireLease<Requeued | { outcome: 'dedup_key_taken'; clash: string }>(
         await callSql(call.sql, 'send_back', withLease(request, call)),
       );
       if (end.outcome === 'dedup_key_taken') {
@@ -552,7 +561,7 @@ export const LEASE_API = {
       }
       const queues = await callSql(call.sql, 'job_queues', { job_ids: [request.id] });
       return {
-        body: returnedAnswer(end).body,
+        body: toRequeueResponse(end).body,
         changed: { queues: queues.map(({ queue }) => queue ?? ''), dispatch: true },
       };
     },
@@ -569,7 +578,7 @@ type Failed = {
   run_at: Date | null;
   more_due: boolean;
 };
-type Returned = { outcome: 'pending' | 'cancelled' | 'lease_lost'; run_at: Date | null };
+type Requeued = { outcome: 'pending' | 'cancelled' | 'lease_lost'; run_at: Date | null };
 
 /** The owner of the lease is always the caller, so no request can report for another worker. */
 function withLease<Request extends { readonly id: string }>(
@@ -631,7 +640,7 @@ function wakeNext(
   };
 }
 
-function returnedAnswer({ run_at: runAt }: Returned) {
+function toRequeueResponse({ run_at: runAt }: Requeued) {
   // A parent, or the next job of an ordering key, may start now.
   if (runAt === null)
     return { body: { outcome: 'cancelled' as const }, changed: { dispatch: true } };

@@ -1,3 +1,4 @@
+/** Claims over HTTP: a worker or a person takes jobs and gets a lease on each. See `api.ts` for an overview. */
 import * as z from 'zod';
 
 import { requireJob, requireQueue, requireScope } from '../api/access.ts';
@@ -95,13 +96,13 @@ const claimQueuesRequest = named(
     )
     .superRefine((request, context) => {
       if (request.as_person === true) return;
-      const refuse = (field: string, message: string) =>
+      const reject = (field: string, message: string) =>
         context.addIssue({ code: 'custom', path: [field], message });
-      if (request.queues === undefined) refuse('queues', QUEUES_RULE);
+      if (request.queues === undefined) reject('queues', QUEUES_RULE);
       if (request.job_id !== undefined)
-        refuse('job_id', 'is only allowed together with "as_person"');
+        reject('job_id', 'is only allowed together with "as_person"');
       if ((request.lease_seconds ?? 0) > MAX_LEASE_SECONDS) {
-        refuse('lease_seconds', `must be at most ${MAX_LEASE_SECONDS} for a worker`);
+        reject('lease_seconds', `must be at most ${MAX_LEASE_SECONDS} for a worker`);
       }
     })
     .meta({
@@ -157,7 +158,7 @@ export type LeasedJob = z.infer<typeof leasedJob>;
 export type Claim = z.infer<typeof claim>;
 
 const CLAIM_RULES =
-  'Choose a new `claim_id` for each call. If you get no answer, repeat the call with the same id: you get the same jobs. With `wait`, the call waits for a job when none is due.';
+  'Choose a new `claim_id` for each call. If you get no response, repeat the call with the same id: you get the same jobs. With `wait`, the call waits for a job when none is due.';
 const responses = {
   200: {
     description: 'The jobs that you hold now. The list is empty when no job was due.',
@@ -219,13 +220,13 @@ export const CLAIM_API = {
         );
         return row;
       });
-      return claimAnswer(claimId, job === undefined ? [] : [job]);
+      return toClaimResponse(claimId, job === undefined ? [] : [job]);
     },
   ),
 };
 
 /**
- * Claims jobs, and tries again while the caller waits. All tries use the same claim id. So a caller that lost the answer
+ * Claims jobs, and tries again while the caller waits. All tries use the same claim id. So a caller that lost the response
  * repeats the request and gets the same leases. A running claim is not aborted when the caller disconnects, because it may
  * already be committed.
  */
@@ -233,7 +234,7 @@ async function claimJobs(call: Call, request: ClaimRequest, queues: () => readon
   const claimId = request.claim_id ?? call.ids.uuidv7();
   const { sql, actor: owner, environment } = call;
   const args = { ...request, owner, claim_id: claimId, environment };
-  const taken = await tracedClaim(
+  const claimed = await tracedClaim(
     call,
     queues(),
     async () =>
@@ -257,12 +258,12 @@ async function claimJobs(call: Call, request: ClaimRequest, queues: () => readon
       }),
     (jobs) => jobs ?? [],
   );
-  return claimAnswer(claimId, taken ?? []);
+  return toClaimResponse(claimId, claimed ?? []);
 }
 
-function claimAnswer(claimId: string, jobs: readonly LeaseRow[]) {
+function toClaimResponse(claimId: string, jobs: readonly LeaseRow[]) {
   return {
-    body: { claim_id: claimId, jobs: jobs.map(leaseAnswer) },
+    body: { claim_id: claimId, jobs: jobs.map(toLeasedJob) },
     changed: { runAt: jobs.map((job) => job.lease_expires_at) },
   };
 }
@@ -275,7 +276,7 @@ export type LeaseRow = ClaimedJob & {
 };
 
 /** A job and its lease, as the API returns them. */
-export function leaseAnswer(job: LeaseRow) {
+export function toLeasedJob(job: LeaseRow) {
   return {
     id: job.job_id,
     queue: job.queue,

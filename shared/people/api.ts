@@ -1,3 +1,19 @@
+/**
+ * Jobs that wait for a person: dead jobs and escalated jobs.
+ *
+ * A job is dead when it has no attempts left, or when its failure is permanent. It stays in the dead-letter queue until an
+ * operator resolves it, in one of two ways:
+ *
+ * - Retry: the job keeps its id, keys and history, and gets all its attempts again.
+ * - Discard: the job ends as cancelled, and the jobs that waited for it can start.
+ *
+ * The operator names up to 1,000 ids, or a filter. A filter takes two calls: a dry run counts the matches, and the real call
+ * must repeat that count. So nobody resolves more jobs than they have seen. Each job has its own outcome, and each call is safe
+ * to repeat: a job that is resolved already has the outcome `not_dead`.
+ *
+ * A job is escalated when a worker asks a person, or when its queue has `on_exhausted: escalate`. This file only lists these
+ * jobs. A person claims one with `as_person`, and ends the lease like a worker does: see `shared/leases/`.
+ */
 import * as z from 'zod';
 
 import { allowedJobs, listedQueue, requireExisting, requireQueue } from '../api/access.ts';
@@ -20,10 +36,10 @@ import {
 } from '../api/fields.ts';
 import { operation } from '../api/operation.ts';
 import type { Call } from '../api/operation.ts';
-import { callSql } from '../database/call-sql.ts';
+import { callSql, callValue } from '../database/call-sql.ts';
 import type { Changed } from '../dispatch/changed.ts';
 import { job, jobPage } from '../jobs/schemas.ts';
-import type { Job, JobState } from '../jobs/schemas.ts';
+import type { Job, JobPage, JobState } from '../jobs/schemas.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import {
@@ -37,12 +53,7 @@ import {
   MAX_SAMPLE_IDS,
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import { discard } from '../queue/people/discard.ts';
-import { listDeadJobs } from '../queue/people/list-dead-jobs.ts';
-import { listEscalations } from '../queue/people/list-escalations.ts';
-import { matchingDeadJobs } from '../queue/people/matching-dead-jobs.ts';
-import { noteDeadJob } from '../queue/people/note-dead-job.ts';
-import { retry } from '../queue/people/retry.ts';
+import type { Sql } from '../lib/ports.ts';
 import { getVisibleJob } from '../steps/children.ts';
 
 /** Sets who takes care of a dead job, and a note about it. */
@@ -63,10 +74,7 @@ const noteDeadJobRequest = named(
 );
 
 const IDS_RULE = `must be an array of 1 to ${MAX_RESOLVED_JOBS} job ids`;
-const settledIds = z
-  .array(jobId, stating(IDS_RULE))
-  .min(1, IDS_RULE)
-  .max(MAX_RESOLVED_JOBS, IDS_RULE);
+const jobIds = z.array(jobId, stating(IDS_RULE)).min(1, IDS_RULE).max(MAX_RESOLVED_JOBS, IDS_RULE);
 const reason = textForPeople(1, MAX_REASON_CHARS);
 const perSecond = integer(1, MAX_RETRIES_PER_SECOND).meta({
   description:
@@ -78,7 +86,7 @@ const retryRequest = named(
   'RetryRequest',
   z.strictObject(
     {
-      job_ids: settledIds,
+      job_ids: jobIds,
       reason,
       per_second: perSecond.optional(),
       from_step: stepName.optional(),
@@ -91,7 +99,7 @@ const retryRequest = named(
 const discardRequest = named(
   'DiscardRequest',
   z.strictObject(
-    { job_ids: settledIds, reason },
+    { job_ids: jobIds, reason },
     stating('must be an object with "job_ids" and "reason"'),
   ),
 );
@@ -175,10 +183,10 @@ function requireCountAndReason(
 }
 
 /** The outcome for each job of the request. `clash` is the waiting or running job that has the same dedup key. */
-const settled = named(
-  'Settled',
+const resolved = named(
+  'Resolved',
   z.object({
-    settled: count,
+    resolved: count,
     jobs: z.array(
       z.object({
         id: uuidText,
@@ -186,7 +194,7 @@ const settled = named(
         clash: uuidText.optional(),
       }),
     ),
-    /** Only when a filter matches more jobs than one call settles. */
+    /** Only when a filter matches more jobs than one call resolves. */
     next_cursor: z.string().optional(),
   }),
 );
@@ -203,23 +211,23 @@ const dryRun = named(
 );
 
 /** What a bulk call did or, in a dry run, would do. */
-const matchingOutcome = named('MatchingOutcome', z.union([dryRun, settled]));
+const matchingOutcome = named('MatchingOutcome', z.union([dryRun, resolved]));
 
 export type DiscardMatchingRequest = z.infer<typeof discardMatchingRequest>;
-export type Settled = z.infer<typeof settled>;
+export type Resolved = z.infer<typeof resolved>;
 export type DryRun = z.infer<typeof dryRun>;
 
 const CURSOR = /^[0-9]{1,17}_[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 
 /** The query of the lists of dead jobs and of jobs that need a person. */
-export const quarantineQuery = z.strictObject({
+const listQuery = z.strictObject({
   queue: queueName.optional(),
   limit: pageLimit,
   cursor: z.string(stating(CURSOR_RULE)).regex(CURSOR, CURSOR_RULE).optional(),
 });
 
 const BULK_RULES =
-  'Send the request with `dry_run` first, then again with the count that you got. If the count has changed since, the call answers `count_mismatch` and changes nothing. One call handles the oldest 1,000 jobs. While the answer has a `next_cursor`, send the same request again with it as `cursor`. Jobs that die in the meantime are left alone.';
+  'Send the request with `dry_run` first, then again with the count that you got. If the count has changed since, the call fails with `count_mismatch` and changes nothing. One call handles the oldest 1,000 jobs. While the response has a `next_cursor`, send the same request again with it as `cursor`. Jobs that die in the meantime are left alone.';
 const params = { id: jobId };
 const bulk = {
   access: 'operate',
@@ -228,11 +236,11 @@ const bulk = {
   responses: { 200: { description: 'The changes, or what they would be.', body: matchingOutcome } },
   errors: ['count_mismatch', 'not_found'],
 } as const;
-const settledAnswer = (outcome: string) => ({
+const resolvedResponses = (outcome: string) => ({
   200: {
     description: 'The outcome for each job.',
-    body: settled,
-    example: { settled: 1, jobs: [{ id: JOB_ID, outcome }] },
+    body: resolved,
+    example: { resolved: 1, jobs: [{ id: JOB_ID, outcome }] },
   },
 });
 
@@ -244,17 +252,18 @@ export const DEAD_JOB_API = {
       description: 'The oldest first, each with its owner and note.',
       access: 'read',
       queueCheck: 'handler',
-      query: quarantineQuery,
+      query: listQuery,
       responses: { 200: { description: 'A page of dead jobs.', body: jobPage } },
       errors: ['not_found'],
     },
     async (query, call) => {
       const queue = listedQueue(call, query.queue, 'queue');
-      const { nextCursor, ...page } = await listDeadJobs(call.sql, defined({ ...query, queue }));
+      const args = { queue: queue ?? null, limit: query.limit, after: query.cursor ?? null };
+      const page: JobPage = await callValue(call.sql, 'list_dead_jobs', args);
       if (page.jobs.length === 0 && query.queue !== undefined) {
         await requireExisting(call, query.queue);
       }
-      return { body: { ...page, next_cursor: nextCursor } };
+      return { body: page };
     },
   ),
   getDeadJob: operation(
@@ -268,7 +277,7 @@ export const DEAD_JOB_API = {
       responses: { 200: { description: 'The dead job.', body: job } },
       errors: ['not_found'],
     },
-    async ({ id }, call) => ({ body: await deadJob(call, id, ['dead']) }),
+    async ({ id }, call) => ({ body: await getDeadJob(call, id, ['dead']) }),
   ),
   noteDeadJob: operation(
     {
@@ -284,10 +293,10 @@ export const DEAD_JOB_API = {
       responses: { 200: { description: 'The job as it is now.', body: job } },
       errors: ['not_found'],
     },
-    async ({ id, ...note }, call) => {
-      const noted = await noteDeadJob(call.sql, { jobId: id, ...note, actor: call.actor });
-      if (noted === 'not_dead') throw notDead();
-      return { body: await deadJob(call, id, ['dead', 'escalated']) };
+    async ({ id, owner = null, note = null }, call) => {
+      const args = { job_id: id, owner, note, actor: call.actor };
+      if (!(await callValue(call.sql, 'note_dead_job', args))) throw notDead();
+      return { body: await getDeadJob(call, id, ['dead', 'escalated']) };
     },
   ),
   retryDeadJobs: operation(
@@ -300,7 +309,7 @@ export const DEAD_JOB_API = {
       queueCheck: 'handler',
       body: retryRequest,
       example: { job_ids: [JOB_ID], reason: 'bank is back', per_second: 10 },
-      responses: settledAnswer('retried'),
+      responses: resolvedResponses('retried'),
     },
     async (request, call) => await resolveChosen(call, request, retryJobs),
   ),
@@ -314,7 +323,7 @@ export const DEAD_JOB_API = {
       queueCheck: 'handler',
       body: discardRequest,
       example: { job_ids: [JOB_ID], reason: 'the order was withdrawn' },
-      responses: settledAnswer('discarded'),
+      responses: resolvedResponses('discarded'),
     },
     async (request, call) => await resolveChosen(call, request, discardJobs),
   ),
@@ -340,61 +349,81 @@ export const DEAD_JOB_API = {
   ),
 };
 
+export const ESCALATION_API = {
+  listEscalations: operation(
+    {
+      route: 'GET /v1/escalations',
+      summary: 'List jobs that need a person',
+      description:
+        'The job that has waited longest comes first. Questions are included. To take a job, claim it with `as_person`.',
+      access: 'read',
+      queueCheck: 'handler',
+      query: listQuery,
+      responses: { 200: { description: 'A page of jobs.', body: jobPage } },
+    },
+    async ({ queue = null, limit, cursor = null }, call) => {
+      if (queue !== null) requireQueue(call, queue);
+      const args = { queue, limit, after: cursor, only: call.onlyQueues };
+      const page: JobPage = await callValue(call.sql, 'list_escalations', args);
+      return { body: page };
+    },
+  ),
+};
+
+/** Why and how a person resolves dead jobs, by the names of `leasehold.retry`. */
+interface Decision {
+  readonly reason: string;
+  readonly per_second?: number | undefined;
+  readonly from_step?: string;
+  readonly ahead?: number;
+}
+
 /** What happened to each job, and which wake-ups must follow. */
 interface Outcome {
-  readonly jobs: readonly Settled['jobs'][number][];
+  readonly jobs: readonly Resolved['jobs'][number][];
   readonly changed: Changed;
 }
-/** Settles the jobs with these ids, at most 1,000. */
-type Settle = (
-  call: Call,
-  jobIds: readonly string[],
-  order: {
-    readonly reason: string;
-    readonly per_second?: number | undefined;
-    readonly from_step?: string;
-    readonly ahead?: number;
-  },
-) => Promise<Outcome>;
 
-/** Jobs that the token may not see get the same answer as ids that belong to no dead job. */
+type ResolvedRow = { job_id: string; outcome: Resolved['jobs'][number]['outcome'] };
+
+/** Retries or discards at most 1,000 jobs. */
+type Resolve = (call: Call, ids: readonly string[], decision: Decision) => Promise<Outcome>;
+
+/** Jobs that the token may not see get the same outcome as ids that belong to no dead job. */
 async function resolveChosen(
   call: Call,
-  request: Parameters<Settle>[2] & { readonly job_ids: readonly string[] },
-  settle: Settle,
+  request: Decision & { readonly job_ids: readonly string[] },
+  resolve: Resolve,
 ) {
-  const asked = [...new Set(request.job_ids)];
-  const allowed = await allowedJobs(call, asked);
-  if (allowed.length === 0) return toResolved({ jobs: asked.map(notDeadOutcome), changed: {} });
-  const { jobs, changed } = await settle(call, allowed, request);
+  const requested = [...new Set(request.job_ids)];
+  const allowed = await allowedJobs(call, requested);
+  if (allowed.length === 0) return toResolved({ jobs: requested.map(notDeadOutcome), changed: {} });
+  const { jobs, changed } = await resolve(call, allowed, request);
   const outcomes = new Map(jobs.map((one) => [one.id, one]));
   return toResolved({
-    jobs: asked.map((id) => outcomes.get(id) ?? notDeadOutcome(id)),
+    jobs: requested.map((id) => outcomes.get(id) ?? notDeadOutcome(id)),
     changed,
   });
 }
 
 /**
- * Settles the dead jobs that match a filter. The number of matches must still be the number that the person saw; otherwise,
- * nothing is settled. If a job changes between this check and the change, its own outcome says so. A call with a
+ * Resolves the dead jobs that match a filter. The number of matches must still be the number that the person saw; otherwise,
+ * nothing is resolved. If a job changes between this check and the change, its own outcome says so. A call with a
  * cursor continues with jobs that the first call has counted.
  */
 async function resolveMatching(
   call: Call,
   request: DiscardMatchingRequest & { readonly per_second?: number | undefined },
-  settle: Settle,
+  resolve: Resolve,
 ) {
   const queue = listedQueue(call, request.filter.queue, 'filter.queue');
-  const filter = defined({ ...request.filter, queue });
   const { expected_count: expected, reason, dry_run: dryRun = false } = request;
   const cursor = dryRun ? undefined : request.cursor;
-  const found = await matchingDeadJobs(
-    call.sql,
-    defined({ filter, cursor, limit: MAX_RESOLVED_JOBS }),
-  );
+  const found = await findMatching(call.sql, { ...request.filter, queue }, cursor);
   const { ids, ahead } = found;
-  const { queue: named } = request.filter;
-  if (ids.length === 0 && named !== undefined) await requireExisting(call, named);
+  if (ids.length === 0 && request.filter.queue !== undefined) {
+    await requireExisting(call, request.filter.queue);
+  }
   const count = Math.min(found.count, MAX_MATCHING_JOBS);
   const more = found.count > count;
   if (dryRun || expected === undefined || reason === undefined) {
@@ -408,56 +437,97 @@ async function resolveMatching(
     );
   }
   if (ids.length === 0) return toResolved({ jobs: [], changed: {} });
-  const outcome = await settle(call, ids, { reason, per_second: request.per_second, ahead });
+  const outcome = await resolve(call, ids, { reason, per_second: request.per_second, ahead });
   const { body, changed } = toResolved(outcome);
   return { body: { ...body, ...defined({ next_cursor: found.nextCursor }) }, changed };
 }
 
+// Times in cursors are microseconds since 1970.
+const MATCHING_JOBS = `with found as (
+    select m.job_id, (extract(epoch from m.dead_at) * 1000000)::bigint as at, row_number() over (order by m.dead_at, m.job_id) as n
+    from leasehold.matching_dead_jobs(
+      $1::text, $2::text, $3::text, $4::timestamptz,
+      least($5::timestamptz, timestamptz 'epoch' + $8::bigint * interval '1 microsecond'),
+      $6::int, $7::text, timestamptz 'epoch' + $9::bigint * interval '1 microsecond', $10::uuid
+    ) m
+  )
+  select
+    coalesce(jsonb_agg(job_id order by n) filter (where n <= $11::int), '[]') as ids,
+    count(*)::int as count,
+    coalesce($8::bigint, max(at) + 1) || '_' || max(at || '_' || job_id) filter (where n = $11::int) as rest
+  from found`;
+
+/**
+ * Finds one page of the dead jobs that match a filter, the oldest first. Later pages end with the newest job that the first
+ * page counted, so a job that is retried and dies again is not found twice.
+ *
+ * @returns `count`: without a cursor, all matches, up to one more than `MAX_MATCHING_JOBS`; `ahead`: the jobs of earlier pages
+ */
+async function findMatching(sql: Sql, where: z.infer<typeof filter>, cursor: string | undefined) {
+  const { queue, type, code, reason, from, until } = where;
+  const limit = MAX_RESOLVED_JOBS;
+  const [earlier, end, afterAt, afterId] = cursor?.split('_') ?? [];
+  const most = (cursor === undefined ? MAX_MATCHING_JOBS : limit) + 1;
+  const values = [queue, type, reason, from, until, most, code, end, afterAt, afterId, limit];
+  const [row] = await sql.query<{ ids: string[]; count: number; rest: string }>(
+    MATCHING_JOBS,
+    values.map((value) => value ?? null),
+  );
+  if (row === undefined) throw new TypeError('leasehold.matching_dead_jobs returned no row');
+  const { ids, count, rest } = row;
+  const ahead = Number(earlier ?? 0);
+  return { ids, count, ahead, nextCursor: count > limit ? `${ahead + limit}_${rest}` : undefined };
+}
+
 async function retryJobs(
-  ...[
-    { sql, actor },
-    jobIds,
-    { reason, per_second: perSecond, from_step: fromStep, ahead },
-  ]: Parameters<Settle>
+  { sql, actor }: Call,
+  ids: readonly string[],
+  decision: Decision,
 ): Promise<Outcome> {
-  const jobs = await retry(sql, defined({ jobIds, reason, actor, perSecond, fromStep, ahead }));
-  const sent = jobs.filter(({ outcome }) => outcome === 'retried').map(({ jobId }) => jobId);
-  const queues =
-    sent.length === 0
-      ? []
-      : (await callSql(sql, 'job_queues', { job_ids: sent })).map(({ queue }) => queue ?? '');
+  const rows: (ResolvedRow & { clash: string | null; queue: string | null })[] = await callSql(
+    sql,
+    'retry',
+    { ...decision, job_ids: ids, actor },
+  );
+  const queues = rows.flatMap(({ queue }) => queue ?? []);
   return {
-    jobs: jobs.map(({ jobId, outcome, clash }) => ({
-      id: jobId,
+    jobs: rows.map(({ job_id, outcome, clash }) => ({
+      id: job_id,
       outcome,
-      ...(clash === null ? {} : { clash }),
+      ...(clash !== null && { clash }),
     })),
-    // The drain finds jobs that are due one after another, and sends many pokes if there are many jobs.
-    changed: sent.length === 0 ? {} : { queues, dispatch: true },
+    // The dispatcher finds jobs that are due one after another, and starts many workers if there are many jobs.
+    changed: queues.length === 0 ? {} : { queues, dispatch: true },
   };
 }
 
 async function discardJobs(
-  ...[{ sql, actor }, jobIds, { reason }]: Parameters<Settle>
+  { sql, actor }: Call,
+  ids: readonly string[],
+  { reason }: Decision,
 ): Promise<Outcome> {
-  const jobs = await discard(sql, { jobIds, reason, actor });
+  const rows: ResolvedRow[] = await callSql(sql, 'discard', {
+    job_ids: ids,
+    reason,
+    actor,
+  });
   return {
-    jobs: jobs.map(({ jobId, outcome }) => ({ id: jobId, outcome })),
+    jobs: rows.map(({ job_id, outcome }) => ({ id: job_id, outcome })),
     // The next job of an ordering key, or a parent, may start now.
-    changed: jobs.some(({ outcome }) => outcome === 'discarded') ? { dispatch: true } : {},
+    changed: rows.some(({ outcome }) => outcome === 'discarded') ? { dispatch: true } : {},
   };
 }
 
 function toResolved({ jobs, changed }: Outcome) {
-  const settled = jobs.filter(({ outcome }) => outcome === 'retried' || outcome === 'discarded');
-  return { body: { settled: settled.length, jobs }, changed };
+  const done = jobs.filter(({ outcome }) => outcome === 'retried' || outcome === 'discarded');
+  return { body: { resolved: done.length, jobs }, changed };
 }
 
 function notDeadOutcome(id: string): Outcome['jobs'][number] {
   return { id, outcome: 'not_dead' };
 }
 
-async function deadJob(call: Call, id: string, states: readonly JobState[]): Promise<Job> {
+async function getDeadJob(call: Call, id: string, states: readonly JobState[]): Promise<Job> {
   const job = await getVisibleJob(call, id);
   if (job === undefined || !states.includes(job.state)) throw notDead();
   return job;
@@ -466,26 +536,3 @@ async function deadJob(call: Call, id: string, states: readonly JobState[]): Pro
 function notDead(): LeaseholdError {
   return new LeaseholdError('not_found', 'No dead job has this id.');
 }
-
-export const ESCALATION_API = {
-  listEscalations: operation(
-    {
-      route: 'GET /v1/escalations',
-      summary: 'List jobs that need a person',
-      description:
-        'The job that has waited longest comes first. Questions are included. To take a job, claim it with `as_person`.',
-      access: 'read',
-      queueCheck: 'handler',
-      query: quarantineQuery,
-      responses: { 200: { description: 'A page of jobs.', body: jobPage } },
-    },
-    async (query, call) => {
-      if (query.queue !== undefined) requireQueue(call, query.queue);
-      const { nextCursor, ...page } = await listEscalations(
-        call.sql,
-        defined({ ...query, only: call.onlyQueues }),
-      );
-      return { body: { ...page, next_cursor: nextCursor } };
-    },
-  ),
-};

@@ -1,16 +1,180 @@
+/** The settings and the state of queues, as the API accepts and returns them. See `api.ts` for an overview. */
 import * as z from 'zod';
 
-import { cappedCount, count, coverage, instantText, named, openEnum } from '../api/fields.ts';
+import {
+  cappedCount,
+  count,
+  coverage,
+  instantText,
+  integer,
+  named,
+  nextCursor,
+  oneOf,
+  openEnum,
+  text,
+  textForPeople,
+  uuidText,
+} from '../api/fields.ts';
+import {
+  MAX_ATTEMPTS,
+  MAX_DELAY_SECONDS,
+  MAX_LEASE_SECONDS,
+  MAX_REASON_CHARS,
+  MAX_RUN_SECONDS,
+  MAX_SNOOZES,
+  MAX_WEIGHT,
+  MIN_LEASE_SECONDS,
+} from '../lib/limits.ts';
+import { stating } from '../lib/parse.ts';
 
 /** How jobs reach their code: a handler in this deployment, a push to a URL, or workers that pull them. */
 export const DELIVERIES = ['handler', 'push', 'pull'] as const;
 export type Delivery = (typeof DELIVERIES)[number];
 
+const MAX_BACKOFF_MS = 30 * 24 * 60 * 60 * 1000;
+const MAX_LIMIT = 10_000;
+const MIN_INTERVAL_MS = 100;
+const MAX_INTERVAL_MS = 24 * 60 * 60 * 1000;
+const MAX_KEY_CONCURRENCY = 100;
+const MAX_RETENTION_DAYS = 3650;
+const MAX_URL_CHARS = 2000;
+
+const ON_DEAD_RULE = 'must be "block" or "continue"';
+const ON_EXHAUSTED_RULE = 'must be "dead" or "escalate"';
+
+/** Settings that are left out keep their value. Null removes a limit or the target. */
+export const queueSettings = named(
+  'QueueSettings',
+  z.strictObject(
+    {
+      lease_seconds: integer(MIN_LEASE_SECONDS, MAX_LEASE_SECONDS).optional(),
+      max_run_seconds: integer(1, MAX_RUN_SECONDS).optional(),
+      max_attempts: integer(1, MAX_ATTEMPTS).optional(),
+      max_unknown_attempts: integer(1, MAX_ATTEMPTS).nullable().optional(),
+      backoff_base_ms: integer(0, MAX_BACKOFF_MS).optional(),
+      backoff_cap_ms: integer(0, MAX_BACKOFF_MS).optional(),
+      retry_budget_seconds: integer(1, MAX_DELAY_SECONDS).optional(),
+      weight: integer(1, MAX_WEIGHT).optional(),
+      concurrency_limit: integer(1, MAX_LIMIT).nullable().optional(),
+      rate_limit: integer(1, MAX_LIMIT).nullable().optional(),
+      rate_interval_ms: integer(MIN_INTERVAL_MS, MAX_INTERVAL_MS).optional(),
+      key_concurrency: integer(1, MAX_KEY_CONCURRENCY).optional(),
+      key_rate_limit: integer(1, MAX_LIMIT).nullable().optional(),
+      key_rate_interval_ms: integer(MIN_INTERVAL_MS, MAX_INTERVAL_MS).optional(),
+      on_dead: z.enum(['block', 'continue'], stating(ON_DEAD_RULE)).optional(),
+      on_exhausted: z.enum(['dead', 'escalate'], stating(ON_EXHAUSTED_RULE)).optional(),
+      escalate_after: integer(1, MAX_ATTEMPTS).optional(),
+      max_snoozes: integer(1, MAX_SNOOZES).optional(),
+      delivery: oneOf(DELIVERIES).optional(),
+      target_url: text(1, MAX_URL_CHARS).nullable().optional(),
+      retention_days: integer(1, MAX_RETENTION_DAYS).optional(),
+    },
+    stating('must be an object of settings'),
+  ),
+);
+
+const paused = z
+  .object({ since: instantText, by: z.string(), reason: z.string().nullable() })
+  .nullable();
+
+const queueFields = {
+  name: z.string(),
+  /** 1 to 3,600; default 30. */
+  lease_seconds: count,
+  /** 1 to 86,400; default 900. An attempt cannot run longer, even if it sends heartbeats. */
+  max_run_seconds: count,
+  /** 1 to 100 attempts, whatever the error; default 15. A change applies to jobs that are added later. */
+  max_attempts: count,
+  /** The same as `max_attempts`, unless the queue has a smaller number for failures of the class `unknown`. */
+  max_unknown_attempts: count,
+  /** 0 to 30 days; default 30,000. Then at most 6 % of a thousand jobs that fail together are retried in the same second. */
+  backoff_base_ms: count,
+  /** 0 to 30 days; default 3,600,000. */
+  backoff_cap_ms: count,
+  /** 1 s to 366 days; default 7 days. No retry starts later than this after the first due time. */
+  retry_budget_seconds: count,
+  /** 1 to 100; default 1. A queue with a higher weight is served more often. */
+  weight: count,
+  /** 1 to 10,000 jobs that run at the same time, or null for no limit. */
+  concurrency_limit: count.nullable(),
+  /** 1 to 10,000 jobs that start per interval, or null for no limit. */
+  rate_limit: count.nullable(),
+  /** 100 ms to 1 day; default 1 minute. */
+  rate_interval_ms: count,
+  /** 1 to 100 jobs per ordering key that may be started and unfinished; 1, the default, keeps strict order. */
+  key_concurrency: count,
+  /** 1 to 10,000 jobs per ordering key that start per interval, or null for no limit. */
+  key_rate_limit: count.nullable(),
+  /** 100 ms to 1 day; default 1 minute. */
+  key_rate_interval_ms: count,
+  /** Whether a dead job blocks the later jobs of its ordering key; default `block`. */
+  on_dead: openEnum(['block', 'continue']),
+  /** What happens to a job without attempts left: it is `dead` (default), or it needs a person. */
+  on_exhausted: openEnum(['dead', 'escalate']),
+  /** 1 to 100; default 3. After this many failed attempts a job needs a person, if `on_exhausted` is `escalate`. */
+  escalate_after: count,
+  /** How often one job may be snoozed; default 1,000. */
+  max_snoozes: count,
+  /** How the jobs reach their code; default `handler`. */
+  delivery: openEnum(DELIVERIES),
+  /** The URL to which a queue with delivery `push` sends its jobs. */
+  target_url: z.string().nullable(),
+  /** How long finished jobs are kept, 1 to 3,650 days; default 30. */
+  retention_days: count,
+  paused,
+  /** Nothing is pushed before this time, because the target failed too often; else null. */
+  push_resume_at: instantText.nullable(),
+  created_at: instantText,
+};
+
+/** The settings of one queue, and whether it is paused. */
+export const queueDocument = named('Queue', z.object(queueFields));
+
+/** The queue after a pause or resume. `changed` is false when it was in that state already. */
+export const switchedQueue = named(
+  'SwitchedQueue',
+  z.object({ ...queueFields, changed: z.boolean() }),
+);
+
+export const queuePage = named(
+  'QueuePage',
+  coverage.extend({ queues: z.array(queueDocument), next_cursor: nextCursor }),
+);
+
+/** Why a queue is paused or resumed. */
+export const pauseRequest = named(
+  'PauseRequest',
+  z.strictObject(
+    { reason: textForPeople(1, MAX_REASON_CHARS).optional() },
+    stating('must be an object; "reason" is optional'),
+  ),
+);
+
+/** Ordering keys with waiting jobs, and the job that they wait for. */
+export const blockedKeyPage = named(
+  'BlockedKeys',
+  z.object({
+    keys: z.array(
+      z.object({
+        ordering_key: z.string(),
+        waiting: count,
+        blocked_by: uuidText.nullable(),
+        blocked_by_state: openEnum(['dead', 'escalated', 'running', 'pending']).nullable(),
+      }),
+    ),
+    next_cursor: nextCursor,
+  }),
+);
+
+export type QueueDocument = z.infer<typeof queueDocument>;
+/** Settings to change. Those that are left out keep their value; null removes a limit. */
+export type QueueSettings = z.infer<typeof queueSettings>;
+export type SwitchedQueue = z.infer<typeof switchedQueue>;
+export type BlockedKeys = z.infer<typeof blockedKeyPage>;
+
 const queueOverview = z.object({
   name: z.string(),
-  paused: z
-    .object({ since: instantText, by: z.string(), reason: z.string().nullable() })
-    .nullable(),
+  paused,
   delivery: openEnum(DELIVERIES),
   /** Nothing is pushed before this time, because the target failed too often; else null. */
   resting_until: instantText.nullable(),
@@ -40,7 +204,7 @@ export const overview = named(
   coverage.extend({
     at: instantText,
     queues: z.array(queueOverview),
-    /** The number of queues that the answer leaves out. */
+    /** The number of queues that the response leaves out. */
     left_out: count,
     live_database: z.string().describe('behind a front: the database of the live feed').optional(),
   }),

@@ -1,3 +1,19 @@
+/**
+ * Schedules: a cron expression in a time zone that adds a job at each of its times.
+ *
+ * Each such time is a slot. A row of `leasehold.schedules` holds the job to add, the next slot (`next_slot_at`), and the time up
+ * to which all slots are handled (`decided_until`). Postgres cannot read cron expressions, so this code calculates the slots.
+ *
+ * 1. An operator stores a schedule with the calls in this file, or an app declares `cron` on a job.
+ * 2. At `next_slot_at` the dispatcher wakes up and calls `fireSchedules` in `fire.ts`.
+ * 3. `slots.ts` decides which slots since `decided_until` get a job. Slots during a pause get none, and the policy `missed`
+ *    decides about slots that an outage has missed.
+ * 4. `leasehold.fire_schedule` adds the jobs and moves both times, in one transaction. It changes nothing if `decided_until` has
+ *    moved meanwhile, so each slot adds exactly one job.
+ *
+ * A schedule that cannot add its job is quarantined and retried later. The other schedules continue, and the API shows the
+ * reason in `failure`.
+ */
 import * as z from 'zod';
 
 import { allowsQueue, refuseUnknown, requireQueue, requireScope } from '../api/access.ts';
@@ -22,6 +38,7 @@ import {
 } from '../api/fields.ts';
 import { operation } from '../api/operation.ts';
 import type { Call } from '../api/operation.ts';
+import { callValue } from '../database/call-sql.ts';
 import type { Changed } from '../dispatch/changed.ts';
 import { PRIORITIES } from '../jobs/options.ts';
 import { applyDefinition } from '../jobs/payload.ts';
@@ -30,11 +47,6 @@ import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { MAX_MISSED_SLOTS, MAX_PAYLOAD_BYTES, SHOWN_SLOTS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import { deleteSchedule } from '../queue/schedules/delete-schedule.ts';
-import { getSchedule } from '../queue/schedules/get-schedule.ts';
-import { listSchedules } from '../queue/schedules/list-schedules.ts';
-import { editSchedule, putSchedule } from '../queue/schedules/put-schedule.ts';
-import { setSchedulePaused } from '../queue/schedules/set-schedule-paused.ts';
 import {
   CRON_RULE,
   cronProblem,
@@ -151,170 +163,11 @@ export type ScheduleAnswer = z.infer<typeof schedule>;
 /** A schedule as the database stores it. */
 export type Schedule = Omit<ScheduleAnswer, 'next_slots'>;
 
-/** A pause of a schedule: it skips the times later than `after`, up to and including `until`. Both are ISO 8601. */
-export interface SchedulePause {
-  readonly after: string;
-  readonly until: string;
-}
-
-const params = { name: scheduleName };
-const responses = { 200: { description: 'The schedule as it is now.', body: schedule } };
-const changing = {
-  access: 'operate',
-  queueCheck: 'handler',
-  params,
-  responses,
-  errors: ['not_found'],
-} as const;
-
-export const SCHEDULE_API = {
-  listSchedules: operation(
-    {
-      route: 'GET /v1/schedules',
-      summary: 'List schedules',
-      description: 'Sorted by name.',
-      access: 'read',
-      queueCheck: 'handler',
-      query: z.strictObject({ limit: pageLimit, cursor: scheduleName.optional() }),
-      responses: { 200: { description: 'A page of schedules.', body: schedulePage } },
-    },
-    async (query, call) => {
-      const { nextCursor, ...page } = await listSchedules(
-        call.sql,
-        defined({ ...query, only: call.onlyQueues }),
-      );
-      return { body: { ...page, next_cursor: nextCursor } };
-    },
-  ),
-  getSchedule: operation(
-    {
-      route: 'GET /v1/schedules/:name',
-      summary: 'Read a schedule',
-      description: 'Its settings and the next times at which it adds a job.',
-      access: 'read',
-      queueCheck: 'handler',
-      params,
-      responses: { 200: { description: 'The schedule.', body: schedule } },
-      errors: ['not_found'],
-    },
-    async ({ name }, call) => ({
-      body: scheduleAnswer(call, await allowedSchedule(call, name)),
-    }),
-  ),
-  putSchedule: operation(
-    {
-      route: 'PUT /v1/schedules/:name',
-      summary: 'Create or replace a schedule',
-      description:
-        'Send the whole schedule: fields that you leave out get their default. Check `next_slots` in the answer: these are the next times. A schedule adds jobs, so this also needs the scope `enqueue`.',
-      access: 'operate',
-      queueCheck: 'handler',
-      params,
-      body: scheduleRequest,
-      example: SCHEDULE,
-      responses,
-    },
-    async ({ name, ...request }, call) => {
-      requireScope(call, 'enqueue');
-      const definition = call.handlers.definition(request.type);
-      const { queue = definition?.queue ?? request.type } = request;
-      requireQueue(call, queue);
-      await requireName(call, name);
-      // The defaults are not stored here: each job of the schedule gets its own.
-      const { schemaVersion = null } = await applyDefinition(definition, request);
-      const schedule = await withNextSlot(call, request, (nextSlotAt) =>
-        putSchedule(call.sql, {
-          schedule: { ...request, name, queue, schema_version: schemaVersion },
-          nextSlotAt,
-          actor: call.actor,
-        }),
-      );
-      return { body: scheduleAnswer(call, schedule), changed: nextSlotOf(schedule) };
-    },
-  ),
-  editSchedule: operation(
-    {
-      route: 'PATCH /v1/schedules/:name',
-      ...changing,
-      summary: 'Change a schedule',
-      description:
-        'Fields that you leave out keep their value; null restores the default. Check `next_slots` in the answer: these are the next times. To change `type`, `payload` or `queue`, you also need the scope `enqueue`.',
-      body: editScheduleRequest,
-      example: { cron: '0 8 * * 1-5' },
-    },
-    async ({ name, ...edit }, call) => {
-      // Whoever chooses these can add any job.
-      if (['type', 'payload', 'queue'].some((field) => field in edit))
-        requireScope(call, 'enqueue');
-      const stored = await allowedSchedule(call, name);
-      const { cron, zone } = stored;
-      if (edit.queue !== undefined) requireQueue(call, edit.queue);
-      const version = await checkEditedJob(call, stored, edit);
-      // Store both together. Then the next slot fits them, even if another request changes one of them meanwhile.
-      const times = { cron: edit.cron ?? cron, zone: edit.zone ?? zone };
-      const schedule = await withNextSlot(call, times, async (nextSlotAt) =>
-        requireStored(
-          await editSchedule(call.sql, {
-            schedule: { ...edit, ...version, ...times, name },
-            nextSlotAt,
-            actor: call.actor,
-          }),
-        ),
-      );
-      return { body: scheduleAnswer(call, schedule), changed: nextSlotOf(schedule) };
-    },
-  ),
-  deleteSchedule: operation(
-    {
-      route: 'DELETE /v1/schedules/:name',
-      ...changing,
-      summary: 'Delete a schedule',
-      description: 'Jobs that it has added stay.',
-      responses: { 204: { description: 'The schedule is deleted.' } },
-    },
-    async ({ name }, call) => {
-      await allowedSchedule(call, name);
-      await deleteSchedule(call.sql, { name, actor: call.actor });
-      return { status: 204 };
-    },
-  ),
-  pauseSchedule: operation(
-    {
-      route: 'POST /v1/schedules/:name/pause',
-      ...changing,
-      summary: 'Pause a schedule',
-      description:
-        'The schedule adds no jobs until you resume it. Times during the pause are skipped.',
-    },
-    async ({ name }, call) => {
-      await allowedSchedule(call, name);
-      const paused = await setSchedulePaused(call.sql, { name, paused: true, actor: call.actor });
-      return { body: scheduleAnswer(call, requireStored(paused)) };
-    },
-  ),
-  resumeSchedule: operation(
-    {
-      route: 'POST /v1/schedules/:name/resume',
-      ...changing,
-      summary: 'Resume a schedule',
-      description:
-        'If a time had come before the pause and was not handled yet, its job is added now. A schedule that failed is retried immediately.',
-    },
-    async ({ name }, call) => {
-      await allowedSchedule(call, name);
-      const resumed = requireStored(
-        await setSchedulePaused(call.sql, { name, paused: false, actor: call.actor }),
-      );
-      return { body: scheduleAnswer(call, resumed), changed: nextSlotOf(resumed) };
-    },
-  ),
-};
-
-function checkedText(rule: string, problemOf: (value: string) => string | undefined) {
+function checkedText(rule: string, findProblem: (value: string) => string | undefined) {
   return z
     .string(stating(rule))
     .check((context) => {
-      const message = problemOf(context.value);
+      const message = findProblem(context.value);
       if (message !== undefined) {
         context.issues.push({ code: 'custom', message, input: context.value });
       }
@@ -352,6 +205,145 @@ function editable<Fields extends Shape>(fields: Fields): Editable<Fields> {
   return Object.fromEntries(entries) as Editable<Fields>;
 }
 
+const params = { name: scheduleName };
+const responses = { 200: { description: 'The schedule as it is now.', body: schedule } };
+const changing = {
+  access: 'operate',
+  queueCheck: 'handler',
+  params,
+  responses,
+  errors: ['not_found'],
+} as const;
+
+export const SCHEDULE_API = {
+  listSchedules: operation(
+    {
+      route: 'GET /v1/schedules',
+      summary: 'List schedules',
+      description: 'Sorted by name.',
+      access: 'read',
+      queueCheck: 'handler',
+      query: z.strictObject({ limit: pageLimit, cursor: scheduleName.optional() }),
+      responses: { 200: { description: 'A page of schedules.', body: schedulePage } },
+    },
+    async ({ limit, cursor }, { sql, onlyQueues }) => {
+      const args = { limit, after: cursor ?? null, only: onlyQueues };
+      const body: z.infer<typeof schedulePage> = await callValue(sql, 'list_schedules', args);
+      return { body };
+    },
+  ),
+  getSchedule: operation(
+    {
+      route: 'GET /v1/schedules/:name',
+      summary: 'Read a schedule',
+      description: 'Its settings and the next times at which it adds a job.',
+      access: 'read',
+      queueCheck: 'handler',
+      params,
+      responses: { 200: { description: 'The schedule.', body: schedule } },
+      errors: ['not_found'],
+    },
+    async ({ name }, call) => ({
+      body: withNextSlots(call, await getAllowedSchedule(call, name)),
+    }),
+  ),
+  putSchedule: operation(
+    {
+      route: 'PUT /v1/schedules/:name',
+      summary: 'Create or replace a schedule',
+      description:
+        'Send the whole schedule: fields that you leave out get their default. Check `next_slots` in the response: these are the next times. A schedule adds jobs, so this also needs the scope `enqueue`.',
+      access: 'operate',
+      queueCheck: 'handler',
+      params,
+      body: scheduleRequest,
+      example: SCHEDULE,
+      responses,
+    },
+    async ({ name, ...request }, call) => {
+      requireScope(call, 'enqueue');
+      const definition = call.handlers.definition(request.type);
+      const { queue = definition?.queue ?? request.type } = request;
+      requireQueue(call, queue);
+      await requireOwnName(call, name);
+      // The defaults are not stored here: each job of the schedule gets its own.
+      const { schemaVersion = null } = await applyDefinition(definition, request);
+      const schedule = await store(call, {
+        ...request,
+        name,
+        queue,
+        schema_version: schemaVersion,
+      });
+      return { body: withNextSlots(call, schedule), changed: wakeAtNextSlot(schedule) };
+    },
+  ),
+  editSchedule: operation(
+    {
+      route: 'PATCH /v1/schedules/:name',
+      ...changing,
+      summary: 'Change a schedule',
+      description:
+        'Fields that you leave out keep their value; null restores the default. Check `next_slots` in the response: these are the next times. To change `type`, `payload` or `queue`, you also need the scope `enqueue`.',
+      body: editScheduleRequest,
+      example: { cron: '0 8 * * 1-5' },
+    },
+    async ({ name, ...edit }, call) => {
+      // Whoever chooses these can add any job.
+      if (['type', 'payload', 'queue'].some((field) => field in edit))
+        requireScope(call, 'enqueue');
+      const stored = await getAllowedSchedule(call, name);
+      const { cron, zone } = stored;
+      if (edit.queue !== undefined) requireQueue(call, edit.queue);
+      const version = await checkEditedJob(call, stored, edit);
+      // Store both together. Then the next slot fits them, even if another request changes one of them meanwhile.
+      const times = { cron: edit.cron ?? cron, zone: edit.zone ?? zone };
+      const schedule = await store(
+        call,
+        { ...edit, ...version, ...times, name },
+        { must_exist: true },
+      );
+      return { body: withNextSlots(call, schedule), changed: wakeAtNextSlot(schedule) };
+    },
+  ),
+  deleteSchedule: operation(
+    {
+      route: 'DELETE /v1/schedules/:name',
+      ...changing,
+      summary: 'Delete a schedule',
+      description: 'Jobs that it has added stay.',
+      responses: { 204: { description: 'The schedule is deleted.' } },
+    },
+    async ({ name }, call) => {
+      await getAllowedSchedule(call, name);
+      await callValue(call.sql, 'delete_schedule', { name, actor: call.actor });
+      return { status: 204 };
+    },
+  ),
+  pauseSchedule: operation(
+    {
+      route: 'POST /v1/schedules/:name/pause',
+      ...changing,
+      summary: 'Pause a schedule',
+      description:
+        'The schedule adds no jobs until you resume it. Times during the pause are skipped.',
+    },
+    async ({ name }, call) => ({ body: withNextSlots(call, await setPaused(call, name, true)) }),
+  ),
+  resumeSchedule: operation(
+    {
+      route: 'POST /v1/schedules/:name/resume',
+      ...changing,
+      summary: 'Resume a schedule',
+      description:
+        'If a time had come before the pause and was not handled yet, its job is added now. A schedule that failed is retried immediately.',
+    },
+    async ({ name }, call) => {
+      const resumed = await setPaused(call, name, false);
+      return { body: withNextSlots(call, resumed), changed: wakeAtNextSlot(resumed) };
+    },
+  ),
+};
+
 /** Checks the job that a schedule would add after an edit, and returns its version. Edits of other fields always pass. */
 async function checkEditedJob(
   { handlers }: Call,
@@ -364,7 +356,7 @@ async function checkEditedJob(
   return defined({ schema_version: checked.schemaVersion });
 }
 
-function nextSlotOf({ next_slot_at: nextSlotAt }: Schedule): Changed {
+function wakeAtNextSlot({ next_slot_at: nextSlotAt }: Schedule): Changed {
   return nextSlotAt === null ? {} : { runAt: [new Date(nextSlotAt)] };
 }
 
@@ -372,21 +364,34 @@ function nextSlotOf({ next_slot_at: nextSlotAt }: Schedule): Changed {
  * Stores a schedule with its next slot. The database's clock decides what "next" means, and the stored row returns its time.
  * If our clock was ahead and skipped a slot, this stores the schedule again with the right slot.
  */
-async function withNextSlot(
-  { clock }: Call,
-  { cron, zone }: { readonly cron: string; readonly zone: string },
-  store: (nextSlotAt: string | null) => Promise<Schedule>,
+async function store<Fields extends { readonly cron: string; readonly zone: string }>(
+  { sql, clock, actor }: Call,
+  schedule: Fields,
+  options?: { readonly must_exist: true },
 ): Promise<Schedule> {
-  const times = slotTimes(cron, zone);
-  const stored = await store(isoOrNull(times.nextAfter(clock.now())));
+  const put = async (slot: number | null) => {
+    const next_slot_at = slot === null ? null : new Date(slot).toISOString();
+    return requireStored(
+      await callValue(sql, 'put_schedule', { schedule, next_slot_at, actor, ...options }),
+    );
+  };
+  const times = slotTimes(schedule.cron, schedule.zone);
+  const stored = await put(times.nextAfter(clock.now()));
   const next = times.nextAfter(Date.parse(stored.decided_until));
   const isLate =
     next !== null && stored.next_slot_at !== null && Date.parse(stored.next_slot_at) > next;
-  return isLate ? await store(isoOrNull(next)) : stored;
+  return isLate ? await put(next) : stored;
+}
+
+async function setPaused(call: Call, name: string, paused: boolean): Promise<Schedule> {
+  await getAllowedSchedule(call, name);
+  return requireStored(
+    await callValue(call.sql, 'set_schedule_paused', { name, paused, actor: call.actor }),
+  );
 }
 
 /** Adds the next slots. They are empty if plain SQL has stored a time or zone that this code does not understand. */
-function scheduleAnswer({ clock }: Call, schedule: Schedule) {
+function withNextSlots({ clock }: Call, schedule: Schedule) {
   const isKnown =
     cronProblem(schedule.cron) === undefined && zoneProblem(schedule.zone) === undefined;
   if (schedule.paused || !isKnown) return { ...schedule, next_slots: [] };
@@ -400,26 +405,22 @@ function scheduleAnswer({ clock }: Call, schedule: Schedule) {
   return { ...schedule, next_slots: slots };
 }
 
-function isoOrNull(instantMs: number | null): string | null {
-  return instantMs === null ? null : new Date(instantMs).toISOString();
-}
-
 /** Returns a schedule, or throws `not_found` when the token may not use its queue. */
-async function allowedSchedule(call: Call, name: string): Promise<Schedule> {
-  const schedule = await getSchedule(call.sql, { name });
-  if (schedule !== undefined && allowsQueue(call, schedule.queue)) return schedule;
+async function getAllowedSchedule(call: Call, name: string): Promise<Schedule> {
+  const schedule: Schedule | null = await callValue(call.sql, 'get_schedule', { name });
+  if (schedule !== null && allowsQueue(call, schedule.queue)) return schedule;
   return await refuseUnknown(call, 'schedule', name);
 }
 
 /** Stops a limited token from replacing the schedule of another queue. Only limited tokens need this query. */
-async function requireName(call: Call, name: string): Promise<void> {
+async function requireOwnName(call: Call, name: string): Promise<void> {
   if (call.onlyQueues === undefined) return;
-  const taken = await getSchedule(call.sql, { name });
-  if (taken !== undefined) requireQueue(call, taken.queue);
+  const existing: Schedule | null = await callValue(call.sql, 'get_schedule', { name });
+  if (existing !== null) requireQueue(call, existing.queue);
 }
 
 /** Throws if another request has deleted the schedule since we read it. */
-function requireStored(schedule: Schedule | undefined): Schedule {
-  if (schedule !== undefined) return schedule;
+function requireStored(schedule: Schedule | null): Schedule {
+  if (schedule !== null) return schedule;
   throw new LeaseholdError('not_found', 'The schedule was deleted meanwhile.');
 }

@@ -1,3 +1,5 @@
+/** Adds the jobs of due schedules. See `api.ts` for an overview. */
+import { callSql, callValue } from '../database/call-sql.ts';
 import type { DispatchDeps } from '../dispatch/platform.ts';
 import type { Job } from '../jobs/define-job.ts';
 import { applyDefinition } from '../jobs/payload.ts';
@@ -5,12 +7,9 @@ import { inParallel } from '../lib/async.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import { MAX_CONCURRENT_FIRINGS, MAX_TICK_READS, MAX_TICK_SCHEDULES } from '../lib/limits.ts';
 import type { Sql } from '../lib/ports.ts';
-import { dueSchedules } from '../queue/schedules/due-schedules.ts';
-import type { DueSchedule } from '../queue/schedules/due-schedules.ts';
-import { fireSchedule } from '../queue/schedules/fire-schedule.ts';
-import { getSchedule } from '../queue/schedules/get-schedule.ts';
-import { quarantineSchedule } from '../queue/schedules/quarantine-schedule.ts';
+import type { Schedule, ScheduleSummary } from './api.ts';
 import { slotJobId, slotsToFire, slotTimes } from './slots.ts';
+import type { SchedulePause } from './slots.ts';
 
 /** Id collisions only happen on purpose. Retry a few times with new ids. */
 const MAX_ID_ROUNDS = 3;
@@ -29,6 +28,14 @@ export interface SchedulesReport {
   readonly failed: number;
 }
 
+/** A row of `leasehold.due_schedules`. */
+export type DueSchedule = {
+  /** With the pauses that are not handled yet, oldest first. */
+  readonly schedule: ScheduleSummary & { readonly pauses: readonly SchedulePause[] };
+  /** By the database clock. */
+  readonly now: Date;
+};
+
 /**
  * Creates the jobs of all schedules whose time has come: exactly one job per slot. Each schedule has its own transaction, so a
  * tick that is cut off leaves only whole schedules for the next tick. Ticks that overlap share the work: they start at
@@ -43,10 +50,10 @@ export async function fireSchedules(
 ): Promise<SchedulesReport> {
   const { sql, log, random } = deps;
   const report = { decided: 0, jobs: 0, elsewhere: 0, failed: 0 };
-  let quarantine = 0;
+  let quarantined = 0;
   for (let read = 0; read < MAX_TICK_READS; read += 1) {
     signal?.throwIfAborted();
-    const due = await dueSchedules(sql, { limit: MAX_TICK_SCHEDULES });
+    const due: DueSchedule[] = await callSql(sql, 'due_schedules', { limit: MAX_TICK_SCHEDULES });
     const fired = await inParallel(
       rotated(due, random.next()),
       MAX_CONCURRENT_FIRINGS,
@@ -59,15 +66,15 @@ export async function fireSchedules(
           report.jobs += jobs ?? 0;
         } catch (error) {
           log.error('schedule_failed', { schedule: one.schedule.name, ...errorFields(error) });
-          if (isFaultOfSchedule(error) && (await isQuarantined(sql, one, error))) {
-            quarantine += 1;
+          if (isFaultOfSchedule(error) && (await tryQuarantine(sql, one, error))) {
+            quarantined += 1;
             return;
           }
           throw error;
         }
       },
     );
-    report.failed = quarantine + fired.rejected;
+    report.failed = quarantined + fired.rejected;
     // A short page is the last one. If nothing succeeded, the next page would be the same.
     if (due.length < MAX_TICK_SCHEDULES || fired.fulfilled === 0) break;
   }
@@ -86,17 +93,17 @@ function isFaultOfSchedule(error: unknown): boolean {
   return code !== 'database_unavailable' && code !== 'schema_mismatch';
 }
 
-/** Sets the schedule aside until its next attempt; `next_wake` returns that time. False: the database refused it. */
-async function isQuarantined(
+/** Quarantines the schedule until its next attempt; `next_wake` returns that time. False: the database rejected it. */
+async function tryQuarantine(
   sql: Sql,
   { schedule }: DueSchedule,
   error: unknown,
 ): Promise<boolean> {
   const isKnown = error instanceof LeaseholdError;
-  const done = quarantineSchedule(sql, {
+  const done = callValue(sql, 'quarantine_schedule', {
     name: schedule.name,
-    decidedUntil: schedule.decided_until,
-    sqlState: (isKnown ? error.sqlState : undefined) ?? 'XX000',
+    decided_until: schedule.decided_until,
+    sqlstate: (isKnown ? error.sqlState : undefined) ?? 'XX000',
     message: isKnown
       ? error.message.replace('jobs[0].', '')
       : 'An unexpected error: see "schedule_failed" in the log.',
@@ -120,14 +127,14 @@ async function fireOne(
     missedLimit: schedule.missed_limit,
     pauses: schedule.pauses,
   });
-  const fired = await fireWithFreshIds(
+  const jobs = await fireWithFreshIds(
     sql,
     { schedule, now },
     slots,
     times.nextAfter(now.getTime()),
     await defaultsPerJob(sql, handlers.definition(schedule.type), schedule.name, slots.length),
   );
-  if (fired.outcome === 'decided_elsewhere') return undefined;
+  if (jobs === null) return undefined;
   if (dropped) {
     log.warn('schedule_slots_missed', {
       schedule: schedule.name,
@@ -136,7 +143,7 @@ async function fireOne(
       paused: schedule.pauses.length > 0,
     });
   }
-  return fired.jobs;
+  return jobs;
 }
 
 /**
@@ -145,7 +152,7 @@ async function fireOne(
  */
 async function defaultsPerJob(sql: Sql, definition: Job | undefined, name: string, jobs: number) {
   if (definition?.['~options'].schema === undefined || jobs === 0) return [];
-  const stored = await getSchedule(sql, { name });
+  const stored: Schedule | null = await callValue(sql, 'get_schedule', { name });
   if (stored?.type !== definition.type) return [];
   const job = { payload: stored.payload, schema_version: stored.schema_version ?? 1 };
   const checks = Array.from({ length: jobs }, () => applyDefinition(definition, job));
@@ -156,13 +163,14 @@ async function defaultsPerJob(sql: Sql, definition: Job | undefined, name: strin
   );
 }
 
+/** @returns the number of new jobs, or null when the schedule was handled, paused or deleted meanwhile */
 async function fireWithFreshIds(
   sql: Sql,
   { schedule, now }: DueSchedule,
   slots: readonly number[],
   next: number | null,
   defaults: Awaited<ReturnType<typeof defaultsPerJob>>,
-): ReturnType<typeof fireSchedule> {
+): Promise<number | null> {
   for (let round = 0; ; round += 1) {
     const withIds = slots.map(async (slot, index) => ({
       ...defaults[index],
@@ -170,12 +178,12 @@ async function fireWithFreshIds(
       job_id: await slotJobId({ schedule: schedule.name, slot, now: now.getTime(), round }),
     }));
     try {
-      return await fireSchedule(sql, {
+      return await callValue(sql, 'fire_schedule', {
         name: schedule.name,
-        decidedUntil: schedule.decided_until,
+        decided_until: schedule.decided_until,
         slots: await Promise.all(withIds),
         until: now.toISOString(),
-        nextSlotAt: next === null ? null : new Date(next).toISOString(),
+        next_slot_at: next === null ? null : new Date(next).toISOString(),
       });
     } catch (error) {
       const isTaken = error instanceof LeaseholdError && error.code === 'job_id_conflict';
@@ -184,7 +192,7 @@ async function fireWithFreshIds(
   }
 }
 
-/** Starts the list at another place, so that two parallel ticks begin with different schedules. */
+/** Starts the list at another index, so that two parallel ticks begin with different schedules. */
 function rotated<Item>(items: readonly Item[], start: number): readonly Item[] {
   const at = Math.floor(start * items.length);
   return [...items.slice(at), ...items.slice(0, at)];

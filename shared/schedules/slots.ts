@@ -1,8 +1,8 @@
+/** Calculates the times (slots) of a cron expression, which of them get a job, and that job's id. See `api.ts` for an overview. */
 import { Cron } from 'croner';
 
 import { LeaseholdError } from '../lib/errors.ts';
 import { ON_TIME_SECONDS } from '../lib/limits.ts';
-import type { SchedulePause } from './api.ts';
 
 /** Which missed times still get a job, for example after an outage: none, the latest, or all up to a limit. */
 export const MISSED_POLICIES = ['skip', 'latest', 'all'] as const;
@@ -43,7 +43,7 @@ const NO_BOOT_RULE =
 const SIX_FIELDS_RULE = `${CRON_RULE}; fields for seconds and years are not supported`;
 const NEVER_RULE = 'must match at least one date: no year has such a day';
 export const ZONE_RULE =
-  'must be the IANA name of a time zone, such as "Europe/Oslo" or "UTC"; offsets are not taken';
+  'must be the IANA name of a time zone, such as "Europe/Oslo" or "UTC"; offsets are not accepted';
 
 const FIELD_CHARS = /^[0-9A-Za-z*,/#-]+$/;
 const ZONE_CHARS = /^[A-Za-z][A-Za-z0-9_+-]*(?:\/[A-Za-z0-9_+-]+)*$/;
@@ -69,7 +69,7 @@ export interface SlotTimes {
 export function cronProblem(expression: string): string | undefined {
   if (expression.length > MAX_CRON_CHARS) return CRON_RULE;
   if (/^\s*@reboot\s*$/i.test(expression)) return NO_BOOT_RULE;
-  const fields = fieldsOf(expression);
+  const fields = splitFields(expression);
   if (fields.length > FIELDS.length) return SIX_FIELDS_RULE;
   if (fields.length < FIELDS.length) return CRON_RULE;
   for (const [at, { name, rule }] of FIELDS.entries()) {
@@ -107,9 +107,9 @@ export function zoneProblem(zone: string): string | undefined {
  * @example slotTimes('30 2 * * *', 'Europe/Oslo').nextAfter(Date.UTC(2026, 11, 1))
  */
 export function slotTimes(expression: string, zone: string): SlotTimes {
-  refuse('cron', cronProblem(expression));
-  refuse('zone', zoneProblem(zone));
-  const cron = parse(fieldsOf(expression), zone);
+  reject('cron', cronProblem(expression));
+  reject('zone', zoneProblem(zone));
+  const cron = parse(splitFields(expression), zone);
   return {
     nextAfter: (instantMs) => cron.nextRun(wholeSecond(instantMs))?.getTime() ?? null,
     between: (afterMs, untilMs, limit) => {
@@ -127,14 +127,14 @@ export function slotTimes(expression: string, zone: string): SlotTimes {
   };
 }
 
-function refuse(path: string, message: string | undefined): void {
+function reject(path: string, message: string | undefined): void {
   if (message === undefined) return;
   throw new LeaseholdError('invalid_request', `${path} ${message}`, {
     problems: [{ path, message }],
   });
 }
 
-function fieldsOf(expression: string): string[] {
+function splitFields(expression: string): string[] {
   const text = expression.trim();
   const fields = (MACROS.get(text) ?? text).split(/\s+/);
   // 0-23 means every hour. The library would read it as a list of local hours, and skip an hour that the day has twice.
@@ -172,7 +172,13 @@ function wholeSecond(instantMs: number): Date {
 /** Slots are whole minutes. */
 const MAX_ON_TIME_SLOTS = Math.ceil(ON_TIME_SECONDS / 60);
 
-export interface SlotsToFire {
+/** A pause of a schedule: it skips the times later than `after`, up to and including `until`. Both are ISO 8601. */
+export interface SchedulePause {
+  readonly after: string;
+  readonly until: string;
+}
+
+interface SlotsToFire {
   /** Scheduled times in milliseconds, oldest first. */
   readonly slots: readonly number[];
   /** Whether some slots are left out for good: because of the policy, or because the schedule was paused. */

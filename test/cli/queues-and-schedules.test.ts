@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { claim, fail } from '../../shared/client/leases.ts';
-import type { BlockedKeys, QueueDocument } from '../../shared/queues/api.ts';
+import type { BlockedKeys, QueueDocument } from '../../shared/queues/schemas.ts';
 import type { ScheduleAnswer } from '../../shared/schedules/api.ts';
 import { createCliHarness } from './support/cli-harness.ts';
 import type { CliHarness } from './support/cli-harness.ts';

@@ -184,11 +184,11 @@ describe('operators', () => {
       api.resolveStep({ id: first, name: 'none', happened: true }),
     ).rejects.toMatchObject({ code: 'not_found' });
     expect(await api.retryDeadJobs({ job_ids: [first], reason: 'r' })).toEqual({
-      settled: 1,
+      resolved: 1,
       jobs: [{ id: first, outcome: 'retried' }],
     });
     expect(await api.discardDeadJobs({ job_ids: [second], reason: 'r' })).toMatchObject({
-      settled: 1,
+      resolved: 1,
     });
     const filter = { queue: 'letters' };
     expect(await api.retryMatching({ filter, dry_run: true })).toMatchObject({

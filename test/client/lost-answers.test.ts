@@ -106,7 +106,7 @@ describe('a repeat after a lost answer is safe', () => {
     harness.sent.length = 0;
     harness.befall('/retry', 'lost');
     const order = { job_ids: [job.id], reason: 'r' };
-    expect(await harness.client.api.retryDeadJobs(order)).toMatchObject({ settled: 1 });
+    expect(await harness.client.api.retryDeadJobs(order)).toMatchObject({ resolved: 1 });
     expectSameRequests(2);
   });
 

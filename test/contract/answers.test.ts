@@ -168,7 +168,7 @@ describe('S2.9 real answers match the OpenAPI document', () => {
       job_ids: [first, second],
       reason: 'r',
     });
-    expect(body['settled']).toBe(1);
+    expect(body['resolved']).toBe(1);
     await post('/v1/dead-jobs/discard', { job_ids: [first, second], reason: 'r' });
     await makeDead('bulk');
     const all = { filter: { queue: 'bulk' }, expected_count: 1, reason: 'r' };

@@ -3,9 +3,9 @@ import { describe, expect, test } from 'vitest';
 
 import { callValue } from '../../shared/database/call-sql.ts';
 import { tick } from '../../shared/dispatch/dispatcher.ts';
+import type { JobPage } from '../../shared/jobs/schemas.ts';
 import { MIN_POLL_MS } from '../../shared/lib/limits.ts';
 import { Secret } from '../../shared/lib/secret.ts';
-import { listDeadJobs } from '../../shared/queue/people/list-dead-jobs.ts';
 import type { Metrics } from '../../shared/stats/metrics.ts';
 import { claimJob } from '../sql/support/lease-core.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
@@ -203,9 +203,15 @@ describe('queues whose jobs no handler here runs', () => {
     expect(await measure()).toMatchObject([{ name: 'deleted', due: 3, dead: 0 }]);
     expect(await launched()).toEqual({});
     expect(await measure()).toMatchObject([{ name: 'deleted', due: 0, dead: 3 }]);
-    expect((await listDeadJobs(lab.sql, { queue: 'deleted', limit: 10 })).jobs).toMatchObject(
-      Array(3).fill({ dead: { reason: 'queue_deleted' } }),
-    );
+    expect(
+      (
+        await callValue<'list_dead_jobs', JobPage>(lab.sql, 'list_dead_jobs', {
+          queue: 'deleted',
+          limit: 10,
+          after: null,
+        })
+      ).jobs,
+    ).toMatchObject(Array(3).fill({ dead: { reason: 'queue_deleted' } }));
   });
 });
 

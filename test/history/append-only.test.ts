@@ -1,8 +1,7 @@
 /** The event log is evidence. Even its owner cannot change it. */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callRow } from '../../shared/database/call-sql.ts';
-import { setQueuePaused } from '../../shared/queue/queues/set-queue-paused.ts';
+import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import { addJob, claimJob, eventTypes } from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
@@ -15,7 +14,7 @@ beforeAll(async () => {
   db = await createTestDatabase();
   jobId = await addJob(db.sql, { queue: 'kept' });
   await claimJob(db.sql, 'kept');
-  await setQueuePaused(db.sql, { queue: 'kept', paused: true, actor: 'maria' });
+  await callValue(db.sql, 'set_queue_paused', { queue: 'kept', paused: true, actor: 'maria' });
 });
 afterAll(() => db.drop());
 

@@ -2,14 +2,10 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../shared/database/call-sql.ts';
+import { callSql, callValue } from '../../shared/database/call-sql.ts';
 import type { PastBoard, PastJob } from '../../shared/history/api.ts';
 import type { FailureClass } from '../../shared/jobs/errors.ts';
 import type { JobSearchPage, JobSummary } from '../../shared/jobs/schemas.ts';
-import { discard } from '../../shared/queue/people/discard.ts';
-import { retry } from '../../shared/queue/people/retry.ts';
-import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
-import { setQueuePaused } from '../../shared/queue/queues/set-queue-paused.ts';
 import type { Lease } from '../../shared/worker/store.ts';
 import { fillQueue } from '../sql/support/backlog.ts';
 import { addJob, claimJob, makeDue } from '../sql/support/lease-core.ts';
@@ -83,7 +79,7 @@ async function failed(lease: ClaimedJob & Lease, failureClass: FailureClass): Pr
 
 describe('leasehold.board_at', () => {
   test('S2.6 shows the board as it was at each past time', async () => {
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: QUEUE,
       settings: { on_exhausted: 'escalate', escalate_after: 2, lease_seconds: 600 },
       actor: 'test',
@@ -135,7 +131,7 @@ describe('leasehold.board_at', () => {
     await step('the person has it', () => takes(first));
     await step('done by a person', () => complete(db.sql, { ...hold, asPerson: true }));
 
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: QUEUE,
       settings: { on_exhausted: 'dead' },
       actor: 'test',
@@ -145,12 +141,12 @@ describe('leasehold.board_at', () => {
     await step('claimed', claims);
     await step('dead', () => failed(lease, 'permanent'));
     await step('retried', () =>
-      retry(db.sql, { jobIds: [second], reason: 'mended', actor: PERSON }),
+      callSql(db.sql, 'retry', { job_ids: [second], reason: 'mended', actor: PERSON }),
     );
     await step('claimed', claims);
     await step('dead again', () => failed(lease, 'permanent'));
     await step('discarded', () =>
-      discard(db.sql, { jobIds: [second], reason: 'not needed', actor: PERSON }),
+      callSql(db.sql, 'discard', { job_ids: [second], reason: 'not needed', actor: PERSON }),
     );
     let third = '';
     await step('a third', async () => (third = await addJob(db.sql, { queue: QUEUE })));
@@ -185,7 +181,7 @@ describe('leasehold.board_at', () => {
   });
 
   test('S2.6 shows a job as pending when its lease had expired by then', async () => {
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'expired',
       settings: { lease_seconds: 1 },
       actor: 'test',
@@ -222,7 +218,7 @@ describe('leasehold.board_at', () => {
       await db.pool.query('select pg_sleep(0.003)');
     };
     const pause = async (paused: boolean, reason: string): Promise<void> => {
-      await setQueuePaused(db.sql, { queue: 'held', paused, actor: PERSON, reason });
+      await callValue(db.sql, 'set_queue_paused', { queue: 'held', paused, actor: PERSON, reason });
       await note();
     };
     await db.pool.query(`insert into leasehold.queues (name) values ('held')`);

@@ -7,7 +7,6 @@ import { callValue } from '../../shared/database/call-sql.ts';
 import type { JobHistory, LogEvent, LogEventPage } from '../../shared/history/api.ts';
 import { readChanges } from '../../shared/history/feed.ts';
 import type { LogChangesPage, LogPosition } from '../../shared/history/feed.ts';
-import { setQueuePaused } from '../../shared/queue/queues/set-queue-paused.ts';
 import { addJob, claimJob } from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
@@ -120,8 +119,13 @@ describe('leasehold.job_events_since', () => {
   test('returns events of jobs and queues in one order, each once, for any page size', async () => {
     const { cursor } = await place();
     const id = await addJob(db.sql, { queue: 'mixed' });
-    await setQueuePaused(db.sql, { queue: 'mixed', paused: true, actor: 'maria', reason: 'x' });
-    await setQueuePaused(db.sql, { queue: 'mixed', paused: false, actor: 'maria' });
+    await callValue(db.sql, 'set_queue_paused', {
+      queue: 'mixed',
+      paused: true,
+      actor: 'maria',
+      reason: 'x',
+    });
+    await callValue(db.sql, 'set_queue_paused', { queue: 'mixed', paused: false, actor: 'maria' });
     await claimJob(db.sql, 'mixed', 'agent');
     const whole = await settled(cursor, 4);
     expect(whole.map(({ type, job_id: jobId }) => [type, jobId])).toEqual([

@@ -4,7 +4,6 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../shared/database/call-sql.ts';
 import type { LogEvent, LogEventPage } from '../../shared/history/api.ts';
-import { setQueuePaused } from '../../shared/queue/queues/set-queue-paused.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import { addJob, claimJob } from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';
@@ -40,8 +39,13 @@ describe('leasehold.job_events_before', () => {
   test('S2.6 returns the log in reverse, for any page size, with each event of jobs and queues once', async () => {
     for (const name of ['one', 'two', 'three']) {
       await addJob(db.sql, { queue: name });
-      await setQueuePaused(db.sql, { queue: name, paused: true, actor: 'maria', reason: 'x' });
-      await setQueuePaused(db.sql, { queue: name, paused: false, actor: 'maria' });
+      await callValue(db.sql, 'set_queue_paused', {
+        queue: name,
+        paused: true,
+        actor: 'maria',
+        reason: 'x',
+      });
+      await callValue(db.sql, 'set_queue_paused', { queue: name, paused: false, actor: 'maria' });
       await claimJob(db.sql, name, 'agent');
     }
     // Write to both logs in one transaction.

@@ -4,8 +4,8 @@
  */
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 
+import { callValue } from '../../shared/database/call-sql.ts';
 import type { Job } from '../../shared/jobs/schemas.ts';
-import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
 import { CALLS_EFFECTS, startEffects } from '../support/effects.ts';
 import type { Effects } from '../support/effects.ts';
 import { createLambdaStack } from './support/stack.ts';
@@ -57,7 +57,7 @@ describe('C.1 a container is frozen after its response', () => {
 
 describe('S3.3 a function is killed at its time limit', () => {
   test('case K3 during a job: no retry of Lambda fails, and attempt 2 finishes the job when the lease has ended', async () => {
-    await configureQueue(stack.database.sql, {
+    await callValue(stack.database.sql, 'configure_queue', {
       queue: 'http',
       settings: { max_run_seconds: LEASE_SECONDS, backoff_base_ms: 1 },
       actor: 'test',

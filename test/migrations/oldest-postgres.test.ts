@@ -13,7 +13,6 @@ import { callValue } from '../../shared/database/call-sql.ts';
 import type { JobHistory } from '../../shared/history/api.ts';
 import { handlerRegistry } from '../../shared/jobs/registry.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { putSchedule } from '../../shared/queue/schedules/put-schedule.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
 import { append, pendingCount, relay } from '../outbox/support/outbox.ts';
 import { addJob, claimJob } from '../sql/support/lease-core.ts';
@@ -74,7 +73,7 @@ describe.runIf(found)(`Postgres ${OLDEST_POSTGRES}${reason}`, () => {
   });
 
   test('adds the jobs of a schedule', async () => {
-    await putSchedule(sql, {
+    await callValue(sql, 'put_schedule', {
       schedule: {
         name: 'nightly',
         cron: '* * * * *',
@@ -83,7 +82,7 @@ describe.runIf(found)(`Postgres ${OLDEST_POSTGRES}${reason}`, () => {
         type: 'report',
         payload: null,
       },
-      nextSlotAt: new Date(Date.now() + 60_000).toISOString(),
+      next_slot_at: new Date(Date.now() + 60_000).toISOString(),
       actor: 'test',
     });
     await pool.query(

@@ -4,9 +4,9 @@ import { z } from 'zod';
 
 import { leasehold } from '../../functions/package/node.ts';
 import type { NodeOptions } from '../../functions/package/node.ts';
+import { callValue } from '../../shared/database/call-sql.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
-import { getQueue } from '../../shared/queue/queues/get-queue.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
@@ -44,7 +44,7 @@ test('X.3 keyConcurrency sets the places, and an app that only adds jobs leaves 
   const queues = { wide: { keyConcurrency: 40 } };
   await declare({ ...app, jobs: [job.implement(() => null)], queues });
   await declare({ ...app, jobs: [job] });
-  expect(await getQueue(db.sql, { queue: 'wide' })).toMatchObject({
+  expect(await callValue(db.sql, 'queue_document', { queue: 'wide' })).toMatchObject({
     key_concurrency: 40,
     on_dead: 'continue',
   });

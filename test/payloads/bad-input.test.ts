@@ -101,7 +101,7 @@ describe('a text for people is cleaned and shortened', () => {
     expect(noted.body).toMatchObject({ dead: { note: `ab\u001b${'c'.repeat(3996)}…` } });
     const body = { job_ids: [job.id], reason: ODD };
     expect((await app.call('POST', '/v1/dead-jobs/retry', { body })).body).toMatchObject({
-      settled: 1,
+      resolved: 1,
     });
   });
 });
@@ -147,7 +147,7 @@ test('a job without the step does not stop the retry of the others', async () =>
   await without.die();
   const body = { job_ids: [withStep.id, without.id], reason: 'fixed', from_step: 'pay' };
   expect((await app.call('POST', '/v1/dead-jobs/retry', { body })).body).toMatchObject({
-    settled: 1,
+    resolved: 1,
     jobs: [{ outcome: 'retried' }, { outcome: 'no_such_step' }],
   });
 });

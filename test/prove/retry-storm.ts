@@ -1,8 +1,8 @@
 import { uuidv7 } from 'uuidv7';
 
+import { callValue } from '../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../shared/jobs/enqueue.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
 import { claimBatch } from '../sql/support/leases/claim-batch.ts';
 import { fail } from '../sql/support/leases/fail.ts';
 import type { Experiment, Lab } from './experiment.ts';
@@ -53,7 +53,7 @@ export function peakShare(counts: Histogram): number {
 async function failTogether({ pool, sql }: Database, baseMs: number): Promise<number[]> {
   const queue = `storm ${baseMs}`;
   const settings = { backoff_base_ms: baseMs, backoff_cap_ms: 3_600_000, lease_seconds: 600 };
-  await configureQueue(sql, { queue, settings, actor: 'prove' });
+  await callValue(sql, 'configure_queue', { queue, settings, actor: 'prove' });
   await enqueueBatch(sql, {
     jobs: Array.from({ length: STORM_JOBS }, (_, at) => ({
       id: uuidv7(),

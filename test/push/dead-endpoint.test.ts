@@ -1,12 +1,13 @@
-import type { HttpDeps } from '../../functions/http/route.ts';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
+import type { HttpDeps } from '../../functions/http/route.ts';
+import { callValue } from '../../shared/database/call-sql.ts';
 import { dispatch, dueQueues } from '../../shared/dispatch/dispatcher.ts';
 import { createWorker, runTask } from '../../shared/dispatch/tasks.ts';
 import { enqueueBatch } from '../../shared/jobs/enqueue.ts';
 import { REPORT_MARGIN_MS } from '../../shared/lib/limits.ts';
 import { webIds } from '../../shared/lib/web-ports.ts';
-import { getQueue } from '../../shared/queue/queues/get-queue.ts';
+import type { QueueDocument } from '../../shared/queues/schemas.ts';
 import { createPushApp } from './support/push-app.ts';
 import type { PushApp } from './support/push-app.ts';
 
@@ -166,13 +167,21 @@ describe('case J7 a receiver that hangs does not delay the others', () => {
     await push.receiver.answer({ status: 503 });
     for (let attempt = 1; attempt <= RESTS_AFTER; attempt += 1) await push.work('recovers');
     expect(await push.work('recovers')).toMatchObject({ outcome: 'empty' });
-    expect((await getQueue(push.app.database.sql, { queue: 'recovers' }))?.push_resume_at).toMatch(
-      /Z$/,
-    );
+    expect(
+      (
+        await callValue<'queue_document', QueueDocument | null>(
+          push.app.database.sql,
+          'queue_document',
+          { queue: 'recovers' },
+        )
+      )?.push_resume_at,
+    ).toMatch(/Z$/);
     await push.makeDue('recovers');
     await push.receiver.answer({ status: 429 }); // the receiver answers again
     await push.work('recovers');
-    expect(await getQueue(push.app.database.sql, { queue: 'recovers' })).toMatchObject({
+    expect(
+      await callValue(push.app.database.sql, 'queue_document', { queue: 'recovers' }),
+    ).toMatchObject({
       push_resume_at: null,
     });
     // The count started again, so four more failures do not cause a pause.

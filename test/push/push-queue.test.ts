@@ -1,9 +1,8 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../shared/database/call-sql.ts';
-import { dispatch } from '../../shared/dispatch/dispatcher.ts';
 import { PUSH_OWNER } from '../../shared/dispatch/changed.ts';
-import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
+import { dispatch } from '../../shared/dispatch/dispatcher.ts';
 import { signToken } from '../routes/support/app-harness.ts';
 import type { Answer } from '../routes/support/app-harness.ts';
 import { complete } from '../sql/support/leases/complete.ts';
@@ -44,7 +43,7 @@ describe('S1.8 the status of a push response decides what happens to the job', (
   });
 
   test('a refused connection is retried', async () => {
-    await configureQueue(push.app.database.sql, {
+    await callValue(push.app.database.sql, 'configure_queue', {
       queue: 'refused',
       actor: 'maria',
       settings: { delivery: 'push', target_url: 'http://127.0.0.1:3/' },
@@ -72,7 +71,7 @@ describe('case J1 a redirect is a failed attempt and is never followed', () => {
   });
 
   test('the target is checked at each push, not only when it is saved', async () => {
-    await configureQueue(push.app.database.sql, {
+    await callValue(push.app.database.sql, 'configure_queue', {
       queue: 'turned',
       actor: 'maria',
       settings: { delivery: 'push', target_url: 'http://127.0.0.1:2/' },

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
-import { retry } from '../../shared/queue/people/retry.ts';
+import { callSql } from '../../shared/database/call-sql.ts';
 import { createPushApp } from './support/push-app.ts';
 import type { PushApp } from './support/push-app.ts';
 import type { Received } from './support/receiver.ts';
@@ -64,7 +64,11 @@ describe('case J5 exactly the signed bytes are sent', () => {
     await push.receiver.answer({ status: 410 });
     await push.makeDue(queue);
     expect(await push.work(queue)).toMatchObject({ outcome: 'dead', code: 'http_410' });
-    await retry(push.app.database.sql, { jobIds: [id], reason: 'repaired', actor: 'maria' });
+    await callSql(push.app.database.sql, 'retry', {
+      job_ids: [id],
+      reason: 'repaired',
+      actor: 'maria',
+    });
     await push.receiver.answer({ status: 200 });
     expect(await push.work(queue)).toMatchObject({ outcome: 'succeeded' });
 

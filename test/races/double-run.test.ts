@@ -6,7 +6,6 @@ import { callValue } from '../../shared/database/call-sql.ts';
 import { runWork } from '../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
 import { handlerRegistry } from '../../shared/jobs/registry.ts';
-import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import { addJob } from '../sql/support/lease-core.ts';
 import { claim } from '../sql/support/leases/claim.ts';
@@ -20,7 +19,7 @@ const LEASE_SECONDS = 3;
 describe('crash test (e): heartbeats are lost while a job runs', () => {
   test('S1.5 the worker stops before another worker can start the job, so the job never runs twice at once', async () => {
     const queue = 'double-run';
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue,
       settings: { lease_seconds: LEASE_SECONDS },
       actor: 'test',

@@ -1,7 +1,10 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
-import { createTestDatabase, type TestDatabase } from '../support/database.ts';
-import { createHttpSql, type HttpSql } from '../support/http-sql.ts';
+
+import { callValue } from '../../shared/database/call-sql.ts';
+import { createTestDatabase } from '../support/database.ts';
+import type { TestDatabase } from '../support/database.ts';
+import { createHttpSql } from '../support/http-sql.ts';
+import type { HttpSql } from '../support/http-sql.ts';
 import { raceThrough } from './racing-claimers.ts';
 
 let db: TestDatabase;
@@ -54,7 +57,11 @@ describe('many workers at one queue', () => {
 
   test('B.6 the same with ordering keys and a concurrency limit: no deadlock, none lost', async () => {
     const queue = 'fused and limited';
-    await configureQueue(db.sql, { queue, settings: { concurrency_limit: 4 }, actor: 'test' });
+    await callValue(db.sql, 'configure_queue', {
+      queue,
+      settings: { concurrency_limit: 4 },
+      actor: 'test',
+    });
     const input = { sql: db.sql, queue, jobs: 400, keys: 16, fused: true };
     const first = await raceThrough({ ...input, claimers: 8 });
     // Workers that met the limit have stopped. One more worker takes the rest.

@@ -1,9 +1,8 @@
 import { uuidv7 } from 'uuidv7';
 import { expect, test } from 'vitest';
 
-import { callValue } from '../../shared/database/call-sql.ts';
+import { callSql, callValue } from '../../shared/database/call-sql.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { discard } from '../../shared/queue/people/discard.ts';
 import { signalByKey } from '../../shared/queue/steps/signal-by-key.ts';
 import { addJob } from '../sql/support/lease-core.ts';
 import { completeBatch } from '../sql/support/leases/complete-batch.ts';
@@ -106,7 +105,7 @@ test('D.16 a retry of a parent and its child does not deadlock with discarding t
       sql.query(`select outcome from leasehold.retry($1, 'r', 'maria', null, 'parts')`, [
         JSON.stringify([parent.jobId, child.jobId]),
       ]),
-    (sql) => discard(sql, { jobIds: [child.jobId], reason: 'r', actor: 'tom' }),
+    (sql) => callSql(sql, 'discard', { job_ids: [child.jobId], reason: 'r', actor: 'tom' }),
   );
   expect(outcomes).toEqual([{ outcome: 'retried' }, { outcome: 'not_dead' }]);
 });

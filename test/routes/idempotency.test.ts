@@ -1,6 +1,6 @@
-import type { HttpDeps } from '../../functions/http/route.ts';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
+import type { HttpDeps } from '../../functions/http/route.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 import { webIds } from '../../shared/lib/web-ports.ts';
@@ -158,14 +158,14 @@ describe('an Idempotency-Key', () => {
   });
 
   test('retries a dead job once', async () => {
-    const id = await addDeadJob(app, 'settled-once');
+    const id = await addDeadJob(app, 'resolved-once');
     const retry = (): Promise<Answer> =>
       app.call('POST', '/v1/dead-jobs/retry', {
         body: { job_ids: [id], reason: 'r' },
         headers: { 'idempotency-key': 'retry-1' },
       });
     const { body } = await retry();
-    expect(body).toMatchObject({ settled: 1 });
+    expect(body).toMatchObject({ resolved: 1 });
     expect((await retry()).body).toEqual(body);
     expect(await readJob(app, id)).toMatchObject({ manual_retries: 1 });
   });

@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { createAppHarness } from './support/app-harness.ts';
 import type { Answer, AppHarness } from './support/app-harness.ts';
-import { addJob, claimJob, addDeadJob, readJob, report } from './support/pull.ts';
+import { addDeadJob, addJob, claimJob, readJob, report } from './support/pull.ts';
 
 let app: AppHarness;
 beforeAll(async () => {
@@ -86,13 +86,13 @@ describe('a token for certain queues', () => {
     for (const verb of ['retry', 'discard']) {
       const order = { job_ids: [other], reason: 'r' };
       expect((await call('POST', `/v1/dead-jobs/${verb}`, order)).body).toEqual({
-        settled: 0,
+        resolved: 0,
         jobs: [{ id: other, outcome: 'not_dead' }],
       });
     }
     const both = { job_ids: [other, own], reason: 'r' };
     expect((await call('POST', '/v1/dead-jobs/retry', both, TWO)).body).toEqual({
-      settled: 1,
+      resolved: 1,
       jobs: [
         { id: other, outcome: 'not_dead' },
         { id: own, outcome: 'retried' },

@@ -1,11 +1,11 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { z } from 'zod';
 
 import { defineJob } from '../../shared/jobs/define-job.ts';
-import { z } from 'zod';
 import { waitForStableLog } from '../support/stable-log.ts';
 import { createAppHarness } from './support/app-harness.ts';
 import type { AppHarness } from './support/app-harness.ts';
-import { addJob, claimJobs, claimJob, addDeadJob, readJob, report } from './support/pull.ts';
+import { addDeadJob, addJob, claimJob, claimJobs, readJob, report } from './support/pull.ts';
 
 let app: AppHarness;
 beforeAll(async () => {
@@ -68,8 +68,8 @@ describe('a queue', () => {
     await app.call('POST', `/v1/jobs/${waiting}/cancel`, { body: {} });
     const jobId = await addDeadJob(app, 'over');
     expect(await remove()).toMatchObject(inUse);
-    const settled = { job_ids: [jobId], reason: 'over' };
-    await app.call('POST', '/v1/dead-jobs/discard', { body: settled });
+    const resolved = { job_ids: [jobId], reason: 'over' };
+    await app.call('POST', '/v1/dead-jobs/discard', { body: resolved });
 
     expect((await remove()).status).toBe(204);
     expect((await app.call('GET', '/v1/queues/over')).status).toBe(404);

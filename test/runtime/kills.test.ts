@@ -4,8 +4,8 @@
  */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 
+import { callValue } from '../../shared/database/call-sql.ts';
 import type { Job } from '../../shared/jobs/schemas.ts';
-import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
 import { createDeployment } from '../support/deployment.ts';
 import type { DeployedWorker, Deployment } from '../support/deployment.ts';
 import { CALLS_EFFECTS, startEffects } from '../support/effects.ts';
@@ -22,7 +22,7 @@ let effects: Effects;
 beforeAll(async () => {
   deployment = await createDeployment();
   effects = await startEffects();
-  await configureQueue(deployment.database.sql, {
+  await callValue(deployment.database.sql, 'configure_queue', {
     queue: QUEUE,
     settings: { max_run_seconds: LEASE_SECONDS },
     actor: 'test',

@@ -1,9 +1,12 @@
 /** Signed pushes from the real runtime. Its own `fetch` decides which bytes are sent, not the one of Node. */
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest';
-import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
-import { startReceiver, type Receiver } from '../push/support/receiver.ts';
+
+import { callValue } from '../../shared/database/call-sql.ts';
+import { startReceiver } from '../push/support/receiver.ts';
+import type { Receiver } from '../push/support/receiver.ts';
 import { PUSH_KEY } from '../push/support/scripted-push.ts';
-import { createDeployment, type DeployedWorker, type Deployment } from '../support/deployment.ts';
+import { createDeployment } from '../support/deployment.ts';
+import type { DeployedWorker, Deployment } from '../support/deployment.ts';
 
 let receiver: Receiver;
 let deployment: Deployment;
@@ -29,7 +32,7 @@ beforeEach(async () => {
 });
 
 async function configure(queue: string, path: string, leaseSeconds = 30): Promise<void> {
-  await configureQueue(deployment.database.sql, {
+  await callValue(deployment.database.sql, 'configure_queue', {
     queue,
     actor: 'tests',
     settings: { delivery: 'push', target_url: receiver.url(path), lease_seconds: leaseSeconds },

@@ -1,9 +1,10 @@
 /** The wake clock in workerd. Its alarm runs the dispatcher when work is due. Otherwise nothing queries the database. */
-import { callValue } from '../../shared/database/call-sql.ts';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
-import { createDeployment, type DeployedWorker, type Deployment } from '../support/deployment.ts';
+
+import { callValue } from '../../shared/database/call-sql.ts';
+import { createDeployment } from '../support/deployment.ts';
+import type { DeployedWorker, Deployment } from '../support/deployment.ts';
 import { CALLS_EFFECTS, startEffects } from '../support/effects.ts';
 import { findDoubleLeases } from '../support/lease-log.ts';
 
@@ -64,7 +65,7 @@ describe('the wake clock', () => {
   test('S1.16 case K3 after a kill during a job, attempt 2 starts when the lease has ended, without a poke', async () => {
     const effects = await startEffects();
     try {
-      await configureQueue(deployment.database.sql, {
+      await callValue(deployment.database.sql, 'configure_queue', {
         queue: 'http',
         settings: { max_run_seconds: 4 },
         actor: 'test',

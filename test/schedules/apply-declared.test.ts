@@ -1,13 +1,10 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
+import { callValue } from '../../shared/database/call-sql.ts';
 import { applyDeclared, hashDeclarations } from '../../shared/dispatch/declarations.ts';
 import type { Declarations, DeclaredSchedule } from '../../shared/dispatch/declarations.ts';
-import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
-import { deleteQueue } from '../../shared/queue/queues/delete-queue.ts';
-import { getQueue } from '../../shared/queue/queues/get-queue.ts';
-import { deleteSchedule } from '../../shared/queue/schedules/delete-schedule.ts';
-import { getSchedule } from '../../shared/queue/schedules/get-schedule.ts';
-import { setSchedulePaused } from '../../shared/queue/schedules/set-schedule-paused.ts';
+import type { QueueDocument } from '../../shared/queues/schemas.ts';
+import type { Schedule } from '../../shared/schedules/api.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
 import { createTickWorld } from './support/tick-world.ts';
 import type { TickWorld } from './support/tick-world.ts';
@@ -41,8 +38,12 @@ const apply = async (changes: Partial<Declarations> = {}) => {
   const { changed, notApplied } = await applyDeclared(world.database.sql, { ...SHOP, ...changes });
   return { changed, notApplied };
 };
-const schedule = async (name = 'nightly') => await getSchedule(world.database.sql, { name });
-const queue = async (name = 'emails') => await getQueue(world.database.sql, { queue: name });
+const schedule = async (name = 'nightly') =>
+  await callValue<'get_schedule', Schedule | null>(world.database.sql, 'get_schedule', { name });
+const queue = async (name = 'emails') =>
+  await callValue<'queue_document', QueueDocument | null>(world.database.sql, 'queue_document', {
+    queue: name,
+  });
 
 /** All rows that a call could change, with the transactions that wrote them. */
 async function rows(): Promise<unknown> {
@@ -117,7 +118,7 @@ describe('schedules and limits in the code', () => {
     ] as const) {
       await expect(apply(changes)).rejects.toThrow(message);
     }
-    expect(await schedule()).toBeUndefined();
+    expect(await schedule()).toBeNull();
   });
 });
 
@@ -131,7 +132,11 @@ describe('a schedule in the code', () => {
 
   test('stays paused, even if its line changes or leaves the code for a while', async () => {
     await apply();
-    await setSchedulePaused(world.database.sql, { name: 'nightly', paused: true, actor: 'maria' });
+    await callValue(world.database.sql, 'set_schedule_paused', {
+      name: 'nightly',
+      paused: true,
+      actor: 'maria',
+    });
     await apply({ schedules: [{ ...NIGHTLY, cron: '0 3 * * *' }] });
     expect(await schedule()).toMatchObject({ paused: true, cron: '0 3 * * *' });
     await apply({ schedules: [] });
@@ -145,7 +150,7 @@ describe('a schedule in the code', () => {
     await apply({ schedules: [] });
     expect(await schedule()).toBeDefined();
     await apply({ app: 'office', schedules: [] });
-    expect(await schedule()).toBeUndefined();
+    expect(await schedule()).toBeNull();
   });
 
   test('is never deleted by an app without a name', async () => {
@@ -157,7 +162,7 @@ describe('a schedule in the code', () => {
 
   test('comes back after a person has deleted it', async () => {
     await apply();
-    await deleteSchedule(world.database.sql, { name: 'nightly', actor: 'maria' });
+    await callValue(world.database.sql, 'delete_schedule', { name: 'nightly', actor: 'maria' });
     expect(await apply()).toMatchObject({ changed: true });
     expect(await schedule()).toBeDefined();
   });
@@ -174,9 +179,13 @@ describe('a schedule in the code', () => {
 describe('a limit in the code', () => {
   test('leaves other settings alone, and does not undo what a person has changed', async () => {
     const { sql } = world.database;
-    await configureQueue(sql, { queue: 'emails', settings: { weight: 7 }, actor: 'maria' });
+    await callValue(sql, 'configure_queue', {
+      queue: 'emails',
+      settings: { weight: 7 },
+      actor: 'maria',
+    });
     await apply();
-    await configureQueue(sql, {
+    await callValue(sql, 'configure_queue', {
       queue: 'emails',
       settings: { concurrency_limit: 1 },
       actor: 'maria',
@@ -191,7 +200,7 @@ describe('a limit in the code', () => {
     const { sql } = world.database;
     await apply({ queues: { emails: { concurrency: 5 } } });
     await apply({ app: 'blog', queues: { emails: { timeout: '1 h' } } });
-    await configureQueue(sql, {
+    await callValue(sql, 'configure_queue', {
       queue: 'emails',
       settings: { concurrency_limit: 1 },
       actor: 'maria',
@@ -204,7 +213,7 @@ describe('a limit in the code', () => {
   test('applies again after its queue was deleted', async () => {
     await apply();
     expect(
-      await deleteQueue(world.database.sql, { queue: 'emails', actor: 'maria' }),
+      await callValue(world.database.sql, 'delete_queue', { queue: 'emails', actor: 'maria' }),
     ).toBeDefined();
     await apply();
     expect(await queue()).toMatchObject({ concurrency_limit: 5 });

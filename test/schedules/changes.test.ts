@@ -1,8 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
-import { deleteSchedule } from '../../shared/queue/schedules/delete-schedule.ts';
-import { getSchedule } from '../../shared/queue/schedules/get-schedule.ts';
-import { setSchedulePaused } from '../../shared/queue/schedules/set-schedule-paused.ts';
+import { callValue } from '../../shared/database/call-sql.ts';
+import type { Schedule } from '../../shared/schedules/api.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
 import { createTickWorld, dailyAt } from './support/tick-world.ts';
 import type { TickWorld } from './support/tick-world.ts';
@@ -16,8 +15,8 @@ beforeEach(() => world.reset());
 
 const MINUTE_MS = 60_000;
 
-async function pause(name: string, paused: boolean): ReturnType<typeof setSchedulePaused> {
-  return await setSchedulePaused(world.http.sql, { name, paused, actor: 'maria' });
+async function pause(name: string, paused: boolean): Promise<Schedule | null> {
+  return await callValue(world.http.sql, 'set_schedule_paused', { name, paused, actor: 'maria' });
 }
 
 /** Every minute since the last decision that is not in a pause. Call this before a tick. */
@@ -76,7 +75,7 @@ describe('case R12 a schedule that is changed', () => {
     await world.ticksStoppedFor('again', 300);
     await fireSchedules(world.deps());
     const before = await world.fired('again');
-    await deleteSchedule(world.http.sql, { name: 'again', actor: 'maria' });
+    await callValue(world.http.sql, 'delete_schedule', { name: 'again', actor: 'maria' });
     expect(await fireSchedules(world.deps())).toMatchObject({ decided: 0 });
     await world.put('again', { cron: dailyAt(-60), missed: 'all' });
     await fireSchedules(world.deps());
@@ -88,7 +87,7 @@ describe('case R12 a schedule that is changed', () => {
     await world.ticksStoppedFor('again', 61);
     await fireSchedules(world.deps());
     const [{ jobId } = { jobId: null }] = (await world.fired('again')).toReversed();
-    await deleteSchedule(world.http.sql, { name: 'again', actor: 'maria' });
+    await callValue(world.http.sql, 'delete_schedule', { name: 'again', actor: 'maria' });
     expect(await world.put('again', { overlap: 'skip' })).toMatchObject({ last_job_id: jobId });
   });
 
@@ -148,10 +147,12 @@ describe('case R12 a schedule that is changed', () => {
 
   test('F.8 records nothing for a pause without a slot', async () => {
     await world.put('daily', { cron: dailyAt(60) });
-    const before = await getSchedule(world.http.sql, { name: 'daily' });
+    const before: Schedule | null = await callValue(world.http.sql, 'get_schedule', {
+      name: 'daily',
+    });
     await pause('daily', true);
     await pause('daily', false);
-    expect(await getSchedule(world.http.sql, { name: 'daily' })).toMatchObject({
+    expect(await callValue(world.http.sql, 'get_schedule', { name: 'daily' })).toMatchObject({
       next_slot_at: before?.next_slot_at,
       decided_until: before?.decided_until,
     });
@@ -198,5 +199,8 @@ describe('case R15 the time zone rules change between two ticks', () => {
 });
 
 async function nextSlot(name: string): Promise<(string | null | undefined)[]> {
-  return [(await getSchedule(world.http.sql, { name }))?.next_slot_at];
+  return [
+    (await callValue<'get_schedule', Schedule | null>(world.http.sql, 'get_schedule', { name }))
+      ?.next_slot_at,
+  ];
 }

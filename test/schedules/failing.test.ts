@@ -1,10 +1,8 @@
 /** Schedules that fail never delay other schedules, and they report what is wrong. */
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest';
 
-import { deleteSchedule } from '../../shared/queue/schedules/delete-schedule.ts';
-import { getSchedule } from '../../shared/queue/schedules/get-schedule.ts';
-import { quarantineSchedule } from '../../shared/queue/schedules/quarantine-schedule.ts';
-import { setSchedulePaused } from '../../shared/queue/schedules/set-schedule-paused.ts';
+import { callValue } from '../../shared/database/call-sql.ts';
+import type { Schedule } from '../../shared/schedules/api.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
 import { createTickWorld } from './support/tick-world.ts';
 import type { TickWorld } from './support/tick-world.ts';
@@ -53,7 +51,9 @@ test('F.9 a hundred schedules that fail do not stop a healthy one', async () => 
 test('F.9 a schedule that fails shows the error and the time of the next attempt', async () => {
   await breakZone('broken');
   await fireSchedules(world.deps());
-  const schedule = await getSchedule(world.http.sql, { name: 'broken' });
+  const schedule: Schedule | null = await callValue(world.http.sql, 'get_schedule', {
+    name: 'broken',
+  });
   expect(schedule?.failure).toMatchObject({
     message: expect.stringContaining('zone must be the IANA name') as string,
     failures: 1,
@@ -71,8 +71,12 @@ test('F.9 a correction, a resume or a deletion removes the error', async () => {
   await breakZone('broken');
   await fireSchedules(world.deps());
   expect(await quarantine()).toHaveLength(1);
-  await setSchedulePaused(world.http.sql, { name: 'broken', paused: true, actor: 'maria' });
-  const resumed = await setSchedulePaused(world.http.sql, {
+  await callValue(world.http.sql, 'set_schedule_paused', {
+    name: 'broken',
+    paused: true,
+    actor: 'maria',
+  });
+  const resumed: Schedule | null = await callValue(world.http.sql, 'set_schedule_paused', {
     name: 'broken',
     paused: false,
     actor: 'maria',
@@ -81,7 +85,7 @@ test('F.9 a correction, a resume or a deletion removes the error', async () => {
 
   await fireSchedules(world.deps());
   expect(await quarantine()).toHaveLength(1);
-  await deleteSchedule(world.http.sql, { name: 'broken', actor: 'maria' });
+  await callValue(world.http.sql, 'delete_schedule', { name: 'broken', actor: 'maria' });
   expect(await quarantine()).toEqual([]);
 });
 
@@ -93,7 +97,9 @@ test('F.9 a schedule that is corrected outside the API fires at its next attempt
      update leasehold.quarantine set retry_at = clock_timestamp()`,
   );
   expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, failed: 0 });
-  expect(await getSchedule(world.http.sql, { name: 'broken' })).toMatchObject({ failure: null });
+  expect(await callValue(world.http.sql, 'get_schedule', { name: 'broken' })).toMatchObject({
+    failure: null,
+  });
 });
 
 test.each([
@@ -109,9 +115,14 @@ test.each([
 
 test('F.9 an error is not recorded when another tick has already handled the schedule', async () => {
   const { decided_until: decidedUntil } = await world.put('raced');
-  const failure = { name: 'raced', sqlState: 'XX000', message: 'too late' };
+  const failure = { name: 'raced', sqlstate: 'XX000', message: 'too late' };
   await world.ticksStoppedFor('raced', 61);
-  expect(await quarantineSchedule(world.http.sql, { ...failure, decidedUntil })).toBeUndefined();
+  expect(
+    await callValue(world.http.sql, 'quarantine_schedule', {
+      ...failure,
+      decided_until: decidedUntil,
+    }),
+  ).toBeNull();
   expect(await quarantine()).toEqual([]);
 });
 
@@ -124,7 +135,7 @@ test('F.17 a slot does not create a deleted queue again', async () => {
     "select from leasehold.queues where name = 'deleted'",
   );
   expect(rows).toEqual([]);
-  expect(await getSchedule(world.http.sql, { name: 'orphan' })).toMatchObject({
+  expect(await callValue(world.http.sql, 'get_schedule', { name: 'orphan' })).toMatchObject({
     failure: { message: expect.stringContaining('there is no queue "deleted"') as string },
   });
 });

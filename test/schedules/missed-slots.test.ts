@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
-import { getSchedule } from '../../shared/queue/schedules/get-schedule.ts';
+import { callValue } from '../../shared/database/call-sql.ts';
+import type { Schedule } from '../../shared/schedules/api.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
 import { createTickWorld, dailyAt } from './support/tick-world.ts';
 import type { TickWorld } from './support/tick-world.ts';
@@ -26,7 +27,10 @@ describe('case H5 a schedule that fires every minute, when ticks stop', () => {
       await world.put(name);
       const stopped = await world.ticksStoppedFor(name, seconds);
       await fireSchedules(world.deps());
-      const now = Date.parse((await getSchedule(world.http.sql, { name }))?.decided_until ?? '');
+      const now = Date.parse(
+        (await callValue<'get_schedule', Schedule | null>(world.http.sql, 'get_schedule', { name }))
+          ?.decided_until ?? '',
+      );
       const first = Math.floor(Date.parse(stopped.decided_until) / MINUTE_MS) + 1;
       expect(await countFired(name)).toBe(Math.floor(now / MINUTE_MS) - first + 1);
     }

@@ -1,7 +1,8 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
-import { dueSchedules } from '../../shared/queue/schedules/due-schedules.ts';
+import { callSql } from '../../shared/database/call-sql.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
+import type { DueSchedule } from '../../shared/schedules/fire.ts';
 import { slotJobId, slotTimes } from '../../shared/schedules/slots.ts';
 import { createTickWorld, dailyAt } from './support/tick-world.ts';
 import type { TickWorld } from './support/tick-world.ts';
@@ -23,7 +24,9 @@ describe('case H5 each scheduled time creates exactly one job', () => {
   test('with two ticks at once, where one waits for a row that the other has locked', async () => {
     await world.put('shared');
     await world.ticksStoppedFor('shared', 61);
-    const [due] = await dueSchedules(world.http.sql, { limit: 1 });
+    const [due] = await callSql<'due_schedules', DueSchedule>(world.http.sql, 'due_schedules', {
+      limit: 1,
+    });
     const slot = Math.floor((due?.now.getTime() ?? 0) / MINUTE_MS) * MINUTE_MS;
     const first = await world.database.pool.connect();
     try {
@@ -148,7 +151,9 @@ describe('case H5 each scheduled time creates exactly one job', () => {
   test('an unrelated job with the id of a slot does not stop the schedule', async () => {
     await world.put('taken', { missed: 'latest', cron: dailyAt(-10) });
     await world.ticksStoppedFor('taken', 20 * 60);
-    const [due] = await dueSchedules(world.http.sql, { limit: 1 });
+    const [due] = await callSql<'due_schedules', DueSchedule>(world.http.sql, 'due_schedules', {
+      limit: 1,
+    });
     const now = due?.now.getTime() ?? 0;
     const times = slotTimes(due?.schedule.cron ?? '', 'UTC');
     const [slot = 0] = times.between(now - 20 * MINUTE_MS, now, 1);
@@ -194,7 +199,7 @@ describe('one schedule does not stop the others', () => {
        from generate_series(1, 230) i`,
     );
     expect(await fireSchedules(world.deps())).toMatchObject({ decided: 230, failed: 0 });
-    expect(await dueSchedules(world.http.sql, { limit: 1 })).toEqual([]);
+    expect(await callSql(world.http.sql, 'due_schedules', { limit: 1 })).toEqual([]);
   });
 });
 

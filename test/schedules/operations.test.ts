@@ -1,12 +1,8 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
-import { fireSchedule } from '../../shared/queue/schedules/fire-schedule.ts';
-import { getSchedule } from '../../shared/queue/schedules/get-schedule.ts';
-import { listSchedules } from '../../shared/queue/schedules/list-schedules.ts';
-import { putSchedule } from '../../shared/queue/schedules/put-schedule.ts';
-import { setSchedulePaused } from '../../shared/queue/schedules/set-schedule-paused.ts';
-import type { ScheduleSettings } from '../../shared/schedules/api.ts';
+import { callValue } from '../../shared/database/call-sql.ts';
+import type { Schedule, ScheduleSettings } from '../../shared/schedules/api.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 
@@ -41,9 +37,13 @@ const SETTINGS: ScheduleSettings = {
 };
 const NEXT = '2030-01-01T01:30:00.000Z';
 
-async function put(bent: Partial<ScheduleSettings> = {}): ReturnType<typeof putSchedule> {
+async function put(bent: Partial<ScheduleSettings> = {}): Promise<Schedule> {
   const schedule = { ...SETTINGS, ...bent };
-  return await putSchedule(database.sql, { schedule, nextSlotAt: NEXT, actor: 'maria' });
+  return await callValue(database.sql, 'put_schedule', {
+    schedule,
+    next_slot_at: NEXT,
+    actor: 'maria',
+  });
 }
 
 test('a saved schedule is returned in the format of the API', async () => {
@@ -59,8 +59,8 @@ test('a saved schedule is returned in the format of the API', async () => {
     created_by: 'maria',
     updated_at: expect.stringMatching(/Z$/) as string,
   });
-  expect(await getSchedule(database.sql, { name: 'nightly' })).toEqual(stored);
-  expect(await getSchedule(database.sql, { name: 'other' })).toBeUndefined();
+  expect(await callValue(database.sql, 'get_schedule', { name: 'nightly' })).toEqual(stored);
+  expect(await callValue(database.sql, 'get_schedule', { name: 'other' })).toBeNull();
   const { rows } = await database.pool.query(
     'select leasehold.schedule_document(s) as document from leasehold.schedules s',
   );
@@ -70,17 +70,31 @@ test('a saved schedule is returned in the format of the API', async () => {
 test('saving a schedule again changes it and keeps its creator', async () => {
   const first = await put();
   const schedule = { ...SETTINGS, payload: 'other' };
-  const second = await putSchedule(database.sql, { schedule, nextSlotAt: NEXT, actor: 'john' });
+  const second: Schedule = await callValue(database.sql, 'put_schedule', {
+    schedule,
+    next_slot_at: NEXT,
+    actor: 'john',
+  });
   expect(second).toMatchObject({ payload: 'other', created_by: 'maria' });
   expect(second.created_at).toBe(first.created_at);
 });
 
 test('a tick that has already read a schedule creates no job once the schedule is paused', async () => {
   const { decided_until: decidedUntil } = await put();
-  await setSchedulePaused(database.sql, { name: 'nightly', paused: true, actor: 'maria' });
+  await callValue(database.sql, 'set_schedule_paused', {
+    name: 'nightly',
+    paused: true,
+    actor: 'maria',
+  });
   const slots = [{ at: NEXT, job_id: uuidv7() }];
-  const firing = { name: 'nightly', decidedUntil, slots, until: NEXT, nextSlotAt: null };
-  expect(await fireSchedule(database.sql, firing)).toEqual({ outcome: 'decided_elsewhere' });
+  const firing = {
+    name: 'nightly',
+    decided_until: decidedUntil,
+    slots,
+    until: NEXT,
+    next_slot_at: null,
+  };
+  expect(await callValue(database.sql, 'fire_schedule', firing)).toBeNull();
   const { rows } = await database.pool.query('select from leasehold.jobs');
   expect(rows).toHaveLength(0);
 });
@@ -91,12 +105,13 @@ test('schedules are listed once each, in byte order of their names, for any page
   const seen: string[] = [];
   let cursor: string | null = null;
   do {
-    const page: Awaited<ReturnType<typeof listSchedules>> = await listSchedules(database.sql, {
-      limit: 2,
-      ...(cursor === null ? {} : { cursor }),
-    });
+    const page: { schedules: { name: string }[]; next_cursor: string | null } = await callValue(
+      database.sql,
+      'list_schedules',
+      { limit: 2, after: cursor },
+    );
     seen.push(...page.schedules.map(({ name }) => name));
-    cursor = page.nextCursor;
+    cursor = page.next_cursor;
   } while (cursor !== null);
   expect(seen).toEqual(['10', '9', 'B', 'a', 'b', 'é']);
 });
@@ -111,6 +126,6 @@ describe('the database refuses invalid values that the caller did not check', ()
     [{ overlap: 'queue' as 'skip' }, 'database_error'],
   ])('%j', async (bent, code) => {
     await expect(put(bent)).rejects.toMatchObject({ code });
-    expect(await getSchedule(database.sql, { name: 'nightly' })).toBeUndefined();
+    expect(await callValue(database.sql, 'get_schedule', { name: 'nightly' })).toBeNull();
   });
 });

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
-import { fireSchedule } from '../../shared/queue/schedules/fire-schedule.ts';
-import { getSchedule } from '../../shared/queue/schedules/get-schedule.ts';
+import { callValue } from '../../shared/database/call-sql.ts';
+import type { Schedule } from '../../shared/schedules/api.ts';
 import { slotJobId } from '../../shared/schedules/slots.ts';
 import { createTickWorld, dailyAt } from './support/tick-world.ts';
 import type { TickWorld } from './support/tick-world.ts';
@@ -42,12 +42,12 @@ describe('overlap', () => {
   });
 
   async function fireSlot(name: string, minutesFromNow: number): Promise<void> {
-    const schedule = await getSchedule(world.http.sql, { name });
+    const schedule: Schedule | null = await callValue(world.http.sql, 'get_schedule', { name });
     const now = Date.now();
     const slot = Math.floor(now / MINUTE_MS + minutesFromNow) * MINUTE_MS;
-    await fireSchedule(world.http.sql, {
+    await callValue(world.http.sql, 'fire_schedule', {
       name,
-      decidedUntil: schedule?.decided_until ?? '',
+      decided_until: schedule?.decided_until ?? '',
       slots: [
         {
           at: new Date(slot).toISOString(),
@@ -55,7 +55,7 @@ describe('overlap', () => {
         },
       ],
       until: new Date(now).toISOString(),
-      nextSlotAt: null,
+      next_slot_at: null,
     });
   }
 });

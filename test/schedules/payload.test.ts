@@ -1,10 +1,9 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../shared/database/call-sql.ts';
+import { callSql, callValue } from '../../shared/database/call-sql.ts';
 import type { Job } from '../../shared/jobs/schemas.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
-import { retry } from '../../shared/queue/people/retry.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
 import { claim } from '../sql/support/leases/claim.ts';
 import type { ClaimedJob } from '../sql/support/leases/claimed-job.ts';
@@ -67,8 +66,8 @@ describe('case R2 the payload of a schedule never changes', () => {
             failureClass: 'transient',
           });
         }
-        const [retried] = await retry(world.http.sql, {
-          jobIds: [jobId],
+        const [retried] = await callSql(world.http.sql, 'retry', {
+          job_ids: [jobId],
           reason: 'again',
           actor: 'maria',
         });

@@ -1,13 +1,9 @@
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 
-import { callValue } from '../../shared/database/call-sql.ts';
+import { callSql, callValue } from '../../shared/database/call-sql.ts';
 import { enqueue } from '../../shared/jobs/enqueue.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { discard } from '../../shared/queue/people/discard.ts';
-import { retry } from '../../shared/queue/people/retry.ts';
-import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
-import { setQueuePaused } from '../../shared/queue/queues/set-queue-paused.ts';
 import { claim } from '../sql/support/leases/claim.ts';
 import type { ClaimedJob } from '../sql/support/leases/claimed-job.ts';
 import { completeAndClaim } from '../sql/support/leases/complete-and-claim.ts';
@@ -47,7 +43,7 @@ export async function runSequence(
       escalate_after: escalateAfter,
     }),
   };
-  await configureQueue(sql, { queue, settings, actor: 'model' });
+  await callValue(sql, 'configure_queue', { queue, settings, actor: 'model' });
   const world: World = { pool, sql, queue, model: new Model(escalateAfter), added: new Map() };
   for (const [at, step] of sequence.entries()) {
     try {
@@ -104,7 +100,7 @@ async function take(world: World, step: Step): Promise<void> {
     case 'pause':
     case 'resume':
       model.paused = step.do === 'pause';
-      await setQueuePaused(sql, { queue, paused: model.paused, actor: 'model' });
+      await callValue(sql, 'set_queue_paused', { queue, paused: model.paused, actor: 'model' });
       return;
     case 'expire': {
       const job = pickJob(
@@ -149,8 +145,8 @@ async function take(world: World, step: Step): Promise<void> {
           step.pick,
         ) ?? pickJob(jobs, step.pick);
       if (job === undefined) return;
-      const input = { jobIds: [job.id], reason: 'r', actor: 'model' };
-      const [answer] = step.do === 'retry' ? await retry(sql, input) : await discard(sql, input);
+      const input = { job_ids: [job.id], reason: 'r', actor: 'model' };
+      const [answer] = await callSql(sql, step.do, input);
       equal(answer?.outcome, step.do === 'retry' ? model.retry(job) : model.discard(job));
       return;
     }

@@ -1,11 +1,12 @@
 /** Tests of routines that only other routines call. */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
-import { complete } from './support/leases/complete.ts';
-import { getQueue } from '../../shared/queue/queues/get-queue.ts';
-import { listQueues } from '../../shared/queue/queues/list-queues.ts';
-import { createTestDatabase, type TestDatabase } from '../support/database.ts';
+
+import { callValue } from '../../shared/database/call-sql.ts';
+import type { QueueDocument } from '../../shared/queues/schemas.ts';
+import { createTestDatabase } from '../support/database.ts';
+import type { TestDatabase } from '../support/database.ts';
 import { addJob, claimJob, expireLease } from './support/lease-core.ts';
+import { complete } from './support/leases/complete.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -85,7 +86,7 @@ describe('leasehold.name_problem, tags_problem, and the rules of settings', () =
       code: 'LH001',
       message: expect.stringMatching(rule) as string,
     });
-    expect(await getQueue(db.sql, { queue: 'bad' })).toBeUndefined();
+    expect(await callValue(db.sql, 'queue_document', { queue: 'bad' })).toBeNull();
   });
 });
 
@@ -170,7 +171,7 @@ describe('leasehold.unpark', () => {
     for (let i = 0; i < 4; i += 1) await addJob(db.sql, { queue: 'unpark', ordering_key: 'A' });
     const unpark = `select leasehold.unpark('unpark', 'A', 'test')`;
     expect(await value(unpark)).toBe(0);
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'unpark',
       settings: { key_concurrency: 3 },
       actor: 'test',
@@ -186,9 +187,9 @@ describe('leasehold.starts_left and leasehold.key_start_at', () => {
     value('select leasehold.starts_left(q) from leasehold.queues q where q.name = $1', [queue]);
 
   test('null without limits, else the smallest number of jobs that may still start', async () => {
-    await configureQueue(db.sql, { queue: 'left', settings: {}, actor: 'test' });
+    await callValue(db.sql, 'configure_queue', { queue: 'left', settings: {}, actor: 'test' });
     expect(await startsLeft('left')).toBeNull();
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'left',
       settings: { concurrency_limit: 4, rate_limit: 3 },
       actor: 'test',
@@ -197,7 +198,7 @@ describe('leasehold.starts_left and leasehold.key_start_at', () => {
     await addJob(db.sql, { queue: 'left' });
     await claimJob(db.sql, 'left');
     expect(await startsLeft('left')).toBe(2);
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'left',
       settings: { concurrency_limit: 1 },
       actor: 'test',
@@ -206,7 +207,7 @@ describe('leasehold.starts_left and leasehold.key_start_at', () => {
   });
 
   test('delays the starts of a key until the interval has room', async () => {
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'start',
       settings: { key_rate_limit: 2, key_rate_interval_ms: 60_000 },
       actor: 'test',
@@ -231,21 +232,27 @@ describe('leasehold.starts_left and leasehold.key_start_at', () => {
 describe('leasehold.list_queues and leasehold.queue_document', () => {
   test('return the queues by name, in pages, with their settings', async () => {
     for (const queue of ['z1', 'z2', 'z3'])
-      await configureQueue(db.sql, { queue, settings: { weight: 7 }, actor: 'test' });
+      await callValue(db.sql, 'configure_queue', { queue, settings: { weight: 7 }, actor: 'test' });
     const names: string[] = [];
     let cursor: string | null = 'z';
     do {
-      const page: Awaited<ReturnType<typeof listQueues>> = await listQueues(db.sql, {
-        limit: 2,
-        cursor,
-      });
+      const page: { queues: QueueDocument[]; next_cursor: string | null } = await callValue(
+        db.sql,
+        'list_queues',
+        {
+          limit: 2,
+          after: cursor,
+        },
+      );
       names.push(...page.queues.map((queue) => queue.name));
       expect(page.queues.every((queue) => queue.weight === 7 && queue.paused === null)).toBe(true);
-      cursor = page.nextCursor;
+      cursor = page.next_cursor;
     } while (cursor !== null);
     expect(names).toEqual(['z1', 'z2', 'z3']);
     for (const limit of [0, 201])
-      await expect(listQueues(db.sql, { limit })).rejects.toThrow(/limit: must be/);
+      await expect(callValue(db.sql, 'list_queues', { limit, after: null })).rejects.toThrow(
+        /limit: must be/,
+      );
   });
 });
 
@@ -254,7 +261,11 @@ describe('leasehold.live_queues and is_served', () => {
     const before = await db.pool.query<{ queue: string }>(
       'select leasehold.live_queues() as queue',
     );
-    await configureQueue(db.sql, { queue: 'live: none', settings: {}, actor: 'test' });
+    await callValue(db.sql, 'configure_queue', {
+      queue: 'live: none',
+      settings: {},
+      actor: 'test',
+    });
     await addJob(db.sql, { queue: 'live: b' });
     await addJob(db.sql, { queue: 'live: a' });
     await addJob(db.sql, { queue: 'live: a' });

@@ -99,7 +99,7 @@ test('O.1 errors are grouped by queue, type and code, and one group can be retri
 
   const filter = { queue: 'pay', type: 'refund', code: 'auth' };
   expect(await retryMatching({ filter, expected_count: 2, reason: 'r' })).toMatchObject({
-    settled: 2,
+    resolved: 2,
   });
   expect((await errors('type=refund&code=auth')).groups).toMatchObject([{ dead: 0, retried: 1 }]);
 });
@@ -138,7 +138,7 @@ test('O.1 a large group is retried 1,000 at a time, each job once, at one pace',
   const first = await retryMatching(order);
   await buryAll('many');
   const second = await retryMatching({ ...order, cursor: first['next_cursor'] });
-  expect([first['settled'], second['settled'], second['next_cursor']]).toEqual([
+  expect([first['resolved'], second['resolved'], second['next_cursor']]).toEqual([
     1000,
     2,
     undefined,
@@ -159,7 +159,7 @@ test.each(['two\nlines', '\u001b[31mred'])(
     expect((await app.call('GET', `/v1/jobs?${query}`)).body).toMatchObject({ jobs: [{ id }] });
     expect((await app.call('GET', `/v1/jobs?${query}%00`)).status).toBe(400);
     expect(await retryMatching({ filter: { code }, expected_count: 1, reason: 'r' })).toMatchObject(
-      { settled: 1 },
+      { resolved: 1 },
     );
   },
 );

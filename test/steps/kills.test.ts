@@ -5,9 +5,8 @@ import { expect, onTestFinished, test } from 'vitest';
 
 import { fulfilOrder, notify } from '../../docs/examples/steps/order.ts';
 import { callValue } from '../../shared/database/call-sql.ts';
-import { enqueue, createNewJob } from '../../shared/jobs/enqueue.ts';
+import { createNewJob, enqueue } from '../../shared/jobs/enqueue.ts';
 import type { Job } from '../../shared/jobs/schemas.ts';
-import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
 import { answerQuestion } from './support/answer-question.ts';
 import { onLambda, onNode, onWorkerd } from './support/platforms.ts';
 import { RECIPIENTS, startServices } from './support/services.ts';
@@ -37,7 +36,7 @@ test.each([
     const { sql, pool } = platform.database;
     for (const { queue } of [fulfilOrder, notify]) {
       const settings = { lease_seconds: 3, max_attempts: 20, backoff_base_ms: 1 };
-      await configureQueue(sql, { queue, settings, actor: 'test' });
+      await callValue(sql, 'configure_queue', { queue, settings, actor: 'test' });
     }
     const job = await createNewJob(fulfilOrder, [{ orderId: 'A', cents: 500 }]);
     await enqueue(sql, { job, actor: 'test' });

@@ -5,10 +5,10 @@
 import { afterEach, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
+import { callValue } from '../../shared/database/call-sql.ts';
 import { tick } from '../../shared/dispatch/dispatcher.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
 import { TransientError } from '../../shared/jobs/errors.ts';
-import { configureQueue } from '../../shared/queue/queues/configure-queue.ts';
 import { findDoubleLeases } from '../support/lease-log.ts';
 import { createWakeWorld } from './support/wake-world.ts';
 import type { WakeWorld, WakeWorldOptions } from './support/wake-world.ts';
@@ -31,7 +31,7 @@ async function start(options: Partial<WakeWorldOptions> = {}): Promise<void> {
     },
   });
   world = await createWakeWorld({ jobs: [job], ...options });
-  await configureQueue(world.app.database.sql, {
+  await callValue(world.app.database.sql, 'configure_queue', {
     queue: QUEUE,
     settings: { backoff_base_ms: MINUTE_MS, backoff_cap_ms: MINUTE_MS },
     actor: 'test',

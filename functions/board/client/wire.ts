@@ -1,5 +1,5 @@
 /** The API's messages, under the names that the board uses. */
-export type { DryRun, Settled } from '../../../shared/people/api.ts';
+export type { DryRun, Resolved } from '../../../shared/people/api.ts';
 export type { CappedCount as Count } from '../../../shared/api/fields.ts';
 export type {
   Job,
@@ -16,7 +16,7 @@ export type {
 export type { OutboxMetrics } from '../../../shared/outbox/api.ts';
 export type { OutboxEventSummary as OutboxEvent } from '../../../shared/outbox/api.ts';
 export type { Overview, QueueOverview as QueueHealth } from '../../../shared/queues/schemas.ts';
-export type { BlockedKeys, QueueDocument } from '../../../shared/queues/api.ts';
+export type { BlockedKeys, QueueDocument } from '../../../shared/queues/schemas.ts';
 export type { Change as LoggedChange, ChangePage } from '../../../shared/history/api.ts';
 export type { ScheduleAnswer as Schedule, ScheduleSummary } from '../../../shared/schedules/api.ts';
 export type { JobChild } from '../../../shared/steps/api.ts';

@@ -1,6 +1,6 @@
 import { defined } from '../../../shared/lib/collections.ts';
 import { MAX_MATCHING_JOBS, MAX_RETRIES_PER_SECOND } from '../../../shared/lib/limits.ts';
-import type { DryRun, Settled } from '../../../shared/people/api.ts';
+import type { DryRun, Resolved } from '../../../shared/people/api.ts';
 import { printPages, rejectTypos, wholeId, withPaging } from '../cli.ts';
 import type { Cli, CliCommand, PageOptions, Register } from '../cli.ts';
 import { EXIT, notFound, rejected, usageError } from '../errors.ts';
@@ -169,17 +169,17 @@ export async function resolveDead(
 /** One call changes a limited number of jobs. This repeats it until all are done, and adds up the results. */
 async function resolveAll(
   cli: Cli,
-  send: (cursor: string | undefined) => Promise<DryRun | Settled>,
-): Promise<Settled> {
-  const all: Settled = { settled: 0, jobs: [] };
+  send: (cursor: string | undefined) => Promise<DryRun | Resolved>,
+): Promise<Resolved> {
+  const all: Resolved = { resolved: 0, jobs: [] };
   let cursor: string | undefined;
   do {
     const part = await send(cursor);
     if ('dry_run' in part) throw new Error('The service responded with a dry run.');
-    all.settled += part.settled;
+    all.resolved += part.resolved;
     all.jobs.push(...part.jobs);
     cursor = part.next_cursor;
-    if (cursor !== undefined) cli.note(`${jobsText(all.settled)} so far…`);
+    if (cursor !== undefined) cli.note(`${jobsText(all.resolved)} so far…`);
   } while (cursor !== undefined);
   return all;
 }
@@ -229,11 +229,11 @@ function reportDryRun(cli: Cli, verb: Verb, seen: DryRun): void {
 }
 
 /** If some of the jobs could not be changed, the exit code says so, because a script has to notice it. */
-function report(cli: Cli, verb: Verb, result: Settled): void {
+function report(cli: Cli, verb: Verb, result: Resolved): void {
   const wanted = verb === 'retry' ? 'retried' : 'discarded';
   const others = result.jobs.filter(({ outcome }) => outcome !== wanted);
   cli.print(result, () => {
-    const head = `${WORDS[verb].done} ${jobsText(result.settled)}.\n`;
+    const head = `${WORDS[verb].done} ${jobsText(result.resolved)}.\n`;
     if (others.length === 0) return head;
     const columns: readonly Column<(typeof others)[number]>[] = [
       { title: 'NOT CHANGED', value: ({ id }) => id },

@@ -1,5 +1,5 @@
 import type { JsonObject, JsonValue } from '../../../shared/lib/json.ts';
-import type { BlockedKeys, QueueDocument, SwitchedQueue } from '../../../shared/queues/api.ts';
+import type { BlockedKeys, QueueDocument, SwitchedQueue } from '../../../shared/queues/schemas.ts';
 import { printPages, unknownName, withPaging } from '../cli.ts';
 import type { Cli, PageOptions, Register } from '../cli.ts';
 import { usageError } from '../errors.ts';

@@ -21,7 +21,7 @@
 --   p_ahead       with p_per_second: how many jobs of earlier calls become due before these
 --
 -- Returns one row per id:
---   retried
+--   retried          only this outcome has the job's queue, so that the caller can wake it
 --   dedup_key_taken  another live job, named in clash, has the same dedup key. This job stays dead
 --   no_such_step     the job does not have p_from_step, and stays dead. For a single job, this raises LH001
 --   not_dead         an escalated job is not_dead either: the person who has taken it can send it back with
@@ -36,7 +36,7 @@ create or replace function leasehold.retry(
   p_from_step text default null,
   p_ahead int default 0
 )
-returns table (job_id uuid, outcome text, clash uuid)
+returns table (job_id uuid, outcome text, clash uuid, queue text)
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
@@ -69,13 +69,13 @@ begin
     d := null;
     select l.* into d from leasehold.job_state l where l.job_id = v_id and l.lane = leasehold.lane('dead') for update;
     if d.job_id is null then
-      return query select v_id, 'not_dead', null::uuid;
+      return query select v_id, 'not_dead', null::uuid, null::text;
       continue;
     end if;
     if p_from_step is not null and cardinality(v_ids) > 1
       and not exists (select from leasehold.steps t where t.job_id = v_id and t.name = p_from_step)
     then
-      return query select v_id, 'no_such_step', null::uuid;
+      return query select v_id, 'no_such_step', null::uuid, null::text;
       continue;
     end if;
     v_clash := leasehold.revive(
@@ -83,11 +83,11 @@ begin
       p_actor, null, jsonb_build_object('reason', p_reason), p_from_step
     );
     if v_clash is not null then
-      return query select v_id, 'dedup_key_taken', v_clash;
+      return query select v_id, 'dedup_key_taken', v_clash, null::text;
       continue;
     end if;
     v_retried := v_retried || v_id;
-    return query select v_id, 'retried', null::uuid;
+    return query select v_id, 'retried', null::uuid, d.queue;
   end loop;
   perform leasehold.log_job_action('retried', v_retried, p_actor, p_reason);
 end

@@ -1,10 +1,10 @@
+import { callValue } from '../../../shared/database/call-sql.ts';
 import { FeedHub, readChanges } from '../../../shared/history/feed.ts';
 import type { FeedHubOptions } from '../../../shared/history/feed.ts';
 import type { ViewerRequest } from '../../../shared/history/log.ts';
 import type { JsonObject } from '../../../shared/lib/json.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
-import { readOverview } from '../../../shared/queue/queues/overview.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
@@ -56,7 +56,7 @@ export async function createHubWorld(): Promise<HubWorld> {
         },
         overview: async () => {
           reads.overviews += 1;
-          return (await readOverview(sql)) as unknown as JsonObject;
+          return (await callValue(sql, 'overview', {})) as JsonObject;
         },
         ...options,
       });

@@ -6,15 +6,15 @@ import pg from 'pg';
 
 import { createPgSql } from '../../../functions/platforms/node/pg.ts';
 import { localToken, signingKey } from '../../../infra/dev/secrets.ts';
-import { startSqlEndpoint } from '../../support/sql-endpoint.ts';
-import type { SqlEndpoint } from '../../support/sql-endpoint.ts';
 import { migrate } from '../../../infra/migrate.ts';
+import { callValue } from '../../../shared/database/call-sql.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
 import type { SeededRandom } from '../../simulation/world/random.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 import { poolerBinary, startPooler } from '../../support/pooler.ts';
 import type { Pooler } from '../../support/pooler.ts';
+import { startSqlEndpoint } from '../../support/sql-endpoint.ts';
+import type { SqlEndpoint } from '../../support/sql-endpoint.ts';
 import { KilledPostgres } from './killed-postgres.ts';
 import { HANDLER_QUEUE, LEASE_SECONDS, PULL_QUEUE, PUSH_QUEUE } from './plan.ts';
 import type { Plan } from './plan.ts';
@@ -157,7 +157,7 @@ async function configureQueues(pool: pg.Pool, receiver: EffectReceiver): Promise
     [PULL_QUEUE]: { delivery: 'pull' },
   } as const;
   for (const [queue, ownSettings] of Object.entries(delivery)) {
-    await configureQueue(createPgSql(pool, NODE_PORTS), {
+    await callValue(createPgSql(pool, NODE_PORTS), 'configure_queue', {
       queue,
       settings: { ...settings, ...ownSettings },
       actor: 'chaos',

@@ -7,7 +7,7 @@ import pg from 'pg';
 import { createPgSql } from '../../../functions/platforms/node/pg.ts';
 import { startPostgres } from '../../../infra/dev/postgres.ts';
 import { localToken, signingKey } from '../../../infra/dev/secrets.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
+import { callValue } from '../../../shared/database/call-sql.ts';
 import { createNextRelease } from '../../migrations/support/next-release.ts';
 import type { NextRelease } from '../../migrations/support/next-release.ts';
 import type { WorkerBuild } from '../../support/build-worker.ts';
@@ -128,7 +128,7 @@ async function configureQueues(pool: pg.Pool, receiver: Receiver): Promise<void>
     [SQL_QUEUE]: { delivery: 'pull' },
   } as const;
   for (const [queue, ownSettings] of Object.entries(delivery)) {
-    await configureQueue(createPgSql(pool, NODE_PORTS), {
+    await callValue(createPgSql(pool, NODE_PORTS), 'configure_queue', {
       queue,
       settings: { ...settings, ...ownSettings },
       actor: 'upgrade',

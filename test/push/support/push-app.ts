@@ -1,8 +1,7 @@
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import type { QueueSettings } from '../../../shared/queues/api.ts';
+import type { QueueSettings } from '../../../shared/queues/schemas.ts';
 import { createAppHarness } from '../../routes/support/app-harness.ts';
 import type { AppHarness, Overrides } from '../../routes/support/app-harness.ts';
 import { startReceiver } from './receiver.ts';
@@ -51,7 +50,7 @@ export async function createPushApp(
     app,
     receiver,
     configure: async (queue, path, settings = {}) => {
-      await configureQueue(sql, {
+      await callValue(sql, 'configure_queue', {
         queue,
         actor: 'push-tests',
         settings: { delivery: 'push', target_url: receiver.url(path), ...settings },

@@ -98,7 +98,7 @@ describe('S1.11 retrying dead jobs by id', () => {
       expect(body['attempts']).toHaveLength(manual_retries + 1);
       if (manual_retries === 2) break;
       const sent = await post('retry', { job_ids: [id], reason: `round ${manual_retries}` });
-      expect(sent.body).toEqual({ settled: 1, jobs: [{ id, outcome: 'retried' }] });
+      expect(sent.body).toEqual({ resolved: 1, jobs: [{ id, outcome: 'retried' }] });
     }
     const { rows } = await app.database.pool.query(
       `select actor, details ->> 'reason' as reason
@@ -132,7 +132,7 @@ describe('S1.11 retrying dead jobs by id', () => {
     const missing = webIds.uuidv7();
     const { body } = await post('retry', { job_ids: [old, other, missing], reason: 'r' });
     expect(body).toEqual({
-      settled: 1,
+      resolved: 1,
       jobs: [
         { id: old, outcome: 'dedup_key_taken', clash: live },
         { id: other, outcome: 'retried' },
@@ -157,11 +157,11 @@ describe('S1.11 retrying dead jobs by id', () => {
     const [id = ''] = await addDeadJobs('given-up', 1);
     const body = { job_ids: [id, id], reason: 'customer left' };
     expect((await post('discard', body)).body).toEqual({
-      settled: 1,
+      resolved: 1,
       jobs: [{ id, outcome: 'discarded' }],
     });
     expect((await post('discard', body)).body).toEqual({
-      settled: 0,
+      resolved: 0,
       jobs: [{ id, outcome: 'not_dead' }],
     });
     expect(await readJob(app, id)).toMatchObject({
@@ -212,14 +212,14 @@ describe('S1.11 retrying or discarding all jobs that match a filter', () => {
     const other = await addDeadJob(app, 'matched', { type: 'other' });
     const order = { filter: { queue: 'matched', type: 'task' }, expected_count: 2, reason: 'r' };
     const sent = await post('retry-matching', { ...order, per_second: 1000 });
-    expect(sent.body).toMatchObject({ settled: 2, jobs: ids.map((id) => ({ id })) });
+    expect(sent.body).toMatchObject({ resolved: 2, jobs: ids.map((id) => ({ id })) });
     expect(await readJob(app, other)).toMatchObject({ state: 'dead' });
     const rest = { filter: { queue: 'matched' }, expected_count: 1, reason: 'r' };
     expect((await post('discard-matching', rest)).body).toMatchObject({
-      settled: 1,
+      resolved: 1,
       jobs: [{ id: other, outcome: 'discarded' }],
     });
     const none = { ...rest, expected_count: 0 };
-    expect((await post('discard-matching', none)).body).toEqual({ settled: 0, jobs: [] });
+    expect((await post('discard-matching', none)).body).toEqual({ resolved: 0, jobs: [] });
   });
 });

@@ -64,7 +64,7 @@ async function addEscalatedJob(queue: string, fields = {}): Promise<string> {
   const id = await addJob(app, queue, fields);
   const job = await claimJob(app, queue);
   const { body } = await report(app, job, 'fail', { ...FAILED, class: 'permanent' });
-  expect(body).toMatchObject({ outcome: 'dead', escalated: true });
+  expect(body).toMatchObject({ outcome: 'escalated' });
   return id;
 }
 

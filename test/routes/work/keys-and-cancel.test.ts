@@ -1,8 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { TransientError } from '../../../shared/jobs/errors.ts';
-import { retry } from '../../../shared/queue/people/retry.ts';
 import { createScriptedWork } from '../support/scripted-work.ts';
 import type { ScriptedWork } from '../support/scripted-work.ts';
 
@@ -38,7 +37,11 @@ describe('what a handler passes to other services', () => {
     await scripted.work();
     await makeDue();
     await scripted.work();
-    await retry(scripted.app.database.sql, { jobIds: [id], reason: 'again', actor: 'maria' });
+    await callSql(scripted.app.database.sql, 'retry', {
+      job_ids: [id],
+      reason: 'again',
+      actor: 'maria',
+    });
     await scripted.work();
     expect(seen).toEqual([
       { key: id, token: '1' },

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
 import { z } from 'zod';
 
+import { callValue } from '../../../shared/database/call-sql.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
 import { createAppHarness } from '../support/app-harness.ts';
 
 test.each([
@@ -24,7 +24,7 @@ test.each([
   });
   const app = await createAppHarness({ jobs: [handler] });
   try {
-    await configureQueue(app.database.sql, {
+    await callValue(app.database.sql, 'configure_queue', {
       queue: 'leased',
       settings: { lease_seconds: 12 },
       actor: 'test',

@@ -1,11 +1,10 @@
-import type { HttpDeps } from '../../../functions/http/route.ts';
 import { z } from 'zod';
 
+import type { HttpDeps } from '../../../functions/http/route.ts';
+import { callValue } from '../../../shared/database/call-sql.ts';
 import { createDispatchState, tick } from '../../../shared/dispatch/dispatcher.ts';
 import type { Task } from '../../../shared/dispatch/platform.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
-import { putSchedule } from '../../../shared/queue/schedules/put-schedule.ts';
-import type { PutScheduleInput } from '../../../shared/queue/schedules/put-schedule.ts';
 import type { Schedule, ScheduleSettings } from '../../../shared/schedules/api.ts';
 import { slotTimes } from '../../../shared/schedules/slots.ts';
 import { createAppHarness } from '../../routes/support/app-harness.ts';
@@ -75,7 +74,7 @@ export async function createTickWorld(): Promise<TickWorld> {
       }
     },
     put: async (name, settings = {}) => {
-      const schedule: PutScheduleInput['schedule'] = {
+      const schedule = {
         name,
         cron: '* * * * *',
         zone: 'UTC',
@@ -90,9 +89,9 @@ export async function createTickWorld(): Promise<TickWorld> {
         ...settings,
       };
       const next = slotTimes(schedule.cron, schedule.zone).nextAfter(await databaseNow());
-      return await putSchedule(sql, {
+      return await callValue(sql, 'put_schedule', {
         schedule,
-        nextSlotAt: next === null ? null : new Date(next).toISOString(),
+        next_slot_at: next === null ? null : new Date(next).toISOString(),
         actor: 'test',
       });
     },

@@ -1,12 +1,10 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 
-import { callRow, callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { enqueue } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import { claimEvents } from '../../../shared/outbox/relay.ts';
-import { retry } from '../../../shared/queue/people/retry.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
 import { claimAsPerson } from '../../sql/support/leases/claim-as-person.ts';
 import { claim } from '../../sql/support/leases/claim.ts';
 import type { ClaimedJob } from '../../sql/support/leases/claimed-job.ts';
@@ -140,7 +138,7 @@ async function withoutTriggers(statements: string): Promise<void> {
 async function makeHistory(): Promise<void> {
   const { sql } = db;
   const settings = { backoff_base_ms: 0, lease_seconds: 60 };
-  await configureQueue(sql, { queue: QUEUE, settings, actor: 'op' });
+  await callValue(sql, 'configure_queue', { queue: QUEUE, settings, actor: 'op' });
   const add = async (name: string, job: Partial<NewJob> = {}): Promise<void> => {
     ids[name] = uuidv7();
     const full = { id: ids[name], queue: QUEUE, type: 't', payload: name, ...job };
@@ -155,7 +153,7 @@ async function makeHistory(): Promise<void> {
   await add('done', { max_attempts: 3 });
   const error = { code: 'x', message: 'M.', fencing_token: '1' };
   await fail(sql, { ...(await take()), error, failureClass: 'permanent' });
-  await retry(sql, { jobIds: [ids['done'] ?? ''], reason: 'again', actor: 'op' });
+  await callSql(sql, 'retry', { job_ids: [ids['done'] ?? ''], reason: 'again', actor: 'op' });
   const lease = await take();
   await heartbeat(sql, { ...lease, step: 1, progress: 'token 2: half' });
   await callStep(sql, lease, 'save_step', 'mail', 'begun');
@@ -185,7 +183,7 @@ async function makeHistory(): Promise<void> {
   await add('second', { ordering_key: 'k' });
   await add('waiting');
 
-  await configureQueue(sql, {
+  await callValue(sql, 'configure_queue', {
     queue: ASKING,
     settings: { ...settings, on_exhausted: 'escalate', escalate_after: 2 },
     actor: 'op',

@@ -1,6 +1,5 @@
-import { callRow } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { claimEvents } from '../../../shared/outbox/relay.ts';
-import { setQueuePaused } from '../../../shared/queue/queues/set-queue-paused.ts';
 import { sendDecision } from '../../sql/support/decisions.ts';
 import { claimAsPerson } from '../../sql/support/leases/claim-as-person.ts';
 import { claim } from '../../sql/support/leases/claim.ts';
@@ -39,7 +38,7 @@ export async function finish(
   world.note('all processes', 'are killed; one worker does the due jobs');
   for (const queue of QUEUE_NAMES) {
     await session.begin();
-    await setQueuePaused(session.sql, { queue, paused: false, actor: actor.name });
+    await callValue(session.sql, 'set_queue_paused', { queue, paused: false, actor: actor.name });
     await session.commit();
   }
   await workOff(actor);

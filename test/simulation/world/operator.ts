@@ -1,8 +1,4 @@
-import { callValue } from '../../../shared/database/call-sql.ts';
-import { discard } from '../../../shared/queue/people/discard.ts';
-import { noteDeadJob } from '../../../shared/queue/people/note-dead-job.ts';
-import { retry } from '../../../shared/queue/people/retry.ts';
-import { setQueuePaused } from '../../../shared/queue/queues/set-queue-paused.ts';
+import { callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { Actor, Steps } from './actor.ts';
 import { short } from './producer.ts';
 
@@ -15,11 +11,11 @@ export async function* operate(actor: Actor): Steps {
     if (act === 'pause') {
       const queue = random.pick(world.weather.queues) ?? 'plain';
       yield* actor.ask(`pause ${queue}`, (sql) =>
-        setQueuePaused(sql, { queue, paused: true, actor: name }),
+        callValue(sql, 'set_queue_paused', { queue, paused: true, actor: name }),
       );
       yield* actor.pause(random.between(5, 30));
       yield* actor.ask(`resume ${queue}`, (sql) =>
-        setQueuePaused(sql, { queue, paused: false, actor: name }),
+        callValue(sql, 'set_queue_paused', { queue, paused: false, actor: name }),
       );
       continue;
     }
@@ -61,10 +57,10 @@ async function* resolveDead(actor: Actor): Steps {
   const jobId = random.pick(dead);
   if (jobId === undefined) return;
   const act = random.weighted({ retry: 6, discard: 2, note: 1 });
-  const input = { jobIds: random.chance(0.3) ? dead : [jobId], reason: 'r', actor: name };
+  const input = { job_ids: random.chance(0.3) ? dead : [jobId], reason: 'r', actor: name };
   if (act === 'note') {
     yield* actor.ask(`note ${short(jobId)}`, (sql) =>
-      noteDeadJob(sql, { jobId, note: 'seen', actor: name }),
+      callValue(sql, 'note_dead_job', { job_id: jobId, note: 'seen', actor: name, owner: null }),
     );
     return;
   }
@@ -79,8 +75,7 @@ async function* resolveDead(actor: Actor): Steps {
     );
     return;
   }
-  const call = act === 'retry' ? retry : discard;
-  yield* actor.ask(`${act} ${input.jobIds.map(short).join(', ')}`, async (sql) =>
-    (await call(sql, input)).map(({ outcome }) => outcome),
+  yield* actor.ask(`${act} ${input.job_ids.map(short).join(', ')}`, async (sql) =>
+    (await callSql(sql, act, input)).map(({ outcome }) => outcome),
   );
 }

@@ -3,26 +3,27 @@
  * leasehold.quarantine_job when that fails. leasehold.is_quarantined says if the job is still set aside, and
  * the history who had the lease.
  */
-import { callRow } from '../../../shared/database/call-sql.ts';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { claim } from '../support/leases/claim.ts';
-import { claimBatch } from '../support/leases/claim-batch.ts';
-import { claimAsPerson } from '../support/leases/claim-as-person.ts';
-import { completeAndClaim } from '../support/leases/complete-and-claim.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import { heartbeat } from '../support/leases/heartbeat.ts';
-import { reap } from '../support/leases/reap.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
 import { addEscalatedJob, createEscalatingQueue } from '../support/escalated.ts';
 import {
   addJob,
   attemptsOf,
   claimJob,
   expireLease,
-  snapshot,
   rewriteHistory,
+  snapshot,
 } from '../support/lease-core.ts';
+import { claimAsPerson } from '../support/leases/claim-as-person.ts';
+import { claimBatch } from '../support/leases/claim-batch.ts';
+import { claim } from '../support/leases/claim.ts';
+import { completeAndClaim } from '../support/leases/complete-and-claim.ts';
+import { heartbeat } from '../support/leases/heartbeat.ts';
+import { reap } from '../support/leases/reap.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -111,7 +112,7 @@ describe('F.2 an expired lease that cannot be ended because of an error', () => 
 
   test('F.2 does not count towards the concurrency limit', async () => {
     const broken = await addRestoredJob('limited');
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'limited',
       settings: { concurrency_limit: 1 },
       actor: 'test',

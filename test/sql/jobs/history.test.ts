@@ -1,11 +1,11 @@
 /** leasehold.end_attempt writes the history, and leasehold.job_end reads how a job ended. */
 import { afterAll, expect, test } from 'vitest';
-import { callValue } from '../../../shared/database/call-sql.ts';
-import { complete } from '../support/leases/complete.ts';
-import { fail } from '../support/leases/fail.ts';
-import { retry } from '../../../shared/queue/people/retry.ts';
+
+import { callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, eventTypes } from '../support/lease-core.ts';
+import { complete } from '../support/leases/complete.ts';
+import { fail } from '../support/leases/fail.ts';
 
 const db = await createTestDatabase();
 afterAll(() => db.drop());
@@ -17,7 +17,7 @@ test('H.1 a job has one row per transition, and one state row until it has ended
   const error = { code: 'declined', message: 'secret error' };
   await fail(db.sql, { ...(await claimJob(db.sql)), error, failureClass: 'permanent' });
   expect(await lanes()).toEqual([{ lane: 8 }]);
-  await retry(db.sql, { jobIds: [jobId], reason: 'fixed', actor: 'maria' });
+  await callSql(db.sql, 'retry', { job_ids: [jobId], reason: 'fixed', actor: 'maria' });
   await complete(db.sql, { ...(await claimJob(db.sql)), result: 'secret result' });
   expect(await lanes()).toEqual([]);
 

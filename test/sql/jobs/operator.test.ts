@@ -1,15 +1,10 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
-import { claim } from '../support/leases/claim.ts';
-import { complete } from '../support/leases/complete.ts';
-import { fail } from '../support/leases/fail.ts';
-import { heartbeat } from '../support/leases/heartbeat.ts';
-import { release } from '../support/leases/release.ts';
-import { reap } from '../support/leases/reap.ts';
-import { snooze } from '../support/leases/snooze.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
 import {
   addJob,
   attemptsOf,
@@ -19,6 +14,13 @@ import {
   makeDue,
   snapshot,
 } from '../support/lease-core.ts';
+import { claim } from '../support/leases/claim.ts';
+import { complete } from '../support/leases/complete.ts';
+import { fail } from '../support/leases/fail.ts';
+import { heartbeat } from '../support/leases/heartbeat.ts';
+import { reap } from '../support/leases/reap.ts';
+import { release } from '../support/leases/release.ts';
+import { snooze } from '../support/leases/snooze.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -226,8 +228,11 @@ describe('leasehold.snooze, leasehold.release, leasehold.release_lease and lease
   });
 
   test('case R8 a job that fails without backoff does not block the ten jobs behind it', async () => {
-    const { configureQueue } = await import('../../../shared/queue/queues/configure-queue.ts');
-    await configureQueue(db.sql, { queue: 'r8', settings: { backoff_base_ms: 0 }, actor: 'test' });
+    await callValue(db.sql, 'configure_queue', {
+      queue: 'r8',
+      settings: { backoff_base_ms: 0 },
+      actor: 'test',
+    });
     await addJob(db.sql, { queue: 'r8', max_attempts: 100, payload: 'fails' });
     for (let i = 0; i < 10; i += 1) await addJob(db.sql, { queue: 'r8', payload: i });
     const order = [];

@@ -6,7 +6,6 @@ import { readSchemaVersion, SCHEMA_VERSION } from '../../../shared/database/sche
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { Job, JobSearchPage } from '../../../shared/jobs/schemas.ts';
 import { MAX_SHOWN_ATTEMPTS } from '../../../shared/lib/limits.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, expireLease, newJob } from '../support/lease-core.ts';
@@ -195,12 +194,12 @@ describe('leasehold.list_jobs', () => {
 
 describe('leasehold.configure_queue', () => {
   test('changes only the given settings, and names an invalid value', async () => {
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'settings',
       settings: { lease_seconds: 77 },
       actor: 'test',
     });
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'settings',
       settings: { max_attempts: 9, backoff_base_ms: 0, backoff_cap_ms: 1 },
       actor: 'test',
@@ -220,11 +219,15 @@ describe('leasehold.configure_queue', () => {
     ]) {
       const [field] = Object.keys(bad);
       await expect(
-        configureQueue(db.sql, { queue: 'settings', settings: { ...bad }, actor: 'test' }),
+        callValue(db.sql, 'configure_queue', {
+          queue: 'settings',
+          settings: { ...bad },
+          actor: 'test',
+        }),
       ).rejects.toThrow(`${field}: must be a whole number between`);
     }
     await expect(
-      configureQueue(db.sql, { queue: '', settings: {}, actor: 'test' }),
+      callValue(db.sql, 'configure_queue', { queue: '', settings: {}, actor: 'test' }),
     ).rejects.toThrow(/^queue: give 1 to 128/);
   });
 });

@@ -4,7 +4,6 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { MAX_PAYLOAD_BYTES, MAX_RESULT_BYTES } from '../../../shared/lib/limits.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, expireLease, makeDue } from '../support/lease-core.ts';
@@ -60,7 +59,11 @@ describe('leasehold.fail', () => {
   test('returns more_due for a retried and for a dead job', async () => {
     for (const failureClass of ['transient', 'permanent'] as const) {
       const queue = `more due, ${failureClass}`;
-      await configureQueue(db.sql, { queue, settings: { backoff_base_ms: 60_000 }, actor: 'test' });
+      await callValue(db.sql, 'configure_queue', {
+        queue,
+        settings: { backoff_base_ms: 60_000 },
+        actor: 'test',
+      });
       await addJob(db.sql, { queue });
       const job = await claimJob(db.sql, queue);
       await addJob(db.sql, { queue });
@@ -80,7 +83,7 @@ describe('leasehold.fail', () => {
 
   test('resets the count of expired leases, so that the next expiry causes no backoff', async () => {
     const queue = 'spoke up';
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue,
       settings: { backoff_base_ms: 3_600_000, backoff_cap_ms: 3_600_000 },
       actor: 'test',

@@ -4,7 +4,6 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { callValue } from '../../../shared/database/call-sql.ts';
 import { PRIORITIES } from '../../../shared/jobs/options.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
-import { hasDue } from '../../../shared/queue/queues/has-due.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, expireLease } from '../support/lease-core.ts';
@@ -113,9 +112,9 @@ describe('leasehold.has_due', () => {
     await addJob(db.sql, { queue: 'behind' });
     await addJob(db.sql, { queue: 'behind' });
     await claimJob(db.sql, 'behind');
-    expect(await hasDue(db.sql, { queue: 'behind' })).toBe(true);
+    expect(await callValue(db.sql, 'has_due', { queue: 'behind' })).toBe(true);
     await claimJob(db.sql, 'behind');
-    expect(await hasDue(db.sql, { queue: 'behind' })).toBe(false);
+    expect(await callValue(db.sql, 'has_due', { queue: 'behind' })).toBe(false);
   });
 
   test.each(PRIORITIES)('is true while a job of another priority is due: %s', async (priority) => {
@@ -136,6 +135,6 @@ describe('leasehold.has_due', () => {
     const crashed = await addJob(db.sql, { queue });
     await claimJob(db.sql, queue);
     await expireLease(db.pool, crashed);
-    expect(await hasDue(db.sql, { queue })).toBe(true);
+    expect(await callValue(db.sql, 'has_due', { queue })).toBe(true);
   });
 });

@@ -1,12 +1,13 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
-import { claim } from '../support/leases/claim.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import { fail } from '../support/leases/fail.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, eventTypes, expireLease, makeDue } from '../support/lease-core.ts';
+import { claim } from '../support/leases/claim.ts';
+import { fail } from '../support/leases/fail.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -39,7 +40,7 @@ describe('leasehold.claim', () => {
   });
 
   test('S1.6 the lease uses the clock of the database, not of the worker', async () => {
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'clock',
       settings: { lease_seconds: 40, max_run_seconds: 100 },
       actor: 'test',
@@ -62,7 +63,7 @@ describe('leasehold.claim', () => {
   });
 
   test('limits the requested lease to the run deadline, and refuses an invalid one', async () => {
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'bounded',
       settings: { max_run_seconds: 10 },
       actor: 'test',

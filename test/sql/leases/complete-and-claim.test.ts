@@ -2,9 +2,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import { setQueuePaused } from '../../../shared/queue/queues/set-queue-paused.ts';
-import type { QueueSettings } from '../../../shared/queues/api.ts';
+import type { QueueSettings } from '../../../shared/queues/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import {
@@ -27,7 +25,7 @@ afterAll(() => db.drop());
 const CALL = 'select * from leasehold.complete_and_claim($1, $2, $3, $4, $5)';
 
 const updateQueue = (queue: string, settings: QueueSettings) =>
-  configureQueue(db.sql, { queue, settings, actor: 'test' });
+  callValue(db.sql, 'configure_queue', { queue, settings, actor: 'test' });
 
 /** Adds this many jobs to a queue, and takes the first. */
 async function addAndClaim(queue: string, jobs: number, more = {}) {
@@ -141,7 +139,10 @@ describe('leasehold.complete_and_claim', () => {
 
   test.each<[string, (queue: string) => Promise<unknown>]>([
     ['empty', () => Promise.resolve()],
-    ['paused', (queue) => setQueuePaused(db.sql, { queue, paused: true, actor: 'maria' })],
+    [
+      'paused',
+      (queue) => callValue(db.sql, 'set_queue_paused', { queue, paused: true, actor: 'maria' }),
+    ],
     [
       'at its rate limit',
       (queue) => updateQueue(queue, { rate_limit: 1, rate_interval_ms: 86_400_000 }),

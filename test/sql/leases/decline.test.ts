@@ -1,13 +1,14 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { callValue } from '../../../shared/database/call-sql.ts';
+
+import { callSql, callValue } from '../../../shared/database/call-sql.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
+import { addJob, attemptsOf, claimJob, makeDue, rewriteHistory } from '../support/lease-core.ts';
 import { claim } from '../support/leases/claim.ts';
 import { complete } from '../support/leases/complete.ts';
 import { decline } from '../support/leases/decline.ts';
-import { fail } from '../support/leases/fail.ts';
 import type { FailOutcome } from '../support/leases/fail-outcome.ts';
-import { retry } from '../../../shared/queue/people/retry.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
-import { addJob, attemptsOf, claimJob, makeDue, rewriteHistory } from '../support/lease-core.ts';
+import { fail } from '../support/leases/fail.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -102,7 +103,7 @@ describe('F.5 leasehold.decline', () => {
     await claimAndDecline('again');
     await moveBack(jobId, WEEK_MINUTES);
     expect(await claimAndDecline('again')).toMatchObject({ outcome: 'dead' });
-    await retry(db.sql, { jobIds: [jobId], reason: 'deployed', actor: 'maria' });
+    await callSql(db.sql, 'retry', { job_ids: [jobId], reason: 'deployed', actor: 'maria' });
     expect(await claimAndDecline('again')).toMatchObject({ outcome: 'pending' });
     await moveBack(jobId, WEEK_MINUTES);
     await fail(db.sql, { ...(await claimJob(db.sql, 'again')), error, failureClass: 'transient' });

@@ -4,7 +4,6 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { callValue } from '../../../shared/database/call-sql.ts';
 import { enqueue, enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import {
@@ -49,7 +48,7 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
   });
 
   test('a job that crashes its function again and again waits with backoff, and lets others pass', async () => {
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'killer',
       settings: { backoff_base_ms: 3_600_000, backoff_cap_ms: 86_400_000 },
       actor: 'test',
@@ -70,7 +69,7 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
   });
 
   test('S1.10 case F3 a job that never reports is dead after its last attempt, with the reason', async () => {
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'hangs',
       settings: { backoff_base_ms: 0 },
       actor: 'test',

@@ -3,8 +3,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { FailureClass } from '../../../shared/jobs/errors.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import type { QueueSettings } from '../../../shared/queues/api.ts';
+import type { QueueSettings } from '../../../shared/queues/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, makeDue } from '../support/lease-core.ts';
@@ -17,7 +16,7 @@ beforeAll(async () => {
 afterAll(() => db.drop());
 
 const updateQueue = (queue: string, settings: QueueSettings) =>
-  configureQueue(db.sql, { queue, settings, actor: 'test' });
+  callValue(db.sql, 'configure_queue', { queue, settings, actor: 'test' });
 
 /** Fails the job with these classes, one per attempt, until it is dead. Returns the number of attempts. */
 async function failUntilDead(

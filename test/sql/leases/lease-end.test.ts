@@ -1,11 +1,9 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
-import { complete } from '../support/leases/complete.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import { fail } from '../support/leases/fail.ts';
-import { heartbeat } from '../support/leases/heartbeat.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
 import {
   addJob,
   attemptsOf,
@@ -14,6 +12,9 @@ import {
   makeDue,
   snapshot,
 } from '../support/lease-core.ts';
+import { complete } from '../support/leases/complete.ts';
+import { fail } from '../support/leases/fail.ts';
+import { heartbeat } from '../support/leases/heartbeat.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -25,7 +26,7 @@ const error = { code: 'timeout', message: 'No answer.' };
 
 describe('leasehold.heartbeat', () => {
   test('S1.5 renews a lease only with a higher step or a new progress text', async () => {
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'beats',
       settings: { lease_seconds: 100 },
       actor: 'test',
@@ -69,7 +70,7 @@ describe('leasehold.heartbeat', () => {
   });
 
   test('S1.5 cannot renew a lease beyond the run deadline', async () => {
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'deadline',
       settings: { lease_seconds: 30, max_run_seconds: 60 },
       actor: 'test',
@@ -169,7 +170,7 @@ describe('leasehold.complete', () => {
 
 describe('leasehold.fail', () => {
   test('retries a failed job after its backoff, until no attempts are left', async () => {
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'fails',
       settings: { backoff_base_ms: 60_000, backoff_cap_ms: 600_000 },
       actor: 'test',

@@ -1,10 +1,11 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
-import { heartbeat } from '../support/leases/heartbeat.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob } from '../support/lease-core.ts';
+import { heartbeat } from '../support/leases/heartbeat.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -31,7 +32,7 @@ describe('leasehold.heartbeat', () => {
   });
 
   test('renews by the lease time of the claim if none is given', async () => {
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'long',
       settings: { lease_seconds: 300 },
       actor: 'test',

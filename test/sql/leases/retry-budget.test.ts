@@ -1,11 +1,12 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
+
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
+import { addJob, claimJob, expireLease, makeDue } from '../support/lease-core.ts';
 import { fail } from '../support/leases/fail.ts';
 import { reap } from '../support/leases/reap.ts';
 import { snooze } from '../support/leases/snooze.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
-import { addJob, claimJob, expireLease, makeDue } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -62,7 +63,7 @@ test('S1.9 a later due time does not count either', async () => {
 test('S1.9 the time limit also applies to a job whose function crashed', async () => {
   const thirtyDays = 30 * DAY_MS;
   const settings = { backoff_base_ms: thirtyDays, backoff_cap_ms: thirtyDays };
-  await configureQueue(db.sql, { queue: 'killed', settings, actor: 'test' });
+  await callValue(db.sql, 'configure_queue', { queue: 'killed', settings, actor: 'test' });
   const jobId = await addJob(db.sql, { queue: 'killed', retry_budget_seconds: 60 });
   for (const state of ['pending', 'dead']) {
     await claimJob(db.sql, 'killed');

@@ -1,11 +1,12 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { claim } from '../support/leases/claim.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import { reap } from '../support/leases/reap.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
 import { addJob, attemptsOf, claimJob, expireLease, makeDue } from '../support/lease-core.ts';
+import { claim } from '../support/leases/claim.ts';
+import { reap } from '../support/leases/reap.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -61,7 +62,11 @@ describe('leasehold.reap', () => {
 
   test('returns a job with its priority, at the first expiry and at later ones', async () => {
     const queue = 'lanes';
-    await configureQueue(db.sql, { queue, settings: { backoff_base_ms: 0 }, actor: 'test' });
+    await callValue(db.sql, 'configure_queue', {
+      queue,
+      settings: { backoff_base_ms: 0 },
+      actor: 'test',
+    });
     const low = await addJob(db.sql, { queue, priority: 'low' });
     for (let expiry = 0; expiry < 2; expiry += 1) {
       expect((await claimJob(db.sql, queue)).jobId).toBe(low);
@@ -75,7 +80,7 @@ describe('leasehold.reap', () => {
 
   test('a job whose lease expires again and again waits with backoff', async () => {
     const queue = 'killer';
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue,
       settings: { backoff_base_ms: 2_592_000_000, backoff_cap_ms: 2_592_000_000 },
       actor: 'test',

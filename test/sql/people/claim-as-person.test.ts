@@ -1,14 +1,10 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+
 import { callValue } from '../../../shared/database/call-sql.ts';
-import type { Job } from '../../../shared/jobs/schemas.ts';
-import { claimAsPerson } from '../support/leases/claim-as-person.ts';
-import { complete } from '../support/leases/complete.ts';
-import { heartbeat } from '../support/leases/heartbeat.ts';
-import { listEscalations } from '../../../shared/queue/people/list-escalations.ts';
-import { noteDeadJob } from '../../../shared/queue/people/note-dead-job.ts';
-import { setQueuePaused } from '../../../shared/queue/queues/set-queue-paused.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import type { Job, JobPage } from '../../../shared/jobs/schemas.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
 import {
   addEscalatedJob,
   createEscalatingQueue,
@@ -17,6 +13,9 @@ import {
   holdJob,
 } from '../support/escalated.ts';
 import { snapshot } from '../support/lease-core.ts';
+import { claimAsPerson } from '../support/leases/claim-as-person.ts';
+import { complete } from '../support/leases/complete.ts';
+import { heartbeat } from '../support/leases/heartbeat.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -52,7 +51,12 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.c
     await createEscalatingQueue(db, 'oldest');
     const first = await addEscalatedJob(db, { queue: 'oldest', payload: { order: 7 } });
     const second = await addEscalatedJob(db, { queue: 'oldest' });
-    await noteDeadJob(db.sql, { jobId: first, owner: 'tom', note: 'asked', actor: 'tom' });
+    await callValue(db.sql, 'note_dead_job', {
+      job_id: first,
+      owner: 'tom',
+      note: 'asked',
+      actor: 'tom',
+    });
     expect(await take('maria', { queues: ['oldest'] })).toMatchObject({
       jobId: first,
       queue: 'oldest',
@@ -183,7 +187,7 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.c
   test('people can take jobs of a paused queue, but only of queues that they may use', async () => {
     await createEscalatingQueue(db, 'paused');
     const jobId = await addEscalatedJob(db, { queue: 'paused' });
-    await setQueuePaused(db.sql, { queue: 'paused', paused: true, actor: 'maria' });
+    await callValue(db.sql, 'set_queue_paused', { queue: 'paused', paused: true, actor: 'maria' });
     const claimFor = async (only: readonly string[], more: { jobId?: string } = {}) =>
       await claimAsPerson(db.sql, { owner: 'tom', claimId: uuidv7(), queues: only, ...more });
     expect(await claimFor(['elsewhere'])).toBeUndefined();
@@ -201,22 +205,34 @@ describe('leasehold.list_escalations', () => {
       ids.push(await addEscalatedJob(db, { queue: i === 1 ? 'listed-too' : 'listed' }));
     }
     const only = ['listed', 'listed-too'];
-    const first = await listEscalations(db.sql, { limit: 2, only });
-    expect(first.jobs.map(({ id }) => id)).toEqual(ids.slice(0, 2));
-    const second = await listEscalations(db.sql, {
+    const first: JobPage = await callValue(db.sql, 'list_escalations', {
       limit: 2,
       only,
-      cursor: String(first.nextCursor),
+      queue: null,
+      after: null,
     });
-    expect(second).toMatchObject({ jobs: [{ id: ids[2], state: 'escalated' }], nextCursor: null });
-    const queue = await listEscalations(db.sql, { queue: 'listed', limit: 1 });
+    expect(first.jobs.map(({ id }) => id)).toEqual(ids.slice(0, 2));
+    const second: JobPage = await callValue(db.sql, 'list_escalations', {
+      limit: 2,
+      only,
+      after: String(first.next_cursor),
+      queue: null,
+    });
+    expect(second).toMatchObject({ jobs: [{ id: ids[2], state: 'escalated' }], next_cursor: null });
+    const queue: JobPage = await callValue(db.sql, 'list_escalations', {
+      queue: 'listed',
+      limit: 1,
+      after: null,
+    });
     expect(queue.jobs.map(({ id }) => id)).toEqual([ids[0]]);
-    const rest = await listEscalations(db.sql, {
+    const rest: JobPage = await callValue(db.sql, 'list_escalations', {
       queue: 'listed',
       limit: 200,
-      cursor: String(queue.nextCursor),
+      after: String(queue.next_cursor),
     });
     expect(rest.jobs.map(({ id }) => id)).toEqual([ids[2]]);
-    await expect(listEscalations(db.sql, { limit: 201 })).rejects.toThrow(/limit: must be between/);
+    await expect(
+      callValue(db.sql, 'list_escalations', { limit: 201, queue: null, after: null }),
+    ).rejects.toThrow(/limit: must be between/);
   });
 });

@@ -1,14 +1,10 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callSql, callValue } from '../../../shared/database/call-sql.ts';
+import type { Args } from '../../../shared/database/call-sql.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
-import type { Job } from '../../../shared/jobs/schemas.ts';
-import { discard } from '../../../shared/queue/people/discard.ts';
-import { listDeadJobs } from '../../../shared/queue/people/list-dead-jobs.ts';
-import { matchingDeadJobs } from '../../../shared/queue/people/matching-dead-jobs.ts';
-import { noteDeadJob } from '../../../shared/queue/people/note-dead-job.ts';
-import { retry } from '../../../shared/queue/people/retry.ts';
+import type { Job, JobPage } from '../../../shared/jobs/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, eventTypes, expireLease, snapshot } from '../support/lease-core.ts';
@@ -31,11 +27,11 @@ async function addDeadJob(queue: string, more: Partial<NewJob> = {}): Promise<st
 }
 
 const retryJobs = (jobIds: readonly string[], perSecond?: number) =>
-  retry(db.sql, {
-    jobIds,
+  callSql(db.sql, 'retry', {
+    job_ids: jobIds,
     reason: 'the bug is fixed',
     actor: 'maria',
-    ...(perSecond && { perSecond }),
+    per_second: perSecond,
   });
 
 describe('leasehold.bury', () => {
@@ -108,7 +104,9 @@ describe('leasehold.retry and leasehold.lock_job_keys', () => {
         dedup_key: 'D',
         tags: ['x'],
       });
-      expect(await retryJobs([jobId])).toEqual([{ jobId, outcome: 'retried', clash: null }]);
+      expect(await retryJobs([jobId])).toMatchObject([
+        { job_id: jobId, outcome: 'retried', clash: null },
+      ]);
       expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
         state: 'pending',
         attempt: 0,
@@ -146,8 +144,8 @@ describe('leasehold.retry and leasehold.lock_job_keys', () => {
     const answers = await retryJobs([first, free]);
     expect(answers).toEqual(
       expect.arrayContaining([
-        { jobId: first, outcome: 'dedup_key_taken', clash: live },
-        { jobId: free, outcome: 'retried', clash: null },
+        { job_id: first, outcome: 'dedup_key_taken', clash: live, queue: null },
+        { job_id: free, outcome: 'retried', clash: null, queue: 'clash' },
       ]),
     );
     expect(
@@ -198,27 +196,32 @@ describe('leasehold.retry and leasehold.lock_job_keys', () => {
 
   test('S1.11 an invalid reason, list of ids or rate is refused by name', async () => {
     const jobId = await addDeadJob('checked');
-    await expect(retry(db.sql, { jobIds: [jobId], reason: '', actor: 'm' })).rejects.toThrow(
-      /reason: give a text/,
-    );
-    await expect(retry(db.sql, { jobIds: [], reason: 'r', actor: 'm' })).rejects.toThrow(
-      /job_ids: give/,
-    );
+    await expect(
+      callSql(db.sql, 'retry', { job_ids: [jobId], reason: '', actor: 'm' }),
+    ).rejects.toThrow(/reason: give a text/);
+    await expect(
+      callSql(db.sql, 'retry', { job_ids: [], reason: 'r', actor: 'm' }),
+    ).rejects.toThrow(/job_ids: give/);
     const tooMany = Array.from({ length: 1001 }, () => jobId);
-    await expect(retry(db.sql, { jobIds: tooMany, reason: 'r', actor: 'm' })).rejects.toThrow(
-      /1 to 1000 ids/,
-    );
-    await expect(retry(db.sql, { jobIds: [jobId], reason: 'r', actor: '' })).rejects.toThrow(
-      /actor/,
-    );
+    await expect(
+      callSql(db.sql, 'retry', { job_ids: tooMany, reason: 'r', actor: 'm' }),
+    ).rejects.toThrow(/1 to 1000 ids/);
+    await expect(
+      callSql(db.sql, 'retry', { job_ids: [jobId], reason: 'r', actor: '' }),
+    ).rejects.toThrow(/actor/);
     for (const perSecond of [0, 1001]) {
       await expect(
-        retry(db.sql, { jobIds: [jobId], reason: 'r', actor: 'm', perSecond }),
+        callSql(db.sql, 'retry', {
+          job_ids: [jobId],
+          reason: 'r',
+          actor: 'm',
+          per_second: perSecond,
+        }),
       ).rejects.toThrow(/per_second/);
     }
-    await expect(discard(db.sql, { jobIds: [jobId], reason: '', actor: 'm' })).rejects.toThrow(
-      /reason/,
-    );
+    await expect(
+      callSql(db.sql, 'discard', { job_ids: [jobId], reason: '', actor: 'm' }),
+    ).rejects.toThrow(/reason/);
     expect(
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.state,
     ).toBe('dead');
@@ -229,9 +232,9 @@ describe('leasehold.discard', () => {
   test('S1.11 a discarded job ends as cancelled with reason and actor, and a repeat changes nothing', async () => {
     const jobId = await addDeadJob('discard');
     const give = () =>
-      discard(db.sql, { jobIds: [jobId], reason: 'customer left', actor: 'maria' });
-    expect(await give()).toEqual([{ jobId, outcome: 'discarded' }]);
-    expect(await give()).toEqual([{ jobId, outcome: 'not_dead' }]);
+      callSql(db.sql, 'discard', { job_ids: [jobId], reason: 'customer left', actor: 'maria' });
+    expect(await give()).toEqual([{ job_id: jobId, outcome: 'discarded' }]);
+    expect(await give()).toEqual([{ job_id: jobId, outcome: 'not_dead' }]);
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
       state: 'cancelled',
       reason: 'customer left',
@@ -251,29 +254,51 @@ describe('leasehold.note_dead_job, list_dead_jobs, matching_dead_jobs', () => {
   test('S1.11 a dead job can have an owner and a note', async () => {
     const jobId = await addDeadJob('noted');
     expect(
-      await noteDeadJob(db.sql, {
-        jobId,
+      await callValue(db.sql, 'note_dead_job', {
+        job_id: jobId,
         owner: 'maria',
         note: 'asked the bank',
         actor: 'paul',
       }),
-    ).toBe('noted');
-    expect(await noteDeadJob(db.sql, { jobId, note: 'bank says no', actor: 'paul' })).toBe('noted');
+    ).toBe(true);
+    expect(
+      await callValue(db.sql, 'note_dead_job', {
+        job_id: jobId,
+        note: 'bank says no',
+        actor: 'paul',
+        owner: null,
+      }),
+    ).toBe(true);
     expect(
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.dead,
     ).toMatchObject({
       owner: 'maria',
       note: 'bank says no',
     });
-    expect(await noteDeadJob(db.sql, { jobId: uuidv7(), note: 'x', actor: 'paul' })).toBe(
-      'not_dead',
-    );
-    await noteDeadJob(db.sql, { jobId, note: 'n'.repeat(4001), actor: 'paul' });
+    expect(
+      await callValue(db.sql, 'note_dead_job', {
+        job_id: uuidv7(),
+        note: 'x',
+        actor: 'paul',
+        owner: null,
+      }),
+    ).toBe(false);
+    await callValue(db.sql, 'note_dead_job', {
+      job_id: jobId,
+      note: 'n'.repeat(4001),
+      actor: 'paul',
+      owner: null,
+    });
     expect(
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.dead?.note,
     ).toBe('n'.repeat(4000));
     await expect(
-      noteDeadJob(db.sql, { jobId, owner: 'o'.repeat(201), actor: 'paul' }),
+      callValue(db.sql, 'note_dead_job', {
+        job_id: jobId,
+        owner: 'o'.repeat(201),
+        actor: 'paul',
+        note: null,
+      }),
     ).rejects.toThrow(/owner/);
   });
 
@@ -283,28 +308,32 @@ describe('leasehold.note_dead_job, list_dead_jobs, matching_dead_jobs', () => {
     const seen: string[] = [];
     let cursor: string | null = null;
     do {
-      const page: Awaited<ReturnType<typeof listDeadJobs>> = await listDeadJobs(db.sql, {
+      const page: JobPage = await callValue(db.sql, 'list_dead_jobs', {
         queue: 'paged',
         limit: 3,
-        ...(cursor !== null && { cursor }),
+        after: cursor,
       });
       seen.push(...page.jobs.map((job) => job.id));
-      cursor = page.nextCursor;
+      cursor = page.next_cursor;
     } while (cursor !== null);
     expect(seen).toEqual(ids);
     for (const limit of [0, 201])
-      await expect(listDeadJobs(db.sql, { limit })).rejects.toThrow(/limit/);
+      await expect(
+        callValue(db.sql, 'list_dead_jobs', { limit, queue: null, after: null }),
+      ).rejects.toThrow(/limit/);
   });
 
   test('a filter returns only the jobs that match', async () => {
     const mine = await addDeadJob('filter', { type: 'a' });
     await addDeadJob('filter', { type: 'b' });
-    const find = async (filter = {}) => (await matchingDeadJobs(db.sql, { filter, limit: 99 })).ids;
+    const all = { queue: null, type: null, reason: null, from: null, until: null, limit: 99 };
+    const find = async (filter: Partial<Args<'matching_dead_jobs'>>) =>
+      (await callSql(db.sql, 'matching_dead_jobs', { ...all, ...filter })).map((job) => job.job_id);
     expect(await find({ queue: 'filter', type: 'a' })).toEqual([mine]);
     expect(await find({ queue: 'filter', reason: 'permanent_failure' })).toHaveLength(2);
     expect(await find({ queue: 'filter', reason: 'lease_expired' })).toEqual([]);
     expect(await find({ queue: 'filter', until: '2020-01-01T00:00:00Z' })).toEqual([]);
     expect(await find({ queue: 'filter', from: '2020-01-01T00:00:00Z' })).toHaveLength(2);
-    expect((await matchingDeadJobs(db.sql, { filter: {}, limit: 2 })).ids).toHaveLength(2);
+    expect(await find({ limit: 2 })).toHaveLength(2);
   });
 });

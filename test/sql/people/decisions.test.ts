@@ -1,12 +1,12 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { callValue } from '../../../shared/database/call-sql.ts';
-import { blockedKeys } from '../../../shared/queue/queues/blocked-keys.ts';
-import { claim } from '../support/leases/claim.ts';
+
+import { callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { Lease } from '../../../shared/worker/store.ts';
-import { sendBack } from '../support/leases/send-back.ts';
-import { sendDecision, type Decision } from '../support/decisions.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
+import { sendDecision } from '../support/decisions.ts';
+import type { Decision } from '../support/decisions.ts';
 import {
   addEscalatedJob,
   createEscalatingQueue,
@@ -15,6 +15,8 @@ import {
   holdJob,
 } from '../support/escalated.ts';
 import { addJob, claimJob, snapshot } from '../support/lease-core.ts';
+import { claim } from '../support/leases/claim.ts';
+import { sendBack } from '../support/leases/send-back.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -143,8 +145,10 @@ describe('keys of jobs that need a person', () => {
     await createEscalatingQueue(db, 'keyed');
     const first = await addEscalatedJob(db, { queue: 'keyed', ordering_key: 'a' });
     const second = await addJob(db.sql, { queue: 'keyed', ordering_key: 'a' });
-    expect(await blockedKeys(db.sql, { queue: 'keyed', limit: 10 })).toMatchObject([
-      { orderingKey: 'a', waiting: 1, blockedBy: first, blockedByState: 'escalated' },
+    expect(
+      await callSql(db.sql, 'blocked_keys', { queue: 'keyed', limit: 10, after: null }),
+    ).toMatchObject([
+      { ordering_key: 'a', waiting: 1, blocked_by: first, blocked_by_state: 'escalated' },
     ]);
     const empty = await claim(db.sql, { queue: 'keyed', owner: 'w', claimId: uuidv7() });
     expect(empty.outcome).toBe('empty');

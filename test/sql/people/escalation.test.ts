@@ -1,16 +1,10 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { callValue } from '../../../shared/database/call-sql.ts';
-import type { Job } from '../../../shared/jobs/schemas.ts';
-import { claim } from '../support/leases/claim.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import { discard } from '../../../shared/queue/people/discard.ts';
-import { escalate } from '../support/leases/escalate.ts';
-import { listDeadJobs } from '../../../shared/queue/people/list-dead-jobs.ts';
-import { matchingDeadJobs } from '../../../shared/queue/people/matching-dead-jobs.ts';
-import { retry } from '../../../shared/queue/people/retry.ts';
-import { reap } from '../support/leases/reap.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+
+import { callSql, callValue } from '../../../shared/database/call-sql.ts';
+import type { Job, JobPage } from '../../../shared/jobs/schemas.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
 import {
   addEscalatedJob,
   createEscalatingQueue,
@@ -19,6 +13,9 @@ import {
   failUntilOut,
 } from '../support/escalated.ts';
 import { addJob, claimJob, expireLease, makeDue, snapshot } from '../support/lease-core.ts';
+import { claim } from '../support/leases/claim.ts';
+import { escalate } from '../support/leases/escalate.ts';
+import { reap } from '../support/leases/reap.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -97,7 +94,7 @@ describe('leasehold.escalates_after: a job needs a person', () => {
         addJob(db.sql, { queue: 'by-queue', escalate_after: escalateAfter }),
       ).rejects.toThrow(/escalate_after: must be between 1 and 100/);
       await expect(
-        configureQueue(db.sql, {
+        callValue(db.sql, 'configure_queue', {
           queue: 'by-queue',
           settings: { escalate_after: escalateAfter },
           actor: 'test',
@@ -108,7 +105,7 @@ describe('leasehold.escalates_after: a job needs a person', () => {
 
   test('S2.10 only if its queue is configured so', async () => {
     expect(
-      await configureQueue(db.sql, { queue: 'plain', settings: {}, actor: 'test' }),
+      await callValue(db.sql, 'configure_queue', { queue: 'plain', settings: {}, actor: 'test' }),
     ).toMatchObject({ on_exhausted: 'dead', escalate_after: 3 });
     const jobId = await addJob(db.sql, { queue: 'plain', escalate_after: 1 });
     expect(await failUntilOut(db, 'plain', jobId)).toEqual([15, 'dead']);
@@ -206,13 +203,17 @@ describe('a job that needs a person is not dead', () => {
     await createEscalatingQueue(db, 'not-dead');
     const jobId = await addEscalatedJob(db, { queue: 'not-dead' });
     const before = await snapshot(db.pool, jobId);
-    const page = await listDeadJobs(db.sql, { queue: 'not-dead', limit: 10 });
+    const page: JobPage = await callValue(db.sql, 'list_dead_jobs', {
+      queue: 'not-dead',
+      limit: 10,
+      after: null,
+    });
     expect(page.jobs).toEqual([]);
-    const filter = { queue: 'not-dead' };
-    expect((await matchingDeadJobs(db.sql, { filter, limit: 10 })).ids).toEqual([]);
-    const order = { jobIds: [jobId], reason: 'all of them', actor: 'maria' };
-    expect(await retry(db.sql, order)).toMatchObject([{ outcome: 'not_dead' }]);
-    expect(await discard(db.sql, order)).toMatchObject([{ outcome: 'not_dead' }]);
+    const filter = { queue: 'not-dead', type: null, reason: null, from: null, until: null };
+    expect(await callSql(db.sql, 'matching_dead_jobs', { ...filter, limit: 10 })).toEqual([]);
+    const order = { job_ids: [jobId], reason: 'all of them', actor: 'maria' };
+    expect(await callSql(db.sql, 'retry', order)).toMatchObject([{ outcome: 'not_dead' }]);
+    expect(await callSql(db.sql, 'discard', order)).toMatchObject([{ outcome: 'not_dead' }]);
     expect(await snapshot(db.pool, jobId)).toBe(before);
     expect(await callValue(db.sql, 'cancel', { job_id: jobId, actor: 'maria' })).toBe('cancelled');
   });

@@ -2,9 +2,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import { deleteQueue } from '../../../shared/queue/queues/delete-queue.ts';
-import { readOverview } from '../../../shared/queue/queues/overview.ts';
+import type { Overview } from '../../../shared/queues/schemas.ts';
 import type { Metrics } from '../../../shared/stats/metrics.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
@@ -49,30 +47,34 @@ describe('leasehold.check_queue_limit', () => {
     const jobs = [newJob({ queue: 'first' }), newJob({ queue })];
     await expect(enqueueBatch(db.sql, { jobs, actor: 'test' })).rejects.toMatchObject(refusal);
     await expect(
-      configureQueue(db.sql, { queue, settings: { weight: 2 }, actor: 'test' }),
+      callValue(db.sql, 'configure_queue', { queue, settings: { weight: 2 }, actor: 'test' }),
     ).rejects.toMatchObject(refusal);
     await expect(
       db.pool.query(`select leasehold.enqueue(leasehold.new_job_id(), 'one more', 't', '{}')`),
     ).rejects.toThrow('cannot be created');
 
     await addJob(db.sql, { queue: 'first' });
-    await configureQueue(db.sql, { queue: 'first', settings: { weight: 2 }, actor: 'test' });
+    await callValue(db.sql, 'configure_queue', {
+      queue: 'first',
+      settings: { weight: 2 },
+      actor: 'test',
+    });
     expect(await queueCount()).toBe(count);
   });
 
   test('F.33 deleting an empty queue makes room for another', async () => {
     await setLimit('max_queues', (await queueCount()) + 1);
-    await configureQueue(db.sql, { queue: 'empty', settings: {}, actor: 'test' });
+    await callValue(db.sql, 'configure_queue', { queue: 'empty', settings: {}, actor: 'test' });
     await expect(addJob(db.sql, { queue: 'one more' })).rejects.toMatchObject(refusal);
-    expect(await deleteQueue(db.sql, { queue: 'empty', actor: 'test' })).toEqual({
-      outcome: 'deleted',
-    });
+    expect(await callValue(db.sql, 'delete_queue', { queue: 'empty', actor: 'test' })).toBe(
+      'deleted',
+    );
     await addJob(db.sql, { queue: 'one more' });
-    expect(await deleteQueue(db.sql, { queue: 'one more', actor: 'test' })).toEqual({
-      outcome: 'has_jobs',
-    });
+    expect(await callValue(db.sql, 'delete_queue', { queue: 'one more', actor: 'test' })).toBe(
+      'has_jobs',
+    );
     await claimJob(db.sql, 'one more').then((lease) => complete(db.sql, lease));
-    await deleteQueue(db.sql, { queue: 'one more', actor: 'test' });
+    await callValue(db.sql, 'delete_queue', { queue: 'one more', actor: 'test' });
   });
 
   test('F.33 calls at the same time cannot exceed the limit together', async () => {
@@ -108,7 +110,11 @@ describe('leasehold.check_queue_limit', () => {
 describe('leasehold.chosen_queues', () => {
   test('F.33 many queues that only receive jobs do not hide the others from metrics and overview', async () => {
     await setLimit('max_queues', 100_000);
-    await configureQueue(db.sql, { queue: 'z configured', settings: { weight: 2 }, actor: 'test' });
+    await callValue(db.sql, 'configure_queue', {
+      queue: 'z configured',
+      settings: { weight: 2 },
+      actor: 'test',
+    });
     await addJob(db.sql, { queue: 'z served' });
     await claimJob(db.sql, 'z served');
     await addJob(db.sql, { queue: 'z waits' });
@@ -124,7 +130,7 @@ describe('leasehold.chosen_queues', () => {
     expect(metrics.queues.map(({ name }) => name)).toEqual(
       expect.arrayContaining(['z configured', 'z served', 'z waits']),
     );
-    const overview = await readOverview(db.sql);
+    const overview: Overview = await callValue(db.sql, 'overview', {});
     expect(overview.queues).toHaveLength(200);
     expect(overview.queues.map(({ name }) => name)).toEqual(
       expect.arrayContaining(['z configured', 'z served']),
@@ -136,7 +142,7 @@ describe('retention', () => {
   test('F.37 no queue can keep its history longer than the deployment allows', async () => {
     const queue = 'first';
     const days = (retention_days: number) =>
-      configureQueue(db.sql, { queue, settings: { retention_days }, actor: 'test' });
+      callValue(db.sql, 'configure_queue', { queue, settings: { retention_days }, actor: 'test' });
     await expect(days(366)).rejects.toMatchObject({
       code: 'invalid_request',
       problems: [{ path: 'retention_days', message: expect.stringContaining('365') as string }],

@@ -1,11 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
+import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
-import { blockedKeys } from '../../../shared/queue/queues/blocked-keys.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import { freeKeys } from '../../../shared/queue/queues/free-keys.ts';
-import type { FreedKeys } from '../../../shared/queue/queues/free-keys.ts';
-import type { QueueSettings } from '../../../shared/queues/api.ts';
+import type { QueueSettings } from '../../../shared/queues/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob } from '../support/lease-core.ts';
@@ -18,9 +15,9 @@ beforeAll(async () => {
 afterAll(() => db.drop());
 
 const updateQueue = (queue: string, settings: QueueSettings): Promise<unknown> =>
-  configureQueue(db.sql, { queue, settings, actor: 'maria' });
-const freeWaitingJobs = (queue: string, limit = 200): Promise<FreedKeys> =>
-  freeKeys(db.sql, { queue, limit, actor: 'drain' });
+  callValue(db.sql, 'configure_queue', { queue, settings, actor: 'maria' });
+const freeWaitingJobs = (queue: string, limit = 200) =>
+  callRow(db.sql, 'free_keys', { queue, limit, actor: 'drain' });
 const queuesToFree = async (): Promise<readonly string[]> =>
   (await dueQueues(db.sql, { limit: 10, perQueue: 1 })).keys_to_free ?? [];
 
@@ -53,7 +50,9 @@ describe('F.21 changed settings free waiting jobs', () => {
     for (let i = 0; i < 2; i += 1) {
       await fail(db.sql, { ...(await claimJob(db.sql, queue)), error, failureClass: 'permanent' });
     }
-    expect(await blockedKeys(db.sql, { queue, limit: 10 })).toMatchObject([{ orderingKey: 'A' }]);
+    expect(await callSql(db.sql, 'blocked_keys', { queue, limit: 10, after: null })).toMatchObject([
+      { ordering_key: 'A' },
+    ]);
     await updateQueue(queue, { on_dead: 'continue' });
     expect(await freeWaitingJobs(queue)).toEqual({ freed: 1, state: 'done' });
     expect((await claimJob(db.sql, queue)).jobId).toBe(next);

@@ -1,11 +1,12 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { uuidv7 } from 'uuidv7';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+
 import { callValue } from '../../../shared/database/call-sql.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
+import { addJob, attemptsOf, claimJob, expireLease } from '../support/lease-core.ts';
 import { claim } from '../support/leases/claim.ts';
 import { complete } from '../support/leases/complete.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
-import { addJob, attemptsOf, claimJob, expireLease } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -99,7 +100,11 @@ describe('an ordering key while other transactions are open', () => {
     'a key that is locked by a long transaction does not delay other crashed jobs: %s',
     async (how) => {
       const queue = `busy ${how}`;
-      await configureQueue(db.sql, { queue, settings: { max_attempts: 1 }, actor: 'test' });
+      await callValue(db.sql, 'configure_queue', {
+        queue,
+        settings: { max_attempts: 1 },
+        actor: 'test',
+      });
       const held = await addKeyedJob(queue, 'A');
       const free = await addJob(db.sql, { queue });
       const { rows } = await db.pool.query(
@@ -152,7 +157,7 @@ describe('leasehold.lock_keys', () => {
   const add = 'select count(*) from leasehold.enqueue_batch($1, $2)';
 
   test('case L5 batches with many keys run one at a time, so that the server has enough locks', async () => {
-    await configureQueue(db.sql, { queue: 'large', settings: {}, actor: 'test' });
+    await callValue(db.sql, 'configure_queue', { queue: 'large', settings: {}, actor: 'test' });
     const [first, second] = [await db.pool.connect(), await db.pool.connect()];
     try {
       await first.query('begin');
@@ -189,7 +194,7 @@ describe('leasehold.take_key_start: the rate limit of an ordering key', () => {
     ).rows[0];
 
   test('S1.14 applies to jobs that have been due for long', async () => {
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'late',
       settings: { ...hour, key_concurrency: 3, max_attempts: 5 },
       actor: 'test',
@@ -205,7 +210,7 @@ describe('leasehold.take_key_start: the rate limit of an ordering key', () => {
   });
 
   test('a crashed attempt ends once, even while another claim locks the starts of its key', async () => {
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'crashed',
       settings: { ...hour, key_rate_limit: 5 },
       actor: 'test',
@@ -233,7 +238,7 @@ describe('leasehold.take_key_start: the rate limit of an ordering key', () => {
     'S1.14 applies to a job that starts again: %s',
     async (how) => {
       const queue = `again ${how}`;
-      await configureQueue(db.sql, { queue, settings: hour, actor: 'test' });
+      await callValue(db.sql, 'configure_queue', { queue, settings: hour, actor: 'test' });
       const id = await addKeyedJob(queue, 'A');
       const lease = await claimJob(db.sql, queue);
       const held = [lease.jobId, lease.owner, lease.fencingToken];

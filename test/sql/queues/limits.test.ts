@@ -1,11 +1,10 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
+import { callValue } from '../../../shared/database/call-sql.ts';
 import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import { setQueuePaused } from '../../../shared/queue/queues/set-queue-paused.ts';
-import type { QueueSettings } from '../../../shared/queues/api.ts';
+import type { QueueSettings } from '../../../shared/queues/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, expireLease, newJob } from '../support/lease-core.ts';
@@ -24,7 +23,7 @@ const claimOne = (queue: string) => claim(db.sql, { queue, owner: 'w', claimId: 
 const takeBatch = (queue: string, limit: number, more = {}) =>
   claimBatch(db.sql, { queue, owner: 'w', claimId: uuidv7(), limit, ...more });
 const updateQueue = (queue: string, settings: QueueSettings) =>
-  configureQueue(db.sql, { queue, settings, actor: 'test' });
+  callValue(db.sql, 'configure_queue', { queue, settings, actor: 'test' });
 const addJobs = (queue: string, count: number, more = {}) =>
   enqueueBatch(db.sql, {
     jobs: Array.from({ length: count }, (_, i) => newJob({ queue, payload: i, ...more })),
@@ -188,10 +187,13 @@ describe('leasehold.set_queue_paused', () => {
     await addJobs('paused', 3);
     const running = await claimJob(db.sql, 'paused');
     expect(
-      await setQueuePaused(db.sql, { queue: 'paused', paused: true, actor: 'maria', reason: 'r' }),
-    ).toEqual({
-      changed: true,
-    });
+      await callValue(db.sql, 'set_queue_paused', {
+        queue: 'paused',
+        paused: true,
+        actor: 'maria',
+        reason: 'r',
+      }),
+    ).toBe(true);
     expect((await claimOne('paused')).outcome).toBe('empty');
     expect(
       (await dueQueues(db.sql, { limit: 100, perQueue: 1 })).queues.find(
@@ -199,10 +201,14 @@ describe('leasehold.set_queue_paused', () => {
       ),
     ).toMatchObject({ due: 0, startable: 0, workers: 1 });
     expect((await complete(db.sql, running)).outcome).toBe('succeeded');
-    expect(await setQueuePaused(db.sql, { queue: 'paused', paused: true, actor: 'maria' })).toEqual(
-      { changed: false },
-    );
-    await setQueuePaused(db.sql, { queue: 'paused', paused: false, actor: 'maria' });
+    expect(
+      await callValue(db.sql, 'set_queue_paused', {
+        queue: 'paused',
+        paused: true,
+        actor: 'maria',
+      }),
+    ).toBe(false);
+    await callValue(db.sql, 'set_queue_paused', { queue: 'paused', paused: false, actor: 'maria' });
     expect((await claimOne('paused')).outcome).toBe('claimed');
     const { rows } = await db.pool.query(
       `select type, actor from leasehold.queue_events where queue = 'paused' order by id`,
@@ -234,7 +240,11 @@ describe('leasehold.set_queue_paused', () => {
     await addJobs('paused-late', 1);
     const ask = { queue: 'paused-late', owner: 'w', claimId: uuidv7() };
     const first = await claim(db.sql, ask);
-    await setQueuePaused(db.sql, { queue: 'paused-late', paused: true, actor: 'maria' });
+    await callValue(db.sql, 'set_queue_paused', {
+      queue: 'paused-late',
+      paused: true,
+      actor: 'maria',
+    });
     expect(await claim(db.sql, ask)).toMatchObject({ outcome: first.outcome });
   });
 });

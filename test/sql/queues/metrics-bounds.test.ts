@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { readOverview } from '../../../shared/queue/queues/overview.ts';
+import type { Overview } from '../../../shared/queues/schemas.ts';
 import type { Metrics } from '../../../shared/stats/metrics.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
@@ -70,7 +70,7 @@ test('S1.19 with more than 100 queues each is counted less far, and with more th
   expect(metrics.queues).toHaveLength(1000);
 
   // The overview shows 200 queues. The one with waiting jobs comes first.
-  const overview = await readOverview(db.sql);
+  const overview: Overview = await callValue(db.sql, 'overview', {});
   expect(overview.queues).toHaveLength(200);
   expect(overview.queues[0]?.name).toBe('busy');
   expect(overview.left_out).toBe(801);

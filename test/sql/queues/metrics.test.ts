@@ -1,7 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
 import type { Metrics, QueueMetrics } from '../../../shared/stats/metrics.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
@@ -37,7 +36,11 @@ async function failJob(queue: string, code: string, times: number): Promise<void
 describe('S1.19 leasehold.metrics', () => {
   test('returns times and counts per queue, and how long a claim takes', async () => {
     const queue = 'measured';
-    await configureQueue(db.sql, { queue, settings: { concurrency_limit: 7 }, actor: 'test' });
+    await callValue(db.sql, 'configure_queue', {
+      queue,
+      settings: { concurrency_limit: 7 },
+      actor: 'test',
+    });
     await addJob(db.sql, { queue });
     const lease = await claimJob(db.sql, queue);
     await addJob(db.sql, { queue });

@@ -1,10 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
+import { callValue } from '../../../shared/database/call-sql.ts';
 import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import { setQueuePaused } from '../../../shared/queue/queues/set-queue-paused.ts';
-import { putSchedule } from '../../../shared/queue/schedules/put-schedule.ts';
-import { setSchedulePaused } from '../../../shared/queue/schedules/set-schedule-paused.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { buffers, explain } from '../support/explained.ts';
@@ -30,7 +27,7 @@ async function nextIn(served: readonly string[] = SERVED): Promise<number | null
 }
 
 async function configure(queue: string, settings: Record<string, unknown>): Promise<void> {
-  await configureQueue(db.sql, { queue, settings, actor: 'test' });
+  await callValue(db.sql, 'configure_queue', { queue, settings, actor: 'test' });
 }
 
 describe('B.1 leasehold.next_wake', () => {
@@ -76,7 +73,7 @@ describe('B.1 leasehold.next_wake', () => {
     expect(await nextIn()).toBeNull();
     await configure('mine', { delivery: 'handler' });
     expect(await nextIn()).toBe(20);
-    await setQueuePaused(db.sql, { queue: 'mine', paused: true, actor: 'test' });
+    await callValue(db.sql, 'set_queue_paused', { queue: 'mine', paused: true, actor: 'test' });
     expect(await nextIn()).toBeNull();
   });
 
@@ -119,12 +116,12 @@ describe('B.1 leasehold.next_wake', () => {
       missed_limit: 1,
       overlap: 'allow',
     } as const;
-    await putSchedule(db.sql, { schedule, nextSlotAt: at, actor: 'test' });
+    await callValue(db.sql, 'put_schedule', { schedule, next_slot_at: at, actor: 'test' });
     expect(await nextIn()).toBe(3600);
     await addJob(db.sql, { queue: 'mine', delay_ms: 60_000 });
     expect(await nextIn()).toBe(60);
     await db.pool.query('delete from leasehold.job_state');
-    await setSchedulePaused(db.sql, { name, paused: true, actor: 'maria' });
+    await callValue(db.sql, 'set_schedule_paused', { name, paused: true, actor: 'maria' });
     expect(await nextIn()).toBeNull();
   });
 

@@ -1,13 +1,9 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
-import { discard } from '../../../shared/queue/people/discard.ts';
-import { retry } from '../../../shared/queue/people/retry.ts';
-import { blockedKeys } from '../../../shared/queue/queues/blocked-keys.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, expireLease, makeDue, newJob } from '../support/lease-core.ts';
@@ -45,9 +41,9 @@ describe('an ordering key', () => {
       state: 'pending',
       waiting_for: 'ordering_key',
     });
-    expect(await blockedKeys(db.sql, { queue: 'order', limit: 10 })).toEqual([
-      { orderingKey: 'A', waiting: 1, blockedBy: a1, blockedByState: 'running' },
-    ]);
+    expect(
+      await callSql(db.sql, 'blocked_keys', { queue: 'order', limit: 10, after: null }),
+    ).toEqual([{ ordering_key: 'A', waiting: 1, blocked_by: a1, blocked_by_state: 'running' }]);
     await complete(db.sql, first);
     expect((await claimJob(db.sql, 'order')).jobId).toBe(a2);
   });
@@ -70,7 +66,7 @@ describe('an ordering key', () => {
     const a1 = await addKeyedJob('retry', 'A');
     const a2 = await addKeyedJob('retry', 'A');
     await addKeyedJob('retry', 'A');
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'retry',
       settings: { backoff_base_ms: 3_600_000 },
       actor: 'test',
@@ -93,10 +89,10 @@ describe('an ordering key', () => {
     await expectEmpty('block');
     const late = await addKeyedJob('block', 'A');
     await expectEmpty('block');
-    expect(await blockedKeys(db.sql, { queue: 'block', limit: 10 })).toEqual([
-      { orderingKey: 'A', waiting: 2, blockedBy: a1, blockedByState: 'dead' },
-    ]);
-    await discard(db.sql, { jobIds: [a1], reason: 'not needed', actor: 'maria' });
+    expect(
+      await callSql(db.sql, 'blocked_keys', { queue: 'block', limit: 10, after: null }),
+    ).toEqual([{ ordering_key: 'A', waiting: 2, blocked_by: a1, blocked_by_state: 'dead' }]);
+    await callSql(db.sql, 'discard', { job_ids: [a1], reason: 'not needed', actor: 'maria' });
     const next = await claimJob(db.sql, 'block');
     expect(next.jobId).toBe(a2);
     await complete(db.sql, next);
@@ -107,7 +103,7 @@ describe('an ordering key', () => {
     const a1 = await addKeyedJob('again', 'A');
     const a2 = await addKeyedJob('again', 'A');
     await fail(db.sql, { ...(await claimJob(db.sql, 'again')), error, failureClass: 'permanent' });
-    await retry(db.sql, { jobIds: [a1], reason: 'fixed', actor: 'maria' });
+    await callSql(db.sql, 'retry', { job_ids: [a1], reason: 'fixed', actor: 'maria' });
     const back = await claimJob(db.sql, 'again');
     expect(back.jobId).toBe(a1);
     await expectEmpty('again');
@@ -116,7 +112,7 @@ describe('an ordering key', () => {
   });
 
   test('S1.14 on_dead: continue: the next job can start after a dead one', async () => {
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'continue',
       settings: { on_dead: 'continue' },
       actor: 'test',
@@ -141,7 +137,7 @@ describe('an ordering key', () => {
   test('a crashed job runs again before the next one of its key', async () => {
     const a1 = await addKeyedJob('crash', 'A', { max_attempts: 2 });
     const a2 = await addKeyedJob('crash', 'A');
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'crash',
       settings: { on_dead: 'continue' },
       actor: 'test',
@@ -166,7 +162,11 @@ describe('an ordering key', () => {
   });
 
   test('key_concurrency lets several jobs of a key run at once, started in order', async () => {
-    await configureQueue(db.sql, { queue: 'two', settings: { key_concurrency: 2 }, actor: 'test' });
+    await callValue(db.sql, 'configure_queue', {
+      queue: 'two',
+      settings: { key_concurrency: 2 },
+      actor: 'test',
+    });
     const ids = [
       await addKeyedJob('two', 'A'),
       await addKeyedJob('two', 'A'),
@@ -191,9 +191,9 @@ describe('an ordering key', () => {
     }
     const b = await addKeyedJob('deep', 'B');
     expect((await claimJob(db.sql, 'deep')).jobId).toBe(b);
-    expect(await blockedKeys(db.sql, { queue: 'deep', limit: 10 })).toEqual([
-      { orderingKey: 'A', waiting: 1000, blockedBy: head, blockedByState: 'dead' },
-    ]);
+    expect(
+      await callSql(db.sql, 'blocked_keys', { queue: 'deep', limit: 10, after: null }),
+    ).toEqual([{ ordering_key: 'A', waiting: 1000, blocked_by: head, blocked_by_state: 'dead' }]);
   });
 
   test('case E5 a job that is added while the one before it completes is never left waiting', async () => {
@@ -240,7 +240,7 @@ describe('an ordering key', () => {
   );
 
   test('case L5 completing, ending, retrying and discarding jobs of the same keys at once does not deadlock', async () => {
-    await configureQueue(db.sql, {
+    await callValue(db.sql, 'configure_queue', {
       queue: 'mixed',
       settings: { on_dead: 'continue', backoff_base_ms: 0 },
       actor: 'test',
@@ -271,8 +271,12 @@ describe('an ordering key', () => {
         work('y'),
         ...(dead.length > 0
           ? [
-              retry(db.sql, { jobIds: dead, reason: 'round', actor: 'test' }),
-              discard(db.sql, { jobIds: dead.toReversed(), reason: 'round', actor: 'test' }),
+              callSql(db.sql, 'retry', { job_ids: dead, reason: 'round', actor: 'test' }),
+              callSql(db.sql, 'discard', {
+                job_ids: dead.toReversed(),
+                reason: 'round',
+                actor: 'test',
+              }),
             ]
           : []),
       ]);

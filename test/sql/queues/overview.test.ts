@@ -1,9 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import { readOverview } from '../../../shared/queue/queues/overview.ts';
-import { setQueuePaused } from '../../../shared/queue/queues/set-queue-paused.ts';
-import type { QueueOverview } from '../../../shared/queues/schemas.ts';
+import { callValue } from '../../../shared/database/call-sql.ts';
+import type { Overview, QueueOverview } from '../../../shared/queues/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { fillQueue } from '../support/backlog.ts';
@@ -24,7 +22,7 @@ const NONE = { count: 0, capped: false };
 const some = (count: number): object => ({ count, capped: false });
 
 async function overviewOf(queue: string): Promise<QueueOverview> {
-  const { queues } = await readOverview(db.sql, { queues: [queue] });
+  const { queues } = await callValue<'overview', Overview>(db.sql, 'overview', { queues: [queue] });
   return queues[0] ?? Promise.reject(new Error(`no queue ${queue}`));
 }
 
@@ -38,7 +36,11 @@ async function addDeadJob(queue: string): Promise<string> {
 describe('S1.19 leasehold.overview', () => {
   test('counts jobs by state, and returns since when the oldest ones wait', async () => {
     const queue = 'kinds';
-    await configureQueue(db.sql, { queue, settings: { lease_seconds: 60 }, actor: 'test' });
+    await callValue(db.sql, 'configure_queue', {
+      queue,
+      settings: { lease_seconds: 60 },
+      actor: 'test',
+    });
     const firstDead = await addDeadJob(queue);
     await addDeadJob(queue);
     await db.pool.query(
@@ -98,7 +100,12 @@ describe('S1.19 leasehold.overview', () => {
 
   test('returns when the next job is due if all are delayed', async () => {
     await addJob(db.sql, { queue: 'later', run_at: LATER });
-    await setQueuePaused(db.sql, { queue: 'later', paused: true, actor: 'ada', reason: 'why not' });
+    await callValue(db.sql, 'set_queue_paused', {
+      queue: 'later',
+      paused: true,
+      actor: 'ada',
+      reason: 'why not',
+    });
     expect(await overviewOf('later')).toMatchObject({
       paused: { since: expect.stringMatching(/Z$/) as string, by: 'ada', reason: 'why not' },
       due: NONE,
@@ -123,17 +130,17 @@ describe('S1.19 leasehold.overview', () => {
       `update leasehold.job_state set run_at = run_at - interval '1 minute' where queue = 'c waits longer'`,
     );
     const queues = ['a quiet one', 'b waits', 'c waits longer', 'no such queue'];
-    const all = await readOverview(db.sql, { queues });
+    const all: Overview = await callValue(db.sql, 'overview', { queues });
     expect(all.queues.map(({ name }) => name)).toEqual([
       'c waits longer',
       'b waits',
       'a quiet one',
     ]);
     expect(all.left_out).toBe(0);
-    const some = await readOverview(db.sql, { queues, limit: 1 });
+    const some: Overview = await callValue(db.sql, 'overview', { queues, limit: 1 });
     expect(some.queues.map(({ name }) => name)).toEqual(['c waits longer']);
     expect(some.left_out).toBe(2);
-    await expect(readOverview(db.sql, { limit: 201 })).rejects.toMatchObject({
+    await expect(callValue(db.sql, 'overview', { limit: 201 })).rejects.toMatchObject({
       code: 'invalid_request',
     });
   });

@@ -1,14 +1,14 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import { suggestName } from '../../../shared/queue/queues/suggest-name.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { callValue } from '../../../shared/database/call-sql.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
   db = await createTestDatabase();
   for (const queue of ['emails', 'invoices', 'reports']) {
-    await configureQueue(db.sql, { queue, settings: {}, actor: 'test' });
+    await callValue(db.sql, 'configure_queue', { queue, settings: {}, actor: 'test' });
   }
 });
 afterAll(() => db.drop());
@@ -44,9 +44,9 @@ describe('F.17 leasehold.nearest_name', () => {
 describe('F.17 leasehold.suggest_name', () => {
   test('suggests only queues that the caller may know', async () => {
     const ask = { kind: 'queue', name: 'emials' } as const;
-    expect(await suggestName(db.sql, ask)).toBe('emails');
-    expect(await suggestName(db.sql, { ...ask, only: ['reports'] })).toBeUndefined();
-    expect(await suggestName(db.sql, { ...ask, kind: 'schedule' })).toBeUndefined();
+    expect(await callValue(db.sql, 'suggest_name', ask)).toBe('emails');
+    expect(await callValue(db.sql, 'suggest_name', { ...ask, only: ['reports'] })).toBeNull();
+    expect(await callValue(db.sql, 'suggest_name', { ...ask, kind: 'schedule' })).toBeNull();
   });
 });
 

@@ -1,16 +1,16 @@
 import { uuidv7 } from 'uuidv7';
 import { describe, expect, test } from 'vitest';
-import { callValue } from '../../../shared/database/call-sql.ts';
-import { complete } from '../support/leases/complete.ts';
-import { completeBatch } from '../support/leases/complete-batch.ts';
-import { completeAndClaim } from '../support/leases/complete-and-claim.ts';
-import { release } from '../support/leases/release.ts';
-import { discard } from '../../../shared/queue/people/discard.ts';
-import { spawn } from '../../../shared/queue/steps/spawn.ts';
+
+import { callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { listChildren } from '../../../shared/queue/steps/list-children.ts';
+import { spawn } from '../../../shared/queue/steps/spawn.ts';
 import { addJob, expireLease } from '../support/lease-core.ts';
-import { createStepLab } from '../support/step-lab.ts';
+import { completeAndClaim } from '../support/leases/complete-and-claim.ts';
+import { completeBatch } from '../support/leases/complete-batch.ts';
+import { complete } from '../support/leases/complete.ts';
+import { release } from '../support/leases/release.ts';
 import { wakeParents } from '../support/step-calls.ts';
+import { createStepLab } from '../support/step-lab.ts';
 
 const lab = await createStepLab();
 const { db } = lab;
@@ -129,7 +129,7 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
     await lab.kill(first);
     await complete(db.sql, second);
     expect(await lab.wakes()).toBe(false);
-    await discard(db.sql, { jobIds: [first.jobId], reason: 'r', actor: 'tom' });
+    await callSql(db.sql, 'discard', { job_ids: [first.jobId], reason: 'r', actor: 'tom' });
     expect(await lab.wakes()).toBe(true);
   });
 

@@ -1,10 +1,9 @@
 import { uuidv7 } from 'uuidv7';
 import { expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
-import { discard } from '../../../shared/queue/people/discard.ts';
 import { listChildren } from '../../../shared/queue/steps/list-children.ts';
 import { addJob, claimJob } from '../support/lease-core.ts';
 import { completeAndClaim } from '../support/leases/complete-and-claim.ts';
@@ -84,7 +83,7 @@ async function useEverything(sql: Sql): Promise<void> {
   await complete(sql, await take());
   const child = await take();
   await lab.kill(child, sql);
-  await discard(sql, { jobIds: [child.jobId], reason: 'r', actor: 'tom' });
+  await callSql(sql, 'discard', { job_ids: [child.jobId], reason: 'r', actor: 'tom' });
   await sql.query('select leasehold.wake_parents()', []);
   await callValue<'get_job', Job | null>(sql, 'get_job', { job_id: job.jobId });
   await listChildren(sql, { ...job, step: 'parts' });

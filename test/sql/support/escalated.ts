@@ -1,10 +1,10 @@
 import { uuidv7 } from 'uuidv7';
 import { expect } from 'vitest';
 
+import { callValue } from '../../../shared/database/call-sql.ts';
 import type { FailureClass } from '../../../shared/jobs/errors.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import type { QueueDocument, QueueSettings } from '../../../shared/queues/api.ts';
+import type { QueueDocument, QueueSettings } from '../../../shared/queues/schemas.ts';
 import type { Lease } from '../../../shared/worker/store.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, makeDue } from './lease-core.ts';
@@ -18,7 +18,7 @@ export async function createEscalatingQueue(
   queue: string,
   settings: QueueSettings = {},
 ): Promise<QueueDocument> {
-  return await configureQueue(db.sql, {
+  return await callValue(db.sql, 'configure_queue', {
     queue,
     settings: { on_exhausted: 'escalate', ...settings },
     actor: 'test',

@@ -1,10 +1,10 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeEach, vi } from 'vitest';
 
+import { callValue } from '../../../shared/database/call-sql.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { Sql, SqlRow } from '../../../shared/lib/ports.ts';
-import { configureQueue } from '../../../shared/queue/queues/configure-queue.ts';
-import type { QueueSettings } from '../../../shared/queues/api.ts';
+import type { QueueSettings } from '../../../shared/queues/schemas.ts';
 import type { Lease } from '../../../shared/worker/store.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
@@ -33,7 +33,11 @@ class StepLab {
   }
 
   configure(settings: QueueSettings) {
-    return configureQueue(this.db.sql, { queue: this.queue, settings, actor: 'test' });
+    return callValue(this.db.sql, 'configure_queue', {
+      queue: this.queue,
+      settings,
+      actor: 'test',
+    });
   }
 
   /** Adds a job and claims it. */

@@ -1,16 +1,16 @@
 /** Retries or discards dead jobs: chosen ones, or a whole group of errors. */
 import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
 import { nameOfJobs, REASON, stepsAfterRetry, theJobs } from '../../actions.ts';
+import type { AskedAction } from '../../asked-action.ts';
 import type { Board } from '../../board-state.ts';
 import { plural, sentence } from '../../parts/format.ts';
 import { describe, Problem } from '../../problem.ts';
 import { jobPath } from '../../router.ts';
-import type { DryRun, JobSummary, Settled } from '../../wire.ts';
-import type { AskedAction } from '../../asked-action.ts';
+import type { DryRun, JobSummary, Resolved } from '../../wire.ts';
 import { inParts, progressText, skipped } from '../jobs/bulk.ts';
 
 type Decision = 'retry' | 'discard';
-type Outcome = Settled['jobs'][number];
+type Outcome = Resolved['jobs'][number];
 
 export function resolveAction(
   board: Board,
@@ -25,7 +25,7 @@ export function resolveAction(
     async run({ reason }, _checked, progress) {
       const outcomes = await run(async (part) => {
         const body = { job_ids: part.map(({ id }) => id), reason, from_step: fromStep };
-        return (await board.api.send<Settled>('POST', `/v1/dead-jobs/${decision}`, body)).jobs;
+        return (await board.api.send<Resolved>('POST', `/v1/dead-jobs/${decision}`, body)).jobs;
       }, progress);
       return resultText(decision, outcomes);
     },
@@ -83,7 +83,7 @@ export async function askResolveGroup(
         : undefined,
     async run({ reason }, _checked, progress) {
       do {
-        const answer = await send<Settled>({ reason, expected_count: count, cursor }).catch(
+        const answer = await send<Resolved>({ reason, expected_count: count, cursor }).catch(
           async (error: unknown) => {
             const isMismatch = error instanceof Problem && error.code === 'count_mismatch';
             if (!isMismatch || cursor || board.asked.get() !== action) throw error;
@@ -107,7 +107,7 @@ async function tryOne(
   { sample: [id = ''] }: DryRun,
   reason?: string,
 ): Promise<string> {
-  const { jobs } = await board.api.send<Settled>('POST', '/v1/dead-jobs/retry', {
+  const { jobs } = await board.api.send<Resolved>('POST', '/v1/dead-jobs/retry', {
     job_ids: [id],
     reason,
   });

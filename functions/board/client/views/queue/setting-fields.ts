@@ -1,5 +1,5 @@
 /** The settings of a queue as people read and type them. */
-import type { QueueSettings } from '../../../../../shared/queues/api.ts';
+import type { QueueSettings } from '../../../../../shared/queues/schemas.ts';
 
 export type SettingName = keyof QueueSettings;
 type Value = string | number | null;
