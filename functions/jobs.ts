@@ -1,3 +1,5 @@
+import { callRow } from '../../shared/database/call-sql.ts';
+import type { SignalOutcome } from '../../shared/steps/steps.ts';
 import { callValue } from '../shared/database/call-sql.ts';
 import type { NeonHttp, Transactional } from '../shared/database/transaction.ts';
 import { afterCommit } from '../shared/dispatch/dispatcher.ts';
@@ -88,7 +90,7 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
     name: string,
     payload?: unknown,
     options?: { readonly id?: string },
-  ): Promise<SignalOutcome['outcome']>;
+  ): Promise<SignalOutcome>;
   /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
   wake(): Promise<void>;
 }
@@ -160,13 +162,17 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
       const ready = await deps();
       const input = {
         name,
-        payload: payload as JsonValue,
-        signalId: id ?? ready.ids.uuidv7(),
+        payload: JSON.stringify(payload),
+        signal_id: id ?? ready.ids.uuidv7(),
         ...APP,
       };
-      const sent = await (typeof to === 'string'
-        ? signal(ready.sql, { ...input, jobId: to })
-        : signalByKey(ready.sql, { ...to, ...input }));
+      const sent: { outcome: SignalOutcome; queue: string } = await (typeof to === 'string'
+        ? callRow(ready.sql, 'signal', { ...input, job_id: to })
+        : callRow(ready.sql, 'signal_by_key', {
+            ...input,
+            queue: to.queue,
+            dedup_key: to.dedupKey,
+          }));
       await starterOf(ports, ready)({ queues: sent.outcome === 'woken' ? [sent.queue] : [] });
       return sent.outcome;
     },

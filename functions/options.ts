@@ -1,7 +1,6 @@
 import type { QueueLimits } from '../shared/dispatch/declarations.ts';
-import type { Env } from '../shared/jobs/context.ts';
+import type { Env, OnError } from '../shared/jobs/context.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
-import type { OnError } from '../shared/jobs/registry.ts';
 import type { Log } from '../shared/lib/ports.ts';
 import type { Visitor } from './http/route.ts';
 import type { Extension } from './extension.ts';

@@ -1,8 +1,7 @@
 import { errorWithState } from '../../shared/database/transaction.ts';
-import type { Env } from '../../shared/jobs/context.ts';
+import type { Env, Hooks } from '../../shared/jobs/context.ts';
 import type { Enqueue } from '../../shared/jobs/enqueue.ts';
-import type { Surroundings } from '../../shared/jobs/registry.ts';
-import { runTransactionList, runTransaction } from '../../shared/jobs/transaction.ts';
+import { runTransaction, runTransactionList } from '../../shared/jobs/transaction.ts';
 import type { Log } from '../../shared/lib/ports.ts';
 import { logWith } from '../../shared/lib/tracing.ts';
 import { completeIn, completeStatement } from '../../shared/transaction/complete-in-transaction.ts';
@@ -24,7 +23,7 @@ export interface AppAround extends JobsPorts {
 }
 
 /** Adds to the context of a job what comes from the app around it. */
-export function extendContext(app: AppAround): NonNullable<Surroundings['extend']> {
+export function extendContext(app: AppAround): NonNullable<Hooks['extendContext']> {
   return (context, { queue, type }) => ({
     env: app.env,
     enqueue: app.enqueue,
@@ -34,7 +33,7 @@ export function extendContext(app: AppAround): NonNullable<Surroundings['extend'
       type,
       attempt: context.attempt,
     }),
-    // Afterwards, `step` saves the result or the error as usual. The answer tells it whether the transaction has committed.
+    // Afterwards, `step` saves the result or the error as usual. The response tells it whether the transaction has committed.
     transaction: (name, db, run, options) =>
       context.step(
         name,
@@ -76,7 +75,7 @@ async function once(transaction: () => Promise<unknown>): Promise<void> {
   try {
     await transaction();
   } catch (error) {
-    // An earlier call of this attempt has committed, and only its answer was lost. The changes of this call were rolled back.
+    // An earlier call of this attempt has committed, and only its response was lost. The changes of this call were rolled back.
     if (errorWithState(error, ALREADY_COMPLETED)) return;
     if (errorWithState(error, CANCEL_REQUESTED)) throw new JobStopped('cancelled');
     if (!errorWithState(error, LEASE_LOST)) throw error;

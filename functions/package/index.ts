@@ -2,11 +2,11 @@
 export { defineJob } from '../../shared/jobs/define-job.ts';
 export type { Job, JobOptions } from '../../shared/jobs/define-job.ts';
 export type { Enqueue, Enqueued, JobRequest } from '../../shared/jobs/enqueue.ts';
-export type { BatchContext, BatchJob } from '../../shared/worker/batch.ts';
+export type { BatchContext, BatchJob } from '../../shared/jobs/context.ts';
 export type { Env, JobContext } from '../../shared/jobs/context.ts';
 export type { EnqueueOptions } from '../../shared/jobs/options.ts';
 export type { JobStatus } from '../../shared/jobs/job-status.ts';
-export type { OnError } from '../../shared/jobs/registry.ts';
+export type { OnError } from '../../shared/jobs/context.ts';
 export { unchecked } from '../../shared/lib/standard-schema.ts';
 export type { StandardSchema } from '../../shared/lib/standard-schema.ts';
 export {

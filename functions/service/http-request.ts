@@ -1,6 +1,6 @@
 import * as z from 'zod';
 
-import type { HandlerContext } from '../../shared/jobs/context.ts';
+import type { JobContext } from '../../shared/jobs/context.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
 import { PermanentError, RetryAfter, TransientError } from '../../shared/jobs/errors.ts';
 import {
@@ -69,7 +69,7 @@ export const httpRequest = defineJob({
 });
 
 async function fetchOrTransient(
-  context: Pick<HandlerContext, 'fetch'>,
+  context: Pick<JobContext, 'fetch'>,
   url: string,
   init: GuardedInit,
 ): Promise<Response> {

@@ -5,15 +5,15 @@ import { AskPerson } from '../../shared/jobs/errors.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
 import { isKind } from '../../shared/lib/errors.ts';
 import { webTimer } from '../../shared/lib/web-ports.ts';
-import type { LoadedStep } from '../../shared/queue/steps/load-steps.ts';
 import { LeaseLost } from '../../shared/worker/ending.ts';
+import type { LoadedStep } from '../../shared/worker/store.ts';
 import { createMemorySteps, runInTest } from './run-once.ts';
-import type { AddedJob, ContextArgs, Given, Ran } from './run-once.ts';
+import type { AddedJob, ContextArgs, Ran, TestContext } from './run-once.ts';
 
 /** As many attempts as a job can have. */
 const MAX_ATTEMPTS = 100;
 
-export type RehearseOptions = Given & {
+export type RehearseOptions = TestContext & {
   /** Called before each run of the job. Reset your fakes and tables here. */
   readonly reset?: () => unknown;
   /** Called after each run. Return what your fakes have seen, as JSON. It must be the same each time. */
@@ -58,13 +58,13 @@ export async function rehearse<J extends Job>(
     ...whole.begun.map((name) => ({ name, when: 'inside' as const })),
   ];
   for (const cut of cuts) {
-    const place = `Cut off ${cut.when} "${cut.name}"`;
+    const which = `Cut off ${cut.when} "${cut.name}"`;
     const resumed = await perform(stage, pin, cut).catch((error: unknown) => {
       // This is what `check: 'person'` promises.
       if (cut.when === 'inside' && isKind(error, AskPerson)) return whole;
-      throw new Error(`${place}, the job threw: ${String(error)}`, { cause: error });
+      throw new Error(`${which}, the job threw: ${String(error)}`, { cause: error });
     });
-    compare(place, whole, resumed);
+    compare(which, whole, resumed);
   }
   return { result: whole.result, enqueued: whole.enqueued, steps };
 }
@@ -103,13 +103,13 @@ async function perform(
   const failed = new Set<string>();
   const toRetry = new Set<string>();
   let wasCut = false;
-  const store = createMemorySteps(added, options, enqueued, (step, keep) => {
-    const name = nameOf(step);
+  const store = createMemorySteps(added, options, enqueued, (step, save) => {
+    const name = toStepName(step);
     if (step.state === 'begun' && step.count === 0) begun.push(name);
     if (step.state === 'begun' || step.state === 'retrying') {
       // The result of an unfinished step is its error.
       if (step.result !== null) toRetry.add(name);
-      return keep(step);
+      return save(step);
     }
     toRetry.delete(name);
     const when = !wasCut && cut?.name === name ? cut.when : undefined;
@@ -119,14 +119,14 @@ async function perform(
     // Errors are not compared, because their stacks differ.
     const result = step.state === 'failed' ? step.result : pin(name, step.result);
     steps.set(name, step.state === 'failed' ? 'an error' : result);
-    const answer = keep({ ...step, result });
-    return when === 'after' ? { outcome: 'lease_lost' } : answer;
+    const response = save({ ...step, result });
+    return when === 'after' ? { outcome: 'lease_lost' } : response;
   });
   const attempt = async (count: number): Promise<unknown> => {
     toRetry.clear();
     try {
-      const given = { ...options, fencingToken: String(count) };
-      return await runInTest(job, added, given, { enqueued, steps: store });
+      const context = { ...options, fencingToken: String(count) };
+      return await runInTest(job, added, context, { enqueued, steps: store });
     } catch (error) {
       const runsAgain = toRetry.size > 0 || isKind(error, LeaseLost);
       if (!runsAgain || count > MAX_ATTEMPTS) throw error;
@@ -141,13 +141,13 @@ async function perform(
   return { result, enqueued, steps, observed, begun: begun.filter((name) => !failed.has(name)) };
 }
 
-function nameOf({ kind, name, count }: LoadedStep): string {
+function toStepName({ kind, name, count }: LoadedStep): string {
   return kind === 'loop' ? `${name}/${count - 1}` : name;
 }
 
-function compare(place: string, whole: Performance, other: Performance): void {
+function compare(which: string, whole: Performance, other: Performance): void {
   const fail = (problem: string): never => {
-    throw new Error(`${place}, ${problem}`);
+    throw new Error(`${which}, ${problem}`);
   };
   for (const [at, name] of other.begun.entries()) {
     if (other.begun.indexOf(name) < at)

@@ -1,3 +1,9 @@
+/**
+ * `runOnce` and `runBatchOnce` of `leasehold/testing`: one attempt of a job, without a database and without a worker.
+ *
+ * The handler gets the real steps, gate and journal of `shared/steps/`. Only their store is in memory, where each wait ends at
+ * once. Two checks are stricter than in production, so that a test finds the mistake: `StrictGate` and `watchErrors`.
+ */
 import { checkOpen, createOpener } from '../../shared/database/transaction.ts';
 import type { NeonHttp } from '../../shared/database/transaction.ts';
 import type { AttemptContext, Env, JobContext } from '../../shared/jobs/context.ts';
@@ -6,25 +12,48 @@ import { createNewJob } from '../../shared/jobs/enqueue.ts';
 import type { Enqueue, JobInput } from '../../shared/jobs/enqueue.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
-import { handlerOf } from '../../shared/jobs/registry.ts';
-import type { Surroundings } from '../../shared/jobs/registry.ts';
+import { checkPayload } from '../../shared/jobs/payload.ts';
 import type { InTransaction } from '../../shared/jobs/transaction.ts';
 import { isKind, LeaseholdError } from '../../shared/lib/errors.ts';
 import type { Log, Timer } from '../../shared/lib/ports.ts';
 import { createAsyncStorage, webClock, webTimer } from '../../shared/lib/web-ports.ts';
-import type { LoadedStep } from '../../shared/queue/steps/load-steps.ts';
-import type { StepAnswer } from '../../shared/queue/steps/step-answer.ts';
-import type { WaitInput } from '../../shared/queue/steps/wait.ts';
 import { misuse, StepNotDone } from '../../shared/steps/errors.ts';
 import { StepGate } from '../../shared/steps/gate.ts';
 import { StepJournal } from '../../shared/steps/journal.ts';
-import { withSteps } from '../../shared/steps/steps.ts';
-import type { EndedChild, StepContext } from '../../shared/steps/steps.ts';
+import { createSteps } from '../../shared/steps/steps.ts';
+import type { EndedChild, StepContext, Steps } from '../../shared/steps/steps.ts';
+import { callRun } from '../../shared/worker/attempt.ts';
 import { createBatchCall } from '../../shared/worker/batch.ts';
 import type { BatchCall } from '../../shared/worker/batch.ts';
 import { JobStopped, LeaseLost, thrownEnding } from '../../shared/worker/ending.ts';
 import { LocalLease } from '../../shared/worker/lease.ts';
-import type { ClaimedJob, StepStore } from '../../shared/worker/store.ts';
+import type {
+  LoadedStep,
+  StepRecord,
+  StepStore,
+  StepWrite,
+  StepWritten,
+  Wait,
+} from '../../shared/worker/store.ts';
+
+export interface AddedJob {
+  readonly type: string;
+  readonly payload: unknown;
+}
+
+/** What the waits of a job get in a test. Sleeps end at once, and so does a wait with a `timeout` that gets nothing. */
+export interface Replies {
+  /** The signals that were sent to the job, in their order. `by` defaults to `'test'`. */
+  readonly signals?: readonly {
+    readonly signal: string;
+    readonly payload?: unknown;
+    readonly by?: string;
+  }[];
+  /** The answers of people, by the name of the step. */
+  readonly answers?: Readonly<Record<string, unknown>>;
+  /** Says how a child ends. Children do not run. Default: each succeeds without a result. */
+  readonly children?: (child: AddedJob) => Partial<Pick<EndedChild, 'state' | 'result' | 'error'>>;
+}
 
 /** What happened in a test. */
 export interface Ran {
@@ -65,7 +94,7 @@ export async function runOnce<J extends Job>(
 export async function runBatchOnce<J extends Job>(
   job: J,
   payloads: readonly JobInput<J>[],
-  context: Given = {},
+  context: TestContext = {},
 ): Promise<RanBatch> {
   const enqueued: AddedJob[] = [];
   const jobs = await Promise.all(payloads.map((payload) => createNewJob(job, [payload])));
@@ -82,10 +111,10 @@ export async function runBatchOnce<J extends Job>(
 }
 
 /** Parts of what the job gets. A test names only the bindings that the job uses. */
-export type Given = Partial<Omit<JobContext, 'env' | 'loop'>> &
+export type TestContext = Partial<Omit<JobContext, 'env' | 'loop'>> &
   Replies & { readonly env?: Partial<Env> };
 
-export type ContextArgs<Input, Context = Given> = [Input] extends [undefined]
+export type ContextArgs<Input, Context = TestContext> = [Input] extends [undefined]
   ? [payload?: undefined, context?: Context]
   : [payload: Input, context?: Context];
 
@@ -100,8 +129,8 @@ const QUIET: Log = { info: () => undefined, warn: () => undefined, error: () => 
 const NO_DELAY: Timer = {
   ...webTimer,
   sleep: async () => {
-    // Enough turns for a handler without `await` to return.
-    for (let turn = 0; turn < 20; turn += 1) await Promise.resolve();
+    // Enough ticks for a handler without `await` to return.
+    for (let tick = 0; tick < 20; tick += 1) await Promise.resolve();
   },
 };
 
@@ -109,29 +138,25 @@ const NO_DELAY: Timer = {
 export async function runInTest(
   job: Job,
   added: NewJob,
-  given: Given,
-  { enqueued, batchCall, steps = createMemorySteps(added, given, enqueued) }: TestRun,
+  overrides: TestContext,
+  { enqueued, batchCall, steps = createMemorySteps(added, overrides, enqueued) }: TestRun,
 ): Promise<unknown> {
-  const { id, payload, schema_version: schemaVersion = 1 } = added;
-  let finished: unknown;
-  const restores: (() => void)[] = [];
-  const extend = extendInTest(given, enqueued, (result) => void (finished = result));
-  const handler = handlerOf(job, {
-    extend: (context, facts) =>
-      extend({ ...context, step: watchErrors(context.step, restores) }, facts),
-  });
-  const prepared = await handler?.prepare(payload);
-  if (prepared?.ok !== true) {
+  const { id, schema_version: schemaVersion = 1 } = added;
+  const definition = job['~options'];
+  const hasHandler = definition.run !== undefined || definition.runBatch !== undefined;
+  const checked = hasHandler ? await checkPayload(definition.schema, added.payload) : undefined;
+  if (checked?.ok !== true) {
     throw new LeaseholdError('invalid_request', `The job "${job.type}" has no \`run\` function.`);
   }
   const stop = new AbortController();
-  const context = createContext(id, stop.signal, given);
+  const context = createContext(id, stop.signal, overrides);
   const errors: unknown[] = [];
   const gate = new StrictGate({ ...context, onError: (error) => void errors.push(error) });
   const journal = new StepJournal({
     ...context,
     timer: NO_DELAY,
-    store: handler?.takesBatches === true ? undefined : steps,
+    store: definition.runBatch === undefined ? steps : undefined,
+    lease: { job_id: context.lease.jobId, fencing_token: context.lease.fencingToken },
     local: new LocalLease(0, 0),
     startedAt: 0,
     deadlineAt: Infinity,
@@ -139,26 +164,29 @@ export async function runInTest(
   });
   const { queue, type } = job;
   const createdAt = new Date(uuidTime(id));
-  const facts = {
+  const handlerJob = {
     id,
     queue,
     type,
+    payload: checked.value,
     headers: {},
     schemaVersion,
     attempt: context.attempt,
     maxAttempts: 1,
     createdAt,
   };
+  let finished: unknown;
+  const restores: (() => void)[] = [];
+  const extend = extendInTest(overrides, enqueued, (result) => void (finished = result));
+  const toContext = (functions: Steps<JobContext>): JobContext =>
+    extend({ ...context, ...functions, step: watchErrors(functions.step, restores) });
+  const scope = { ...context, gate, journal, timer: NO_DELAY, jobId: context.idempotencyKey };
   const ending = await gate.run(async () => {
     try {
+      const jobContext = toContext(createSteps(scope, toContext));
       return {
         kind: 'returned',
-        value: await prepared.run(
-          facts,
-          withSteps({ context, gate, journal, timer: NO_DELAY }),
-          batchCall,
-          {} as ClaimedJob, // Only pushes and pull workers read it.
-        ),
+        value: await callRun(definition, handlerJob, jobContext, batchCall),
       };
     } catch (error) {
       errors.push(error);
@@ -169,7 +197,7 @@ export async function runInTest(
   if (ending.kind === 'returned') return ending.value ?? finished;
   if (gate.isInterrupted) stop.abort(new JobStopped('interrupted'));
   if (errors.length > 0) throw errors[0];
-  given.signal?.throwIfAborted();
+  overrides.signal?.throwIfAborted();
   throw new LeaseLost('The attempt was cut off.');
 }
 
@@ -227,8 +255,8 @@ function uuidTime(id: string): number {
   return Number.parseInt(id.replace('-', '').slice(0, 12), 16);
 }
 
-function createContext(id: string, signal: AbortSignal, given: Given): AttemptContext {
-  const { fencingToken = '1' } = given;
+function createContext(id: string, signal: AbortSignal, overrides: TestContext): AttemptContext {
+  const { fencingToken = '1' } = overrides;
   return {
     signal,
     progress: () => undefined,
@@ -241,15 +269,15 @@ function createContext(id: string, signal: AbortSignal, given: Given): AttemptCo
     timeLeftMs: () => Number.POSITIVE_INFINITY,
     clock: webClock,
     log: QUIET,
-    ...given,
+    ...overrides,
   };
 }
 
 function extendInTest(
-  { env = {}, ...given }: Given,
+  { env = {}, ...overrides }: TestContext,
   enqueued: AddedJob[],
   onFinish: (result: unknown) => void,
-): NonNullable<Surroundings['extend']> {
+): (context: AttemptContext & Steps<JobContext>) => JobContext {
   const enqueue: Enqueue = async (other, ...args) => {
     const added = await createNewJob(other, args);
     enqueued.push({ type: added.type, payload: added.payload });
@@ -258,7 +286,7 @@ function extendInTest(
   // The test's own database: there, your changes are committed, and no table of Leasehold is needed.
   const commit = <Db, Value>(db: Db, run: InTransaction<Db, Value>): Promise<Value> =>
     createOpener(db)(async (tx, adapter) => {
-      const value = await run(tx, enqueue, refuseEvent);
+      const value = await run(tx, enqueue, rejectEvent);
       await checkOpen(adapter);
       return value;
     });
@@ -273,7 +301,7 @@ function extendInTest(
       await sendBatch(sql, queries);
       onFinish(result);
     },
-    ...given,
+    ...overrides,
   });
 }
 
@@ -281,7 +309,7 @@ async function sendBatch(sql: NeonHttp, queries: readonly unknown[]): Promise<vo
   await ('batch' in sql ? sql.batch(queries) : sql.transaction([...queries]));
 }
 
-function refuseEvent(): Promise<never> {
+function rejectEvent(): Promise<never> {
   return Promise.reject(
     new LeaseholdError('invalid_request', 'runOnce has no outbox, so it cannot publish.'),
   );
@@ -293,7 +321,7 @@ const storage = createAsyncStorage<StepGate>();
  * A gate for tests, which also finds a step that is nested after an `await`. That needs `AsyncLocalStorage`. Deployed code
  * does not use it, because some Workers lack it, and it slows down every promise in older versions of Node.
  */
-export class StrictGate extends StepGate {
+class StrictGate extends StepGate {
   override inStep<Value>(run: () => Value): Value {
     return storage === undefined ? super.inStep(run) : storage.run(this, run);
   }
@@ -304,87 +332,72 @@ export class StrictGate extends StepGate {
   }
 }
 
-export interface AddedJob {
-  readonly type: string;
-  readonly payload: unknown;
-}
-
-/** What the waits of a job get in a test. Sleeps end at once, and so does a wait with a `timeout` that gets nothing. */
-export interface Replies {
-  /** The signals that were sent to the job, in their order. `by` defaults to `'test'`. */
-  readonly signals?: readonly {
-    readonly signal: string;
-    readonly payload?: unknown;
-    readonly by?: string;
-  }[];
-  /** The answers of people, by the name of the step. */
-  readonly answers?: Readonly<Record<string, unknown>>;
-  /** Says how a child ends. Children do not run. Default: each succeeds without a result. */
-  readonly children?: (child: AddedJob) => Partial<Pick<EndedChild, 'state' | 'result' | 'error'>>;
-}
-
-/** Sees each write. It calls `keep` to store the step, and returns the answer. */
-export type OnWrite = (step: LoadedStep, keep: (step: LoadedStep) => StepAnswer) => StepAnswer;
+/** Sees each write. It calls `store` to store the step, and returns the response. */
+type OnWrite = (step: LoadedStep, store: (step: LoadedStep) => StepWritten) => StepWritten;
 
 /** Keeps the steps of one job in memory, and adds its children to `enqueued`. */
 export function createMemorySteps(
   parent: NewJob,
   replies: Replies,
   enqueued: AddedJob[],
-  onWrite: OnWrite = (step, keep) => keep(step),
+  onWrite: OnWrite = (step, store) => store(step),
 ): StepStore {
   const steps = new Map<string, LoadedStep>();
   const spawned = new Map<string, readonly NewJob[]>();
   const signals = [...(replies.signals ?? [])];
-  const write = (step: LoadedStep): StepAnswer =>
-    onWrite(step, (kept) => {
-      steps.set(kept.name, kept);
-      return { ...kept, outcome: 'saved', leaseRemainingMs: 0, cancelRequested: false };
-    });
+
+  const spawn = (name: string, jobs: readonly NewJob[]): string => {
+    const { queue, ordering_key } = parent;
+    if (
+      ordering_key !== undefined &&
+      jobs.some((job) => job.queue === queue && job.ordering_key === ordering_key)
+    )
+      throw invalid(
+        'A child has the ordering key of its parent, so it could never start. Use another key.',
+      );
+    spawned.set(`${name}/joined`, jobs);
+    enqueued.push(...jobs.map(({ type, payload }) => ({ type, payload })));
+    return JSON.stringify(jobs.map(({ id }) => id));
+  };
+  const endWait = (wait: Wait): StepRecord => {
+    if (wait.kind === 'join') return endJoin(wait, spawned.get(wait.name), replies);
+    const reply = wait.kind === 'question' ? findAnswer(wait, replies) : takeSignal(wait, signals);
+    if (reply === null && wait.timeout_ms === undefined)
+      throw invalid('It would wait forever. Pass `signals` or `answers`.');
+    return { state: 'done', result: JSON.stringify(reply) };
+  };
+  const toStep = (write: StepWrite): LoadedStep => {
+    const { name } = write;
+    switch (write.routine) {
+      case 'save_step':
+        return {
+          name,
+          kind: 'step',
+          state: write.state,
+          result: write.result,
+          count: write.failures,
+        };
+      case 'next_round': {
+        const state = write.value === null ? 'done' : 'open';
+        return { name, kind: 'loop', state, result: write.value, count: write.round };
+      }
+      case 'spawn':
+        return { name, kind: 'spawn', state: 'done', result: spawn(name, write.jobs), count: 0 };
+      case 'wait':
+        return { name, kind: write.kind, ...endWait(write), count: 0 };
+    }
+  };
   return {
     load: async () => ({ outcome: 'loaded', steps: [...steps.values()] }),
-    save: async ({ name, state, result = null, failures = 0 }) =>
-      write({ name, kind: 'step', state, result, count: failures }),
-    nextRound: async ({ name, round, value = null }) =>
-      write({
-        name,
-        kind: 'loop',
-        state: value === null ? 'done' : 'open',
-        result: value,
-        count: round,
+    write: async (_lease, write) =>
+      onWrite(toStep(write), (step) => {
+        steps.set(step.name, step);
+        return { ...step, outcome: 'saved', lease_remaining_ms: '0', cancel_requested: false };
       }),
-    spawn: async ({ name, jobs }) => {
-      const { queue, ordering_key } = parent;
-      if (
-        ordering_key !== undefined &&
-        jobs.some((job) => job.queue === queue && job.ordering_key === ordering_key)
-      )
-        throw refuse(
-          'A child has the ordering key of its parent, so it could never start. Use another key.',
-        );
-      spawned.set(`${name}/joined`, jobs);
-      enqueued.push(...jobs.map(({ type, payload }) => ({ type, payload })));
-      return write({
-        name,
-        kind: 'spawn',
-        state: 'done',
-        result: JSON.stringify(jobs.map(({ id }) => id)),
-        count: 0,
-      });
-    },
-    wait: async (wait) => {
-      const { name, kind } = wait;
-      if (kind === 'join')
-        return write({ name, kind, count: 0, ...endJoin(wait, spawned.get(name), replies) });
-      const reply = kind === 'question' ? findAnswer(wait, replies) : takeSignal(wait, signals);
-      if (reply === null && wait.timeoutMs === undefined)
-        throw refuse('It would wait forever. Pass `signals` or `answers`.');
-      return write({ name, kind, count: 0, state: 'done', result: JSON.stringify(reply) });
-    },
   };
 }
 
-function takeSignal({ options }: WaitInput, signals: { readonly signal: string }[]): object | null {
+function takeSignal({ options }: Wait, signals: { readonly signal: string }[]): object | null {
   const at = signals.findIndex(({ signal }) => options?.signals?.includes(signal) === true);
   if (at < 0) return null;
   return {
@@ -395,21 +408,21 @@ function takeSignal({ options }: WaitInput, signals: { readonly signal: string }
   };
 }
 
-function findAnswer({ name, options }: WaitInput, { answers = {} }: Replies): object | null {
+function findAnswer({ name, options }: Wait, { answers = {} }: Replies): object | null {
   // In a loop, the plain name answers the question of every round.
   const answer = answers[name] ?? answers[name.slice(name.lastIndexOf('/') + 1)];
   if (answer === undefined) return null;
   if (options?.choices?.includes(answer as string) === false)
-    throw refuse('The answer is not one of the choices.');
+    throw invalid('The answer is not one of the choices.');
   return { state: 'succeeded', answer, by: 'test' };
 }
 
 function endJoin(
-  { options }: WaitInput,
+  { options }: Wait,
   jobs: readonly NewJob[] | undefined,
   { children }: Replies,
-): Pick<LoadedStep, 'state' | 'result'> {
-  if (jobs === undefined) throw refuse('No children were spawned with this name.');
+): StepRecord {
+  if (jobs === undefined) throw invalid('No children were spawned with this name.');
   const ended = jobs.map(({ id, type, payload }) => ({
     id,
     state: 'succeeded',
@@ -420,11 +433,11 @@ function endJoin(
   }));
   const has = (state: string): boolean => ended.some((child) => child.state === state);
   if (options?.on_dead === 'wait' && has('dead'))
-    throw refuse('It would wait forever for a dead child.');
+    throw invalid('It would wait forever for a dead child.');
   const hasFailed = options?.on_dead === 'fail' && (has('dead') || has('cancelled'));
   return { state: hasFailed ? 'failed' : 'done', result: JSON.stringify(ended) };
 }
 
-function refuse(message: string): LeaseholdError {
+function invalid(message: string): LeaseholdError {
   return new LeaseholdError('invalid_request', message);
 }

@@ -8,7 +8,7 @@ import type { JsonValue } from '../lib/json.ts';
 import { secondsOf } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 import type { TraceContext } from '../lib/tracing.ts';
-import type { SignalOutcome } from '../queue/steps/new-signal.ts';
+import type { SignalOutcome } from '../steps/steps.ts';
 import { queueAttributes } from '../tracing/job-span.ts';
 import { createApi, connect, LeaseholdApiError, orOn } from './connection.ts';
 import type {
@@ -63,7 +63,7 @@ export interface Client<App = AnyApp> extends Connected {
     name: string,
     payload?: JsonValue,
     options?: { readonly id?: string },
-  ): Promise<SignalOutcome['outcome']>;
+  ): Promise<SignalOutcome>;
   /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
   wake(): Promise<void>;
   /** Every call of the HTTP API. */

@@ -1,8 +1,11 @@
 /** The worker of `shared/worker/` over the HTTP API. */
-import type { AttemptContext, Handler } from '../jobs/context.ts';
+import type { AttemptContext } from '../jobs/context.ts';
+import type { JobDefinition } from '../jobs/define-job.ts';
 import type { LeasedJob } from '../leases/claims.ts';
 import { waitAtMost } from '../lib/async.ts';
+import { defined } from '../lib/collections.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
+import type { JsonValue } from '../lib/json.ts';
 import { MAX_CLAIM_BATCH } from '../lib/limits.ts';
 import type { Log } from '../lib/ports.ts';
 import { milliseconds, secondsOf } from '../lib/time.ts';
@@ -54,9 +57,6 @@ export interface WorkOptions {
   readonly onEnd?: (job: LeasedJob, outcome: RunOutcome) => void;
 }
 
-/** A claimed job, with what the API has sent. */
-type PulledJob = ClaimedJob & { readonly leased: LeasedJob };
-
 /**
  * Takes jobs from one queue and runs them until `signal` fires. While a job runs, its lease is renewed. The signal of a job fires
  * when its lease is lost, its time is up or the job is cancelled.
@@ -81,19 +81,23 @@ export async function work(
   const { concurrency = 1, batchSize = MAX_CLAIM_BATCH, wait = '20 s', log = SILENT } = options;
   checkRange('concurrency', concurrency, MAX_CONCURRENCY);
   checkRange('batchSize', batchSize, MAX_CLAIM_BATCH);
+  const { lease, progressEvery, timeout } = options;
+  secondsOf(progressEvery); // Throws now, and not in the first attempt, if it is not a duration.
   const stopMs = milliseconds(options.stopTimeout ?? '10 s');
   const connection = client['~connection'];
   const fault = new AbortController();
   const stop = AbortSignal.any([options.signal, fault.signal]);
-  const handler: Handler = {
-    leaseSeconds: secondsOf(options.lease),
-    stepSeconds: secondsOf(options.progressEvery),
-    maxRunSeconds: secondsOf(options.timeout),
-    prepare: async () => ({
-      ok: true,
-      run: async ({ headers }, context, _batch, job) =>
-        await run({ ...(job as PulledJob).leased, headers }, context),
-    }),
+  // One built-in job runs all types. Its payload is the job as the API has sent it (`toClaimedJob`).
+  const definition: JobDefinition = {
+    type: 'leasehold.pull',
+    ...defined({ lease, progressEvery, timeout }),
+    run: ({ payload, headers }, context) => run({ ...(payload as LeasedJob), headers }, context),
+  };
+  const jobs = {
+    find: () => definition,
+    leaseSeconds: secondsOf(lease),
+    maxRunSeconds: secondsOf(timeout),
+    batchSize,
   };
   // One timer for all claims. With one for each, every wake-up of several claims would multiply them.
   let cancelWake: (() => void) | undefined;
@@ -110,10 +114,10 @@ export async function work(
     },
     {
       concurrency,
-      openQueue: () => ({ store, handlers: { ...handler, batchSize, find: () => handler } }),
+      openQueue: () => ({ store, jobs }),
       onEnd: (job, outcome) => {
         try {
-          options.onEnd?.((job as PulledJob).leased, outcome);
+          options.onEnd?.(job.payload as LeasedJob, outcome);
         } catch (error) {
           fault.abort(error);
         }
@@ -178,7 +182,7 @@ function createStore(
       const wantedMs = Math.min(waitMs || LONG_PAUSE_MS, LONG_PAUSE_MS);
       if (jobs.length === 0) wakeAfter(Math.max(SHORT_PAUSE_MS, wantedMs - (clock.now() - sentAt)));
       else if (jobs.length !== limit) wakeAfter(0);
-      return { jobs: jobs.map(toPulledJob), sentAt };
+      return { jobs: jobs.map(toClaimedJob), sentAt };
     },
     heartbeat: async ({ job_id: id, fencing_token, ...beat }, signal) => {
       const lease = { id, fencing_token } as LeaseName;
@@ -222,10 +226,10 @@ type ReportFields = Record<'job_id' | 'fencing_token' | 'reason' | 'question', s
     delay_ms: number;
   };
 
-function toPulledJob(leased: LeasedJob): PulledJob {
+function toClaimedJob(leased: LeasedJob): ClaimedJob {
   return {
     ...leased,
-    leased,
+    payload: leased as JsonValue,
     job_id: leased.id,
     lease_remaining_ms: String(leased.lease_remaining_ms),
     run_remaining_ms: String(leased.run_remaining_ms),

@@ -11,18 +11,20 @@ import {
   RELAY_LEASE_SECONDS,
 } from '../lib/limits.ts';
 import type { RelayReport } from '../outbox/relay.ts';
-import { loadSteps } from '../queue/steps/load-steps.ts';
-import { nextRound } from '../queue/steps/next-round.ts';
-import { saveStep } from '../queue/steps/save-step.ts';
-import { spawn } from '../queue/steps/spawn.ts';
-import { wait } from '../queue/steps/wait.ts';
 import type { QueueDocument } from '../queues/schemas.ts';
 import { tracedClaim } from '../tracing/job-span.ts';
 import { guardedFetch } from '../worker/guarded-fetch.ts';
-import { createPushHandler } from '../worker/push.ts';
+import { createPushJob } from '../worker/push.ts';
 import type { PushTarget } from '../worker/push.ts';
 import type { RunOutcome } from '../worker/report.ts';
-import type { ClaimedJob, Heartbeat, Reported, Store } from '../worker/store.ts';
+import type {
+  ClaimedJob,
+  Heartbeat,
+  LoadedStep,
+  Reported,
+  StepWritten,
+  Store,
+} from '../worker/store.ts';
 import { Worker } from '../worker/worker.ts';
 import type { WorkerOptions } from '../worker/worker.ts';
 import { PUSH_OWNER } from './changed.ts';
@@ -138,7 +140,7 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
   const openPushed = (queue: string): ReturnType<WorkerOptions['openQueue']> => {
     const pushed = createStore(deps, `${PUSH_OWNER}${queue}`, options);
     let target: PushTarget;
-    const handler = createPushHandler({
+    const job = createPushJob({
       ...deps,
       keys: config.pushSecrets,
       policy: config.pushTargets,
@@ -158,7 +160,7 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
       // After a pause, one job finds out whether the target is back.
       return await pushed.claim(settings.push_resume_at ? { ...request, limit: 1 } : request, stop);
     };
-    return { handlers: { find: () => handler, isPushed: true }, store: { ...pushed, claim } };
+    return { jobs: { find: () => job, isPushed: true }, store: { ...pushed, claim } };
   };
   return new Worker(
     { ...deps, fetch: guardedFetch(deps.outbound, config.fetchTargets) },
@@ -169,8 +171,8 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
         platform.waitUntil(onFailure(deps, { task: 'work', queue }, error)),
       ...options,
       openQueue: (queue) => {
-        const handlers = deps.handlers.ofQueue(queue);
-        return handlers === undefined ? openPushed(queue) : { handlers, store };
+        const jobs = deps.handlers.ofQueue(queue);
+        return jobs === undefined ? openPushed(queue) : { jobs, store };
       },
       onEnd: (job, outcome) => {
         const { runAt, moreDue } = outcome;
@@ -233,15 +235,25 @@ function createStore(deps: DispatchDeps, owner: string, options: SqlWorkerOption
       return (rows[0] as Reported | undefined) ?? LEASE_LOST;
     },
     steps: {
-      load: (lease) => loadSteps(sql, lease),
-      save: (input) => saveStep(sql, input).finally(changed),
-      nextRound: (input) => nextRound(sql, input).finally(changed),
-      wait: (input) => wait(sql, input).finally(changed),
-      spawn: async (input) => {
-        const saved = await spawn(sql, input).finally(changed);
-        const queues = [...new Set(input.jobs.map(({ queue }) => queue))].slice(0, MAX_WAKE_QUEUES);
-        afterCommit(deps, { queues, dispatch: true });
-        return saved;
+      load: async ({ job_id, fencing_token }) => {
+        const lease = { job_id, owner, fencing_token };
+        // A job without steps has one row of nulls.
+        const rows: (LoadedStep | { name: null })[] = await callSql(sql, 'load_steps', lease);
+        if (rows.length === 0) return LEASE_LOST;
+        return { outcome: 'loaded', steps: rows.filter((row) => row.name !== null) };
+      },
+      write: async ({ job_id, fencing_token }, write) => {
+        const args = { ...write, job_id, owner, fencing_token };
+        const rows: Promise<StepWritten[]> = callSql(sql, write.routine, args);
+        const [written = LEASE_LOST] = await rows.finally(changed);
+        if (write.routine === 'spawn') {
+          const queues = [...new Set(write.jobs.map(({ queue }) => queue))].slice(
+            0,
+            MAX_WAKE_QUEUES,
+          );
+          afterCommit(deps, { queues, dispatch: true });
+        }
+        return written;
       },
     },
   };

@@ -1,11 +1,14 @@
+/**
+ * The two arguments of a handler, `run(job, context)`, as types. `shared/worker/attempt.ts` creates them.
+ *
+ * The context has three parts: `AttemptContext` comes from the worker, `Steps` from `shared/steps/`, and the rest from the app.
+ */
 import type { NeonHttp, Transactional } from '../database/transaction.ts';
-import type { FieldProblem } from '../lib/errors.ts';
-import type { JsonObject, JsonValue } from '../lib/json.ts';
+import type { JsonObject } from '../lib/json.ts';
 import type { Clock, Log } from '../lib/ports.ts';
 import type { StepOptions, Steps, Stored } from '../steps/steps.ts';
-import type { BatchCall } from '../worker/batch.ts';
 import type { GuardedFetch } from '../worker/guarded-fetch.ts';
-import type { ClaimedJob, Lease } from '../worker/store.ts';
+import type { Lease } from '../worker/store.ts';
 import type { Enqueue } from './enqueue.ts';
 import type { InTransaction } from './transaction.ts';
 
@@ -25,10 +28,7 @@ export interface HandlerJob<Payload> {
   readonly createdAt: Date;
 }
 
-/** What a handler may use while it runs. */
-export interface HandlerContext extends AttemptContext, Steps<HandlerContext> {}
-
-/** The part of the context that needs no steps. */
+/** The part of the context that every worker has, also a pull worker. */
 export interface AttemptContext {
   /**
    * Fires when the lease is lost, the time is up, the process stops, or the job waits or was cancelled. Its reason is a `JobStopped` that says which.
@@ -42,7 +42,7 @@ export interface AttemptContext {
   readonly progress: (marker: string | number) => void;
   /** The id of the job, so it is the same in every attempt. Pass it to services that accept an idempotency key. */
   readonly idempotencyKey: string;
-  /** Grows each time a worker takes the job. Pass it to your own storage, and let that refuse a smaller number. */
+  /** Grows each time a worker takes the job. Pass it to your own storage, and let that reject a smaller number. */
   readonly fencingToken: string;
   /** Number of this attempt, from 1. */
   readonly attempt: number;
@@ -62,35 +62,6 @@ export interface AttemptContext {
   /** A log that adds the job's id, queue, type and attempt to each line. Do not log payloads. */
   readonly log: Log;
 }
-
-/** The code that runs one type of job. Its times are in seconds; see `JobOptions` for their meaning. */
-export interface Handler {
-  readonly schemaVersions?: readonly number[] | undefined;
-  readonly leaseSeconds?: number | undefined;
-  readonly stepSeconds?: number | undefined;
-  readonly maxRunSeconds?: number | undefined;
-  /** Whether it sends the job to a receiver, who may take the lease over. */
-  readonly isPushed?: boolean;
-  /** Whether it has `runBatch`. */
-  readonly takesBatches?: boolean;
-  readonly batchSize?: number | undefined;
-  /** Tells the app about an error of a step, which the handler itself never gets. */
-  onError?(error: unknown, job: Omit<HandlerJob<unknown>, 'payload'>, log: Log): void;
-  /** Checks a payload and returns a function that runs the handler with it. Throws if code inside the schema throws. */
-  prepare(payload: JsonValue): Promise<PreparedRun>;
-}
-
-export type PreparedRun =
-  | { readonly ok: true; readonly run: Run }
-  | { readonly ok: false; readonly problems: readonly FieldProblem[] };
-
-export type Run = (
-  job: Omit<HandlerJob<unknown>, 'payload'>,
-  context: HandlerContext,
-  /** The call of `runBatch` that this job shares with others. Undefined: a call of its own. */
-  batchCall: BatchCall | undefined,
-  claimed: ClaimedJob,
-) => Promise<unknown>;
 
 declare global {
   /** `wrangler types` adds the bindings of an app here, so `context.env` has their types without an import. */
@@ -143,4 +114,47 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
    * @example await finishBatch(sql, [sql`insert into receipts (order_id) values (${orderId})`]);
    */
   finishBatch(sql: NeonHttp, queries: readonly unknown[], result?: unknown): Promise<void>;
+}
+
+/** One job, as `runBatch` gets it. Its first outcome counts, and is saved at once. */
+export interface BatchJob<Payload> extends HandlerJob<Payload> {
+  /** What `run` would get for this job, such as its own `signal`, `log` and `finish`. It has no steps, because one job would stop all others. */
+  readonly context: Omit<JobContext, keyof Steps<unknown> | 'transaction' | 'batch'>;
+  /** This job succeeds with this result, even if `runBatch` throws later. */
+  succeed(result?: unknown): void;
+  /** This job ends as if its `run` had thrown the error. `PermanentError`, `Snooze` and the others work too. */
+  fail(error: unknown): void;
+}
+
+/** What the whole batch may use. `signal` fires when all of its jobs without an outcome must stop, and `progress` counts for all of them. */
+export type BatchContext = Pick<
+  JobContext,
+  'env' | 'enqueue' | 'signal' | 'progress' | 'timeLeftMs'
+>;
+
+/** Does the work of many jobs. Jobs without an outcome of their own succeed when it returns, and fail when it throws. */
+export type RunBatch<Output> = (
+  jobs: readonly BatchJob<Output>[],
+  context: BatchContext,
+  // oxlint-disable-next-line typescript/no-explicit-any -- as for `Run`
+) => any;
+
+/** Called with everything that a job throws, so that an error tracker can show it. */
+export type OnError = (
+  error: unknown,
+  job: Pick<HandlerJob<unknown>, 'id' | 'type' | 'queue' | 'attempt' | 'maxAttempts'>,
+) => void;
+
+/** What the app adds to the context of a job. It may also replace the log. */
+export type AppContext = Omit<JobContext, keyof AttemptContext | keyof Steps<unknown>> &
+  Partial<Pick<JobContext, 'log'>>;
+
+/** How the app takes part in each attempt. Pushed jobs and pull workers have no app. */
+export interface Hooks {
+  /** Called before the handler, and before each round of a loop. */
+  readonly extendContext?: (
+    context: AttemptContext & Pick<JobContext, 'step'>,
+    job: Pick<HandlerJob<unknown>, 'queue' | 'type'>,
+  ) => AppContext;
+  readonly onError?: OnError | undefined;
 }

@@ -3,8 +3,7 @@ import { LeaseholdError } from '../lib/errors.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Duration } from '../lib/time.ts';
 import { webIds } from '../lib/web-ports.ts';
-import type { RunBatch } from '../worker/batch.ts';
-import type { HandlerJob, JobContext } from './context.ts';
+import type { HandlerJob, JobContext, RunBatch } from './context.ts';
 import type { JobRequest, PayloadArgs } from './enqueue.ts';
 import { toJobFields } from './options.ts';
 import { checkStorable, newestVersion, parseNewPayload } from './payload.ts';
@@ -48,6 +47,10 @@ export interface JobOptions<Type extends string, Input, Output> {
   /** The most jobs that a worker takes at once, 1 to 100. 1 turns batches off. The smallest value in a queue counts. Default: 50 with `runBatch`, else 100. */
   readonly batchSize?: number;
 }
+
+/** What `defineJob` was called with. The worker runs a job from this. */
+// oxlint-disable-next-line typescript/no-explicit-any -- a queue may hold jobs with any payload
+export type JobDefinition = JobOptions<string, any, any>;
 
 /** One kind of job: what its payload looks like, and what to do. */
 // oxlint-disable-next-line typescript/no-explicit-any -- a list may hold jobs with any payload

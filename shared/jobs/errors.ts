@@ -1,6 +1,18 @@
+/**
+ * The errors with which a handler says how its attempt ends. `shared/worker/ending.ts` reads them.
+ *
+ * An app may load two copies of this package. So we recognise an error by `ERROR_KIND`, and not with `instanceof`.
+ */
 import { ERROR_KIND, LeaseholdError } from '../lib/errors.ts';
 import { delayMilliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
+
+/**
+ * Whether a retry can help. `permanent`: no, the job is dead at once. `transient`, such as a time-out or a 5xx: yes.
+ * `unknown`, any other error: the job is retried too, but a queue can set a smaller number of attempts for it.
+ */
+export const FAILURE_CLASSES = ['permanent', 'transient', 'unknown'] as const;
+export type FailureClass = (typeof FAILURE_CLASSES)[number];
 
 export interface HandlerErrorOptions {
   readonly cause?: unknown;
@@ -56,7 +68,7 @@ export class PermanentError extends ClassedError {
 /**
  * Says that the problem is temporary, such as a time-out, a 429 or a 5xx. The job is retried after the queue's backoff.
  *
- * @example throw new TransientError('bank_unreachable', 'The bank did not answer.', { cause })
+ * @example throw new TransientError('bank_unreachable', 'The bank did not respond.', { cause })
  */
 export class TransientError extends ClassedError {
   override readonly name: 'TransientError' | 'RetryAfter' = 'TransientError';
@@ -83,7 +95,7 @@ export class RetryAfter extends TransientError {
     options: HandlerErrorOptions & { readonly code?: string } = {},
   ) {
     super(options.code ?? 'retry_after', message, options);
-    this.retryAfter = checked(after);
+    this.retryAfter = checkTime(after);
   }
 }
 
@@ -92,7 +104,7 @@ export class RetryAfter extends TransientError {
  * a quota is used up. The queue's setting `max_snoozes` limits how often. After that, each snooze counts as a failed attempt.
  *
  * @param after how long from now, or a date; the shortest wait is 1 second, the longest 366 days
- * @param reason for people, stored in the job's history; up to 1,000 characters are kept
+ * @param reason for people, stored in the job's history; up to 1,000 characters are stored
  * @throws {LeaseholdError} `invalid_request` when it is not a duration or a valid date
  * @example throw new Snooze('1 hour', 'The shop opens at nine.')
  */
@@ -103,7 +115,7 @@ export class Snooze extends Error {
 
   constructor(after: Duration | Date, reason?: string) {
     super(reason);
-    this.after = checked(after);
+    this.after = checkTime(after);
     this.reason = reason;
   }
 
@@ -145,14 +157,7 @@ export function millisecondsUntil(after: Duration | Date, nowMs: number): number
   return Math.max(0, at - nowMs);
 }
 
-function checked(after: Duration | Date): Duration | Date {
+function checkTime(after: Duration | Date): Duration | Date {
   millisecondsUntil(after, 0);
   return after;
 }
-
-/**
- * Whether a retry can help. `permanent`: no, the job is dead at once. `transient`, such as a time-out or a 5xx: yes.
- * `unknown`, any other error: the job is retried too, but a queue can set a smaller number of attempts for it.
- */
-export const FAILURE_CLASSES = ['permanent', 'transient', 'unknown'] as const;
-export type FailureClass = (typeof FAILURE_CLASSES)[number];

@@ -1,3 +1,4 @@
+/** The HTTP calls that reach the steps of a job from outside: send a signal, list children, resolve an uncertain step. */
 import * as z from 'zod';
 
 import { requireOperatorOrLease } from '../api/access.ts';
@@ -13,15 +14,13 @@ import {
   uuidText,
 } from '../api/fields.ts';
 import { operation } from '../api/operation.ts';
+import { callRow, callValue } from '../database/call-sql.ts';
 import { CHILD_STATES } from '../jobs/schemas.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { MAX_KEY_CHARS, MAX_STEP_INPUT_BYTES, MAX_TAG_CHARS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import type { SignalOutcome } from '../queue/steps/new-signal.ts';
-import { resolveStep } from '../queue/steps/resolve-step.ts';
-import { signalByKey } from '../queue/steps/signal-by-key.ts';
-import { signal } from '../queue/steps/signal.ts';
 import { visibleChildren } from './children.ts';
+import type { SignalOutcome } from './steps.ts';
 
 const signalFields = {
   name: keyText(MAX_TAG_CHARS),
@@ -87,7 +86,7 @@ const ofJob = { queueCheck: 'job', params: { id: jobId }, errors: ['not_found'] 
 const signalling = {
   access: 'signal',
   description:
-    'Choose a new `signal_id` for each signal. If you get no answer, repeat the call with the same id: the job gets the signal only once.',
+    'Choose a new `signal_id` for each signal. If you get no response, repeat the call with the same id: the job gets the signal only once.',
   responses: {
     200: {
       description:
@@ -108,9 +107,14 @@ export const STEP_API = {
       body: signalRequest,
       example: { name: 'accepted', payload: { by: 'ada' } },
     },
-    async ({ id, signal_id: given, ...request }, { sql, ids, actor }) => {
-      const sent = { ...request, jobId: id, signalId: given ?? ids.uuidv7(), actor };
-      return signalAnswer(await signal(sql, sent), 'No job has this id.');
+    async ({ id: job_id, name, payload, signal_id }, { sql, ids, actor }) => {
+      const signal = {
+        name,
+        payload: JSON.stringify(payload),
+        signal_id: signal_id ?? ids.uuidv7(),
+      };
+      const sent: SignalRow = await callRow(sql, 'signal', { ...signal, job_id, actor });
+      return toSignalResponse(sent, 'No job has this id.');
     },
   ),
   signalByKey: operation(
@@ -124,9 +128,19 @@ export const STEP_API = {
       example: { dedup_key: 'order-17', name: 'accepted' },
       errors: ['not_found'],
     },
-    async ({ dedup_key: dedupKey, signal_id: given, ...request }, { sql, ids, actor }) => {
-      const sent = { ...request, dedupKey, signalId: given ?? ids.uuidv7(), actor };
-      return signalAnswer(await signalByKey(sql, sent), 'No waiting or running job has this key.');
+    async ({ queue, dedup_key, name, payload, signal_id }, { sql, ids, actor }) => {
+      const signal = {
+        name,
+        payload: JSON.stringify(payload),
+        signal_id: signal_id ?? ids.uuidv7(),
+      };
+      const sent: SignalRow = await callRow(sql, 'signal_by_key', {
+        ...signal,
+        queue,
+        dedup_key,
+        actor,
+      });
+      return toSignalResponse(sent, 'No waiting or running job has this key.');
     },
   ),
   listChildren: operation(
@@ -156,15 +170,25 @@ export const STEP_API = {
       responses: { 200: { description: 'The outcome is recorded.', body: resolvedStep } },
       errors: ['not_found', 'job_running', 'step_known'],
     },
-    async ({ id, ...step }, call) => {
-      await requireOperatorOrLease(call, id);
-      switch (await resolveStep(call.sql, { ...step, jobId: id, actor: call.actor })) {
-        case 'settled':
-          return { body: { job_id: id, name: step.name, happened: step.happened } };
+    async ({ id: job_id, name, happened, result }, call) => {
+      await requireOperatorOrLease(call, job_id);
+      const step = { job_id, name, happened };
+      const outcome: 'resolved' | 'running' | 'known' | 'not_found' = await callValue(
+        call.sql,
+        'resolve_step',
+        {
+          ...step,
+          result: result === undefined ? null : JSON.stringify(result),
+          actor: call.actor,
+        },
+      );
+      switch (outcome) {
+        case 'resolved':
+          return { body: step };
         case 'running':
           throw new LeaseholdError('job_running', 'The worker may still report this step itself.');
         case 'known':
-          throw new LeaseholdError('step_known', 'Only an uncertain step can be settled.');
+          throw new LeaseholdError('step_known', 'Only an uncertain step can be resolved.');
         case 'not_found':
           throw new LeaseholdError('not_found', 'The job has no step with this name.');
       }
@@ -172,10 +196,9 @@ export const STEP_API = {
   ),
 };
 
-function signalAnswer(sent: SignalOutcome, notFound: string) {
-  if (sent.outcome === 'not_found') throw new LeaseholdError('not_found', notFound);
-  return {
-    body: { job_id: sent.jobId, outcome: sent.outcome },
-    changed: { queues: sent.outcome === 'woken' ? [sent.queue] : [] },
-  };
+type SignalRow = { outcome: SignalOutcome; job_id: string; queue: string };
+
+function toSignalResponse({ outcome, job_id, queue }: SignalRow, notFound: string) {
+  if (outcome === 'not_found') throw new LeaseholdError('not_found', notFound);
+  return { body: { job_id, outcome }, changed: { queues: outcome === 'woken' ? [queue] : [] } };
 }

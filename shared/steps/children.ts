@@ -1,12 +1,10 @@
 import { allowedJobs, allowsQueue } from '../api/access.ts';
 import type { CappedCount } from '../api/fields.ts';
 import type { Call } from '../api/operation.ts';
-import { callValue } from '../database/call-sql.ts';
+import { callSql, callValue } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
-import type { Job } from '../jobs/schemas.ts';
+import type { CHILD_STATES, Job } from '../jobs/schemas.ts';
 import { MAX_RESOLVED_JOBS } from '../lib/limits.ts';
-import { listChildren } from '../queue/steps/list-children.ts';
-import type { JobChild } from './api.ts';
 
 /**
  * Reads a job for a response. Undefined: there is none in the caller's queues. A join has copies of the results and errors of
@@ -27,13 +25,17 @@ export async function getVisibleJob(call: Call, jobId: string): Promise<Job | un
   return job;
 }
 
+/** Queue and type are null if retention has deleted the child. */
+type Child = {
+  id: string;
+  queue: string | null;
+  type: string | null;
+  state: (typeof CHILD_STATES)[number];
+};
+
 /** The children of a step, without those in queues that the caller may not use. */
-export async function visibleChildren(
-  call: Call,
-  jobId: string,
-  step: string,
-): Promise<JobChild[]> {
-  const children = await listChildren(call.sql, { jobId, step });
+export async function visibleChildren(call: Call, jobId: string, step: string): Promise<Child[]> {
+  const children: Child[] = await callSql(call.sql, 'list_children', { job_id: jobId, step });
   return children.filter(({ queue }) => allowsQueue(call, queue ?? ''));
 }
 

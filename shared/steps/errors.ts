@@ -1,9 +1,12 @@
+/**
+ * The errors of steps. A step's final error is stored as JSON (`errorDetails`), and every attempt, also the first, gets a copy
+ * that is built from that JSON (`recordedError`). `misuse` is for a handler that breaks a rule.
+ */
 import { PermanentError, RECORDED_CLASSES } from '../jobs/errors.ts';
 import { ERROR_KIND } from '../lib/errors.ts';
-import type { Ending } from '../worker/ending.ts';
 
 /**
- * Throw this in a step with a `check` if the other service has said that nothing happened: a refusal, not a lost connection.
+ * Throw this in a step with a `check` if the other service has said that nothing happened: a rejection, not a lost connection.
  * The step fails with `failure`, and may run again without its check.
  *
  * @example throw new StepNotDone(new RetryAfter('1 min', 'The bank is busy.'))
@@ -78,23 +81,9 @@ export function errorDetails(thrown: unknown): Pick<ErrorRecord, 'classes' | 'fi
 
 /** Leaves out instances of classes, such as the request of an HTTP client with its credentials. */
 function plainData(this: Record<string, unknown>, key: string, value: unknown): unknown {
-  const given = this[key];
+  const original = this[key];
   const kinds: unknown[] = [Object, Array, Date, undefined];
-  return typeof given !== 'object' || kinds.includes(given?.constructor) ? value : undefined;
-}
-
-/** Ends the attempt from inside a step, although nothing has failed. The handler never sees it. */
-export class Interruption extends Error {
-  readonly ending: Ending;
-
-  constructor(ending: Ending) {
-    super(ending.kind);
-    this.ending = ending;
-  }
-
-  get [ERROR_KIND]() {
-    return 'interruption' as const;
-  }
+  return typeof original !== 'object' || kinds.includes(original?.constructor) ? value : undefined;
 }
 
 const RULES = {

@@ -1,21 +1,30 @@
+/**
+ * The gate stands between a handler and its steps. It makes sure that every attempt takes the same way through the handler.
+ *
+ * A handler may only see what is on record: the result of a step, or its final error. Everything else ends the attempt: an error
+ * that will be retried, a wait, a pause, a lost lease. If the handler could catch those, it would take a branch that a later
+ * attempt would not take. So the gate does not throw them. Instead:
+ *
+ * 1. It notes the `ending`, and lets no new step begin.
+ * 2. It lets running steps finish, so that their results are stored.
+ * 3. It ends the attempt. The promise that the handler awaits stays pending for ever, and the garbage collector frees it.
+ *
+ * The gate also rejects code whose order could differ between attempts: steps that are nested, raced or not awaited.
+ */
 import { isKind } from '../lib/errors.ts';
 import type { Clock } from '../lib/ports.ts';
-import { thrownEnding } from '../worker/ending.ts';
+import { Interruption, thrownEnding } from '../worker/ending.ts';
 import type { Ending } from '../worker/ending.ts';
-import { Interruption, isRecorded, misuse } from './errors.ts';
+import { isRecorded, misuse } from './errors.ts';
 
-export interface GateInput {
+interface GateInput {
   readonly clock: Clock;
   readonly signal: AbortSignal;
   /** Gets the errors that end the attempt without reaching the handler. */
   readonly onError: (thrown: unknown) => void;
 }
 
-/**
- * Stands between a handler and its steps, and lets only results and recorded errors through. Anything else ends the attempt:
- * nothing new begins, running steps finish, and the handler's promises never settle. So no `catch` can take a branch that a
- * later attempt would not take.
- */
+/** The gate of one attempt. */
 export class StepGate {
   /** How the attempt ends, once that is decided. */
   ending: Ending | undefined;
@@ -24,11 +33,14 @@ export class StepGate {
   /** The names of the loops that are running. */
   readonly loops = new Set<string>();
   readonly #input: GateInput;
+  /** The steps and waits that have begun, and not ended. */
   readonly #running = new Set<{ readonly name: string; readonly isWait: boolean }>();
+  /** In the order of the calls: what passes a step's error on, once no step is running. */
   readonly #whenIdle = new Map<object, () => void>();
-  readonly #resolvers = new WeakSet<object>();
+  readonly #raceResolvers = new WeakSet<object>();
+  /** Whether the function of a step is on the call stack. */
   #isInStep = false;
-  #resolve: ((ending: Ending) => void) | undefined;
+  #endAttempt: ((ending: Ending) => void) | undefined;
 
   constructor(input: GateInput) {
     this.#input = input;
@@ -37,29 +49,30 @@ export class StepGate {
   /** Runs a handler until it ends, or until one of its steps ends the attempt. `handler` must not reject. */
   run(handler: () => Promise<Ending>): Promise<Ending> {
     return new Promise((resolve) => {
-      this.#resolve = resolve;
+      this.#endAttempt = resolve;
       void handler().then((ending) => {
         const open = [...this.#running][0]?.name ?? [...this.loops][0];
         if (open !== undefined && ending.kind === 'returned')
           this.#interrupt(misuse('not_awaited', open));
         this.ending ??= ending;
-        this.#settle();
+        this.#continueIfIdle();
       });
     });
   }
 
-  /** Runs one step or wait for the handler. */
+  /** Runs one step or wait. Returns its result, throws its recorded error, or never ends. */
   async pass<Value>(name: string, work: () => Promise<Value>, isWait = false): Promise<Value> {
-    // A wait runs alone, so it is enough to look at the first entry.
+    // A wait runs alone, so it is enough to check the first entry.
     const [other] = this.#running;
-    if (this.#isInStep || (other !== undefined && (isWait || other.isWait))) {
+    const isBesideWait = other !== undefined && (isWait || other.isWait);
+    if (this.#isInStep || isBesideWait) {
       const ending = this.#interrupt(misuse('not_awaited', name));
       // The running step may be waiting for this call, and would never finish.
-      if (other?.isWait !== true) this.#resolve?.(ending);
+      if (other?.isWait !== true) this.#endAttempt?.(ending);
       return await never();
     }
     const entry = { name, isWait };
-    // Without `then`, the error of the step that ends last would always arrive last.
+    // `then` delays all errors by one tick. Without it, the step that ends last would not be waiting yet, and would throw last.
     const idle = new Promise<void>((resolve) => void this.#whenIdle.set(entry, resolve)).then();
     this.#running.add(entry);
     let recorded: Error | undefined;
@@ -73,7 +86,7 @@ export class StepGate {
       else this.#interrupt(thrown);
     } finally {
       this.#running.delete(entry);
-      this.#settle();
+      this.#continueIfIdle();
     }
     // Errors of parallel steps arrive in the order of the calls, as they will when a later attempt reads them.
     await idle;
@@ -89,9 +102,10 @@ export class StepGate {
     const then = promise.then.bind(promise);
     // oxlint-disable-next-line unicorn/no-thenable -- it is a promise already
     promise.then = (onValue, onError) => {
+      // A built-in `resolve` is a native function without a name.
       if (onValue?.name === '' && String(onValue).includes('[native code]')) {
-        if (this.#resolvers.has(onValue)) void this.stop(misuse('not_awaited', name));
-        this.#resolvers.add(onValue);
+        if (this.#raceResolvers.has(onValue)) void this.stop(misuse('not_awaited', name));
+        this.#raceResolvers.add(onValue);
       }
       return this.rejectRaces(name, then(onValue, onError));
     };
@@ -116,10 +130,11 @@ export class StepGate {
   /** Ends the attempt with this error. */
   stop(thrown: unknown): Promise<never> {
     this.#interrupt(thrown);
-    this.#settle();
+    this.#continueIfIdle();
     return never();
   }
 
+  /** Decides the ending. The attempt ends when no step is running any more. */
   #interrupt(thrown: unknown): Ending {
     const { clock, signal, onError } = this.#input;
     const isPlanned = isKind(thrown, Interruption);
@@ -133,11 +148,12 @@ export class StepGate {
     return this.ending;
   }
 
-  #settle(): void {
+  /** Once no step is running, this passes on the errors that have waited, and ends the attempt if that is decided. */
+  #continueIfIdle(): void {
     if (this.#running.size > 0) return;
     for (const resume of this.#whenIdle.values()) resume();
     this.#whenIdle.clear();
-    if (this.ending !== undefined) this.#resolve?.(this.ending);
+    if (this.ending !== undefined) this.#endAttempt?.(this.ending);
   }
 }
 

@@ -1,23 +1,27 @@
+/**
+ * The journal is an attempt's view of the table `steps`. It loads the rows once, at the first step, and writes each change at once.
+ * It also decides when the job pauses, so that another invocation continues it.
+ *
+ * A response that ends the attempt, such as `suspended` or `lease_lost`, becomes an `Interruption`. The gate catches it.
+ */
 import { TransientError } from '../jobs/errors.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { WaitPorts } from '../lib/ports.ts';
-import type { LoadedStep } from '../queue/steps/load-steps.ts';
-import type { StepAnswer, StepInput, StepRecord } from '../queue/steps/step-answer.ts';
-import { CANCELLED } from '../worker/ending.ts';
+import { CANCELLED, Interruption } from '../worker/ending.ts';
 import { sendReport } from '../worker/lease.ts';
 import type { LocalLease } from '../worker/lease.ts';
-import type { Lease, StepStore } from '../worker/store.ts';
-import { Interruption, misuse, recordedError } from './errors.ts';
+import type { LeaseArgs, LoadedStep, StepRecord, StepStore, StepWrite } from '../worker/store.ts';
+import { misuse, recordedError } from './errors.ts';
 
-/** How many more steps and rounds a function may run. Its jobs share this number, and pause when it reaches zero. */
+/** How many more steps and rounds an invocation may run. Its jobs share this number, and pause when it reaches zero. */
 export interface StepBudget {
   left: number;
 }
 
-export interface JournalInput extends WaitPorts {
+interface JournalInput extends WaitPorts {
   /** Undefined: this handler cannot have steps. */
   readonly store: StepStore | undefined;
-  readonly lease: Lease;
+  readonly lease: LeaseArgs;
   readonly local: LocalLease;
   readonly onProgress: () => void;
   /** Local milliseconds at which the attempt began, and at which it must end. */
@@ -65,7 +69,7 @@ export class StepJournal {
     for (const name of this.#names) if (name.startsWith(prefix)) this.#names.delete(name);
   }
 
-  /** Call this before new work. If the budget or half of the time is used up, another function continues. */
+  /** Call this before new work. If the budget or half of the time is used up, another invocation continues. */
   pauseIfDue(): void {
     const { clock } = this.#input;
     if (this.budget.left <= 0 || (this.hasProgress && clock.now() >= this.#pauseAt)) {
@@ -73,55 +77,54 @@ export class StepJournal {
     }
   }
 
-  /** Writes a step, and returns it as it is stored. The answer also counts as a heartbeat. */
-  async write(
-    name: string,
-    call: (store: StepStore, step: StepInput) => Promise<StepAnswer>,
-  ): Promise<StepRecord> {
+  /** Writes a step, and returns it as it is stored. The end of a step also counts as a heartbeat. */
+  async write(write: StepWrite): Promise<StepRecord> {
+    const { name } = write;
     const { clock, lease, local, onProgress } = this.#input;
     const sentAt = clock.now();
-    const answer = await this.#send(name, (store) => call(store, { ...lease, name }));
-    switch (answer.outcome) {
+    const response = await this.#send(name, (store) => store.write(lease, write));
+    switch (response.outcome) {
       case 'saved':
       case 'exists':
-        if (answer.cancelRequested) throw new Interruption(CANCELLED);
-        if (answer.state !== 'begun' && answer.state !== 'retrying') {
+        if (response.cancel_requested) throw new Interruption(CANCELLED);
+        if (response.state !== 'begun' && response.state !== 'retrying') {
           this.hasProgress = true;
-          local.renew(sentAt, answer.leaseRemainingMs);
+          local.renew(sentAt, Number(response.lease_remaining_ms));
           onProgress();
         }
-        return answer;
+        return response;
       case 'suspended':
-        throw new Interruption({ kind: 'suspended', runAt: answer.runAt });
+        throw new Interruption({ kind: 'suspended', runAt: response.run_at });
       case 'cancelled':
       case 'lease_lost':
-        throw new Interruption({ kind: answer.outcome });
+        throw new Interruption({ kind: response.outcome });
       case 'cancel_requested':
         throw new Interruption(CANCELLED);
       case 'round_over':
         throw misuse('not_awaited', name);
       case 'step_changed':
       case 'too_many_steps':
-        throw misuse(answer.outcome, name);
+        throw misuse(response.outcome, name);
     }
   }
 
   async #load(name: string): Promise<readonly LoadedStep[]> {
     const { lease } = this.#input;
-    const answer = await this.#send(name, async (store) =>
+    const response = await this.#send(name, async (store) =>
       // The first attempt has nothing to read.
-      lease.fencingToken === '1'
+      lease.fencing_token === '1'
         ? ({ outcome: 'loaded', steps: [] } as const)
         : await store.load(lease),
     );
-    if (answer.outcome === 'lease_lost') throw new Interruption({ kind: 'lease_lost' });
-    return answer.steps;
+    if (response.outcome === 'lease_lost') throw new Interruption({ kind: 'lease_lost' });
+    return response.steps;
   }
 
-  async #send<Answer extends { readonly outcome: string }>(
+  /** Repeats a call that gets no response, while the lease and the time last. */
+  async #send<Result extends { readonly outcome: string }>(
     name: string,
-    call: (store: StepStore) => Promise<Answer>,
-  ): Promise<Answer> {
+    call: (store: StepStore) => Promise<Result>,
+  ): Promise<Result> {
     const { store, local, deadlineAt } = this.#input;
     if (store === undefined) {
       // Every attempt gets this error. It must reach the handler, or the other jobs of its `runBatch` would hang.
@@ -131,14 +134,14 @@ export class StepJournal {
       });
     }
     const until = Math.min(local.stopAt, deadlineAt);
-    const answer = await sendReport(this.#input, until, () => call(store)).catch(
+    const response = await sendReport(this.#input, until, () => call(store)).catch(
       (error: unknown) => {
         const isInvalid = error instanceof LeaseholdError && error.code === 'invalid_request';
         throw isInvalid ? misuse('invalid_step', name, error.message) : error;
       },
     );
-    if (answer.outcome !== 'unknown') return answer as Answer;
-    throw new TransientError('database_unavailable', 'The database did not answer.');
+    if (response.outcome !== 'unknown') return response as Result;
+    throw new TransientError('database_unavailable', 'The database did not respond.');
   }
 }
 

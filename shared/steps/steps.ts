@@ -1,4 +1,23 @@
-import type { AttemptContext, HandlerContext } from '../jobs/context.ts';
+/**
+ * Steps let a job outlive the invocation that runs it. Nothing of a running handler is saved, only the results of its steps.
+ * Each attempt runs the handler from its start, and a step that is on record returns its result without running.
+ *
+ *     const paid = await ctx.step('charge', charge); // attempt 1 runs it and stores the result; attempt 2 reads that
+ *     await ctx.sleep('cool off', '1 day'); // attempt 1 ends here and frees its lease; attempt 2 passes through
+ *     await ctx.step('ship', () => ship(paid)); // attempt 2 runs it
+ *
+ * The table `steps` has one row for each name of a job. There are four kinds of work, each with its SQL routine:
+ * - A step runs a function (`runStep`, `save_step`). A crash before its result is stored runs it again, unless it has a `check`.
+ * - A wait (`sleep`, `waitFor`, `askPerson`, `join`) suspends the job until it is over (`runWait`, `wait`).
+ * - `spawn` adds child jobs.
+ * - A loop stores only the value of its next round, and deletes the steps of the last (`runLoop`, `next_round`).
+ *
+ * All but loops go through `once`, which is the place to start reading. It uses two objects of the attempt:
+ * - `journal.ts` reads and writes the rows.
+ * - `gate.ts` decides what the handler gets to see, and ends the attempt when the job must wait, pause or retry.
+ *
+ * `api.ts` has the HTTP calls that reach a job from outside, such as a signal. Users read the comments of the types below.
+ */
 import type { JobRequest } from '../jobs/enqueue.ts';
 import { AskPerson, millisecondsUntil } from '../jobs/errors.ts';
 import { isKind } from '../lib/errors.ts';
@@ -7,11 +26,8 @@ import { MAX_NOTE_CHARS } from '../lib/limits.ts';
 import type { Clock, Timer } from '../lib/ports.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Duration } from '../lib/time.ts';
-import type { LoadedStep } from '../queue/steps/load-steps.ts';
-import type { SaveStepInput } from '../queue/steps/save-step.ts';
-import type { StepRecord } from '../queue/steps/step-answer.ts';
-import type { WaitInput } from '../queue/steps/wait.ts';
 import { thrownEnding } from '../worker/ending.ts';
+import type { LoadedStep, StepRecord, Wait } from '../worker/store.ts';
 import { errorDetails, isRecorded, recordedError, StepNotDone } from './errors.ts';
 import type { ErrorRecord } from './errors.ts';
 import type { StepGate } from './gate.ts';
@@ -167,119 +183,113 @@ export interface EndedChild {
   readonly resultLeftOut: boolean;
 }
 
+/** `woken`: the job is due now. `kept`: a later wait will find the signal. `ended`: the job has succeeded or was cancelled. */
+export type SignalOutcome = 'woken' | 'kept' | 'ended' | 'not_found';
+
+/** What the steps of one attempt share. */
 export interface StepScope {
-  readonly context: AttemptContext;
   readonly gate: StepGate;
   readonly journal: StepJournal;
+  readonly clock: Clock;
   readonly timer: Timer;
+  /** The signal of the handler. */
+  readonly signal: AbortSignal;
+  readonly jobId: string;
 }
 
 /**
- * Adds the functions of `Steps` to the context of a handler.
+ * Creates the step functions for the context of a handler, or for that of a round.
  *
- * @param prefix `<loop>/<round>/` for the context of a round
+ * @param toRoundContext returns the context of a round, which has these step functions instead of the handler's
+ * @param prefix `<loop>/<round>/` for the steps of a round
  */
-export function withSteps(scope: StepScope, prefix = ''): HandlerContext {
-  const { context, gate, journal } = scope;
-  const { clock, signal } = context;
+export function createSteps<Context>(
+  scope: StepScope,
+  toRoundContext: (steps: Steps<Context>) => Context,
+  prefix = '',
+): Steps<Context> {
+  const { gate, journal, signal, jobId } = scope;
+  // In a stored name, slashes separate loops, rounds and steps.
+  const toFullName = (name: string): string => prefix + name.toWellFormed().replaceAll('/', '%2F');
   return {
-    ...context,
-    step: (given, run, options) => {
-      const name = fullName(prefix, given);
-      const step = {
-        name,
-        signal,
-        idempotencyKey: `${context.idempotencyKey}/${encodeURIComponent(name)}`,
-      };
+    step: (shortName, run, options) => {
+      const name = toFullName(shortName);
+      const step = { name, signal, idempotencyKey: `${jobId}/${encodeURIComponent(name)}` };
       return once(scope, { name, kind: 'step', schema: options?.schema }, (before) =>
-        runStep({
-          ...options,
-          journal,
-          clock,
-          step,
-          before,
-          run: () => gate.inStep(() => run(step)),
-        }),
+        runStep(scope, { ...options, step, before, run }),
       );
     },
-    sleep: async (name, timeout) => {
-      await waitOnce(scope, { name: fullName(prefix, name), kind: 'sleep' }, timeout);
+    sleep: async (name, time) => {
+      await runWait(scope, { name: toFullName(name), kind: 'sleep' }, time);
     },
     waitFor: (name, options) => {
       const signals = options?.signals ?? [name];
-      return waitOnce(
-        scope,
-        { name: fullName(prefix, name), kind: 'signal', options: { signals } },
-        options?.timeout,
-      );
+      const wait = { name: toFullName(name), kind: 'signal', options: { signals } } as const;
+      return runWait(scope, wait, options?.timeout);
     },
     askPerson: async (name, question, { choices, timeout } = {}) => {
-      const wait = {
-        name: fullName(prefix, name),
-        kind: 'question',
-        options: { question: safeText(question, MAX_NOTE_CHARS), choices },
-      } as const;
-      const end = await waitOnce<PersonAnswer<never> & { state: string }>(scope, wait, timeout);
+      const options = { question: safeText(question, MAX_NOTE_CHARS), choices };
+      const wait = { name: toFullName(name), kind: 'question', options } as const;
+      const end = await runWait<PersonAnswer<never> & { state: string }>(scope, wait, timeout);
       return end?.state === 'succeeded' ? { answer: end.answer, by: end.by } : null;
     },
-    spawn: (given, requests) => {
-      const name = fullName(prefix, given);
+    spawn: (shortName, requests) => {
+      const name = toFullName(shortName);
       return once(scope, { name, kind: 'spawn' }, async () => {
         const jobs = await Promise.all(requests.map((request) => request['~newJob']()));
-        return await journal.write(name, (store, step) => store.spawn({ ...step, jobs }));
+        return await journal.write({ routine: 'spawn', name, jobs });
       });
     },
-    join: async (name, { onDead } = {}) => {
-      const wait = {
-        name: `${fullName(prefix, name)}/joined`,
-        kind: 'join',
-        options: { on_dead: onDead },
-      } as const;
-      const children = await waitOnce<(EndedChild & { result_left_out: boolean })[]>(scope, wait);
+    join: async (shortName, { onDead } = {}) => {
+      const name = `${toFullName(shortName)}/joined`;
+      const wait = { name, kind: 'join', options: { on_dead: onDead } } as const;
+      const children = await runWait<(EndedChild & { result_left_out: boolean })[]>(scope, wait);
       return (children ?? []).map(({ result_left_out: resultLeftOut, ...child }) => ({
         ...child,
         resultLeftOut,
       }));
     },
-    loop: (given, first, round) => {
-      const name = fullName(prefix, given);
-      return gate.rejectRaces(name, runLoop(scope, name, first, round));
+    loop: (shortName, first, round) => {
+      const name = toFullName(shortName);
+      const looping = runLoop(scope, name, first, (value, roundPrefix) =>
+        round(value, toRoundContext(createSteps(scope, toRoundContext, roundPrefix))),
+      );
+      return gate.rejectRaces(name, looping);
     },
   };
 }
 
-/** In a stored name, slashes separate loops, rounds and steps. */
-function fullName(prefix: string, name: string): string {
-  return prefix + name.toWellFormed().replaceAll('/', '%2F');
-}
-
-interface Wanted extends Pick<LoadedStep, 'name' | 'kind'> {
+interface NamedStep extends Pick<LoadedStep, 'name' | 'kind'> {
   readonly schema?: StandardSchema | undefined;
 }
 
-/** Returns the recorded result of a step, or throws its recorded error. If there is none yet, `finish` runs first. */
+/**
+ * Returns the recorded result of a step or a wait, or throws its recorded error.
+ *
+ * @param finish runs first if neither is on record yet. It gets what earlier attempts have recorded
+ */
 function once<Result>(
   { gate, journal, timer }: StepScope,
-  wanted: Wanted,
+  step: NamedStep,
   finish: (before: LoadedStep | undefined) => Promise<StepRecord>,
 ): Promise<Result> {
-  const { name, kind } = wanted;
+  const { name, kind } = step;
   const isWait = kind !== 'step' && kind !== 'spawn';
   const work = async (): Promise<unknown> => {
     const before = await journal.open(name, kind);
-    if (before?.state === 'done' || before?.state === 'failed') return await read(wanted, before);
-    // Notice a missing `await` now, and not after three days.
+    if (before?.state === 'done' || before?.state === 'failed') return await read(step, before);
+    // Before a wait, let the handler run on for a moment. If it lacks an `await`, the gate notices now, and not after three days.
     if (isWait) await timer.sleep(0);
     else journal.pauseIfDue();
     gate.throwIfEnded();
     journal.budget.left -= 1;
-    return await read(wanted, await finish(before));
+    return await read(step, await finish(before));
   };
   // A name always means the same work, so the stored result has the type that the caller expects.
   return gate.rejectRaces(name, gate.pass(name, work, isWait)) as Promise<Result>;
 }
 
-async function read({ name, kind, schema }: Wanted, record: StepRecord): Promise<unknown> {
+async function read({ name, kind, schema }: NamedStep, record: StepRecord): Promise<unknown> {
   const value = parseResult(record);
   if (record.state === 'failed') {
     const message = `Step "${name}": A child is dead or was cancelled.`;
@@ -295,77 +305,30 @@ async function read({ name, kind, schema }: Wanted, record: StepRecord): Promise
   );
 }
 
-async function waitOnce<Result>(
-  scope: StepScope,
-  wait: Pick<WaitInput, 'name' | 'kind' | 'options'>,
-  timeout?: Duration | Date,
-): Promise<Result | null> {
-  const { context, journal } = scope;
-  const result = await once<Result | undefined>(scope, wait, (before) =>
-    journal.write(wait.name, (store, step) => {
-      // The first call has fixed the time, so a resume does not look at it.
-      const isUsed = timeout !== undefined && before === undefined;
-      const timeoutMs = isUsed ? millisecondsUntil(timeout, context.clock.now()) : undefined;
-      return store.wait({ ...step, ...wait, timeoutMs });
-    }),
-  );
-  return result ?? null;
-}
-
-async function runLoop<Value>(
-  scope: StepScope,
-  name: string,
-  first: Value,
-  run: (value: Value, context: HandlerContext) => unknown,
-): Promise<void> {
-  const { gate, journal } = scope;
-  gate.loops.add(name);
-  try {
-    const before = await gate.pass(name, () => journal.open(name, 'loop'));
-    let record: StepRecord = before ?? { state: 'open', result: toStepJson(name, first) ?? null };
-    for (let round = before?.count ?? 0; record.state === 'open'; round += 1) {
-      journal.pauseIfDue();
-      gate.throwIfEnded();
-      const prefix = `${name}/${round}/`;
-      const value = toStepJson(
-        name,
-        await run(parseResult(record) as Value, withSteps(scope, prefix)),
-      );
-      record = await gate.pass(name, () =>
-        journal.write(name, (store, step) => store.nextRound({ ...step, round: round + 1, value })),
-      );
-      journal.closeRound(prefix);
-    }
-  } catch (thrown) {
-    if (isRecorded(thrown)) throw thrown;
-    await gate.stop(thrown);
-  } finally {
-    gate.loops.delete(name);
-  }
-}
-
-export interface RunStepInput extends StepOptions<unknown, unknown> {
-  readonly journal: StepJournal;
-  readonly clock: Clock;
+interface StepRun extends StepOptions<unknown, unknown> {
   readonly step: StepContext;
   /** What earlier attempts have recorded. */
   readonly before: LoadedStep | undefined;
-  readonly run: () => unknown;
+  readonly run: (step: StepContext) => unknown;
 }
 
-/** Runs a step that has not ended yet. Returns its final record, or throws the error that ends the attempt. */
-export async function runStep(input: RunStepInput): Promise<StepRecord> {
-  const { journal, clock, step, before, check, attempts = Infinity } = input;
+/**
+ * Runs a step that has not ended yet. Returns its final record, or throws the error that ends the attempt. It stores these states:
+ *
+ * - `begun`, only with a `check`, before the function runs. An attempt that finds it calls `check` first.
+ * - `retrying` after an error. With a `check` the step stays `begun`, unless the error is a `StepNotDone`.
+ * - `failed` after a permanent error, or after the last of `attempts`.
+ * - `done` with the result.
+ */
+async function runStep({ gate, journal, clock }: StepScope, input: StepRun): Promise<StepRecord> {
+  const { step, before, run, check, attempts = Infinity } = input;
+  const { name } = step;
   const startedAt = clock.now();
   let failures = before?.count ?? 0;
-  const save = (state: SaveStepInput['state'], value?: unknown): Promise<StepRecord> => {
-    const fields = {
-      state,
-      result: toStepJson(step.name, value),
-      failures,
-      tookMs: clock.now() - startedAt,
-    };
-    return journal.write(step.name, (store, named) => store.save({ ...named, ...fields }));
+  const save = (state: Exclude<StepRecord['state'], 'open'>, value?: unknown) => {
+    const result = toStepJson(name, value) ?? null;
+    const took_ms = Math.round(clock.now() - startedAt);
+    return journal.write({ routine: 'save_step', name, state, result, failures, took_ms });
   };
 
   if (check !== undefined) {
@@ -376,43 +339,92 @@ export async function runStep(input: RunStepInput): Promise<StepRecord> {
     step.signal.throwIfAborted();
   }
 
-  const fail = async (thrown: unknown): Promise<StepRecord> => {
-    const error = isKind(thrown, StepNotDone) ? thrown.failure : thrown;
+  const onThrown = async (thrown: unknown): Promise<StepRecord> => {
+    const isNotDone = isKind(thrown, StepNotDone);
+    const error = isNotDone ? thrown.failure : thrown;
     const ending = thrownEnding(error, clock.now());
-    // A step that was stopped, or that snoozes, has not failed.
+    // A step that was stopped, or that snoozes, has not failed. Then only a `StepNotDone` is worth a write.
     const hasFailed = ending.kind === 'failed' && !step.signal.aborted;
-    if (!hasFailed && error === thrown) throw error;
+    if (!hasFailed && !isNotDone) throw error;
     failures += 1;
-    const mayHaveHappened = check !== undefined && !isKind(thrown, StepNotDone);
+    const mayHaveHappened = check !== undefined && !isNotDone;
     const stored = await save(
       mayHaveHappened ? 'begun' : 'retrying',
       hasFailed ? ending.error : undefined,
     );
-    // The handler's own transaction has committed the step, and only the answer was lost.
+    // The handler's own transaction has committed the step, and only its response was lost.
     if (stored.state === 'done') return stored;
     if (!hasFailed) throw error;
-    const record = (): Promise<StepRecord> =>
-      save('failed', { ...ending.error, ...errorDetails(error) });
-    if (ending.failureClass === 'permanent') return await record();
-    if (failures < attempts) throw error;
-    // Never tell the handler that a payment has failed, if only its answer was lost.
-    const found = mayHaveHappened ? await findResult(input) : undefined;
-    return await (found === undefined ? record() : save('done', found));
+    if (ending.failureClass !== 'permanent') {
+      // The attempt fails, and the next one runs the step again.
+      if (failures < attempts) throw error;
+      // Never tell the handler that a payment has failed, if only its response was lost.
+      const found = mayHaveHappened ? await findResult(input) : undefined;
+      if (found !== undefined) return await save('done', found);
+    }
+    return await save('failed', { ...ending.error, ...errorDetails(error) });
   };
 
   let result: unknown;
   try {
-    result = await input.run();
+    result = await gate.inStep(() => run(step));
   } catch (thrown) {
-    return await fail(thrown);
+    return await onThrown(thrown);
   }
   return await save('done', result);
 }
 
 /** Finds out whether a step has happened. Undefined: it has not. */
-async function findResult({ check, step }: RunStepInput): Promise<unknown> {
+async function findResult({ check, step }: StepRun): Promise<unknown> {
   if (typeof check === 'function') return (await check(step)) ?? undefined;
   throw new AskPerson(
     `Step "${step.name}": The outcome is unknown. Record whether it happened, and send the job back.`,
   );
+}
+
+/** Returns the result of a wait that is over. Otherwise the write suspends the job, and a later attempt comes here again. */
+async function runWait<Result>(
+  scope: StepScope,
+  wait: Wait,
+  timeout?: Duration | Date,
+): Promise<Result | null> {
+  const { clock, journal } = scope;
+  const result = await once<Result | undefined>(scope, wait, (before) => {
+    // The first attempt has fixed the time, so later ones don't read it.
+    const isUsed = timeout !== undefined && before === undefined;
+    const timeout_ms = isUsed ? millisecondsUntil(timeout, clock.now()) : undefined;
+    return journal.write({ routine: 'wait', ...wait, timeout_ms });
+  });
+  return result ?? null;
+}
+
+/** Runs the rounds of a loop. Its one row has the number of the next round and its value, so a later attempt starts there. */
+async function runLoop<Value>(
+  scope: StepScope,
+  name: string,
+  first: Value,
+  runRound: (value: Value, prefix: string) => unknown,
+): Promise<void> {
+  const { gate, journal } = scope;
+  gate.loops.add(name);
+  try {
+    const before = await gate.pass(name, () => journal.open(name, 'loop'));
+    let record: StepRecord = before ?? { state: 'open', result: toStepJson(name, first) ?? null };
+    for (let round = before?.count ?? 0; record.state === 'open'; round += 1) {
+      journal.pauseIfDue();
+      gate.throwIfEnded();
+      const prefix = `${name}/${round}/`;
+      const value = toStepJson(name, await runRound(parseResult(record) as Value, prefix)) ?? null;
+      record = await gate.pass(name, () =>
+        journal.write({ routine: 'next_round', name, round: round + 1, value }),
+      );
+      journal.closeRound(prefix);
+    }
+  } catch (thrown) {
+    // As with a step, the handler sees only an error that is on record.
+    if (isRecorded(thrown)) throw thrown;
+    await gate.stop(thrown);
+  } finally {
+    gate.loops.delete(name);
+  }
 }

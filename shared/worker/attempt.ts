@@ -1,39 +1,50 @@
 /**
- * One attempt of one job, from its claim to its report:
+ * One attempt of one job, from its claim to its report. Read the class from the top; its methods follow these stages:
  *
- * 1. It checks that the job may begin: there is a handler, the lease is still valid, and there is enough time.
- * 2. It runs the handler, and renews the lease meanwhile (`lease.ts`).
- * 3. If the lease is lost, the time is up, the job is cancelled or the process stops, it fires the handler's signal.
- * 4. It reports how the attempt ended, once (`report.ts`).
+ * 1. `#checkAndRun` checks that the job may begin: its type is known, its lease is still valid, and there is enough time.
+ * 2. `#runUnderLease` starts the handler, and renews the lease meanwhile (`lease.ts`).
+ * 3. `#callHandler` checks the payload, and calls `run` with the job and its context.
+ * 4. `#stopHandler` runs only if the lease is lost, the time is up, the job is cancelled or the process stops. It fires the
+ *    handler's signal. JavaScript cannot kill a function, so it then waits a moment for the handler to end.
+ * 5. `run` reports the `Ending`, once (`report.ts`).
  *
  * Most jobs are short and plain. So the signal, the steps and the heartbeats are created only when they are first needed.
  */
-import type { Handler, HandlerContext, HandlerJob } from '../jobs/context.ts';
+import type { AttemptContext, HandlerJob, JobContext } from '../jobs/context.ts';
+import type { JobDefinition } from '../jobs/define-job.ts';
+import { AskPerson, Snooze } from '../jobs/errors.ts';
+import { checkPayload } from '../jobs/payload.ts';
+import type { QueueJobs } from '../jobs/registry.ts';
 import { waitAtMost } from '../lib/async.ts';
-import { isKind } from '../lib/errors.ts';
+import { errorFields, isKind } from '../lib/errors.ts';
 import { ABORT_GRACE_MS, REPORT_MARGIN_MS } from '../lib/limits.ts';
 import type { Log, WaitPorts } from '../lib/ports.ts';
+import { secondsOf } from '../lib/time.ts';
 import { logWith } from '../lib/tracing.ts';
 import type { Tracer } from '../lib/tracing.ts';
-import { Interruption } from '../steps/errors.ts';
 import { StepGate } from '../steps/gate.ts';
 import { StepJournal } from '../steps/journal.ts';
 import type { StepBudget } from '../steps/journal.ts';
-import { withSteps } from '../steps/steps.ts';
+import { createSteps } from '../steps/steps.ts';
+import type { Steps, StepScope } from '../steps/steps.ts';
 import { endJobSpan, startJobSpan } from '../tracing/job-span.ts';
+import { createBatchCall } from './batch.ts';
 import type { BatchCall } from './batch.ts';
 import {
   CANCELLED,
   failed,
+  Interruption,
   invalidPayload,
   JobStopped,
+  LeaseLost,
   outgrownPayload,
+  SHUTTING_DOWN,
   thrownEnding,
 } from './ending.ts';
-import type { Ending } from './ending.ts';
+import type { Ending, StopReason } from './ending.ts';
 import type { GuardedFetch } from './guarded-fetch.ts';
 import { confirmLease, keepLease, leaseAtMost, LocalLease, Progress } from './lease.ts';
-import type { Evidence, StopReason } from './lease.ts';
+import type { Evidence } from './lease.ts';
 import { report } from './report.ts';
 import type { Completer, RunOutcome } from './report.ts';
 import type { ClaimedJob, Heartbeat, Store } from './store.ts';
@@ -54,7 +65,8 @@ export interface AttemptDeps extends WaitPorts {
 export interface AttemptInput {
   readonly job: ClaimedJob;
   /** Undefined: this deployment does not know the job's type. */
-  readonly handler: Handler | undefined;
+  readonly definition: JobDefinition | undefined;
+  readonly queue: Pick<QueueJobs, 'hooks' | 'isPushed'>;
   readonly store: Store;
   readonly complete: Completer;
   /** Local milliseconds when the claim was sent. */
@@ -62,18 +74,17 @@ export interface AttemptInput {
   /** The call of `runBatch` that this job shares with others. */
   readonly batchCall?: BatchCall | undefined;
   /**
-   * Called once, before the report, which waits for what it returns.
+   * Called once, when the ending is decided, so that the worker can free the slot. The report waits for what this returns.
    *
-   * @param stillRunning ends when a handler does that has ignored its signal
+   * @param stillRunning only if the handler has ignored its signal. It resolves when the handler ends
    */
   readonly onHandled?: (stillRunning: Promise<unknown> | undefined) => Promise<unknown> | undefined;
 }
 
-export const SHUTTING_DOWN = { kind: 'released', reason: 'The worker is shutting down.' } as const;
-
+// `context.signal` is a getter, because an AbortController is costly and most handlers never read it.
 const GET_SIGNAL = Symbol('signal');
 type WithSignal = { readonly [GET_SIGNAL]: () => AbortSignal };
-/** An own property, so that `{ ...ctx }` has it too. With a getter of its own, each context would become a slow dictionary. */
+/** An own property, so that `{ ...ctx }` has it too. All contexts share this getter, or V8 would make each a slow dictionary. */
 const LAZY_SIGNAL = {
   enumerable: true,
   get(this: WithSignal): AbortSignal {
@@ -81,13 +92,10 @@ const LAZY_SIGNAL = {
   },
 };
 
-interface StepScope {
-  readonly gate: StepGate;
-  readonly journal: StepJournal;
-  readonly steps: HandlerContext;
-}
+/** The context before the app has added its parts. */
+type WorkerContext = AttemptContext & Steps<JobContext>;
 
-/** @example const outcome = await new Attempt(deps, { job, handler, store, complete, claimSentAt }).run(); */
+/** @example const outcome = await new Attempt(deps, { job, definition, queue, store, complete, claimSentAt }).run(); */
 export class Attempt {
   readonly #deps: AttemptDeps;
   readonly #input: AttemptInput;
@@ -100,7 +108,9 @@ export class Attempt {
   #beats = 0;
   #abort: AbortController | undefined;
   #isSignalUsed = false;
+  /** Created by the first step. */
   #scope: StepScope | undefined;
+  /** Ends the wait for the handler. It is set while `#runUnderLease` waits. */
   #stop: ((reason: StopReason) => void) | undefined;
   #stillRunning: Promise<unknown> | undefined;
 
@@ -116,11 +126,11 @@ export class Attempt {
 
   /** Never rejects, whatever the handler does. */
   async run(): Promise<RunOutcome> {
-    const { handler, store, complete, batchCall, onHandled } = this.#input;
-    const verb = handler?.isPushed === true ? 'push' : 'process';
+    const { queue, store, complete, batchCall, onHandled } = this.#input;
+    const verb = queue.isPushed === true ? 'push' : 'process';
     const { span, job } = startJobSpan(this.#deps.tracer, verb, this.#job);
     this.#job = job;
-    let ending = await this.#reachEnding(handler);
+    let ending = await this.#checkAndRun();
     // A pause would count against the job if it had finished no step.
     if (ending.kind === 'paused' && this.#deps.stopping.aborted) ending = SHUTTING_DOWN;
     batchCall?.leave(job.job_id);
@@ -137,40 +147,43 @@ export class Attempt {
     this.#stop?.('shutdown');
   }
 
-  async #reachEnding(handler: Handler | undefined): Promise<Ending> {
+  async #checkAndRun(): Promise<Ending> {
     const { clock, deadline } = this.#deps;
+    const { definition, claimSentAt } = this.#input;
     const { type, schema_version: version, run_remaining_ms: runMs } = this.#job;
-    if (handler === undefined) {
+    if (definition === undefined) {
       const message = `This deployment has no handler for the type "${type}" in this queue.`;
       return { kind: 'declined', error: { code: 'unknown_type', message } };
     }
-    if (handler.schemaVersions?.includes(version) === false) {
-      const message = `The payload has schema version ${version}; the handler takes ${handler.schemaVersions.join(', ')}.`;
+    if (definition.schemaVersions?.includes(version) === false) {
+      const message = `The payload has schema version ${version}; the handler takes ${definition.schemaVersions.join(', ')}.`;
       return { kind: 'declined', error: { code: 'unsupported_schema_version', message } };
     }
+    // The handler must end a little early, so that there is time for the report.
     const margin = Math.min(REPORT_MARGIN_MS, Number(runMs) / 10);
-    const timeoutMs = handler.maxRunSeconds && handler.maxRunSeconds * 1000;
+    const timeoutSeconds = secondsOf(definition.timeout);
+    const timeoutMs = timeoutSeconds && timeoutSeconds * 1000;
     const lastStartAt = deadline - margin - (timeoutMs ?? 0);
-    // The claim took so long that a heartbeat is due. By now, another worker may have the job.
-    if (
-      clock.now() >= Math.min(this.#lease.nextBeatAt, this.#input.claimSentAt + Number(runMs) / 3)
-    ) {
-      const lost = await this.#confirm(handler, lastStartAt);
+    // If the claim took so long that a heartbeat is due, another worker may have the job by now.
+    if (clock.now() >= Math.min(this.#lease.nextBeatAt, claimSentAt + Number(runMs) / 3)) {
+      const lost = await this.#confirm(lastStartAt);
       if (lost !== undefined) return lost;
     }
     const now = clock.now();
     // Without a step left it could only pause, and that would spend an attempt.
     if (now >= lastStartAt || this.#deps.stepBudget.left <= 0)
       return { kind: 'released', reason: 'The invocation had no time left to run it.' };
+    // The first of three limits counts: that of the queue, of the invocation, and the job's `timeout`.
     const endsAt = Math.min(this.#runEndsAt, deadline) - margin;
-    return await this.#runUnderLease(handler, Math.min(endsAt, now + (timeoutMs ?? Infinity)));
+    return await this.#runUnderLease(definition, Math.min(endsAt, now + (timeoutMs ?? Infinity)));
   }
 
   /** Renews the lease before the work begins. Returns how the attempt ends if it must not begin. */
-  async #confirm({ isPushed }: Handler, until: number): Promise<Ending | undefined> {
+  async #confirm(until: number): Promise<Ending | undefined> {
     const { clock } = this.#deps;
+    const { isPushed } = this.#input.queue;
     let isCancelled = false;
-    // The receiver of a pushed job may take it over, and then counts its steps from 1.
+    // The receiver of a pushed job may take it over, and then numbers its heartbeats from 1.
     const evidence = isPushed === true ? { step: 0, progress: 'sending' } : { step: ++this.#beats };
     const renew = async (signal: AbortSignal): Promise<number | undefined> => {
       const sentAt = clock.now();
@@ -190,28 +203,30 @@ export class Attempt {
 
   #heartbeat(evidence: Evidence, signal: AbortSignal): Promise<Heartbeat> {
     const { job_id, fencing_token, lease_seconds: claimed } = this.#job;
-    const { store, handler } = this.#input;
+    const { store, definition } = this.#input;
     const atMost = leaseAtMost(this.#deps.clock.now(), this.#deps.deadline);
-    const seconds = Math.min(handler?.leaseSeconds ?? claimed, atMost);
+    const seconds = Math.min(secondsOf(definition?.lease) ?? claimed, atMost);
     return store.heartbeat({ job_id, fencing_token, ...evidence, lease_seconds: seconds }, signal);
   }
 
-  async #runUnderLease(handler: Handler, endsAt: number): Promise<Ending> {
+  /** Waits for what comes first: the end of the handler, or a reason to stop it. */
+  async #runUnderLease(definition: JobDefinition, endsAt: number): Promise<Ending> {
     const { clock, timer } = this.#deps;
     const local = this.#lease;
-    const progress = new Progress(clock, handler.stepSeconds);
+    const progress = new Progress(clock, secondsOf(definition.progressEvery));
     // A push sends no heartbeats. It stops waiting by itself, while its lease lasts.
-    if (handler.isPushed === true)
-      return await this.#start(handler, progress, Math.min(endsAt, local.stopAt));
+    if (this.#input.queue.isPushed === true)
+      return await this.#start(definition, progress, Math.min(endsAt, local.stopAt));
 
-    const running = this.#start(handler, progress, endsAt);
-    let keeping: AbortController | undefined;
+    const running = this.#start(definition, progress, endsAt);
+    // Most jobs end before their first heartbeat is due, and so cost only this timer.
+    let heartbeats: AbortController | undefined;
     const firstCheckAt = Math.min(local.nextBeatAt, local.stopAt, endsAt);
-    const cancel = timer.after(firstCheckAt - clock.now(), () => {
-      keeping = new AbortController();
+    const cancelTimer = timer.after(firstCheckAt - clock.now(), () => {
+      heartbeats = new AbortController();
       const heartbeat = this.#heartbeat.bind(this);
       const input = { ...this.#ports, heartbeat, local, progress, deadlineAt: endsAt };
-      void keepLease({ ...input, stepsBefore: this.#beats }, keeping.signal).then(
+      void keepLease({ ...input, beatsBefore: this.#beats }, heartbeats.signal).then(
         (reason) => reason && this.#stop?.(reason),
       );
     });
@@ -219,72 +234,94 @@ export class Attempt {
       this.#stop = resolve;
       void running.then(resolve);
     });
-    cancel();
-    keeping?.abort();
+    cancelTimer();
+    heartbeats?.abort();
     if (typeof first === 'string') return await this.#stopHandler(first, running);
+    // A step has ended the attempt, and the handler hangs at its `await`. The signal stops what else it has started.
     if (this.#scope?.gate.isInterrupted === true) this.#fireSignal(whyInterrupted(first));
     return first;
   }
 
-  /** Runs the handler. The promise ends when the handler does, or when one of its steps ends the attempt. It never rejects. */
-  #start(handler: Handler, progress: Progress, endsAt: number): Promise<Ending> {
-    const { clock, timer, log } = this.#ports;
-    const { store, batchCall } = this.#input;
-    const job = toHandlerJob(this.#job);
-    let ended: Ending | undefined;
-    let resolve: (ending: Ending) => void;
+  /**
+   * Starts the handler. Never rejects. Without steps, the attempt ends when the handler does. From the first step on, the gate
+   * decides that instead, because a step can end the attempt while the handler still waits for it.
+   */
+  #start(definition: JobDefinition, progress: Progress, endsAt: number): Promise<Ending> {
+    const { clock, timer, stepBudget } = this.#deps;
+    const startedAt = clock.now();
+    let end: (ending: Ending) => void;
+    const ended = new Promise<Ending>((resolve) => (end = resolve));
+    let endingWithoutSteps: Ending | undefined;
 
     const getScope = (): StepScope => {
       if (this.#scope !== undefined) return this.#scope;
-      const onError = (error: unknown): void => handler.onError?.(error, job, log);
-      const gate = new StepGate({ clock, signal: context.signal, onError });
-      gate.ending = ended;
+      const { signal } = context;
+      const gate = new StepGate({ clock, signal, onError: (error) => void this.#onError(error) });
+      // A step that begins after its handler has ended must not run.
+      gate.ending = endingWithoutSteps;
       const journal = new StepJournal({
-        clock,
-        timer,
-        log,
-        lease: context.lease,
+        ...this.#ports,
+        store: definition.runBatch === undefined ? this.#input.store.steps : undefined,
+        lease: this.#job,
         local: this.#lease,
-        deadlineAt: endsAt,
         startedAt,
-        store: handler.takesBatches === true ? undefined : store.steps,
-        stepBudget: this.#deps.stepBudget,
+        deadlineAt: endsAt,
+        stepBudget,
         onProgress: () => progress.move(),
       });
-      void gate.run(() => handled).then(resolve);
-      return (this.#scope = { gate, journal, steps: withSteps({ context, gate, journal, timer }) });
+      void gate.run(() => handled).then(end);
+      return (this.#scope = { gate, journal, clock, timer, signal, jobId: this.#job.job_id });
     };
-    const startedAt = clock.now();
-    const context = this.#createContext(progress, endsAt, () => getScope().steps);
-    const handle = async (): Promise<Ending> => {
-      try {
-        const prepared = await handler.prepare(this.#job.payload);
-        if (!prepared.ok) {
-          const hasSteps = await getScope().journal.hasSteps();
-          return (hasSteps ? outgrownPayload : invalidPayload)(prepared.problems);
-        }
-        if (this.#deps.stopping.aborted) return SHUTTING_DOWN;
-        this.#abort?.signal.throwIfAborted();
-        return { kind: 'returned', value: await prepared.run(job, context, batchCall, this.#job) };
-      } catch (thrown) {
-        return isKind(thrown, Interruption) ? thrown.ending : thrownEnding(thrown, clock.now());
-      }
-    };
-    const handled = handle();
-    return new Promise((end) => {
-      resolve = end;
-      void handled.then((ending) => this.#scope ?? end((ended = ending)));
+    let steps: Steps<JobContext> | undefined;
+    const context: WorkerContext = this.#createContext(progress, endsAt, () => {
+      return (steps ??= createSteps(getScope(), (round) => this.#extend({ ...context, ...round })));
     });
+    const handled: Promise<Ending> = this.#callHandler(definition, context, getScope);
+    void handled.then((ending) => {
+      if (this.#scope === undefined) end((endingWithoutSteps = ending));
+    });
+    return ended;
   }
 
-  #createContext(progress: Progress, endsAt: number, steps: () => HandlerContext): HandlerContext {
+  /** Checks the payload, and calls `run` or `runBatch`. Never rejects. */
+  async #callHandler(
+    definition: JobDefinition,
+    context: WorkerContext,
+    getScope: () => StepScope,
+  ): Promise<Ending> {
+    const { clock, stopping } = this.#deps;
+    let hasBegun = false;
+    try {
+      const checked = await checkPayload(definition.schema, this.#job.payload);
+      if (!checked.ok) {
+        const hasSteps = await getScope().journal.hasSteps();
+        return (hasSteps ? outgrownPayload : invalidPayload)(checked.problems);
+      }
+      // A schema may be slow, and the attempt may have been stopped meanwhile.
+      if (stopping.aborted) return SHUTTING_DOWN;
+      this.#abort?.signal.throwIfAborted();
+      hasBegun = true;
+      const job = toHandlerJob(this.#job, checked.value);
+      const value = await callRun(definition, job, this.#extend(context), this.#input.batchCall);
+      return { kind: 'returned', value };
+    } catch (thrown) {
+      if (hasBegun) void this.#onError(thrown);
+      return isKind(thrown, Interruption) ? thrown.ending : thrownEnding(thrown, clock.now());
+    }
+  }
+
+  #createContext(
+    progress: Progress,
+    endsAt: number,
+    steps: () => Steps<JobContext>,
+  ): WorkerContext {
     const { clock, fetch } = this.#deps;
     const { job_id: jobId, fencing_token: fencingToken, attempt, note } = this.#job;
     const getSignal = (): AbortSignal => {
       this.#isSignalUsed = true;
       return (this.#abort ??= new AbortController()).signal;
     };
-    const context: Omit<HandlerContext, 'signal'> & WithSignal = {
+    const context: Omit<WorkerContext, 'signal'> & WithSignal = {
       [GET_SIGNAL]: getSignal,
       progress: (marker) => progress.report(marker),
       idempotencyKey: jobId,
@@ -307,7 +344,26 @@ export class Attempt {
       join: (...args) => steps().join(...args),
       loop: (...args) => steps().loop(...args),
     };
-    return Object.defineProperty(context, 'signal', LAZY_SIGNAL) as HandlerContext & WithSignal;
+    return Object.defineProperty(context, 'signal', LAZY_SIGNAL) as WorkerContext & WithSignal;
+  }
+
+  /** Adds the app's parts in place, because a copy would read the signal. Built-in jobs have no app, and use none of them. */
+  #extend(context: WorkerContext): JobContext {
+    const parts = this.#input.queue.hooks?.extendContext?.(context, this.#job);
+    return Object.assign(context, parts) as JobContext;
+  }
+
+  /** Tells the app's error tracker. Never rejects: a broken tracker must not change how the job ends, or end the process. */
+  async #onError(error: unknown): Promise<void> {
+    const onError = this.#input.queue.hooks?.onError;
+    if (onError === undefined || !isFailure(error)) return;
+    const { job_id: id, type, queue, attempt, max_attempts: maxAttempts } = this.#job;
+    try {
+      await (onError(error, { id, type, queue, attempt, maxAttempts }) as unknown);
+    } catch (thrown) {
+      // The job's own error may quote its payload, so it stays out of the log.
+      this.#ports.log.warn('on_error_failed', thrown === error ? {} : errorFields(thrown));
+    }
   }
 
   #fireSignal(why: JobStopped['why']): void {
@@ -320,19 +376,22 @@ export class Attempt {
     this.#fireSignal(reason);
     this.#ports.log.warn('handler_stopped', { reason });
     if (reason === 'shutdown') {
-      // While the handler runs, nobody else may get the job. One that has never read its signal was not cut short.
+      // Wait for the handler, because nobody else may get the job while it runs. If it has never read its signal, it was
+      // not cut short, and its own ending counts.
       const ending = await running;
       return ending.kind === 'suspended' || !this.#isSignalUsed ? ending : SHUTTING_DOWN;
     }
     const waited = await waitAtMost(this.#deps.timer, ABORT_GRACE_MS, () => running);
+    // How the handler ended after its signal, if it did.
     const late = waited.kind === 'value' ? waited.value : undefined;
     if (late === undefined) this.#stillRunning = running;
     // A heartbeat finds no lease if a wait has just ended it.
     if (late?.kind === 'suspended') return late;
     if (reason === 'lease_lost') return { kind: reason };
     if (reason === 'run_deadline_exceeded') {
+      // A step had already ended the attempt, and only a parallel step kept it waiting.
       if (decided !== undefined) return decided;
-      // Earlier steps have used some of the time, so the last one gets a function of its own.
+      // Earlier steps have used some of the time, so the last one gets an invocation of its own.
       if (this.#scope?.journal.hasProgress === true) return { kind: 'paused' };
     } else if (late?.kind === 'returned') {
       // The work is done. The database decides what becomes of its result.
@@ -344,9 +403,30 @@ export class Attempt {
 
 const STOP_MESSAGES = {
   run_deadline_exceeded: 'The attempt reached its time limit.',
-  lease_expired: 'No heartbeat was answered before the lease ended.',
+  lease_expired: 'No heartbeat got a response before the lease ended.',
   no_progress: 'The job did not call `progress` with a new value within `progressEvery`.',
 };
+
+/** Calls `run`, or waits for this job's outcome in a call of `runBatch`. */
+export function callRun(
+  { run, runBatch }: JobDefinition,
+  job: HandlerJob<unknown>,
+  context: JobContext,
+  batchCall: BatchCall | undefined,
+): unknown {
+  if (runBatch === undefined) return run?.(job, context);
+  return (batchCall ?? createBatchCall([job.id])).join(runBatch, job, context);
+}
+
+/** A job that waits, asks a person or never began has not failed. */
+function isFailure(error: unknown): boolean {
+  return !(
+    isKind(error, Snooze) ||
+    isKind(error, AskPerson) ||
+    isKind(error, LeaseLost) ||
+    isKind(error, Interruption)
+  );
+}
 
 export function createJobLog(log: Log, { job_id, queue, type, attempt }: ClaimedJob): Log {
   return logWith(log, { job_id, queue, type, attempt });
@@ -357,11 +437,12 @@ function whyInterrupted(ending: Ending): JobStopped['why'] {
   return ending.kind === 'cancelled' || ending.kind === 'lease_lost' ? ending.kind : 'interrupted';
 }
 
-function toHandlerJob(job: ClaimedJob): Omit<HandlerJob<unknown>, 'payload'> {
+function toHandlerJob(job: ClaimedJob, payload: unknown): HandlerJob<unknown> {
   return {
     id: job.job_id,
     queue: job.queue,
     type: job.type,
+    payload,
     headers: job.headers,
     schemaVersion: job.schema_version,
     attempt: job.attempt,

@@ -1,28 +1,11 @@
-import type { HandlerJob, JobContext } from '../jobs/context.ts';
-import type { Steps } from '../steps/steps.ts';
-
-/** One job, as `runBatch` gets it. Its first outcome counts, and is saved at once. */
-export interface BatchJob<Payload> extends HandlerJob<Payload> {
-  /** What `run` would get for this job, such as its own `signal`, `log` and `finish`. It has no steps, because one job would stop all others. */
-  readonly context: Omit<JobContext, keyof Steps<unknown> | 'transaction' | 'batch'>;
-  /** This job succeeds with this result, even if `runBatch` throws later. */
-  succeed(result?: unknown): void;
-  /** This job ends as if its `run` had thrown the error. `PermanentError`, `Snooze` and the others work too. */
-  fail(error: unknown): void;
-}
-
-/** What the whole batch may use. `signal` fires when all of its jobs without an outcome must stop, and `progress` counts for all of them. */
-export type BatchContext = Pick<
-  JobContext,
-  'env' | 'enqueue' | 'signal' | 'progress' | 'timeLeftMs'
->;
-
-/** Does the work of many jobs. Jobs without an outcome of their own succeed when it returns, and fail when it throws. */
-export type RunBatch<Output> = (
-  jobs: readonly BatchJob<Output>[],
-  context: BatchContext,
-  // oxlint-disable-next-line typescript/no-explicit-any -- as for `Run`
-) => any;
+/**
+ * `runBatch`: one call of a handler for many jobs.
+ *
+ * Each job still has its own attempt, with its own lease, context and report. Where the attempt would call `run`, it joins
+ * the batch call and waits. When the last job has joined, `runBatch` starts. `succeed` and `fail` then end the wait of one
+ * job, just as if its `run` had returned or thrown.
+ */
+import type { BatchJob, HandlerJob, JobContext, RunBatch } from '../jobs/context.ts';
 
 /** One call of `runBatch`. It starts when each of its jobs has joined or left. */
 export interface BatchCall {
@@ -40,6 +23,7 @@ export interface BatchCall {
 
 /** @param stopping once it has fired, the call does not begin, and its jobs throw the reason */
 export function createBatchCall(jobIds: readonly string[], stopping?: AbortSignal): BatchCall {
+  /** The jobs that have neither joined nor left. */
   const missing = new Set(jobIds);
   /** The jobs that have joined, and have no outcome yet. */
   const open = new Map<string, BatchJob<unknown>>();
@@ -74,14 +58,21 @@ export function createBatchCall(jobIds: readonly string[], stopping?: AbortSigna
         open.set(job.id, {
           ...job,
           context,
-          succeed: (result) => void (open.delete(job.id) && resolve(result)),
-          fail: (error) => void (open.delete(job.id) && reject(error as Error)),
+          succeed: (result) => {
+            if (open.delete(job.id)) resolve(result);
+          },
+          fail: (error) => {
+            if (open.delete(job.id)) reject(error as Error);
+          },
         });
+        // The signal of the batch fires when all of its open jobs must stop.
         context.signal.addEventListener('abort', () => {
           if ([...open.values()].every((other) => other.context.signal.aborted))
             stop.abort(context.signal.reason);
         });
-        start ??= () => void (running = call(runBatch, context).then(() => (running = undefined)));
+        start ??= () => {
+          running = call(runBatch, context).then(() => (running = undefined));
+        };
         leave(job.id);
       }),
   };

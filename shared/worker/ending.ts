@@ -1,3 +1,10 @@
+/**
+ * The ways in which an attempt can end. Three words follow each other:
+ *
+ * - A `StopReason` says why the worker tells a running handler to stop. Most attempts have none.
+ * - An `Ending` is what the worker has seen: the handler returned, threw, or had to stop. `attempt.ts` decides it.
+ * - A `RunOutcome` is what the database made of that: `failed` becomes `retrying` or `dead`. `report.ts` returns it.
+ */
 import { describeError } from '../jobs/attempt-error.ts';
 import type { AttemptError } from '../jobs/attempt-error.ts';
 import {
@@ -13,19 +20,17 @@ import type { FieldProblem } from '../lib/errors.ts';
 import { safeText } from '../lib/json.ts';
 import { MAX_DELAY_SECONDS, MAX_RETRY_AFTER_SECONDS, MIN_SNOOZE_SECONDS } from '../lib/limits.ts';
 import type { Duration } from '../lib/time.ts';
-import type { StopReason } from './lease.ts';
-
-export interface AttemptFailure {
-  readonly error: AttemptError;
-  readonly failureClass: FailureClass;
-  /** The wait that the other service asked for, in milliseconds from now. */
-  readonly retryAfterMs?: number;
-}
 
 /** How an attempt ended, before it is reported to the database. */
 export type Ending =
   | { readonly kind: 'returned'; readonly value: unknown }
-  | ({ readonly kind: 'failed' } & AttemptFailure)
+  | {
+      readonly kind: 'failed';
+      readonly error: AttemptError;
+      readonly failureClass: FailureClass;
+      /** The wait that the other service asked for, in milliseconds from now. */
+      readonly retryAfterMs?: number;
+    }
   /** This deployment has no handler for the job's type or schema version. Another deployment may have one. */
   | { readonly kind: 'declined'; readonly error: AttemptError }
   | { readonly kind: 'snoozed'; readonly delayMs: number; readonly reason: string | undefined }
@@ -35,7 +40,7 @@ export type Ending =
   | { readonly kind: 'handed_over' }
   /** The job needs a person. */
   | { readonly kind: 'asked'; readonly question: string }
-  /** The function has done its share of the steps, and another one continues. */
+  /** This invocation has run its share of the steps. The job is due again at once, and another one continues. */
   | { readonly kind: 'paused' }
   /** A wait has ended the lease, so there is nothing to report. */
   | { readonly kind: 'suspended'; readonly runAt: Date }
@@ -46,6 +51,8 @@ export type Ending =
 
 /** The report of a worker that has stopped because its job was cancelled. */
 export const CANCELLED = failed('cancelled', 'The job was cancelled while it ran.', 'permanent');
+
+export const SHUTTING_DOWN = { kind: 'released', reason: 'The worker is shutting down.' } as const;
 
 /** Creates a failure with one of our own codes. */
 export function failed(code: string, message: string, failureClass: FailureClass): Ending {
@@ -80,15 +87,6 @@ export function outgrownPayload(problems: readonly FieldProblem[]): Ending {
   };
 }
 
-/** Thrown inside a handler whose lease is lost, so that it stops. */
-export class LeaseLost extends Error {
-  override readonly name = 'LeaseLost';
-
-  get [ERROR_KIND]() {
-    return 'lease_lost' as const;
-  }
-}
-
 /**
  * Decides how an attempt ends after its handler threw. Errors without a failure class are `unknown`. This function never throws.
  *
@@ -97,14 +95,14 @@ export class LeaseLost extends Error {
  */
 export function thrownEnding(thrown: unknown, nowMs: number): Ending {
   try {
-    return endingOf(thrown, nowMs);
+    return classify(thrown, nowMs);
   } catch {
     // A property of the thrown error may be a getter that throws.
     return { kind: 'failed', error: describeError(thrown), failureClass: 'unknown' };
   }
 }
 
-function endingOf(thrown: unknown, nowMs: number): Ending {
+function classify(thrown: unknown, nowMs: number): Ending {
   if (isKind(thrown, LeaseLost)) return { kind: 'lease_lost' };
   if (isKind(thrown, Snooze)) {
     const delayMs = millisecondsUntil(thrown.after, nowMs);
@@ -141,6 +139,21 @@ function boundedRetryAfter(after: Duration | Date, nowMs: number): number {
   return Math.min(millisecondsUntil(after, nowMs), MAX_RETRY_AFTER_SECONDS * 1000);
 }
 
+/** Why a handler must stop before it is done. */
+export type StopReason =
+  /** The database said that the lease is lost. Another worker may hold the job. */
+  | 'lease_lost'
+  /** No heartbeat got a response in time, so we must assume that the lease has ended. */
+  | 'lease_expired'
+  /** The handler reported no new progress within its `progressEvery`, so the lease was not renewed. */
+  | 'no_progress'
+  /** The attempt has reached the time limit of the queue, the handler or the invocation. */
+  | 'run_deadline_exceeded'
+  /** The database said that the job was cancelled. */
+  | 'cancelled'
+  /** The process stops, and the time that it gave its jobs is almost over. */
+  | 'shutdown';
+
 /**
  * The abort reason of a handler's signal. It says why the handler must stop, and is a `DOMException` named `AbortError`, as
  * usual for an abort.
@@ -154,5 +167,28 @@ export class JobStopped extends DOMException {
   constructor(why: JobStopped['why']) {
     super(`The job must stop: ${why}.`, 'AbortError');
     this.why = why;
+  }
+}
+
+/** Thrown inside a handler whose lease is lost, so that it stops. */
+export class LeaseLost extends Error {
+  override readonly name = 'LeaseLost';
+
+  get [ERROR_KIND]() {
+    return 'lease_lost' as const;
+  }
+}
+
+/** Our own code throws this to end the attempt in a certain way, such as from inside a step. A user's handler never sees it. */
+export class Interruption extends Error {
+  readonly ending: Ending;
+
+  constructor(ending: Ending) {
+    super(ending.kind);
+    this.ending = ending;
+  }
+
+  get [ERROR_KIND]() {
+    return 'interruption' as const;
   }
 }

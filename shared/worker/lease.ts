@@ -1,4 +1,11 @@
-/** A lease as its holder sees it: how long it lasts, and the heartbeats that renew it. */
+/**
+ * A lease as its holder sees it.
+ *
+ * - `LocalLease` knows how long it lasts.
+ * - `keepLease` sends the heartbeats that renew it, and says when the handler must stop. `Progress` says whether it may send one.
+ * - `confirmLease` renews it before the handler begins, if the claim was slow.
+ * - `sendReport` repeats a write while it lasts.
+ */
 import { pause, waitAtMost, waitFields } from '../lib/async.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import { safeText } from '../lib/json.ts';
@@ -10,10 +17,13 @@ import {
   REPORT_RETRY_MS,
 } from '../lib/limits.ts';
 import type { Clock, WaitPorts } from '../lib/ports.ts';
+import type { StopReason } from './ending.ts';
 import type { Heartbeat } from './store.ts';
 
 /** Shortest pause between two heartbeats, even for a very short lease. */
 const MIN_BEAT_INTERVAL_MS = 200;
+/** While a heartbeat is withheld, the worker checks this often for new progress. */
+const RECHECK_MS = 1000;
 
 /**
  * The worker's own copy of its lease. Only the database clock decides who holds a lease. This copy always ends a little
@@ -32,7 +42,7 @@ export class LocalLease {
     this.#remainingMs = remainingMs;
   }
 
-  /** Call this after an answered heartbeat or step. */
+  /** Call this when the database has confirmed a heartbeat or a step. */
   renew(sentAt: number, remainingMs: number): void {
     this.#grantedAt = sentAt;
     this.#remainingMs = remainingMs;
@@ -65,24 +75,10 @@ export function leaseAtMost(now: number, deadline: number): number {
   return Math.min(Math.max(secondsLeft, MIN_LEASE_SECONDS), MAX_LEASE_SECONDS);
 }
 
-/** Why a handler must stop before it is done. */
-export type StopReason =
-  /** The database answered that the lease is lost. Another worker may hold the job. */
-  | 'lease_lost'
-  /** No heartbeat was answered in time, so we must assume that the lease has ended. */
-  | 'lease_expired'
-  /** The handler reported no new progress within its `stepSeconds`, so the lease was not renewed. */
-  | 'no_progress'
-  /** The attempt has reached the time limit of the queue, the handler or the invocation. */
-  | 'run_deadline_exceeded'
-  /** The database answered that the job was cancelled. */
-  | 'cancelled'
-  /** The process stops, and the time that it gave its jobs is almost over. */
-  | 'shutdown';
-
-const RECHECK_MS = 1000;
-
-/** What shows that a job moves: a higher step, or another text. */
+/**
+ * What shows the database that a job moves: a higher `step`, or another `progress`. It renews a lease only then, so a repeated
+ * heartbeat changes nothing. `step` only numbers the heartbeats; it has nothing to do with `shared/steps/`.
+ */
 export interface Evidence {
   readonly step: number;
   readonly progress?: string;
@@ -94,7 +90,7 @@ interface KeepLeaseInput extends WaitPorts {
   readonly local: LocalLease;
   readonly progress: Progress;
   /** Number of the last heartbeat before the handler began, or 0. */
-  readonly stepsBefore: number;
+  readonly beatsBefore: number;
   /** Local milliseconds at which the attempt must end, even if the lease lasts longer. */
   readonly deadlineAt: number;
 }
@@ -102,10 +98,10 @@ interface KeepLeaseInput extends WaitPorts {
 /**
  * Renews the lease while the handler runs, as far as `progress` allows. It sends a heartbeat after each third of the lease.
  *
- * - The database answers `lease_lost`: the handler must stop at once, and no further heartbeat is sent.
- * - The database answers that the job was cancelled: the handler must stop too. The lease is still valid, so that the attempt
+ * - The database says `lease_lost`: the handler must stop at once, and no further heartbeat is sent.
+ * - The database says that the job was cancelled: the handler must stop too. The lease is still valid, so that the attempt
  *   can be reported.
- * - A heartbeat gets no answer: the handler continues, and the heartbeat is repeated until our copy of the lease ends.
+ * - A heartbeat gets no response: the handler continues, and the heartbeat is repeated until our copy of the lease ends.
  *
  * Heartbeats never extend `deadlineAt`.
  *
@@ -117,28 +113,28 @@ export async function keepLease(
   ended: AbortSignal,
 ): Promise<StopReason | undefined> {
   const { clock, timer, local, progress, log } = input;
-  let step = input.stepsBefore;
+  let step = input.beatsBefore;
   let beatAt = local.nextBeatAt;
-  let unproven = false;
+  let isWithheld = false;
 
   while (!ended.aborted) {
     const wakeAt = Math.min(beatAt, local.stopAt, input.deadlineAt);
     if (!(await pause(timer, wakeAt - clock.now(), ended))) return undefined;
     const now = clock.now();
     if (now >= input.deadlineAt) return 'run_deadline_exceeded';
-    if (now >= local.stopAt) return unproven ? 'no_progress' : 'lease_expired';
+    if (now >= local.stopAt) return isWithheld ? 'no_progress' : 'lease_expired';
     // A step may have renewed the lease meanwhile.
     beatAt = Math.max(beatAt, local.nextBeatAt);
     if (now < beatAt) continue;
 
     if (!progress.hasEvidence()) {
-      if (!unproven) log.warn('heartbeat_withheld');
-      unproven = true;
+      if (!isWithheld) log.warn('heartbeat_withheld');
+      isWithheld = true;
       // The handler may report progress at any time, so check again soon.
       beatAt = now + Math.min(local.beatInterval, RECHECK_MS);
       continue;
     }
-    unproven = false;
+    isWithheld = false;
     step += 1;
     const stop = await beat(input, { step, ...progress.takeEvidence() }, ended);
     if (stop !== 'held') return stop;
@@ -147,7 +143,7 @@ export async function keepLease(
   return undefined;
 }
 
-/** Sends one heartbeat and repeats it until it is answered or time is up. The step number marks the repeats as such. */
+/** Sends one heartbeat and repeats it until it gets a response or time is up. Repeats have the same number. */
 async function beat(
   input: KeepLeaseInput,
   evidence: Evidence,
@@ -158,20 +154,20 @@ async function beat(
   for (;;) {
     const sentAt = clock.now();
     const stopAt = Math.min(local.stopAt, input.deadlineAt);
-    const answer = await waitAtMost(
+    const response = await waitAtMost(
       timer,
       stopAt - sentAt,
       (signal) => input.heartbeat(evidence, signal),
       ended,
     );
-    if (answer.kind === 'aborted') return undefined;
-    if (answer.kind === 'value') {
-      if (answer.value.outcome === 'lease_lost') return 'lease_lost';
+    if (response.kind === 'aborted') return undefined;
+    if (response.kind === 'value') {
+      if (response.value.outcome === 'lease_lost') return 'lease_lost';
       if (failed) log.info('heartbeat_recovered');
-      local.renew(sentAt, Number(answer.value.lease_remaining_ms));
-      return answer.value.cancel_requested ? 'cancelled' : 'held';
+      local.renew(sentAt, Number(response.value.lease_remaining_ms));
+      return response.value.cancel_requested ? 'cancelled' : 'held';
     }
-    if (!failed) log.warn('heartbeat_failed', waitFields(answer));
+    if (!failed) log.warn('heartbeat_failed', waitFields(response));
     failed = true;
     const retryAt = Math.min(clock.now() + REPORT_RETRY_MS, stopAt);
     if (!(await pause(timer, retryAt - clock.now(), ended))) return undefined;
@@ -190,26 +186,26 @@ interface ConfirmLeaseInput extends WaitPorts {
 }
 
 /**
- * Checks that we still hold the lease after a claim that was answered late. By then the lease may have ended, and another
+ * Checks that we still hold the lease after a claim whose response came late. By then the lease may have ended, and another
  * worker may hold the job. So we renew the lease, and begin only after the database has confirmed it.
  *
- * @returns whether we hold the lease; also false if no answer came before the lease must have ended
+ * @returns whether we hold the lease; also false if no response came before the lease must have ended
  * @example if (!(await confirmLease({ clock, timer, log, local, until, renew }))) return;
  */
 export async function confirmLease(input: ConfirmLeaseInput): Promise<boolean> {
   const { clock, timer, log, local } = input;
-  // The database measured the remaining time before its answer arrived, so the lease cannot last longer than this.
+  // The database measured the remaining time before its response arrived, so the lease cannot last longer than this.
   let endsAt = Math.min(clock.now() + local.lengthMs, input.until);
   while (clock.now() < endsAt) {
     const sentAt = clock.now();
-    const answer = await waitAtMost(timer, endsAt - sentAt, input.renew);
-    if (answer.kind !== 'value') {
-      log.warn('lease_not_confirmed', waitFields(answer));
+    const response = await waitAtMost(timer, endsAt - sentAt, input.renew);
+    if (response.kind !== 'value') {
+      log.warn('lease_not_confirmed', waitFields(response));
       if (!(await pause(timer, Math.min(REPORT_RETRY_MS, endsAt - clock.now())))) return false;
       continue;
     }
-    if (answer.value === undefined) return false;
-    local.renew(sentAt, answer.value);
+    if (response.value === undefined) return false;
+    local.renew(sentAt, response.value);
     if (clock.now() < local.stopAt) return true;
     endsAt = Math.min(clock.now() + local.lengthMs, input.until);
   }
@@ -217,21 +213,21 @@ export async function confirmLease(input: ConfirmLeaseInput): Promise<boolean> {
 }
 
 /**
- * Tracks the progress of a handler. If the handler declares `stepSeconds`, its lease is renewed only within that time,
+ * Tracks the progress of a handler. If the handler declares `progressEvery`, its lease is renewed only within that time,
  * or after new progress. So if it hangs, its lease runs out, even though its process is alive. The lease of any other handler
- * is renewed until its maximum run time is over.
+ * is renewed until its timeout.
  */
 export class Progress {
   readonly #clock: Clock;
-  readonly #stepMs: number;
+  readonly #everyMs: number;
   #marker: string | undefined;
   #movedAt: number;
   #moves = 0;
   #movesSent = 0;
 
-  constructor(clock: Clock, stepSeconds: number | undefined) {
+  constructor(clock: Clock, everySeconds: number | undefined) {
     this.#clock = clock;
-    this.#stepMs = (stepSeconds ?? Infinity) * 1000;
+    this.#everyMs = (everySeconds ?? Infinity) * 1000;
     this.#movedAt = clock.now();
   }
 
@@ -251,7 +247,7 @@ export class Progress {
 
   /** Whether the lease may be renewed now. */
   hasEvidence(): boolean {
-    return this.#moves > this.#movesSent || this.#clock.now() - this.#movedAt < this.#stepMs;
+    return this.#moves > this.#movesSent || this.#clock.now() - this.#movedAt < this.#everyMs;
   }
 
   /** Returns the progress for the next heartbeat, and marks it as sent, so that it counts only once. */
@@ -279,7 +275,7 @@ export async function sendReport<Outcome>(
     } catch (error) {
       if (isRejection(error)) throw error;
       const again = clock.now() + REPORT_RETRY_MS < until;
-      log.warn('report_unanswered', { ...errorFields(error), again });
+      log.warn('report_failed', { ...errorFields(error), again });
       if (!again || !(await pause(timer, REPORT_RETRY_MS))) return { outcome: 'unknown' };
     }
   }

@@ -1,4 +1,11 @@
-import type { Handler } from '../jobs/context.ts';
+/**
+ * Push delivery: the worker sends each job of a queue to a URL, as a request that is signed by Standard Webhooks.
+ *
+ * This is a built-in job, so it has the same claim, attempt and report as any other. It differs in three ways, for which the
+ * worker reads `isPushed`: it is not claimed ahead, it sends no heartbeats, and the receiver may take over its lease.
+ */
+import type { AttemptContext, HandlerJob } from '../jobs/context.ts';
+import type { JobDefinition } from '../jobs/define-job.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { errorFields } from '../lib/errors.ts';
 import {
@@ -20,17 +27,16 @@ import {
   MAX_RETRY_AFTER_SECONDS,
   PUSH_TIMEOUT_MS,
 } from '../lib/limits.ts';
-import type { Log, Outbound, WaitPorts } from '../lib/ports.ts';
+import type { Outbound, WaitPorts } from '../lib/ports.ts';
 import type { Secret } from '../lib/secret.ts';
 import { checkPushTarget } from '../lib/targets.ts';
 import type { PushTargetPolicy } from '../lib/targets.ts';
 import { traceHeaders } from '../lib/tracing.ts';
 import { signWebhookWithAll } from '../lib/webhook.ts';
-import { Interruption } from '../steps/errors.ts';
-import { failed } from './ending.ts';
+import { failed, Interruption } from './ending.ts';
 import type { Ending } from './ending.ts';
 import { fetchTarget, TargetRefused } from './guarded-fetch.ts';
-import type { ClaimedJob, Store } from './store.ts';
+import type { Store } from './store.ts';
 
 /** The settings of a pushed queue. */
 export interface PushTarget {
@@ -51,151 +57,107 @@ export interface PushDeps extends Omit<WaitPorts, 'log'> {
 }
 
 /**
- * Creates the handler that sends the jobs of a queue to its target. It stops waiting before the lease, the attempt or the
+ * Creates the job that sends whatever a queue holds to its target. It stops waiting before the lease, the attempt or the
  * invocation ends, so a receiver that hangs cannot block it.
  */
-export function createPushHandler(deps: PushDeps): Handler {
+export function createPushJob(deps: PushDeps): JobDefinition {
   return {
-    isPushed: true,
-    prepare: async () => ({
-      ok: true,
-      run: async (_job, { timeLeftMs, log }, _batch, job) => {
-        const endsAt = deps.clock.now() + Math.min(PUSH_TIMEOUT_MS, timeLeftMs());
-        const { verdict, healthy } = await send(deps, job, endsAt);
-        const [ending] = await Promise.all([
-          verdict.kind === 'handed_over' ? handOver(deps, job, log) : verdict,
-          deps
-            .recordPush(healthy)
-            .catch((error: unknown) => log.warn('push_record_failed', errorFields(error))),
-        ]);
-        throw new Interruption(ending);
-      },
-    }),
+    type: 'leasehold.push',
+    run: async (job, context) => {
+      const { ending, isHealthy } = await send(deps, job, context);
+      const [final] = await Promise.all([
+        ending.kind === 'handed_over' ? handOver(deps, context) : ending,
+        deps
+          .recordPush(isHealthy)
+          .catch((error: unknown) => context.log.warn('push_record_failed', errorFields(error))),
+      ]);
+      throw new Interruption(final);
+    },
   };
 }
 
 interface Sent {
-  readonly verdict: Ending;
+  readonly ending: Ending;
   /** Whether the target works: it responded, and not with a 5xx. */
-  readonly healthy: boolean;
+  readonly isHealthy: boolean;
 }
 
 /** Never rejects. Any error on the way is a failed attempt. */
-async function send(deps: PushDeps, job: ClaimedJob, endsAt: number): Promise<Sent> {
+async function send(
+  deps: PushDeps,
+  job: HandlerJob<unknown>,
+  { timeLeftMs, fencingToken }: AttemptContext,
+): Promise<Sent> {
   const { clock, timer } = deps;
+  const endsAt = clock.now() + Math.min(PUSH_TIMEOUT_MS, timeLeftMs());
   const { url, leaseSeconds } = deps.getTarget();
   const target = checkPushTarget(url, deps.policy);
-  if (!target.ok) return refused(`The target_url ${target.problem}.`);
+  if (!target.ok) return notSent('push_target_rejected', `The target_url ${target.problem}.`);
 
   // One signal for the status and the body of the response. Aborting it at the end frees the connection.
   const exchange = new AbortController();
   try {
-    const request = await pushRequest({
-      url: target.url,
-      job,
-      leaseSeconds,
-      keys: deps.keys.map((key) => key.reveal()),
-      nowMs: clock.now(),
+    // A handler gets the payload `null` as undefined.
+    const text = JSON.stringify(job.payload ?? null);
+    const keys = deps.keys.map((key) => key.reveal());
+    const request = new Request(target.url, {
+      method: 'POST',
+      headers: {
+        // `webhook-id` is the job's id in every attempt, so that receivers can recognise a repeat.
+        ...(await signWebhookWithAll(keys, { id: job.id, body: text, nowMs: clock.now() })),
+        ...toHeaders(job, fencingToken, leaseSeconds),
+      },
+      body: new TextEncoder().encode(text),
+      redirect: 'manual',
       signal: exchange.signal,
     });
-    const answered = await waitAtMost(timer, endsAt - clock.now(), () =>
+    const waited = await waitAtMost(timer, endsAt - clock.now(), () =>
       fetchTarget(deps.outbound, target, request),
     );
-    if (answered.kind !== 'value') return unanswered(answered);
-    const { status, headers } = answered.value;
+    if (waited.kind === 'error') return unreachable(waited.error);
+    if (waited.kind !== 'value')
+      return notSent('push_timeout', 'The target did not respond in time.');
+    const { status, headers } = waited.value;
     const leftMs = endsAt - clock.now();
-    const body = await readStart(answered.value, MAX_PUSH_RESPONSE_BYTES, { timer, leftMs });
-    return { verdict: judgePush({ status, headers, body }, clock.now()), healthy: status < 500 };
+    const body = await readStart(waited.value, MAX_PUSH_RESPONSE_BYTES, { timer, leftMs });
+    const ending = toPushEnding({ status, headers, body }, clock.now());
+    return { ending, isHealthy: status < 500 };
   } catch (error) {
-    return unanswered({ kind: 'error', error });
+    return unreachable(error);
   } finally {
     exchange.abort();
   }
 }
 
-/** Renews the lease to its full length for the receiver. Until now, it ended with this invocation. */
-async function handOver(
-  deps: PushDeps,
-  { job_id, fencing_token }: ClaimedJob,
-  log: Log,
-): Promise<Ending> {
-  // A progress marker instead of a step, so that the receiver can count its steps from 1.
-  const beat = { step: 0, progress: 'handed over', lease_seconds: deps.getTarget().leaseSeconds };
-  try {
-    const { outcome } = await deps.store.heartbeat({ job_id, fencing_token, ...beat });
-    if (outcome === 'lease_lost') return { kind: outcome };
-  } catch (error) {
-    log.warn('heartbeat_failed', errorFields(error));
-  }
-  return { kind: 'handed_over' };
+function toHeaders(job: HandlerJob<unknown>, fencingToken: string, leaseSeconds: number) {
+  return {
+    'content-type': 'application/json',
+    'user-agent': 'Leasehold',
+    'idempotency-key': job.id,
+    'leasehold-job-id': job.id,
+    // Names may contain characters that headers may not.
+    'leasehold-queue': encodeURIComponent(job.queue.toWellFormed()),
+    'leasehold-type': encodeURIComponent(job.type.toWellFormed()),
+    'leasehold-schema-version': String(job.schemaVersion),
+    'leasehold-fencing-token': fencingToken,
+    'leasehold-attempt': String(job.attempt),
+    'leasehold-lease-seconds': String(leaseSeconds),
+    ...traceHeaders(job.headers),
+  };
 }
 
-function refused(message: string): Sent {
-  return { verdict: failed('push_target_refused', message, 'transient'), healthy: false };
+function unreachable(error: unknown): Sent {
+  return error instanceof TargetRefused
+    ? notSent('push_target_rejected', `The target_url ${error.problem}.`)
+    : notSent('push_unreachable', `The target could not be reached${networkReason(error)}.`);
 }
 
-function unanswered(
-  wait:
-    { readonly kind: 'timeout' | 'aborted' } | { readonly kind: 'error'; readonly error: unknown },
-): Sent {
-  if (wait.kind !== 'error') {
-    const verdict = failed('push_timeout', 'The target did not answer in time.', 'transient');
-    return { verdict, healthy: false };
-  }
-  const { error } = wait;
-  if (error instanceof TargetRefused) return refused(`The target_url ${error.problem}.`);
-  const message = `The target could not be reached${networkReason(error)}.`;
-  return { verdict: failed('push_unreachable', message, 'transient'), healthy: false };
-}
-
-export interface PushRequestInput {
-  readonly url: URL;
-  readonly job: ClaimedJob;
-  /** Length of the lease for a receiver that takes it over with `Leasehold-Async: 1`. */
-  readonly leaseSeconds: number;
-  /** One or two `whsec_…` keys. With two, both sign, so that receivers can change theirs. */
-  readonly keys: readonly string[];
-  /** Milliseconds since the Unix epoch. Each attempt has its own timestamp. */
-  readonly nowMs: number;
-  readonly signal: AbortSignal;
-}
-
-/**
- * Creates the request for one attempt to push a job: its payload as JSON, signed by Standard Webhooks. `webhook-id` is the
- * job's id in every attempt, so that receivers can recognise a repeat.
- */
-export async function pushRequest(input: PushRequestInput): Promise<Request> {
-  const { job, keys, nowMs } = input;
-  const body = JSON.stringify(job.payload);
-  return new Request(input.url, {
-    method: 'POST',
-    headers: {
-      'content-type': 'application/json',
-      'user-agent': 'Leasehold',
-      ...(await signWebhookWithAll(keys, { id: job.job_id, body, nowMs })),
-      'idempotency-key': job.job_id,
-      'leasehold-job-id': job.job_id,
-      'leasehold-queue': headerText(job.queue),
-      'leasehold-type': headerText(job.type),
-      'leasehold-schema-version': String(job.schema_version),
-      'leasehold-fencing-token': job.fencing_token,
-      'leasehold-attempt': String(job.attempt),
-      'leasehold-lease-seconds': String(input.leaseSeconds),
-      ...traceHeaders(job.headers),
-    },
-    body: new TextEncoder().encode(body),
-    redirect: 'manual',
-    signal: input.signal,
-  });
-}
-
-/** Percent-encodes a name, because names may contain characters that headers may not. */
-function headerText(name: string): string {
-  return encodeURIComponent(name.toWellFormed());
+function notSent(code: string, message: string): Sent {
+  return { ending: failed(code, message, 'transient'), isHealthy: false };
 }
 
 /** The receiver's response, with the beginning of its body. */
-export interface PushAnswer {
+interface PushResponse {
   readonly status: number;
   readonly headers: Pick<Headers, 'get'>;
   readonly body: BodyStart;
@@ -211,24 +173,24 @@ export interface PushAnswer {
  *
  * @param nowMs milliseconds since the Unix epoch
  */
-export function judgePush(answer: PushAnswer, nowMs: number): Ending {
-  const { status, headers } = answer;
+export function toPushEnding(response: PushResponse, nowMs: number): Ending {
+  const { status, headers } = response;
   if (status === 202 && headers.get('leasehold-async')?.trim() === '1') {
     return { kind: 'handed_over' };
   }
-  if (isSuccessStatus(status)) return { kind: 'returned', value: summaryOf(answer) };
-  const again = isRedirectStatus(status) || isTransientStatus(status);
-  const seconds = again ? parseRetryAfter(headers.get('retry-after'), nowMs) : undefined;
+  if (isSuccessStatus(status)) return { kind: 'returned', value: toResult(response) };
+  const isRetried = isRedirectStatus(status) || isTransientStatus(status);
+  const seconds = isRetried ? parseRetryAfter(headers.get('retry-after'), nowMs) : undefined;
   return {
     kind: 'failed',
     error: {
       code: statusCode(status),
       message: isRedirectStatus(status)
-        ? 'The target answered with a redirect, which is not followed.'
-        : `The target answered ${status}.`,
-      ...responseText(answer),
+        ? 'The target responded with a redirect, which is not followed.'
+        : `The target responded with ${status}.`,
+      ...responseText(response),
     },
-    failureClass: again ? 'transient' : 'permanent',
+    failureClass: isRetried ? 'transient' : 'permanent',
     ...(seconds === undefined
       ? {}
       : { retryAfterMs: Math.min(seconds, MAX_RETRY_AFTER_SECONDS) * 1000 }),
@@ -236,7 +198,7 @@ export function judgePush(answer: PushAnswer, nowMs: number): Ending {
 }
 
 /** The result of a pushed job: the status, and the body as JSON or text. */
-function summaryOf({ status, headers, body }: PushAnswer): JsonValue {
+function toResult({ status, headers, body }: PushResponse): JsonValue {
   if (body.text === '') return { status };
   if (!body.whole) return { status, body: safeText(body.text, MAX_PUSH_RESPONSE_BYTES), cut: true };
   const parsed = isJsonMediaType(headers.get('content-type') ?? undefined)
@@ -248,7 +210,21 @@ function summaryOf({ status, headers, body }: PushAnswer): JsonValue {
   };
 }
 
-function responseText({ body }: PushAnswer): { response?: string } {
+function responseText({ body }: PushResponse): { response?: string } {
   const text = safeText(body.text, MAX_FAILED_RESPONSE_CHARS);
   return text === '' ? {} : { response: text };
+}
+
+/** Renews the lease to its full length for the receiver. Until now, it ended with this invocation. */
+async function handOver(deps: PushDeps, { lease, log }: AttemptContext): Promise<Ending> {
+  const { jobId: job_id, fencingToken: fencing_token } = lease;
+  // A progress marker instead of a number, so that the receiver can number its heartbeats from 1.
+  const beat = { step: 0, progress: 'handed over', lease_seconds: deps.getTarget().leaseSeconds };
+  try {
+    const { outcome } = await deps.store.heartbeat({ job_id, fencing_token, ...beat });
+    if (outcome === 'lease_lost') return { kind: outcome };
+  } catch (error) {
+    log.warn('heartbeat_failed', errorFields(error));
+  }
+  return { kind: 'handed_over' };
 }

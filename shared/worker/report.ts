@@ -1,4 +1,7 @@
-/** How an attempt's end gets to the database: successes in batches, and everything else alone. */
+/**
+ * Tells the database how an attempt ended. `report` picks the routine for an `Ending`, repeats the call while it gets no
+ * response, and logs the outcome. Successes share a call (`createCompleter`); every other report goes alone.
+ */
 import { toStorableResult } from '../jobs/payload.ts';
 import { pause } from '../lib/async.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
@@ -69,6 +72,7 @@ export interface ReportInput extends WaitPorts {
 export async function report(input: ReportInput, ending: Ending): Promise<RunOutcome> {
   const { job, log } = input;
   const lease = { job_id: job.job_id, fencing_token: job.fencing_token };
+  /** @param pending the outcome if the job is pending again afterwards */
   const send = async <Name extends ReportName>(
     name: Name,
     request: Request<Name>,
@@ -104,6 +108,7 @@ export async function report(input: ReportInput, ending: Ending): Promise<RunOut
         return await send('release', { ...lease, reason: ending.reason }, 'released');
       case 'paused':
         return await send('pause', lease, 'suspended');
+      // The database knows these already, or they are no longer ours to report.
       case 'suspended':
         return toOutcome(log, { outcome: 'pending', run_at: ending.runAt }, 'suspended');
       case 'handed_over':
@@ -114,8 +119,8 @@ export async function report(input: ReportInput, ending: Ending): Promise<RunOut
   } catch (error) {
     // The queue limits how often a job can snooze. After that, each snooze counts as a failed attempt.
     if (ending.kind === 'snoozed' && error instanceof LeaseholdError)
-      return await report(input, failed('snooze_refused', error.message, 'transient'));
-    log.error('report_refused', errorFields(error));
+      return await report(input, failed('snooze_rejected', error.message, 'transient'));
+    log.error('report_rejected', errorFields(error));
     return { outcome: 'unknown' };
   }
 }
@@ -130,6 +135,7 @@ async function reportSuccess(input: ReportInput, value: unknown): Promise<RunOut
   let { result, resultProblem } = toStorableResult(value);
   const send = async (): Promise<Reported | { readonly outcome: 'unknown' }> => {
     const success = { job_id, fencing_token, result, result_problem: resultProblem };
+    // While another transaction holds a key of the job, poll with a growing pause.
     for (let pauseMs = 2; ; pauseMs = Math.min(2 * pauseMs, MAX_LOCKED_PAUSE_MS)) {
       const end = await complete(success, job.ordering_key !== null);
       if (end.outcome !== 'locked') return end;
@@ -144,12 +150,12 @@ async function reportSuccess(input: ReportInput, value: unknown): Promise<RunOut
   };
   const reported = await sendReport(input, until, send).catch((error: unknown) => {
     if (result === undefined) throw error;
-    log.warn('result_refused', errorFields(error));
+    log.warn('result_rejected', errorFields(error));
     result = undefined;
-    resultProblem = 'The database refused the result.';
+    resultProblem = 'The database rejected the result.';
     return sendReport(input, until, send);
   });
-  const outcome = toOutcome(log, reported, 'succeeded', { result_kept: !resultProblem });
+  const outcome = toOutcome(log, reported, 'succeeded', { result_stored: !resultProblem });
   return resultProblem === undefined ? outcome : { ...outcome, resultProblem };
 }
 
@@ -236,9 +242,10 @@ export function createCompleter(
       bytes += size;
       hasKeys ||= hasKey;
       waiting.push({ success, resolve });
-      if (waiting.length >= MAX_CLAIM_BATCH) flush();
-      else if (waiting.length > 1) return;
-      else if (inFlight === 0) defer(flush);
+      if (waiting.length >= MAX_CLAIM_BATCH) return flush();
+      // The first success of a batch decides when it is sent.
+      if (waiting.length > 1) return;
+      if (inFlight === 0) defer(flush);
       else cancelWait = timer.after(MAX_REPORT_WAIT_MS, flush);
     });
 }

@@ -1,11 +1,11 @@
+/**
+ * All that a worker asks of the database, as types. Fields have their SQL names.
+ *
+ * There are two stores: `shared/dispatch/tasks.ts` calls the SQL functions, and `shared/client/work.ts` calls the HTTP API.
+ */
 import type { Args } from '../database/call-sql.ts';
+import type { NewJob } from '../jobs/options.ts';
 import type { JsonObject, JsonValue } from '../lib/json.ts';
-import type { LoadStepsOutcome } from '../queue/steps/load-steps.ts';
-import type { NextRoundInput } from '../queue/steps/next-round.ts';
-import type { SaveStepInput } from '../queue/steps/save-step.ts';
-import type { SpawnInput } from '../queue/steps/spawn.ts';
-import type { StepAnswer } from '../queue/steps/step-answer.ts';
-import type { WaitInput } from '../queue/steps/wait.ts';
 
 /** Identifies a lease. Every call about the lease must send all three values; otherwise it counts as lost. */
 export interface Lease {
@@ -95,11 +95,74 @@ export interface Store {
   readonly steps?: StepStore;
 }
 
-/** Where steps are recorded: the database, or memory in a test. Each call is safe to repeat. */
+/** The five routines of steps: in the database, or in memory for `leasehold/testing`. Each call is safe to repeat. */
 export interface StepStore {
-  load(lease: Lease): Promise<LoadStepsOutcome>;
-  save(input: SaveStepInput): Promise<StepAnswer>;
-  nextRound(input: NextRoundInput): Promise<StepAnswer>;
-  wait(input: WaitInput): Promise<StepAnswer>;
-  spawn(input: SpawnInput): Promise<StepAnswer>;
+  /** Reads all steps that earlier attempts have recorded. */
+  load(
+    lease: LeaseArgs,
+  ): Promise<
+    | { readonly outcome: 'loaded'; readonly steps: readonly LoadedStep[] }
+    | { readonly outcome: 'lease_lost' }
+  >;
+  write(lease: LeaseArgs, write: StepWrite): Promise<StepWritten>;
 }
+
+export type LeaseArgs = Pick<ClaimedJob, 'job_id' | 'fencing_token'>;
+
+/** A routine that writes a step, and its arguments. Inside a loop, the name starts with `<loop>/<round>/`. */
+export type StepWrite = { readonly name: string } & (
+  | {
+      readonly routine: 'save_step';
+      readonly state: 'done' | 'failed' | 'retrying' | 'begun';
+      /** The result or the error, as JSON text. */
+      readonly result: string | null;
+      /** How often the step has failed so far. */
+      readonly failures: number;
+      readonly took_ms: number;
+    }
+  /** Ends a round of a loop, and deletes its steps. `round` comes next and starts with `value`. Null ends the loop. */
+  | { readonly routine: 'next_round'; readonly round: number; readonly value: string | null }
+  /** Returns the result of a wait that is over. Otherwise it ends the lease, and the outcome is `suspended`. */
+  | ({ readonly routine: 'wait' } & Wait)
+  /** Adds children and records their ids, in one commit. */
+  | { readonly routine: 'spawn'; readonly jobs: readonly NewJob[] }
+);
+
+export type Wait = {
+  readonly name: string;
+  readonly kind: 'sleep' | 'signal' | 'join' | 'question';
+  /** Default: no limit. */
+  readonly timeout_ms?: number | undefined;
+  readonly options?: {
+    readonly signals?: readonly string[];
+    readonly on_dead?: 'continue' | 'fail' | 'wait' | undefined;
+    readonly question?: string;
+    readonly choices?: readonly string[] | undefined;
+  };
+};
+
+export type StepRecord = {
+  /** `begun`: it may have happened. `retrying`: it may run again. `open`: a wait or a loop that is not over. */
+  readonly state: 'done' | 'failed' | 'begun' | 'retrying' | 'open';
+  /** The result or the error, as JSON text. */
+  readonly result: string | null;
+};
+
+export type LoadedStep = StepRecord & {
+  readonly name: string;
+  readonly kind: 'step' | 'spawn' | 'loop' | Wait['kind'];
+  /** The failures of a step, or the round of a loop. */
+  readonly count: number;
+};
+
+/** What a write of a step returns. `leasehold.enter_step` explains the rejections. */
+export type StepWritten =
+  | (StepRecord & {
+      /** `exists`: the step had ended before, and the stored result counts. */
+      readonly outcome: 'saved' | 'exists';
+      readonly lease_remaining_ms: string;
+      readonly cancel_requested: boolean;
+    })
+  | { readonly outcome: 'suspended'; readonly run_at: Date }
+  | { readonly outcome: 'cancelled' | 'cancel_requested' | 'lease_lost' }
+  | { readonly outcome: 'step_changed' | 'round_over' | 'too_many_steps' };

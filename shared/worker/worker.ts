@@ -1,16 +1,25 @@
 /**
- * The worker: one loop for every host, for pushed jobs, and for the HTTP client's `work`. It has slots, queues and a deadline.
+ * The worker claims jobs, runs them and reports them. It is the one loop for every platform, for pushed jobs, and for the HTTP
+ * client's `work`. It never polls: its owner calls `wake` when a queue may have due jobs.
  *
- * - `wake` says that a queue may have due jobs. The worker claims from it until a claim comes back short.
- * - A slot runs one call of a handler: one job, or many with `runBatch`. The next free slot goes to the queue that has the
- *   fewest slots for its weight. So no backlog starves another queue.
- * - One claim fills many slots, and one report ends many jobs (`report.ts`).
- * - It claims ahead only what will start within about 25 ms. So slow jobs are never claimed ahead.
- * - A recovered job may be one that kills its process. So one on its last attempt shares the process with no other recovered job.
+ * The way of one job:
+ * 1. `wake` marks its queue as due. The worker claims from it until a claim returns fewer jobs than it asked for.
+ * 2. `#sendClaims` picks a due queue and a number of jobs. `#claim` gets them from the store (`store.ts`), each with a lease.
+ * 3. `#accept` groups them into calls. A call is one job, or many with `runBatch` (`batch.ts`). Each call needs one slot.
+ * 4. `#start` creates an `Attempt` for each job (`attempt.ts`). It runs the handler, and renews the lease (`lease.ts`).
+ * 5. When the handler ends, `#free` gives the slot to the next call. Meanwhile the attempt reports (`report.ts`).
  *
- * A function that takes one job per invocation is this loop with one slot and a budget of one call. `attempt.ts` runs each job.
+ * Three rules decide what it claims:
+ * - Fairness. The next free slot goes to the queue that has the fewest slots for its weight. So no backlog starves another queue.
+ * - Claiming ahead. Fast jobs would mostly wait for claims. So the worker also claims what will get a slot within about 25 ms.
+ * - Recovered jobs. A job whose lease has expired before may be one that kills its process, and a crash costs each job of
+ *   that process an attempt. So a recovered job on its last attempt shares the process with no other recovered job.
+ *
+ * A long-lived process has one worker with many slots. A serverless invocation has its own, with one slot, a deadline, and a
+ * budget of calls.
  */
-import type { Handler } from '../jobs/context.ts';
+import type { JobDefinition } from '../jobs/define-job.ts';
+import type { QueueJobs } from '../jobs/registry.ts';
 import { inParallel, waitAtMost } from '../lib/async.ts';
 import {
   HANDLER_GRACE_MS,
@@ -20,10 +29,11 @@ import {
 } from '../lib/limits.ts';
 import type { Ids, WaitPorts } from '../lib/ports.ts';
 import type { Tracer } from '../lib/tracing.ts';
-import { Interruption } from '../steps/errors.ts';
-import { Attempt, createJobLog, SHUTTING_DOWN } from './attempt.ts';
-import type { AttemptDeps } from './attempt.ts';
+import { Attempt, createJobLog } from './attempt.ts';
+import type { AttemptDeps, AttemptInput } from './attempt.ts';
 import { createBatchCall } from './batch.ts';
+import type { BatchCall } from './batch.ts';
+import { Interruption, SHUTTING_DOWN } from './ending.ts';
 import type { GuardedFetch } from './guarded-fetch.ts';
 import { leaseAtMost } from './lease.ts';
 import { createCompleter, report } from './report.ts';
@@ -43,23 +53,10 @@ const MAX_UNREPORTED = 1000;
 const RELEASES_AT_ONCE = 3;
 /** The signals of running jobs fire this long before the time of `stop` is over. */
 const STOP_NOTICE_MS = 1000;
-/** A worker with a budget claims only for this long. Then the dispatcher gives its slot to the queue whose turn it is. */
+/** A worker with a budget claims only for this long. Then the dispatcher gives its slot to the queue that is next. */
 const CLAIMING_MS = 1000;
-
-/** The code that runs the jobs of one queue. */
-export interface QueueHandlers {
-  find(type: string): Handler | undefined;
-  /** The longest lease of its handlers, because a claim does not know the type of the next job. Undefined: that of the queue. */
-  readonly leaseSeconds?: number | undefined;
-  /** The longest `timeout` of its handlers. */
-  readonly maxRunSeconds?: number | undefined;
-  /** The most jobs of one claim. Default: 100. */
-  readonly batchSize?: number | undefined;
-  /** Pushed jobs are not claimed ahead, because a target that is down fails fastest. */
-  readonly isPushed?: boolean | undefined;
-  /** Only with `runBatch`: how many jobs to claim for one slot. Workers lower it while such claims don't fit into one call. */
-  jobsPerCall?: number | undefined;
-}
+/** Shown in the history of a released job. */
+const NOT_STARTED = 'It was claimed ahead, and got no slot in time.';
 
 export interface WorkerPorts extends WaitPorts {
   readonly ids: Ids;
@@ -68,8 +65,8 @@ export interface WorkerPorts extends WaitPorts {
 }
 
 /**
- * The recovered jobs of a process, from their claim to the response to their report: those on their last attempt, and the others.
- * A claim in flight counts as the worst that it may return.
+ * How many recovered jobs a process holds: those on their last attempt, and the others. A job counts from its claim until its
+ * report is stored. A claim in flight counts as one job of the worst kind that it may return.
  */
 export type RecoveredJobs = Record<'last' | 'others', number>;
 
@@ -78,7 +75,7 @@ export interface WorkerOptions {
   readonly concurrency: number;
   /** Called once for each queue. */
   readonly openQueue: (queue: string) => {
-    readonly handlers: QueueHandlers;
+    readonly jobs: QueueJobs;
     readonly store: Store;
   };
   /** Local milliseconds at which the platform ends this invocation. Default: never. */
@@ -109,7 +106,7 @@ export interface QueueHints {
 
 interface Queue {
   readonly name: string;
-  readonly handlers: QueueHandlers;
+  readonly jobs: QueueJobs;
   readonly store: Store;
   readonly complete: Completer;
   hints: QueueHints;
@@ -119,7 +116,7 @@ interface Queue {
   /** Its calls that run, wait, or are being claimed. */
   calls: number;
   /** Grows with each claim, more slowly for a higher weight. It decides between queues with equally many slots. */
-  turn: number;
+  virtualTime: number;
   /** The moving average of the time of a call, and how many calls it has timed. */
   callMs: number;
   samples: number;
@@ -132,7 +129,8 @@ interface Queue {
 /** The jobs for one call of a handler. */
 interface Call {
   readonly queue: Queue;
-  readonly handler: Handler | undefined;
+  /** Undefined: this deployment does not know the type. */
+  readonly definition: JobDefinition | undefined;
   readonly jobs: ClaimedJob[];
   readonly claimSentAt: number;
 }
@@ -160,15 +158,19 @@ export class Worker {
   #asksForAny = false;
   /** Claimed calls that have no slot yet. */
   #waiting: Call[] = [];
+  /** Cancels the timer that releases them. */
   #cancelWait: (() => void) | undefined;
+  /** The slots in use. */
   #running = 0;
   /** The calls that claims in flight have asked for. */
   #asked = 0;
+  /** Jobs whose handler has ended, and whose report is not stored yet. */
   #unreported = 0;
   #budget: number;
   #claimsUntil = Infinity;
-  #turn = 0;
-  #isStepPlanned = false;
+  /** The virtual time of the queue that claimed last. */
+  #virtualTime = 0;
+  #willClaim = false;
   /** Counts what `idle` waits for. */
   #pending = 0;
   #whenIdle: (() => void)[] = [];
@@ -188,11 +190,11 @@ export class Worker {
   wake(name: string, hints?: QueueHints): void {
     const queue = this.#queues.get(name) ?? this.#open(name);
     if (hints !== undefined) queue.hints = hints;
-    // A queue that was empty has not saved up turns.
-    if (!this.#due.has(queue)) queue.turn = Math.max(queue.turn, this.#turn);
+    // A queue that was empty has not saved up claims.
+    if (!this.#due.has(queue)) queue.virtualTime = Math.max(queue.virtualTime, this.#virtualTime);
     queue.wakes += 1;
     this.#due.add(queue);
-    this.#planStep();
+    this.#claimSoon();
   }
 
   /** Resolves when the worker has nothing left to claim, to run or to report. */
@@ -216,103 +218,125 @@ export class Worker {
   }
 
   #open(name: string): Queue {
-    const { handlers, store } = this.#options.openQueue(name);
+    const { jobs, store } = this.#options.openQueue(name);
     const complete =
       this.#completers.get(store) ?? createCompleter(store, this.#deps.timer, this.#defer);
     const hints = { weight: 1, is_limited: true };
-    const counts = { wakes: 0, claimsInFlight: 0, calls: 0, turn: 0, callMs: 0, samples: 0 };
+    const counts = { wakes: 0, claimsInFlight: 0, calls: 0, virtualTime: 0, callMs: 0, samples: 0 };
     const flags = { hadLastAttempt: false, mayHaveRecovered: false };
-    const queue = { name, handlers, store, complete, hints, ...flags, ...counts };
+    const queue = { name, jobs, store, complete, hints, ...flags, ...counts };
     this.#completers.set(store, complete);
     this.#queues.set(name, queue);
     return queue;
   }
 
-  /** Steps soon. Jobs that end together then share one claim. */
-  #planStep(): void {
-    if (this.#isStepPlanned) return;
-    this.#isStepPlanned = true;
+  /** Claims soon, but not at once, so that jobs that end together share one claim. */
+  #claimSoon(): void {
+    if (this.#willClaim) return;
+    this.#willClaim = true;
     this.#pending += 1;
     this.#defer(() => {
-      this.#isStepPlanned = false;
-      this.#step();
-      this.#finish();
+      this.#willClaim = false;
+      this.#sendClaims();
+      this.#untrack();
     });
   }
 
-  #finish(): void {
+  #untrack(): void {
     this.#pending -= 1;
     if (this.#pending === 0) for (const resolve of this.#whenIdle.splice(0)) resolve();
   }
 
+  /** Makes `idle` wait for a task, which must not reject. */
   #track(task: Promise<unknown>): void {
     this.#pending += 1;
-    void task.then(() => this.#finish());
+    void task.then(() => this.#untrack());
   }
 
   /** Sends the claims that the free slots need. */
-  #step(): void {
+  #sendClaims(): void {
     const { clock, deadline, stepBudget } = this.#deps;
-    const { concurrency } = this.#options;
+    // `stop` sets the step budget to zero too.
     if (stepBudget.left <= 0 || this.#unreported > MAX_UNREPORTED) return;
     while (this.#claims.size < MAX_CLAIMS_IN_FLIGHT && clock.now() < this.#claimsUntil) {
-      let queue: Queue | undefined;
-      let weights = 0;
-      // Jobs that are claimed ahead could take the slot that a last attempt needs at once.
-      let claimsAhead = true;
-      for (const other of this.#due) {
-        weights += other.hints.weight;
-        claimsAhead &&= !other.hadLastAttempt;
-        // It waits for that claim, or a busy queue could keep it from its recovered jobs for ever.
-        if (other.mayHaveRecovered && this.#asksForAny) continue;
-        if (queue === undefined || goesFirst(other, queue)) queue = other;
-      }
+      const queue = this.#pickQueue();
       if (queue === undefined) return;
-      const { maxRunSeconds = 0, batchSize = MAX_CLAIM_BATCH, jobsPerCall } = queue.handlers;
-      if (deadline - clock.now() <= maxRunSeconds * 1000 + REPORT_MARGIN_MS) {
+      const neededMs = (queue.jobs.maxRunSeconds ?? 0) * 1000 + REPORT_MARGIN_MS;
+      if (deadline - clock.now() <= neededMs) {
         this.#due.delete(queue);
         continue;
       }
-      const free = concurrency - this.#running - this.#waiting.length - this.#asked;
-      const share = free > 0 ? Math.ceil((free * queue.hints.weight) / weights) : free;
-      const calls = Math.min(
-        share + (claimsAhead ? countAhead(queue, concurrency) : 0),
-        jobsPerCall === undefined ? batchSize : 1,
-        this.#budget - this.#asked,
-      );
-      const isWorthIt =
-        queue.claimsInFlight === 0 || calls >= Math.min(MIN_SECOND_CLAIM, batchSize);
-      if (calls <= 0 || !isWorthIt) return;
+      const calls = this.#countCallsToClaim(queue);
+      if (calls <= 0) return;
       const claim = this.#claim(queue, calls).then(() => {
         this.#claims.delete(claim);
-        this.#planStep();
+        this.#claimSoon();
       });
       this.#claims.add(claim);
       this.#track(claim);
     }
   }
 
+  /** Returns the due queue that gets the next claim. */
+  #pickQueue(): Queue | undefined {
+    let next: Queue | undefined;
+    for (const queue of this.#due) {
+      // Only one claim at a time may take any recovered job. A queue that needs such a claim waits for that one to end.
+      // Otherwise a busy queue could keep it from its recovered jobs for ever.
+      if (queue.mayHaveRecovered && this.#asksForAny) continue;
+      if (next === undefined || goesFirst(queue, next)) next = queue;
+    }
+    return next;
+  }
+
+  /** Returns the queue's share of the free slots, plus what it may claim ahead. Zero or less: don't claim now. */
+  #countCallsToClaim(queue: Queue): number {
+    const { concurrency } = this.#options;
+    const { batchSize = MAX_CLAIM_BATCH, jobsPerCall } = queue.jobs;
+    let weights = 0;
+    let mayClaimAhead = true;
+    for (const other of this.#due) {
+      weights += other.hints.weight;
+      // Jobs that are claimed ahead could take the slot that a last attempt needs at once.
+      if (other.hadLastAttempt) mayClaimAhead = false;
+    }
+    // It is negative while calls are claimed ahead.
+    const free = concurrency - this.#running - this.#waiting.length - this.#asked;
+    const share = free > 0 ? Math.ceil((free * queue.hints.weight) / weights) : free;
+    const calls = Math.min(
+      share + (mayClaimAhead ? countAhead(queue, concurrency) : 0),
+      // With `runBatch`, one claim fills one call.
+      jobsPerCall === undefined ? batchSize : 1,
+      this.#budget - this.#asked,
+    );
+    const isWorthIt = queue.claimsInFlight === 0 || calls >= Math.min(MIN_SECOND_CLAIM, batchSize);
+    return isWorthIt ? calls : 0;
+  }
+
   /** Never rejects. */
   async #claim(queue: Queue, calls: number): Promise<void> {
     const { clock, deadline, stopping } = this.#deps;
-    const { handlers, wakes } = queue;
+    const wakesBefore = queue.wakes;
     const held = this.#recovered;
+    // Which recovered jobs this claim may take, beside those that the process holds.
     const recovered = held.last > 0 ? 'none' : held.others > 0 ? 'not_last' : 'any';
-    const count = (sign: number): void => {
-      if (recovered === 'any') this.#asksForAny = sign > 0;
-      if (recovered !== 'none') held[recovered === 'any' ? 'last' : 'others'] += sign;
-      queue.claimsInFlight += sign;
-      queue.calls += sign * calls;
-      this.#asked += sign * calls;
+    const countInFlight = (change: 1 | -1): void => {
+      queue.claimsInFlight += change;
+      queue.calls += change * calls;
+      this.#asked += change * calls;
+      if (recovered === 'not_last') held.others += change;
+      if (recovered !== 'any') return;
+      held.last += change;
+      this.#asksForAny = change === 1;
     };
-    count(1);
-    this.#turn = queue.turn;
-    queue.turn += 1 / queue.hints.weight;
+    countInFlight(1);
+    this.#virtualTime = queue.virtualTime;
+    queue.virtualTime += 1 / queue.hints.weight;
     const request = {
       queue: queue.name,
       claim_id: this.#ids.uuidv7(),
-      limit: handlers.jobsPerCall ?? calls,
-      lease_seconds: handlers.leaseSeconds,
+      limit: queue.jobs.jobsPerCall ?? calls,
+      lease_seconds: queue.jobs.leaseSeconds,
       lease_at_most: deadline < Infinity ? leaseAtMost(clock.now(), deadline) : undefined,
       // The jobs run side by side, or within a moment. So they need not fit into the lease one after another.
       seconds_per_job: MIN_SECONDS_PER_JOB,
@@ -322,19 +346,19 @@ export class Worker {
       this.#due.delete(queue);
       this.#options.onClaimError(error, queue.name);
     });
-    count(-1);
+    countInFlight(-1);
     if (claimed === undefined) return;
     for (const job of claimed.jobs) if (job.recovered) held[getKind(job)] += 1;
     const isShort = claimed.jobs.length < request.limit;
     queue.mayHaveRecovered = isShort && recovered !== 'any';
     if (claimed.jobs.length > 0) this.#accept(queue, toCalls(queue, claimed.jobs, claimed.sentAt));
     // Large payloads shorten a claim too. Then the dispatcher, which polls while jobs are due, wakes the queue again.
-    if (isShort && queue.wakes === wakes) this.#due.delete(queue);
+    if (isShort && queue.wakes === wakesBefore) this.#due.delete(queue);
   }
 
   /** Starts claimed calls, and lets those wait that have no slot. */
   #accept(queue: Queue, calls: Call[]): void {
-    const { clock, timer, stopping } = this.#deps;
+    const { clock, stopping } = this.#deps;
     queue.calls += calls.length;
     if (stopping.aborted) return this.#release(calls, SHUTTING_DOWN.reason);
     if (this.#budget < Infinity)
@@ -343,18 +367,23 @@ export class Worker {
     // A crash costs each claimed job an attempt. So a job on its last attempt starts at once, or is released.
     const last = calls.filter(({ jobs }) => jobs.some(isLastAttempt));
     const others = last.length === 0 ? calls : calls.filter((call) => !last.includes(call));
+    const freeSlots = this.#options.concurrency - this.#running;
     queue.hadLastAttempt = last.length > 0;
-    for (const call of last.splice(0, this.#options.concurrency - this.#running)) this.#start(call);
-    this.#release(last, NOT_STARTED);
+    for (const call of last.slice(0, freeSlots)) this.#start(call);
+    this.#release(last.slice(freeSlots), NOT_STARTED);
     this.#waiting.push(...others);
     this.#fillSlots();
-    if (this.#waiting.length === 0 || this.#cancelWait !== undefined) return;
-    const check = (): void => {
+    if (this.#waiting.length > 0 && this.#cancelWait === undefined) this.#watchWaiting(MAX_WAIT_MS);
+  }
+
+  /** Releases all waiting calls when the oldest has waited too long, so that other workers can run them. */
+  #watchWaiting(afterMs: number): void {
+    const { clock, timer } = this.#deps;
+    this.#cancelWait = timer.after(afterMs, () => {
       const waitedMs = clock.now() - (this.#waiting[0]?.claimSentAt ?? 0);
       if (waitedMs >= MAX_WAIT_MS) this.#release(this.#takeWaiting(), NOT_STARTED);
-      else this.#cancelWait = timer.after(MAX_WAIT_MS - waitedMs, check);
-    };
-    this.#cancelWait = timer.after(MAX_WAIT_MS, check);
+      else this.#watchWaiting(MAX_WAIT_MS - waitedMs);
+    });
   }
 
   #fillSlots(): void {
@@ -372,52 +401,59 @@ export class Worker {
     return this.#waiting.splice(0);
   }
 
+  /** Takes a slot, and starts an attempt for each job of the call. */
   #start(call: Call): void {
-    const { queue, handler, jobs, claimSentAt } = call;
+    const { queue, definition, jobs, claimSentAt } = call;
     const { store, complete } = queue;
     const { detach } = this.#options;
-    const { clock, stopping } = this.#deps;
-    const startedAt = clock.now();
-    const batchCall = handler?.takesBatches
-      ? createBatchCall(jobs.map(getId), stopping)
-      : undefined;
-    let unhandled = jobs.length;
-    let ignoring: Promise<unknown> | undefined;
-    const onHandled = (stillRunning: Promise<unknown> | undefined) => {
-      this.#unreported += 1;
-      ignoring ??= stillRunning;
-      if (--unhandled > 0) return undefined;
-      // `runBatch` may go on after it has given each job an outcome.
-      const rest = batchCall?.running() ?? ignoring;
-      if (rest === undefined) return this.#free(queue, startedAt);
-      const held = this.#holdSlot(call, rest, ignoring && stopping).then(() =>
-        this.#free(queue, startedAt),
-      );
-      if (ignoring === undefined) this.#track(held);
-      return undefined;
-    };
-    this.#running += 1;
+    const batchCall = definition?.runBatch && createBatchCall(jobs.map(getId), this.#deps.stopping);
+    const onHandled = this.#takeSlot(call, batchCall);
     for (const job of jobs) {
-      const input = { job, handler, store, complete, claimSentAt, batchCall, onHandled };
-      const attempt = new Attempt(this.#deps, input);
+      const attempt = new Attempt(this.#deps, {
+        job,
+        definition,
+        queue: queue.jobs,
+        store,
+        complete,
+        claimSentAt,
+        batchCall,
+        onHandled,
+      });
       this.#attempts.add(attempt);
       this.#pending += 1;
       void (detach ? detach(() => attempt.run()) : attempt.run()).then((outcome) => {
         this.#attempts.delete(attempt);
-        if (this.#unreported-- > MAX_UNREPORTED) this.#planStep();
+        if (this.#unreported > MAX_UNREPORTED) this.#claimSoon();
+        this.#unreported -= 1;
         this.#end(queue, job, outcome);
+        // This job may have held back another one.
         if (queue.hints.is_limited || job.ordering_key !== null) this.wake(queue.name);
-        this.#finish();
+        this.#untrack();
       });
     }
   }
 
-  #end(queue: Queue, job: ClaimedJob, outcome: RunOutcome): void {
-    this.#options.onEnd(job, outcome);
-    if (!job.recovered) return;
-    const left = (this.#recovered[getKind(job)] -= 1);
-    for (const other of this.#queues.values())
-      if (other === queue || (left === 0 && other.mayHaveRecovered)) this.wake(other.name);
+  /** Returns the function that each attempt of the call runs before its report. The last one frees the slot. */
+  #takeSlot(call: Call, batchCall: BatchCall | undefined): NonNullable<AttemptInput['onHandled']> {
+    const startedAt = this.#deps.clock.now();
+    let unhandled = call.jobs.length;
+    /** A handler that has ignored its signal. */
+    let runaway: Promise<unknown> | undefined;
+    this.#running += 1;
+    return (stillRunning) => {
+      this.#unreported += 1;
+      runaway ??= stillRunning;
+      unhandled -= 1;
+      if (unhandled > 0) return undefined;
+      // `runBatch` may also go on after it has given each job an outcome.
+      const rest = batchCall?.running() ?? runaway;
+      if (rest === undefined) return this.#free(call.queue, startedAt);
+      // `idle` and `stop` wait for the rest of a batch, but not for a runaway.
+      const until = runaway && this.#deps.stopping;
+      const held = this.#holdSlot(call, rest, until).then(() => this.#free(call.queue, startedAt));
+      if (runaway === undefined) this.#track(held);
+      return undefined;
+    };
   }
 
   /** A handler that goes on after its attempt keeps its slot for a grace period, or until `until` fires. */
@@ -442,11 +478,11 @@ export class Worker {
     this.#running -= 1;
     this.#fillSlots();
     if (this.#budget === Infinity) {
-      this.#planStep();
+      this.#claimSoon();
       return undefined;
     }
     // The dispatcher counts workers by their leases. So take the next lease before the last one ends.
-    this.#step();
+    this.#sendClaims();
     return Promise.all(this.#claims);
   }
 
@@ -459,49 +495,66 @@ export class Worker {
       return ofCall.map((job) => ({ job, queue }));
     });
     const released = inParallel(jobs, RELEASES_AT_ONCE, async ({ job, queue }) => {
-      const input = { ...this.#deps, ...queue, job, log: createJobLog(this.#deps.log, job) };
-      this.#end(queue, job, await report({ ...input, until: 0 }, { kind: 'released', reason }));
+      const { clock, timer, log } = this.#deps;
+      const { store, complete } = queue;
+      const input = { clock, timer, log: createJobLog(log, job), job, store, complete, until: 0 };
+      this.#end(queue, job, await report(input, { kind: 'released', reason }));
       this.wake(queue.name);
     });
     this.#track(released);
   }
-}
 
-/** Shown in the history of a released job. */
-const NOT_STARTED = 'It was claimed ahead, and got no slot in time.';
+  /** Runs after the report of each job. */
+  #end(queue: Queue, job: ClaimedJob, outcome: RunOutcome): void {
+    this.#options.onEnd(job, outcome);
+    if (!job.recovered) return;
+    // Claims that had to skip recovered jobs may take them now.
+    const left = (this.#recovered[getKind(job)] -= 1);
+    for (const other of this.#queues.values())
+      if (other === queue || (left === 0 && other.mayHaveRecovered)) this.wake(other.name);
+  }
+}
 
 /** Whether the first queue gets the next free slot rather than the second. */
 function goesFirst(one: Queue, other: Queue): boolean {
-  return (
-    (one.calls * other.hints.weight - other.calls * one.hints.weight || one.turn - other.turn) < 0
-  );
+  // This compares `calls / weight` without a division.
+  const lead = one.calls * other.hints.weight - other.calls * one.hints.weight;
+  return lead === 0 ? one.virtualTime < other.virtualTime : lead < 0;
 }
 
 /** How many calls of the queue may wait for a slot. */
-function countAhead({ samples, callMs, handlers }: Queue, concurrency: number): number {
-  if (samples === 0 || handlers.batchSize === 1 || handlers.isPushed) return 0;
+function countAhead({ samples, callMs, jobs }: Queue, concurrency: number): number {
+  // Pushed jobs are never claimed ahead, because a target that is down fails fastest.
+  if (samples === 0 || jobs.batchSize === 1 || jobs.isPushed) return 0;
+  // How many calls the slots finish in that time, beyond those that they run now.
   const soon = Math.floor((concurrency * AHEAD_MS) / callMs) - concurrency;
   return Math.max(0, Math.min(soon, MAX_CLAIMS_IN_FLIGHT * MAX_CLAIM_BATCH));
 }
 
 /** Jobs with the same `runBatch` share a call. Every other job has its own. */
 function toCalls(queue: Queue, jobs: readonly ClaimedJob[], claimSentAt: number): Call[] {
-  const { handlers } = queue;
   const calls = new Map<object, Call>();
   for (const job of jobs) {
-    const handler = handlers.find(job.type);
+    const definition = queue.jobs.find(job.type);
     // A last retry runs alone, because its earlier attempts may have failed through another job of its batch.
-    const isShared = handler?.takesBatches === true && !(job.attempt > 1 && isLastAttempt(job));
-    const call = isShared ? calls.get(handler) : undefined;
-    if (call !== undefined) call.jobs.push(job);
-    else calls.set(isShared ? handler : job, { queue, handler, jobs: [job], claimSentAt });
+    const isLastRetry = job.attempt > 1 && isLastAttempt(job);
+    const key = definition?.runBatch === undefined || isLastRetry ? job : definition;
+    const call = calls.get(key);
+    if (call === undefined) calls.set(key, { queue, definition, jobs: [job], claimSentAt });
+    else call.jobs.push(job);
   }
-  if (handlers.jobsPerCall !== undefined) {
-    const largest = Math.max(...[...calls.values()].map((call) => call.jobs.length));
-    const doubled = Math.min(2 * handlers.jobsPerCall, handlers.batchSize ?? MAX_CLAIM_BATCH);
-    handlers.jobsPerCall = calls.size > 1 ? largest : doubled;
-  }
-  return [...calls.values()];
+  const all = [...calls.values()];
+  adaptJobsPerCall(queue.jobs, all);
+  return all;
+}
+
+/** A claim for `runBatch` has one slot. If its jobs needed several calls, the next claim takes fewer; otherwise twice as many. */
+function adaptJobsPerCall(queue: QueueJobs, calls: readonly Call[]): void {
+  if (queue.jobsPerCall === undefined) return;
+  queue.jobsPerCall =
+    calls.length > 1
+      ? Math.max(...calls.map(({ jobs }) => jobs.length))
+      : Math.min(2 * queue.jobsPerCall, queue.batchSize ?? MAX_CLAIM_BATCH);
 }
 
 function isLastAttempt(job: ClaimedJob): boolean {

@@ -3,14 +3,13 @@ import { randomUUID } from 'node:crypto';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
-import { callValue } from '../../shared/database/call-sql.ts';
+import { callSql, callValue } from '../../shared/database/call-sql.ts';
 import { effectKey, processOnceIn } from '../../shared/inbox/inbox.ts';
 import type { Receipt } from '../../shared/inbox/inbox.ts';
 import type { Job } from '../../shared/jobs/schemas.ts';
 import { enqueueIn } from '../../shared/jobs/transaction.ts';
-import { loadSteps } from '../../shared/queue/steps/load-steps.ts';
-import { saveStep } from '../../shared/queue/steps/save-step.ts';
 import { claimJob, expireLease, newJob } from '../sql/support/lease-core.ts';
+import { callStep } from '../sql/support/step-calls.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import { startEffects } from '../support/effects.ts';
@@ -81,11 +80,12 @@ test('S4.6 a job that is committed with the event runs once; after a crash, its 
   expect(await deliver()).toEqual({ outcome: 'duplicate' });
 
   const attempt = await claimJob(db.sql, 'charges', 'worker-a');
-  await saveStep(db.sql, { ...attempt, name: 'charge', state: 'begun' });
+  await callStep(db.sql, attempt, 'save_step', 'charge', 'begun');
   await expireLease(db.pool, attempt.jobId); // the worker died here, so it is unknown if the charge was made
   const next = await claimJob(db.sql, 'charges', 'worker-b');
-  expect(await loadSteps(db.sql, next)).toMatchObject({ steps: [{ state: 'begun' }] });
-  await saveStep(db.sql, { ...next, name: 'charge', state: 'done', result: '"ch_1"' });
+  const lease = { job_id: next.jobId, owner: next.owner, fencing_token: next.fencingToken };
+  expect(await callSql(db.sql, 'load_steps', lease)).toMatchObject([{ state: 'begun' }]);
+  await callStep(db.sql, next, 'save_step', 'charge', 'done', '"ch_1"');
   const { jobId } = next;
   expect(
     (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.steps,

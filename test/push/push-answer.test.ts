@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 
 import type { Ending } from '../../shared/worker/ending.ts';
-import { judgePush } from '../../shared/worker/push.ts';
+import { toPushEnding } from '../../shared/worker/push.ts';
 
 const NOW = Date.parse('2026-11-30T08:49:37.000Z');
 
@@ -10,7 +10,7 @@ function judge(
   headers: Readonly<Record<string, string>> = {},
   body: { text: string; whole: boolean } = { text: '', whole: true },
 ): Ending {
-  return judgePush({ status, headers: new Headers(headers), body }, NOW);
+  return toPushEnding({ status, headers: new Headers(headers), body }, NOW);
 }
 
 describe('the status of a push response decides what happens to the attempt', () => {

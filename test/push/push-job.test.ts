@@ -81,7 +81,7 @@ describe('case J1 the address is checked before every push', () => {
       await push.start({ targetUrl });
       expect(push.requests).toHaveLength(0);
       expect(push.failed).toMatchObject([
-        { failureClass: 'transient', error: { code: 'push_target_refused' } },
+        { failureClass: 'transient', error: { code: 'push_target_rejected' } },
       ]);
       expect(push.recorded).toEqual([false]);
     },
@@ -97,7 +97,7 @@ describe('case J1 the address is checked before every push', () => {
     await push.start();
     expect(asked).toEqual(['hooks.example.com']);
     expect(push.requests).toHaveLength(0);
-    expect(push.failed).toMatchObject([{ error: { code: 'push_target_refused' } }]);
+    expect(push.failed).toMatchObject([{ error: { code: 'push_target_rejected' } }]);
   });
 
   test('a name that resolves to a public address gets the request', async () => {

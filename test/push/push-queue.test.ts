@@ -79,7 +79,7 @@ describe('case J1 a redirect is a failed attempt and is never followed', () => {
     await push.enqueue('turned', '{}');
     expect(await push.work('turned')).toMatchObject({
       outcome: 'retrying',
-      code: 'push_target_refused',
+      code: 'push_target_rejected',
     });
     expect(push.receiver.received).toHaveLength(0);
   });

@@ -1,9 +1,8 @@
 import { uuidv7 } from 'uuidv7';
 import { expect, test } from 'vitest';
 
-import { callSql, callValue } from '../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { signalByKey } from '../../shared/queue/steps/signal-by-key.ts';
 import { addJob } from '../sql/support/lease-core.ts';
 import { completeBatch } from '../sql/support/leases/complete-batch.ts';
 import { complete } from '../sql/support/leases/complete.ts';
@@ -36,11 +35,11 @@ const OPERATIONS = Object.entries<(sql: Sql, family: Family) => Promise<unknown>
   'a join': (sql, { parent }) => lab.join(parent, 'continue', sql),
   'a timeout': (sql, { parent }) => lab.ask(parent, sql),
   'a signal by key': (sql) =>
-    signalByKey(sql, {
+    callRow(sql, 'signal_by_key', {
       queue: lab.queue,
-      dedupKey: 'parent',
+      dedup_key: 'parent',
       name: 'go',
-      signalId: uuidv7(),
+      signal_id: uuidv7(),
       actor: 'ada',
     }),
   'an answer': (sql, { question }) => complete(sql, { ...question, result: 'yes' }),

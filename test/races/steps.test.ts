@@ -1,9 +1,8 @@
 import { uuidv7 } from 'uuidv7';
 import { expect, test } from 'vitest';
 
-import { callValue } from '../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { signalByKey } from '../../shared/queue/steps/signal-by-key.ts';
 import { completeStatement } from '../../shared/transaction/complete-in-transaction.ts';
 import { stepStatement } from '../../shared/transaction/step-in-transaction.ts';
 import { addJob, expireLease, makeDue } from '../sql/support/lease-core.ts';
@@ -55,10 +54,10 @@ test('D.3 a wait during the commit of the signal gets the signal', async () => {
 });
 
 test('D.3 a signal by key waits for the transaction that adds its job', async () => {
-  const key = { queue: lab.queue, dedupKey: 'order' };
+  const key = { queue: lab.queue, dedup_key: 'order' };
   const answer = await lab.overlap(
-    (sql) => addJob(sql, { queue: key.queue, dedup_key: key.dedupKey }),
-    (sql) => signalByKey(sql, { ...key, name: 'go', signalId: uuidv7(), actor: 'ada' }),
+    (sql) => addJob(sql, key),
+    (sql) => callRow(sql, 'signal_by_key', { ...key, name: 'go' }),
   );
   expect(answer.outcome).toBe('kept');
 });

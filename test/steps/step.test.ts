@@ -1,10 +1,12 @@
 import { uuidv7 } from 'uuidv7';
 import { describe, expect, expectTypeOf, test, vi } from 'vitest';
 import { z } from 'zod';
-import { PermanentError, StepNotDone, TransientError } from '../../functions/package/index.ts';
+
+import { StepNotDone } from '../../functions/package/index.ts';
+import { callValue } from '../../shared/database/call-sql.ts';
+import { PermanentError, TransientError } from '../../shared/jobs/errors.ts';
 import { claimAsPerson } from '../sql/support/leases/claim-as-person.ts';
 import { sendBack } from '../sql/support/leases/send-back.ts';
-import { resolveStep } from '../../shared/queue/steps/resolve-step.ts';
 import { seededRandom } from '../unit/support/seeded-random.ts';
 import { createStepsHarness } from './support/steps-harness.ts';
 import type { Script } from './support/steps-harness.ts';
@@ -146,11 +148,11 @@ describe('S1.12 a step that must not run twice', () => {
     await runLater();
     expect(await runLater()).toMatchObject({ outcome: 'escalated' });
     const held = await claimAsPerson(sql, { owner: 'maria', claimId: uuidv7() });
-    await resolveStep(sql, {
-      jobId,
+    await callValue(sql, 'resolve_step', {
+      job_id: jobId,
       name: 'charge',
       happened: true,
-      result: 'ch_1',
+      result: '"ch_1"',
       actor: 'maria',
     });
     await sendBack(sql, {

@@ -15,8 +15,8 @@ function store(): StepStore {
       (step) => ({
         ...step,
         outcome: 'saved',
-        leaseRemainingMs: 30_000,
-        cancelRequested: false,
+        lease_remaining_ms: '30000',
+        cancel_requested: false,
       }),
     ),
   };

@@ -63,7 +63,7 @@ function setUp(
       concurrency,
       openQueue: (queue) => ({
         store,
-        handlers: registry.ofQueue(queue) ?? { find: () => undefined },
+        jobs: registry.ofQueue(queue) ?? { find: () => undefined },
       }),
       onEnd: () => undefined,
       onClaimError: (error) => expect.fail(String(error)),
@@ -130,7 +130,7 @@ describe('claims and reports', () => {
     add('a', 5);
     await finish();
     expect(calls.completes.flat().toSorted()).toEqual(['a0', 'a1', 'a2', 'a3', 'a4']);
-    expect(log.events.filter((event) => event === 'result_refused')).toHaveLength(1);
+    expect(log.events.filter((event) => event === 'result_rejected')).toHaveLength(1);
   });
 
   test.each([

@@ -5,7 +5,7 @@
 --   p_result          JSON as text, up to 64 KiB: the result of a step that has happened
 --   p_actor           the person, 1 to 200 characters
 --
--- Returns one word: settled, also for a repeat; not_found; running: a worker has the job; or known: the step has another
+-- Returns one word: resolved, also for a repeat; not_found; running: a worker has the job; or known: the step has another
 -- outcome on record. Raises LH001. Example: select leasehold.resolve_step('…', 'charge', true, '{"id": "ch_1"}', 'maria');
 create or replace function leasehold.resolve_step(p_job_id uuid, p_name text, p_happened boolean, p_result text, p_actor text)
 returns text
@@ -32,7 +32,7 @@ begin
   if not found then
     return 'not_found';
   elsif t.state <> 'begun' then
-    return case when t.state = v_state and (not p_happened or t.result is not distinct from p_result) then 'settled' else 'known' end;
+    return case when t.state = v_state and (not p_happened or t.result is not distinct from p_result) then 'resolved' else 'known' end;
   elsif r.lane = leasehold.lane('leased') and r.run_at > clock_timestamp() then
     return 'running';
   end if;
@@ -41,7 +41,7 @@ begin
   where x.job_id = p_job_id and x.name = p_name;
   insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
   values (p_job_id, 'step_resolved', p_actor, t.fencing_token, jsonb_build_object('name', p_name, 'state', v_state));
-  return 'settled';
+  return 'resolved';
 end
 $$;
 comment on function leasehold.resolve_step is 'roles: operator; front: job';

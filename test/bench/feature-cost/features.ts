@@ -2,13 +2,11 @@
 import { randomBytes } from 'node:crypto';
 import { uuidv7 } from 'uuidv7';
 
-import { callRow } from '../../../shared/database/call-sql.ts';
+import { callRow, callSql } from '../../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { claimEvents } from '../../../shared/outbox/relay.ts';
-import { loadSteps } from '../../../shared/queue/steps/load-steps.ts';
-import { saveStep } from '../../../shared/queue/steps/save-step.ts';
 import type { Lease } from '../../../shared/worker/store.ts';
 import { claimBatch } from '../../sql/support/leases/claim-batch.ts';
 import { completeBatch } from '../../sql/support/leases/complete-batch.ts';
@@ -107,10 +105,11 @@ function jobs({ perCall = 1, options, work, failsOnce = false }: Life): Feature[
 }
 
 async function steps(sql: Sql, lease: Lease, count: number): Promise<void> {
-  await loadSteps(sql, lease);
+  const held = { job_id: lease.jobId, owner: lease.owner, fencing_token: lease.fencingToken };
+  await callSql(sql, 'load_steps', held);
   for (let step = 0; step < count; step += 1)
-    await saveStep(sql, {
-      ...lease,
+    await callSql(sql, 'save_step', {
+      ...held,
       name: `step-${step}`,
       state: 'done',
       result: `"${text(100)}"`,

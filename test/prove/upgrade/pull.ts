@@ -29,7 +29,7 @@ export async function pullJobs(options: {
 }): Promise<void> {
   const { work, client, queue, handler, ledger, signal } = options;
   const note = (event: string, fields: object = {}): void => {
-    const isRepeated = event === 'report_unanswered' && 'again' in fields && fields.again === true;
+    const isRepeated = event === 'report_failed' && 'again' in fields && fields.again === true;
     if (isRepeated) ledger.retry(event);
     else if (!EXPECTED.includes(event)) {
       ledger.fault(

@@ -2,7 +2,7 @@ import type { Outbound } from '../../../shared/lib/ports.ts';
 import { Secret } from '../../../shared/lib/secret.ts';
 import type { PushTargetPolicy } from '../../../shared/lib/targets.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
-import { createPushHandler } from '../../../shared/worker/push.ts';
+import { createPushJob } from '../../../shared/worker/push.ts';
 import type { RunOutcome } from '../../../shared/worker/report.ts';
 import type { ClaimedJob } from '../../sql/support/leases/claimed-job.ts';
 import type { CompleteInput } from '../../sql/support/leases/complete.ts';
@@ -84,7 +84,7 @@ export function scriptedPush(): ScriptedPush {
           return { outcome: 'pending', runAt: new Date(time.now()) };
         },
       });
-      const handler = createPushHandler({
+      const job = createPushJob({
         ...ports,
         store,
         keys: keys.map((key) => new Secret(key)),
@@ -102,7 +102,12 @@ export function scriptedPush(): ScriptedPush {
       });
       const now = time.now();
       const times = { job: claimedJob(now), claimSentAt: now, invocationEndsAt: now + 30_000 };
-      return await runAttempt(ports, store, handler, { ...times, ...input });
+      return await runAttempt(
+        ports,
+        store,
+        { find: () => job, isPushed: true },
+        { ...times, ...input },
+      );
     },
   };
   return push;

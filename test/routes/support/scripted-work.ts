@@ -1,6 +1,6 @@
 import { z } from 'zod';
 
-import type { HandlerContext } from '../../../shared/jobs/context.ts';
+import type { JobContext } from '../../../shared/jobs/context.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
 import { createAppHarness } from './app-harness.ts';
@@ -10,7 +10,7 @@ import type { Answer, AppHarness, Overrides } from './app-harness.ts';
 export interface ScriptedWork {
   readonly app: AppHarness;
   /** What the handler can do. The payload of a job names the entry. */
-  readonly behaviours: Map<string, (context: HandlerContext) => unknown>;
+  readonly behaviours: Map<string, (context: JobContext) => unknown>;
   /** Adds a job with this behaviour and returns its id. */
   enqueue(behaviour: unknown, fields?: Readonly<Record<string, unknown>>): Promise<string>;
   /** Calls `POST /v1/work`. */

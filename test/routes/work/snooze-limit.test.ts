@@ -35,7 +35,7 @@ test('F.20 after max_snoozes, each further snooze of a handler spends an attempt
     dead: {
       reason: 'attempts_used_up',
       error: {
-        code: 'snooze_refused',
+        code: 'snooze_rejected',
         message: expect.stringContaining('was snoozed 2 times') as string,
       },
     },

@@ -2,8 +2,6 @@ import { uuidv7 } from 'uuidv7';
 import { describe, expect, test } from 'vitest';
 
 import { callSql, callValue } from '../../../shared/database/call-sql.ts';
-import { listChildren } from '../../../shared/queue/steps/list-children.ts';
-import { spawn } from '../../../shared/queue/steps/spawn.ts';
 import { addJob, expireLease } from '../support/lease-core.ts';
 import { completeAndClaim } from '../support/leases/complete-and-claim.ts';
 import { completeBatch } from '../support/leases/complete-batch.ts';
@@ -22,7 +20,7 @@ describe('leasehold.spawn', () => {
     const job = await lab.start();
     const first = await lab.spawn(job, [{}, {}]);
     expect(await lab.spawn(job, [{}])).toEqual({ ...first, outcome: 'exists' });
-    const children = await listChildren(db.sql, { ...job, step: 'parts' });
+    const children = await callSql(db.sql, 'list_children', { job_id: job.jobId, step: 'parts' });
     expect(children.map(({ id }) => id)).toEqual(outcomes(first));
     expect(
       await lab.value('select count(*)::int from leasehold.jobs where queue = $1', lab.queue),
@@ -52,7 +50,7 @@ describe('leasehold.spawn', () => {
 
   test('a join of no children is over at once', async () => {
     const job = await lab.start();
-    await spawn(db.sql, { ...job, name: 'parts', jobs: [] });
+    await lab.spawn(job, []);
     expect(outcomes(await lab.join(job))).toEqual([]);
   });
 });

@@ -4,7 +4,6 @@ import { expect, test } from 'vitest';
 import { callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
-import { listChildren } from '../../../shared/queue/steps/list-children.ts';
 import { addJob, claimJob } from '../support/lease-core.ts';
 import { completeAndClaim } from '../support/leases/complete-and-claim.ts';
 import { completeBatch } from '../support/leases/complete-batch.ts';
@@ -86,7 +85,7 @@ async function useEverything(sql: Sql): Promise<void> {
   await callSql(sql, 'discard', { job_ids: [child.jobId], reason: 'r', actor: 'tom' });
   await sql.query('select leasehold.wake_parents()', []);
   await callValue<'get_job', Job | null>(sql, 'get_job', { job_id: job.jobId });
-  await listChildren(sql, { ...job, step: 'parts' });
+  await callSql(sql, 'list_children', { job_id: job.jobId, step: 'parts' });
   await lab.kill(await take(), sql);
   await lab.retry(job, 'parts', sql);
   await lab.ask(await take(), sql);

@@ -1,13 +1,10 @@
 import { describe, expect, test } from 'vitest';
-import { callValue } from '../../../shared/database/call-sql.ts';
+
+import { callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
+import { eventTypes, expireLease } from '../support/lease-core.ts';
 import { fail } from '../support/leases/fail.ts';
 import { sendBack } from '../support/leases/send-back.ts';
-import { loadSteps } from '../../../shared/queue/steps/load-steps.ts';
-import { nextRound } from '../../../shared/queue/steps/next-round.ts';
-import { saveStep } from '../../../shared/queue/steps/save-step.ts';
-import { resolveStep } from '../../../shared/queue/steps/resolve-step.ts';
-import { eventTypes, expireLease } from '../support/lease-core.ts';
 import { callStep, pause } from '../support/step-calls.ts';
 import { createStepLab } from '../support/step-lab.ts';
 
@@ -30,7 +27,9 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
       for (const other of ['done', 'failed', 'retrying', 'begun']) {
         expect(await lab.save(second, 'a', other)).toEqual({ outcome: 'exists', state, result });
       }
-      expect(await loadSteps(db.sql, second)).toMatchObject({ steps: [{ result }] });
+      const { jobId: job_id, owner, fencingToken: fencing_token } = second;
+      const loaded = await callSql(db.sql, 'load_steps', { job_id, owner, fencing_token });
+      expect(loaded).toMatchObject([{ result }]);
       expect((await lab.waitFor(second, { name: 'a' })).outcome).toBe('step_changed');
     },
   );
@@ -62,7 +61,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
     const job = await lab.start();
     const calls = [
       () => lab.save(job, 'a', 'begun'),
-      () => saveStep(db.sql, { ...job, name: 'a', state: 'retrying', failures: 1 }),
+      () => callStep(db.sql, job, 'save_step', 'a', 'retrying', null, 1),
       () => lab.save(job, 'a', 'begun', '{}', 1),
       () => lab.save(job, 'a'),
       () => lab.save(job, 'copy/0/inner/0/read'),
@@ -112,7 +111,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
     expect((await lab.save(job, 'copy/0/last', 'begun')).outcome).toBe('saved');
     expect((await lab.save(job, 'more')).outcome).toBe('too_many_steps');
     expect((await lab.save(job, 'copy/0/last')).outcome).toBe('saved');
-    await nextRound(db.sql, { ...job, name: 'copy', round: 1, value: '1' });
+    await callStep(db.sql, job, 'next_round', 'copy', 1, '1');
     expect((await lab.save(job, 'more')).outcome).toBe('saved');
   });
 
@@ -139,21 +138,25 @@ describe('a step with a check, as leasehold.get_job shows it', () => {
       const steps = async () =>
         (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: job.jobId }))?.steps;
       const decision = {
-        jobId: job.jobId,
+        job_id: job.jobId,
         name: 'charge',
         happened,
-        result: 'seen',
+        result: JSON.stringify('seen'),
         actor: 'maria',
       };
       await lab.save(job, 'charge', 'begun');
       expect(await steps()).toMatchObject([{ state: 'running' }]);
-      expect(await resolveStep(db.sql, decision)).toBe('running');
+      expect(await callValue(db.sql, 'resolve_step', decision)).toBe('running');
       await expireLease(db.pool, job.jobId);
       expect(await steps()).toMatchObject([{ state: 'uncertain' }]);
-      expect(await resolveStep(db.sql, decision)).toBe('settled');
-      expect(await resolveStep(db.sql, decision)).toBe('settled');
-      expect(await resolveStep(db.sql, { ...decision, happened: !happened })).toBe('known');
-      expect(await resolveStep(db.sql, { ...decision, name: 'other' })).toBe('not_found');
+      expect(await callValue(db.sql, 'resolve_step', decision)).toBe('resolved');
+      expect(await callValue(db.sql, 'resolve_step', decision)).toBe('resolved');
+      expect(await callValue(db.sql, 'resolve_step', { ...decision, happened: !happened })).toBe(
+        'known',
+      );
+      expect(await callValue(db.sql, 'resolve_step', { ...decision, name: 'other' })).toBe(
+        'not_found',
+      );
       expect(await steps()).toMatchObject([{ state }]);
       expect(await eventTypes(db.pool, job.jobId)).toEqual([
         'created',

@@ -1,13 +1,11 @@
 import { uuidv7 } from 'uuidv7';
 import { describe, expect, test } from 'vitest';
-import { callValue } from '../../../shared/database/call-sql.ts';
+
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
+import { makeDue } from '../support/lease-core.ts';
 import { complete } from '../support/leases/complete.ts';
 import { fail } from '../support/leases/fail.ts';
-import { wait } from '../../../shared/queue/steps/wait.ts';
-import { signal } from '../../../shared/queue/steps/signal.ts';
-import { signalByKey } from '../../../shared/queue/steps/signal-by-key.ts';
-import { makeDue } from '../support/lease-core.ts';
 import { callStep, pause } from '../support/step-calls.ts';
 import { createStepLab } from '../support/step-lab.ts';
 
@@ -56,7 +54,7 @@ describe('leasehold.wait and leasehold.suspend', () => {
 
   test('a job that starts too early sleeps again, until the time of the first call', async () => {
     const job = await lab.start();
-    await wait(db.sql, { ...job, name: 'nap', kind: 'sleep', timeoutMs: 60_000 });
+    await callStep(db.sql, job, 'wait', 'nap', 'sleep', 60_000);
     const before = await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: job.jobId });
     await makeDue(db.pool, job.jobId);
     await callStep(db.sql, await lab.claim(), 'wait', 'nap', 'sleep', 0);
@@ -91,15 +89,21 @@ describe('leasehold.wait and leasehold.suspend', () => {
 describe('signals, and leasehold.decide_wait', () => {
   test('D.3 a signal wakes the job, also if the answers of both calls were lost', async () => {
     const job = await lab.start();
-    const input = { jobId: job.jobId, name: 'go', payload: 7, signalId: uuidv7(), actor: 'ada' };
+    const input = {
+      job_id: job.jobId,
+      name: 'go',
+      payload: '7',
+      signal_id: uuidv7(),
+      actor: 'ada',
+    };
     await lab.waitFor(job);
     expect(await lab.signal(job, { name: 'other' })).toBe('kept');
     expect(await lab.wakes()).toBe(false);
-    expect((await signal(db.sql, input)).outcome).toBe('woken');
+    expect((await callRow(db.sql, 'signal', input)).outcome).toBe('woken');
     expect(await lab.waitFor(job)).toMatchObject({ outcome: 'suspended', result: null });
     const { result } = await lab.waitFor(await lab.claim());
     expect(JSON.parse(result ?? '')).toMatchObject({ signal: 'go', payload: 7, by: 'ada' });
-    expect((await signal(db.sql, input)).outcome).toBe('woken');
+    expect((await callRow(db.sql, 'signal', input)).outcome).toBe('woken');
   });
 
   test('D.4 a signal that is sent after the timeout loses, and is kept for a later wait', async () => {
@@ -144,18 +148,22 @@ describe('signals, and leasehold.decide_wait', () => {
   test('a signal by key finds no job before it exists, and a repeat never reaches the next job', async () => {
     const input = {
       queue: lab.queue,
-      dedupKey: 'order',
+      dedup_key: 'order',
       name: 'go',
-      signalId: uuidv7(),
+      signal_id: uuidv7(),
       actor: 'ada',
     };
-    expect(await signalByKey(db.sql, input)).toEqual({ outcome: 'not_found' });
+    expect(await callRow(db.sql, 'signal_by_key', input)).toEqual({
+      outcome: 'not_found',
+      job_id: null,
+      queue: null,
+    });
     const job = await lab.start({ dedup_key: 'order' });
-    const first = await signalByKey(db.sql, input);
-    expect(first).toMatchObject({ outcome: 'kept', jobId: job.jobId });
+    const first = await callRow(db.sql, 'signal_by_key', input);
+    expect(first).toMatchObject({ outcome: 'kept', job_id: job.jobId });
     await complete(db.sql, job);
     await lab.start({ dedup_key: 'order' });
-    expect(await signalByKey(db.sql, input)).toEqual(first);
+    expect(await callRow(db.sql, 'signal_by_key', input)).toEqual(first);
   });
 
   test('a signal shortens neither a lease nor a backoff', async () => {

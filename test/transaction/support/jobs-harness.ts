@@ -3,10 +3,9 @@ import { createJobs } from '../../../functions/jobs.ts';
 import type { Jobs } from '../../../functions/jobs.ts';
 import { extendContext } from '../../../functions/leasehold/extend-context.ts';
 import { callValue } from '../../../shared/database/call-sql.ts';
-import type { HandlerContext, JobContext } from '../../../shared/jobs/context.ts';
+import type { JobContext, OnError } from '../../../shared/jobs/context.ts';
 import type { Job } from '../../../shared/jobs/define-job.ts';
 import { handlerRegistry } from '../../../shared/jobs/registry.ts';
-import type { OnError } from '../../../shared/jobs/registry.ts';
 import type { Job as JobDocument } from '../../../shared/jobs/schemas.ts';
 import { createAppHarness } from '../../routes/support/app-harness.ts';
 import type { Answer, AppHarness, Overrides } from '../../routes/support/app-harness.ts';
@@ -44,7 +43,7 @@ export async function createJobsHarness(
   const ports = { deps: async (): Promise<HttpDeps> => createDeps() };
   const jobs = createJobs(ports);
   const extend = extendContext({ ...ports, env: {}, enqueue: jobs.enqueue, log: app.log });
-  const handlers = handlerRegistry(list, { extend, onError });
+  const handlers = handlerRegistry(list, { extendContext: extend, onError });
   const record = async (): Promise<void> => void seen.push(countJobs());
   const createDeps = (overrides: Overrides = {}) =>
     app.deps({
@@ -70,6 +69,6 @@ export async function createJobsHarness(
         { deps: createDeps(overrides) },
         await app.request('POST', '/v1/work', { body: { queue } }),
       ),
-    holderOf: (lease) => extend({ lease, attempt: 1 } as unknown as HandlerContext, lease),
+    holderOf: (lease) => extend({ lease, attempt: 1 } as unknown as JobContext, lease),
   };
 }

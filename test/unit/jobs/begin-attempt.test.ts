@@ -53,7 +53,7 @@ describe('F.1 a job after a slow claim', () => {
   test('is returned if the function has less time left than the handler needs', async () => {
     const run = scriptedRun();
     let runs = 0;
-    const options = { answerMs: 20_000, invocationMs: 30_000, maxRunSeconds: 15 };
+    const options = { answerMs: 20_000, invocationMs: 30_000, timeoutSeconds: 15 };
     expect(await run.start(() => (runs += 1), options)).toMatchObject({ outcome: 'released' });
     expect(runs).toBe(0);
   });

@@ -53,7 +53,7 @@ describe('S1.8 each error has a class, which decides about retries', () => {
 
   test('running out of time is a transient error', async () => {
     const run = scriptedRun();
-    const ended = run.start(() => new Promise(() => undefined), { maxRunSeconds: 5 });
+    const ended = run.start(() => new Promise(() => undefined), { timeoutSeconds: 5 });
     await run.time.advance(6_000);
     await ended;
     expect(run.calls.fail).toMatchObject([

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 
+import type { OnError } from '../../../shared/jobs/context.ts';
 import { AskPerson, PermanentError, Snooze } from '../../../shared/jobs/errors.ts';
-import type { OnError } from '../../../shared/jobs/registry.ts';
 import { JOB_ID, scriptedRun } from '../support/scripted-run.ts';
 
 /** Runs a job that throws this. Returns how it ended, and the calls of `onError`. */

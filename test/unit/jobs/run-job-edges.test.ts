@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
-import type { HandlerContext } from '../../../shared/jobs/context.ts';
+import type { JobContext } from '../../../shared/jobs/context.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import {
   ABORT_GRACE_MS,
@@ -16,7 +16,7 @@ import type { ScriptedRun } from '../support/scripted-run.ts';
 /** A handler that stores when it was stopped, and then ends. */
 function recordStop(run: ScriptedRun): {
   readonly at: () => number;
-  readonly handler: (context: HandlerContext) => Promise<never>;
+  readonly handler: (context: JobContext) => Promise<never>;
 } {
   const startedAt = run.time.now();
   let stoppedAt = Number.NaN;
@@ -56,7 +56,7 @@ describe('the run time of an attempt', () => {
     const run = scriptedRun();
     run.script.heartbeat = refusing('database_unavailable');
     const stop = recordStop(run);
-    const ended = run.start(stop.handler, { maxRunSeconds: 15 });
+    const ended = run.start(stop.handler, { timeoutSeconds: 15 });
     await run.time.advance(15_000);
     expect(await ended).toMatchObject({ code: 'run_deadline_exceeded' });
     expect(stop.at()).toBe(15_000);
@@ -70,7 +70,7 @@ describe('the run time of an attempt', () => {
       () => {
         started = true;
       },
-      { maxRunSeconds: 5, schema: z.unknown().refine(() => checked.promise) },
+      { timeoutSeconds: 5, schema: z.unknown().refine(() => checked.promise) },
     );
     await run.time.advance(5_000);
     checked.resolve(true);
@@ -83,7 +83,7 @@ describe('the run time of an attempt', () => {
     const run = scriptedRun();
     let reported = false;
     const ended = run
-      .start(() => new Promise(() => undefined), { maxRunSeconds: 5 })
+      .start(() => new Promise(() => undefined), { timeoutSeconds: 5 })
       .finally(() => {
         reported = true;
       });
@@ -122,14 +122,14 @@ describe('the lease of an attempt', () => {
 
   test('that ends after new progress is reported as expired, not as no progress', async () => {
     const run = scriptedRun();
-    let progress: HandlerContext['progress'] = () => undefined;
+    let progress: JobContext['progress'] = () => undefined;
     const stop = recordStop(run);
     const ended = run.start(
       (context) => {
         ({ progress } = context);
         return stop.handler(context);
       },
-      { stepSeconds: 5 },
+      { progressEverySeconds: 5 },
     );
     await run.time.advance(12_000); // no first heartbeat, because there was no progress
     progress('moved');
@@ -148,7 +148,7 @@ describe('the lease of an attempt', () => {
         signal.addEventListener('abort', () => resolve('done'));
         return await promise;
       },
-      { stepSeconds: 5 },
+      { progressEverySeconds: 5 },
     );
     await run.time.advance(30_000);
     expect(await ended).toMatchObject({ outcome: 'succeeded' });

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 
-import type { HandlerContext } from '../../../shared/jobs/context.ts';
+import type { JobContext } from '../../../shared/jobs/context.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { settle } from '../support/manual-clock.ts';
 import { deferred, JOB_ID, scriptedRun } from '../support/scripted-run.ts';
@@ -9,7 +9,7 @@ const unavailable = (): LeaseholdError =>
   new LeaseholdError('database_unavailable', 'The database did not answer.');
 
 /** A handler that ends when it is aborted, like a `fetch` with the signal. */
-async function untilAborted({ signal }: HandlerContext): Promise<never> {
+async function untilAborted({ signal }: JobContext): Promise<never> {
   const { promise, reject } = deferred<never>();
   signal.addEventListener('abort', () => reject(signal.reason as Error));
   return await promise;
@@ -18,7 +18,7 @@ async function untilAborted({ signal }: HandlerContext): Promise<never> {
 describe('S1.5 a lease is renewed', () => {
   test('until the run deadline, for a handler that reports no progress', async () => {
     const run = scriptedRun();
-    const ended = run.start(untilAborted, { maxRunSeconds: 600 });
+    const ended = run.start(untilAborted, { timeoutSeconds: 600 });
     await run.time.advance(599_999);
     expect(run.calls.heartbeat).toHaveLength(59); // one every 10 seconds
     expect(run.calls.fail).toEqual([]);
@@ -29,7 +29,7 @@ describe('S1.5 a lease is renewed', () => {
   test('within the step time: after each third of the lease', async () => {
     const run = scriptedRun();
     const end = deferred();
-    const ended = run.start(() => end.promise, { stepSeconds: 60 });
+    const ended = run.start(() => end.promise, { progressEverySeconds: 60 });
     await run.time.advance(9_999);
     expect(run.calls.heartbeat).toHaveLength(0);
     await run.time.advance(1);
@@ -52,7 +52,7 @@ describe('S1.5 a lease is renewed', () => {
         progress = context.progress;
         await end.promise;
       },
-      { stepSeconds: 5 },
+      { progressEverySeconds: 5 },
     );
     await settle();
     progress('1 of 3');
@@ -70,7 +70,7 @@ describe('S1.5 a lease is renewed', () => {
 
   test('a handler that hangs loses its lease, even though its process is alive', async () => {
     const run = scriptedRun();
-    const ended = run.start(untilAborted, { stepSeconds: 5 });
+    const ended = run.start(untilAborted, { progressEverySeconds: 5 });
     await run.time.advance(29_000);
     expect(await ended).toMatchObject({ outcome: 'retrying', code: 'no_progress' });
     expect(run.calls.heartbeat).toHaveLength(0);
@@ -88,7 +88,7 @@ describe('S1.5 a lease is renewed', () => {
         });
         return await promise;
       },
-      { maxRunSeconds: 45, stepSeconds: 600 },
+      { timeoutSeconds: 45, progressEverySeconds: 600 },
     );
     const startedAt = run.time.now();
     await run.time.advance(60_000);
@@ -100,7 +100,7 @@ describe('S1.5 a lease is renewed', () => {
   test('the run deadline is also reported for a handler that ignores the signal', async () => {
     const run = scriptedRun();
     const ended = run.start(() => new Promise(() => undefined), {
-      maxRunSeconds: 5,
+      timeoutSeconds: 5,
     });
     await run.time.advance(5_500);
     expect(await ended).toMatchObject({ code: 'run_deadline_exceeded' });
@@ -115,7 +115,7 @@ describe('S1.5 a lease is renewed', () => {
         signal.addEventListener('abort', () => resolve('late'));
         return await promise;
       },
-      { maxRunSeconds: 5 },
+      { timeoutSeconds: 5 },
     );
     await run.time.advance(6_000);
     expect(await ended).toMatchObject({ code: 'run_deadline_exceeded' });
@@ -286,7 +286,7 @@ describe('C.2 a run ends before its function', () => {
       leaseEnds.push(run.time.now() - startedAt + (input.leaseSeconds ?? 0) * 1000);
       return held(input);
     };
-    const ended = run.start(untilAborted, { invocationMs: 35_000, stepSeconds: 600 });
+    const ended = run.start(untilAborted, { invocationMs: 35_000, progressEverySeconds: 600 });
     await run.time.advance(33_000);
     await settle();
     expect(await ended).toMatchObject({ code: 'run_deadline_exceeded' });

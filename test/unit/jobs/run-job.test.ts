@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
-import type { HandlerContext } from '../../../shared/jobs/context.ts';
+import type { JobContext } from '../../../shared/jobs/context.ts';
 import { PermanentError } from '../../../shared/jobs/errors.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { deferred, JOB_ID, scriptedRun } from '../support/scripted-run.ts';
@@ -12,7 +12,7 @@ const unavailable = (): LeaseholdError =>
 describe('an attempt', () => {
   test('gives the handler its idempotency key, fencing token and attempt number', async () => {
     const run = scriptedRun();
-    let seen: HandlerContext | undefined;
+    let seen: JobContext | undefined;
     const outcome = await run.start((context) => {
       seen = context;
       context.log.info('hello', { job_id: 'forged', rows: 3 });
@@ -175,7 +175,7 @@ describe('case B5 a job whose result cannot be stored succeeds, and runs once', 
     expect(await run.start(() => 'fine')).toMatchObject({ outcome: 'succeeded' });
     expect(run.calls.complete).toHaveLength(2);
     expect(run.calls.complete[1]).toMatchObject({
-      resultProblem: 'The database refused the result.',
+      resultProblem: 'The database rejected the result.',
     });
   });
 

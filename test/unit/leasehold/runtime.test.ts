@@ -5,9 +5,11 @@ import { createCore } from '../../../functions/leasehold.ts';
 import type { Runtime } from '../../../functions/leasehold.ts';
 import type { LeaseholdOptions } from '../../../functions/options.ts';
 import { openNeon } from '../../../shared/database/neon.ts';
-import type { Env, HandlerContext, HandlerJob } from '../../../shared/jobs/context.ts';
+import type { Env } from '../../../shared/jobs/context.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
+import { defined } from '../../../shared/lib/collections.ts';
 import { RecordingLog } from '../support/recording-log.ts';
+import { scriptedRun } from '../support/scripted-run.ts';
 
 const DATABASE_URL = 'postgres://app:secret@db.example.com/app';
 
@@ -41,20 +43,14 @@ test.each([
   ['with a real database, because messages can contain secrets', DATABASE_URL, []],
 ])('the log shows what a job threw, or not: %s', async (_name, url, shown) => {
   const log = new RecordingLog();
-  const job = defineJob({
-    type: 'email.welcome',
-    run: () => Promise.reject(new Error('no stamps')),
-  });
+  const job = defineJob({ type: 'email.welcome', run: () => undefined });
   const { handlers } = createRuntime(
     { log, jobs: [job] },
     { DATABASE_URL: url, LEASEHOLD_DEV: '1' },
   );
-  const prepared = await handlers.ofQueue('email.welcome')?.find('email.welcome')?.prepare({});
-  if (prepared?.ok !== true) throw new Error('The job has no handler.');
-  const context = { lease: {}, attempt: 1 } as HandlerContext;
-  await expect(
-    prepared.run({} as HandlerJob<unknown>, context, undefined, {} as never),
-  ).rejects.toThrow('no stamps');
+  const run = scriptedRun();
+  const onError = handlers.ofQueue('email.welcome')?.hooks?.onError;
+  await run.start(() => Promise.reject(new Error('no stamps')), defined({ onError }));
   expect(log.lines.map(({ fields }) => fields['error'])).toEqual(shown);
 });
 

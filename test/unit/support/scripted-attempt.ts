@@ -1,4 +1,4 @@
-import type { Handler } from '../../../shared/jobs/context.ts';
+import type { QueueJobs } from '../../../shared/jobs/registry.ts';
 import type { WaitPorts } from '../../../shared/lib/ports.ts';
 import { Attempt } from '../../../shared/worker/attempt.ts';
 import { createCompleter } from '../../../shared/worker/report.ts';
@@ -50,12 +50,13 @@ export interface AttemptTimes {
 export function runAttempt(
   ports: WaitPorts,
   store: Store,
-  handler: Handler | undefined,
+  queue: QueueJobs = { find: () => undefined },
   { job, claimSentAt, invocationEndsAt: deadline }: AttemptTimes,
 ): Promise<RunOutcome> {
   const fetch = (): Promise<never> => Promise.reject(new Error('There is no network here.'));
   const stopping = new AbortController().signal;
   const complete = createCompleter(store, ports.timer, (flush) => flush());
   const deps = { ...ports, fetch, deadline, stopping, stepBudget: { left: Infinity } };
-  return new Attempt(deps, { job: toRow(job), handler, store, complete, claimSentAt }).run();
+  const input = { job: toRow(job), definition: queue.find(job.type), queue, claimSentAt };
+  return new Attempt(deps, { ...input, store, complete }).run();
 }

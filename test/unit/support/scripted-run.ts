@@ -1,9 +1,8 @@
 import { z } from 'zod';
 
-import type { HandlerContext } from '../../../shared/jobs/context.ts';
+import type { JobContext, OnError } from '../../../shared/jobs/context.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
 import { handlerRegistry } from '../../../shared/jobs/registry.ts';
-import type { OnError } from '../../../shared/jobs/registry.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import type { Duration } from '../../../shared/lib/time.ts';
 import type { RunOutcome } from '../../../shared/worker/report.ts';
@@ -53,14 +52,14 @@ export interface ScriptedRun {
     readonly release: ReleaseInput[];
     readonly pause: object[];
   };
-  start(run: (context: HandlerContext) => unknown, options?: RunOptions): Promise<RunOutcome>;
+  start(run: (context: JobContext) => unknown, options?: RunOptions): Promise<RunOutcome>;
 }
 
 export interface RunOptions {
   readonly job?: Partial<ClaimedJob>;
   readonly leaseSeconds?: number;
-  readonly stepSeconds?: number;
-  readonly maxRunSeconds?: number;
+  readonly progressEverySeconds?: number;
+  readonly timeoutSeconds?: number;
   readonly invocationMs?: number;
   /** Time until the claim was answered, in milliseconds. Default: 0. */
   readonly answerMs?: number;
@@ -123,8 +122,8 @@ export function scriptedRun(): ScriptedRun {
         ...(options.schemaVersions === undefined ? {} : { schemaVersions: options.schemaVersions }),
         ...defined({
           lease: seconds(options.leaseSeconds),
-          progressEvery: seconds(options.stepSeconds),
-          timeout: seconds(options.maxRunSeconds),
+          progressEvery: seconds(options.progressEverySeconds),
+          timeout: seconds(options.timeoutSeconds),
         }),
       });
       const claimSentAt = time.now() - (options.answerMs ?? 0);
@@ -140,9 +139,7 @@ export function scriptedRun(): ScriptedRun {
       return await runAttempt(
         { clock: time, timer: time.timer, log },
         scriptedStore('worker-1', Object.fromEntries(recorded), options.steps),
-        handlerRegistry([handler], defined({ onError: options.onError }))
-          .ofQueue(job.queue)
-          ?.find(job.type),
+        handlerRegistry([handler], { onError: options.onError }).ofQueue(job.queue),
         { job, claimSentAt, invocationEndsAt: claimSentAt + (options.invocationMs ?? 900_000) },
       );
     },
