@@ -1,11 +1,9 @@
-import { callRow } from '../../shared/database/call-sql.ts';
-import type { SignalOutcome } from '../../shared/steps/steps.ts';
-import { callValue } from '../shared/database/call-sql.ts';
+import { callRow, callValue } from '../shared/database/call-sql.ts';
 import type { NeonHttp, Transactional } from '../shared/database/transaction.ts';
 import { afterCommit } from '../shared/dispatch/dispatcher.ts';
 import type { DispatchDeps } from '../shared/dispatch/platform.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
-import { enqueue, enqueueBatch, createNewJob, toEnqueued } from '../shared/jobs/enqueue.ts';
+import { createNewJob, enqueue, enqueueBatch, toEnqueued } from '../shared/jobs/enqueue.ts';
 import type { Enqueue, Enqueued, JobRequest } from '../shared/jobs/enqueue.ts';
 import { toJobStatus } from '../shared/jobs/job-status.ts';
 import type { CancelOutcome, JobStatus } from '../shared/jobs/job-status.ts';
@@ -15,13 +13,13 @@ import {
   APP,
   explainMissingTables,
   isInCallback,
-  runTransactionList,
   runTransaction,
+  runTransactionList,
 } from '../shared/jobs/transaction.ts';
 import type {
-  ListResults,
   EventRequest,
   InTransaction,
+  ListResults,
   Start,
 } from '../shared/jobs/transaction.ts';
 import { errorFields } from '../shared/lib/errors.ts';
@@ -33,6 +31,7 @@ import type { NewEvent } from '../shared/outbox/events.ts';
 import type { SignalOutcome } from '../shared/queue/steps/new-signal.ts';
 import { signalByKey } from '../shared/queue/steps/signal-by-key.ts';
 import { signal } from '../shared/queue/steps/signal.ts';
+import type { SignalOutcome } from '../shared/steps/steps.ts';
 
 /** Adds jobs and follows them. */
 export interface Jobs<List extends readonly Job[] = readonly Job[]> {
