@@ -24,13 +24,9 @@ import type {
 } from '../shared/jobs/transaction.ts';
 import { errorFields } from '../shared/lib/errors.ts';
 import { safeText } from '../shared/lib/json.ts';
-import type { JsonValue } from '../shared/lib/json.ts';
 import { MAX_REASON_CHARS } from '../shared/lib/limits.ts';
 import { isUuid } from '../shared/lib/names.ts';
 import type { NewEvent } from '../shared/outbox/events.ts';
-import type { SignalOutcome } from '../shared/queue/steps/new-signal.ts';
-import { signalByKey } from '../shared/queue/steps/signal-by-key.ts';
-import { signal } from '../shared/queue/steps/signal.ts';
 import type { SignalOutcome } from '../shared/steps/steps.ts';
 
 /** Adds jobs and follows them. */
