@@ -38,10 +38,10 @@ import { choosePublisher } from './extension.ts';
 import { createApp } from './http/app.ts';
 import type { Mount } from './http/mount.ts';
 import { failureResponse } from './http/problems.ts';
+import { extendContext } from './job-context.ts';
 import { createJobs } from './jobs.ts';
 import type { Jobs } from './jobs.ts';
 import { createJsonLog, guardLog } from './json-log.ts';
-import { extendContext } from './leasehold/extend-context.ts';
 import type { LeaseholdOptions } from './options.ts';
 
 /** What a platform's `leasehold()` tells the core. */

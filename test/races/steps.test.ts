@@ -1,10 +1,9 @@
 import { uuidv7 } from 'uuidv7';
 import { expect, test } from 'vitest';
 
+import { completeStatement, stepStatement } from '../../functions/job-context.ts';
 import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { completeStatement } from '../../shared/transaction/complete-in-transaction.ts';
-import { stepStatement } from '../../shared/transaction/step-in-transaction.ts';
 import { addJob, expireLease, makeDue } from '../sql/support/lease-core.ts';
 import { complete } from '../sql/support/leases/complete.ts';
 import { release } from '../sql/support/leases/release.ts';

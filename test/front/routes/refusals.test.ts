@@ -1,10 +1,9 @@
 import { expect, test } from 'vitest';
 
+import { completeStatement, stepStatement } from '../../../functions/job-context.ts';
 import { withClient } from '../../../infra/front/addresses.ts';
 import { readSignatures } from '../../../infra/front/signatures.ts';
 import { appendStatement, enqueueStatement } from '../../../shared/jobs/transaction.ts';
-import { completeStatement } from '../../../shared/transaction/complete-in-transaction.ts';
-import { stepStatement } from '../../../shared/transaction/step-in-transaction.ts';
 import { append } from '../../outbox/support/outbox.ts';
 import { addJob, claimJob, newJob } from '../../sql/support/lease-core.ts';
 import { call, useCluster } from '../support/sql-front.ts';

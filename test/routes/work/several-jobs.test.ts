@@ -1,10 +1,10 @@
 /** Runs several jobs in one invocation, one after the other. */
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
-import { completeIn } from '../../../shared/transaction/complete-in-transaction.ts';
+import { completeIn } from '../../../functions/job-context.ts';
 import { pgTransaction } from '../../support/pg-transaction.ts';
 import { ManualClock } from '../../unit/support/manual-clock.ts';
-import { addJobs, fine, countRunning, workOnce } from '../support/counted-work.ts';
+import { addJobs, countRunning, fine, workOnce } from '../support/counted-work.ts';
 import { createScriptedWork } from '../support/scripted-work.ts';
 import type { ScriptedWork } from '../support/scripted-work.ts';
 

@@ -1,7 +1,7 @@
 import type { HttpDeps } from '../../../functions/http/route.ts';
+import { extendContext } from '../../../functions/job-context.ts';
 import { createJobs } from '../../../functions/jobs.ts';
 import type { Jobs } from '../../../functions/jobs.ts';
-import { extendContext } from '../../../functions/leasehold/extend-context.ts';
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { JobContext, OnError } from '../../../shared/jobs/context.ts';
 import type { Job } from '../../../shared/jobs/define-job.ts';
