@@ -1,7 +1,7 @@
 import { html, raw } from 'hono/html';
 import type { ContentfulStatusCode } from 'hono/utils/http-status';
 
-import { addressOf } from '../http/mount.ts';
+import { toAddress } from '../http/mount.ts';
 import type { RouteContext } from '../http/route.ts';
 
 /** Load only files of this origin, never run text as code, and let no other site show the page in a frame. */
@@ -40,7 +40,7 @@ export function boardPage(
           <link rel="icon" href="data:," />
           <link
             rel="stylesheet"
-            href="${addressOf('/board/assets/board.css', context.env.mount)}"
+            href="${toAddress('/board/assets/board.css', context.env.mount)}"
           />
           ${page.head ?? raw('')}
         </head>

@@ -2,7 +2,7 @@
 import { html } from 'hono/html';
 
 import { LeaseholdError } from '../../shared/lib/errors.ts';
-import { addressOf, AT_ROOT } from '../http/mount.ts';
+import { toAddress, AT_ROOT } from '../http/mount.ts';
 import type { HttpDeps, Route, RouteContext } from '../http/route.ts';
 import { BOARD_FILES } from './built-files.ts';
 import { boardPage } from './page.ts';
@@ -26,7 +26,7 @@ const boardPath: Route = { ...boardHome, path: '/board/*' };
 function shell(context: RouteContext, { mount = AT_ROOT }: HttpDeps): Response | Promise<Response> {
   return boardPage(context, {
     title: 'Leasehold',
-    head: html`<script type="module" src="${addressOf('/board/assets/board.js', mount)}"></script>`,
+    head: html`<script type="module" src="${toAddress('/board/assets/board.js', mount)}"></script>`,
     // The script builds all addresses from these two. The page's policy allows no inline script that could pass them.
     body: html`<div id="board" data-board="${mount.board}" data-api="${mount.api}"></div>
       <noscript><p>The board needs JavaScript.</p></noscript>`,

@@ -8,7 +8,7 @@ import { MAX_SESSION_SECONDS, MAX_SESSION_TOKEN_CHARS } from '../../shared/lib/l
 import { effectiveScopes } from '../../shared/lib/names.ts';
 import { callerUrl, requireSameOrigin, sessionCookie } from '../http/auth.ts';
 import { readBody } from '../http/body.ts';
-import { addressOf, isBoardRoute, routeOf } from '../http/mount.ts';
+import { toAddress, isBoardRoute, toRoutePath } from '../http/mount.ts';
 import { PROBLEMS } from '../http/problems.ts';
 import type { HttpDeps, Route, RouteContext } from '../http/route.ts';
 import { isDevToken, verifyToken } from '../http/tokens.ts';
@@ -93,9 +93,9 @@ function toBoardPath(context: RouteContext, next: string | undefined): string {
   const { mount } = context.env;
   const here = new URL(context.req.url);
   const url = next !== undefined && URL.canParse(next, here.href) ? new URL(next, here) : here;
-  const route = routeOf(url.pathname, mount);
+  const route = toRoutePath(url.pathname, mount);
   if (url.origin !== here.origin || route === undefined || !isBoardRoute(route) || route === PATH) {
-    return addressOf('/board', mount);
+    return toAddress('/board', mount);
   }
   return `${url.pathname}${url.search}${url.hash}`;
 }
@@ -116,10 +116,10 @@ function formPage(
       title: 'Sign in · Leasehold',
       body: html`<main class="door">
         <h1><i class="mark"></i>Sign in to Leasehold</h1>
-        <form method="post" action="${addressOf(PATH, mount)}">
+        <form method="post" action="${toAddress(PATH, mount)}">
           ${error === undefined ? raw('') : html`<p class="problem" role="alert">${error.message}</p>`}
           ${isSecureUrl(callerUrl(context)) ? raw('') : html`<p class="problem">This page came without https. Others on the network can read your token.</p>`}
-          <input type="hidden" name="next" value="${next ?? addressOf('/board', mount)}" />
+          <input type="hidden" name="next" value="${next ?? toAddress('/board', mount)}" />
           <div class="field">
             <label for="token">Access token</label>
             <input
@@ -157,7 +157,7 @@ function formPage(
 
 /** Without a secret for tokens, only the app around the board can let people in. */
 function closedPage(context: RouteContext, appDecides: boolean): Response | Promise<Response> {
-  const board = addressOf('/board', context.env.mount);
+  const board = toAddress('/board', context.env.mount);
   return boardPage(context, {
     title: 'Closed · Leasehold',
     body: html`<main class="door">
@@ -184,7 +184,7 @@ export const signOut: Route = {
   handle: (context, { mount }) => {
     requireSameOrigin(context);
     removeSession(context);
-    return context.redirect(addressOf('/board/sign-in', mount), 303);
+    return context.redirect(toAddress('/board/sign-in', mount), 303);
   },
 };
 

@@ -11,7 +11,7 @@ import * as z from 'zod';
 
 import { waitAtMost, waitFields } from '../../shared/lib/async.ts';
 import { isSuccessStatus, percentDecode, plainUrl } from '../../shared/lib/http.ts';
-import { MAX_KEPT_SPANS, SPAN_EXPORT_TIMEOUT_MS } from '../../shared/lib/limits.ts';
+import { MAX_BUFFERED_SPANS, SPAN_EXPORT_TIMEOUT_MS } from '../../shared/lib/limits.ts';
 import { openTelemetryTracer } from '../../shared/lib/open-telemetry.ts';
 import { stating } from '../../shared/lib/parse.ts';
 import type { Random } from '../../shared/lib/ports.ts';
@@ -41,7 +41,7 @@ export function createTracing(settings: TracingSettings, ports: TracingPorts): T
   const processor: SpanProcessor = {
     onStart: () => undefined,
     onEnd: (span) => {
-      if (ended.length < MAX_KEPT_SPANS) ended.push(span);
+      if (ended.length < MAX_BUFFERED_SPANS) ended.push(span);
     },
     forceFlush: async () => undefined,
     shutdown: async () => undefined,

@@ -15,7 +15,7 @@ import { HttpError, LeaseholdError } from '../../shared/lib/errors.ts';
 import { MAX_OWNER_CHARS } from '../../shared/lib/limits.ts';
 import { effectiveScopes, isValidName, SCOPES } from '../../shared/lib/names.ts';
 import type { Scope } from '../../shared/lib/names.ts';
-import { addressOf } from './mount.ts';
+import { toAddress } from './mount.ts';
 import type { Access, Caller, HttpDeps, RouteContext, Visitor } from './route.ts';
 import { verifyToken } from './tokens.ts';
 
@@ -89,7 +89,7 @@ async function authoriseCaller(
 /** The request as the app knows it, with the address below its own path, and without the body. */
 function toAppRequest(context: RouteContext): Request {
   const url = callerUrl(context);
-  url.pathname = addressOf(url.pathname, context.env.mount);
+  url.pathname = toAddress(url.pathname, context.env.mount);
   return new Request(url, { method: context.req.method, headers: context.req.raw.headers });
 }
 

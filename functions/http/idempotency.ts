@@ -1,7 +1,7 @@
 import { callRow, callSql } from '../../shared/database/call-sql.ts';
 import { errorFields, invalidRequest, LeaseholdError } from '../../shared/lib/errors.ts';
 import { utf8Bytes } from '../../shared/lib/json.ts';
-import { MAX_IDEMPOTENCY_KEY_CHARS, MAX_KEPT_ANSWER_BYTES } from '../../shared/lib/limits.ts';
+import { MAX_IDEMPOTENCY_KEY_CHARS, MAX_STORED_RESPONSE_BYTES } from '../../shared/lib/limits.ts';
 import type { Ids } from '../../shared/lib/ports.ts';
 import { readBody } from './body.ts';
 import { knownError, problemResponse, PROBLEMS } from './problems.ts';
@@ -122,7 +122,7 @@ async function runRoute(
 async function toStored(response: Response | undefined): Promise<StoredResponse | undefined> {
   if (response === undefined || response.status >= 500) return undefined;
   const body = await response.clone().text();
-  if (utf8Bytes(body) > MAX_KEPT_ANSWER_BYTES) return undefined;
+  if (utf8Bytes(body) > MAX_STORED_RESPONSE_BYTES) return undefined;
   const headers = STORED_HEADERS.flatMap((name) => {
     const value = response.headers.get(name);
     return value === null ? [] : [[name, value] as const];

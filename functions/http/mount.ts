@@ -21,9 +21,9 @@ const API_PARTS = new Set([
  * Returns the addresses of an app that serves Leasehold under a path.
  *
  * @returns undefined for the path `/`: there, Leasehold is a service of its own
- * @example mountOf('/leasehold') // the board is at /leasehold, and the API at /leasehold/v1
+ * @example parseMount('/leasehold') // the board is at /leasehold, and the API at /leasehold/v1
  */
-export function mountOf(path: string): Mount | undefined {
+export function parseMount(path: string): Mount | undefined {
   const prefix = path.replace(/\/+$/, '');
   return prefix === '' ? undefined : { board: prefix, api: prefix };
 }
@@ -35,25 +35,25 @@ export function mountOf(path: string): Mount | undefined {
  * @example mountedRequest(new Request('https://app.test/leasehold/jobs'), '/leasehold')?.url // https://app.test/board/jobs
  */
 export function mountedRequest(request: Request, path: string): Request | undefined {
-  const mount = mountOf(path);
+  const mount = parseMount(path);
   if (mount === undefined) return request;
   const url = new URL(request.url);
-  const route = routeOf(url.pathname, mount);
+  const route = toRoutePath(url.pathname, mount);
   if (route === undefined) return undefined;
   url.pathname = route;
   return new Request(url, request);
 }
 
 /** Returns the path of the route behind an address, or undefined if the address is not below the mount. */
-export function routeOf(address: string, { api }: Mount = AT_ROOT): string | undefined {
+export function toRoutePath(address: string, { api }: Mount = AT_ROOT): string | undefined {
   if (api === '') return address;
   if (address !== api && !address.startsWith(`${api}/`)) return undefined;
   const rest = address.slice(api.length);
   return API_PARTS.has(rest.split('/')[1]) ? rest : `/board${rest}`;
 }
 
-/** Returns the address of a route, for links, redirects and forms. The opposite of `routeOf`. */
-export function addressOf(route: string, { board, api }: Mount = AT_ROOT): string {
+/** Returns the address of a route, for links, redirects and forms. The opposite of `toRoutePath`. */
+export function toAddress(route: string, { board, api }: Mount = AT_ROOT): string {
   return isBoardRoute(route) ? `${board}${route.slice('/board'.length)}` : `${api}${route}`;
 }
 

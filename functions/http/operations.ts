@@ -10,7 +10,7 @@ import { isJsonObject } from '../../shared/lib/json.ts';
 import type { JsonObject, JsonValue } from '../../shared/lib/json.ts';
 import { MAX_BODY_BYTES } from '../../shared/lib/limits.ts';
 import { readJson, readOptionalJson, readParam, readQuery } from './body.ts';
-import { addressOf } from './mount.ts';
+import { toAddress } from './mount.ts';
 import type { Access, HttpDeps, Route, RouteContext } from './route.ts';
 
 /** Creates the routes of calls. It compiles only if the app has all that their handlers need. */
@@ -47,7 +47,7 @@ function toRoute(operation: Operation, handle: Handle): Route {
       if (reply instanceof Response) return reply;
       const { body, status = onlyStatus, location, changed } = reply;
       if (changed !== undefined) afterCommit(deps, changed);
-      const headers = location === undefined ? {} : { location: addressOf(location, deps.mount) };
+      const headers = location === undefined ? {} : { location: toAddress(location, deps.mount) };
       const init = { status, headers };
       return body === undefined ? new Response(null, init) : Response.json(body, init);
     },

@@ -1,4 +1,4 @@
-import { codeOf, errorFields, HttpError, LeaseholdError } from '../../shared/lib/errors.ts';
+import { getErrorCode, errorFields, HttpError, LeaseholdError } from '../../shared/lib/errors.ts';
 import type { ErrorCode } from '../../shared/lib/errors.ts';
 import type { Log } from '../../shared/lib/ports.ts';
 
@@ -189,7 +189,7 @@ const DEFAULT_RETRY_AFTER_SECONDS = 5;
 
 /** Like `problemResponse`, and logs a failure of the server under the same request id. */
 export function failureResponse(thrown: unknown, requestId: string, log: Log): Response {
-  const code = codeOf(thrown);
+  const code = getErrorCode(thrown);
   // The driver already logs an outage in a few lines. One more line per request would hide them.
   if (PROBLEMS[code].status >= 500 && code !== 'database_unavailable') {
     logInvalidSettings(thrown, log);

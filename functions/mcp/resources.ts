@@ -9,7 +9,7 @@ import type {
   ResourceTemplateType,
 } from '@modelcontextprotocol/server';
 
-import { requestOf } from '../../shared/api/calls.ts';
+import { toCallRequest } from '../../shared/api/calls.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
 import { MAX_PAGE_SIZE } from '../../shared/lib/limits.ts';
 import type { ApiRequest, CallApi } from './api-call.ts';
@@ -49,12 +49,12 @@ export const RESOURCE_TEMPLATES: readonly ResourceTemplateType[] = [
 
 /** Returns the API call for a URI. Undefined: no resource has this URI. */
 function requestFor(uri: string): ApiRequest | undefined {
-  if (uri === 'leasehold://queues') return requestOf('listQueues', {});
+  if (uri === 'leasehold://queues') return toCallRequest('listQueues', {});
   const [, jobId, history] = /^leasehold:\/\/jobs\/([0-9a-f-]{36})(\/history)?$/i.exec(uri) ?? [];
   if (jobId === undefined) return undefined;
   return history === undefined
-    ? requestOf('getJob', { id: jobId })
-    : requestOf('getJobHistory', { id: jobId, limit: MAX_PAGE_SIZE });
+    ? toCallRequest('getJob', { id: jobId })
+    : toCallRequest('getJobHistory', { id: jobId, limit: MAX_PAGE_SIZE });
 }
 
 /**

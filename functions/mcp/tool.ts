@@ -2,7 +2,7 @@
 import type { CallToolResult, ToolAnnotations } from '@modelcontextprotocol/server';
 import * as z from 'zod';
 
-import { requestOf } from '../../shared/api/calls.ts';
+import { toCallRequest } from '../../shared/api/calls.ts';
 import type { CallName } from '../../shared/api/calls.ts';
 import { fencingToken, jobId } from '../../shared/api/fields.ts';
 import { invalidRequest } from '../../shared/lib/errors.ts';
@@ -118,7 +118,7 @@ export function requestOfJob(
   name: CallName,
   { job_id, ...others }: { readonly job_id: string; readonly [field: string]: unknown },
 ): ApiRequest {
-  return requestOf(name, { id: job_id, ...others });
+  return toCallRequest(name, { id: job_id, ...others });
 }
 
 /** A lost lease is an expected outcome, not an error. The agent must learn that it has to stop. */

@@ -1,7 +1,7 @@
 /** The list of all tools, and those that add jobs, read them, and decide about them. Those for work are in worker-tools.ts. */
 import * as z from 'zod';
 
-import { requestOf } from '../../shared/api/calls.ts';
+import { toCallRequest } from '../../shared/api/calls.ts';
 import { integer, jobId, queueName } from '../../shared/api/fields.ts';
 import { JOB_API } from '../../shared/jobs/api.ts';
 import { LEASE_API } from '../../shared/leases/api.ts';
@@ -52,7 +52,7 @@ const enqueue = tool({
   }),
   output: JOB_API.enqueueJob.responses[200].body,
   request: ({ idempotency_key: idempotencyKey, ...body }) => ({
-    ...requestOf('enqueueJob', body),
+    ...toCallRequest('enqueueJob', body),
     idempotencyKey,
   }),
 });
@@ -83,7 +83,7 @@ const listQueues = tool({
   scope: 'read',
   hints: READ_ONLY,
   input: z.strictObject({ limit, cursor }),
-  request: (query) => requestOf('listQueues', query),
+  request: (query) => toCallRequest('listQueues', query),
 });
 
 const listJobs = tool({
@@ -110,7 +110,7 @@ const listJobs = tool({
     limit,
     cursor,
   }),
-  request: (query) => requestOf('listJobs', query),
+  request: (query) => toCallRequest('listJobs', query),
 });
 
 const listErrors = tool({
@@ -127,7 +127,7 @@ const listErrors = tool({
       type: 'Only errors of this job type.',
     }),
   ),
-  request: (query) => requestOf('listErrors', query),
+  request: (query) => toCallRequest('listErrors', query),
 });
 
 export const getJob = tool({
@@ -194,7 +194,9 @@ const signal = tool({
     ),
   output: STEP_API.signalJob.responses[200].body,
   request: ({ job_id: id, ...others }) =>
-    id === undefined ? requestOf('signalByKey', others) : requestOf('signalJob', { id, ...others }),
+    id === undefined
+      ? toCallRequest('signalByKey', others)
+      : toCallRequest('signalJob', { id, ...others }),
 });
 
 const resolveStep = tool({
@@ -226,7 +228,8 @@ const retry = tool({
   hints: CHANGES,
   input: z.strictObject({ job_id: job, reason, from_step: fromStep }),
   output: DEAD_JOB_API.retryDeadJobs.responses[200].body,
-  request: ({ job_id: id, ...others }) => requestOf('retryDeadJobs', { job_ids: [id], ...others }),
+  request: ({ job_id: id, ...others }) =>
+    toCallRequest('retryDeadJobs', { job_ids: [id], ...others }),
 });
 
 const cancel = tool({
@@ -265,7 +268,7 @@ const listEscalations = tool({
     limit: limit.describe('Maximum number of jobs.'),
     cursor,
   }),
-  request: (query) => requestOf('listEscalations', query),
+  request: (query) => toCallRequest('listEscalations', query),
 });
 
 const claimAsPerson = tool({
@@ -288,7 +291,7 @@ const claimAsPerson = tool({
     }),
   }),
   request: ({ queue, ...others }) =>
-    requestOf('claimFromQueues', { ...others, as_person: true, queues: queue && [queue] }),
+    toCallRequest('claimFromQueues', { ...others, as_person: true, queues: queue && [queue] }),
   ...oneJob('No job waits for a person, or other people have taken them all.'),
 });
 

@@ -1,7 +1,7 @@
 /** The tools with which an agent works: it claims a job, renews the lease, and ends the attempt. */
 import * as z from 'zod';
 
-import { requestOf } from '../../shared/api/calls.ts';
+import { toCallRequest } from '../../shared/api/calls.ts';
 import { integer, queueName, reportedText, uuidText } from '../../shared/api/fields.ts';
 import { LEASE_API } from '../../shared/leases/api.ts';
 import { claimFields, leasedJob } from '../../shared/leases/claims.ts';
@@ -83,7 +83,7 @@ const claim = tool({
     ),
   }),
   request: ({ queues, wait_seconds: wait, ...others }, caller) =>
-    requestOf('claimFromQueues', {
+    toCallRequest('claimFromQueues', {
       ...others,
       limit: 1,
       wait,

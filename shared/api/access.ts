@@ -31,7 +31,7 @@ export function requireQueue(caller: Caller, queue: string): void {
 }
 
 /**
- * Refuses tokens that are limited to certain queues. Use it for resources without a queue, such as the outbox.
+ * Rejects tokens that are limited to certain queues. Use it for resources without a queue, such as the outbox.
  *
  * @throws {LeaseholdError} `forbidden`
  */
@@ -127,7 +127,7 @@ export async function requireOperatorOrLease(
   const job = await callValue<'get_job', Job | null>(sql, 'get_job', { job_id: jobId });
   if (job === null) throw noSuchJob();
   if (job.state === 'escalated' && job.lease?.owner === actor) return;
-  // A person may repeat a cancel whose answer was lost.
+  // A person may repeat a cancel whose response was lost.
   if (job.state === 'cancelled' && job.finished_by === actor) return;
   throw new LeaseholdError(
     'forbidden',
@@ -142,7 +142,7 @@ export async function requireOperatorOrLease(
  */
 export async function requireExisting(call: Call, queue: string): Promise<QueueDocument> {
   const found: QueueDocument | null = await callValue(call.sql, 'queue_document', { queue });
-  return found ?? (await refuseUnknown(call, 'queue', queue));
+  return found ?? (await throwNotFound(call, 'queue', queue));
 }
 
 /**
@@ -150,7 +150,7 @@ export async function requireExisting(call: Call, queue: string): Promise<QueueD
  *
  * @throws {LeaseholdError} `not_found`, always
  */
-export async function refuseUnknown(
+export async function throwNotFound(
   { sql, onlyQueues }: Call,
   kind: 'queue' | 'schedule',
   name: string,

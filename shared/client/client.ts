@@ -5,7 +5,7 @@ import type { CancelOutcome, JobStatus } from '../jobs/job-status.ts';
 import { toJobFields } from '../jobs/options.ts';
 import type { EnqueueOptions } from '../jobs/options.ts';
 import type { JsonValue } from '../lib/json.ts';
-import { secondsOf } from '../lib/time.ts';
+import { toSeconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 import type { TraceContext } from '../lib/tracing.ts';
 import type { SignalOutcome } from '../steps/steps.ts';
@@ -104,7 +104,7 @@ export function createClient<App = AnyApp>(options: ClientOptions): Client<App> 
       return added.map((job, at) => toEnqueued(job, requests[at]?.id));
     },
     get: async (id, { wait } = {}) => {
-      const call = send('getJob', { id, wait: secondsOf(wait) });
+      const call = send('getJob', { id, wait: toSeconds(wait) });
       const found = await orOn('not_found', undefined, call);
       return found && toJobStatus(found.value);
     },

@@ -10,7 +10,7 @@
  *
  * The client must stay small, so it has no schemas: it takes only its types from the API.
  */
-import { requestOf } from '../api/calls.ts';
+import { toCallRequest } from '../api/calls.ts';
 import type { CallName, CallRequest } from '../api/calls.ts';
 import type { CallInput, ResponseBody } from '../api/operation.ts';
 import { CALLS } from '../api/routes.ts';
@@ -197,7 +197,7 @@ async function send<Name extends CallName>(
   { signal, trace, keyed, maxAttempts = MAX_SEND_ATTEMPTS }: KeyedOptions = {},
 ): Promise<Received<ApiResult<Name>>> {
   const { clock, timer, random, ids } = connection;
-  const request = requestOf(name, input);
+  const request = toCallRequest(name, input);
   const needsKey = keyed ?? needsIdempotencyKey(request);
   const headers = { ...(needsKey && { 'idempotency-key': ids.uuidv7() }), ...trace };
   const wait = request.body?.['wait'] ?? request.query?.['wait'];

@@ -8,7 +8,7 @@ import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { JsonValue } from '../lib/json.ts';
 import { MAX_CLAIM_BATCH } from '../lib/limits.ts';
 import type { Log } from '../lib/ports.ts';
-import { milliseconds, secondsOf } from '../lib/time.ts';
+import { milliseconds, toSeconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 import type { RunOutcome } from '../worker/report.ts';
 import type { ClaimedJob, Heartbeat, Reported, Store } from '../worker/store.ts';
@@ -82,7 +82,7 @@ export async function work(
   checkRange('concurrency', concurrency, MAX_CONCURRENCY);
   checkRange('batchSize', batchSize, MAX_CLAIM_BATCH);
   const { lease, progressEvery, timeout } = options;
-  secondsOf(progressEvery); // Throws now, and not in the first attempt, if it is not a duration.
+  toSeconds(progressEvery); // Throws now, and not in the first attempt, if it is not a duration.
   const stopMs = milliseconds(options.stopTimeout ?? '10 s');
   const connection = client['~connection'];
   const fault = new AbortController();
@@ -95,8 +95,8 @@ export async function work(
   };
   const jobs = {
     find: () => definition,
-    leaseSeconds: secondsOf(lease),
-    maxRunSeconds: secondsOf(timeout),
+    leaseSeconds: toSeconds(lease),
+    maxRunSeconds: toSeconds(timeout),
     batchSize,
   };
   // One timer for all claims. With one for each, every wake-up of several claims would multiply them.

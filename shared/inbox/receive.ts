@@ -42,7 +42,7 @@ export async function receiveSignedEvent(input: SignedEventInput): Promise<Signe
   const { header, body, keys, nowMs } = input;
   if (!isMessageId(header('webhook-id'))) return rejected(400, 'bad_id');
   const verified = await verifyWebhook(keys, { headers: header, body, nowMs });
-  if (verified.outcome === 'refused') return rejected(401, verified.reason);
+  if (verified.outcome === 'rejected') return rejected(401, verified.reason);
   const read = readCloudEvent(input);
   if (read.outcome === 'invalid') return rejected(400, 'bad_event');
   return read.event.id === verified.id

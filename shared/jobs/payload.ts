@@ -16,7 +16,7 @@ import {
 import type { JsonPath, JsonValue } from '../lib/json.ts';
 import { MAX_PAYLOAD_DEPTH, MAX_RESULT_BYTES } from '../lib/limits.ts';
 import { isUuid } from '../lib/names.ts';
-import { problemsOf } from '../lib/parse.ts';
+import { toFieldProblems } from '../lib/parse.ts';
 import type { ParseOutcome } from '../lib/parse.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import { webClock } from '../lib/web-ports.ts';
@@ -61,7 +61,7 @@ export async function checkPayload(
   const checked = await schema['~standard'].validate(stored);
   return checked.issues === undefined
     ? { ok: true, value: checked.value }
-    : { ok: false, problems: problemsOf(checked.issues, inside) };
+    : { ok: false, problems: toFieldProblems(checked.issues, inside) };
 }
 
 /**

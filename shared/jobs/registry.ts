@@ -10,7 +10,7 @@ import {
   MIN_LEASE_SECONDS,
 } from '../lib/limits.ts';
 import { isValidName, QUEUE_NAME_RULE, TYPE_NAME_RULE } from '../lib/names.ts';
-import { secondsOf } from '../lib/time.ts';
+import { toSeconds } from '../lib/time.ts';
 import type { Hooks } from './context.ts';
 import { defineJob } from './define-job.ts';
 import type { Job, JobDefinition } from './define-job.ts';
@@ -110,7 +110,7 @@ function findProblem(definition: JobDefinition, limit: TimeLimit | undefined): s
     ['progressEvery', 1, MAX_RUN_SECONDS],
     ['timeout', 1, MAX_RUN_SECONDS],
   ] as const) {
-    const seconds = secondsOf(definition[option]);
+    const seconds = toSeconds(definition[option]);
     if (seconds !== undefined && !(seconds >= least && seconds <= most))
       return `has a ${option} of ${seconds} s, which is not from ${least} s to ${most} s`;
   }
@@ -122,7 +122,7 @@ function findProblem(definition: JobDefinition, limit: TimeLimit | undefined): s
   if (!isCount(batchSize, MAX_CLAIM_BATCH))
     return `has a batchSize that is not an integer from 1 to ${MAX_CLAIM_BATCH}`;
   // Otherwise the platform would stop the job in each attempt, until none is left.
-  const timeout = secondsOf(definition.timeout) ?? 0;
+  const timeout = toSeconds(definition.timeout) ?? 0;
   if (limit === undefined || timeout <= limit.maxRunSeconds) return undefined;
   return (
     `has a timeout of ${timeout} s, but ${limit.name} stops a job after ${limit.maxRunSeconds} s: split the work into ` +
@@ -153,8 +153,8 @@ function toQueueJobs(byType: ReadonlyMap<string, JobDefinition>, hooks: Hooks): 
   return {
     find: (type) => byType.get(type),
     hooks,
-    leaseSeconds: pick(Math.max, ({ lease }) => secondsOf(lease)),
-    maxRunSeconds: pick(Math.max, ({ timeout }) => secondsOf(timeout)),
+    leaseSeconds: pick(Math.max, ({ lease }) => toSeconds(lease)),
+    maxRunSeconds: pick(Math.max, ({ timeout }) => toSeconds(timeout)),
     batchSize,
     jobsPerCall: hasBatches ? batchSize : undefined,
   };

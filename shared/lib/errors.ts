@@ -112,7 +112,7 @@ export class LeaseholdError extends Error {
 }
 
 /** The code of an error. An unexpected error is an `internal_error`. */
-export function codeOf(thrown: unknown): ErrorCode {
+export function getErrorCode(thrown: unknown): ErrorCode {
   return thrown instanceof LeaseholdError ? thrown.code : 'internal_error';
 }
 
@@ -139,7 +139,7 @@ export function errorFields(thrown: unknown): LogFields {
   try {
     if (thrown instanceof Error) {
       const { message, stack = '' } = thrown;
-      const code = codeOf(thrown);
+      const code = getErrorCode(thrown);
       const cause = thrown.cause instanceof Error ? redactMessage(thrown.cause) : undefined;
       if (thrown instanceof LeaseholdError && code !== 'internal_error') {
         return { code, sql_state: thrown.sqlState, error: message, cause };

@@ -1,6 +1,6 @@
 /** Small pieces of HTTP for both sides: statuses, URLs, media types, `Retry-After`, and the bodies of responses. */
 import { waitAtMost } from './async.ts';
-import { ANSWER_BODY_MS } from './limits.ts';
+import { RESPONSE_BODY_MS } from './limits.ts';
 import type { Timer } from './ports.ts';
 
 /** Statuses below 500 that ask for a later retry. */
@@ -158,16 +158,20 @@ export async function readStart(
   const reader = body.getReader();
   const bytes = new Uint8Array(maxBytes);
   let size = 0;
-  const read = await waitAtMost(wait.timer, Math.min(ANSWER_BODY_MS, wait.leftMs / 2), async () => {
-    for (;;) {
-      const { done, value } = await reader.read();
-      if (done) return true;
-      const part = value.subarray(0, maxBytes - size);
-      bytes.set(part, size);
-      size += part.length;
-      if (part.length < value.length) return false;
-    }
-  });
+  const read = await waitAtMost(
+    wait.timer,
+    Math.min(RESPONSE_BODY_MS, wait.leftMs / 2),
+    async () => {
+      for (;;) {
+        const { done, value } = await reader.read();
+        if (done) return true;
+        const part = value.subarray(0, maxBytes - size);
+        bytes.set(part, size);
+        size += part.length;
+        if (part.length < value.length) return false;
+      }
+    },
+  );
   const whole = read.kind === 'value' && read.value;
   // Don't await this: a stalled body may never confirm that it was cancelled.
   if (!whole) void reader.cancel().catch(() => undefined);

@@ -47,7 +47,7 @@ export const MAX_POKES_PER_COMMIT = 5;
 export const MAX_POKES_PER_SECOND = 10;
 /** Jobs that one invocation runs one after another. */
 export const MAX_JOBS_PER_INVOCATION = 100;
-/** Signed messages are refused if their time differs from ours by more than this, as in Standard Webhooks. */
+/** Signed messages are rejected if their time differs from ours by more than this, as in Standard Webhooks. */
 export const SIGNATURE_TOLERANCE_SECONDS = 5 * 60;
 
 export const MIN_AUTH_SECRET_BYTES = 32;
@@ -63,7 +63,7 @@ export const MAX_SCHEMA_VERSION = 1_000_000;
 
 /** A worker stops this long before its lease ends, or a tenth of the lease if that is shorter. */
 export const LEASE_MARGIN_MS = 1000;
-/** Pause before a heartbeat or report is repeated because it got no answer. */
+/** Pause before a heartbeat or report is repeated because it got no response. */
 export const REPORT_RETRY_MS = 1000;
 /** Time that an aborted handler gets to clean up. Then its attempt is reported without waiting for it. */
 export const ABORT_GRACE_MS = 500;
@@ -94,9 +94,9 @@ export const MAX_SAFETY_SWEEP_MINUTES = 7 * 24 * 60;
 /** Bounds for the pause between two polls while work is due. The pause grows while nothing happens. */
 export const MIN_POLL_MS = 100;
 export const MAX_POLL_MS = 60 * 60 * 1000;
-/** Log lines per tick about jobs that were set aside. */
+/** Log lines per tick about jobs that were quarantined. */
 export const MAX_QUARANTINED_LOGGED = 10;
-/** Repeats of a claim after a broken job was set aside. */
+/** Repeats of a claim after a broken job was quarantined. */
 export const MAX_CLAIM_RECOVERIES = 3;
 
 /** Length of ordering keys, dedup keys and effect keys. */
@@ -105,11 +105,11 @@ export const MAX_TAGS = 20;
 export const MAX_TAG_CHARS = 100;
 export const MAX_IDEMPOTENCY_KEY_CHARS = 255;
 /** Size of a response that is stored for its idempotency key. A larger one is created again from the same ids. */
-export const MAX_KEPT_ANSWER_BYTES = 1024 * 1024;
+export const MAX_STORED_RESPONSE_BYTES = 1024 * 1024;
 
 /** Longest wait of a long poll. */
 export const MAX_WAIT_SECONDS = 20;
-/** Waiting requests per isolate, per caller and in total. Any further request is answered at once. */
+/** Waiting requests per isolate, per caller and in total. Any further request gets its response at once. */
 export const MAX_WAITS_PER_ACTOR = 50;
 export const MAX_WAITS = 200;
 /** Time reserved at the end of a waiting invocation for writing the response. */
@@ -133,9 +133,9 @@ export const MAX_NOTE_CHARS = 4000;
 export const MAX_PERSON_LEASE_SECONDS = 24 * 60 * 60;
 /** Dead jobs that one call can retry or discard. */
 export const MAX_RESOLVED_JOBS = 1000;
-/** Dead jobs that one filter may match. Each call settles `MAX_RESOLVED_JOBS` of them. */
+/** Dead jobs that one filter may match. Each call resolves `MAX_RESOLVED_JOBS` of them. */
 export const MAX_MATCHING_JOBS = 100_000;
-/** Ids in the answer of a dry run. */
+/** Ids in the response to a dry run. */
 export const MAX_SAMPLE_IDS = 20;
 export const MAX_RETRIES_PER_SECOND = 1000;
 /** Size of what a job gets from outside, as JSON text: a signal's payload, or the result that a person gives a step. */
@@ -143,7 +143,7 @@ export const MAX_STEP_INPUT_BYTES = 64 * 1024;
 
 /** Queues in a token that is limited to certain queues. */
 export const MAX_TOKEN_QUEUES = 100;
-/** Longer tokens are refused before any cryptography. */
+/** Longer tokens are rejected before any cryptography. */
 export const MAX_TOKEN_CHARS = 8192;
 /** The board keeps its token in a cookie. Browsers accept cookies of up to 4,096 bytes, including the name. */
 export const MAX_SESSION_TOKEN_CHARS = 3800;
@@ -162,7 +162,7 @@ export const MIN_SNOOZE_SECONDS = 1;
 /** Longest wait for the response to a push. The end of the lease or of the invocation may shorten it. */
 export const PUSH_TIMEOUT_MS = 20_000;
 /** Longest wait for the body after the status has arrived. Only the status decides the outcome. */
-export const ANSWER_BODY_MS = 2000;
+export const RESPONSE_BODY_MS = 2000;
 /** How much is stored of the response to a successful push. */
 export const MAX_PUSH_RESPONSE_BYTES = 4 * 1024;
 /** How much is stored of the response to a failed push or request. */
@@ -178,11 +178,11 @@ export const MAX_TICK_SCHEDULES = 100;
 export const MAX_TICK_READS = 5;
 /** Schedules that a tick handles at the same time. Workers allow six open connections. */
 export const MAX_CONCURRENT_FIRINGS = 5;
-/** Latest attempts in an answer about a job. The event log has all of them. */
+/** Latest attempts in a response about a job. The event log has all of them. */
 export const MAX_SHOWN_ATTEMPTS = 100;
-/** Up to this size, a tool's answer to an AI agent is also sent as text. */
+/** Up to this size, a tool's result for an AI agent is also sent as text. */
 export const MAX_AGENT_TEXT_BYTES = 512 * 1024;
-/** Upcoming times in an answer about a schedule. */
+/** Upcoming times in a response about a schedule. */
 export const SHOWN_SLOTS = 5;
 /** The database records successful ticks only this often, so that the row is not updated all the time. */
 export const TICK_NOTED_EVERY_SECONDS = 5 * 60;
@@ -265,5 +265,5 @@ export const MAX_UNWATCHED_STREAM_MS = 60 * 1000;
 /** Pages of changes per response on platforms that cannot stream. Further changes come with the next response. */
 export const MAX_SINGLE_BATCH_PAGES = 5;
 /** Finished spans that an isolate keeps until it sends them. Further spans are dropped. */
-export const MAX_KEPT_SPANS = 2048;
+export const MAX_BUFFERED_SPANS = 2048;
 export const SPAN_EXPORT_TIMEOUT_MS = 5000;

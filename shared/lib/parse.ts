@@ -23,7 +23,7 @@ export function parseWith<Schema extends z.ZodType>(
 ): ParseOutcome<z.output<Schema>> {
   const parsed = schema.safeParse(value);
   if (parsed.success) return { ok: true, value: parsed.data };
-  return { ok: false, problems: problemsOf(parsed.error.issues) };
+  return { ok: false, problems: toFieldProblems(parsed.error.issues) };
 }
 
 /**
@@ -32,7 +32,10 @@ export function parseWith<Schema extends z.ZodType>(
  *
  * @param inside the path of the checked value, such as `['payload']`
  */
-export function problemsOf(issues: readonly SchemaIssue[], inside: JsonPath = []): FieldProblem[] {
+export function toFieldProblems(
+  issues: readonly SchemaIssue[],
+  inside: JsonPath = [],
+): FieldProblem[] {
   const problems: FieldProblem[] = [];
   const seen = new Set<string>();
   const add = (path: JsonPath, message: string): void => {

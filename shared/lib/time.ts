@@ -46,7 +46,7 @@ export function delayMilliseconds(delay: Duration): number {
 }
 
 /** Converts a duration to whole seconds, rounded up. Undefined stays undefined, for options. */
-export function secondsOf(duration: Duration | undefined): number | undefined {
+export function toSeconds(duration: Duration | undefined): number | undefined {
   return duration === undefined ? undefined : Math.ceil(milliseconds(duration) / 1000);
 }
 

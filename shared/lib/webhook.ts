@@ -15,7 +15,7 @@ export interface SignedHeaders {
 
 export type VerifyOutcome =
   | { readonly outcome: 'verified'; readonly id: string }
-  | { readonly outcome: 'refused'; readonly reason: SignatureFault };
+  | { readonly outcome: 'rejected'; readonly reason: SignatureFault };
 
 export type SignatureFault =
   'missing_headers' | 'malformed_headers' | 'too_old' | 'too_new' | 'no_match';
@@ -28,7 +28,7 @@ type SignatureOutcome =
       readonly timestamp: string;
       readonly signatures: readonly Uint8Array<ArrayBuffer>[];
     }
-  | Extract<VerifyOutcome, { outcome: 'refused' }>;
+  | Extract<VerifyOutcome, { outcome: 'rejected' }>;
 
 interface SignedMessage {
   /** Gives the value of a header by its lower-case name. */
@@ -94,7 +94,7 @@ export async function verifyWebhook(
   message: SignedMessage & { readonly body: string },
 ): Promise<VerifyOutcome> {
   const read = readSignature(message);
-  if (read.outcome === 'refused') return read;
+  if (read.outcome === 'rejected') return read;
   const { id, timestamp, signatures } = read;
   const text = signedText(id, timestamp, message.body);
   for (const key of keys) {
@@ -106,21 +106,21 @@ export async function verifyWebhook(
       }
     }
   }
-  return refused('no_match');
+  return rejected('no_match');
 }
 
 function readSignature(message: SignedMessage): SignatureOutcome {
   const id = message.headers('webhook-id');
   const timestamp = message.headers('webhook-timestamp');
   const signature = message.headers('webhook-signature');
-  if (!id || !timestamp || !signature) return refused('missing_headers');
-  if (id.length > MAX_ID_CHARS || id.includes('.')) return refused('malformed_headers');
-  if (!/^[0-9]{1,12}$/.test(timestamp)) return refused('malformed_headers');
+  if (!id || !timestamp || !signature) return rejected('missing_headers');
+  if (id.length > MAX_ID_CHARS || id.includes('.')) return rejected('malformed_headers');
+  if (!/^[0-9]{1,12}$/.test(timestamp)) return rejected('malformed_headers');
 
   const seconds = Number(timestamp);
   const ageSeconds = Math.floor(message.nowMs / 1000) - seconds;
-  if (ageSeconds > SIGNATURE_TOLERANCE_SECONDS) return refused('too_old');
-  if (ageSeconds < -SIGNATURE_TOLERANCE_SECONDS) return refused('too_new');
+  if (ageSeconds > SIGNATURE_TOLERANCE_SECONDS) return rejected('too_old');
+  if (ageSeconds < -SIGNATURE_TOLERANCE_SECONDS) return rejected('too_new');
 
   const signatures = signature.split(' ').slice(0, MAX_SIGNATURES).flatMap(decodeSignature);
   return { outcome: 'signed', id, timestamp, signatures };
@@ -158,6 +158,6 @@ function hmacKey(key: string): ReturnType<typeof crypto.subtle.importKey> {
   return crypto.subtle.importKey('raw', bytes, algorithm, false, ['sign', 'verify']);
 }
 
-function refused(reason: SignatureFault): Extract<VerifyOutcome, { outcome: 'refused' }> {
-  return { outcome: 'refused', reason };
+function rejected(reason: SignatureFault): Extract<VerifyOutcome, { outcome: 'rejected' }> {
+  return { outcome: 'rejected', reason };
 }

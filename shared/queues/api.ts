@@ -16,7 +16,7 @@
  */
 import * as z from 'zod';
 
-import { refuseUnknown, requireExisting } from '../api/access.ts';
+import { throwNotFound, requireExisting } from '../api/access.ts';
 import { keyText, pageLimit, queueName } from '../api/fields.ts';
 import { operation } from '../api/operation.ts';
 import type { Call } from '../api/operation.ts';
@@ -126,7 +126,7 @@ export const QUEUE_API = {
     },
     async ({ queue }, call) => {
       const outcome = await callValue(call.sql, 'delete_queue', { queue, actor: call.actor });
-      if (outcome === 'not_found') return await refuseUnknown(call, 'queue', queue);
+      if (outcome === 'not_found') return await throwNotFound(call, 'queue', queue);
       if (outcome !== 'deleted') {
         const reason =
           outcome === 'has_jobs'

@@ -16,7 +16,7 @@
  */
 import * as z from 'zod';
 
-import { allowsQueue, refuseUnknown, requireQueue, requireScope } from '../api/access.ts';
+import { allowsQueue, throwNotFound, requireQueue, requireScope } from '../api/access.ts';
 import { SCHEDULE } from '../api/examples.ts';
 import {
   anyJson,
@@ -409,7 +409,7 @@ function withNextSlots({ clock }: Call, schedule: Schedule) {
 async function getAllowedSchedule(call: Call, name: string): Promise<Schedule> {
   const schedule: Schedule | null = await callValue(call.sql, 'get_schedule', { name });
   if (schedule !== null && allowsQueue(call, schedule.queue)) return schedule;
-  return await refuseUnknown(call, 'schedule', name);
+  return await throwNotFound(call, 'schedule', name);
 }
 
 /** Stops a limited token from replacing the schedule of another queue. Only limited tokens need this query. */

@@ -17,7 +17,7 @@ import {
 import { operation } from '../api/operation.ts';
 import type { Call } from '../api/operation.ts';
 import { defined } from '../lib/collections.ts';
-import { codeOf, errorFields } from '../lib/errors.ts';
+import { getErrorCode, errorFields } from '../lib/errors.ts';
 import { MAX_ERROR_CODE_CHARS } from '../lib/limits.ts';
 import {
   listErrors,
@@ -173,7 +173,7 @@ async function catchUp({ sql, log }: Call): Promise<void> {
       least: MIN_ROLL_UP_EVENTS_PER_READ,
     });
   } catch (error) {
-    if (codeOf(error) === 'database_unavailable') throw error;
+    if (getErrorCode(error) === 'database_unavailable') throw error;
     log.warn('roll_up_failed', errorFields(error));
   }
 }

@@ -19,7 +19,7 @@ import { waitAtMost } from '../lib/async.ts';
 import { errorFields, isKind } from '../lib/errors.ts';
 import { ABORT_GRACE_MS, REPORT_MARGIN_MS } from '../lib/limits.ts';
 import type { Log, WaitPorts } from '../lib/ports.ts';
-import { secondsOf } from '../lib/time.ts';
+import { toSeconds } from '../lib/time.ts';
 import { logWith } from '../lib/tracing.ts';
 import type { Tracer } from '../lib/tracing.ts';
 import { StepGate } from '../steps/gate.ts';
@@ -161,7 +161,7 @@ export class Attempt {
     }
     // The handler must end a little early, so that there is time for the report.
     const margin = Math.min(REPORT_MARGIN_MS, Number(runMs) / 10);
-    const timeoutSeconds = secondsOf(definition.timeout);
+    const timeoutSeconds = toSeconds(definition.timeout);
     const timeoutMs = timeoutSeconds && timeoutSeconds * 1000;
     const lastStartAt = deadline - margin - (timeoutMs ?? 0);
     // If the claim took so long that a heartbeat is due, another worker may have the job by now.
@@ -205,7 +205,7 @@ export class Attempt {
     const { job_id, fencing_token, lease_seconds: claimed } = this.#job;
     const { store, definition } = this.#input;
     const atMost = leaseAtMost(this.#deps.clock.now(), this.#deps.deadline);
-    const seconds = Math.min(secondsOf(definition?.lease) ?? claimed, atMost);
+    const seconds = Math.min(toSeconds(definition?.lease) ?? claimed, atMost);
     return store.heartbeat({ job_id, fencing_token, ...evidence, lease_seconds: seconds }, signal);
   }
 
@@ -213,7 +213,7 @@ export class Attempt {
   async #runUnderLease(definition: JobDefinition, endsAt: number): Promise<Ending> {
     const { clock, timer } = this.#deps;
     const local = this.#lease;
-    const progress = new Progress(clock, secondsOf(definition.progressEvery));
+    const progress = new Progress(clock, toSeconds(definition.progressEvery));
     // A push sends no heartbeats. It stops waiting by itself, while its lease lasts.
     if (this.#input.queue.isPushed === true)
       return await this.#start(definition, progress, Math.min(endsAt, local.stopAt));

@@ -2,7 +2,7 @@ import { inspect } from 'node:util';
 import { describe, expect, test } from 'vitest';
 
 import { createTracing, tracingSettings } from '../../functions/extensions/tracing.ts';
-import { MAX_KEPT_SPANS, SPAN_EXPORT_TIMEOUT_MS } from '../../shared/lib/limits.ts';
+import { MAX_BUFFERED_SPANS, SPAN_EXPORT_TIMEOUT_MS } from '../../shared/lib/limits.ts';
 import { webClock, webRandom, webTimer } from '../../shared/lib/web-ports.ts';
 import { ManualClock } from '../unit/support/manual-clock.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
@@ -57,16 +57,16 @@ describe('spans between two flushes', () => {
     return createTracing(settings, { clock: webClock, random: webRandom, timer, log, fetch });
   };
 
-  test(`${MAX_KEPT_SPANS} are kept, and more are dropped`, async () => {
+  test(`${MAX_BUFFERED_SPANS} are kept, and more are dropped`, async () => {
     const sizes: number[] = [];
     const { tracer, flush } = tracing(async (request) => {
       sizes.push((await request.text()).split('"spanId"').length - 1);
       return new Response();
     });
-    for (let i = 0; i < MAX_KEPT_SPANS + 1; i += 1) tracer.start('s', { kind: 'client' }).end();
+    for (let i = 0; i < MAX_BUFFERED_SPANS + 1; i += 1) tracer.start('s', { kind: 'client' }).end();
     await flush();
     await flush();
-    expect(sizes).toEqual([MAX_KEPT_SPANS]);
+    expect(sizes).toEqual([MAX_BUFFERED_SPANS]);
   });
 
   test('a collector that hangs is aborted after its time limit', async () => {

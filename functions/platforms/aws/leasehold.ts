@@ -14,7 +14,7 @@ import { MAX_UNWATCHED_STREAM_MS } from '../../../shared/lib/limits.ts';
 import type { Log, Sql } from '../../../shared/lib/ports.ts';
 import { configError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
-import { mountedRequest, mountOf } from '../../http/mount.ts';
+import { mountedRequest, parseMount } from '../../http/mount.ts';
 import { logInvalidSettings, problemResponse } from '../../http/problems.ts';
 import type { Jobs } from '../../jobs.ts';
 import { createJsonLog } from '../../json-log.ts';
@@ -121,7 +121,7 @@ export function leasehold<const List extends readonly Job[]>(
     while (background.size > 0) await Promise.all(background);
   };
   const core = createCore(options, {
-    mount: mountOf(path),
+    mount: parseMount(path),
     defaultLog: lambdaLog,
     flush,
     getInvocation: async () => {

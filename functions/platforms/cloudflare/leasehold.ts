@@ -7,7 +7,7 @@ import type { Job } from '../../../shared/jobs/define-job.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { createAsyncStorage, webClock, webIds } from '../../../shared/lib/web-ports.ts';
-import { mountedRequest, mountOf } from '../../http/mount.ts';
+import { mountedRequest, parseMount } from '../../http/mount.ts';
 import type { Jobs } from '../../jobs.ts';
 import { createCore, getWorkerName } from '../../leasehold.ts';
 import type { LeaseholdOptions } from '../../options.ts';
@@ -66,7 +66,7 @@ export function leasehold<const List extends readonly Job[]>(
   const { path = '/leasehold' } = options;
   const requests = createAsyncStorage<UserRequest>();
   const core = createCore(options, {
-    mount: mountOf(path),
+    mount: parseMount(path),
     getInvocation: async () => {
       const isolate = await loadIsolate();
       return { runtime: isolate.runtime, platform: createPlatform(isolate, requests?.getStore()) };

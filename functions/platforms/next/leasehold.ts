@@ -13,7 +13,7 @@ import type { Job } from '../../../shared/jobs/define-job.ts';
 import { errorFields } from '../../../shared/lib/errors.ts';
 import { webClock, webIds } from '../../../shared/lib/web-ports.ts';
 import type { RecoveredJobs } from '../../../shared/worker/worker.ts';
-import { mountOf } from '../../http/mount.ts';
+import { parseMount } from '../../http/mount.ts';
 import { createJsonLog } from '../../json-log.ts';
 import { checkCount, getWorkerName } from '../../leasehold.ts';
 import { createNodeJobs } from '../node/leasehold.ts';
@@ -79,7 +79,7 @@ export function leasehold<const List extends readonly Job[]>(
   const seconds =
     checkCount('maxDuration', options.maxDuration, 86_400) ??
     (isVercel ? VERCEL_SECONDS : Infinity);
-  const cron = `${mountOf(options.path ?? '/leasehold')?.api ?? ''}/cron`;
+  const cron = `${parseMount(options.path ?? '/leasehold')?.api ?? ''}/cron`;
   const domain = isProduction
     ? env['VERCEL_PROJECT_PRODUCTION_URL']
     : env['VERCEL_BRANCH_URL'] || env['VERCEL_URL'];

@@ -7,7 +7,7 @@ import type { Job } from '../../../shared/jobs/define-job.ts';
 import type { TimeLimit } from '../../../shared/jobs/registry.ts';
 import type { Config } from '../../../shared/lib/config.ts';
 import { milliseconds } from '../../../shared/lib/time.ts';
-import { AT_ROOT, mountedRequest, mountOf } from '../../http/mount.ts';
+import { AT_ROOT, mountedRequest, parseMount } from '../../http/mount.ts';
 import type { Jobs } from '../../jobs.ts';
 import { createCore, getWorkerName, lazy } from '../../leasehold.ts';
 import type { Runtime } from '../../leasehold.ts';
@@ -75,7 +75,7 @@ export function createNodeJobs<const List extends readonly Job[]>(
 
   const core = createCore(options, {
     // Also at the root, a proxy may have ended TLS. So a process can never insist on https.
-    mount: mountOf(path) ?? AT_ROOT,
+    mount: parseMount(path) ?? AT_ROOT,
     getInvocation: async () => {
       const { runtime, idle } = await getProcess();
       const parts = worker?.platform ?? host?.platform(runtime.config);

@@ -12,7 +12,7 @@ import type { DispatchDeps, Platform, Task } from '../../../shared/dispatch/plat
 import { createWorker, runTask } from '../../../shared/dispatch/tasks.ts';
 import { explainMissingTables } from '../../../shared/jobs/transaction.ts';
 import { waitAtMost } from '../../../shared/lib/async.ts';
-import { codeOf, errorFields } from '../../../shared/lib/errors.ts';
+import { getErrorCode, errorFields } from '../../../shared/lib/errors.ts';
 import {
   FAILED_TICK_MS,
   FEED_PACE_MS,
@@ -162,7 +162,7 @@ async function prepare(
 }
 
 function isAway(error: unknown): boolean {
-  return codeOf(error) === 'database_unavailable' || isDatabaseDown(error);
+  return getErrorCode(error) === 'database_unavailable' || isDatabaseDown(error);
 }
 
 /**
@@ -202,7 +202,8 @@ function createClock(
       failures = isRetry ? failures + 1 : 0;
       retryAt = clock.now() + Math.min(FAILED_TICK_MS * 2 ** failures, TICK_MS);
       // The driver logs an outage itself.
-      if (codeOf(error) !== 'database_unavailable') log.error('tick_failed', errorFields(error));
+      if (getErrorCode(error) !== 'database_unavailable')
+        log.error('tick_failed', errorFields(error));
     });
     next = Math.min(next, retryAt, clock.now() + getPauseMs(hasWorked));
     freeAt = clock.now() + RING_GAP_MS;

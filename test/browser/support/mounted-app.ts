@@ -3,7 +3,7 @@ import { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 
 import { createApp } from '../../../functions/http/app.ts';
-import { mountedRequest, mountOf } from '../../../functions/http/mount.ts';
+import { mountedRequest, parseMount } from '../../../functions/http/mount.ts';
 import { createAppHarness } from '../../routes/support/app-harness.ts';
 import type { AppHarness, HarnessOptions } from '../../routes/support/app-harness.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
@@ -20,7 +20,7 @@ export async function createMountedApp(
   options?: HarnessOptions,
 ): Promise<MountedApp> {
   const leasehold = await createAppHarness(options);
-  const deps = leasehold.deps({ mount: mountOf(path) });
+  const deps = leasehold.deps({ mount: parseMount(path) });
   const server = await startLoopbackServer();
   server.serve((incoming, outgoing) => {
     const request = mountedRequest(requestOf(incoming), path);

@@ -9,7 +9,7 @@ import { createApp } from '../../../functions/http/app.ts';
 import { OPERATIONS } from '../../../functions/http/openapi.ts';
 import type { DescribedCall } from '../../../functions/http/openapi.ts';
 import { TOOLS } from '../../../functions/mcp/tools.ts';
-import { requestOf } from '../../../shared/api/calls.ts';
+import { toCallRequest } from '../../../shared/api/calls.ts';
 import type { CallName } from '../../../shared/api/calls.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
@@ -148,7 +148,7 @@ async function findFaults(
 }
 
 async function send({ id }: DescribedCall, caller: Caller, input: Fields): Promise<Result> {
-  const { method, path, query = {}, body } = requestOf(id as CallName, input);
+  const { method, path, query = {}, body } = toCallRequest(id as CallName, input);
   const search = new URLSearchParams(query as Record<string, string>);
   const request = await app.request(method, `${path}?${search.toString()}`, { ...caller, body });
   const response = await createApp(app.deps()).fetch(request);

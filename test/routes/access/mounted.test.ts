@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { PAGES } from '../../../functions/board/client/router.ts';
 import type { Visitor } from '../../../functions/http/route.ts';
 import { createApp } from '../../../functions/http/app.ts';
-import { addressOf, mountedRequest, mountOf } from '../../../functions/http/mount.ts';
+import { toAddress, mountedRequest, parseMount } from '../../../functions/http/mount.ts';
 import { ALL_ROUTES, createAppHarness, signToken } from '../support/app-harness.ts';
 import type { AppHarness } from '../support/app-harness.ts';
 import { OWN_PAGE } from '../support/board-calls.ts';
@@ -26,7 +26,7 @@ async function send(
 ): Promise<Response> {
   const request = mountedRequest(new Request(new URL(address, HOST), init), PATH);
   if (request === undefined) throw new Error(`${address} is not for Leasehold.`);
-  return await createApp(app.deps({ mount: mountOf(PATH), ...more })).fetch(request);
+  return await createApp(app.deps({ mount: parseMount(PATH), ...more })).fetch(request);
 }
 
 async function signIn(next: string): Promise<Response> {
@@ -58,11 +58,11 @@ describe('the request of an app that mounts Leasehold', () => {
 
   test('reaches every route, at an address that no other route has', () => {
     const routes = [...new Set(ALL_ROUTES.map(({ path }) => path))];
-    const addresses = routes.map((route) => addressOf(route, mountOf(PATH)));
+    const addresses = routes.map((route) => toAddress(route, parseMount(PATH)));
     expect(new Set(addresses).size).toBe(routes.length);
     expect(addresses.map((address) => routed(address))).toEqual(routes);
     const pages = PAGES.map((page) => `/board/${page}`);
-    expect(pages.map((page) => routed(addressOf(page, mountOf(PATH))))).toEqual(pages);
+    expect(pages.map((page) => routed(toAddress(page, parseMount(PATH))))).toEqual(pages);
   });
 
   test('keeps its method, headers and body, and is unchanged under the path /', async () => {

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 
-import { ANSWER_BODY_MS } from '../../../shared/lib/limits.ts';
+import { RESPONSE_BODY_MS } from '../../../shared/lib/limits.ts';
 import { Secret } from '../../../shared/lib/secret.ts';
 import type { PublishedEvent } from '../../../shared/outbox/events.ts';
 import { createHttpPublisher } from '../../../shared/outbox/publish.ts';
@@ -43,5 +43,5 @@ test.each([
   });
   const published = publisher.publish(EVENT, { signal: new AbortController().signal });
   expect(await time.runUntil(published)).toMatchObject({ outcome });
-  expect(time.now() - startedAt).toBeLessThanOrEqual(ANSWER_BODY_MS);
+  expect(time.now() - startedAt).toBeLessThanOrEqual(RESPONSE_BODY_MS);
 });

@@ -42,7 +42,7 @@ describe('verifying a signature', () => {
   test('accepts either of the two current keys', async () => {
     expect(await verify(signed, [OTHER_KEY, KEY])).toEqual({ outcome: 'verified', id: MESSAGE.id });
     expect((await verify(signed, [KEY, OTHER_KEY])).outcome).toBe('verified');
-    expect(await verify(signed, [OTHER_KEY])).toEqual({ outcome: 'refused', reason: 'no_match' });
+    expect(await verify(signed, [OTHER_KEY])).toEqual({ outcome: 'rejected', reason: 'no_match' });
   });
 
   test('accepts one valid signature among several', async () => {
@@ -61,7 +61,7 @@ describe('verifying a signature', () => {
   ])('refuses %s', async (name, headers, reason) => {
     const body = name === 'another body' ? '{"test": 1}' : MESSAGE.body;
     expect(await verify(headers, [KEY], { ...MESSAGE, body })).toEqual({
-      outcome: 'refused',
+      outcome: 'rejected',
       reason,
     });
   });
