@@ -11,7 +11,7 @@
  * `functions/platforms/<host>/leasehold.ts` calls `createCore`, creates the runtime on first use, and a platform for each
  * invocation. It passes the host's events on: requests to `serve`, tasks to `runTask`, and its clock to `wake` or `tick`.
  */
-import { Waits } from '../shared/api/waits.ts';
+import { Waits } from '../shared/api/operation.ts';
 import type { SqlPorts } from '../shared/database/driver.ts';
 import type { SchemaGate } from '../shared/database/schema.ts';
 import { createDeclared } from '../shared/dispatch/declarations.ts';

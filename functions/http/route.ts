@@ -1,8 +1,7 @@
 /** What the HTTP app takes, and what a route is. Every other file of this folder builds on these types. */
 import type { Context } from 'hono';
 
-import type { Method } from '../../shared/api/operation.ts';
-import type { Waits } from '../../shared/api/waits.ts';
+import type { Method, Waits } from '../../shared/api/operation.ts';
 import type { DispatchDeps } from '../../shared/dispatch/platform.ts';
 import type { LiveFeed } from '../../shared/history/log.ts';
 import type { Scope } from '../../shared/lib/names.ts';

@@ -4,7 +4,6 @@
 import * as z from 'zod';
 
 import { noSuchJob, requireQueue } from '../api/access.ts';
-import { JOB_ID } from '../api/examples.ts';
 import {
   anyJson,
   bigIntText,
@@ -12,6 +11,7 @@ import {
   coverage,
   instant,
   instantText,
+  JOB_ID,
   jobId,
   keyText,
   named,

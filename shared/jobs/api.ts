@@ -22,13 +22,17 @@ import {
   requireQueue,
   requireScope,
 } from '../api/access.ts';
-import { ENQUEUE, ENQUEUED, JOB, JOB_ID, JOB_SUMMARY } from '../api/examples.ts';
 import {
   cappedCount,
   count,
+  ENQUEUE,
+  ENQUEUED,
   instant,
   instantText,
   integerText,
+  JOB,
+  JOB_ID,
+  JOB_SUMMARY,
   jobId,
   jsonWithin,
   keyText,
@@ -42,9 +46,8 @@ import {
   typeName,
   uuidText,
 } from '../api/fields.ts';
-import { operation } from '../api/operation.ts';
+import { operation, waitForCaller } from '../api/operation.ts';
 import type { Call } from '../api/operation.ts';
-import { waitForCaller } from '../api/waits.ts';
 import { callValue } from '../database/call-sql.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';

@@ -20,13 +20,15 @@
 import * as z from 'zod';
 
 import { allowedJobs, requireQueue, requireScope } from '../api/access.ts';
-import { CLAIM_ID, JOB_ID, NEXT_JOB } from '../api/examples.ts';
 import {
+  CLAIM_ID,
   fencingToken,
   instantText,
   integer,
+  JOB_ID,
   jobId,
   named,
+  NEXT_JOB,
   oneOf,
   openEnum,
   queueName,

@@ -2,24 +2,24 @@
 import * as z from 'zod';
 
 import { requireJob, requireQueue, requireScope } from '../api/access.ts';
-import { CLAIM_ID, LEASED_JOB } from '../api/examples.ts';
 import {
   anyJson,
   anyObject,
   bigIntText,
+  CLAIM_ID,
   claimId,
   count,
   instantText,
   integer,
   jobId,
+  LEASED_JOB,
   named,
   queueName,
   seconds,
   uuidText,
 } from '../api/fields.ts';
-import { operation } from '../api/operation.ts';
+import { operation, waitForCaller } from '../api/operation.ts';
 import type { Call } from '../api/operation.ts';
-import { waitForCaller } from '../api/waits.ts';
 import { callSql, queryClaim } from '../database/call-sql.ts';
 import { isDatabaseDown } from '../database/errors.ts';
 import { checkEnvironment } from '../database/schema.ts';

@@ -3,7 +3,6 @@
  */
 import * as z from 'zod';
 
-import { JOB_ID } from '../api/examples.ts';
 import {
   anyJson,
   anyObject,
@@ -14,6 +13,7 @@ import {
   instantText,
   integer,
   integerText,
+  JOB_ID,
   jobHeaders,
   jobId,
   jsonWithin,

@@ -17,11 +17,11 @@
 import * as z from 'zod';
 
 import { allowedJobs, listedQueue, requireExisting, requireQueue } from '../api/access.ts';
-import { JOB_ID } from '../api/examples.ts';
 import {
   count,
   instant,
   integer,
+  JOB_ID,
   jobId,
   keyText,
   named,

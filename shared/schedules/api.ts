@@ -16,8 +16,7 @@
  */
 import * as z from 'zod';
 
-import { allowsQueue, throwNotFound, requireQueue, requireScope } from '../api/access.ts';
-import { SCHEDULE } from '../api/examples.ts';
+import { allowsQueue, requireQueue, requireScope, throwNotFound } from '../api/access.ts';
 import {
   anyJson,
   anyObject,
@@ -32,6 +31,7 @@ import {
   openEnum,
   pageLimit,
   queueName,
+  SCHEDULE,
   scheduleName,
   typeName,
   uuidText,

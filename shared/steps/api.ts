@@ -2,8 +2,8 @@
 import * as z from 'zod';
 
 import { requireOperatorOrLease } from '../api/access.ts';
-import { JOB_ID } from '../api/examples.ts';
 import {
+  JOB_ID,
   jobId,
   jsonWithin,
   keyText,

@@ -1,14 +1,13 @@
-import type { HttpDeps } from '../../../functions/http/route.ts';
-import { connectFeed } from '../../../functions/leasehold.ts';
 import { SignJWT } from 'jose';
 
 import { apiDocs } from '../../../functions/extensions/api-docs.ts';
 import { mcp } from '../../../functions/extensions/mcp.ts';
 import { metrics } from '../../../functions/extensions/metrics.ts';
 import { createApp, ROUTES } from '../../../functions/http/app.ts';
-import type { Route } from '../../../functions/http/route.ts';
+import type { HttpDeps, Route } from '../../../functions/http/route.ts';
+import { connectFeed } from '../../../functions/leasehold.ts';
 import { relay } from '../../../functions/package/relay.ts';
-import { Waits } from '../../../shared/api/waits.ts';
+import { Waits } from '../../../shared/api/operation.ts';
 import { createDispatchState } from '../../../shared/dispatch/dispatcher.ts';
 import type { Platform, Task } from '../../../shared/dispatch/platform.ts';
 import { createFeedHub } from '../../../shared/history/feed.ts';

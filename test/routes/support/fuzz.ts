@@ -1,11 +1,11 @@
-import type { HttpDeps } from '../../../functions/http/route.ts';
 import fc from 'fast-check';
 import { SignJWT } from 'jose';
 import type pg from 'pg';
 
 import { createApp } from '../../../functions/http/app.ts';
 import type { App } from '../../../functions/http/app.ts';
-import { Waits } from '../../../shared/api/waits.ts';
+import type { HttpDeps } from '../../../functions/http/route.ts';
+import { Waits } from '../../../shared/api/operation.ts';
 import { createDispatchState } from '../../../shared/dispatch/dispatcher.ts';
 import { createSingleBatchFeed } from '../../../shared/history/feed.ts';
 import { handlerRegistry } from '../../../shared/jobs/registry.ts';

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { Waits } from '../../../shared/api/waits.ts';
+import { Waits } from '../../../shared/api/operation.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
 import { createAppHarness } from '../support/app-harness.ts';
 import type { Answer, AppHarness } from '../support/app-harness.ts';
