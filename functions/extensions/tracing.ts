@@ -92,7 +92,7 @@ async function send(
   if (sent.kind === 'value' && isSuccessStatus(sent.value)) return;
   log.warn('spans_dropped', {
     spans: spans.length,
-    ...(sent.kind === 'value' ? { reason: 'refused', status: sent.value } : waitFields(sent)),
+    ...(sent.kind === 'value' ? { reason: 'rejected', status: sent.value } : waitFields(sent)),
   });
 }
 

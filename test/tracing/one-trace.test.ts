@@ -186,6 +186,6 @@ test('refused spans are dropped and logged, and no request fails', async () => {
   await push.app.backgroundDone();
   collector.status = 200;
   expect(log.lines.filter(({ event }) => event === 'spans_dropped')).toMatchObject([
-    { fields: { spans: 1, reason: 'refused', status: 503 } },
+    { fields: { spans: 1, reason: 'rejected', status: 503 } },
   ]);
 });

@@ -29,7 +29,7 @@ describe('F.36 plain http from another machine', () => {
         'x-forwarded-proto': 'https', // any caller can send it
       };
       const response = await send(`http://jobs.example:8080${path}?a=b`, { method, headers });
-      const isPage = method === 'GET' && /^\/board/.test(path);
+      const isPage = method === 'GET' && path.startsWith('/board');
       const [status, location] = isPage ? [308, `https://jobs.example${path}?a=b`] : [403, null];
       expect([response.status, response.headers.get('location')]).toEqual([status, location]);
       expect(response.headers.get('strict-transport-security')).toBeNull();
