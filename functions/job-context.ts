@@ -4,7 +4,7 @@ import type { Env, Hooks } from '../shared/jobs/context.ts';
 import type { Enqueue } from '../shared/jobs/enqueue.ts';
 import { toStorableResult } from '../shared/jobs/payload.ts';
 import { runTransaction, runTransactionList } from '../shared/jobs/transaction.ts';
-import type { Log } from '../shared/lib/ports.ts';
+import type { Logger } from '../shared/lib/ports.ts';
 import { logWith } from '../shared/lib/tracing.ts';
 import { toStepJson } from '../shared/steps/journal.ts';
 import { JobStopped, LeaseLost } from '../shared/worker/ending.ts';
@@ -21,7 +21,7 @@ export interface AppAround extends JobsPorts {
   readonly env: Env;
   readonly enqueue: Enqueue;
   /** Shows what jobs write to their log. */
-  readonly log: Log;
+  readonly log: Logger;
 }
 
 /** Adds to the context of a job what comes from the app around it. */

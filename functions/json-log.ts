@@ -1,4 +1,4 @@
-import type { Clock, Log, LogFields } from '../shared/lib/ports.ts';
+import type { Clock, Logger, LogFields } from '../shared/lib/ports.ts';
 
 export type LogLevel = 'info' | 'warn' | 'error';
 export type PrintLine = (level: LogLevel, line: string) => void;
@@ -8,7 +8,7 @@ export type PrintLine = (level: LogLevel, line: string) => void;
  *
  * @param print writes a line; default: to the console
  */
-export function createJsonLog(clock: Clock, print: PrintLine = toConsole): Log {
+export function createJsonLogger(clock: Clock, print: PrintLine = toConsole): Logger {
   const write = (level: LogLevel, event: string, fields: LogFields = {}): void => {
     const time = new Date(clock.now()).toISOString();
     print(level, JSON.stringify({ time, level, event, ...fields }));
@@ -25,16 +25,16 @@ function toConsole(level: LogLevel, line: string): void {
   console[level](line);
 }
 
-type Line = Parameters<Log['info']>;
+type Line = Parameters<Logger['info']>;
 
 /**
  * Returns the logger of the app, or ours if it has none. If the app's logger throws, the line goes to ours: a broken logger must not
  * change how a job ends, nor make `enqueue` fail after its commit.
  */
-export function guardLog(log: Log | undefined, ours: Log): Log {
+export function guardLogger(log: Logger | undefined, ours: Logger): Logger {
   if (log === undefined) return ours;
   const write =
-    (level: keyof Log) =>
+    (level: keyof Logger) =>
     (...line: Line): void => {
       try {
         log[level](...line);

@@ -28,7 +28,7 @@ import type { Config } from '../shared/lib/config.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
 import { isLoopback } from '../shared/lib/http.ts';
 import { MAX_CONCURRENCY, MAX_JOBS_PER_INVOCATION, MAX_OWNER_CHARS } from '../shared/lib/limits.ts';
-import type { Log, Outbound, Sql } from '../shared/lib/ports.ts';
+import type { Logger, Outbound, Sql } from '../shared/lib/ports.ts';
 import { configError } from '../shared/lib/settings.ts';
 import type { Variables } from '../shared/lib/settings.ts';
 import { webClock, webIds, webOutbound, webRandom, webTimer } from '../shared/lib/web-ports.ts';
@@ -41,7 +41,7 @@ import { failureResponse } from './http/problems.ts';
 import { extendContext } from './job-context.ts';
 import { createJobs } from './jobs.ts';
 import type { Jobs } from './jobs.ts';
-import { createJsonLog, guardLog } from './json-log.ts';
+import { createJsonLogger, guardLogger } from './json-log.ts';
 import type { LeaseholdOptions } from './options.ts';
 
 /** What a platform's `leasehold()` tells the core. */
@@ -51,7 +51,7 @@ interface Host {
   /** Where the app serves the board and the API. Undefined: Leasehold is a service of its own. */
   readonly mount: Mount | undefined;
   /** Writes the log if the app has no logger. Default: lines of JSON on the console. */
-  readonly defaultLog?: Log;
+  readonly defaultLogger?: Logger;
   /** Waits for background tasks, on a host that freezes the process after the response. */
   readonly flush?: () => Promise<void>;
 }
@@ -88,7 +88,7 @@ export interface Runtime {
 interface Core<List extends readonly Job[]> {
   /** What `leasehold()` returns on every platform. */
   readonly jobs: Jobs<List>;
-  readonly log: Log;
+  readonly log: Logger;
   /**
    * Reads the settings and creates the ports. Call it once, on first use.
    *
@@ -110,7 +110,7 @@ export function createCore<List extends readonly Job[]>(
   options: LeaseholdOptions<List>,
   host: Host,
 ): Core<List> {
-  const log = guardLog(options.log, host.defaultLog ?? createJsonLog(webClock));
+  const log = guardLogger(options.logger, host.defaultLogger ?? createJsonLogger(webClock));
   const declared = createDeclared(options);
   const getDeps = async (): Promise<DispatchDeps> => {
     const { runtime, platform } = await host.getInvocation();
@@ -128,7 +128,7 @@ export function createCore<List extends readonly Job[]>(
         declared,
         mount: host.mount,
         // Without a logger of the app, show only problems of Leasehold itself. What jobs write is shown in any case.
-        log: options.log === undefined ? { ...log, info: () => undefined } : log,
+        log: options.logger === undefined ? { ...log, info: () => undefined } : log,
         extend: extendContext({ ...jobsPorts, env: process.env, enqueue: jobs.enqueue, log }),
       }),
     serve: async (request) => {
@@ -146,7 +146,7 @@ export function createCore<List extends readonly Job[]>(
 interface CoreParts {
   readonly declared: Declared;
   readonly mount: Mount | undefined;
-  readonly log: Log;
+  readonly log: Logger;
   readonly extend: ReturnType<typeof extendContext>;
 }
 
@@ -315,7 +315,7 @@ function hasLocalDatabase({ DATABASE_URL: url }: Variables): boolean {
 }
 
 /** Logs the message of each error that a job throws. In production the log has only its code, because it may quote the payload. */
-function logErrors(log: Log): OnError {
+function logErrors(log: Logger): OnError {
   return (error, { type, attempt }) =>
     log.warn('job_threw', { type, attempt, error: String(error) });
 }

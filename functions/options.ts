@@ -1,7 +1,7 @@
 import type { QueueLimits } from '../shared/dispatch/declarations.ts';
 import type { Env, OnError } from '../shared/jobs/context.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
-import type { Log } from '../shared/lib/ports.ts';
+import type { Logger } from '../shared/lib/ports.ts';
 import type { Visitor } from './http/route.ts';
 import type { Extension } from './extension.ts';
 
@@ -50,8 +50,8 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    * `leasehold dev` shows the error in your terminal.
    */
   readonly onError?: OnError;
-  /** Your own log, such as `console`. It gets all events. Default: only problems, as lines of JSON on the console. */
-  readonly log?: Log;
+  /** Your own logger, such as `console`. It gets all events. Default: only problems, as lines of JSON on the console. */
+  readonly logger?: Logger;
   /**
    * Optional parts, each from a sub-path of its own: `apiDocs` from `leasehold/api-docs`, `mcp`, `metrics`, `nats`, `relay` and `tracing`.
    * On Lambda also the parts from `leasehold/aws-…`.

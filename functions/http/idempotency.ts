@@ -55,7 +55,7 @@ export async function withIdempotencyKey(
   await callSql(deps.sql, 'end_request', { actor, key, status: null, ...stored }).catch(
     // The work itself has ended. A repeat first finds the key in flight, and later runs the route again with the same seed.
     (error: unknown) =>
-      deps.log.warn('idempotency_key_not_ended', {
+      deps.log.warn('idempotent_response_not_saved', {
         status: stored?.status ?? null,
         ...errorFields(error),
       }),

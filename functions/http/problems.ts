@@ -1,6 +1,6 @@
 import { getErrorCode, errorFields, HttpError, LeaseholdError } from '../../shared/lib/errors.ts';
 import type { ErrorCode } from '../../shared/lib/errors.ts';
-import type { Log } from '../../shared/lib/ports.ts';
+import type { Logger } from '../../shared/lib/ports.ts';
 
 interface ProblemKind {
   readonly status: number;
@@ -188,7 +188,7 @@ export const PROBLEMS: Readonly<Record<ErrorCode, ProblemKind>> = {
 const DEFAULT_RETRY_AFTER_SECONDS = 5;
 
 /** Like `problemResponse`, and logs a failure of the server under the same request id. */
-export function failureResponse(thrown: unknown, requestId: string, log: Log): Response {
+export function failureResponse(thrown: unknown, requestId: string, log: Logger): Response {
   const code = getErrorCode(thrown);
   // The driver already logs an outage in a few lines. One more line per request would hide them.
   if (PROBLEMS[code].status >= 500 && code !== 'database_unavailable') {
@@ -199,7 +199,7 @@ export function failureResponse(thrown: unknown, requestId: string, log: Log): R
 }
 
 /** Logs each invalid setting that the error names. A response does not name them, for safety. */
-export function logInvalidSettings(error: unknown, log: Log): void {
+export function logInvalidSettings(error: unknown, log: Logger): void {
   if (!(error instanceof LeaseholdError)) return;
   for (const { path, message } of error.problems) {
     log.error('config_invalid', { setting: path, rule: message });

@@ -23,7 +23,7 @@ import * as z from 'zod';
 import { CONTRACT_VERSION } from '../../shared/api/subjects.ts';
 import { errorFields, LeaseholdError } from '../../shared/lib/errors.ts';
 import type { JsonObject, JsonValue } from '../../shared/lib/json.ts';
-import type { Log } from '../../shared/lib/ports.ts';
+import type { Logger } from '../../shared/lib/ports.ts';
 import { knownError, problemDocument } from '../http/problems.ts';
 import type { CallApi } from './api-call.ts';
 import { getPrompt, INSTRUCTIONS, PROMPTS } from './prompts.ts';
@@ -76,7 +76,7 @@ interface McpServerDeps {
   readonly caller: ToolCaller;
   readonly requestId: string;
   /** Adds the request id to each line. */
-  readonly log: Log;
+  readonly log: Logger;
 }
 
 /** Built on first use, in the order of `TOOLS`. They are the same for every caller. */

@@ -1,7 +1,4 @@
 /** `leasehold/cloudflare` outside of Workers, so that a test in Node can import the file that mounts the jobs. */
-export { leasehold } from '../platforms/cloudflare/leasehold.ts';
+export { leasehold, NoClock as LeaseholdClock } from '../platforms/cloudflare/leasehold.ts';
 export type { CloudflareJobs, CloudflareOptions } from '../platforms/cloudflare/leasehold.ts';
 export type { Visitor } from '../http/route.ts';
-
-/** Stands in for the durable object where there are none. */
-export class LeaseholdClock {}

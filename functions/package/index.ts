@@ -28,4 +28,4 @@ export type {
 } from '../../shared/steps/steps.ts';
 export { LeaseholdError } from '../../shared/lib/errors.ts';
 export type { Duration } from '../../shared/lib/time.ts';
-export type { Log } from '../../shared/lib/ports.ts';
+export type { Logger } from '../../shared/lib/ports.ts';

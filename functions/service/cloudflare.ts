@@ -1,5 +1,5 @@
 import { webClock } from '../../shared/lib/web-ports.ts';
-import { createJsonLog } from '../json-log.ts';
+import { createJsonLogger } from '../json-log.ts';
 import { apiDocs } from '../package/api-docs.ts';
 import { leasehold } from '../package/cloudflare.ts';
 import { mcp } from '../package/mcp.ts';
@@ -16,7 +16,7 @@ const jobs = leasehold({
   jobs: JOBS,
   path: '/',
   use: [apiDocs, mcp, metrics, nats, relay, tracing],
-  log: createJsonLog(webClock),
+  logger: createJsonLogger(webClock),
 });
 
 export default jobs.worker();

@@ -4,7 +4,7 @@ import { scheduler } from '../package/aws-scheduler.ts';
 import { secretsManager } from '../package/aws-secrets-manager.ts';
 import { sns } from '../package/aws-sns.ts';
 import { ssm } from '../package/aws-ssm.ts';
-import { lambdaLog, leasehold } from '../package/lambda.ts';
+import { lambdaLogger, leasehold } from '../package/lambda.ts';
 import { mcp } from '../package/mcp.ts';
 import { metrics } from '../package/metrics.ts';
 import { nats } from '../package/nats.ts';
@@ -32,5 +32,5 @@ export const { api, stream, work } = leasehold({
     ssm,
   ],
   // The alarms of the stack count events in the log.
-  log: lambdaLog,
+  logger: lambdaLogger,
 });

@@ -15,7 +15,7 @@ import type { NewJob } from '../../shared/jobs/options.ts';
 import { checkPayload } from '../../shared/jobs/payload.ts';
 import type { InTransaction } from '../../shared/jobs/transaction.ts';
 import { isKind, LeaseholdError } from '../../shared/lib/errors.ts';
-import type { Log, Timer } from '../../shared/lib/ports.ts';
+import type { Logger, Timer } from '../../shared/lib/ports.ts';
 import { createAsyncStorage, webClock, webTimer } from '../../shared/lib/web-ports.ts';
 import { misuse, StepNotDone } from '../../shared/steps/errors.ts';
 import { StepGate } from '../../shared/steps/gate.ts';
@@ -124,7 +124,7 @@ interface TestRun {
   readonly steps?: StepStore;
 }
 
-const QUIET: Log = { info: () => undefined, warn: () => undefined, error: () => undefined };
+const QUIET: Logger = { info: () => undefined, warn: () => undefined, error: () => undefined };
 /** Sleeps without a real timer, so that it also works in a test with fake ones. */
 const NO_DELAY: Timer = {
   ...webTimer,

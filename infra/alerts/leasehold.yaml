@@ -11,7 +11,7 @@ groups:
           summary: 'Queue {{ $labels.queue }}: a job that is due has waited for {{ $value | humanizeDuration }}.'
           description: >-
             Workers do not take jobs, or not fast enough. Look at leasehold_transitions_per_second{type="claimed"}. If it is
-            zero, no worker runs or wakes up: check the last tick, and launch_failed in the log. Otherwise add workers, or raise
+            zero, no worker runs or wakes up: check the last tick, and worker_start_failed in the log. Otherwise add workers, or raise
             the limits of the queue.
       - alert: LeaseholdExpiredLeaseWaits
         expr: leasehold_oldest_expired_lease_age_seconds > 120 unless on (job, instance, queue) leasehold_queue_paused == 1

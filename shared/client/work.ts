@@ -7,7 +7,7 @@ import { defined } from '../lib/collections.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { JsonValue } from '../lib/json.ts';
 import { MAX_CLAIM_BATCH } from '../lib/limits.ts';
-import type { Log } from '../lib/ports.ts';
+import type { Logger } from '../lib/ports.ts';
 import { milliseconds, toSeconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 import type { RunOutcome } from '../worker/report.ts';
@@ -52,7 +52,7 @@ export interface WorkOptions {
    * released. Default: `'10 s'`.
    */
   readonly stopTimeout?: Duration;
-  readonly log?: Log;
+  readonly logger?: Logger;
   /** Called after each job, also one that was released. If it throws, the worker stops as with `signal`, and `work` throws the error. */
   readonly onEnd?: (job: LeasedJob, outcome: RunOutcome) => void;
 }
@@ -78,7 +78,12 @@ export async function work(
   run: PullHandler,
   options: WorkOptions,
 ): Promise<void> {
-  const { concurrency = 1, batchSize = MAX_CLAIM_BATCH, wait = '20 s', log = SILENT } = options;
+  const {
+    concurrency = 1,
+    batchSize = MAX_CLAIM_BATCH,
+    wait = '20 s',
+    logger: log = SILENT,
+  } = options;
   checkRange('concurrency', concurrency, MAX_CONCURRENCY);
   checkRange('batchSize', batchSize, MAX_CLAIM_BATCH);
   const { lease, progressEvery, timeout } = options;
@@ -257,4 +262,4 @@ function isRejected(error: unknown): error is LeaseholdApiError {
   return error instanceof LeaseholdApiError && !isRetryable(error);
 }
 
-const SILENT: Log = { info: () => undefined, warn: () => undefined, error: () => undefined };
+const SILENT: Logger = { info: () => undefined, warn: () => undefined, error: () => undefined };

@@ -6,7 +6,7 @@ import { waitAtMost } from '../lib/async.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type {
   Clock,
-  Log,
+  Logger,
   Random,
   Sql,
   SqlOptions,
@@ -199,7 +199,7 @@ export interface OutageLog {
  * Logs an outage of the database in a few lines: one at the start, one every ten seconds with the number of failed calls,
  * and one at the end. Its state lives in memory, and losing it does no harm.
  */
-export function createOutageLog(log: Log, clock: Clock): OutageLog {
+export function createOutageLog(log: Logger, clock: Clock): OutageLog {
   let began: number | undefined;
   let lastLine = Number.NEGATIVE_INFINITY;
   let unlogged = 0;

@@ -6,7 +6,7 @@
  * - It has no time-out and no retries. `createSql` adds both.
  * - Its settings belong to the whole process, and the app may use the same copy. So we set none, except on this machine.
  */
-import type { Log } from '../lib/ports.ts';
+import type { Logger } from '../lib/ports.ts';
 import { webClock, webRandom, webTimer } from '../lib/web-ports.ts';
 import { databaseMissing } from './errors.ts';
 import { neon, neonConfig, types } from '@neondatabase/serverless';
@@ -29,7 +29,7 @@ export interface NeonSqlOptions extends SqlPorts {
  *
  * @throws {LeaseholdError} `config_invalid` when the variable is missing or wrong
  */
-export function openNeon(connectionString: unknown, log: Log): Sql {
+export function openNeon(connectionString: unknown, log: Logger): Sql {
   if (typeof connectionString !== 'string' || connectionString === '') throw databaseMissing();
   const ports = { clock: webClock, timer: webTimer, random: webRandom, log };
   return createNeonSql({ connectionString, ...ports });
@@ -43,7 +43,7 @@ export function openNeon(connectionString: unknown, log: Log): Sql {
  */
 export function neonOverHttp(
   { DATABASE_URL: url }: Readonly<Record<string, string | undefined>>,
-  log: Log,
+  log: Logger,
 ): Sql | undefined {
   const isNeon = url !== undefined && URL.parse(url)?.hostname.endsWith('.neon.tech') === true;
   return isNeon ? openNeon(url, log) : undefined;

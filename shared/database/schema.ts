@@ -1,6 +1,6 @@
 /** Checks that the database fits this code: the version of its schema, and the environment that it belongs to. */
 import { LeaseholdError } from '../lib/errors.ts';
-import type { Clock, Log, Sql, SqlOptions } from '../lib/ports.ts';
+import type { Clock, Logger, Sql, SqlOptions } from '../lib/ports.ts';
 import { callSql } from './call-sql.ts';
 
 /** The newest migration that this code knows. */
@@ -78,7 +78,11 @@ export async function checkEnvironment({
  * @throws any other error
  */
 export function reportMismatch(
-  { schema, clock, log }: { readonly schema: SchemaGate; readonly clock: Clock; readonly log: Log },
+  {
+    schema,
+    clock,
+    log,
+  }: { readonly schema: SchemaGate; readonly clock: Clock; readonly log: Logger },
   error: unknown,
 ): undefined {
   if (!(error instanceof LeaseholdError) || error.code !== 'environment_mismatch') throw error;

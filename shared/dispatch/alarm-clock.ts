@@ -91,7 +91,7 @@ export class AlarmClock {
       // If this process dies, this alarm starts the next tick.
       await storage.setAlarm(startedAt + FAILED_TICK_MS);
       const ticked = await waitAtMost(timer, MAX_TICK_MS, tick);
-      if (ticked.kind !== 'value') log.error('tick_failed', waitFields(ticked));
+      if (ticked.kind !== 'value') log.error('poll_failed', waitFields(ticked));
       await this.#update((state) => {
         this.#endedAt = clock.now();
         const failed = ticked.kind === 'value' ? 0 : state.failed + 1;
@@ -119,7 +119,7 @@ export class AlarmClock {
       const now = clock.now();
       const at = Math.max(state.at, now, this.#endedAt + RING_GAP_MS);
       const isStuck = alarm < now - WAKE_STUCK_MS;
-      if (isStuck) log.warn('wake_alarm_stuck', { late_ms: now - alarm });
+      if (isStuck) log.warn('clock_alarm_late', { late_ms: now - alarm });
       if (at < alarm || isStuck) await storage.setAlarm(at);
       else if (mayPostpone) await storage.deleteAlarm();
     });

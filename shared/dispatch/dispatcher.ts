@@ -33,7 +33,7 @@ import {
   REPORT_MARGIN_MS,
   WAKE_TIMEOUT_MS,
 } from '../lib/limits.ts';
-import type { Log, Sql } from '../lib/ports.ts';
+import type { Logger, Sql } from '../lib/ports.ts';
 import type { Delivery } from '../queues/schemas.ts';
 import { fireSchedules } from '../schedules/fire.ts';
 import type { Changed } from './changed.ts';
@@ -114,7 +114,7 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   if (pokes.length === 0) return;
   platform.waitUntil(
     platform.launch(pokes).catch(async (error: unknown) => {
-      log.warn('launch_failed', errorFields(error));
+      log.warn('worker_start_failed', errorFields(error));
       await setClock(deps, clock.now());
     }),
   );
@@ -189,8 +189,8 @@ export async function tick(deps: DispatchDeps, signal?: AbortSignal): Promise<vo
   await declaring;
 }
 
-function logFailure(log: Log, part: string, error: unknown): void {
-  log.error('tick_part_failed', { part, ...errorFields(error) });
+function logFailure(log: Logger, part: string, error: unknown): void {
+  log.error('maintenance_failed', { part, ...errorFields(error) });
 }
 
 /**
@@ -265,7 +265,7 @@ async function readPoll(deps: DispatchDeps): Promise<Poll> {
     withOutbox: deps.publisher !== undefined,
   });
   if (deps.platform.worker) dispatcher.pollMs = clock.now() - sentAt;
-  for (const task of work.failedTasks) log.error('dispatch_task_failed', { ...task });
+  for (const task of work.failedTasks) log.error('poll_query_failed', { ...task });
   const ours = work.queues.filter(({ queue, delivery }) => {
     if (delivery !== 'push') return delivery === 'handler' && handlers.serves(queue);
     if (config.pushSecrets.length === 0) log.error('push_not_configured', { queue });
@@ -312,7 +312,7 @@ async function act(
   if (!poll.isBusy) return poll.nextAt;
   const tasks: Task[] = [];
   // A launch that fails must not stop the rest. Its record expires, and a later poll repeats it.
-  const logLaunch = (error: unknown): void => log.warn('launch_failed', errorFields(error));
+  const logLaunch = (error: unknown): void => log.warn('worker_start_failed', errorFields(error));
   if (platform.worker) {
     for (const queue of poll.ours)
       if (queue.startable > 0) platform.worker.wake(queue.queue, queue);

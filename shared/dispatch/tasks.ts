@@ -57,7 +57,7 @@ async function onFailure(deps: DispatchDeps, task: Task, error: unknown): Promis
   try {
     reportMismatch(deps, error);
   } catch {
-    deps.log.warn('task_failed', { ...task, ...errorFields(error) });
+    deps.log.warn('background_task_failed', { ...task, ...errorFields(error) });
     await setClock(deps, deps.clock.now() + 1000);
   }
 }

@@ -27,7 +27,7 @@ export async function runUpkeep(
   const attempt = async (part: string, run: () => Promise<unknown>): Promise<unknown> =>
     await run().catch((error: unknown) => {
       hasFailed = true;
-      log.error('tick_part_failed', { part, ...errorFields(error) });
+      log.error('maintenance_failed', { part, ...errorFields(error) });
     });
   await attempt('quarantined_jobs', async () => {
     for (const row of await callSql(sql, 'quarantined_jobs', { limit: MAX_QUARANTINED_LOGGED })) {
@@ -94,6 +94,6 @@ export async function retainHourly({
     }
   }
   if (failures.length > 0) throw failures[0];
-  log.info('retained', { removed, finished });
+  log.info('old_data_deleted', { removed, finished });
   return { ran: true, removed, finished };
 }

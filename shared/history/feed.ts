@@ -259,7 +259,7 @@ export class FeedHub implements LiveFeed {
       page: async (position) => await this.#page(position),
       overviewIsDue: () => this.#overviewIsDue(),
       backOff: async (error) => {
-        this.#options.log.warn('feed_read_failed', errorFields(error));
+        this.#options.log.warn('live_feed_failed', errorFields(error));
         await pause(this.#options.timer, MAX_FEED_RETRY_MS);
       },
     });
@@ -356,7 +356,7 @@ export class FeedHub implements LiveFeed {
       if (this.polls) this.#readBy(clock.now() + FEED_PACE_MS);
       if (page.events.length > 0) this.#overviewIsDue();
     } catch (error) {
-      log.warn('feed_read_failed', errorFields(error));
+      log.warn('live_feed_failed', errorFields(error));
       this.#failures += 1;
       this.#readBy(clock.now() + Math.min(FEED_GAP_MS * 2 ** this.#failures, MAX_FEED_RETRY_MS));
       // The database does not know the cursor, so it is another database now. Viewers notice when they reconnect.
@@ -399,7 +399,7 @@ export class FeedHub implements LiveFeed {
       for (const viewer of this.#viewers) if (viewer.live) viewer.sendOverview(body, texts);
     } catch (error) {
       // The next change reads the overview again.
-      log.warn('feed_overview_failed', errorFields(error));
+      log.warn('live_overview_failed', errorFields(error));
     }
   }
 

@@ -5,7 +5,7 @@
  */
 import type { NeonHttp, Transactional } from '../database/transaction.ts';
 import type { JsonObject } from '../lib/json.ts';
-import type { Clock, Log } from '../lib/ports.ts';
+import type { Clock, Logger } from '../lib/ports.ts';
 import type { StepOptions, Steps, Stored } from '../steps/steps.ts';
 import type { GuardedFetch } from '../worker/guarded-fetch.ts';
 import type { Lease } from '../worker/store.ts';
@@ -60,7 +60,7 @@ export interface AttemptContext {
   /** The clock of this process. Tests can control it. */
   readonly clock: Clock;
   /** A log that adds the job's id, queue, type and attempt to each line. Do not log payloads. */
-  readonly log: Log;
+  readonly log: Logger;
 }
 
 declare global {

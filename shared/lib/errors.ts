@@ -133,7 +133,7 @@ const DATA_IN_MESSAGE = [
  *
  * @returns `code` and the message as `error`. An unexpected error also has its `stack`. Its message, and that of its cause, lose
  *   all that may be a secret or a payload: quoted text, JSON, URLs, email addresses, passwords and tokens.
- * @example log.error('tick_failed', errorFields(error));
+ * @example log.error('poll_failed', errorFields(error));
  */
 export function errorFields(thrown: unknown): LogFields {
   try {

@@ -36,7 +36,7 @@ export interface Ids {
 export interface WaitPorts {
   readonly clock: Clock;
   readonly timer: Timer;
-  readonly log: Log;
+  readonly log: Logger;
 }
 
 /** The only types of SQL parameters, because every driver sends them in the same way. */
@@ -67,7 +67,7 @@ export interface Sql {
 export type LogFields = Readonly<Record<string, string | number | boolean | null | undefined>>;
 
 /** Structured log. `event` names are public and in snake_case. Fields never contain payloads or secrets: pass errors through `errorFields`. */
-export interface Log {
+export interface Logger {
   info(event: string, fields?: LogFields): void;
   warn(event: string, fields?: LogFields): void;
   error(event: string, fields?: LogFields): void;

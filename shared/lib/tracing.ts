@@ -1,6 +1,6 @@
 import type { JsonObject } from './json.ts';
 import { MAX_TRACE_HEADER_CHARS } from './limits.ts';
-import type { Log, LogFields } from './ports.ts';
+import type { Logger, LogFields } from './ports.ts';
 
 /** The kinds of spans in OpenTelemetry. */
 export type SpanKind = 'server' | 'client' | 'producer' | 'consumer';
@@ -92,7 +92,7 @@ export function traceHeaders(headers: JsonObject): Record<string, string> {
  *
  * @example const jobLog = logWith(log, { job_id: job.jobId });
  */
-export function logWith(log: Log, fixed: LogFields): Log {
+export function logWith(log: Logger, fixed: LogFields): Logger {
   return {
     info: (event, fields) => log.info(event, { ...fields, ...fixed }),
     warn: (event, fields) => log.warn(event, { ...fields, ...fixed }),

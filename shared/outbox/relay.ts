@@ -118,7 +118,7 @@ async function publishShards(deps: RelayPassDeps, input: RelayPassInput): Promis
     });
     done.batches += 1;
     if (acknowledged.outcome === 'lease_lost') {
-      log.warn('shard_lease_lost', { shard: batch.lease.shard, sent: results.length });
+      log.warn('relay_lease_lost', { shard: batch.lease.shard, sent: results.length });
       ended = 'lease_lost';
       break;
     }
@@ -346,7 +346,7 @@ async function renewShardLease(
       local.renew(now, input.leaseSeconds * 1000);
       renewAt = local.nextBeatAt;
     } else {
-      log.warn('shard_renewal_failed', { shard: lease.shard, ...waitFields(result) });
+      log.warn('relay_heartbeat_failed', { shard: lease.shard, ...waitFields(result) });
       renewAt = clock.now() + REPORT_RETRY_MS;
     }
   }

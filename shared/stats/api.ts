@@ -174,6 +174,6 @@ async function catchUp({ sql, log }: Call): Promise<void> {
     });
   } catch (error) {
     if (getErrorCode(error) === 'database_unavailable') throw error;
-    log.warn('roll_up_failed', errorFields(error));
+    log.warn('stats_update_failed', errorFields(error));
   }
 }

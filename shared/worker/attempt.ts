@@ -18,7 +18,7 @@ import type { QueueJobs } from '../jobs/registry.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { errorFields, isKind } from '../lib/errors.ts';
 import { ABORT_GRACE_MS, REPORT_MARGIN_MS } from '../lib/limits.ts';
-import type { Log, WaitPorts } from '../lib/ports.ts';
+import type { Logger, WaitPorts } from '../lib/ports.ts';
 import { toSeconds } from '../lib/time.ts';
 import { logWith } from '../lib/tracing.ts';
 import type { Tracer } from '../lib/tracing.ts';
@@ -428,7 +428,7 @@ function isFailure(error: unknown): boolean {
   );
 }
 
-export function createJobLog(log: Log, { job_id, queue, type, attempt }: ClaimedJob): Log {
+export function createJobLog(log: Logger, { job_id, queue, type, attempt }: ClaimedJob): Logger {
   return logWith(log, { job_id, queue, type, attempt });
 }
 

@@ -12,7 +12,7 @@ import {
   MAX_REASON_CHARS,
   MAX_RESULT_BYTES,
 } from '../lib/limits.ts';
-import type { Log, LogFields, Timer, WaitPorts } from '../lib/ports.ts';
+import type { Logger, LogFields, Timer, WaitPorts } from '../lib/ports.ts';
 import { failed } from './ending.ts';
 import type { Ending } from './ending.ts';
 import { isRejection, sendReport } from './lease.ts';
@@ -140,7 +140,7 @@ async function reportSuccess(input: ReportInput, value: unknown): Promise<RunOut
       const end = await complete(success, job.ordering_key !== null);
       if (end.outcome !== 'locked') return end;
       if (clock.now() + pauseMs >= until) {
-        log.warn('key_locked', {
+        log.warn('ordering_key_locked', {
           advice: 'An open transaction holds its key. The job will run again.',
         });
         return { outcome: 'unknown' };
@@ -159,7 +159,7 @@ async function reportSuccess(input: ReportInput, value: unknown): Promise<RunOut
   return resultProblem === undefined ? outcome : { ...outcome, resultProblem };
 }
 
-const LOG_LINES: Partial<Record<RunOutcome['outcome'], readonly [keyof Log, string]>> = {
+const LOG_LINES: Partial<Record<RunOutcome['outcome'], readonly [keyof Logger, string]>> = {
   retrying: ['warn', 'job_failed'],
   dead: ['error', 'job_dead'],
   escalated: ['warn', 'job_escalated'],
@@ -169,7 +169,7 @@ const LOG_LINES: Partial<Record<RunOutcome['outcome'], readonly [keyof Log, stri
 
 /** @param pending what it means for this report that the job is pending again */
 function toOutcome(
-  log: Log,
+  log: Logger,
   reported: Omit<Reported, 'outcome'> & { readonly outcome: RunOutcome['outcome'] | 'pending' },
   pending: RunOutcome['outcome'],
   fields?: LogFields & { readonly code?: string },

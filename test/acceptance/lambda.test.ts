@@ -25,7 +25,7 @@ describe('the limits of an account', { timeout: 60_000 }, () => {
     await shop.add({ type: 'list.import', name: 'list', ms: 0, count: 19 });
     await cloud.settled();
     expect(shop.observer.runs()).toHaveLength(14);
-    expect(shop.host.output()).toContain('chain_paused');
+    expect(shop.host.output()).toContain('loop_limit_reached');
     expect(Math.min(...(await shop.host.wakeUps()))).toBeLessThanOrEqual(Date.now() + 15_000);
     await shop.host.ringClock();
     await shop.finish();

@@ -235,7 +235,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       const send = defineJob({ type: 'email.send', queue: 'email', schema: unchecked<Work>() });
       const wakeUrl = `${shop.host.workerUrl ?? shop.host.url}/leasehold`;
       const log = new RecordingLog();
-      const elsewhere = leasehold({ jobs: [send], database: shop.db.pool, wakeUrl, log });
+      const elsewhere = leasehold({ jobs: [send], database: shop.db.pool, wakeUrl, logger: log });
       for (const options of [{}, { delay: '500 ms' }] as const) {
         const { runAt } = await elsewhere.enqueue(send, { name: 'far', ms: 0 }, options);
         await shop.finish();

@@ -56,7 +56,7 @@ function appAt(connectionString: string, config: pg.PoolConfig = {}) {
     for (const socket of sockets) socket.destroy();
   });
   const log = new RecordingLog();
-  return { pool, log, jobs: leasehold({ jobs: [mails], database: pool, log }) };
+  return { pool, log, jobs: leasehold({ jobs: [mails], database: pool, logger: log }) };
 }
 
 async function failuresAt(url: string): Promise<string> {

@@ -27,7 +27,7 @@ beforeEach(async () => {
 
 async function startApp() {
   const log = new RecordingLog();
-  const jobs = leasehold({ jobs: [parent, child], database: db.pool, log });
+  const jobs = leasehold({ jobs: [parent, child], database: db.pool, logger: log });
   const running = await jobs.start({ pollInterval: '50 ms' });
   const succeeds = (id: string) =>
     expect.poll(async () => (await jobs.get(id))?.state, PATIENCE).toBe('succeeded');
@@ -81,7 +81,7 @@ test.each(['wake_parents', 'queues_to_free', 'log_end', 'quarantined_jobs', 'fre
 );
 
 test('a parent with a damaged row is set aside, and the other parents wake', async () => {
-  const jobs = leasehold({ jobs: [parent, child], database: db.pool, log: new RecordingLog() });
+  const jobs = leasehold({ jobs: [parent, child], database: db.pool, logger: new RecordingLog() });
   const [damaged, sound] = [await jobs.enqueue(parent, null), await jobs.enqueue(parent, null)];
   await db.pool.query(
     `update leasehold.job_state set waits_for = 'one/joined', run_at = now() + interval '1 day';

@@ -114,7 +114,7 @@ describe('W.1: the dispatcher', () => {
     await dispatch(
       app.deps({ platform: { launch: () => Promise.reject(new Error('Throttled.')) } }),
     );
-    expect(app.log.events).toContain('launch_failed');
+    expect(app.log.events).toContain('worker_start_failed');
     expect(app.wakes).toHaveLength(1);
   });
 });

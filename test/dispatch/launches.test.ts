@@ -223,7 +223,7 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
     await lab.addDueSchedule('yearly');
     lab.breakRoutine(part);
     expect((await poll({ platform: { launch } })).inMs).toBe(MIN_POLL_MS);
-    expect(app.log.events).toContain('launch_failed');
+    expect(app.log.events).toContain('worker_start_failed');
     expect(await count('true')).toBe(2);
   });
 

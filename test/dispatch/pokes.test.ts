@@ -42,7 +42,10 @@ describe('W.1 C.4 a producer', () => {
 
   test('asks for the dispatcher if its poke fails', async () => {
     await post('a', 1, { platform: { launch: () => Promise.reject(new Error('throttled')) } });
-    expect([app.log.events.includes('launch_failed'), isDispatchAsked()]).toEqual([true, true]);
+    expect([app.log.events.includes('worker_start_failed'), isDispatchAsked()]).toEqual([
+      true,
+      true,
+    ]);
   });
 });
 
@@ -115,7 +118,7 @@ describe('a poked worker', () => {
   test('S1.16 sets the clock to a second from now if its claim fails', async () => {
     lab.breakRoutine('claim');
     await runTask(lab.deps(), POKE);
-    expect(app.log.events).toEqual(['task_failed']);
+    expect(app.log.events).toEqual(['background_task_failed']);
     expect(app.wakes.at(-1)).toBe(clock.now() + 1000);
   });
 });

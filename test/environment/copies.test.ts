@@ -183,7 +183,7 @@ test('without the option, the variables of the host name the environment', async
     for (const [key, value] of Object.entries({ NODE_ENV: '', ...variables }))
       vi.stubEnv(key, value);
     const log = new RecordingLog();
-    await (await leasehold({ jobs: [], database: copy.pool, log }).start()).stop();
+    await (await leasehold({ jobs: [], database: copy.pool, logger: log }).start()).stop();
     expect(log.text).toContain(`adopt ${name} --discard`);
   }
 });
@@ -248,7 +248,7 @@ function createApp({ pool }: Copy, environment: string, log = new RecordingLog()
     use: [relay],
     database: pool,
     environment,
-    log: { info: () => undefined, warn: log.warn.bind(log), error: log.error.bind(log) },
+    logger: { info: () => undefined, warn: log.warn.bind(log), error: log.error.bind(log) },
     access: () => ({ name: 'ada', scopes: 'everything' }),
   });
 }

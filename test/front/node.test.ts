@@ -42,7 +42,7 @@ withFront('X.1 the package on two databases', () => {
       name: 'shop',
       jobs: [mail, pack, order, report],
       database: cluster.front.pool,
-      log: new RecordingLog(),
+      logger: new RecordingLog(),
     });
 
   /** It does not poll, so only the wake clock finds work. */

@@ -235,7 +235,7 @@ describe('a feed with viewers', () => {
     world.http.endpoint.faults.next({ kind: 'sql_error', code: 'XX000' }, { match: /log_changes/ });
     const id = await addAndNotify(feed);
     await viewer.sees(id);
-    expect(world.log.events).toContain('feed_read_failed');
+    expect(world.log.events).toContain('live_feed_failed');
     await viewer.leave();
   });
 });

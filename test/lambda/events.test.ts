@@ -73,7 +73,7 @@ describe('C.1 a scheduler event', () => {
     await breakInvocations(1);
     stack.cloud.invokeAsync('leasehold-worker', { leasehold: 'tick' });
     await stack.cloud.settled();
-    expect(logged()).toEqual(['invocation_failed', 'retained']);
+    expect(logged()).toEqual(['invocation_failed', 'old_data_deleted']);
     expect(stack.cloud.deadLetters).toEqual([]);
   });
 

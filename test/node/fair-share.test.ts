@@ -13,7 +13,7 @@ import { RecordingLog } from '../unit/support/recording-log.ts';
 const db = await createTestDatabase();
 afterAll(() => db.drop());
 
-const app = { database: db.pool, log: new RecordingLog() };
+const app = { database: db.pool, logger: new RecordingLog() };
 const fairJob = (type: string) =>
   defineJob({ type, schema: z.object({ tenant: z.string() }), fairShare: ({ tenant }) => tenant });
 

@@ -22,7 +22,7 @@ function newProcess(): NodeJobs {
   return leasehold({
     jobs: [sendMail],
     database: db.pool,
-    log: new RecordingLog(),
+    logger: new RecordingLog(),
     access: () => ({ name: 'sam', scopes: 'everything' }),
   });
 }

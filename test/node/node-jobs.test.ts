@@ -54,7 +54,7 @@ const makeReport = defineJob({ type: 'report.make', schema: z.string(), run });
 
 /** One process of the app. */
 function newProcess(): NodeJobs {
-  return leasehold({ jobs: [sendMail, makeReport], database: db.pool, log: new RecordingLog() });
+  return leasehold({ jobs: [sendMail, makeReport], database: db.pool, logger: new RecordingLog() });
 }
 
 async function startProcess(options: StartOptions = {}): Promise<NodeJobs> {
@@ -141,7 +141,7 @@ describe('a process that runs jobs', () => {
       run: (_job, { timeLeftMs }) => timeLeftMs(),
     });
     const log = new RecordingLog();
-    const jobs = leasehold({ jobs: [syncStock], database: db.pool, log });
+    const jobs = leasehold({ jobs: [syncStock], database: db.pool, logger: log });
     running.push(await jobs.start());
     const { id } = await jobs.enqueue(syncStock);
     await endOf(jobs, id);
@@ -204,7 +204,7 @@ describe('a process that runs jobs', () => {
       port: (silent.address() as AddressInfo).port,
     });
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
-    const starting = leasehold({ jobs: [sendMail], database, log: new RecordingLog() }).start();
+    const starting = leasehold({ jobs: [sendMail], database, logger: new RecordingLog() }).start();
     await expect(starting).resolves.toHaveProperty('stop');
     silent.close();
   });
@@ -221,7 +221,7 @@ describe('a process that runs jobs', () => {
     const deaf = defineJob({ type: 'deaf', schema: z.string(), timeout: '1 s', attempts: 1, run });
     const access = () => ({ name: 'ada', scopes: 'everything' }) as const;
     const log = new RecordingLog();
-    const jobs = leasehold({ jobs: [deaf, sendMail], database: db.pool, log, access });
+    const jobs = leasehold({ jobs: [deaf, sendMail], database: db.pool, logger: log, access });
     running.push(await jobs.start({ concurrency: 1 }));
     const held = holdBack('deaf');
     const first = await jobs.enqueue(deaf, 'deaf');

@@ -28,7 +28,7 @@ test('heartbeats, steps and reports get through, over connections like those of 
       await ctx.step('save', () => 1);
     },
   });
-  const jobs = leasehold({ jobs: [report], database: pool, log: new RecordingLog() });
+  const jobs = leasehold({ jobs: [report], database: pool, logger: new RecordingLog() });
   const running = await jobs.start();
   onTestFinished(async () => {
     held?.release();
@@ -52,7 +52,7 @@ test('a pool without a free connection is not taken for a database that is away'
   const mail = defineJob({ type: 'mail' });
   const addOver = async (pool: pg.Pool) => {
     const log = new RecordingLog();
-    const adding = leasehold({ jobs: [mail], database: pool, log }).enqueue(mail);
+    const adding = leasehold({ jobs: [mail], database: pool, logger: log }).enqueue(mail);
     return { error: await adding.catch((error: unknown) => error), events: log.events };
   };
   const options = { max: 1, connectionTimeoutMillis: 1000 };
@@ -80,7 +80,7 @@ test('W.3 a transaction that holds ordering keys delays only the reports of thei
   const run = () => ((started += 1), mayEnd.promise);
   const [sync, mail] = [defineJob({ type: 'sync', run }), defineJob({ type: 'bystander', run })];
   const pool = new pg.Pool({ connectionString: db.pgUrl, max: 2 });
-  const jobs = leasehold({ jobs: [sync, mail], database: pool, log: new RecordingLog() });
+  const jobs = leasehold({ jobs: [sync, mail], database: pool, logger: new RecordingLog() });
   const running = await jobs.start({ concurrency: 20 });
   const mayCommit = Promise.withResolvers<void>();
   onTestFinished(async () => {

@@ -35,7 +35,7 @@ async function startWeb() {
   vi.stubEnv('LEASEHOLD_AUTH_SECRET', SECRET);
   const log = new RecordingLog();
   const wakeUrl = server.url('/leasehold/');
-  const jobs = leasehold({ jobs: [mail, report], database: db.pool, wakeUrl, log });
+  const jobs = leasehold({ jobs: [mail, report], database: db.pool, wakeUrl, logger: log });
   const request = async (at: number) => {
     await expect.poll(() => requests[at], PATIENCE).toBeDefined();
     return requests[at] as (typeof requests)[number];

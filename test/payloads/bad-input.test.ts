@@ -17,7 +17,7 @@ const asking = defineJob({
   type: 'asking',
   run: async (_job, { askPerson }) => await askPerson('ok', `a\0b${'c'.repeat(5000)}`),
 });
-const jobs = leasehold({ jobs: [any, asking], database: pool, log: new RecordingLog() });
+const jobs = leasehold({ jobs: [any, asking], database: pool, logger: new RecordingLog() });
 const running = await jobs.start();
 afterAll(async () => {
   await running.stop();

@@ -43,7 +43,7 @@ const cli = await createCliHarness({ jobs: ALL });
 const { app } = cli;
 const { pool } = app.database;
 const queues = { charge: { backoff: { first: '1 ms', longest: '1 ms' } } } as const;
-const jobs = leasehold({ jobs: ALL, queues, database: pool, log: new RecordingLog() });
+const jobs = leasehold({ jobs: ALL, queues, database: pool, logger: new RecordingLog() });
 const running = await jobs.start();
 afterAll(async () => {
   await running.stop();

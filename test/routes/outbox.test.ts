@@ -203,7 +203,10 @@ describe('the scheduled pass', () => {
     app.http.endpoint.faults.next({ kind: 'sql_error', code: 'XX000' }, { match: /claim_events/ });
     const clock = new ManualClock(Date.now());
     await runTask(app.deps({ publisher: scriptedPublisher(), clock }), { task: 'relay' });
-    expect(app.log.lines.at(-1)).toMatchObject({ event: 'task_failed', fields: { task: 'relay' } });
+    expect(app.log.lines.at(-1)).toMatchObject({
+      event: 'background_task_failed',
+      fields: { task: 'relay' },
+    });
     expect(app.wakes.at(-1)).toBe(clock.now() + 1000);
   });
 });

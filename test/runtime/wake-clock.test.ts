@@ -121,7 +121,7 @@ describe('the wake clock', () => {
     );
     await away.fired;
     await succeeded(worker, id);
-    expect(worker.logs.some((line) => line.includes('"event":"tick_failed"'))).toBe(true);
+    expect(worker.logs.some((line) => line.includes('"event":"poll_failed"'))).toBe(true);
   });
 });
 

@@ -106,7 +106,7 @@ async function start(version: keyof typeof VERSIONS, app: { name?: string } = { 
     ...VERSIONS[version],
     ...app,
     database: db.pool,
-    log: new RecordingLog(),
+    logger: new RecordingLog(),
   });
   const running = await jobs.start({ pollInterval: false });
   onTestFinished(() => running.stop());

@@ -43,8 +43,8 @@ describe('a tick', () => {
   });
 
   test.each([
-    ['due_schedules', 'dispatch_task_failed', 'retained'],
-    ['retain', 'tick_part_failed', 'schedules_fired'],
+    ['due_schedules', 'poll_query_failed', 'old_data_deleted'],
+    ['retain', 'maintenance_failed', 'schedules_fired'],
   ])('continues when %s fails, and is not recorded', async (routine, event, other) => {
     await world.put('any');
     await world.ticksStoppedFor('any', 61);
@@ -62,7 +62,7 @@ describe('a tick', () => {
   test('runs retention when its poll fails, then throws, and is not recorded', async () => {
     failAlways('due_queues');
     await expect(world.tick()).rejects.toMatchObject({ code: 'database_error' });
-    expect(world.log.events).toContain('retained');
+    expect(world.log.events).toContain('old_data_deleted');
     expect(await callValue(world.http.sql, 'last_upkeep', { name: 'tick' })).toBeNull();
   });
 
@@ -71,7 +71,9 @@ describe('a tick', () => {
     await world.ticksStoppedFor('any', 61);
     const declared = { apply: () => Promise.reject(new Error('rejected')) } as unknown as Declared;
     await expect(world.tick({ declared })).rejects.toThrow('rejected');
-    expect(world.log.events).toEqual(expect.arrayContaining(['schedules_fired', 'retained']));
+    expect(world.log.events).toEqual(
+      expect.arrayContaining(['schedules_fired', 'old_data_deleted']),
+    );
     expect(await callValue(world.http.sql, 'last_upkeep', { name: 'tick' })).toBeNull();
   });
 
@@ -88,7 +90,7 @@ describe('a tick', () => {
   test('runs retention once per hour, whichever tick comes first', async () => {
     await Promise.all([world.tick(), world.tick(), world.tick()]);
     await world.tick();
-    expect(world.log.events.filter((event) => event === 'retained')).toHaveLength(1);
+    expect(world.log.events.filter((event) => event === 'old_data_deleted')).toHaveLength(1);
   });
 
   test('runs few queries and writes nothing when there is nothing to do', async () => {
@@ -185,7 +187,7 @@ describe('case R30 a tick takes long, and its caller disconnects and calls again
     );
     expect(undecided.rows.length).toBeGreaterThan(0);
     expect(world.wakes.at(-1)).toBeLessThan(Date.now() + 1000);
-    expect(world.log.events).not.toContain('tick_part_failed');
+    expect(world.log.events).not.toContain('maintenance_failed');
     world.http.endpoint.faults.clear();
     await world.tick();
     await expectEachSlotOnce();
@@ -216,7 +218,7 @@ async function countWritesOfTick(): Promise<number> {
   try {
     await pool.query('begin');
     await world.tick({ sql: createPgSql(pool, NODE_PORTS) });
-    expect(world.log.events).not.toContain('tick_part_failed');
+    expect(world.log.events).not.toContain('maintenance_failed');
     const { rows } = await pool.query<{ written: string }>(
       `select sum(n_tup_ins + n_tup_upd + n_tup_del) as written from pg_stat_xact_user_tables
        where schemaname = 'leasehold'`,

@@ -71,7 +71,7 @@ describe('a connection that the app has released inside a transaction', () => {
     const pool = createPool({ max: 1 });
     const leaking = defineJob({ type: 'leak', run: async () => void (await withLeak(pool)) });
     const { log } = createApp(pool);
-    const jobs = leasehold({ jobs: [leaking], database: pool, log });
+    const jobs = leasehold({ jobs: [leaking], database: pool, logger: log });
     const running = await jobs.start();
     onTestFinished(() => running.stop());
     const { id } = await jobs.enqueue(leaking);
@@ -267,7 +267,7 @@ function createApp(database: NodeOptions['database']) {
   const warnings: string[] = [];
   const warned = signal();
   let advice: unknown;
-  const log: NonNullable<NodeOptions['log']> = {
+  const log: NonNullable<NodeOptions['logger']> = {
     info: () => undefined,
     error: () => undefined,
     warn: (event, fields) => {
@@ -276,7 +276,7 @@ function createApp(database: NodeOptions['database']) {
       warned.resolve();
     },
   };
-  const jobs = leasehold({ jobs: [send], log, ...(database && { database }) });
+  const jobs = leasehold({ jobs: [send], logger: log, ...(database && { database }) });
   return { jobs, log, warnings, warned: warned.promise, advice: () => advice };
 }
 

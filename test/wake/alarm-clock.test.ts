@@ -184,7 +184,7 @@ describe('the alarm is always set again', () => {
     expect(pauses.at(-1)).toBe(MAX_POLL_MS);
     expect(log.lines.at(0)).toMatchObject({
       level: 'error',
-      event: 'tick_failed',
+      event: 'poll_failed',
       fields: { code: 'database_unavailable' },
     });
     onTick = async () => undefined;
@@ -242,7 +242,7 @@ describe('the alarm is always set again', () => {
     time.jump(1);
     await clock.wakeAt(time.now() + 60_000);
     expect(ringsIn()).toBe(0);
-    expect(log.events).toEqual(['wake_alarm_stuck']);
+    expect(log.events).toEqual(['clock_alarm_late']);
     time.jump(WAKE_STUCK_MS + 1);
     await clock.check();
     expect(ringsIn()).toBe(0);

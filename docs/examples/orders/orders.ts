@@ -19,7 +19,7 @@ const jobs = leasehold({
   jobs: [],
   database: pool,
   use: [nats],
-  log: { info: () => undefined, warn: say, error: say },
+  logger: { info: () => undefined, warn: say, error: say },
 });
 await retryUntilDone(async () => Boolean(await jobs.start()));
 const shop = { jobs, pool };

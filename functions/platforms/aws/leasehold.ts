@@ -11,13 +11,13 @@ import type { TimeLimit } from '../../../shared/jobs/registry.ts';
 import { pause, waitAtMost, waitFields } from '../../../shared/lib/async.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import { MAX_UNWATCHED_STREAM_MS } from '../../../shared/lib/limits.ts';
-import type { Log, Sql } from '../../../shared/lib/ports.ts';
+import type { Logger, Sql } from '../../../shared/lib/ports.ts';
 import { configError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
 import { mountedRequest, parseMount } from '../../http/mount.ts';
 import { logInvalidSettings, problemResponse } from '../../http/problems.ts';
 import type { Jobs } from '../../jobs.ts';
-import { createJsonLog } from '../../json-log.ts';
+import { createJsonLogger } from '../../json-log.ts';
 import { createCore, getWorkerName, lazy } from '../../leasehold.ts';
 import type { Runtime } from '../../leasehold.ts';
 import type { LeaseholdOptions } from '../../options.ts';
@@ -48,7 +48,7 @@ export interface LambdaOptions<
 }
 
 /** Chooses the database by the variables of the function. Undefined: a small pool for `DATABASE_URL`. */
-export type ChooseDatabase = (variables: Variables, log: Log) => Sql | undefined;
+export type ChooseDatabase = (variables: Variables, log: Logger) => Sql | undefined;
 
 /**
  * Each handler understands each event, so a small app can use one function for everything. A stack with two functions can use
@@ -90,9 +90,9 @@ interface Invocation {
  * Writes one line of JSON per event. It does not use the console, because the runtime would put time, request id and level in
  * front. Metric filters only read lines that are JSON from the first character.
  *
- * @example leasehold({ jobs, log: lambdaLog }) // logs every event, not only problems
+ * @example leasehold({ jobs, logger: lambdaLogger }) // logs every event, not only problems
  */
-export const lambdaLog = createJsonLog(webClock, (_level, line) => {
+export const lambdaLogger = createJsonLogger(webClock, (_level, line) => {
   process.stdout.write(`${line}\n`);
 });
 
@@ -122,7 +122,7 @@ export function leasehold<const List extends readonly Job[]>(
   };
   const core = createCore(options, {
     mount: parseMount(path),
-    defaultLog: lambdaLog,
+    defaultLogger: lambdaLogger,
     flush,
     getInvocation: async () => {
       const { event, streams, deadline = Infinity } = current ?? {};
@@ -171,7 +171,7 @@ export function leasehold<const List extends readonly Job[]>(
     } finally {
       // Lambda freezes the process after the handler, so nothing runs after that.
       const waited = await waitAtMost(webTimer, deadline - webClock.now() - END_MARGIN_MS, flush);
-      if (waited.kind !== 'value') log.warn('background_cut_off', waitFields(waited));
+      if (waited.kind !== 'value') log.warn('background_tasks_timed_out', waitFields(waited));
       current = undefined;
     }
   };
@@ -215,7 +215,11 @@ export function leasehold<const List extends readonly Job[]>(
   return { ...core.jobs, api, work: api, stream };
 }
 
-async function connect(chosen: LambdaOptions['database'], env: Variables, log: Log): Promise<Sql> {
+async function connect(
+  chosen: LambdaOptions['database'],
+  env: Variables,
+  log: Logger,
+): Promise<Sql> {
   const found = typeof chosen === 'function' ? chosen(env, log) : undefined;
   const pool = typeof chosen === 'function' ? undefined : chosen;
   const connectionString = env['DATABASE_URL'];

@@ -119,7 +119,7 @@ export function createLaunchers(
       else scheduledAt = at;
     };
     const endChain = (time: number): Promise<void> => {
-      log.warn('chain_paused', {
+      log.warn('loop_limit_reached', {
         advice:
           'Set RecursiveLoop and LEASEHOLD_RECURSIVE_LOOP to Allow, or the jobs wait for the clock.',
       });

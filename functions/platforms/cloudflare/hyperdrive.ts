@@ -5,7 +5,7 @@ import type { SqlClient } from '../../../shared/database/driver.ts';
 import { createRedactor } from '../../../shared/database/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { webClock, webRandom, webTimer } from '../../../shared/lib/web-ports.ts';
-import { createJsonLog } from '../../json-log.ts';
+import { createJsonLogger } from '../../json-log.ts';
 
 /**
  * Hyperdrive keeps the rows of each `select` for a minute, and does not see that our SQL functions write. It never keeps a
@@ -26,7 +26,7 @@ export function hyperdrive({ connectionString }: { readonly connectionString: st
     cancel: () => Promise.resolve(),
     redact: createRedactor(connectionString),
   };
-  const log = createJsonLog(webClock);
+  const log = createJsonLogger(webClock);
   const ports = { clock: webClock, timer: webTimer, random: webRandom, log };
   const sql = createClientSql(source, ports);
   return { query: (text, values, options) => sql.query(`${UNCACHED}${text}`, values, options) };

@@ -107,7 +107,7 @@ export function leasehold<const List extends readonly Job[]>(
     } catch (error) {
       // A clock that gets new code fails its calls, so the next request tries again.
       if (!(error instanceof LeaseholdError)) checkedAt = -Infinity;
-      log.error('clock_not_checked', errorFields(error));
+      log.error('clock_check_failed', errorFields(error));
       return false;
     }
   };
@@ -187,3 +187,6 @@ function copyHandlers<App extends object>(app: App): App {
 }
 
 type Methods = Readonly<Record<string, (...args: unknown[]) => unknown>>;
+
+/** Stands in for the durable object where there are none, as in a test in Node. */
+export class NoClock {}

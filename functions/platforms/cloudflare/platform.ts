@@ -190,7 +190,7 @@ export async function callWorker(
       'The call did not reach Leasehold. End your main file with: export default jobs.worker(app);',
     );
   } catch (error) {
-    ports.log.warn('launch_failed', errorFields(error));
+    ports.log.warn('worker_start_failed', errorFields(error));
     await wakeSoon(isolate);
   }
 }

@@ -22,14 +22,14 @@ import type { Platform } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import { errorFields } from '../../../shared/lib/errors.ts';
 import { REPORT_MARGIN_MS, WAKE_TIMEOUT_MS } from '../../../shared/lib/limits.ts';
-import type { Log, LogFields } from '../../../shared/lib/ports.ts';
+import type { Logger, LogFields } from '../../../shared/lib/ports.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import type { MessageQueue } from '../../extension.ts';
 
 export interface FunctionSettings {
   /** Creates the ports for the current invocation, with `FunctionHost.platform`. */
   readonly deps: () => Promise<DispatchDeps>;
-  readonly log: Log;
+  readonly log: Logger;
   /** Keeps the current request's invocation alive. */
   readonly waitUntil: Platform['waitUntil'];
   /** When the host ends the current request's invocation, in local milliseconds. */
@@ -131,7 +131,7 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
       await queue.send(messages.map((payload) => ({ payload })));
       return [];
     } catch (error) {
-      log.warn('launch_failed', errorFields(error));
+      log.warn('worker_start_failed', errorFields(error));
       return messages;
     }
   };
@@ -155,7 +155,7 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
     try {
       await (task === 'tick' ? tick : wake)({ ...current, platform: { ...platform, deadline } });
     } catch (error) {
-      log.error('tick_failed', errorFields(error));
+      log.error('poll_failed', errorFields(error));
       await setClock(current, webClock.now() + invocation.stayMs + RETRY_MS);
     }
   };

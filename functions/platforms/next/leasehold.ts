@@ -5,7 +5,7 @@
  * - On a server, `start` runs a worker. Next.js loads the app's modules several times, and all copies use that one worker.
  * - Under `next dev`, each edit loads a new copy. The newest one starts a worker by itself, and stops the old one.
  */
-import { guardLog } from '../../json-log.ts';
+import { guardLogger } from '../../json-log.ts';
 import { after } from 'next/server';
 
 import type { Platform } from '../../../shared/dispatch/platform.ts';
@@ -14,7 +14,7 @@ import { errorFields } from '../../../shared/lib/errors.ts';
 import { webClock, webIds } from '../../../shared/lib/web-ports.ts';
 import type { RecoveredJobs } from '../../../shared/worker/worker.ts';
 import { parseMount } from '../../http/mount.ts';
-import { createJsonLog } from '../../json-log.ts';
+import { createJsonLogger } from '../../json-log.ts';
 import { checkCount, getWorkerName } from '../../leasehold.ts';
 import { createNodeJobs } from '../node/leasehold.ts';
 import type { NodeJobs, NodeOptions } from '../node/leasehold.ts';
@@ -85,7 +85,7 @@ export function leasehold<const List extends readonly Job[]>(
     : env['VERCEL_BRANCH_URL'] || env['VERCEL_URL'];
   const url = options.url || (isVercel && domain ? `https://${domain}` : undefined);
   const bypass = env['VERCEL_AUTOMATION_BYPASS_SECRET'];
-  const log = guardLog(options.log, createJsonLog(webClock));
+  const log = guardLogger(options.logger, createJsonLogger(webClock));
   const host = createFunctionHost({
     deps: () => deps(),
     log,

@@ -21,7 +21,7 @@ import {
   createRedactor,
 } from '../../../shared/database/errors.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
-import type { Log, Sql, Timer } from '../../../shared/lib/ports.ts';
+import type { Logger, Sql, Timer } from '../../../shared/lib/ports.ts';
 import { webClock, webIds, webRandom, webTimer } from '../../../shared/lib/web-ports.ts';
 
 /**
@@ -31,7 +31,7 @@ import { webClock, webIds, webRandom, webTimer } from '../../../shared/lib/web-p
  */
 export async function openPool(
   pool: PgPool | undefined,
-  log: Log,
+  log: Logger,
   {
     connectionString = process.env['DATABASE_URL'],
     max,

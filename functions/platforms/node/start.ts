@@ -203,7 +203,7 @@ function createClock(
       retryAt = clock.now() + Math.min(FAILED_TICK_MS * 2 ** failures, TICK_MS);
       // The driver logs an outage itself.
       if (getErrorCode(error) !== 'database_unavailable')
-        log.error('tick_failed', errorFields(error));
+        log.error('poll_failed', errorFields(error));
     });
     next = Math.min(next, retryAt, clock.now() + getPauseMs(hasWorked));
     freeAt = clock.now() + RING_GAP_MS;

@@ -4,7 +4,7 @@ import type { Config } from '../../../shared/lib/config.ts';
 import { errorFields } from '../../../shared/lib/errors.ts';
 import { signJwt } from '../../../shared/lib/jwt.ts';
 import { MAX_WAKE_QUEUES, WAKE_TIMEOUT_MS } from '../../../shared/lib/limits.ts';
-import type { Log } from '../../../shared/lib/ports.ts';
+import type { Logger } from '../../../shared/lib/ports.ts';
 import { configError } from '../../../shared/lib/settings.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import { getDevToken } from '../../leasehold.ts';
@@ -24,7 +24,7 @@ const ADVICE =
 export function createForward(
   wakeUrl: string,
   config: Config,
-  log: Log,
+  log: Logger,
 ): NonNullable<Platform['forward']> {
   const url = URL.parse(wakeUrl);
   if (url === null || !/^https?:$/.test(url.protocol) || url.username + url.password !== '') {

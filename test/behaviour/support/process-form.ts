@@ -20,7 +20,7 @@ export const startProcessForm: StartForm = async (variables, given) => {
     void task.then(() => background.delete(task));
   };
   const jobs: ReturnType<typeof createNodeJobs> = createNodeJobs(
-    { jobs: JOBS, path: '/', database: database.pool, use: [mcp], log: new RecordingLog() },
+    { jobs: JOBS, path: '/', database: database.pool, use: [mcp], logger: new RecordingLog() },
     {
       platform: () => ({
         waitUntil,

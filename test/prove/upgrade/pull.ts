@@ -44,7 +44,7 @@ export async function pullJobs(options: {
         concurrency: 2,
         wait: '1 s',
         stopTimeout: '2 s',
-        log: { info: () => undefined, warn: note, error: note },
+        logger: { info: () => undefined, warn: note, error: note },
       });
     } catch (error) {
       ledger.fault(`a pull worker gave up with ${codeOf(error)}: ${messageOf(error)}`);

@@ -17,7 +17,7 @@ function send(path: string, init: RequestInit = {}, variables: Record<string, st
     ...variables,
   };
   for (const [name, value] of Object.entries(all)) vi.stubEnv(name, value);
-  const jobs = leasehold({ jobs: [], log: new RecordingLog() });
+  const jobs = leasehold({ jobs: [], logger: new RecordingLog() });
   return jobs.fetch(new Request(`http://localhost:3000/leasehold${path}`, init));
 }
 

@@ -16,7 +16,7 @@ async function post(rights: Omit<Visitor, 'name'>, path: string, body: unknown) 
   const jobs = leasehold({
     jobs: [known],
     database: db.pool,
-    log: new RecordingLog(),
+    logger: new RecordingLog(),
     access: () => ({ name: 'shop', ...rights }),
   });
   const response = await jobs.fetch(
@@ -61,7 +61,7 @@ test('a deployment with new limits and a new cron starts when the limit of queue
     jobs: [nightly, report],
     queues: { report: { concurrency: 2 } },
     database: db.pool,
-    log: new RecordingLog(),
+    logger: new RecordingLog(),
   });
   const running = await jobs.start();
   onTestFinished(() => running.stop());

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 
-import { guardLog } from '../../../functions/json-log.ts';
+import { guardLogger } from '../../../functions/json-log.ts';
 import { createCore } from '../../../functions/leasehold.ts';
 import type { Runtime } from '../../../functions/leasehold.ts';
 import type { LeaseholdOptions } from '../../../functions/options.ts';
@@ -34,7 +34,7 @@ test('without a database, the error says how to get one', () => {
 
 test('the log of the app gets every line', () => {
   const log = new RecordingLog();
-  createRuntime({ log }).ports.log.info('drained');
+  createRuntime({ logger: log }).ports.log.info('drained');
   expect(log.events).toEqual(['drained']);
 });
 
@@ -45,7 +45,7 @@ test.each([
   const log = new RecordingLog();
   const job = defineJob({ type: 'email.welcome', run: () => undefined });
   const { handlers } = createRuntime(
-    { log, jobs: [job] },
+    { logger: log, jobs: [job] },
     { DATABASE_URL: url, LEASEHOLD_DEV: '1' },
   );
   const run = scriptedRun();
@@ -56,7 +56,7 @@ test.each([
 
 test('a line that the logger of the app cannot write goes to ours', () => {
   const [theirs, ours] = [new RecordingLog(), new RecordingLog()];
-  const log = guardLog(theirs, ours);
+  const log = guardLogger(theirs, ours);
   log.info('drained', { queues: 1 });
   theirs.warn = () => {
     throw new Error('The disk is full.');

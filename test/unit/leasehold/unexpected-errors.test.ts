@@ -106,7 +106,7 @@ test('a worker that fails before its first job logs the message and the stack', 
     { jobs: [], database },
     { props: { leasehold: { task: { task: 'work', queue: 'q' }, deadline: Infinity } } },
   );
-  expect(lines[0]).toMatchObject({ event: 'task_failed', ...BROKEN });
+  expect(lines[0]).toMatchObject({ event: 'background_task_failed', ...BROKEN });
 });
 
 test.each([

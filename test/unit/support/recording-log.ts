@@ -1,4 +1,4 @@
-import type { Log, LogFields } from '../../../shared/lib/ports.ts';
+import type { Logger, LogFields } from '../../../shared/lib/ports.ts';
 
 export interface LogLine {
   readonly level: 'info' | 'warn' | 'error';
@@ -7,7 +7,7 @@ export interface LogLine {
 }
 
 /** A log that stores its lines for the test. */
-export class RecordingLog implements Log {
+export class RecordingLog implements Logger {
   readonly lines: LogLine[] = [];
 
   info(event: string, fields: LogFields = {}): void {
