@@ -41,7 +41,7 @@ import { failureResponse } from './http/problems.ts';
 import { extendContext } from './job-context.ts';
 import { createJobs } from './jobs.ts';
 import type { Jobs } from './jobs.ts';
-import { createJsonLogger, guardLogger } from './json-log.ts';
+import { createJsonLogger, guardLogger } from './logger.ts';
 import type { LeaseholdOptions } from './options.ts';
 
 /** What a platform's `leasehold()` tells the core. */

@@ -1,5 +1,5 @@
 import { webClock } from '../../shared/lib/web-ports.ts';
-import { createJsonLogger } from '../json-log.ts';
+import { createJsonLogger } from '../logger.ts';
 import { apiDocs } from '../package/api-docs.ts';
 import { leasehold } from '../package/cloudflare.ts';
 import { mcp } from '../package/mcp.ts';

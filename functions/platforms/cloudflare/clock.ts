@@ -10,7 +10,7 @@ import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
 import { createStoredMetrics } from '../../../shared/stats/metrics.ts';
 import type { MetricsCache } from '../../../shared/stats/metrics.ts';
-import { createJsonLogger } from '../../json-log.ts';
+import { createJsonLogger } from '../../logger.ts';
 import { callWorker, CLOCK, createPlatform, mounted, wakeSoon } from './platform.ts';
 import type { ClockStub, Isolate, Workers } from './platform.ts';
 import { FEED_FULL_STATUS, parseViewerUrl, toMetricsResult } from './remote.ts';

@@ -5,7 +5,6 @@
  * - On a server, `start` runs a worker. Next.js loads the app's modules several times, and all copies use that one worker.
  * - Under `next dev`, each edit loads a new copy. The newest one starts a worker by itself, and stops the old one.
  */
-import { guardLogger } from '../../json-log.ts';
 import { after } from 'next/server';
 
 import type { Platform } from '../../../shared/dispatch/platform.ts';
@@ -14,8 +13,8 @@ import { errorFields } from '../../../shared/lib/errors.ts';
 import { webClock, webIds } from '../../../shared/lib/web-ports.ts';
 import type { RecoveredJobs } from '../../../shared/worker/worker.ts';
 import { parseMount } from '../../http/mount.ts';
-import { createJsonLogger } from '../../json-log.ts';
 import { checkCount, getWorkerName } from '../../leasehold.ts';
+import { createJsonLogger, guardLogger } from '../../logger.ts';
 import { createNodeJobs } from '../node/leasehold.ts';
 import type { NodeJobs, NodeOptions } from '../node/leasehold.ts';
 import type { Running, StartOptions } from '../node/start.ts';

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
 
-import { guardLogger } from '../../../functions/json-log.ts';
 import { createCore } from '../../../functions/leasehold.ts';
 import type { Runtime } from '../../../functions/leasehold.ts';
+import { guardLogger } from '../../../functions/logger.ts';
 import type { LeaseholdOptions } from '../../../functions/options.ts';
 import { openNeon } from '../../../shared/database/neon.ts';
 import type { Env } from '../../../shared/jobs/context.ts';

@@ -1,4 +1,4 @@
-import type { Clock, Logger, LogFields } from '../shared/lib/ports.ts';
+import type { Clock, LogFields, Logger } from '../shared/lib/ports.ts';
 
 export type LogLevel = 'info' | 'warn' | 'error';
 export type PrintLine = (level: LogLevel, line: string) => void;
