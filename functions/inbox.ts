@@ -1,7 +1,7 @@
 import { createOpener, toQuery } from '../shared/database/transaction.ts';
 import type { NeonHttp, Transactional, TransactionClient } from '../shared/database/transaction.ts';
 import {
-  processBatchOnce,
+  processListOnce,
   processInOrder as applyInOrder,
   processOnceIn,
 } from '../shared/inbox/inbox.ts';
@@ -14,12 +14,9 @@ import type {
 } from '../shared/inbox/inbox.ts';
 import { isOrdered, receiveSignedEvent as readSignedEvent } from '../shared/inbox/receive.ts';
 import type { SignedEventOutcome } from '../shared/inbox/receive.ts';
+import { explainMissingTables } from '../shared/jobs/enqueue.ts';
 import type { Enqueue } from '../shared/jobs/enqueue.ts';
-import {
-  explainMissingTables,
-  runTransactionList,
-  runTransaction,
-} from '../shared/jobs/transaction.ts';
+import { runTransactionList, runTransaction } from '../shared/jobs/transaction.ts';
 import type { ListResults, InTransaction, Publish, Start } from '../shared/jobs/transaction.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
 import { MAX_BODY_BYTES } from '../shared/lib/limits.ts';
@@ -59,15 +56,15 @@ export async function processOnce<Db, Value>(
  * The same for Neon over HTTP. If the event is not new, your queries are rolled back.
  *
  * @param sql the function that `neon()` returns, or Drizzle on it
- * @param queries as for `jobs.batch`
- * @example await processOnceInBatch(sql, { consumer: 'stock', event }, [sql`update stock set …`, sendMail.job({ to })]);
+ * @param queries as for `jobs.transactionList`
+ * @example await processOnceInList(sql, { consumer: 'stock', event }, [sql`update stock set …`, sendMail.job({ to })]);
  */
-export async function processOnceInBatch<const Queries extends readonly unknown[]>(
+export async function processOnceInList<const Queries extends readonly unknown[]>(
   sql: NeonHttp,
   receipt: Receipt,
   queries: Queries,
 ): Promise<ProcessOutcome<ListResults<Queries>>> {
-  return await processBatchOnce(receipt, async (accept) => {
+  return await processListOnce(receipt, async (accept) => {
     const [, ...answers] = await runTransactionList(sql, [toQuery(sql, accept), ...queries], LATER);
     return answers as ListResults<Queries>;
   });

@@ -1,21 +1,36 @@
+/**
+ * `jobs.*`: what an app calls to add jobs and to follow them. It is the same on every platform.
+ *
+ * Each method calls SQL directly, not the HTTP API. After a commit, it starts the work that has become due (`createStart`).
+ *
+ * `extendContext` gives a running job the same abilities: `ctx.enqueue`, `ctx.transaction` and `ctx.finish`.
+ */
 import { callRow, callValue } from '../shared/database/call-sql.ts';
-import type { NeonHttp, Transactional } from '../shared/database/transaction.ts';
+import { errorWithState } from '../shared/database/transaction.ts';
+import type {
+  NeonHttp,
+  Statement,
+  Transaction,
+  Transactional,
+} from '../shared/database/transaction.ts';
 import { afterCommit } from '../shared/dispatch/dispatcher.ts';
 import type { DispatchDeps } from '../shared/dispatch/platform.ts';
+import type { Env, Hooks } from '../shared/jobs/context.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
-import { createNewJob, enqueue, enqueueBatch, toEnqueued } from '../shared/jobs/enqueue.ts';
+import {
+  createNewJob,
+  enqueue,
+  enqueueBatch,
+  explainMissingTables,
+  isInCallback,
+  toEnqueued,
+} from '../shared/jobs/enqueue.ts';
 import type { Enqueue, Enqueued, JobRequest } from '../shared/jobs/enqueue.ts';
 import { toJobStatus } from '../shared/jobs/job-status.ts';
 import type { CancelOutcome, JobStatus } from '../shared/jobs/job-status.ts';
-import { checkStorable } from '../shared/jobs/payload.ts';
+import { checkStorable, toStorableResult } from '../shared/jobs/payload.ts';
 import type { Job as JobDocument } from '../shared/jobs/schemas.ts';
-import {
-  APP,
-  explainMissingTables,
-  isInCallback,
-  runTransaction,
-  runTransactionList,
-} from '../shared/jobs/transaction.ts';
+import { APP, runTransaction, runTransactionList } from '../shared/jobs/transaction.ts';
 import type {
   EventRequest,
   InTransaction,
@@ -26,8 +41,13 @@ import { errorFields } from '../shared/lib/errors.ts';
 import { safeText } from '../shared/lib/json.ts';
 import { MAX_REASON_CHARS } from '../shared/lib/limits.ts';
 import { isUuid } from '../shared/lib/names.ts';
+import type { Logger } from '../shared/lib/ports.ts';
+import { logWith } from '../shared/lib/tracing.ts';
 import type { NewEvent } from '../shared/outbox/events.ts';
+import { toStepJson } from '../shared/steps/journal.ts';
 import type { SignalOutcome } from '../shared/steps/steps.ts';
+import { JobStopped, LeaseLost } from '../shared/worker/ending.ts';
+import type { Lease } from '../shared/worker/store.ts';
 
 /** Adds jobs and follows them. */
 export interface Jobs<List extends readonly Job[] = readonly Job[]> {
@@ -59,13 +79,13 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
    *
    * @param sql the function that `neon()` returns, or Drizzle on it
    * @example
-   * const [rows, job] = await jobs.batch(sql, [sql`insert into …`, sendWelcome.job({ to })]);
+   * const [rows, job] = await jobs.transactionList(sql, [sql`insert into …`, sendWelcome.job({ to })]);
    */
-  batch<const Queries extends readonly unknown[]>(
+  transactionList<const Queries extends readonly unknown[]>(
     sql: NeonHttp,
     queries: Queries,
   ): Promise<ListResults<Queries>>;
-  /** An event with its data, for `batch`. */
+  /** An event with its data, for `transactionList`. */
   event(event: NewEvent): EventRequest;
   /** Reads a job with its state, attempts and result. Undefined: there is no such job. */
   get(id: string): Promise<JobStatus | undefined>;
@@ -90,92 +110,96 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
   wake(): Promise<void>;
 }
 
-export interface JobsPorts {
+interface JobsPorts {
   /** Checks the settings. So wrong ones fail before anything is written. */
   deps(): Promise<DispatchDeps>;
-  /** Waits for the wake-ups, on platforms that stop the process with the answer. */
-  settled?(): Promise<void>;
+  /** Waits for the wake-ups, on platforms that stop the process with the response. */
+  flush?(): Promise<void>;
 }
 
 /** Creates what `leasehold()` returns on every platform. */
 export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<List> {
-  const { deps, settled } = ports;
   let hasWarned = false;
   /** Adding a job beside a transaction is usually a mistake, but it can be deliberate. So it only warns. */
   const depsToEnqueue = async (): Promise<DispatchDeps> => {
     const isInside = isInCallback();
-    const ready = await deps();
+    const deps = await ports.deps();
     if (isInside && !hasWarned) {
       hasWarned = true;
-      ready.log.warn('enqueue_outside_transaction', {
+      deps.log.warn('enqueue_outside_transaction', {
         advice:
           'This job exists even if the transaction around it rolls back. Use the enqueue of the callback: (tx, enqueue) => enqueue(job).',
       });
     }
-    return ready;
+    return deps;
   };
   const enqueueAll = async (requests: readonly JobRequest[]): Promise<Enqueued[]> => {
-    const ready = await depsToEnqueue();
+    const deps = await depsToEnqueue();
     const jobs = await Promise.all(requests.map((request) => request['~newJob']()));
     if (jobs.length === 0) return [];
-    const added = await explainMissingTables(enqueueBatch(ready.sql, { jobs, ...APP }));
-    await starterOf(ports, ready)({ added });
+    const added = await explainMissingTables(enqueueBatch(deps.sql, { jobs, ...APP }));
+    await createStart(ports, deps)({ added });
     return added.map(toEnqueued);
   };
   return {
     enqueueAll,
     enqueue: async (job, ...args) => {
-      const ready = await depsToEnqueue();
+      const deps = await depsToEnqueue();
       const newJob = await createNewJob(job, args);
-      const added = await explainMissingTables(enqueue(ready.sql, { job: newJob, ...APP }));
-      await starterOf(ports, ready)({ added: [added] });
+      const added = await explainMissingTables(enqueue(deps.sql, { job: newJob, ...APP }));
+      await createStart(ports, deps)({ added: [added] });
       return toEnqueued(added);
     },
-    transaction: async (db, run) => await runTransaction(db, run, starterOf(ports, await deps())),
-    batch: async (sql, queries) =>
-      await runTransactionList(sql, queries, starterOf(ports, await deps())),
+    transaction: async (db, run) =>
+      await runTransaction(db, run, createStart(ports, await ports.deps())),
+    transactionList: async (sql, queries) =>
+      await runTransactionList(sql, queries, createStart(ports, await ports.deps())),
     event: (event) => ({ '~event': event }),
     get: async (id) => {
       if (!isUuid(id)) return undefined;
-      const job = await callValue<'get_job', JobDocument | null>((await deps()).sql, 'get_job', {
-        job_id: id,
-      });
+      const job = await callValue<'get_job', JobDocument | null>(
+        (await ports.deps()).sql,
+        'get_job',
+        {
+          job_id: id,
+        },
+      );
       return job === null ? undefined : toJobStatus(job);
     },
     cancel: async (id, { reason } = {}) => {
       if (!isUuid(id)) return 'not_found';
-      const ready = await deps();
+      const deps = await ports.deps();
       const args = { job_id: id, ...APP, reason: safeText(reason, MAX_REASON_CHARS) };
-      const outcome = await callValue<'cancel', CancelOutcome>(ready.sql, 'cancel', args);
+      const outcome = await callValue<'cancel', CancelOutcome>(deps.sql, 'cancel', args);
       // Its parent, or the next job of its ordering key, may start now.
-      await starterOf(ports, ready)(outcome === 'cancelled' ? { dispatch: true } : {});
+      await createStart(ports, deps)(outcome === 'cancelled' ? { dispatch: true } : {});
       return outcome;
     },
     sendSignal: async (to, name, payload, { id } = {}) => {
       if (typeof to === 'string' && !isUuid(to)) return 'not_found';
       checkStorable({ id, to, name, payload });
-      const ready = await deps();
+      const deps = await ports.deps();
       const input = {
         name,
         payload: JSON.stringify(payload),
-        signal_id: id ?? ready.ids.uuidv7(),
+        signal_id: id ?? deps.ids.uuidv7(),
         ...APP,
       };
       const sent: { outcome: SignalOutcome; queue: string } = await (typeof to === 'string'
-        ? callRow(ready.sql, 'signal', { ...input, job_id: to })
-        : callRow(ready.sql, 'signal_by_key', {
+        ? callRow(deps.sql, 'signal', { ...input, job_id: to })
+        : callRow(deps.sql, 'signal_by_key', {
             ...input,
             queue: to.queue,
             dedup_key: to.dedupKey,
           }));
-      await starterOf(ports, ready)({ queues: sent.outcome === 'woken' ? [sent.queue] : [] });
+      await createStart(ports, deps)({ queues: sent.outcome === 'woken' ? [sent.queue] : [] });
       return sent.outcome;
     },
     wake: async () => {
-      const ready = await deps();
-      ready.feed.changed();
-      afterCommit(ready, { dispatch: true });
-      await settled?.();
+      const deps = await ports.deps();
+      deps.feed.changed();
+      afterCommit(deps, { dispatch: true });
+      await ports.flush?.();
     },
   };
 }
@@ -184,14 +208,134 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
  * Returns the function that starts what a commit has added. It never throws: the jobs exist now, and if a wake-up gets lost,
  * they start a little later.
  */
-export function starterOf({ settled }: Pick<JobsPorts, 'settled'>, ready: DispatchDeps): Start {
+function createStart({ flush }: Pick<JobsPorts, 'flush'>, deps: DispatchDeps): Start {
   return async (changed) => {
     try {
-      ready.feed.changed();
-      afterCommit(ready, changed);
-      await settled?.();
+      deps.feed.changed();
+      afterCommit(deps, changed);
+      await flush?.();
     } catch (error) {
-      ready.log.warn('wake_failed', { reason: 'error', ...errorFields(error) });
+      deps.log.warn('wake_failed', { reason: 'error', ...errorFields(error) });
     }
+  };
+}
+
+/** The SQLSTATEs that `leasehold.complete` raises with `p_raise`. */
+const LEASE_LOST = 'LH004';
+const ALREADY_COMPLETED = 'LH005';
+const CANCEL_REQUESTED = 'LH008';
+
+interface App extends JobsPorts {
+  readonly env: Env;
+  readonly enqueue: Enqueue;
+  /** Shows what jobs write to their log. */
+  readonly log: Logger;
+}
+
+/** Adds to the context of a job what comes from the app around it. */
+export function extendContext(app: App): NonNullable<Hooks['extendContext']> {
+  return (context, { queue, type }) => ({
+    env: app.env,
+    enqueue: app.enqueue,
+    log: logWith(app.log, {
+      job_id: context.lease.jobId,
+      queue,
+      type,
+      attempt: context.attempt,
+    }),
+    // Afterwards, `step` saves the result or the error as usual. The response tells it whether the transaction has committed.
+    transaction: (name, db, run, options) =>
+      context.step(
+        name,
+        async (step) =>
+          await runTransaction(
+            db,
+            run,
+            createStart(app, await app.deps()),
+            async (tx, result) => await tx.run(stepStatement(context.lease, step.name, result)),
+          ),
+        options,
+      ),
+    transactionList: (name, sql, queries) =>
+      context.step(name, async (step) => {
+        await runTransactionList(
+          sql,
+          queries,
+          createStart(app, await app.deps()),
+          stepStatement(context.lease, step.name),
+        );
+      }),
+    finish: async (db, run) => {
+      const start = createStart(app, await app.deps());
+      await once(() =>
+        runTransaction(db, run, start, (tx, result) => completeIn(tx, context.lease, result)),
+      );
+    },
+    finishList: async (sql, queries, result) => {
+      const start = createStart(app, await app.deps());
+      await once(() =>
+        runTransactionList(sql, queries, start, completeStatement(context.lease, result)),
+      );
+    },
+  });
+}
+
+/** Runs a transaction that ends the job, so its changes are never saved twice. */
+async function once(transaction: () => Promise<unknown>): Promise<void> {
+  try {
+    await transaction();
+  } catch (error) {
+    // An earlier call of this attempt has committed, and only its response was lost. The changes of this call were rolled back.
+    if (errorWithState(error, ALREADY_COMPLETED)) return;
+    if (errorWithState(error, CANCEL_REQUESTED)) throw new JobStopped('cancelled');
+    if (!errorWithState(error, LEASE_LOST)) throw error;
+    throw new LeaseLost('Another worker may have this job. Your changes were rolled back.');
+  }
+}
+
+/**
+ * Ends the job as succeeded in your transaction. Your changes and the end of the job are committed together or not at all. Make
+ * this the last statement. Until the commit, no other worker can take the job.
+ *
+ * @param result any JSON value. A result that cannot be stored is left out, and the job says why; your changes are still saved
+ * @throws the error of the driver; the transaction is then aborted. The SQLSTATE is LH004 when the lease is lost, LH005
+ * when this attempt has succeeded before, and LH008 when the job was cancelled
+ */
+export async function completeIn(
+  transaction: Transaction,
+  lease: Lease,
+  result?: unknown,
+): Promise<void> {
+  await transaction.run(completeStatement(lease, result));
+}
+
+/**
+ * Creates only the statement of `completeIn`, for a list of queries. It fails when the job
+ * cannot be completed, so that the whole transaction rolls back.
+ *
+ * @example const { text, values } = completeStatement(lease, { sent: true });
+ */
+export function completeStatement(lease: Lease, result?: unknown): Statement {
+  const storable = toStorableResult(result);
+  return {
+    text: 'select outcome from leasehold.complete($1::text::uuid, $2::text, $3::text::bigint, $4::text::jsonb, $5::text, true)',
+    values: [
+      lease.jobId,
+      lease.owner,
+      lease.fencingToken,
+      storable.result === undefined ? null : JSON.stringify(storable.result),
+      storable.resultProblem ?? null,
+    ],
+  };
+}
+
+/**
+ * Creates the last statement of a transaction that is a step. It fails if the step exists, the lease is lost or the job was
+ * cancelled, so that the whole transaction rolls back.
+ */
+export function stepStatement(lease: Lease, name: string, result?: unknown): Statement {
+  return {
+    text: "select outcome from leasehold.save_step($1::text::uuid, $2::text, $3::text::bigint, $4::text, 'done', $5::text, 0, 0, true)",
+    values: [lease.jobId, lease.owner, lease.fencingToken, name, toStepJson(name, result) ?? null],
   };
 }

@@ -38,8 +38,7 @@ import { choosePublisher } from './extension.ts';
 import { createApp } from './http/app.ts';
 import type { Mount } from './http/mount.ts';
 import { failureResponse } from './http/problems.ts';
-import { extendContext } from './job-context.ts';
-import { createJobs } from './jobs.ts';
+import { createJobs, extendContext } from './jobs.ts';
 import type { Jobs } from './jobs.ts';
 import { createJsonLogger, guardLogger } from './logger.ts';
 import type { LeaseholdOptions } from './options.ts';
@@ -116,7 +115,7 @@ export function createCore<List extends readonly Job[]>(
     const { runtime, platform } = await host.getInvocation();
     return runtime.createDeps(platform);
   };
-  const jobsPorts = { deps: getDeps, ...defined({ settled: host.flush }) };
+  const jobsPorts = { deps: getDeps, ...defined({ flush: host.flush }) };
   const jobs = createJobs<List>(jobsPorts);
   return {
     jobs,

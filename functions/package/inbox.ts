@@ -1,10 +1,5 @@
 /** `leasehold/inbox`: applies the events of other services once. */
-export {
-  processInOrder,
-  processOnce,
-  processOnceInBatch,
-  receiveSignedEvent,
-} from '../inbox.ts';
+export { processInOrder, processOnce, processOnceInList, receiveSignedEvent } from '../inbox.ts';
 export type { ReceivedOutcome } from '../inbox.ts';
 export { effectKey } from '../../shared/inbox/inbox.ts';
 export type { OrderedOutcome } from '../../shared/inbox/inbox.ts';

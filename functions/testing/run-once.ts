@@ -4,8 +4,7 @@
  * The handler gets the real steps, gate and journal of `shared/steps/`. Only their store is in memory, where each wait ends at
  * once. Two checks are stricter than in production, so that a test finds the mistake: `StrictGate` and `watchErrors`.
  */
-import { checkOpen, createOpener } from '../../shared/database/transaction.ts';
-import type { NeonHttp } from '../../shared/database/transaction.ts';
+import { checkOpen, createOpener, sendList } from '../../shared/database/transaction.ts';
 import type { AttemptContext, Env, JobContext } from '../../shared/jobs/context.ts';
 import type { Job } from '../../shared/jobs/define-job.ts';
 import { createNewJob } from '../../shared/jobs/enqueue.ts';
@@ -295,18 +294,15 @@ function extendInTest(
     env: env as Env,
     enqueue,
     transaction: (name, db, run, options) => context.step(name, () => commit(db, run), options),
-    batch: (name, sql, queries) => context.step(name, () => sendBatch(sql, queries)),
+    transactionList: (name, sql, queries) =>
+      context.step(name, async () => void (await sendList(sql, queries))),
     finish: async (db, run) => onFinish(await commit(db, run)),
-    finishBatch: async (sql, queries, result) => {
-      await sendBatch(sql, queries);
+    finishList: async (sql, queries, result) => {
+      await sendList(sql, queries);
       onFinish(result);
     },
     ...overrides,
   });
-}
-
-async function sendBatch(sql: NeonHttp, queries: readonly unknown[]): Promise<void> {
-  await ('batch' in sql ? sql.batch(queries) : sql.transaction([...queries]));
 }
 
 function rejectEvent(): Promise<never> {

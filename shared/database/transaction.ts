@@ -72,7 +72,7 @@ type AlreadyOpen =
 export type Transactional<Db> = Db extends AlreadyOpen
   ? 'This is an open transaction: pass the client itself, and hand `enqueue` on as you hand on `tx`'
   : Db extends OnlyLists
-    ? 'Neon over HTTP has no open transactions: use jobs.batch(sql, [...])'
+    ? 'Neon over HTTP has no open transactions: use jobs.transactionList(sql, [...])'
     : [TransactionClient<Db>] extends [never]
       ? 'Pass a pg Pool, or the client of postgres, Drizzle, Kysely or Prisma'
       : unknown;
@@ -284,7 +284,7 @@ function detectLibrary(db: unknown): Library {
   }
   throw new LeaseholdError(
     'invalid_request',
-    'jobs.transaction needs a pg Pool, or the client of postgres, Drizzle, Kysely or Prisma. For Neon over HTTP, use jobs.batch.',
+    'jobs.transaction needs a pg Pool, or the client of postgres, Drizzle, Kysely or Prisma. For Neon over HTTP, use jobs.transactionList.',
   );
 }
 

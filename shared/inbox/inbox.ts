@@ -5,7 +5,7 @@
  * changes commit together or not at all, and a repeated delivery finds the record. There are three ways to use it:
  *
  * - `processOnceIn`: in an open transaction. It records the event, and then runs the consumer's changes.
- * - `processBatchOnce`: for drivers that send a transaction as one batch. For a duplicate, the first statement fails, and
+ * - `processListOnce`: for drivers that send a transaction as one list. For a duplicate, the first statement fails, and
  *   Postgres rolls back the rest.
  * - `processInOrder`: applies the versions of an aggregate in order. An event that comes too early waits in `inbox_parked`.
  *
@@ -94,28 +94,28 @@ export async function processOnceIn<Value>(
 }
 
 /**
- * Applies an event once, for drivers that send a transaction as one batch. The first statement records the event,
+ * Applies an event once, for drivers that send a transaction as one list. The first statement records the event,
  * and the others are your changes. For a duplicate, the first statement fails, your changes are rolled back, and the
  * outcome is `duplicate`. Acknowledge the delivery after every outcome except `gap`.
  *
- * @param batch runs the given statement first, then your changes, in one transaction. Resolves after the commit
+ * @param send runs the given statement first, then your changes, in one transaction. Resolves after the commit
  * @param options.counting a connection to count duplicates. It runs one statement after the rollback
- * @throws any other error of the batch. Do not acknowledge the delivery then. It is safe to deliver the event again, or to call
+ * @throws any other error of the list. Do not acknowledge the delivery then. It is safe to deliver the event again, or to call
  * this again after a lost response
  * @example
- * await processBatchOnce({ consumer: 'inventory', event, policy: 'apply-newer-only' }, (accept) =>
+ * await processListOnce({ consumer: 'inventory', event, policy: 'apply-newer-only' }, (accept) =>
  *   sql.transaction([sql.query(accept.text, [...accept.values]), sql`update stock set reserved = reserved + ${quantity} where sku = ${sku}`]),
  * );
  */
-export async function processBatchOnce<Value>(
+export async function processListOnce<Value>(
   receipt: Receipt,
-  batch: (accept: Statement) => PromiseLike<Value>,
+  send: (accept: Statement) => PromiseLike<Value>,
   { counting }: { readonly counting?: Transaction } = {},
 ): Promise<ProcessOutcome<Value>> {
   try {
     return {
       outcome: 'applied',
-      value: await batch(acceptStatement(receipt, { raise: true })),
+      value: await send(acceptStatement(receipt, { raise: true })),
     };
   } catch (thrown) {
     const result = parseNotApplied(thrown);
@@ -163,7 +163,7 @@ async function acceptIn(transaction: Transaction, receipt: Receipt): Promise<Acc
 /**
  * Creates only the statement of `acceptIn`. Run it first in its transaction.
  *
- * @param options.raise for transactions that are sent as one batch, so that you cannot check the outcome in between. Every
+ * @param options.raise for transactions that are sent as one list, so that you cannot check the outcome in between. Every
  * outcome except `accepted` then raises SQLSTATE LH006, and the whole transaction rolls back
  */
 function acceptStatement(
@@ -207,7 +207,7 @@ export interface OrderedConsumer<Event extends OrderedEvent> {
   /** Runs single statements, each in its own transaction. */
   readonly connection: Transaction;
   /**
-   * Calls `processOnceIn` or `processBatchOnce` with the policy `strict` and this consumer and sender. Resolves after the
+   * Calls `processOnceIn` or `processListOnce` with the policy `strict` and this consumer and sender. Resolves after the
    * commit.
    */
   apply(event: Event): Promise<ProcessOutcome<unknown>>;

@@ -36,7 +36,7 @@ export type SignedEventOutcome =
  * @example
  * const received = await receiveSignedEvent({ header, body, keys, nowMs: clock.now() });
  * if (received.outcome === 'rejected') return new Response(received.reason, { status: received.status });
- * await processBatchOnce({ consumer: 'inventory', sender: 'shop', event: received.event }, batch);
+ * await processListOnce({ consumer: 'inventory', sender: 'shop', event: received.event }, batch);
  */
 export async function receiveSignedEvent(input: SignedEventInput): Promise<SignedEventOutcome> {
   const { header, body, keys, nowMs } = input;

@@ -96,9 +96,9 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
   /**
    * The same as `transaction`, for Neon over HTTP. It has no result.
    *
-   * @example await ctx.batch('book', sql, [sql`insert into bookings (order_id) values (${orderId})`]);
+   * @example await ctx.transactionList('book', sql, [sql`insert into bookings (order_id) values (${orderId})`]);
    */
-  batch(name: string, sql: NeonHttp, queries: readonly unknown[]): Promise<void>;
+  transactionList(name: string, sql: NeonHttp, queries: readonly unknown[]): Promise<void>;
   /**
    * Saves your changes and the end of the job together, so no change is ever saved twice. Do it last: afterwards the job is done,
    * and its result is what `run` returned. If the job belongs to another worker by now, your changes are rolled back.
@@ -111,15 +111,15 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
    * The same for Neon over HTTP.
    *
    * @param result the result of the job
-   * @example await finishBatch(sql, [sql`insert into receipts (order_id) values (${orderId})`]);
+   * @example await finishList(sql, [sql`insert into receipts (order_id) values (${orderId})`]);
    */
-  finishBatch(sql: NeonHttp, queries: readonly unknown[], result?: unknown): Promise<void>;
+  finishList(sql: NeonHttp, queries: readonly unknown[], result?: unknown): Promise<void>;
 }
 
 /** One job, as `runBatch` gets it. Its first outcome counts, and is saved at once. */
 export interface BatchJob<Payload> extends HandlerJob<Payload> {
   /** What `run` would get for this job, such as its own `signal`, `log` and `finish`. It has no steps, because one job would stop all others. */
-  readonly context: Omit<JobContext, keyof Steps<unknown> | 'transaction' | 'batch'>;
+  readonly context: Omit<JobContext, keyof Steps<unknown> | 'transaction' | 'transactionList'>;
   /** This job succeeds with this result, even if `runBatch` throws later. */
   succeed(result?: unknown): void;
   /** This job ends as if its `run` had thrown the error. `PermanentError`, `Snooze` and the others work too. */

@@ -57,7 +57,7 @@ export type JobDefinition = JobOptions<string, any, any>;
 export interface Job<Type extends string = string, Input = any, Output = any> {
   readonly type: Type;
   readonly queue: string;
-  /** This job with a payload, for `enqueueAll`, `batch` and `spawn`. */
+  /** This job with a payload, for `enqueueAll`, `transactionList` and `spawn`. */
   job(...args: PayloadArgs<Input>): JobRequest;
   /** The same job with the code that runs it. */
   implement(run: Run<Output> | { readonly runBatch: RunBatch<Output> }): Job<Type, Input, Output>;

@@ -11,8 +11,12 @@
  * The caller creates the id of a job. So a call whose response was lost can be repeated, and adds the job only once.
  */
 import { AUTOCOMMIT, selectList } from '../database/call-sql.ts';
+import { NO_GRANT } from '../database/errors.ts';
+import { errorWithState } from '../database/transaction.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
+import { createAsyncStorage } from '../lib/web-ports.ts';
+import { toEventError } from '../outbox/events.ts';
 import type { EnqueueOptions, NewJob, Priority } from './options.ts';
 
 /** The result of adding a job. */
@@ -153,4 +157,72 @@ type Group = Omit<EnqueuedJob<string>, 'job_id'> & { ids: Record<string, string>
 
 function parseTimes(row: EnqueuedJob<string>): EnqueuedJob {
   return { ...row, run_at: new Date(row.run_at), created_at: new Date(row.created_at) };
+}
+
+/** SQLSTATEs for a missing schema, function and table. */
+const MISSING = ['3F000', '42883', '42P01'];
+
+/** Replaces the database's error when the tables of Leasehold are missing or old, so that the message says what to do. */
+export async function explainMissingTables<Value>(writing: PromiseLike<Value>): Promise<Value> {
+  try {
+    return await writing;
+  } catch (error) {
+    // The app's own statements can be denied too, so the message must name our schema or one of our functions.
+    const denied = errorWithState(error, '42501') as Error | undefined;
+    if (/leasehold|enqueue_batch|(?:append|accept)_event/.test(denied?.message ?? '')) {
+      throw new LeaseholdError('database_error', NO_GRANT, { cause: error, sqlState: '42501' });
+    }
+    if (!isMissing(error)) throw toOwnError(error);
+    throw new LeaseholdError(
+      'schema_mismatch',
+      'This database has no Leasehold tables, or old ones. Run: npx leasehold migrate',
+      { cause: error },
+    );
+  }
+}
+
+/** In the app's transaction, a rule of our SQL functions comes as an error of its driver. Give it the code that it has elsewhere. */
+function toOwnError(error: unknown): unknown {
+  const invalid = errorWithState(error, 'LH001');
+  const found = (invalid ?? errorWithState(error, 'LH002')) as Error | undefined;
+  if (found === undefined || error instanceof LeaseholdError) return error;
+  const code = invalid === undefined ? 'job_id_conflict' : 'invalid_request';
+  const own = new LeaseholdError(code, found.message, { cause: error });
+  return found.message.startsWith('jobs[') ? own : toEventError(own);
+}
+
+function isMissing(error: unknown): boolean {
+  if (error instanceof LeaseholdError) return MISSING.includes(error.sqlState ?? '');
+  // The app's own tables can be missing too, so the message must name ours.
+  return MISSING.some((state) =>
+    String((errorWithState(error, state) as Error | undefined)?.message ?? '').includes(
+      'leasehold',
+    ),
+  );
+}
+
+const storage = createAsyncStorage<object>();
+/** One entry for each callback that runs. A timer that a callback has set keeps its entry after the end. */
+const callbacks = new Set<object | undefined>();
+
+/** Whether the caller runs inside the callback of a transaction. `jobs.enqueue` warns then, because it is not part of it. */
+export function isInCallback(): boolean {
+  return callbacks.size > 0 && callbacks.has(storage?.getStore());
+}
+
+/** Runs the callback of a transaction, so that `isInCallback` is true inside it. */
+export async function runCallback<Value>(run: () => Promise<Value>): Promise<Value> {
+  const entry = {};
+  callbacks.add(entry);
+  try {
+    return await (storage ? storage.run(entry, run) : run());
+  } finally {
+    callbacks.delete(entry);
+    try {
+      // Before Node 24, the storage slows down every promise of the process.
+      if (callbacks.size === 0) storage?.disable();
+    } catch {
+      // Workers do not implement this, and do not need it.
+    }
+  }
 }

@@ -11,7 +11,6 @@
  * the jobs may exist.
  */
 import { selectList } from '../database/call-sql.ts';
-import { NO_GRANT } from '../database/errors.ts';
 import {
   checkOpen,
   errorWithState,
@@ -29,10 +28,15 @@ import type {
 } from '../database/transaction.ts';
 import type { Changed } from '../dispatch/changed.ts';
 import { LeaseholdError } from '../lib/errors.ts';
-import { createAsyncStorage } from '../lib/web-ports.ts';
-import { newEventValues, toEventError } from '../outbox/events.ts';
+import { newEventValues } from '../outbox/events.ts';
 import type { AppendedEvent, NewEvent } from '../outbox/events.ts';
-import { createNewJob, ENQUEUED_COLUMNS, toEnqueued } from './enqueue.ts';
+import {
+  createNewJob,
+  ENQUEUED_COLUMNS,
+  explainMissingTables,
+  runCallback,
+  toEnqueued,
+} from './enqueue.ts';
 import type { Enqueue, Enqueued, EnqueuedJob, JobRequest } from './enqueue.ts';
 import { PRIORITIES } from './options.ts';
 import type { NewJob } from './options.ts';
@@ -98,31 +102,6 @@ export async function runTransaction<Db, Value>(
   } finally {
     // If the commit itself fails, its response may only be lost. So start the jobs anyway. After a rollback there are none.
     if (mayHaveCommitted && (added.length > 0 || relay)) await start({ added, relay });
-  }
-}
-
-const storage = createAsyncStorage<object>();
-/** One entry for each callback that runs. A timer that a callback has set keeps its entry after the end. */
-const callbacks = new Set<object | undefined>();
-
-/** Whether the caller runs inside the callback of a transaction. */
-export function isInCallback(): boolean {
-  return callbacks.size > 0 && callbacks.has(storage?.getStore());
-}
-
-async function runCallback<Value>(run: () => Promise<Value>): Promise<Value> {
-  const entry = {};
-  callbacks.add(entry);
-  try {
-    return await (storage ? storage.run(entry, run) : run());
-  } finally {
-    callbacks.delete(entry);
-    try {
-      // Before Node 24, the storage slows down every promise of the process.
-      if (callbacks.size === 0) storage?.disable();
-    } catch {
-      // Workers do not implement this, and do not need it.
-    }
   }
 }
 
@@ -348,45 +327,3 @@ export function readAppended(result: unknown): AppendedEvent {
 }
 
 const COLUMNS = ['outcome', 'event_id', 'version', 'created_at'];
-
-/** SQLSTATEs for a missing schema, function and table. */
-const MISSING = ['3F000', '42883', '42P01'];
-
-/** Replaces the database's error when the tables of Leasehold are missing or old, so that the message says what to do. */
-export async function explainMissingTables<Value>(writing: PromiseLike<Value>): Promise<Value> {
-  try {
-    return await writing;
-  } catch (error) {
-    // The app's own statements can be denied too, so the message must name our schema or one of our functions.
-    const denied = errorWithState(error, '42501') as Error | undefined;
-    if (/leasehold|enqueue_batch|(?:append|accept)_event/.test(denied?.message ?? '')) {
-      throw new LeaseholdError('database_error', NO_GRANT, { cause: error, sqlState: '42501' });
-    }
-    if (!isMissing(error)) throw toOwnError(error);
-    throw new LeaseholdError(
-      'schema_mismatch',
-      'This database has no Leasehold tables, or old ones. Run: npx leasehold migrate',
-      { cause: error },
-    );
-  }
-}
-
-/** In the app's transaction, a rule of our SQL functions comes as an error of its driver. Give it the code that it has elsewhere. */
-function toOwnError(error: unknown): unknown {
-  const invalid = errorWithState(error, 'LH001');
-  const found = (invalid ?? errorWithState(error, 'LH002')) as Error | undefined;
-  if (found === undefined || error instanceof LeaseholdError) return error;
-  const code = invalid === undefined ? 'job_id_conflict' : 'invalid_request';
-  const own = new LeaseholdError(code, found.message, { cause: error });
-  return found.message.startsWith('jobs[') ? own : toEventError(own);
-}
-
-function isMissing(error: unknown): boolean {
-  if (error instanceof LeaseholdError) return MISSING.includes(error.sqlState ?? '');
-  // The app's own tables can be missing too, so the message must name ours.
-  return MISSING.some((state) =>
-    String((errorWithState(error, state) as Error | undefined)?.message ?? '').includes(
-      'leasehold',
-    ),
-  );
-}

@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import type { Transaction } from '../../shared/database/transaction.ts';
-import { processBatchOnce, processOnceIn } from '../../shared/inbox/inbox.ts';
+import { processListOnce, processOnceIn } from '../../shared/inbox/inbox.ts';
 import type { Receipt } from '../../shared/inbox/inbox.ts';
 import { officialDriver } from '../endpoint/support/official-driver.ts';
 import type { OfficialDriver } from '../endpoint/support/official-driver.ts';
@@ -97,7 +97,7 @@ describe('in one batch over HTTP', () => {
     run: ({ text, values }) => driver.sql.query(text, [...values]),
   });
   const apply = (one: Receipt, note: string, counting?: Transaction): Promise<unknown> =>
-    processBatchOnce(
+    processListOnce(
       one,
       (accept) =>
         driver.sql.transaction([
@@ -173,7 +173,7 @@ describe('in one batch over HTTP', () => {
 test("S4.5 in Prisma's list of queries, a duplicate changes nothing", async () => {
   const prisma = createPrismaClient(db.pgUrl);
   const apply = (one: Receipt, note: string): Promise<unknown> =>
-    processBatchOnce(one, ({ text, values }) =>
+    processListOnce(one, ({ text, values }) =>
       prisma.$transaction([
         prisma.$queryRawUnsafe(text, ...values),
         prisma.$executeRawUnsafe('insert into notes (note) values ($1)', note),

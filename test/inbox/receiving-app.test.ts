@@ -7,7 +7,7 @@ import { z } from 'zod';
 import {
   processInOrder,
   processOnce,
-  processOnceInBatch,
+  processOnceInList,
   receiveSignedEvent,
 } from '../../functions/package/inbox.ts';
 import type { OrderedEvent } from '../../functions/package/inbox.ts';
@@ -60,7 +60,7 @@ describe('S4.5 an event that comes twice', () => {
     const sql = neon(app.http.connectionString);
     const event = newEvent();
     const apply = async () =>
-      await processOnceInBatch(sql, { consumer: 'stock', event }, [
+      await processOnceInList(sql, { consumer: 'stock', event }, [
         sql`insert into notes (note) values ('reserved') returning note`,
         ship.job({ order: event.aggregateId }),
       ]);

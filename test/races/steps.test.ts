@@ -1,7 +1,7 @@
 import { uuidv7 } from 'uuidv7';
 import { expect, test } from 'vitest';
 
-import { completeStatement, stepStatement } from '../../functions/job-context.ts';
+import { completeStatement, stepStatement } from '../../functions/jobs.ts';
 import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 import { addJob, expireLease, makeDue } from '../sql/support/lease-core.ts';

@@ -66,7 +66,7 @@ const RIGHT = [
   `jobs.transaction(drizzle, async (tx, enqueue) => { tx.select(); await enqueue(welcome, { to }); })`,
   `jobs.transaction(overPostgres(sql), async (tx) => tx.select())`,
   `jobs.transaction(kysely, async (tx) => await tx.selectFrom('orders').selectAll().execute())`,
-  'jobs.batch(http, [http`select 1`, welcome.job({ to })]).then(([, added]) => added.outcome)',
+  'jobs.transactionList(http, [http`select 1`, welcome.job({ to })]).then(([, added]) => added.outcome)',
 ];
 
 /** The mark `‸` stands where the compiler must point. */
@@ -100,8 +100,8 @@ const WRONG: readonly (readonly [code: string, message: string])[] = [
   ],
   [`client.enqueueAll([{ type: 'report', payload: { ‸to } }])`, `'to' does not exist in type`],
   [`client.enqueueAll([‸{ type: 'report' }])`, `Property 'payload' is missing`],
-  [`jobs.transaction(‸http, async () => 1)`, 'use jobs.batch(sql, [...])'],
-  [`jobs.transaction(‸overHttp(http), async () => 1)`, 'use jobs.batch(sql, [...])'],
+  [`jobs.transaction(‸http, async () => 1)`, 'use jobs.transactionList(sql, [...])'],
+  [`jobs.transaction(‸overHttp(http), async () => 1)`, 'use jobs.transactionList(sql, [...])'],
   [
     `jobs.transaction(‸new pg.Client(), async () => 1)`,
     'Pass a pg Pool, or the client of postgres',
@@ -118,7 +118,10 @@ const WRONG: readonly (readonly [code: string, message: string])[] = [
     `sql.begin((tx) => jobs.transaction(‸tx, async () => 1))`,
     'This is an open transaction: pass the client itself',
   ],
-  [`jobs.batch(http, [welcome.job({ ‸too: to })])`, `'too' does not exist in type '{ to: string;`],
+  [
+    `jobs.transactionList(http, [welcome.job({ ‸too: to })])`,
+    `'too' does not exist in type '{ to: string;`,
+  ],
 ];
 
 const inFunction = (code: string): string => `void (() => ${code});`;

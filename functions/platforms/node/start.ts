@@ -10,7 +10,7 @@ import { GONE_AFTER_SECONDS } from '../../../shared/dispatch/declarations.ts';
 import { getPollInterval, wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { DispatchDeps, Platform, Task } from '../../../shared/dispatch/platform.ts';
 import { createWorker, runTask } from '../../../shared/dispatch/tasks.ts';
-import { explainMissingTables } from '../../../shared/jobs/transaction.ts';
+import { explainMissingTables } from '../../../shared/jobs/enqueue.ts';
 import { waitAtMost } from '../../../shared/lib/async.ts';
 import { getErrorCode, errorFields } from '../../../shared/lib/errors.ts';
 import {

@@ -1,6 +1,5 @@
 import type { HttpDeps } from '../../../functions/http/route.ts';
-import { extendContext } from '../../../functions/job-context.ts';
-import { createJobs } from '../../../functions/jobs.ts';
+import { createJobs, extendContext } from '../../../functions/jobs.ts';
 import type { Jobs } from '../../../functions/jobs.ts';
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { JobContext, OnError } from '../../../shared/jobs/context.ts';
@@ -25,7 +24,7 @@ export interface JobsHarness {
   /** Runs the next job of a queue, as the service does. */
   work(queue: string, overrides?: Overrides): Promise<Answer>;
   /** What a job with this lease gets to finish itself. */
-  holderOf(lease: HeldLease): Pick<JobContext, 'finish' | 'finishBatch'>;
+  holderOf(lease: HeldLease): Pick<JobContext, 'finish' | 'finishList'>;
 }
 
 export async function createJobsHarness(

@@ -41,11 +41,11 @@ afterAll(() => harness.app.close());
 
 const allNotes = (): Promise<string[]> => notes(harness.app.database.pool);
 
-describe('jobs.batch', () => {
+describe('jobs.transactionList', () => {
   test('S4.1 saves rows, jobs and events together, and answers in their order', async () => {
     const { app, jobs } = harness;
     const event = newEvent({ aggregateId: uuidv7() });
-    const [rows, job, published] = await jobs.batch(sql, [
+    const [rows, job, published] = await jobs.transactionList(sql, [
       sql`insert into notes (note) values ('order') returning note`,
       send.job(ADA, { delay: '1 s' }),
       jobs.event(event),
@@ -62,7 +62,7 @@ describe('jobs.batch', () => {
 
   test('works with Drizzle on the same driver', async () => {
     const db = drizzle(sql);
-    const [, job] = await harness.jobs.batch(db, [
+    const [, job] = await harness.jobs.transactionList(db, [
       db.execute(drizzleTag`insert into notes (note) values ('order')`),
       send.job(ADA),
     ]);
@@ -73,7 +73,7 @@ describe('jobs.batch', () => {
   test('S4.1 saves nothing if one part fails', async () => {
     const { app, jobs } = harness;
     const [id, event] = [uuidv7(), newEvent({ aggregateId: uuidv7() })];
-    const failing = jobs.batch(sql, [
+    const failing = jobs.transactionList(sql, [
       send.job(ADA, { id }),
       jobs.event(event),
       sql`insert into notes (note) values (null)`,
@@ -83,12 +83,12 @@ describe('jobs.batch', () => {
     expect(
       await callValue(app.database.sql, 'get_outbox_event', { event_id: event.id }),
     ).toBeNull();
-    const refused = jobs.batch(sql, [
+    const refused = jobs.transactionList(sql, [
       sql`insert into notes (note) values ('order')`,
       send.job(ADA, { orderingKey: '' }),
     ]);
     await expect(refused).rejects.toMatchObject({ code: 'invalid_request' });
-    const wrong = jobs.batch(sql, [
+    const wrong = jobs.transactionList(sql, [
       sql`insert into notes (note) values ('order')`,
       send.job({ to: 'ada' } as unknown as typeof ADA),
     ]);
@@ -101,9 +101,13 @@ describe('jobs.batch', () => {
     const url = harness.app.http.connectionString;
     const [id, at] = [uuidv7(), new Date(Date.now() + 60_000)];
     const added = await Promise.all([
-      harness.jobs.batch(neon(url, { arrayMode: true }), [send.job(ADA, { id, runAt: at })]),
-      harness.jobs.batch(neon(url, { fullResults: true }), [send.job(ADA, { id, runAt: at })]),
-      harness.jobs.batch(neon(url, { arrayMode: true, fullResults: true }), [
+      harness.jobs.transactionList(neon(url, { arrayMode: true }), [
+        send.job(ADA, { id, runAt: at }),
+      ]),
+      harness.jobs.transactionList(neon(url, { fullResults: true }), [
+        send.job(ADA, { id, runAt: at }),
+      ]),
+      harness.jobs.transactionList(neon(url, { arrayMode: true, fullResults: true }), [
         send.job(ADA, { id, runAt: at }),
       ]),
     ]);
@@ -113,15 +117,15 @@ describe('jobs.batch', () => {
   test('a job starts although the answer was lost', async () => {
     const id = uuidv7();
     harness.app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /enqueue/ });
-    await expect(harness.jobs.batch(sql, [send.job(ADA, { id })])).rejects.toThrow(/./);
+    await expect(harness.jobs.transactionList(sql, [send.job(ADA, { id })])).rejects.toThrow(/./);
     expect(await harness.stored(id)).toMatchObject({ state: 'pending' });
     expect(await harness.wakeUps()).toEqual([0]);
   });
 });
 
-describe('finishBatch', () => {
+describe('finishList', () => {
   const finish = (context: JobContext, note: string): Promise<void> =>
-    context.finishBatch(sql, [sql`insert into notes (note) values (${note})`], { note });
+    context.finishList(sql, [sql`insert into notes (note) values (${note})`], { note });
 
   test('finishes the job with its changes', async () => {
     const { id } = await harness.jobs.enqueue(ship);
