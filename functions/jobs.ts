@@ -92,7 +92,7 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
   /** Cancels a job. A running one is asked to stop. */
   cancel(id: string, options?: { readonly reason?: string }): Promise<CancelOutcome>;
   /**
-   * Sends a signal for `waitFor`. `woken`: the job continues now. `kept`: a later wait will find the signal. `ended` and
+   * Sends a signal for `waitFor`. `woken`: the job continues now. `buffered`: a later wait will find the signal. `ended` and
    * `not_found`: nothing was stored.
    *
    * @param to the id of the job, or its queue and dedup key

@@ -20,8 +20,8 @@ import type { Declared, DispatchDeps, Platform } from '../shared/dispatch/platfo
 import type { LiveFeed } from '../shared/history/log.ts';
 import type { Env, OnError } from '../shared/jobs/context.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
-import { handlerRegistry, testJob } from '../shared/jobs/registry.ts';
-import type { HandlerRegistry, TimeLimit } from '../shared/jobs/registry.ts';
+import { createRegistry, testJob } from '../shared/jobs/registry.ts';
+import type { JobRegistry, TimeLimit } from '../shared/jobs/registry.ts';
 import { defined } from '../shared/lib/collections.ts';
 import { parseConfig } from '../shared/lib/config.ts';
 import type { Config } from '../shared/lib/config.ts';
@@ -74,7 +74,7 @@ interface RuntimeOptions {
  */
 export interface Runtime {
   readonly config: Config;
-  readonly handlers: HandlerRegistry;
+  readonly handlers: JobRegistry;
   readonly declared: Declared;
   /** For the live feed and the metrics, which a platform creates itself. */
   readonly ports: SqlPorts & { readonly sql: Sql; readonly schema: SchemaGate };
@@ -157,7 +157,7 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   const jobs = [...options.jobs, testJob];
   checkTypes(jobs);
   const onError = options.onError ?? (isDevelopment(variables) ? logErrors(log) : undefined);
-  const handlers = handlerRegistry(jobs, defined({ timeLimit, onError, extendContext: extend }));
+  const handlers = createRegistry(jobs, defined({ timeLimit, onError, extendContext: extend }));
   const wanted = readConfig(options, variables);
   const config = parts.limitConfig?.(wanted) ?? wanted;
   const named = options.environment || config.environment || getHostEnvironment(variables);

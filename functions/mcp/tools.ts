@@ -171,7 +171,7 @@ const signal = tool({
   title: 'Send a signal to a job',
   description:
     'Tells a job that something has happened. Name the job by `job_id`, or by `queue` and `dedup_key`. The outcome is `woken` ' +
-    '(it waited for this signal), `kept` (a later wait will find it) or `ended` (the signal came too late).',
+    '(it waited for this signal), `buffered` (a later wait will find it) or `ended` (the signal came too late).',
   scope: 'signal',
   hints: CHANGES,
   input: z

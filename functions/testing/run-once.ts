@@ -41,7 +41,7 @@ export interface AddedJob {
 }
 
 /** What the waits of a job get in a test. Sleeps end at once, and so does a wait with a `timeout` that gets nothing. */
-export interface Replies {
+interface Replies {
   /** The signals that were sent to the job, in their order. `by` defaults to `'test'`. */
   readonly signals?: readonly {
     readonly signal: string;

@@ -7,17 +7,17 @@ import type { EnqueueOptions } from '../jobs/options.ts';
 import type { JsonValue } from '../lib/json.ts';
 import { toSeconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
+import { queueAttributes } from '../lib/tracing.ts';
 import type { TraceContext } from '../lib/tracing.ts';
 import type { SignalOutcome } from '../steps/steps.ts';
-import { queueAttributes } from '../tracing/job-span.ts';
-import { createApi, connect, LeaseholdApiError, orOn } from './connection.ts';
+import { connect, createApi, LeaseholdApiError, orOn } from './connection.ts';
 import type {
   ApiClient,
+  ApiInput,
+  ApiResult,
   ClientOptions,
   Connected,
   Connection,
-  ApiInput,
-  ApiResult,
 } from './connection.ts';
 
 /**
@@ -53,7 +53,7 @@ export interface Client<App = AnyApp> extends Connected {
     options?: { readonly reason?: string; readonly children?: boolean },
   ): Promise<CancelOutcome>;
   /**
-   * Sends a signal to a job, named by its id or by its queue and dedup key. `kept`: the job does not wait for it yet.
+   * Sends a signal to a job, named by its id or by its queue and dedup key. `buffered`: the job does not wait for it yet.
    *
    * @param options.id a UUID. If your code repeats the call with the same id, the job gets the signal only once
    * @example await client.sendSignal({ queue: 'orders', dedupKey: 'order-17' }, 'accepted', { by: 'ada' });

@@ -101,7 +101,7 @@ export async function work(
   const jobs = {
     find: () => definition,
     leaseSeconds: toSeconds(lease),
-    maxRunSeconds: toSeconds(timeout),
+    timeoutSeconds: toSeconds(timeout),
     batchSize,
   };
   // One timer for all claims. With one for each, every wake-up of several claims would multiply them.

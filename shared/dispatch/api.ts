@@ -316,13 +316,13 @@ async function explainIdle(
   { sql, clock, config, handlers, platform }: DispatchDeps,
   queue: string,
 ) {
-  const served = handlers.ofQueue(queue);
+  const served = handlers.getQueue(queue);
   if (served === undefined) {
     const found: QueueDocument | null = await callValue(sql, 'queue_document', { queue });
     if (found?.delivery !== 'push') return 'no_handler';
     if (config.pushSecrets.length === 0) return 'push_not_configured';
   }
-  const neededMs = (served?.maxRunSeconds ?? 0) * 1000 + REPORT_MARGIN_MS;
+  const neededMs = (served?.timeoutSeconds ?? 0) * 1000 + REPORT_MARGIN_MS;
   return platform.deadline() - clock.now() <= neededMs ? 'no_time' : 'empty';
 }
 

@@ -96,7 +96,7 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
 
   const wanted: Task[] = changed.relay === true && deps.publisher ? [{ task: 'relay' }] : [];
   for (const [queue, jobs] of groupBy(due.filter(isOurs), (name) => name)) {
-    const served = handlers.ofQueue(queue);
+    const served = handlers.getQueue(queue);
     if (served === undefined) times.push(now);
     else if (platform.worker) wanted.push({ task: 'work', queue });
     else
@@ -386,7 +386,7 @@ function shareSlots(
     weight,
     slots: workers + launching,
     isDue: startable > 0,
-    missing: Math.ceil(startable / (handlers.ofQueue(name)?.jobsPerCall ?? 1)) - launching,
+    missing: Math.ceil(startable / (handlers.getQueue(name)?.jobsPerCall ?? 1)) - launching,
   }));
   const order = weightedOrder(shares, () => random.next());
   const byLot = shares.toSorted(

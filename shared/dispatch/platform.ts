@@ -1,6 +1,6 @@
 import type { SchemaGate } from '../database/schema.ts';
 import type { LiveFeed } from '../history/log.ts';
-import type { HandlerRegistry } from '../jobs/registry.ts';
+import type { JobRegistry } from '../jobs/registry.ts';
 import type { Config } from '../lib/config.ts';
 import type { EventFeed, Ids, Outbound, Random, Sql, WaitPorts } from '../lib/ports.ts';
 import type { Tracer } from '../lib/tracing.ts';
@@ -80,7 +80,7 @@ export interface DispatchDeps extends WaitPorts {
   readonly ids: Ids;
   readonly random: Random;
   readonly config: Config;
-  readonly handlers: HandlerRegistry;
+  readonly handlers: JobRegistry;
   readonly platform: Platform;
   readonly dispatcher: DispatchState;
   readonly schema: SchemaGate;

@@ -10,9 +10,9 @@ import {
   PUBLISH_ATTEMPTS,
   RELAY_LEASE_SECONDS,
 } from '../lib/limits.ts';
+import { tracedClaim } from '../lib/tracing.ts';
 import type { RelayReport } from '../outbox/relay.ts';
 import type { QueueDocument } from '../queues/schemas.ts';
-import { tracedClaim } from '../tracing/job-span.ts';
 import { guardedFetch } from '../worker/guarded-fetch.ts';
 import { createPushJob } from '../worker/push.ts';
 import type { PushTarget } from '../worker/push.ts';
@@ -88,7 +88,7 @@ export async function runWork(
   const failures: unknown[] = [];
   // If this invocation dies right after its claim, the job must run again when its lease ends. The dispatcher sets the clock
   // for the workers that it has launched. Any other worker sets it first, and again if it gets a shorter lease.
-  const leaseSeconds = handlers.ofQueue(queue)?.leaseSeconds ?? DEFAULT_LEASE_SECONDS;
+  const leaseSeconds = handlers.getQueue(queue)?.leaseSeconds ?? DEFAULT_LEASE_SECONDS;
   let armedAt = launchId === undefined ? clock.now() + leaseSeconds * 1000 + 2 * ARM_MS : 0;
   // A crash is rare, so no dispatcher stays for it where the clock is coarse.
   const arm = (time: number): Promise<void> =>
@@ -118,7 +118,7 @@ export async function runWork(
   await worker.idle();
   if (failures.length > 0 && ended.length === 0) throw failures[0];
   // A limit of the queue may hold back the job of a poke, or a part of its batch. The database knows until when.
-  const mayBeLeft = ended.length === 0 || handlers.ofQueue(queue)?.jobsPerCall !== undefined;
+  const mayBeLeft = ended.length === 0 || handlers.getQueue(queue)?.jobsPerCall !== undefined;
   if (isPoke && mayBeLeft) afterCommit(deps, { dispatch: true });
   return ended;
 }
@@ -171,7 +171,7 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
         platform.waitUntil(onFailure(deps, { task: 'work', queue }, error)),
       ...options,
       openQueue: (queue) => {
-        const jobs = deps.handlers.ofQueue(queue);
+        const jobs = deps.handlers.getQueue(queue);
         return jobs === undefined ? openPushed(queue) : { jobs, store };
       },
       onEnd: (job, outcome) => {

@@ -63,7 +63,7 @@ import {
   MAX_WAIT_SECONDS,
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import { cancelChildren, getVisibleJob } from '../steps/children.ts';
+import { cancelChildren, getVisibleJob } from '../steps/api.ts';
 import { enqueue, enqueueBatch } from './enqueue.ts';
 import type { EnqueuedJob } from './enqueue.ts';
 import { PRIORITIES } from './options.ts';

@@ -146,7 +146,7 @@ export type OnError = (
 ) => void;
 
 /** What the app adds to the context of a job. It may also replace the log. */
-export type AppContext = Omit<JobContext, keyof AttemptContext | keyof Steps<unknown>> &
+type AppContext = Omit<JobContext, keyof AttemptContext | keyof Steps<unknown>> &
   Partial<Pick<JobContext, 'log'>>;
 
 /** How the app takes part in each attempt. Pushed jobs and pull workers have no app. */

@@ -84,22 +84,22 @@ export function defineJob<const Type extends string, Input = undefined, Output =
   return {
     type,
     queue,
-    job: (...[payload, given = {}]) => ({
+    job: (...[payload, enqueueOptions = {}]) => ({
       '~newJob': async () => {
         const { value, ...stored } = await parseNewPayload(options, toJson(type, payload));
-        if (fairShare !== undefined && given.orderingKey !== undefined)
+        if (fairShare !== undefined && enqueueOptions.orderingKey !== undefined)
           throw new LeaseholdError(
             'invalid_request',
             'Use "fairShare" or "orderingKey", not both.',
           );
         const orderingKey = fairShare?.(value as Output);
         // Callers may also pass `attempts: undefined`.
-        const own = defined({ attempts: given.attempts ?? attempts, orderingKey });
-        checkStorable({ ...given, ...own, payload: stored.payload });
-        if (given.delay !== undefined && given.runAt !== undefined)
+        const own = defined({ attempts: enqueueOptions.attempts ?? attempts, orderingKey });
+        checkStorable({ ...enqueueOptions, ...own, payload: stored.payload });
+        if (enqueueOptions.delay !== undefined && enqueueOptions.runAt !== undefined)
           throw new LeaseholdError('invalid_request', 'Give either "delay" or "runAt", not both.');
         const version = defined({ schema_version: newestVersion(options) });
-        const fields = toJobFields({ ...given, ...own });
+        const fields = toJobFields({ ...enqueueOptions, ...own });
         return { type, queue, ...stored, ...version, ...fields, id: fields.id ?? webIds.uuidv7() };
       },
     }),

@@ -14,7 +14,7 @@ import type { Duration } from '../lib/time.ts';
 export const FAILURE_CLASSES = ['permanent', 'transient', 'unknown'] as const;
 export type FailureClass = (typeof FAILURE_CLASSES)[number];
 
-export interface HandlerErrorOptions {
+interface HandlerErrorOptions {
   readonly cause?: unknown;
 }
 

@@ -22,7 +22,7 @@ import type { StandardSchema } from '../lib/standard-schema.ts';
 import { webClock } from '../lib/web-ports.ts';
 import type { PayloadDefault } from './options.ts';
 
-export interface NewPayload {
+interface NewPayload {
   /** What to store: the payload with its defaults. */
   readonly payload: JsonValue;
   /** The fields that the schema has added. Undefined: none. */
@@ -31,7 +31,7 @@ export interface NewPayload {
   readonly value: unknown;
 }
 
-export interface DefinedPayload extends Omit<NewPayload, 'value'> {
+interface DefinedPayload extends Omit<NewPayload, 'value'> {
   readonly schemaVersion: number | undefined;
   /** What `fairShare` returns. */
   readonly tenant?: string | undefined;
@@ -261,7 +261,7 @@ function invalidPayload(type: string, fault: string, problems: readonly FieldPro
 }
 
 /** The result as plain JSON, or the reason why it cannot be stored. Neither if the handler returned nothing. */
-export interface StorableResult {
+interface StorableResult {
   readonly result?: JsonValue;
   readonly resultProblem?: string;
 }

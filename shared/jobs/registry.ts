@@ -22,12 +22,12 @@ const DEFAULT_BATCH_SIZE = 50;
 export const testJob = defineJob({ type: 'leasehold.test', run: () => ({ ok: true }) });
 
 /** The jobs of one deployment. */
-export interface HandlerRegistry {
+export interface JobRegistry {
   /** Whether a job of the queue has a handler here. Only then does this deployment claim from it. */
   serves(queue: string): boolean;
   /** All queues that it serves. */
   readonly queues: readonly string[];
-  ofQueue(queue: string): QueueJobs | undefined;
+  getQueue(queue: string): QueueJobs | undefined;
   /** The most jobs that one call of a handler takes. */
   readonly maxJobsPerCall: number;
   /** The job of a type, also if this deployment only adds such jobs. */
@@ -41,7 +41,7 @@ export interface QueueJobs {
   /** The longest `lease` of its jobs. Undefined: that of the queue. */
   readonly leaseSeconds?: number | undefined;
   /** The longest `timeout` of its jobs. */
-  readonly maxRunSeconds?: number | undefined;
+  readonly timeoutSeconds?: number | undefined;
   /** The most jobs of one claim. Default: 100. */
   readonly batchSize?: number | undefined;
   /** Whether the worker sends its jobs to a URL (`shared/worker/push.ts`). */
@@ -55,9 +55,9 @@ export interface TimeLimit {
   /** Names the platform in errors. */
   readonly name: string;
   /** The longest `timeout`. The invocation must have a few seconds more, for the claim and the report. */
-  readonly maxRunSeconds: number;
+  readonly maxTimeoutSeconds: number;
   /** The `timeout` of a job that declares none. Default: what is left of the invocation. */
-  readonly defaultRunSeconds?: number;
+  readonly defaultTimeoutSeconds?: number;
 }
 
 /**
@@ -66,16 +66,16 @@ export interface TimeLimit {
  * @param timeLimit of the platform; without it, any `timeout` is allowed
  * @throws {LeaseholdError} `config_invalid` if two jobs have the same queue and type, if a name or a time is invalid, or if a
  *   `timeout` is longer than the platform allows
- * @example const registry = handlerRegistry([sendWelcome, csvReport]);
+ * @example const registry = createRegistry([sendWelcome, csvReport]);
  */
-export function handlerRegistry(
+export function createRegistry(
   jobs: readonly Job[],
   { timeLimit, ...hooks }: Hooks & { readonly timeLimit?: TimeLimit | undefined } = {},
-): HandlerRegistry {
+): JobRegistry {
   const byQueue = new Map<string, Map<string, JobDefinition>>();
   for (const job of jobs) {
     if (job['~options'].run === undefined && job['~options'].runBatch === undefined) continue;
-    const definition = withDefaultTimeout(job['~options'], timeLimit?.defaultRunSeconds);
+    const definition = withDefaultTimeout(job['~options'], timeLimit?.defaultTimeoutSeconds);
     const byType = byQueue.get(job.queue) ?? new Map<string, JobDefinition>();
     const problem = findProblem(definition, timeLimit);
     if (problem !== undefined) throw invalidJob(job, problem);
@@ -87,7 +87,7 @@ export function handlerRegistry(
   return {
     serves: (queue) => queues.has(queue),
     queues: [...queues.keys()],
-    ofQueue: (queue) => queues.get(queue),
+    getQueue: (queue) => queues.get(queue),
     maxJobsPerCall: Math.max(1, ...[...queues.values()].map(({ jobsPerCall = 1 }) => jobsPerCall)),
     definition: (type) => allByType.get(type),
   };
@@ -123,9 +123,9 @@ function findProblem(definition: JobDefinition, limit: TimeLimit | undefined): s
     return `has a batchSize that is not an integer from 1 to ${MAX_CLAIM_BATCH}`;
   // Otherwise the platform would stop the job in each attempt, until none is left.
   const timeout = toSeconds(definition.timeout) ?? 0;
-  if (limit === undefined || timeout <= limit.maxRunSeconds) return undefined;
+  if (limit === undefined || timeout <= limit.maxTimeoutSeconds) return undefined;
   return (
-    `has a timeout of ${timeout} s, but ${limit.name} stops a job after ${limit.maxRunSeconds} s: split the work into ` +
+    `has a timeout of ${timeout} s, but ${limit.name} stops a job after ${limit.maxTimeoutSeconds} s: split the work into ` +
     'shorter jobs, or set the delivery of the queue to "push" or "pull" to run it elsewhere'
   );
 }
@@ -154,7 +154,7 @@ function toQueueJobs(byType: ReadonlyMap<string, JobDefinition>, hooks: Hooks): 
     find: (type) => byType.get(type),
     hooks,
     leaseSeconds: pick(Math.max, ({ lease }) => toSeconds(lease)),
-    maxRunSeconds: pick(Math.max, ({ timeout }) => toSeconds(timeout)),
+    timeoutSeconds: pick(Math.max, ({ timeout }) => toSeconds(timeout)),
     batchSize,
     jobsPerCall: hasBatches ? batchSize : undefined,
   };

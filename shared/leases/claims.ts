@@ -38,7 +38,7 @@ import {
   MIN_SECONDS_PER_JOB,
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import { tracedClaim } from '../tracing/job-span.ts';
+import { tracedClaim } from '../lib/tracing.ts';
 import type { ClaimedJob } from '../worker/store.ts';
 
 /** The fields that every claim over HTTP can have. */

@@ -1,6 +1,6 @@
 import type { JsonObject } from './json.ts';
 import { MAX_TRACE_HEADER_CHARS } from './limits.ts';
-import type { Logger, LogFields } from './ports.ts';
+import type { LogFields, Logger } from './ports.ts';
 
 /** The kinds of spans in OpenTelemetry. */
 export type SpanKind = 'server' | 'client' | 'producer' | 'consumer';
@@ -97,5 +97,56 @@ export function logWith(log: Logger, fixed: LogFields): Logger {
     info: (event, fields) => log.info(event, { ...fields, ...fixed }),
     warn: (event, fields) => log.warn(event, { ...fields, ...fixed }),
     error: (event, fields) => log.error(event, { ...fields, ...fixed }),
+  };
+}
+
+/** Reads the trace context from the headers of a job. */
+export function readJobTrace({
+  headers,
+}: {
+  readonly headers: JsonObject;
+}): TraceContext | undefined {
+  const { traceparent, tracestate } = headers;
+  return readTraceContext(
+    typeof traceparent === 'string' ? traceparent : undefined,
+    typeof tracestate === 'string' ? tracestate : undefined,
+  );
+}
+
+/**
+ * Records a claim as a span of the current request, and links it to the traces of the claimed jobs.
+ *
+ * @param getJobs returns the claimed jobs
+ */
+export async function tracedClaim<Claimed>(
+  { tracer = NO_TRACER, trace }: { readonly tracer?: Tracer; readonly trace?: TraceContext },
+  queues: readonly string[],
+  claim: () => Promise<Claimed>,
+  getJobs: (claimed: Claimed) => readonly { readonly headers: JsonObject }[],
+): Promise<Claimed> {
+  const span = tracer.start(`claim ${queues.length === 1 ? queues[0] : 'of several queues'}`, {
+    kind: 'client',
+    parent: trace,
+    attributes: queueAttributes(queues.join(' '), 'claim'),
+  });
+  try {
+    const claimed = await claim();
+    const jobs = getJobs(claimed);
+    for (const job of jobs) span.link(readJobTrace(job));
+    span.set({ 'messaging.batch.message_count': jobs.length });
+    span.end();
+    return claimed;
+  } catch (thrown) {
+    span.end('claim_failed');
+    throw thrown;
+  }
+}
+
+/** OpenTelemetry's attributes for a queue and an operation on it. */
+export function queueAttributes(queue: string, operation: string): Record<string, string> {
+  return {
+    'messaging.system': 'leasehold',
+    'messaging.destination.name': queue,
+    'messaging.operation.name': operation,
   };
 }

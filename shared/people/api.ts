@@ -54,7 +54,7 @@ import {
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import type { Sql } from '../lib/ports.ts';
-import { getVisibleJob } from '../steps/children.ts';
+import { getVisibleJob } from '../steps/api.ts';
 
 /** Sets who takes care of a dead job, and a note about it. */
 const noteDeadJobRequest = named(

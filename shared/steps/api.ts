@@ -1,7 +1,10 @@
-/** The HTTP calls that reach the steps of a job from outside: send a signal, list children, resolve an uncertain step. */
+/**
+ * The HTTP calls that reach the steps of a job from outside: send a signal, list children, resolve an uncertain step. Below them
+ * is what the calls of other subjects need to know about children.
+ */
 import * as z from 'zod';
 
-import { requireOperatorOrLease } from '../api/access.ts';
+import { allowedJobs, allowsQueue, requireOperatorOrLease } from '../api/access.ts';
 import {
   JOB_ID,
   jobId,
@@ -13,13 +16,21 @@ import {
   stepName,
   uuidText,
 } from '../api/fields.ts';
+import type { CappedCount } from '../api/fields.ts';
 import { operation } from '../api/operation.ts';
-import { callRow, callValue } from '../database/call-sql.ts';
+import type { Call } from '../api/operation.ts';
+import { callRow, callSql, callValue } from '../database/call-sql.ts';
+import type { Args } from '../database/call-sql.ts';
 import { CHILD_STATES } from '../jobs/schemas.ts';
+import type { Job } from '../jobs/schemas.ts';
 import { LeaseholdError } from '../lib/errors.ts';
-import { MAX_KEY_CHARS, MAX_STEP_INPUT_BYTES, MAX_TAG_CHARS } from '../lib/limits.ts';
+import {
+  MAX_KEY_CHARS,
+  MAX_RESOLVED_JOBS,
+  MAX_STEP_INPUT_BYTES,
+  MAX_TAG_CHARS,
+} from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import { visibleChildren } from './children.ts';
 import type { SignalOutcome } from './steps.ts';
 
 const signalFields = {
@@ -43,7 +54,7 @@ const signalByKeyRequest = named(
 
 const sentSignal = named(
   'SentSignal',
-  z.object({ job_id: uuidText, outcome: openEnum(['woken', 'kept', 'ended']) }),
+  z.object({ job_id: uuidText, outcome: openEnum(['woken', 'buffered', 'ended']) }),
 );
 
 /** Queue and type are null if retention has deleted the child. */
@@ -79,7 +90,6 @@ const resolvedStep = named(
   z.object({ job_id: uuidText, name: z.string(), happened: z.boolean() }),
 );
 
-export type SentSignal = z.infer<typeof sentSignal>;
 export type JobChild = z.infer<typeof jobChild>;
 
 const ofJob = { queueCheck: 'job', params: { id: jobId }, errors: ['not_found'] } as const;
@@ -90,7 +100,7 @@ const signalling = {
   responses: {
     200: {
       description:
-        '`woken`: the job waited for the signal. `kept`: a later wait will find it. `ended`: it came too late.',
+        '`woken`: the job waited for the signal. `buffered`: a later wait will find it. `ended`: it came too late.',
       body: sentSignal,
       example: { job_id: JOB_ID, outcome: 'woken' },
     },
@@ -154,7 +164,7 @@ export const STEP_API = {
       responses: { 200: { description: 'The children, in their order.', body: jobChildren } },
     },
     async ({ id, step }, call) => ({
-      body: { children: await visibleChildren(call, id, step) },
+      body: { children: await listVisibleChildren(call, id, step) },
     }),
   ),
   resolveStep: operation(
@@ -201,4 +211,52 @@ type SignalRow = { outcome: SignalOutcome; job_id: string; queue: string };
 function toSignalResponse({ outcome, job_id, queue }: SignalRow, notFound: string) {
   if (outcome === 'not_found') throw new LeaseholdError('not_found', notFound);
   return { body: { job_id, outcome }, changed: { queues: outcome === 'woken' ? [queue] : [] } };
+}
+
+/**
+ * Reads a job for a response. Undefined: there is none in the caller's queues. A join has copies of the results and errors of
+ * its children, so its result is left out unless the caller may use all of them.
+ */
+export async function getVisibleJob(call: Call, jobId: string): Promise<Job | undefined> {
+  const job = await callValue<'get_job', Job | null>(call.sql, 'get_job', { job_id: jobId });
+  if (job === null || call.onlyQueues === undefined) return job ?? undefined;
+  if (!allowsQueue(call, job.queue)) return undefined;
+  for (const step of job.steps) {
+    if (step.kind !== 'join' || step.result_json === null) continue;
+    const ids =
+      (JSON.parse(step.result_json) as { id: string }[] | null)?.map(({ id }) => id) ?? [];
+    if ((await allowedJobs(call, ids)).length === ids.length) continue;
+    step.result_json = null;
+    step.result_left_out = true;
+  }
+  return job;
+}
+
+/** The children of a step, without those in queues that the caller may not use. */
+async function listVisibleChildren(call: Call, jobId: string, step: string): Promise<JobChild[]> {
+  const children: JobChild[] = await callSql(call.sql, 'list_children', { job_id: jobId, step });
+  return children.filter(({ queue }) => allowsQueue(call, queue ?? ''));
+}
+
+/**
+ * Cancels the open children of a job. Cancel the parent first, so that it adds no more. Each child has its own transaction,
+ * because one transaction for all of them could deadlock with their workers.
+ */
+export async function cancelChildren(
+  call: Call,
+  parent: Args<'cancel'> & { readonly job_id: string },
+): Promise<CappedCount> {
+  let count = 0;
+  const job = await callValue<'get_job', Job | null>(call.sql, 'get_job', parent);
+  for (const { name, children } of job?.steps ?? []) {
+    if (children?.open === undefined) continue;
+    for (const { id, state } of await listVisibleChildren(call, parent.job_id, name)) {
+      if (state !== 'open') continue;
+      if (count === MAX_RESOLVED_JOBS) return { count, capped: true };
+      // Running children stay open for a while. They do not count, so that a repeated call gets past them.
+      if ((await callValue(call.sql, 'cancel', { ...parent, job_id: id })) === 'cancelled')
+        count += 1;
+    }
+  }
+  return { count, capped: false };
 }

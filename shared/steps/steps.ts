@@ -20,7 +20,7 @@
  */
 import type { JobRequest } from '../jobs/enqueue.ts';
 import { AskPerson, millisecondsUntil } from '../jobs/errors.ts';
-import { isKind } from '../lib/errors.ts';
+import { isKind, LeaseholdError } from '../lib/errors.ts';
 import { safeText } from '../lib/json.ts';
 import { MAX_NOTE_CHARS } from '../lib/limits.ts';
 import type { Clock, Timer } from '../lib/ports.ts';
@@ -28,7 +28,7 @@ import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Duration } from '../lib/time.ts';
 import { thrownEnding } from '../worker/ending.ts';
 import type { LoadedStep, StepRecord, Wait } from '../worker/store.ts';
-import { errorDetails, isRecorded, recordedError, StepNotDone } from './errors.ts';
+import { errorDetails, isRecorded, misuse, recordedError, StepNotDone } from './errors.ts';
 import type { ErrorRecord } from './errors.ts';
 import type { StepGate } from './gate.ts';
 import { parseResult, toStepJson } from './journal.ts';
@@ -183,8 +183,8 @@ export interface EndedChild {
   readonly resultLeftOut: boolean;
 }
 
-/** `woken`: the job is due now. `kept`: a later wait will find the signal. `ended`: the job has succeeded or was cancelled. */
-export type SignalOutcome = 'woken' | 'kept' | 'ended' | 'not_found';
+/** `woken`: the job is due now. `buffered`: a later wait will find the signal. `ended`: the job has succeeded or was cancelled. */
+export type SignalOutcome = 'woken' | 'buffered' | 'ended' | 'not_found';
 
 /** What the steps of one attempt share. */
 export interface StepScope {
@@ -392,10 +392,19 @@ async function runWait<Result>(
   const result = await once<Result | undefined>(scope, wait, (before) => {
     // The first attempt has fixed the time, so later ones don't read it.
     const isUsed = timeout !== undefined && before === undefined;
-    const timeout_ms = isUsed ? millisecondsUntil(timeout, clock.now()) : undefined;
+    const timeout_ms = isUsed ? toTimeoutMs(wait.name, timeout, clock) : undefined;
     return journal.write({ routine: 'wait', ...wait, timeout_ms });
   });
   return result ?? null;
+}
+
+/** An invalid time would be invalid in each attempt, so the job fails for good. */
+function toTimeoutMs(name: string, timeout: Duration | Date, clock: Clock): number {
+  try {
+    return millisecondsUntil(timeout, clock.now());
+  } catch (error) {
+    throw error instanceof LeaseholdError ? misuse('invalid_step', name, error.message) : error;
+  }
 }
 
 /** Runs the rounds of a loop. Its one row has the number of the next round and its value, so a later attempt starts there. */

@@ -20,14 +20,13 @@ import { errorFields, isKind } from '../lib/errors.ts';
 import { ABORT_GRACE_MS, REPORT_MARGIN_MS } from '../lib/limits.ts';
 import type { Logger, WaitPorts } from '../lib/ports.ts';
 import { toSeconds } from '../lib/time.ts';
-import { logWith } from '../lib/tracing.ts';
-import type { Tracer } from '../lib/tracing.ts';
+import { logWith, queueAttributes, readJobTrace } from '../lib/tracing.ts';
+import type { Span, Tracer } from '../lib/tracing.ts';
 import { StepGate } from '../steps/gate.ts';
 import { StepJournal } from '../steps/journal.ts';
 import type { StepBudget } from '../steps/journal.ts';
 import { createSteps } from '../steps/steps.ts';
 import type { Steps, StepScope } from '../steps/steps.ts';
-import { endJobSpan, startJobSpan } from '../tracing/job-span.ts';
 import { createBatchCall } from './batch.ts';
 import type { BatchCall } from './batch.ts';
 import {
@@ -126,10 +125,9 @@ export class Attempt {
 
   /** Never rejects, whatever the handler does. */
   async run(): Promise<RunOutcome> {
-    const { queue, store, complete, batchCall, onHandled } = this.#input;
-    const verb = queue.isPushed === true ? 'push' : 'process';
-    const { span, job } = startJobSpan(this.#deps.tracer, verb, this.#job);
-    this.#job = job;
+    const { store, complete, batchCall, onHandled } = this.#input;
+    const span = this.#startSpan();
+    const job = this.#job;
     let ending = await this.#checkAndRun();
     // A pause would count against the job if it had finished no step.
     if (ending.kind === 'paused' && this.#deps.stopping.aborted) ending = SHUTTING_DOWN;
@@ -138,7 +136,7 @@ export class Attempt {
     const { clock, timer, log } = this.#ports;
     const until = Math.min(this.#lease.stopAt, this.#deps.deadline);
     const outcome = await report({ clock, timer, log, job, store, complete, until }, ending);
-    endJobSpan(span, outcome);
+    if (span !== undefined) endSpan(span, outcome);
     return outcome;
   }
 
@@ -353,6 +351,27 @@ export class Attempt {
     return Object.assign(context, parts) as JobContext;
   }
 
+  /** Starts the span of this attempt, within the trace that added the job. Undefined: tracing is off. */
+  #startSpan(): Span | undefined {
+    const { tracer } = this.#deps;
+    if (tracer === undefined) return undefined;
+    const job = this.#job;
+    const verb = this.#input.queue.isPushed === true ? 'push' : 'process';
+    const span = tracer.start(`${verb} ${job.queue}`, {
+      kind: verb === 'push' ? 'client' : 'consumer',
+      parent: readJobTrace(job),
+      attributes: {
+        ...queueAttributes(job.queue, verb),
+        'messaging.message.id': job.job_id,
+        'leasehold.job.type': job.type,
+        'leasehold.job.attempt': job.attempt,
+      },
+    });
+    // The handler finds this span in the job's headers, so that its own calls belong to it.
+    this.#job = { ...job, headers: { ...job.headers, ...span.context } };
+    return span;
+  }
+
   /** Tells the app's error tracker. Never rejects: a broken tracker must not change how the job ends, or end the process. */
   async #onError(error: unknown): Promise<void> {
     const onError = this.#input.queue.hooks?.onError;
@@ -449,4 +468,9 @@ function toHandlerJob(job: ClaimedJob, payload: unknown): HandlerJob<unknown> {
     maxAttempts: job.max_attempts,
     createdAt: job.created_at,
   };
+}
+
+function endSpan(span: Span, { outcome, code }: RunOutcome): void {
+  span.set({ 'leasehold.outcome': outcome });
+  span.end(code ?? (outcome === 'lease_lost' || outcome === 'unknown' ? outcome : undefined));
 }

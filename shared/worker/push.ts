@@ -45,7 +45,7 @@ export interface PushTarget {
   readonly leaseSeconds: number;
 }
 
-export interface PushDeps extends Omit<WaitPorts, 'log'> {
+interface PushDeps extends Omit<WaitPorts, 'log'> {
   readonly store: Pick<Store, 'heartbeat'>;
   readonly getTarget: () => PushTarget;
   /** Records whether the target works. `ok`: it responded, and not with a 5xx. */

@@ -60,7 +60,7 @@ export interface RunOutcome {
   readonly moreDue?: true;
 }
 
-export interface ReportInput extends WaitPorts {
+interface ReportInput extends WaitPorts {
   readonly job: ClaimedJob;
   readonly store: Store;
   readonly complete: Completer;

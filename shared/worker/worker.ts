@@ -58,7 +58,7 @@ const CLAIMING_MS = 1000;
 /** Shown in the history of a released job. */
 const NOT_STARTED = 'It was claimed ahead, and got no slot in time.';
 
-export interface WorkerPorts extends WaitPorts {
+interface WorkerPorts extends WaitPorts {
   readonly ids: Ids;
   readonly fetch: GuardedFetch;
   readonly tracer?: Tracer | undefined;
@@ -97,7 +97,7 @@ export interface WorkerOptions {
 }
 
 /** What the database knows about a queue. */
-export interface QueueHints {
+interface QueueHints {
   /** Its share of the slots, relative to other queues. Default: 1. */
   readonly weight: number;
   /** Whether it has a concurrency limit, so that the end of a job lets another one start. Default: it may have. */
@@ -261,7 +261,7 @@ export class Worker {
     while (this.#claims.size < MAX_CLAIMS_IN_FLIGHT && clock.now() < this.#claimsUntil) {
       const queue = this.#pickQueue();
       if (queue === undefined) return;
-      const neededMs = (queue.jobs.maxRunSeconds ?? 0) * 1000 + REPORT_MARGIN_MS;
+      const neededMs = (queue.jobs.timeoutSeconds ?? 0) * 1000 + REPORT_MARGIN_MS;
       if (deadline - clock.now() <= neededMs) {
         this.#due.delete(queue);
         continue;

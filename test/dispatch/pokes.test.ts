@@ -4,7 +4,7 @@ import { z } from 'zod';
 
 import { runTask } from '../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
-import { handlerRegistry } from '../../shared/jobs/registry.ts';
+import { createRegistry } from '../../shared/jobs/registry.ts';
 import { MAX_POKES_PER_COMMIT } from '../../shared/lib/limits.ts';
 import type { Overrides } from '../routes/support/app-harness.ts';
 import { BATCH_SIZE, createLab } from './support/lab.ts';
@@ -145,7 +145,7 @@ describe('S1.16 the end of a job starts', () => {
         if (end === 'fails') throw new Error('boom');
       };
       const job = defineJob({ queue: 'a', type: 't', schema: z.number(), run });
-      await runTask(lab.deps({ handlers: handlerRegistry([job]) }), POKE);
+      await runTask(lab.deps({ handlers: createRegistry([job]) }), POKE);
       expect(isDispatchAsked()).toBe(true);
       await poll();
       await lab.work();

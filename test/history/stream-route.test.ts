@@ -11,7 +11,7 @@ import { createPacedFeed, createSingleBatchFeed } from '../../shared/history/fee
 import type { FeedHub } from '../../shared/history/feed.ts';
 import type { LiveFeed, ViewerRequest } from '../../shared/history/log.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
-import { handlerRegistry } from '../../shared/jobs/registry.ts';
+import { createRegistry } from '../../shared/jobs/registry.ts';
 import { FEED_PACE_MS } from '../../shared/lib/limits.ts';
 import { createAppHarness, signToken } from '../routes/support/app-harness.ts';
 import type { AppHarness, CallOptions } from '../routes/support/app-harness.ts';
@@ -182,7 +182,7 @@ describe('notifications', () => {
     let hints = 0;
     const feed = { ...app.deps().feed, changed: () => void (++hints === 2 && beaten.resolve()) };
     const request = await app.request('POST', '/v1/work', { body: { queue: 'beating' } });
-    const deps = app.deps({ feed, handlers: handlerRegistry([job]) });
+    const deps = app.deps({ feed, handlers: createRegistry([job]) });
     expect((await app.callApp({ deps }, request)).body).toMatchObject({ outcome: 'succeeded' });
   });
 

@@ -11,7 +11,7 @@ import type { Postgres } from '../../infra/dev/postgres.ts';
 import { migrate, OLDEST_POSTGRES } from '../../infra/migrate.ts';
 import { callValue } from '../../shared/database/call-sql.ts';
 import type { JobHistory } from '../../shared/history/api.ts';
-import { handlerRegistry } from '../../shared/jobs/registry.ts';
+import { createRegistry } from '../../shared/jobs/registry.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
 import { append, pendingCount, relay } from '../outbox/support/outbox.ts';
@@ -91,7 +91,7 @@ describe.runIf(found)(`Postgres ${OLDEST_POSTGRES}${reason}`, () => {
     const fired = await fireSchedules({
       sql,
       ...NODE_PORTS,
-      handlers: handlerRegistry([]),
+      handlers: createRegistry([]),
     });
     expect(fired).toMatchObject({ decided: 1, failed: 0 });
     const { jobId } = await claimJob(sql, 'reports');

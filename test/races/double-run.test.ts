@@ -5,7 +5,7 @@ import { z } from 'zod';
 import { callValue } from '../../shared/database/call-sql.ts';
 import { runWork } from '../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
-import { handlerRegistry } from '../../shared/jobs/registry.ts';
+import { createRegistry } from '../../shared/jobs/registry.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import { addJob } from '../sql/support/lease-core.ts';
 import { claim } from '../sql/support/leases/claim.ts';
@@ -50,7 +50,7 @@ describe('crash test (e): heartbeats are lost while a job runs', () => {
       { kind: 'drop_before' },
       { match: /leasehold\.(heartbeat|complete|fail)\(/, times: 1000 },
     );
-    const deps = app.deps({ handlers: handlerRegistry([handler]), invocationMs: 60_000 });
+    const deps = app.deps({ handlers: createRegistry([handler]), invocationMs: 60_000 });
     const a = runWork(deps, { queue, owner: 'a' });
     await started.promise;
 

@@ -58,7 +58,7 @@ test('D.3 a signal by key waits for the transaction that adds its job', async ()
     (sql) => addJob(sql, key),
     (sql) => callRow(sql, 'signal_by_key', { ...key, name: 'go' }),
   );
-  expect(answer.outcome).toBe('kept');
+  expect(answer.outcome).toBe('buffered');
 });
 
 test.each(['signal', 'timeout'])(

@@ -13,7 +13,7 @@ import { createDispatchState, tick, wake } from '../../shared/dispatch/dispatche
 import type { DispatchDeps, Platform } from '../../shared/dispatch/platform.ts';
 import { runTask } from '../../shared/dispatch/tasks.ts';
 import type { HandlerJob } from '../../shared/jobs/context.ts';
-import { handlerRegistry } from '../../shared/jobs/registry.ts';
+import { createRegistry } from '../../shared/jobs/registry.ts';
 import { parseConfig } from '../../shared/lib/config.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import type { Sql, Timer } from '../../shared/lib/ports.ts';
@@ -209,7 +209,7 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
       platform,
       feed: platform.feed,
       config: parseConfig(variables),
-      handlers: handlerRegistry(Object.values(jobs)),
+      handlers: createRegistry(Object.values(jobs)),
       clock: { now: () => now },
       schema: { verified: true },
       random: { next: () => random.below(1000) / 1000 },

@@ -33,7 +33,7 @@ test('D.3 waits get an early signal, a later one by key, and null after their ti
     ],
     { dedupKey: 'order-1' },
   );
-  expect(await jobs.sendSignal(id, 'paid', { cents: 5 })).toBe('kept');
+  expect(await jobs.sendSignal(id, 'paid', { cents: 5 })).toBe('buffered');
   await run();
   await wakeUps();
   expect(await jobs.sendSignal({ queue: 'flow', dedupKey: 'order-1' }, 'no')).toBe('woken');

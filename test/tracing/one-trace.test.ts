@@ -10,7 +10,7 @@ import type { Client } from '../../shared/client/client.ts';
 import { work } from '../../shared/client/work.ts';
 import { runTask } from '../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
-import { handlerRegistry } from '../../shared/jobs/registry.ts';
+import { createRegistry } from '../../shared/jobs/registry.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
 import { webClock, webRandom, webTimer } from '../../shared/lib/web-ports.ts';
 import { createPushApp } from '../push/support/push-app.ts';
@@ -27,7 +27,7 @@ let shop: Tracing;
 let client: Client;
 const log = new RecordingLog();
 const seenByHandler: unknown[] = [];
-const handlers = handlerRegistry([
+const handlers = createRegistry([
   defineJob({
     queue: 'handled',
     type: 'order.paid',

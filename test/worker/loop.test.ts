@@ -3,7 +3,7 @@ import { describe, expect, test, vi } from 'vitest';
 
 import { defineJob } from '../../functions/package/index.ts';
 import type { Job, JobContext, JobOptions } from '../../functions/package/index.ts';
-import { handlerRegistry } from '../../shared/jobs/registry.ts';
+import { createRegistry } from '../../shared/jobs/registry.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { HANDLER_GRACE_MS, MAX_RESULT_BYTES } from '../../shared/lib/limits.ts';
 import { webIds } from '../../shared/lib/web-ports.ts';
@@ -53,7 +53,7 @@ function setUp(
       return { outcome: 'pending', run_at: new Date() };
     },
   };
-  const registry = handlerRegistry(
+  const registry = createRegistry(
     Object.entries(queues).map(([type, options]) => defineJob({ ...options, type }) as Job),
   );
   const fetch = () => Promise.reject(new Error('There is no network here.'));
@@ -63,7 +63,7 @@ function setUp(
       concurrency,
       openQueue: (queue) => ({
         store,
-        jobs: registry.ofQueue(queue) ?? { find: () => undefined },
+        jobs: registry.getQueue(queue) ?? { find: () => undefined },
       }),
       onEnd: () => undefined,
       onClaimError: (error) => expect.fail(String(error)),

@@ -6,7 +6,7 @@ import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import { createPacedFeed, createSingleBatchFeed } from '../../../shared/history/feed.ts';
 import type { Job } from '../../../shared/jobs/define-job.ts';
-import { handlerRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/jobs/registry.ts';
 import type { TimeLimit } from '../../../shared/jobs/registry.ts';
 import { pause, waitAtMost, waitFields } from '../../../shared/lib/async.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
@@ -238,10 +238,10 @@ export function checkTimeOut(jobs: readonly Job[], remainingMs: number): void {
     const message = `is ${seconds} s. Set it to at least ${TIME_OUT_SECONDS.least} s, or better to 15 minutes`;
     throw configError([{ path: 'The time-out of the function that runs jobs', message }]);
   }
-  handlerRegistry(jobs, { timeLimit: toTimeLimit(seconds) });
+  createRegistry(jobs, { timeLimit: toTimeLimit(seconds) });
 }
 
 function toTimeLimit(timeOutSeconds: number): TimeLimit {
   const name = `AWS Lambda with a time-out of ${timeOutSeconds} s`;
-  return { name, maxRunSeconds: timeOutSeconds - OVERHEAD_SECONDS };
+  return { name, maxTimeoutSeconds: timeOutSeconds - OVERHEAD_SECONDS };
 }

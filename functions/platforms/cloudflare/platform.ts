@@ -25,8 +25,8 @@ import type { Batch, MetricsResult } from './remote.ts';
 
 export const TIME_LIMIT = {
   name: 'Cloudflare Workers',
-  maxRunSeconds: 14 * 60,
-  defaultRunSeconds: 25,
+  maxTimeoutSeconds: 14 * 60,
+  defaultTimeoutSeconds: 25,
 };
 export const CLOCK = 'clock';
 const FEED = 'feed';
@@ -106,13 +106,13 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
   const notify = async (): Promise<void> => await getObject(isolate, FEED).changed();
   /** A pushed job has no handler here. It is one `fetch`, which ends with its lease. */
   const getSeconds = (task: Task): number =>
-    task.task === 'work' ? (handlers.ofQueue(task.queue)?.maxRunSeconds ?? 0) : Infinity;
+    task.task === 'work' ? (handlers.getQueue(task.queue)?.timeoutSeconds ?? 0) : Infinity;
   return {
     workerName,
     deadline: () => deadline,
     waitUntil,
     launch: async (tasks) => {
-      const short = tasks.filter((task) => getSeconds(task) <= TIME_LIMIT.defaultRunSeconds);
+      const short = tasks.filter((task) => getSeconds(task) <= TIME_LIMIT.defaultTimeoutSeconds);
       const groups = tasks.filter((task) => !short.includes(task)).map((task) => [task]);
       const [first] = short;
       const leftMs = (request?.respondedAt ?? clock.now()) + WAIT_UNTIL_MS - clock.now();

@@ -141,7 +141,7 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
     const current = await invocations.run(invocation, deps);
     const { platform, handlers } = current;
     if (message.task === 'work') {
-      const neededMs = (handlers.ofQueue(message.queue)?.maxRunSeconds ?? 0) * 1000;
+      const neededMs = (handlers.getQueue(message.queue)?.timeoutSeconds ?? 0) * 1000;
       if (webClock.now() + neededMs + REPORT_MARGIN_MS >= invocation.deadline) {
         const advice = 'A job has a longer timeout than this function. Raise its maxDuration.';
         warnOnce('function_too_short', { queue: message.queue, advice });

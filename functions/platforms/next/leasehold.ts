@@ -118,7 +118,7 @@ export function leasehold<const List extends readonly Job[]>(
   const { deps, ...jobs } = createNodeJobs<List>(options, {
     timeLimit:
       seconds < Infinity && !isDev
-        ? { name: 'its function', maxRunSeconds: seconds - OVERHEAD_SECONDS }
+        ? { name: 'its function', maxTimeoutSeconds: seconds - OVERHEAD_SECONDS }
         : undefined,
     platform: (config) => {
       if (!isDev || options.wakeUrl)

@@ -211,7 +211,7 @@ Examples
 
 const SIGNAL_TEXTS = {
   woken: 'Sent. The job continues now.',
-  kept: 'Sent. The job keeps the signal until it waits for it.',
+  buffered: 'Sent. The job keeps the signal until it waits for it.',
   ended: 'Not sent. The job has ended.',
 };
 

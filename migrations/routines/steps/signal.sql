@@ -9,7 +9,7 @@
 --
 -- Returns the job, its queue and the outcome:
 --   woken      the job waited for this signal, and is due now
---   kept       a later wait of the job will find it. A wait whose time is over does not
+--   buffered   a later wait of the job will find it. A wait whose time is over does not
 --   ended      the job has succeeded or was cancelled
 --   not_found
 -- Raises LH001, also if the job keeps 1,000 signals of this name already. Other names do not count.
@@ -73,7 +73,7 @@ begin
     insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
     values (p_job_id, 'signalled', p_actor, r.fencing_token, jsonb_build_object('name', p_name, 'woke', v_woke));
   end if;
-  outcome := case v_woke when true then 'woken' when false then 'kept' else 'ended' end;
+  outcome := case v_woke when true then 'woken' when false then 'buffered' else 'ended' end;
 end
 $$;
 comment on function leasehold.signal is 'roles: signaler; front: job';

@@ -20,7 +20,9 @@ test('D.3 a signal pokes the queue of the job that waits for it, and so does its
   await job.waitFor('paid');
   await app.backgroundDone();
   app.launched.length = 0;
-  expect((await post(`jobs/${job.id}/signals`, { name: 'other' })).body['outcome']).toBe('kept');
+  expect((await post(`jobs/${job.id}/signals`, { name: 'other' })).body['outcome']).toBe(
+    'buffered',
+  );
   expect((await job.read()).waiting_for).toBe('signal');
   const signal = { name: 'paid', payload: { card: 'secret-4111' }, signal_id: uuidv7() };
   for (const pokes of [1, 2]) {
@@ -43,7 +45,7 @@ test('D.4 a signal by key with an Idempotency-Key arrives once', async () => {
   const { id } = await startJob(app, 'keyed', { dedup_key: 'order-17' });
   const send = () => post('queues/keyed/signals', signal, { headers: { 'idempotency-key': 'k' } });
   await send();
-  expect((await send()).body).toEqual({ job_id: id, outcome: 'kept' });
+  expect((await send()).body).toEqual({ job_id: id, outcome: 'buffered' });
   expect(await signalsOf(app, id)).toHaveLength(1);
 });
 

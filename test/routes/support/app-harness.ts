@@ -12,7 +12,7 @@ import { createDispatchState } from '../../../shared/dispatch/dispatcher.ts';
 import type { Platform, Task } from '../../../shared/dispatch/platform.ts';
 import { createFeedHub } from '../../../shared/history/feed.ts';
 import type { Job } from '../../../shared/jobs/define-job.ts';
-import { handlerRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/jobs/registry.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
@@ -110,7 +110,7 @@ export async function createAppHarness(options: HarnessOptions = {}): Promise<Ap
     random: webRandom,
     ids: webIds,
     log,
-    handlers: handlerRegistry(options.jobs ?? []),
+    handlers: createRegistry(options.jobs ?? []),
     dispatcher: createDispatchState(),
     schema,
     metrics: createIsolateMetrics({ sql: http.sql, clock: webClock, schema }),

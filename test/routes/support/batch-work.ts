@@ -1,6 +1,6 @@
 import type { Job } from '../../../shared/jobs/define-job.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
-import { handlerRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/jobs/registry.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { addJob } from '../../sql/support/lease-core.ts';
 import type { AppHarness, Overrides } from './app-harness.ts';
@@ -9,7 +9,7 @@ import { readJob } from './pull.ts';
 /** A worker for the queue of the first job. Its clock stands still, so jobs count as short on a busy machine too. */
 export function createBatchWork(app: AppHarness, ...jobs: readonly [Job, ...Job[]]) {
   const [{ queue, type }] = jobs;
-  const handlers = handlerRegistry(jobs);
+  const handlers = createRegistry(jobs);
   const ids: string[] = [];
   const routines: string[] = [];
   const sql: Sql = {

@@ -8,7 +8,7 @@ import type { HttpDeps } from '../../../functions/http/route.ts';
 import { Waits } from '../../../shared/api/operation.ts';
 import { createDispatchState } from '../../../shared/dispatch/dispatcher.ts';
 import { createSingleBatchFeed } from '../../../shared/history/feed.ts';
-import { handlerRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/jobs/registry.ts';
 import { MAX_POLL_MS, waitAtMost } from '../../../shared/lib/async.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
@@ -132,7 +132,7 @@ function fuzzDeps(sql: Sql): HttpDeps {
     random: webRandom,
     ids: webIds,
     log: new RecordingLog(),
-    handlers: handlerRegistry([]),
+    handlers: createRegistry([]),
     schema,
     metrics: createIsolateMetrics({ sql, clock, schema }),
     waits: new Waits(),

@@ -4,7 +4,7 @@ import { z } from 'zod';
 import { runBatchOnce, runOnce } from '../../../functions/package/testing.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
 import { PermanentError, Snooze } from '../../../shared/jobs/errors.ts';
-import { handlerRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/jobs/registry.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import { makeDue } from '../../sql/support/lease-core.ts';
 import { createAppHarness } from '../support/app-harness.ts';
@@ -146,7 +146,7 @@ test.each([
   [{ batchSize: 0 }, 'from 1 to 100'],
   [{ batchSize: 101 }, 'from 1 to 100'],
 ])('an invalid definition is refused at the start: %o', (options, message) => {
-  expect(() => handlerRegistry([defineJob({ type: 'x', runBatch: () => 1, ...options })])).toThrow(
+  expect(() => createRegistry([defineJob({ type: 'x', runBatch: () => 1, ...options })])).toThrow(
     message,
   );
 });

@@ -3,7 +3,7 @@ import { z } from 'zod';
 
 import { defineJob } from '../../../shared/jobs/define-job.ts';
 import type { Job } from '../../../shared/jobs/define-job.ts';
-import { handlerRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/jobs/registry.ts';
 import { addJob, makeDue } from '../../sql/support/lease-core.ts';
 import { createScriptedWork } from '../support/scripted-work.ts';
 import type { ScriptedWork } from '../support/scripted-work.ts';
@@ -58,8 +58,8 @@ test('an invalid payload makes the job dead at once, and the error lists the inv
 test('F.5 a job of an unknown type or schema version waits for a newer deployment, without spending an attempt', async () => {
   const knows = (type: string, schemaVersions: readonly number[]): Job =>
     defineJob({ queue: 'scripted', type, schemaVersions, schema: z.unknown(), run: () => 1 });
-  const older = { handlers: handlerRegistry([knows('run', [1])]) };
-  const newer = { handlers: handlerRegistry([knows('run', [1, 2]), knows('other', [1])]) };
+  const older = { handlers: createRegistry([knows('run', [1])]) };
+  const newer = { handlers: createRegistry([knows('run', [1, 2]), knows('other', [1])]) };
   const jobs = [
     { code: 'unknown_type', id: await scripted.enqueue('', { type: 'other' }) },
     { code: 'unsupported_schema_version', id: await scripted.enqueue('', { schema_version: 2 }) },

@@ -97,7 +97,7 @@ describe('signals, and leasehold.decide_wait', () => {
       actor: 'ada',
     };
     await lab.waitFor(job);
-    expect(await lab.signal(job, { name: 'other' })).toBe('kept');
+    expect(await lab.signal(job, { name: 'other' })).toBe('buffered');
     expect(await lab.wakes()).toBe(false);
     expect((await callRow(db.sql, 'signal', input)).outcome).toBe('woken');
     expect(await lab.waitFor(job)).toMatchObject({ outcome: 'suspended', result: null });
@@ -111,7 +111,7 @@ describe('signals, and leasehold.decide_wait', () => {
     await lab.waitFor(job);
     await db.pool.query('update leasehold.steps set until = now() where job_id = $1', [job.jobId]);
     await makeDue(db.pool, job.jobId);
-    expect(await lab.signal(job)).toBe('kept');
+    expect(await lab.signal(job)).toBe('buffered');
     const resumed = await lab.claim();
     expect(await lab.waitFor(resumed)).toMatchObject({ state: 'done', result: null });
     expect((await lab.waitFor(resumed, { name: 'later' })).result).toContain('go');
@@ -130,7 +130,7 @@ describe('signals, and leasehold.decide_wait', () => {
       job.jobId,
     ]);
     await expect(lab.signal(job, { name: 'other' })).rejects.toThrow(/has 1000 signals/);
-    expect(await lab.signal(job)).toBe('kept');
+    expect(await lab.signal(job)).toBe('buffered');
     expect((await lab.waitFor(job)).result).toContain('go');
   });
 
@@ -160,7 +160,7 @@ describe('signals, and leasehold.decide_wait', () => {
     });
     const job = await lab.start({ dedup_key: 'order' });
     const first = await callRow(db.sql, 'signal_by_key', input);
-    expect(first).toMatchObject({ outcome: 'kept', job_id: job.jobId });
+    expect(first).toMatchObject({ outcome: 'buffered', job_id: job.jobId });
     await complete(db.sql, job);
     await lab.start({ dedup_key: 'order' });
     expect(await callRow(db.sql, 'signal_by_key', input)).toEqual(first);
@@ -170,11 +170,11 @@ describe('signals, and leasehold.decide_wait', () => {
     const first = await lab.start();
     await lab.waitFor(first);
     const job = await lab.timeOut(first);
-    expect(await lab.signal(job)).toBe('kept');
+    expect(await lab.signal(job)).toBe('buffered');
     const error = { code: 'busy', message: 'M.' };
     expect((await fail(db.sql, { ...job, error, failureClass: 'transient' })).outcome).toBe(
       'pending',
     );
-    expect(await lab.signal(job)).toBe('kept');
+    expect(await lab.signal(job)).toBe('buffered');
   });
 });

@@ -4,7 +4,7 @@ import type { Jobs } from '../../../functions/jobs.ts';
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { JobContext, OnError } from '../../../shared/jobs/context.ts';
 import type { Job } from '../../../shared/jobs/define-job.ts';
-import { handlerRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/jobs/registry.ts';
 import type { Job as JobDocument } from '../../../shared/jobs/schemas.ts';
 import { createAppHarness } from '../../routes/support/app-harness.ts';
 import type { Answer, AppHarness, Overrides } from '../../routes/support/app-harness.ts';
@@ -42,7 +42,7 @@ export async function createJobsHarness(
   const ports = { deps: async (): Promise<HttpDeps> => createDeps() };
   const jobs = createJobs(ports);
   const extend = extendContext({ ...ports, env: {}, enqueue: jobs.enqueue, log: app.log });
-  const handlers = handlerRegistry(list, { extendContext: extend, onError });
+  const handlers = createRegistry(list, { extendContext: extend, onError });
   const record = async (): Promise<void> => void seen.push(countJobs());
   const createDeps = (overrides: Overrides = {}) =>
     app.deps({

@@ -3,7 +3,7 @@ import { z } from 'zod';
 
 import { JOB_API } from '../../../shared/jobs/api.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
-import { handlerRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/jobs/registry.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import {
   DEFAULT_PAGE_SIZE,
@@ -56,7 +56,7 @@ describe('the times of a handler must be within their limits', () => {
     ['timeout', 1, MAX_RUN_SECONDS],
   ])('%s', (field, least, most) => {
     const load = (seconds: number) => () =>
-      handlerRegistry([
+      createRegistry([
         defineJob({ ...JOB, schema: z.unknown(), run: () => undefined, [field]: `${seconds} s` }),
       ]);
     for (const seconds of [least, most]) expect(load(seconds)).not.toThrow();
@@ -65,7 +65,7 @@ describe('the times of a handler must be within their limits', () => {
 
   test('without its own lease time, a handler uses that of the queue', () => {
     const plain = defineJob({ ...JOB, schema: z.unknown(), run: () => undefined });
-    expect(handlerRegistry([plain]).ofQueue(JOB.queue)?.leaseSeconds).toBeUndefined();
+    expect(createRegistry([plain]).getQueue(JOB.queue)?.leaseSeconds).toBeUndefined();
   });
 });
 

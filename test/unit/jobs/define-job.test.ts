@@ -5,7 +5,7 @@ import { runOnce } from '../../../functions/package/testing.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
 import { createNewJob } from '../../../shared/jobs/enqueue.ts';
 import type { EnqueueOptions } from '../../../shared/jobs/options.ts';
-import { handlerRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/jobs/registry.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { unchecked } from '../../../shared/lib/standard-schema.ts';
 import type { StandardSchema } from '../../../shared/lib/standard-schema.ts';
@@ -140,9 +140,9 @@ describe('the payload is checked as the worker will read it', () => {
 
 test('a job without `run` is only added here; `implement` adds the code', () => {
   const implemented = sendWelcome.implement(() => undefined);
-  expect(handlerRegistry([sendWelcome]).queues).toEqual([]);
+  expect(createRegistry([sendWelcome]).queues).toEqual([]);
   expect(
-    handlerRegistry([implemented]).ofQueue('email.welcome')?.find('email.welcome'),
+    createRegistry([implemented]).getQueue('email.welcome')?.find('email.welcome'),
   ).toBeDefined();
   expect(implemented).toMatchObject({ type: sendWelcome.type, queue: sendWelcome.queue });
 });

@@ -3,7 +3,7 @@ import { z } from 'zod';
 
 import { defineJob } from '../../../shared/jobs/define-job.ts';
 import { PermanentError, RetryAfter, Snooze, TransientError } from '../../../shared/jobs/errors.ts';
-import { handlerRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/jobs/registry.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Duration } from '../../../shared/lib/time.ts';
 import { thrownEnding } from '../../../shared/worker/ending.ts';
@@ -89,7 +89,7 @@ describe('S1.8 schema versions of a handler', () => {
       schemaVersions,
       run: () => undefined,
     });
-    expect(() => handlerRegistry([handler])).toThrow('schemaVersions');
+    expect(() => createRegistry([handler])).toThrow('schemaVersions');
   });
 });
 

@@ -9,7 +9,7 @@ import { scriptedRun } from '../support/scripted-run.ts';
 const secondCopy = async (file: string): Promise<unknown> =>
   await import(/* @vite-ignore */ `../../../shared/${file}?second-copy`);
 const errors = (await secondCopy(
-  'jobs/handler-errors.ts',
+  'jobs/errors.ts',
 )) as typeof import('../../../shared/jobs/errors.ts');
 const others = (await secondCopy('errors.ts')) as typeof import('../../../shared/lib/errors.ts');
 

@@ -49,7 +49,7 @@ test.each([
     { DATABASE_URL: url, LEASEHOLD_DEV: '1' },
   );
   const run = scriptedRun();
-  const onError = handlers.ofQueue('email.welcome')?.hooks?.onError;
+  const onError = handlers.getQueue('email.welcome')?.hooks?.onError;
   await run.start(() => Promise.reject(new Error('no stamps')), defined({ onError }));
   expect(log.lines.map(({ fields }) => fields['error'])).toEqual(shown);
 });

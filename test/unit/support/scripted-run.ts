@@ -2,7 +2,7 @@ import { z } from 'zod';
 
 import type { JobContext, OnError } from '../../../shared/jobs/context.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
-import { handlerRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/jobs/registry.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import type { Duration } from '../../../shared/lib/time.ts';
 import type { RunOutcome } from '../../../shared/worker/report.ts';
@@ -139,7 +139,7 @@ export function scriptedRun(): ScriptedRun {
       return await runAttempt(
         { clock: time, timer: time.timer, log },
         scriptedStore('worker-1', Object.fromEntries(recorded), options.steps),
-        handlerRegistry([handler], { onError: options.onError }).ofQueue(job.queue),
+        createRegistry([handler], { onError: options.onError }).getQueue(job.queue),
         { job, claimSentAt, invocationEndsAt: claimSentAt + (options.invocationMs ?? 900_000) },
       );
     },

@@ -79,7 +79,7 @@ export function cancelAction(board: Board, jobs: Jobs): AskedAction {
 }
 
 const SIGNAL_OUTCOMES: Readonly<Record<string, string>> = {
-  kept: 'The signal is saved until the job waits for it.',
+  buffered: 'The signal is saved until the job waits for it.',
   ended: 'The job had already ended.',
 };
 

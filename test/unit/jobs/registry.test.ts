@@ -3,7 +3,7 @@ import { z } from 'zod';
 
 import { defineJob } from '../../../shared/jobs/define-job.ts';
 import type { Job } from '../../../shared/jobs/define-job.ts';
-import { handlerRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/jobs/registry.ts';
 
 function job(fields: object = {}): Job {
   return defineJob({
@@ -16,28 +16,28 @@ function job(fields: object = {}): Job {
 }
 
 test('finds handlers by queue and type, and knows which queues have one', () => {
-  const registry = handlerRegistry([job(), job({ type: 'u' })]);
-  expect(registry.ofQueue('q')?.find('u')).toMatchObject({ queue: 'q', type: 'u' });
-  expect(registry.ofQueue('other')?.find('t')).toBeUndefined();
-  expect(registry.ofQueue('q')?.find('toString')).toBeUndefined();
+  const registry = createRegistry([job(), job({ type: 'u' })]);
+  expect(registry.getQueue('q')?.find('u')).toMatchObject({ queue: 'q', type: 'u' });
+  expect(registry.getQueue('other')?.find('t')).toBeUndefined();
+  expect(registry.getQueue('q')?.find('toString')).toBeUndefined();
   expect([registry.serves('q'), registry.serves('other')]).toEqual([true, false]);
 });
 
 test('uses the longest lease time of the handlers in a queue', () => {
-  const registry = handlerRegistry([job({ lease: '10 s' }), job({ type: 'u', lease: '90 s' })]);
-  expect(registry.ofQueue('q')?.leaseSeconds).toBe(90);
-  expect(handlerRegistry([job({ lease: '10 s' })]).ofQueue('q')?.leaseSeconds).toBe(10);
+  const registry = createRegistry([job({ lease: '10 s' }), job({ type: 'u', lease: '90 s' })]);
+  expect(registry.getQueue('q')?.leaseSeconds).toBe(90);
+  expect(createRegistry([job({ lease: '10 s' })]).getQueue('q')?.leaseSeconds).toBe(10);
 });
 
 test('uses the longest run time of the handlers in a queue', () => {
-  const registry = handlerRegistry([
+  const registry = createRegistry([
     job({ timeout: '9 s' }),
     job({ type: 'u', timeout: '25 s' }),
     job({ type: 'v' }),
     job({ queue: 'other' }),
   ]);
-  expect(registry.ofQueue('q')?.maxRunSeconds).toBe(25);
-  expect(registry.ofQueue('other')?.maxRunSeconds).toBeUndefined();
+  expect(registry.getQueue('q')?.timeoutSeconds).toBe(25);
+  expect(registry.getQueue('other')?.timeoutSeconds).toBeUndefined();
 });
 
 test.each<[string, object[]]>([
@@ -48,21 +48,21 @@ test.each<[string, object[]]>([
   ['has a progressEvery of 0 s', [{ progressEvery: '0 s' }]],
   ['has a timeout of 86401 s', [{ timeout: '86401 s' }]],
 ])('refuses at start a handler that %s', (fault, handlers) => {
-  expect(() => handlerRegistry(handlers.map((fields) => job(fields)))).toThrow(fault);
+  expect(() => createRegistry(handlers.map((fields) => job(fields)))).toThrow(fault);
 });
 
 test('C.1 refuses at start a handler that may run longer than its host allows', () => {
   const seconds = 60;
-  const timeLimit = { name: 'The host', maxRunSeconds: seconds };
+  const timeLimit = { name: 'The host', maxTimeoutSeconds: seconds };
   const most = job({ timeout: `${seconds} s` });
-  expect(handlerRegistry([most, job({ type: 'u' })], { timeLimit }).serves('q')).toBe(true);
+  expect(createRegistry([most, job({ type: 'u' })], { timeLimit }).serves('q')).toBe(true);
   const longer = job({ timeout: `${seconds + 1} s` });
-  expect(() => handlerRegistry([longer], { timeLimit })).toThrow(
+  expect(() => createRegistry([longer], { timeLimit })).toThrow(
     `has a timeout of ${seconds + 1} s, but The host stops a job after ${seconds} s: split the work into ` +
       'shorter jobs, or set the delivery of the queue to "push" or "pull"',
   );
 });
 
 test('leaves out jobs that this app only adds', () => {
-  expect(handlerRegistry([defineJob({ type: 'elsewhere' })]).serves('elsewhere')).toBe(false);
+  expect(createRegistry([defineJob({ type: 'elsewhere' })]).serves('elsewhere')).toBe(false);
 });
