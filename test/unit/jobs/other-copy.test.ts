@@ -11,7 +11,9 @@ const secondCopy = async (file: string): Promise<unknown> =>
 const errors = (await secondCopy(
   'jobs/errors.ts',
 )) as typeof import('../../../shared/jobs/errors.ts');
-const others = (await secondCopy('errors.ts')) as typeof import('../../../shared/lib/errors.ts');
+const others = (await secondCopy(
+  'lib/errors.ts',
+)) as typeof import('../../../shared/lib/errors.ts');
 
 test('the second copy has its own classes', () => {
   expect(new errors.PermanentError('card_declined', 'no')).not.toBeInstanceOf(PermanentError);
