@@ -1,7 +1,7 @@
 import type { Clock, LogFields, Logger } from '../shared/lib/ports.ts';
 
-export type LogLevel = 'info' | 'warn' | 'error';
-export type PrintLine = (level: LogLevel, line: string) => void;
+type LogLevel = 'info' | 'warn' | 'error';
+type PrintLine = (level: LogLevel, line: string) => void;
 
 /**
  * Writes one line of JSON per event. Log stores such as Workers Logs and CloudWatch read its fields.

@@ -18,7 +18,7 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
   readonly maxConcurrency?: number;
   /**
    * How many jobs one invocation runs one after another, 1 to 100. It takes none after its first second, so that other queues
-   * get their turn. Default: `LEASEHOLD_JOBS_PER_INVOCATION`, or 1 on Cloudflare and Lambda.
+   * get a slot too. Default: `LEASEHOLD_JOBS_PER_INVOCATION`, or 1 on Cloudflare and Lambda.
    */
   readonly jobsPerInvocation?: number;
   /** Names this app in the database. With a name, schedules and limits that leave the code are removed. Without one, they stay. */

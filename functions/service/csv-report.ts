@@ -39,7 +39,7 @@ export const csvReport = defineJob({
   progressEvery: '10 s',
   async run(job, context) {
     const rows = job.payload.rows.map(flattenRow);
-    const columns = job.payload.columns ?? columnsOf(rows);
+    const columns = job.payload.columns ?? listColumns(rows);
     if (columns.length > MAX_COLUMNS) {
       throw new PermanentError(
         'too_many_columns',
@@ -66,12 +66,12 @@ export const csvReport = defineJob({
   },
 });
 
-function columnsOf(rows: readonly FlatRow[]): string[] {
+function listColumns(rows: readonly FlatRow[]): string[] {
   return [...new Set(rows.flatMap((cells) => [...cells.keys()]))];
 }
 
 /** One row: column names (with dots) and cell texts. */
-export type FlatRow = ReadonlyMap<string, string>;
+type FlatRow = ReadonlyMap<string, string>;
 
 const NEEDS_QUOTES = /[",\r\n]/;
 

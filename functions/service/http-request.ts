@@ -64,7 +64,7 @@ export const httpRequest = defineJob({
     });
     const text = safeText(start.text, MAX_RESPONSE_BYTES);
     if (isSuccessStatus(status)) return { status, body: text };
-    throw failureOf(response, text, context.clock.now());
+    throw toFailure(response, text, context.clock.now());
   },
 });
 
@@ -82,7 +82,7 @@ async function fetchOrTransient(
   }
 }
 
-function failureOf(response: Response, text: string, nowMs: number): Error {
+function toFailure(response: Response, text: string, nowMs: number): Error {
   const { status, headers } = response;
   const code = statusCode(status);
   if (isRedirectStatus(status)) {
@@ -100,12 +100,12 @@ function failureOf(response: Response, text: string, nowMs: number): Error {
 }
 
 function requestHeaders(
-  given: Readonly<Record<string, string>>,
+  requested: Readonly<Record<string, string>>,
   traceparent: unknown,
   idempotencyKey: string,
 ): Headers {
   const headers = new Headers({ 'content-type': 'application/json', 'user-agent': 'Leasehold' });
-  for (const [name, value] of Object.entries(given)) {
+  for (const [name, value] of Object.entries(requested)) {
     if (!RESERVED_HEADERS.has(name.toLowerCase())) headers.set(name, value);
   }
   headers.set('idempotency-key', idempotencyKey);

@@ -34,7 +34,7 @@ export interface SqlPorts extends WaitPorts {
  * Sends one statement once, and returns its rows. It stops when `stop` aborts, and throws a `DatabaseFailure` for a failed
  * database or connection.
  */
-export type SendStatement = (
+type SendStatement = (
   text: string,
   values: readonly SqlValue[],
   stop: AbortSignal,
@@ -70,7 +70,7 @@ export function createSql(send: SendStatement, ports: SqlPorts): Sql {
  *
  * @throws {TypeError} with the number of the parameter, never with its value
  */
-export function checkBindable(values: readonly SqlValue[]): void {
+function checkBindable(values: readonly SqlValue[]): void {
   values.forEach((value: unknown, index) => {
     if (value === null || ['string', 'number', 'boolean'].includes(typeof value)) return;
     const found = Array.isArray(value) ? 'an array' : `of type ${typeof value}`;
@@ -94,7 +94,7 @@ export const RETRY_AFTER_SECONDS = 5;
 const CONTENTION_PAUSE = { baseMs: 25, capMs: 1_000 };
 const OUTAGE_PAUSE = { baseMs: 200, capMs: 5_000 };
 
-export interface RetryPorts {
+interface RetryPorts {
   readonly clock: Clock;
   readonly timer: Timer;
   readonly random: Random;
@@ -112,7 +112,7 @@ export type Attempt<Result> = (signal: AbortSignal) => Promise<Result>;
  * @throws {LeaseholdError} `database_unavailable` with `retryAfterSeconds` after the last attempt; the error of `toLeaseholdError`
  *   at once for a definite failure
  */
-export async function withRetry<Result>(
+async function withRetry<Result>(
   attempt: Attempt<Result>,
   ports: RetryPorts,
   signal?: AbortSignal,
@@ -188,7 +188,7 @@ function unavailable(failure: DatabaseFailure): LeaseholdError {
 /** During an outage, write at most one line per interval, however many calls fail. */
 const LOG_INTERVAL_MS = 10_000;
 
-export interface OutageLog {
+interface OutageLog {
   /** Call this when a database call has failed after its last attempt. */
   gaveUp(failure: DatabaseFailure, tries: number): void;
   /** Call this when a database call has succeeded. */
@@ -199,7 +199,7 @@ export interface OutageLog {
  * Logs an outage of the database in a few lines: one at the start, one every ten seconds with the number of failed calls,
  * and one at the end. Its state lives in memory, and losing it does no harm.
  */
-export function createOutageLog(log: Logger, clock: Clock): OutageLog {
+function createOutageLog(log: Logger, clock: Clock): OutageLog {
   let began: number | undefined;
   let lastLine = Number.NEGATIVE_INFINITY;
   let unlogged = 0;
@@ -252,7 +252,7 @@ export interface SqlClient extends TypeParsers {
   };
 }
 
-export interface ClientSource {
+interface ClientSource {
   /** Waits for a free client for this statement. A `LeaseholdError` ends the call without a retry. */
   connect(text: string): Promise<SqlClient>;
   /** Asks the server to stop the statement of this client. Takes a moment at most, and never rejects. */
@@ -369,7 +369,7 @@ function releaseOnce(client: SqlClient): (close: boolean) => void {
 }
 
 /** Finds the parser of a column type. Both Postgres drivers accept this interface. */
-export interface TypeParsers {
+interface TypeParsers {
   getTypeParser(oid: number, format?: 'text' | 'binary'): (text: string) => unknown;
 }
 

@@ -5,9 +5,9 @@
 import { LeaseholdError } from '../lib/errors.ts';
 import { percentDecode } from '../lib/http.ts';
 
-export const WRONG_LOGIN =
+const WRONG_LOGIN =
   'The database rejected the user name or the password. Correct them in DATABASE_URL.';
-export const WRONG_DATABASE =
+const WRONG_DATABASE =
   'The server has no database of this name. Correct it in DATABASE_URL.';
 
 /**
@@ -31,7 +31,7 @@ const SETUP_FAULTS: readonly (readonly [text: RegExp, remedy: string])[] = [
   ],
 ];
 
-export interface FailureDetails extends FailureContext {
+interface FailureDetails extends FailureContext {
   /** Removes secrets from a text. */
   readonly redact: (text: string) => string;
 }
@@ -94,7 +94,7 @@ function getTextField(thrown: unknown, name: string): string | undefined {
  * - `response_too_large`: the statement was executed, but the endpoint does not send such a large response. A repeat would
  *   end the same way.
  */
-export type FailureKind = 'definite' | 'retryable' | 'unknown' | 'response_too_large';
+type FailureKind = 'definite' | 'retryable' | 'unknown' | 'response_too_large';
 
 export interface FailureClass {
   readonly kind: FailureKind;
@@ -102,7 +102,7 @@ export interface FailureClass {
   readonly sqlState: string | undefined;
 }
 
-export interface FailureContext {
+interface FailureContext {
   /** Status of the HTTP response, if there was one. */
   readonly httpStatus?: number | undefined;
   /** Whether we stopped waiting ourselves. A cancelled statement may then have finished after all. */

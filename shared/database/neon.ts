@@ -19,7 +19,7 @@ import { createSql, createTypeParsers } from './driver.ts';
 import type { SqlPorts } from './driver.ts';
 import { DatabaseFailure, createRedactor } from './errors.ts';
 
-export interface NeonSqlOptions extends SqlPorts {
+interface NeonSqlOptions extends SqlPorts {
   /** A secret. For a host on this machine, the endpoint is `http://host:port/sql`. */
   readonly connectionString: string;
 }
@@ -120,7 +120,7 @@ export function useLocalEndpoint(): void {
 }
 
 /** The parts of a connection string that are safe to show. */
-export interface ConnectionTarget {
+interface ConnectionTarget {
   readonly user: string;
   /** As in the URL; an IPv6 address keeps its brackets. */
   readonly host: string;

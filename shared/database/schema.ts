@@ -91,7 +91,7 @@ export function reportMismatch(
   log.error(error.code, { message: error.message });
 }
 
-export interface SchemaVersion {
+interface SchemaVersion {
   /** The newest migration that the database has. */
   readonly version: number;
   /** Code whose `SCHEMA_VERSION` is lower than this must not use the database. */

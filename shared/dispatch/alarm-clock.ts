@@ -18,7 +18,7 @@ export interface AlarmStorage {
   deleteAlarm(): Promise<void>;
 }
 
-export interface AlarmClockOptions extends WaitPorts {
+interface AlarmClockOptions extends WaitPorts {
   readonly storage: AlarmStorage;
   /** Runs the tick. Before it ends, the tick requests the next time from this clock. */
   readonly tick: (signal: AbortSignal) => Promise<void>;

@@ -136,7 +136,7 @@ export const problem = named(
   }),
 );
 
-export type WakeRequest = z.input<typeof wakeRequest>;
+type WakeRequest = z.input<typeof wakeRequest>;
 
 /** A call that needs neither a token nor the database. */
 export const open = { access: 'public', queueCheck: 'none', database: false } as const;

@@ -416,7 +416,7 @@ function shareSlots(
   return launches;
 }
 
-export interface DueQuery {
+interface DueQuery {
   /** At most this many queues. */
   readonly limit: number;
   /** Counts at most this many due jobs per queue. */
@@ -459,7 +459,7 @@ type Facts = {
   readonly outbox_at?: Date | null;
 };
 
-export interface DueWork extends Facts {
+interface DueWork extends Facts {
   readonly queues: readonly DueQueue[];
   /** The side tasks that failed, by the names of their SQL functions. */
   readonly failedTasks: readonly {

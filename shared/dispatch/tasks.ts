@@ -62,7 +62,7 @@ async function onFailure(deps: DispatchDeps, task: Task, error: unknown): Promis
   }
 }
 
-export interface EndedJob extends RunOutcome {
+interface EndedJob extends RunOutcome {
   readonly job: ClaimedJob;
 }
 

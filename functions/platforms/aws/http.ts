@@ -105,7 +105,7 @@ interface ResponseHead {
 }
 
 /** A response that the function returns as a whole. */
-export interface BufferedResponse extends ResponseHead {
+interface BufferedResponse extends ResponseHead {
   readonly body: string;
   readonly isBase64Encoded: boolean;
 }

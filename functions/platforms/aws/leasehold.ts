@@ -48,7 +48,7 @@ export interface LambdaOptions<
 }
 
 /** Chooses the database by the variables of the function. Undefined: a small pool for `DATABASE_URL`. */
-export type ChooseDatabase = (variables: Variables, log: Logger) => Sql | undefined;
+type ChooseDatabase = (variables: Variables, log: Logger) => Sql | undefined;
 
 /**
  * Each handler understands each event, so a small app can use one function for everything. A stack with two functions can use

@@ -70,7 +70,7 @@ export function fitIntoQuota(config: Config, quota: number): Config {
   };
 }
 
-export type Launcher = Pick<Platform, 'launch' | 'wakeAt' | 'stayMs'>;
+type Launcher = Pick<Platform, 'launch' | 'wakeAt' | 'stayMs'>;
 
 /**
  * Returns the function that creates the launcher of one invocation. What the container remembers between them only spares

@@ -43,12 +43,12 @@ const AWAY = new Set([
  */
 export function awsFailure(service: string, thrown: unknown, remedy: string): PublishOutcome {
   const name = thrown instanceof Error ? thrown.name : '';
-  const answered = statusOf(thrown) !== undefined;
-  return awsRefusal(service, answered || AWAY.has(name) ? name : undefined, remedy);
+  const responded = getStatus(thrown) !== undefined;
+  return toAwsFailure(service, responded || AWAY.has(name) ? name : undefined, remedy);
 }
 
 /** @param name the service's error name; undefined when the service could not be reached */
-export function awsRefusal(
+export function toAwsFailure(
   service: string,
   name: string | undefined,
   remedy: string,
@@ -62,15 +62,15 @@ export function awsRefusal(
   if (REJECTIONS.has(name)) {
     return {
       outcome: 'rejected',
-      error: { code, message: `The service refused the event: ${word}.` },
+      error: { code, message: `The service rejected the event: ${word}.` },
     };
   }
   return AWAY.has(name)
     ? { outcome: 'failed', error: { code, message: `${word}: ${remedy}` }, away: true }
-    : { outcome: 'failed', error: { code, message: `The service answered ${word}.` } };
+    : { outcome: 'failed', error: { code, message: `The service responded with ${word}.` } };
 }
 
-function statusOf(thrown: unknown): number | undefined {
+function getStatus(thrown: unknown): number | undefined {
   if (typeof thrown !== 'object' || thrown === null || !('$metadata' in thrown)) return undefined;
   const { $metadata: metadata } = thrown;
   if (typeof metadata !== 'object' || metadata === null) return undefined;

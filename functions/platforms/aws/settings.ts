@@ -30,7 +30,7 @@ export interface LambdaExtension extends Extension {
 }
 
 /** Where the secrets of a deployment are stored. */
-export type SecretsRef =
+type SecretsRef =
   /** One secret in Secrets Manager. Its value is a JSON object with names and values of variables. */
   | { readonly store: 'secretsmanager'; readonly id: string }
   /** Parameters in Systems Manager, directly under a path. Each one is named after its variable. */

@@ -26,7 +26,7 @@ import type { Logger, LogFields } from '../../../shared/lib/ports.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import type { MessageQueue } from '../../extension.ts';
 
-export interface FunctionSettings {
+interface FunctionSettings {
   /** Creates the ports for the current invocation, with `FunctionHost.platform`. */
   readonly deps: () => Promise<DispatchDeps>;
   readonly log: Logger;
@@ -44,7 +44,7 @@ export interface FunctionSettings {
   readonly sweeps: boolean;
 }
 
-export interface FunctionHost {
+interface FunctionHost {
   readonly platform: (config: Config) => Partial<Platform>;
   /** Serves the cron, and the app's own requests. It responds with 202 at once, or with 401. */
   readonly serveCron: (request: Request) => Promise<Response>;

@@ -57,7 +57,7 @@ export interface NodeJobs<List extends readonly Job[] = readonly Job[]> extends 
 }
 
 /** A host that runs Node, but may freeze or end the process. */
-export interface NodeHost {
+interface NodeHost {
   readonly timeLimit?: TimeLimit | undefined;
   /** Replaces parts of the platform for the current invocation, unless `start` runs a worker. */
   platform(config: Config): Partial<Platform>;

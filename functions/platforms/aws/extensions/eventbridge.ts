@@ -5,7 +5,7 @@ import type { Publisher } from '../../../../shared/outbox/publish.ts';
 import { relayPass } from '../../../../shared/outbox/relay.ts';
 import { parseEventBridgeTarget } from '../../../../shared/outbox/settings.ts';
 import type { Extension } from '../../../extension.ts';
-import { awsFailure, awsRefusal } from '../sdk.ts';
+import { awsFailure, toAwsFailure } from '../sdk.ts';
 
 /**
  * Publishes events of the outbox to an EventBridge bus, if `LEASEHOLD_OUTBOX_EVENTBRIDGE_BUS` is set. It uses the region and the
@@ -25,7 +25,7 @@ export const eventBridge: Extension = {
   },
 };
 
-export interface EventBridgePublisherOptions {
+interface EventBridgePublisherOptions {
   readonly client: Pick<EventBridgeClient, 'send'>;
   /** Name or ARN of the bus. */
   readonly bus: string;
@@ -59,10 +59,10 @@ export function createEventBridgePublisher(options: EventBridgePublisherOptions)
         ],
       });
       try {
-        // The call can succeed although its only entry was refused.
+        // The call can succeed although its only entry was rejected.
         const { Entries: [entry] = [] } = await client.send(command, { abortSignal: signal });
         if (entry?.EventId !== undefined) return { outcome: 'published' };
-        return awsRefusal('eventbridge', entry?.ErrorCode ?? 'NoAnswer', remedy);
+        return toAwsFailure('eventbridge', entry?.ErrorCode ?? 'NoAnswer', remedy);
       } catch (error) {
         return awsFailure('eventbridge', error, remedy);
       }

@@ -29,7 +29,7 @@ export const sns: Extension = {
   },
 };
 
-export interface SnsPublisherOptions {
+interface SnsPublisherOptions {
   readonly client: Pick<SNSClient, 'send'>;
   /** A topic that ends in `.fifo` keeps the order of each aggregate and drops repeats within five minutes. */
   readonly topicArn: string;
