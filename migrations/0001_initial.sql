@@ -532,7 +532,7 @@ create table leasehold.schedules (
   name text collate "C" primary key
     constraint schedule_name_rule check (char_length(name) between 1 and 128 and name !~ '[[:cntrl:]]'),
   cron text not null,
-  zone text not null,
+  time_zone text not null,
   queue text collate "C" not null,
   type text collate "C" not null,
   payload jsonb not null,

@@ -361,7 +361,7 @@ export const NEXT_JOB: JsonObject = {
 
 export const SCHEDULE: JsonObject = {
   cron: '0 7 * * 1-5',
-  zone: 'Europe/Berlin',
+  time_zone: 'Europe/Berlin',
   queue: 'reports',
   type: 'report.daily',
   payload: {},

@@ -87,13 +87,13 @@ function withTimeouts(
 }
 
 function getSchedules({ type, queue, '~options': options }: Job): Declarations['schedules'] {
-  const { cron, zone = 'UTC', attempts, run, runBatch } = options;
+  const { cron, timeZone = 'UTC', attempts, run, runBatch } = options;
   if (cron === undefined || (run ?? runBatch) === undefined) return [];
   return [
     {
       name: type,
       cron,
-      zone,
+      timeZone,
       queue,
       type,
       ...defined({ attempts, schemaVersion: newestVersion(options) }),
@@ -141,7 +141,7 @@ export interface DeclaredSchedule {
   readonly name: string;
   readonly cron: string;
   /** IANA time zone. */
-  readonly zone: string;
+  readonly timeZone: string;
   readonly queue: string;
   readonly type: string;
   /** Default: the setting of the queue. */
@@ -253,7 +253,7 @@ function toStoredForm({ app, schedules, queues }: Declarations) {
 function toStoredSchedule({
   name,
   cron,
-  zone,
+  timeZone,
   queue,
   type,
   attempts,
@@ -261,11 +261,11 @@ function toStoredSchedule({
 }: DeclaredSchedule) {
   const wrongCron = cronProblem(cron);
   if (wrongCron !== undefined) throw invalid(`cron of "${name}"`, wrongCron);
-  const wrongZone = zoneProblem(zone);
-  if (wrongZone !== undefined) throw invalid(`zone of "${name}"`, wrongZone);
+  const wrongZone = zoneProblem(timeZone);
+  if (wrongZone !== undefined) throw invalid(`timeZone of "${name}"`, wrongZone);
   return {
     cron,
-    zone,
+    time_zone: timeZone,
     queue,
     type,
     max_attempts: attempts ?? null,

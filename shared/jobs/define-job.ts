@@ -39,7 +39,7 @@ export interface JobOptions<Type extends string, Input, Output> {
     ? string
     : 'A job with `cron` gets no payload: leave out `schema`';
   /** IANA time zone of `cron`, such as `'Europe/Oslo'`. Default: `'UTC'`. */
-  readonly zone?: string;
+  readonly timeZone?: string;
   /** Does the work. Leave it out where jobs are only added, and use `implement` where they run. */
   readonly run?: Run<Output>;
   /** Instead of `run`: does the work of many due jobs in one call. */

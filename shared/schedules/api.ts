@@ -59,9 +59,6 @@ import {
 
 const DEFAULT_MISSED_LIMIT = 10;
 
-const cron = checkedText(CRON_RULE, cronProblem);
-const zone = checkedText(ZONE_RULE, zoneProblem);
-
 const { priority, ...otherOptions } = jobOptions;
 
 /** The whole schedule. Fields that are left out get their default. */
@@ -69,8 +66,8 @@ const scheduleRequest = named(
   'ScheduleRequest',
   z.strictObject(
     {
-      cron,
-      zone,
+      cron: checkedText(CRON_RULE, cronProblem),
+      time_zone: checkedText(ZONE_RULE, zoneProblem),
       queue: queueName.optional(),
       type: typeName,
       payload: jsonWithin(MAX_PAYLOAD_BYTES),
@@ -80,7 +77,7 @@ const scheduleRequest = named(
       missed_limit: integer(1, MAX_MISSED_SLOTS).default(DEFAULT_MISSED_LIMIT),
       overlap: oneOf(OVERLAP_POLICIES).default('allow'),
     },
-    stating('must be an object with "cron", "zone", "type" and "payload"'),
+    stating('must be an object with "cron", "time_zone", "type" and "payload"'),
   ),
 );
 
@@ -98,7 +95,7 @@ const summaryFields = {
   /** A cron expression with five fields. */
   cron: z.string(),
   /** IANA time zone. */
-  zone: z.string(),
+  time_zone: z.string(),
   queue: z.string(),
   type: z.string(),
   priority: z.enum(PRIORITIES),
@@ -292,11 +289,11 @@ export const SCHEDULE_API = {
       if (['type', 'payload', 'queue'].some((field) => field in edit))
         requireScope(call, 'enqueue');
       const stored = await getAllowedSchedule(call, name);
-      const { cron, zone } = stored;
+      const { cron, time_zone } = stored;
       if (edit.queue !== undefined) requireQueue(call, edit.queue);
       const version = await checkEditedJob(call, stored, edit);
       // Store both together. Then the next slot fits them, even if another request changes one of them meanwhile.
-      const times = { cron: edit.cron ?? cron, zone: edit.zone ?? zone };
+      const times = { cron: edit.cron ?? cron, time_zone: edit.time_zone ?? time_zone };
       const schedule = await store(
         call,
         { ...edit, ...version, ...times, name },
@@ -364,7 +361,7 @@ function wakeAtNextSlot({ next_slot_at: nextSlotAt }: Schedule): Changed {
  * Stores a schedule with its next slot. The database's clock decides what "next" means, and the stored row returns its time.
  * If our clock was ahead and skipped a slot, this stores the schedule again with the right slot.
  */
-async function store<Fields extends { readonly cron: string; readonly zone: string }>(
+async function store<Fields extends { readonly cron: string; readonly time_zone: string }>(
   { sql, clock, actor }: Call,
   schedule: Fields,
   options?: { readonly must_exist: true },
@@ -375,7 +372,7 @@ async function store<Fields extends { readonly cron: string; readonly zone: stri
       await callValue(sql, 'put_schedule', { schedule, next_slot_at, actor, ...options }),
     );
   };
-  const times = slotTimes(schedule.cron, schedule.zone);
+  const times = slotTimes(schedule.cron, schedule.time_zone);
   const stored = await put(times.nextAfter(clock.now()));
   const next = times.nextAfter(Date.parse(stored.decided_until));
   const isLate =
@@ -393,9 +390,9 @@ async function setPaused(call: Call, name: string, paused: boolean): Promise<Sch
 /** Adds the next slots. They are empty if plain SQL has stored a time or zone that this code does not understand. */
 function withNextSlots({ clock }: Call, schedule: Schedule) {
   const isKnown =
-    cronProblem(schedule.cron) === undefined && zoneProblem(schedule.zone) === undefined;
+    cronProblem(schedule.cron) === undefined && zoneProblem(schedule.time_zone) === undefined;
   if (schedule.paused || !isKnown) return { ...schedule, next_slots: [] };
-  const times = slotTimes(schedule.cron, schedule.zone);
+  const times = slotTimes(schedule.cron, schedule.time_zone);
   const slots: string[] = [];
   let slot = times.nextAfter(Math.max(clock.now(), Date.parse(schedule.decided_until)));
   while (slot !== null && slots.length < SHOWN_SLOTS) {

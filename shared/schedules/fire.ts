@@ -119,7 +119,7 @@ async function fireOne(
   { sql, log, handlers }: Pick<DispatchDeps, 'sql' | 'log' | 'handlers'>,
   { schedule, now }: DueSchedule,
 ): Promise<number | undefined> {
-  const times = slotTimes(schedule.cron, schedule.zone);
+  const times = slotTimes(schedule.cron, schedule.time_zone);
   const { slots, dropped } = slotsToFire(times, {
     decidedUntil: Date.parse(schedule.decided_until),
     now: now.getTime(),

@@ -85,10 +85,10 @@ export function cronProblem(expression: string): string | undefined {
  *
  * @example zoneProblem('EST5') // ZONE_RULE
  */
-export function zoneProblem(zone: string): string | undefined {
-  if (zone.length > MAX_ZONE_CHARS || !ZONE_CHARS.test(zone)) return ZONE_RULE;
+export function zoneProblem(timeZone: string): string | undefined {
+  if (timeZone.length > MAX_ZONE_CHARS || !ZONE_CHARS.test(timeZone)) return ZONE_RULE;
   try {
-    new Intl.DateTimeFormat('en', { timeZone: zone });
+    new Intl.DateTimeFormat('en', { timeZone: timeZone });
     return undefined;
   } catch {
     return ZONE_RULE;
@@ -103,13 +103,13 @@ export function zoneProblem(zone: string): string | undefined {
  * the first time. All other expressions are intervals and continue in real time: those with `*` or a step in minute or hour,
  * or with the hours 0-23.
  *
- * @throws {LeaseholdError} `invalid_request` for `cron` or `zone`, with the problem of `cronProblem` or `zoneProblem`
+ * @throws {LeaseholdError} `invalid_request` for `cron` or `time_zone`, with the problem of `cronProblem` or `zoneProblem`
  * @example slotTimes('30 2 * * *', 'Europe/Oslo').nextAfter(Date.UTC(2026, 11, 1))
  */
-export function slotTimes(expression: string, zone: string): SlotTimes {
+export function slotTimes(expression: string, timeZone: string): SlotTimes {
   reject('cron', cronProblem(expression));
-  reject('zone', zoneProblem(zone));
-  const cron = parse(splitFields(expression), zone);
+  reject('time_zone', zoneProblem(timeZone));
+  const cron = parse(splitFields(expression), timeZone);
   return {
     nextAfter: (instantMs) => cron.nextRun(wholeSecond(instantMs))?.getTime() ?? null,
     between: (afterMs, untilMs, limit) => {
@@ -156,10 +156,10 @@ function isField(fields: readonly string[], at: number): boolean {
 }
 
 /** We give the library no function to call, so it schedules nothing and only calculates times. */
-function parse(fields: readonly string[], zone: string): Cron {
+function parse(fields: readonly string[], timeZone: string): Cron {
   return new Cron(fields.join(' '), {
     mode: '5-part',
-    timezone: zone,
+    timezone: timeZone,
     fixedTimeRule: 'no-wildcard',
     paused: true,
   });

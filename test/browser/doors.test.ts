@@ -1,7 +1,10 @@
 /** The board for people with fewer rights, without a session, or with only a keyboard. */
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { createAgent, type Agent } from './support/agent.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+
+import { createAgent } from './support/agent.ts';
+import type { Agent } from './support/agent.ts';
+import { createBoardHarness } from './support/board-harness.ts';
+import type { BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
 withBrowser('doors of the board', () => {
@@ -13,7 +16,7 @@ withBrowser('doors of the board', () => {
     await agent.call('PUT', '/v1/queues/parcels', { delivery: 'pull', max_unknown_attempts: 1 });
     await agent.call('PUT', '/v1/schedules/nightly', {
       cron: '0 3 * * *',
-      zone: 'Europe/Lisbon',
+      time_zone: 'Europe/Lisbon',
       queue: 'parcels',
       type: 'parcel.sweep',
       payload: {},

@@ -1,4 +1,5 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+
 import { createAgent } from './support/agent.ts';
 import { createBoardHarness } from './support/board-harness.ts';
 import type { BoardHarness, Person } from './support/board-harness.ts';
@@ -175,7 +176,7 @@ async function fill(
   const name = encodeURIComponent(hostile('schedule').replaceAll('/', '|').slice(0, 128));
   await agent.call('PUT', `/v1/schedules/${name}`, {
     cron: '0 3 * * *',
-    zone: 'UTC',
+    time_zone: 'UTC',
     queue: QUEUE,
     type: 'nightly',
     payload: {},

@@ -1,8 +1,11 @@
 /** Schedules, the history of changes, and the time that a person has for a job. */
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { createAgent, type Agent } from './support/agent.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+
+import { createAgent } from './support/agent.ts';
+import type { Agent } from './support/agent.ts';
+import { createBoardHarness } from './support/board-harness.ts';
+import type { BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
 const JOB = {
@@ -29,7 +32,11 @@ async function open(path: string): Promise<void> {
 }
 
 async function addSchedule(name: string): Promise<string> {
-  await sam.call('PUT', `/v1/schedules/${name}`, { ...JOB, cron: '0 3 * * *', zone: 'Asia/Tokyo' });
+  await sam.call('PUT', `/v1/schedules/${name}`, {
+    ...JOB,
+    cron: '0 3 * * *',
+    time_zone: 'Asia/Tokyo',
+  });
   return `/v1/schedules/${name}`;
 }
 

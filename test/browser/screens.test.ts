@@ -123,7 +123,7 @@ withBrowser('O.5 F.40 the screens of the board', () => {
       await agent.call('PUT', `/v1/schedules/${job.queue}`, {
         ...job,
         cron: '0 3 1 * *',
-        zone: 'UTC',
+        time_zone: 'UTC',
       });
       await agent.call('POST', '/v1/jobs', job);
       for (const path of [

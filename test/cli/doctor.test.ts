@@ -226,14 +226,14 @@ describe('doctor', () => {
   test('F.9 names a schedule that fails, with the reason', async () => {
     const [finding] = await findingsWhile(
       `select leasehold.put_schedule(
-         '{"name": "broken", "cron": "* * * * *", "zone": "Mars/Base", "queue": "q", "type": "t"}', now(), 'test');
-       select leasehold.quarantine_schedule('broken', decided_until, 'XX000', 'zone is not known') from leasehold.schedules`,
+         '{"name": "broken", "cron": "* * * * *", "time_zone": "Mars/Base", "queue": "q", "type": "t"}', now(), 'test');
+       select leasehold.quarantine_schedule('broken', decided_until, 'XX000', 'time_zone is not known') from leasehold.schedules`,
       `select leasehold.delete_schedule('broken')`,
       'database.schedules',
     );
     expect(finding).toMatchObject({
       status: 'warn',
-      found: 'schedule broken fails: zone is not known',
+      found: 'schedule broken fails: time_zone is not known',
     });
   });
 

@@ -109,7 +109,9 @@ describe('status', () => {
 });
 
 describe('schedules', () => {
-  const put = '--cron|0 3 * * *|--zone|Europe/Berlin|--queue|reports|--type|report.csv'.split('|');
+  const put = '--cron|0 3 * * *|--time-zone|Europe/Berlin|--queue|reports|--type|report.csv'.split(
+    '|',
+  );
 
   test('are created, shown, paused, resumed and deleted', async () => {
     const made = await cli.json<ScheduleAnswer>([
@@ -157,7 +159,7 @@ describe('schedules', () => {
     const edit = ['schedules', 'edit', 'kept', '--cron', '0 4 * * *', '--unset', 'schema_version'];
     expect(await cli.json<ScheduleAnswer>(edit)).toMatchObject({
       cron: '0 4 * * *',
-      zone: 'Europe/Berlin',
+      time_zone: 'Europe/Berlin',
       payload: { scope: 'all' },
       tags: ['night'],
       schema_version: null,

@@ -88,7 +88,10 @@ test('O.4 task 7: reschedule a job', async () => {
 });
 
 test('O.4 task 8: create and change a schedule', async () => {
-  await run('schedules put nightly --zone UTC --type invoice --payload [1] --cron', '0 3 * * *');
+  await run(
+    'schedules put nightly --time-zone UTC --type invoice --payload [1] --cron',
+    '0 3 * * *',
+  );
   await run('schedules edit nightly --cron', '0 4 * * *');
   expect(await api.getSchedule({ name: 'nightly' })).toMatchObject({
     cron: '0 4 * * *',

@@ -233,7 +233,13 @@ describe('operators', () => {
   test('schedules', async () => {
     const { api } = harness.client;
     const name = 'daily';
-    const daily = { cron: '0 7 * * *', zone: 'Europe/Berlin', queue: 's', type: 't', payload: {} };
+    const daily = {
+      cron: '0 7 * * *',
+      time_zone: 'Europe/Berlin',
+      queue: 's',
+      type: 't',
+      payload: {},
+    };
     expect((await api.putSchedule({ name, ...daily })).next_slots).not.toEqual([]);
     expect(await api.pauseSchedule({ name })).toMatchObject({ paused: true });
     expect(await api.resumeSchedule({ name })).toMatchObject({ paused: false });

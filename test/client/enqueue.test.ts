@@ -3,8 +3,8 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import type { Client } from '../../shared/client/client.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
 import { claimBatch } from '../../shared/client/leases.ts';
+import { defineJob } from '../../shared/jobs/define-job.ts';
 import { signToken } from '../routes/support/app-harness.ts';
 import { createClientHarness } from './support/client-harness.ts';
 import type { ClientHarness } from './support/client-harness.ts';
@@ -40,7 +40,7 @@ test('a job gets the queue and the attempts of its definition, even if this depl
 });
 
 test('a schedule gets the queue of the definition too', async () => {
-  const times = { cron: '0 7 * * *', zone: 'UTC', payload: { to: 'ada@example.com' } };
+  const times = { cron: '0 7 * * *', time_zone: 'UTC', payload: { to: 'ada@example.com' } };
   const { api } = client;
   expect(await api.putSchedule({ name: 'a', type: 'email.welcome', ...times })).toMatchObject({
     queue: 'emails',
@@ -53,7 +53,7 @@ test('a schedule gets the queue of the definition too', async () => {
 test('a token for another queue is refused, although the request names no queue', async () => {
   const token = await signToken('enqueue operate', { queues: ['email.welcome'] });
   const limited = harness.clientWith({ token });
-  const times = { cron: '0 7 * * *', zone: 'UTC', payload: {} };
+  const times = { cron: '0 7 * * *', time_zone: 'UTC', payload: {} };
   const job = { type: 'email.welcome', payload: { to: 'ada' } };
   for (const refused of [
     () => limited.enqueue(job.type, job.payload),

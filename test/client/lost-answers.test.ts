@@ -111,7 +111,7 @@ describe('a repeat after a lost answer is safe', () => {
   });
 
   test('deleting a schedule: the schedule is gone', async () => {
-    const schedule = { cron: '0 7 * * *', zone: 'UTC', queue: 's', type: 't', payload: {} };
+    const schedule = { cron: '0 7 * * *', time_zone: 'UTC', queue: 's', type: 't', payload: {} };
     const { api } = harness.client;
     await api.putSchedule({ name: 'daily', ...schedule });
     harness.befall('/daily', 'lost');

@@ -223,9 +223,15 @@ describe('S2.9 real answers match the OpenAPI document', () => {
   });
 
   test('schedules', async () => {
-    const body = { cron: '0 7 * * *', zone: 'Europe/Berlin', queue: 's', type: 't', payload: {} };
+    const body = {
+      cron: '0 7 * * *',
+      time_zone: 'Europe/Berlin',
+      queue: 's',
+      type: 't',
+      payload: {},
+    };
     await call('PUT', '/v1/schedules/daily', { body });
-    await call('PUT', '/v1/schedules/daily', { body: { ...body, zone: 'Mars/Olympus' } });
+    await call('PUT', '/v1/schedules/daily', { body: { ...body, time_zone: 'Mars/Olympus' } });
     for (const path of ['/v1/schedules/daily', '/v1/changes']) await call('GET', path);
     await call('GET', '/v1/schedules?limit=1');
     await call('PATCH', '/v1/schedules/daily', { body: { priority: 'low' } });

@@ -254,7 +254,7 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
 
   test('F.9 a broken schedule waits for its next attempt, and the others fire', async () => {
     await lab.addDueSchedule('broken');
-    await pool.query(`update leasehold.schedules set zone = 'Mars/Base'`);
+    await pool.query(`update leasehold.schedules set time_zone = 'Mars/Base'`);
     await lab.addDueSchedule('fine');
     await poll();
     expect(await launched()).toEqual({ a: 1 });

@@ -34,7 +34,7 @@ beforeAll(async () => {
     select leasehold.enqueue(leasehold.new_job_id(), q, t, 'null')
     from (values ('default', 'mail'), ('hooks', 'hook'), ('pulled', 'a'), ('pulled', 'b')) j (q, t);
     select leasehold.append_event(leasehold.new_job_id(), 'order', '42', 'order.placed', '{}');
-    select leasehold.put_schedule('{"name": "by-hand", "cron": "0 0 1 1 *", "zone": "UTC", "queue": "default", "type": "report"}', now(), 'ada');
+    select leasehold.put_schedule('{"name": "by-hand", "cron": "0 0 1 1 *", "time_zone": "UTC", "queue": "default", "type": "report"}', now(), 'ada');
     update leasehold.schedules set decided_until = now() - interval '2 years'`);
 });
 afterEach(() => {

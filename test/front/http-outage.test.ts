@@ -82,7 +82,13 @@ withFront('X.1 the HTTP API on two databases', () => {
     let stranded: string;
     beforeAll(async () => {
       stranded = await add(stopped);
-      const body = { cron: '* * * * *', zone: 'UTC', queue: working, type: how, payload: null };
+      const body = {
+        cron: '* * * * *',
+        time_zone: 'UTC',
+        queue: working,
+        type: how,
+        payload: null,
+      };
       await app.call('PUT', `/v1/schedules/${how}-${down}`, { body });
       // Open several connections, so that a retry does not get a new one.
       await Promise.all(LISTS.map((path) => get(path)));

@@ -77,7 +77,7 @@ describe.runIf(found)(`Postgres ${OLDEST_POSTGRES}${reason}`, () => {
       schedule: {
         name: 'nightly',
         cron: '* * * * *',
-        zone: 'UTC',
+        time_zone: 'UTC',
         queue: 'reports',
         type: 'report',
         payload: null,

@@ -61,7 +61,7 @@ async function resultOf(id: string): Promise<unknown> {
 }
 
 const post = async (path: string, body: unknown) => await app.call('POST', path, { body });
-const TIMES = { cron: '0 3 1 1 *', zone: 'UTC' };
+const TIMES = { cron: '0 3 1 1 *', time_zone: 'UTC' };
 
 const addByTool = async (job: object) => (await callTool(app, 'enqueue', job)).structuredContent;
 

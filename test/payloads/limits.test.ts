@@ -35,7 +35,7 @@ async function send(method: string, path: string, body: object): Promise<void> {
 }
 
 const event = { aggregateType: 'order', aggregateId: '1', type: 'placed' };
-const schedule = { cron: '0 3 1 1 *', zone: 'UTC', queue: 'any', type: 'any' };
+const schedule = { cron: '0 3 1 1 *', time_zone: 'UTC', queue: 'any', type: 'any' };
 
 test.each<[string, (payload: object) => Promise<unknown>]>([
   ['enqueue', (payload) => jobs.enqueue(any, payload)],

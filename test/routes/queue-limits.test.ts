@@ -134,7 +134,7 @@ describe('a token for certain queues', () => {
         { weight: 1 },
         { queues: [name] },
       );
-      const schedule = { cron: '0 2 * * *', zone: 'UTC', queue: name, type: 't', payload: 0 };
+      const schedule = { cron: '0 2 * * *', time_zone: 'UTC', queue: name, type: 't', payload: 0 };
       const path = `/v1/schedules/of ${name}`;
       expect((await call('PUT', encodeURI(path), schedule, { queues: [name] })).status).toBe(200);
     }

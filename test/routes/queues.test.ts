@@ -56,7 +56,13 @@ describe('a queue', () => {
   test('F.33 is deleted only when it has neither jobs nor schedules', async () => {
     const remove = async () => await app.call('DELETE', '/v1/queues/over');
     expect(await remove()).toMatchObject({ status: 404, body: { code: 'not_found' } });
-    const schedule = { cron: '0 2 * * *', zone: 'UTC', queue: 'over', type: 'task', payload: null };
+    const schedule = {
+      cron: '0 2 * * *',
+      time_zone: 'UTC',
+      queue: 'over',
+      type: 'task',
+      payload: null,
+    };
     await app.call('PUT', '/v1/queues/over', { body: {} });
     await app.call('PUT', '/v1/schedules/of-it', { body: schedule });
     const inUse = { status: 409, body: { code: 'queue_in_use' } };

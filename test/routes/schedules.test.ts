@@ -18,7 +18,7 @@ beforeEach(async () => {
 
 const NIGHTLY = {
   cron: '30 2 * * *',
-  zone: 'Europe/Oslo',
+  time_zone: 'Europe/Oslo',
   queue: 'reports',
   type: 'report.nightly',
   payload: { day: 'yesterday' },
@@ -79,9 +79,9 @@ describe('PUT /v1/schedules/{name}', () => {
     ['cron', { cron: '@reboot' }, 'cannot be "@reboot"'],
     ['cron', { cron: 5 }, 'must have five fields'],
     ['cron', { cron: undefined }, 'is required'],
-    ['zone', { zone: 'EST5' }, 'must be the IANA name of a time zone'],
-    ['zone', { zone: 'Mars/Base' }, 'must be the IANA name of a time zone'],
-    ['zone', { zone: undefined }, 'is required'],
+    ['time_zone', { time_zone: 'EST5' }, 'must be the IANA name of a time zone'],
+    ['time_zone', { time_zone: 'Mars/Base' }, 'must be the IANA name of a time zone'],
+    ['time_zone', { time_zone: undefined }, 'is required'],
     ['queue', { queue: '..' }, 'must be 1 to 128 characters'],
     ['type', { type: '' }, 'must be 1 to 128 characters'],
     ['payload', { payload: undefined }, 'is required'],
@@ -101,7 +101,11 @@ describe('PUT /v1/schedules/{name}', () => {
   });
 
   test('case H3 29 February is accepted, and runs in leap years', async () => {
-    const { status, body } = await put('leap', { ...NIGHTLY, cron: '0 0 29 2 *', zone: 'UTC' });
+    const { status, body } = await put('leap', {
+      ...NIGHTLY,
+      cron: '0 0 29 2 *',
+      time_zone: 'UTC',
+    });
     expect(status).toBe(200);
     const years = (body['next_slots'] as string[]).map((slot) => Number(slot.slice(0, 4)));
     expect(years.map((year) => year % 4)).toEqual([0, 0, 0, 0, 0]);
@@ -157,13 +161,13 @@ describe('PATCH /v1/schedules/{name}', () => {
 test('F.9 a schedule with an unknown time zone can be resumed and corrected', async () => {
   await put('nightly', NIGHTLY);
   await app.call('POST', '/v1/schedules/nightly/pause');
-  await app.database.pool.query("update leasehold.schedules set zone = 'Mars/Base'");
+  await app.database.pool.query("update leasehold.schedules set time_zone = 'Mars/Base'");
   const resumed = await app.call('POST', '/v1/schedules/nightly/resume');
   expect([resumed.status, resumed.body['paused']]).toEqual([200, false]);
   const refused = await app.call('PATCH', '/v1/schedules/nightly', { body: { priority: 'low' } });
-  expect([refused.status, refused.body['problems']]).toMatchObject([400, [{ path: 'zone' }]]);
-  const mended = await app.call('PATCH', '/v1/schedules/nightly', { body: { zone: 'UTC' } });
-  expect([mended.status, mended.body['zone']]).toEqual([200, 'UTC']);
+  expect([refused.status, refused.body['problems']]).toMatchObject([400, [{ path: 'time_zone' }]]);
+  const mended = await app.call('PATCH', '/v1/schedules/nightly', { body: { time_zone: 'UTC' } });
+  expect([mended.status, mended.body['time_zone']]).toEqual([200, 'UTC']);
 });
 
 test('F.17 a misspelt name is refused, with a suggestion that the token may see', async () => {
@@ -234,9 +238,9 @@ describe('the other routes', () => {
 
   test('a schedule with an unknown time zone can still be read', async () => {
     await put('nightly', NIGHTLY);
-    await app.database.pool.query("update leasehold.schedules set zone = 'Mars/Base'");
+    await app.database.pool.query("update leasehold.schedules set time_zone = 'Mars/Base'");
     const { status, body } = await app.call('GET', '/v1/schedules/nightly');
-    expect([status, body['zone'], body['next_slots']]).toEqual([200, 'Mars/Base', []]);
+    expect([status, body['time_zone'], body['next_slots']]).toEqual([200, 'Mars/Base', []]);
   });
 });
 

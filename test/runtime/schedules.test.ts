@@ -3,11 +3,13 @@
  * killed.
  */
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { createDeployment, type DeployedWorker, type Deployment } from '../support/deployment.ts';
+
+import { createDeployment } from '../support/deployment.ts';
+import type { DeployedWorker, Deployment } from '../support/deployment.ts';
 
 const SCHEDULE = {
   cron: '* * * * *',
-  zone: 'America/New_York',
+  time_zone: 'America/New_York',
   queue: 'reports',
   type: 'report.csv',
   payload: { rows: [{ city: 'Oslo', visits: 7 }] },
@@ -87,12 +89,12 @@ const ALL_ONCE: Finished = { schedules: NAMES.length, unbroken: true, oneAttempt
 describe('schedules in workerd', () => {
   test('case H3 the time zones of this runtime work, and invalid schedules are refused', async () => {
     const worker = await deployment.start();
-    expect((await put(worker, 'a', { zone: 'EST5' })).status).toBe(400);
-    expect((await put(worker, 'a', { zone: 'Mars/Base' })).status).toBe(400);
+    expect((await put(worker, 'a', { time_zone: 'EST5' })).status).toBe(400);
+    expect((await put(worker, 'a', { time_zone: 'Mars/Base' })).status).toBe(400);
     expect((await put(worker, 'a', { cron: '0 0 30 2 *' })).status).toBe(400);
-    const answer = await put(worker, 'a', { cron: '30 2 * * *', zone: 'Australia/Lord_Howe' });
+    const answer = await put(worker, 'a', { cron: '30 2 * * *', time_zone: 'Australia/Lord_Howe' });
     expect(answer.status).toBe(200);
-    expect(await answer.json()).toMatchObject({ zone: 'Australia/Lord_Howe' });
+    expect(await answer.json()).toMatchObject({ time_zone: 'Australia/Lord_Howe' });
   });
 
   test('case H5 two Workers tick at once: every slot fires once, and every job runs once', async () => {

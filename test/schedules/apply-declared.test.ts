@@ -24,7 +24,7 @@ beforeEach(async () => {
 const NIGHTLY: DeclaredSchedule = {
   name: 'nightly',
   cron: '0 2 * * *',
-  zone: 'Europe/Oslo',
+  timeZone: 'Europe/Oslo',
   queue: 'reports',
   type: 'report',
 };
@@ -61,7 +61,7 @@ describe('schedules and limits in the code', () => {
     expect(await apply()).toEqual({ changed: true, notApplied: [] });
     expect(await schedule()).toMatchObject({
       cron: '0 2 * * *',
-      zone: 'Europe/Oslo',
+      time_zone: 'Europe/Oslo',
       payload: null,
       max_attempts: null,
       created_by: 'code:shop',
@@ -106,7 +106,7 @@ describe('schedules and limits in the code', () => {
         { schedules: [{ ...NIGHTLY, cron: '61 * * * *' }] },
         'The cron of "nightly" has a wrong minute',
       ],
-      [{ schedules: [{ ...NIGHTLY, zone: 'Oslo' }] }, 'The zone of "nightly" must be'],
+      [{ schedules: [{ ...NIGHTLY, timeZone: 'Oslo' }] }, 'The timeZone of "nightly" must be'],
       [
         { queues: { emails: { concurrency: 0 } } },
         'The concurrency_limit of queue "emails" must be',

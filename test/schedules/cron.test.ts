@@ -74,7 +74,7 @@ describe('case H3 invalid cron expressions are refused when the schedule is crea
 
   test('a refused expression has no times', () => {
     expect(() => slotTimes('0 0 30 2 *', 'UTC')).toThrow('cron must match at least one date');
-    expect(() => slotTimes('0 0 * * *', 'EST5')).toThrow('zone must be the IANA name');
+    expect(() => slotTimes('0 0 * * *', 'EST5')).toThrow('time_zone must be the IANA name');
   });
 });
 

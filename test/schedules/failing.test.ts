@@ -21,7 +21,7 @@ async function breakZone(name: string): Promise<void> {
   await world.put(name);
   await world.ticksStoppedFor(name, 61);
   await world.database.pool.query(
-    "update leasehold.schedules set zone = 'Mars/Base' where name = $1",
+    "update leasehold.schedules set time_zone = 'Mars/Base' where name = $1",
     [name],
   );
 }
@@ -38,7 +38,7 @@ test('F.9 a hundred schedules that fail do not stop a healthy one', async () => 
   await world.ticksStoppedFor('healthy', 61);
   await world.database.pool.query(
     `select leasehold.put_schedule(
-       jsonb_build_object('name', 'broken ' || i, 'cron', '* * * * *', 'zone', 'Mars/Base', 'queue', 'q', 'type', 't'),
+       jsonb_build_object('name', 'broken ' || i, 'cron', '* * * * *', 'time_zone', 'Mars/Base', 'queue', 'q', 'type', 't'),
        clock_timestamp() - interval '1 hour', 'test')
      from generate_series(1, 100) i`,
   );
@@ -55,7 +55,7 @@ test('F.9 a schedule that fails shows the error and the time of the next attempt
     name: 'broken',
   });
   expect(schedule?.failure).toMatchObject({
-    message: expect.stringContaining('zone must be the IANA name') as string,
+    message: expect.stringContaining('time_zone must be the IANA name') as string,
     failures: 1,
   });
   const waitMs = Date.parse(schedule?.failure?.retry_at ?? '') - Date.now();
@@ -93,7 +93,7 @@ test('F.9 a schedule that is corrected outside the API fires at its next attempt
   await breakZone('broken');
   await fireSchedules(world.deps());
   await world.database.pool.query(
-    `update leasehold.schedules set zone = 'UTC';
+    `update leasehold.schedules set time_zone = 'UTC';
      update leasehold.quarantine set retry_at = clock_timestamp()`,
   );
   expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, failed: 0 });

@@ -69,7 +69,14 @@ test.each([
     message: expect.stringContaining(`jobs[0].${message}`) as string,
   });
   const put = `select leasehold.put_schedule($1::jsonb, null, 'test')`;
-  const schedule = { name: 'x', cron: '* * * * *', zone: 'UTC', queue: 'q', type: 't', [name]: 5 };
+  const schedule = {
+    name: 'x',
+    cron: '* * * * *',
+    time_zone: 'UTC',
+    queue: 'q',
+    type: 't',
+    [name]: 5,
+  };
   await expect(world.database.pool.query(put, [JSON.stringify(schedule)])).rejects.toMatchObject({
     code: 'LH001',
     message: expect.stringContaining(message) as string,

@@ -170,9 +170,9 @@ describe('case H5 each scheduled time creates exactly one job', () => {
 
 describe('one schedule does not stop the others', () => {
   test('when this runtime does not know its time zone or time', async () => {
-    await world.put('broken', { zone: 'UTC' });
+    await world.put('broken', { time_zone: 'UTC' });
     await world.database.pool.query(
-      "update leasehold.schedules set zone = 'Mars/Base' where name = 'broken'",
+      "update leasehold.schedules set time_zone = 'Mars/Base' where name = 'broken'",
     );
     await world.put('whole');
     await world.ticksStoppedFor('broken', 61);
@@ -193,7 +193,7 @@ describe('one schedule does not stop the others', () => {
   test('one tick handles more schedules than fit into one read', async () => {
     await world.database.pool.query(
       `select leasehold.put_schedule(
-         jsonb_build_object('name', 's' || i, 'cron', '* * * * *', 'zone', 'UTC', 'queue', 'q', 'type', 't',
+         jsonb_build_object('name', 's' || i, 'cron', '* * * * *', 'time_zone', 'UTC', 'queue', 'q', 'type', 't',
            'payload', i),
          clock_timestamp() - interval '1 second', 'test')
        from generate_series(1, 230) i`,

@@ -16,7 +16,7 @@ beforeEach(() => database.pool.query('delete from leasehold.schedules'));
 const SETTINGS: ScheduleSettings = {
   name: 'nightly',
   cron: '30 2 * * *',
-  zone: 'Europe/Oslo',
+  time_zone: 'Europe/Oslo',
   queue: 'reports',
   type: 'report',
   payload: { a: [1, null] },

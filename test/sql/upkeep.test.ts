@@ -182,7 +182,7 @@ describe('what retention keeps', () => {
     await db.pool.query(`
       insert into leasehold.schedule_slots
       select 's', now() - days * interval '1 day', gen_random_uuid() from unnest('{29, 31, 32}'::int[]) days;
-      insert into leasehold.schedules (name, cron, zone, queue, type, payload, decided_until, created_by, last_job_id)
+      insert into leasehold.schedules (name, cron, time_zone, queue, type, payload, decided_until, created_by, last_job_id)
       select 's', '0 0 * * *', 'UTC', 'q', 't', '1', now(), 'test', job_id
       from leasehold.schedule_slots order by slot_at limit 1`);
     await db.pool.query(RETAIN);

@@ -184,7 +184,7 @@ describe('B.1 S1.16 changes by people', () => {
     const at = new Date(Date.now() + 3 * 60_000);
     const cron = `${at.getUTCMinutes()} ${at.getUTCHours()} * * *`;
     const seconds = (new Date(at).setUTCSeconds(0, 0) - Date.now()) / 1000;
-    const body = { cron, zone: 'UTC', queue: MINE, type: 'task', payload: null };
+    const body = { cron, time_zone: 'UTC', queue: MINE, type: 'task', payload: null };
     await app.call('PUT', '/v1/schedules/nightly', { body });
     expect(await wakes()).toEqual([near(seconds)]);
     await app.call('POST', '/v1/schedules/nightly/pause', { body: {} });

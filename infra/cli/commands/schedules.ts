@@ -19,7 +19,7 @@ const ZONE_HELP = 'IANA time zone, such as Europe/Berlin';
 
 interface ScheduleOptions {
   readonly cron?: string;
-  readonly zone?: string;
+  readonly timeZone?: string;
   readonly queue?: string;
   readonly type?: string;
   readonly payload?: string;
@@ -28,7 +28,7 @@ interface ScheduleOptions {
   readonly overlap?: OverlapPolicy;
 }
 
-type PutOptions = ScheduleOptions & Required<Pick<ScheduleOptions, 'cron' | 'zone' | 'type'>>;
+type PutOptions = ScheduleOptions & Required<Pick<ScheduleOptions, 'cron' | 'timeZone' | 'type'>>;
 type EditOptions = ScheduleOptions & { readonly unset?: readonly string[] };
 
 export const scheduleCommands: Register = (program) => {
@@ -60,7 +60,7 @@ export const scheduleCommands: Register = (program) => {
       .description('create a schedule, or replace all of its settings')
       .argument('<name>')
       .requiredOption('--cron <fields>', CRON_HELP)
-      .requiredOption('--zone <zone>', ZONE_HELP)
+      .requiredOption('--time-zone <name>', ZONE_HELP)
       .option('--queue <queue>', 'default: the queue of the type')
       .requiredOption('--type <type>'),
   )
@@ -68,12 +68,12 @@ export const scheduleCommands: Register = (program) => {
       'after',
       `
 Example
-  leasehold schedules put nightly --cron '0 3 * * *' --zone Europe/Berlin --type report.csv`,
+  leasehold schedules put nightly --cron '0 3 * * *' --time-zone Europe/Berlin --type report.csv`,
     )
     .runs(async (cli, name: string, options: PutOptions) => {
       const client = cli.client();
-      const { cron, zone, type } = options;
-      const passed = { ...(await toScheduleFields(cli, options)), cron, zone, type };
+      const { cron, timeZone, type } = options;
+      const passed = { ...(await toScheduleFields(cli, options)), cron, time_zone: timeZone, type };
       await rejectLostSettings(name, passed, await client.api.getSchedule({ name }));
       show(cli, await client.api.putSchedule({ payload: null, ...passed, name }));
     });
@@ -84,7 +84,7 @@ Example
       .description('change settings of a schedule; the others stay as they are')
       .argument('<name>')
       .option('--cron <fields>', CRON_HELP)
-      .option('--zone <zone>', ZONE_HELP)
+      .option('--time-zone <name>', ZONE_HELP)
       .option('--queue <queue>')
       .option('--type <type>'),
   )
@@ -154,12 +154,20 @@ function withScheduleOptions(command: CliCommand): CliCommand {
 
 /** The given options, with the field names of the API. */
 async function toScheduleFields({ terminal }: Cli, options: ScheduleOptions) {
-  const { cron, zone, queue, type, payload, missed, missedLimit, overlap } = options;
+  const { cron, timeZone, queue, type, payload, missed, missedLimit, overlap } = options;
   return {
     ...(payload === undefined
       ? {}
       : { payload: await readJsonInput(terminal, '--payload', payload) }),
-    ...defined({ cron, zone, queue, type, missed, missed_limit: missedLimit, overlap }),
+    ...defined({
+      cron,
+      time_zone: timeZone,
+      queue,
+      type,
+      missed,
+      missed_limit: missedLimit,
+      overlap,
+    }),
     ...toJobFields(options),
   };
 }
@@ -203,7 +211,7 @@ function scheduleColumns({ terminal, paint }: Cli): readonly Column<ScheduleSumm
   return [
     { title: 'NAME', value: ({ name }) => name, canShrink: true },
     { title: 'CRON', value: ({ cron }) => cron },
-    { title: 'ZONE', value: ({ zone }) => zone },
+    { title: 'ZONE', value: ({ time_zone }) => time_zone },
     { title: 'QUEUE', value: ({ queue }) => queue, canShrink: true },
     { title: 'TYPE', value: ({ type }) => type, canShrink: true },
     {

@@ -2,8 +2,8 @@
 -- has changed in the code since the last call, it writes nothing. So every process can call it when it starts.
 --
 --   p_app        the name of the app; null: no schedule is ever deleted
---   p_schedules  {name: {"cron", "zone", "queue", "type", "max_attempts", "schema_version"}}; the caller has checked
---                cron and zone
+--   p_schedules  {name: {"cron", "time_zone", "queue", "type", "max_attempts", "schema_version"}}; the caller has checked
+--                cron and time_zone
 --   p_queues     {name: settings}, as leasehold.configure_queue takes them
 --
 -- Only what has changed in the code is written. What people have changed in the meantime stays, and a paused schedule

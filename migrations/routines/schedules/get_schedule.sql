@@ -19,7 +19,7 @@ as $$
   select jsonb_build_object(
     'name', s.name,
     'cron', s.cron,
-    'zone', s.zone,
+    'time_zone', s.time_zone,
     'queue', s.queue,
     'type', s.type,
     'payload', s.payload,

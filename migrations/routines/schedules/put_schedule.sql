@@ -5,7 +5,7 @@
 -- The caller has checked the cron expression and computed the next slot. If the queue is new to the schedule and does
 -- not exist, it is created.
 --
---   p_schedule      {"name", "cron", "zone", "queue", "type", "payload", "missed", "missed_limit", "overlap"} and any
+--   p_schedule      {"name", "cron", "time_zone", "queue", "type", "payload", "missed", "missed_limit", "overlap"} and any
 --                   option of leasehold.enqueue_batch except id, delay_ms and run_at
 --   p_next_slot_at  the first slot after now, or null when there is none
 --   p_actor         who changes it, 1 to 200 characters
@@ -14,7 +14,7 @@
 -- Returns the schedule, or null when it must exist and does not. Raises LH001 for an unknown field or an invalid name,
 -- and a check violation for an invalid value that the caller let through.
 -- Example:
---   select leasehold.put_schedule('{"name": "nightly", "cron": "0 2 * * *", "zone": "Europe/Oslo", …}', '…', 'maria');
+--   select leasehold.put_schedule('{"name": "nightly", "cron": "0 2 * * *", "time_zone": "Europe/Oslo", …}', '…', 'maria');
 create or replace function leasehold.put_schedule(
   p_schedule jsonb,
   p_next_slot_at timestamptz,
@@ -28,7 +28,7 @@ set search_path = pg_catalog, pg_temp
 as $$
 declare
   v_fields constant text[] := array[
-    'name', 'cron', 'zone', 'queue', 'type', 'payload', 'priority', 'max_attempts', 'missed', 'missed_limit', 'overlap'
+    'name', 'cron', 'time_zone', 'queue', 'type', 'payload', 'priority', 'max_attempts', 'missed', 'missed_limit', 'overlap'
   ];
   v_options constant text[] := array(
     select o from unnest(leasehold.new_job_options()) o where o not in ('id', 'delay_ms', 'run_at', 'defaults')
@@ -60,10 +60,10 @@ begin
     insert into leasehold.queues (name) values (s.queue) on conflict do nothing;
   end if;
   insert into leasehold.schedules as old
-    (name, cron, zone, queue, type, payload, priority, max_attempts, options, missed, missed_limit, overlap, decided_until,
+    (name, cron, time_zone, queue, type, payload, priority, max_attempts, options, missed, missed_limit, overlap, decided_until,
       next_slot_at, last_job_id, created_by)
   values (
-    s.name, s.cron, s.zone, s.queue, s.type, coalesce(s.payload, 'null'), coalesce(s.priority, 'normal'), s.max_attempts,
+    s.name, s.cron, s.time_zone, s.queue, s.type, coalesce(s.payload, 'null'), coalesce(s.priority, 'normal'), s.max_attempts,
     s.options, coalesce(s.missed, 'latest'), coalesce(s.missed_limit, 10), coalesce(s.overlap, 'allow'),
     clock_timestamp(),
     p_next_slot_at,
@@ -72,7 +72,7 @@ begin
   )
   on conflict (name) do update
   set cron = excluded.cron,
-    zone = excluded.zone,
+    time_zone = excluded.time_zone,
     queue = excluded.queue,
     type = excluded.type,
     payload = excluded.payload,
@@ -83,12 +83,12 @@ begin
     missed_limit = excluded.missed_limit,
     overlap = excluded.overlap,
     decided_until = case
-      when (old.cron, old.zone) = (excluded.cron, excluded.zone) then old.decided_until
+      when (old.cron, old.time_zone) = (excluded.cron, excluded.time_zone) then old.decided_until
       else excluded.decided_until
     end,
-    pauses = case when (old.cron, old.zone) = (excluded.cron, excluded.zone) then old.pauses else '{}' end,
+    pauses = case when (old.cron, old.time_zone) = (excluded.cron, excluded.time_zone) then old.pauses else '{}' end,
     next_slot_at = case
-      when (old.cron, old.zone) = (excluded.cron, excluded.zone) then least(old.next_slot_at, excluded.next_slot_at)
+      when (old.cron, old.time_zone) = (excluded.cron, excluded.time_zone) then least(old.next_slot_at, excluded.next_slot_at)
       else excluded.next_slot_at
     end,
     updated_at = clock_timestamp()

@@ -7,7 +7,7 @@
 --   p_message        what is wrong, for people; no values of a payload
 --
 -- Returns when to try again, or null when the failure no longer matters.
--- Example: select leasehold.quarantine_schedule('nightly', '…', 'XX000', 'zone: is not known');
+-- Example: select leasehold.quarantine_schedule('nightly', '…', 'XX000', 'time_zone: is not known');
 create or replace function leasehold.quarantine_schedule(
   p_name text,
   p_decided_until timestamptz,

@@ -28,9 +28,9 @@ const SCHEDULES = [
   ['newsletter', '0 10 1 * *', 'emails', 'email.newsletter'],
 ] as const;
 
-export async function fillBoard(harness: BoardHarness, zone = 'UTC'): Promise<SampleBoard> {
+export async function fillBoard(harness: BoardHarness, timeZone = 'UTC'): Promise<SampleBoard> {
   const { pool } = harness.deployment.database;
-  await addChanges(harness, zone);
+  await addChanges(harness, timeZone);
   await pool.query(readFileSync(new URL('sample-week.sql', import.meta.url), 'utf8'));
   const shop = await createAgent(harness, 'shop');
   const order = await add(shop, 'payments', 'order.return');
@@ -55,7 +55,7 @@ async function add(agent: Agent, queue: string, type: string, more: object = {})
 }
 
 /** Sets up queues and schedules, and changes some of them over several days. */
-async function addChanges(harness: BoardHarness, zone: string): Promise<void> {
+async function addChanges(harness: BoardHarness, timeZone: string): Promise<void> {
   const sam = await createAgent(harness, 'sam@acme.test');
   const jonas = await createAgent(harness, 'jonas@acme.test');
   // The log refuses updates, so this transaction turns its triggers off.
@@ -70,7 +70,7 @@ async function addChanges(harness: BoardHarness, zone: string): Promise<void> {
   }
   for (const [name, cron, queue, type] of SCHEDULES) {
     const job = { queue, type, payload: { scope: 'all', send_to: 'finance@acme.test' } };
-    await jonas.call('PUT', `/v1/schedules/${name}`, { cron, zone, ...job });
+    await jonas.call('PUT', `/v1/schedules/${name}`, { cron, time_zone: timeZone, ...job });
   }
   await letPass('7 days');
   await sam.call('POST', '/v1/queues/emails/pause', { reason: 'The mail provider is down' });

@@ -1,7 +1,7 @@
-import type { HttpDeps } from '../../../functions/http/route.ts';
 import { afterAll, beforeEach } from 'vitest';
 import { z } from 'zod';
 
+import type { HttpDeps } from '../../../functions/http/route.ts';
 import { createDispatchState, dispatch } from '../../../shared/dispatch/dispatcher.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
@@ -101,7 +101,7 @@ export async function createLab() {
     /** Adds a schedule of the queue `a` whose slot has come. */
     addDueSchedule: (name: string) =>
       pool.query(
-        `select leasehold.put_schedule('{"name": "${name}", "cron": "0 0 1 1 *", "zone": "UTC", "queue": "a", "type": "t"}', now(), 'test');
+        `select leasehold.put_schedule('{"name": "${name}", "cron": "0 0 1 1 *", "time_zone": "UTC", "queue": "a", "type": "t"}', now(), 'test');
          update leasehold.schedules set decided_until = now() - interval '2 years' where name = '${name}'`,
       ),
     /** Makes each statement fail that calls this routine. */

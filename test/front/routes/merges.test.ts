@@ -23,7 +23,7 @@ withFront('X.1 merged answers', () => {
       escalated.push(await stoppedJob(cluster.front, queue, 'escalated'));
       await read(
         'put_schedule',
-        { name: `s${at}`, cron: '0 0 * * *', zone: 'UTC', queue, type: 't' },
+        { name: `s${at}`, cron: '0 0 * * *', time_zone: 'UTC', queue, type: 't' },
         null,
         'maria',
       );

@@ -1,8 +1,10 @@
 import { expect, test } from 'vitest';
-import { call, useCluster, type Row } from '../support/sql-front.ts';
+
+import { call, useCluster } from '../support/sql-front.ts';
+import type { Row } from '../support/sql-front.ts';
 import { withFront } from '../support/with-front.ts';
 
-const DAILY = { cron: '0 0 * * *', zone: 'UTC', type: 'report' };
+const DAILY = { cron: '0 0 * * *', time_zone: 'UTC', type: 'report' };
 
 withFront('X.1 schedules in two databases', () => {
   const cluster = useCluster();

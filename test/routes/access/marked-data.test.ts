@@ -93,7 +93,7 @@ test('a parent shows the results of its children to a caller who may read them a
 });
 
 test('only a caller who may add jobs chooses what a schedule adds', async () => {
-  const schedule = { cron: '0 0 1 1 *', zone: 'UTC', type: 'task', payload: 1 };
+  const schedule = { cron: '0 0 1 1 *', time_zone: 'UTC', type: 'task', payload: 1 };
   const status = async (method: string, body: Fields, scope = 'operate') =>
     (await app.call(method, '/v1/schedules/mine', { body, scope })).status;
   expect(await status('PUT', schedule)).toBe(403);
@@ -255,7 +255,7 @@ async function fillQueue(queue: string): Promise<Fields[]> {
     body: { as_person: true, queues: [queue] },
   });
   const [held] = claim.body['jobs'] as Fields[];
-  const schedule = { cron: '0 0 1 1 *', zone: 'UTC', queue, type: 'task', payload: mark };
+  const schedule = { cron: '0 0 1 1 *', time_zone: 'UTC', queue, type: 'task', payload: mark };
   await app.call('PUT', `/v1/schedules/${queue}`, { body: schedule });
   await app.call('PUT', '/v1/queues/empty', { body: { weight: 2 } });
   return [{ id: held?.['id'], queue, fencing_token: held?.['fencing_token'] }, ...made];

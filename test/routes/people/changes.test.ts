@@ -13,7 +13,7 @@ const app = await createAppHarness();
 afterAll(() => app.close());
 const { sql, pool } = app.database;
 
-const SCHEDULE = { cron: '0 7 * * *', zone: 'UTC', type: 't', payload: 'secret' };
+const SCHEDULE = { cron: '0 7 * * *', time_zone: 'UTC', type: 't', payload: 'secret' };
 
 async function act(method: string, path: string, body?: object) {
   const answer = await app.call(method, `/v1/${path}`, { body, actor: 'maria' });

@@ -89,8 +89,8 @@ const TEMPLATES: readonly Template[] = [
   { path: '/work', body: { queue: 'fuzz' }, optional: 'depth' },
   {
     path: '/schedules/:name',
-    body: { cron: '* * * * *', zone: 'UTC', queue: 'fuzz', type: 't', payload: 1 },
-    optional: 'cron zone priority max_attempts missed overlap',
+    body: { cron: '* * * * *', time_zone: 'UTC', queue: 'fuzz', type: 't', payload: 1 },
+    optional: 'cron time_zone priority max_attempts missed overlap',
   },
 ];
 const NO_TEMPLATE: Template = { path: '', body: {}, optional: 'reason' };

@@ -123,7 +123,7 @@ const FIELDS: Readonly<Record<string, fc.Arbitrary<unknown>>> = {
   on_exhausted: fc.constantFrom('dead', 'escalate'),
   depth: fc.nat(8),
   cron: fc.constantFrom('* * * * *', '0 0 30 2 *', '60 * * * *'),
-  zone: fc.constantFrom('UTC', 'Mars/Base'),
+  time_zone: fc.constantFrom('UTC', 'Mars/Base'),
   missed: fc.constantFrom('skip', 'latest', 'all'),
   overlap: fc.constantFrom('allow', 'skip'),
   tag: fc.constant('red'),

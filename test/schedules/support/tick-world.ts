@@ -77,7 +77,7 @@ export async function createTickWorld(): Promise<TickWorld> {
       const schedule = {
         name,
         cron: '* * * * *',
-        zone: 'UTC',
+        time_zone: 'UTC',
         queue: SERVED,
         type: 't',
         payload: null,
@@ -88,7 +88,7 @@ export async function createTickWorld(): Promise<TickWorld> {
         overlap: 'allow',
         ...settings,
       };
-      const next = slotTimes(schedule.cron, schedule.zone).nextAfter(await databaseNow());
+      const next = slotTimes(schedule.cron, schedule.time_zone).nextAfter(await databaseNow());
       return await callValue(sql, 'put_schedule', {
         schedule,
         next_slot_at: next === null ? null : new Date(next).toISOString(),

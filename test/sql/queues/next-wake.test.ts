@@ -106,7 +106,7 @@ describe('B.1 leasehold.next_wake', () => {
     const schedule = {
       name,
       cron: '0 3 * * *',
-      zone: 'UTC',
+      time_zone: 'UTC',
       queue: 'mine',
       type: 't',
       payload: null,

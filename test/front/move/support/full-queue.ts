@@ -23,7 +23,7 @@ export async function fillQueue({ pool }: TestDatabase): Promise<void> {
       perform leasehold.complete(j.job_id, 'w', 1, 'null');
       j := leasehold.claim('emails', 'w', gen_random_uuid());
       perform leasehold.fail(j.job_id, 'w', 1, '{"code": "broken"}', 'permanent');
-      perform leasehold.put_schedule('{"name": "nightly", "cron": "0 2 * * *", "zone": "UTC", "queue": "emails",
+      perform leasehold.put_schedule('{"name": "nightly", "cron": "0 2 * * *", "time_zone": "UTC", "queue": "emails",
         "type": "report", "payload": {}}', now() + interval '1 day', 'maria');
       perform leasehold.quarantine('schedule', 'nightly', 'emails', 'XX000', 'broken');
       insert into leasehold.schedule_slots values ('nightly', now(), j.job_id), ('deleted', now() - interval '1 day', j.job_id);

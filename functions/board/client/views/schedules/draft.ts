@@ -38,12 +38,12 @@ export const MORE_SETTINGS = {
 } satisfies Record<string, Setting>;
 
 export type SettingName =
-  'cron' | 'zone' | 'queue' | 'type' | 'payload' | keyof typeof MORE_SETTINGS;
+  'cron' | 'time_zone' | 'queue' | 'type' | 'payload' | keyof typeof MORE_SETTINGS;
 export type Draft = Readonly<Partial<Record<SettingName, string>>>;
 
 export const SCHEDULE_SETTINGS: Readonly<Record<SettingName, Setting>> = {
   cron: { label: 'When' },
-  zone: { label: 'Time zone' },
+  time_zone: { label: 'Time zone' },
   queue: { label: 'Queue' },
   type: { label: 'Job type' },
   payload: { label: 'Payload', kind: 'json' },

@@ -46,9 +46,9 @@ export function ScheduleFields(props: {
           onChange={(cron) => props.edit('cron', cron)}
         />
       )}
-      <Preview cron={props.text('cron')} zone={props.text('zone')} />
+      <Preview cron={props.text('cron')} timeZone={props.text('time_zone')} />
       <div class="pair">
-        <Field {...field('zone', { list: 'zones', required: true })} />
+        <Field {...field('time_zone', { list: 'zones', required: true })} />
         <Field {...field('queue', { list: 'queues' })} />
       </div>
       <Suggestions id="zones" values={Intl.supportedValuesOf('timeZone')} />
@@ -67,16 +67,16 @@ export function ScheduleFields(props: {
   );
 }
 
-function Preview({ cron, zone }: { readonly cron: string; readonly zone: string }) {
-  const runs = nextRuns({ cron, zone }, useBoard().clock.get(), { count: 5 });
-  const inZone = zoneProblem(zone);
+function Preview({ cron, timeZone }: { readonly cron: string; readonly timeZone: string }) {
+  const runs = nextRuns({ cron, time_zone: timeZone }, useBoard().clock.get(), { count: 5 });
+  const inZone = zoneProblem(timeZone);
   return (
     <div class="said">
       <p aria-live="polite">
         {runs.length > 0 ? (
           <>
             <b>{cronWords(cron)}</b>
-            {zone !== viewerZone() && ` (${zone})`}
+            {timeZone !== viewerZone() && ` (${timeZone})`}
           </>
         ) : inZone ? (
           `The time zone ${inZone}.`
@@ -87,7 +87,7 @@ function Preview({ cron, zone }: { readonly cron: string; readonly zone: string 
       <ol aria-label="Next runs">
         {runs.map((run) => (
           <li key={run}>
-            <span>{dayText(run, zone)}</span> {minuteText(run, zone)}
+            <span>{dayText(run, timeZone)}</span> {minuteText(run, timeZone)}
           </li>
         ))}
       </ol>

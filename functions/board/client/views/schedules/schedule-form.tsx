@@ -11,14 +11,8 @@ import { useSubmit } from '../../parts/use-submit.ts';
 import { Problem } from '../../problem.ts';
 import { pathTo } from '../../router.ts';
 import type { Schedule } from '../../wire.ts';
-import {
-  requestOf,
-  SCHEDULE_SETTINGS,
-  settingWords,
-  textOf,
-  type Draft,
-  type SettingName,
-} from './draft.ts';
+import { requestOf, SCHEDULE_SETTINGS, settingWords, textOf } from './draft.ts';
+import type { Draft, SettingName } from './draft.ts';
 import { askDelete, askRun, askSwitch, scheduleUrl } from './schedule-actions.ts';
 import { ScheduleFields } from './schedule-fields.tsx';
 
@@ -47,7 +41,9 @@ export function ScheduleForm({ schedule, changed }: Props) {
   const board = useBoard();
   const [name, setName] = useState(schedule?.name ?? '');
   const [draft, setDraft] = useState<Draft>(
-    schedule ? {} : { cron: '30 7 * * *', zone: viewerZone(), payload: '{}', priority: 'normal' },
+    schedule
+      ? {}
+      : { cron: '30 7 * * *', time_zone: viewerZone(), payload: '{}', priority: 'normal' },
   );
   const saved = (key: SettingName): string => (schedule ? textOf(schedule, key) : '');
   const edits = (Object.entries(draft) as [SettingName, string][]).filter(

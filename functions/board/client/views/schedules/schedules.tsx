@@ -8,7 +8,8 @@ import { Answer, Head } from '../../parts/page.tsx';
 import { Ago, Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
 import { State } from '../../parts/state.tsx';
 import { useReloads } from '../../parts/use-live.ts';
-import { jobPath, pathTo, withQuery, type Filters } from '../../router.ts';
+import { jobPath, pathTo, withQuery } from '../../router.ts';
+import type { Filters } from '../../router.ts';
 import type { ScheduleSummary } from '../../wire.ts';
 import { EditSchedule, ScheduleForm } from './schedule-form.tsx';
 import { cronWords } from './timetable.ts';
@@ -134,7 +135,7 @@ function List({
                 </Link>
                 <small>
                   {cronWords(one.cron)}
-                  {one.zone !== viewerZone() && ` (${one.zone})`}
+                  {one.time_zone !== viewerZone() && ` (${one.time_zone})`}
                 </small>
                 {one.failure && <small>{one.failure.message}</small>}
               </th>

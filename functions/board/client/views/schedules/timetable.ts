@@ -17,12 +17,12 @@ export function cronWords(cron: string): string {
 
 /** The runs after a time, in milliseconds; none for an invalid timetable. Runs within `gapMs` after another are left out. */
 export function nextRuns(
-  { cron, zone }: { readonly cron: string; readonly zone: string },
+  { cron, time_zone }: { readonly cron: string; readonly time_zone: string },
   afterMs: number,
   { count = Infinity, untilMs = Infinity, gapMs = 0 },
 ): readonly number[] {
-  if (cronProblem(cron) ?? zoneProblem(zone)) return [];
-  const times = slotTimes(cron, zone);
+  if (cronProblem(cron) ?? zoneProblem(time_zone)) return [];
+  const times = slotTimes(cron, time_zone);
   const runs: number[] = [];
   let next = times.nextAfter(afterMs);
   while (next !== null && next <= untilMs && runs.length < count) {

@@ -42,7 +42,7 @@ export function Week({ schedules }: { readonly schedules: readonly ScheduleSumma
 function Row({ schedule, now }: { readonly schedule: ScheduleSummary; readonly now: number }) {
   const runs = useMemo(
     () => nextRuns(schedule, now, { untilMs: now + WEEK_MS, gapMs: HOUR_MS - 1 }),
-    [schedule.cron, schedule.zone, now],
+    [schedule.cron, schedule.time_zone, now],
   );
   const [look, path] = schedule.paused
     ? ['off', 'M0 7H168']
