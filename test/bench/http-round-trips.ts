@@ -1,13 +1,12 @@
 import { uuidv7 } from 'uuidv7';
 
-import type { SqlEndpoint } from '../support/sql-endpoint.ts';
 import { migrate } from '../../infra/migrate.ts';
+import { callRow } from '../../shared/database/call-sql.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { claim } from '../sql/support/leases/claim.ts';
-import type { ClaimedJob } from '../sql/support/leases/claimed-job.ts';
-import { completeAndClaim } from '../sql/support/leases/complete-and-claim.ts';
-import { complete } from '../sql/support/leases/complete.ts';
+import { getNextJob, tryClaim } from '../sql/support/lease-core.ts';
+import type { ClaimedJob } from '../sql/support/lease-core.ts';
 import { createHttpSql } from '../support/http-sql.ts';
+import type { SqlEndpoint } from '../support/sql-endpoint.ts';
 import type { Bench, BenchResult } from './support/bench.ts';
 import { interleave } from './support/rounds.ts';
 import { ratio, spread } from './support/stats.ts';
@@ -72,24 +71,32 @@ async function chain(
   const requestsBefore = endpoint.requests;
   const begun = performance.now();
   for (let done = 0; done < jobs; done += 1) {
-    const lease = { jobId: job.jobId, owner: OWNER, fencingToken: job.fencingToken };
+    const lease = { job_id: job.job_id, owner: OWNER, fencing_token: job.fencing_token };
     if (form === 'two calls') {
-      await complete(sql, lease);
+      await callRow(sql, 'complete', lease);
       job = await claimOne(sql);
     } else {
-      const end = await completeAndClaim(sql, { ...lease, queue: QUEUE, claimId: uuidv7() });
-      job = requireJob(end.outcome === 'lease_lost' ? undefined : end.next);
+      const end = await callRow(sql, 'complete_and_claim', {
+        ...lease,
+        queue: QUEUE,
+        claim_id: uuidv7(),
+      });
+      job = requireJob(getNextJob(end));
     }
   }
   const ms = performance.now() - begun;
   const requestCount = endpoint.requests - requestsBefore;
-  await complete(sql, { jobId: job.jobId, owner: OWNER, fencingToken: job.fencingToken });
+  await callRow(sql, 'complete', {
+    job_id: job.job_id,
+    owner: OWNER,
+    fencing_token: job.fencing_token,
+  });
   return { msPerJob: ms / jobs, requestsPerJob: requestCount / jobs };
 }
 
 async function claimOne(sql: Sql): Promise<ClaimedJob> {
-  const found = await claim(sql, { queue: QUEUE, owner: OWNER, claimId: uuidv7() });
-  return requireJob(found.outcome === 'claimed' ? found.job : undefined);
+  const found = await tryClaim(sql, { queue: QUEUE, owner: OWNER, claim_id: uuidv7() });
+  return requireJob(found);
 }
 
 function requireJob(job: ClaimedJob | undefined): ClaimedJob {

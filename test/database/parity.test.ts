@@ -8,17 +8,14 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 
-import { callValue } from '../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import { readSchemaVersion } from '../../shared/database/schema.ts';
 import { dueQueues } from '../../shared/dispatch/dispatcher.ts';
 import { enqueue, enqueueBatch } from '../../shared/jobs/enqueue.ts';
 import type { Job, JobSearchPage } from '../../shared/jobs/schemas.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
 import type { Sql, SqlValue } from '../../shared/lib/ports.ts';
-import { claim } from '../sql/support/leases/claim.ts';
-import { complete } from '../sql/support/leases/complete.ts';
-import { fail } from '../sql/support/leases/fail.ts';
-import { heartbeat } from '../sql/support/leases/heartbeat.ts';
+import { tryClaim } from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import { createHttpSql } from '../support/http-sql.ts';
@@ -198,24 +195,23 @@ describe('case K5: operations work the same with both drivers', () => {
           outcome: 'exists',
         });
 
-        const asked = { queue: 'k5', owner: 'worker-a', claimId: uuidv7() };
-        const taken = await claim(one, asked);
-        const again = await claim(other, asked);
-        if (taken.outcome === 'empty' || again.outcome === 'empty')
-          throw new Error('nothing was due');
-        const { leaseRemainingMs: _one, runRemainingMs: _two, ...lease } = taken.job;
-        expect(again.job).toMatchObject(lease);
-        expect(taken.job).toMatchObject({ jobId: job.id, payload, headers: { trace: 'é' } });
+        const asked = { queue: 'k5', owner: 'worker-a', claim_id: uuidv7() };
+        const taken = await tryClaim(one, asked);
+        const again = await tryClaim(other, asked);
+        if (taken === undefined || again === undefined) throw new Error('nothing was due');
+        const { lease_remaining_ms: _one, run_remaining_ms: _two, ...lease } = taken;
+        expect(again).toMatchObject(lease);
+        expect(taken).toMatchObject({ job_id: job.id, payload, headers: { trace: 'é' } });
 
-        const { jobId, fencingToken } = taken.job;
-        const held = { jobId, owner: 'worker-a', fencingToken };
-        const beat = await heartbeat(one, { ...held, step: 1, progress: 'half' });
-        const beatAgain = await heartbeat(other, { ...held, step: 1, progress: 'half' });
+        const { job_id: jobId, fencing_token: fencingToken } = taken;
+        const held = { job_id: jobId, owner: 'worker-a', fencing_token: fencingToken };
+        const beat = await callRow(one, 'heartbeat', { ...held, step: 1, progress: 'half' });
+        const beatAgain = await callRow(other, 'heartbeat', { ...held, step: 1, progress: 'half' });
         if (beat.outcome !== 'held' || beatAgain.outcome !== 'held') throw new Error('lease lost');
-        expect(beatAgain.leaseExpiresAt).toEqual(beat.leaseExpiresAt);
+        expect(beatAgain.lease_expires_at).toEqual(beat.lease_expires_at);
 
-        const ended = await complete(one, { ...held, result: payload });
-        expect(await complete(other, { ...held, result: payload })).toEqual(ended);
+        const ended = await callRow(one, 'complete', { ...held, result: payload });
+        expect(await callRow(other, 'complete', { ...held, result: payload })).toEqual(ended);
         const seen = await callValue<'get_job', Job | null>(one, 'get_job', { job_id: jobId });
         expect(seen).toMatchObject({ state: 'succeeded', payload, result: payload });
         expect(
@@ -238,17 +234,19 @@ describe('case K5: operations work the same with both drivers', () => {
     const repeated = await enqueueBatch(db.sql, { jobs, actor: 'shop' });
     expect(repeated).toEqual(created.map((job) => ({ ...job, outcome: 'exists' })));
 
-    const taken = await claim(db.sql, { queue: 'k5 list', owner: 'b', claimId: uuidv7() });
-    if (taken.outcome === 'empty') throw new Error('nothing was due');
-    const { jobId, fencingToken } = taken.job;
+    const taken = await tryClaim(db.sql, { queue: 'k5 list', owner: 'b', claim_id: uuidv7() });
+    if (taken === undefined) throw new Error('nothing was due');
+    const { job_id: jobId, fencing_token: fencingToken } = taken;
     const failure = {
-      jobId,
+      job_id: jobId,
       owner: 'b',
-      fencingToken,
+      fencing_token: fencingToken,
       error: { code: 'x', message: 'é "1"', at: [[], null] },
-      failureClass: 'transient' as const,
+      class: 'transient' as const,
     };
-    expect(await fail(db.sql, failure)).toEqual(await fail(http.sql, failure));
+    expect(await callRow(db.sql, 'fail', failure)).toEqual(
+      await callRow(http.sql, 'fail', failure),
+    );
 
     for (const read of [
       (sql: Sql) =>

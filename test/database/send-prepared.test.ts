@@ -3,7 +3,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, expect, onTestFinished, test } from 'vitest';
 
 import { createPgSql, PREPARE_AFTER } from '../../functions/platforms/node/pg.ts';
-import { claim } from '../sql/support/leases/claim.ts';
+import { tryClaim } from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { NODE_PORTS } from '../support/node-ports.ts';
 import { testServer } from '../support/server.ts';
@@ -17,7 +17,7 @@ async function busyConnection(connectionString: string) {
   const pool = new pg.Pool({ connectionString, max: 1 });
   onTestFinished(() => pool.end());
   const sql = createPgSql(pool, NODE_PORTS);
-  const claimOnce = () => claim(sql, { queue: 'q', owner: 'w', claimId: uuidv7() });
+  const claimOnce = () => tryClaim(sql, { queue: 'q', owner: 'w', claim_id: uuidv7() });
   for (let i = 0; i <= PREPARE_AFTER; i += 1) await claimOnce();
   const { rowCount: prepared } = await pool.query('select from pg_prepared_statements');
   return { pool, sql, claimOnce, prepared };
@@ -27,7 +27,7 @@ test('a busy direct connection prepares its claim, and still works after the app
   const { pool, claimOnce, prepared } = await busyConnection(db.pgUrl);
   expect(prepared).toBe(1);
   await pool.query('discard all');
-  expect(await claimOnce()).toEqual({ outcome: 'empty' });
+  expect(await claimOnce()).toBeUndefined();
 });
 
 test('a prepared statement survives a migration that adds a column', async () => {

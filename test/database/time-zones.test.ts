@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, test, vi } from 'vitest';
 import { callValue } from '../../shared/database/call-sql.ts';
 import { enqueue } from '../../shared/jobs/enqueue.ts';
 import type { Job, JobSearchPage } from '../../shared/jobs/schemas.ts';
-import { claim } from '../sql/support/leases/claim.ts';
+import { tryClaim } from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import { createHttpSql } from '../support/http-sql.ts';
@@ -92,12 +92,12 @@ test('case H7 jobs are due at the same instant in every time zone, and answers u
     }),
   );
 
-  const taken = await claim(kolkata.sql, { queue: 'h7', owner: 'w', claimId: uuidv7() });
-  if (taken.outcome === 'empty') throw new Error('the job of now was not due');
-  expect(taken.job.jobId).toBe(first.job_id);
-  const leaseMs = taken.job.leaseExpiresAt.getTime() - first.created_at.getTime();
-  expect(leaseMs).toBeGreaterThan(taken.job.leaseSeconds * 1000 - 1);
-  expect(leaseMs).toBeLessThan(taken.job.leaseSeconds * 1000 + 10_000);
-  const second = await claim(kolkata.sql, { queue: 'h7', owner: 'w', claimId: uuidv7() });
-  expect(second.outcome).toBe('empty');
+  const taken = await tryClaim(kolkata.sql, { queue: 'h7', owner: 'w', claim_id: uuidv7() });
+  if (taken === undefined) throw new Error('the job of now was not due');
+  expect(taken.job_id).toBe(first.job_id);
+  const leaseMs = taken.lease_expires_at.getTime() - first.created_at.getTime();
+  expect(leaseMs).toBeGreaterThan(taken.lease_seconds * 1000 - 1);
+  expect(leaseMs).toBeLessThan(taken.lease_seconds * 1000 + 10_000);
+  const second = await tryClaim(kolkata.sql, { queue: 'h7', owner: 'w', claim_id: uuidv7() });
+  expect(second).toBeUndefined();
 });

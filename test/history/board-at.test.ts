@@ -2,22 +2,13 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callSql, callValue } from '../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
 import type { PastBoard, PastJob } from '../../shared/history/api.ts';
 import type { FailureClass } from '../../shared/jobs/errors.ts';
 import type { JobSearchPage, JobSummary } from '../../shared/jobs/schemas.ts';
-import type { Lease } from '../../shared/worker/store.ts';
 import { fillQueue } from '../sql/support/backlog.ts';
-import { addJob, claimJob, makeDue } from '../sql/support/lease-core.ts';
-import { claimAsPerson } from '../sql/support/leases/claim-as-person.ts';
-import type { ClaimedJob } from '../sql/support/leases/claimed-job.ts';
-import { complete } from '../sql/support/leases/complete.ts';
-import { escalate } from '../sql/support/leases/escalate.ts';
-import { fail } from '../sql/support/leases/fail.ts';
-import { heartbeat } from '../sql/support/leases/heartbeat.ts';
-import { release } from '../sql/support/leases/release.ts';
-import { sendBack } from '../sql/support/leases/send-back.ts';
-import { snooze } from '../sql/support/leases/snooze.ts';
+import { addJob, claimJob, makeDue, tryClaimAsPerson } from '../sql/support/lease-core.ts';
+import type { ClaimedJob, Lease } from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 
@@ -74,7 +65,11 @@ async function moment(step: string): Promise<Moment> {
 }
 
 async function failed(lease: ClaimedJob & Lease, failureClass: FailureClass): Promise<void> {
-  await fail(db.sql, { ...lease, failureClass, error: { code: 'broken', message: 'It broke.' } });
+  await callRow(db.sql, 'fail', {
+    ...lease,
+    class: failureClass,
+    error: { code: 'broken', message: 'It broke.' },
+  });
 }
 
 describe('leasehold.board_at', () => {
@@ -95,25 +90,31 @@ describe('leasehold.board_at', () => {
     };
     let hold: Lease;
     const takes = async (jobId: string): Promise<void> => {
-      const held = await claimAsPerson(db.sql, { owner: PERSON, claimId: uuidv7(), jobId });
-      hold = { jobId, owner: PERSON, fencingToken: held?.fencingToken ?? '' };
+      const held = await tryClaimAsPerson(db.sql, {
+        owner: PERSON,
+        claim_id: uuidv7(),
+        job_id: jobId,
+      });
+      hold = { job_id: jobId, owner: PERSON, fencing_token: held?.fencing_token ?? '' };
     };
 
     let first = '';
     await step('created', async () => (first = await addJob(db.sql, { queue: QUEUE })));
     await step('claimed', claims);
-    await step('a heartbeat', () => heartbeat(db.sql, { ...lease, step: 1 }));
-    await step('progress', () => heartbeat(db.sql, { ...lease, step: 2, progress: 'half' }));
-    await step('snoozed', () => snooze(db.sql, { ...lease, delayMs: 1000 }));
+    await step('a heartbeat', () => callRow(db.sql, 'heartbeat', { ...lease, step: 1 }));
+    await step('progress', () =>
+      callRow(db.sql, 'heartbeat', { ...lease, step: 2, progress: 'half' }),
+    );
+    await step('snoozed', () => callRow(db.sql, 'snooze', { ...lease, delay_ms: 1000 }));
     await makeDue(db.pool, first);
     await step('claimed again', claims);
-    await step('released', () => release(db.sql, lease));
+    await step('released', () => callRow(db.sql, 'release', lease));
     await step('claimed to sleep', claims);
     await step('sleeps', () =>
       db.pool.query(`select leasehold.wait($1, $2, $3, 'nap', 'sleep', 60000)`, [
         first,
         AGENT,
-        lease.fencingToken,
+        lease.fencing_token,
       ]),
     );
     await makeDue(db.pool, first);
@@ -123,13 +124,15 @@ describe('leasehold.board_at', () => {
     await step('a second attempt', claims);
     await step('escalated by the failure', () => failed(lease, 'transient'));
     await step('a person takes it', () => takes(first));
-    await step('and gives it back', () => release(db.sql, hold));
+    await step('and gives it back', () => callRow(db.sql, 'release', hold));
     await step('takes it again', () => takes(first));
-    await step('sends it back', () => sendBack(db.sql, { ...hold, note: 'Look again.' }));
+    await step('sends it back', () =>
+      callRow(db.sql, 'send_back', { ...hold, note: 'Look again.' }),
+    );
     await step('an agent has it', claims);
-    await step('and asks', () => escalate(db.sql, { ...lease, question: 'Which?' }));
+    await step('and asks', () => callRow(db.sql, 'escalate', { ...lease, question: 'Which?' }));
     await step('the person has it', () => takes(first));
-    await step('done by a person', () => complete(db.sql, { ...hold, asPerson: true }));
+    await step('done by a person', () => callRow(db.sql, 'complete_as_person', hold));
 
     await callValue(db.sql, 'configure_queue', {
       queue: QUEUE,
@@ -152,10 +155,10 @@ describe('leasehold.board_at', () => {
     await step('a third', async () => (third = await addJob(db.sql, { queue: QUEUE })));
     await step('claimed', claims);
     await step('called off', () => callValue(db.sql, 'cancel', { job_id: third, actor: PERSON }));
-    await step('hears of it', () => complete(db.sql, lease));
+    await step('hears of it', () => callRow(db.sql, 'complete', lease));
     await step('a fourth', () => addJob(db.sql, { queue: QUEUE }));
     await step('claimed', claims);
-    await step('completed', () => complete(db.sql, lease));
+    await step('completed', () => callRow(db.sql, 'complete', lease));
 
     for (const { at, step: name, jobs } of moments) {
       const then: PastBoard = await callValue(db.sql, 'board_at', {
@@ -188,7 +191,7 @@ describe('leasehold.board_at', () => {
     });
     const id = await addJob(db.sql, { queue: 'expired' });
     const lease = await claimJob(db.sql, 'expired', AGENT);
-    await heartbeat(db.sql, { ...lease, step: 1 });
+    await callRow(db.sql, 'heartbeat', { ...lease, step: 1 });
     const at = async (): Promise<PastJob | undefined> => {
       const { rows } = await db.pool.query<{ at: Date }>('select clock_timestamp() as at');
       const { jobs }: PastBoard = await callValue(db.sql, 'board_at', {
@@ -309,9 +312,9 @@ test('the first page of a past board skips the jobs that were added later', asyn
 test('jobs that are not on the page count with their state at that time', async () => {
   const queue = 'counted';
   for (let i = 0; i < 3; i += 1) await addJob(db.sql, { queue });
-  await complete(db.sql, await claimJob(db.sql, queue));
+  await callRow(db.sql, 'complete', await claimJob(db.sql, queue));
   const { rows } = await db.pool.query<{ at: string }>('select to_json(now()) as at');
-  await complete(db.sql, await claimJob(db.sql, queue));
+  await callRow(db.sql, 'complete', await claimJob(db.sql, queue));
   const { counts }: PastBoard = await callValue(db.sql, 'board_at', {
     at: rows[0]?.at ?? '',
     limit: 1,

@@ -81,12 +81,12 @@ test('S4.6 a job that is committed with the event runs once; after a crash, its 
 
   const attempt = await claimJob(db.sql, 'charges', 'worker-a');
   await callStep(db.sql, attempt, 'save_step', 'charge', 'begun');
-  await expireLease(db.pool, attempt.jobId); // the worker died here, so it is unknown if the charge was made
+  await expireLease(db.pool, attempt.job_id); // the worker died here, so it is unknown if the charge was made
   const next = await claimJob(db.sql, 'charges', 'worker-b');
-  const lease = { job_id: next.jobId, owner: next.owner, fencing_token: next.fencingToken };
+  const lease = { job_id: next.job_id, owner: next.owner, fencing_token: next.fencing_token };
   expect(await callSql(db.sql, 'load_steps', lease)).toMatchObject([{ state: 'begun' }]);
   await callStep(db.sql, next, 'save_step', 'charge', 'done', '"ch_1"');
-  const { jobId } = next;
+  const { job_id: jobId } = next;
   expect(
     (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.steps,
   ).toMatchObject([{ state: 'done' }]);

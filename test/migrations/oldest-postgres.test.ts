@@ -9,15 +9,13 @@ import { createPgSql } from '../../functions/platforms/node/pg.ts';
 import { startPostgres } from '../../infra/dev/postgres.ts';
 import type { Postgres } from '../../infra/dev/postgres.ts';
 import { migrate, OLDEST_POSTGRES } from '../../infra/migrate.ts';
-import { callValue } from '../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import type { JobHistory } from '../../shared/history/api.ts';
 import { createRegistry } from '../../shared/jobs/registry.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
 import { append, pendingCount, relay } from '../outbox/support/outbox.ts';
 import { addJob, claimJob } from '../sql/support/lease-core.ts';
-import { complete } from '../sql/support/leases/complete.ts';
-import { fail } from '../sql/support/leases/fail.ts';
 import { NODE_PORTS } from '../support/node-ports.ts';
 
 /** Where Debian installs it. */
@@ -60,15 +58,20 @@ describe.runIf(found)(`Postgres ${OLDEST_POSTGRES}${reason}`, () => {
     const { rows } = await pool.query<{ server_version: string }>('show server_version');
     expect(rows[0]?.server_version).toMatch(new RegExp(`^${OLDEST_POSTGRES}\\.`));
     const good = await addJob(sql);
-    const { owner, fencingToken } = await claimJob(sql);
-    const ended = await complete(sql, { jobId: good, owner, fencingToken, result: 'sent' });
+    const { owner, fencing_token: fencingToken } = await claimJob(sql);
+    const ended = await callRow(sql, 'complete', {
+      job_id: good,
+      owner,
+      fencing_token: fencingToken,
+      result: 'sent',
+    });
     expect(ended.outcome).toBe('succeeded');
     expect(await historyOf(good)).toEqual(['created', 'claimed', 'completed']);
 
     const bad = await addJob(sql);
     const held = await claimJob(sql);
     const error = { code: 'timeout', message: 'no answer' };
-    await fail(sql, { ...held, jobId: bad, error, failureClass: 'transient' });
+    await callRow(sql, 'fail', { ...held, job_id: bad, error, class: 'transient' });
     expect(await historyOf(bad)).toEqual(['created', 'claimed', 'failed']);
   });
 
@@ -94,7 +97,7 @@ describe.runIf(found)(`Postgres ${OLDEST_POSTGRES}${reason}`, () => {
       handlers: createRegistry([]),
     });
     expect(fired).toMatchObject({ decided: 1, failed: 0 });
-    const { jobId } = await claimJob(sql, 'reports');
+    const { job_id: jobId } = await claimJob(sql, 'reports');
     expect(await historyOf(jobId)).toEqual(['created', 'claimed']);
   });
 

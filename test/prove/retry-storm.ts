@@ -1,10 +1,9 @@
 import { uuidv7 } from 'uuidv7';
 
-import { callValue } from '../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../shared/jobs/enqueue.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { claimBatch } from '../sql/support/leases/claim-batch.ts';
-import { fail } from '../sql/support/leases/fail.ts';
+import { claimJobs } from '../sql/support/lease-core.ts';
 import type { Experiment, Lab } from './experiment.ts';
 
 export const STORM_JOBS = 1000;
@@ -76,10 +75,16 @@ async function failTogether({ pool, sql }: Database, baseMs: number): Promise<nu
 
 async function failBatch(sql: Sql, queue: string): Promise<void> {
   const owner = 'prove';
-  const claimed = await claimBatch(sql, { queue, owner, claimId: uuidv7(), limit: AT_ONCE });
+  const claimed = await claimJobs(sql, { queue, owner, claim_id: uuidv7(), limit: AT_ONCE });
   const error = { code: 'http_503', message: 'The dependency is down.' };
-  for (const { jobId, fencingToken } of claimed) {
-    await fail(sql, { jobId, owner, fencingToken, error, failureClass: 'transient' });
+  for (const { job_id: jobId, fencing_token: fencingToken } of claimed) {
+    await callRow(sql, 'fail', {
+      job_id: jobId,
+      owner,
+      fencing_token: fencingToken,
+      error,
+      class: 'transient',
+    });
   }
 }
 

@@ -1,12 +1,10 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import { PUSH_OWNER } from '../../shared/dispatch/changed.ts';
 import { dispatch } from '../../shared/dispatch/dispatcher.ts';
 import { signToken } from '../routes/support/app-harness.ts';
 import type { Answer } from '../routes/support/app-harness.ts';
-import { complete } from '../sql/support/leases/complete.ts';
-import { heartbeat } from '../sql/support/leases/heartbeat.ts';
 import { createPushApp } from './support/push-app.ts';
 import type { PushApp } from './support/push-app.ts';
 
@@ -162,14 +160,18 @@ describe('a receiver that answers with Leasehold-Async: 1', () => {
     expect(request?.headers['leasehold-lease-seconds']).toBe('300');
     const fencingToken = String(request?.headers['leasehold-fencing-token']);
     const { sql } = push.app.database;
-    const lease = { jobId: id, owner: PUSH_OWNER + 'async', fencingToken };
-    expect(await heartbeat(sql, { ...lease, step: 1 })).toMatchObject({ outcome: 'held' });
+    const lease = { job_id: id, owner: PUSH_OWNER + 'async', fencing_token: fencingToken };
+    expect(await callRow(sql, 'heartbeat', { ...lease, step: 1 })).toMatchObject({
+      outcome: 'held',
+    });
     // Neither another owner nor an older token can report the job.
-    expect(await complete(sql, { ...lease, owner: 'push/other' })).toEqual({
+    expect(await callRow(sql, 'complete', { ...lease, owner: 'push/other' })).toMatchObject({
       outcome: 'lease_lost',
     });
-    expect(await complete(sql, { ...lease, fencingToken: '0' })).toEqual({ outcome: 'lease_lost' });
-    expect(await complete(sql, lease)).toMatchObject({ outcome: 'succeeded' });
+    expect(await callRow(sql, 'complete', { ...lease, fencing_token: '0' })).toMatchObject({
+      outcome: 'lease_lost',
+    });
+    expect(await callRow(sql, 'complete', lease)).toMatchObject({ outcome: 'succeeded' });
   });
 
   test('can report over HTTP only with a token whose subject is push/<queue>', async () => {

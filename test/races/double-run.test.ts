@@ -7,8 +7,7 @@ import { runWork } from '../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
 import { createRegistry } from '../../shared/jobs/registry.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
-import { addJob } from '../sql/support/lease-core.ts';
-import { claim } from '../sql/support/leases/claim.ts';
+import { addJob, tryClaim } from '../sql/support/lease-core.ts';
 
 const app = await createAppHarness();
 const { database: db, http } = app;
@@ -57,10 +56,10 @@ describe('crash test (e): heartbeats are lost while a job runs', () => {
     // Worker B asks again and again, and gets the job as soon as the database allows it.
     let attempt = 0;
     while (attempt === 0) {
-      const next = await claim(db.sql, { queue, owner: 'b', claimId: uuidv7() });
-      if (next.outcome === 'claimed') {
+      const next = await tryClaim(db.sql, { queue, owner: 'b', claim_id: uuidv7() });
+      if (next !== undefined) {
         order.push('b starts');
-        attempt = next.job.attempt;
+        attempt = next.attempt;
       }
     }
     expect((await a)[0]?.outcome).toMatch(/unknown|lease_lost/);

@@ -1,13 +1,16 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
+import { callRow } from '../../shared/database/call-sql.ts';
 import { enqueue, enqueueBatch } from '../../shared/jobs/enqueue.ts';
-import { addJob, claimJob, eventTypes, newJob, snapshot } from '../sql/support/lease-core.ts';
-import { claim } from '../sql/support/leases/claim.ts';
-import { completeAndClaim } from '../sql/support/leases/complete-and-claim.ts';
-import { complete } from '../sql/support/leases/complete.ts';
-import { fail } from '../sql/support/leases/fail.ts';
-import { heartbeat } from '../sql/support/leases/heartbeat.ts';
+import {
+  addJob,
+  claimJob,
+  eventTypes,
+  newJob,
+  snapshot,
+  tryClaim,
+} from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import { createHttpSql } from '../support/http-sql.ts';
@@ -71,9 +74,13 @@ describe.each(FAULTS)('B.3 a repeat after a lost answer ($kind)', (fault) => {
     const jobId = await addJob(db.sql, { queue: `${queue} claim` });
     await addJob(db.sql, { queue: `${queue} claim` });
     const answerLost = loseAnswerOf('claim');
-    const taken = await claim(http.sql, { queue: `${queue} claim`, owner: 'w', claimId: uuidv7() });
+    const taken = await tryClaim(http.sql, {
+      queue: `${queue} claim`,
+      owner: 'w',
+      claim_id: uuidv7(),
+    });
     await answerLost;
-    expect(taken).toMatchObject({ job: { jobId, attempt: 1, fencingToken: '1' } });
+    expect(taken).toMatchObject({ job_id: jobId, attempt: 1, fencing_token: '1' });
     const { rows } = await db.pool.query(
       'select count(*)::int as n from leasehold.job_state where queue = $1 and lane = 0',
       [`${queue} claim`],
@@ -86,7 +93,7 @@ describe.each(FAULTS)('B.3 a repeat after a lost answer ($kind)', (fault) => {
     const jobId = await addJob(db.sql, { queue: `${queue} beat` });
     const job = await claimJob(db.sql, `${queue} beat`);
     const answerLost = loseAnswerOf('heartbeat');
-    const beat = await heartbeat(http.sql, { ...job, step: 1, progress: 'half' });
+    const beat = await callRow(http.sql, 'heartbeat', { ...job, step: 1, progress: 'half' });
     await answerLost;
     expect(beat.outcome).toBe('held');
     expect(await eventTypes(db.pool, jobId)).toEqual(['created', 'claimed', 'progressed']);
@@ -96,11 +103,11 @@ describe.each(FAULTS)('B.3 a repeat after a lost answer ($kind)', (fault) => {
     const jobId = await addJob(db.sql, { queue: `${queue} complete` });
     const job = await claimJob(db.sql, `${queue} complete`);
     const answerLost = loseAnswerOf('complete');
-    expect((await complete(http.sql, { ...job, result: 1 })).outcome).toBe('succeeded');
+    expect((await callRow(http.sql, 'complete', { ...job, result: 1 })).outcome).toBe('succeeded');
     await answerLost;
     expect(await eventTypes(db.pool, jobId)).toEqual(['created', 'claimed', 'completed']);
     const after = await snapshot(db.pool, jobId);
-    await complete(http.sql, { ...job, result: 2 });
+    await callRow(http.sql, 'complete', { ...job, result: 2 });
     expect(await snapshot(db.pool, jobId)).toBe(after);
   });
 
@@ -110,11 +117,17 @@ describe.each(FAULTS)('B.3 a repeat after a lost answer ($kind)', (fault) => {
     for (let i = 0; i < 3; i += 1) ids.push(await addJob(db.sql, { queue: own }));
     const job = await claimJob(db.sql, own);
     const answerLost = loseAnswerOf('complete_and_claim');
-    const end = await completeAndClaim(http.sql, { ...job, queue: own, claimId: uuidv7() });
+    const end = await callRow(http.sql, 'complete_and_claim', {
+      ...job,
+      queue: own,
+      claim_id: uuidv7(),
+    });
     await answerLost;
     expect(end).toMatchObject({
       outcome: 'succeeded',
-      next: { jobId: ids[1], attempt: 1, fencingToken: '1' },
+      job_id: ids[1],
+      attempt: 1,
+      fencing_token: '1',
     });
     const types = await Promise.all(ids.map((id) => eventTypes(db.pool, id)));
     expect(types).toEqual([
@@ -131,19 +144,19 @@ describe.each(FAULTS)('B.3 a repeat after a lost answer ($kind)', (fault) => {
       const jobId = await addJob(db.sql, { queue: own });
       const job = await claimJob(db.sql, own);
       const answerLost = loseAnswerOf('fail');
-      const first = await fail(http.sql, {
+      const first = await callRow(http.sql, 'fail', {
         ...job,
         error,
-        failureClass: retryable ? 'transient' : 'permanent',
+        class: retryable ? 'transient' : 'permanent',
       });
       await answerLost;
       expect(first.outcome).toBe(retryable ? 'pending' : 'dead');
-      const calm = await fail(http.sql, {
+      const calm = await callRow(http.sql, 'fail', {
         ...job,
         error,
-        failureClass: retryable ? 'transient' : 'permanent',
+        class: retryable ? 'transient' : 'permanent',
       });
-      expect({ ...calm, moreDue: false }).toEqual({ ...first, moreDue: false });
+      expect({ ...calm, more_due: false }).toEqual({ ...first, more_due: false });
       const types = ['created', 'claimed', 'failed', ...(retryable ? [] : ['dead'])];
       expect(await eventTypes(db.pool, jobId)).toEqual(types);
     },
@@ -181,13 +194,13 @@ describe('case F5 serialization failures, deadlocks and lock timeouts', () => {
       arm();
       await enqueue(http.sql, { job, actor: 'shop' });
       arm();
-      const taken = await claim(http.sql, { queue, owner: 'w', claimId: uuidv7() });
-      if (taken.outcome === 'empty') throw new Error('nothing claimed');
-      const lease = { ...taken.job, owner: 'w' };
+      const taken = await tryClaim(http.sql, { queue, owner: 'w', claim_id: uuidv7() });
+      if (taken === undefined) throw new Error('nothing claimed');
+      const lease = { ...taken, owner: 'w' };
       arm();
-      expect((await heartbeat(http.sql, { ...lease, step: 1 })).outcome).toBe('held');
+      expect((await callRow(http.sql, 'heartbeat', { ...lease, step: 1 })).outcome).toBe('held');
       arm();
-      expect((await complete(http.sql, lease)).outcome).toBe('succeeded');
+      expect((await callRow(http.sql, 'complete', lease)).outcome).toBe('succeeded');
       expect(await eventTypes(db.pool, job.id)).toEqual([
         'created',
         'claimed',
@@ -202,7 +215,7 @@ describe('case F5 serialization failures, deadlocks and lock timeouts', () => {
     const before = await snapshot(db.pool, jobId);
     http.endpoint.faults.next({ kind: 'sql_error', code: '40001' }, { times: 100 });
     await expect(
-      claim(http.sql, { queue: 'f5 bound', owner: 'w', claimId: uuidv7() }),
+      tryClaim(http.sql, { queue: 'f5 bound', owner: 'w', claim_id: uuidv7() }),
     ).rejects.toMatchObject({
       code: 'database_unavailable',
       retryAfterSeconds: expect.any(Number) as number,

@@ -1,12 +1,17 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
+import { callRow } from '../../shared/database/call-sql.ts';
 import { sendDecision } from '../sql/support/decisions.ts';
 import type { Decision } from '../sql/support/decisions.ts';
 import { addEscalatedJob, createEscalatingQueue, holdJob } from '../sql/support/escalated.ts';
-import { addJob, claimJob, eventTypes, snapshot } from '../sql/support/lease-core.ts';
-import { claimAsPerson } from '../sql/support/leases/claim-as-person.ts';
-import { escalate } from '../sql/support/leases/escalate.ts';
+import {
+  addJob,
+  claimJob,
+  eventTypes,
+  snapshot,
+  tryClaimAsPerson,
+} from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import { createHttpSql } from '../support/http-sql.ts';
@@ -40,7 +45,7 @@ describe.each(FAULTS)('B.3 a repeat after a lost answer ($kind)', (fault) => {
     const jobId = await addJob(db.sql, { queue: `${queue} asks` });
     const job = await claimJob(db.sql, `${queue} asks`);
     const answerLost = loseAnswerOf('escalate');
-    expect((await escalate(http.sql, { ...job, question: 'Which one?' })).outcome).toBe(
+    expect((await callRow(http.sql, 'escalate', { ...job, question: 'Which one?' })).outcome).toBe(
       'escalated',
     );
     await answerLost;
@@ -53,10 +58,14 @@ describe.each(FAULTS)('B.3 a repeat after a lost answer ($kind)', (fault) => {
     const jobId = await addEscalatedJob(db, { queue: own });
     const other = await addEscalatedJob(db, { queue: own });
     const answerLost = loseAnswerOf('claim_as_person');
-    const job = await claimAsPerson(http.sql, { owner: 'maria', claimId: uuidv7(), queues: [own] });
+    const job = await tryClaimAsPerson(http.sql, {
+      owner: 'maria',
+      claim_id: uuidv7(),
+      queues: [own],
+    });
     await answerLost;
-    expect(job).toMatchObject({ jobId, fencingToken: '2' });
-    expect((await holdJob(db, other, 'tom')).jobId).toBe(other);
+    expect(job).toMatchObject({ job_id: jobId, fencing_token: '2' });
+    expect((await holdJob(db, other, 'tom')).job_id).toBe(other);
   });
 
   test.each([
@@ -68,8 +77,8 @@ describe.each(FAULTS)('B.3 a repeat after a lost answer ($kind)', (fault) => {
     const own = `${queue} ${decision.action}`;
     await createEscalatingQueue(db, own);
     const jobId = await addEscalatedJob(db, { queue: own });
-    const { owner, fencingToken } = await holdJob(db, jobId);
-    const input = { jobId, owner, fencingToken };
+    const { owner, fencing_token: fencingToken } = await holdJob(db, jobId);
+    const input = { job_id: jobId, owner, fencing_token: fencingToken };
     const answerLost = loseAnswerOf(decision.action.replace('complete', 'complete_as_person'));
     const first = await sendDecision(http.sql, input, decision);
     await answerLost;
@@ -86,8 +95,8 @@ describe('S2.4 two decisions about one job at the same time', () => {
     await createEscalatingQueue(db, 'both');
     for (let round = 0; round < 20; round += 1) {
       const jobId = await addEscalatedJob(db, { queue: 'both' });
-      const { owner, fencingToken } = await holdJob(db, jobId);
-      const lease = { jobId, owner, fencingToken };
+      const { owner, fencing_token: fencingToken } = await holdJob(db, jobId);
+      const lease = { job_id: jobId, owner, fencing_token: fencingToken };
       const outcomes = await Promise.all([
         sendDecision(db.sql, lease, { action: 'complete' }),
         sendDecision(db.sql, lease, { action: 'release' }),

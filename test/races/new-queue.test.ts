@@ -2,10 +2,9 @@
 import { uuidv7 } from 'uuidv7';
 import { beforeAll, expect, test } from 'vitest';
 
+import { callValue } from '../../shared/database/call-sql.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { addJob, eventTypes } from '../sql/support/lease-core.ts';
-import { claim } from '../sql/support/leases/claim.ts';
-import { reap } from '../sql/support/leases/reap.ts';
+import { addJob, eventTypes, tryClaim } from '../sql/support/lease-core.ts';
 import { createStepLab } from '../sql/support/step-lab.ts';
 
 const lab = await createStepLab();
@@ -25,8 +24,8 @@ beforeAll(async () => {
 });
 
 const CALLS = Object.entries<(sql: Sql, queue: string) => Promise<unknown>>({
-  'a claim': (sql, queue) => claim(sql, { queue, owner: 'early', claimId: uuidv7() }),
-  'the drain': (sql, queue) => reap(sql, { queue, limit: 20, actor: 'drain' }),
+  'a claim': (sql, queue) => tryClaim(sql, { queue, owner: 'early', claim_id: uuidv7() }),
+  'the drain': (sql, queue) => callValue(sql, 'reap', { queue, limit: 20, actor: 'drain' }),
 });
 
 test.each(CALLS)('%s that finds no queue leaves the first job pending', async (_, call) => {
@@ -40,5 +39,5 @@ test.each(CALLS)('%s that finds no queue leaves the first job pending', async (_
     () => lab.untilBlocked(() => 1),
   );
   expect(await eventTypes(pool, jobId)).toEqual(['created']);
-  expect(await lab.claim()).toMatchObject({ jobId, attempt: 1 });
+  expect(await lab.claim()).toMatchObject({ job_id: jobId, attempt: 1 });
 });

@@ -1,12 +1,10 @@
 import { uuidv7 } from 'uuidv7';
 
+import { callRow } from '../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../shared/jobs/enqueue.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import type { Lease } from '../../shared/worker/store.ts';
-import { claim } from '../sql/support/leases/claim.ts';
-import type { ClaimedJob } from '../sql/support/leases/claimed-job.ts';
-import { completeAndClaim } from '../sql/support/leases/complete-and-claim.ts';
-import { complete } from '../sql/support/leases/complete.ts';
+import { getNextJob, tryClaim } from '../sql/support/lease-core.ts';
+import type { ClaimedJob, Lease } from '../sql/support/lease-core.ts';
 
 const BATCH = 1000;
 
@@ -49,21 +47,21 @@ export async function raceThrough(input: RaceInput): Promise<RaceResult> {
   const claims: string[] = [];
   const completions: string[] = [];
   const take = async (owner: string): Promise<ClaimedJob | undefined> => {
-    const taken = await claim(sql, { queue, owner, claimId: uuidv7() });
-    return taken.outcome === 'empty' ? undefined : taken.job;
+    const taken = await tryClaim(sql, { queue, owner, claim_id: uuidv7() });
+    return taken;
   };
-  const finish = async (lease: Lease): Promise<{ outcome: string; next?: ClaimedJob }> => {
-    if (!fused) return { outcome: (await complete(sql, lease)).outcome };
-    const end = await completeAndClaim(sql, { ...lease, queue, claimId: uuidv7() });
-    const next = end.outcome === 'lease_lost' ? undefined : end.next;
+  const finish = async (lease: Lease): Promise<{ outcome: string | null; next?: ClaimedJob }> => {
+    if (!fused) return { outcome: (await callRow(sql, 'complete', lease)).outcome };
+    const end = await callRow(sql, 'complete_and_claim', { ...lease, queue, claim_id: uuidv7() });
+    const next = getNextJob(end);
     return { outcome: end.outcome, ...(next !== undefined && { next }) };
   };
   const claimer = async (owner: string): Promise<void> => {
     let job = await take(owner);
     while (job !== undefined) {
-      const { jobId, fencingToken } = job;
+      const { job_id: jobId, fencing_token: fencingToken } = job;
       claims.push(`${jobId} / ${fencingToken}`);
-      const lease = { jobId, owner, fencingToken };
+      const lease = { job_id: jobId, owner, fencing_token: fencingToken };
       const { outcome, next } = await finish(lease);
       if (outcome === 'succeeded') completions.push(jobId);
       input.onProgress?.(completions.length);

@@ -4,8 +4,6 @@ import { expect, test } from 'vitest';
 import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 import { addJob } from '../sql/support/lease-core.ts';
-import { completeBatch } from '../sql/support/leases/complete-batch.ts';
-import { complete } from '../sql/support/leases/complete.ts';
 import { callStep } from '../sql/support/step-calls.ts';
 import { createStepLab } from '../sql/support/step-lab.ts';
 
@@ -42,13 +40,14 @@ const OPERATIONS = Object.entries<(sql: Sql, family: Family) => Promise<unknown>
       signal_id: uuidv7(),
       actor: 'ada',
     }),
-  'an answer': (sql, { question }) => complete(sql, { ...question, result: 'yes' }),
-  'the end of a child': (sql, { child }) => complete(sql, child),
-  'the end of the parent': (sql, { parent }) => complete(sql, parent),
+  'an answer': (sql, { question }) =>
+    callRow(sql, 'complete_as_person', { ...question, result: 'yes' }),
+  'the end of a child': (sql, { child }) => callRow(sql, 'complete', child),
+  'the end of the parent': (sql, { parent }) => callRow(sql, 'complete', parent),
   'a batch': (sql, { parent, child }) =>
-    completeBatch(sql, { ...parent, reports: [child, parent] }),
+    callSql(sql, 'complete_batch', { ...parent, reports: [child, parent] }),
   'a cancellation': (sql, { parent }) =>
-    callValue(sql, 'cancel', { job_id: parent.jobId, actor: 'tom' }),
+    callValue(sql, 'cancel', { job_id: parent.job_id, actor: 'tom' }),
   'a retry': (sql, { dead }) => lab.retry(dead, null, sql),
   'a wake-up': (sql) => sql.query('select leasehold.wake_parents()', []),
 });
@@ -83,7 +82,7 @@ test.each(OPERATIONS)(
 
 test('D.16 a cancelled job that waits locks its key before its row', async () => {
   const job = await lab.start({ ordering_key: 'k' });
-  await callValue(db.sql, 'cancel', { job_id: job.jobId, actor: 'tom' });
+  await callValue(db.sql, 'cancel', { job_id: job.job_id, actor: 'tom' });
   const answer = await lab.overlap(
     (sql) => addJob(sql, { queue: lab.queue, ordering_key: 'k' }),
     (sql) => lab.waitFor(job, { sql }),
@@ -99,12 +98,12 @@ test('D.16 a retry of a parent and its child does not deadlock with discarding t
   const outcomes = await lab.overlap(
     // The first half of discarding: it has the row of the child, and needs the parent's record of it next.
     (sql) =>
-      sql.query('select from leasehold.job_state where job_id = $1 for update', [child.jobId]),
+      sql.query('select from leasehold.job_state where job_id = $1 for update', [child.job_id]),
     (sql) =>
       sql.query(`select outcome from leasehold.retry($1, 'r', 'maria', null, 'parts')`, [
-        JSON.stringify([parent.jobId, child.jobId]),
+        JSON.stringify([parent.job_id, child.job_id]),
       ]),
-    (sql) => callSql(sql, 'discard', { job_ids: [child.jobId], reason: 'r', actor: 'tom' }),
+    (sql) => callSql(sql, 'discard', { job_ids: [child.job_id], reason: 'r', actor: 'tom' }),
   );
   expect(outcomes).toEqual([{ outcome: 'retried' }, { outcome: 'not_dead' }]);
 });

@@ -4,9 +4,7 @@ import { expect, test } from 'vitest';
 import { completeStatement, stepStatement } from '../../functions/jobs.ts';
 import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { addJob, expireLease, makeDue } from '../sql/support/lease-core.ts';
-import { complete } from '../sql/support/leases/complete.ts';
-import { release } from '../sql/support/leases/release.ts';
+import { addJob, expireLease, makeDue, toContextLease } from '../sql/support/lease-core.ts';
 import { callStep } from '../sql/support/step-calls.ts';
 import { createStepLab } from '../sql/support/step-lab.ts';
 
@@ -28,7 +26,7 @@ test('D.2 a lease that ends while its call waits for the job starts no child', a
     (sql) => lab.spawn(job, [{}], sql),
     (sql) =>
       sql.query('select pg_sleep_until(run_at) from leasehold.job_state where job_id = $1', [
-        job.jobId,
+        job.job_id,
       ]),
   );
   expect(answer.outcome).toBe('lease_lost');
@@ -66,7 +64,7 @@ test.each(['signal', 'timeout'])(
   async (winner) => {
     const first = await lab.start();
     await lab.waitFor(first);
-    await makeDue(db.pool, first.jobId);
+    await makeDue(db.pool, first.job_id);
     const job = await lab.claim();
     if (winner === 'timeout') await endWaits(job);
     // The signal that wins is sent in time, but commits after the timeout.
@@ -76,7 +74,7 @@ test.each(['signal', 'timeout'])(
     };
     const decide = (sql: Sql) => lab.waitFor(job, { sql });
     await (winner === 'signal' ? lab.overlap(send, decide) : lab.overlap(decide, send));
-    await expireLease(db.pool, job.jobId);
+    await expireLease(db.pool, job.job_id);
     const later = await lab.claim();
     const answers = [await lab.waitFor(later), await lab.waitFor(later, { name: 'next' })];
     expect(answers.map(({ result }) => result !== null)).toEqual([
@@ -98,8 +96,8 @@ test('D.7 the parent wakes when its last two children end at the same time', asy
   const [parent, first, second] = await lab.family();
   await lab.join(parent);
   await lab.overlap(
-    (sql) => complete(sql, first),
-    (sql) => complete(sql, second),
+    (sql) => callRow(sql, 'complete', first),
+    (sql) => callRow(sql, 'complete', second),
     async () => expect(await lab.wakes()).toBe(false),
   );
   expect(await lab.wakes()).toBe(true);
@@ -109,9 +107,9 @@ test.each(['join', 'child'])(
   'D.7 the parent wakes when its join overlaps the last child, and the %s commits last',
   async (last) => {
     const [parent, first, second] = await lab.family();
-    await complete(db.sql, first);
+    await callRow(db.sql, 'complete', first);
     const join = (sql: Sql) => lab.join(parent, 'continue', sql);
-    const end = (sql: Sql) => complete(sql, second);
+    const end = (sql: Sql) => callRow(sql, 'complete', second);
     const wakeEarly = () => lab.wakes();
     await (last === 'join' ? lab.overlap(join, end, wakeEarly) : lab.overlap(end, join, wakeEarly));
     expect(await lab.wakes()).toBe(true);
@@ -121,10 +119,10 @@ test.each(['join', 'child'])(
 test('D.7 the parent wakes when its last child ends during the wake-up for another child', async () => {
   const [parent, first, second] = await lab.family();
   await lab.join(parent);
-  await complete(db.sql, first);
+  await callRow(db.sql, 'complete', first);
   await lab.overlap(
     (sql) => sql.query('select leasehold.wake_parents()', []),
-    (sql) => complete(sql, second),
+    (sql) => callRow(sql, 'complete', second),
     () => lab.wakes(),
   );
   expect(await lab.wakes()).toBe(true);
@@ -133,7 +131,7 @@ test('D.7 the parent wakes when its last child ends during the wake-up for anoth
 test('D.11 signals and children reach a job while it dies, and while it is retried', async () => {
   const [parent, first, second] = await lab.family();
   const report = (child: typeof first) => async (sql: Sql) => {
-    await complete(db.sql, child);
+    await callRow(db.sql, 'complete', child);
     await lab.wakes();
     await lab.signal(parent, { sql });
   };
@@ -161,7 +159,7 @@ test('D.14 the rows of a step exist once, although its transaction is repeated d
     await callStep(sql, job, 'save_step', 'book', 'done', null, 0, 0, true);
   };
   await expect(lab.overlap(book, book)).rejects.toMatchObject({ code: 'LH005' });
-  await expireLease(db.pool, job.jobId);
+  await expireLease(db.pool, job.job_id);
   await expect(lab.inTransaction(book)).rejects.toMatchObject({ code: 'LH004' });
   expect(await lab.value('select count(*)::int from bookings')).toBe(1);
 });
@@ -171,8 +169,8 @@ test('D.15 a question that is locked when its job ends is withdrawn by the next 
   await lab.ask(parent);
   const question = await lab.claimAsPerson();
   await lab.overlap(
-    (sql) => release(sql, question),
-    (sql) => callValue(sql, 'cancel', { job_id: parent.jobId, actor: 'tom' }),
+    (sql) => callRow(sql, 'release', question),
+    (sql) => callValue(sql, 'cancel', { job_id: parent.job_id, actor: 'tom' }),
   );
   await expect(lab.claimAsPerson()).rejects.toThrow(/no job needs a person/);
   expect(await lab.stateOf(question)).toBe('cancelled');
@@ -181,11 +179,14 @@ test('D.15 a question that is locked when its job ends is withdrawn by the next 
 test('an answer that commits during the timeout is not lost', async () => {
   const parent = await lab.start();
   await lab.ask(parent);
-  await makeDue(db.pool, parent.jobId);
+  await makeDue(db.pool, parent.job_id);
   const job = await lab.claim();
   await lab.overlap(
     async (sql) => {
-      await complete(sql, { ...(await lab.claimAsPerson(sql)), result: 'yes' });
+      await callRow(sql, 'complete_as_person', {
+        ...(await lab.claimAsPerson(sql)),
+        result: 'yes',
+      });
       await endWaits(job);
     },
     (sql) => lab.ask(job, sql),
@@ -195,14 +196,17 @@ test('an answer that commits during the timeout is not lost', async () => {
 });
 
 test('leasehold.require_job: a transaction in the wrong database fails with the remedy', async () => {
-  const job = { ...(await lab.start()), jobId: uuidv7() };
+  const job = { ...(await lab.start()), job_id: uuidv7() };
   const remedy = /open the transaction in the database of its queue/;
-  for (const { text, values } of [completeStatement(job), stepStatement(job, 'book')]) {
+  for (const { text, values } of [
+    completeStatement(toContextLease(job)),
+    stepStatement(toContextLease(job), 'book'),
+  ]) {
     await expect(db.pool.query(text, [...values])).rejects.toThrow(remedy);
   }
 });
 
 /** Lets the timeout of the job's wait pass now. */
-async function endWaits({ jobId }: { readonly jobId: string }): Promise<void> {
+async function endWaits({ job_id: jobId }: { readonly job_id: string }): Promise<void> {
   await db.pool.query('update leasehold.steps set until = now() where job_id = $1', [jobId]);
 }

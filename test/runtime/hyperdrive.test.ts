@@ -7,11 +7,10 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { hyperdrive } from '../../functions/platforms/cloudflare/hyperdrive.ts';
-import { callValue } from '../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import { enqueue } from '../../shared/jobs/enqueue.ts';
 import type { SqlValue } from '../../shared/lib/ports.ts';
-import { claim } from '../sql/support/leases/claim.ts';
-import { complete } from '../sql/support/leases/complete.ts';
+import { tryClaim } from '../sql/support/lease-core.ts';
 import { wrangler } from '../support/build-worker.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
@@ -87,10 +86,15 @@ test('a job is added, taken and completed', async () => {
   const sql = hyperdrive({ connectionString: db.pgUrl });
   const job = { id: uuidv7(), queue: 'emails', type: 'email.send', payload: { to: 'ada' } };
   await enqueue(sql, { job, actor: 'shop' });
-  const taken = await claim(sql, { queue: 'emails', owner: 'worker', claimId: uuidv7() });
-  if (taken.outcome === 'empty') throw new Error('nothing was due');
-  const { jobId, fencingToken } = taken.job;
-  await complete(sql, { jobId, owner: 'worker', fencingToken, result: 'sent' });
+  const taken = await tryClaim(sql, { queue: 'emails', owner: 'worker', claim_id: uuidv7() });
+  if (taken === undefined) throw new Error('nothing was due');
+  const { job_id: jobId, fencing_token: fencingToken } = taken;
+  await callRow(sql, 'complete', {
+    job_id: jobId,
+    owner: 'worker',
+    fencing_token: fencingToken,
+    result: 'sent',
+  });
   expect(await callValue(sql, 'get_job', { job_id: jobId })).toMatchObject({
     state: 'succeeded',
     result: 'sent',

@@ -1,13 +1,12 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callSql, callValue } from '../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
 import type { Job } from '../../shared/jobs/schemas.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
-import { claim } from '../sql/support/leases/claim.ts';
-import type { ClaimedJob } from '../sql/support/leases/claimed-job.ts';
-import { fail } from '../sql/support/leases/fail.ts';
+import { tryClaim } from '../sql/support/lease-core.ts';
+import type { ClaimedJob } from '../sql/support/lease-core.ts';
 import { createTickWorld } from './support/tick-world.ts';
 import type { TickWorld } from './support/tick-world.ts';
 
@@ -55,15 +54,15 @@ describe('case R2 the payload of a schedule never changes', () => {
       for (let round = 0; round <= 5; round += 1) {
         for (const attempt of [1, 2]) {
           const job = await claimNow(queue, jobId);
-          expect(job).toMatchObject({ jobId, attempt });
+          expect(job).toMatchObject({ job_id: jobId, attempt });
           expect(job.payload).toEqual(payload);
-          const { fencingToken } = job;
-          await fail(world.http.sql, {
-            jobId,
+          const { fencing_token: fencingToken } = job;
+          await callRow(world.http.sql, 'fail', {
+            job_id: jobId,
             owner: 'worker',
-            fencingToken,
+            fencing_token: fencingToken,
             error,
-            failureClass: 'transient',
+            class: 'transient',
           });
         }
         const [retried] = await callSql(world.http.sql, 'retry', {
@@ -94,7 +93,7 @@ async function claimNow(queue: string, jobId: string): Promise<ClaimedJob> {
     'update leasehold.job_state set run_at = clock_timestamp() where job_id = $1',
     [jobId],
   );
-  const claimed = await claim(world.http.sql, { queue, owner: 'worker', claimId: uuidv7() });
-  if (claimed.outcome !== 'claimed') throw new Error('nothing to claim');
-  return claimed.job;
+  const claimed = await tryClaim(world.http.sql, { queue, owner: 'worker', claim_id: uuidv7() });
+  if (claimed === undefined) throw new Error('nothing to claim');
+  return claimed;
 }

@@ -1,11 +1,10 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
+import { callRow } from '../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../shared/jobs/enqueue.ts';
 import type { Priority } from '../../shared/jobs/options.ts';
-import { newJob } from '../sql/support/lease-core.ts';
-import { claim } from '../sql/support/leases/claim.ts';
-import { complete } from '../sql/support/leases/complete.ts';
+import { newJob, tryClaim } from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 
@@ -46,11 +45,11 @@ describe('priorities under a flood', () => {
       await enqueueBatch(db.sql, { jobs, actor: 'test' });
       for (const job of jobs) arrivedAt.set(job.id, clock);
       for (let i = 0; i < SERVED; i += 1) {
-        const taken = await claim(db.sql, { queue, owner: 'w', claimId: uuidv7() });
-        if (taken.outcome === 'empty') break;
-        const { jobId, priority } = taken.job;
+        const taken = await tryClaim(db.sql, { queue, owner: 'w', claim_id: uuidv7() });
+        if (taken === undefined) break;
+        const { job_id: jobId, priority } = taken;
         waits[priority === 'low' ? 'low' : 'high'].push(clock - (arrivedAt.get(jobId) ?? 0));
-        await complete(db.sql, { ...taken.job, owner: 'w' });
+        await callRow(db.sql, 'complete', { ...taken, owner: 'w' });
       }
     }
 

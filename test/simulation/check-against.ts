@@ -1,5 +1,7 @@
 import type pg from 'pg';
-import { replay, type LoggedEvent } from './event-replay.ts';
+
+import { replay } from './event-replay.ts';
+import type { LoggedEvent } from './event-replay.ts';
 import type { Model } from './model.ts';
 
 interface DatabaseJob {
@@ -74,7 +76,7 @@ export async function checkAgainst(pool: pg.Pool, queue: string, model: Model): 
     if (
       logged.state !== expected ||
       logged.token !== job.token ||
-      logged.manualRetries !== job.manualRetries
+      logged.manual_retries !== job.manual_retries
     ) {
       throw wrong(`the log says ${JSON.stringify(logged)}`);
     }

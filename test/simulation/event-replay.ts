@@ -10,7 +10,7 @@ export interface ReplayedState {
   readonly state:
     'none' | 'pending' | 'running' | 'dead' | 'escalated' | 'held' | 'succeeded' | 'cancelled';
   readonly token: number;
-  readonly manualRetries: number;
+  readonly manual_retries: number;
 }
 
 /** State of a job after each event of a person. */
@@ -114,5 +114,5 @@ export function replay(events: readonly LoggedEvent[]): ReplayedState {
         throw new Error(`unknown event ${event.type}`);
     }
   }
-  return { state, token, manualRetries };
+  return { state, token, manual_retries: manualRetries };
 }

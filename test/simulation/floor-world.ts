@@ -1,11 +1,13 @@
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
+
 import type { FloorStep, StepJob, StepOnJob } from './floor-steps.ts';
-import { OpenTransactions, type Row } from './open-transactions.ts';
+import { OpenTransactions } from './open-transactions.ts';
+import type { Row } from './open-transactions.ts';
 import type { VirtualClock } from './virtual-clock.ts';
 
 interface HeldLease {
-  readonly jobId: string;
+  readonly job_id: string;
   readonly owner: string;
   readonly token: string;
 }
@@ -133,7 +135,7 @@ export class FloorWorld {
     const ids: string[] = [];
     for (const { job_id: jobId, fencing_token: token } of rows) {
       if (jobId == null || token == null) continue;
-      this.#leases.push({ jobId, owner, token });
+      this.#leases.push({ job_id: jobId, owner, token });
       ids.push(jobId);
     }
     return ids;
@@ -143,7 +145,7 @@ export class FloorWorld {
     const lease = this.#leases.at(-1 - (step.pick % Math.max(1, this.#leases.length)));
     if (lease === undefined) return;
     const next = step.do === 'complete and claim' ? [this.queue, uuidv7()] : [];
-    const values = [lease.jobId, lease.owner, lease.token, ...next];
+    const values = [lease.job_id, lease.owner, lease.token, ...next];
     const rows = await this.transactions.run(step.slot, CALLS[step.do], values);
     if (rows !== undefined && next.length > 0) this.#keep(rows, lease.owner);
   }

@@ -1,9 +1,11 @@
 import { uuidv7 } from 'uuidv7';
-import { claimAsPerson } from '../sql/support/leases/claim-as-person.ts';
-import { sendDecision, type Decision } from '../sql/support/decisions.ts';
+
+import { sendDecision } from '../sql/support/decisions.ts';
+import type { Decision } from '../sql/support/decisions.ts';
+import { tryClaimAsPerson } from '../sql/support/lease-core.ts';
 import type { Model, ModelJob } from './model.ts';
 import type { World } from './run-sequence.ts';
-import { pickJob, equal } from './step-parts.ts';
+import { equal, pickJob } from './step-parts.ts';
 import type { HumanStep } from './steps.ts';
 
 /** Carries out a step of a person, in the database and in the model. */
@@ -12,15 +14,15 @@ export async function actAsPerson(world: World, step: HumanStep): Promise<void> 
   switch (step.do) {
     case 'take': {
       const owner = `person ${uuidv7()}`;
-      const taken = await claimAsPerson(sql, { owner, claimId: uuidv7(), queues: [queue] });
+      const taken = await tryClaimAsPerson(sql, { owner, claim_id: uuidv7(), queues: [queue] });
       model.settlePeople();
       const job = model.nextForPeople;
-      equal(taken?.jobId, job?.id);
+      equal(taken?.job_id, job?.id);
       if (job === undefined) return;
       model.takeEscalated(job, owner);
       equal(
-        [taken?.fencingToken, taken?.attempt, taken?.manualRetries],
-        [String(job.token), job.attempt, job.manualRetries],
+        [taken?.fencing_token, taken?.attempt, taken?.manual_retries],
+        [String(job.token), job.attempt, job.manual_retries],
       );
       return;
     }
@@ -56,9 +58,9 @@ async function settleHeld(
   const outcome = await sendDecision(
     sql,
     {
-      jobId: job.id,
+      job_id: job.id,
       owner: job.owner ?? 'nobody',
-      fencingToken: String(step.stale ? job.token - 1 : job.token),
+      fencing_token: String(step.stale ? job.token - 1 : job.token),
     },
     decision,
   );

@@ -18,12 +18,12 @@ export interface ModelJob {
   token: number;
   unknownFailures: number;
   expiries: number;
-  manualRetries: number;
+  manual_retries: number;
   /** Waits for an earlier job of its ordering key. */
   parked: boolean;
   /** Due in the future. */
   delayed: boolean;
-  cancelRequested: boolean;
+  cancel_requested: boolean;
   owner: string | null;
   /** For escalated jobs: whether a person holds it. */
   hold: Hold;
@@ -72,10 +72,10 @@ export class Model {
       token: 0,
       unknownFailures: 0,
       expiries: 0,
-      manualRetries: 0,
+      manual_retries: 0,
       parked: options.key !== null,
       delayed: options.delayed,
-      cancelRequested: false,
+      cancel_requested: false,
       owner: null,
       hold: 'none',
       escalatedAt: 0,
@@ -99,7 +99,7 @@ export class Model {
 
   /** What happens to a job with an expired lease when a claim or the drain finds it. */
   settlementOf(job: ModelJob): 'cancelled' | 'dead' | 'escalated' | 'claim' | 'pending' {
-    if (job.cancelRequested) return 'cancelled';
+    if (job.cancel_requested) return 'cancelled';
     if (this.#isSpent(job)) return this.#exhausted;
     return job.expiries === 0 ? 'claim' : 'pending';
   }
@@ -129,7 +129,7 @@ export class Model {
   }
 
   complete(job: ModelJob): 'succeeded' | 'cancelled' {
-    const end = job.cancelRequested ? 'cancelled' : 'succeeded';
+    const end = job.cancel_requested ? 'cancelled' : 'succeeded';
     this.#end(job, end);
     return end;
   }
@@ -139,7 +139,7 @@ export class Model {
     failureClass: 'permanent' | 'transient' | 'unknown',
   ): 'pending' | 'dead' | 'escalated' | 'cancelled' {
     if (failureClass === 'unknown') job.unknownFailures += 1;
-    if (job.cancelRequested) {
+    if (job.cancel_requested) {
       this.#end(job, 'cancelled');
       return 'cancelled';
     }
@@ -159,7 +159,7 @@ export class Model {
 
   /** The worker asks a person. */
   ask(job: ModelJob): 'escalated' | 'cancelled' {
-    const end = job.cancelRequested ? 'cancelled' : 'escalated';
+    const end = job.cancel_requested ? 'cancelled' : 'escalated';
     this.#end(job, end);
     return end;
   }
@@ -186,20 +186,20 @@ export class Model {
   }
 
   release(job: ModelJob): 'escalated' | 'cancelled' {
-    if (job.cancelRequested) return this.cancelHeld(job);
+    if (job.cancel_requested) return this.cancelHeld(job);
     Object.assign(job, { hold: 'none', owner: null, attempt: job.attempt - 1 });
     return 'escalated';
   }
 
   sendBack(job: ModelJob, note: string): 'pending' | 'cancelled' | 'dedup_key_taken' {
-    if (job.cancelRequested) return this.cancelHeld(job);
+    if (job.cancel_requested) return this.cancelHeld(job);
     if (job.dedup !== null && this.holderOfDedup(job.dedup) !== undefined) return 'dedup_key_taken';
     this.#revive(job, note);
     return 'pending';
   }
 
   giveBack(job: ModelJob, delayed: boolean): 'pending' | 'cancelled' {
-    if (job.cancelRequested) {
+    if (job.cancel_requested) {
       this.#end(job, 'cancelled');
       return 'cancelled';
     }
@@ -209,7 +209,7 @@ export class Model {
 
   cancel(job: ModelJob): 'cancelled' | 'cancel_requested' | 'already_ended' {
     if (job.state === 'running' || job.hold === 'held') {
-      job.cancelRequested = true;
+      job.cancel_requested = true;
       return 'cancel_requested';
     }
     if (['pending', 'expired', 'escalated'].includes(job.state)) {
@@ -234,10 +234,10 @@ export class Model {
       attempt: 0,
       unknownFailures: 0,
       expiries: 0,
-      manualRetries: job.manualRetries + 1,
+      manual_retries: job.manual_retries + 1,
       parked: job.key !== null,
       delayed: false,
-      cancelRequested: false,
+      cancel_requested: false,
       owner: null,
     });
     this.#unpark(job.key);

@@ -1,19 +1,11 @@
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 
-import { callSql, callValue } from '../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
 import { enqueue } from '../../shared/jobs/enqueue.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { claim } from '../sql/support/leases/claim.ts';
-import type { ClaimedJob } from '../sql/support/leases/claimed-job.ts';
-import { completeAndClaim } from '../sql/support/leases/complete-and-claim.ts';
-import { complete } from '../sql/support/leases/complete.ts';
-import { escalate } from '../sql/support/leases/escalate.ts';
-import { fail } from '../sql/support/leases/fail.ts';
-import { heartbeat } from '../sql/support/leases/heartbeat.ts';
-import { reap } from '../sql/support/leases/reap.ts';
-import { release } from '../sql/support/leases/release.ts';
-import { snooze } from '../sql/support/leases/snooze.ts';
+import { getNextJob, tryClaim } from '../sql/support/lease-core.ts';
+import type { ClaimedJob } from '../sql/support/lease-core.ts';
 import { checkAgainst } from './check-against.ts';
 import { actAsPerson } from './human-steps.ts';
 import { MAX_UNKNOWN, Model } from './model.ts';
@@ -85,8 +77,8 @@ async function take(world: World, step: Step): Promise<void> {
       return await claimOne(world);
     case 'reap': {
       const expired = model.live.filter((job) => job.state === 'expired');
-      const { settled } = await reap(sql, { queue, limit: 100, actor: 'model' });
-      equal(settled, expired.length);
+      const reaped = await callValue(sql, 'reap', { queue, limit: 100, actor: 'model' });
+      equal(reaped, expired.length);
       for (const job of expired) model.settle(job);
       return;
     }
@@ -197,8 +189,8 @@ async function claimOne(world: World): Promise<void> {
   const { sql, queue, model } = world;
   const owner = `owner ${uuidv7()}`;
   const expired = model.live.filter((job) => job.state === 'expired');
-  const taken = await claim(sql, { queue, owner, claimId: uuidv7() });
-  await checkClaim(world, owner, expired, taken.outcome === 'claimed' ? taken.job : undefined);
+  const taken = await tryClaim(sql, { queue, owner, claim_id: uuidv7() });
+  await checkClaim(world, owner, expired, taken);
 }
 
 /**
@@ -231,13 +223,13 @@ async function checkClaim(
       );
     return;
   }
-  const job = model.jobs.get(taken.jobId);
+  const job = model.jobs.get(taken.job_id);
   if (job === undefined || !model.claimable.includes(job)) {
-    throw new Error(`claimed ${taken.jobId}, which is ${JSON.stringify(job)}`);
+    throw new Error(`claimed ${taken.job_id}, which is ${JSON.stringify(job)}`);
   }
   model.claim(job, owner);
   equal(
-    [taken.fencingToken, taken.attempt, taken.note],
+    [taken.fencing_token, taken.attempt, taken.note],
     [String(job.token), job.attempt, job.note],
   );
 }
@@ -254,50 +246,57 @@ async function report(
   );
   if (job === undefined) return;
   const lease = {
-    jobId: job.id,
+    job_id: job.id,
     owner: job.owner ?? 'nobody',
-    fencingToken: String(step.stale ? job.token - 1 : job.token),
+    fencing_token: String(step.stale ? job.token - 1 : job.token),
   };
   const lost = step.stale;
   switch (step.do) {
     case 'complete':
-      equal((await complete(sql, lease)).outcome, lost ? 'lease_lost' : model.complete(job));
+      equal(
+        (await callRow(sql, 'complete', lease)).outcome,
+        lost ? 'lease_lost' : model.complete(job),
+      );
       return;
     case 'complete and claim': {
       const expired = model.live.filter((one) => one.state === 'expired');
-      const end = await completeAndClaim(sql, { ...lease, queue, claimId: uuidv7() });
+      const end = await callRow(sql, 'complete_and_claim', { ...lease, queue, claim_id: uuidv7() });
       equal(end.outcome, lost ? 'lease_lost' : model.complete(job));
-      if (end.outcome !== 'lease_lost') await checkClaim(world, lease.owner, expired, end.next);
+      if (end.outcome !== 'lease_lost')
+        await checkClaim(world, lease.owner, expired, getNextJob(end));
       return;
     }
     case 'fail': {
-      const { failureClass } = step;
-      const outcome = await fail(sql, {
+      const { class: failureClass } = step;
+      const outcome = await callRow(sql, 'fail', {
         ...lease,
         error: { code: 'model', message: 'M.' },
-        failureClass,
+        class: failureClass,
       });
       equal(outcome.outcome, lost ? 'lease_lost' : model.fail(job, failureClass));
       return;
     }
     case 'snooze':
       equal(
-        (await snooze(sql, { ...lease, delayMs: 3_600_000 })).outcome,
+        (await callRow(sql, 'snooze', { ...lease, delay_ms: 3_600_000 })).outcome,
         lost ? 'lease_lost' : model.giveBack(job, true),
       );
       return;
     case 'release':
-      equal((await release(sql, lease)).outcome, lost ? 'lease_lost' : model.giveBack(job, false));
+      equal(
+        (await callRow(sql, 'release', lease)).outcome,
+        lost ? 'lease_lost' : model.giveBack(job, false),
+      );
       return;
     case 'ask': {
-      const asked = await escalate(sql, { ...lease, question: 'Which one?' });
+      const asked = await callRow(sql, 'escalate', { ...lease, question: 'Which one?' });
       equal(asked.outcome, lost ? 'lease_lost' : model.ask(job));
       return;
     }
     case 'heartbeat': {
-      const beat = await heartbeat(sql, { ...lease, step: 1 });
+      const beat = await callRow(sql, 'heartbeat', { ...lease, step: 1 });
       equal(beat.outcome, lost ? 'lease_lost' : 'held');
-      if (beat.outcome === 'held') equal(beat.cancelRequested, job.cancelRequested);
+      if (beat.outcome === 'held') equal(beat.cancel_requested, job.cancel_requested);
       return;
     }
   }

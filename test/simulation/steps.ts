@@ -17,7 +17,7 @@ export type Step =
   | {
       readonly do: 'fail';
       readonly pick: number;
-      readonly failureClass: FailureClass;
+      readonly class: FailureClass;
       readonly stale: boolean;
     }
   | {
@@ -94,7 +94,7 @@ export const steps: fc.Arbitrary<Step[]> = fc.array(
       arbitrary: fc.record({
         do: fc.constant('fail' as const),
         pick,
-        failureClass: fc.constantFrom(...FAILURE_CLASSES),
+        class: fc.constantFrom(...FAILURE_CLASSES),
         stale: sometimesStale,
       }),
     },

@@ -23,7 +23,7 @@ describe('callSql', () => {
     'sends %j as JSON',
     async (result) => {
       await addJob(db.sql, { queue: 'json' });
-      const { jobId, owner, fencingToken } = await claimJob(db.sql, 'json');
+      const { job_id: jobId, owner, fencing_token: fencingToken } = await claimJob(db.sql, 'json');
       const report = { job_id: jobId, owner, fencing_token: fencingToken, result };
       await callSql(db.sql, 'complete', report);
       const { rows } = await db.pool.query(

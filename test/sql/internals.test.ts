@@ -1,12 +1,11 @@
 /** Tests of routines that only other routines call. */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import type { QueueDocument } from '../../shared/queues/schemas.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import { addJob, claimJob, expireLease } from './support/lease-core.ts';
-import { complete } from './support/leases/complete.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -133,7 +132,7 @@ describe('leasehold.take_lease and leasehold.ended_attempt', () => {
       const client = await db.pool.connect();
       try {
         await client.query('begin');
-        expect((await client.query(take, [jobId, job.owner, job.fencingToken])).rows).toEqual([
+        expect((await client.query(take, [jobId, job.owner, job.fencing_token])).rows).toEqual([
           { job_id: jobId },
         ]);
         const free = `select 1 from leasehold.job_state where job_id = $1 for update skip locked`;
@@ -142,13 +141,13 @@ describe('leasehold.take_lease and leasehold.ended_attempt', () => {
       } finally {
         client.release();
       }
-      expect(await value(take, [jobId, 'someone else', job.fencingToken])).toBeNull();
+      expect(await value(take, [jobId, 'someone else', job.fencing_token])).toBeNull();
       expect(await value(take, [jobId, job.owner, '9'])).toBeNull();
       const ended = `select next_state from leasehold.ended_attempt($1, $2, $3, 'succeeded')`;
-      expect(await value(ended, [jobId, job.owner, job.fencingToken])).toBeUndefined();
-      await complete(db.sql, job);
-      expect(await value(ended, [jobId, job.owner, job.fencingToken])).toBe('succeeded');
-      expect(await value(take, [jobId, job.owner, job.fencingToken])).toBeNull();
+      expect(await value(ended, [jobId, job.owner, job.fencing_token])).toBeUndefined();
+      await callRow(db.sql, 'complete', job);
+      expect(await value(ended, [jobId, job.owner, job.fencing_token])).toBe('succeeded');
+      expect(await value(take, [jobId, job.owner, job.fencing_token])).toBeNull();
     },
   );
 
@@ -160,7 +159,7 @@ describe('leasehold.take_lease and leasehold.ended_attempt', () => {
       await value('select (leasehold.take_lease($1, $2, $3, array[0::smallint])).job_id', [
         jobId,
         job.owner,
-        job.fencingToken,
+        job.fencing_token,
       ]),
     ).toBeNull();
   });

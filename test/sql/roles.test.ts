@@ -1,9 +1,10 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { callValue } from '../../shared/database/call-sql.ts';
+
+import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import type { Job } from '../../shared/jobs/schemas.ts';
-import { snooze } from './support/leases/snooze.ts';
-import { createTestDatabase, type TestDatabase } from '../support/database.ts';
+import { createTestDatabase } from '../support/database.ts';
+import type { TestDatabase } from '../support/database.ts';
 import { sourceFiles } from '../tidy/source-files.ts';
 import { addJob, claimJob } from './support/lease-core.ts';
 import { callStep } from './support/step-calls.ts';
@@ -266,12 +267,12 @@ describe('leasehold.apply_grants', () => {
     const jobId = await addJob(db.sql, { queue: 'charges' });
     const lease = await claimJob(db.sql, 'charges', 'w');
     await callStep(db.sql, lease, 'save_step', 'charge', 'begun');
-    await snooze(db.sql, { ...lease, delayMs: 60_000 });
+    await callRow(db.sql, 'snooze', { ...lease, delay_ms: 60_000 });
     await runAs('leasehold_worker', async (query) => {
       for (const [owner, token] of [
         ['maria', null],
         ['w', null],
-        ['w', lease.fencingToken],
+        ['w', lease.fencing_token],
         [null, null],
       ]) {
         expect(

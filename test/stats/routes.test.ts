@@ -1,5 +1,6 @@
 import { afterAll, expect, test } from 'vitest';
 
+import { callRow } from '../../shared/database/call-sql.ts';
 import { tick } from '../../shared/dispatch/dispatcher.ts';
 import { runTask } from '../../shared/dispatch/tasks.ts';
 import { STATS_API } from '../../shared/stats/api.ts';
@@ -7,8 +8,6 @@ import { MAX_ROLL_UP_CALLS_PER_PASS, MAX_ROLL_UP_EVENTS } from '../../shared/sta
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import type { CallOptions } from '../routes/support/app-harness.ts';
 import { addJob, claimJob, expireLease, makeDue } from '../sql/support/lease-core.ts';
-import { complete } from '../sql/support/leases/complete.ts';
-import { fail } from '../sql/support/leases/fail.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
 import { addCompletions, rollUpAll } from './support/history.ts';
 
@@ -32,9 +31,9 @@ async function failWith(queue: string, type: string, codes: readonly string[]): 
   const id = await addJob(sql, { queue, type, max_attempts: codes.length });
   for (const code of codes) {
     await makeDue(pool, id);
-    await fail(sql, {
+    await callRow(sql, 'fail', {
       ...(await claimJob(sql, queue)),
-      failureClass: 'transient',
+      class: 'transient',
       error: { code, message: `${code} of ${id}` },
     });
   }
@@ -67,7 +66,7 @@ test('O.3 successes, retries, deaths and times are counted per queue and type', 
   );
   await claimJob(sql, 'mail');
   await expireLease(pool, id);
-  await complete(sql, await claimJob(sql, 'mail'));
+  await callRow(sql, 'complete', await claimJob(sql, 'mail'));
 
   const all = await stats('');
   expect(all.parts).toMatchObject([{ name: 'mail', total: { done: 1, retried: 3, dead: 1 } }]);

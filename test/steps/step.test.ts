@@ -3,10 +3,9 @@ import { describe, expect, expectTypeOf, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { StepNotDone } from '../../functions/package/index.ts';
-import { callValue } from '../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import { PermanentError, TransientError } from '../../shared/jobs/errors.ts';
-import { claimAsPerson } from '../sql/support/leases/claim-as-person.ts';
-import { sendBack } from '../sql/support/leases/send-back.ts';
+import { tryClaimAsPerson } from '../sql/support/lease-core.ts';
 import { seededRandom } from '../unit/support/seeded-random.ts';
 import { createStepsHarness } from './support/steps-harness.ts';
 import type { Script } from './support/steps-harness.ts';
@@ -147,7 +146,7 @@ describe('S1.12 a step that must not run twice', () => {
     expect(await run()).toMatchObject({ code: 'away' });
     await runLater();
     expect(await runLater()).toMatchObject({ outcome: 'escalated' });
-    const held = await claimAsPerson(sql, { owner: 'maria', claimId: uuidv7() });
+    const held = await tryClaimAsPerson(sql, { owner: 'maria', claim_id: uuidv7() });
     await callValue(sql, 'resolve_step', {
       job_id: jobId,
       name: 'charge',
@@ -155,10 +154,10 @@ describe('S1.12 a step that must not run twice', () => {
       result: '"ch_1"',
       actor: 'maria',
     });
-    await sendBack(sql, {
-      jobId,
+    await callRow(sql, 'send_back', {
+      job_id: jobId,
       owner: 'maria',
-      fencingToken: held?.fencingToken ?? '',
+      fencing_token: held?.fencing_token ?? '',
       note: 'Paid.',
     });
     await run();

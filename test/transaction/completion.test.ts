@@ -2,21 +2,23 @@
 import { randomUUID } from 'node:crypto';
 import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
-import { claim } from '../sql/support/leases/claim.ts';
-import { complete } from '../sql/support/leases/complete.ts';
-import { fail } from '../sql/support/leases/fail.ts';
-import { heartbeat } from '../sql/support/leases/heartbeat.ts';
+
+import { callRow } from '../../shared/database/call-sql.ts';
 import {
   attemptsOf,
   claimJob,
   eventTypes,
   expireLease,
   snapshot,
+  tryClaim,
 } from '../sql/support/lease-core.ts';
 import type { TestDatabase } from '../support/database.ts';
-import { faultyPool, type AroundCommit } from './support/faulty-pool.ts';
-import { heldLease, type HeldLease } from './support/held-lease.ts';
-import { createJobsHarness, type JobsHarness } from './support/jobs-harness.ts';
+import { faultyPool } from './support/faulty-pool.ts';
+import type { AroundCommit } from './support/faulty-pool.ts';
+import { heldLease } from './support/held-lease.ts';
+import type { HeldLease } from './support/held-lease.ts';
+import { createJobsHarness } from './support/jobs-harness.ts';
+import type { JobsHarness } from './support/jobs-harness.ts';
 import { createNotes, notes } from './support/notes.ts';
 
 const LEASE_LOST = { name: 'LeaseLost' };
@@ -34,18 +36,18 @@ afterAll(() => harness.app.close());
 describe('a job that finishes in its own transaction', () => {
   test('a crash before the commit undoes everything, and the next attempt does it all', async () => {
     const first = await heldLease(db.sql);
-    const before = await snapshot(db.pool, first.jobId);
+    const before = await snapshot(db.pool, first.job_id);
     // Ends the connection, as a killed function does.
     const crash = (client: pg.PoolClient): Promise<unknown> =>
       client.query('select pg_terminate_backend(pg_backend_pid())');
     await expect(finish(first, 'first', { before: crash })).rejects.toThrow(/terminat/);
     expect(await notes(db.pool)).toEqual([]);
-    expect(await snapshot(db.pool, first.jobId)).toBe(before);
+    expect(await snapshot(db.pool, first.job_id)).toBe(before);
 
-    await expireLease(db.pool, first.jobId);
+    await expireLease(db.pool, first.job_id);
     await finish(await claimJob(db.sql, first.queue, 'worker-b'), 'second');
     expect(await notes(db.pool)).toEqual(['second']);
-    expect(await eventTypes(db.pool, first.jobId)).toEqual([
+    expect(await eventTypes(db.pool, first.job_id)).toEqual([
       'created',
       'claimed',
       'lease_expired',
@@ -59,11 +61,13 @@ describe('a job that finishes in its own transaction', () => {
     const lose = (): Promise<never> => Promise.reject(new Error('connection lost'));
     await expect(finish(lease, 'work', { after: lose })).rejects.toThrow('connection lost');
     await finish(lease, 'work');
-    const failure = { failureClass: 'unknown', error: { code: 'x', message: 'x' } } as const;
-    expect(await fail(db.sql, { ...lease, ...failure })).toEqual({ outcome: 'lease_lost' });
+    const failure = { class: 'unknown', error: { code: 'x', message: 'x' } } as const;
+    expect(await callRow(db.sql, 'fail', { ...lease, ...failure })).toMatchObject({
+      outcome: 'lease_lost',
+    });
     await finish(lease, 'work');
     expect(await notes(db.pool)).toEqual(['work']);
-    expect(await attemptsOf(db.pool, lease.jobId)).toHaveLength(1);
+    expect(await attemptsOf(db.pool, lease.job_id)).toHaveLength(1);
   });
 
   test('a repeat during the first commit waits, and saves its changes only if the first one was rolled back', async () => {
@@ -88,15 +92,15 @@ describe('a job that finishes in its own transaction', () => {
 
   test('until the commit no other worker gets the job, even if the lease expires', async () => {
     const lease = await heldLease(db.sql, 1);
-    const next = { queue: lease.queue, owner: 'b', claimId: randomUUID() };
+    const next = { queue: lease.queue, owner: 'b', claim_id: randomUUID() };
     await finish(lease, 'slow', {
       before: async (client) => {
-        await client.query('select pg_sleep_until($1)', [lease.leaseExpiresAt.toISOString()]);
+        await client.query('select pg_sleep_until($1)', [lease.lease_expires_at.toISOString()]);
         await client.query(`select pg_sleep(0.01)`);
-        expect(await claim(db.sql, next)).toEqual({ outcome: 'empty' });
+        expect(await tryClaim(db.sql, next)).toBeUndefined();
       },
     });
-    expect(await harness.stored(lease.jobId)).toMatchObject({ state: 'succeeded' });
+    expect(await harness.stored(lease.job_id)).toMatchObject({ state: 'succeeded' });
     expect(await notes(db.pool)).toEqual(['slow']);
   });
 
@@ -110,18 +114,18 @@ describe('a job that finishes in its own transaction', () => {
     const late = harness.holderOf(stale).finish(db.pool, async (tx) => {
       await tx.query(`set transaction isolation level ${level}`);
       await tx.query(`insert into notes (note) values ('stale')`); // takes the snapshot
-      await expireLease(db.pool, stale.jobId);
+      await expireLease(db.pool, stale.job_id);
       await claimJob(db.sql, stale.queue, 'worker-b');
     });
     await expect(late).rejects.toMatchObject(expected);
     await expect(finish(stale, 'stale')).rejects.toMatchObject(LEASE_LOST);
-    expect(await harness.stored(stale.jobId)).toMatchObject({ state: 'running' });
+    expect(await harness.stored(stale.job_id)).toMatchObject({ state: 'running' });
     expect(await notes(db.pool)).toEqual([]);
   });
 
   test('another worker cannot finish the job with only one half of the lease', async () => {
     const lease = await heldLease(db.sql);
-    for (const other of [{ owner: 'worker-b' }, { fencingToken: '999' }]) {
+    for (const other of [{ owner: 'worker-b' }, { fencing_token: '999' }]) {
       await expect(finish({ ...lease, ...other }, 'thief')).rejects.toMatchObject(LEASE_LOST);
     }
     expect(await notes(db.pool)).toEqual([]);
@@ -129,7 +133,7 @@ describe('a job that finishes in its own transaction', () => {
 
   test('the changes of a cancelled job are rolled back', async () => {
     const lease = await heldLease(db.sql);
-    expect(await harness.jobs.cancel(lease.jobId, { reason: 'twice' })).toBe('cancel_requested');
+    expect(await harness.jobs.cancel(lease.job_id, { reason: 'twice' })).toBe('cancel_requested');
     await expect(finish(lease, 'too late')).rejects.toMatchObject({ why: 'cancelled' });
     expect(await notes(db.pool)).toEqual([]);
   });
@@ -138,7 +142,7 @@ describe('a job that finishes in its own transaction', () => {
     for (const result of [10n, 'x'.repeat(300_000), 'nul \u0000']) {
       const lease = await heldLease(db.sql);
       await harness.holderOf(lease).finish(db.pool, async () => result);
-      expect(await harness.stored(lease.jobId)).toMatchObject({
+      expect(await harness.stored(lease.job_id)).toMatchObject({
         state: 'succeeded',
         result: null,
         result_problem: expect.stringMatching(/^The result /) as string,
@@ -149,13 +153,15 @@ describe('a job that finishes in its own transaction', () => {
   test('later reports of the worker change nothing', async () => {
     const lease = await heldLease(db.sql);
     await finish(lease, 'of the transaction');
-    const after = await snapshot(db.pool, lease.jobId);
-    expect(await complete(db.sql, { ...lease, result: 'of the worker' })).toEqual({
+    const after = await snapshot(db.pool, lease.job_id);
+    expect(await callRow(db.sql, 'complete', { ...lease, result: 'of the worker' })).toMatchObject({
       outcome: 'succeeded',
     });
-    expect(await heartbeat(db.sql, { ...lease, step: 9 })).toMatchObject({ outcome: 'lease_lost' });
-    expect(await snapshot(db.pool, lease.jobId)).toBe(after);
-    expect(await harness.stored(lease.jobId)).toMatchObject({ result: 'of the transaction' });
+    expect(await callRow(db.sql, 'heartbeat', { ...lease, step: 9 })).toMatchObject({
+      outcome: 'lease_lost',
+    });
+    expect(await snapshot(db.pool, lease.job_id)).toBe(after);
+    expect(await harness.stored(lease.job_id)).toMatchObject({ result: 'of the transaction' });
   });
 });
 

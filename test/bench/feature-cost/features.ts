@@ -7,12 +7,8 @@ import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { claimEvents } from '../../../shared/outbox/relay.ts';
-import type { Lease } from '../../../shared/worker/store.ts';
-import { claimBatch } from '../../sql/support/leases/claim-batch.ts';
-import { completeBatch } from '../../sql/support/leases/complete-batch.ts';
-import { complete } from '../../sql/support/leases/complete.ts';
-import { fail } from '../../sql/support/leases/fail.ts';
-import { heartbeat } from '../../sql/support/leases/heartbeat.ts';
+import { claimJobs } from '../../sql/support/lease-core.ts';
+import type { Lease } from '../../sql/support/lease-core.ts';
 import { OWNER as owner } from '../job-cost/loops.ts';
 import {
   BATCH_LEASE_SECONDS as leaseSeconds,
@@ -59,7 +55,7 @@ export const FEATURES: readonly Feature[] = [
   { name: 'one retry', settings: { backoff_base_ms: 0 }, run: jobs({ failsOnce: true }) },
   {
     name: 'one heartbeat',
-    run: jobs({ work: (sql, lease) => heartbeat(sql, { ...lease, step: 1 }) }),
+    run: jobs({ work: (sql, lease) => callRow(sql, 'heartbeat', { ...lease, step: 1 }) }),
   },
   { name: 'one step', run: jobs({ work: (sql, lease) => steps(sql, lease, 1) }) },
   { name: 'three steps', run: jobs({ work: (sql, lease) => steps(sql, lease, 3) }) },
@@ -82,30 +78,32 @@ function jobs({ perCall = 1, options, work, failsOnce = false }: Life): Feature[
     while (waiting.length > 0)
       await enqueueBatch(sql, { jobs: waiting.splice(0, perCall), actor: owner });
     for (let left = count; left > 0;) {
-      const reports = await claimBatch(sql, {
+      const reports = await claimJobs(sql, {
         queue,
         owner,
-        claimId: uuidv7(),
+        claim_id: uuidv7(),
         limit: perCall,
-        leaseSeconds,
+        lease_seconds: leaseSeconds,
       });
       if (reports[0] === undefined) throw new Error(`A claim found none of ${left} jobs.`);
       const lease = { ...reports[0], owner };
       await work?.(sql, lease);
       if (failsOnce && lease.attempt === 1) {
         const error = { code: 'timeout', message: text(100) };
-        await fail(sql, { ...lease, error, failureClass: 'transient' });
+        await callRow(sql, 'fail', { ...lease, error, class: 'transient' });
         continue;
       }
       const ends =
-        perCall > 1 ? await completeBatch(sql, { owner, reports }) : [await complete(sql, lease)];
+        perCall > 1
+          ? await callSql(sql, 'complete_batch', { owner, reports })
+          : [await callRow(sql, 'complete', lease)];
       left -= ends.filter(({ outcome }) => outcome === 'succeeded').length;
     }
   };
 }
 
 async function steps(sql: Sql, lease: Lease, count: number): Promise<void> {
-  const held = { job_id: lease.jobId, owner: lease.owner, fencing_token: lease.fencingToken };
+  const held = { job_id: lease.job_id, owner: lease.owner, fencing_token: lease.fencing_token };
   await callSql(sql, 'load_steps', held);
   for (let step = 0; step < count; step += 1)
     await callSql(sql, 'save_step', {

@@ -3,7 +3,9 @@ import { readFileSync } from 'node:fs';
 import { gunzipSync } from 'node:zlib';
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { QUEUE, type SingleCalls } from '../support/systems/leasehold-calls.ts';
+
+import { QUEUE } from '../support/systems/leasehold-calls.ts';
+import type { SingleCalls } from '../support/systems/leasehold-calls.ts';
 
 export const BASELINE_COMMIT = '8c1a1e8';
 
@@ -20,7 +22,9 @@ export function baselineCalls(client: pg.Client, owner: string): SingleCalls {
       values,
     );
     const [row] = rows;
-    return row?.job_id == null ? undefined : { jobId: row.job_id, fencingToken: row.fencing_token };
+    return row?.job_id == null
+      ? undefined
+      : { job_id: row.job_id, fencing_token: row.fencing_token };
   };
   return {
     claim: () =>
@@ -31,16 +35,16 @@ export function baselineCalls(client: pg.Client, owner: string): SingleCalls {
         null,
         null,
       ]),
-    complete: async ({ jobId, fencingToken }) => {
+    complete: async ({ job_id, fencing_token }) => {
       await client.query(
         'select * from leasehold.complete($1::uuid, $2::text, $3::bigint, $4::jsonb, $5::text)',
-        [jobId, owner, fencingToken, null, null],
+        [job_id, owner, fencing_token, null, null],
       );
     },
-    completeAndClaim: ({ jobId, fencingToken }) =>
+    completeAndClaim: ({ job_id, fencing_token }) =>
       take(
         'select * from leasehold.complete_and_claim($1::uuid, $2::text, $3::bigint, $4::text, $5::uuid, $6::jsonb, $7::text, $8::int, $9::int)',
-        [jobId, owner, fencingToken, QUEUE, uuidv7(), null, null, null, null],
+        [job_id, owner, fencing_token, QUEUE, uuidv7(), null, null, null, null],
       ),
   };
 }

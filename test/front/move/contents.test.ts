@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+
 import {
   JOB_TABLES,
   QUEUE_TABLES,
@@ -89,7 +90,7 @@ test('X.2 a lease, the history and an ordering key continue in the new database'
     'succeeded',
   );
   expect((await eventTypes(second.pool, first)).at(-1)).toBe('completed');
-  expect(await claimJob(second.sql)).toMatchObject({ jobId: next });
+  expect(await claimJob(second.sql)).toMatchObject({ job_id: next });
   const { faults } = await checkDatabases([home, second], { accepted: [other, first, next, last] });
   expect(faults).toEqual([]);
 });
@@ -97,7 +98,7 @@ test('X.2 a lease, the history and an ordering key continue in the new database'
 test('X.2 parents and children move only together, also if a child is added during the move', async () => {
   const { home, second, move } = await createTwoDatabases();
   await addJob(home.sql);
-  const { jobId } = await claimJob(home.sql);
+  const { job_id: jobId } = await claimJob(home.sql);
   const spawn = (): Promise<unknown> =>
     valueOf(
       home,

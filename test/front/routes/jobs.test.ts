@@ -14,7 +14,7 @@ withFront('X.1 jobs in two databases', () => {
   const cluster = useCluster();
   const running = async (queue: string): Promise<string> => {
     await addJob(cluster.front.sql, { queue });
-    return (await claimJob(cluster.front.sql, queue, 'w')).jobId;
+    return (await claimJob(cluster.front.sql, queue, 'w')).job_id;
   };
 
   test('X.1 a person who takes any job gets the oldest, and the same one in a repeat', async () => {

@@ -5,7 +5,7 @@ import { withClient } from '../../../infra/front/addresses.ts';
 import { readSignatures } from '../../../infra/front/signatures.ts';
 import { appendStatement, enqueueStatement } from '../../../shared/jobs/transaction.ts';
 import { append } from '../../outbox/support/outbox.ts';
-import { addJob, claimJob, newJob } from '../../sql/support/lease-core.ts';
+import { addJob, claimJob, newJob, toContextLease } from '../../sql/support/lease-core.ts';
 import { call, useCluster } from '../support/sql-front.ts';
 import { withFront } from '../support/with-front.ts';
 
@@ -36,8 +36,8 @@ withFront('X.1 what the front refuses', () => {
     const lease = await claimJob(cluster.front.sql, 'in-second');
     for (const [database, { text, values }] of [
       ['second', enqueueStatement([newJob({ queue: 'in-second' })], { actor: 'shop' })],
-      ['second', completeStatement(lease)],
-      ['second', stepStatement(lease, 'charge')],
+      ['second', completeStatement(toContextLease(lease))],
+      ['second', stepStatement(toContextLease(lease), 'charge')],
       ['home', appendStatement(newEvent(), { actor: 'shop' })],
       ['home', { text: `select leasehold.accept_event('shop', '1')`, values: [] }],
       [

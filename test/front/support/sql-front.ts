@@ -1,4 +1,5 @@
 import { afterAll, afterEach, beforeAll } from 'vitest';
+
 import { addJob, claimJob } from '../../sql/support/lease-core.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import type { Cluster } from './cluster.ts';
@@ -35,7 +36,7 @@ export async function stoppedJob(
   how: 'dead' | 'escalated',
 ): Promise<string> {
   await addJob(front.sql, { queue });
-  const { jobId, owner, fencingToken } = await claimJob(front.sql, queue);
+  const { job_id: jobId, owner, fencing_token: fencingToken } = await claimJob(front.sql, queue);
   await (how === 'dead'
     ? call(
         front,

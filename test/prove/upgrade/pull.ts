@@ -4,8 +4,8 @@ import { uuidv7 } from 'uuidv7';
 
 import { createPgSql } from '../../../functions/platforms/node/pg.ts';
 import type { ApiClient } from '../../../shared/client/connection.ts';
-import { claimAsPerson } from '../../sql/support/leases/claim-as-person.ts';
-import { complete } from '../../sql/support/leases/complete.ts';
+import { callRow } from '../../../shared/database/call-sql.ts';
+import { tryClaimAsPerson } from '../../sql/support/lease-core.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 import type { Ledger } from './ledger.ts';
 import type { Library } from './previous-release.ts';
@@ -97,13 +97,13 @@ export async function helpOut(pool: pg.Pool, signal: AbortSignal): Promise<void>
   const sql = createPgSql(pool, NODE_PORTS);
   const owner = 'maria';
   while (!signal.aborted) {
-    const held = await claimAsPerson(sql, { owner, claimId: uuidv7() });
+    const held = await tryClaimAsPerson(sql, { owner, claim_id: uuidv7() });
     if (held === undefined) {
       await pause(IDLE_MS);
       continue;
     }
-    const { jobId, fencingToken } = held;
-    await complete(sql, { jobId, owner, fencingToken, asPerson: true });
+    const { job_id: jobId, fencing_token: fencingToken } = held;
+    await callRow(sql, 'complete_as_person', { job_id: jobId, owner, fencing_token: fencingToken });
   }
 }
 

@@ -4,14 +4,15 @@ import type { PushTargetPolicy } from '../../../shared/lib/targets.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
 import { createPushJob } from '../../../shared/worker/push.ts';
 import type { RunOutcome } from '../../../shared/worker/report.ts';
-import type { ClaimedJob } from '../../sql/support/leases/claimed-job.ts';
-import type { CompleteInput } from '../../sql/support/leases/complete.ts';
-import type { FailInput } from '../../sql/support/leases/fail.ts';
-import type { HeartbeatInput, HeartbeatOutcome } from '../../sql/support/leases/heartbeat.ts';
 import { ManualClock } from '../../unit/support/manual-clock.ts';
 import { RecordingLog } from '../../unit/support/recording-log.ts';
 import { runAttempt, scriptedStore } from '../../unit/support/scripted-attempt.ts';
-import type { AttemptTimes } from '../../unit/support/scripted-attempt.ts';
+import type {
+  AttemptTimes,
+  ClaimedJob,
+  Input,
+  Outcome,
+} from '../../unit/support/scripted-attempt.ts';
 
 export const PUSH_KEY = `whsec_${btoa('the push key of these tests, v1.')}`;
 export const SECOND_PUSH_KEY = `whsec_${btoa('the push key of these tests, v2.')}`;
@@ -23,15 +24,15 @@ export interface ScriptedPush {
   readonly requests: Request[];
   /** Resolves when the first request was sent. Signing takes a moment that no test clock controls. */
   readonly sent: Promise<void>;
-  readonly completed: CompleteInput[];
-  readonly failed: FailInput[];
-  readonly beats: HeartbeatInput[];
+  readonly completed: Input<'complete'>[];
+  readonly failed: Input<'fail'>[];
+  readonly beats: Input<'heartbeat'>[];
   readonly recorded: boolean[];
   /** The network and the receiver. A test can replace them. */
   readonly script: {
     fetch: Outbound['fetch'];
     lookup: Outbound['lookup'] | undefined;
-    heartbeat: () => Promise<HeartbeatOutcome>;
+    heartbeat: () => Promise<Outcome<'heartbeat'>>;
   };
   start(
     input?: Partial<AttemptTimes & { targetUrl: string; leaseSeconds: number }>,
@@ -71,15 +72,15 @@ export function scriptedPush(): ScriptedPush {
       } = input;
       const ports = { clock: time, timer: time.timer, log };
       const store = scriptedStore('push/hooks', {
-        heartbeat: async (beat: HeartbeatInput) => {
+        heartbeat: async (beat: Input<'heartbeat'>) => {
           push.beats.push(beat);
           return await push.script.heartbeat();
         },
-        complete: async (report: CompleteInput) => {
+        complete: async (report: Input<'complete'>) => {
           push.completed.push(report);
           return { outcome: 'succeeded' };
         },
-        fail: async (report: FailInput) => {
+        fail: async (report: Input<'fail'>) => {
           push.failed.push(report);
           return { outcome: 'pending', runAt: new Date(time.now()) };
         },

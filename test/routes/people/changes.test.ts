@@ -1,10 +1,10 @@
 /** Also covers leasehold.changed_fields, leasehold.log_schedule_change and leasehold.log_job_action. */
 import { afterAll, expect, test } from 'vitest';
 
+import { callRow } from '../../../shared/database/call-sql.ts';
 import { listChanges } from '../../../shared/history/api.ts';
 import type { Change } from '../../../shared/history/api.ts';
 import { addJob, claimJob, rewriteHistory } from '../../sql/support/lease-core.ts';
-import { fail } from '../../sql/support/leases/fail.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 import { createAppHarness } from '../support/app-harness.ts';
 import type { CallOptions } from '../support/app-harness.ts';
@@ -32,7 +32,7 @@ async function changes(query: string, options?: CallOptions, cursor = ''): Promi
 async function addDead(queue: string): Promise<string> {
   const id = await addJob(sql, { queue });
   const error = { code: 'x', message: 'X.' };
-  await fail(sql, { ...(await claimJob(sql, queue)), error, failureClass: 'permanent' });
+  await callRow(sql, 'fail', { ...(await claimJob(sql, queue)), error, class: 'permanent' });
   return id;
 }
 

@@ -1,13 +1,13 @@
 import { afterAll, expect, test } from 'vitest';
 import { z } from 'zod';
 
+import { callRow } from '../../../shared/database/call-sql.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
 import type { Run } from '../../../shared/jobs/define-job.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { MAX_RESULT_BYTES } from '../../../shared/lib/limits.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { expireLease } from '../../sql/support/lease-core.ts';
-import { complete } from '../../sql/support/leases/complete.ts';
 import { createAppHarness } from '../support/app-harness.ts';
 import { createBatchWork } from '../support/batch-work.ts';
 
@@ -49,7 +49,13 @@ test('H.3 each job of a batch has its own outcome', async () => {
   const work = worker('outcomes', async ({ id, payload }, { lease }) => {
     if (payload === FIRST) throw new Error('broken');
     if (payload === FIRST + 1) await app.call('POST', `/v1/jobs/${id}/cancel`);
-    if (payload === FIRST + 2) await complete(app.database.sql, { ...lease, result: 'its own' });
+    if (payload === FIRST + 2)
+      await callRow(app.database.sql, 'complete', {
+        job_id: id,
+        owner: lease.owner,
+        fencing_token: lease.fencingToken,
+        result: 'its own',
+      });
     if (payload === FIRST + 3) await expireLease(app.database.pool, id);
     return 'returned';
   });

@@ -53,7 +53,7 @@ test('F.20 over HTTP, a snooze beyond the limit is refused, and the worker keeps
   });
   const id = String(job['id']);
   const report = async (verb: string, fields: object): Promise<unknown> => {
-    const { fencingToken } = await claimJob(sql, 'pulled', 'route-tests');
+    const { fencing_token: fencingToken } = await claimJob(sql, 'pulled', 'route-tests');
     const body = { fencing_token: fencingToken, ...fields };
     const answer = await scripted.app.call('POST', `/v1/leases/${id}/${verb}`, { body });
     // A repeat after a lost answer gets the same status.

@@ -1,12 +1,12 @@
 /** A control of `npm run bench -- worker-cost`: it adds, claims and completes a real job with Neon's driver, and nothing else. */
 import { neon } from '@neondatabase/serverless';
 
+import { callRow } from '../../../shared/database/call-sql.ts';
 import { useLocalEndpoint } from '../../../shared/database/neon.ts';
 import { enqueue } from '../../../shared/jobs/enqueue.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
-import { claim } from '../../sql/support/leases/claim.ts';
-import { complete } from '../../sql/support/leases/complete.ts';
+import { tryClaim } from '../../sql/support/lease-core.ts';
 
 const OWNER = 'bench';
 let driver: ReturnType<typeof neon> | undefined;
@@ -27,10 +27,10 @@ export default {
 } satisfies ExportedHandler<{ readonly DATABASE_URL: string }>;
 
 async function runJob(): Promise<Response> {
-  const taken = await claim(sql, { queue: 'here', owner: OWNER, claimId: webIds.uuidv7() });
-  if (taken.outcome === 'claimed') {
-    const { jobId, fencingToken } = taken.job;
-    await complete(sql, { jobId, fencingToken, owner: OWNER });
+  const taken = await tryClaim(sql, { queue: 'here', owner: OWNER, claim_id: webIds.uuidv7() });
+  if (taken !== undefined) {
+    const { job_id: jobId, fencing_token: fencingToken } = taken;
+    await callRow(sql, 'complete', { job_id: jobId, fencing_token: fencingToken, owner: OWNER });
   }
   return new Response(null, { status: 204 });
 }

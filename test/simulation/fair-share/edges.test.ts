@@ -1,7 +1,9 @@
 /** The share, and each limit that docs/guides/fair-share.md names. Tenants are letters, and have two places. */
 import { afterAll, beforeEach, expect, test } from 'vitest';
-import { complete } from '../../sql/support/leases/complete.ts';
-import { createSimulatedDatabase, openTenants, type Tenants } from './tenants.ts';
+
+import { callRow } from '../../../shared/database/call-sql.ts';
+import { createSimulatedDatabase, openTenants } from './tenants.ts';
+import type { Tenants } from './tenants.ts';
 
 const MINUTE = 60_000;
 
@@ -19,8 +21,8 @@ beforeEach(async () => {
 async function run(count: number): Promise<string> {
   const [job] = count > 0 ? await tenants.claim(1) : [];
   if (job === undefined) return '';
-  await complete(tenants.sql, job);
-  return `${job.orderingKey ?? '-'}${await run(count - 1)}`;
+  await callRow(tenants.sql, 'complete', job);
+  return `${job.ordering_key ?? '-'}${await run(count - 1)}`;
 }
 
 test('X.3 tenants get equal shares, whatever their backlogs', async () => {
@@ -84,7 +86,7 @@ test.each([
     await tenants.add('a', 1, { delay_ms: MINUTE });
     await tenants.add('a', 2);
     const [job] = await tenants.claim(1);
-    await db.pool.query(`select leasehold.${call}`, [job?.jobId, job?.owner, job?.fencingToken]);
+    await db.pool.query(`select leasehold.${call}`, [job?.job_id, job?.owner, job?.fencing_token]);
     await tenants.add('b', 3);
     expect(await run(6)).toBe('bbb');
     await tenants.pass(2 * MINUTE);

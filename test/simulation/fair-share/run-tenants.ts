@@ -1,8 +1,10 @@
-import { completeBatch } from '../../sql/support/leases/complete-batch.ts';
+import { callSql } from '../../../shared/database/call-sql.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { SeededRandom } from '../world/random.ts';
-import { checkTurns, type Turns } from './check-turns.ts';
-import { LEASE_SECONDS, openTenants, type Held, type Tenants } from './tenants.ts';
+import { checkTurns } from './check-turns.ts';
+import type { Turns } from './check-turns.ts';
+import { LEASE_SECONDS, openTenants } from './tenants.ts';
+import type { Held, Tenants } from './tenants.ts';
 
 const ACTIONS = 250;
 const LIMITS = [
@@ -72,8 +74,8 @@ async function runLastTenant({ sql, add, claim, pass }: Tenants, count: number):
   for (let left = count, round = 0; left > 0 && round < ACTIONS; round += 1) {
     await pass(LEASE_SECONDS * 1000);
     const reports = await claim(20);
-    if (reports.length > 0) await completeBatch(sql, { owner: 'worker', reports });
-    left -= reports.filter(({ orderingKey }) => orderingKey === 'last').length;
+    if (reports.length > 0) await callSql(sql, 'complete_batch', { owner: 'worker', reports });
+    left -= reports.filter((job) => job.ordering_key === 'last').length;
   }
 }
 
@@ -87,9 +89,9 @@ async function work(
   if (job === undefined) {
     held.push(...(await claim(random.pick([1, 1, 3, 8]), owner)));
   } else if (random.chance(0.25)) {
-    await completeBatch(sql, { owner, reports: [job, ...held.splice(0)] });
+    await callSql(sql, 'complete_batch', { owner, reports: [job, ...held.splice(0)] });
   } else {
     const report = REPORTS[random.weighted(HOW_OFTEN)];
-    await sql.query(`select from leasehold.${report}`, [job.jobId, owner, job.fencingToken]);
+    await sql.query(`select from leasehold.${report}`, [job.job_id, owner, job.fencing_token]);
   }
 }

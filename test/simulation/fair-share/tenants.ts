@@ -1,7 +1,7 @@
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import { plainSql } from '../../bench/support/systems/leasehold-calls.ts';
-import { claimBatch } from '../../sql/support/leases/claim-batch.ts';
+import { claimJobs } from '../../sql/support/lease-core.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import type { Fault } from '../virtual-clock.ts';
@@ -48,7 +48,7 @@ export async function openTenants({ pool }: TestDatabase, seed: number, settings
       await pass(1);
     },
     claim: async (limit: number, owner = 'worker') => {
-      const jobs = await claimBatch(sql, { queue, owner, claimId: newId(), limit });
+      const jobs = await claimJobs(sql, { queue, owner, claim_id: newId(), limit });
       return jobs.map((job) => ({ ...job, owner }));
     },
   };

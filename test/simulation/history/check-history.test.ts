@@ -5,14 +5,8 @@ import { callRow, callSql, callValue } from '../../../shared/database/call-sql.t
 import { enqueue } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import { claimEvents } from '../../../shared/outbox/relay.ts';
-import { claimAsPerson } from '../../sql/support/leases/claim-as-person.ts';
-import { claim } from '../../sql/support/leases/claim.ts';
-import type { ClaimedJob } from '../../sql/support/leases/claimed-job.ts';
-import { complete } from '../../sql/support/leases/complete.ts';
-import { escalate } from '../../sql/support/leases/escalate.ts';
-import { fail } from '../../sql/support/leases/fail.ts';
-import { heartbeat } from '../../sql/support/leases/heartbeat.ts';
-import { snooze } from '../../sql/support/leases/snooze.ts';
+import { tryClaim, tryClaimAsPerson } from '../../sql/support/lease-core.ts';
+import type { ClaimedJob } from '../../sql/support/lease-core.ts';
 import { callStep } from '../../sql/support/step-calls.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
@@ -145,38 +139,38 @@ async function makeHistory(): Promise<void> {
     await enqueue(sql, { job: full, actor: 'producer' });
   };
   const take = async (queue = QUEUE): Promise<ClaimedJob & { owner: string }> => {
-    const taken = await claim(sql, { queue, owner: OWNER, claimId: uuidv7() });
-    if (taken.outcome === 'empty') throw new Error('nothing to claim');
-    return { ...taken.job, owner: OWNER };
+    const taken = await tryClaim(sql, { queue, owner: OWNER, claim_id: uuidv7() });
+    if (taken === undefined) throw new Error('nothing to claim');
+    return { ...taken, owner: OWNER };
   };
 
   await add('done', { max_attempts: 3 });
   const error = { code: 'x', message: 'M.', fencing_token: '1' };
-  await fail(sql, { ...(await take()), error, failureClass: 'permanent' });
+  await callRow(sql, 'fail', { ...(await take()), error, class: 'permanent' });
   await callSql(sql, 'retry', { job_ids: [ids['done'] ?? ''], reason: 'again', actor: 'op' });
   const lease = await take();
-  await heartbeat(sql, { ...lease, step: 1, progress: 'token 2: half' });
+  await callRow(sql, 'heartbeat', { ...lease, step: 1, progress: 'token 2: half' });
   await callStep(sql, lease, 'save_step', 'mail', 'begun');
   await callStep(sql, lease, 'save_step', 'mail', 'done');
-  await complete(sql, { ...lease, result: { fencing_token: lease.fencingToken } });
+  await callRow(sql, 'complete', { ...lease, result: { fencing_token: lease.fencing_token } });
   await db.pool.query('insert into app.job_effects values ($1, $2)', [
-    lease.jobId,
-    lease.fencingToken,
+    lease.job_id,
+    lease.fencing_token,
   ]);
 
   await add('cancelled');
   const calledOff = await take();
-  await callValue(sql, 'cancel', { job_id: calledOff.jobId, actor: 'op', reason: 'r' });
-  await complete(sql, calledOff);
+  await callValue(sql, 'cancel', { job_id: calledOff.job_id, actor: 'op', reason: 'r' });
+  await callRow(sql, 'complete', calledOff);
   await add('snoozed');
-  await fail(sql, {
+  await callRow(sql, 'fail', {
     ...(await take()),
     error: { code: 'x', message: 'M.' },
-    failureClass: 'transient',
+    class: 'transient',
   });
-  await snooze(sql, { ...(await take()), delayMs: 1 });
+  await callRow(sql, 'snooze', { ...(await take()), delay_ms: 1 });
   await db.pool.query('select pg_sleep(0.002)');
-  await complete(sql, await take());
+  await callRow(sql, 'complete', await take());
   await add('running');
   await take();
   await add('first', { ordering_key: 'k', dedup_key: 'one' });
@@ -190,21 +184,21 @@ async function makeHistory(): Promise<void> {
   });
   for (const name of ['asked', 'held', 'decided']) await add(name, { queue: ASKING });
   const question = 'token 1 asks';
-  await escalate(sql, { ...(await take(ASKING)), question });
-  await escalate(sql, { ...(await take(ASKING)), question });
-  const failed = { error: { code: 'x', message: 'M.' }, failureClass: 'transient' } as const;
-  await fail(sql, { ...(await take(ASKING)), ...failed });
-  await fail(sql, { ...(await take(ASKING)), ...failed });
-  const byHand = async (name: string): Promise<{ jobId: string; fencingToken: string }> => {
-    const person = { owner: OWNER, claimId: uuidv7(), jobId: ids[name] ?? '' };
-    const hold = await claimAsPerson(sql, person);
+  await callRow(sql, 'escalate', { ...(await take(ASKING)), question });
+  await callRow(sql, 'escalate', { ...(await take(ASKING)), question });
+  const failed = { error: { code: 'x', message: 'M.' }, class: 'transient' } as const;
+  await callRow(sql, 'fail', { ...(await take(ASKING)), ...failed });
+  await callRow(sql, 'fail', { ...(await take(ASKING)), ...failed });
+  const byHand = async (name: string): Promise<{ job_id: string; fencing_token: string }> => {
+    const person = { owner: OWNER, claim_id: uuidv7(), job_id: ids[name] ?? '' };
+    const hold = await tryClaimAsPerson(sql, person);
     if (hold === undefined) throw new Error('nothing escalated');
     return { ...hold };
   };
   await byHand('held');
   const decided = { ...(await byHand('decided')), owner: OWNER };
-  const result = { fencing_token: decided.fencingToken };
-  await complete(sql, { ...decided, result, asPerson: true });
+  const result = { fencing_token: decided.fencing_token };
+  await callRow(sql, 'complete_as_person', { ...decided, result });
 
   for (let version = 1; version <= 3; version += 1) {
     const event = { id: uuidv7(), aggregate_type: 'order', aggregate_id: '1', type: 'e' };

@@ -1,11 +1,7 @@
-import { callRow, callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { claimEvents } from '../../../shared/outbox/relay.ts';
 import { sendDecision } from '../../sql/support/decisions.ts';
-import { claimAsPerson } from '../../sql/support/leases/claim-as-person.ts';
-import { claim } from '../../sql/support/leases/claim.ts';
-import { completeBatch } from '../../sql/support/leases/complete-batch.ts';
-import { complete } from '../../sql/support/leases/complete.ts';
-import { fail } from '../../sql/support/leases/fail.ts';
+import { tryClaim, tryClaimAsPerson } from '../../sql/support/lease-core.ts';
 import { sendSignal } from '../../sql/support/step-calls.ts';
 import type { Actor, Steps } from './actor.ts';
 import { handle } from './consumer.ts';
@@ -64,32 +60,32 @@ async function workOff(actor: Actor): Promise<void> {
   for (const queue of QUEUE_NAMES) {
     for (let empty = 0; empty < EMPTY_CLAIMS;) {
       await session.begin();
-      const taken = await claim(session.sql, { queue, owner, claimId: actor.uuid() });
+      const taken = await tryClaim(session.sql, { queue, owner, claim_id: actor.uuid() });
       await session.commit();
-      if (taken.outcome === 'empty') {
+      if (taken === undefined) {
         empty += 1;
         continue;
       }
       empty = 0;
-      const lease = toHeldLease(actor, owner, taken.job);
-      world.note(owner, `works off ${lease.jobId} (${lease.fencingToken})`);
+      const lease = toHeldLease(actor, owner, taken);
+      world.note(owner, `works off ${lease.job_id} (${lease.fencing_token})`);
       if (!(await runAlone(runSteps(actor, lease)))) continue;
       await session.begin();
-      const error = { code: 'simulated', message: 'M.', fencing_token: lease.fencingToken };
-      const isDyingChild = 'parent_id' in taken.job.headers && actor.random.chance(0.4);
-      if (taken.job.type === 'in_transaction' || isDyingChild) {
+      const error = { code: 'simulated', message: 'M.', fencing_token: lease.fencing_token };
+      const isDyingChild = 'parent_id' in taken.headers && actor.random.chance(0.4);
+      if (taken.type === 'in_transaction' || isDyingChild) {
         // This worker writes no effects, so it cannot complete a job of the type in_transaction.
-        const isRetried = !isDyingChild && lease.fencingToken === '1';
-        await fail(session.sql, {
+        const isRetried = !isDyingChild && lease.fencing_token === '1';
+        await callRow(session.sql, 'fail', {
           ...lease,
           error,
-          failureClass: isRetried ? 'transient' : 'permanent',
+          class: isRetried ? 'transient' : 'permanent',
         });
       } else {
-        const report = { ...lease, result: { fencing_token: lease.fencingToken } };
-        if (lease.fencingToken === '1')
-          await completeBatch(session.sql, { owner, reports: [report] });
-        else await complete(session.sql, report);
+        const report = { ...lease, result: { fencing_token: lease.fencing_token } };
+        if (lease.fencing_token === '1')
+          await callSql(session.sql, 'complete_batch', { owner, reports: [report] });
+        else await callRow(session.sql, 'complete', report);
       }
       await session.commit();
     }
@@ -151,27 +147,31 @@ async function decideAll(actor: Actor, round: number): Promise<void> {
   const { session, name: owner } = actor;
   for (;;) {
     await session.begin();
-    const job = await claimAsPerson(session.sql, {
+    const job = await tryClaimAsPerson(session.sql, {
       owner,
-      claimId: actor.uuid(),
-      leaseSeconds: 1,
+      claim_id: actor.uuid(),
+      lease_seconds: 1,
     });
     if (job !== undefined) {
-      const { jobId, fencingToken } = job;
+      const { job_id: jobId, fencing_token: fencingToken } = job;
       actor.world.note(owner, `decides on ${jobId} (${fencingToken})`);
       // Another person wants the same job, and must not get it.
-      await claimAsPerson(session.sql, {
+      await tryClaimAsPerson(session.sql, {
         owner: 'omar',
-        claimId: actor.uuid(),
-        jobId,
-        leaseSeconds: 5,
+        claim_id: actor.uuid(),
+        job_id: jobId,
+        lease_seconds: 5,
       });
       const byHand = { action: 'complete', result: { fencing_token: fencingToken } } as const;
       const back = { action: 'send_back', note: `token ${fencingToken} decides` } as const;
       const isQuestion = job.type === 'leasehold.question';
       if (isQuestion) await checkQuestion(actor, jobId);
       const decision = round < 3 && !isQuestion ? back : byHand;
-      await sendDecision(session.sql, { jobId, owner, fencingToken }, decision);
+      await sendDecision(
+        session.sql,
+        { job_id: jobId, owner, fencing_token: fencingToken },
+        decision,
+      );
     }
     await session.commit();
     if (job === undefined) return;

@@ -1,12 +1,12 @@
-import type { ClaimedJob } from '../../sql/support/leases/claimed-job.ts';
+import type { ClaimedJob } from '../../sql/support/lease-core.ts';
 import type { Actor } from './actor.ts';
 import type { QueueName } from './world.ts';
 
 /** A lease that a process holds. */
 export interface HeldLease {
-  readonly jobId: string;
+  readonly job_id: string;
   readonly owner: string;
-  readonly fencingToken: string;
+  readonly fencing_token: string;
   readonly type: string;
   readonly queue: QueueName;
   readonly remainingMs: number;
@@ -17,12 +17,12 @@ export interface HeldLease {
 /** Takes from a claimed job what its holder needs. */
 export function toHeldLease(actor: Actor, owner: string, job: ClaimedJob): HeldLease {
   return {
-    jobId: job.jobId,
+    job_id: job.job_id,
     owner,
-    fencingToken: job.fencingToken,
+    fencing_token: job.fencing_token,
     type: job.type,
     queue: job.queue as QueueName,
-    remainingMs: job.leaseRemainingMs,
-    until: Math.round(actor.localNow + job.leaseRemainingMs),
+    remainingMs: Number(job.lease_remaining_ms),
+    until: Math.round(actor.localNow + Number(job.lease_remaining_ms)),
   };
 }

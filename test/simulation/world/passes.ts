@@ -1,7 +1,6 @@
-import { callRow } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { claimEvents } from '../../../shared/outbox/relay.ts';
 import type { PublishResult } from '../../../shared/outbox/relay.ts';
-import { reap } from '../../sql/support/leases/reap.ts';
 import type { Actor, Steps } from './actor.ts';
 import { short } from './producer.ts';
 import type { QueueName } from './world.ts';
@@ -22,7 +21,9 @@ export async function* drain(actor: Actor): Steps {
       world.hint(queue, random);
       if (expired === 0 || random.chance(0.5)) continue;
       const limit = random.between(1, 10);
-      yield* actor.ask(`reap ${queue}`, (sql) => reap(sql, { queue, limit, actor: actor.name }));
+      yield* actor.ask(`reap ${queue}`, (sql) =>
+        callValue(sql, 'reap', { queue, limit, actor: actor.name }),
+      );
     }
   }
 }

@@ -1,8 +1,11 @@
-import { claimAsPerson } from '../../sql/support/leases/claim-as-person.ts';
-import { heartbeat } from '../../sql/support/leases/heartbeat.ts';
-import { sendDecision, type Decision } from '../../sql/support/decisions.ts';
+import { callRow } from '../../../shared/database/call-sql.ts';
+import type { Args } from '../../../shared/database/call-sql.ts';
+import { sendDecision } from '../../sql/support/decisions.ts';
+import type { Decision } from '../../sql/support/decisions.ts';
+import { tryClaimAsPerson } from '../../sql/support/lease-core.ts';
 import type { Actor, Steps } from './actor.ts';
-import { toHeldLease, type HeldLease } from './held-lease.ts';
+import { toHeldLease } from './held-lease.ts';
+import type { HeldLease } from './held-lease.ts';
 import { short } from './producer.ts';
 
 /** One person may have several windows open. */
@@ -20,10 +23,10 @@ export async function* decide(actor: Actor): Steps {
     if (lease === undefined) continue;
     if (random.chance(0.3)) {
       // The decision of an older window arrives late.
-      const fencingToken = String(Number(lease.fencingToken) - 1);
+      const fencingToken = String(Number(lease.fencing_token) - 1);
       yield* settle(
         actor,
-        { ...lease, fencingToken },
+        { ...lease, fencing_token: fencingToken },
         { action: 'complete', result: { fencing_token: fencingToken } },
       );
     }
@@ -37,7 +40,7 @@ export async function* decide(actor: Actor): Steps {
     const outcome = yield* settle(actor, lease, decision);
     if (outcome === 'lease_lost') world.tally.leasesLost += 1;
     if (outcome === 'pending') world.hint(lease.queue, random);
-    const isDone = ['succeeded', 'pending', 'escalated'].includes(outcome);
+    const isDone = ['succeeded', 'pending', 'escalated'].includes(outcome ?? '');
     if (!isDone || !random.chance(REPEATED)) continue;
     // The same decision again gets the same answer, even if the job has changed since. A different decision comes too
     // late.
@@ -63,10 +66,10 @@ async function* take(actor: Actor): Steps<HeldLease | undefined> {
   if (wish === 'job' && jobId === undefined) return undefined;
   const input = {
     owner,
-    claimId: actor.uuid(),
+    claim_id: actor.uuid(),
     leaseSeconds: random.chance(0.85) ? random.between(1, 3) : LONG_SECONDS,
     ...(wish === 'queue' && { queues: [random.pick(world.weather.queues) ?? 'plain'] }),
-    ...(jobId !== undefined && { jobId }),
+    ...(jobId !== undefined && { job_id: jobId }),
   };
   const what = `take ${wish} as ${owner}`;
   let lease = yield* claim(actor, what, input);
@@ -91,10 +94,10 @@ async function* choose(actor: Actor): Steps<string | undefined> {
 function claim(
   actor: Actor,
   what: string,
-  input: Parameters<typeof claimAsPerson>[1],
+  input: Args<'claim_as_person'> & { readonly owner: string },
 ): Steps<HeldLease | undefined> {
   return actor.ask(what, async (sql) => {
-    const job = await claimAsPerson(sql, input);
+    const job = await tryClaimAsPerson(sql, input);
     return job && toHeldLease(actor, input.owner, job);
   });
 }
@@ -102,12 +105,13 @@ function claim(
 async function* renew(actor: Actor, lease: HeldLease): Steps {
   yield* actor.ask(
     `beat ${name(lease)}`,
-    async (sql) => (await heartbeat(sql, { ...lease, step: 1, leaseSeconds: 4 })).outcome,
-    { reportsOn: [lease.jobId] },
+    async (sql) =>
+      (await callRow(sql, 'heartbeat', { ...lease, step: 1, lease_seconds: 4 })).outcome,
+    { reportsOn: [lease.job_id] },
   );
 }
 
-function decisionOn({ random }: Actor, { fencingToken, type }: HeldLease): Decision {
+function decisionOn({ random }: Actor, { fencing_token: fencingToken, type }: HeldLease): Decision {
   const text = `token ${fencingToken} decides`;
   switch (
     random.weighted({
@@ -128,8 +132,8 @@ function decisionOn({ random }: Actor, { fencingToken, type }: HeldLease): Decis
   }
 }
 
-function settle(actor: Actor, lease: HeldLease, decision: Decision): Steps<string> {
-  const { jobId, owner } = lease;
+function settle(actor: Actor, lease: HeldLease, decision: Decision): Steps<string | null> {
+  const { job_id: jobId, owner } = lease;
   return actor.ask(
     `${decision.action} ${name(lease)} as ${owner}`,
     (sql) => sendDecision(sql, lease, decision),
@@ -137,6 +141,6 @@ function settle(actor: Actor, lease: HeldLease, decision: Decision): Steps<strin
   );
 }
 
-function name({ jobId, fencingToken }: HeldLease): string {
+function name({ job_id: jobId, fencing_token: fencingToken }: HeldLease): string {
   return `${short(jobId)} (${fencingToken})`;
 }

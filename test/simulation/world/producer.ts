@@ -30,11 +30,11 @@ async function* add(actor: Actor, jobs: readonly NewJob[]): Steps {
   const what = `enqueue ${jobs.map(({ id, queue }) => `${short(id)} in ${queue}`).join(', ')}`;
   const answers = yield* actor.ask(what, async (sql) =>
     (await enqueueBatch(sql, { jobs, actor: actor.name })).map(({ job_id: jobId, outcome }) => ({
-      jobId,
+      job_id: jobId,
       outcome,
     })),
   );
-  for (const { jobId } of answers) actor.world.accept(jobId);
+  for (const { job_id: jobId } of answers) actor.world.accept(jobId);
   for (const { queue } of jobs) actor.world.hint(queue as QueueName, actor.random);
 }
 
@@ -67,11 +67,11 @@ async function* addInTransaction(actor: Actor, jobs: readonly NewJob[]): Steps {
           await callRow(sql, 'append_event', { ...event, actor: actor.name });
         }
         if (takesBack) throw new RolledBack(what);
-        return added.map(({ job_id: jobId, outcome }) => ({ jobId, outcome }));
+        return added.map(({ job_id: jobId, outcome }) => ({ job_id: jobId, outcome }));
       },
       { held },
     );
-    for (const { jobId } of answers) world.accept(jobId);
+    for (const { job_id: jobId } of answers) world.accept(jobId);
     for (const { queue } of jobs) world.hint(queue as QueueName, random);
   } catch (error) {
     if (!(error instanceof RolledBack)) throw error;

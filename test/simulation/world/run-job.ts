@@ -1,15 +1,9 @@
 import pg from 'pg';
 
+import { callRow, callSql } from '../../../shared/database/call-sql.ts';
 import { FAILURE_CLASSES } from '../../../shared/jobs/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
-import { completeAndClaim } from '../../sql/support/leases/complete-and-claim.ts';
-import { completeBatch } from '../../sql/support/leases/complete-batch.ts';
-import { complete } from '../../sql/support/leases/complete.ts';
-import { escalate } from '../../sql/support/leases/escalate.ts';
-import { fail } from '../../sql/support/leases/fail.ts';
-import { heartbeat } from '../../sql/support/leases/heartbeat.ts';
-import { release } from '../../sql/support/leases/release.ts';
-import { snooze } from '../../sql/support/leases/snooze.ts';
+import { getNextJob } from '../../sql/support/lease-core.ts';
 import type { Actor, Steps } from './actor.ts';
 import { toHeldLease } from './held-lease.ts';
 import type { HeldLease } from './held-lease.ts';
@@ -29,7 +23,7 @@ const MOST_BEATS = 4;
  */
 export async function* runJob(actor: Actor, lease: HeldLease): Steps<HeldLease | undefined> {
   const { random, world } = actor;
-  if (lease.type === 'plain' && lease.fencingToken !== '1') yield* reportLate(actor, lease);
+  if (lease.type === 'plain' && lease.fencing_token !== '1') yield* reportLate(actor, lease);
   if (!(yield* runSteps(actor, lease))) return undefined;
   const stubborn = random.chance(STUBBORN);
   const beats = random.below(MOST_BEATS);
@@ -41,11 +35,18 @@ export async function* runJob(actor: Actor, lease: HeldLease): Steps<HeldLease |
       actor.note(`stops ${name(lease)}: its lease has run out`);
       return undefined;
     }
-    const progress = `token ${lease.fencingToken} step ${step}`;
+    const progress = `token ${lease.fencing_token} step ${step}`;
     const beat = yield* ask(actor, lease, `beat ${name(lease)}`, async (sql) => {
-      const answer = await heartbeat(sql, { ...lease, step, ...(step % 2 === 0 && { progress }) });
+      const answer = await callRow(sql, 'heartbeat', {
+        ...lease,
+        step,
+        ...(step % 2 === 0 && { progress }),
+      });
       return answer.outcome === 'held'
-        ? { remainingMs: answer.leaseRemainingMs, calledOff: answer.cancelRequested }
+        ? {
+            remainingMs: Number(answer.lease_remaining_ms),
+            calledOff: answer.cancel_requested === true,
+          }
         : undefined;
     });
     if (beat === undefined) {
@@ -63,14 +64,14 @@ export async function* runJob(actor: Actor, lease: HeldLease): Steps<HeldLease |
 
 /** The report of the previous attempt arrives late, under the same owner name. Only its token shows that it is old. */
 async function* reportLate(actor: Actor, lease: HeldLease): Steps {
-  const old = { ...lease, fencingToken: String(Number(lease.fencingToken) - 1) };
+  const old = { ...lease, fencing_token: String(Number(lease.fencing_token) - 1) };
   const late = { ...old, result: resultOf(old) };
-  const text = `token ${old.fencingToken} is late`;
+  const text = `token ${old.fencing_token} is late`;
   const calls = {
-    complete: (sql: Sql) => complete(sql, late),
-    batch: (sql: Sql) => completeBatch(sql, { ...old, reports: [late] }),
-    heartbeat: (sql: Sql) => heartbeat(sql, { ...old, step: 1, progress: text }),
-    release: (sql: Sql) => release(sql, { ...old, reason: text }),
+    complete: (sql: Sql) => callRow(sql, 'complete', late),
+    batch: (sql: Sql) => callSql(sql, 'complete_batch', { ...old, reports: [late] }),
+    heartbeat: (sql: Sql) => callRow(sql, 'heartbeat', { ...old, step: 1, progress: text }),
+    release: (sql: Sql) => callRow(sql, 'release', { ...old, reason: text }),
   };
   const kind = actor.random.weighted({ complete: 2, batch: 2, heartbeat: 1, release: 1 });
   yield* ask(actor, old, `${kind} ${name(old)} late`, async (sql) => {
@@ -89,8 +90,9 @@ export async function* completeTogether(
   const reports = leases.map((lease) => ({ ...lease, result: resultOf(lease) }));
   const outcomes = yield* actor.ask(
     `complete ${leases.map(name).join(', ')} together`,
-    async (sql) => (await completeBatch(sql, { owner, reports })).map(({ outcome }) => outcome),
-    { reportsOn: leases.map(({ jobId }) => jobId) },
+    async (sql) =>
+      (await callSql(sql, 'complete_batch', { owner, reports })).map(({ outcome }) => outcome),
+    { reportsOn: leases.map(({ job_id: jobId }) => jobId) },
   );
   world.tally.leasesLost += outcomes.filter((outcome) => outcome === 'lease_lost').length;
 }
@@ -101,7 +103,7 @@ async function* report(
   calledOff: boolean,
 ): Steps<HeldLease | undefined> {
   const { random, world } = actor;
-  const reason = `token ${lease.fencingToken} gives it back`;
+  const reason = `token ${lease.fencing_token} gives it back`;
   const end = random.weighted({
     succeed: calledOff ? 1 : 12,
     fail: 4,
@@ -110,19 +112,20 @@ async function* report(
     vanish: 2,
     ask: world.weather.people > 0 ? 2 : 0,
   });
-  let outcome: string;
+  let outcome: string | null;
   switch (end) {
     case 'vanish':
       actor.note(`says nothing of ${name(lease)}`);
       return undefined;
     case 'fail': {
       const failureClass = random.pick(FAILURE_CLASSES) ?? 'unknown';
-      const error = { code: 'simulated', message: 'M.', fencing_token: lease.fencingToken };
+      const error = { code: 'simulated', message: 'M.', fencing_token: lease.fencing_token };
       outcome = yield* ask(
         actor,
         lease,
         `fail ${name(lease)}, ${failureClass}`,
-        async (sql) => (await fail(sql, { ...lease, error, failureClass })).outcome,
+        async (sql) =>
+          (await callRow(sql, 'fail', { ...lease, error, class: failureClass })).outcome,
       );
       break;
     }
@@ -132,17 +135,18 @@ async function* report(
         actor,
         lease,
         `snooze ${name(lease)}`,
-        async (sql) => (await snooze(sql, { ...lease, delayMs, reason })).outcome,
+        async (sql) =>
+          (await callRow(sql, 'snooze', { ...lease, delay_ms: delayMs, reason })).outcome,
       );
       break;
     }
     case 'ask': {
-      const question = `token ${lease.fencingToken} asks`;
+      const question = `token ${lease.fencing_token} asks`;
       outcome = yield* ask(
         actor,
         lease,
         `ask a person about ${name(lease)}`,
-        async (sql) => (await escalate(sql, { ...lease, question })).outcome,
+        async (sql) => (await callRow(sql, 'escalate', { ...lease, question })).outcome,
       );
       break;
     }
@@ -151,7 +155,7 @@ async function* report(
         actor,
         lease,
         `release ${name(lease)}`,
-        async (sql) => (await release(sql, { ...lease, reason })).outcome,
+        async (sql) => (await callRow(sql, 'release', { ...lease, reason })).outcome,
       );
       break;
     case 'succeed': {
@@ -166,7 +170,8 @@ async function* report(
             actor,
             lease,
             `complete ${name(lease)}`,
-            async (sql) => (await complete(sql, { ...lease, result: resultOf(lease) })).outcome,
+            async (sql) =>
+              (await callRow(sql, 'complete', { ...lease, result: resultOf(lease) })).outcome,
           );
     }
   }
@@ -178,11 +183,12 @@ async function* report(
 async function* goOn(actor: Actor, lease: HeldLease): Steps<HeldLease | undefined> {
   const { owner, queue } = lease;
   const claimId = actor.uuid();
-  const input = { ...lease, queue, claimId, result: resultOf(lease) };
+  const input = { ...lease, queue, claim_id: claimId, result: resultOf(lease) };
   const end = yield* ask(actor, lease, `complete ${name(lease)} and claim`, async (sql) => {
-    const answer = await completeAndClaim(sql, input);
+    const answer = await callRow(sql, 'complete_and_claim', input);
     if (answer.outcome === 'lease_lost') return { outcome: answer.outcome, next: undefined };
-    const next = answer.next && toHeldLease(actor, owner, answer.next);
+    const job = getNextJob(answer);
+    const next = job && toHeldLease(actor, owner, job);
     return { outcome: answer.outcome, next };
   });
   if (end.outcome === 'lease_lost') actor.world.tally.leasesLost += 1;
@@ -191,7 +197,7 @@ async function* goOn(actor: Actor, lease: HeldLease): Steps<HeldLease | undefine
 
 /** Writes the handler's own rows and completes the job in one transaction, as shared/transaction does. */
 async function* succeedInTransaction(actor: Actor, lease: HeldLease): Steps<string> {
-  const { jobId, owner, fencingToken } = lease;
+  const { job_id: jobId, owner, fencing_token: fencingToken } = lease;
   try {
     return yield* ask(actor, lease, `complete ${name(lease)} in a transaction`, async (sql) => {
       await sql.query('insert into app.job_effects values ($1, $2)', [jobId, fencingToken]);
@@ -210,11 +216,11 @@ async function* succeedInTransaction(actor: Actor, lease: HeldLease): Steps<stri
   }
 }
 
-function resultOf({ fencingToken }: HeldLease): { fencing_token: string } {
+function resultOf({ fencing_token: fencingToken }: HeldLease): { fencing_token: string } {
   return { fencing_token: fencingToken };
 }
 
-function name({ jobId, fencingToken }: HeldLease): string {
+function name({ job_id: jobId, fencing_token: fencingToken }: HeldLease): string {
   return `${short(jobId)} (${fencingToken})`;
 }
 
@@ -225,5 +231,5 @@ function ask<Answer>(
   what: string,
   call: (sql: Sql) => Promise<Answer>,
 ): Steps<Answer> {
-  return actor.ask(what, call, { reportsOn: [lease.jobId] });
+  return actor.ask(what, call, { reportsOn: [lease.job_id] });
 }

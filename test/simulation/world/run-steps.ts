@@ -1,6 +1,7 @@
 import pg from 'pg';
-import { pause } from '../../sql/support/step-calls.ts';
-import { callStep, type StepAnswer } from '../../sql/support/step-calls.ts';
+
+import { callStep, pause } from '../../sql/support/step-calls.ts';
+import type { StepAnswer } from '../../sql/support/step-calls.ts';
 import type { Actor, Steps } from './actor.ts';
 import type { HeldLease } from './held-lease.ts';
 import { short, STEP_TYPES } from './producer.ts';
@@ -24,11 +25,11 @@ class Attempt {
 
   /** Reads what earlier attempts have recorded. A call of the previous attempt may arrive first. */
   async *load(): Steps {
-    const { jobId, owner, fencingToken } = this.#lease;
+    const { job_id: jobId, owner, fencing_token: fencingToken } = this.#lease;
     if (fencingToken === '1') return;
-    const old = { ...this.#lease, fencingToken: String(Number(fencingToken) - 1) };
+    const old = { ...this.#lease, fencing_token: String(Number(fencingToken) - 1) };
     if (this.#chance(0.3))
-      yield* this.#send(['spawn', `token ${old.fencingToken} is late`, []], old);
+      yield* this.#send(['spawn', `token ${old.fencing_token} is late`, []], old);
     const rows = yield* this.#actor.ask(`load the steps of ${short(jobId)}`, (sql) =>
       sql.query<{ name: string; state: string; count: number }>(
         'select name, state, count from leasehold.load_steps($1, $2, $3) order by name',
@@ -43,25 +44,25 @@ class Attempt {
   async *charge(): Steps {
     const { outside } = this.#actor.world;
     const state = this.#recorded.get('charge')?.state;
-    if (state === undefined || !outside.has(this.#lease.jobId)) {
-      const isRepeat = outside.has(this.#lease.jobId);
+    if (state === undefined || !outside.has(this.#lease.job_id)) {
+      const isRepeat = outside.has(this.#lease.job_id);
       yield* this.#step('save_step', 'charge', 'begun');
-      if (isRepeat) this.#actor.world.breaks('effects_once', `${this.#lease.jobId} charges again`);
-      outside.add(this.#lease.jobId);
+      if (isRepeat) this.#actor.world.breaks('effects_once', `${this.#lease.job_id} charges again`);
+      outside.add(this.#lease.job_id);
       if (this.#chance(0.4)) throw new Stopped();
     }
-    yield* this.#step('save_step', 'charge', 'done', this.#lease.fencingToken);
+    yield* this.#step('save_step', 'charge', 'done', this.#lease.fencing_token);
     yield* this.#book();
     yield* this.#step('wait', 'cool off', 'sleep', 200);
   }
 
   async *loop(): Steps {
     for (let round = this.#recorded.get('copy')?.count ?? 0; round < 2; round += 1) {
-      yield* this.#step('save_step', `copy/${round}/read`, 'done', this.#lease.fencingToken);
+      yield* this.#step('save_step', `copy/${round}/read`, 'done', this.#lease.fencing_token);
       if (this.#chance(0.2)) yield* this.#step('wait', `copy/${round}/rest`, 'sleep', 50);
       yield* this.#step('next_round', 'copy', round + 1, round === 0 ? '1' : null);
       if (!this.#chance(0.2)) continue;
-      const reportsOn = [this.#lease.jobId];
+      const reportsOn = [this.#lease.job_id];
       yield* this.#actor.ask('pause', async (sql) => (await pause(sql, this.#lease)).outcome, {
         reportsOn,
       });
@@ -104,7 +105,7 @@ class Attempt {
   }
 
   async *#book(): Steps {
-    const { jobId } = this.#lease;
+    const { job_id: jobId } = this.#lease;
     try {
       // Sent even if the step is on record, as after a lost answer.
       yield* this.#actor.ask(
@@ -140,9 +141,9 @@ class Attempt {
 
   #send(call: Call, lease = this.#lease): Steps<StepAnswer> {
     const [routine, name] = call;
-    const what = `${routine} ${JSON.stringify(name)} of ${short(lease.jobId)} (${lease.fencingToken})`;
+    const what = `${routine} ${JSON.stringify(name)} of ${short(lease.job_id)} (${lease.fencing_token})`;
     // A wait commits late, so that signals and children often arrive in between.
-    const options = { held: routine === 'wait' ? 3 : 0, reportsOn: [lease.jobId] };
+    const options = { held: routine === 'wait' ? 3 : 0, reportsOn: [lease.job_id] };
     return this.#actor.ask(what, (sql) => callStep(sql, lease, ...call), options);
   }
 

@@ -1,5 +1,4 @@
-import { wakeParents } from '../../sql/support/step-calls.ts';
-import { sendSignal } from '../../sql/support/step-calls.ts';
+import { sendSignal, wakeParents } from '../../sql/support/step-calls.ts';
 import type { Actor, Steps } from './actor.ts';
 import { short } from './producer.ts';
 import type { QueueName } from './world.ts';
@@ -13,7 +12,9 @@ export async function* wake(actor: Actor): Steps {
     if (job !== undefined) {
       const id = actor.uuid();
       yield* actor.pause(random.pick([0, 0, 1, 8]));
-      yield* actor.ask(`signal ${short(job.jobId)}`, (sql) => sendSignal(sql, job.jobId, 'go', id));
+      yield* actor.ask(`signal ${short(job.job_id)}`, (sql) =>
+        sendSignal(sql, job.job_id, 'go', id),
+      );
       world.hint(job.queue, random);
     } else if (random.chance(0.1)) {
       for (const queue of yield* actor.ask('wake parents', wakeParents))

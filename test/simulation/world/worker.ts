@@ -1,7 +1,7 @@
-import { claimBatch } from '../../sql/support/leases/claim-batch.ts';
-import { claim } from '../../sql/support/leases/claim.ts';
+import { claimJobs, tryClaim } from '../../sql/support/lease-core.ts';
 import type { Actor, Steps } from './actor.ts';
-import { toHeldLease, type HeldLease } from './held-lease.ts';
+import { toHeldLease } from './held-lease.ts';
+import type { HeldLease } from './held-lease.ts';
 import { completeTogether, runJob } from './run-job.ts';
 import type { QueueName } from './world.ts';
 
@@ -20,10 +20,10 @@ export async function* serve(actor: Actor): Steps {
       yield* serveMany(actor, queue, owner);
       continue;
     }
-    const input = { queue, owner, claimId: actor.uuid() };
+    const input = { queue, owner, claim_id: actor.uuid() };
     let lease = yield* actor.ask(`claim from ${queue} as ${owner}`, async (sql) => {
-      const answer = await claim(sql, input);
-      return answer.outcome === 'claimed' ? toHeldLease(actor, owner, answer.job) : undefined;
+      const answer = await tryClaim(sql, input);
+      return answer !== undefined ? toHeldLease(actor, owner, answer) : undefined;
     });
     while (lease !== undefined) {
       const next: HeldLease | undefined = yield* runJob(actor, lease);
@@ -35,9 +35,9 @@ export async function* serve(actor: Actor): Steps {
 
 /** Takes several jobs at once, and runs them one after another. Sometimes it completes them together. */
 async function* serveMany(actor: Actor, queue: QueueName, owner: string): Steps {
-  const input = { queue, owner, claimId: actor.uuid(), limit: actor.random.between(2, 4) };
+  const input = { queue, owner, claim_id: actor.uuid(), limit: actor.random.between(2, 4) };
   const leases = yield* actor.ask(`claim ${input.limit} from ${queue} as ${owner}`, async (sql) =>
-    (await claimBatch(sql, input)).map((job) => toHeldLease(actor, owner, job)),
+    (await claimJobs(sql, input)).map((job) => toHeldLease(actor, owner, job)),
   );
   const together = actor.random.chance(0.7) ? leases.filter(({ type }) => type === 'plain') : [];
   if (together.length > 0) yield* completeTogether(actor, owner, together);

@@ -173,7 +173,7 @@ export class World {
   /** Jobs whose charge has reached the outside world. */
   readonly outside = new Set<string>();
   /** Jobs that are about to wait for a signal. */
-  readonly toSignal: { readonly jobId: string; readonly queue: QueueName }[] = [];
+  readonly toSignal: { readonly job_id: string; readonly queue: QueueName }[] = [];
   readonly broken: { readonly rule: HistoryRule; readonly text: string }[] = [];
   readonly waitedMs = new Map<string, number>();
   readonly errors: string[] = [];

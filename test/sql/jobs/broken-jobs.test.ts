@@ -14,16 +14,13 @@ import {
   addJob,
   attemptsOf,
   claimJob,
+  claimJobs,
   expireLease,
   rewriteHistory,
   snapshot,
+  tryClaim,
+  tryClaimAsPerson,
 } from '../support/lease-core.ts';
-import { claimAsPerson } from '../support/leases/claim-as-person.ts';
-import { claimBatch } from '../support/leases/claim-batch.ts';
-import { claim } from '../support/leases/claim.ts';
-import { completeAndClaim } from '../support/leases/complete-and-claim.ts';
-import { heartbeat } from '../support/leases/heartbeat.ts';
-import { reap } from '../support/leases/reap.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -58,7 +55,7 @@ async function retryNow(jobId: string): Promise<void> {
 /** A job that has succeeded, but has a live row with an expired lease again, as after restoring a table. */
 async function addRestoredJob(queue: string): Promise<string> {
   const jobId = await addJob(db.sql, { queue });
-  const { owner, fencingToken } = await claimJob(db.sql, queue);
+  const { owner, fencing_token: fencingToken } = await claimJob(db.sql, queue);
   await db.pool.query('create table if not exists kept_rows (like leasehold.job_state)');
   await db.pool.query('insert into kept_rows select * from leasehold.job_state where job_id = $1', [
     jobId,
@@ -82,10 +79,10 @@ describe('F.2 an expired lease that cannot be ended because of an error', () => 
     await expireLease(db.pool, sound);
     await expireLease(db.pool, crashed);
     const taken = [await claimJob(db.sql, 'restored'), await claimJob(db.sql, 'restored')];
-    expect(taken.map(({ jobId }) => jobId).toSorted()).toEqual([sound, crashed].toSorted());
-    expect(await claim(db.sql, { queue: 'restored', owner: 'w', claimId: uuidv7() })).toEqual({
-      outcome: 'empty',
-    });
+    expect(taken.map(({ job_id: jobId }) => jobId).toSorted()).toEqual([sound, crashed].toSorted());
+    expect(
+      await tryClaim(db.sql, { queue: 'restored', owner: 'w', claim_id: uuidv7() }),
+    ).toBeUndefined();
     expect(await quarantinedJobs()).toEqual([
       { job_id: broken, queue: 'restored', error_code: '23505' },
     ]);
@@ -95,13 +92,11 @@ describe('F.2 an expired lease that cannot be ended because of an error', () => 
     const broken = await addRestoredJob('left');
     const others = [];
     for (let i = 0; i < 5; i += 1) others.push(await addJob(db.sql, { queue: 'left' }));
-    await claimBatch(db.sql, { queue: 'left', owner: 'dies', claimId: uuidv7(), limit: 5 });
+    await claimJobs(db.sql, { queue: 'left', owner: 'dies', claim_id: uuidv7(), limit: 5 });
     for (const jobId of others) await expireLease(db.pool, jobId);
     // Taking the batch may have set the broken job aside already.
     await retryNow(broken);
-    expect(await reap(db.sql, { queue: 'left', limit: 100, actor: 'drain' })).toEqual({
-      settled: 6,
-    });
+    expect(await callValue(db.sql, 'reap', { queue: 'left', limit: 100, actor: 'drain' })).toBe(6);
     for (const jobId of others) expect(await attemptsOf(db.pool, jobId)).toHaveLength(1);
     expect(await quarantinedJobs()).toContainEqual({
       job_id: broken,
@@ -117,21 +112,23 @@ describe('F.2 an expired lease that cannot be ended because of an error', () => 
       settings: { concurrency_limit: 1 },
       actor: 'test',
     });
-    await reap(db.sql, { queue: 'limited', limit: 100, actor: 'drain' });
+    await callValue(db.sql, 'reap', { queue: 'limited', limit: 100, actor: 'drain' });
     expect((await quarantinedJobs()).map((one) => one.job_id)).toContain(broken);
     const sound = await addJob(db.sql, { queue: 'limited' });
-    expect((await claimJob(db.sql, 'limited')).jobId).toBe(sound);
+    expect((await claimJob(db.sql, 'limited')).job_id).toBe(sound);
   });
 
   test('F.2 is ended after a repair, and its record is removed', async () => {
     const broken = await addRestoredJob('repaired');
-    await reap(db.sql, { queue: 'repaired', limit: 100, actor: 'drain' });
+    await callValue(db.sql, 'reap', { queue: 'repaired', limit: 100, actor: 'drain' });
     await rewriteHistory(db.pool, 'delete from leasehold.attempts where job_id = $1', [broken]);
     expect((await quarantinedJobs()).map((one) => one.job_id)).toContain(broken);
-    const late = { jobId: broken, owner: 'worker-a', fencingToken: '1' };
-    expect(await heartbeat(db.sql, { ...late, step: 1 })).toMatchObject({ outcome: 'lease_lost' });
+    const late = { job_id: broken, owner: 'worker-a', fencing_token: '1' };
+    expect(await callRow(db.sql, 'heartbeat', { ...late, step: 1 })).toMatchObject({
+      outcome: 'lease_lost',
+    });
     await retryNow(broken);
-    expect((await claimJob(db.sql, 'repaired')).jobId).toBe(broken);
+    expect((await claimJob(db.sql, 'repaired')).job_id).toBe(broken);
     expect(await attemptsOf(db.pool, broken)).toMatchObject([
       { owner: 'worker-a', outcome: 'lease_expired' },
     ]);
@@ -211,22 +208,22 @@ describe.each(Object.entries(FAULTS))('F.2 a due job with %s', (fault, breakJob)
     const sound = [];
     for (let i = 0; i < 4; i += 1) sound.push(await addJob(db.sql, { queue }));
     const first = await claimJob(db.sql, queue);
-    expect(first.jobId).toBe(sound[0]);
+    expect(first.job_id).toBe(sound[0]);
     expect(await quarantinedJobs()).toContainEqual(found);
 
     await retryNow(found.job_id);
-    const next = await completeAndClaim(db.sql, {
-      jobId: first.jobId,
+    const next = await callRow(db.sql, 'complete_and_claim', {
+      job_id: first.job_id,
       owner: first.owner,
-      fencingToken: first.fencingToken,
+      fencing_token: first.fencing_token,
       queue,
-      claimId: uuidv7(),
+      claim_id: uuidv7(),
     });
-    expect(next).toMatchObject({ outcome: 'succeeded', next: { jobId: sound[1] } });
+    expect(next).toMatchObject({ outcome: 'succeeded', job_id: sound[1] });
 
     await retryNow(found.job_id);
-    const batch = await claimBatch(db.sql, { queue, owner: 'w', claimId: uuidv7(), limit: 10 });
-    expect(batch.map(({ jobId }) => jobId)).toEqual(sound.slice(2));
+    const batch = await claimJobs(db.sql, { queue, owner: 'w', claim_id: uuidv7(), limit: 10 });
+    expect(batch.map(({ job_id: jobId }) => jobId)).toEqual(sound.slice(2));
     expect(await quarantinedJobs()).toContainEqual(found);
   });
 
@@ -262,8 +259,8 @@ test('F.2 an expired lease that cannot be ended does not stop a person from taki
   await createEscalatingQueue(db, 'people');
   const first = await addEscalatedJob(db, { queue: 'people' });
   const second = await addEscalatedJob(db, { queue: 'people' });
-  const held = await claimAsPerson(db.sql, { owner: 'maria', claimId: uuidv7() });
-  expect(held).toMatchObject({ jobId: first });
+  const held = await tryClaimAsPerson(db.sql, { owner: 'maria', claim_id: uuidv7() });
+  expect(held).toMatchObject({ job_id: first });
   await db.pool.query(
     `update leasehold.job_state set run_at = clock_timestamp() where job_id = $1`,
     [first],
@@ -271,8 +268,8 @@ test('F.2 an expired lease that cannot be ended does not stop a person from taki
   await db.pool.query(
     `alter table leasehold.job_events add check (job_id <> '${first}') not valid`,
   );
-  const next = await claimAsPerson(db.sql, { owner: 'tom', claimId: uuidv7() });
-  expect(next).toMatchObject({ jobId: second });
+  const next = await tryClaimAsPerson(db.sql, { owner: 'tom', claim_id: uuidv7() });
+  expect(next).toMatchObject({ job_id: second });
   expect(await quarantinedJobs()).toContainEqual({
     job_id: first,
     queue: 'people',

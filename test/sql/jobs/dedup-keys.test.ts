@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { enqueue, enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { EnqueuedJob } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
@@ -10,10 +10,7 @@ import type { Job } from '../../../shared/jobs/schemas.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import { claimJob, eventTypes, makeDue, newJob } from '../support/lease-core.ts';
-import { claim } from '../support/leases/claim.ts';
-import { complete } from '../support/leases/complete.ts';
-import { fail } from '../support/leases/fail.ts';
+import { claimJob, eventTypes, makeDue, newJob, tryClaim } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -32,7 +29,7 @@ describe('a dedup key', () => {
     expect(await add('one')).toMatchObject({ outcome: 'duplicate', job_id: first.job_id });
     const lease = await claimJob(db.sql, 'one');
     expect(await add('one')).toMatchObject({ outcome: 'duplicate', job_id: first.job_id });
-    await complete(db.sql, lease);
+    await callRow(db.sql, 'complete', lease);
     expect(await add('one')).toMatchObject({ outcome: 'created' });
   });
 
@@ -40,10 +37,10 @@ describe('a dedup key', () => {
     const { job_id: jobId } = await add(`end ${end}`);
     if (end === 'cancelled') await callValue(db.sql, 'cancel', { job_id: jobId, actor: 'test' });
     else
-      await fail(db.sql, {
+      await callRow(db.sql, 'fail', {
         ...(await claimJob(db.sql, `end ${end}`)),
         error,
-        failureClass: 'permanent',
+        class: 'permanent',
       });
     expect(
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.state,
@@ -53,15 +50,19 @@ describe('a dedup key', () => {
 
   test('case D1 a job that waits for a retry keeps its key, and does not block others', async () => {
     const first = await add('retry');
-    await fail(db.sql, { ...(await claimJob(db.sql, 'retry')), error, failureClass: 'transient' });
+    await callRow(db.sql, 'fail', {
+      ...(await claimJob(db.sql, 'retry')),
+      error,
+      class: 'transient',
+    });
     expect(await add('retry')).toMatchObject({ outcome: 'duplicate', job_id: first.job_id });
     const other = await enqueue(db.sql, {
       job: newJob({ queue: 'retry', dedup_key: 'L' }),
       actor: 'test',
     });
-    expect((await claimJob(db.sql, 'retry')).jobId).toBe(other.job_id);
+    expect((await claimJob(db.sql, 'retry')).job_id).toBe(other.job_id);
     await makeDue(db.pool, first.job_id);
-    expect(await claimJob(db.sql, 'retry')).toMatchObject({ jobId: first.job_id, attempt: 2 });
+    expect(await claimJob(db.sql, 'retry')).toMatchObject({ job_id: first.job_id, attempt: 2 });
     const { rows } = await db.pool.query(
       `select dedup_key, count(*)::int as live from leasehold.job_state where queue = 'retry' group by 1 order by 1`,
     );
@@ -135,9 +136,7 @@ describe('a dedup key', () => {
     });
     expect(await eventTypes(db.pool, jobs[1]?.id ?? '')).toEqual(['created', 'cancelled']);
     expect((await claimJob(db.sql, queue)).payload).toBe('v3');
-    expect(await claim(db.sql, { queue, owner: 'w', claimId: uuidv7() })).toEqual({
-      outcome: 'empty',
-    });
+    expect(await tryClaim(db.sql, { queue, owner: 'w', claim_id: uuidv7() })).toBeUndefined();
   });
 
   test('F.13 replacing the first job of an ordering key frees the next job of that key', async () => {
@@ -150,7 +149,7 @@ describe('a dedup key', () => {
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: old.job_id }))?.state,
     ).toBe('cancelled');
     const started = [await claimJob(db.sql, queue), await claimJob(db.sql, queue)];
-    expect(new Set(started.map(({ jobId }) => jobId))).toEqual(
+    expect(new Set(started.map(({ job_id: jobId }) => jobId))).toEqual(
       new Set([next.job_id, fresh.job_id]),
     );
   });

@@ -152,7 +152,7 @@ describe('leasehold.enqueue_batch', () => {
     for (const queue of names) {
       const job = newJob({ queue });
       await enqueue(db.sql, { job, actor: 'shop' });
-      expect((await claimJob(db.sql, queue)).jobId).toBe(job.id);
+      expect((await claimJob(db.sql, queue)).job_id).toBe(job.id);
     }
   });
 

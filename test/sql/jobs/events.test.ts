@@ -1,7 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { complete } from '../support/leases/complete.ts';
-import { heartbeat } from '../support/leases/heartbeat.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+
+import { callRow } from '../../../shared/database/call-sql.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, eventTypes } from '../support/lease-core.ts';
 
 let db: TestDatabase;
@@ -14,15 +15,15 @@ describe('the event log', () => {
   test('S2.5 each change of a job adds one row with actor, time and token, in the same transaction', async () => {
     const jobId = await addJob(db.sql, { queue: 'logged' });
     const job = await claimJob(db.sql, 'logged', 'agent-7');
-    await heartbeat(db.sql, { ...job, step: 1 });
-    await heartbeat(db.sql, { ...job, step: 2, progress: 'half' });
+    await callRow(db.sql, 'heartbeat', { ...job, step: 1 });
+    await callRow(db.sql, 'heartbeat', { ...job, step: 2, progress: 'half' });
     const client = await db.pool.connect();
     try {
       await client.query('begin');
       await client.query('select leasehold.complete($1, $2, $3)', [
         jobId,
         'agent-7',
-        job.fencingToken,
+        job.fencing_token,
       ]);
       await client.query('rollback');
     } finally {
@@ -34,7 +35,7 @@ describe('the event log', () => {
       'heartbeat',
       'progressed',
     ]);
-    await complete(db.sql, job);
+    await callRow(db.sql, 'complete', job);
     const { rows } = await db.pool.query(
       `select type, actor, fencing_token, xact_id is not null as placed, at is not null as timed
        from leasehold.job_events where job_id = $1 order by id`,

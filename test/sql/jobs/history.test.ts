@@ -1,11 +1,9 @@
 /** leasehold.end_attempt writes the history, and leasehold.job_end reads how a job ended. */
 import { afterAll, expect, test } from 'vitest';
 
-import { callSql, callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, eventTypes } from '../support/lease-core.ts';
-import { complete } from '../support/leases/complete.ts';
-import { fail } from '../support/leases/fail.ts';
 
 const db = await createTestDatabase();
 afterAll(() => db.drop());
@@ -15,10 +13,10 @@ test('H.1 a job has one row per transition, and one state row until it has ended
     (await db.pool.query<object>('select lane from leasehold.job_state')).rows;
   const jobId = await addJob(db.sql);
   const error = { code: 'declined', message: 'secret error' };
-  await fail(db.sql, { ...(await claimJob(db.sql)), error, failureClass: 'permanent' });
+  await callRow(db.sql, 'fail', { ...(await claimJob(db.sql)), error, class: 'permanent' });
   expect(await lanes()).toEqual([{ lane: 8 }]);
   await callSql(db.sql, 'retry', { job_ids: [jobId], reason: 'fixed', actor: 'maria' });
-  await complete(db.sql, { ...(await claimJob(db.sql)), result: 'secret result' });
+  await callRow(db.sql, 'complete', { ...(await claimJob(db.sql)), result: 'secret result' });
   expect(await lanes()).toEqual([]);
 
   expect(await eventTypes(db.pool, jobId)).toEqual(

@@ -1,7 +1,7 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
@@ -13,14 +13,8 @@ import {
   expireLease,
   makeDue,
   snapshot,
+  tryClaim,
 } from '../support/lease-core.ts';
-import { claim } from '../support/leases/claim.ts';
-import { complete } from '../support/leases/complete.ts';
-import { fail } from '../support/leases/fail.ts';
-import { heartbeat } from '../support/leases/heartbeat.ts';
-import { reap } from '../support/leases/reap.ts';
-import { release } from '../support/leases/release.ts';
-import { snooze } from '../support/leases/snooze.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -53,9 +47,9 @@ describe('leasehold.cancel and leasehold.end_cancelled', () => {
     const job = await claimJob(db.sql, 'running');
     expect(await cancelByMaria(jobId)).toBe('cancel_requested');
     expect(await cancelByMaria(jobId)).toBe('cancel_requested');
-    expect(await heartbeat(db.sql, { ...job, step: 1 })).toMatchObject({
+    expect(await callRow(db.sql, 'heartbeat', { ...job, step: 1 })).toMatchObject({
       outcome: 'held',
-      cancelRequested: true,
+      cancel_requested: true,
     });
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
       state: 'running',
@@ -73,9 +67,9 @@ describe('leasehold.cancel and leasehold.end_cancelled', () => {
     const jobId = await addJob(db.sql, { queue: 'g1' });
     const job = await claimJob(db.sql, 'g1');
     await cancelByMaria(jobId);
-    const first = await complete(db.sql, { ...job, result: { sent: true } });
+    const first = await callRow(db.sql, 'complete', { ...job, result: { sent: true } });
     expect(first.outcome).toBe('cancelled');
-    expect(await complete(db.sql, { ...job, result: { sent: true } })).toEqual(first);
+    expect(await callRow(db.sql, 'complete', { ...job, result: { sent: true } })).toEqual(first);
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
       state: 'cancelled',
       result: { sent: true },
@@ -97,7 +91,7 @@ describe('leasehold.cancel and leasehold.end_cancelled', () => {
     try {
       await person.query('begin');
       await person.query(`select leasehold.cancel($1, 'maria')`, [jobId]);
-      const report = complete(db.sql, job);
+      const report = callRow(db.sql, 'complete', job);
       await person.query('commit');
       expect((await report).outcome).toBe('cancelled');
     } finally {
@@ -117,7 +111,7 @@ describe('leasehold.cancel and leasehold.end_cancelled', () => {
       await worker.query('select leasehold.complete($1, $2, $3)', [
         jobId,
         job.owner,
-        job.fencingToken,
+        job.fencing_token,
       ]);
       const request = cancelByMaria(jobId);
       await worker.query('commit');
@@ -132,20 +126,24 @@ describe('leasehold.cancel and leasehold.end_cancelled', () => {
 
   const endings: Record<string, (job: Awaited<ReturnType<typeof claimJob>>) => Promise<unknown>> = {
     fails: async (job) =>
-      (await fail(db.sql, { ...job, error, failureClass: 'transient' })).outcome,
+      (await callRow(db.sql, 'fail', { ...job, error, class: 'transient' })).outcome,
     'fails permanently': async (job) =>
-      (await fail(db.sql, { ...job, error, failureClass: 'permanent' })).outcome,
-    'is snoozed': async (job) => (await snooze(db.sql, { ...job, delayMs: 1 })).outcome,
-    'is released': async (job) => (await release(db.sql, job)).outcome,
+      (await callRow(db.sql, 'fail', { ...job, error, class: 'permanent' })).outcome,
+    'is snoozed': async (job) => (await callRow(db.sql, 'snooze', { ...job, delay_ms: 1 })).outcome,
+    'is released': async (job) => (await callRow(db.sql, 'release', job)).outcome,
     'loses its lease': async (job) => {
-      await expireLease(db.pool, job.jobId);
-      const next = await claim(db.sql, { queue: job.queue, owner: 'next', claimId: uuidv7() });
-      return next.outcome === 'empty' ? 'cancelled' : next.outcome;
+      await expireLease(db.pool, job.job_id);
+      const next = await tryClaim(db.sql, { queue: job.queue, owner: 'next', claim_id: uuidv7() });
+      return next === undefined ? 'cancelled' : 'claimed';
     },
     'loses its lease and is ended by the drain': async (job) => {
-      await expireLease(db.pool, job.jobId);
-      const { settled } = await reap(db.sql, { queue: job.queue, limit: 5, actor: 'drain' });
-      return settled === 1 ? 'cancelled' : 'not settled';
+      await expireLease(db.pool, job.job_id);
+      const reaped = await callValue(db.sql, 'reap', {
+        queue: job.queue,
+        limit: 5,
+        actor: 'drain',
+      });
+      return reaped === 1 ? 'cancelled' : 'not settled';
     },
   };
 
@@ -161,9 +159,7 @@ describe('leasehold.cancel and leasehold.end_cancelled', () => {
         state: 'cancelled',
         reason: 'ordered twice',
       });
-      expect(await claim(db.sql, { queue, owner: 'next', claimId: uuidv7() })).toEqual({
-        outcome: 'empty',
-      });
+      expect(await tryClaim(db.sql, { queue, owner: 'next', claim_id: uuidv7() })).toBeUndefined();
     },
   );
 
@@ -175,7 +171,7 @@ describe('leasehold.cancel and leasehold.end_cancelled', () => {
     expect(await attemptsOf(db.pool, jobId)).toMatchObject([
       { outcome: 'lease_expired', next_state: 'cancelled' },
     ]);
-    expect(await complete(db.sql, job)).toEqual({ outcome: 'lease_lost' });
+    expect(await callRow(db.sql, 'complete', job)).toMatchObject({ outcome: 'lease_lost' });
   });
 });
 
@@ -185,9 +181,13 @@ describe('leasehold.snooze, leasehold.release, leasehold.release_lease and lease
     for (let i = 0; i < 3; i += 1) {
       const job = await claimJob(db.sql, 'snooze');
       expect(job.attempt).toBe(1);
-      const first = await snooze(db.sql, { ...job, delayMs: 3_600_000, reason: 'closed' });
+      const first = await callRow(db.sql, 'snooze', {
+        ...job,
+        delay_ms: 3_600_000,
+        reason: 'closed',
+      });
       expect(first.outcome).toBe('pending');
-      expect(await snooze(db.sql, { ...job, delayMs: 3_600_000 })).toEqual(first);
+      expect(await callRow(db.sql, 'snooze', { ...job, delay_ms: 3_600_000 })).toEqual(first);
       expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
         state: 'pending',
         waiting_for: 'time',
@@ -195,7 +195,7 @@ describe('leasehold.snooze, leasehold.release, leasehold.release_lease and lease
       });
       await makeDue(db.pool, jobId);
     }
-    expect(await claimJob(db.sql, 'snooze')).toMatchObject({ fencingToken: '4', attempt: 1 });
+    expect(await claimJob(db.sql, 'snooze')).toMatchObject({ fencing_token: '4', attempt: 1 });
     expect((await attemptsOf(db.pool, jobId)).map((attempt) => attempt['outcome'])).toEqual(
       Array(3).fill('snoozed'),
     );
@@ -204,13 +204,15 @@ describe('leasehold.snooze, leasehold.release, leasehold.release_lease and lease
   test('another worker can take a released job at once', async () => {
     const jobId = await addJob(db.sql, { queue: 'release' });
     const job = await claimJob(db.sql, 'release', 'agent-a');
-    expect((await release(db.sql, { ...job, reason: 'not my field' })).outcome).toBe('pending');
+    expect((await callRow(db.sql, 'release', { ...job, reason: 'not my field' })).outcome).toBe(
+      'pending',
+    );
     expect(await claimJob(db.sql, 'release', 'agent-b')).toMatchObject({
-      jobId,
+      job_id: jobId,
       attempt: 1,
-      fencingToken: '2',
+      fencing_token: '2',
     });
-    expect(await release(db.sql, job)).toMatchObject({ outcome: 'pending' });
+    expect(await callRow(db.sql, 'release', job)).toMatchObject({ outcome: 'pending' });
     expect(await eventTypes(db.pool, jobId)).toEqual(['created', 'claimed', 'released', 'claimed']);
   });
 
@@ -219,11 +221,15 @@ describe('leasehold.snooze, leasehold.release, leasehold.release_lease and lease
     const job = await claimJob(db.sql, 'lost');
     await expireLease(db.pool, jobId);
     const before = await snapshot(db.pool, jobId);
-    expect(await snooze(db.sql, { ...job, delayMs: 1 })).toEqual({ outcome: 'lease_lost' });
-    expect(await release(db.sql, job)).toEqual({ outcome: 'lease_lost' });
+    expect(await callRow(db.sql, 'snooze', { ...job, delay_ms: 1 })).toMatchObject({
+      outcome: 'lease_lost',
+    });
+    expect(await callRow(db.sql, 'release', job)).toMatchObject({ outcome: 'lease_lost' });
     expect(await snapshot(db.pool, jobId)).toBe(before);
     for (const delayMs of [0, 31_622_400_001]) {
-      await expect(snooze(db.sql, { ...job, delayMs })).rejects.toThrow(/delay_ms: must be/);
+      await expect(callRow(db.sql, 'snooze', { ...job, delay_ms: delayMs })).rejects.toThrow(
+        /delay_ms: must be/,
+      );
     }
   });
 
@@ -239,19 +245,21 @@ describe('leasehold.snooze, leasehold.release, leasehold.release_lease and lease
     for (let i = 0; i < 11; i += 1) {
       const job = await claimJob(db.sql, 'r8');
       order.push(job.payload);
-      if (job.payload === 'fails') await fail(db.sql, { ...job, error, failureClass: 'transient' });
-      else await complete(db.sql, job);
+      if (job.payload === 'fails')
+        await callRow(db.sql, 'fail', { ...job, error, class: 'transient' });
+      else await callRow(db.sql, 'complete', job);
     }
     expect(order).toEqual(['fails', 0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
   });
 
   test('case R7 a job that is due in two hours is not taken early, and its lease starts when it is taken', async () => {
     const jobId = await addJob(db.sql, { queue: 'r7', delay_ms: 7_200_000 });
-    expect(await claim(db.sql, { queue: 'r7', owner: 'w', claimId: uuidv7() })).toEqual({
-      outcome: 'empty',
-    });
+    expect(await tryClaim(db.sql, { queue: 'r7', owner: 'w', claim_id: uuidv7() })).toBeUndefined();
     await makeDue(db.pool, jobId);
-    expect(await claimJob(db.sql, 'r7')).toMatchObject({ jobId, leaseRemainingMs: 30_000 });
+    expect(await claimJob(db.sql, 'r7')).toMatchObject({
+      job_id: jobId,
+      lease_remaining_ms: 30_000,
+    });
   });
 });
 
@@ -267,7 +275,7 @@ describe('leasehold.edit_job', () => {
       }),
     ).toBe('edited');
     const job = await claimJob(db.sql, 'edit');
-    expect(job).toMatchObject({ jobId, priority: 'urgent' });
+    expect(job).toMatchObject({ job_id: jobId, priority: 'urgent' });
     expect(
       await callValue(db.sql, 'edit_job', {
         job_id: jobId,
@@ -276,7 +284,7 @@ describe('leasehold.edit_job', () => {
         actor: 'maria',
       }),
     ).toBe('not_pending');
-    await complete(db.sql, job);
+    await callRow(db.sql, 'complete', job);
     expect(
       await callValue(db.sql, 'edit_job', {
         job_id: jobId,
@@ -311,7 +319,7 @@ describe('leasehold.edit_job', () => {
       waiting_for: 'ordering_key',
       priority: 'urgent',
     });
-    expect((await claimJob(db.sql, 'edit key')).jobId).not.toBe(second);
+    expect((await claimJob(db.sql, 'edit key')).job_id).not.toBe(second);
   });
 
   test('invalid values are refused by name', async () => {

@@ -1,7 +1,7 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { readSchemaVersion, SCHEMA_VERSION } from '../../../shared/database/schema.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { Job, JobSearchPage } from '../../../shared/jobs/schemas.ts';
@@ -9,8 +9,6 @@ import { MAX_SHOWN_ATTEMPTS } from '../../../shared/lib/limits.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, expireLease, newJob } from '../support/lease-core.ts';
-import { complete } from '../support/leases/complete.ts';
-import { fail } from '../support/leases/fail.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -33,7 +31,7 @@ describe('leasehold.get_job and leasehold.job_document', () => {
       lease: {
         owner: 'worker-a',
         fencing_token: '1',
-        expires_at: lease.leaseExpiresAt.toISOString(),
+        expires_at: lease.lease_expires_at.toISOString(),
       },
     });
     await expireLease(db.pool, jobId);
@@ -91,9 +89,13 @@ describe('leasehold.list_jobs', () => {
       jobs: Array.from({ length: 7 }, (_, i) => newJob({ queue: 'list', payload: i })),
       actor: 'test',
     });
-    await complete(db.sql, await claimJob(db.sql, 'list'));
+    await callRow(db.sql, 'complete', await claimJob(db.sql, 'list'));
     const dead = await claimJob(db.sql, 'list');
-    await fail(db.sql, { ...dead, error: { code: 'x', message: 'X.' }, failureClass: 'permanent' });
+    await callRow(db.sql, 'fail', {
+      ...dead,
+      error: { code: 'x', message: 'X.' },
+      class: 'permanent',
+    });
     await claimJob(db.sql, 'list');
     const states = async (state: 'pending' | 'running' | 'succeeded' | 'dead'): Promise<number> =>
       (
@@ -136,7 +138,11 @@ describe('leasehold.list_jobs', () => {
   test('F.34 finds jobs by state without reading other jobs in full', async () => {
     const dead = await addJob(db.sql, { queue: 'fallen' });
     const error = { code: 'x', message: 'X.' };
-    await fail(db.sql, { ...(await claimJob(db.sql, 'fallen')), error, failureClass: 'permanent' });
+    await callRow(db.sql, 'fail', {
+      ...(await claimJob(db.sql, 'fallen')),
+      error,
+      class: 'permanent',
+    });
     for (let i = 0; i < 3; i += 1) {
       await enqueueBatch(db.sql, {
         jobs: Array.from({ length: 1000 }, () => newJob({ queue: 'alive', tags: ['all'] })),

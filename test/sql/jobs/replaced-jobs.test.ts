@@ -1,20 +1,12 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { enqueue, enqueueBatch } from '../../../shared/jobs/enqueue.ts';
-import type { Lease } from '../../../shared/worker/store.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import { addJob, claimJob, expireLease, newJob } from '../support/lease-core.ts';
-import { claim } from '../support/leases/claim.ts';
-import type { ClaimedJob } from '../support/leases/claimed-job.ts';
-import { complete } from '../support/leases/complete.ts';
-import { escalate } from '../support/leases/escalate.ts';
-import { fail } from '../support/leases/fail.ts';
-import { heartbeat } from '../support/leases/heartbeat.ts';
-import { release } from '../support/leases/release.ts';
-import { snooze } from '../support/leases/snooze.ts';
+import { addJob, claimJob, expireLease, newJob, tryClaim } from '../support/lease-core.ts';
+import type { ClaimedJob, Lease } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -42,8 +34,8 @@ describe('a job that replaces another with its dedup key', () => {
     const order: string[] = [];
     for (let i = 0; i < 3; i += 1) {
       const job = await claimJob(db.sql, queue);
-      order.push(job.jobId);
-      await complete(db.sql, job);
+      order.push(job.job_id);
+      await callRow(db.sql, 'complete', job);
     }
     expect(order).toEqual([head, jobId, last]);
   });
@@ -58,7 +50,7 @@ describe('a job that replaces a running one', () => {
       actor: 'ada',
     });
   const take = async (queue: string) =>
-    await claim(db.sql, { queue, owner: 'other', claimId: uuidv7() });
+    await tryClaim(db.sql, { queue, owner: 'other', claim_id: uuidv7() });
 
   test('starts when that one has ended, and not before', async () => {
     const queue = 'running';
@@ -71,10 +63,12 @@ describe('a job that replaces a running one', () => {
       waiting_for: 'dedup_key',
       run_at: fresh.run_at.toISOString(),
     });
-    expect(await take(queue)).toEqual({ outcome: 'empty' });
-    expect(await heartbeat(db.sql, { ...old, step: 1 })).toMatchObject({ cancelRequested: false });
-    expect(await complete(db.sql, old)).toMatchObject({ outcome: 'succeeded' });
-    expect(await claimJob(db.sql, queue)).toMatchObject({ jobId: fresh.job_id });
+    expect(await take(queue)).toBeUndefined();
+    expect(await callRow(db.sql, 'heartbeat', { ...old, step: 1 })).toMatchObject({
+      cancel_requested: false,
+    });
+    expect(await callRow(db.sql, 'complete', old)).toMatchObject({ outcome: 'succeeded' });
+    expect(await claimJob(db.sql, queue)).toMatchObject({ job_id: fresh.job_id });
   });
 
   test('is the one that later jobs with the key find or replace', async () => {
@@ -91,22 +85,22 @@ describe('a job that replaces a running one', () => {
     expect(await callValue(db.sql, 'get_job', { job_id: second.job_id })).toMatchObject({
       state: 'cancelled',
     });
-    expect(await take(queue)).toEqual({ outcome: 'empty' });
-    await complete(db.sql, old);
-    expect(await claimJob(db.sql, queue)).toMatchObject({ jobId: batch[1]?.id });
-    expect(await take(queue)).toEqual({ outcome: 'empty' });
+    expect(await take(queue)).toBeUndefined();
+    await callRow(db.sql, 'complete', old);
+    expect(await claimJob(db.sql, queue)).toMatchObject({ job_id: batch[1]?.id });
+    expect(await take(queue)).toBeUndefined();
   });
 
   test.each<[string, (lease: ClaimedJob & Lease) => Promise<unknown>]>([
-    ['fails', (lease) => fail(db.sql, { ...lease, error, failureClass: 'transient' })],
-    ['is snoozed', (lease) => snooze(db.sql, { ...lease, delayMs: 60_000 })],
-    ['asks a person', (lease) => escalate(db.sql, { ...lease, question: 'Why?' })],
-    ['dies with its function', ({ jobId }) => expireLease(db.pool, jobId)],
+    ['fails', (lease) => callRow(db.sql, 'fail', { ...lease, error, class: 'transient' })],
+    ['is snoozed', (lease) => callRow(db.sql, 'snooze', { ...lease, delay_ms: 60_000 })],
+    ['asks a person', (lease) => callRow(db.sql, 'escalate', { ...lease, question: 'Why?' })],
+    ['dies with its function', ({ job_id: jobId }) => expireLease(db.pool, jobId)],
     [
       'is cancelled',
       async (lease) => {
-        await callValue(db.sql, 'cancel', { job_id: lease.jobId, actor: 'eve' });
-        await release(db.sql, lease);
+        await callValue(db.sql, 'cancel', { job_id: lease.job_id, actor: 'eve' });
+        await callRow(db.sql, 'release', lease);
       },
     ],
   ])('also starts when that one %s, which is not tried again', async (how, end) => {
@@ -114,8 +108,8 @@ describe('a job that replaces a running one', () => {
     const old = await claimJob(db.sql, how);
     const fresh = await add(how);
     await end(old);
-    expect(await claimJob(db.sql, how)).toMatchObject({ jobId: fresh.job_id });
-    expect(await callValue(db.sql, 'get_job', { job_id: old.jobId })).toMatchObject({
+    expect(await claimJob(db.sql, how)).toMatchObject({ job_id: fresh.job_id });
+    expect(await callValue(db.sql, 'get_job', { job_id: old.job_id })).toMatchObject({
       state: 'cancelled',
     });
   });
@@ -126,7 +120,7 @@ describe('a job that replaces a running one', () => {
     const old = await claimJob(db.sql, queue);
     const job = newJob({ queue, dedup_key: 'd', on_duplicate: 'replace', delay_ms: 60_000 });
     const { run_at: runAt } = await enqueue(db.sql, { job, actor: 'ada' });
-    await complete(db.sql, old);
+    await callRow(db.sql, 'complete', old);
     expect(await callValue(db.sql, 'get_job', { job_id: job.id })).toMatchObject({
       waiting_for: 'time',
       run_at: runAt.toISOString(),
@@ -144,12 +138,12 @@ describe('a job that replaces a running one', () => {
       const replacing = `select job_id as id from leasehold.enqueue(leasehold.new_job_id(), $1, 't', '1',
         p_dedup_key => 'd', p_on_duplicate => 'replace')`;
       const { rows } = await session.query<{ id: string }>(replacing, [queue]);
-      const ended = complete(db.sql, old);
+      const ended = callRow(db.sql, 'complete', old);
       const blocked = `select 1 from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
       await expect.poll(async () => (await db.pool.query(blocked)).rowCount).toBe(1);
       await session.query('commit');
       await ended;
-      expect(await claimJob(db.sql, queue)).toMatchObject({ jobId: rows[0]?.id });
+      expect(await claimJob(db.sql, queue)).toMatchObject({ job_id: rows[0]?.id });
     } finally {
       session.release();
     }

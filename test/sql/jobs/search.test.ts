@@ -1,9 +1,8 @@
 /** Also covers leasehold.candidate_jobs, leasehold.matches_word, leasehold.payload_path, leasehold.last_error and leasehold.live_state. */
 import { afterAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { JobSearchPage } from '../../../shared/jobs/schemas.ts';
-import { fail } from '../support/leases/fail.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { addJob, claimJob } from '../support/lease-core.ts';
 
@@ -34,7 +33,7 @@ await db.pool.query(`select leasehold.edit_job($1, now() + '1 hour', null, 'test
 async function addFailed(failureClass: 'permanent' | 'transient'): Promise<string> {
   const id = await addJob(db.sql);
   const error = { code: failureClass, message: 'm'.repeat(500) };
-  await fail(db.sql, { ...(await claimJob(db.sql)), error, failureClass });
+  await callRow(db.sql, 'fail', { ...(await claimJob(db.sql)), error, class: failureClass });
   return id;
 }
 

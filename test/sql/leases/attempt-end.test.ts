@@ -1,15 +1,12 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { MAX_PAYLOAD_BYTES, MAX_RESULT_BYTES } from '../../../shared/lib/limits.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import { addJob, claimJob, expireLease, makeDue } from '../support/lease-core.ts';
-import { claim } from '../support/leases/claim.ts';
-import { complete } from '../support/leases/complete.ts';
-import { fail } from '../support/leases/fail.ts';
+import { addJob, claimJob, expireLease, makeDue, tryClaim } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -28,9 +25,9 @@ describe('leasehold.complete', () => {
   test('B.3 can be repeated only by the same worker', async () => {
     await addJob(db.sql, { queue: 'own' });
     const job = await claimJob(db.sql, 'own');
-    await complete(db.sql, job);
-    expect((await complete(db.sql, job)).outcome).toBe('succeeded');
-    expect(await complete(db.sql, { ...job, owner: 'stranger' })).toEqual({
+    await callRow(db.sql, 'complete', job);
+    expect((await callRow(db.sql, 'complete', job)).outcome).toBe('succeeded');
+    expect(await callRow(db.sql, 'complete', { ...job, owner: 'stranger' })).toMatchObject({
       outcome: 'lease_lost',
     });
   });
@@ -38,7 +35,7 @@ describe('leasehold.complete', () => {
   test('stores a result at the size limit, whatever it contains', async () => {
     const jobId = await addJob(db.sql, { queue: 'full', payload: zeros(MAX_PAYLOAD_BYTES) });
     const job = await claimJob(db.sql, 'full');
-    await complete(db.sql, { ...job, result: zeros(MAX_RESULT_BYTES) });
+    await callRow(db.sql, 'complete', { ...job, result: zeros(MAX_RESULT_BYTES) });
     const kept = await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId });
     expect(kept?.result_problem).toBeNull();
     expect(kept?.result).toEqual(zeros(MAX_RESULT_BYTES));
@@ -47,7 +44,7 @@ describe('leasehold.complete', () => {
   test('shortens the reason for a missing result to 200 characters', async () => {
     const jobId = await addJob(db.sql, { queue: 'reason' });
     const job = await claimJob(db.sql, 'reason');
-    await complete(db.sql, { ...job, resultProblem: 'x'.repeat(201) });
+    await callRow(db.sql, 'complete', { ...job, result_problem: 'x'.repeat(201) });
     expect(
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))
         ?.result_problem,
@@ -67,18 +64,26 @@ describe('leasehold.fail', () => {
       await addJob(db.sql, { queue });
       const job = await claimJob(db.sql, queue);
       await addJob(db.sql, { queue });
-      expect(await fail(db.sql, { ...job, error, failureClass })).toMatchObject({ moreDue: true });
+      expect(await callRow(db.sql, 'fail', { ...job, error, class: failureClass })).toMatchObject({
+        more_due: true,
+      });
       // So does the repeat after a lost answer.
-      expect(await fail(db.sql, { ...job, error, failureClass })).toMatchObject({ moreDue: true });
+      expect(await callRow(db.sql, 'fail', { ...job, error, class: failureClass })).toMatchObject({
+        more_due: true,
+      });
     }
   });
 
   test('returns the job with its priority', async () => {
     const urgent = await addJob(db.sql, { queue: 'lanes', priority: 'urgent' });
-    await fail(db.sql, { ...(await claimJob(db.sql, 'lanes')), error, failureClass: 'transient' });
+    await callRow(db.sql, 'fail', {
+      ...(await claimJob(db.sql, 'lanes')),
+      error,
+      class: 'transient',
+    });
     await addJob(db.sql, { queue: 'lanes', priority: 'normal' });
     await makeDue(db.pool, urgent);
-    expect((await claimJob(db.sql, 'lanes')).jobId).toBe(urgent);
+    expect((await claimJob(db.sql, 'lanes')).job_id).toBe(urgent);
   });
 
   test('resets the count of expired leases, so that the next expiry causes no backoff', async () => {
@@ -92,13 +97,13 @@ describe('leasehold.fail', () => {
     await claimJob(db.sql, queue);
     await expireLease(db.pool, jobId);
     const second = await claimJob(db.sql, queue);
-    await fail(db.sql, { ...second, error, failureClass: 'transient' });
+    await callRow(db.sql, 'fail', { ...second, error, class: 'transient' });
     await makeDue(db.pool, jobId);
     await claimJob(db.sql, queue);
     await expireLease(db.pool, jobId);
-    expect(await claim(db.sql, { queue, owner: 'w', claimId: uuidv7() })).toMatchObject({
-      outcome: 'claimed',
-      job: { jobId, attempt: 4 },
+    expect(await tryClaim(db.sql, { queue, owner: 'w', claim_id: uuidv7() })).toMatchObject({
+      job_id: jobId,
+      attempt: 4,
     });
   });
 
@@ -106,7 +111,7 @@ describe('leasehold.fail', () => {
     const jobId = await addJob(db.sql, { queue: 'long code' });
     const job = await claimJob(db.sql, 'long code');
     const code = 'c'.repeat(101);
-    await fail(db.sql, { ...job, error: { code, message: 'm' }, failureClass: 'transient' });
+    await callRow(db.sql, 'fail', { ...job, error: { code, message: 'm' }, class: 'transient' });
     const { rows } = await db.pool.query(
       'select char_length(error_code) as chars from leasehold.attempts where job_id = $1',
       [jobId],

@@ -36,7 +36,7 @@ describe('F.11 leasehold.fail accepts every error that a worker reports', () => 
     ],
   ])('%s', async (_name, error, code, message) => {
     const jobId = await addJob(db.sql, { queue: 'python' });
-    const { owner, fencingToken } = await claimJob(db.sql, 'python');
+    const { owner, fencing_token: fencingToken } = await claimJob(db.sql, 'python');
     // Without types, because drivers such as psycopg send text parameters like this.
     const { rows } = await db.pool.query('select outcome from leasehold.fail($1, $2, $3, $4, $5)', [
       jobId,
@@ -58,14 +58,14 @@ test('F.11 leasehold.release and leasehold.escalate shorten long texts', async (
   await db.pool.query('select leasehold.release($1, $2, $3, $4)', [
     jobId,
     first.owner,
-    first.fencingToken,
+    first.fencing_token,
     'r'.repeat(MAX_REASON_CHARS + 1),
   ]);
   const second = await claimJob(db.sql, 'texts');
   await db.pool.query('select leasehold.escalate($1, $2, $3, $4)', [
     jobId,
     second.owner,
-    second.fencingToken,
+    second.fencing_token,
     'q'.repeat(MAX_NOTE_CHARS + 1),
   ]);
   const { rows } = await db.pool.query(

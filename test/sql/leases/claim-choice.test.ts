@@ -1,15 +1,12 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { PRIORITIES } from '../../../shared/jobs/options.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import { addJob, claimJob, expireLease } from '../support/lease-core.ts';
-import { claim } from '../support/leases/claim.ts';
-import { complete } from '../support/leases/complete.ts';
-import { heartbeat } from '../support/leases/heartbeat.ts';
+import { addJob, claimJob, expireLease, tryClaim } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -30,12 +27,12 @@ describe('leasehold.claim: which job it takes', () => {
     const second = await addJob(db.sql, { queue: 'mine' });
     const elsewhere = await addJob(db.sql, { queue: 'theirs' });
     const claimId = uuidv7();
-    const ask = { queue: 'mine', owner: 'w', claimId };
-    expect(await claim(db.sql, ask)).toMatchObject({ job: { jobId: first } });
-    expect(await claim(db.sql, { ...ask, queue: 'theirs' })).toEqual({ outcome: 'empty' });
-    expect(await claim(db.sql, { ...ask, owner: 'v' })).toMatchObject({ job: { jobId: second } });
-    expect(await claim(db.sql, { ...ask, queue: 'theirs', owner: 'u' })).toMatchObject({
-      job: { jobId: elsewhere },
+    const ask = { queue: 'mine', owner: 'w', claim_id: claimId };
+    expect(await tryClaim(db.sql, ask)).toMatchObject({ job_id: first });
+    expect(await tryClaim(db.sql, { ...ask, queue: 'theirs' })).toBeUndefined();
+    expect(await tryClaim(db.sql, { ...ask, owner: 'v' })).toMatchObject({ job_id: second });
+    expect(await tryClaim(db.sql, { ...ask, queue: 'theirs', owner: 'u' })).toMatchObject({
+      job_id: elsewhere,
     });
   });
 
@@ -45,13 +42,13 @@ describe('leasehold.claim: which job it takes', () => {
       const queue = `repeats ${round}`;
       const crashed = await addJob(db.sql, { queue });
       for (let at = 0; at < 2; at += 1) await addJob(db.sql, { queue });
-      const ask = { queue, owner: 'w', claimId: uuidv7() };
-      await claim(db.sql, ask);
+      const ask = { queue, owner: 'w', claim_id: uuidv7() };
+      await tryClaim(db.sql, ask);
       await expireLease(db.pool, crashed);
-      const next = await claim(db.sql, ask);
-      const repeat = await claim(db.sql, ask);
+      const next = await tryClaim(db.sql, ask);
+      const repeat = await tryClaim(db.sql, ask);
       const idOf = (taken: typeof next): string | undefined =>
-        taken.outcome === 'claimed' ? taken.job.jobId : undefined;
+        taken !== undefined ? taken.job_id : undefined;
       expect(idOf(repeat)).toBe(idOf(next));
     }
   });
@@ -83,8 +80,8 @@ describe('leasehold.claim: which job it takes', () => {
     }
     for (const jobId of jobs) await expireLease(db.pool, jobId);
     for (const dead of [8, 10]) {
-      const ask = { queue: 'graves', owner: 'w', claimId: uuidv7() };
-      expect(await claim(db.sql, ask)).toEqual({ outcome: 'empty' });
+      const ask = { queue: 'graves', owner: 'w', claim_id: uuidv7() };
+      expect(await tryClaim(db.sql, ask)).toBeUndefined();
       const { rows } = await db.pool.query(
         `select count(*)::int as dead from leasehold.dead_jobs where queue = 'graves'`,
       );
@@ -95,15 +92,15 @@ describe('leasehold.claim: which job it takes', () => {
   test('a new attempt starts without the step and the progress of the last one', async () => {
     const jobId = await addJob(db.sql, { queue: 'fresh' });
     const dying = await claimJob(db.sql, 'fresh');
-    await heartbeat(db.sql, { ...dying, step: 5, progress: 'half' });
+    await callRow(db.sql, 'heartbeat', { ...dying, step: 5, progress: 'half' });
     await expireLease(db.pool, jobId);
     const next = await claimJob(db.sql, 'fresh');
     expect(
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.lease
         ?.progress,
     ).toBeNull();
-    const beat = await heartbeat(db.sql, { ...next, step: 1, leaseSeconds: 600 });
-    expect(beat.outcome === 'held' && beat.leaseRemainingMs).toBeGreaterThan(500_000);
+    const beat = await callRow(db.sql, 'heartbeat', { ...next, step: 1, lease_seconds: 600 });
+    expect(beat.outcome === 'held' && Number(beat.lease_remaining_ms)).toBeGreaterThan(500_000);
   });
 });
 
@@ -123,11 +120,9 @@ describe('leasehold.has_due', () => {
     await makeOlder(taken, 60);
     await addJob(db.sql, { queue, priority });
     const job = await claimJob(db.sql, queue);
-    expect(job).toMatchObject({ jobId: taken });
-    expect(await complete(db.sql, { ...job, checkQueue: queue })).toEqual({
-      outcome: 'succeeded',
-      moreDue: true,
-    });
+    expect(job).toMatchObject({ job_id: taken });
+    expect(await callRow(db.sql, 'complete', job)).toMatchObject({ outcome: 'succeeded' });
+    expect(await callValue(db.sql, 'has_due', { queue })).toBe(true);
   });
 
   test('is true while a job with an expired lease is due', async () => {

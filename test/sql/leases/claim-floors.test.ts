@@ -15,9 +15,7 @@ import { installVirtualClock } from '../../simulation/virtual-clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { fillQueue } from '../support/backlog.ts';
 import { buffers, explain } from '../support/explained.ts';
-import { addJob, claimJob, newJob } from '../support/lease-core.ts';
-import { claim } from '../support/leases/claim.ts';
-import { complete } from '../support/leases/complete.ts';
+import { addJob, claimJob, newJob, tryClaim } from '../support/lease-core.ts';
 import {
   ageFloors,
   holdSnapshot,
@@ -71,7 +69,7 @@ async function entriesOf(
 /** Claims twice, because the first claim only stores a time, and the second writes the floors. */
 async function writeFloors(queue: string): Promise<void> {
   for (let i = 0; i < 2; i += 1) {
-    await claim(db.sql, { queue, owner: 'w', claimId: uuidv7() });
+    await tryClaim(db.sql, { queue, owner: 'w', claim_id: uuidv7() });
     await ageFloors(db.pool, queue);
   }
 }
@@ -84,12 +82,10 @@ describe('claim floors', () => {
     const jobs = Array.from({ length: 100 }, () => newJob({ queue }));
     await enqueueBatch(db.sql, { jobs, actor: 'test' });
     for (let i = 0; i < jobs.length; i += 1) {
-      await complete(db.sql, await claimJob(db.sql, queue));
+      await callRow(db.sql, 'complete', await claimJob(db.sql, queue));
       if (i % 100 === 99) await removeDeadEntries(db.pool);
     }
-    expect(await claim(db.sql, { queue, owner: 'w', claimId: uuidv7() })).toEqual({
-      outcome: 'empty',
-    });
+    expect(await tryClaim(db.sql, { queue, owner: 'w', claim_id: uuidv7() })).toBeUndefined();
     expect(await rowsOf(queue)).toEqual([]);
   });
 
@@ -266,8 +262,10 @@ describe('claim floors', () => {
     await writeFloors(queue);
     const hints: boolean[] = [];
     for (let i = 0; i < 3; i += 1) {
-      const end = await complete(db.sql, { ...(await claimJob(db.sql, queue)), checkQueue: queue });
-      hints.push(end.outcome !== 'lease_lost' && end.moreDue === true);
+      const end = await callRow(db.sql, 'complete', await claimJob(db.sql, queue));
+      hints.push(
+        end.outcome !== 'lease_lost' && (await callValue(db.sql, 'has_due', { queue })) === true,
+      );
     }
     expect(hints).toEqual([true, true, false]);
     await old.release();

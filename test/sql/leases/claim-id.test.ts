@@ -4,8 +4,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { enqueue } from '../../../shared/jobs/enqueue.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import { claimBatch } from '../support/leases/claim-batch.ts';
-import { claim } from '../support/leases/claim.ts';
+import { claimJobs, tryClaim } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -19,23 +18,23 @@ async function add(queue: string): Promise<void> {
 }
 
 test('B.3 S3.6 a claim id with a lease in one queue gets no job from another queue', async () => {
-  const ask = { owner: 'w', claimId: uuidv7() };
+  const ask = { owner: 'w', claim_id: uuidv7() };
   await add('first');
   await add('second');
-  const taken = await claim(db.sql, { ...ask, queue: 'first' });
-  expect(taken.outcome).toBe('claimed');
-  expect(await claimBatch(db.sql, { ...ask, queue: 'second', limit: 5 })).toEqual([]);
+  const taken = await tryClaim(db.sql, { ...ask, queue: 'first' });
+  expect(taken).toBeDefined();
+  expect(await claimJobs(db.sql, { ...ask, queue: 'second', limit: 5 })).toEqual([]);
   // This does not affect another owner.
-  expect((await claim(db.sql, { ...ask, queue: 'second', owner: 'x' })).outcome).toBe('claimed');
+  expect(await tryClaim(db.sql, { ...ask, queue: 'second', owner: 'x' })).toBeDefined();
 });
 
 test('when its lease has expired, the claim id can be used for any queue', async () => {
-  const ask = { owner: 'w', claimId: uuidv7() };
+  const ask = { owner: 'w', claim_id: uuidv7() };
   await add('third');
   await add('fourth');
-  await claim(db.sql, { ...ask, queue: 'third' });
+  await tryClaim(db.sql, { ...ask, queue: 'third' });
   await db.pool.query(
     `update leasehold.job_state set run_at = clock_timestamp() where queue = 'third'`,
   );
-  expect((await claim(db.sql, { ...ask, queue: 'fourth' })).outcome).toBe('claimed');
+  expect(await tryClaim(db.sql, { ...ask, queue: 'fourth' })).toBeDefined();
 });

@@ -1,13 +1,18 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import { addJob, claimJob, eventTypes, expireLease, makeDue } from '../support/lease-core.ts';
-import { claim } from '../support/leases/claim.ts';
-import { fail } from '../support/leases/fail.ts';
+import {
+  addJob,
+  claimJob,
+  eventTypes,
+  expireLease,
+  makeDue,
+  tryClaim,
+} from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -23,10 +28,10 @@ describe('leasehold.claim', () => {
     await addJob(db.sql, { queue: 'other' });
     const job = await claimJob(db.sql, 'one');
     expect(job).toMatchObject({
-      jobId,
+      job_id: jobId,
       queue: 'one',
       attempt: 1,
-      fencingToken: '1',
+      fencing_token: '1',
     });
     const { rows } = await db.pool.query(
       `select count(*)::int as n from pg_stat_activity
@@ -56,9 +61,9 @@ describe('leasehold.claim', () => {
     );
     expect(rows).toEqual([{ lease: 40, run: 100, by_database_clock: true }]);
     expect(job).toMatchObject({
-      leaseSeconds: 40,
-      leaseRemainingMs: 40_000,
-      runRemainingMs: 100_000,
+      lease_seconds: 40,
+      lease_remaining_ms: 40_000,
+      run_remaining_ms: 100_000,
     });
   });
 
@@ -69,14 +74,16 @@ describe('leasehold.claim', () => {
       actor: 'test',
     });
     await addJob(db.sql, { queue: 'bounded' });
-    const ask = { queue: 'bounded', owner: 'w', claimId: uuidv7() };
+    const ask = { queue: 'bounded', owner: 'w', claim_id: uuidv7() };
     for (const leaseSeconds of [0, 3601]) {
-      await expect(claim(db.sql, { ...ask, leaseSeconds })).rejects.toMatchObject({
-        code: 'invalid_request',
-      });
+      await expect(tryClaim(db.sql, { ...ask, lease_seconds: leaseSeconds })).rejects.toMatchObject(
+        {
+          code: 'invalid_request',
+        },
+      );
     }
-    expect(await claim(db.sql, { ...ask, leaseSeconds: 3600 })).toMatchObject({
-      job: { leaseSeconds: 10 },
+    expect(await tryClaim(db.sql, { ...ask, lease_seconds: 3600 })).toMatchObject({
+      lease_seconds: 10,
     });
   });
 
@@ -85,13 +92,13 @@ describe('leasehold.claim', () => {
     const tokens: string[] = [];
     for (let i = 0; i < 3; i += 1) {
       const job = await claimJob(db.sql, 'tokens');
-      tokens.push(job.fencingToken);
-      await fail(db.sql, { ...job, error, failureClass: 'transient' });
+      tokens.push(job.fencing_token);
+      await callRow(db.sql, 'fail', { ...job, error, class: 'transient' });
       await makeDue(db.pool, jobId);
     }
     const crashed = await claimJob(db.sql, 'tokens');
     await expireLease(db.pool, jobId);
-    tokens.push(crashed.fencingToken, (await claimJob(db.sql, 'tokens')).fencingToken);
+    tokens.push(crashed.fencing_token, (await claimJob(db.sql, 'tokens')).fencing_token);
     expect(tokens).toEqual(['1', '2', '3', '4', '5']);
   });
 
@@ -103,18 +110,18 @@ describe('leasehold.claim', () => {
       [jobId],
     );
     const job = await claimJob(db.sql, 'big');
-    expect(job.fencingToken).toBe('9007199254740993');
+    expect(job.fencing_token).toBe('9007199254740993');
     expect(
-      await fail(db.sql, {
+      await callRow(db.sql, 'fail', {
         ...job,
-        fencingToken: '9007199254740992',
+        fencing_token: '9007199254740992',
         error,
-        failureClass: 'transient',
+        class: 'transient',
       }),
-    ).toEqual({
+    ).toMatchObject({
       outcome: 'lease_lost',
     });
-    expect((await fail(db.sql, { ...job, error, failureClass: 'transient' })).outcome).toBe(
+    expect((await callRow(db.sql, 'fail', { ...job, error, class: 'transient' })).outcome).toBe(
       'pending',
     );
     expect(
@@ -131,9 +138,9 @@ describe('leasehold.claim', () => {
   test('does not take delayed jobs early', async () => {
     const jobId = await addJob(db.sql, { queue: 'later', delay_ms: 3_600_000 });
     const { rows: before } = await db.pool.query('select pg_current_wal_lsn() as lsn');
-    expect(await claim(db.sql, { queue: 'later', owner: 'w', claimId: uuidv7() })).toEqual({
-      outcome: 'empty',
-    });
+    expect(
+      await tryClaim(db.sql, { queue: 'later', owner: 'w', claim_id: uuidv7() }),
+    ).toBeUndefined();
     const { rows: after } = await db.pool.query(
       `select (select count(*)::int from leasehold.job_events where job_id = $1) as events`,
       [jobId],
@@ -162,24 +169,23 @@ describe('leasehold.claim', () => {
   test('B.3 a repeated claim id returns the same lease, without a second attempt', async () => {
     const jobId = await addJob(db.sql, { queue: 'lost-answer' });
     await addJob(db.sql, { queue: 'lost-answer' });
-    const ask = { queue: 'lost-answer', owner: 'w', claimId: uuidv7() };
-    const first = await claim(db.sql, ask);
-    const again = await claim(db.sql, ask);
-    expect(again).toMatchObject({
-      outcome: 'claimed',
-      job: { jobId, fencingToken: '1', attempt: 1 },
-    });
-    expect(first).toMatchObject({ outcome: 'claimed', job: { jobId } });
+    const ask = { queue: 'lost-answer', owner: 'w', claim_id: uuidv7() };
+    const first = await tryClaim(db.sql, ask);
+    const again = await tryClaim(db.sql, ask);
+    expect(again).toMatchObject({ job_id: jobId, fencing_token: '1', attempt: 1 });
+    expect(first).toMatchObject({ job_id: jobId });
     expect(await eventTypes(db.pool, jobId)).toEqual(['created', 'claimed']);
   });
 
   test('a claim id that is used again after its lease gets a new lease', async () => {
     const jobId = await addJob(db.sql, { queue: 'late-repeat' });
-    const ask = { queue: 'late-repeat', owner: 'w', claimId: uuidv7() };
-    await claim(db.sql, ask);
+    const ask = { queue: 'late-repeat', owner: 'w', claim_id: uuidv7() };
+    await tryClaim(db.sql, ask);
     await expireLease(db.pool, jobId);
-    expect(await claim(db.sql, ask)).toMatchObject({
-      job: { jobId, fencingToken: '2', attempt: 2 },
+    expect(await tryClaim(db.sql, ask)).toMatchObject({
+      job_id: jobId,
+      fencing_token: '2',
+      attempt: 2,
     });
   });
 
@@ -192,16 +198,16 @@ describe('leasehold.claim', () => {
       [low],
     );
     const order = [];
-    for (let i = 0; i < 3; i += 1) order.push((await claimJob(db.sql, 'ages')).jobId);
+    for (let i = 0; i < 3; i += 1) order.push((await claimJob(db.sql, 'ages')).job_id);
     expect(order).toEqual([low, urgent, high]);
   });
 
   test('refuses an invalid queue, owner or claim id by name', async () => {
-    await expect(claim(db.sql, { queue: 'q', owner: '', claimId: uuidv7() })).rejects.toThrow(
+    await expect(tryClaim(db.sql, { queue: 'q', owner: '', claim_id: uuidv7() })).rejects.toThrow(
       /owner/,
     );
     await expect(
-      claim(db.sql, { queue: 'q', owner: 'o'.repeat(201), claimId: uuidv7() }),
+      tryClaim(db.sql, { queue: 'q', owner: 'o'.repeat(201), claim_id: uuidv7() }),
     ).rejects.toThrow(/owner/);
     await expect(db.pool.query(`select leasehold.claim('q', 'w', null)`)).rejects.toThrow(
       /claim_id/,

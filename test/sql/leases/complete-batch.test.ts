@@ -1,13 +1,18 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import { addJob, claimJob, eventTypes, expireLease, newJob } from '../support/lease-core.ts';
-import { claimBatch } from '../support/leases/claim-batch.ts';
-import { completeBatch } from '../support/leases/complete-batch.ts';
+import {
+  addJob,
+  claimJob,
+  claimJobs,
+  eventTypes,
+  expireLease,
+  newJob,
+} from '../support/lease-core.ts';
 
 const db = await createTestDatabase();
 afterAll(() => db.drop());
@@ -25,14 +30,14 @@ describe('leasehold.complete_batch', () => {
     // The order of the ids is not the order of the batch.
     const jobs = Array.from({ length: 50 }, () => newJob({ queue })).toReversed();
     await enqueueBatch(db.sql, { jobs, actor: 'test' });
-    const claim = { queue, owner, claimId: uuidv7(), limit: 50, secondsPerJob: 0.1 };
-    const taken = await claimBatch(db.sql, claim);
-    expect(taken.map(({ jobId }) => jobId)).toEqual(jobs.map(({ id }) => id));
+    const claim = { queue, owner, claim_id: uuidv7(), limit: 50, seconds_per_job: 0.1 };
+    const taken = await claimJobs(db.sql, claim);
+    expect(taken.map(({ job_id: jobId }) => jobId)).toEqual(jobs.map(({ id }) => id));
     const reports = taken.map((job, result) => ({ ...job, result }));
-    expect(await completeBatch(db.sql, { owner, reports })).toEqual(
+    expect(await callSql(db.sql, 'complete_batch', { owner, reports })).toEqual(
       jobs.map(() => ({ outcome: 'succeeded' })),
     );
-    for (const { jobId, result } of reports) {
+    for (const { job_id: jobId, result } of reports) {
       expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
         state: 'succeeded',
         result,
@@ -44,35 +49,35 @@ describe('leasehold.complete_batch', () => {
   test('H.3 each job has its own outcome, and a repeat returns the same', async () => {
     const plain = await addAndClaim('plain');
     const expired = await addAndClaim('expired');
-    await expireLease(db.pool, expired.jobId);
-    const stale = { ...(await addAndClaim('stale')), fencingToken: '0' };
+    await expireLease(db.pool, expired.job_id);
+    const stale = { ...(await addAndClaim('stale')), fencing_token: '0' };
     await addJob(db.sql, { queue: 'foreign' });
     const foreign = await claimJob(db.sql, 'foreign', 'worker-b');
     const cancelled = await addAndClaim('cancelled');
-    await db.pool.query(`select leasehold.cancel($1, 'maria')`, [cancelled.jobId]);
+    await db.pool.query(`select leasehold.cancel($1, 'maria')`, [cancelled.job_id]);
     const keyed = await addAndClaim('keyed', { ordering_key: 'k' });
     const next = await addJob(db.sql, { queue: 'keyed', ordering_key: 'k' });
     // See leasehold.json_problem.
     const large = { ...(await addAndClaim('large')), result: 'x'.repeat(2 ** 21) };
     const reports = [plain, expired, stale, foreign, cancelled, keyed, large, plain];
     for (let call = 0; call < 2; call += 1) {
-      expect(await completeBatch(db.sql, { owner, reports })).toEqual([
+      expect(await callSql(db.sql, 'complete_batch', { owner, reports })).toMatchObject([
         { outcome: 'succeeded' },
         { outcome: 'lease_lost' },
         { outcome: 'lease_lost' },
         { outcome: 'lease_lost' },
-        { outcome: 'cancelled', keyedQueue: 'cancelled' },
-        { outcome: 'succeeded', keyedQueue: 'keyed' },
+        { outcome: 'cancelled', keyed_queue: 'cancelled' },
+        { outcome: 'succeeded', keyed_queue: 'keyed' },
         { outcome: 'succeeded' },
         { outcome: 'succeeded' },
       ]);
     }
-    expect(await eventTypes(db.pool, plain.jobId)).toEqual(['created', 'claimed', 'completed']);
-    expect(await callValue(db.sql, 'get_job', { job_id: large.jobId })).toMatchObject({
+    expect(await eventTypes(db.pool, plain.job_id)).toEqual(['created', 'claimed', 'completed']);
+    expect(await callValue(db.sql, 'get_job', { job_id: large.job_id })).toMatchObject({
       result: null,
       result_problem: 'result_too_large',
     });
-    expect((await claimJob(db.sql, 'keyed')).jobId).toBe(next);
+    expect((await claimJob(db.sql, 'keyed')).job_id).toBe(next);
   });
 
   test('does not deadlock with a producer that locks the same jobs by their dedup keys', async () => {
@@ -87,17 +92,17 @@ describe('leasehold.complete_batch', () => {
     try {
       await producer.query('begin');
       await producer.query('select leasehold.lock_job_keys($1)', [
-        reports.map(({ jobId }) => jobId),
+        reports.map(({ job_id: jobId }) => jobId),
       ]);
       await producer.query(lockRow, ['b']);
-      const completing = completeBatch(db.sql, { owner, reports });
+      const completing = callSql(db.sql, 'complete_batch', { owner, reports });
       const waiting = `select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
       await expect
         .poll(async () => (await db.pool.query(waiting)).rowCount, { timeout: 20_000 })
         .toBe(1);
       await producer.query(lockRow, ['a']);
       await producer.query('commit');
-      expect(await completing).toEqual([{ outcome: 'succeeded' }, { outcome: 'succeeded' }]);
+      expect(await completing).toMatchObject([{ outcome: 'succeeded' }, { outcome: 'succeeded' }]);
     } finally {
       producer.release(true);
     }
@@ -135,6 +140,6 @@ test('leasehold.lock_by_lane and leasehold.choose_lane: a batch has the order of
       [await addJob(db.sql, { queue, priority, payload: minutes }), minutes],
     );
   }
-  const taken = await claimBatch(db.sql, { queue, owner, claimId: uuidv7(), limit: 10 });
+  const taken = await claimJobs(db.sql, { queue, owner, claim_id: uuidv7(), limit: 10 });
   expect(taken.map(({ priority, payload }) => [priority, payload])).toEqual(turns);
 });

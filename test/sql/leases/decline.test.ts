@@ -1,14 +1,17 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callSql, callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
+import type { Columns } from '../../../shared/database/call-sql.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import { addJob, attemptsOf, claimJob, makeDue, rewriteHistory } from '../support/lease-core.ts';
-import { claim } from '../support/leases/claim.ts';
-import { complete } from '../support/leases/complete.ts';
-import { decline } from '../support/leases/decline.ts';
-import type { FailOutcome } from '../support/leases/fail-outcome.ts';
-import { fail } from '../support/leases/fail.ts';
+import {
+  addJob,
+  attemptsOf,
+  claimJob,
+  makeDue,
+  rewriteHistory,
+  tryClaim,
+} from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -21,8 +24,8 @@ const WEEK_MINUTES = 7 * 24 * 60;
 const error = { code: 'unknown_type', message: 'No handler for the type "invoice.send".' };
 
 /** A worker with older code takes the job and declines it. */
-async function claimAndDecline(queue: string): Promise<FailOutcome> {
-  return await decline(db.sql, { ...(await claimJob(db.sql, queue)), error });
+async function claimAndDecline(queue: string): Promise<Columns<'fail'>> {
+  return await callRow(db.sql, 'decline', { ...(await claimJob(db.sql, queue)), error });
 }
 
 /** Moves the attempts of a job into the past, and makes it due. */
@@ -55,7 +58,7 @@ describe('F.5 leasehold.decline', () => {
       [9300, 3600],
     ] as const) {
       await moveBack(jobId, minutes);
-      expect(await claimAndDecline('new')).toMatchObject({ outcome: 'pending', moreDue: false });
+      expect(await claimAndDecline('new')).toMatchObject({ outcome: 'pending', more_due: false });
       const left = await secondsUntilDue(jobId);
       expect(left).toBeGreaterThan(seconds - 3);
       expect(left).toBeLessThanOrEqual(seconds + 3);
@@ -65,7 +68,7 @@ describe('F.5 leasehold.decline', () => {
       });
     }
     await moveBack(jobId, 180);
-    expect(await claimAndDecline('new')).toEqual({ outcome: 'dead', moreDue: false });
+    expect(await claimAndDecline('new')).toMatchObject({ outcome: 'dead', more_due: false });
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
       state: 'dead',
       dead: {
@@ -94,7 +97,7 @@ describe('F.5 leasehold.decline', () => {
       { job_id: jobId, queue: 'seen', error_code: 'unknown_type', failures: 2 },
     ]);
     await makeDue(db.pool, jobId);
-    await complete(db.sql, await claimJob(db.sql, 'seen'));
+    await callRow(db.sql, 'complete', await claimJob(db.sql, 'seen'));
     expect(await listed()).toEqual([]);
   });
 
@@ -106,7 +109,11 @@ describe('F.5 leasehold.decline', () => {
     await callSql(db.sql, 'retry', { job_ids: [jobId], reason: 'deployed', actor: 'maria' });
     expect(await claimAndDecline('again')).toMatchObject({ outcome: 'pending' });
     await moveBack(jobId, WEEK_MINUTES);
-    await fail(db.sql, { ...(await claimJob(db.sql, 'again')), error, failureClass: 'transient' });
+    await callRow(db.sql, 'fail', {
+      ...(await claimJob(db.sql, 'again')),
+      error,
+      class: 'transient',
+    });
     await makeDue(db.pool, jobId);
     expect(await claimAndDecline('again')).toMatchObject({ outcome: 'pending' });
   });
@@ -115,30 +122,32 @@ describe('F.5 leasehold.decline', () => {
     const jobId = await addJob(db.sql, { queue: 'repeated' });
     for (const outcome of ['pending', 'dead']) {
       const lease = await claimJob(db.sql, 'repeated');
-      const first = await decline(db.sql, { ...lease, error });
+      const first = await callRow(db.sql, 'decline', { ...lease, error });
       expect(first).toMatchObject({ outcome });
       const attempts = await attemptsOf(db.pool, jobId);
-      expect(await decline(db.sql, { ...lease, error })).toEqual(first);
+      expect(await callRow(db.sql, 'decline', { ...lease, error })).toEqual(first);
       expect(await attemptsOf(db.pool, jobId)).toEqual(attempts);
       if (outcome === 'pending') await moveBack(jobId, WEEK_MINUTES);
     }
-    const lease = { jobId, owner: 'worker-a', fencingToken: '9' };
-    expect(await decline(db.sql, { ...lease, error })).toEqual({ outcome: 'lease_lost' });
+    const lease = { job_id: jobId, owner: 'worker-a', fencing_token: '9' };
+    expect(await callRow(db.sql, 'decline', { ...lease, error })).toMatchObject({
+      outcome: 'lease_lost',
+    });
   });
 
   test('jobs of the same ordering key wait, and other jobs can start', async () => {
     const first = await addJob(db.sql, { queue: 'keyed', ordering_key: 'k' });
     await addJob(db.sql, { queue: 'keyed', ordering_key: 'k' });
     const other = await addJob(db.sql, { queue: 'keyed' });
-    expect(await claimAndDecline('keyed')).toMatchObject({ outcome: 'pending', moreDue: true });
-    expect((await claimJob(db.sql, 'keyed')).jobId).toBe(other);
-    const none = await claim(db.sql, {
+    expect(await claimAndDecline('keyed')).toMatchObject({ outcome: 'pending', more_due: true });
+    expect((await claimJob(db.sql, 'keyed')).job_id).toBe(other);
+    const none = await tryClaim(db.sql, {
       queue: 'keyed',
       owner: 'w',
-      claimId: '01900000-0000-7000-8000-000000000009',
+      claim_id: '01900000-0000-7000-8000-000000000009',
     });
-    expect(none).toEqual({ outcome: 'empty' });
+    expect(none).toBeUndefined();
     await makeDue(db.pool, first);
-    expect((await claimJob(db.sql, 'keyed')).jobId).toBe(first);
+    expect((await claimJob(db.sql, 'keyed')).job_id).toBe(first);
   });
 });

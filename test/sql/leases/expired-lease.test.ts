@@ -10,13 +10,12 @@ import {
   addJob,
   attemptsOf,
   claimJob,
+  claimJobs,
   eventTypes,
   expireLease,
   newJob,
+  tryClaim,
 } from '../support/lease-core.ts';
-import { claimBatch } from '../support/leases/claim-batch.ts';
-import { claim } from '../support/leases/claim.ts';
-import { reap } from '../support/leases/reap.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -30,10 +29,10 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
     const first = await claimJob(db.sql, 'crash', 'dies');
     await expireLease(db.pool, jobId);
     const second = await claimJob(db.sql, 'crash', 'lives');
-    expect(second).toMatchObject({ jobId, attempt: 2, owner: 'lives' });
+    expect(second).toMatchObject({ job_id: jobId, attempt: 2, owner: 'lives' });
     expect(await attemptsOf(db.pool, jobId)).toMatchObject([
       {
-        fencing_token: first.fencingToken,
+        fencing_token: first.fencing_token,
         owner: 'dies',
         outcome: 'lease_expired',
         next_state: 'pending',
@@ -59,11 +58,11 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
       await expireLease(db.pool, killer);
     }
     const healthy = await addJob(db.sql, { queue: 'killer' });
-    expect((await claimJob(db.sql, 'killer')).jobId).toBe(healthy);
+    expect((await claimJob(db.sql, 'killer')).job_id).toBe(healthy);
     // This claim or the one before finds the job, and delays it.
-    expect(await claim(db.sql, { queue: 'killer', owner: 'w', claimId: uuidv7() })).toEqual({
-      outcome: 'empty',
-    });
+    expect(
+      await tryClaim(db.sql, { queue: 'killer', owner: 'w', claim_id: uuidv7() }),
+    ).toBeUndefined();
     const job = await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: killer });
     expect(job).toMatchObject({ state: 'pending', waiting_for: 'time', attempt: 2 });
   });
@@ -80,9 +79,9 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
       expect(job.attempt).toBe(attempt);
       await expireLease(db.pool, jobId);
     }
-    expect(await claim(db.sql, { queue: 'hangs', owner: 'w', claimId: uuidv7() })).toEqual({
-      outcome: 'empty',
-    });
+    expect(
+      await tryClaim(db.sql, { queue: 'hangs', owner: 'w', claim_id: uuidv7() }),
+    ).toBeUndefined();
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
       state: 'dead',
       attempt: 3,
@@ -104,11 +103,11 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
     }
     for (const jobId of doomed) await expireLease(db.pool, jobId);
     const healthy = await addJob(db.sql, { queue: 'graves' });
-    expect((await claimJob(db.sql, 'graves')).jobId).toBe(healthy);
+    expect((await claimJob(db.sql, 'graves')).job_id).toBe(healthy);
     for (let i = 0; i < 4; i += 1) {
-      expect(await claim(db.sql, { queue: 'graves', owner: 'w', claimId: uuidv7() })).toEqual({
-        outcome: 'empty',
-      });
+      expect(
+        await tryClaim(db.sql, { queue: 'graves', owner: 'w', claim_id: uuidv7() }),
+      ).toBeUndefined();
     }
     const { rows } = await db.pool.query(
       `select count(*)::int as n from leasehold.dead_jobs where queue = 'graves'`,
@@ -145,7 +144,7 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
     }
     for (const jobId of ids) await expireLease(db.pool, jobId);
     const order = [];
-    for (const _ of ids) order.push((await claimJob(db.sql, 'outage', 'lives')).jobId);
+    for (const _ of ids) order.push((await claimJob(db.sql, 'outage', 'lives')).job_id);
     expect([order[0], order.at(-1)]).toEqual([ids.at(-1), ids[0]]);
   });
 
@@ -157,12 +156,12 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
     await enqueueBatch(db.sql, { jobs: keyed, actor: 'test' });
     const others = [await addJob(db.sql, { queue }), await addJob(db.sql, { queue })];
     for (const limit of [100, 22]) {
-      await claimBatch(db.sql, {
+      await claimJobs(db.sql, {
         queue,
         owner: 'dies',
-        claimId: uuidv7(),
+        claim_id: uuidv7(),
         limit,
-        leaseSeconds: 600,
+        lease_seconds: 600,
       });
     }
     for (const jobId of [...keyed.map(({ id }) => id), ...others])
@@ -173,13 +172,13 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
       await producer.query(`select leasehold.enqueue_batch($1, 'producer')`, [
         JSON.stringify(keyed.map((job) => ({ ...job, id: uuidv7() }))),
       ]);
-      expect(others).toContain((await claimJob(db.sql, queue)).jobId);
-      expect(await reap(db.sql, { queue, limit: 100, actor: 'drain' })).toEqual({ settled: 1 });
+      expect(others).toContain((await claimJob(db.sql, queue)).job_id);
+      expect(await callValue(db.sql, 'reap', { queue, limit: 100, actor: 'drain' })).toBe(1);
     } finally {
       await producer.query('rollback');
       producer.release();
     }
-    expect(await reap(db.sql, { queue, limit: 100, actor: 'drain' })).toEqual({ settled: 100 });
+    expect(await callValue(db.sql, 'reap', { queue, limit: 100, actor: 'drain' })).toBe(100);
   });
 
   test('a locked row is skipped', async () => {
@@ -191,15 +190,15 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
       await client.query('select 1 from leasehold.job_state where job_id = $1 for update', [
         locked,
       ]);
-      expect((await claimJob(db.sql, 'locked')).jobId).toBe(free);
-      expect(await claim(db.sql, { queue: 'locked', owner: 'w', claimId: uuidv7() })).toEqual({
-        outcome: 'empty',
-      });
+      expect((await claimJob(db.sql, 'locked')).job_id).toBe(free);
+      expect(
+        await tryClaim(db.sql, { queue: 'locked', owner: 'w', claim_id: uuidv7() }),
+      ).toBeUndefined();
     } finally {
       await client.query('rollback');
       client.release();
     }
-    expect((await claimJob(db.sql, 'locked')).jobId).toBe(locked);
+    expect((await claimJob(db.sql, 'locked')).job_id).toBe(locked);
   });
 
   test('each of 200 queues returns exactly its own 50 jobs', async () => {
@@ -216,10 +215,14 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
           const queue = queues[i] ?? '';
           const seen = new Set<string>();
           for (;;) {
-            const taken = await claim(db.sql, { queue, owner: `w${worker}`, claimId: uuidv7() });
-            if (taken.outcome === 'empty') break;
-            expect(taken.job.queue).toBe(queue);
-            seen.add(taken.job.jobId);
+            const taken = await tryClaim(db.sql, {
+              queue,
+              owner: `w${worker}`,
+              claim_id: uuidv7(),
+            });
+            if (taken === undefined) break;
+            expect(taken.queue).toBe(queue);
+            seen.add(taken.job_id);
           }
           perQueue.set(queue, seen);
         }

@@ -1,13 +1,12 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { FailureClass } from '../../../shared/jobs/errors.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import type { QueueSettings } from '../../../shared/queues/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, makeDue } from '../support/lease-core.ts';
-import { fail } from '../support/leases/fail.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -26,10 +25,10 @@ async function failUntilDead(
 ): Promise<number> {
   for (const [i, failureClass] of classes.entries()) {
     const job = await claimJob(db.sql, queue);
-    const end = await fail(db.sql, {
+    const end = await callRow(db.sql, 'fail', {
       ...job,
       error: { code: `e${i + 1}`, message: `Error ${i + 1}.` },
-      failureClass,
+      class: failureClass,
     });
     if (end.outcome === 'dead') return i + 1;
     await makeDue(db.pool, jobId);
@@ -109,10 +108,10 @@ describe('the number of attempts', () => {
     const jobId = await addJob(db.sql, { queue: 'budget', retry_budget_seconds: 60 });
     expect(
       (
-        await fail(db.sql, {
+        await callRow(db.sql, 'fail', {
           ...(await claimJob(db.sql, 'budget')),
           error: { code: 'x', message: 'X.' },
-          failureClass: 'transient',
+          class: 'transient',
         })
       ).outcome,
     ).toBe('pending');
@@ -131,11 +130,11 @@ describe('the number of attempts', () => {
     const wait = async (retryAfterMs: number): Promise<number> => {
       const jobId = await addJob(db.sql, { queue: 'after' });
       const job = await claimJob(db.sql, 'after');
-      await fail(db.sql, {
+      await callRow(db.sql, 'fail', {
         ...job,
         error: { code: 'x', message: 'X.' },
-        failureClass: 'transient',
-        retryAfterMs,
+        class: 'transient',
+        retry_after_ms: retryAfterMs,
       });
       const { rows } = await db.pool.query(
         `select round(extract(epoch from retry_at - ended_at))::int as seconds from leasehold.attempts where job_id = $1`,

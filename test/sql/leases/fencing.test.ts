@@ -1,9 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { callValue } from '../../../shared/database/call-sql.ts';
-import { complete } from '../support/leases/complete.ts';
-import { fail } from '../support/leases/fail.ts';
-import { heartbeat } from '../support/leases/heartbeat.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, expireLease, snapshot } from '../support/lease-core.ts';
 
 let db: TestDatabase;
@@ -20,14 +19,16 @@ describe('fencing', () => {
     const job = await claimJob(db.sql, 'fenced');
     const before = await snapshot(db.pool, jobId);
     const wrong = [
-      { ...job, fencingToken: '2' },
+      { ...job, fencing_token: '2' },
       { ...job, owner: 'someone-else' },
-      { ...job, jobId: '01890a5d-ac96-774b-bcce-b302099a8057' },
+      { ...job, job_id: '01890a5d-ac96-774b-bcce-b302099a8057' },
     ];
     for (const lease of wrong) {
-      expect(await heartbeat(db.sql, { ...lease, step: 1 })).toEqual({ outcome: 'lease_lost' });
-      expect(await complete(db.sql, lease)).toEqual({ outcome: 'lease_lost' });
-      expect(await fail(db.sql, { ...lease, error, failureClass: 'transient' })).toEqual({
+      expect(await callRow(db.sql, 'heartbeat', { ...lease, step: 1 })).toMatchObject({
+        outcome: 'lease_lost',
+      });
+      expect(await callRow(db.sql, 'complete', lease)).toMatchObject({ outcome: 'lease_lost' });
+      expect(await callRow(db.sql, 'fail', { ...lease, error, class: 'transient' })).toMatchObject({
         outcome: 'lease_lost',
       });
     }
@@ -35,9 +36,11 @@ describe('fencing', () => {
 
     await expireLease(db.pool, jobId);
     const expired = await snapshot(db.pool, jobId);
-    expect(await heartbeat(db.sql, { ...job, step: 1 })).toEqual({ outcome: 'lease_lost' });
-    expect(await complete(db.sql, job)).toEqual({ outcome: 'lease_lost' });
-    expect(await fail(db.sql, { ...job, error, failureClass: 'transient' })).toEqual({
+    expect(await callRow(db.sql, 'heartbeat', { ...job, step: 1 })).toMatchObject({
+      outcome: 'lease_lost',
+    });
+    expect(await callRow(db.sql, 'complete', job)).toMatchObject({ outcome: 'lease_lost' });
+    expect(await callRow(db.sql, 'fail', { ...job, error, class: 'transient' })).toMatchObject({
       outcome: 'lease_lost',
     });
     expect(await snapshot(db.pool, jobId)).toBe(expired);
@@ -49,16 +52,22 @@ describe('fencing', () => {
     await expireLease(db.pool, jobId);
     const b = await claimJob(db.sql, 'paused', 'worker-b');
     const before = await snapshot(db.pool, jobId);
-    expect(await complete(db.sql, { ...a, result: 'stale' })).toEqual({ outcome: 'lease_lost' });
-    expect(await heartbeat(db.sql, { ...a, step: 1, progress: 'stale' })).toEqual({
+    expect(await callRow(db.sql, 'complete', { ...a, result: 'stale' })).toMatchObject({
       outcome: 'lease_lost',
     });
-    expect(await fail(db.sql, { ...a, error, failureClass: 'permanent' })).toEqual({
+    expect(await callRow(db.sql, 'heartbeat', { ...a, step: 1, progress: 'stale' })).toMatchObject({
+      outcome: 'lease_lost',
+    });
+    expect(await callRow(db.sql, 'fail', { ...a, error, class: 'permanent' })).toMatchObject({
       outcome: 'lease_lost',
     });
     expect(await snapshot(db.pool, jobId)).toBe(before);
-    expect((await complete(db.sql, { ...b, result: 'fresh' })).outcome).toBe('succeeded');
-    expect(await complete(db.sql, { ...a, result: 'stale' })).toEqual({ outcome: 'lease_lost' });
+    expect((await callRow(db.sql, 'complete', { ...b, result: 'fresh' })).outcome).toBe(
+      'succeeded',
+    );
+    expect(await callRow(db.sql, 'complete', { ...a, result: 'stale' })).toMatchObject({
+      outcome: 'lease_lost',
+    });
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
       result: 'fresh',
       finished_by: 'worker-b',
@@ -70,7 +79,7 @@ describe('fencing', () => {
     const a = await claimJob(db.sql, 'same-name', 'worker');
     await expireLease(db.pool, jobId);
     const b = await claimJob(db.sql, 'same-name', 'worker');
-    expect(await complete(db.sql, a)).toEqual({ outcome: 'lease_lost' });
-    expect((await complete(db.sql, b)).outcome).toBe('succeeded');
+    expect(await callRow(db.sql, 'complete', a)).toMatchObject({ outcome: 'lease_lost' });
+    expect((await callRow(db.sql, 'complete', b)).outcome).toBe('succeeded');
   });
 });

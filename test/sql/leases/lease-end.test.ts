@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
@@ -12,9 +12,6 @@ import {
   makeDue,
   snapshot,
 } from '../support/lease-core.ts';
-import { complete } from '../support/leases/complete.ts';
-import { fail } from '../support/leases/fail.ts';
-import { heartbeat } from '../support/leases/heartbeat.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -36,31 +33,35 @@ describe('leasehold.heartbeat', () => {
     const shorten = `update leasehold.job_state set run_at = clock_timestamp() + interval '5 seconds' where job_id = $1`;
 
     await db.pool.query(shorten, [jobId]);
-    expect(await heartbeat(db.sql, { ...job, leaseSeconds: 100, step: 0 })).toMatchObject({
+    expect(
+      await callRow(db.sql, 'heartbeat', { ...job, lease_seconds: 100, step: 0 }),
+    ).toMatchObject({
       outcome: 'held',
     });
-    const kept = await heartbeat(db.sql, { ...job, leaseSeconds: 100, step: 0 });
-    expect(kept.outcome === 'held' && kept.leaseRemainingMs).toBeLessThan(6_000);
+    const kept = await callRow(db.sql, 'heartbeat', { ...job, lease_seconds: 100, step: 0 });
+    expect(kept.outcome === 'held' && Number(kept.lease_remaining_ms)).toBeLessThan(6_000);
 
-    const renewed = await heartbeat(db.sql, { ...job, leaseSeconds: 100, step: 1 });
-    expect(renewed.outcome === 'held' && renewed.leaseRemainingMs).toBeGreaterThan(90_000);
+    const renewed = await callRow(db.sql, 'heartbeat', { ...job, lease_seconds: 100, step: 1 });
+    expect(renewed.outcome === 'held' && Number(renewed.lease_remaining_ms)).toBeGreaterThan(
+      90_000,
+    );
 
     await db.pool.query(shorten, [jobId]);
-    const moved = await heartbeat(db.sql, {
+    const moved = await callRow(db.sql, 'heartbeat', {
       ...job,
-      leaseSeconds: 100,
+      lease_seconds: 100,
       step: 1,
       progress: '10 of 20',
     });
-    expect(moved.outcome === 'held' && moved.leaseRemainingMs).toBeGreaterThan(90_000);
+    expect(moved.outcome === 'held' && Number(moved.lease_remaining_ms)).toBeGreaterThan(90_000);
     await db.pool.query(shorten, [jobId]);
-    const same = await heartbeat(db.sql, {
+    const same = await callRow(db.sql, 'heartbeat', {
       ...job,
-      leaseSeconds: 100,
+      lease_seconds: 100,
       step: 1,
       progress: '10 of 20',
     });
-    expect(same.outcome === 'held' && same.leaseRemainingMs).toBeLessThan(6_000);
+    expect(same.outcome === 'held' && Number(same.lease_remaining_ms)).toBeLessThan(6_000);
     expect(await eventTypes(db.pool, jobId)).toEqual([
       'created',
       'claimed',
@@ -77,24 +78,26 @@ describe('leasehold.heartbeat', () => {
     });
     const jobId = await addJob(db.sql, { queue: 'deadline' });
     const job = await claimJob(db.sql, 'deadline');
-    const beat = await heartbeat(db.sql, { ...job, step: 1, leaseSeconds: 3600 });
-    expect(beat).toMatchObject({ outcome: 'held', leaseExpiresAt: job.runDeadlineAt });
+    const beat = await callRow(db.sql, 'heartbeat', { ...job, step: 1, lease_seconds: 3600 });
+    expect(beat).toMatchObject({ outcome: 'held', lease_expires_at: job.run_deadline_at });
     await db.pool.query(
       `update leasehold.job_state
        set run_at = clock_timestamp() - interval '1 ms', run_deadline_at = clock_timestamp() - interval '1 ms'
        where job_id = $1`,
       [jobId],
     );
-    expect(await heartbeat(db.sql, { ...job, step: 2 })).toEqual({ outcome: 'lease_lost' });
+    expect(await callRow(db.sql, 'heartbeat', { ...job, step: 2 })).toMatchObject({
+      outcome: 'lease_lost',
+    });
   });
 
   test('B.3 a repeat returns the same end of the lease, and stores no second event', async () => {
     const jobId = await addJob(db.sql, { queue: 'beat-repeat' });
     const job = await claimJob(db.sql, 'beat-repeat');
-    const first = await heartbeat(db.sql, { ...job, step: 1, progress: 'half' });
-    const again = await heartbeat(db.sql, { ...job, step: 1, progress: 'half' });
+    const first = await callRow(db.sql, 'heartbeat', { ...job, step: 1, progress: 'half' });
+    const again = await callRow(db.sql, 'heartbeat', { ...job, step: 1, progress: 'half' });
     expect(again).toMatchObject({
-      leaseExpiresAt: first.outcome === 'held' && first.leaseExpiresAt,
+      lease_expires_at: first.outcome === 'held' && first.lease_expires_at,
     });
     expect(await eventTypes(db.pool, jobId)).toEqual(['created', 'claimed', 'progressed']);
   });
@@ -102,18 +105,20 @@ describe('leasehold.heartbeat', () => {
   test('never shortens a lease, and refuses invalid values by name', async () => {
     const jobId = await addJob(db.sql, { queue: 'no-shorter' });
     const job = await claimJob(db.sql, 'no-shorter');
-    expect(await heartbeat(db.sql, { ...job, step: 1, leaseSeconds: 1 })).toMatchObject({
-      leaseExpiresAt: job.leaseExpiresAt,
-    });
-    await expect(heartbeat(db.sql, { ...job, step: 2, leaseSeconds: 3601 })).rejects.toThrow(
-      /lease_seconds/,
+    expect(await callRow(db.sql, 'heartbeat', { ...job, step: 1, lease_seconds: 1 })).toMatchObject(
+      {
+        lease_expires_at: job.lease_expires_at,
+      },
     );
-    await expect(heartbeat(db.sql, { ...job, step: 2, progress: 'p'.repeat(201) })).rejects.toThrow(
-      /progress/,
-    );
-    expect((await heartbeat(db.sql, { ...job, step: 2, progress: 'p'.repeat(200) })).outcome).toBe(
-      'held',
-    );
+    await expect(
+      callRow(db.sql, 'heartbeat', { ...job, step: 2, lease_seconds: 3601 }),
+    ).rejects.toThrow(/lease_seconds/);
+    await expect(
+      callRow(db.sql, 'heartbeat', { ...job, step: 2, progress: 'p'.repeat(201) }),
+    ).rejects.toThrow(/progress/);
+    expect(
+      (await callRow(db.sql, 'heartbeat', { ...job, step: 2, progress: 'p'.repeat(200) })).outcome,
+    ).toBe('held');
     expect(
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.lease
         ?.progress,
@@ -126,7 +131,7 @@ describe('leasehold.complete', () => {
     const jobId = await addJob(db.sql, { queue: 'done' });
     await addJob(db.sql, { queue: 'done' });
     const job = await claimJob(db.sql, 'done');
-    expect(await complete(db.sql, { ...job, result: { sent: true } })).toEqual({
+    expect(await callRow(db.sql, 'complete', { ...job, result: { sent: true } })).toMatchObject({
       outcome: 'succeeded',
     });
     const { rows } = await db.pool.query('select 1 from leasehold.job_state where job_id = $1', [
@@ -145,11 +150,11 @@ describe('leasehold.complete', () => {
   test('B.3 a repeat returns succeeded again and writes nothing', async () => {
     const jobId = await addJob(db.sql, { queue: 'done-again' });
     const job = await claimJob(db.sql, 'done-again');
-    const first = await complete(db.sql, { ...job, result: 1 });
+    const first = await callRow(db.sql, 'complete', { ...job, result: 1 });
     const after = await snapshot(db.pool, jobId);
-    expect(await complete(db.sql, { ...job, result: 1 })).toEqual(first);
+    expect(await callRow(db.sql, 'complete', { ...job, result: 1 })).toEqual(first);
     expect(await snapshot(db.pool, jobId)).toBe(after);
-    expect(await fail(db.sql, { ...job, error, failureClass: 'transient' })).toEqual({
+    expect(await callRow(db.sql, 'fail', { ...job, error, class: 'transient' })).toMatchObject({
       outcome: 'lease_lost',
     });
     expect(await snapshot(db.pool, jobId)).toBe(after);
@@ -159,7 +164,7 @@ describe('leasehold.complete', () => {
     const jobId = await addJob(db.sql, { queue: 'huge' });
     const job = await claimJob(db.sql, 'huge');
     const result = Array.from({ length: 120_000 }, (_, i) => `row number ${i}`);
-    expect((await complete(db.sql, { ...job, result })).outcome).toBe('succeeded');
+    expect((await callRow(db.sql, 'complete', { ...job, result })).outcome).toBe('succeeded');
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
       state: 'succeeded',
       result: null,
@@ -177,22 +182,22 @@ describe('leasehold.fail', () => {
     });
     const jobId = await addJob(db.sql, { queue: 'fails', max_attempts: 2, priority: 'low' });
     const first = await claimJob(db.sql, 'fails');
-    const retry = await fail(db.sql, { ...first, error, failureClass: 'transient' });
+    const retry = await callRow(db.sql, 'fail', { ...first, error, class: 'transient' });
     expect(retry.outcome).toBe('pending');
-    const delay = retry.outcome === 'pending' ? retry.runAt.getTime() - Date.now() : 0;
+    const delay = Number(retry.run_at) - Date.now();
     expect(delay).toBeLessThanOrEqual(60_000);
     await makeDue(db.pool, jobId);
     const second = await claimJob(db.sql, 'fails');
     expect(second.priority).toBe('low');
     expect(
-      await fail(db.sql, {
+      await callRow(db.sql, 'fail', {
         ...second,
         error: { code: 'e2', message: 'Second.' },
-        failureClass: 'transient',
+        class: 'transient',
       }),
-    ).toEqual({
+    ).toMatchObject({
       outcome: 'dead',
-      moreDue: false,
+      more_due: false,
     });
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
       state: 'dead',
@@ -215,7 +220,9 @@ describe('leasehold.fail', () => {
   test('a permanent failure makes the job dead at once', async () => {
     const jobId = await addJob(db.sql, { queue: 'permanent' });
     const job = await claimJob(db.sql, 'permanent');
-    expect((await fail(db.sql, { ...job, error, failureClass: 'permanent' })).outcome).toBe('dead');
+    expect((await callRow(db.sql, 'fail', { ...job, error, class: 'permanent' })).outcome).toBe(
+      'dead',
+    );
     expect(
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.dead?.reason,
     ).toBe('permanent_failure');
@@ -227,18 +234,18 @@ describe('leasehold.fail', () => {
       const queue = `fail-again-${retryable}`;
       const jobId = await addJob(db.sql, { queue });
       const job = await claimJob(db.sql, queue);
-      const first = await fail(db.sql, {
+      const first = await callRow(db.sql, 'fail', {
         ...job,
         error,
-        failureClass: retryable ? 'transient' : 'permanent',
+        class: retryable ? 'transient' : 'permanent',
       });
       const after = await snapshot(db.pool, jobId);
-      const again = await fail(db.sql, {
+      const again = await callRow(db.sql, 'fail', {
         ...job,
         error,
-        failureClass: retryable ? 'transient' : 'permanent',
+        class: retryable ? 'transient' : 'permanent',
       });
-      expect({ ...again, moreDue: false }).toEqual({ ...first, moreDue: false });
+      expect({ ...again, more_due: false }).toEqual({ ...first, more_due: false });
       expect(await snapshot(db.pool, jobId)).toBe(after);
     },
   );
@@ -247,7 +254,7 @@ describe('leasehold.fail', () => {
     const jobId = await addJob(db.sql, { queue: 'verbose' });
     const job = await claimJob(db.sql, 'verbose');
     const trace = Array.from({ length: 3000 }, (_, i) => `frame ${i}`);
-    await fail(db.sql, { ...job, error: { ...error, trace }, failureClass: 'transient' });
+    await callRow(db.sql, 'fail', { ...job, error: { ...error, trace }, class: 'transient' });
     expect(await attemptsOf(db.pool, jobId)).toMatchObject([
       { error: { ...error, truncated: true } },
     ]);
@@ -259,7 +266,7 @@ describe('leasehold.fail', () => {
     await db.pool.query(`select leasehold.fail($1, $2, $3, '"just text"')`, [
       jobId,
       job.owner,
-      job.fencingToken,
+      job.fencing_token,
     ]);
     expect(await attemptsOf(db.pool, jobId)).toMatchObject([
       { error_code: 'unknown', error: { message: 'just text' } },

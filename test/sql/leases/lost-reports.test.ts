@@ -1,14 +1,10 @@
-import { callRow } from '../../../shared/database/call-sql.ts';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { complete } from '../support/leases/complete.ts';
-import { escalate } from '../support/leases/escalate.ts';
-import { fail } from '../support/leases/fail.ts';
-import { heartbeat } from '../support/leases/heartbeat.ts';
-import type { Lease } from '../../../shared/worker/store.ts';
-import { release } from '../support/leases/release.ts';
-import { snooze } from '../support/leases/snooze.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+
+import { callRow } from '../../../shared/database/call-sql.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, expireLease } from '../support/lease-core.ts';
+import type { Lease } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -18,12 +14,12 @@ afterAll(() => db.drop());
 
 const error = { code: 'e', message: 'Nothing came.' };
 const calls: Readonly<Record<string, (lease: Lease) => Promise<{ outcome: string }>>> = {
-  heartbeat: (lease) => heartbeat(db.sql, { ...lease, step: 1 }),
-  complete: (lease) => complete(db.sql, lease),
-  fail: (lease) => fail(db.sql, { ...lease, error, failureClass: 'transient' }),
-  snooze: (lease) => snooze(db.sql, { ...lease, delayMs: 1000 }),
-  release: (lease) => release(db.sql, lease),
-  escalate: (lease) => escalate(db.sql, { ...lease, question: 'May I?' }),
+  heartbeat: (lease) => callRow(db.sql, 'heartbeat', { ...lease, step: 1 }),
+  complete: (lease) => callRow(db.sql, 'complete', lease),
+  fail: (lease) => callRow(db.sql, 'fail', { ...lease, error, class: 'transient' }),
+  snooze: (lease) => callRow(db.sql, 'snooze', { ...lease, delay_ms: 1000 }),
+  release: (lease) => callRow(db.sql, 'release', lease),
+  escalate: (lease) => callRow(db.sql, 'escalate', { ...lease, question: 'May I?' }),
 };
 
 async function expectAllLost(lease: Lease): Promise<void> {
@@ -43,8 +39,8 @@ async function kindsOf(jobId: string): Promise<string[]> {
 describe('leasehold.note_lost_report', () => {
   test('S1.19 stores each late report once per lease and kind', async () => {
     const jobId = await addJob(db.sql);
-    const { owner, fencingToken } = await claimJob(db.sql);
-    const lease = { jobId, owner, fencingToken };
+    const { owner, fencing_token: fencingToken } = await claimJob(db.sql);
+    const lease = { job_id: jobId, owner, fencing_token: fencingToken };
     await expireLease(db.pool, jobId);
     await expectAllLost(lease);
     expect(await kindsOf(jobId)).toEqual(Object.keys(calls).toSorted());
@@ -63,13 +59,13 @@ describe('leasehold.note_lost_report', () => {
 
   test('stores nothing for an unknown lease, for the lease of another worker, or for one that its worker has ended', async () => {
     const jobId = await addJob(db.sql, { queue: 'others' });
-    const { owner, fencingToken } = await claimJob(db.sql, 'others');
-    await expectAllLost({ jobId, owner: 'stranger', fencingToken });
-    await expectAllLost({ jobId, owner, fencingToken: '99' });
-    const lease = { jobId, owner, fencingToken };
-    expect((await complete(db.sql, lease)).outcome).toBe('succeeded');
-    expect((await heartbeat(db.sql, { ...lease, step: 1 })).outcome).toBe('lease_lost');
-    expect((await fail(db.sql, { ...lease, error, failureClass: 'unknown' })).outcome).toBe(
+    const { owner, fencing_token: fencingToken } = await claimJob(db.sql, 'others');
+    await expectAllLost({ job_id: jobId, owner: 'stranger', fencing_token: fencingToken });
+    await expectAllLost({ job_id: jobId, owner, fencing_token: '99' });
+    const lease = { job_id: jobId, owner, fencing_token: fencingToken };
+    expect((await callRow(db.sql, 'complete', lease)).outcome).toBe('succeeded');
+    expect((await callRow(db.sql, 'heartbeat', { ...lease, step: 1 })).outcome).toBe('lease_lost');
+    expect((await callRow(db.sql, 'fail', { ...lease, error, class: 'unknown' })).outcome).toBe(
       'lease_lost',
     );
     expect(await kindsOf(jobId)).toEqual([]);
@@ -77,11 +73,11 @@ describe('leasehold.note_lost_report', () => {
 
   test('retention deletes them after two days', async () => {
     const jobId = await addJob(db.sql, { queue: 'old' });
-    const { owner, fencingToken } = await claimJob(db.sql, 'old');
+    const { owner, fencing_token: fencingToken } = await claimJob(db.sql, 'old');
     await expireLease(db.pool, jobId);
-    const lease = { jobId, owner, fencingToken };
-    await complete(db.sql, lease);
-    await heartbeat(db.sql, { ...lease, step: 1 });
+    const lease = { job_id: jobId, owner, fencing_token: fencingToken };
+    await callRow(db.sql, 'complete', lease);
+    await callRow(db.sql, 'heartbeat', { ...lease, step: 1 });
     await db.pool.query(
       `update leasehold.lost_reports set at = at - interval '2 days' where job_id = $1 and kind = 'complete'`,
       [jobId],

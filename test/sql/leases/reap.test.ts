@@ -5,7 +5,6 @@ import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, attemptsOf, claimJob, eventTypes, expireLease } from '../support/lease-core.ts';
-import { reap } from '../support/leases/reap.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -21,9 +20,7 @@ describe('leasehold.reap', () => {
     for (let i = 0; i < 3; i += 1) await claimJob(db.sql, 'nobody');
     await expireLease(db.pool, again);
     await expireLease(db.pool, last);
-    expect(await reap(db.sql, { queue: 'nobody', limit: 10, actor: 'drain' })).toEqual({
-      settled: 2,
-    });
+    expect(await callValue(db.sql, 'reap', { queue: 'nobody', limit: 10, actor: 'drain' })).toBe(2);
     expect(await callValue(db.sql, 'get_job', { job_id: again })).toMatchObject({
       state: 'pending',
       attempt: 1,
@@ -42,10 +39,8 @@ describe('leasehold.reap', () => {
       'lease_expired',
       'dead',
     ]);
-    expect(await reap(db.sql, { queue: 'nobody', limit: 10, actor: 'drain' })).toEqual({
-      settled: 0,
-    });
-    expect((await claimJob(db.sql, 'nobody')).jobId).toBe(again);
+    expect(await callValue(db.sql, 'reap', { queue: 'nobody', limit: 10, actor: 'drain' })).toBe(0);
+    expect((await claimJob(db.sql, 'nobody')).job_id).toBe(again);
   });
 
   test('ends at most the given number of leases', async () => {
@@ -59,11 +54,11 @@ describe('leasehold.reap', () => {
     await db.pool.query(
       `update leasehold.job_state set run_at = clock_timestamp() where queue = 'many' and lane = 0`,
     );
-    const settled = [];
+    const reaped = [];
     for (let i = 0; i < 3; i += 1) {
-      settled.push((await reap(db.sql, { queue: 'many', limit: 2, actor: 'drain' })).settled);
+      reaped.push(await callValue(db.sql, 'reap', { queue: 'many', limit: 2, actor: 'drain' }));
     }
-    expect(settled).toEqual([2, 2, 1]);
+    expect(reaped).toEqual([2, 2, 1]);
   });
 
   test.each(['completes', 'fails the job, and another worker takes it', 'sends a heartbeat'])(
@@ -80,19 +75,19 @@ describe('leasehold.reap', () => {
           await owner.query('select leasehold.complete($1, $2, $3)', [
             jobId,
             job.owner,
-            job.fencingToken,
+            job.fencing_token,
           ]);
         } else if (what === 'sends a heartbeat') {
           await owner.query('select leasehold.heartbeat($1, $2, $3, 1)', [
             jobId,
             job.owner,
-            job.fencingToken,
+            job.fencing_token,
           ]);
         } else {
           await owner.query(`select leasehold.fail($1, $2, $3, '{}')`, [
             jobId,
             job.owner,
-            job.fencingToken,
+            job.fencing_token,
           ]);
           await owner.query(
             'update leasehold.job_state set run_at = clock_timestamp() where job_id = $1',
@@ -100,13 +95,13 @@ describe('leasehold.reap', () => {
           );
           await owner.query(`select leasehold.claim($1, 'next', gen_random_uuid())`, [queue]);
         }
-        const during = reap(db.sql, { queue, limit: 10, actor: 'drain' });
-        expect(await during).toEqual({ settled: 0 });
+        const during = callValue(db.sql, 'reap', { queue, limit: 10, actor: 'drain' });
+        expect(await during).toBe(0);
         await owner.query('commit');
       } finally {
         owner.release();
       }
-      expect(await reap(db.sql, { queue, limit: 10, actor: 'drain' })).toEqual({ settled: 0 });
+      expect(await callValue(db.sql, 'reap', { queue, limit: 10, actor: 'drain' })).toBe(0);
       const outcomes = (await attemptsOf(db.pool, jobId)).map((attempt) => attempt['outcome']);
       expect(outcomes).not.toContain('lease_expired');
       expect(await eventTypes(db.pool, jobId)).not.toContain('lease_expired');
@@ -125,7 +120,7 @@ describe('leasehold.reap', () => {
       const late = owner.query('select outcome from leasehold.complete($1, $2, $3)', [
         jobId,
         job.owner,
-        job.fencingToken,
+        job.fencing_token,
       ]);
       await drain.query('commit');
       expect((await late).rows).toEqual([{ outcome: 'lease_lost' }]);

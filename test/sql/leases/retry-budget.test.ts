@@ -1,12 +1,9 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, expireLease, makeDue } from '../support/lease-core.ts';
-import { fail } from '../support/leases/fail.ts';
-import { reap } from '../support/leases/reap.ts';
-import { snooze } from '../support/leases/snooze.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -17,10 +14,10 @@ afterAll(() => db.drop());
 const DAY_MS = 86_400_000;
 
 /** Takes the job and lets it fail. Returns the outcome. */
-async function claimAndFail(queue: string): Promise<string> {
+async function claimAndFail(queue: string): Promise<string | null> {
   const lease = await claimJob(db.sql, queue);
   const error = { code: 'timeout', message: 'No answer.' };
-  return (await fail(db.sql, { ...lease, error, failureClass: 'transient' })).outcome;
+  return (await callRow(db.sql, 'fail', { ...lease, error, class: 'transient' })).outcome;
 }
 
 /** Makes the job this many days older. */
@@ -38,7 +35,7 @@ test('S1.9 a job that is older than its time limit for retries is not retried', 
 
 test('S1.9 a snooze does not count towards this time', async () => {
   const jobId = await addJob(db.sql, { queue: 'snoozed', retry_budget_seconds: 3 * 86_400 });
-  await snooze(db.sql, { ...(await claimJob(db.sql, 'snoozed')), delayMs: 4 * DAY_MS });
+  await callRow(db.sql, 'snooze', { ...(await claimJob(db.sql, 'snoozed')), delay_ms: 4 * DAY_MS });
   await makeOlder(jobId, 4);
   await makeDue(db.pool, jobId);
   expect(await claimAndFail('snoozed')).toBe('pending');
@@ -68,7 +65,7 @@ test('S1.9 the time limit also applies to a job whose function crashed', async (
   for (const state of ['pending', 'dead']) {
     await claimJob(db.sql, 'killed');
     await expireLease(db.pool, jobId);
-    await reap(db.sql, { queue: 'killed', limit: 1, actor: 'drain' });
+    await callValue(db.sql, 'reap', { queue: 'killed', limit: 1, actor: 'drain' });
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({ state });
   }
 });

@@ -4,9 +4,14 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { callValue } from '../../../shared/database/call-sql.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import { addJob, attemptsOf, claimJob, expireLease, makeDue } from '../support/lease-core.ts';
-import { claim } from '../support/leases/claim.ts';
-import { reap } from '../support/leases/reap.ts';
+import {
+  addJob,
+  attemptsOf,
+  claimJob,
+  expireLease,
+  makeDue,
+  tryClaim,
+} from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -14,7 +19,8 @@ beforeAll(async () => {
 });
 afterAll(() => db.drop());
 
-const settleTen = (queue: string) => reap(db.sql, { queue, limit: 10, actor: 'drain' });
+const settleTen = (queue: string) =>
+  callValue(db.sql, 'reap', { queue, limit: 10, actor: 'drain' });
 
 /** Lets the lease expire in one second. */
 async function expireSoon(jobId: string): Promise<void> {
@@ -47,14 +53,14 @@ describe('leasehold.reap', () => {
       const owner = await db.pool.connect();
       try {
         await owner.query('begin');
-        await owner.query(report, [jobId, job.owner, job.fencingToken]);
+        await owner.query(report, [jobId, job.owner, job.fencing_token]);
         await expect.poll(() => leaseIsOver(jobId), { timeout: 10_000 }).toBe(true);
-        expect(await settleTen(queue)).toEqual({ settled: 0 });
+        expect(await settleTen(queue)).toBe(0);
         await owner.query('commit');
       } finally {
         owner.release();
       }
-      expect(await settleTen(queue)).toEqual({ settled: 0 });
+      expect(await settleTen(queue)).toBe(0);
       const outcomes = (await attemptsOf(db.pool, jobId)).map((attempt) => attempt['outcome']);
       expect(outcomes).not.toContain('lease_expired');
     },
@@ -69,12 +75,12 @@ describe('leasehold.reap', () => {
     });
     const low = await addJob(db.sql, { queue, priority: 'low' });
     for (let expiry = 0; expiry < 2; expiry += 1) {
-      expect((await claimJob(db.sql, queue)).jobId).toBe(low);
+      expect((await claimJob(db.sql, queue)).job_id).toBe(low);
       await expireLease(db.pool, low);
-      expect(await settleTen(queue)).toEqual({ settled: 1 });
+      expect(await settleTen(queue)).toBe(1);
       await makeDue(db.pool, low);
       const normal = await addJob(db.sql, { queue, priority: 'normal' });
-      expect((await claimJob(db.sql, queue)).jobId).toBe(normal);
+      expect((await claimJob(db.sql, queue)).job_id).toBe(normal);
     }
   });
 
@@ -97,9 +103,7 @@ describe('leasehold.reap', () => {
     await claimJob(db.sql, queue); // the first expiry: due at once
     await expireLease(db.pool, jobId);
     await settleTen(queue);
-    expect(await claim(db.sql, { queue, owner: 'w', claimId: uuidv7() })).toEqual({
-      outcome: 'empty',
-    });
+    expect(await tryClaim(db.sql, { queue, owner: 'w', claim_id: uuidv7() })).toBeUndefined();
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
       state: 'pending',
       waiting_for: 'time',
@@ -124,8 +128,8 @@ describe('leasehold.reap', () => {
       'update leasehold.job_state set run_at = clock_timestamp() where queue = $1 and lane = 0',
       [queue],
     );
-    expect(await reap(db.sql, { queue, limit: 1000, actor: 'drain' })).toEqual({ settled: 100 });
-    expect(await reap(db.sql, { queue, limit: -1, actor: 'drain' })).toEqual({ settled: 0 });
-    expect(await reap(db.sql, { queue, limit: 1000, actor: 'drain' })).toEqual({ settled: 1 });
+    expect(await callValue(db.sql, 'reap', { queue, limit: 1000, actor: 'drain' })).toBe(100);
+    expect(await callValue(db.sql, 'reap', { queue, limit: -1, actor: 'drain' })).toBe(0);
+    expect(await callValue(db.sql, 'reap', { queue, limit: 1000, actor: 'drain' })).toBe(1);
   });
 });

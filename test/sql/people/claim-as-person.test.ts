@@ -1,7 +1,7 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job, JobPage } from '../../../shared/jobs/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
@@ -12,10 +12,7 @@ import {
   expireHold,
   holdJob,
 } from '../support/escalated.ts';
-import { snapshot } from '../support/lease-core.ts';
-import { claimAsPerson } from '../support/leases/claim-as-person.ts';
-import { complete } from '../support/leases/complete.ts';
-import { heartbeat } from '../support/leases/heartbeat.ts';
+import { snapshot, tryClaimAsPerson } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -23,8 +20,8 @@ beforeAll(async () => {
 });
 afterAll(() => db.drop());
 
-const take = async (owner: string, wanted: { queues?: string[]; jobId?: string } = {}) =>
-  await claimAsPerson(db.sql, { owner, claimId: uuidv7(), ...wanted });
+const take = async (owner: string, wanted: { queues?: string[]; job_id?: string } = {}) =>
+  await tryClaimAsPerson(db.sql, { owner, claim_id: uuidv7(), ...wanted });
 
 describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.claimed_leases', () => {
   test('S2.1 twenty people want ten jobs at the same time: each gets a different job, or none', async () => {
@@ -34,7 +31,7 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.c
     const taken = await Promise.all(
       Array.from({ length: 20 }, (_, i) => take(`person-${i}`, { queues: ['race'] })),
     );
-    const got = taken.flatMap((job) => (job === undefined ? [] : [job.jobId]));
+    const got = taken.flatMap((job) => (job === undefined ? [] : [job.job_id]));
     expect(got.toSorted()).toEqual(ids.toSorted());
   });
 
@@ -42,7 +39,7 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.c
     await createEscalatingQueue(db, 'one');
     const jobId = await addEscalatedJob(db, { queue: 'one' });
     const taken = await Promise.all(
-      Array.from({ length: 10 }, (_, i) => take(`person-${i}`, { jobId })),
+      Array.from({ length: 10 }, (_, i) => take(`person-${i}`, { job_id: jobId })),
     );
     expect(taken.filter((job) => job !== undefined)).toHaveLength(1);
   });
@@ -58,10 +55,10 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.c
       actor: 'tom',
     });
     expect(await take('maria', { queues: ['oldest'] })).toMatchObject({
-      jobId: first,
+      job_id: first,
       queue: 'oldest',
       payload: { order: 7 },
-      fencingToken: '2',
+      fencing_token: '2',
       attempt: 2,
       note: 'asked',
     });
@@ -76,7 +73,7 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.c
       token: '2',
       details: { lane: 'human', lease_seconds: 900 },
     });
-    expect((await take('tom', { queues: ['oldest'] }))?.jobId).toBe(second);
+    expect((await take('tom', { queues: ['oldest'] }))?.job_id).toBe(second);
     expect(await take('eve', { queues: ['oldest'] })).toBeUndefined();
   });
 
@@ -84,44 +81,46 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.c
     await createEscalatingQueue(db, 'repeats');
     const jobId = await addEscalatedJob(db, { queue: 'repeats' });
     await addEscalatedJob(db, { queue: 'repeats' });
-    const input = { owner: 'maria', claimId: uuidv7(), queues: ['repeats'] };
-    const first = await claimAsPerson(db.sql, input);
-    expect(first?.jobId).toBe(jobId);
+    const input = { owner: 'maria', claim_id: uuidv7(), queues: ['repeats'] };
+    const first = await tryClaimAsPerson(db.sql, input);
+    expect(first?.job_id).toBe(jobId);
     const before = await snapshot(db.pool, jobId);
-    expect(await claimAsPerson(db.sql, input)).toEqual({
+    expect(await tryClaimAsPerson(db.sql, input)).toEqual({
       ...first,
-      leaseRemainingMs: expect.any(Number) as number,
-      runRemainingMs: expect.any(Number) as number,
+      lease_remaining_ms: expect.any(Number) as number,
+      run_remaining_ms: expect.any(Number) as number,
     });
     expect(await snapshot(db.pool, jobId)).toBe(before);
-    await heartbeat(db.sql, {
-      jobId,
+    await callRow(db.sql, 'heartbeat', {
+      job_id: jobId,
       owner: 'maria',
-      fencingToken: '2',
+      fencing_token: '2',
       step: 1,
-      leaseSeconds: 3600,
+      lease_seconds: 3600,
     });
-    const longer = await claimAsPerson(db.sql, input);
-    expect(longer?.leaseRemainingMs).toBeGreaterThan(3_500_000);
-    expect((await claimAsPerson(db.sql, { ...input, leaseSeconds: 1 }))?.leaseExpiresAt).toEqual(
-      longer?.leaseExpiresAt,
-    );
+    const longer = await tryClaimAsPerson(db.sql, input);
+    expect(Number(longer?.lease_remaining_ms)).toBeGreaterThan(3_500_000);
+    expect(
+      (await tryClaimAsPerson(db.sql, { ...input, lease_seconds: 1 }))?.lease_expires_at,
+    ).toEqual(longer?.lease_expires_at);
     // Maria can take the same job again by its id, for example in another window. Tom cannot.
-    expect(await take('maria', { jobId })).toMatchObject({ fencingToken: first?.fencingToken });
-    expect(await take('tom', { jobId })).toBeUndefined();
+    expect(await take('maria', { job_id: jobId })).toMatchObject({
+      fencing_token: first?.fencing_token,
+    });
+    expect(await take('tom', { job_id: jobId })).toBeUndefined();
   });
 
   test('never returns the lease of another person, and refuses invalid values', async () => {
     await createEscalatingQueue(db, 'refused');
     await addEscalatedJob(db, { queue: 'refused' });
     const claimId = uuidv7();
-    await claimAsPerson(db.sql, { owner: 'maria', claimId, queues: ['refused'] });
+    await tryClaimAsPerson(db.sql, { owner: 'maria', claim_id: claimId, queues: ['refused'] });
     expect(
-      await claimAsPerson(db.sql, { owner: 'tom', claimId, queues: ['refused'] }),
+      await tryClaimAsPerson(db.sql, { owner: 'tom', claim_id: claimId, queues: ['refused'] }),
     ).toBeUndefined();
     for (const leaseSeconds of [0, 86_401]) {
       await expect(
-        claimAsPerson(db.sql, { owner: 'tom', claimId: uuidv7(), leaseSeconds }),
+        tryClaimAsPerson(db.sql, { owner: 'tom', claim_id: uuidv7(), lease_seconds: leaseSeconds }),
       ).rejects.toThrow(/lease_seconds: must be between 1 and 86400/);
     }
     await expect(take('')).rejects.toThrow(/owner: give 1 to 200/);
@@ -131,15 +130,15 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.c
     await createEscalatingQueue(db, 'wide');
     const jobId = await addEscalatedJob(db, { queue: 'wide' });
     const other = await addEscalatedJob(db, { queue: 'wide' });
-    const input = { owner: 'maria', claimId: uuidv7() };
-    await claimAsPerson(db.sql, { ...input, jobId });
-    for (const wish of [{ queues: ['narrow'] }, { jobId: other }]) {
-      await expect(claimAsPerson(db.sql, { ...input, ...wish })).rejects.toThrow(
+    const input = { owner: 'maria', claim_id: uuidv7() };
+    await tryClaimAsPerson(db.sql, { ...input, job_id: jobId });
+    for (const wish of [{ queues: ['narrow'] }, { job_id: other }]) {
+      await expect(tryClaimAsPerson(db.sql, { ...input, ...wish })).rejects.toThrow(
         /claim_id: is in use/,
       );
     }
-    for (const wish of [{ queues: ['wide'] }, { jobId }, {}]) {
-      expect((await claimAsPerson(db.sql, { ...input, ...wish }))?.jobId).toBe(jobId);
+    for (const wish of [{ queues: ['wide'] }, { job_id: jobId }, {}]) {
+      expect((await tryClaimAsPerson(db.sql, { ...input, ...wish }))?.job_id).toBe(jobId);
     }
   });
 
@@ -151,9 +150,12 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.c
     expect(
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.lease,
     ).toBeNull();
-    const late = () => complete(db.sql, { ...lost, asPerson: true });
-    expect(await late()).toEqual({ outcome: 'lease_lost' });
-    expect(await take('tom', { queues: ['expired'] })).toMatchObject({ jobId, fencingToken: '3' });
+    const late = () => callRow(db.sql, 'complete_as_person', lost);
+    expect(await late()).toMatchObject({ outcome: 'lease_lost' });
+    expect(await take('tom', { queues: ['expired'] })).toMatchObject({
+      job_id: jobId,
+      fencing_token: '3',
+    });
     expect((await eventsOf(db, jobId)).slice(-2)).toMatchObject([
       {
         type: 'lease_expired',
@@ -163,7 +165,7 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.c
       },
       { type: 'claimed', actor: 'tom', token: '3' },
     ]);
-    expect(await late()).toEqual({ outcome: 'lease_lost' });
+    expect(await late()).toMatchObject({ outcome: 'lease_lost' });
     expect(
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.attempts.at(
         -1,
@@ -178,21 +180,24 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.c
   test('S2.2 the claim id of an expired lease takes the job again', async () => {
     await createEscalatingQueue(db, 'again');
     const jobId = await addEscalatedJob(db, { queue: 'again' });
-    const input = { owner: 'maria', claimId: uuidv7(), queues: ['again'] };
-    await claimAsPerson(db.sql, input);
+    const input = { owner: 'maria', claim_id: uuidv7(), queues: ['again'] };
+    await tryClaimAsPerson(db.sql, input);
     await expireHold(db, jobId);
-    expect(await claimAsPerson(db.sql, input)).toMatchObject({ jobId, fencingToken: '3' });
+    expect(await tryClaimAsPerson(db.sql, input)).toMatchObject({
+      job_id: jobId,
+      fencing_token: '3',
+    });
   });
 
   test('people can take jobs of a paused queue, but only of queues that they may use', async () => {
     await createEscalatingQueue(db, 'paused');
     const jobId = await addEscalatedJob(db, { queue: 'paused' });
     await callValue(db.sql, 'set_queue_paused', { queue: 'paused', paused: true, actor: 'maria' });
-    const claimFor = async (only: readonly string[], more: { jobId?: string } = {}) =>
-      await claimAsPerson(db.sql, { owner: 'tom', claimId: uuidv7(), queues: only, ...more });
+    const claimFor = async (only: readonly string[], more: { job_id?: string } = {}) =>
+      await tryClaimAsPerson(db.sql, { owner: 'tom', claim_id: uuidv7(), queues: only, ...more });
     expect(await claimFor(['elsewhere'])).toBeUndefined();
-    expect(await claimFor(['elsewhere'], { jobId })).toBeUndefined();
-    expect((await claimFor(['paused']))?.jobId).toBe(jobId);
+    expect(await claimFor(['elsewhere'], { job_id: jobId })).toBeUndefined();
+    expect((await claimFor(['paused']))?.job_id).toBe(jobId);
   });
 });
 

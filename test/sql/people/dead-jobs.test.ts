@@ -1,15 +1,13 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callSql, callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { Args } from '../../../shared/database/call-sql.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { Job, JobPage } from '../../../shared/jobs/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, eventTypes, expireLease, snapshot } from '../support/lease-core.ts';
-import { complete } from '../support/leases/complete.ts';
-import { fail } from '../support/leases/fail.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -22,7 +20,7 @@ const error = { code: 'card_declined', message: 'Declined.' };
 /** Adds a job that fails permanently. Returns its id. */
 async function addDeadJob(queue: string, more: Partial<NewJob> = {}): Promise<string> {
   const jobId = await addJob(db.sql, { queue, ...more });
-  await fail(db.sql, { ...(await claimJob(db.sql, queue)), error, failureClass: 'permanent' });
+  await callRow(db.sql, 'fail', { ...(await claimJob(db.sql, queue)), error, class: 'permanent' });
   return jobId;
 }
 
@@ -78,18 +76,18 @@ describe('leasehold.retry and leasehold.lock_job_keys', () => {
         const job = await claimJob(db.sql, 'g3');
         token += 1;
         expect(job).toMatchObject({
-          jobId,
+          job_id: jobId,
           attempt,
-          fencingToken: String(token),
-          manualRetries: round,
+          fencing_token: String(token),
+          manual_retries: round,
           priority: 'low',
           payload: { kept: true },
           headers: { traceparent: 't' },
-          orderingKey: 'O',
+          ordering_key: 'O',
         });
         if (attempt === 2) await expireLease(db.pool, jobId);
         else {
-          await fail(db.sql, { ...job, error, failureClass: 'transient' });
+          await callRow(db.sql, 'fail', { ...job, error, class: 'transient' });
           if (attempt < 3) {
             await db.pool.query(
               'update leasehold.job_state set run_at = clock_timestamp() where job_id = $1',
@@ -165,7 +163,7 @@ describe('leasehold.retry and leasehold.lock_job_keys', () => {
     await retryJobs([jobId]);
     const before = await snapshot(db.pool, jobId);
     const done = await addJob(db.sql, { queue: 'finished' });
-    await complete(db.sql, await claimJob(db.sql, 'finished'));
+    await callRow(db.sql, 'complete', await claimJob(db.sql, 'finished'));
     const unknown = uuidv7();
     const outcomes = await retryJobs([jobId, done, unknown]);
     expect(outcomes.map((one) => one.outcome)).toEqual(['not_dead', 'not_dead', 'not_dead']);

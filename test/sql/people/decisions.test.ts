@@ -1,8 +1,7 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callSql, callValue } from '../../../shared/database/call-sql.ts';
-import type { Lease } from '../../../shared/worker/store.ts';
+import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { sendDecision } from '../support/decisions.ts';
@@ -14,9 +13,8 @@ import {
   failUntilOut,
   holdJob,
 } from '../support/escalated.ts';
-import { addJob, claimJob, snapshot } from '../support/lease-core.ts';
-import { claim } from '../support/leases/claim.ts';
-import { sendBack } from '../support/leases/send-back.ts';
+import { addJob, claimJob, snapshot, tryClaim } from '../support/lease-core.ts';
+import type { Lease } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -65,7 +63,7 @@ describe('how a person ends a lease, and leasehold.revive', () => {
     expect((await eventsOf(db, jobId)).at(-1)).toMatchObject({
       type: 'retried',
       actor: 'maria',
-      token: job.fencingToken,
+      token: job.fencing_token,
       details: {
         lane: 'human',
         reason: 'sent_back',
@@ -75,11 +73,11 @@ describe('how a person ends a lease, and leasehold.revive', () => {
     });
 
     expect(await claimJob(db.sql, 'back')).toMatchObject({
-      jobId,
+      job_id: jobId,
       attempt: 1,
-      manualRetries: 1,
+      manual_retries: 1,
       note: 'Use the invoice address.',
-      fencingToken: '5',
+      fencing_token: '5',
     });
     await db.pool.query(`select leasehold.release($1, 'worker-a', 5)`, [jobId]);
     // After three more failures it needs a person again, who sees the last note.
@@ -110,7 +108,7 @@ describe('how a person ends a lease, and leasehold.revive', () => {
     expect(await decide(job, { action: 'release' })).toBe('escalated');
     expect(await decide(job, { action: 'release' })).toBe('escalated');
     expect((await eventsOf(db, jobId)).at(-1)).toMatchObject({ type: 'released', actor: 'maria' });
-    expect(await holdJob(db, jobId, 'tom')).toMatchObject({ fencingToken: '3' });
+    expect(await holdJob(db, jobId, 'tom')).toMatchObject({ fencing_token: '3' });
   });
 
   test('only the person who has the job can decide, and only once', async () => {
@@ -118,7 +116,7 @@ describe('how a person ends a lease, and leasehold.revive', () => {
     const jobId = await addEscalatedJob(db, { queue: 'not-mine' });
     const job = await holdJob(db, jobId);
     const before = await snapshot(db.pool, jobId);
-    for (const other of [{ owner: 'tom' }, { fencingToken: '1' }, { jobId: uuidv7() }]) {
+    for (const other of [{ owner: 'tom' }, { fencing_token: '1' }, { job_id: uuidv7() }]) {
       for (const decision of [
         { action: 'complete' },
         { action: 'send_back', note: 'x' },
@@ -133,7 +131,7 @@ describe('how a person ends a lease, and leasehold.revive', () => {
   });
 
   test('a job is not sent back without a note', async () => {
-    const lease = { jobId: uuidv7(), owner: 'maria', fencingToken: '1' };
+    const lease = { job_id: uuidv7(), owner: 'maria', fencing_token: '1' };
     await expect(decide(lease, { action: 'send_back', note: '' })).rejects.toThrow(
       /note: give a text/,
     );
@@ -150,22 +148,22 @@ describe('keys of jobs that need a person', () => {
     ).toMatchObject([
       { ordering_key: 'a', waiting: 1, blocked_by: first, blocked_by_state: 'escalated' },
     ]);
-    const empty = await claim(db.sql, { queue: 'keyed', owner: 'w', claimId: uuidv7() });
-    expect(empty.outcome).toBe('empty');
+    const empty = await tryClaim(db.sql, { queue: 'keyed', owner: 'w', claim_id: uuidv7() });
+    expect(empty).toBeUndefined();
 
     const job = await holdJob(db, first);
     await decide(job, { action: 'send_back', note: 'Try again.' });
-    expect((await claimJob(db.sql, 'keyed')).jobId).toBe(first);
+    expect((await claimJob(db.sql, 'keyed')).job_id).toBe(first);
     await db.pool.query(`select leasehold.fail($1, 'worker-a', 3, '{}', 'permanent')`, [first]);
     await decide(await holdJob(db, first), { action: 'complete' });
-    expect((await claimJob(db.sql, 'keyed')).jobId).toBe(second);
+    expect((await claimJob(db.sql, 'keyed')).job_id).toBe(second);
   });
 
   test('with on_dead: continue, they do not wait', async () => {
     await createEscalatingQueue(db, 'goes-on', { on_dead: 'continue' });
     await addEscalatedJob(db, { queue: 'goes-on', ordering_key: 'a' });
     const next = await addJob(db.sql, { queue: 'goes-on', ordering_key: 'a' });
-    expect((await claimJob(db.sql, 'goes-on')).jobId).toBe(next);
+    expect((await claimJob(db.sql, 'goes-on')).job_id).toBe(next);
   });
 
   test('a job whose dedup key is in use again cannot be sent back, and the lease stays', async () => {
@@ -174,7 +172,7 @@ describe('keys of jobs that need a person', () => {
     const clash = await addJob(db.sql, { queue: 'dedup', dedup_key: 'order-7' });
     const job = await holdJob(db, jobId);
     const before = await snapshot(db.pool, jobId);
-    expect(await sendBack(db.sql, { ...job, note: 'x' })).toEqual({
+    expect(await callRow(db.sql, 'send_back', { ...job, note: 'x' })).toMatchObject({
       outcome: 'dedup_key_taken',
       clash,
     });

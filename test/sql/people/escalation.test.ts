@@ -1,7 +1,7 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callSql, callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job, JobPage } from '../../../shared/jobs/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
@@ -12,10 +12,14 @@ import {
   failOnce,
   failUntilOut,
 } from '../support/escalated.ts';
-import { addJob, claimJob, expireLease, makeDue, snapshot } from '../support/lease-core.ts';
-import { claim } from '../support/leases/claim.ts';
-import { escalate } from '../support/leases/escalate.ts';
-import { reap } from '../support/leases/reap.ts';
+import {
+  addJob,
+  claimJob,
+  expireLease,
+  makeDue,
+  snapshot,
+  tryClaim,
+} from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -26,8 +30,8 @@ afterAll(() => db.drop());
 const reasonOf = async (jobId: string) =>
   (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.escalated?.reason;
 const expectNothingDue = async (queue: string) => {
-  const taken = await claim(db.sql, { queue, owner: 'agent-2', claimId: uuidv7() });
-  expect(taken.outcome).toBe('empty');
+  const taken = await tryClaim(db.sql, { queue, owner: 'agent-2', claim_id: uuidv7() });
+  expect(taken).toBeUndefined();
 };
 
 describe('leasehold.escalates_after: a job needs a person', () => {
@@ -63,9 +67,9 @@ describe('leasehold.escalates_after: a job needs a person', () => {
     for (const finish of [
       async () => await expectNothingDue('crashes'),
       async () =>
-        expect(await reap(db.sql, { queue: 'crashes', limit: 10, actor: 'drain' })).toEqual({
-          settled: 1,
-        }),
+        expect(
+          await callValue(db.sql, 'reap', { queue: 'crashes', limit: 10, actor: 'drain' }),
+        ).toBe(1),
     ]) {
       const jobId = await addJob(db.sql, { queue: 'crashes' });
       await claimJob(db.sql, 'crashes');
@@ -148,7 +152,7 @@ describe('leasehold.escalates_after: a job needs a person', () => {
     const jobId = await addJob(db.sql, { queue: 'called-off' });
     const job = await claimJob(db.sql, 'called-off');
     await callValue(db.sql, 'cancel', { job_id: jobId, actor: 'maria' });
-    expect(await escalate(db.sql, { ...job, question: 'May I?' })).toMatchObject({
+    expect(await callRow(db.sql, 'escalate', { ...job, question: 'May I?' })).toMatchObject({
       outcome: 'cancelled',
     });
     expect(
@@ -162,9 +166,15 @@ describe('a worker asks a person', () => {
     const jobId = await addJob(db.sql, { queue: 'asking' });
     const job = await claimJob(db.sql, 'asking', 'agent-7');
     const asked = { ...job, question: 'Which of the two addresses counts?' };
-    expect(await escalate(db.sql, asked)).toEqual({ outcome: 'escalated', moreDue: false });
+    expect(await callRow(db.sql, 'escalate', asked)).toMatchObject({
+      outcome: 'escalated',
+      more_due: false,
+    });
     const once = await snapshot(db.pool, jobId);
-    expect(await escalate(db.sql, asked)).toEqual({ outcome: 'escalated', moreDue: false });
+    expect(await callRow(db.sql, 'escalate', asked)).toMatchObject({
+      outcome: 'escalated',
+      more_due: false,
+    });
     expect(await snapshot(db.pool, jobId)).toBe(once);
 
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
@@ -186,13 +196,15 @@ describe('a worker asks a person', () => {
     const jobId = await addJob(db.sql, { queue: 'asking' });
     const job = await claimJob(db.sql, 'asking');
     const before = await snapshot(db.pool, jobId);
-    for (const other of [{ owner: 'agent-2' }, { fencingToken: '99' }]) {
-      expect(await escalate(db.sql, { ...job, ...other, question: 'May I?' })).toEqual({
+    for (const other of [{ owner: 'agent-2' }, { fencing_token: '99' }]) {
+      expect(
+        await callRow(db.sql, 'escalate', { ...job, ...other, question: 'May I?' }),
+      ).toMatchObject({
         outcome: 'lease_lost',
       });
     }
     expect(await snapshot(db.pool, jobId)).toBe(before);
-    expect(await escalate(db.sql, { ...job, question: 'May I?' })).toMatchObject({
+    expect(await callRow(db.sql, 'escalate', { ...job, question: 'May I?' })).toMatchObject({
       outcome: 'escalated',
     });
   });
@@ -224,6 +236,6 @@ describe('a job that needs a person is not dead', () => {
     const jobId = await addJob(db.sql, { queue: 'both' });
     expect(await failOnce(db, 'both', jobId)).toBe('pending');
     await makeDue(db.pool, jobId);
-    expect((await claimJob(db.sql, 'both')).jobId).toBe(jobId);
+    expect((await claimJob(db.sql, 'both')).job_id).toBe(jobId);
   });
 });

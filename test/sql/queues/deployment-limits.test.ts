@@ -7,7 +7,6 @@ import type { Metrics } from '../../../shared/stats/metrics.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, newJob } from '../support/lease-core.ts';
-import { complete } from '../support/leases/complete.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -73,7 +72,7 @@ describe('leasehold.check_queue_limit', () => {
     expect(await callValue(db.sql, 'delete_queue', { queue: 'one more', actor: 'test' })).toBe(
       'has_jobs',
     );
-    await claimJob(db.sql, 'one more').then((lease) => complete(db.sql, lease));
+    await claimJob(db.sql, 'one more').then((lease) => callRow(db.sql, 'complete', lease));
     await callValue(db.sql, 'delete_queue', { queue: 'one more', actor: 'test' });
   });
 

@@ -6,7 +6,6 @@ import type { QueueSettings } from '../../../shared/queues/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob } from '../support/lease-core.ts';
-import { fail } from '../support/leases/fail.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -48,16 +47,20 @@ describe('F.21 changed settings free waiting jobs', () => {
     await addJob(db.sql, { queue, ordering_key: 'B' });
     const error = { code: 'broken', message: 'No.' };
     for (let i = 0; i < 2; i += 1) {
-      await fail(db.sql, { ...(await claimJob(db.sql, queue)), error, failureClass: 'permanent' });
+      await callRow(db.sql, 'fail', {
+        ...(await claimJob(db.sql, queue)),
+        error,
+        class: 'permanent',
+      });
     }
     expect(await callSql(db.sql, 'blocked_keys', { queue, limit: 10, after: null })).toMatchObject([
       { ordering_key: 'A' },
     ]);
     await updateQueue(queue, { on_dead: 'continue' });
     expect(await freeWaitingJobs(queue)).toEqual({ freed: 1, state: 'done' });
-    expect((await claimJob(db.sql, queue)).jobId).toBe(next);
+    expect((await claimJob(db.sql, queue)).job_id).toBe(next);
     const later = await addJob(db.sql, { queue, ordering_key: 'B' });
-    expect((await claimJob(db.sql, queue)).jobId).toBe(later);
+    expect((await claimJob(db.sql, queue)).job_id).toBe(later);
   });
 
   test('a key that is locked by a transaction does not stop the others, and is tried again', async () => {

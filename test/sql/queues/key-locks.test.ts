@@ -1,12 +1,10 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import { addJob, attemptsOf, claimJob, expireLease } from '../support/lease-core.ts';
-import { claim } from '../support/leases/claim.ts';
-import { complete } from '../support/leases/complete.ts';
+import { addJob, attemptsOf, claimJob, expireLease, tryClaim } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -15,9 +13,7 @@ beforeAll(async () => {
 afterAll(() => db.drop());
 
 const expectEmpty = async (queue: string): Promise<void> =>
-  expect(await claim(db.sql, { queue, owner: 'w', claimId: uuidv7() })).toEqual({
-    outcome: 'empty',
-  });
+  expect(await tryClaim(db.sql, { queue, owner: 'w', claim_id: uuidv7() })).toBeUndefined();
 const addKeyedJob = (queue: string, orderingKey: string): Promise<string> =>
   addJob(db.sql, { queue, ordering_key: orderingKey });
 
@@ -31,7 +27,7 @@ describe('an ordering key while other transactions are open', () => {
       try {
         await client.query(`begin isolation level ${level}`);
         await client.query('select count(*) from leasehold.queues'); // takes the snapshot
-        await complete(db.sql, await claimJob(db.sql, queue));
+        await callRow(db.sql, 'complete', await claimJob(db.sql, queue));
         await expect(
           client.query(
             `select * from leasehold.enqueue(leasehold.new_job_id(), $1, 't', '1', p_ordering_key => 'A')`,
@@ -43,7 +39,7 @@ describe('an ordering key while other transactions are open', () => {
         client.release();
       }
       await addKeyedJob(queue, 'A');
-      expect((await claimJob(db.sql, queue)).orderingKey).toBe('A');
+      expect((await claimJob(db.sql, queue)).ordering_key).toBe('A');
     },
   );
 
@@ -57,17 +53,17 @@ describe('an ordering key while other transactions are open', () => {
       await addKeyedJob('level', 'A');
       await expect(
         client.query('select * from leasehold.complete($1, $2, $3)', [
-          lease.jobId,
+          lease.job_id,
           lease.owner,
-          lease.fencingToken,
+          lease.fencing_token,
         ]),
       ).rejects.toMatchObject({ code: 'LH001' });
     } finally {
       await client.query('rollback');
       client.release();
     }
-    await complete(db.sql, lease);
-    expect((await claimJob(db.sql, 'level')).orderingKey).toBe('A');
+    await callRow(db.sql, 'complete', lease);
+    expect((await claimJob(db.sql, 'level')).ordering_key).toBe('A');
   });
 
   test('E5 cancelling the first job waits for a producer that adds a job of the same key', async () => {
@@ -93,7 +89,7 @@ describe('an ordering key while other transactions are open', () => {
     } finally {
       producer.release();
     }
-    expect((await claimJob(db.sql, 'called off')).orderingKey).toBe('A');
+    expect((await claimJob(db.sql, 'called off')).ordering_key).toBe('A');
   });
 
   test.each(['reap', 'claim'])(
@@ -230,7 +226,7 @@ describe('leasehold.take_key_start: the rate limit of an ordering key', () => {
       await other.query('rollback');
       other.release();
     }
-    expect(await claimJob(db.sql, 'crashed')).toMatchObject({ jobId: id, attempt: 2 });
+    expect(await claimJob(db.sql, 'crashed')).toMatchObject({ job_id: id, attempt: 2 });
     expect(await attemptsOf(db.pool, id)).toHaveLength(1);
   });
 
@@ -241,7 +237,7 @@ describe('leasehold.take_key_start: the rate limit of an ordering key', () => {
       await callValue(db.sql, 'configure_queue', { queue, settings: hour, actor: 'test' });
       const id = await addKeyedJob(queue, 'A');
       const lease = await claimJob(db.sql, queue);
-      const held = [lease.jobId, lease.owner, lease.fencingToken];
+      const held = [lease.job_id, lease.owner, lease.fencing_token];
       if (how === 'reap' || how === 'claim') await expireLease(db.pool, id);
       if (how === 'reap') {
         await db.pool.query('select leasehold.reap($1, 20, $2)', [queue, 'drain']);

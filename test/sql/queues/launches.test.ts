@@ -60,7 +60,7 @@ describe('W.1 leasehold.add_launches', () => {
 test('W.1 leasehold.due_queues counts one worker per claim, and the jobs that the concurrency limit lets start', async () => {
   for (let job = 0; job < 6; job += 1) await addJob(sql, { queue: 'q' });
   await claim({ limit: 2 });
-  const { jobId } = await claimJob(sql, 'q');
+  const { job_id: jobId } = await claimJob(sql, 'q');
   expect(await readQueue()).toMatchObject({ due: 3, startable: 3, workers: 2, is_limited: false });
   await pool.query('update leasehold.queues set concurrency_limit = 4');
   expect(await readQueue()).toMatchObject({ due: 3, startable: 1, workers: 2, is_limited: true });
@@ -74,7 +74,7 @@ test('W.1 leasehold.due_queues counts one worker per claim, and the jobs that th
 
 test('S1.16 queues of another deployment do not hide the queues that are served here', async () => {
   for (const queue of ['theirs', 'crashed', 'q']) await addJob(sql, { queue });
-  await expireLease(pool, (await claimJob(sql, 'crashed')).jobId);
+  await expireLease(pool, (await claimJob(sql, 'crashed')).job_id);
   const read = (limit: number) =>
     callSql(sql, 'due_queues', { limit, per_queue: 1, served: ['q'] });
   expect(await read(1)).toMatchObject([{ queue: 'q' }]);

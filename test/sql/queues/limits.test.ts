@@ -1,17 +1,20 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { QueueSettings } from '../../../shared/queues/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import { addJob, claimJob, expireLease, newJob } from '../support/lease-core.ts';
-import { claimBatch } from '../support/leases/claim-batch.ts';
-import { claim } from '../support/leases/claim.ts';
-import { complete } from '../support/leases/complete.ts';
-import { recordPush } from '../support/leases/record-push.ts';
+import {
+  addJob,
+  claimJob,
+  claimJobs,
+  expireLease,
+  newJob,
+  tryClaim,
+} from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -19,9 +22,9 @@ beforeAll(async () => {
 });
 afterAll(() => db.drop());
 
-const claimOne = (queue: string) => claim(db.sql, { queue, owner: 'w', claimId: uuidv7() });
+const claimOne = (queue: string) => tryClaim(db.sql, { queue, owner: 'w', claim_id: uuidv7() });
 const takeBatch = (queue: string, limit: number, more = {}) =>
-  claimBatch(db.sql, { queue, owner: 'w', claimId: uuidv7(), limit, ...more });
+  claimJobs(db.sql, { queue, owner: 'w', claim_id: uuidv7(), limit, ...more });
 const updateQueue = (queue: string, settings: QueueSettings) =>
   callValue(db.sql, 'configure_queue', { queue, settings, actor: 'test' });
 const addJobs = (queue: string, count: number, more = {}) =>
@@ -35,13 +38,13 @@ describe('a concurrency limit', () => {
     await updateQueue('three', { concurrency_limit: 3 });
     await addJobs('three', 20);
     const answers = await Promise.all(Array.from({ length: 12 }, () => claimOne('three')));
-    const taken = answers.flatMap((answer) => (answer.outcome === 'claimed' ? [answer.job] : []));
+    const taken = answers.flatMap((answer) => (answer !== undefined ? [answer] : []));
     expect(taken).toHaveLength(3);
     const [first] = taken;
     if (first === undefined) throw new Error('nothing taken');
-    await complete(db.sql, { ...first, owner: 'w' });
-    expect((await claimOne('three')).outcome).toBe('claimed');
-    expect((await claimOne('three')).outcome).toBe('empty');
+    await callRow(db.sql, 'complete', { ...first, owner: 'w' });
+    expect(await claimOne('three')).toBeDefined();
+    expect(await claimOne('three')).toBeUndefined();
   });
 
   test('does not count expired leases, and counts such a job when it is taken again', async () => {
@@ -49,10 +52,10 @@ describe('a concurrency limit', () => {
     const jobId = await addJob(db.sql, { queue: 'expired' });
     await addJob(db.sql, { queue: 'expired' });
     await claimJob(db.sql, 'expired');
-    expect((await claimOne('expired')).outcome).toBe('empty');
+    expect(await claimOne('expired')).toBeUndefined();
     await expireLease(db.pool, jobId);
-    expect((await claimOne('expired')).outcome).toBe('claimed');
-    expect((await claimOne('expired')).outcome).toBe('empty');
+    expect(await claimOne('expired')).toBeDefined();
+    expect(await claimOne('expired')).toBeUndefined();
   });
 
   test('limits a batch, and null removes the limit', async () => {
@@ -69,14 +72,14 @@ describe('a rate limit', () => {
     await updateQueue('rate', { rate_limit: 5, rate_interval_ms: 60_000 });
     await addJobs('rate', 20);
     const answers = await Promise.all(Array.from({ length: 9 }, () => claimOne('rate')));
-    expect(answers.filter((answer) => answer.outcome === 'claimed')).toHaveLength(5);
+    expect(answers.filter((answer) => answer !== undefined)).toHaveLength(5);
     // Move two of the starts out of the interval.
     await db.pool.query(
       `update leasehold.rate_starts set at = at - interval '61 seconds'
        where ctid in (select ctid from leasehold.rate_starts where queue = 'rate' limit 2)`,
     );
     expect(await takeBatch('rate', 10)).toHaveLength(2);
-    expect((await claimOne('rate')).outcome).toBe('empty');
+    expect(await claimOne('rate')).toBeUndefined();
   });
 
   test('per key applies to each key alone', async () => {
@@ -86,13 +89,13 @@ describe('a rate limit', () => {
     const starts = [];
     for (let i = 0; i < 3; i += 1) {
       const taken = await claimOne('key-rate');
-      if (taken.outcome === 'empty') break;
-      starts.push(taken.job);
-      await complete(db.sql, { ...taken.job, owner: 'w' });
+      if (taken === undefined) break;
+      starts.push(taken);
+      await callRow(db.sql, 'complete', { ...taken, owner: 'w' });
     }
-    expect(starts.map((job) => job.orderingKey)).toEqual(expect.arrayContaining(['A', 'A', 'B']));
-    expect(starts.map((job) => job.jobId)).toContain(other);
-    expect((await claimOne('key-rate')).outcome).toBe('empty');
+    expect(starts.map((job) => job.ordering_key)).toEqual(expect.arrayContaining(['A', 'A', 'B']));
+    expect(starts.map((job) => job.job_id)).toContain(other);
+    expect(await claimOne('key-rate')).toBeUndefined();
     const { rows } = await db.pool.query(
       `select count(*)::int as n, min(run_at) > clock_timestamp() + interval '59 minutes' as an_interval_later
        from leasehold.job_state where queue = 'key-rate' and lane < 9`,
@@ -123,14 +126,16 @@ describe('taking a batch', () => {
   test('S1.17 returns at most as many jobs as its limit and its lease time allow', async () => {
     await updateQueue('fits', { lease_seconds: 30 });
     await addJobs('fits', 60);
-    const jobs = await takeBatch('fits', 20, { secondsPerJob: 10 });
+    const jobs = await takeBatch('fits', 20, { seconds_per_job: 10 });
     expect(jobs.map((job) => job.payload)).toEqual([0, 1, 2]);
-    expect(jobs.map((job) => job.leaseSeconds)).toEqual([30, 30, 30]);
-    expect(await takeBatch('fits', 100, { secondsPerJob: 10, leaseSeconds: 100 })).toHaveLength(10);
+    expect(jobs.map((job) => job.lease_seconds)).toEqual([30, 30, 30]);
+    expect(await takeBatch('fits', 100, { seconds_per_job: 10, lease_seconds: 100 })).toHaveLength(
+      10,
+    );
     expect(
-      await takeBatch('fits', 100, { secondsPerJob: 10, leaseSeconds: 100, leaseAtMost: 40 }),
+      await takeBatch('fits', 100, { seconds_per_job: 10, lease_seconds: 100, lease_at_most: 40 }),
     ).toHaveLength(4);
-    expect(await takeBatch('fits', 100, { secondsPerJob: 3600 })).toHaveLength(1);
+    expect(await takeBatch('fits', 100, { seconds_per_job: 3600 })).toHaveLength(1);
     expect(await takeBatch('fits', 20)).toHaveLength(20);
   });
 
@@ -138,22 +143,24 @@ describe('taking a batch', () => {
     for (const limit of [0, 101])
       await expect(takeBatch('fits', limit)).rejects.toThrow(/limit: must be/);
     for (const secondsPerJob of [0, 3601]) {
-      await expect(takeBatch('fits', 1, { secondsPerJob })).rejects.toThrow(
+      await expect(takeBatch('fits', 1, { seconds_per_job: secondsPerJob })).rejects.toThrow(
         /seconds_per_job: must be/,
       );
     }
     for (const leaseAtMost of [0, 3601]) {
-      await expect(takeBatch('fits', 1, { leaseAtMost })).rejects.toThrow(/lease_at_most: must be/);
+      await expect(takeBatch('fits', 1, { lease_at_most: leaseAtMost })).rejects.toThrow(
+        /lease_at_most: must be/,
+      );
     }
   });
 
   test('B.3 returns the same leases for a repeated claim id', async () => {
     await addJobs('again', 5);
-    const ask = { queue: 'again', owner: 'w', claimId: uuidv7(), limit: 3 };
-    const first = await claimBatch(db.sql, ask);
-    const again = await claimBatch(db.sql, ask);
+    const ask = { queue: 'again', owner: 'w', claim_id: uuidv7(), limit: 3 };
+    const first = await claimJobs(db.sql, ask);
+    const again = await claimJobs(db.sql, ask);
     const named = (jobs: typeof first) =>
-      jobs.map((job) => `${job.jobId} ${job.fencingToken}`).sort();
+      jobs.map((job) => `${job.job_id} ${job.fencing_token}`).sort();
     expect(named(again)).toEqual(named(first));
     expect(again).toHaveLength(3);
   });
@@ -166,7 +173,7 @@ describe('taking a batch', () => {
         for (;;) {
           const jobs = await takeBatch('race', 20);
           if (jobs.length === 0) return;
-          seen.push(...jobs.map((job) => job.jobId));
+          seen.push(...jobs.map((job) => job.job_id));
         }
       }),
     );
@@ -194,13 +201,13 @@ describe('leasehold.set_queue_paused', () => {
         reason: 'r',
       }),
     ).toBe(true);
-    expect((await claimOne('paused')).outcome).toBe('empty');
+    expect(await claimOne('paused')).toBeUndefined();
     expect(
       (await dueQueues(db.sql, { limit: 100, perQueue: 1 })).queues.find(
         ({ queue }) => queue === 'paused',
       ),
     ).toMatchObject({ due: 0, startable: 0, workers: 1 });
-    expect((await complete(db.sql, running)).outcome).toBe('succeeded');
+    expect((await callRow(db.sql, 'complete', running)).outcome).toBe('succeeded');
     expect(
       await callValue(db.sql, 'set_queue_paused', {
         queue: 'paused',
@@ -209,7 +216,7 @@ describe('leasehold.set_queue_paused', () => {
       }),
     ).toBe(false);
     await callValue(db.sql, 'set_queue_paused', { queue: 'paused', paused: false, actor: 'maria' });
-    expect((await claimOne('paused')).outcome).toBe('claimed');
+    expect(await claimOne('paused')).toBeDefined();
     const { rows } = await db.pool.query(
       `select type, actor from leasehold.queue_events where queue = 'paused' order by id`,
     );
@@ -238,14 +245,14 @@ describe('leasehold.set_queue_paused', () => {
 
   test('a claim can be repeated after a lost answer, even if the queue was paused since', async () => {
     await addJobs('paused-late', 1);
-    const ask = { queue: 'paused-late', owner: 'w', claimId: uuidv7() };
-    const first = await claim(db.sql, ask);
+    const ask = { queue: 'paused-late', owner: 'w', claim_id: uuidv7() };
+    const first = await tryClaim(db.sql, ask);
     await callValue(db.sql, 'set_queue_paused', {
       queue: 'paused-late',
       paused: true,
       actor: 'maria',
     });
-    expect(await claim(db.sql, ask)).toMatchObject({ outcome: first.outcome });
+    expect(await tryClaim(db.sql, ask)).toMatchObject({ job_id: first?.job_id });
   });
 });
 
@@ -254,40 +261,40 @@ describe('leasehold.record_push', () => {
     await updateQueue('push', { delivery: 'push', target_url: 'https://example.com/' });
     await addJobs('push', 2);
     for (let i = 0; i < 4; i += 1) {
-      expect(await recordPush(db.sql, { queue: 'push', ok: false })).toEqual({ resumeAt: null });
+      expect(await callValue(db.sql, 'record_push', { queue: 'push', ok: false })).toBeNull();
     }
-    expect((await claimOne('push')).outcome).toBe('claimed');
-    const fifth = await recordPush(db.sql, { queue: 'push', ok: false });
-    expect(fifth.resumeAt).toBeInstanceOf(Date);
-    expect((await claimOne('push')).outcome).toBe('empty');
+    expect(await claimOne('push')).toBeDefined();
+    const fifth = await callValue(db.sql, 'record_push', { queue: 'push', ok: false });
+    expect(fifth).toBeInstanceOf(Date);
+    expect(await claimOne('push')).toBeUndefined();
     // This push was on its way when the pause began.
-    expect(await recordPush(db.sql, { queue: 'push', ok: false })).toEqual({ resumeAt: null });
+    expect(await callValue(db.sql, 'record_push', { queue: 'push', ok: false })).toBeNull();
     const failAfterPause = async () => {
       await db.pool.query(`update leasehold.queues set push_resume_at = now() where name = 'push'`);
-      return await recordPush(db.sql, { queue: 'push', ok: false });
+      return await callValue(db.sql, 'record_push', { queue: 'push', ok: false });
     };
     const sixth = await failAfterPause();
-    expect(Number(sixth.resumeAt)).toBeGreaterThan(Number(fifth.resumeAt) + 4_000);
+    expect(Number(sixth)).toBeGreaterThan(Number(fifth) + 4_000);
     for (let i = 0; i < 20; i += 1) await failAfterPause();
     const { rows } = await db.pool.query(
       `select push_resume_at < clock_timestamp() + interval '601 seconds' as bounded from leasehold.queues where name = 'push'`,
     );
     expect(rows).toEqual([{ bounded: true }]);
-    await recordPush(db.sql, { queue: 'push', ok: true });
-    expect((await claimOne('push')).outcome).toBe('claimed');
+    await callValue(db.sql, 'record_push', { queue: 'push', ok: true });
+    expect(await claimOne('push')).toBeDefined();
   });
 
   test('F.35 only a push queue is paused by failures', async () => {
     await updateQueue('pulled', { delivery: 'push', target_url: 'https://example.com/' });
     await addJobs('pulled', 2);
     const fail = async (): Promise<Date | null> =>
-      (await recordPush(db.sql, { queue: 'pulled', ok: false })).resumeAt;
+      await callValue(db.sql, 'record_push', { queue: 'pulled', ok: false });
     for (let i = 0; i < 4; i += 1) await fail();
     expect(await fail()).toBeInstanceOf(Date);
-    expect((await claimOne('pulled')).outcome).toBe('empty');
+    expect(await claimOne('pulled')).toBeUndefined();
     await updateQueue('pulled', { delivery: 'pull' });
-    expect((await claimOne('pulled')).outcome).toBe('claimed');
+    expect(await claimOne('pulled')).toBeDefined();
     for (let i = 0; i < 9; i += 1) expect(await fail()).toBeNull();
-    expect((await claimOne('pulled')).outcome).toBe('claimed');
+    expect(await claimOne('pulled')).toBeDefined();
   });
 });

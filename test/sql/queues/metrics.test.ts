@@ -1,14 +1,12 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Metrics, QueueMetrics } from '../../../shared/stats/metrics.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { fillQueue } from '../support/backlog.ts';
 import { explain, nodes } from '../support/explained.ts';
 import { addJob, claimJob, makeDue, rewriteHistory } from '../support/lease-core.ts';
-import { complete } from '../support/leases/complete.ts';
-import { fail } from '../support/leases/fail.ts';
 import { pagesOf } from '../support/plan-rules.ts';
 
 let db: TestDatabase;
@@ -29,7 +27,7 @@ async function failJob(queue: string, code: string, times: number): Promise<void
   for (let i = 0; i < times; i += 1) {
     if (i > 0) await makeDue(db.pool, jobId);
     const lease = await claimJob(db.sql, queue);
-    await fail(db.sql, { ...lease, error: { code, message: '' }, failureClass: 'transient' });
+    await callRow(db.sql, 'fail', { ...lease, error: { code, message: '' }, class: 'transient' });
   }
 }
 
@@ -52,7 +50,7 @@ describe('S1.19 leasehold.metrics', () => {
       circuit_open: false,
       concurrency_limit: 7,
       first_run_at: expect.stringMatching(/Z$/) as string,
-      first_lease_end_at: lease.leaseExpiresAt.toISOString(),
+      first_lease_end_at: lease.lease_expires_at.toISOString(),
       oldest_dead_at: null,
       oldest_escalated_at: null,
       due: 1,
@@ -76,7 +74,7 @@ describe('S1.19 leasehold.metrics', () => {
     const queue = 'latencies';
     for (let i = 0; i < 3; i += 1) {
       await addJob(db.sql, { queue });
-      await complete(db.sql, await claimJob(db.sql, queue));
+      await callRow(db.sql, 'complete', await claimJob(db.sql, queue));
     }
     // The jobs waited for 1 s, 2 s and 3 s and ran for 100 ms, 200 ms and 300 ms. Each ended ten seconds after it was
     // added.
@@ -136,7 +134,7 @@ describe('S1.19 leasehold.metrics', () => {
     await addJob(db.sql, { queue });
     const lease = await claimJob(db.sql, queue);
     const error = { code: 'gone', message: '' };
-    await fail(db.sql, { ...lease, error, failureClass: 'permanent' });
+    await callRow(db.sql, 'fail', { ...lease, error, class: 'permanent' });
     expect((await read()).recent.queues[queue]).toMatchObject({
       transitions: { failed: 1, dead: 1 },
       retries: [],

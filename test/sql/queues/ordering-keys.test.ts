@@ -1,15 +1,12 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callSql, callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import { addJob, claimJob, expireLease, makeDue, newJob } from '../support/lease-core.ts';
-import { claim } from '../support/leases/claim.ts';
-import { complete } from '../support/leases/complete.ts';
-import { fail } from '../support/leases/fail.ts';
+import { addJob, claimJob, expireLease, makeDue, newJob, tryClaim } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -19,9 +16,7 @@ afterAll(() => db.drop());
 
 const error = { code: 'timeout', message: 'No answer.' };
 const expectEmpty = async (queue: string): Promise<void> =>
-  expect(await claim(db.sql, { queue, owner: 'w', claimId: uuidv7() })).toEqual({
-    outcome: 'empty',
-  });
+  expect(await tryClaim(db.sql, { queue, owner: 'w', claim_id: uuidv7() })).toBeUndefined();
 const addKeyedJob = (queue: string, orderingKey: string, more = {}): Promise<string> =>
   addJob(db.sql, { queue, ordering_key: orderingKey, ...more });
 
@@ -32,9 +27,9 @@ describe('an ordering key', () => {
     const b1 = await addKeyedJob('order', 'B');
     const free = await addJob(db.sql, { queue: 'order' });
     const first = await claimJob(db.sql, 'order');
-    expect(first.jobId).toBe(a1);
+    expect(first.job_id).toBe(a1);
     expect(
-      [await claimJob(db.sql, 'order'), await claimJob(db.sql, 'order')].map((job) => job.jobId),
+      [await claimJob(db.sql, 'order'), await claimJob(db.sql, 'order')].map((job) => job.job_id),
     ).toEqual([b1, free]);
     await expectEmpty('order');
     expect(await callValue(db.sql, 'get_job', { job_id: a2 })).toMatchObject({
@@ -44,8 +39,8 @@ describe('an ordering key', () => {
     expect(
       await callSql(db.sql, 'blocked_keys', { queue: 'order', limit: 10, after: null }),
     ).toEqual([{ ordering_key: 'A', waiting: 1, blocked_by: a1, blocked_by_state: 'running' }]);
-    await complete(db.sql, first);
-    expect((await claimJob(db.sql, 'order')).jobId).toBe(a2);
+    await callRow(db.sql, 'complete', first);
+    expect((await claimJob(db.sql, 'order')).job_id).toBe(a2);
   });
 
   test('jobs start in the order in which they were added, whatever their due times, also in a batch', async () => {
@@ -57,8 +52,8 @@ describe('an ordering key', () => {
     for (const job of jobs) {
       await makeDue(db.pool, job.id);
       const lease = await claimJob(db.sql, 'added');
-      expect(lease.jobId).toBe(job.id);
-      await complete(db.sql, lease);
+      expect(lease.job_id).toBe(job.id);
+      await callRow(db.sql, 'complete', lease);
     }
   });
 
@@ -71,21 +66,29 @@ describe('an ordering key', () => {
       settings: { backoff_base_ms: 3_600_000 },
       actor: 'test',
     });
-    await fail(db.sql, { ...(await claimJob(db.sql, 'retry')), error, failureClass: 'transient' });
+    await callRow(db.sql, 'fail', {
+      ...(await claimJob(db.sql, 'retry')),
+      error,
+      class: 'transient',
+    });
     const b1 = await addKeyedJob('retry', 'B');
-    expect((await claimJob(db.sql, 'retry')).jobId).toBe(b1);
+    expect((await claimJob(db.sql, 'retry')).job_id).toBe(b1);
     for (let i = 0; i < 10; i += 1) await expectEmpty('retry');
     await makeDue(db.pool, a1);
     const again = await claimJob(db.sql, 'retry');
-    expect(again.jobId).toBe(a1);
-    await complete(db.sql, again);
-    expect((await claimJob(db.sql, 'retry')).jobId).toBe(a2);
+    expect(again.job_id).toBe(a1);
+    await callRow(db.sql, 'complete', again);
+    expect((await claimJob(db.sql, 'retry')).job_id).toBe(a2);
   });
 
   test('S1.14 on_dead: block: a dead job blocks its key until it is discarded', async () => {
     const a1 = await addKeyedJob('block', 'A');
     const a2 = await addKeyedJob('block', 'A');
-    await fail(db.sql, { ...(await claimJob(db.sql, 'block')), error, failureClass: 'permanent' });
+    await callRow(db.sql, 'fail', {
+      ...(await claimJob(db.sql, 'block')),
+      error,
+      class: 'permanent',
+    });
     await expectEmpty('block');
     const late = await addKeyedJob('block', 'A');
     await expectEmpty('block');
@@ -94,21 +97,25 @@ describe('an ordering key', () => {
     ).toEqual([{ ordering_key: 'A', waiting: 2, blocked_by: a1, blocked_by_state: 'dead' }]);
     await callSql(db.sql, 'discard', { job_ids: [a1], reason: 'not needed', actor: 'maria' });
     const next = await claimJob(db.sql, 'block');
-    expect(next.jobId).toBe(a2);
-    await complete(db.sql, next);
-    expect((await claimJob(db.sql, 'block')).jobId).toBe(late);
+    expect(next.job_id).toBe(a2);
+    await callRow(db.sql, 'complete', next);
+    expect((await claimJob(db.sql, 'block')).job_id).toBe(late);
   });
 
   test('S1.14 on_dead: block: a retried job is the first of its key again', async () => {
     const a1 = await addKeyedJob('again', 'A');
     const a2 = await addKeyedJob('again', 'A');
-    await fail(db.sql, { ...(await claimJob(db.sql, 'again')), error, failureClass: 'permanent' });
+    await callRow(db.sql, 'fail', {
+      ...(await claimJob(db.sql, 'again')),
+      error,
+      class: 'permanent',
+    });
     await callSql(db.sql, 'retry', { job_ids: [a1], reason: 'fixed', actor: 'maria' });
     const back = await claimJob(db.sql, 'again');
-    expect(back.jobId).toBe(a1);
+    expect(back.job_id).toBe(a1);
     await expectEmpty('again');
-    await complete(db.sql, back);
-    expect((await claimJob(db.sql, 'again')).jobId).toBe(a2);
+    await callRow(db.sql, 'complete', back);
+    expect((await claimJob(db.sql, 'again')).job_id).toBe(a2);
   });
 
   test('S1.14 on_dead: continue: the next job can start after a dead one', async () => {
@@ -119,19 +126,23 @@ describe('an ordering key', () => {
     });
     await addKeyedJob('continue', 'A');
     const a2 = await addKeyedJob('continue', 'A');
-    await fail(db.sql, {
+    await callRow(db.sql, 'fail', {
       ...(await claimJob(db.sql, 'continue')),
       error,
-      failureClass: 'permanent',
+      class: 'permanent',
     });
-    expect((await claimJob(db.sql, 'continue')).jobId).toBe(a2);
+    expect((await claimJob(db.sql, 'continue')).job_id).toBe(a2);
   });
 
   test('S1.14 a dead job blocks its key only in its own queue', async () => {
     await addKeyedJob('one', 'same');
-    await fail(db.sql, { ...(await claimJob(db.sql, 'one')), error, failureClass: 'permanent' });
+    await callRow(db.sql, 'fail', {
+      ...(await claimJob(db.sql, 'one')),
+      error,
+      class: 'permanent',
+    });
     const other = await addKeyedJob('two', 'same');
-    expect((await claimJob(db.sql, 'two')).jobId).toBe(other);
+    expect((await claimJob(db.sql, 'two')).job_id).toBe(other);
   });
 
   test('a crashed job runs again before the next one of its key', async () => {
@@ -144,9 +155,9 @@ describe('an ordering key', () => {
     });
     await claimJob(db.sql, 'crash');
     await expireLease(db.pool, a1);
-    expect(await claimJob(db.sql, 'crash')).toMatchObject({ jobId: a1, attempt: 2 });
+    expect(await claimJob(db.sql, 'crash')).toMatchObject({ job_id: a1, attempt: 2 });
     await expireLease(db.pool, a1);
-    expect((await claimJob(db.sql, 'crash')).jobId).toBe(a2);
+    expect((await claimJob(db.sql, 'crash')).job_id).toBe(a2);
     expect((await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: a1 }))?.state).toBe(
       'dead',
     );
@@ -158,7 +169,7 @@ describe('an ordering key', () => {
     const a3 = await addKeyedJob('cancel', 'A');
     await callValue(db.sql, 'cancel', { job_id: a2, actor: 'test' });
     await callValue(db.sql, 'cancel', { job_id: a1, actor: 'test' });
-    expect((await claimJob(db.sql, 'cancel')).jobId).toBe(a3);
+    expect((await claimJob(db.sql, 'cancel')).job_id).toBe(a3);
   });
 
   test('key_concurrency lets several jobs of a key run at once, started in order', async () => {
@@ -174,15 +185,19 @@ describe('an ordering key', () => {
     ];
     const first = await claimJob(db.sql, 'two');
     const second = await claimJob(db.sql, 'two');
-    expect([first.jobId, second.jobId]).toEqual(ids.slice(0, 2));
+    expect([first.job_id, second.job_id]).toEqual(ids.slice(0, 2));
     await expectEmpty('two');
-    await complete(db.sql, second);
-    expect((await claimJob(db.sql, 'two')).jobId).toBe(ids[2]);
+    await callRow(db.sql, 'complete', second);
+    expect((await claimJob(db.sql, 'two')).job_id).toBe(ids[2]);
   });
 
   test('case E1 2,000 jobs of a blocked key do not delay other keys', async () => {
     const head = await addKeyedJob('deep', 'A');
-    await fail(db.sql, { ...(await claimJob(db.sql, 'deep')), error, failureClass: 'permanent' });
+    await callRow(db.sql, 'fail', {
+      ...(await claimJob(db.sql, 'deep')),
+      error,
+      class: 'permanent',
+    });
     for (let i = 0; i < 2; i += 1) {
       await enqueueBatch(db.sql, {
         jobs: Array.from({ length: 1000 }, () => newJob({ queue: 'deep', ordering_key: 'A' })),
@@ -190,7 +205,7 @@ describe('an ordering key', () => {
       });
     }
     const b = await addKeyedJob('deep', 'B');
-    expect((await claimJob(db.sql, 'deep')).jobId).toBe(b);
+    expect((await claimJob(db.sql, 'deep')).job_id).toBe(b);
     expect(
       await callSql(db.sql, 'blocked_keys', { queue: 'deep', limit: 10, after: null }),
     ).toEqual([{ ordering_key: 'A', waiting: 1000, blocked_by: head, blocked_by_state: 'dead' }]);
@@ -201,10 +216,13 @@ describe('an ordering key', () => {
       const orderingKey = `round ${round}`;
       await addKeyedJob('e5', orderingKey);
       const head = await claimJob(db.sql, 'e5');
-      const [second] = await Promise.all([addKeyedJob('e5', orderingKey), complete(db.sql, head)]);
+      const [second] = await Promise.all([
+        addKeyedJob('e5', orderingKey),
+        callRow(db.sql, 'complete', head),
+      ]);
       const next = await claimJob(db.sql, 'e5');
-      expect(next.jobId).toBe(second);
-      await complete(db.sql, next);
+      expect(next.job_id).toBe(second);
+      await callRow(db.sql, 'complete', next);
     }
   }, 60_000);
 
@@ -246,9 +264,9 @@ describe('an ordering key', () => {
       actor: 'test',
     });
     const work = async (owner: string): Promise<boolean> => {
-      const taken = await claim(db.sql, { queue: 'mixed', owner, claimId: uuidv7() });
-      if (taken.outcome === 'empty') return false;
-      await complete(db.sql, { ...taken.job, owner });
+      const taken = await tryClaim(db.sql, { queue: 'mixed', owner, claim_id: uuidv7() });
+      if (taken === undefined) return false;
+      await callRow(db.sql, 'complete', { ...taken, owner });
       return true;
     };
     for (let round = 0; round < 15; round += 1) {
@@ -266,7 +284,7 @@ describe('an ordering key', () => {
       );
       const dead = rows.map((row) => row.job_id);
       await Promise.all([
-        ...leases.slice(0, 3).map((lease) => complete(db.sql, lease)),
+        ...leases.slice(0, 3).map((lease) => callRow(db.sql, 'complete', lease)),
         work('x'),
         work('y'),
         ...(dead.length > 0

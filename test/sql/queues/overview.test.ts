@@ -1,13 +1,12 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Overview, QueueOverview } from '../../../shared/queues/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { fillQueue } from '../support/backlog.ts';
 import { explain, nodes } from '../support/explained.ts';
 import { addJob, claimJob, expireLease } from '../support/lease-core.ts';
-import { fail } from '../support/leases/fail.ts';
 import { pagesOf } from '../support/plan-rules.ts';
 
 let db: TestDatabase;
@@ -29,7 +28,7 @@ async function overviewOf(queue: string): Promise<QueueOverview> {
 async function addDeadJob(queue: string): Promise<string> {
   const jobId = await addJob(db.sql, { queue });
   const lease = await claimJob(db.sql, queue);
-  await fail(db.sql, { ...lease, error: ERROR, failureClass: 'permanent' });
+  await callRow(db.sql, 'fail', { ...lease, error: ERROR, class: 'permanent' });
   return jobId;
 }
 
@@ -54,7 +53,7 @@ describe('S1.19 leasehold.overview', () => {
     const late = await claimJob(db.sql, queue);
     await db.pool.query(
       `update leasehold.job_state set run_at = clock_timestamp() + interval '19 seconds' where job_id = $1`,
-      [late.jobId],
+      [late.job_id],
     );
     const gone = await addJob(db.sql, { queue });
     await claimJob(db.sql, queue);

@@ -1,12 +1,8 @@
 import { uuidv7 } from 'uuidv7';
 import { describe, expect, test } from 'vitest';
 
-import { callSql, callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { addJob, expireLease } from '../support/lease-core.ts';
-import { completeAndClaim } from '../support/leases/complete-and-claim.ts';
-import { completeBatch } from '../support/leases/complete-batch.ts';
-import { complete } from '../support/leases/complete.ts';
-import { release } from '../support/leases/release.ts';
 import { wakeParents } from '../support/step-calls.ts';
 import { createStepLab } from '../support/step-lab.ts';
 
@@ -20,12 +16,12 @@ describe('leasehold.spawn', () => {
     const job = await lab.start();
     const first = await lab.spawn(job, [{}, {}]);
     expect(await lab.spawn(job, [{}])).toEqual({ ...first, outcome: 'exists' });
-    const children = await callSql(db.sql, 'list_children', { job_id: job.jobId, step: 'parts' });
+    const children = await callSql(db.sql, 'list_children', { job_id: job.job_id, step: 'parts' });
     expect(children.map(({ id }) => id)).toEqual(outcomes(first));
     expect(
       await lab.value('select count(*)::int from leasehold.jobs where queue = $1', lab.queue),
     ).toBe(3);
-    expect((await lab.claim()).headers).toEqual({ parent_id: job.jobId });
+    expect((await lab.claim()).headers).toEqual({ parent_id: job.job_id });
   });
 
   test.each([
@@ -45,7 +41,7 @@ describe('leasehold.spawn', () => {
   test('a join does not wait for a duplicate, which may be the parent itself', async () => {
     const job = await lab.start({ dedup_key: 'k' });
     await lab.spawn(job, [{ dedup_key: 'k' }]);
-    expect(outcomes(await lab.join(job))).toMatchObject([{ id: job.jobId, state: 'duplicate' }]);
+    expect(outcomes(await lab.join(job))).toMatchObject([{ id: job.job_id, state: 'duplicate' }]);
   });
 
   test('a join of no children is over at once', async () => {
@@ -58,16 +54,18 @@ describe('leasehold.spawn', () => {
 describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents', () => {
   type Child = Awaited<ReturnType<typeof lab.claim>>;
   const ENDS: Record<string, (child: Child) => Promise<unknown>> = {
-    completes: (child) => complete(db.sql, child),
-    'completes in a batch': (child) => completeBatch(db.sql, { ...child, reports: [child] }),
-    'completes with a claim': (child) => completeAndClaim(db.sql, { ...child, claimId: uuidv7() }),
+    completes: (child) => callRow(db.sql, 'complete', child),
+    'completes in a batch': (child) =>
+      callSql(db.sql, 'complete_batch', { ...child, reports: [child] }),
+    'completes with a claim': (child) =>
+      callRow(db.sql, 'complete_and_claim', { ...child, claim_id: uuidv7() }),
     fails: (child) => lab.kill(child),
     'is cancelled': async (child) => {
-      await callValue(db.sql, 'cancel', { job_id: child.jobId, actor: 'tom' });
-      await release(db.sql, child);
+      await callValue(db.sql, 'cancel', { job_id: child.job_id, actor: 'tom' });
+      await callRow(db.sql, 'release', child);
     },
     'is replaced': async (child) => {
-      await release(db.sql, child);
+      await callRow(db.sql, 'release', child);
       await addJob(db.sql, {
         queue: lab.queue,
         dedup_key: 'k',
@@ -76,7 +74,7 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
       });
     },
     'loses its last lease': async (child) => {
-      await expireLease(db.pool, child.jobId);
+      await expireLease(db.pool, child.job_id);
       await expect(lab.claim()).rejects.toThrow(/nothing was due/);
     },
   };
@@ -90,14 +88,14 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
         { max_attempts: 1, ...(how === 'is replaced' && { dedup_key: 'k' }) },
       ]);
       await lab.join(parent);
-      await complete(db.sql, { ...(await lab.claim()), result: 7 });
+      await callRow(db.sql, 'complete', { ...(await lab.claim()), result: 7 });
       const last = await lab.claim();
       expect(await lab.wakes()).toBe(false);
       await end(last);
       expect(await wakeParents(db.sql)).toEqual([lab.queue]);
       expect(outcomes(await lab.join(await lab.claim()))).toMatchObject([
         { state: 'succeeded', result: 7 },
-        { id: last.jobId },
+        { id: last.job_id },
       ]);
     },
   );
@@ -125,19 +123,19 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
     const [parent, first, second] = await lab.family();
     await lab.join(parent, 'wait');
     await lab.kill(first);
-    await complete(db.sql, second);
+    await callRow(db.sql, 'complete', second);
     expect(await lab.wakes()).toBe(false);
-    await callSql(db.sql, 'discard', { job_ids: [first.jobId], reason: 'r', actor: 'tom' });
+    await callSql(db.sql, 'discard', { job_ids: [first.job_id], reason: 'r', actor: 'tom' });
     expect(await lab.wakes()).toBe(true);
   });
 
   test('D.11 a child that is retried before the join is decided is open again', async () => {
     const [parent, first, second] = await lab.family();
     await lab.kill(first);
-    await complete(db.sql, second);
+    await callRow(db.sql, 'complete', second);
     await lab.retry(first);
     expect((await lab.join(parent)).outcome).toBe('suspended');
-    await complete(db.sql, await lab.claim());
+    await callRow(db.sql, 'complete', await lab.claim());
     expect(await lab.wakes()).toBe(true);
   });
 });
@@ -146,17 +144,17 @@ test('retention keeps the result of a child for its parent, and deletes all reco
   const [parent, first, second] = await lab.family();
   const remove = (jobId: string) => lab.value('leasehold.remove_jobs(array[$1::uuid])', jobId);
   for (const child of [first, second]) {
-    await complete(db.sql, { ...child, result: 7 });
-    expect(await remove(child.jobId)).toBe(1);
+    await callRow(db.sql, 'complete', { ...child, result: 7 });
+    expect(await remove(child.job_id)).toBe(1);
   }
   expect(outcomes(await lab.join(parent))).toMatchObject([{ result: 7 }, { result: 7 }]);
   await lab.signal(parent);
-  await complete(db.sql, parent);
-  await remove(parent.jobId);
+  await callRow(db.sql, 'complete', parent);
+  await remove(parent.job_id);
   await lab.wakes();
   const isLeft = `$1 in (select job_id from leasehold.steps union select job_id from leasehold.signals
     union select parent_id from leasehold.children union select parent_id from leasehold.parents_to_wake)`;
-  expect(await lab.value(isLeft, parent.jobId)).toBe(false);
+  expect(await lab.value(isLeft, parent.job_id)).toBe(false);
 });
 
 test('a grandchild cannot have the ordering key of a grandparent that may wait for it', async () => {
@@ -167,6 +165,6 @@ test('a grandchild cannot have the ordering key of a grandparent that may wait f
   );
   await lab.spawn(child, [{}, { queue: 'other', ordering_key: 'a' }]);
   // Once the job between them has ended, nothing waits for the later generations.
-  await complete(db.sql, child);
+  await callRow(db.sql, 'complete', child);
   expect((await lab.spawn(await lab.claim(), [{ ordering_key: 'a' }])).outcome).toBe('saved');
 });

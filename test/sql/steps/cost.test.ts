@@ -1,16 +1,10 @@
 import { uuidv7 } from 'uuidv7';
 import { expect, test } from 'vitest';
 
-import { callSql, callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { addJob, claimJob } from '../support/lease-core.ts';
-import { completeAndClaim } from '../support/leases/complete-and-claim.ts';
-import { completeBatch } from '../support/leases/complete-batch.ts';
-import { complete } from '../support/leases/complete.ts';
-import { fail } from '../support/leases/fail.ts';
-import { heartbeat } from '../support/leases/heartbeat.ts';
-import { release } from '../support/leases/release.ts';
 import { callStep } from '../support/step-calls.ts';
 import { createStepLab } from '../support/step-lab.ts';
 
@@ -26,17 +20,17 @@ test('D.10 a plain job touches none of the tables of steps', async () => {
     const take = () => claimJob(sql, queue);
     for (let i = 0; i < 5; i += 1) await addJob(sql, { queue });
     const job = await take();
-    await heartbeat(sql, { ...job, step: 1 });
-    await release(sql, job);
-    await fail(sql, {
+    await callRow(sql, 'heartbeat', { ...job, step: 1 });
+    await callRow(sql, 'release', job);
+    await callRow(sql, 'fail', {
       ...(await take()),
       error: { code: 'busy', message: 'M.' },
-      failureClass: 'transient',
+      class: 'transient',
     });
     await lab.kill(await take(), sql);
-    await complete(sql, await take());
-    await completeBatch(sql, { owner: job.owner, reports: [await take()] });
-    await completeAndClaim(sql, { ...(await take()), claimId: uuidv7() });
+    await callRow(sql, 'complete', await take());
+    await callSql(sql, 'complete_batch', { owner: job.owner, reports: [await take()] });
+    await callRow(sql, 'complete_and_claim', { ...(await take()), claim_id: uuidv7() });
     await callValue(sql, 'cancel', { job_id: await addJob(sql, { queue }), actor: 'tom' });
     // A transaction keeps a lock on each table that it has read or written.
     return await sql.query<{ relname: string }>(
@@ -73,23 +67,23 @@ async function useEverything(sql: Sql): Promise<void> {
   const take = () => claimJob(sql, queue);
   await addJob(sql, { queue });
   const job = await take();
-  await sql.query('select from leasehold.load_steps($1, $2, 1)', [job.jobId, job.owner]);
+  await sql.query('select from leasehold.load_steps($1, $2, 1)', [job.job_id, job.owner]);
   await lab.signal(job, { sql });
   await lab.waitFor(job, { name: 'copy/0/reply', sql });
   await callStep(sql, job, 'next_round', 'copy', 1, null);
   await lab.spawn(job, [{}, {}], sql);
   await lab.join(job, 'continue', sql);
-  await complete(sql, await take());
+  await callRow(sql, 'complete', await take());
   const child = await take();
   await lab.kill(child, sql);
-  await callSql(sql, 'discard', { job_ids: [child.jobId], reason: 'r', actor: 'tom' });
+  await callSql(sql, 'discard', { job_ids: [child.job_id], reason: 'r', actor: 'tom' });
   await sql.query('select leasehold.wake_parents()', []);
-  await callValue<'get_job', Job | null>(sql, 'get_job', { job_id: job.jobId });
-  await callSql(sql, 'list_children', { job_id: job.jobId, step: 'parts' });
+  await callValue<'get_job', Job | null>(sql, 'get_job', { job_id: job.job_id });
+  await callSql(sql, 'list_children', { job_id: job.job_id, step: 'parts' });
   await lab.kill(await take(), sql);
   await lab.retry(job, 'parts', sql);
   await lab.ask(await take(), sql);
-  await callValue(sql, 'cancel', { job_id: job.jobId, actor: 'tom' });
+  await callValue(sql, 'cancel', { job_id: job.job_id, actor: 'tom' });
 }
 
 async function countRowsRead(sql: Sql): Promise<number> {

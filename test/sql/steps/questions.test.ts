@@ -1,9 +1,6 @@
 import { describe, expect, test } from 'vitest';
-import { callValue } from '../../../shared/database/call-sql.ts';
-import { complete } from '../support/leases/complete.ts';
-import { release } from '../support/leases/release.ts';
-import { heartbeat } from '../support/leases/heartbeat.ts';
-import { sendBack } from '../support/leases/send-back.ts';
+
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { addJob } from '../support/lease-core.ts';
 import { createStepLab } from '../support/step-lab.ts';
 
@@ -19,15 +16,15 @@ async function askAndClaim() {
 describe('a question', () => {
   test('D.15 no worker gets a question, whatever its person does', async () => {
     const { question } = await askAndClaim();
-    await expect(sendBack(db.sql, { ...question, note: 'You.' })).rejects.toThrow(
+    await expect(callRow(db.sql, 'send_back', { ...question, note: 'You.' })).rejects.toThrow(
       /a question cannot go to a worker/,
     );
     expect((await lab.kill(question)).outcome).toBe('lease_lost');
     await db.pool.query('update leasehold.job_state set run_at = now() where job_id = $1', [
-      question.jobId,
+      question.job_id,
     ]);
     await expect(lab.claim()).rejects.toThrow(/nothing was due/);
-    await release(db.sql, await lab.claimAsPerson());
+    await callRow(db.sql, 'release', await lab.claimAsPerson());
     expect(await lab.retry(question)).toEqual([{ outcome: 'not_dead' }]);
     expect(await lab.wakes()).toBe(false);
   });
@@ -35,9 +32,11 @@ describe('a question', () => {
   test('an answer must be one of the choices, and then reaches the job', async () => {
     const { question } = await askAndClaim();
     for (const result of ['maybe', ['yes'], null]) {
-      await expect(complete(db.sql, { ...question, result })).rejects.toThrow(/result:/);
+      await expect(callRow(db.sql, 'complete_as_person', { ...question, result })).rejects.toThrow(
+        /result:/,
+      );
     }
-    await complete(db.sql, { ...question, result: 'yes' });
+    await callRow(db.sql, 'complete_as_person', { ...question, result: 'yes' });
     await lab.wakes();
     const { result } = await lab.ask(await lab.claim());
     expect(JSON.parse(result ?? '')).toEqual({ state: 'succeeded', answer: 'yes', by: 'maria' });
@@ -46,7 +45,7 @@ describe('a question', () => {
   test('after its timeout, the job waits for the person who has the question', async () => {
     const { parent, question } = await askAndClaim();
     expect((await lab.ask(await lab.timeOut(parent))).outcome).toBe('suspended');
-    await complete(db.sql, { ...question, result: 'yes' });
+    await callRow(db.sql, 'complete_as_person', { ...question, result: 'yes' });
     await lab.wakes();
     expect((await lab.ask(await lab.claim())).result).toContain('yes');
   });
@@ -61,7 +60,7 @@ describe('a question', () => {
   test('after its timeout, the job stops waiting when the person releases the question', async () => {
     const { parent, question } = await askAndClaim();
     await lab.ask(await lab.timeOut(parent));
-    await release(db.sql, question);
+    await callRow(db.sql, 'release', question);
     expect(await lab.wakes()).toBe(true);
     expect(await lab.ask(await lab.claim())).toMatchObject({ state: 'done', result: null });
   });
@@ -71,12 +70,12 @@ describe('leasehold.withdraw_question and leasehold.drop_children', () => {
   const ENDS: Record<string, (parent: Awaited<ReturnType<typeof lab.claim>>) => Promise<unknown>> =
     {
       'is cancelled': (parent) =>
-        callValue(db.sql, 'cancel', { job_id: parent.jobId, actor: 'tom' }),
+        callValue(db.sql, 'cancel', { job_id: parent.job_id, actor: 'tom' }),
       'is replaced': () =>
         addJob(db.sql, { queue: lab.queue, dedup_key: 'k', on_duplicate: 'replace' }),
       'stops waiting': async (parent) => await lab.ask(await lab.timeOut(parent)),
       'succeeds without asking again': async (parent) =>
-        await complete(db.sql, await lab.timeOut(parent)),
+        await callRow(db.sql, 'complete', await lab.timeOut(parent)),
       'is retried from the question': async (parent) => {
         await lab.kill(await lab.timeOut(parent));
         await lab.retry(parent, 'approve');
@@ -87,7 +86,7 @@ describe('leasehold.withdraw_question and leasehold.drop_children', () => {
     'D.15 a question is withdrawn when its job %s',
     async (_, end) => {
       const { parent, question } = await askAndClaim();
-      await release(db.sql, question);
+      await callRow(db.sql, 'release', question);
       await end(parent);
       expect(await lab.stateOf(question)).toBe('cancelled');
     },
@@ -95,10 +94,12 @@ describe('leasehold.withdraw_question and leasehold.drop_children', () => {
 
   test('D.15 the person who has a withdrawn question learns of it', async () => {
     const { parent, question } = await askAndClaim();
-    await callValue(db.sql, 'cancel', { job_id: parent.jobId, actor: 'tom' });
-    expect(await heartbeat(db.sql, { ...question, step: 1 })).toMatchObject({
-      cancelRequested: true,
+    await callValue(db.sql, 'cancel', { job_id: parent.job_id, actor: 'tom' });
+    expect(await callRow(db.sql, 'heartbeat', { ...question, step: 1 })).toMatchObject({
+      cancel_requested: true,
     });
-    expect((await complete(db.sql, { ...question, result: 'yes' })).outcome).toBe('cancelled');
+    expect(
+      (await callRow(db.sql, 'complete_as_person', { ...question, result: 'yes' })).outcome,
+    ).toBe('cancelled');
   });
 });

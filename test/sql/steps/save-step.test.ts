@@ -1,10 +1,8 @@
 import { describe, expect, test } from 'vitest';
 
-import { callSql, callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { eventTypes, expireLease } from '../support/lease-core.ts';
-import { fail } from '../support/leases/fail.ts';
-import { sendBack } from '../support/leases/send-back.ts';
 import { callStep, pause } from '../support/step-calls.ts';
 import { createStepLab } from '../support/step-lab.ts';
 
@@ -22,12 +20,12 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
         state,
         result,
       });
-      await expireLease(db.pool, first.jobId);
+      await expireLease(db.pool, first.job_id);
       const second = await lab.claim();
       for (const other of ['done', 'failed', 'retrying', 'begun']) {
         expect(await lab.save(second, 'a', other)).toEqual({ outcome: 'exists', state, result });
       }
-      const { jobId: job_id, owner, fencingToken: fencing_token } = second;
+      const { job_id: job_id, owner, fencing_token: fencing_token } = second;
       const loaded = await callSql(db.sql, 'load_steps', { job_id, owner, fencing_token });
       expect(loaded).toMatchObject([{ result }]);
       expect((await lab.waitFor(second, { name: 'a' })).outcome).toBe('step_changed');
@@ -42,7 +40,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
         await callStep(db.sql, old, 'wait', 'nap', 'sleep', 60_000);
         await lab.timeOut(old);
       } else {
-        await expireLease(db.pool, old.jobId);
+        await expireLease(db.pool, old.job_id);
         if (how === 'was taken over') await lab.claim();
       }
       const before = await lab.snapshot(old);
@@ -88,7 +86,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
   ])(
     'only progress gives back the attempts and leasehold.retry_budget: after %s, the job is %s',
     async (state, outcome) => {
-      const { jobId } = await lab.start({ max_attempts: 2 });
+      const { job_id: jobId } = await lab.start({ max_attempts: 2 });
       await expireLease(db.pool, jobId);
       const last = await lab.claim();
       await db.pool.query('update leasehold.job_state set retry_until = now() where job_id = $1', [
@@ -96,7 +94,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
       ]);
       await lab.save(last, 'a', state);
       const error = { code: 'busy', message: 'M.' };
-      expect(await fail(db.sql, { ...last, error, failureClass: 'transient' })).toMatchObject({
+      expect(await callRow(db.sql, 'fail', { ...last, error, class: 'transient' })).toMatchObject({
         outcome,
       });
     },
@@ -106,7 +104,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
     const job = await lab.start();
     await db.pool.query(
       `select leasehold.save_step($1, $2, 1, 'copy/0/' || i, 'done') from generate_series(1, 999) i`,
-      [job.jobId, job.owner],
+      [job.job_id, job.owner],
     );
     expect((await lab.save(job, 'copy/0/last', 'begun')).outcome).toBe('saved');
     expect((await lab.save(job, 'more')).outcome).toBe('too_many_steps');
@@ -136,9 +134,9 @@ describe('a step with a check, as leasehold.get_job shows it', () => {
     async (happened, state) => {
       const job = await lab.start();
       const steps = async () =>
-        (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: job.jobId }))?.steps;
+        (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: job.job_id }))?.steps;
       const decision = {
-        job_id: job.jobId,
+        job_id: job.job_id,
         name: 'charge',
         happened,
         result: JSON.stringify('seen'),
@@ -147,7 +145,7 @@ describe('a step with a check, as leasehold.get_job shows it', () => {
       await lab.save(job, 'charge', 'begun');
       expect(await steps()).toMatchObject([{ state: 'running' }]);
       expect(await callValue(db.sql, 'resolve_step', decision)).toBe('running');
-      await expireLease(db.pool, job.jobId);
+      await expireLease(db.pool, job.job_id);
       expect(await steps()).toMatchObject([{ state: 'uncertain' }]);
       expect(await callValue(db.sql, 'resolve_step', decision)).toBe('resolved');
       expect(await callValue(db.sql, 'resolve_step', decision)).toBe('resolved');
@@ -158,7 +156,7 @@ describe('a step with a check, as leasehold.get_job shows it', () => {
         'not_found',
       );
       expect(await steps()).toMatchObject([{ state }]);
-      expect(await eventTypes(db.pool, job.jobId)).toEqual([
+      expect(await eventTypes(db.pool, job.job_id)).toEqual([
         'created',
         'claimed',
         'step',
@@ -187,7 +185,7 @@ describe('the steps of a job that a person retries', () => {
       await lab.retry(job, from);
       expect(await lab.steps(job)).toEqual(left);
       expect(
-        await lab.value('exists (select from leasehold.children where parent_id = $1)', job.jobId),
+        await lab.value('exists (select from leasehold.children where parent_id = $1)', job.job_id),
       ).toBe(from === null);
     },
   );
@@ -199,7 +197,7 @@ describe('the steps of a job that a person retries', () => {
     await lab.kill(job);
     const lease = await lab.claimAsPerson();
     expect((await lab.save(lease, 'd')).outcome).toBe('lease_lost');
-    await sendBack(db.sql, { ...lease, note: 'Again.', fromStep: 'b' });
+    await callRow(db.sql, 'send_back', { ...lease, note: 'Again.', from_step: 'b' });
     expect(await lab.steps(job)).toEqual(['a done']);
   });
 });

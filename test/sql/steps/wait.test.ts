@@ -4,8 +4,6 @@ import { describe, expect, test } from 'vitest';
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { makeDue } from '../support/lease-core.ts';
-import { complete } from '../support/leases/complete.ts';
-import { fail } from '../support/leases/fail.ts';
 import { callStep, pause } from '../support/step-calls.ts';
 import { createStepLab } from '../support/step-lab.ts';
 
@@ -17,14 +15,14 @@ describe('leasehold.wait and leasehold.suspend', () => {
     await lab.configure({ concurrency_limit: 1 });
     const job = await lab.start({ max_attempts: 1 });
     await lab.waitFor(job);
-    expect(await callValue(db.sql, 'get_job', { job_id: job.jobId })).toMatchObject({
+    expect(await callValue(db.sql, 'get_job', { job_id: job.job_id })).toMatchObject({
       state: 'pending',
       lease: null,
       waiting_for: 'signal',
     });
-    await complete(db.sql, await lab.start());
+    await callRow(db.sql, 'complete', await lab.start());
     await lab.signal(job);
-    expect(await lab.claim()).toMatchObject({ jobId: job.jobId, attempt: 1, fencingToken: '2' });
+    expect(await lab.claim()).toMatchObject({ job_id: job.job_id, attempt: 1, fencing_token: '2' });
   });
 
   test('D.5 leasehold.pause spends an attempt only without progress', async () => {
@@ -46,8 +44,8 @@ describe('leasehold.wait and leasehold.suspend', () => {
         await lab.waitFor(job, { name });
         job = await lab.timeOut(job);
       }
-      await complete(db.sql, job);
-      await complete(db.sql, await lab.start({ ordering_key: 'a' }));
+      await callRow(db.sql, 'complete', job);
+      await callRow(db.sql, 'complete', await lab.start({ ordering_key: 'a' }));
       await expect(lab.start({ ordering_key: 'a' })).rejects.toThrow(/nothing was due/);
     },
   );
@@ -55,10 +53,12 @@ describe('leasehold.wait and leasehold.suspend', () => {
   test('a job that starts too early sleeps again, until the time of the first call', async () => {
     const job = await lab.start();
     await callStep(db.sql, job, 'wait', 'nap', 'sleep', 60_000);
-    const before = await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: job.jobId });
-    await makeDue(db.pool, job.jobId);
+    const before = await callValue<'get_job', Job | null>(db.sql, 'get_job', {
+      job_id: job.job_id,
+    });
+    await makeDue(db.pool, job.job_id);
     await callStep(db.sql, await lab.claim(), 'wait', 'nap', 'sleep', 0);
-    expect(await callValue(db.sql, 'get_job', { job_id: job.jobId })).toMatchObject({
+    expect(await callValue(db.sql, 'get_job', { job_id: job.job_id })).toMatchObject({
       state: 'pending',
       run_at: before?.run_at,
     });
@@ -66,7 +66,7 @@ describe('leasehold.wait and leasehold.suspend', () => {
 
   test('a cancelled job starts no child, and ends instead of waiting', async () => {
     const job = await lab.start();
-    await callValue(db.sql, 'cancel', { job_id: job.jobId, actor: 'tom' });
+    await callValue(db.sql, 'cancel', { job_id: job.job_id, actor: 'tom' });
     expect((await lab.spawn(job, [{}])).outcome).toBe('cancel_requested');
     expect((await lab.waitFor(job)).outcome).toBe('cancelled');
     expect(await lab.signal(job)).toBe('ended');
@@ -90,7 +90,7 @@ describe('signals, and leasehold.decide_wait', () => {
   test('D.3 a signal wakes the job, also if the answers of both calls were lost', async () => {
     const job = await lab.start();
     const input = {
-      job_id: job.jobId,
+      job_id: job.job_id,
       name: 'go',
       payload: '7',
       signal_id: uuidv7(),
@@ -109,8 +109,8 @@ describe('signals, and leasehold.decide_wait', () => {
   test('D.4 a signal that is sent after the timeout loses, and is kept for a later wait', async () => {
     const job = await lab.start();
     await lab.waitFor(job);
-    await db.pool.query('update leasehold.steps set until = now() where job_id = $1', [job.jobId]);
-    await makeDue(db.pool, job.jobId);
+    await db.pool.query('update leasehold.steps set until = now() where job_id = $1', [job.job_id]);
+    await makeDue(db.pool, job.job_id);
     expect(await lab.signal(job)).toBe('buffered');
     const resumed = await lab.claim();
     expect(await lab.waitFor(resumed)).toMatchObject({ state: 'done', result: null });
@@ -127,7 +127,7 @@ describe('signals, and leasehold.decide_wait', () => {
   test('D.3 1,000 other signals do not keep out one that comes before its wait', async () => {
     const job = await lab.start();
     await db.pool.query(`select leasehold.signal($1, 'other') from generate_series(1, 1000)`, [
-      job.jobId,
+      job.job_id,
     ]);
     await expect(lab.signal(job, { name: 'other' })).rejects.toThrow(/has 1000 signals/);
     expect(await lab.signal(job)).toBe('buffered');
@@ -160,8 +160,8 @@ describe('signals, and leasehold.decide_wait', () => {
     });
     const job = await lab.start({ dedup_key: 'order' });
     const first = await callRow(db.sql, 'signal_by_key', input);
-    expect(first).toMatchObject({ outcome: 'buffered', job_id: job.jobId });
-    await complete(db.sql, job);
+    expect(first).toMatchObject({ outcome: 'buffered', job_id: job.job_id });
+    await callRow(db.sql, 'complete', job);
     await lab.start({ dedup_key: 'order' });
     expect(await callRow(db.sql, 'signal_by_key', input)).toEqual(first);
   });
@@ -172,7 +172,7 @@ describe('signals, and leasehold.decide_wait', () => {
     const job = await lab.timeOut(first);
     expect(await lab.signal(job)).toBe('buffered');
     const error = { code: 'busy', message: 'M.' };
-    expect((await fail(db.sql, { ...job, error, failureClass: 'transient' })).outcome).toBe(
+    expect((await callRow(db.sql, 'fail', { ...job, error, class: 'transient' })).outcome).toBe(
       'pending',
     );
     expect(await lab.signal(job)).toBe('buffered');

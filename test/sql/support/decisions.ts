@@ -1,14 +1,11 @@
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
+import type { Args } from '../../../shared/database/call-sql.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
-import type { Lease } from '../../../shared/worker/store.ts';
-import { complete } from './leases/complete.ts';
-import type { CompleteInput } from './leases/complete.ts';
-import { release } from './leases/release.ts';
-import { sendBack } from './leases/send-back.ts';
+import type { Lease } from './lease-core.ts';
 
 /** The ways in which a person ends a lease. Each action is the name of its routine. */
 export type Decision =
-  | ({ readonly action: 'complete' } & Pick<CompleteInput, 'result'>)
+  | ({ readonly action: 'complete' } & Pick<Args<'complete'>, 'result'>)
   | { readonly action: 'send_back'; readonly note: string }
   | { readonly action: 'cancel'; readonly reason: string }
   | { readonly action: 'release' };
@@ -16,22 +13,21 @@ export type Decision =
 /** Carries out a decision and returns its outcome. */
 export async function sendDecision(
   sql: Sql,
-  { jobId, owner, fencingToken }: Lease,
+  lease: Lease,
   decision: Decision,
-): Promise<string> {
-  const lease = { jobId, owner, fencingToken };
+): Promise<string | null> {
   switch (decision.action) {
     case 'complete':
-      return (await complete(sql, { ...lease, ...decision, asPerson: true })).outcome;
+      return (await callRow(sql, 'complete_as_person', { ...lease, ...decision })).outcome;
     case 'send_back':
-      return (await sendBack(sql, { ...lease, note: decision.note })).outcome;
+      return (await callRow(sql, 'send_back', { ...lease, note: decision.note })).outcome;
     case 'cancel':
       return await callValue(sql, 'cancel', {
-        job_id: jobId,
-        actor: owner,
+        job_id: lease.job_id,
+        actor: lease.owner,
         reason: decision.reason,
       });
     case 'release':
-      return (await release(sql, lease)).outcome;
+      return (await callRow(sql, 'release', lease)).outcome;
   }
 }

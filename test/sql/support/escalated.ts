@@ -1,16 +1,13 @@
 import { uuidv7 } from 'uuidv7';
 import { expect } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { FailureClass } from '../../../shared/jobs/errors.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { QueueDocument, QueueSettings } from '../../../shared/queues/schemas.ts';
-import type { Lease } from '../../../shared/worker/store.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import { addJob, claimJob, makeDue } from './lease-core.ts';
-import { claimAsPerson } from './leases/claim-as-person.ts';
-import type { ClaimedJob } from './leases/claimed-job.ts';
-import { fail } from './leases/fail.ts';
+import { addJob, claimJob, makeDue, tryClaimAsPerson } from './lease-core.ts';
+import type { ClaimedJob, Lease } from './lease-core.ts';
 
 /** Creates a queue whose failed jobs need a person. */
 export async function createEscalatingQueue(
@@ -33,9 +30,9 @@ export async function failOnce(
 ): Promise<string> {
   await makeDue(db.pool, jobId);
   const job = await claimJob(db.sql, queue, 'agent-1');
-  expect(job.jobId).toBe(jobId);
+  expect(job.job_id).toBe(jobId);
   const error = { code: 'no_answer', message: 'The shop did not answer.' };
-  return (await fail(db.sql, { ...job, error, failureClass })).outcome;
+  return String((await callRow(db.sql, 'fail', { ...job, error, class: failureClass })).outcome);
 }
 
 /** Fails the job until it is not retried. Returns the number of failures and the last outcome. */
@@ -67,7 +64,7 @@ export async function holdJob(
   jobId: string,
   owner = 'maria',
 ): Promise<ClaimedJob & Lease> {
-  const job = await claimAsPerson(db.sql, { owner, claimId: uuidv7(), jobId });
+  const job = await tryClaimAsPerson(db.sql, { owner, claim_id: uuidv7(), job_id: jobId });
   if (job === undefined) throw new Error('the job was not free');
   return { ...job, owner };
 }

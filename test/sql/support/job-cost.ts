@@ -1,12 +1,11 @@
 import pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 
+import { callRow } from '../../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import { median } from '../../bench/support/stats.ts';
-import { claim } from './leases/claim.ts';
-import type { ClaimedJob } from './leases/claimed-job.ts';
-import { completeAndClaim } from './leases/complete-and-claim.ts';
-import { complete } from './leases/complete.ts';
+import { getNextJob, tryClaim } from './lease-core.ts';
+import type { ClaimedJob } from './lease-core.ts';
 import { createMeteredSql } from './metered-sql.ts';
 import type { MeteredSql } from './metered-sql.ts';
 import { removeDeadEntries } from './old-snapshot.ts';
@@ -131,7 +130,7 @@ async function runStage(stage: Stage | 'warm-up', metered: MeteredSql): Promise<
       await addOneByOne(metered, 3 * WARM_UP);
       await addBatch(metered);
       const leases = await claimAll(metered, 2 * WARM_UP);
-      for (const lease of leases.slice(WARM_UP)) await complete(sql, lease);
+      for (const lease of leases.slice(WARM_UP)) await callRow(sql, 'complete', lease);
       await completeChain(metered, leases[0], WARM_UP);
       return { jobIds: [], calls, event: '' };
     }
@@ -141,13 +140,13 @@ async function runStage(stage: Stage | 'warm-up', metered: MeteredSql): Promise<
       return { jobIds: await addBatch(metered), calls, event: 'created' };
     case 'claim': {
       const leases = await claimAll(metered, JOBS);
-      return { jobIds: leases.map(({ jobId }) => jobId), calls, event: 'claimed' };
+      return { jobIds: leases.map(({ job_id: jobId }) => jobId), calls, event: 'claimed' };
     }
     case 'complete': {
       const leases = await claimAll(metered, JOBS);
       start();
-      for (const lease of leases) await complete(sql, lease);
-      return { jobIds: leases.map(({ jobId }) => jobId), calls, event: 'completed' };
+      for (const lease of leases) await callRow(sql, 'complete', lease);
+      return { jobIds: leases.map(({ job_id: jobId }) => jobId), calls, event: 'completed' };
     }
     case 'complete and claim': {
       const [first] = await claimAll(metered, 1);
@@ -183,9 +182,9 @@ function newJobs(count: number) {
 async function claimAll({ sql }: MeteredSql, count: number): Promise<HeldJob[]> {
   const leases: HeldJob[] = [];
   while (leases.length < count) {
-    const taken = await claim(sql, { queue: QUEUE, owner: OWNER, claimId: uuidv7() });
-    if (taken.outcome === 'empty') throw new Error('the queue ran dry');
-    leases.push({ ...taken.job, owner: OWNER });
+    const taken = await tryClaim(sql, { queue: QUEUE, owner: OWNER, claim_id: uuidv7() });
+    if (taken === undefined) throw new Error('the queue ran dry');
+    leases.push({ ...taken, owner: OWNER });
   }
   return leases;
 }
@@ -199,10 +198,14 @@ async function completeChain(
   const ended: string[] = [];
   let job: ClaimedJob | undefined = first;
   while (job !== undefined && ended.length < count) {
-    ended.push(job.jobId);
-    const lease = { jobId: job.jobId, owner: OWNER, fencingToken: job.fencingToken };
-    const end = await completeAndClaim(sql, { ...lease, queue: QUEUE, claimId: uuidv7() });
-    job = end.outcome === 'succeeded' ? end.next : undefined;
+    ended.push(job.job_id);
+    const lease = { job_id: job.job_id, owner: OWNER, fencing_token: job.fencing_token };
+    const end = await callRow(sql, 'complete_and_claim', {
+      ...lease,
+      queue: QUEUE,
+      claim_id: uuidv7(),
+    });
+    job = end.outcome === 'succeeded' ? getNextJob(end) : undefined;
   }
   if (ended.length < count) throw new Error('the queue ran dry');
   return ended;

@@ -1,12 +1,23 @@
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 
+import { callSql, queryClaim } from '../../../shared/database/call-sql.ts';
+import type { Args, Columns } from '../../../shared/database/call-sql.ts';
 import { enqueue } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
-import type { Sql } from '../../../shared/lib/ports.ts';
-import type { Lease } from '../../../shared/worker/store.ts';
-import { claim } from './leases/claim.ts';
-import type { ClaimedJob } from './leases/claimed-job.ts';
+import type { LeaseRow } from '../../../shared/leases/claims.ts';
+import type { Sql, SqlOptions } from '../../../shared/lib/ports.ts';
+import type { Lease as ContextLease } from '../../../shared/worker/store.ts';
+
+/** A row of `leasehold.claim`. */
+export type ClaimedJob = LeaseRow;
+
+/** The arguments that name a lease in every report. */
+export interface Lease {
+  readonly job_id: string;
+  readonly owner: string;
+  readonly fencing_token: string;
+}
 
 export function newJob(overrides: Partial<NewJob> = {}): NewJob {
   return {
@@ -30,9 +41,47 @@ export async function claimJob(
   queue = 'emails',
   owner = 'worker-a',
 ): Promise<ClaimedJob & Lease> {
-  const taken = await claim(sql, { queue, owner, claimId: uuidv7() });
-  if (taken.outcome === 'empty') throw new Error(`nothing was due in ${queue}`);
-  return { ...taken.job, owner };
+  const taken = await tryClaim(sql, { queue, owner, claim_id: uuidv7() });
+  if (taken === undefined) throw new Error(`nothing was due in ${queue}`);
+  return { ...taken, owner };
+}
+
+/** Takes one job, if one is due. */
+export async function tryClaim(
+  sql: Sql,
+  args: Args<'claim'>,
+  options?: SqlOptions,
+): Promise<ClaimedJob | undefined> {
+  return (await claimJobs(sql, args, options))[0];
+}
+
+/** Claims as a worker does: a broken job is quarantined, and the claim is repeated. */
+export function claimJobs(
+  sql: Sql,
+  args: Args<'claim'>,
+  options?: SqlOptions,
+): Promise<ClaimedJob[]> {
+  const claim = (): Promise<ClaimedJob[]> => callSql(sql, 'claim', args, options);
+  return queryClaim(sql, args.queue ?? '', claim, options);
+}
+
+/** Takes one job as a person, if one is free. */
+export async function tryClaimAsPerson(
+  sql: Sql,
+  args: Args<'claim_as_person'>,
+): Promise<ClaimedJob | undefined> {
+  const jobs: ClaimedJob[] = await callSql(sql, 'claim_as_person', args);
+  return jobs[0];
+}
+
+/** The next job in a row of `leasehold.complete_and_claim`, if it took one. */
+export function getNextJob(end: Columns<'complete_and_claim'>): ClaimedJob | undefined {
+  return end.job_id === null ? undefined : (end as ClaimedJob);
+}
+
+/** The lease as `ctx.lease` shows it to a handler. */
+export function toContextLease({ job_id, owner, fencing_token }: Lease): ContextLease {
+  return { jobId: job_id, owner, fencingToken: fencing_token };
 }
 
 /** Ends a lease at once, as if its time had passed. */

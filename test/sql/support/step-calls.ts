@@ -1,8 +1,7 @@
-import { callSql } from '../../../shared/database/call-sql.ts';
+import { callRow, callSql } from '../../../shared/database/call-sql.ts';
+import type { Columns } from '../../../shared/database/call-sql.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
-import type { Lease } from '../../../shared/worker/store.ts';
-import { failOutcome } from './leases/fail-outcome.ts';
-import type { FailOutcome, FailRow } from './leases/fail-outcome.ts';
+import type { Lease } from './lease-core.ts';
 
 export type StepRoutine = 'save_step' | 'next_round' | 'wait' | 'spawn';
 export type StepAnswer = { outcome: string; state: string | null; result: string | null };
@@ -10,7 +9,7 @@ export type StepAnswer = { outcome: string; state: string | null; result: string
 /** Calls a routine with exactly these arguments after the lease. Objects and arrays are sent as JSON. */
 export async function callStep(
   sql: Sql,
-  { jobId, owner, fencingToken }: Lease,
+  { job_id: jobId, owner, fencing_token: fencingToken }: Lease,
   routine: StepRoutine,
   ...rest: readonly (string | number | boolean | object | null)[]
 ): Promise<StepAnswer> {
@@ -41,9 +40,8 @@ export async function sendSignal(
 }
 
 /** Releases a job between two steps. The attempt counts only if it has recorded no step. */
-export async function pause(sql: Sql, lease: Lease): Promise<FailOutcome> {
-  const request = { job_id: lease.jobId, owner: lease.owner, fencing_token: lease.fencingToken };
-  return failOutcome((await callSql(sql, 'pause', request))[0] as FailRow);
+export function pause(sql: Sql, lease: Lease): Promise<Columns<'pause'>> {
+  return callRow(sql, 'pause', lease);
 }
 
 /** Makes jobs due whose last child has ended, and returns their queues. */

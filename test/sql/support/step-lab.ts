@@ -1,16 +1,14 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeEach, vi } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { Sql, SqlRow } from '../../../shared/lib/ports.ts';
 import type { QueueSettings } from '../../../shared/queues/schemas.ts';
-import type { Lease } from '../../../shared/worker/store.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import { addJob, claimJob, snapshot } from './lease-core.ts';
-import { claimAsPerson } from './leases/claim-as-person.ts';
-import { fail } from './leases/fail.ts';
+import { addJob, claimJob, snapshot, tryClaimAsPerson } from './lease-core.ts';
+import type { Lease } from './lease-core.ts';
 import { callStep, sendSignal } from './step-calls.ts';
 
 /** Creates a database for one test file, with a new queue for each test. */
@@ -52,9 +50,9 @@ class StepLab {
 
   async claimAsPerson(sql = this.db.sql) {
     const owner = 'maria';
-    const job = await claimAsPerson(sql, { owner, claimId: uuidv7(), queues: [this.queue] });
+    const job = await tryClaimAsPerson(sql, { owner, claim_id: uuidv7(), queues: [this.queue] });
     if (job === undefined) throw new Error('no job needs a person');
-    return { ...job, owner, asPerson: true };
+    return { ...job, owner };
   }
 
   save(lease: Lease, name: string, state = 'done', result = '1', failures = 0) {
@@ -65,7 +63,7 @@ class StepLab {
     return callStep(sql, lease, 'wait', name, 'signal', null, { signals: ['go'] });
   }
 
-  signal({ jobId }: Lease, { name = 'go', id = uuidv7(), sql = this.db.sql } = {}) {
+  signal({ job_id: jobId }: Lease, { name = 'go', id = uuidv7(), sql = this.db.sql } = {}) {
     return sendSignal(sql, jobId, name, id);
   }
 
@@ -99,14 +97,14 @@ class StepLab {
   }
 
   kill(lease: Lease, sql = this.db.sql) {
-    return fail(sql, {
+    return callRow(sql, 'fail', {
       ...lease,
       error: { code: 'broken', message: 'M.' },
-      failureClass: 'permanent',
+      class: 'permanent',
     });
   }
 
-  retry({ jobId }: Lease, fromStep: string | null = null, sql = this.db.sql) {
+  retry({ job_id: jobId }: Lease, fromStep: string | null = null, sql = this.db.sql) {
     return sql.query(`select outcome from leasehold.retry($1, 'fixed', 'maria', null, $2)`, [
       JSON.stringify([jobId]),
       fromStep,
@@ -120,7 +118,7 @@ class StepLab {
   }
 
   /** Ends the time of the job's open wait, and claims the job. */
-  async timeOut({ jobId }: Lease) {
+  async timeOut({ job_id: jobId }: Lease) {
     await this.db.pool.query(
       `with over as (update leasehold.steps set until = now() where job_id = $1 and state = 'open')
        update leasehold.job_state set run_at = now() where job_id = $1`,
@@ -130,19 +128,19 @@ class StepLab {
   }
 
   /** "name state" of each step, in order. */
-  steps({ jobId }: Lease) {
+  steps({ job_id: jobId }: Lease) {
     return this.value(
       `array(select name || ' ' || state from leasehold.steps where job_id = $1 order by id)`,
       jobId,
     );
   }
 
-  stateOf({ jobId }: Lease) {
+  stateOf({ job_id: jobId }: Lease) {
     return this.value(`leasehold.get_job($1) ->> 'state'`, jobId);
   }
 
   /** Everything that a refused call must leave as it is. */
-  async snapshot({ jobId }: Lease) {
+  async snapshot({ job_id: jobId }: Lease) {
     return [
       await snapshot(this.db.pool, jobId),
       await this.value(

@@ -1,13 +1,13 @@
 import { uuidv7 } from 'uuidv7';
 
+import { callRow } from '../../../shared/database/call-sql.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
-import { claimAsPerson } from '../../sql/support/leases/claim-as-person.ts';
-import { complete } from '../../sql/support/leases/complete.ts';
+import { tryClaimAsPerson } from '../../sql/support/lease-core.ts';
 
 /** Maria answers the oldest question, and returns whether there was one. This wakes nothing. */
 export async function answerQuestion(sql: Sql, result: string): Promise<boolean> {
-  const question = await claimAsPerson(sql, { owner: 'maria', claimId: uuidv7() });
+  const question = await tryClaimAsPerson(sql, { owner: 'maria', claim_id: uuidv7() });
   if (question !== undefined)
-    await complete(sql, { ...question, owner: 'maria', result, asPerson: true });
+    await callRow(sql, 'complete_as_person', { ...question, owner: 'maria', result });
   return question !== undefined;
 }

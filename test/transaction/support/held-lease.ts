@@ -1,8 +1,7 @@
 import { randomUUID } from 'node:crypto';
 
 import type { Sql } from '../../../shared/lib/ports.ts';
-import { addJob, claimJob } from '../../sql/support/lease-core.ts';
-import { claim } from '../../sql/support/leases/claim.ts';
+import { addJob, claimJob, tryClaim } from '../../sql/support/lease-core.ts';
 
 export type HeldLease = Awaited<ReturnType<typeof claimJob>>;
 
@@ -12,7 +11,12 @@ export async function heldLease(sql: Sql, leaseSeconds?: number): Promise<HeldLe
   await addJob(sql, { queue });
   if (leaseSeconds === undefined) return await claimJob(sql, queue);
   const owner = 'worker-a';
-  const taken = await claim(sql, { queue, owner, claimId: randomUUID(), leaseSeconds });
-  if (taken.outcome === 'empty') throw new Error('nothing was due');
-  return { ...taken.job, owner };
+  const taken = await tryClaim(sql, {
+    queue,
+    owner,
+    claim_id: randomUUID(),
+    lease_seconds: leaseSeconds,
+  });
+  if (taken === undefined) throw new Error('nothing was due');
+  return { ...taken, owner };
 }

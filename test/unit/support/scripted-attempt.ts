@@ -1,12 +1,41 @@
+import type { Args, Columns, RoutineName } from '../../../shared/database/call-sql.ts';
+import type { AttemptError } from '../../../shared/jobs/attempt-error.ts';
+import type { FailureClass } from '../../../shared/jobs/errors.ts';
 import type { QueueJobs } from '../../../shared/jobs/registry.ts';
+import type { LeaseRow } from '../../../shared/leases/claims.ts';
 import type { WaitPorts } from '../../../shared/lib/ports.ts';
 import { Attempt } from '../../../shared/worker/attempt.ts';
 import { createCompleter } from '../../../shared/worker/report.ts';
 import type { RunOutcome } from '../../../shared/worker/report.ts';
 import type { ClaimedJob as ClaimedRow, StepStore, Store } from '../../../shared/worker/store.ts';
-import type { ClaimedJob } from '../../sql/support/leases/claimed-job.ts';
 
-/** A fake database: one function per routine. Like the callers of the SQL tests, they name their fields in camelCase. */
+type CamelCase<Name> = Name extends `${infer Head}_${infer Rest}`
+  ? `${Head}${Capitalize<CamelCase<Rest> & string>}`
+  : Name;
+type Renamed<Fields> = {
+  readonly [Name in keyof Fields as CamelCase<Name> & string]: Fields[Name];
+};
+/** The fake has numbers where Postgres sends 64-bit numbers as text. */
+type Numbers<Fields> = {
+  [Name in keyof Fields]: Name extends `${string}_ms`
+    ? number
+    : Name extends 'step'
+      ? number
+      : NonNullable<Fields[Name]>;
+};
+
+export type Input<Name extends RoutineName> = Renamed<
+  Numbers<Omit<Args<Name>, 'class' | 'error'>>
+> & { readonly failureClass?: FailureClass; readonly error: AttemptError };
+export type Outcome<Name extends RoutineName> = Partial<Renamed<Numbers<Columns<Name>>>> & {
+  readonly moreDue?: boolean;
+};
+export type ClaimedJob = Renamed<Omit<LeaseRow, 'recovered' | `${string}_ms`>> & {
+  readonly leaseRemainingMs: number;
+  readonly runRemainingMs: number;
+};
+
+/** A fake database: one function per routine. They name their fields in camelCase. */
 export type Routines = Readonly<Record<string, (input: never) => Promise<object>>>;
 
 export function scriptedStore(owner: string, routines: Routines, steps?: StepStore): Store {

@@ -7,34 +7,23 @@ import { defined } from '../../../shared/lib/collections.ts';
 import type { Duration } from '../../../shared/lib/time.ts';
 import type { RunOutcome } from '../../../shared/worker/report.ts';
 import type { StepStore } from '../../../shared/worker/store.ts';
-import type { ClaimedJob } from '../../sql/support/leases/claimed-job.ts';
-import type { CompleteOutcome } from '../../sql/support/leases/complete-outcome.ts';
-import type { CompleteInput } from '../../sql/support/leases/complete.ts';
-import type { DeclineInput } from '../../sql/support/leases/decline.ts';
-import type { EscalateInput, EscalateOutcome } from '../../sql/support/leases/escalate.ts';
-import type { FailOutcome } from '../../sql/support/leases/fail-outcome.ts';
-import type { FailInput } from '../../sql/support/leases/fail.ts';
-import type { GiveBackOutcome } from '../../sql/support/leases/given-back.ts';
-import type { HeartbeatInput, HeartbeatOutcome } from '../../sql/support/leases/heartbeat.ts';
-import type { ReleaseInput } from '../../sql/support/leases/release.ts';
-import type { SnoozeInput } from '../../sql/support/leases/snooze.ts';
 import { ManualClock } from './manual-clock.ts';
 import { RecordingLog } from './recording-log.ts';
 import { runAttempt, scriptedStore } from './scripted-attempt.ts';
-import type { Routines } from './scripted-attempt.ts';
+import type { ClaimedJob, Input, Outcome, Routines } from './scripted-attempt.ts';
 
 export const JOB_ID = '01900000-0000-7000-8000-000000000001';
 
 /** The answers of a fake database. A test can replace each of them. They do not show what the SQL does. */
 export interface Script {
-  heartbeat: (input: HeartbeatInput) => Promise<HeartbeatOutcome>;
-  complete: (input: CompleteInput) => Promise<CompleteOutcome>;
-  fail: (input: FailInput) => Promise<FailOutcome>;
-  decline: (input: DeclineInput) => Promise<FailOutcome>;
-  escalate: (input: EscalateInput) => Promise<EscalateOutcome>;
-  snooze: (input: SnoozeInput) => Promise<GiveBackOutcome>;
-  release: (input: ReleaseInput) => Promise<GiveBackOutcome>;
-  pause: () => Promise<FailOutcome>;
+  heartbeat: (input: Input<'heartbeat'>) => Promise<Outcome<'heartbeat'>>;
+  complete: (input: Input<'complete'>) => Promise<Outcome<'complete'>>;
+  fail: (input: Input<'fail'>) => Promise<Outcome<'fail'>>;
+  decline: (input: Input<'decline'>) => Promise<Outcome<'fail'>>;
+  escalate: (input: Input<'escalate'>) => Promise<Outcome<'escalate'>>;
+  snooze: (input: Input<'snooze'>) => Promise<Outcome<'release'>>;
+  release: (input: Input<'release'>) => Promise<Outcome<'release'>>;
+  pause: () => Promise<Outcome<'fail'>>;
 }
 
 export interface ScriptedRun {
@@ -43,13 +32,13 @@ export interface ScriptedRun {
   readonly script: Script;
   /** The calls to the fake database, in order. */
   readonly calls: {
-    readonly heartbeat: HeartbeatInput[];
-    readonly complete: CompleteInput[];
-    readonly fail: FailInput[];
-    readonly decline: DeclineInput[];
-    readonly escalate: EscalateInput[];
-    readonly snooze: SnoozeInput[];
-    readonly release: ReleaseInput[];
+    readonly heartbeat: Input<'heartbeat'>[];
+    readonly complete: Input<'complete'>[];
+    readonly fail: Input<'fail'>[];
+    readonly decline: Input<'decline'>[];
+    readonly escalate: Input<'escalate'>[];
+    readonly snooze: Input<'snooze'>[];
+    readonly release: Input<'release'>[];
     readonly pause: object[];
   };
   start(run: (context: JobContext) => unknown, options?: RunOptions): Promise<RunOutcome>;

@@ -3,14 +3,11 @@ import pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 
 import { sendPrepared } from '../../../../functions/platforms/node/pg.ts';
+import { callRow, callSql } from '../../../../shared/database/call-sql.ts';
 import { createTypeParsers } from '../../../../shared/database/driver.ts';
 import type { Sql, SqlRow, SqlValue } from '../../../../shared/lib/ports.ts';
-import type { Lease } from '../../../../shared/worker/store.ts';
-import { claimBatch } from '../../../sql/support/leases/claim-batch.ts';
-import { claim } from '../../../sql/support/leases/claim.ts';
-import { completeAndClaim } from '../../../sql/support/leases/complete-and-claim.ts';
-import { completeBatch } from '../../../sql/support/leases/complete-batch.ts';
-import { complete } from '../../../sql/support/leases/complete.ts';
+import { claimJobs, getNextJob, tryClaim } from '../../../sql/support/lease-core.ts';
+import type { Lease } from '../../../sql/support/lease-core.ts';
 
 export const QUEUE = 'bench';
 export const BATCH_SIZE = 50;
@@ -19,7 +16,7 @@ export const BATCH_LEASE_SECONDS = 60;
 
 const types = createTypeParsers(pg.types);
 
-export type HeldJob = Pick<Lease, 'jobId' | 'fencingToken'>;
+export type HeldJob = Pick<Lease, 'job_id' | 'fencing_token'>;
 
 export interface SingleCalls {
   claim(): Promise<HeldJob | undefined>;
@@ -39,34 +36,31 @@ export function leaseholdCalls(
   sql = plainSql(client),
 ): Calls {
   return {
-    claim: async () => {
-      const taken = await claim(sql, { queue: QUEUE, owner, claimId: uuidv7() });
-      return taken.outcome === 'claimed' ? taken.job : undefined;
+    claim: () => tryClaim(sql, { queue: QUEUE, owner, claim_id: uuidv7() }),
+    complete: async (job) => {
+      expectSuccess(await callRow(sql, 'complete', { ...job, owner }));
     },
-    complete: async ({ jobId, fencingToken }) => {
-      expectSuccess(await complete(sql, { jobId, owner, fencingToken }));
-    },
-    completeAndClaim: async ({ jobId, fencingToken }) => {
-      const end = await completeAndClaim(sql, {
-        jobId,
+    completeAndClaim: async (job) => {
+      const end = await callRow(sql, 'complete_and_claim', {
+        ...job,
         owner,
-        fencingToken,
         queue: QUEUE,
-        claimId: uuidv7(),
+        claim_id: uuidv7(),
       });
       expectSuccess(end);
-      return 'next' in end ? end.next : undefined;
+      return getNextJob(end);
     },
     claimBatch: (limit) =>
-      claimBatch(sql, {
+      claimJobs(sql, {
         queue: QUEUE,
         owner,
-        claimId: uuidv7(),
+        claim_id: uuidv7(),
         limit,
-        leaseSeconds: BATCH_LEASE_SECONDS,
+        lease_seconds: BATCH_LEASE_SECONDS,
       }),
-    completeBatch: async (reports) => {
-      const ends = await completeBatch(sql, { owner, reports });
+    completeBatch: async (jobs) => {
+      const reports = jobs.map(({ job_id, fencing_token }) => ({ job_id, fencing_token }));
+      const ends = await callSql(sql, 'complete_batch', { owner, reports });
       for (const end of ends) expectSuccess(end);
     },
   };
@@ -88,6 +82,6 @@ export function directSql(client: pg.ClientBase): Sql {
   };
 }
 
-function expectSuccess({ outcome }: { readonly outcome: string }): void {
+function expectSuccess({ outcome }: { readonly outcome: string | null }): void {
   if (outcome !== 'succeeded') throw new Error(`A completion was answered with ${outcome}.`);
 }
