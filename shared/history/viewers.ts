@@ -202,47 +202,33 @@ function sharedText(
 }
 
 /** The open streams, with limits for their number and their memory. */
-export class Viewers {
-  readonly #all = new Set<Viewer>();
-
-  /** Number of open streams, including ended ones whose last messages are still unread. */
-  get size(): number {
-    return this.#all.size;
-  }
-
+export class Viewers extends Set<Viewer> {
   /** Bytes that were sent but not read yet, over all streams. */
   get backlog(): number {
     let bytes = 0;
-    for (const viewer of this.#all) bytes += viewer.backlog;
+    for (const viewer of this) bytes += viewer.backlog;
     return bytes;
-  }
-
-  [Symbol.iterator](): IterableIterator<Viewer> {
-    return this.#all.values();
   }
 
   /**
    * Adds a viewer. If its actor now has too many streams, the oldest one ends, because people look at the newest. The reader of
    * the oldest reconnects later than usual. Otherwise, two readers would keep replacing each other.
    */
-  add(viewer: Viewer): void {
-    this.#all.add(viewer);
+  override add(viewer: Viewer): this {
+    super.add(viewer);
     const { actor } = viewer;
-    if (actor === undefined) return;
-    const ownStreams = [...this.#all].filter((one) => one.actor === actor && !one.gone);
+    if (actor === undefined) return this;
+    const ownStreams = [...this].filter((one) => one.actor === actor && !one.gone);
     if (ownStreams.length > MAX_FEED_VIEWERS_PER_ACTOR) {
       ownStreams[0]?.handOver(FEED_FULL_RETRY_SECONDS * 1000, 'replaced');
     }
-  }
-
-  delete(viewer: Viewer): void {
-    this.#all.delete(viewer);
+    return this;
   }
 
   /** @throws {LeaseholdError} `feed_full` when there are too many viewers */
   requireRoom(): void {
     if (this.size < MAX_FEED_VIEWERS) return;
-    for (const viewer of this.#all) if (viewer.gone) viewer.drop();
+    for (const viewer of this) if (viewer.gone) viewer.drop();
     if (this.size >= MAX_FEED_VIEWERS) throw feedFull();
   }
 
@@ -250,7 +236,7 @@ export class Viewers {
   cutSlowest(): void {
     let { backlog } = this;
     if (backlog <= MAX_FEED_BACKLOG_BYTES) return;
-    for (const viewer of [...this.#all].toSorted((one, other) => other.backlog - one.backlog)) {
+    for (const viewer of [...this].toSorted((one, other) => other.backlog - one.backlog)) {
       backlog -= viewer.backlog;
       viewer.drop();
       if (backlog <= MAX_FEED_BACKLOG_BYTES) return;
@@ -258,12 +244,12 @@ export class Viewers {
   }
 
   nextEnd(): number {
-    return Math.min(...[...this.#all].map(({ endsAt }) => endsAt));
+    return Math.min(...[...this].map(({ endsAt }) => endsAt));
   }
 
   /** Ends the streams whose time is up. Their readers get a moment to read the remaining messages. */
   endDue(now: number, random: Random): void {
-    for (const viewer of this.#all) {
+    for (const viewer of this) {
       if (viewer.endsAt > now) continue;
       if (viewer.gone) viewer.drop();
       else {

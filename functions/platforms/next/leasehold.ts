@@ -16,8 +16,7 @@ import { parseMount } from '../../http/mount.ts';
 import { checkCount, getWorkerName } from '../../leasehold.ts';
 import { createJsonLogger, guardLogger } from '../../logger.ts';
 import { createNodeJobs } from '../node/leasehold.ts';
-import type { NodeJobs, NodeOptions } from '../node/leasehold.ts';
-import type { Running, StartOptions } from '../node/start.ts';
+import type { NodeJobs, NodeOptions, Running, StartOptions } from '../node/leasehold.ts';
 import { createFunctionHost } from './function-host.ts';
 
 type RouteHandler = (request: Request) => Promise<Response>;

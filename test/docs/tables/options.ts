@@ -8,7 +8,7 @@ const INTERFACES = {
   'job-options': ['shared/jobs/define-job.ts', 'JobOptions'],
   'enqueue-options': ['shared/jobs/define-job.ts', 'EnqueueOptions'],
   'app-options': ['functions/options.ts', 'LeaseholdOptions'],
-  'start-options': ['functions/platforms/node/start.ts', 'StartOptions'],
+  'start-options': ['functions/platforms/node/leasehold.ts', 'StartOptions'],
   context: ['shared/jobs/context.ts', 'JobContext', 'shared/jobs/context.ts', 'AttemptContext'],
   steps: ['shared/steps/steps.ts', 'Steps'],
   'step-options': ['shared/steps/steps.ts', 'StepOptions'],
