@@ -68,7 +68,7 @@ export function toJobFields(options: EnqueueOptions) {
   });
 }
 
-/** Creates the schemas of the options. `request`: what a caller may send. `response`: what only a whole job shows. */
+/** Creates the schemas of the options. `request`: what a caller may send. `response`: what a whole job or a schedule shows too. */
 export function createOptionSchemas(array: typeof Zod.array, fields: typeof Fields) {
   const { count, integer, jobHeaders, keyText, oneOf } = fields;
   const tagsRule = `must be an array of at most ${MAX_TAGS} tags`;

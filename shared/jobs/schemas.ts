@@ -39,9 +39,11 @@ export const ATTEMPT_OUTCOMES = [
 ] as const;
 export const NEXT_STATES = ['succeeded', 'pending', 'dead', 'escalated', 'cancelled'] as const;
 
-const optionSchemas = createOptionSchemas(z.array, fields);
-/** The options of a new job. Single jobs, batches and schedules share this list. */
-export const jobOptions = optionSchemas.request;
+/** The options of a job, in requests and in responses. Single jobs, batches and schedules share both lists. */
+export const { request: jobOptions, response: shownJobOptions } = createOptionSchemas(
+  z.array,
+  fields,
+);
 
 const WAITS = ['sleep', 'signal', 'join', 'question'] as const;
 /** `duplicate`: another job had the dedup key, and the parent does not wait for it. */
@@ -160,7 +162,7 @@ export const job = named(
     ...summaryFields,
     payload: anyJson,
     headers: anyObject,
-    ...optionSchemas.response,
+    ...shownJobOptions,
     result: anyJson,
     /** Why a job that succeeded has no result, or null. */
     result_problem: z.string().nullable(),

@@ -42,7 +42,7 @@ import { callValue } from '../database/call-sql.ts';
 import type { Changed } from '../dispatch/changed.ts';
 import { PRIORITIES } from '../jobs/options.ts';
 import { applyDefinition } from '../jobs/payload.ts';
-import { jobOptions } from '../jobs/schemas.ts';
+import { jobOptions, shownJobOptions } from '../jobs/schemas.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { MAX_MISSED_SLOTS, MAX_PAYLOAD_BYTES, SHOWN_SLOTS } from '../lib/limits.ts';
@@ -101,9 +101,7 @@ const summaryFields = {
   priority: z.enum(PRIORITIES),
   /** Null for this or one of the next options means the default of a new job. */
   max_attempts: count.nullable(),
-  max_unknown_attempts: count.nullable(),
-  escalate_after: count.nullable(),
-  retry_budget_seconds: count.nullable(),
+  ...shownJobOptions,
   schema_version: count.nullable(),
   ordering_key: z.string().nullable(),
   dedup_key: z.string().nullable(),

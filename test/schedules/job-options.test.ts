@@ -2,7 +2,8 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
-import type { NewJob } from '../../shared/jobs/options.ts';
+import { toJobFields } from '../../shared/jobs/options.ts';
+import type { EnqueueOptions } from '../../shared/jobs/options.ts';
 import { jobOptions } from '../../shared/jobs/schemas.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
 import { createTickWorld } from './support/tick-world.ts';
@@ -84,9 +85,8 @@ test.each([
 });
 
 test('F.15 the database refuses a misspelt job option in a transaction', async () => {
-  const job = { id: uuidv7(), queue: 'q', type: 't', payload: null, delaySeconds: 60 } as NewJob;
-  const [sent] = JSON.parse(JSON.stringify([job])) as [object];
-  await expect(enqueueBySql(sent)).rejects.toMatchObject({
-    message: expect.stringContaining('delay_seconds: is not a known option') as string,
+  const fields = toJobFields({ delaySeconds: 60 } as EnqueueOptions);
+  await expect(enqueueBySql(fields)).rejects.toMatchObject({
+    message: expect.stringContaining('delaySeconds: is not a known option') as string,
   });
 });
