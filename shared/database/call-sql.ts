@@ -25,7 +25,7 @@ export const MAX_DISCARDS = 32;
 export const LEFT_OPEN =
   'A connection of your pool was in an open transaction, which was rolled back. Commit or roll back before you release a client.';
 
-type RoutineName = keyof Routines;
+export type RoutineName = keyof Routines;
 /** The arguments of a routine by their SQL names, without `p_`. */
 export type Args<Name extends RoutineName> = Readonly<Routines[Name]['args']>;
 /** The columns of a routine. The catalogue does not say which of them can be null. */

@@ -136,8 +136,6 @@ export const problem = named(
   }),
 );
 
-type WakeRequest = z.input<typeof wakeRequest>;
-
 /** A call that needs neither a token nor the database. */
 export const open = { access: 'public', queueCheck: 'none', database: false } as const;
 
