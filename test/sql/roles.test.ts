@@ -297,9 +297,10 @@ describe('leasehold.apply_grants', () => {
   });
 
   test('the service role can execute every operation of the product', async () => {
-    const called = ['queue', 'outbox', 'inbox']
-      .flatMap((folder) => sourceFiles(`shared/${folder}`, ['.ts']))
-      .flatMap(({ text }) => [...text.matchAll(/leasehold\.(\w+)\(/g)])
+    const called = sourceFiles('shared', ['.ts'])
+      .flatMap(({ text }) => [
+        ...text.matchAll(/\bcall(?:Sql|Row|Value)\b[^(\n]*\(\s*[\w.]+,\s*'(\w+)'/g),
+      ])
       .map(([, name]) => name);
     expect(called.length).toBeGreaterThan(30);
     expect([...new Set(called)].filter((name) => !SERVICE.includes(name ?? ''))).toEqual([]);

@@ -72,7 +72,7 @@ describe('S2.4 after the third failure a job needs a person', () => {
   test('no worker gets it a fourth time, and a person takes and completes it', async () => {
     await configureQueue('thrice');
     const id = await addJob(app, 'thrice');
-    for (const outcome of ['pending', 'pending', 'dead']) {
+    for (const outcome of ['pending', 'pending', 'escalated']) {
       const job = await claimJob(app, 'thrice', {}, { actor: 'agent-7' });
       const answer = await report(
         app,
@@ -82,7 +82,6 @@ describe('S2.4 after the third failure a job needs a person', () => {
         { actor: 'agent-7' },
       );
       expect(answer.body['outcome']).toBe(outcome);
-      expect(answer.body['escalated']).toBe(outcome === 'dead' ? true : undefined);
     }
     expect(await claimJobs(app, 'thrice')).toEqual([]);
     const { body } = await app.call('GET', '/v1/escalations?queue=thrice');

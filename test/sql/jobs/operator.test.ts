@@ -258,7 +258,7 @@ describe('leasehold.snooze, leasehold.release, leasehold.release_lease and lease
     await makeDue(db.pool, jobId);
     expect(await claimJob(db.sql, 'r7')).toMatchObject({
       job_id: jobId,
-      lease_remaining_ms: 30_000,
+      lease_remaining_ms: '30000',
     });
   });
 });

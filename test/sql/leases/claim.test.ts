@@ -62,8 +62,8 @@ describe('leasehold.claim', () => {
     expect(rows).toEqual([{ lease: 40, run: 100, by_database_clock: true }]);
     expect(job).toMatchObject({
       lease_seconds: 40,
-      lease_remaining_ms: 40_000,
-      run_remaining_ms: 100_000,
+      lease_remaining_ms: '40000',
+      run_remaining_ms: '100000',
     });
   });
 

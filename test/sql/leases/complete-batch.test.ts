@@ -35,7 +35,12 @@ describe('leasehold.complete_batch', () => {
     expect(taken.map(({ job_id: jobId }) => jobId)).toEqual(jobs.map(({ id }) => id));
     const reports = taken.map((job, result) => ({ ...job, result }));
     expect(await callSql(db.sql, 'complete_batch', { owner, reports })).toEqual(
-      jobs.map(() => ({ outcome: 'succeeded' })),
+      reports.map(({ job_id }) => ({
+        job_id,
+        outcome: 'succeeded',
+        keyed_queue: null,
+        wakes_parent: null,
+      })),
     );
     for (const { job_id: jobId, result } of reports) {
       expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
@@ -62,14 +67,14 @@ describe('leasehold.complete_batch', () => {
     const reports = [plain, expired, stale, foreign, cancelled, keyed, large, plain];
     for (let call = 0; call < 2; call += 1) {
       expect(await callSql(db.sql, 'complete_batch', { owner, reports })).toMatchObject([
-        { outcome: 'succeeded' },
+        { outcome: 'succeeded', keyed_queue: null },
         { outcome: 'lease_lost' },
         { outcome: 'lease_lost' },
         { outcome: 'lease_lost' },
         { outcome: 'cancelled', keyed_queue: 'cancelled' },
         { outcome: 'succeeded', keyed_queue: 'keyed' },
-        { outcome: 'succeeded' },
-        { outcome: 'succeeded' },
+        { outcome: 'succeeded', keyed_queue: null },
+        { outcome: 'succeeded', keyed_queue: null },
       ]);
     }
     expect(await eventTypes(db.pool, plain.job_id)).toEqual(['created', 'claimed', 'completed']);

@@ -87,8 +87,8 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.c
     const before = await snapshot(db.pool, jobId);
     expect(await tryClaimAsPerson(db.sql, input)).toEqual({
       ...first,
-      lease_remaining_ms: expect.any(Number) as number,
-      run_remaining_ms: expect.any(Number) as number,
+      lease_remaining_ms: expect.any(String) as string,
+      run_remaining_ms: expect.any(String) as string,
     });
     expect(await snapshot(db.pool, jobId)).toBe(before);
     await callRow(db.sql, 'heartbeat', {

@@ -8,6 +8,7 @@ import { createRegistry } from '../../../shared/jobs/registry.ts';
 import type { Job as JobDocument } from '../../../shared/jobs/schemas.ts';
 import { createAppHarness } from '../../routes/support/app-harness.ts';
 import type { Answer, AppHarness, Overrides } from '../../routes/support/app-harness.ts';
+import { toContextLease } from '../../sql/support/lease-core.ts';
 import type { HeldLease } from './held-lease.ts';
 
 /** What `leasehold()` returns, over a real database. Wake-ups are recorded, and start nothing. */
@@ -68,6 +69,12 @@ export async function createJobsHarness(
         { deps: createDeps(overrides) },
         await app.request('POST', '/v1/work', { body: { queue } }),
       ),
-    holderOf: (lease) => extend({ lease, attempt: 1 } as unknown as JobContext, lease),
+    holderOf: (held) => {
+      const lease = toContextLease(held);
+      return extend({ lease, attempt: 1 } as unknown as JobContext, {
+        ...lease,
+        queue: held.queue,
+      });
+    },
   };
 }
