@@ -67,7 +67,7 @@ async function* take(actor: Actor): Steps<HeldLease | undefined> {
   const input = {
     owner,
     claim_id: actor.uuid(),
-    leaseSeconds: random.chance(0.85) ? random.between(1, 3) : LONG_SECONDS,
+    lease_seconds: random.chance(0.85) ? random.between(1, 3) : LONG_SECONDS,
     ...(wish === 'queue' && { queues: [random.pick(world.weather.queues) ?? 'plain'] }),
     ...(jobId !== undefined && { job_id: jobId }),
   };
