@@ -154,7 +154,7 @@ describe('leasehold.retry and leasehold.lock_job_keys', () => {
   test('of two dead jobs with the same dedup key, only one is retried', async () => {
     const a = await addDeadJob('pair', { dedup_key: 'K' });
     const b = await addDeadJob('pair', { dedup_key: 'K' });
-    const outcomes = (await retryJobs([a, b])).map((one) => one.outcome).sort();
+    const outcomes = (await retryJobs([a, b])).map((one) => String(one.outcome)).sort();
     expect(outcomes).toEqual(['dedup_key_taken', 'retried']);
   });
 
@@ -176,7 +176,7 @@ describe('leasehold.retry and leasehold.lock_job_keys', () => {
     expect(
       answers
         .flat()
-        .map((one) => one.outcome)
+        .map((one) => String(one.outcome))
         .sort(),
     ).toEqual(['not_dead', 'not_dead', 'retried']);
     expect((await eventTypes(db.pool, jobId)).filter((type) => type === 'retried')).toHaveLength(1);

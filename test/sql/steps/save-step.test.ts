@@ -25,8 +25,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
       for (const other of ['done', 'failed', 'retrying', 'begun']) {
         expect(await lab.save(second, 'a', other)).toEqual({ outcome: 'exists', state, result });
       }
-      const { job_id: job_id, owner, fencing_token: fencing_token } = second;
-      const loaded = await callSql(db.sql, 'load_steps', { job_id, owner, fencing_token });
+      const loaded = await callSql(db.sql, 'load_steps', second);
       expect(loaded).toMatchObject([{ result }]);
       expect((await lab.waitFor(second, { name: 'a' })).outcome).toBe('step_changed');
     },

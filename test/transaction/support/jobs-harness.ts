@@ -71,10 +71,7 @@ export async function createJobsHarness(
       ),
     holderOf: (held) => {
       const lease = toContextLease(held);
-      return extend({ lease, attempt: 1 } as unknown as JobContext, {
-        ...lease,
-        queue: held.queue,
-      });
+      return extend({ lease, attempt: 1 } as unknown as JobContext, held);
     },
   };
 }
