@@ -14,7 +14,7 @@ import {
 } from '../../shared/lib/http.ts';
 import { safeText } from '../../shared/lib/json.ts';
 import { webTimer } from '../../shared/lib/web-ports.ts';
-import { TargetRefused } from '../../shared/worker/guarded-fetch.ts';
+import { TargetRejected } from '../../shared/worker/guarded-fetch.ts';
 import type { GuardedInit } from '../../shared/worker/guarded-fetch.ts';
 
 const MAX_RESPONSE_BYTES = 4000;
@@ -76,7 +76,7 @@ async function fetchOrTransient(
   try {
     return await context.fetch(url, init);
   } catch (cause) {
-    if (cause instanceof TargetRefused) throw cause;
+    if (cause instanceof TargetRejected) throw cause;
     const message = `The receiver did not answer${networkReason(cause)}.`;
     throw new TransientError('http_unreachable', message, { cause });
   }

@@ -15,17 +15,17 @@ export interface GuardedInit {
 /**
  * Like the global `fetch`, but safe for URLs from outside: it never reaches private networks and follows no redirects.
  *
- * @throws {TargetRefused} when the URL is not allowed; then no request was sent
+ * @throws {TargetRejected} when the URL is not allowed; then no request was sent
  */
 export type GuardedFetch = (url: string | URL, init?: GuardedInit) => Promise<Response>;
 
 /** The deployment does not allow requests to this URL, so a retry cannot help. */
-export class TargetRefused extends PermanentError {
+export class TargetRejected extends PermanentError {
   /** Completes a sentence that begins with "The URL". It does not contain the URL. */
   readonly problem: string;
 
   constructor(problem: string) {
-    super('target_refused', `The URL ${problem}.`);
+    super('target_rejected', `The URL ${problem}.`);
     this.problem = problem;
   }
 }
@@ -42,7 +42,7 @@ export function guardedFetch(outbound: Outbound, targets: PushTargetPolicy): Gua
       String(url),
       listedOnly ? { ...targets, allowedHosts } : targets,
     );
-    if (!target.ok) throw new TargetRefused(target.problem);
+    if (!target.ok) throw new TargetRejected(target.problem);
     const request = new Request(target.url, { ...init, redirect: 'manual' });
     return await fetchTarget(outbound, target, request);
   };
@@ -52,7 +52,7 @@ export function guardedFetch(outbound: Outbound, targets: PushTargetPolicy): Gua
  * Sends a request to a target that `checkPushTarget` allowed. If the runtime can resolve host names, this function checks
  * the addresses too and connects to one of them.
  *
- * @throws {TargetRefused} when the name resolves to a private address
+ * @throws {TargetRejected} when the name resolves to a private address
  */
 export async function fetchTarget(
   outbound: Outbound,
@@ -64,6 +64,6 @@ export async function fetchTarget(
   // The caller may have cancelled the request during the look-up.
   request.signal.throwIfAborted();
   const problem = targetAddressesProblem(addresses);
-  if (problem !== undefined) throw new TargetRefused(problem);
+  if (problem !== undefined) throw new TargetRejected(problem);
   return await outbound.fetch(request, { addresses });
 }

@@ -35,7 +35,7 @@ import { traceHeaders } from '../lib/tracing.ts';
 import { signWebhookWithAll } from '../lib/webhook.ts';
 import { failed, Interruption } from './ending.ts';
 import type { Ending } from './ending.ts';
-import { fetchTarget, TargetRefused } from './guarded-fetch.ts';
+import { fetchTarget, TargetRejected } from './guarded-fetch.ts';
 import type { Store } from './store.ts';
 
 /** The settings of a pushed queue. */
@@ -147,7 +147,7 @@ function toHeaders(job: HandlerJob<unknown>, fencingToken: string, leaseSeconds:
 }
 
 function unreachable(error: unknown): Sent {
-  return error instanceof TargetRefused
+  return error instanceof TargetRejected
     ? notSent('push_target_rejected', `The target_url ${error.problem}.`)
     : notSent('push_unreachable', `The target could not be reached${networkReason(error)}.`);
 }

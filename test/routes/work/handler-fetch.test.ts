@@ -97,13 +97,13 @@ describe('F.30 a job cannot make its handler call a private network', () => {
   ] as const)('%s', async (_name, type, settings) => {
     const { requests, dead } = await send(type, hostile, settings);
     expect(requests).toEqual([]);
-    expect(dead.map(({ code }) => code)).toEqual(hostile.map(() => 'target_refused'));
+    expect(dead.map(({ code }) => code)).toEqual(hostile.map(() => 'target_rejected'));
   });
 
   test('with a name that resolves to a private address', async () => {
     const outbound = { ...webOutbound, lookup: async () => ['93.184.215.14', '10.0.0.1'] };
     const sent = await send('page.read', ['https://rebinds.example.com/'], {}, outbound);
-    expect(sent).toMatchObject({ requests: [], dead: [{ code: 'target_refused' }] });
+    expect(sent).toMatchObject({ requests: [], dead: [{ code: 'target_rejected' }] });
   });
 
   test('with a redirect', async () => {
@@ -128,7 +128,7 @@ describe('F.30 the built-in handler http.request', () => {
     expect(requests).toEqual([]);
     expect(dead).toMatchObject([
       {
-        code: 'target_refused',
+        code: 'target_rejected',
         message: 'The URL must have a host that LEASEHOLD_FETCH_ALLOWED_HOSTS lists.',
       },
     ]);
@@ -144,6 +144,6 @@ describe('F.30 the built-in handler http.request', () => {
   test('does not use the list of hosts for push queues', async () => {
     const settings = { LEASEHOLD_PUSH_ALLOWED_HOSTS: `127.0.0.1:${inner.port}` };
     const sent = await send('http.request', [inner.url('/hook')], settings);
-    expect(sent).toMatchObject({ requests: [], dead: [{ code: 'target_refused' }] });
+    expect(sent).toMatchObject({ requests: [], dead: [{ code: 'target_rejected' }] });
   });
 });
