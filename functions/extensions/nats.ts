@@ -3,7 +3,6 @@ import { credsAuthenticator, errors, headers as natsHeaders, wsconnect } from '@
 import type { NatsConnection } from '@nats-io/nats-core';
 
 import { safeText } from '../../shared/lib/json.ts';
-import { NATS_TIMEOUT_MS } from '../../shared/lib/limits.ts';
 import { cloudEventAttributes, cloudEventHeaders } from '../../shared/outbox/cloud-events.ts';
 import type { PublishedEvent } from '../../shared/outbox/events.ts';
 import type { Publisher, PublishOutcome } from '../../shared/outbox/publish.ts';
@@ -11,6 +10,9 @@ import { relayPass } from '../../shared/outbox/relay.ts';
 import { parseNatsTarget } from '../../shared/outbox/settings.ts';
 import type { NatsTarget } from '../../shared/outbox/settings.ts';
 import type { Extension } from '../extension.ts';
+
+/** Time-out for connecting to NATS, and for its acknowledgement of an event. */
+const NATS_TIMEOUT_MS = 5000;
 
 /**
  * Publishes events of the outbox to NATS JetStream, if `LEASEHOLD_OUTBOX_NATS_URL` is set.

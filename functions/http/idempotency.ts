@@ -1,11 +1,14 @@
 import { callRow, callSql } from '../../shared/database/call-sql.ts';
 import { errorFields, invalidRequest, LeaseholdError } from '../../shared/lib/errors.ts';
 import { utf8Bytes } from '../../shared/lib/json.ts';
-import { MAX_IDEMPOTENCY_KEY_CHARS, MAX_STORED_RESPONSE_BYTES } from '../../shared/lib/limits.ts';
+import { MAX_IDEMPOTENCY_KEY_CHARS } from '../../shared/lib/limits.ts';
 import type { Ids } from '../../shared/lib/ports.ts';
 import { readBody } from './body.ts';
 import { knownError, problemResponse, PROBLEMS } from './problems.ts';
 import type { HttpDeps, Route, RouteContext } from './route.ts';
+
+/** Size of a response that is stored for its idempotency key. A larger one is created again from the same ids. */
+const MAX_STORED_RESPONSE_BYTES = 1024 * 1024;
 
 const HEADER = 'idempotency-key';
 /** Headers that a replayed response needs, besides status and body. */

@@ -7,12 +7,13 @@ import {
   MAX_JOB_HEADERS_BYTES,
   MAX_PAGE_SIZE,
   MAX_QUEUE_NAME_CHARS,
-  MAX_SCHEDULE_NAME_CHARS,
   MAX_TYPE_NAME_CHARS,
 } from '../lib/limits.ts';
 import { isValidName, nameRule } from '../lib/names.ts';
 import { stating } from '../lib/parse.ts';
 import { utcInstant } from '../lib/time.ts';
+
+const MAX_SCHEDULE_NAME_CHARS = 128;
 
 /** The schemas that have a name in the OpenAPI document. Not zod's global registry, which belongs to the app. */
 export const NAMED_SCHEMAS = new Map<string, z.ZodType>();

@@ -12,10 +12,12 @@
  * `schema.ts` checks that the database fits this code. Calls inside the app's transaction go another way: see `shared/transaction/`.
  */
 import { LeaseholdError } from '../lib/errors.ts';
-import { MAX_CLAIM_RECOVERIES } from '../lib/limits.ts';
 import type { Sql, SqlOptions, SqlValue } from '../lib/ports.ts';
 import { PARAMETERS } from './routines.ts';
 import type { Routines } from './routines.ts';
+
+/** Repeats of a claim after a broken job was quarantined. */
+const MAX_CLAIM_RECOVERIES = 3;
 
 /** Ends a statement that runs outside of a transaction. A front adds jobs and events only for such statements. */
 export const AUTOCOMMIT = '/* autocommit */';

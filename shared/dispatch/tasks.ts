@@ -4,12 +4,7 @@ import { callSql, callValue, queryClaim } from '../database/call-sql.ts';
 import { ensureSchema, reportMismatch } from '../database/schema.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { errorFields } from '../lib/errors.ts';
-import {
-  DEFAULT_LEASE_SECONDS,
-  MAX_WAKE_QUEUES,
-  PUBLISH_ATTEMPTS,
-  RELAY_LEASE_SECONDS,
-} from '../lib/limits.ts';
+import { MAX_WAKE_QUEUES, PUBLISH_ATTEMPTS, RELAY_LEASE_SECONDS } from '../lib/limits.ts';
 import { tracedClaim } from '../lib/tracing.ts';
 import type { RelayReport } from '../outbox/relay.ts';
 import type { QueueDocument } from '../queues/schemas.ts';
@@ -31,6 +26,8 @@ import { PUSH_OWNER } from './changed.ts';
 import { afterCommit, setClock } from './dispatcher.ts';
 import type { DispatchDeps, Task } from './platform.ts';
 import { runUpkeep } from './upkeep.ts';
+
+const DEFAULT_LEASE_SECONDS = 30;
 
 /** A poked worker waits at most this long for the clock before it claims. */
 const ARM_MS = 1000;

@@ -1,15 +1,16 @@
 import { callRow, callSql, callValue } from '../database/call-sql.ts';
 import { errorFields } from '../lib/errors.ts';
-import {
-  IDEMPOTENCY_KEY_HOURS,
-  MAX_QUARANTINED_LOGGED,
-  MAX_RETENTION_CALLS,
-  MAX_RETENTION_ROWS,
-  RETENTION_EVERY_SECONDS,
-  TICK_NOTED_EVERY_SECONDS,
-} from '../lib/limits.ts';
+import { MAX_RETENTION_CALLS, MAX_RETENTION_ROWS } from '../lib/limits.ts';
 import { MAX_ROLL_UP_CALLS_PER_PASS, rollUpStats } from '../stats/stats.ts';
 import type { DispatchDeps } from './platform.ts';
+
+/** Log lines per tick about jobs that were quarantined. */
+const MAX_QUARANTINED_LOGGED = 10;
+/** The database records successful ticks only this often, so that the row is not updated all the time. */
+const TICK_NOTED_EVERY_SECONDS = 5 * 60;
+const RETENTION_EVERY_SECONDS = 60 * 60;
+/** Responses are stored for their idempotency keys for at least this long. */
+const IDEMPOTENCY_KEY_HOURS = 24;
 
 /**
  * The part of a tick that starts no job: it names broken jobs in the log, updates the charts, and once per hour deletes old

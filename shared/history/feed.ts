@@ -21,16 +21,10 @@ import { defined } from '../lib/collections.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { JsonObject } from '../lib/json.ts';
 import {
-  FEED_GAP_MS,
-  FEED_OVERVIEW_GAP_MS,
   FEED_PACE_MS,
-  MAX_EARLY_POLL_MS,
   MAX_FEED_EVENTS,
-  MAX_FEED_RETRY_MS,
   MAX_RECENT_EVENTS,
   MAX_SINGLE_BATCH_PAGES,
-  MAX_STREAM_MS,
-  MIN_EARLY_POLL_MS,
   MIN_RECONNECT_MS,
   STREAM_HEARTBEAT_MS,
 } from '../lib/limits.ts';
@@ -39,6 +33,18 @@ import type { LogChanges, LogEvent } from './api.ts';
 import type { LiveFeed, ViewerRequest } from './log.ts';
 import { Viewer, Viewers } from './viewers.ts';
 import type { SharedTexts } from './viewers.ts';
+
+/** Longest duration of a live stream. The browser then reconnects and continues where it stopped. */
+const MAX_STREAM_MS = 5 * 60 * 1000;
+/** Shortest pause between two reads of the live feed, however many changes there are. */
+const FEED_GAP_MS = 200;
+/** Events stay early while an older transaction is running. The feed checks them again after growing pauses. */
+const MIN_EARLY_POLL_MS = 250;
+const MAX_EARLY_POLL_MS = 30 * 1000;
+/** Longest pause after a failed read. The pauses grow up to this. */
+const MAX_FEED_RETRY_MS = 10 * 1000;
+/** Shortest pause between two overviews. They are sent only after changes. */
+const FEED_OVERVIEW_GAP_MS = 2000;
 
 interface FeedPorts extends WaitPorts {
   readonly sql: Sql;

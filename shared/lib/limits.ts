@@ -1,4 +1,4 @@
-/** All limits of the product. Each name ends with its unit, and each limit has a test at its edge. */
+/** The limits that several files, the docs or the tests share. A limit with one user stands in that file. Each name ends with its unit. */
 
 export const MAX_QUEUE_NAME_CHARS = 128;
 export const MAX_TYPE_NAME_CHARS = 128;
@@ -31,7 +31,6 @@ export const MAX_ATTEMPTS = 100;
 /** Longest delay of a job. */
 export const MAX_DELAY_SECONDS = 366 * 24 * 60 * 60;
 
-export const DEFAULT_LEASE_SECONDS = 30;
 export const MIN_LEASE_SECONDS = 1;
 export const MAX_LEASE_SECONDS = 60 * 60;
 export const MAX_RUN_SECONDS = 24 * 60 * 60;
@@ -57,8 +56,7 @@ export const MAX_FIELD_PROBLEMS = 20;
 
 /** Size of the headers that are stored with a job, such as its trace context, as JSON text. */
 export const MAX_JOB_HEADERS_BYTES = 8 * 1024;
-/** A longer `tracestate` is dropped. */
-export const MAX_TRACE_HEADER_CHARS = 512;
+
 export const MAX_SCHEMA_VERSION = 1_000_000;
 
 /** A worker stops this long before its lease ends, or a tenth of the lease if that is shorter. */
@@ -76,8 +74,6 @@ export const REPORT_MARGIN_MS = 2000;
 export const MAX_WAKE_QUEUES = 32;
 /** Shortest pause between two messages from one isolate to the wake clock. Each carries the earliest due time. */
 export const WAKE_BATCH_MS = 50;
-/** Messages that one request sends on behalf of other requests of its isolate. */
-export const MAX_WAKE_BATCHES = 8;
 /** Time-out for telling the wake clock about a due time. After that, the regular check of the database finds the job. */
 export const WAKE_TIMEOUT_MS = 10_000;
 /** An alarm that is later than this is considered lost. Platforms may be a minute late when they move an object. */
@@ -94,26 +90,19 @@ export const MAX_SAFETY_SWEEP_MINUTES = 7 * 24 * 60;
 /** Bounds for the pause between two polls while work is due. The pause grows while nothing happens. */
 export const MIN_POLL_MS = 100;
 export const MAX_POLL_MS = 60 * 60 * 1000;
-/** Log lines per tick about jobs that were quarantined. */
-export const MAX_QUARANTINED_LOGGED = 10;
-/** Repeats of a claim after a broken job was quarantined. */
-export const MAX_CLAIM_RECOVERIES = 3;
 
 /** Length of ordering keys, dedup keys and effect keys. */
 export const MAX_KEY_CHARS = 200;
 export const MAX_TAGS = 20;
 export const MAX_TAG_CHARS = 100;
 export const MAX_IDEMPOTENCY_KEY_CHARS = 255;
-/** Size of a response that is stored for its idempotency key. A larger one is created again from the same ids. */
-export const MAX_STORED_RESPONSE_BYTES = 1024 * 1024;
 
 /** Longest wait of a long poll. */
 export const MAX_WAIT_SECONDS = 20;
 /** Waiting requests per isolate, per caller and in total. Any further request gets its response at once. */
 export const MAX_WAITS_PER_ACTOR = 50;
 export const MAX_WAITS = 200;
-/** Time reserved at the end of a waiting invocation for writing the response. */
-export const WAIT_MARGIN_MS = 2000;
+
 export const MAX_CLAIM_BATCH = 100;
 /** Queues per claim. Each empty queue costs one more round trip. */
 export const MAX_CLAIM_QUEUES = 10;
@@ -135,8 +124,7 @@ export const MAX_PERSON_LEASE_SECONDS = 24 * 60 * 60;
 export const MAX_RESOLVED_JOBS = 1000;
 /** Dead jobs that one filter may match. Each call resolves `MAX_RESOLVED_JOBS` of them. */
 export const MAX_MATCHING_JOBS = 100_000;
-/** Ids in the response to a dry run. */
-export const MAX_SAMPLE_IDS = 20;
+
 export const MAX_RETRIES_PER_SECOND = 1000;
 /** Size of what a job gets from outside, as JSON text: a signal's payload, or the result that a person gives a step. */
 export const MAX_STEP_INPUT_BYTES = 64 * 1024;
@@ -163,43 +151,25 @@ export const MIN_SNOOZE_SECONDS = 1;
 export const PUSH_TIMEOUT_MS = 20_000;
 /** Longest wait for the body after the status has arrived. Only the status decides the outcome. */
 export const RESPONSE_BODY_MS = 2000;
-/** How much is stored of the response to a successful push. */
-export const MAX_PUSH_RESPONSE_BYTES = 4 * 1024;
 /** How much is stored of the response to a failed push or request. */
 export const MAX_FAILED_RESPONSE_CHARS = 1000;
 
 /** A scheduled time counts as missed if it is older than this. Ticks come once a minute, or a little later. */
 export const ON_TIME_SECONDS = 90;
-export const MAX_SCHEDULE_NAME_CHARS = 128;
+
 /** Missed times that one schedule can catch up on. */
 export const MAX_MISSED_SLOTS = 100;
-/** Schedules that a tick reads at a time, and the number of reads per tick. */
-export const MAX_TICK_SCHEDULES = 100;
-export const MAX_TICK_READS = 5;
-/** Schedules that a tick handles at the same time. Workers allow six open connections. */
-export const MAX_CONCURRENT_FIRINGS = 5;
 /** Latest attempts in a response about a job. The event log has all of them. */
 export const MAX_SHOWN_ATTEMPTS = 100;
 /** Up to this size, a tool's result for an AI agent is also sent as text. */
 export const MAX_AGENT_TEXT_BYTES = 512 * 1024;
-/** Upcoming times in a response about a schedule. */
-export const SHOWN_SLOTS = 5;
-/** The database records successful ticks only this often, so that the row is not updated all the time. */
-export const TICK_NOTED_EVERY_SECONDS = 5 * 60;
-export const RETENTION_EVERY_SECONDS = 60 * 60;
 /** Rows per table that one retention call deletes, and calls per pass. */
 export const MAX_RETENTION_ROWS = 5000;
 export const MAX_RETENTION_CALLS = 20;
-/** Responses are stored for their idempotency keys for at least this long. */
-export const IDEMPOTENCY_KEY_HOURS = 24;
 
 /** Events that a relay takes at a time, and its lease on their shard. */
 export const RELAY_BATCH_EVENTS = 100;
 export const RELAY_LEASE_SECONDS = 30;
-/** A relay marks published events at least this often. After a crash, only unmarked events are sent twice. */
-export const RELAY_BATCH_MS = 5000;
-/** Events that a relay publishes at the same time, each of another aggregate. Workers allow six open connections. */
-export const MAX_CONCURRENT_PUBLISHES = 5;
 /** A relay starts no further batch after this time. */
 export const MAX_RELAY_MS = 20_000;
 /** Attempts per event before it is quarantined. */
@@ -209,18 +179,13 @@ export const DEFAULT_PAYLOAD_DAYS = 30;
 export const DEFAULT_EVENT_DAYS = 90;
 export const DEFAULT_INBOX_DAYS = 90;
 export const MAX_RETENTION_DAYS = 36_500;
-/** A relay stops if it cannot reach the receiver this many times in a row. */
-export const MAX_AWAY_IN_A_ROW = 5;
 /** A relay waits this long until an event is published. */
 export const PUBLISH_TIMEOUT_MS = 15_000;
-/** Time-out for connecting to NATS, and for its acknowledgement of an event. */
-export const NATS_TIMEOUT_MS = 5000;
+
 export const MAX_AGGREGATE_ID_CHARS = 200;
 /** Events that one call can replay or skip. */
 export const MAX_CHOSEN_EVENTS = 100;
 
-/** Longest duration of a live stream. The browser then reconnects and continues where it stopped. */
-export const MAX_STREAM_MS = 5 * 60 * 1000;
 /** A stream without news sends a heartbeat this often. */
 export const STREAM_HEARTBEAT_MS = 15 * 1000;
 /** A viewer with more unread data than this is disconnected. It catches up after it reconnects. */
@@ -240,17 +205,8 @@ export const MIN_RECONNECT_MS = 500;
 export const MAX_RECONNECT_MS = 3000;
 /** Events per read of the live feed: this many stable events, and this many early ones. */
 export const MAX_FEED_EVENTS = 200;
-/** Shortest pause between two reads of the live feed, however many changes there are. */
-export const FEED_GAP_MS = 200;
 /** On platforms without change notices, the live feed reads this often while it has viewers. */
 export const FEED_PACE_MS = 2000;
-/** Events stay early while an older transaction is running. The feed checks them again after growing pauses. */
-export const MIN_EARLY_POLL_MS = 250;
-export const MAX_EARLY_POLL_MS = 30 * 1000;
-/** Longest pause after a failed read. The pauses grow up to this. */
-export const MAX_FEED_RETRY_MS = 10 * 1000;
-/** Shortest pause between two overviews. They are sent only after changes. */
-export const FEED_OVERVIEW_GAP_MS = 2000;
 /** Stable events that the feed keeps in memory for viewers that reconnect. */
 export const MAX_RECENT_EVENTS = 2000;
 /** Metrics are cached for at least this long, and for an hour at most if changes may go unnoticed. */
@@ -260,8 +216,6 @@ export const MAX_METRICS_CACHE_MS = 60 * 60 * 1000;
 export const FEED_BATCH_MS = 100;
 /** Time-out of a change notice to the live feed. */
 export const FEED_HINT_TIMEOUT_MS = 5000;
-/** Longest stream on platforms that don't notice when a viewer leaves. There you pay for each stream until it ends. */
-export const MAX_UNWATCHED_STREAM_MS = 60 * 1000;
 /** Pages of changes per response on platforms that cannot stream. Further changes come with the next response. */
 export const MAX_SINGLE_BATCH_PAGES = 5;
 /** Finished spans that an isolate keeps until it sends them. Further spans are dropped. */

@@ -1,6 +1,8 @@
 import type { JsonObject } from './json.ts';
-import { MAX_TRACE_HEADER_CHARS } from './limits.ts';
 import type { LogFields, Logger } from './ports.ts';
+
+/** A longer `tracestate` is dropped. */
+const MAX_TRACE_HEADER_CHARS = 512;
 
 /** The kinds of spans in OpenTelemetry. */
 export type SpanKind = 'server' | 'client' | 'producer' | 'consumer';

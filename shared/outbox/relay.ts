@@ -16,12 +16,9 @@ import { groupBy } from '../lib/collections.ts';
 import { errorFields } from '../lib/errors.ts';
 import type { JsonObject, JsonValue } from '../lib/json.ts';
 import {
-  MAX_AWAY_IN_A_ROW,
-  MAX_CONCURRENT_PUBLISHES,
   MAX_RELAY_MS,
   PUBLISH_TIMEOUT_MS,
   RELAY_BATCH_EVENTS,
-  RELAY_BATCH_MS,
   RELAY_LEASE_SECONDS,
   REPORT_MARGIN_MS,
   REPORT_RETRY_MS,
@@ -30,6 +27,13 @@ import type { Ids, Sql, WaitPorts } from '../lib/ports.ts';
 import { confirmLease, leaseAtMost, LocalLease } from '../worker/lease.ts';
 import type { PublishedEvent } from './events.ts';
 import type { Publisher, PublishOutcome } from './publish.ts';
+
+/** A relay marks published events at least this often. After a crash, only unmarked events are sent twice. */
+const RELAY_BATCH_MS = 5000;
+/** Events that a relay publishes at the same time, each of another aggregate. Workers allow six open connections. */
+const MAX_CONCURRENT_PUBLISHES = 5;
+/** A relay stops if it cannot reach the receiver this many times in a row. */
+const MAX_AWAY_IN_A_ROW = 5;
 
 export interface RelayPassDeps extends PublishBatchDeps {
   readonly sql: Sql;

@@ -50,11 +50,13 @@ import {
   MAX_REASON_CHARS,
   MAX_RESOLVED_JOBS,
   MAX_RETRIES_PER_SECOND,
-  MAX_SAMPLE_IDS,
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import type { Sql } from '../lib/ports.ts';
 import { getVisibleJob } from '../steps/api.ts';
+
+/** Ids in the response to a dry run. */
+const MAX_SAMPLE_IDS = 20;
 
 /** Sets who takes care of a dead job, and a note about it. */
 const noteDeadJobRequest = named(

@@ -45,7 +45,7 @@ import { applyDefinition } from '../jobs/payload.ts';
 import { jobOptions, shownJobOptions } from '../jobs/schemas.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
-import { MAX_MISSED_SLOTS, MAX_PAYLOAD_BYTES, SHOWN_SLOTS } from '../lib/limits.ts';
+import { MAX_MISSED_SLOTS, MAX_PAYLOAD_BYTES } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import {
   CRON_RULE,
@@ -56,6 +56,9 @@ import {
   ZONE_RULE,
   zoneProblem,
 } from './slots.ts';
+
+/** Upcoming times in a response about a schedule. */
+const SHOWN_SLOTS = 5;
 
 const DEFAULT_MISSED_LIMIT = 10;
 

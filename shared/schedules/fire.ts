@@ -5,11 +5,16 @@ import type { Job } from '../jobs/define-job.ts';
 import { applyDefinition } from '../jobs/payload.ts';
 import { inParallel } from '../lib/async.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
-import { MAX_CONCURRENT_FIRINGS, MAX_TICK_READS, MAX_TICK_SCHEDULES } from '../lib/limits.ts';
 import type { Sql } from '../lib/ports.ts';
 import type { Schedule, ScheduleSummary } from './api.ts';
 import { slotJobId, slotsToFire, slotTimes } from './slots.ts';
 import type { SchedulePause } from './slots.ts';
+
+/** Schedules that a tick reads at a time, and the number of reads per tick. */
+const MAX_TICK_SCHEDULES = 100;
+const MAX_TICK_READS = 5;
+/** Schedules that a tick handles at the same time. Workers allow six open connections. */
+const MAX_CONCURRENT_FIRINGS = 5;
 
 /** Id collisions only happen on purpose. Retry a few times with new ids. */
 const MAX_ID_ROUNDS = 3;

@@ -23,7 +23,6 @@ import { parseJsonString, safeText } from '../lib/json.ts';
 import type { JsonValue } from '../lib/json.ts';
 import {
   MAX_FAILED_RESPONSE_CHARS,
-  MAX_PUSH_RESPONSE_BYTES,
   MAX_RETRY_AFTER_SECONDS,
   PUSH_TIMEOUT_MS,
 } from '../lib/limits.ts';
@@ -37,6 +36,9 @@ import { failed, Interruption } from './ending.ts';
 import type { Ending } from './ending.ts';
 import { fetchTarget, TargetRejected } from './guarded-fetch.ts';
 import type { Store } from './store.ts';
+
+/** How much is stored of the response to a successful push. */
+const MAX_PUSH_RESPONSE_BYTES = 4 * 1024;
 
 /** The settings of a pushed queue. */
 export interface PushTarget {

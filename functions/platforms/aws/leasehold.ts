@@ -10,7 +10,6 @@ import { createRegistry } from '../../../shared/jobs/registry.ts';
 import type { TimeLimit } from '../../../shared/jobs/registry.ts';
 import { pause, waitAtMost, waitFields } from '../../../shared/lib/async.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
-import { MAX_UNWATCHED_STREAM_MS } from '../../../shared/lib/limits.ts';
 import type { Logger, Sql } from '../../../shared/lib/ports.ts';
 import { configError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
@@ -36,6 +35,9 @@ import { createLaunchers, fitIntoQuota, parseWorkEvent } from './platform.ts';
 import type { WorkEvent } from './platform.ts';
 import { readSettings } from './settings.ts';
 import type { Variables } from './settings.ts';
+
+/** Longest stream on platforms that don't notice when a viewer leaves. There you pay for each stream until it ends. */
+const MAX_UNWATCHED_STREAM_MS = 60 * 1000;
 
 export interface LambdaOptions<
   List extends readonly Job[] = readonly Job[],

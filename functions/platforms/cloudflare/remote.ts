@@ -8,13 +8,12 @@ import { waitAtMost } from '../../../shared/lib/async.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { ErrorCode } from '../../../shared/lib/errors.ts';
-import {
-  FEED_BATCH_MS,
-  FEED_HINT_TIMEOUT_MS,
-  MAX_WAKE_BATCHES,
-} from '../../../shared/lib/limits.ts';
+import { FEED_BATCH_MS, FEED_HINT_TIMEOUT_MS } from '../../../shared/lib/limits.ts';
 import type { Clock, EventFeed, Timer } from '../../../shared/lib/ports.ts';
 import type { Metrics, MetricsSource } from '../../../shared/stats/metrics.ts';
+
+/** Messages that one request sends on behalf of other requests of its isolate. */
+const MAX_WAKE_BATCHES = 8;
 
 /** Status of the other object's response when it has no room for another stream. */
 export const FEED_FULL_STATUS = 503;
