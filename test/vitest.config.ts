@@ -72,7 +72,7 @@ export default defineConfig({
       project('slow-workerd', SLOW_WORKERD, { exclude: RELEASE_WORKERD, ...builds }),
       project('release', RELEASE),
       project('release-workerd', RELEASE_WORKERD, builds),
-      // Case L1: the same tests behind PgBouncer in transaction mode, with two server connections.
+      // the same tests behind PgBouncer in transaction mode, with two server connections.
       ...(poolerBinary() === undefined
         ? []
         : [

@@ -41,7 +41,7 @@ describe('the health of a queue', () => {
     expect(healthOf(seen, NOW)).toBe(health);
   });
 
-  test('F.43 a queue whose last attempt ended a minute ago is not idle', () => {
+  test('a queue whose last attempt ended a minute ago is not idle', () => {
     const hour = {
       from: '2030-05-17T11:56:00Z',
       step_seconds: 60,

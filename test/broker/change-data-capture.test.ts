@@ -100,14 +100,14 @@ test('S4.10 the log has each committed event once, in version order, and no chan
     payload: '{"total": 10}',
     headers: JSON.stringify(headers).replace(':', ': '),
   });
-  // Case I3: JSON null and a missing payload stay distinct.
+  // JSON null and a missing payload stay distinct.
   expect(rows.slice(1)).toMatchObject([
     { aggregate_id: '2', version: '1', payload: 'null' },
     { aggregate_id: '1', version: '2', payload: null },
   ]);
 });
 
-test('S4.10 case I1 an event in a long transaction appears when it is committed, and is not skipped', async () => {
+test('S4.10 an event in a long transaction appears when it is committed, and is not skipped', async () => {
   await captured();
   const late = await pool.connect();
   await late.query('begin');

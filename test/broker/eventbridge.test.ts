@@ -67,7 +67,7 @@ describe('publishing to EventBridge', () => {
     });
   });
 
-  test('case I3 an event without a payload has no data, and a payload of JSON null has null', async () => {
+  test('an event without a payload has no data, and a payload of JSON null has null', async () => {
     const details: unknown[] = [];
     for (const payloadJson of [undefined, 'null']) {
       await publisher.publish(publishedEvent({ payload: undefined, payloadJson }), { signal });

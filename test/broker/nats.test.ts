@@ -76,19 +76,16 @@ withBroker('publishing to NATS', () => {
     ['an empty object', '{}'],
     ['an empty text', '""'],
     ['zero', '0'],
-  ])(
-    'case I3 an event with %s is delivered and stays distinct from the others',
-    async (_what, json) => {
-      const payload = json === undefined ? undefined : (JSON.parse(json) as null);
-      const event = publishedEvent({ payload, payloadJson: json });
-      expect(await publisher.publish(event, { signal })).toEqual({ outcome: 'published' });
-      const [message] = (await stored(manager, STREAM)).slice(-1);
-      expect(message).toMatchObject({ text: json ?? '', headers: { 'ce-id': event.id } });
-      expect(message?.headers['content-type']).toBe(
-        json === undefined ? undefined : 'application/json',
-      );
-    },
-  );
+  ])('an event with %s is delivered and stays distinct from the others', async (_what, json) => {
+    const payload = json === undefined ? undefined : (JSON.parse(json) as null);
+    const event = publishedEvent({ payload, payloadJson: json });
+    expect(await publisher.publish(event, { signal })).toEqual({ outcome: 'published' });
+    const [message] = (await stored(manager, STREAM)).slice(-1);
+    expect(message).toMatchObject({ text: json ?? '', headers: { 'ce-id': event.id } });
+    expect(message?.headers['content-type']).toBe(
+      json === undefined ? undefined : 'application/json',
+    );
+  });
 
   test('every aggregate and type that the outbox accepts gets its own valid subject', async () => {
     const name = fc.string({ unit: 'binary', minLength: 1, maxLength: 128 });

@@ -56,7 +56,7 @@ withBrowser('the Errors page', () => {
     expect(await listIds(agent, 'queue=mails&state=dead')).toHaveLength(2);
   });
 
-  test('F.41 a new group waits until the person asks for it', async () => {
+  test('a new group waits until the person asks for it', async () => {
     await addDeadJobs(agent, 'images', 1, 'too_large');
     await openLive(page, '/errors?queue=images');
     const names = page.getByRole('heading', { level: 3 });

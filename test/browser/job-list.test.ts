@@ -19,7 +19,7 @@ withBrowser('the list of jobs', () => {
 
   const row = (id = '') => page.getByRole('row', { name: id.slice(-8) });
 
-  test('F.41 rows stay in place while jobs arrive and end', async () => {
+  test('rows stay in place while jobs arrive and end', async () => {
     const [old] = await addJobs(agent, 'busy', 3);
     await openLive(page, '/jobs?queue=busy&state=pending&due=now');
     const before = await row(old).boundingBox();
@@ -32,31 +32,28 @@ withBrowser('the list of jobs', () => {
     expect(await row(old).count()).toBe(0);
   });
 
-  test.each([1280, 320])(
-    'O.5 F.41 Back keeps the place and the selection at %i px',
-    async (width) => {
-      await page.setViewportSize({ width, height: 720 });
-      const ids = (await addJobs(agent, `back${width}`, 100)).toReversed();
-      await openLive(page, `/jobs?queue=back${width}`);
-      await row(ids[0]).getByRole('checkbox').click();
-      await page.evaluate('scrollTo(0, document.documentElement.scrollHeight)');
-      await row(ids[95])
-        .getByRole('checkbox')
-        .click({ modifiers: ['Shift'] });
-      await page.getByText('96 selected').waitFor();
-      const before = await row(ids[96]).boundingBox();
-      await row(ids[96]).getByRole('link').click();
-      await page.getByRole('region', { name: 'Payload' }).waitFor();
-      expect(await page.evaluate('document.documentElement.scrollWidth')).toBe(width);
-      await addJobs(agent, `back${width}`, 2);
-      await page.goBack();
-      await page.getByText('2 new jobs').waitFor();
-      await page.getByText('96 selected').waitFor();
-      await expect.poll(() => row(ids[96]).boundingBox()).toEqual(before);
-      expect(await page.evaluate('document.documentElement.scrollWidth')).toBe(width);
-      await page.setViewportSize({ width: 1280, height: 720 });
-    },
-  );
+  test.each([1280, 320])('O.5 Back keeps the place and the selection at %i px', async (width) => {
+    await page.setViewportSize({ width, height: 720 });
+    const ids = (await addJobs(agent, `back${width}`, 100)).toReversed();
+    await openLive(page, `/jobs?queue=back${width}`);
+    await row(ids[0]).getByRole('checkbox').click();
+    await page.evaluate('scrollTo(0, document.documentElement.scrollHeight)');
+    await row(ids[95])
+      .getByRole('checkbox')
+      .click({ modifiers: ['Shift'] });
+    await page.getByText('96 selected').waitFor();
+    const before = await row(ids[96]).boundingBox();
+    await row(ids[96]).getByRole('link').click();
+    await page.getByRole('region', { name: 'Payload' }).waitFor();
+    expect(await page.evaluate('document.documentElement.scrollWidth')).toBe(width);
+    await addJobs(agent, `back${width}`, 2);
+    await page.goBack();
+    await page.getByText('2 new jobs').waitFor();
+    await page.getByText('96 selected').waitFor();
+    await expect.poll(() => row(ids[96]).boundingBox()).toEqual(before);
+    expect(await page.evaluate('document.documentElement.scrollWidth')).toBe(width);
+    await page.setViewportSize({ width: 1280, height: 720 });
+  });
 
   test('O.2 a search by payload announces only new jobs that match', async () => {
     const wanted = { payload: { customer_id: 'cus_4711' }, delay_seconds: 3600 };

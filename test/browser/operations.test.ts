@@ -76,7 +76,7 @@ withBrowser('operations on the board', () => {
     expect(await event(id)).toMatchObject({ state: 'skipped' });
   });
 
-  test('F.42 the help for shortcuts closes, and one slash opens the search', async () => {
+  test('the help for shortcuts closes, and one slash opens the search', async () => {
     await page.goto('/board');
     await page.getByRole('heading', { level: 1 }).waitFor();
     await page.keyboard.press('?');
@@ -89,7 +89,7 @@ withBrowser('operations on the board', () => {
     expect(await search.inputValue()).toBe('');
   });
 
-  test('F.26 the dialog says how a running job ends after it is cancelled', async () => {
+  test('the dialog says how a running job ends after it is cancelled', async () => {
     const { id } = (await agent.call('POST', '/v1/jobs', {
       queue: 'cards',
       type: 'card.print',

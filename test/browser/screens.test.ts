@@ -64,7 +64,7 @@ const DIALOGS = [
   ['Set back', '/history'],
 ] as const;
 
-withBrowser('O.5 F.40 the screens of the board', () => {
+withBrowser('O.5 the screens of the board', () => {
   let board: BoardHarness;
   let sample: SampleBoard;
   let maria: Person;

@@ -99,7 +99,7 @@ describe('the service and its variables', () => {
     expect(findingOf(other, 'service.ready')?.todo).toContain('signed for this deployment');
   });
 
-  test('F.32 reads variables from a file, and names each wrong one without its value', async () => {
+  test('reads variables from a file, and names each wrong one without its value', async () => {
     const line = `LEASEHOLD_AUTH_SECRET=${LEASEHOLD_AUTH_SECRET}\n`;
     writeFileSync(join(folder, 'vars'), line);
     const args = ['doctor', '--env-file', 'vars', '--json'];

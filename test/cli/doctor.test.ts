@@ -211,7 +211,7 @@ describe('doctor', () => {
     expect(finding?.found).toMatch(/queue left alone: 1 due, the oldest for 3 h/);
   });
 
-  test('F.2 names a job that cannot be processed, with its SQLSTATE', async () => {
+  test('names a job that cannot be processed, with its SQLSTATE', async () => {
     const { id } = await cli.client.enqueue('try', 1, { queue: 'broken' });
     const [finding] = await findingsWhile(
       `update leasehold.job_state set attempt = 2147483647 where queue = 'broken';
@@ -223,7 +223,7 @@ describe('doctor', () => {
     expect(finding?.found).toContain(`job ${id} cannot be processed (22003: `);
   });
 
-  test('F.9 names a schedule that fails, with the reason', async () => {
+  test('names a schedule that fails, with the reason', async () => {
     const [finding] = await findingsWhile(
       `select leasehold.put_schedule(
          '{"name": "broken", "cron": "* * * * *", "time_zone": "Mars/Base", "queue": "q", "type": "t"}', now(), 'test');

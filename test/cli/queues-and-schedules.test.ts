@@ -32,7 +32,7 @@ describe('queues', () => {
     expect(await cli.run(['queues', 'get', 'nowhere'])).toMatchObject({ code: 3 });
   });
 
-  test('F.33 an unused queue is deleted, and an unknown queue is refused', async () => {
+  test('an unused queue is deleted, and an unknown queue is refused', async () => {
     await cli.client.api.putQueue({ queue: 'unused' });
     expect(await cli.run(['queues', 'delete', 'unused'])).toMatchObject({
       code: 0,
@@ -59,7 +59,7 @@ describe('queues', () => {
     expect((await cli.client.api.getQueue({ queue: 'paused' }))?.paused).toBeNull();
   });
 
-  test('F.17 a misspelt queue is refused with a suggestion, and is not created', async () => {
+  test('a misspelt queue is refused with a suggestion, and is not created', async () => {
     await cli.client.api.putQueue({ queue: 'invoices' });
     for (const args of [
       ['pause', 'invioces'],
@@ -136,7 +136,7 @@ describe('schedules', () => {
     }
   });
 
-  test('F.17 a misspelt schedule is refused by every command', async () => {
+  test('a misspelt schedule is refused by every command', async () => {
     await cli.run(['schedules', 'put', 'weekly', ...put]);
     for (const args of [
       ['pause', 'weekyl'],
@@ -150,7 +150,7 @@ describe('schedules', () => {
     expect(await cli.run(['schedules', 'delete', 'weekyl'])).toMatchObject({ code: 3, out: '' });
   });
 
-  test('F.16 changing only the time keeps the payload and the options', async () => {
+  test('changing only the time keeps the payload and the options', async () => {
     const settings = ['--payload', '{"scope":"all"}', '--tag', 'night', '--schema-version', '2'];
     await cli.run(['schedules', 'put', 'kept', ...put, ...settings]);
     const replaced = await cli.run(['schedules', 'put', 'kept', ...put, '--cron', '0 4 * * *']);

@@ -104,7 +104,7 @@ describe('S3.7 a worker that uses the client', () => {
       cancel_requested: false,
     });
     expect(await complete(client, job)).toMatchObject({ outcome: 'succeeded' });
-    // F.11: this error is larger than the largest request.
+    // this error is larger than the largest request.
     expect(
       await fail(client, await leaseNewJob('huge'), { error: new Error('m'.repeat(5_000_000)) }),
     ).toMatchObject({ outcome: 'pending' });

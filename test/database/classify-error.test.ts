@@ -63,7 +63,7 @@ describe('whether a failed statement may have run', () => {
     },
   );
 
-  test('F.4 HTTP 507: the statement ran, and a retry would get the same answer', () => {
+  test('HTTP 507: the statement ran, and a retry would get the same answer', () => {
     expect(classifyError(new Error('Server error'), { httpStatus: 507 }).kind).toBe(
       'response_too_large',
     );

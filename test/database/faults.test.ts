@@ -62,7 +62,7 @@ describe('a lost answer', () => {
 
 describe('case F5', () => {
   test.each(['40001', '40P01', '55P03'])(
-    'case F5 %s: one failure is retried, five in a row are a 503',
+    '%s: one failure is retried, five in a row are a 503',
     async (code) => {
       http.endpoint.faults.next({ kind: 'sql_error', code });
       expect(await http.sql.query(MARK, [1])).toEqual([{ id: 1 }]);
@@ -77,7 +77,7 @@ describe('case F5', () => {
     },
   );
 
-  test('case F5 after a real deadlock, the cancelled statement is retried and both writes are done', async () => {
+  test('after a real deadlock, the cancelled statement is retried and both writes are done', async () => {
     await db.pool.query('insert into public.marks values (1), (2)');
     // Locks row 2, waits for the advisory lock, then locks row 1.
     await db.pool.query(`create function public.lock_two_then_one() returns int language plpgsql

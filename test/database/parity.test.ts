@@ -54,8 +54,8 @@ async function queryBoth(text: string, values: readonly SqlValue[] = []): Promis
   return comparable(overHttp);
 }
 
-describe('case K5: values are the same with both drivers', () => {
-  test('case K5 this process does not run in UTC', () => {
+describe('values are the same with both drivers', () => {
+  test('this process does not run in UTC', () => {
     expect(new Date('2026-07-01T00:00:00Z').getTimezoneOffset()).toBe(240);
   });
 
@@ -133,11 +133,11 @@ describe('case K5: values are the same with both drivers', () => {
       ['Date 2026-03-08T07:30:00.000Z', null],
     ],
     ['infinity', 'timestamptz', 'infinity', Number.POSITIVE_INFINITY],
-  ])('case K5 %s (%s)', async (_name, type, value, expected) => {
+  ])('%s (%s)', async (_name, type, value, expected) => {
     expect(await queryBoth(`select $1::${type} as v`, [value])).toEqual([{ v: expected }]);
   });
 
-  test('case K5 rows stored by one driver are read alike by both', async () => {
+  test('rows stored by one driver are read alike by both', async () => {
     await db.pool.query(
       'create table public.kept (id text primary key, at timestamptz, day date, raw bytea, doc jsonb)',
     );
@@ -151,7 +151,7 @@ describe('case K5: values are the same with both drivers', () => {
     await queryBoth('select * from public.kept order by id');
   });
 
-  test('case K5 errors are the same too', async () => {
+  test('errors are the same too', async () => {
     const seen = await Promise.all(
       [http.sql, db.sql].map((sql) =>
         sql.query('select $1::uuid', ['no uuid']).catch((error: unknown) => error),
@@ -173,12 +173,12 @@ const PAYLOADS: readonly JsonValue[] = [
   { text: 'a\\b"c\'d\n 𝄞' },
 ];
 
-describe('case K5: operations work the same with both drivers', () => {
+describe('operations work the same with both drivers', () => {
   const order = (sql: Sql) =>
     (sql === http.sql ? [http.sql, db.sql] : [db.sql, http.sql]) as [Sql, Sql];
 
   test.each(PAYLOADS)(
-    'case K5 a job with payload %j: each call by one driver can be repeated by the other',
+    'a job with payload %j: each call by one driver can be repeated by the other',
     async (payload) => {
       for (const [one, other] of [order(http.sql), order(db.sql)]) {
         const job = {
@@ -223,7 +223,7 @@ describe('case K5: operations work the same with both drivers', () => {
     },
   );
 
-  test('case K5 failing, listing, due queues and the schema version', async () => {
+  test('failing, listing, due queues and the schema version', async () => {
     const jobs = PAYLOADS.map((payload) => ({
       id: uuidv7(),
       queue: 'k5 list',

@@ -42,7 +42,7 @@ test('a prepared statement survives a migration that adds a column', async () =>
   expect(await call()).toEqual([{ a: 1, b: 2 }]);
 });
 
-test.runIf(pooler !== undefined)('case L1 nothing is prepared behind a pooler', async () => {
+test.runIf(pooler !== undefined)('nothing is prepared behind a pooler', async () => {
   const url = new URL(db.pgUrl);
   url.port = String(pooler?.port);
   expect((await busyConnection(url.href)).prepared).toBe(0);

@@ -35,7 +35,7 @@ afterAll(async () => {
   await db.drop();
 });
 
-test('case H7 each request uses the time zone of its role, even after another request changed it', async () => {
+test('each request uses the time zone of its role, even after another request changed it', async () => {
   for (let request = 0; request < 3; request += 1) {
     expect(await kolkata.sql.query(`select current_setting('timezone') as zone`, [])).toEqual([
       { zone: 'Asia/Kolkata' },
@@ -44,7 +44,7 @@ test('case H7 each request uses the time zone of its role, even after another re
   }
 });
 
-test('case H7 an instant stays the same in every time zone', async () => {
+test('an instant stays the same in every time zone', async () => {
   const now = 'select clock_timestamp() as at, now()::date as day, clock_timestamp()::text as text';
   const [[here], [there]] = [await kolkata.sql.query(now, []), await utc.sql.query(now, [])];
   const [kolkataAt, utcAt] = [here?.['at'] as Date, there?.['at'] as Date];
@@ -57,7 +57,7 @@ test('an instant stays the same when the offset of its zone has seconds', async 
   expect(rows).toEqual([{ at: new Date('1860-01-01T00:00:00Z') }]);
 });
 
-test('case H7 jobs are due at the same instant in every time zone, and answers use UTC', async () => {
+test('jobs are due at the same instant in every time zone, and answers use UTC', async () => {
   const enqueueAt = async (runAt?: string) => {
     const job = { id: uuidv7(), queue: 'h7', type: 't', payload: {} };
     return enqueue(kolkata.sql, {

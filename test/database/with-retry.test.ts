@@ -137,9 +137,9 @@ describe('when the caller aborts', () => {
   });
 });
 
-describe('case F5: lock conflicts', () => {
+describe('lock conflicts', () => {
   test.each(['40001', '40P01', '55P03'])(
-    'case F5 %s: one failure is retried without a log line',
+    '%s: one failure is retried without a log line',
     async (code) => {
       const driver = fakeDriver(async ({ number }) =>
         number === 1 ? sqlErrorAnswer(code) : rowsAnswer([['ok']]),
@@ -150,7 +150,7 @@ describe('case F5: lock conflicts', () => {
   );
 
   test.each(['40001', '40P01', '55P03'])(
-    'case F5 %s: after five failures the caller gets an error that it can retry',
+    '%s: after five failures the caller gets an error that it can retry',
     async (code) => {
       const driver = fakeDriver(async () => sqlErrorAnswer(code));
       const error = await driver.time.runUntil(failureOf(driver.sql.query('select 1', [])));

@@ -195,7 +195,7 @@ describe('queues whose jobs no handler here runs', () => {
     expect(await poll({ config })).toEqual({ launches: {}, inMs: almost(HOUR_MS) });
   });
 
-  test('F.22 leasehold.known_queues: the due jobs of a deleted queue are measured, and then made dead', async () => {
+  test('leasehold.known_queues: the due jobs of a deleted queue are measured, and then made dead', async () => {
     await add('deleted', 3);
     await pool.query('delete from leasehold.queues');
     const measure = async () =>
@@ -252,7 +252,7 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
     },
   );
 
-  test('F.9 a broken schedule waits for its next attempt, and the others fire', async () => {
+  test('a broken schedule waits for its next attempt, and the others fire', async () => {
     await lab.addDueSchedule('broken');
     await pool.query(`update leasehold.schedules set time_zone = 'Mars/Base'`);
     await lab.addDueSchedule('fine');
@@ -274,7 +274,7 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
     expect((await poll()).inMs).toBe(MIN_POLL_MS);
   });
 
-  test('F.2 a job that cannot be claimed is named in the log, and the others run', async () => {
+  test('a job that cannot be claimed is named in the log, and the others run', async () => {
     await add('a');
     await pool.query('update leasehold.job_state set attempt = 2147483647');
     await add('a');

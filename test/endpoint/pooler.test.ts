@@ -22,7 +22,7 @@ test('the session reset has no statement that fails in a list or breaks a pooler
 
 const binary = poolerBinary();
 
-describe.runIf(binary !== undefined)('case L1 behind PgBouncer', () => {
+describe.runIf(binary !== undefined)('behind PgBouncer', () => {
   let db: TestDatabase;
   let pooler: Pooler;
   let driver: OfficialDriver;
@@ -41,7 +41,7 @@ describe.runIf(binary !== undefined)('case L1 behind PgBouncer', () => {
     await db.drop();
   });
 
-  test('case L1 twenty clients share two connections, for single queries and batches', async () => {
+  test('twenty clients share two connections, for single queries and batches', async () => {
     await db.pool.query('create table public.shared_by_all (n int)');
     const work = Array.from({ length: 100 }, (_, n) =>
       n % 2 === 0
@@ -61,13 +61,13 @@ describe.runIf(binary !== undefined)('case L1 behind PgBouncer', () => {
     expect(rows).toEqual([{ n: 100 }]);
   });
 
-  test('case L1 after an error, the connection can still be used', async () => {
+  test('after an error, the connection can still be used', async () => {
     await expect(sql.transaction([sql`select 1 / 0`])).rejects.toMatchObject({ code: '22012' });
     await expect(sql`begin`).resolves.toEqual([]);
     expect(await sql`select 1 as n`).toEqual([{ n: 1 }]);
   });
 
-  test('case L1 if a client disconnects, its statement is cancelled through the pooler', async () => {
+  test('if a client disconnects, its statement is cancelled through the pooler', async () => {
     const stop = new AbortController();
     const slow = sql.query('select pg_sleep(60) as cancel_me', [], {
       fetchOptions: { signal: stop.signal },

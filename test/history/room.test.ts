@@ -88,7 +88,7 @@ describe('S2.7 the number of streams is limited', () => {
     expect(hub.viewers).toBe(0);
   });
 
-  test('F.34 one actor cannot use all streams: its oldest stream ends when it opens too many', async () => {
+  test('one actor cannot use all streams: its oldest stream ends when it opens too many', async () => {
     const { hub } = feedOf();
     const greedy = [];
     for (let at = 0; at < MAX_FEED_VIEWERS + 1; at += 1) {
@@ -106,7 +106,7 @@ describe('S2.7 the number of streams is limited', () => {
     expect(hub.viewers).toBe(0);
   });
 
-  test('F.34 one actor cannot use all streams, even if it reads none of them', async () => {
+  test('one actor cannot use all streams, even if it reads none of them', async () => {
     const { hub } = feedOf();
     for (let at = 0; at < MAX_FEED_VIEWERS + 1; at += 1) await hub.open({ actor: 'greedy' });
     await expect(hub.open({ actor: 'other' })).resolves.toBeInstanceOf(ReadableStream);

@@ -56,7 +56,7 @@ describe('leasehold.accept_event', () => {
     expect(await accept({ id, consumer: 'mails' })).toMatchObject({ outcome: 'duplicate' });
   });
 
-  test('case I5 treats equal ids or aggregates of two senders as different', async () => {
+  test('treats equal ids or aggregates of two senders as different', async () => {
     const id = randomUUID();
     const aggregate = randomUUID();
     const strict = { id, aggregate, version: 1, policy: 'strict' } as const;
@@ -99,9 +99,9 @@ describe('leasehold.accept_event', () => {
 
 describe('leasehold.new_receipt_problem names the error', () => {
   test.each<[string, Delivery, string]>([
-    ['case I5 no id', { id: null }, 'event_id: '],
-    ['case I5 an empty id', { id: '' }, 'event_id: '],
-    ['case I5 an id of 10 KB', { id: 'x'.repeat(10_240) }, 'event_id: '],
+    ['no id', { id: null }, 'event_id: '],
+    ['an empty id', { id: '' }, 'event_id: '],
+    ['an id of 10 KB', { id: 'x'.repeat(10_240) }, 'event_id: '],
     ['an id of 201 characters', { id: 'x'.repeat(201) }, 'event_id: '],
     ['an id with a line break', { id: 'a\nb' }, 'event_id: '],
     ['no consumer', { consumer: '' }, 'consumer: '],

@@ -80,7 +80,7 @@ describe.each(['structured', 'binary'] as const)('%s mode', (format) => {
     ['an empty object', '{}'],
     ['an empty text', '""'],
     ['zero', '0'],
-  ])('case I3 %s stays distinct from the others', async (_what, payloadJson) => {
+  ])('%s stays distinct from the others', async (_what, payloadJson) => {
     const outcome = await overHttp(publishedEvent({ payloadJson }), format);
     const event = 'event' in outcome ? outcome.event : {};
     expect(event).toMatchObject({ id: expect.any(String) as string });

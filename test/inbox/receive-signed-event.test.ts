@@ -1,4 +1,4 @@
-/** Case I5: a message of one sender has one effect, however often it arrives. */
+/** a message of one sender has one effect, however often it arrives. */
 import { randomBytes, randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
@@ -61,7 +61,7 @@ function withHeaders(message: Message, changed: Record<string, string | undefine
   };
 }
 
-describe.each(['structured', 'binary'] as const)('case I5 in %s mode', (format) => {
+describe.each(['structured', 'binary'] as const)('in %s mode', (format) => {
   test('a signed event is accepted with its signed id', async () => {
     const id = randomUUID();
     expect(await received(SHOP, await sent(SHOP, { id, format, version: 7 }))).toMatchObject({
@@ -143,7 +143,7 @@ test('a signed body that is not an event is answered with 400', async () => {
   });
 });
 
-describe('case I5 together with the inbox', () => {
+describe('together with the inbox', () => {
   let db: TestDatabase;
   let driver: Driver;
   beforeAll(async () => {

@@ -36,7 +36,7 @@ describe('C.1 a container is frozen after its response', () => {
     await stack.cloud.settled();
   });
 
-  test('case K1 fifty requests are all answered, one by one and together, with freezes in between', async () => {
+  test('fifty requests are all answered, one by one and together, with freezes in between', async () => {
     const statuses: number[] = [];
     const read = async (): Promise<void> => {
       const response = await stack.request('/v1/jobs?limit=1');
@@ -56,7 +56,7 @@ describe('C.1 a container is frozen after its response', () => {
 });
 
 describe('S3.3 a function is killed at its time limit', () => {
-  test('case K3 during a job: no retry of Lambda fails, and attempt 2 finishes the job when the lease has ended', async () => {
+  test('during a job: no retry of Lambda fails, and attempt 2 finishes the job when the lease has ended', async () => {
     await callValue(stack.database.sql, 'configure_queue', {
       queue: 'http',
       settings: { max_run_seconds: LEASE_SECONDS, backoff_base_ms: 1 },
@@ -83,7 +83,7 @@ describe('S3.3 a function is killed at its time limit', () => {
     expect(effects.keys).toEqual([id, id]);
   }, 60_000);
 
-  test('case K3 a lease never lasts longer than the invocation could run', async () => {
+  test('a lease never lasts longer than the invocation could run', async () => {
     const called = effects.nextCall();
     effects.holdAnswers();
     const id = await stack.enqueue({

@@ -38,12 +38,12 @@ describe('B.5 S2.8 an agent may do only what its token allows', () => {
     expect(await toolsOf(reader)).not.toContain('claim');
   });
 
-  test('F.37 a token without a scope of this service is refused before the message is read', async () => {
+  test('a token without a scope of this service is refused before the message is read', async () => {
     const answer = await board.app.call('POST', '/mcp', { scope: 'other', body: '{"broken' });
     expect(answer).toMatchObject({ status: 403, body: { code: 'forbidden' } });
   });
 
-  test('F.37 a message may be as large as one payload needs, and no larger', async () => {
+  test('a message may be as large as one payload needs, and no larger', async () => {
     const frame = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'ping' });
     const call = (bytes: number) =>
       board.app.call('POST', '/mcp', { body: frame.padEnd(bytes, ' ') });

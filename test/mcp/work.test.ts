@@ -88,7 +88,7 @@ describe('B.5 an agent that uses the Model Context Protocol', () => {
     ]);
   });
 
-  test('F.11 can report a failure with any text', async () => {
+  test('can report a failure with any text', async () => {
     const lease = Agent.lease(await held('odd text'));
     const message = `\u0000a${'b'.repeat(20_000)}`;
     expect(await agent.done('fail', { ...lease, code: '', message })).toMatchObject({

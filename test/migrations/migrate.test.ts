@@ -81,7 +81,7 @@ const shape = async (connectionString: string): Promise<unknown> =>
   (await query(connectionString, SHAPE))[0]?.['shape'];
 
 test.runIf(testServer().pooler !== undefined)(
-  'F.18 migrating through PgBouncer in transaction mode leaves no locks and no settings behind',
+  'migrating through PgBouncer in transaction mode leaves no locks and no settings behind',
   async () => {
     const pooler = testServer().pooler;
     const pooled = `postgres://${user}:${password}@${pooler?.host}:${pooler?.port}/${name}`;
@@ -103,7 +103,7 @@ test.runIf(testServer().pooler !== undefined)(
 );
 
 describe('npm run migrate', () => {
-  test('case R24 ten migrations at once, one killed midway: the schema is complete, and the others exit with 0', async () => {
+  test('ten migrations at once, one killed midway: the schema is complete, and the others exit with 0', async () => {
     const labels = Array.from({ length: 10 }, (_, i) => `migrator-${i}`);
     const runs = labels.map((label) => runMigration(label));
     // Kill the process that holds the lock. The others are waiting for it.
@@ -133,7 +133,7 @@ describe('npm run migrate', () => {
     expect(await shape(url)).toBe(before);
   }, 120_000);
 
-  test('F.18 names an abandoned session that holds the lock, and how to end it', async () => {
+  test('names an abandoned session that holds the lock, and how to end it', async () => {
     await migrate({ connectionString: url });
     const left = new pg.Client({ connectionString: url, application_name: 'left behind' });
     left.on('error', () => undefined);

@@ -1,4 +1,4 @@
-/** Case I1: events get their numbers in one order and are committed in another. */
+/** events get their numbers in one order and are committed in another. */
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';

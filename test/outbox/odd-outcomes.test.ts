@@ -27,7 +27,7 @@ const ODD: readonly unknown[] = [
   {},
 ];
 
-test('F.12 any outcome of a publisher is recorded, so the rest of the batch is not sent again', async () => {
+test('any outcome of a publisher is recorded, so the rest of the batch is not sent again', async () => {
   const { rows } = await db.pool.query<{ id: string }>(
     `select i::text as id from generate_series(1, 10000) i where leasehold.outbox_shard('order', i::text) = 5 limit $1`,
     [ODD.length + 1],

@@ -92,7 +92,7 @@ describe('leasehold.retain_outbox', () => {
     expect((await append(db.sql)).version).toBe(2);
   });
 
-  test('F.2 deletes the other events when one event is locked', async () => {
+  test('deletes the other events when one event is locked', async () => {
     const locked = await append(db.sql);
     const free = await append(db.sql);
     await relay(db.sql, publisher);

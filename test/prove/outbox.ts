@@ -69,7 +69,7 @@ async function cost(lab: Lab): Promise<string[]> {
   }
 }
 
-/** Case I1: a transaction stays open while 10,000 later events commit and are published. */
+/** a transaction stays open while 10,000 later events commit and are published. */
 async function lateCommit({ pool, sql, short, print, progress }: Lab): Promise<string[]> {
   const OPEN_MS = short ? 2000 : 60_000;
   const publisher = scriptedPublisher();
@@ -101,7 +101,7 @@ async function lateCommit({ pool, sql, short, print, progress }: Lab): Promise<s
   }
 }
 
-/** Case R16: a slow receiver, and two relays that are killed after sending. */
+/** a slow receiver, and two relays that are killed after sending. */
 async function slowReceiver({ pool, short, print, progress }: Lab): Promise<string[]> {
   const http = await createHttpSql({ sqlUrl: pool.options.connectionString ?? '' });
   const receiver = await startReceiver([PUSH_KEY]);

@@ -79,7 +79,7 @@ async function countPauses(queue: string): Promise<number> {
   return rows[0]?.count ?? -1;
 }
 
-describe('case J7 a receiver that hangs does not delay the others', () => {
+describe('a receiver that hangs does not delay the others', () => {
   test('with five claimers and the dispatcher', async () => {
     const { hangs, healthy } = await flood('five');
     const deps = deployed();

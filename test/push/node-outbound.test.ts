@@ -65,7 +65,7 @@ function post(path: string, init: RequestInit = {}): Request {
 }
 const HERE = { addresses: ['127.0.0.1'] };
 
-describe('case J1 the address of a push', () => {
+describe('the address of a push', () => {
   test('is the one that was checked, with the host name of the URL', async () => {
     const response = await nodeOutbound.fetch(post('/in?x=1'), HERE);
     expect([response.status, await response.text()]).toEqual([202, 'täken']);

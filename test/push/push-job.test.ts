@@ -73,7 +73,7 @@ describe('a push', () => {
   });
 });
 
-describe('case J1 the address is checked before every push', () => {
+describe('the address is checked before every push', () => {
   test.each(['http://hooks.example.com/', 'https://10.0.0.1/', 'https://localhost/', 'junk'])(
     '%s gets no request',
     async (targetUrl) => {
@@ -106,7 +106,7 @@ describe('case J1 the address is checked before every push', () => {
     expect(await push.start()).toMatchObject({ outcome: 'succeeded' });
   });
 
-  test('case J1 the request goes to the checked address, even if the name resolves to another one by then', async () => {
+  test('the request goes to the checked address, even if the name resolves to another one by then', async () => {
     const push = scriptedPush();
     const answers = [['93.184.215.14', '93.184.215.15'], ['169.254.169.254']];
     push.script.lookup = async () => answers.shift() ?? [];
@@ -126,7 +126,7 @@ describe('case J1 the address is checked before every push', () => {
     expect(await push.start({}, policy)).toMatchObject({ outcome: 'succeeded' });
   });
 
-  test('F.25 an unknown host name is reported as unknown', async () => {
+  test('an unknown host name is reported as unknown', async () => {
     const push = scriptedPush();
     push.script.lookup = nodeOutbound.lookup;
     await push.start({ targetUrl: 'https://hooks.example.invalid/' });
@@ -160,7 +160,7 @@ describe('case J1 the address is checked before every push', () => {
   });
 });
 
-describe('case J7 a receiver that hangs costs only one limited wait', () => {
+describe('a receiver that hangs costs only one limited wait', () => {
   test.each([
     ['its own 20 s', 20_000, {}],
     ['the lease', 9_000, { leaseRemainingMs: 10_000 }],
@@ -209,7 +209,7 @@ describe('case J7 a receiver that hangs costs only one limited wait', () => {
     expect(push.completed).toMatchObject([{ result: { status: 200 } }]);
   });
 
-  test('F.10 a body that stops halfway leaves time to report the status', async () => {
+  test('a body that stops halfway leaves time to report the status', async () => {
     const push = scriptedPush();
     push.script.fetch = async () => new Response(new ReadableStream({ pull: never }));
     const startedAt = push.time.now();

@@ -54,7 +54,7 @@ describe('S1.8 the status of a push response decides what happens to the job', (
   });
 });
 
-describe('case J1 a redirect is a failed attempt and is never followed', () => {
+describe('a redirect is a failed attempt and is never followed', () => {
   test.each([301, 302, 303, 307, 308])('%i', async (status) => {
     const queue = `redirect ${status}`;
     await push.configure(queue, '/in');
@@ -83,7 +83,7 @@ describe('case J1 a redirect is a failed attempt and is never followed', () => {
   });
 });
 
-describe('case J3 Retry-After is respected within limits', () => {
+describe('Retry-After is respected within limits', () => {
   test.each([
     ['seconds', 429, '2', 2, 2.5],
     ['a date', 503, () => new Date(Date.now() + 3000).toUTCString(), 1.5, 3.5],
@@ -119,7 +119,7 @@ describe('the stored part of a response', () => {
     expect(await push.job(id)).toMatchObject({ result: { status: 201, body: { id: 'rec_7' } } });
   });
 
-  test('case J1 is at most 4 KiB of a success and 1,000 characters of a failure', async () => {
+  test('is at most 4 KiB of a success and 1,000 characters of a failure', async () => {
     await push.configure('talkative', '/in');
     const first = await push.enqueue('talkative', '{}');
     await push.receiver.answer({ status: 200, body: 'é'.repeat(100_000) });
@@ -134,7 +134,7 @@ describe('the stored part of a response', () => {
     expect(JSON.stringify(dead).length).toBeLessThan(1500);
   });
 
-  test('case J1 is visible only to a token with the scope read', async () => {
+  test('is visible only to a token with the scope read', async () => {
     await push.configure('guarded', '/in');
     const id = await push.enqueue('guarded', '{}');
     await push.receiver.answer({ status: 200, body: 'an internal page' });
@@ -220,7 +220,7 @@ describe('a receiver that answers with Leasehold-Async: 1', () => {
   });
 });
 
-test('case G1 a job that is cancelled during its push ends as cancelled', async () => {
+test('a job that is cancelled during its push ends as cancelled', async () => {
   await push.configure('called off', '/in');
   const id = await push.enqueue('called off', '{}');
   const outcome = await push.work('called off', {

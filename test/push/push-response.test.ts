@@ -41,7 +41,7 @@ describe('the status of a push response decides what happens to the attempt', ()
   );
 
   test.each([0, 300, 301, 302, 303, 304, 307, 308])(
-    'case J1 a redirect (%i) is a failed attempt that is retried',
+    'a redirect (%i) is a failed attempt that is retried',
     (status) => {
       expect(judge(status, { location: 'http://169.254.169.254/' })).toMatchObject({
         kind: 'failed',
@@ -59,7 +59,7 @@ describe('the status of a push response decides what happens to the attempt', ()
   });
 });
 
-describe('case J3 Retry-After in a push response', () => {
+describe('Retry-After in a push response', () => {
   test.each([429, 503, 302])('is respected with %i', (status) => {
     expect(judge(status, { 'retry-after': '2' })).toMatchObject({ retryAfterMs: 2000 });
     expect(judge(status, { 'retry-after': 'Mon, 30 Nov 2026 08:51:37 GMT' })).toMatchObject({
@@ -80,7 +80,7 @@ describe('case J3 Retry-After in a push response', () => {
   });
 });
 
-describe('case J1 only a short part of a response is stored', () => {
+describe('only a short part of a response is stored', () => {
   const JSON_TYPE = { 'content-type': 'application/json' };
 
   test('JSON is stored as JSON, and text as text', () => {

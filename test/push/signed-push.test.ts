@@ -28,7 +28,7 @@ function bodyOf(received: Received | undefined): string {
   return Buffer.from(received?.body ?? '', 'base64').toString('utf8');
 }
 
-describe('case J5 exactly the signed bytes are sent', () => {
+describe('exactly the signed bytes are sent', () => {
   const PAYLOADS = [
     ['emoji and other scripts', '{"text":"😀 naïve Ω 漢字 \\ud83d\\ude00"}'],
     ['escaped slashes', '{"url":"https:\\/\\/example.com\\/a"}'],
@@ -119,7 +119,7 @@ test('S1.12 the idempotency key is the same in every attempt', async () => {
   expect(push.receiver.received.map(({ headers }) => headers['idempotency-key'])).toEqual([id, id]);
 });
 
-test('case R17 a retry after two hours has a new timestamp and signature, and the same id', async () => {
+test('a retry after two hours has a new timestamp and signature, and the same id', async () => {
   await push.configure('late', '/in', { backoff_base_ms: 0, backoff_cap_ms: 0 });
   const id = await push.enqueue('late', '{"order":7}');
   await push.receiver.answer({ status: 503 });

@@ -10,7 +10,7 @@ import { HOSTILE_HOSTS } from './support/hostile-hosts.ts';
 const STRICT = { allowHttp: false };
 const HTTP = { allowHttp: true };
 
-describe('case J1 pushes cannot reach private networks', () => {
+describe('pushes cannot reach private networks', () => {
   test.each([
     'https://example.com/hook',
     'https://example.com:8443/hook?tenant=7',
@@ -59,7 +59,7 @@ describe('case J1 pushes cannot reach private networks', () => {
   );
 
   test.each([0, 22, 25, 110, 465, 1023])(
-    'F.25 port %i belongs to another service and is refused',
+    'port %i belongs to another service and is refused',
     (port) => {
       const url = `http://hooks.example.com:${port}/`;
       expect(checkPushTarget(url, HTTP)).toMatchObject({
@@ -74,7 +74,7 @@ describe('case J1 pushes cannot reach private networks', () => {
     },
   );
 
-  test.each([80, 443, 1024, 8080, 65_535])('F.25 port %i is allowed', (port) => {
+  test.each([80, 443, 1024, 8080, 65_535])('port %i is allowed', (port) => {
     expect(checkPushTarget(`http://hooks.example.com:${port}/`, HTTP).ok).toBe(true);
     expect(checkPushTarget(`https://hooks.example.com:${port}/`, STRICT).ok).toBe(true);
   });
@@ -132,7 +132,7 @@ describe('a list of allowed hosts', () => {
   });
 });
 
-describe('case J1 addresses that a name resolves to', () => {
+describe('addresses that a name resolves to', () => {
   test.each([[['93.184.215.14']], [['93.184.215.14', '2606:2800:220:1:248:1893:25c8:1946']]])(
     '%j is public',
     (addresses) => {

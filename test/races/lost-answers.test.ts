@@ -184,7 +184,7 @@ describe('B.3 a repeat that runs at the same time as its first call', () => {
   });
 });
 
-describe('case F5 serialization failures, deadlocks and lock timeouts', () => {
+describe('serialization failures, deadlocks and lock timeouts', () => {
   test.each(['40001', '40P01', '55P03'])(
     '%s once is retried, and costs no attempt',
     async (code) => {

@@ -35,7 +35,7 @@ function bytesOnLambda(body: unknown): number {
 }
 
 describe('large answers', () => {
-  test('F.4 a claim of many large jobs returns as many as fit, and the next claim returns more', async () => {
+  test('a claim of many large jobs returns as many as fit, and the next claim returns more', async () => {
     const ids = await addLargeJobs('large', 24);
     const taken: string[] = [];
     let claims = 0;
@@ -56,7 +56,7 @@ describe('large answers', () => {
     expect(await eventTypes(app.database.pool, ids.at(-1) ?? '')).toEqual(['created', 'claimed']);
   });
 
-  test('F.4 the size is counted as JSON text inside JSON', async () => {
+  test('the size is counted as JSON text inside JSON', async () => {
     const payload = { text: '"\\ é\n', list: [1, null, true] };
     const { rows } = await app.database.pool.query<{ payload: string; bytes: number; max: number }>(
       `select p::text as payload, leasehold.response_bytes(p) as bytes, leasehold.response_limit() as max
@@ -68,7 +68,7 @@ describe('large answers', () => {
     expect(row?.max).toBeLessThan(MAX_LAMBDA_ANSWER_BYTES);
   });
 
-  test('F.4 the events of an aggregate and the event feed come in pages that fit', async () => {
+  test('the events of an aggregate and the event feed come in pages that fit', async () => {
     const ids = Array.from({ length: 24 }, () => uuidv7());
     for (const id of ids) {
       const event = { id, aggregateType: 'order', aggregateId: '1', type: 't', payload: LARGE };
@@ -101,7 +101,7 @@ describe('large answers', () => {
     }
   });
 
-  test('F.4 a job with many large steps can be read, with the newest results', async () => {
+  test('a job with many large steps can be read, with the newest results', async () => {
     const job = await startJob(app, 'steps', { payload: LARGE });
     const result = LARGE.slice(0, 30_000);
     for (let at = 0; at < 30; at += 1) await job.save(`step-${at}`, result);
@@ -112,7 +112,7 @@ describe('large answers', () => {
     expect(body.steps.at(-1)?.result_json).toBe(JSON.stringify(result));
   });
 
-  test('F.4 a payload that would grow too large in the database is refused', async () => {
+  test('a payload that would grow too large in the database is refused', async () => {
     // 1e308 takes 309 digits as text in the database.
     const payload = Array.from({ length: 30_000 }, () => 1e308);
     const body = { queue: 'grown', type: 't', payload };
@@ -124,7 +124,7 @@ describe('large answers', () => {
     expect((await app.call('POST', '/v1/outbox/events', { body: event })).status).toBe(400);
   });
 
-  test('F.4 an answer that is still too large is an error, not an outage, and is not retried', async () => {
+  test('an answer that is still too large is an error, not an outage, and is not retried', async () => {
     const before = app.http.endpoint.requests;
     const query = app.http.sql.query(`select repeat('x', 11 * 1024 * 1024) as large`, []);
     await expect(query).rejects.toMatchObject({

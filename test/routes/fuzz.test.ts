@@ -23,7 +23,7 @@ afterAll(async () => {
 });
 
 test(
-  'case R19 case A5 invalid requests to all routes never cause a 5xx or a hang, and store nothing',
+  'invalid requests to all routes never cause a 5xx or a hang, and store nothing',
   { timeout: TIMEOUT_MS },
   async () => {
     const { statuses, fault } = await fuzz({

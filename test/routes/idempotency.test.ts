@@ -135,7 +135,7 @@ describe('an Idempotency-Key', () => {
     expect(again.headers.get('content-type')).toBe('application/problem+json');
   });
 
-  test('F.37 is not stored for a call without permission, or for a missing job', async () => {
+  test('is not stored for a call without permission, or for a missing job', async () => {
     const count = async (): Promise<number> => {
       const { rows } = await app.database.pool.query<{ count: number }>(
         'select count(*)::int as count from leasehold.idempotency_keys',
@@ -215,7 +215,7 @@ describe('an Idempotency-Key', () => {
   });
 });
 
-describe('case D7 a request that breaks off', () => {
+describe('a request that breaks off', () => {
   test('after its commit: three parallel retries get the same job', async () => {
     const body = { ...JOB, queue: 'cut-after' };
     expect((await send('cut-after', body, failingDeps('enqueue_batch', 'after'))).status).toBe(503);
@@ -260,7 +260,7 @@ describe('case D7 a request that breaks off', () => {
     expect((await jobsOf('cut-batch')).toSorted()).toEqual(jobs.map(({ id }) => id));
   });
 
-  test('F.14 a repeated key still reports the duplicate after the first job has ended; without the key, the job is added', async () => {
+  test('a repeated key still reports the duplicate after the first job has ended; without the key, the job is added', async () => {
     const body = { ...JOB, queue: 'once', dedup_key: 'K' };
     const first = (await send('the live one', body)).body['id'];
     const repeated = { ...body, id: webIds.uuidv7() };

@@ -50,7 +50,7 @@ describe('a dedup key over HTTP', () => {
     expect((await enqueue(job)).status).toBe(201);
   });
 
-  test('case D5 keys are compared as written', async () => {
+  test('keys are compared as written', async () => {
     const keys = ['é', 'e\u0301', '1', '1.0', 'a', 'A', 'a ', '["ab","c"]', '["a","bc"]', 'null'];
     const ids = new Set<unknown>();
     for (const key of keys) {
@@ -61,7 +61,7 @@ describe('a dedup key over HTTP', () => {
   });
 });
 
-describe('case D5 a repeated id is the same job only with equal JSON', () => {
+describe('a repeated id is the same job only with equal JSON', () => {
   test.each([
     ['nested values', { pk: { id: 1 } }, { pk: { id: 2 } }, 409],
     ['text split at another place', ['ab', 'c'], ['a', 'bc'], 409],
@@ -198,7 +198,7 @@ describe('GET /v1/jobs/{id}?wait', () => {
     return { time, asked: app.callApp({ deps: app.deps(time) }, request) };
   }
 
-  test('case B5 answers when the job has ended, and holds no database connection while it waits', async () => {
+  test('answers when the job has ended, and holds no database connection while it waits', async () => {
     const id = await addJob(app, 'awaited');
     const { time, asked: answer } = await waiting(id);
     const first = await time.nextPause();

@@ -24,7 +24,7 @@ async function enqueue(): Promise<Answer> {
   return await app.callApp({ deps }, await app.request('POST', '/v1/jobs', { body }));
 }
 
-describe('case R26 an unavailable database', () => {
+describe('an unavailable database', () => {
   test.each(['25006', '57P03', '53300'])(
     '%s: 503 with Retry-After, few log lines, and recovery without a restart',
     async (code) => {

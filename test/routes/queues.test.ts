@@ -53,7 +53,7 @@ describe('a queue', () => {
     expect((await app.call('PUT', `/v1/queues/${'a'.repeat(129)}`, { body: {} })).status).toBe(400);
   });
 
-  test('F.33 is deleted only when it has neither jobs nor schedules', async () => {
+  test('is deleted only when it has neither jobs nor schedules', async () => {
     const remove = async () => await app.call('DELETE', '/v1/queues/over');
     expect(await remove()).toMatchObject({ status: 404, body: { code: 'not_found' } });
     const schedule = {
@@ -102,7 +102,7 @@ describe('a queue', () => {
   });
 });
 
-describe('case J1 the URL of a push queue is always checked', () => {
+describe('the URL of a push queue is always checked', () => {
   const BAD = [
     'http://example.com/hook',
     'https://127.0.0.1/hook',
@@ -187,7 +187,7 @@ describe('S1.15 the limit of a queue applies to every way to take jobs', () => {
   });
 });
 
-describe('case E1 E3 S1.14 a blocked ordering key', () => {
+describe('S1.14 a blocked ordering key', () => {
   test('delays only its own jobs, and is listed with the job that blocks it', async () => {
     const head = await addDeadJob(app, 'ordered', { ordering_key: 'A' });
     for (let at = 0; at < 3; at += 1) await addJob(app, 'ordered', { ordering_key: 'A' });
@@ -205,7 +205,7 @@ describe('case E1 E3 S1.14 a blocked ordering key', () => {
     expect(await claimJobs(app, 'ordered', { limit: 10 })).toHaveLength(1);
   });
 
-  test('case E3 waits while its first job waits for a retry, then continues in order', async () => {
+  test('waits while its first job waits for a retry, then continues in order', async () => {
     await app.call('PUT', '/v1/queues/retried', {
       body: { backoff_base_ms: 60_000, backoff_cap_ms: 60_000 },
     });

@@ -93,14 +93,14 @@ describe('PUT /v1/schedules/{name}', () => {
     ['missed_limit', { missed_limit: 101 }, 'must be an integer from 1 to 100'],
     ['overlap', { overlap: 'queue' }, 'must be one of "allow", "skip"'],
     ['timezone', { timezone: 'UTC' }, 'is not a known field'],
-  ])('case H3 an invalid %s is 400 with its rule: %j', async (path, change, rule) => {
+  ])('an invalid %s is 400 with its rule: %j', async (path, change, rule) => {
     const { status, body } = await put('nightly', { ...NIGHTLY, ...change });
     expect([status, body['code']]).toEqual([400, 'invalid_request']);
     expect(body['problems']).toEqual([{ path, message: expect.stringContaining(rule) as string }]);
     expect((await app.call('GET', '/v1/schedules/nightly')).status).toBe(404);
   });
 
-  test('case H3 29 February is accepted, and runs in leap years', async () => {
+  test('29 February is accepted, and runs in leap years', async () => {
     const { status, body } = await put('leap', {
       ...NIGHTLY,
       cron: '0 0 29 2 *',
@@ -122,7 +122,7 @@ describe('PATCH /v1/schedules/{name}', () => {
   const edit = async (body: unknown, name = 'nightly'): Promise<Answer> =>
     await app.call('PATCH', `/v1/schedules/${name}`, { body });
 
-  test('F.16 changes the given fields and keeps the rest', async () => {
+  test('changes the given fields and keeps the rest', async () => {
     const options = {
       missed: 'all',
       tags: ['night'],
@@ -158,7 +158,7 @@ describe('PATCH /v1/schedules/{name}', () => {
   });
 });
 
-test('F.9 a schedule with an unknown time zone can be resumed and corrected', async () => {
+test('a schedule with an unknown time zone can be resumed and corrected', async () => {
   await put('nightly', NIGHTLY);
   await app.call('POST', '/v1/schedules/nightly/pause');
   await app.database.pool.query("update leasehold.schedules set time_zone = 'Mars/Base'");
@@ -170,7 +170,7 @@ test('F.9 a schedule with an unknown time zone can be resumed and corrected', as
   expect([mended.status, mended.body['time_zone']]).toEqual([200, 'UTC']);
 });
 
-test('F.17 a misspelt name is refused, with a suggestion that the token may see', async () => {
+test('a misspelt name is refused, with a suggestion that the token may see', async () => {
   await put('nightly', NIGHTLY);
   await put('mine', { ...NIGHTLY, queue: 'mine' });
   const ask = async (queues?: string[]): Promise<unknown> =>
@@ -280,7 +280,7 @@ describe('access to schedules', () => {
   });
 });
 
-describe('case R22 a monitor can see that the scheduled pass has stopped', () => {
+describe('a monitor can see that the scheduled pass has stopped', () => {
   test('/v1/ready says when the last pass was completed', async () => {
     expect((await app.call('GET', '/v1/ready')).body['last_tick_at']).toBeNull();
     await tick(app.deps());

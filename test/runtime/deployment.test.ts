@@ -48,7 +48,7 @@ describe.each([undefined, 'staging'])('C.6 environment %s', (env) => {
     ]);
   });
 
-  test('F.34 has a generous limit for the requests of each caller, with its own counter', () => {
+  test('has a generous limit for the requests of each caller, with its own counter', () => {
     const simple = { limit: 60_000, period: 60 };
     const id = env === undefined ? '51473019' : '51473020';
     expect(config.ratelimits).toEqual([{ name: 'LEASEHOLD_RATE_LIMIT', namespace_id: id, simple }]);

@@ -20,7 +20,7 @@ test.each([
   ['with the wake clock', { LEASEHOLD_TIMED_WAKES: 'on' }],
   ['with the cron alone', { LEASEHOLD_TIMED_WAKES: 'off' }],
 ])(
-  'case K1 %s: the client cancels the first request halfway, and all others succeed',
+  '%s: the client cancels the first request halfway, and all others succeed',
   async (_form, env) => {
     deployment = await createDeployment();
     worker = await deployment.start(env);

@@ -40,7 +40,7 @@ afterAll(async () => {
 });
 
 describe('S3.3 workerd is killed with SIGKILL', () => {
-  test('S3.3 case K3 during a job: the job stays taken until its lease ends, and attempt 2 finishes it', async () => {
+  test('S3.3 during a job: the job stays taken until its lease ends, and attempt 2 finishes it', async () => {
     effects.holdAnswers();
     const called = effects.nextCall();
     const { id, worker } = await enqueueOn(await deployment.start(CALLS_EFFECTS));

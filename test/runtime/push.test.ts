@@ -39,7 +39,7 @@ async function configure(queue: string, path: string, leaseSeconds = 30): Promis
   });
 }
 
-test('case J5 workerd sends exactly the bytes that were signed', async () => {
+test('workerd sends exactly the bytes that were signed', async () => {
   await configure('bytes', '/in');
   const payload = { z: '😀 naïve "quoted" \u2028', '10': [1, 2.5, null], a: { b: true } };
   const id = await worker.enqueue({ queue: 'bytes', type: 'order.paid', payload });
@@ -54,7 +54,7 @@ test('case J5 workerd sends exactly the bytes that were signed', async () => {
   expect(JSON.parse(Buffer.from(received?.body ?? '', 'base64').toString())).toEqual(payload);
 });
 
-test('case J1 workerd does not follow redirects', async () => {
+test('workerd does not follow redirects', async () => {
   await configure('redirected', '/in');
   await worker.enqueue({ queue: 'redirected', type: 'order.paid', payload: {} });
   await receiver.answer({ status: 307, headers: { location: receiver.url('/secret') } });
@@ -65,7 +65,7 @@ test('case J1 workerd does not follow redirects', async () => {
   expect(receiver.received.map(({ path }) => path)).toEqual(['/in']);
 });
 
-test('case J7 a request to a receiver that hangs is aborted, and the Worker continues', async () => {
+test('a request to a receiver that hangs is aborted, and the Worker continues', async () => {
   await configure('hangs', '/hang', 2);
   await worker.enqueue({ queue: 'hangs', type: 'order.paid', payload: {} });
   expect(await worker.poke('hangs')).toMatchObject({ outcome: 'retrying', code: 'push_timeout' });

@@ -13,7 +13,7 @@ beforeAll(async () => {
 
 afterAll(() => deployment.close());
 
-test('F.34 a caller that sends too many requests gets 429, and other callers do not', async () => {
+test('a caller that sends too many requests gets 429, and other callers do not', async () => {
   const ask = async (subject: string): Promise<Response> => {
     const token = await deployment.token({ subject, scopes: ['read'] });
     return await fetch(`${worker.url}/v1/queues`, {

@@ -87,7 +87,7 @@ interface Finished {
 const ALL_ONCE: Finished = { schedules: NAMES.length, unbroken: true, oneAttemptEach: true };
 
 describe('schedules in workerd', () => {
-  test('case H3 the time zones of this runtime work, and invalid schedules are refused', async () => {
+  test('the time zones of this runtime work, and invalid schedules are refused', async () => {
     const worker = await deployment.start();
     expect((await put(worker, 'a', { time_zone: 'EST5' })).status).toBe(400);
     expect((await put(worker, 'a', { time_zone: 'Mars/Base' })).status).toBe(400);
@@ -97,7 +97,7 @@ describe('schedules in workerd', () => {
     expect(await answer.json()).toMatchObject({ time_zone: 'Australia/Lord_Howe' });
   });
 
-  test('case H5 two Workers tick at once: every slot fires once, and every job runs once', async () => {
+  test('two Workers tick at once: every slot fires once, and every job runs once', async () => {
     const workers = [await deployment.start(), await deployment.start()] as const;
     for (const name of NAMES) await put(workers[0], name);
     await ticksStopped();
@@ -105,7 +105,7 @@ describe('schedules in workerd', () => {
     expect(await finish(workers[0])).toEqual(ALL_ONCE);
   });
 
-  test('case R30 case H5 a Worker is killed during its tick, and the next tick does the rest', async () => {
+  test('a Worker is killed during its tick, and the next tick does the rest', async () => {
     const doomed = await deployment.start();
     const heir = await deployment.start();
     for (const name of NAMES) await put(doomed, name);

@@ -62,7 +62,7 @@ describe('the wake clock', () => {
     for (const ms of await startsLate()) expect(ms).toBeLessThan(1000);
   });
 
-  test('S1.16 case K3 after a kill during a job, attempt 2 starts when the lease has ended, without a poke', async () => {
+  test('S1.16 after a kill during a job, attempt 2 starts when the lease has ended, without a poke', async () => {
     const effects = await startEffects();
     try {
       await callValue(deployment.database.sql, 'configure_queue', {

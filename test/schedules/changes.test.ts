@@ -41,7 +41,7 @@ async function countFired(name: string): Promise<number> {
   return (await world.fired(name)).length;
 }
 
-describe('case R12 a schedule that is changed', () => {
+describe('a schedule that is changed', () => {
   test('uses the new times from now on; old times no longer fire, even if they were overdue', async () => {
     await world.put('edited');
     await world.ticksStoppedFor('edited', 61);
@@ -100,7 +100,7 @@ describe('case R12 a schedule that is changed', () => {
     expect(await countFired('same')).toBeGreaterThan(0);
   });
 
-  test('F.8 fires slots from before the pause when it is resumed, and logs the slots of the pause', async () => {
+  test('fires slots from before the pause when it is resumed, and logs the slots of the pause', async () => {
     await world.put('paused', { missed: 'all' });
     await world.ticksStoppedFor('paused', 600);
     await pause('paused', true);
@@ -121,7 +121,7 @@ describe('case R12 a schedule that is changed', () => {
     });
   });
 
-  test('F.8 loses no slot between two pauses that both end before the next tick', async () => {
+  test('loses no slot between two pauses that both end before the next tick', async () => {
     await world.put('twice', { missed: 'all', missed_limit: 50 });
     await world.ticksStoppedFor('twice', 1200);
     for (const minutesAgo of [15, 5]) {
@@ -145,7 +145,7 @@ describe('case R12 a schedule that is changed', () => {
     expect(await firstFiredSlots('twice', wanted.length)).toEqual(wanted);
   });
 
-  test('F.8 records nothing for a pause without a slot', async () => {
+  test('records nothing for a pause without a slot', async () => {
     await world.put('daily', { cron: dailyAt(60) });
     const before: Schedule | null = await callValue(world.http.sql, 'get_schedule', {
       name: 'daily',
@@ -172,7 +172,7 @@ describe('case R12 a schedule that is changed', () => {
   });
 });
 
-describe('case R15 the time zone rules change between two ticks', () => {
+describe('the time zone rules change between two ticks', () => {
   test('a time that exists only under the old rules does not fire', async () => {
     await world.put('moved', { cron: dailyAt(-60) });
     // The old rules gave this time for the next slot. Under today's rules it is no slot.

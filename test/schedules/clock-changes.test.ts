@@ -13,7 +13,7 @@ const NEW_YORK = 'America/New_York';
 /** Clocks change by half an hour: back at 2:00 on 5 April, forward at 2:00 on 4 October. */
 const LORD_HOWE = 'Australia/Lord_Howe';
 
-describe('case H1 a daily schedule fires exactly once per local day', () => {
+describe('a daily schedule fires exactly once per local day', () => {
   test.each([
     ['30 2 * * *', NEW_YORK, '2026-03-07', ['03-07 02:30', '03-08 03:00', '03-09 02:30']],
     ['30 1 * * *', NEW_YORK, '2026-03-07', ['03-07 01:30', '03-08 01:30', '03-09 01:30']],
@@ -44,7 +44,7 @@ describe('case H1 a daily schedule fires exactly once per local day', () => {
   });
 });
 
-describe('case H1 an interval schedule follows real time', () => {
+describe('an interval schedule follows real time', () => {
   test.each([
     ['*/30 * * * *', NEW_YORK, '2026-03-08T00:00Z', 30],
     ['*/30 * * * *', NEW_YORK, '2026-11-01T00:00Z', 30],
@@ -60,7 +60,7 @@ describe('case H1 an interval schedule follows real time', () => {
   });
 });
 
-describe('case H1 a tick that comes two hours late, after a clock change', () => {
+describe('a tick that comes two hours late, after a clock change', () => {
   /** The previous tick ran at `from`. This tick finds every slot since then. */
   function late(expression: string, zone: string, from: string): string[] {
     const decidedUntil = Date.parse(from);
@@ -100,7 +100,7 @@ describe('case H1 a tick that comes two hours late, after a clock change', () =>
   });
 });
 
-describe('case H1 the cron library agrees with a minute-by-minute search', () => {
+describe('the cron library agrees with a minute-by-minute search', () => {
   const changes: readonly (readonly [zone: string, from: string])[] = [
     [NEW_YORK, '2026-03-07T00:00Z'],
     [NEW_YORK, '2026-10-31T00:00Z'],

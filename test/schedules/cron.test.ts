@@ -13,7 +13,7 @@ const NOW = Date.UTC(2026, 10, 30);
 /** Much longer than any search takes, and much shorter than a tick could afford. */
 const SEARCH_BOUND_MS = 1000;
 
-describe('case H3 invalid cron expressions are refused when the schedule is created', () => {
+describe('invalid cron expressions are refused when the schedule is created', () => {
   test.each(['0 0 30 2 *', '0 0 31 4 *', '0 0 31 2,4,6,9,11 *', '0 0 30 FEB *', '* * 31W 4 *'])(
     '%s never fires',
     (expression) => {
@@ -78,7 +78,7 @@ describe('case H3 invalid cron expressions are refused when the schedule is crea
   });
 });
 
-describe('case H3 valid cron expressions are accepted', () => {
+describe('valid cron expressions are accepted', () => {
   test('29 February is accepted, and the next slot is in a leap year', () => {
     expect(cronProblem('0 0 29 2 *')).toBeUndefined();
     expect(at('0 0 29 2 *', 'UTC', NOW)).toBe('2028-02-29T00:00:00.000Z');
@@ -115,7 +115,7 @@ describe('case H3 valid cron expressions are accepted', () => {
   });
 });
 
-test('case H3 no expression takes long to check, and every accepted expression fires', () => {
+test('no expression takes long to check, and every accepted expression fires', () => {
   let slowestMs = 0;
   fc.assert(
     fc.property(fields(), fc.constantFrom('UTC', 'America/New_York'), (expression, zone) => {

@@ -33,7 +33,7 @@ async function quarantine(): Promise<readonly { readonly id: string }[]> {
   return rows;
 }
 
-test('F.9 a hundred schedules that fail do not stop a healthy one', async () => {
+test('a hundred schedules that fail do not stop a healthy one', async () => {
   await world.put('healthy');
   await world.ticksStoppedFor('healthy', 61);
   await world.database.pool.query(
@@ -48,7 +48,7 @@ test('F.9 a hundred schedules that fail do not stop a healthy one', async () => 
   expect(await fireSchedules(world.deps())).toMatchObject({ decided: 0, failed: 0 });
 });
 
-test('F.9 a schedule that fails shows the error and the time of the next attempt', async () => {
+test('a schedule that fails shows the error and the time of the next attempt', async () => {
   await breakZone('broken');
   await fireSchedules(world.deps());
   const schedule: Schedule | null = await callValue(world.http.sql, 'get_schedule', {
@@ -63,7 +63,7 @@ test('F.9 a schedule that fails shows the error and the time of the next attempt
   expect(waitMs).toBeLessThanOrEqual(60_000);
 });
 
-test('F.9 a correction, a resume or a deletion removes the error', async () => {
+test('a correction, a resume or a deletion removes the error', async () => {
   await breakZone('broken');
   await fireSchedules(world.deps());
   expect(await world.put('broken')).toMatchObject({ failure: null });
@@ -89,7 +89,7 @@ test('F.9 a correction, a resume or a deletion removes the error', async () => {
   expect(await quarantine()).toEqual([]);
 });
 
-test('F.9 a schedule that is corrected outside the API fires at its next attempt, and the error is removed', async () => {
+test('a schedule that is corrected outside the API fires at its next attempt, and the error is removed', async () => {
   await breakZone('broken');
   await fireSchedules(world.deps());
   await world.database.pool.query(
@@ -105,7 +105,7 @@ test('F.9 a schedule that is corrected outside the API fires at its next attempt
 test.each([
   ['a lost connection', { kind: 'drop_before' }],
   ['a missing privilege', { kind: 'sql_error', code: '42501' }],
-] as const)('F.9 %s is not the fault of the schedule', async (_, fault) => {
+] as const)('%s is not the fault of the schedule', async (_, fault) => {
   await world.put('any');
   await world.ticksStoppedFor('any', 61);
   world.http.endpoint.faults.next(fault, { match: /fire_schedule/, times: 1000 });
@@ -113,7 +113,7 @@ test.each([
   expect(await quarantine()).toEqual([]);
 });
 
-test('F.9 an error is not recorded when another tick has already handled the schedule', async () => {
+test('an error is not recorded when another tick has already handled the schedule', async () => {
   const { decided_until: decidedUntil } = await world.put('raced');
   const failure = { name: 'raced', sqlstate: 'XX000', message: 'too late' };
   await world.ticksStoppedFor('raced', 61);
@@ -126,7 +126,7 @@ test('F.9 an error is not recorded when another tick has already handled the sch
   expect(await quarantine()).toEqual([]);
 });
 
-test('F.17 a slot does not create a deleted queue again', async () => {
+test('a slot does not create a deleted queue again', async () => {
   await world.put('orphan', { queue: 'deleted' });
   await world.ticksStoppedFor('orphan', 61);
   await world.database.pool.query("delete from leasehold.queues where name = 'deleted'");

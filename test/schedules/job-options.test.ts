@@ -36,7 +36,7 @@ async function enqueueBySql(job: object): Promise<unknown> {
   );
 }
 
-test('F.15 a schedule can set every job option', async () => {
+test('a schedule can set every job option', async () => {
   expect(Object.keys(OPTIONS).sort()).toEqual(Object.keys(jobOptions).sort());
   await world.put('full', OPTIONS);
   await world.ticksStoppedFor('full', 61);
@@ -50,7 +50,7 @@ test('F.15 a schedule can set every job option', async () => {
   expect(rows[0]).toMatchObject({ ...columns, headers: { ...headers, schedule: 'full' } });
 });
 
-test('F.15 if a live job has the same dedup key, a slot uses that job', async () => {
+test('if a live job has the same dedup key, a slot uses that job', async () => {
   await world.reset();
   await world.put('keyed', { dedup_key: 'only one', missed: 'all' });
   await world.ticksStoppedFor('keyed', 300);
@@ -64,7 +64,7 @@ test.each([
   ['delay_second', 'delay_second: is not a known option'],
   ['max_attemps', 'max_attemps: is not a known option; did you mean "max_attempts"?'],
   ['colour', 'colour: is not a known option'],
-])('F.15 SQL refuses the unknown option %s', async (name, message) => {
+])('SQL refuses the unknown option %s', async (name, message) => {
   await expect(enqueueBySql({ [name]: 5 })).rejects.toMatchObject({
     code: 'LH001',
     message: expect.stringContaining(`jobs[0].${message}`) as string,
@@ -84,7 +84,7 @@ test.each([
   });
 });
 
-test('F.15 the database refuses a misspelt job option in a transaction', async () => {
+test('the database refuses a misspelt job option in a transaction', async () => {
   const fields = toJobFields({ delaySeconds: 60 } as EnqueueOptions);
   await expect(enqueueBySql(fields)).rejects.toMatchObject({
     message: expect.stringContaining('delaySeconds: is not a known option') as string,

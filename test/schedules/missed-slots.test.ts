@@ -20,7 +20,7 @@ async function countFired(name: string): Promise<number> {
   return (await world.fired(name)).length;
 }
 
-describe('case H5 a schedule that fires every minute, when ticks stop', () => {
+describe('a schedule that fires every minute, when ticks stop', () => {
   test('loses no slot in 30 or 61 seconds', async () => {
     for (const seconds of [30, 61]) {
       const name = `stopped ${seconds}`;

@@ -20,7 +20,7 @@ async function countFired(name: string): Promise<number> {
   return (await world.fired(name)).length;
 }
 
-describe('case H5 each scheduled time creates exactly one job', () => {
+describe('each scheduled time creates exactly one job', () => {
   test('with two ticks at once, where one waits for a row that the other has locked', async () => {
     await world.put('shared');
     await world.ticksStoppedFor('shared', 61);

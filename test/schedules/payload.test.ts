@@ -35,7 +35,7 @@ const PAYLOADS: readonly (readonly [name: string, payload: JsonValue])[] = [
   ],
 ];
 
-describe('case R2 the payload of a schedule never changes', () => {
+describe('the payload of a schedule never changes', () => {
   test.each(PAYLOADS)(
     '%s, after firing, a retry and five retries of the dead job',
     async (name, payload) => {

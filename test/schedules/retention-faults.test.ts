@@ -28,8 +28,8 @@ async function left(ids: readonly string[]): Promise<boolean[]> {
   return ids.map((id) => rows.some((row) => row.id === id));
 }
 
-describe('F.2 a job that cannot be deleted does not stop leasehold.remove_jobs', () => {
-  test('F.2 a job with a locked row is deleted in the next pass', async () => {
+describe('a job that cannot be deleted does not stop leasehold.remove_jobs', () => {
+  test('a job with a locked row is deleted in the next pass', async () => {
     const locked = await oldJob(102);
     const others = [await oldJob(101), await oldJob(100)];
     const holder = await world.database.pool.connect();
@@ -47,7 +47,7 @@ describe('F.2 a job that cannot be deleted does not stop leasehold.remove_jobs',
     expect(await left([locked])).toEqual([false]);
   });
 
-  test('F.2 a job that another table refers to is set aside, with the reason', async () => {
+  test('a job that another table refers to is set aside, with the reason', async () => {
     const kept = await oldJob(102);
     const others = [await oldJob(101), await oldJob(100)];
     const { pool } = world.database;
@@ -88,7 +88,7 @@ test('if deleting jobs fails, the pass still cleans up the inbox, and then repor
   expect((await pool.query('select from leasehold.inbox_events')).rowCount).toBe(0);
 });
 
-test('F.22 jobs of a deleted queue are deleted after 7 days', async () => {
+test('jobs of a deleted queue are deleted after 7 days', async () => {
   const gone = await oldJob(8, { queue: 'deleted' });
   const kept = await oldJob(6, { queue: 'deleted' });
   await oldJob(1, { queue: 'other' });
@@ -97,7 +97,7 @@ test('F.22 jobs of a deleted queue are deleted after 7 days', async () => {
   expect(await left([gone, kept])).toEqual([false, true]);
 });
 
-test('F.23 the partitions of last week are kept, however short the retention is', async () => {
+test('the partitions of last week are kept, however short the retention is', async () => {
   const { pool } = world.database;
   const partitions = async (): Promise<unknown> => {
     const { rows } = await pool.query<{ oid: number }>(

@@ -6,13 +6,13 @@ const SLOT = Date.UTC(2026, 10, 30, 12);
 const HOUR_MS = 3600_000;
 const input = { schedule: 'nightly', slot: SLOT, now: SLOT + 1000, round: 0 };
 
-test('case H5 the job id of a slot is a UUID version 7 with the time of the slot', async () => {
+test('the job id of a slot is a UUID version 7 with the time of the slot', async () => {
   const id = await slotJobId(input);
   expect(id).toMatch(/^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/);
   expect(timeOf(id)).toBe(SLOT);
 });
 
-test('case H5 two ticks compute the same id for a slot within a day', async () => {
+test('two ticks compute the same id for a slot within a day', async () => {
   expect(await slotJobId({ ...input, now: SLOT + 22 * HOUR_MS })).toBe(await slotJobId(input));
 });
 

@@ -26,7 +26,7 @@ function fire(
   return { slots: slots.map((slot) => (slot - SLOT) / MINUTE_MS), dropped };
 }
 
-describe('case H5 a schedule that fires every minute, when ticks stop', () => {
+describe('a schedule that fires every minute, when ticks stop', () => {
   test.each(['skip', 'latest', 'all'] as const)(
     '%s: loses no slot in 30 or 61 seconds',
     (missed) => {
@@ -56,7 +56,7 @@ describe('case H5 a schedule that fires every minute, when ticks stop', () => {
   });
 });
 
-describe('case H5 a schedule that missed a slot and is not due again yet', () => {
+describe('a schedule that missed a slot and is not due again yet', () => {
   test('"skip" drops the slot and reports it', () => {
     expect(fire('30 * * * *', HOUR_MS, 'skip')).toEqual({ slots: [], dropped: true });
   });

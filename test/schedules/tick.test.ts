@@ -102,7 +102,7 @@ describe('a tick', () => {
   });
 });
 
-describe('case R22 the first tick after an idle time fails', () => {
+describe('the first tick after an idle time fails', () => {
   test.each([
     ['the database does not wake', { kind: 'sql_error', code: '57P03' }],
     ['the platform in between answers 500', { kind: 'status', status: 500 }],
@@ -143,7 +143,7 @@ describe('case R22 the first tick after an idle time fails', () => {
   });
 });
 
-describe('case R30 a tick takes long, and its caller disconnects and calls again', () => {
+describe('a tick takes long, and its caller disconnects and calls again', () => {
   const NAMES = Array.from({ length: 12 }, (_, at) => `slow ${at}`);
   const DELAY_MS = 250;
 

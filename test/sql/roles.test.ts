@@ -263,7 +263,7 @@ describe('leasehold.apply_grants', () => {
     });
   });
 
-  test('F.35 a worker can end a step only under its lease, not as a person', async () => {
+  test('a worker can end a step only under its lease, not as a person', async () => {
     const jobId = await addJob(db.sql, { queue: 'charges' });
     const lease = await claimJob(db.sql, 'charges', 'w');
     await callStep(db.sql, lease, 'save_step', 'charge', 'begun');

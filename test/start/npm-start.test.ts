@@ -33,7 +33,7 @@ afterEach(async () => {
 afterAll(() => checkout.remove());
 
 describe('npm start', { timeout: LONG_MS }, () => {
-  test('F.37 the printed commands work without a token in them, a second start is refused, Ctrl-C stops all', async () => {
+  test('the printed commands work without a token in them, a second start is refused, Ctrl-C stops all', async () => {
     const run = start();
     await run.until(READY);
     const [enqueue = '', show = ''] = curls(run);

@@ -15,12 +15,13 @@ const GROUPS: readonly (readonly [group: string, count: number])[] = [
   ['D', 16],
   ['O', 6],
   ['X', 3],
+  ['W', 13],
 ];
 const IDS = GROUPS.flatMap(([group, count]) =>
   Array.from({ length: count }, (_, index) => `${group}.${index + 1}`),
 );
-const ID = /\b(?:S[1-4]|[BCDHOX])\.\d+\b/g;
-const ROW = /^\|\s*((?:S[1-4]|[BCDHOX])\.\d+)\s*\|([^|]+)\|([^|]+)\|\s*$/;
+const ID = /\b(?:S[1-4]|[BCDHOWX])\.\d+\b/g;
+const ROW = /^\|\s*((?:S[1-4]|[BCDHOWX])\.\d+)\s*\|([^|]+)\|([^|]+)\|\s*$/;
 
 interface Row {
   readonly id: string;

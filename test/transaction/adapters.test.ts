@@ -226,7 +226,7 @@ describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
     expect(await harness.stored(lost)).toBeNull();
   });
 
-  test('case K5 JSON arrives unchanged, including lists and texts that look like JSON', async () => {
+  test('JSON arrives unchanged, including lists and texts that look like JSON', async () => {
     const ids = await driver.save(harness.jobs, async ({ enqueue }) => {
       const added: string[] = [];
       for (const payload of PAYLOADS) added.push((await enqueue(send, payload)).id);

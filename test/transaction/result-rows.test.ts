@@ -71,7 +71,7 @@ test('the answer of another statement is refused', () => {
   expect(() => readAppended([])).toThrow('no outcome for the event');
 });
 
-test('case K5 the statement has its values as text, each used once and in order', () => {
+test('the statement has its values as text, each used once and in order', () => {
   const { text, values } = enqueueStatement(
     [{ id: ID, queue: 'q', type: 't', payload: ['a', []], tags: ['x'] }],
     { actor: 'shop' },

@@ -10,7 +10,7 @@ function timeOf(id: string): number {
   return Number.parseInt(id.replace('-', '').slice(0, 12), 16);
 }
 
-test('case D7 the same seed and time give the same ids', () => {
+test('the same seed and time give the same ids', () => {
   const seed = uuidv7();
   const first = derivedIds(seed, AT);
   const again = derivedIds(seed.toUpperCase(), AT);

@@ -139,7 +139,7 @@ describe('time limits and the lease', () => {
   });
 
   test.each(['held', 'lease_lost'] as const)(
-    'F.1 after a slow claim, the lease is confirmed before any event is sent: %s',
+    'after a slow claim, the lease is confirmed before any event is sent: %s',
     async (answer) => {
       const relay = scriptedRelay([['a/1']]);
       relay.claimMs = 20_000;

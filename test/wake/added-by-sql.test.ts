@@ -45,7 +45,7 @@ const addBySql = async (payload: string, delayMs = 0): Promise<void> => {
 };
 const oneSecond = (): Promise<void> => world.pass(1000, { cron: false });
 
-describe('F.7 a job that was added by plain SQL', () => {
+describe('a job that was added by plain SQL', () => {
   test('starts after one call without a body; a delayed job starts at its time', async () => {
     await addBySql('now');
     await addBySql('later', 60_000);
@@ -84,7 +84,7 @@ describe('F.7 a job that was added by plain SQL', () => {
   });
 });
 
-describe('F.7 the examples for producers in other languages work as documented', () => {
+describe('the examples for producers in other languages work as documented', () => {
   const page = readFileSync(
     new URL('../../docs/guides/use-another-language.md', import.meta.url),
     'utf8',
@@ -115,7 +115,7 @@ describe('F.7 the examples for producers in other languages work as documented',
   });
 });
 
-test('F.6 jobs of a transaction start by themselves after the commit, a delayed one at its time', async () => {
+test('jobs of a transaction start by themselves after the commit, a delayed one at its time', async () => {
   const jobs = createJobs({ deps: async () => world.deps });
   await jobs.transaction(world.app.database.pool, async (_tx, enqueue) => {
     await enqueue(sendEmail, 'now');

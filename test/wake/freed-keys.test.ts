@@ -9,7 +9,7 @@ import type { WakeWorld } from './support/wake-world.ts';
 let world: WakeWorld;
 afterEach(() => world.close());
 
-test('F.21 a change of the queue settings starts the jobs that waited for their ordering key', async () => {
+test('a change of the queue settings starts the jobs that waited for their ordering key', async () => {
   const payloads = new Set<unknown>();
   const job = defineJob({
     queue: 'orders',

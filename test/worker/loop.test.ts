@@ -238,7 +238,7 @@ test.each([{ run: never }, { runBatch: never, batchSize: 1 }])(
   },
 );
 
-test('F.71: the outcomes of a batch are saved while one of its jobs is still slow', async () => {
+test('the outcomes of a batch are saved while one of its jobs is still slow', async () => {
   const { add, calls, time } = setUp(1, {
     a: {
       runBatch: ([, failing, ...others]) => {

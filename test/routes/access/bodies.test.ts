@@ -23,7 +23,7 @@ function pathsOf(body: Readonly<Record<string, unknown>>): string[] {
   return (body['problems'] as { path: string }[]).map(({ path }) => path);
 }
 
-describe('case A1 U+0000 is 400 with its path in the body, and nothing is stored', () => {
+describe('U+0000 is 400 with its path in the body, and nothing is stored', () => {
   test.each([
     ['/v1/jobs', (job: string) => job, ''],
     ['/v1/jobs/batch', (job: string) => `{"jobs":[${job}]}`, 'jobs[0].'],
@@ -47,7 +47,7 @@ describe('case A1 U+0000 is 400 with its path in the body, and nothing is stored
   });
 });
 
-test('case A3 an integer beyond 2^53 is 400, and the same digits as text are kept', async () => {
+test('an integer beyond 2^53 is 400, and the same digits as text are kept', async () => {
   const refused = await app.call('POST', '/v1/jobs', {
     body: '{"queue":"q","type":"t","payload":{"order":9007199254740993}}',
   });
@@ -60,7 +60,7 @@ test('case A3 an integer beyond 2^53 is 400, and the same digits as text are kep
   expect(read.body['payload']).toEqual({ order: '9007199254740993' });
 });
 
-describe('case A5 a valid RFC 3339 time is stored, or refused when Postgres cannot read it', () => {
+describe('a valid RFC 3339 time is stored, or refused when Postgres cannot read it', () => {
   test.each([
     ['0000-01-01T00:00:00Z', 201],
     ['0001-01-01T00:00:00+23:59', 201],
@@ -73,7 +73,7 @@ describe('case A5 a valid RFC 3339 time is stored, or refused when Postgres cann
   });
 });
 
-test('case A5 a number out of range is 400, without a query', async () => {
+test('a number out of range is 400, without a query', async () => {
   await app.call('POST', '/v1/jobs', { body: JOB }); // checks the schema version, once per process
   const before = app.http.endpoint.requests;
   for (const fields of [
@@ -99,7 +99,7 @@ test('a payload at the size limit is stored, whatever it contains', async () => 
   expect((await app.call('GET', `/v1/jobs/${String(body['id'])}`)).body['payload']).toEqual(zeros);
 });
 
-describe('case L3 a queue name works everywhere, or is refused with the rule', () => {
+describe('a queue name works everywhere, or is refused with the rule', () => {
   test.each([
     'image-worker',
     'a'.repeat(47),
@@ -127,7 +127,7 @@ describe('case L3 a queue name works everywhere, or is refused with the rule', (
   });
 });
 
-describe('case R19 an invalid body is 400, never 500', () => {
+describe('an invalid body is 400, never 500', () => {
   test.each([
     ['broken JSON', '{bad'],
     ['an empty body', ''],
@@ -158,7 +158,7 @@ describe('case R19 an invalid body is 400, never 500', () => {
   });
 });
 
-test('case R19 a body that breaks off is 400 and stores nothing', async () => {
+test('a body that breaks off is 400 and stores nothing', async () => {
   const before = await countJobs();
   const broken = new ReadableStream<Uint8Array>({
     start: (controller) => {

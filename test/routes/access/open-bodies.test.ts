@@ -41,7 +41,7 @@ async function sendEndless(
   return { status, readBytes };
 }
 
-describe('F.31 the body of a caller without a token', () => {
+describe('the body of a caller without a token', () => {
   test.each(CHANGING)('$method $path reads at most 16 KiB', async (route) => {
     const { status, readBytes } = await sendEndless(route, OWN_PAGE);
     const isSignIn = route.path === '/board/sign-in';

@@ -19,7 +19,7 @@ const PATHS = ALL_ROUTES.map(({ method, path }) => ({
   path: path.replaceAll(/:[a-z]+|\*/g, 'x'),
 }));
 
-describe('F.36 plain http from another machine', () => {
+describe('plain http from another machine', () => {
   test.each(PATHS)(
     '$method $path is refused, or redirected to https for a page',
     async ({ method, path }) => {
@@ -52,7 +52,7 @@ describe('F.36 plain http from another machine', () => {
 });
 
 test.each(['/v1/health', '/board/sign-in', '/v1/jobs', '/nothing'])(
-  'F.36 %s over https tells browsers to use only https from now on',
+  '%s over https tells browsers to use only https from now on',
   async (path) => {
     const { headers } = await send(`https://jobs.example${path}`);
     expect(headers.get('strict-transport-security')).toBe('max-age=31536000');

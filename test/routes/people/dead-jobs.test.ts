@@ -32,7 +32,7 @@ describe('S1.11 reading dead jobs', () => {
     expect(second.body).toMatchObject({ jobs: [{ id: ids[2] }], next_cursor: null });
   });
 
-  test('case R3 shows the reason, the last error and every attempt', async () => {
+  test('shows the reason, the last error and every attempt', async () => {
     await app.call('PUT', '/v1/queues/thrice', { body: { backoff_base_ms: 0, max_attempts: 3 } });
     const id = await addJob(app, 'thrice');
     for (const message of ['first', 'second', 'third']) {
@@ -66,7 +66,7 @@ describe('S1.11 reading dead jobs', () => {
 });
 
 describe('S1.11 retrying dead jobs by id', () => {
-  test('case G3 the job keeps its fields, each time it is retried', async () => {
+  test('the job keeps its fields, each time it is retried', async () => {
     await app.call('PUT', '/v1/queues/twice', { body: { backoff_base_ms: 0, max_attempts: 1 } });
     const id = await addJob(app, 'twice', {
       payload: { keep: true },

@@ -60,7 +60,7 @@ describe('B.7 taking jobs over HTTP', () => {
     expect(await claimJobs(app, 'stolen', ask, { actor: 'second' })).toEqual([]);
   });
 
-  test('case L3 works for every valid queue name', async () => {
+  test('works for every valid queue name', async () => {
     for (const queue of ['a/b', '%00', '🐘', "it's; --", 'a b?c#d']) {
       const id = await addJob(app, queue);
       expect((await claimJob(app, queue)).id).toBe(id);
@@ -119,7 +119,7 @@ describe('a claim that waits for jobs', () => {
     expect((await asked).body['jobs']).toEqual([]);
   });
 
-  test('F.34 returns at once when its caller has 50 other waiting requests, without delaying other callers', async () => {
+  test('returns at once when its caller has 50 other waiting requests, without delaying other callers', async () => {
     const time = createSteppedTime();
     const deps = app.deps({ ...time, waits: new Waits() });
     const wait = async (actor: string): Promise<Answer> => {

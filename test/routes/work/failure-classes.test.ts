@@ -104,7 +104,7 @@ test.each([
     withProperties(new AskPerson('x'), { question: undefined }),
     'escalated',
   ],
-])('F.11 %s is still reported', async (_name, thrown, outcome) => {
+])('%s is still reported', async (_name, thrown, outcome) => {
   scripted.behaviours.set('bends', () => Promise.reject(thrown));
   const id = await scripted.enqueue('bends');
   expect((await scripted.work()).body).toMatchObject({ outcome });

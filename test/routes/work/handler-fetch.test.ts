@@ -83,7 +83,7 @@ async function send(
   return { requests, dead: rows.map(({ error }) => error) };
 }
 
-describe('F.30 a job cannot make its handler call a private network', () => {
+describe('a job cannot make its handler call a private network', () => {
   const hostile = HOSTILE_HOSTS.map(([, host]) => `http://${host}/latest/meta-data/`);
 
   test.each([
@@ -122,7 +122,7 @@ describe('F.30 a job cannot make its handler call a private network', () => {
   });
 });
 
-describe('F.30 the built-in handler http.request', () => {
+describe('the built-in handler http.request', () => {
   test('calls no host until the settings allow it', async () => {
     const { requests, dead } = await send('http.request', ['https://example.com/']);
     expect(requests).toEqual([]);

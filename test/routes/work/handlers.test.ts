@@ -157,7 +157,7 @@ describe('http.request', () => {
     expect(work).toMatchObject({ outcome: 'retrying', code: 'http_unreachable' });
   });
 
-  test('case J3 the next attempt waits as long as Retry-After says', async () => {
+  test('the next attempt waits as long as Retry-After says', async () => {
     const { job } = await run('http', 'http.request', { url: urlOf('/503'), body: {} });
     const [attempt] = job['attempts'] as { ended_at: string }[];
     const waits = Date.parse(job['run_at'] as string) - Date.parse(attempt?.ended_at ?? '');
@@ -174,22 +174,19 @@ describe('http.request', () => {
   test.each([
     ['with enough time', 900],
     ['near the time limit of the queue', 3],
-  ])(
-    'F.10 a 200 whose body stops in the middle counts as a success, %s',
-    async (_name, seconds) => {
-      await limitAttempts(seconds);
-      const payload = { url: urlOf('/falls-silent') };
-      const { body } = await app.call('POST', '/v1/jobs', {
-        body: { queue: 'http', type: 'http.request', payload },
-      });
-      const request = await app.request('POST', '/v1/work', { body: { queue: 'http' } });
-      const work = await app.callApp({}, request);
-      expect(work.body).toMatchObject({ outcome: 'succeeded' });
-      const job = await app.call('GET', `/v1/jobs/${body['id'] as string}`);
-      expect(job.body['result']).toEqual({ status: 200, body: 'begun' });
-      expect(received).toHaveLength(1);
-    },
-  );
+  ])('a 200 whose body stops in the middle counts as a success, %s', async (_name, seconds) => {
+    await limitAttempts(seconds);
+    const payload = { url: urlOf('/falls-silent') };
+    const { body } = await app.call('POST', '/v1/jobs', {
+      body: { queue: 'http', type: 'http.request', payload },
+    });
+    const request = await app.request('POST', '/v1/work', { body: { queue: 'http' } });
+    const work = await app.callApp({}, request);
+    expect(work.body).toMatchObject({ outcome: 'succeeded' });
+    const job = await app.call('GET', `/v1/jobs/${body['id'] as string}`);
+    expect(job.body['result']).toEqual({ status: 200, body: 'begun' });
+    expect(received).toHaveLength(1);
+  });
 
   test('an endless answer is cut off', async () => {
     const { work, job } = await run('http', 'http.request', { url: urlOf('/endless'), body: {} });

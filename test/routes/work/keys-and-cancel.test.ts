@@ -51,7 +51,7 @@ describe('what a handler passes to other services', () => {
   });
 });
 
-describe('case G1 cancelling a running job', () => {
+describe('cancelling a running job', () => {
   test('before a heartbeat: the handler gets the signal, and the job ends as cancelled', async () => {
     let why: unknown;
     scripted.behaviours.set('waits', async ({ signal }) => {

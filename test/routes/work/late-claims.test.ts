@@ -32,7 +32,7 @@ async function takeOver({ database }: AppHarness, queue: string, jobId: string):
   await claimJob(database.sql, queue, 'another worker');
 }
 
-describe('F.1 after a slow answer, a job that another worker has taken is not started', () => {
+describe('after a slow answer, a job that another worker has taken is not started', () => {
   test.each([
     ['by a handler', ['run'], 0],
     ['by a handler that gets it as its second job', ['first', 'run'], 1],
@@ -69,7 +69,7 @@ describe('F.1 after a slow answer, a job that another worker has taken is not st
   });
 });
 
-describe('F.1 after a slow answer, no attempt is wasted', () => {
+describe('after a slow answer, no attempt is wasted', () => {
   test('the job runs if its lease is still valid, even after 20 seconds', async () => {
     scripted.behaviours.set('run', async ({ signal }) => {
       await scripted.app.database.pool.query('select pg_sleep(0.05)');

@@ -107,7 +107,7 @@ describe('B.7 reporting about a leased job over HTTP', () => {
     });
   });
 
-  test('F.11 every report accepts any text, and stores what it can', async () => {
+  test('every report accepts any text, and stores what it can', async () => {
     const odd = `\u0000a\ud800${'b'.repeat(20_000)}`;
     const text = expect.stringMatching(/^a\ufffdb+…$/) as string;
     const id = await addJob(app, 'odd texts', { max_unknown_attempts: 10 });

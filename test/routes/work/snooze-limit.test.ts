@@ -15,7 +15,7 @@ beforeAll(async () => {
 });
 afterAll(() => scripted.app.close());
 
-test('F.20 after max_snoozes, each further snooze of a handler spends an attempt', async () => {
+test('after max_snoozes, each further snooze of a handler spends an attempt', async () => {
   const { pool } = scripted.app.database;
   scripted.behaviours.set('waits', () => {
     throw new Snooze('60 s', 'The parcel is not here yet.');
@@ -46,7 +46,7 @@ test('F.20 after max_snoozes, each further snooze of a handler spends an attempt
   expect(await scripted.job(id)).toMatchObject({ state: 'pending', snoozes: 0 });
 });
 
-test('F.20 over HTTP, a snooze beyond the limit is refused, and the worker keeps its lease', async () => {
+test('over HTTP, a snooze beyond the limit is refused, and the worker keeps its lease', async () => {
   const { pool, sql } = scripted.app.database;
   const { body: job } = await scripted.app.call('POST', '/v1/jobs', {
     body: { queue: 'pulled', type: 'wait', payload: null },

@@ -27,7 +27,7 @@ async function insertJob(
   return rows[0]?.job_id ?? '';
 }
 
-describe('case G5 a stored job that no handler can run', () => {
+describe('a stored job that no handler can run', () => {
   test('is dead at once with a clear reason, and the good job behind it runs', async () => {
     let runs = 0;
     scripted.behaviours.set('fine', () => (runs += 1));
@@ -82,7 +82,7 @@ describe('case G5 a stored job that no handler can run', () => {
   });
 });
 
-describe('case C7 a deployment that does not know the queue or the type', () => {
+describe('a deployment that does not know the queue or the type', () => {
   test('its dispatcher ends expired leases by the limits of each job, and removes no job of an unknown type', async () => {
     const { pool, sql } = scripted.app.database;
     const known = await insertJob('elsewhere', 'type b', { kept: true });

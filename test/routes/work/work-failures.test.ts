@@ -55,7 +55,7 @@ test('an invalid payload makes the job dead at once, and the error lists the inv
   });
 });
 
-test('F.5 a job of an unknown type or schema version waits for a newer deployment, without spending an attempt', async () => {
+test('a job of an unknown type or schema version waits for a newer deployment, without spending an attempt', async () => {
   const knows = (type: string, schemaVersions: readonly number[]): Job =>
     defineJob({ queue: 'scripted', type, schemaVersions, schema: z.unknown(), run: () => 1 });
   const older = { handlers: createRegistry([knows('run', [1])]) };
@@ -78,7 +78,7 @@ test('F.5 a job of an unknown type or schema version waits for a newer deploymen
   }
 });
 
-describe('case B1 anything that a handler throws is stored, and the lease ends', () => {
+describe('anything that a handler throws is stored, and the lease ends', () => {
   test.each([
     ['null', null],
     ['undefined', undefined],
@@ -98,7 +98,7 @@ describe('case B1 anything that a handler throws is stored, and the lease ends',
   });
 });
 
-test('case B3 an error with a circular cause and 5,000 members is shortened and stored', async () => {
+test('an error with a circular cause and 5,000 members is shortened and stored', async () => {
   scripted.behaviours.set('throws', () => {
     const many = new AggregateError(
       Array.from({ length: 5000 }, (_, at) => new Error(`member ${at}`)),
@@ -114,7 +114,7 @@ test('case B3 an error with a circular cause and 5,000 members is shortened and 
   expect(JSON.stringify(attempt).length).toBeLessThan(10_000);
 });
 
-describe('case B5 a job whose result cannot be stored succeeds, and runs once', () => {
+describe('a job whose result cannot be stored succeeds, and runs once', () => {
   test.each([
     ['a NUL', 'a\u0000b'],
     ['half a surrogate pair', { a: '\ud800' }],
@@ -142,7 +142,7 @@ describe('case B5 a job whose result cannot be stored succeeds, and runs once', 
   });
 });
 
-describe('case C5 another worker takes the lease', () => {
+describe('another worker takes the lease', () => {
   test('S2.3 the next heartbeat stops the handler, and its report changes nothing', async () => {
     let aborted = false;
     scripted.behaviours.set('waits', async ({ signal }) => {
@@ -166,7 +166,7 @@ describe('case C5 another worker takes the lease', () => {
   });
 });
 
-test('case C3 a handler that blocks until its lease is over gets lease_lost, and the job runs again', async () => {
+test('a handler that blocks until its lease is over gets lease_lost, and the job runs again', async () => {
   scripted.behaviours.set('burns', async () => {
     // The lease ends while the handler blocks and sends no heartbeat.
     await scripted.app.database.pool.query(

@@ -68,8 +68,8 @@ async function addRestoredJob(queue: string): Promise<string> {
   return jobId;
 }
 
-describe('F.2 an expired lease that cannot be ended because of an error', () => {
-  test('F.2 does not block its queue, and is stored with its error', async () => {
+describe('an expired lease that cannot be ended because of an error', () => {
+  test('does not block its queue, and is stored with its error', async () => {
     const broken = await addRestoredJob('restored');
     const sound = await addJob(db.sql, { queue: 'restored' });
     const crashed = await addJob(db.sql, { queue: 'restored' });
@@ -88,7 +88,7 @@ describe('F.2 an expired lease that cannot be ended because of an error', () => 
     ]);
   });
 
-  test('F.2 does not stop the drain from ending the others', async () => {
+  test('does not stop the drain from ending the others', async () => {
     const broken = await addRestoredJob('left');
     const others = [];
     for (let i = 0; i < 5; i += 1) others.push(await addJob(db.sql, { queue: 'left' }));
@@ -105,7 +105,7 @@ describe('F.2 an expired lease that cannot be ended because of an error', () => 
     });
   });
 
-  test('F.2 does not count towards the concurrency limit', async () => {
+  test('does not count towards the concurrency limit', async () => {
     const broken = await addRestoredJob('limited');
     await callValue(db.sql, 'configure_queue', {
       queue: 'limited',
@@ -118,7 +118,7 @@ describe('F.2 an expired lease that cannot be ended because of an error', () => 
     expect((await claimJob(db.sql, 'limited')).job_id).toBe(sound);
   });
 
-  test('F.2 is ended after a repair, and its record is removed', async () => {
+  test('is ended after a repair, and its record is removed', async () => {
     const broken = await addRestoredJob('repaired');
     await callValue(db.sql, 'reap', { queue: 'repaired', limit: 100, actor: 'drain' });
     await rewriteHistory(db.pool, 'delete from leasehold.attempts where job_id = $1', [broken]);
@@ -140,7 +140,7 @@ describe('F.2 an expired lease that cannot be ended because of an error', () => 
     expect(rows).toEqual([]);
   });
 
-  test('F.2 lock conflicts and time-outs are raised, and do not set the job aside', async () => {
+  test('lock conflicts and time-outs are raised, and do not set the job aside', async () => {
     const jobId = await addJob(db.sql, { queue: 'contended' });
     await claimJob(db.sql, 'contended');
     await expireLease(db.pool, jobId);
@@ -195,14 +195,14 @@ const FAULTS = {
   },
 };
 
-describe.each(Object.entries(FAULTS))('F.2 a due job with %s', (fault, breakJob) => {
+describe.each(Object.entries(FAULTS))('a due job with %s', (fault, breakJob) => {
   const noise = (): string => Array.from({ length: 2_000 }, () => uuidv7()).join();
   const broken = async (queue: string): Promise<Quarantine> => {
     const jobId = await addJob(db.sql, { queue, payload: { noise: noise() } });
     return { job_id: jobId, queue, error_code: await breakJob(jobId) };
   };
 
-  test('F.2 does not stop a claim, a batch, or a report that takes the next job', async () => {
+  test('does not stop a claim, a batch, or a report that takes the next job', async () => {
     const queue = `${fault}, claimed`;
     const found = await broken(queue);
     const sound = [];
@@ -227,7 +227,7 @@ describe.each(Object.entries(FAULTS))('F.2 a due job with %s', (fault, breakJob)
     expect(await quarantinedJobs()).toContainEqual(found);
   });
 
-  test('F.2 is also found for workers that use SQL, and the search changes nothing', async () => {
+  test('is also found for workers that use SQL, and the search changes nothing', async () => {
     const queue = `${fault}, by SQL`;
     const found = await broken(queue);
     const sound = await addJob(db.sql, { queue });
@@ -245,7 +245,7 @@ describe.each(Object.entries(FAULTS))('F.2 a due job with %s', (fault, breakJob)
   });
 });
 
-test('F.2 retention looks for broken jobs in queues whose first job has been due for ten minutes', async () => {
+test('retention looks for broken jobs in queues whose first job has been due for ten minutes', async () => {
   const jobId = await addJob(db.sql, { queue: 'by SQL alone' });
   await db.pool.query(
     `update leasehold.job_state set attempt = 2147483647, run_at = run_at - interval '11 minutes' where job_id = $1`,
@@ -255,7 +255,7 @@ test('F.2 retention looks for broken jobs in queues whose first job has been due
   expect((await quarantinedJobs()).map((one) => one.job_id)).toContain(jobId);
 });
 
-test('F.2 an expired lease that cannot be ended does not stop a person from taking the next job', async () => {
+test('an expired lease that cannot be ended does not stop a person from taking the next job', async () => {
   await createEscalatingQueue(db, 'people');
   const first = await addEscalatedJob(db, { queue: 'people' });
   const second = await addEscalatedJob(db, { queue: 'people' });

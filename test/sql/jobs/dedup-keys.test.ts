@@ -48,7 +48,7 @@ describe('a dedup key', () => {
     expect(await add(`end ${end}`)).toMatchObject({ outcome: 'created' });
   });
 
-  test('case D1 a job that waits for a retry keeps its key, and does not block others', async () => {
+  test('a job that waits for a retry keeps its key, and does not block others', async () => {
     const first = await add('retry');
     await callRow(db.sql, 'fail', {
       ...(await claimJob(db.sql, 'retry')),
@@ -121,7 +121,7 @@ describe('a dedup key', () => {
     expect(rows).toEqual([{ n: 2 }]);
   });
 
-  test('F.13 in a batch, the last of several replacements stays, and repeating the batch changes nothing', async () => {
+  test('in a batch, the last of several replacements stays, and repeating the batch changes nothing', async () => {
     const queue = 'versions';
     const jobs = ['v1', 'v2', 'v3'].map((payload) =>
       newJob({ queue, dedup_key: 'K', payload, on_duplicate: 'replace' }),
@@ -139,7 +139,7 @@ describe('a dedup key', () => {
     expect(await tryClaim(db.sql, { queue, owner: 'w', claim_id: uuidv7() })).toBeUndefined();
   });
 
-  test('F.13 replacing the first job of an ordering key frees the next job of that key', async () => {
+  test('replacing the first job of an ordering key frees the next job of that key', async () => {
     const queue = 'moved';
     const old = await add(queue, { ordering_key: 'A', delay_ms: 60_000 });
     const next = await add(queue, { ordering_key: 'A', dedup_key: 'L' });
@@ -154,7 +154,7 @@ describe('a dedup key', () => {
     );
   });
 
-  test('F.13 the answer for a duplicate shows the present state of the live job', async () => {
+  test('the answer for a duplicate shows the present state of the live job', async () => {
     const { job_id: jobId } = await add('edited', { delay_ms: 60_000 });
     const runAt = new Date(Date.now() + 3_600_000);
     const edit = { run_at: runAt.toISOString(), priority: 'high', actor: 'test' } as const;
@@ -167,7 +167,7 @@ describe('a dedup key', () => {
     });
   });
 
-  test('F.13 a batch has the same result as adding its jobs one by one', async () => {
+  test('a batch has the same result as adding its jobs one by one', async () => {
     const keys = fc.record({
       dedup_key: fc.constantFrom('K', 'L'),
       ordering_key: fc.constantFrom('A', 'B', undefined),
@@ -202,7 +202,7 @@ describe('a dedup key', () => {
   });
 
   test.each(['read committed', 'repeatable read', 'serializable'])(
-    'case D3 a second job with the key waits for the first transaction, and is added if that rolls back (%s)',
+    'a second job with the key waits for the first transaction, and is added if that rolls back (%s)',
     async (level) => {
       const queue = `d3 ${level}`;
       const a = await db.pool.connect();
@@ -229,7 +229,7 @@ describe('a dedup key', () => {
     },
   );
 
-  test('case D3 in a race, every answer names the one job that exists', async () => {
+  test('in a race, every answer names the one job that exists', async () => {
     const racers = Array.from({ length: 60 }, (_, i) => add(`race ${i % 3}`));
     const answers = await Promise.all(racers);
     for (const queue of ['race 0', 'race 1', 'race 2']) {
@@ -253,7 +253,7 @@ describe('a dedup key', () => {
     );
   });
 
-  test('case D5 keys are compared exactly, with case, accents and Unicode composition', async () => {
+  test('keys are compared exactly, with case, accents and Unicode composition', async () => {
     const keys = ['1', '01', 'é', 'e\u0301', 'K ', 'k', 'x'.repeat(200)];
     for (const dedupKey of keys)
       expect((await add('exact', { dedup_key: dedupKey })).outcome).toBe('created');

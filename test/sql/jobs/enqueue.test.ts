@@ -138,7 +138,7 @@ describe('leasehold.enqueue_batch', () => {
     expect(await count('jobs')).toBe(before);
   });
 
-  test('case L3 any valid name works: long, with a common prefix, with quotes or emoji', async () => {
+  test('any valid name works: long, with a common prefix, with quotes or emoji', async () => {
     const names = [
       'image-worker',
       'q'.repeat(63),
@@ -156,7 +156,7 @@ describe('leasehold.enqueue_batch', () => {
     }
   });
 
-  test('case H7 a due time in the past means now, and a later one is stored exactly', async () => {
+  test('a due time in the past means now, and a later one is stored exactly', async () => {
     const past = await enqueue(db.sql, {
       job: newJob({ run_at: '2020-01-01T00:00:00Z' }),
       actor: 'shop',

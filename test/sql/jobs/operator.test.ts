@@ -63,7 +63,7 @@ describe('leasehold.cancel and leasehold.end_cancelled', () => {
     ]);
   });
 
-  test('case G1 a cancel after the last heartbeat is noticed when the job completes', async () => {
+  test('a cancel after the last heartbeat is noticed when the job completes', async () => {
     const jobId = await addJob(db.sql, { queue: 'g1' });
     const job = await claimJob(db.sql, 'g1');
     await cancelByMaria(jobId);
@@ -84,7 +84,7 @@ describe('leasehold.cancel and leasehold.end_cancelled', () => {
     ]);
   });
 
-  test('case G1 completing waits for an open cancel, and then the job ends as cancelled', async () => {
+  test('completing waits for an open cancel, and then the job ends as cancelled', async () => {
     const jobId = await addJob(db.sql, { queue: 'g1 open' });
     const job = await claimJob(db.sql, 'g1 open');
     const person = await db.pool.connect();
@@ -102,7 +102,7 @@ describe('leasehold.cancel and leasehold.end_cancelled', () => {
     ).toBe('cancelled');
   });
 
-  test('case G1 cancelling waits for an open completion, and then the job has ended already', async () => {
+  test('cancelling waits for an open completion, and then the job has ended already', async () => {
     const jobId = await addJob(db.sql, { queue: 'g1 late' });
     const job = await claimJob(db.sql, 'g1 late');
     const worker = await db.pool.connect();
@@ -233,7 +233,7 @@ describe('leasehold.snooze, leasehold.release, leasehold.release_lease and lease
     }
   });
 
-  test('case R8 a job that fails without backoff does not block the ten jobs behind it', async () => {
+  test('a job that fails without backoff does not block the ten jobs behind it', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'r8',
       settings: { backoff_base_ms: 0 },
@@ -252,7 +252,7 @@ describe('leasehold.snooze, leasehold.release, leasehold.release_lease and lease
     expect(order).toEqual(['fails', 0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
   });
 
-  test('case R7 a job that is due in two hours is not taken early, and its lease starts when it is taken', async () => {
+  test('a job that is due in two hours is not taken early, and its lease starts when it is taken', async () => {
     const jobId = await addJob(db.sql, { queue: 'r7', delay_ms: 7_200_000 });
     expect(await tryClaim(db.sql, { queue: 'r7', owner: 'w', claim_id: uuidv7() })).toBeUndefined();
     await makeDue(db.pool, jobId);

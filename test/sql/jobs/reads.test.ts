@@ -64,7 +64,7 @@ describe('leasehold.get_job and leasehold.job_document', () => {
     expect(cut?.earlier_attempts).toBe(`/v1/jobs/${jobId}/events`);
   });
 
-  test('case H7 times are the same in every session time zone', async () => {
+  test('times are the same in every session time zone', async () => {
     const nextWeek = new Date(Date.now() + 7 * 86_400_000).toISOString().slice(0, 10);
     const jobId = await addJob(db.sql, { queue: 'zones', run_at: `${nextWeek}T18:30:00+02:00` });
     const seen = [];
@@ -135,7 +135,7 @@ describe('leasehold.list_jobs', () => {
     ).not.toHaveProperty('payload');
   });
 
-  test('F.34 finds jobs by state without reading other jobs in full', async () => {
+  test('finds jobs by state without reading other jobs in full', async () => {
     const dead = await addJob(db.sql, { queue: 'fallen' });
     const error = { code: 'x', message: 'X.' };
     await callRow(db.sql, 'fail', {

@@ -12,7 +12,7 @@ beforeAll(async () => {
 });
 afterAll(() => db.drop());
 
-describe('F.11 leasehold.fail accepts every error that a worker reports', () => {
+describe('leasehold.fail accepts every error that a worker reports', () => {
   const none = 'The worker reported no message.';
   test.each([
     ['U+0000', String.raw`{"code": "e", "message": "a\u0000b"}`, 'e', 'ab'],
@@ -52,7 +52,7 @@ describe('F.11 leasehold.fail accepts every error that a worker reports', () => 
   });
 });
 
-test('F.11 leasehold.release and leasehold.escalate shorten long texts', async () => {
+test('leasehold.release and leasehold.escalate shorten long texts', async () => {
   const jobId = await addJob(db.sql, { queue: 'texts' });
   const first = await claimJob(db.sql, 'texts');
   await db.pool.query('select leasehold.release($1, $2, $3, $4)', [

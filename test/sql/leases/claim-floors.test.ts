@@ -130,7 +130,7 @@ describe('claim floors', () => {
     expect(unfloored).toBeGreaterThan(20 * clean.pages);
   });
 
-  test('F.24 leasehold.peek_ms measures a claim without the dead entries that it skips', async () => {
+  test('leasehold.peek_ms measures a claim without the dead entries that it skips', async () => {
     const queue = 'peeked';
     const old = await holdSnapshot(db.pool);
     const client = await db.pool.connect();

@@ -102,7 +102,7 @@ describe('leasehold.claim', () => {
     expect(tokens).toEqual(['1', '2', '3', '4', '5']);
   });
 
-  test('case A3 tokens and event ids beyond 2^53 stay exact', async () => {
+  test('tokens and event ids beyond 2^53 stay exact', async () => {
     await db.pool.query('alter sequence leasehold.job_event_id restart with 9007199254740993');
     const jobId = await addJob(db.sql, { queue: 'big' });
     await db.pool.query(

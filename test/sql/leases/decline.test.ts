@@ -47,7 +47,7 @@ async function secondsUntilDue(jobId: string): Promise<number> {
   return rows[0]?.seconds ?? Number.NaN;
 }
 
-describe('F.5 leasehold.decline', () => {
+describe('leasehold.decline', () => {
   test('returns the job at growing intervals; after seven days it is dead and says why', async () => {
     const jobId = await addJob(db.sql, { queue: 'new', max_attempts: 1, retry_budget_seconds: 60 });
     for (const [minutes, seconds] of [

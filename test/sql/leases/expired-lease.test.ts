@@ -67,7 +67,7 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
     expect(job).toMatchObject({ state: 'pending', waiting_for: 'time', attempt: 2 });
   });
 
-  test('S1.10 case F3 a job that never reports is dead after its last attempt, with the reason', async () => {
+  test('S1.10 a job that never reports is dead after its last attempt, with the reason', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'hangs',
       settings: { backoff_base_ms: 0 },
@@ -131,7 +131,7 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
     expect(fresh).toBeLessThan(35);
   });
 
-  test('F.19 leasehold.next_expired_lease: when many leases expire together, the urgent job is taken first and the low one last', async () => {
+  test('leasehold.next_expired_lease: when many leases expire together, the urgent job is taken first and the low one last', async () => {
     const priorities = [
       'low',
       ...Array.from({ length: 39 }, () => 'normal' as const),
@@ -148,7 +148,7 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
     expect([order[0], order.at(-1)]).toEqual([ids.at(-1), ids[0]]);
   });
 
-  test('F.3 expired leases whose ordering key is locked do not hide others from a claim or the drain', async () => {
+  test('expired leases whose ordering key is locked do not hide others from a claim or the drain', async () => {
     const queue = 'held keys';
     const keyed = Array.from({ length: 120 }, (_, i) =>
       newJob({ queue, max_attempts: 1, ordering_key: `key ${i}` }),

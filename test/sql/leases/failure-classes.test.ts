@@ -153,7 +153,7 @@ describe('the number of attempts', () => {
     expect(Math.max(...waits)).toBeGreaterThan(60);
   });
 
-  test('case R3 a dead job shows its last error, and the errors of all attempts', async () => {
+  test('a dead job shows its last error, and the errors of all attempts', async () => {
     const jobId = await addJob(db.sql, { queue: 'r3', max_attempts: 3 });
     await failUntilDead('r3', jobId, twentyTimes('transient'));
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({

@@ -160,7 +160,7 @@ describe('leasehold.complete', () => {
     expect(await snapshot(db.pool, jobId)).toBe(after);
   });
 
-  test('case B5 a result that is too large is left out with the reason, and the job still succeeds', async () => {
+  test('a result that is too large is left out with the reason, and the job still succeeds', async () => {
     const jobId = await addJob(db.sql, { queue: 'huge' });
     const job = await claimJob(db.sql, 'huge');
     const result = Array.from({ length: 120_000 }, (_, i) => `row number ${i}`);

@@ -62,7 +62,7 @@ describe('leasehold.reap', () => {
   });
 
   test.each(['completes', 'fails the job, and another worker takes it', 'sends a heartbeat'])(
-    'case C1 the worker %s at the same time: its report is not undone',
+    'the worker %s at the same time: its report is not undone',
     async (what) => {
       const queue = `race ${what}`;
       const jobId = await addJob(db.sql, { queue });
@@ -108,7 +108,7 @@ describe('leasehold.reap', () => {
     },
   );
 
-  test('case C1 reap comes first: the late worker gets lease_lost', async () => {
+  test('reap comes first: the late worker gets lease_lost', async () => {
     const jobId = await addJob(db.sql, { queue: 'settled-first' });
     const job = await claimJob(db.sql, 'settled-first');
     await expireLease(db.pool, jobId);

@@ -29,7 +29,7 @@ describe('leasehold.retry_delay', () => {
     expect(await delayMs(3, 2000, 3_600_000, 0)).toBe(0);
   });
 
-  test('case F1 is never negative, above the cap or an error, for any number of attempts', async () => {
+  test('is never negative, above the cap or an error, for any number of attempts', async () => {
     const days30 = 2_592_000_000;
     await fc.assert(
       fc.asyncProperty(

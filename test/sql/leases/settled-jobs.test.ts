@@ -44,7 +44,7 @@ describe('leasehold.reap', () => {
     ['fails', `select leasehold.fail($1, $2, $3, '{}')`],
     ['sends a heartbeat', 'select leasehold.heartbeat($1, $2, $3, 1)'],
   ])(
-    'case C1 the worker %s in time, but commits after the expiry: reap skips the job',
+    'the worker %s in time, but commits after the expiry: reap skips the job',
     async (what, report) => {
       const queue = `late commit: ${what}`;
       const jobId = await addJob(db.sql, { queue });

@@ -59,7 +59,7 @@ describe('leasehold.bury', () => {
 });
 
 describe('leasehold.retry and leasehold.lock_job_keys', () => {
-  test('S1.11 case G3 a retried job keeps its data and gets all its attempts again, each time', async () => {
+  test('S1.11 a retried job keeps its data and gets all its attempts again, each time', async () => {
     const jobId = await addJob(db.sql, {
       queue: 'g3',
       max_attempts: 3,
@@ -125,7 +125,7 @@ describe('leasehold.retry and leasehold.lock_job_keys', () => {
     );
   });
 
-  test('case R4 a retried job keeps its keys', async () => {
+  test('a retried job keeps its keys', async () => {
     const jobId = await addDeadJob('r4', { dedup_key: 'D', ordering_key: 'O' });
     await retryJobs([jobId]);
     const { rows } = await db.pool.query(

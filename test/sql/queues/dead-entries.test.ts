@@ -77,7 +77,7 @@ async function poll(times: number, everyMs = 6_000): Promise<void> {
   }
 }
 
-describe('F.73: behind an open transaction', () => {
+describe('behind an open transaction', () => {
   test(`no reader of the claim index steps over the entries of ${JOBS} finished jobs`, async () => {
     await value(`select leasehold.configure_queue($queue, '{"concurrency_limit": 200}')`);
     // A slow job runs all the time. Jobs with a key also leave an entry among the parked jobs.

@@ -39,7 +39,7 @@ describe('leasehold.check_queue_limit', () => {
     problems: [{ path: 'queue', message: expect.any(String) as string }],
   };
 
-  test('F.33 no call can create more queues than the limit, and existing queues still work', async () => {
+  test('no call can create more queues than the limit, and existing queues still work', async () => {
     const queue = 'one more';
     const count = await queueCount();
     await expect(addJob(db.sql, { queue })).rejects.toMatchObject(refusal);
@@ -61,7 +61,7 @@ describe('leasehold.check_queue_limit', () => {
     expect(await queueCount()).toBe(count);
   });
 
-  test('F.33 deleting an empty queue makes room for another', async () => {
+  test('deleting an empty queue makes room for another', async () => {
     await setLimit('max_queues', (await queueCount()) + 1);
     await callValue(db.sql, 'configure_queue', { queue: 'empty', settings: {}, actor: 'test' });
     await expect(addJob(db.sql, { queue: 'one more' })).rejects.toMatchObject(refusal);
@@ -76,7 +76,7 @@ describe('leasehold.check_queue_limit', () => {
     await callValue(db.sql, 'delete_queue', { queue: 'one more', actor: 'test' });
   });
 
-  test('F.33 calls at the same time cannot exceed the limit together', async () => {
+  test('calls at the same time cannot exceed the limit together', async () => {
     const most = (await queueCount()) + 10;
     await setLimit('max_queues', most);
     // On a slow machine, each call must still wait for the one before.
@@ -92,7 +92,7 @@ describe('leasehold.check_queue_limit', () => {
     expect(await queueCount()).toBeLessThanOrEqual(most);
   });
 
-  test('F.33 an open transaction that has created a queue does not stop others', async () => {
+  test('an open transaction that has created a queue does not stop others', async () => {
     await setLimit('max_queues', 1000);
     const open = await db.pool.connect();
     try {
@@ -107,7 +107,7 @@ describe('leasehold.check_queue_limit', () => {
 });
 
 describe('leasehold.chosen_queues', () => {
-  test('F.33 many queues that only receive jobs do not hide the others from metrics and overview', async () => {
+  test('many queues that only receive jobs do not hide the others from metrics and overview', async () => {
     await setLimit('max_queues', 100_000);
     await callValue(db.sql, 'configure_queue', {
       queue: 'z configured',
@@ -138,7 +138,7 @@ describe('leasehold.chosen_queues', () => {
 });
 
 describe('retention', () => {
-  test('F.37 no queue can keep its history longer than the deployment allows', async () => {
+  test('no queue can keep its history longer than the deployment allows', async () => {
     const queue = 'first';
     const days = (retention_days: number) =>
       callValue(db.sql, 'configure_queue', { queue, settings: { retention_days }, actor: 'test' });

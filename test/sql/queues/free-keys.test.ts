@@ -21,7 +21,7 @@ const queuesToFree = async (): Promise<readonly string[]> =>
   (await dueQueues(db.sql, { limit: 10, perQueue: 1 })).keys_to_free ?? [];
 
 // dueQueues gets these names from leasehold.queues_to_free.
-describe('F.21 changed settings free waiting jobs', () => {
+describe('changed settings free waiting jobs', () => {
   test('a higher key_concurrency: in steps, and each call continues after the last one', async () => {
     const queue = 'more at a time';
     for (const orderingKey of ['A', 'A', 'A', 'B', 'B', 'C']) {

@@ -152,7 +152,7 @@ describe('leasehold.lock_keys', () => {
   ];
   const add = 'select count(*) from leasehold.enqueue_batch($1, $2)';
 
-  test('case L5 batches with many keys run one at a time, so that the server has enough locks', async () => {
+  test('batches with many keys run one at a time, so that the server has enough locks', async () => {
     await callValue(db.sql, 'configure_queue', { queue: 'large', settings: {}, actor: 'test' });
     const [first, second] = [await db.pool.connect(), await db.pool.connect()];
     try {

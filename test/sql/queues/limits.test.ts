@@ -229,7 +229,7 @@ describe('leasehold.set_queue_paused', () => {
     });
   });
 
-  test('F.17 refuses an unknown queue with a suggestion, and does not create it', async () => {
+  test('refuses an unknown queue with a suggestion, and does not create it', async () => {
     await addJobs('known queue', 1);
     for (const paused of [true, false]) {
       await expect(
@@ -257,7 +257,7 @@ describe('leasehold.set_queue_paused', () => {
 });
 
 describe('leasehold.record_push', () => {
-  test('case J7 after five failures the queue pauses, longer after each further failure, until a success', async () => {
+  test('after five failures the queue pauses, longer after each further failure, until a success', async () => {
     await updateQueue('push', { delivery: 'push', target_url: 'https://example.com/' });
     await addJobs('push', 2);
     for (let i = 0; i < 4; i += 1) {
@@ -284,7 +284,7 @@ describe('leasehold.record_push', () => {
     expect(await claimOne('push')).toBeDefined();
   });
 
-  test('F.35 only a push queue is paused by failures', async () => {
+  test('only a push queue is paused by failures', async () => {
     await updateQueue('pulled', { delivery: 'push', target_url: 'https://example.com/' });
     await addJobs('pulled', 2);
     const fail = async (): Promise<Date | null> =>

@@ -57,7 +57,7 @@ describe('an ordering key', () => {
     }
   });
 
-  test('case E3 while the first job waits for a retry, its key waits and other keys continue', async () => {
+  test('while the first job waits for a retry, its key waits and other keys continue', async () => {
     const a1 = await addKeyedJob('retry', 'A');
     const a2 = await addKeyedJob('retry', 'A');
     await addKeyedJob('retry', 'A');
@@ -191,7 +191,7 @@ describe('an ordering key', () => {
     expect((await claimJob(db.sql, 'two')).job_id).toBe(ids[2]);
   });
 
-  test('case E1 2,000 jobs of a blocked key do not delay other keys', async () => {
+  test('2,000 jobs of a blocked key do not delay other keys', async () => {
     const head = await addKeyedJob('deep', 'A');
     await callRow(db.sql, 'fail', {
       ...(await claimJob(db.sql, 'deep')),
@@ -211,7 +211,7 @@ describe('an ordering key', () => {
     ).toEqual([{ ordering_key: 'A', waiting: 1000, blocked_by: head, blocked_by_state: 'dead' }]);
   });
 
-  test('case E5 a job that is added while the one before it completes is never left waiting', async () => {
+  test('a job that is added while the one before it completes is never left waiting', async () => {
     for (let round = 0; round < 150; round += 1) {
       const orderingKey = `round ${round}`;
       await addKeyedJob('e5', orderingKey);
@@ -230,7 +230,7 @@ describe('an ordering key', () => {
     [500, 8],
     [50, 50],
   ])(
-    'case L5 %i times, two batches with the same %i keys in opposite order do not deadlock',
+    '%i times, two batches with the same %i keys in opposite order do not deadlock',
     async (rounds, count) => {
       const queue = `l5 ${count}`;
       const keys = Array.from({ length: count }, (_, i) => `k${i}`);
@@ -257,7 +257,7 @@ describe('an ordering key', () => {
     60_000,
   );
 
-  test('case L5 completing, ending, retrying and discarding jobs of the same keys at once does not deadlock', async () => {
+  test('completing, ending, retrying and discarding jobs of the same keys at once does not deadlock', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'mixed',
       settings: { on_dead: 'continue', backoff_base_ms: 0 },

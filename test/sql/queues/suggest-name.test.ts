@@ -13,7 +13,7 @@ beforeAll(async () => {
 });
 afterAll(() => db.drop());
 
-describe('F.17 leasehold.nearest_name', () => {
+describe('leasehold.nearest_name', () => {
   test.each([
     ['emials', 'emails'],
     ['Emails', 'emails'],
@@ -41,7 +41,7 @@ describe('F.17 leasehold.nearest_name', () => {
   }, 10_000);
 });
 
-describe('F.17 leasehold.suggest_name', () => {
+describe('leasehold.suggest_name', () => {
   test('suggests only queues that the caller may know', async () => {
     const ask = { kind: 'queue', name: 'emials' } as const;
     expect(await callValue(db.sql, 'suggest_name', ask)).toBe('emails');
@@ -50,7 +50,7 @@ describe('F.17 leasehold.suggest_name', () => {
   });
 });
 
-test('F.15 leasehold.unknown_name finds an unknown option, with a suggestion', async () => {
+test('leasehold.unknown_name finds an unknown option, with a suggestion', async () => {
   const { rows } = await db.pool.query(
     `select leasehold.unknown_name('{"delay_ms": 1}', '{delay_ms}') as fine,
        leasehold.unknown_name('{"delay_m": 1}', '{delay_ms}') as wrong`,

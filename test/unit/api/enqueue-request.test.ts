@@ -18,7 +18,7 @@ function problems(fields: Readonly<Record<string, unknown>>): { path: string; me
   return outcome.ok ? [] : [...outcome.problems];
 }
 
-describe('case A5 a value out of range is refused with its field and range', () => {
+describe('a value out of range is refused with its field and range', () => {
   test.each([2147483648, -2147483649, 1.5, Number.NaN, '5', true, null])(
     'priority %j',
     (priority) => {
@@ -62,7 +62,7 @@ describe('case A5 a value out of range is refused with its field and range', () 
   });
 });
 
-test('case L3 an invalid name is refused with the rule', () => {
+test('an invalid name is refused with the rule', () => {
   for (const name of ['', ' ', '.', 'a\u0000', 'a'.repeat(129)]) {
     expect(problems({ queue: name })).toEqual([
       {

@@ -211,7 +211,7 @@ const CUT: readonly Row[] = [
 ];
 
 test.each(CUT.map((row, at) => [at, row[2], row] as const))(
-  'F.11 a report is shortened, not refused: %i %s',
+  'a report is shortened, not refused: %i %s',
   (_at, _field, [schema, base, field, sent, kept]) => {
     const parsed = parseWith(schema, { ...base, [field]: sent });
     expect(parsed).toMatchObject({ ok: true, value: { [field]: kept } });

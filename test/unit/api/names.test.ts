@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 
 import { isValidName } from '../../../shared/lib/names.ts';
 
-describe('case L3 names are stored as they are, or refused by a clear rule', () => {
+describe('names are stored as they are, or refused by a clear rule', () => {
   test.each([
     'image-worker',
     'a'.repeat(47),

@@ -147,7 +147,7 @@ describe('the target for events', () => {
   });
 });
 
-describe('F.37 each signing key has one purpose', () => {
+describe('each signing key has one purpose', () => {
   const key = (name: string): string => `whsec_${btoa(`${name}: a key of thirty-two bytes`)}`;
   const apart = {
     ...HTTP,

@@ -52,11 +52,11 @@ describe('how the answer of the receiver decides about an event', () => {
     ['Tue, 01 Jan 2030 00:02:00 GMT', 120_000],
     ['999999', 86_400_000],
     ['Mon, 31 Dec 2029 23:00:00 GMT', 0],
-  ])('case J3 Retry-After %s sets the next attempt, up to one day', (value, retryAfterMs) => {
+  ])('Retry-After %s sets the next attempt, up to one day', (value, retryAfterMs) => {
     expect(outcomeOf(429, '', { 'retry-after': value })).toMatchObject({ retryAfterMs });
   });
 
-  test.each(['soon', '', '-1', '2, 3'])('case J3 Retry-After "%s" is ignored', (value) => {
+  test.each(['soon', '', '-1', '2, 3'])('Retry-After "%s" is ignored', (value) => {
     expect(outcomeOf(503, '', { 'retry-after': value })).not.toHaveProperty('retryAfterMs');
   });
 

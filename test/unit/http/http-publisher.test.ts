@@ -25,7 +25,7 @@ test.each([
   [200, 'published'],
   [400, 'rejected'],
   [503, 'failed'],
-])('F.10 the status %i counts, even if the body never ends', async (status, outcome) => {
+])('the status %i counts, even if the body never ends', async (status, outcome) => {
   const time = new ManualClock();
   const startedAt = time.now();
   const silent = new ReadableStream({

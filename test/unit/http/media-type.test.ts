@@ -7,7 +7,7 @@ test.each([
   'application/json; charset=utf-8',
   'APPLICATION/JSON;charset="UTF-8"',
   'application/cloudevents+json; charset=utf-8; profile=x',
-])('case R19 %s is JSON', (type) => {
+])('%s is JSON', (type) => {
   expect(isJsonMediaType(type)).toBe(true);
 });
 

@@ -5,7 +5,7 @@ import { parseRetryAfter } from '../../../shared/lib/http.ts';
 
 const NOW = Date.parse('2026-11-30T08:49:37.000Z');
 
-describe('case J3 F.25 Retry-After', () => {
+describe('Retry-After', () => {
   test.each([
     ['seconds', '2', 2],
     ['zero', '0', 0],

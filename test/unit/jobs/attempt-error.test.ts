@@ -33,7 +33,7 @@ const reported = fc.oneof(
 const isStorable = (error: JsonValue): boolean =>
   jsonTextBytes(error) <= MAX_ERROR_BYTES && parseJsonString(JSON.stringify(error)).ok;
 
-describe('F.11 every reported value becomes an error that can be stored', () => {
+describe('every reported value becomes an error that can be stored', () => {
   test('values of any shape and length', () => {
     fc.assert(
       fc.property(reported, (given) => {
@@ -93,7 +93,7 @@ describe('F.11 every reported value becomes an error that can be stored', () => 
   });
 });
 
-test('F.11 a text is never cut within a character', () => {
+test('a text is never cut within a character', () => {
   expect(safeText('🐘'.repeat(MAX_REASON_CHARS), MAX_REASON_CHARS)).toBe(
     '🐘'.repeat(MAX_REASON_CHARS),
   );

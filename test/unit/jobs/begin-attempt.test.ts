@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { deferred, scriptedRun } from '../support/scripted-run.ts';
 
-describe('F.1 a job after a slow claim', () => {
+describe('a job after a slow claim', () => {
   test('starts when its lease is confirmed, and has its whole run time from then', async () => {
     const run = scriptedRun();
     const end = deferred();

@@ -18,7 +18,7 @@ const HOSTILE_PROXY: unknown = new Proxy(() => undefined, {
   apply: hostile,
 });
 
-describe('case B1 every thrown value gets a description', () => {
+describe('every thrown value gets a description', () => {
   test.each([
     ['null', null, 'null was thrown'],
     ['undefined', undefined, 'undefined was thrown'],
@@ -52,7 +52,7 @@ describe('case B1 every thrown value gets a description', () => {
   });
 });
 
-describe('case B3 a description is short, can be stored, and keeps the original message', () => {
+describe('a description is short, can be stored, and keeps the original message', () => {
   const circular = new Error('circular');
   circular.cause = circular;
 

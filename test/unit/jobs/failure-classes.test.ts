@@ -63,7 +63,7 @@ describe('S1.8 each error has a class, which decides about retries', () => {
 });
 
 describe('S1.8 schema versions of a handler', () => {
-  test('F.5 a job of another version is declined without running, so that a newer deployment can take it', async () => {
+  test('a job of another version is declined without running, so that a newer deployment can take it', async () => {
     const run = scriptedRun();
     let calls = 0;
     await run.start(() => void (calls += 1), { schemaVersions: [2, 3] });
@@ -93,7 +93,7 @@ describe('S1.8 schema versions of a handler', () => {
   });
 });
 
-describe('case J3 RetryAfter sets the time of the next attempt', () => {
+describe('RetryAfter sets the time of the next attempt', () => {
   test.each<[string, Duration | Date, number]>([
     ['a duration', '1.5 min', 90_000],
     ['a date', new Date(NOW + 1500), 1500],
@@ -157,7 +157,7 @@ describe('snooze', () => {
     expect(await ended).toEqual({ outcome: 'unknown' });
   });
 
-  test('F.11 needs no reason', async () => {
+  test('needs no reason', async () => {
     const run = scriptedRun();
     expect(
       await run.start(() => {
@@ -176,7 +176,7 @@ describe('snooze', () => {
   });
 });
 
-describe('case G1 a job that is cancelled while it runs', () => {
+describe('a job that is cancelled while it runs', () => {
   const cancelAtHeartbeat = (run: ReturnType<typeof scriptedRun>): void => {
     run.script.heartbeat = async () => ({
       outcome: 'held',

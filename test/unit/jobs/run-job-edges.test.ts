@@ -173,7 +173,7 @@ describe('the report of an attempt', () => {
     expect(run.calls.complete).toHaveLength(1);
   });
 
-  test('case B5 is sent again without the result when the database refuses the result', async () => {
+  test('is sent again without the result when the database refuses the result', async () => {
     const run = scriptedRun();
     const { complete } = run.script;
     run.script.complete = (input) =>

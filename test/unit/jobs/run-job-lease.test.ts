@@ -123,7 +123,7 @@ describe('S1.5 a lease is renewed', () => {
   });
 });
 
-describe('case C5 a heartbeat that returns lease_lost', () => {
+describe('a heartbeat that returns lease_lost', () => {
   test('stops the handler at once, and nothing more is reported', async () => {
     const run = scriptedRun();
     run.script.heartbeat = async () => ({ outcome: 'lease_lost' });
@@ -209,7 +209,7 @@ describe('a heartbeat that fails', () => {
   });
 });
 
-describe('case C3 a handler that blocks until its lease is over', () => {
+describe('a handler that blocks until its lease is over', () => {
   test('gets lease_lost when it completes, and the worker continues', async () => {
     const run = scriptedRun();
     run.script.complete = async () => ({ outcome: 'lease_lost' });

@@ -56,7 +56,7 @@ describe('an attempt', () => {
     ]);
   });
 
-  test('F.5 of an unknown type is declined, so that a newer deployment can take the job', async () => {
+  test('of an unknown type is declined, so that a newer deployment can take the job', async () => {
     const run = scriptedRun();
     const outcome = await run.start(() => undefined, { job: { type: 'other' } });
     expect(outcome).toMatchObject({ outcome: 'retrying', code: 'unknown_type' });
@@ -88,7 +88,7 @@ describe('an attempt', () => {
   });
 });
 
-describe('case B1 any thrown value ends the attempt as failed, and frees the lease', () => {
+describe('any thrown value ends the attempt as failed, and frees the lease', () => {
   test.each([
     ['null', null],
     ['undefined', undefined],
@@ -111,7 +111,7 @@ describe('case B1 any thrown value ends the attempt as failed, and frees the lea
   });
 });
 
-test('case B3 the log names the job and its queue, without payload and error text', async () => {
+test('the log names the job and its queue, without payload and error text', async () => {
   const run = scriptedRun();
   const error = new Error('secret-error-text');
   error.cause = error;
@@ -149,7 +149,7 @@ test('S1.18 payload and error text never appear in the log', async () => {
   expect(run.log.text).not.toMatch(/secret-error-text|payload-text/);
 });
 
-describe('case B5 a job whose result cannot be stored succeeds, and runs once', () => {
+describe('a job whose result cannot be stored succeeds, and runs once', () => {
   test('a NUL in the result', async () => {
     const run = scriptedRun();
     let runs = 0;

@@ -6,7 +6,7 @@ import { MAX_RESULT_BYTES } from '../../../shared/lib/limits.ts';
 const circular: { self?: unknown } = {};
 circular.self = circular;
 
-describe('case B5 a result that cannot be stored gives a reason, not an error', () => {
+describe('a result that cannot be stored gives a reason, not an error', () => {
   test.each([
     ['a NUL', { text: 'a\u0000b' }],
     ['a NUL in a key', { 'a\u0000': 1 }],

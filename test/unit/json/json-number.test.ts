@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 
 import { isExactJsonNumber } from '../../../shared/lib/json.ts';
 
-test('case A3 every double is accepted, in any notation', () => {
+test('every double is accepted, in any notation', () => {
   fc.assert(
     fc.property(fc.double({ noNaN: true, noDefaultInfinity: true }), (number) => {
       expect(isExactJsonNumber(JSON.stringify(number))).toBe(true);
@@ -12,7 +12,7 @@ test('case A3 every double is accepted, in any notation', () => {
   );
 });
 
-test('case A3 an integer is accepted if a double keeps all its digits', () => {
+test('an integer is accepted if a double keeps all its digits', () => {
   fc.assert(
     fc.property(fc.bigInt({ min: -(2n ** 60n), max: 2n ** 60n }), (integer) => {
       const back = String(Number(integer)) === String(integer);

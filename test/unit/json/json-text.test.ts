@@ -17,7 +17,7 @@ function pathsOf(outcome: JsonTextOutcome): string[] {
   return outcome.ok ? [] : outcome.problems.map(({ path }) => path);
 }
 
-describe('case A1 U+0000 is refused with its JSON path', () => {
+describe('U+0000 is refused with its JSON path', () => {
   test.each([
     ['a nested string', String.raw`{"a":{"b":"x\u0000y"}}`, 'a.b'],
     ['an array item', String.raw`{"a":[1,"\u0000"]}`, 'a[1]'],
@@ -39,7 +39,7 @@ describe('case A1 U+0000 is refused with its JSON path', () => {
   );
 });
 
-describe('case A3 numbers are never changed silently', () => {
+describe('numbers are never changed silently', () => {
   test.each(['9007199254740993', '-9007199254740993', '1e400', '1e-400', '0.1234567890123456789'])(
     '%s is refused with its path',
     (number) => {
@@ -61,7 +61,7 @@ describe('case A3 numbers are never changed silently', () => {
   });
 });
 
-describe('case R19 invalid JSON is reported, and never causes a crash', () => {
+describe('invalid JSON is reported, and never causes a crash', () => {
   test.each([
     ['an unfinished object', '{bad'],
     ['an empty text', ''],
@@ -96,7 +96,7 @@ describe('case R19 invalid JSON is reported, and never causes a crash', () => {
     expect(parse(nested(MAX_JSON_DEPTH + 1)).ok).toBe(false);
   });
 
-  test('F.37 accepts the largest number of keys and values, not one more', () => {
+  test('accepts the largest number of keys and values, not one more', () => {
     const object = (keys: number): string =>
       `{${Array.from({ length: keys }, (_, key) => `"${key}":0`).join(',')}}`;
     const list = (values: number): string => `[${Array(values).fill('0').join(',')}]`;
