@@ -86,7 +86,7 @@ language sql
 immutable
 as $$
   select format('%s: is not a known option', left(k.name, 100))
-    || coalesce(format('; did you mean "%s"?', leasehold.nearest_name(left(k.name, 100), p_known)), '')
+    || coalesce('; did you mean "' || leasehold.nearest_name(left(k.name, 100), p_known) || '"?', '')
   from jsonb_object_keys(p_object - p_known) k (name)
   limit 1
 $$;
