@@ -1,5 +1,3 @@
-import { CALLS } from '../../shared/api/routes.ts';
-
 /** Where browsers and callers find the board and the API. Routes do not depend on it: they stay `/board/…` and `/v1/…`. */
 export interface Mount {
   /** Path of the board's first page. */
@@ -11,11 +9,7 @@ export interface Mount {
 export const AT_ROOT: Mount = { board: '/board', api: '' };
 
 /** The first part of each path that is not a page of the board. */
-const API_PARTS = new Set([
-  ...Object.values(CALLS).map((call) => call.split('/')[1]),
-  'mcp',
-  'openapi.json',
-]);
+const API_PARTS = new Set<string | undefined>(['v1', 'metrics', 'mcp', 'openapi.json']);
 
 /**
  * Returns the addresses of an app that serves Leasehold under a path.

@@ -9,7 +9,7 @@
  * 3. A driver sends it once: `neon.ts` over HTTP, or `pg` over a connection (`functions/platforms/node/pg.ts`).
  *
  * On the way back, `errors.ts` decides whether a retry may help, and turns a failure into a `LeaseholdError` without secrets.
- * `schema.ts` checks that the database fits this code. Calls inside the app's transaction go another way: see `shared/transaction/`.
+ * `schema.ts` checks that the database fits this code. Calls inside the app's transaction go another way: see `transaction.ts`.
  */
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql, SqlOptions, SqlValue } from '../lib/ports.ts';

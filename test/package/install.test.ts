@@ -40,10 +40,10 @@ describe('the npm package', { timeout: LONG_MS }, () => {
     await app.run(TSC, [...TSC_OPTIONS, '--skipLibCheck', 'all.ts']);
   });
 
-  test('the API docs are complete, although the routes of the package have no texts', async () => {
+  test('the package describes the same API as the docs', async () => {
     app.write({
       'docs.ts': `
-        import { openapiDocument } from './node_modules/leasehold/shared/openapi/document.js';
+        import { openapiDocument } from './node_modules/leasehold/functions/http/openapi.js';
         import { writeFileSync } from 'node:fs';
         writeFileSync('openapi.json', JSON.stringify(openapiDocument()));`,
     });

@@ -266,6 +266,8 @@ async function createProcessWorker(
       ? (config.safetySweepMs ?? Infinity)
       : getPollInterval(deps, pollMs);
   });
+  // The first claims need not wait for the first tick.
+  if (isPrepared) for (const queue of idle.handlers.queues) worker.wake(queue);
   wakeAt(0);
 
   return {

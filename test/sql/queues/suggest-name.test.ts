@@ -53,9 +53,14 @@ describe('leasehold.suggest_name', () => {
 test('leasehold.unknown_name finds an unknown option, with a suggestion', async () => {
   const { rows } = await db.pool.query(
     `select leasehold.unknown_name('{"delay_ms": 1}', '{delay_ms}') as fine,
-       leasehold.unknown_name('{"delay_m": 1}', '{delay_ms}') as wrong`,
+       leasehold.unknown_name('{"delay_m": 1}', '{delay_ms}') as wrong,
+       leasehold.unknown_name('{"colour": 1}', '{delay_ms}') as far`,
   );
   expect(rows).toEqual([
-    { fine: null, wrong: 'delay_m: is not a known option; did you mean "delay_ms"?' },
+    {
+      fine: null,
+      wrong: 'delay_m: is not a known option; did you mean "delay_ms"?',
+      far: 'colour: is not a known option',
+    },
   ]);
 });
