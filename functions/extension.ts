@@ -103,4 +103,3 @@ export function choosePublisher(
   const [name, subPath] = TARGETS[target];
   throw missingExtension(target, name, subPath);
 }
-

@@ -7,8 +7,7 @@ import { percentDecode } from '../lib/http.ts';
 
 const WRONG_LOGIN =
   'The database rejected the user name or the password. Correct them in DATABASE_URL.';
-const WRONG_DATABASE =
-  'The server has no database of this name. Correct it in DATABASE_URL.';
+const WRONG_DATABASE = 'The server has no database of this name. Correct it in DATABASE_URL.';
 
 /**
  * Connections that fail before a statement is sent, and will fail again. Drivers report them without a SQLSTATE, and PgBouncer

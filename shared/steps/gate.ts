@@ -9,7 +9,8 @@
  * 2. It lets running steps finish, so that their results are stored.
  * 3. It ends the attempt. The promise that the handler awaits stays pending for ever, and the garbage collector frees it.
  *
- * The gate also rejects code whose order could differ between attempts: steps that are nested, raced or not awaited.
+ * The gate also rejects code whose order could differ between attempts: steps that are raced or not awaited. It notices a
+ * nested step only before the outer step's first `await`.
  */
 import { isKind } from '../lib/errors.ts';
 import type { Clock } from '../lib/ports.ts';

@@ -8,7 +8,7 @@ import { TransientError } from '../jobs/errors.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { WaitPorts } from '../lib/ports.ts';
 import { CANCELLED, Interruption } from '../worker/ending.ts';
-import { sendReport } from '../worker/lease.ts';
+import { sendUntilKnown } from '../worker/lease.ts';
 import type { LocalLease } from '../worker/lease.ts';
 import type { LeaseArgs, LoadedStep, StepRecord, StepStore, StepWrite } from '../worker/store.ts';
 import { misuse, recordedError } from './errors.ts';
@@ -134,7 +134,7 @@ export class StepJournal {
       });
     }
     const until = Math.min(local.stopAt, deadlineAt);
-    const response = await sendReport(this.#input, until, () => call(store)).catch(
+    const response = await sendUntilKnown(this.#input, until, () => call(store)).catch(
       (error: unknown) => {
         const isInvalid = error instanceof LeaseholdError && error.code === 'invalid_request';
         throw isInvalid ? misuse('invalid_step', name, error.message) : error;

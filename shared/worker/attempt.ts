@@ -106,7 +106,8 @@ export class Attempt {
   /** The number of the last heartbeat. */
   #beats = 0;
   #abort: AbortController | undefined;
-  #isSignalUsed = false;
+  /** Steps, `ctx.fetch` and `runBatch` read it too. */
+  #wasSignalRead = false;
   /** Created by the first step. */
   #scope: StepScope | undefined;
   /** Ends the wait for the handler. It is set while `#runUnderLease` waits. */
@@ -316,7 +317,7 @@ export class Attempt {
     const { clock, fetch } = this.#deps;
     const { job_id: jobId, fencing_token: fencingToken, attempt, note } = this.#job;
     const getSignal = (): AbortSignal => {
-      this.#isSignalUsed = true;
+      this.#wasSignalRead = true;
       return (this.#abort ??= new AbortController()).signal;
     };
     const context: Omit<WorkerContext, 'signal'> & WithSignal = {
@@ -395,10 +396,10 @@ export class Attempt {
     this.#fireSignal(reason);
     this.#ports.log.warn('handler_stopped', { reason });
     if (reason === 'shutdown') {
-      // Wait for the handler, because nobody else may get the job while it runs. If it has never read its signal, it was
+      // Wait for the handler, because nobody else may get the job while it runs. If nothing has read its signal, it was
       // not cut short, and its own ending counts.
       const ending = await running;
-      return ending.kind === 'suspended' || !this.#isSignalUsed ? ending : SHUTTING_DOWN;
+      return ending.kind === 'suspended' || !this.#wasSignalRead ? ending : SHUTTING_DOWN;
     }
     const waited = await waitAtMost(this.#deps.timer, ABORT_GRACE_MS, () => running);
     // How the handler ended after its signal, if it did.

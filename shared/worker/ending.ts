@@ -40,7 +40,10 @@ export type Ending =
   | { readonly kind: 'handed_over' }
   /** The job needs a person. */
   | { readonly kind: 'asked'; readonly question: string }
-  /** This invocation has run its share of the steps. The job is due again at once, and another one continues. */
+  /**
+   * This invocation has no steps or no time left. The job is due again at once, and its outcome is `suspended`. That spends an
+   * attempt only if no step has finished.
+   */
   | { readonly kind: 'paused' }
   /** A wait has ended the lease, so there is nothing to report. */
   | { readonly kind: 'suspended'; readonly runAt: Date }

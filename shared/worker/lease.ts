@@ -4,7 +4,7 @@
  * - `LocalLease` knows how long it lasts.
  * - `keepLease` sends the heartbeats that renew it, and says when the handler must stop. `Progress` says whether it may send one.
  * - `confirmLease` renews it before the handler begins, if the claim was slow.
- * - `sendReport` repeats a write while it lasts.
+ * - `sendUntilKnown` repeats a write while it lasts.
  */
 import { pause, waitAtMost, waitFields } from '../lib/async.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
@@ -258,13 +258,13 @@ export class Progress {
 }
 
 /**
- * Sends a report, and repeats it while its outcome is unknown. The outcome `unknown` means that no response came, so the
+ * Sends a report or a call of a step, and repeats it while its outcome is unknown. The outcome `unknown` means that no response came, so the
  * database may or may not have stored the report.
  *
  * @param until local milliseconds after which it is not repeated
  * @throws {LeaseholdError} if the database rejects the report
  */
-export async function sendReport<Outcome>(
+export async function sendUntilKnown<Outcome>(
   { clock, timer, log }: WaitPorts,
   until: number,
   send: () => Promise<Outcome>,

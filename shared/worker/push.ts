@@ -73,6 +73,7 @@ export function createPushJob(deps: PushDeps): JobDefinition {
           .recordPush(isHealthy)
           .catch((error: unknown) => context.log.warn('push_record_failed', errorFields(error))),
       ]);
+      // Also after a success: a built-in job throws to choose its exact ending.
       throw new Interruption(final);
     },
   };

@@ -15,7 +15,7 @@ import {
 import type { Logger, LogFields, Timer, WaitPorts } from '../lib/ports.ts';
 import { failed } from './ending.ts';
 import type { Ending } from './ending.ts';
-import { isRejection, sendReport } from './lease.ts';
+import { isRejection, sendUntilKnown } from './lease.ts';
 import type {
   ClaimedJob,
   Completed,
@@ -79,7 +79,9 @@ export async function report(input: ReportInput, ending: Ending): Promise<RunOut
     pending: RunOutcome['outcome'],
     fields?: LogFields & { readonly code?: string },
   ): Promise<RunOutcome> => {
-    const reported = await sendReport(input, input.until, () => input.store.report(name, request));
+    const reported = await sendUntilKnown(input, input.until, () =>
+      input.store.report(name, request),
+    );
     return toOutcome(log, reported, pending, fields);
   };
   try {
@@ -148,12 +150,12 @@ async function reportSuccess(input: ReportInput, value: unknown): Promise<RunOut
       await pause(timer, pauseMs);
     }
   };
-  const reported = await sendReport(input, until, send).catch((error: unknown) => {
+  const reported = await sendUntilKnown(input, until, send).catch((error: unknown) => {
     if (result === undefined) throw error;
     log.warn('result_rejected', errorFields(error));
     result = undefined;
     resultProblem = 'The database rejected the result.';
-    return sendReport(input, until, send);
+    return sendUntilKnown(input, until, send);
   });
   const outcome = toOutcome(log, reported, 'succeeded', { result_stored: !resultProblem });
   return resultProblem === undefined ? outcome : { ...outcome, resultProblem };

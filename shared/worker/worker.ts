@@ -256,7 +256,7 @@ export class Worker {
   /** Sends the claims that the free slots need. */
   #sendClaims(): void {
     const { clock, deadline, stepBudget } = this.#deps;
-    // `stop` sets the step budget to zero too.
+    // No steps are left if this invocation has used them up, or after `stop`, which so ends claims and pauses jobs.
     if (stepBudget.left <= 0 || this.#unreported > MAX_UNREPORTED) return;
     while (this.#claims.size < MAX_CLAIMS_IN_FLIGHT && clock.now() < this.#claimsUntil) {
       const queue = this.#pickQueue();
@@ -329,6 +329,7 @@ export class Worker {
       held.last += change;
       this.#asksForAny = change === 1;
     };
+    // Reserve the worst case. So until this claim returns, other claims take fewer recovered jobs, or none.
     countInFlight(1);
     this.#virtualTime = queue.virtualTime;
     queue.virtualTime += 1 / queue.hints.weight;

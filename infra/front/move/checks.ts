@@ -148,5 +148,6 @@ export async function checkJobIds({ target, queues }: Move, ids: readonly string
 }
 
 function rejectAny(names: readonly string[], problem: string, remedy: string): void {
-  if (names.length > 0) throw rejected('move_refused', `${problem}: ${names.join(', ')}. ${remedy}`);
+  if (names.length > 0)
+    throw rejected('move_refused', `${problem}: ${names.join(', ')}. ${remedy}`);
 }
