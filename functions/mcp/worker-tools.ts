@@ -205,7 +205,7 @@ const fail = tool({
     'escalated',
     'dead',
     'cancelled',
-  ]).omit({ escalated: true }),
+  ]),
   request: ({ code, message, ...others }) =>
     requestOfJob('failLease', { ...others, error: { code, message } }),
   toResult: (end) =>
