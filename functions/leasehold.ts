@@ -121,14 +121,14 @@ export function createCore<List extends readonly Job[]>(
     jobs,
     log,
     getDeps,
-    createRuntime: (process) =>
+    createRuntime: (given) =>
       createRuntime(options, {
-        ...process,
+        ...given,
         declared,
         mount: host.mount,
         // Without a logger of the app, show only problems of Leasehold itself. What jobs write is shown in any case.
         log: options.logger === undefined ? { ...log, info: () => undefined } : log,
-        extend: extendContext({ ...jobsPorts, env: process.env, enqueue: jobs.enqueue, log }),
+        extend: extendContext({ ...jobsPorts, env: given.env, enqueue: jobs.enqueue, log }),
       }),
     serve: async (request) => {
       if (request === undefined) return new Response('Not found', { status: 404 });

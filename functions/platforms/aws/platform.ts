@@ -137,6 +137,7 @@ export function createLaunchers(
         if (errors.length > 0) throw errors[0];
       },
       wakeAt: (time) => {
+        if (!config.timedWakes) return Promise.resolve();
         if (time > clock.now() + STAY_MS) return askScheduler(time);
         // A dispatcher needs room for its workers.
         return room < 1 ? endChain(time) : invokeDispatcher();
