@@ -65,10 +65,10 @@ export function createBatchCall(jobIds: readonly string[], stopping?: AbortSigna
             if (open.delete(job.id)) reject(error as Error);
           },
         });
-        // The signal of the batch fires when all of its open jobs must stop.
+        // The signal of the batch fires when all of its open jobs must stop. A missing job may still join.
         context.signal.addEventListener('abort', () => {
-          if ([...open.values()].every((other) => other.context.signal.aborted))
-            stop.abort(context.signal.reason);
+          const isLast = [...open.values()].every((other) => other.context.signal.aborted);
+          if (isLast && missing.size === 0) stop.abort(context.signal.reason);
         });
         start ??= () => {
           running = call(runBatch, context).then(() => (running = undefined));
