@@ -64,7 +64,7 @@ export interface WorkOptions {
  * The return value of the handler is stored as the result. An error ends the attempt. Throw `PermanentError`, `TransientError`,
  * `RetryAfter`, `Snooze` or `AskPerson` to choose what happens next.
  *
- * @throws {LeaseholdApiError} when the service refuses the worker because of its token, scope or request
+ * @throws {LeaseholdApiError} when the service rejects the worker because of its token, scope or request
  * @throws {RangeError} when `concurrency` or `batchSize` is out of range
  * @throws the first error that `onEnd` threw
  * @example

@@ -177,7 +177,7 @@ const queueOverview = z.object({
   paused,
   delivery: openEnum(DELIVERIES),
   /** Nothing is pushed before this time, because the target failed too often; else null. */
-  resting_until: instantText.nullable(),
+  push_resume_at: instantText.nullable(),
   concurrency_limit: count.nullable(),
   /** Jobs that can start now. */
   due: cappedCount,

@@ -34,7 +34,7 @@ describe('the health of a queue', () => {
     ['well', queue(LATE_SECONDS - 1)],
     ['dead', queue(LATE_SECONDS, { dead: count(1) })],
     ['person', queue(1, { escalated: count(1) })],
-    ['resting', queue(1, { resting_until: '2030-05-17T12:01:00Z' })],
+    ['circuit_open', queue(1, { push_resume_at: '2030-05-17T12:01:00Z' })],
     ['late', queue(LATE_SECONDS)],
     ['paused', queue(LATE_SECONDS, { paused: { since: '', by: '', reason: null } })],
   ])('%s', (health, seen) => {

@@ -197,7 +197,7 @@ withBrowser('steps on the board', () => {
     await page.getByText('it happens twice').waitFor();
     await confirm('It was not done');
     await row('ship').getByText('Retrying').waitFor();
-    await row('Step settled').getByText('charge · done · anna').waitFor();
+    await row('Step resolved').getByText('charge · done · anna').waitFor();
     expect(await stepsOf(job)).toMatchObject([
       { state: 'done', result_json: '{"id":"ch_1"}' },
       { state: 'retrying' },

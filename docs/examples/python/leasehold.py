@@ -9,7 +9,7 @@ TOKEN = os.environ["LEASEHOLD_TOKEN"]  # npx leasehold token --scope enqueue --s
 
 
 def call(path, body, timeout=30):
-    """Sends one request and returns the answer. Raises urllib.error.HTTPError when it is refused."""
+    """Sends one request and returns the answer. Raises urllib.error.HTTPError when it is rejected."""
     request = urllib.request.Request(
         URL + path,
         data=json.dumps(body).encode(),

@@ -42,7 +42,7 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   schedule_resumed: ['Schedule resumed', 'plain'],
   schedule_deleted: ['Schedule deleted', 'plain'],
   step: ['Step', 'active'],
-  step_resolved: ['Step settled', 'plain'],
+  step_resolved: ['Step resolved', 'plain'],
   suspended: ['Suspended', 'plain'],
   signalled: ['Signal', 'active'],
 };

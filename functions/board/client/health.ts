@@ -4,7 +4,7 @@ import { secondsSince } from './parts/format.ts';
 import type { BoardEvent, Count, Overview, QueueHealth } from './wire.ts';
 
 /** In the order of how much a queue needs a person. */
-const HEALTHS = ['dead', 'resting', 'late', 'person', 'paused', 'well'] as const;
+const HEALTHS = ['dead', 'circuit_open', 'late', 'person', 'paused', 'well'] as const;
 
 /** If a job has been due for this long, the queue is `late`. */
 export const LATE_SECONDS = 5 * 60;
@@ -12,10 +12,10 @@ export const LATE_SECONDS = 5 * 60;
 const BUSY_SECONDS = 5 * 60;
 
 export function healthOf(queue: QueueHealth, nowMs: number): (typeof HEALTHS)[number] {
-  const { resting_until, oldest_due_at } = queue;
+  const { push_resume_at, oldest_due_at } = queue;
   if (queue.dead.count > 0) return 'dead';
   if (queue.paused !== null) return 'paused';
-  if (resting_until && secondsSince(resting_until, nowMs) < 0) return 'resting';
+  if (push_resume_at && secondsSince(push_resume_at, nowMs) < 0) return 'circuit_open';
   if (oldest_due_at && secondsSince(oldest_due_at, nowMs) >= LATE_SECONDS) return 'late';
   return queue.escalated.count > 0 ? 'person' : 'well';
 }

@@ -119,7 +119,7 @@ function queueColumns({ terminal, paint }: Cli): readonly Column<QueueDocument>[
     {
       title: 'STATE',
       value: ({ paused, push_resume_at }) =>
-        paused === null ? (push_resume_at === null ? 'active' : 'resting') : 'paused',
+        paused === null ? (push_resume_at === null ? 'active' : 'circuit open') : 'paused',
       paint: (cell, { paused }) => (paused === null ? cell : paint(cell, 'yellow')),
     },
     { title: 'DELIVERY', value: ({ delivery }) => delivery },

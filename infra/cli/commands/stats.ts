@@ -46,8 +46,8 @@ function columns({ terminal, paint }: Cli, { parts }: Stats): readonly Column<Qu
     { title: 'QUEUE', value: ({ name }) => name, canShrink: true },
     {
       title: 'STATE',
-      value: ({ paused, resting_until }) =>
-        paused === null ? (resting_until === null ? 'active' : 'resting') : 'paused',
+      value: ({ paused, push_resume_at }) =>
+        paused === null ? (push_resume_at === null ? 'active' : 'circuit open') : 'paused',
       paint: (cell, { paused }) => (paused === null ? cell : paint(cell, 'yellow')),
     },
     {

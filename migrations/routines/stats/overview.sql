@@ -4,7 +4,7 @@
 --             that workers claimed from in the last hour, then those with the oldest work (leasehold.chosen_queues)
 --
 -- Returns {"at", "queues": [...], "left_out": number of queues that are not shown}. Per queue:
---   name, paused, delivery, resting_until, concurrency_limit
+--   name, paused, delivery, push_resume_at, concurrency_limit
 --   counts {"count", "capped"} that stop at 1,000: due, delayed, parked, running, leases_close_to_expiry, expired,
 --     dead, escalated
 --   times or null: oldest_due_at, next_due_at, oldest_expired_at, oldest_dead_at, oldest_escalated_at
@@ -72,7 +72,7 @@ begin
           jsonb_build_object('since', leasehold.iso(q.paused_at), 'by', q.paused_by, 'reason', q.pause_reason)
       end,
       'delivery', q.delivery,
-      'resting_until', case when q.push_resume_at > v_now then leasehold.iso(q.push_resume_at) end,
+      'push_resume_at', case when q.push_resume_at > v_now then leasehold.iso(q.push_resume_at) end,
       'concurrency_limit', q.concurrency_limit,
       'due', leasehold.capped(c.due, v_cap),
       'delayed', leasehold.capped(c.delayed, v_cap),

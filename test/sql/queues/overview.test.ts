@@ -79,7 +79,7 @@ describe('S1.19 leasehold.overview', () => {
       name: queue,
       paused: null,
       delivery: 'handler',
-      resting_until: null,
+      push_resume_at: null,
       concurrency_limit: null,
       due: some(1),
       delayed: some(1),

@@ -87,7 +87,7 @@ function Dashboard({ seen, range }: { readonly seen: Overview; readonly range: R
 function Summary({ queues }: { readonly queues: readonly QueueHealth[] }) {
   const now = useCell(useBoard().clock);
   const needy = queues.filter(
-    (queue) => queue.dead.count > 0 || ['resting', 'late'].includes(healthOf(queue, now)),
+    (queue) => queue.dead.count > 0 || ['circuit_open', 'late'].includes(healthOf(queue, now)),
   ).length;
   const paused = queues.filter((queue) => queue.paused !== null).length;
   const { count, capped } = total(queues, (queue) => queue.escalated);

@@ -40,11 +40,11 @@ export function statusOf(
         to: pathTo('errors', { queue: name }),
         action: 'Open errors',
       };
-    case 'resting':
+    case 'circuit_open':
       return {
         look: 'late',
         title: 'The target keeps failing',
-        detail: `Next push ${relative(queue.resting_until ?? '', nowMs)}`,
+        detail: `Next push ${relative(queue.push_resume_at ?? '', nowMs)}`,
       };
     case 'late':
       return {
