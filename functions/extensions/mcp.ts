@@ -8,6 +8,7 @@ import { readJson } from '../http/body.ts';
 import type { Route } from '../http/route.ts';
 import { createApiCaller } from '../mcp/api-call.ts';
 
+const SDK = '@modelcontextprotocol/server';
 const anyMessage = z.custom<JsonValue>((value) => value !== undefined);
 
 /** MCP (the Model Context Protocol) over streamable HTTP, with one message per request. */
@@ -23,7 +24,10 @@ const messages: Route = {
     const message = await readJson(context, anyMessage);
     const requestId = context.get('requestId');
     // Loaded on demand, because most isolates never get an MCP message.
-    const { handleMessage } = await import('../mcp/server.ts');
+    const { handleMessage } = await import('../mcp/server.ts').catch((cause: unknown) => {
+      if (!String(cause).includes(SDK)) throw cause;
+      throw new LeaseholdError('config_invalid', `MCP needs a package: npm i ${SDK}`, { cause });
+    });
     return await handleMessage(context.req.raw, message, {
       callApi: createApiCaller(context.get('callApp'), context.req.raw, requestId),
       caller: { queues: context.get('queues'), scopes: context.get('scopes') },

@@ -1,5 +1,5 @@
 /** The worker of `shared/worker/` over the HTTP API. */
-import type { AttemptContext } from '../jobs/context.ts';
+import type { AttemptContext, HandlerJob } from '../jobs/context.ts';
 import type { JobDefinition } from '../jobs/define-job.ts';
 import type { LeasedJob } from '../leases/claims.ts';
 import { waitAtMost } from '../lib/async.ts';
@@ -10,6 +10,7 @@ import { MAX_CLAIM_BATCH } from '../lib/limits.ts';
 import type { Logger } from '../lib/ports.ts';
 import { milliseconds, toSeconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
+import { toHandlerJob } from '../worker/attempt.ts';
 import type { RunOutcome } from '../worker/report.ts';
 import type { ClaimedJob, Heartbeat, Reported, Store } from '../worker/store.ts';
 import { Worker } from '../worker/worker.ts';
@@ -30,7 +31,7 @@ const MAX_CONCURRENCY = 100;
 export type PullContext = Omit<AttemptContext, 'lease' | 'fetch'>;
 
 /** Runs one job. The return value is stored as the result. An error ends the attempt, as in other handlers. */
-export type PullHandler = (job: LeasedJob, context: PullContext) => unknown;
+export type PullHandler = (job: HandlerJob<JsonValue>, context: PullContext) => unknown;
 
 export interface WorkOptions {
   /** Stops the worker. It takes no more jobs and waits for the running ones. */
@@ -41,7 +42,7 @@ export interface WorkOptions {
   readonly batchSize?: number;
   /** The longest time of one attempt. Default and maximum: the setting of the queue. */
   readonly timeout?: Duration;
-  /** Stops an attempt that has not called `progress` with a new value for this long. Default: no such limit. */
+  /** If an attempt has not called `progress` with a new value for this long, its lease is no longer renewed. It is stopped when that ends. Default: no such limit. */
   readonly progressEvery?: Duration;
   /** How long a job stays taken when this worker dies. Default: the setting of the queue, 30 s. */
   readonly lease?: Duration;
@@ -54,7 +55,7 @@ export interface WorkOptions {
   readonly stopTimeout?: Duration;
   readonly logger?: Logger;
   /** Called after each job, also one that was released. If it throws, the worker stops as with `signal`, and `work` throws the error. */
-  readonly onEnd?: (job: LeasedJob, outcome: RunOutcome) => void;
+  readonly onEnd?: (job: HandlerJob<JsonValue>, outcome: RunOutcome) => void;
 }
 
 /**
@@ -92,11 +93,11 @@ export async function work(
   const connection = client['~connection'];
   const fault = new AbortController();
   const stop = AbortSignal.any([options.signal, fault.signal]);
-  // One built-in job runs all types. Its payload is the job as the API has sent it (`toClaimedJob`).
+  // One built-in job runs all types.
   const definition: JobDefinition = {
     type: 'leasehold.pull',
     ...defined({ lease, progressEvery, timeout }),
-    run: ({ payload, headers }, context) => run({ ...(payload as LeasedJob), headers }, context),
+    run,
   };
   const jobs = {
     find: () => definition,
@@ -122,7 +123,7 @@ export async function work(
       openQueue: () => ({ store, jobs }),
       onEnd: (job, outcome) => {
         try {
-          options.onEnd?.(job.payload as LeasedJob, outcome);
+          options.onEnd?.(toHandlerJob(job, job.payload), outcome);
         } catch (error) {
           fault.abort(error);
         }
@@ -234,7 +235,6 @@ type ReportFields = Record<'job_id' | 'fencing_token' | 'reason' | 'question', s
 function toClaimedJob(leased: LeasedJob): ClaimedJob {
   return {
     ...leased,
-    payload: leased as JsonValue,
     job_id: leased.id,
     lease_remaining_ms: String(leased.lease_remaining_ms),
     run_remaining_ms: String(leased.run_remaining_ms),

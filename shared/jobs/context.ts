@@ -101,7 +101,7 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
   transactionList(name: string, sql: NeonHttp, queries: readonly unknown[]): Promise<void>;
   /**
    * Saves your changes and the end of the job together, so no change is ever saved twice. Do it last: afterwards the job is done,
-   * and its result is what `run` returned. If the job belongs to another worker by now, your changes are rolled back.
+   * and its result is what your callback returned. If the job belongs to another worker by now, your changes are rolled back.
    *
    * @param db a `pg` Pool, or the client of postgres, Drizzle, Kysely or Prisma
    * @example await finish(db, async (tx) => await tx.insert(receipts).values({ orderId }));

@@ -28,7 +28,7 @@ export interface JobOptions<Type extends string, Input, Output> {
   readonly attempts?: number;
   /** The longest time of one attempt, up to the limit of the platform. Default: the setting of the queue, 15 minutes; 25 s on Cloudflare. */
   readonly timeout?: Duration;
-  /** Stops an attempt that has not called `progress` with a new value for this long. Default: no such limit. */
+  /** If an attempt has not called `progress` with a new value for this long, its lease is no longer renewed. It is stopped when that ends. Default: no such limit. */
   readonly progressEvery?: Duration;
   /** How long a job stays taken when its function dies. Default: the setting of the queue, 30 s. */
   readonly lease?: Duration;

@@ -98,9 +98,30 @@ function withDefaultTimeout(definition: JobDefinition, seconds: number | undefin
   return { ...definition, timeout: `${seconds} s` };
 }
 
+/** In JavaScript, a misspelt option would have no effect. */
+const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
+  type: true,
+  queue: true,
+  schema: true,
+  fairShare: true,
+  attempts: true,
+  timeout: true,
+  progressEvery: true,
+  lease: true,
+  schemaVersions: true,
+  cron: true,
+  timeZone: true,
+  run: true,
+  runBatch: true,
+  batchSize: true,
+};
+
 /** Returns what is wrong with a job, as the rest of a sentence that begins with its name. */
 function findProblem(definition: JobDefinition, limit: TimeLimit | undefined): string | undefined {
   const { type, queue = type, schemaVersions = [1], batchSize = 1 } = definition;
+  const unknown = Object.keys(definition).find((name) => !(name in JOB_OPTIONS));
+  if (unknown !== undefined)
+    return `has the unknown option "${unknown}": use ${Object.keys(JOB_OPTIONS).join(', ')}`;
   if (definition.run !== undefined && definition.runBatch !== undefined)
     return 'has both run and runBatch: remove one of them';
   if (!isValidName(queue, MAX_QUEUE_NAME_CHARS)) return `has a queue that ${QUEUE_NAME_RULE}`;

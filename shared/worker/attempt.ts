@@ -457,7 +457,8 @@ function whyInterrupted(ending: Ending): JobStopped['why'] {
   return ending.kind === 'cancelled' || ending.kind === 'lease_lost' ? ending.kind : 'interrupted';
 }
 
-function toHandlerJob(job: ClaimedJob, payload: unknown): HandlerJob<unknown> {
+/** The job as users see it. */
+export function toHandlerJob<Payload>(job: ClaimedJob, payload: Payload): HandlerJob<Payload> {
   return {
     id: job.job_id,
     queue: job.queue,

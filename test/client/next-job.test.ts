@@ -106,7 +106,12 @@ describe('B.6 a pull worker', () => {
   test('takes each job with the configured lease time', async () => {
     await addJobs('times', 2);
     const seconds: number[] = [];
-    await workOff('times', 2, (job) => seconds.push(job.lease_seconds), { lease: '17 s' });
+    const readLease = async ({ id }: { readonly id: string }): Promise<void> => {
+      const { lease } = (await harness.client.api.getJob({ id })) ?? {};
+      const startedAt = Date.parse(lease?.run_deadline_at ?? '') - 15 * 60_000;
+      seconds.push(Math.round((Date.parse(lease?.expires_at ?? '') - startedAt) / 1000));
+    };
+    await workOff('times', 2, readLease, { lease: '17 s' });
     expect(seconds).toEqual([17, 17]);
   });
 
@@ -118,11 +123,11 @@ describe('B.6 a pull worker', () => {
     const { outcomes } = await workOff(
       'bounded',
       12,
-      async (job) => {
+      async (job, { fencingToken }) => {
         running.add(job.id);
         seen.push(job.id);
         most = Math.max(most, running.size);
-        await heartbeat(harness.client, job, { step: 1 });
+        await heartbeat(harness.client, { id: job.id, fencing_token: fencingToken }, { step: 1 });
         running.delete(job.id);
       },
       { concurrency: 3 },

@@ -83,6 +83,13 @@ describe('S3.7 a pull worker', () => {
     expect(claimed.filter(({ limit, running: busy }) => limit + busy > 3)).toEqual([]);
   });
 
+  test('gets a job with the same fields as a handler in the app', async () => {
+    let seen: unknown;
+    await workOff('fields', 1, (job) => void (seen = job));
+    expect(seen).toMatchObject({ queue: 'fields', attempt: 1, maxAttempts: 15, schemaVersion: 1 });
+    expect(seen).toHaveProperty('createdAt', expect.any(Date));
+  });
+
   test('renews its lease during long work, and reports progress', async () => {
     const beats: unknown[] = [];
     const outcomes = await workOff(
@@ -90,7 +97,7 @@ describe('S3.7 a pull worker', () => {
       1,
       async (job, { progress, clock }) => {
         progress('begun');
-        const until = clock.now() + job.lease_remaining_ms * 1.5;
+        const until = clock.now() + 3000 * 1.5;
         while (clock.now() < until) {
           const seen = await harness.client.api.getJob({ id: job.id, wait: 1 });
           beats.push(seen?.lease?.progress);
@@ -119,9 +126,9 @@ describe('S3.7 a pull worker', () => {
     const outcomes = await workOff(
       'stolen',
       1,
-      async (job, { signal }) => {
+      async ({ id }, { signal, fencingToken }) => {
         // End the attempt from outside. The next heartbeat then returns lease_lost.
-        await complete(harness.client, job);
+        await complete(harness.client, { id, fencing_token: fencingToken });
         harness.sent.length = 0;
         await untilAborted(signal).catch((thrown: unknown) => {
           reason = thrown;

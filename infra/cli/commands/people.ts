@@ -169,5 +169,6 @@ export async function decide(
   if (end.outcome === 'lease_lost') {
     throw rejected('lease_lost', 'Your lease has ended. Another person may have taken the job.');
   }
-  cli.print({ id, ...end }, () => `${id} is now ${inWords(end.outcome)}.\n`);
+  const state = inWords(end.outcome);
+  cli.print({ id, ...end }, () => `${id} ${state.startsWith('needs') ? '' : 'is now '}${state}.\n`);
 }

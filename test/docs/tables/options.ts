@@ -6,7 +6,7 @@ import { markdownTable } from './table.ts';
 /** Interfaces whose members the pages list, by the name of their place. */
 const INTERFACES = {
   'job-options': ['shared/jobs/define-job.ts', 'JobOptions'],
-  'enqueue-options': ['shared/jobs/define-job.ts', 'EnqueueOptions'],
+  'enqueue-options': ['shared/jobs/options.ts', 'EnqueueOptions'],
   'app-options': ['functions/options.ts', 'LeaseholdOptions'],
   'start-options': ['functions/platforms/node/leasehold.ts', 'StartOptions'],
   context: ['shared/jobs/context.ts', 'JobContext', 'shared/jobs/context.ts', 'AttemptContext'],
@@ -42,8 +42,9 @@ function read(path: string): string {
 const MEMBER = /^ {2}(?:\/\*\*((?:(?!\*\/)[^])*)\*\/\n {2})?(?:readonly )?(\w+)\??[:(<]/gm;
 
 function membersOf(source: string, name: string): string[][] {
-  const [, body = ''] =
+  const [, body] =
     new RegExp(`^export interface ${name}\\b[^]*?\\{\\n([^]*?)^\\}`, 'm').exec(source) ?? [];
+  if (body === undefined) throw new Error(`The interface ${name} has moved.`);
   return [...body.matchAll(MEMBER)].map(([, comment = '', member = '']) => {
     const text = textOf(comment);
     const [, whenLeftOut = ''] = /Default: (.*?)\.(?= |$)/.exec(text) ?? [];

@@ -143,6 +143,7 @@ test('leasehold/testing runs a batch without a database', async () => {
 
 test.each([
   [{ run: () => 1 }, 'has both run and runBatch'],
+  [{ zone: 'Europe/Oslo' } as object, 'has the unknown option "zone": use type, '],
   [{ batchSize: 0 }, 'from 1 to 100'],
   [{ batchSize: 101 }, 'from 1 to 100'],
 ])('an invalid definition is refused at the start: %o', (options, message) => {
