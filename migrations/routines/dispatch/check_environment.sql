@@ -41,7 +41,9 @@ begin
   if p_raise then
     raise exception using errcode = 'LH0E1', message = v_problem;
   end if;
-  update leasehold.environment x set rejected = p_environment, rejected_at = clock_timestamp() where x.only_row;
+  -- The database may have been adopted since it was read.
+  update leasehold.environment x set rejected = p_environment, rejected_at = clock_timestamp()
+  where x.only_row and x.name <> p_environment;
   return v_problem;
 end
 $$;

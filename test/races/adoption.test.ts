@@ -1,0 +1,17 @@
+import { expect, test } from 'vitest';
+
+import { createStepLab } from '../sql/support/step-lab.ts';
+
+const lab = await createStepLab();
+
+test('a check that overlaps the adoption of its database records no rejection', async () => {
+  const { pool } = lab.db;
+  await pool.query(`select leasehold.check_environment('production')`);
+  await lab.overlap(
+    (sql) => sql.query(`select leasehold.adopt('preview', false, true)`, []),
+    (sql) => sql.query(`select leasehold.check_environment('preview')`, []),
+    () => lab.untilBlocked(() => 1),
+  );
+  const { rows } = await pool.query('select name, rejected from leasehold.environment');
+  expect(rows).toEqual([{ name: 'preview', rejected: null }]);
+});
