@@ -14,9 +14,8 @@ const SLOW_WORKERD = [
 const SLOW = [
   'test/acceptance/**/*.test.ts',
   'test/aws/**/*.test.ts',
-  'test/broker/**/*.test.ts',
   'test/examples/**/*.test.ts',
-  'test/front/**/*.test.ts',
+  'test/front/node.test.ts',
   'test/lambda/{events,kills,limits,lost-wakes}.test.ts',
   'test/migrations/{exchange,oldest-postgres}.test.ts',
   'test/outbox/{late-commits,racing-relays}.test.ts',
@@ -35,8 +34,9 @@ const RELEASE = [
   'test/sql/leases/claim-pages.test.ts',
   'test/sql/plans/*',
   'test/simulation/**/*.test.ts',
-  'test/front/{check-databases,crashes,http-outage}.test.ts',
-  'test/front/move/*.test.ts',
+  'test/broker/**/*.test.ts',
+  'test/front/!(node|workerd).test.ts',
+  'test/front/*/*.test.ts',
 ];
 const RELEASE_WORKERD = [
   'test/browser/{front,long-list,screens}.test.ts',
@@ -64,7 +64,7 @@ export default defineConfig({
     globalSetup: ['test/support/global-setup.ts'],
     pool: 'forks',
     // Most tests wait for Postgres or for workerd, not for their own processor.
-    maxWorkers: 2,
+    maxWorkers: 3,
     teardownTimeout: 30_000,
     projects: [
       project('quick', ['test/**/*.test.ts'], { exclude: [...NOT_QUICK, '**/node_modules/**'] }),

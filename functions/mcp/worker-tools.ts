@@ -200,12 +200,7 @@ const fail = tool({
         'Retry no earlier than after this many seconds, for example because another service said so.',
     }),
   }),
-  output: leaseOutput(failLease.responses[200].body, [
-    'pending',
-    'escalated',
-    'dead',
-    'cancelled',
-  ]),
+  output: leaseOutput(failLease.responses[200].body, ['pending', 'escalated', 'dead', 'cancelled']),
   request: ({ code, message, ...others }) =>
     requestOfJob('failLease', { ...others, error: { code, message } }),
   toResult: (end) =>

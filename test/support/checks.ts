@@ -1,5 +1,5 @@
 /** The checks that need no database: types, lint and format. Each counts as one test of `npm test`. */
-import { spawnSync } from 'node:child_process';
+import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 
@@ -41,18 +41,16 @@ export interface Tally {
 }
 
 /** Runs every check and prints one line for each. Prints the report of the tool for a failed check. */
-export function runChecks(print: (text: string) => void): Tally {
+export async function runChecks(print: (text: string) => void): Promise<Tally> {
   let failed = 0;
-  for (const check of CHECKS) {
-    const done = spawnSync(`${ROOT}/node_modules/.bin/${check.command}`, check.args, {
-      cwd: ROOT,
-      encoding: 'utf8',
+  for (const { name, command, args } of CHECKS) {
+    const report = await new Promise<string | undefined>((resolve) => {
+      execFile(`${ROOT}/node_modules/.bin/${command}`, args, { cwd: ROOT }, (error, stdout) =>
+        resolve(error ? `${stdout}${error.message}` : undefined),
+      );
     });
-    const ok = done.status === 0;
-    print(`${ok ? 'ok  ' : 'FAIL'} ${check.name}`);
-    if (ok) continue;
-    failed += 1;
-    print(`${done.stdout ?? ''}${done.stderr ?? ''}${done.error?.message ?? ''}`);
+    print(report === undefined ? `ok   ${name}` : `FAIL ${name}\n${report}`);
+    if (report !== undefined) failed += 1;
   }
   return { passed: CHECKS.length - failed, failed, skipped: 0 };
 }
