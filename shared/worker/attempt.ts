@@ -77,7 +77,10 @@ export interface AttemptInput {
    *
    * @param stillRunning only if the handler has ignored its signal. It resolves when the handler ends
    */
-  readonly onHandled?: (stillRunning: Promise<unknown> | undefined) => Promise<unknown> | undefined;
+  readonly onHandled?: (
+    stillRunning: Promise<unknown> | undefined,
+    hasLease: boolean,
+  ) => Promise<unknown> | undefined;
 }
 
 // `context.signal` is a getter, because an AbortController is costly and most handlers never read it.
@@ -133,7 +136,8 @@ export class Attempt {
     // A pause would count against the job if it had finished no step.
     if (ending.kind === 'paused' && this.#deps.stopping.aborted) ending = SHUTTING_DOWN;
     batchCall?.leave(job.job_id);
-    await onHandled?.(this.#stillRunning);
+    const hasLease = !['suspended', 'cancelled', 'lease_lost'].includes(ending.kind);
+    await onHandled?.(this.#stillRunning, hasLease);
     const { clock, timer, log } = this.#ports;
     const until = Math.min(this.#lease.stopAt, this.#deps.deadline);
     const outcome = await report({ clock, timer, log, job, store, complete, until }, ending);

@@ -168,6 +168,7 @@ export class Worker {
   #unreported = 0;
   #budget: number;
   #claimsUntil = Infinity;
+  #idEnd: string | undefined;
   /** The virtual time of the queue that claimed last. */
   #virtualTime = 0;
   #willClaim = false;
@@ -335,7 +336,7 @@ export class Worker {
     queue.virtualTime += 1 / queue.hints.weight;
     const request = {
       queue: queue.name,
-      claim_id: this.#ids.uuidv7(),
+      claim_id: this.#createClaimId(),
       limit: queue.jobs.jobsPerCall ?? calls,
       lease_seconds: queue.jobs.leaseSeconds,
       lease_at_most: deadline < Infinity ? leaseAtMost(clock.now(), deadline) : undefined,
@@ -355,6 +356,14 @@ export class Worker {
     if (claimed.jobs.length > 0) this.#accept(queue, toCalls(queue, claimed.jobs, claimed.sentAt));
     // Large payloads shorten a claim too. Then the dispatcher, which polls while jobs are due, wakes the queue again.
     if (isShort && queue.wakes === wakesBefore) this.#due.delete(queue);
+  }
+
+  /** A worker with a budget holds two leases for a moment. Its ids have the same end, so the dispatcher counts it once. */
+  #createClaimId(): string {
+    const id = this.#ids.uuidv7();
+    if (this.#budget === Infinity) return id;
+    this.#idEnd ??= id.slice(-8);
+    return id.slice(0, -8) + this.#idEnd;
   }
 
   /** Starts claimed calls, and lets those wait that have no slot. */
@@ -441,8 +450,10 @@ export class Worker {
     /** A handler that has ignored its signal. */
     let runaway: Promise<unknown> | undefined;
     this.#running += 1;
-    return (stillRunning) => {
+    return (stillRunning, hasLease) => {
       this.#unreported += 1;
+      // The dispatcher no longer counts this worker, and may have launched another one.
+      if (!hasLease && this.#budget < Infinity) this.#budget = 0;
       runaway ??= stillRunning;
       unhandled -= 1;
       if (unhandled > 0) return undefined;

@@ -30,7 +30,7 @@ const QUEUES = ['plain', 'keyed', 'narrow', 'steps', 'batch'] as const;
 const NARROW_LIMIT = 2;
 const JOBS = 40;
 const SWEEP_MS = 120_000;
-const SEEDS = [1, 2, 3, 4, 5, 6, 7, 8];
+const SEEDS = Array.from({ length: 16 }, (_, at) => at + 1);
 
 test.each(SEEDS)(
   'seed %i: each job succeeds once, within all limits, and then the database may sleep',

@@ -25,7 +25,7 @@
 --                  paused or waits after failed pushes
 --   expired        leases among them, capped
 --   startable      those of them that the concurrency limit allows now. After a pause of pushes, one job probes the target
---   workers        claims whose jobs still run, capped
+--   workers        claims whose jobs still run, capped. Claims whose ids end in the same four bytes are of one worker
 --   launching      workers that are on their way
 --   is_limited     whether the queue has a concurrency limit
 --   oldest_due_at, weight, delivery and target_url
@@ -93,7 +93,7 @@ begin
     ) head
   ) heads (due, expired, oldest_due_at)
   cross join lateral (
-    select count(*)::int, count(distinct lease.claim_id)::int
+    select count(*)::int, count(distinct substring(uuid_send(lease.claim_id) from 13))::int
     from (
       select s.claim_id
       from leasehold.running_leases(live.queue, v_now, f) s
