@@ -67,7 +67,7 @@ export function missingExtension(variable: string, name: string, subPath: string
   return configError([{ path: variable, message }]);
 }
 
-interface PublisherPorts {
+export interface PublisherPorts {
   readonly config: Config;
   readonly clock: Clock;
   readonly timer: Timer;

@@ -15,6 +15,8 @@ import type {
 } from '../shared/database/transaction.ts';
 import { afterCommit } from '../shared/dispatch/dispatcher.ts';
 import type { DispatchDeps } from '../shared/dispatch/platform.ts';
+import { runDue } from '../shared/dispatch/run-due.ts';
+import type { RunDueOptions, RunDueResult } from '../shared/dispatch/run-due.ts';
 import type { Env, Hooks } from '../shared/jobs/context.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
 import {
@@ -39,9 +41,10 @@ import type {
 } from '../shared/jobs/transaction.ts';
 import { errorFields } from '../shared/lib/errors.ts';
 import { safeText } from '../shared/lib/json.ts';
-import { MAX_REASON_CHARS } from '../shared/lib/limits.ts';
+import { MAX_CONCURRENCY, MAX_REASON_CHARS } from '../shared/lib/limits.ts';
 import { isUuid } from '../shared/lib/names.ts';
 import type { Logger } from '../shared/lib/ports.ts';
+import { checkCount } from '../shared/lib/settings.ts';
 import { logWith } from '../shared/lib/tracing.ts';
 import type { NewEvent } from '../shared/outbox/events.ts';
 import { toStepJson } from '../shared/steps/journal.ts';
@@ -108,6 +111,14 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
   ): Promise<SignalOutcome>;
   /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
   wake(): Promise<void>;
+  /**
+   * Runs all jobs that are due in this process, also those that fall due meanwhile, and then returns. For scripts, tests and
+   * schedulers of your own. A failed job does not make it throw.
+   *
+   * @throws {LeaseholdError} if the database fails, is not migrated, or belongs to another environment
+   * @example const { succeeded, failed, nextRunAt } = await jobs.runDue({ stopAfter: '50 s' });
+   */
+  runDue(options?: RunDueOptions): Promise<RunDueResult>;
 }
 
 interface JobsPorts {
@@ -194,6 +205,10 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
           }));
       await createStart(ports, deps)({ queues: sent.outcome === 'woken' ? [sent.queue] : [] });
       return sent.outcome;
+    },
+    runDue: async (options = {}) => {
+      checkCount('concurrency', options.concurrency, MAX_CONCURRENCY);
+      return await runDue(await ports.deps(), options);
     },
     wake: async () => {
       const deps = await ports.deps();

@@ -20,7 +20,7 @@ import type { Declared, DispatchDeps, Platform } from '../shared/dispatch/platfo
 import type { LiveFeed } from '../shared/history/log.ts';
 import type { Env, OnError } from '../shared/jobs/context.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
-import { createRegistry, testJob } from '../shared/jobs/registry.ts';
+import { checkFormat, createRegistry, testJob } from '../shared/jobs/registry.ts';
 import type { JobRegistry, TimeLimit } from '../shared/jobs/registry.ts';
 import { defined } from '../shared/lib/collections.ts';
 import { parseConfig } from '../shared/lib/config.ts';
@@ -29,24 +29,37 @@ import { LeaseholdError } from '../shared/lib/errors.ts';
 import { isLoopback } from '../shared/lib/http.ts';
 import { MAX_CONCURRENCY, MAX_JOBS_PER_INVOCATION, MAX_OWNER_CHARS } from '../shared/lib/limits.ts';
 import type { Logger, Outbound, Sql } from '../shared/lib/ports.ts';
-import { configError } from '../shared/lib/settings.ts';
+import { checkCount } from '../shared/lib/settings.ts';
 import type { Variables } from '../shared/lib/settings.ts';
 import { webClock, webIds, webOutbound, webRandom, webTimer } from '../shared/lib/web-ports.ts';
 import { createIsolateMetrics } from '../shared/stats/metrics.ts';
 import type { MetricsSource } from '../shared/stats/metrics.ts';
 import { choosePublisher } from './extension.ts';
-import { createApp } from './http/app.ts';
 import type { Mount } from './http/mount.ts';
 import { failureResponse } from './http/problems.ts';
 import { createJobs, extendContext } from './jobs.ts';
 import type { Jobs } from './jobs.ts';
 import { createJsonLogger, guardLogger } from './logger.ts';
+import { checkOptionNames } from './options.ts';
 import type { LeaseholdOptions } from './options.ts';
+
+/** The runtime of this process, and what the host gives the current invocation. */
+export interface Invocation {
+  readonly runtime: Runtime;
+  readonly platform: Platform;
+}
+
+/** `leasehold/pglite` replaces the host of an app's jobs through this key. Undefined gives them their host back. */
+export const REPLACE_HOST = Symbol.for('leasehold.replaceHost');
+export type ReplaceHost = (
+  create?: (createRuntime: Core<Job[]>['createRuntime']) => Invocation,
+) => void;
 
 /** What a platform's `leasehold()` tells the core. */
 interface Host {
-  /** Returns the runtime of this process, and what the host gives the current invocation. */
-  getInvocation(): Promise<{ readonly runtime: Runtime; readonly platform: Platform }>;
+  getInvocation(): Promise<Invocation>;
+  /** The names of the options that only this platform has. */
+  readonly options: readonly string[];
   /** Where the app serves the board and the API. Undefined: Leasehold is a service of its own. */
   readonly mount: Mount | undefined;
   /** Writes the log if the app has no logger. Default: lines of JSON on the console. */
@@ -80,8 +93,8 @@ export interface Runtime {
   readonly ports: SqlPorts & { readonly sql: Sql; readonly schema: SchemaGate };
   /** Adds the platform of one invocation. The result can add jobs, dispatch and run tasks. */
   createDeps(platform: Platform): DispatchDeps;
-  /** Serves one request to the board or the HTTP API. */
-  serve(request: Request, platform: Platform): Promise<Response>;
+  /** Serves one request to the board or the HTTP API. The first one loads their code. */
+  serve(request: Request, platform: Platform, mount?: Mount): Promise<Response>;
 }
 
 interface Core<List extends readonly Job[]> {
@@ -96,28 +109,37 @@ interface Core<List extends readonly Job[]> {
   createRuntime(options: RuntimeOptions): Runtime;
   /** Returns what the dispatcher needs in the current invocation. */
   getDeps(this: void): Promise<DispatchDeps>;
-  /** Serves what `mountedRequest` returns: with 404 if the request is not for Leasehold. Never rejects. */
-  serve(request: Request | undefined): Promise<Response>;
+  /**
+   * Serves what `mountedRequest` returns: with 404 if the request is not for Leasehold. Never rejects.
+   *
+   * @param mount only if a framework has mounted Leasehold under another path than that of the options
+   */
+  serve(request: Request | undefined, mount?: Mount): Promise<Response>;
 }
 
 /**
  * Creates the part of `leasehold()` that is the same on every platform. It reads no variable and opens no connection.
  *
- * @throws {LeaseholdError} `config_invalid` for a wrong schedule or limit
+ * @throws {LeaseholdError} `config_invalid` for an unknown option, or a wrong schedule or limit
  */
 export function createCore<List extends readonly Job[]>(
   options: LeaseholdOptions<List>,
   host: Host,
 ): Core<List> {
   const log = guardLogger(options.logger, host.defaultLogger ?? createJsonLogger(webClock));
+  checkOptionNames(options, host.options);
+  for (const job of options.jobs) checkFormat(job);
   const declared = createDeclared(options);
+  let replaced: Invocation | undefined;
+  const getInvocation = async (): Promise<Invocation> => replaced ?? (await host.getInvocation());
   const getDeps = async (): Promise<DispatchDeps> => {
-    const { runtime, platform } = await host.getInvocation();
+    const { runtime, platform } = await getInvocation();
     return runtime.createDeps(platform);
   };
   const jobsPorts = { deps: getDeps, ...defined({ flush: host.flush }) };
-  const jobs = createJobs<List>(jobsPorts);
-  return {
+  const replaceHost: ReplaceHost = (create) => void (replaced = create?.(core.createRuntime));
+  const jobs = { ...createJobs<List>(jobsPorts), [REPLACE_HOST]: replaceHost };
+  const core: Core<List> = {
     jobs,
     log,
     getDeps,
@@ -130,16 +152,17 @@ export function createCore<List extends readonly Job[]>(
         log: options.logger === undefined ? { ...log, info: () => undefined } : log,
         extend: extendContext({ ...jobsPorts, env: given.env, enqueue: jobs.enqueue, log }),
       }),
-    serve: async (request) => {
+    serve: async (request, mount) => {
       if (request === undefined) return new Response('Not found', { status: 404 });
       try {
-        const { runtime, platform } = await host.getInvocation();
-        return await runtime.serve(request, platform);
+        const { runtime, platform } = await getInvocation();
+        return await runtime.serve(request, platform, mount);
       } catch (error) {
         return failureResponse(error, webIds.uuidv7(), log);
       }
     },
   };
+  return core;
 }
 
 interface CoreParts {
@@ -150,7 +173,7 @@ interface CoreParts {
 }
 
 function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CoreParts): Runtime {
-  const { sql, log, declared, mount, extend, timeLimit, outbound = webOutbound } = parts;
+  const { sql, log, declared, extend, timeLimit, outbound = webOutbound } = parts;
   const { access, use = [] } = options;
   const variables: Variables = parts.env;
 
@@ -184,7 +207,6 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   const forHttp = {
     ...defined({ identify, devToken: getDevToken(variables) }),
     waits: new Waits(),
-    mount,
   };
   const ownMetrics = createIsolateMetrics(ports);
 
@@ -199,9 +221,12 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
     declared,
     ports,
     createDeps,
-    serve: (request, platform) => {
+    serve: async (request, platform, mount = parts.mount) => {
+      const { createApp } = await import('./http/app.ts');
       const metrics = platform.metrics ?? ownMetrics;
-      return createApp({ ...createDeps(platform), ...forHttp, metrics }).fetch(request);
+      return await createApp({ ...createDeps(platform), ...forHttp, metrics, mount }).fetch(
+        request,
+      );
     },
   };
 }
@@ -227,16 +252,6 @@ function readConfig(options: LeaseholdOptions, variables: Variables): Config {
     ...parseConfig(variables),
     ...defined({ maxConcurrency, jobsPerInvocation }),
   });
-}
-
-/** @throws {LeaseholdError} `config_invalid` unless the option is left out, or is an integer from 1 to `most` */
-export function checkCount(
-  path: string,
-  value: number | undefined,
-  most: number,
-): number | undefined {
-  if (value === undefined || (Number.isInteger(value) && value >= 1 && value <= most)) return value;
-  throw configError([{ path, message: `must be an integer from 1 to ${most}` }]);
 }
 
 /** Where hosts and npm put the version of an app. */

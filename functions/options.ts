@@ -1,3 +1,4 @@
+import { configError } from '../shared/lib/settings.ts';
 import type { QueueLimits } from '../shared/dispatch/declarations.ts';
 import type { Env, OnError } from '../shared/jobs/context.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
@@ -59,4 +60,29 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    * @example use: [mcp, metrics]
    */
   readonly use?: readonly Extension[];
+}
+
+const NAMES: Readonly<Record<keyof LeaseholdOptions, true>> = {
+  jobs: true,
+  queues: true,
+  maxConcurrency: true,
+  jobsPerInvocation: true,
+  name: true,
+  version: true,
+  environment: true,
+  path: true,
+  access: true,
+  onError: true,
+  logger: true,
+  use: true,
+};
+
+/** In JavaScript, a misspelt option would have no effect. @throws {LeaseholdError} `config_invalid` */
+export function checkOptionNames(options: LeaseholdOptions, ofHost: readonly string[]): void {
+  const known = [...Object.keys(NAMES), ...ofHost];
+  const path = Object.keys(options).find((name) => !known.includes(name));
+  if (path === undefined) return;
+  throw configError([
+    { path, message: `is no option of this leasehold(): use ${known.join(', ')}` },
+  ]);
 }

@@ -18,14 +18,21 @@ import { readRoutineFiles, readRoutines } from './routines.ts';
 export const OLDEST_POSTGRES = 15;
 /** Returns a row if the database is a front for other databases. */
 export const IS_FRONT = "select from pg_namespace where nspname = 'leasehold_front'";
+const FRONT_ADVICE = 'This is a front. Migrate each of its databases, then run: leasehold front';
 const MIGRATION_FILE = /^\d{4}_[a-z0-9_]+\.sql$/;
 /** An arbitrary number that all migrators of this schema use. */
 const MIGRATE_LOCK_ID = 5_147_301_922;
 /**
- * If the arguments or the result of a function change, its old version is renamed with this prefix instead of dropped, so that
+ * If the arguments or the result of a function change, its old version is renamed with the prefix `retired_` instead of dropped, so that
  * running calls can finish. It is dropped when no such call can be left.
  */
-const RETIRED = 'retired_';
+const DROP_RETIRED = `select format('drop function if exists %s', oid::regprocedure) as statement from pg_proc
+    where pronamespace = 'leasehold'::regnamespace and starts_with(proname, 'retired_')`;
+const CREATE_MIGRATIONS = `create schema if not exists leasehold;
+create table leasehold.migrations (id serial primary key, name varchar(255) not null, run_on timestamp not null);`;
+const AFTER_ROUTINES = `revoke all on all functions in schema leasehold from public;
+select leasehold.apply_grants();
+select leasehold.record_generation();`;
 /** How long to wait for running calls of old functions. After that, the next migration drops these functions. */
 const RETIRED_PATIENCE_MS = 5000;
 const RETIRED_POLL_MS = 50;
@@ -34,7 +41,7 @@ const LOCK_POLL_MS = 250;
 
 export interface MigrateOptions {
   /** A `postgres://` URL, direct or pooled. Its user must be allowed to create the schema `leasehold`. */
-  readonly connectionString: string;
+  readonly connectionString: string | undefined;
   /** Receives one line per step. */
   readonly log?: (line: string) => void;
 }
@@ -53,6 +60,9 @@ export interface MigrateResult {
  */
 export async function migrate(options: MigrateOptions): Promise<MigrateResult> {
   const log = options.log ?? (() => undefined);
+  // `pg` would connect to a default database instead.
+  if (!options.connectionString)
+    throw new Error('migrate needs a connectionString. Is DATABASE_URL set?');
   const client = new pg.Client({
     connectionString: options.connectionString,
     fallback_application_name: 'leasehold migrate',
@@ -64,7 +74,7 @@ export async function migrate(options: MigrateOptions): Promise<MigrateResult> {
     await client.connect();
     await checkDatabase(client);
     if ((await client.query(IS_FRONT)).rowCount !== 0) {
-      throw new Error('This is a front. Migrate each of its databases, then run: leasehold front');
+      throw new Error(FRONT_ADVICE);
     }
     const applied = await withMigrateLock(client, log, (before) =>
       applyNumbered(client, log, before),
@@ -77,6 +87,56 @@ export async function migrate(options: MigrateOptions): Promise<MigrateResult> {
   } finally {
     await client.end();
   }
+}
+
+/**
+ * Returns all that `migrate` does as one SQL statement, for a migration tool of your own. It installs the schema, or updates it
+ * from any earlier version, with the grants. It is safe to repeat, and leaves a newer schema alone.
+ *
+ * @example await db.query(await migrationSql());
+ */
+export async function migrationSql(): Promise<string> {
+  const names = await migrationNames();
+  const execute = (text: string): string =>
+    `execute $leasehold_sql$\n${text.trim()}\n$leasehold_sql$;`;
+  const steps = names.map(async (name) => {
+    const text = await readFile(join(migrationsFolder(), `${name}.sql`), 'utf8');
+    return `  if not exists (select from leasehold.migrations where name = '${name}') then
+    ${execute(text)}
+    insert into leasehold.migrations (name, run_on) values ('${name}', now());
+  end if;`;
+  });
+  return `-- The schema of Leasehold, up to ${names.at(-1)}. Written by: npx leasehold migrate --print
+-- One statement installs it, or updates it from any earlier version. After each update of the package, print a new file.
+do $leasehold$
+declare
+  v_checks constant text := current_setting('check_function_bodies');
+  v_drop text;
+begin
+  if current_setting('server_version_num')::int < ${OLDEST_POSTGRES}0000 or current_setting('server_encoding') <> 'UTF8' then
+    raise exception 'Leasehold needs Postgres ${OLDEST_POSTGRES} or later, and a database with the encoding UTF8.';
+  elsif exists (${IS_FRONT}) then
+    raise exception '${FRONT_ADVICE}';
+  end if;
+  perform pg_advisory_xact_lock(${MIGRATE_LOCK_ID});
+  if to_regclass('leasehold.migrations') is null then
+    ${execute(CREATE_MIGRATIONS)}
+  end if;
+  if exists (select from leasehold.migrations where name not in ('${names.join("', '")}')) then
+    raise notice 'The schema of Leasehold is newer than this file, so nothing was changed.';
+    return;
+  end if;
+${(await Promise.all(steps)).join('\n')}
+  for v_drop in ${DROP_RETIRED}
+  loop
+    execute v_drop;
+  end loop;
+  perform set_config('check_function_bodies', 'off', true);
+  ${execute([...readRoutineFiles(), AFTER_ROUTINES].join('\n'))}
+  perform set_config('check_function_bodies', v_checks, true);
+end
+$leasehold$;
+`;
 }
 
 /** Rejects a database that Leasehold cannot live in, before anything changes. */
@@ -238,31 +298,22 @@ async function appliedNames(client: pg.Client): Promise<readonly string[] | unde
 }
 
 async function createMigrationsTable(client: pg.Client): Promise<readonly string[]> {
-  await client.query('create schema if not exists leasehold');
-  await client.query(
-    'create table leasehold.migrations (id serial primary key, name varchar(255) not null, run_on timestamp not null)',
-  );
+  await client.query(CREATE_MIGRATIONS);
   return [];
 }
 
 async function applyRoutines(client: pg.Client): Promise<number> {
-  // The functions call each other. Postgres checks their bodies only when they run, so the order of files does not matter.
+  // The functions call each other. So Postgres must check their bodies only when they run, where it can.
   await client.query('set local check_function_bodies = off');
   for (const drop of await retiredRoutines(client)) await client.query(drop);
   for (const text of readRoutineFiles()) await client.query(text);
-  await client.query('revoke all on all functions in schema leasehold from public');
-  await client.query('select leasehold.apply_grants()');
-  await client.query('select leasehold.record_generation()');
+  await client.query(AFTER_ROUTINES);
   return readRoutines().size;
 }
 
 /** Returns the statements that drop the renamed old functions. */
 async function retiredRoutines(client: pg.Client): Promise<string[]> {
-  const { rows } = await client.query<{ statement: string }>(
-    `select format('drop function if exists %s', oid::regprocedure) as statement from pg_proc
-     where pronamespace = 'leasehold'::regnamespace and starts_with(proname, $1::text)`,
-    [RETIRED],
-  );
+  const { rows } = await client.query<{ statement: string }>(DROP_RETIRED);
   return rows.map(({ statement }) => statement);
 }
 

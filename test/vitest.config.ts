@@ -22,6 +22,7 @@ const SLOW = [
   'test/package/**/*.test.ts',
   'test/push/dead-endpoint.test.ts',
   'test/races/racing-claimers.test.ts',
+  'test/recipes/**/*.test.ts',
   'test/routes/{fuzz,rotation}.test.ts',
   'test/start/**/*.test.ts',
   'test/steps/{idle,kills}.test.ts',
@@ -35,6 +36,7 @@ const RELEASE = [
   'test/sql/plans/*',
   'test/simulation/**/*.test.ts',
   'test/broker/**/*.test.ts',
+  'test/recipes/{migration-tools,vite}.test.ts',
   'test/front/!(node|workerd).test.ts',
   'test/front/*/*.test.ts',
 ];

@@ -20,17 +20,30 @@ const boardHome: Route = {
   handle: shell,
 };
 
-/** Serves the same page for every path of the board. The script reads the path. */
+/** Serves the same page for every path of the board. The script reads the path, and explains one that it doesn't know. */
 const boardPath: Route = { ...boardHome, path: '/board/*' };
 
+/** The paths that `client/router.ts` knows. */
+export const PAGE_PATH =
+  /^\/board(?:\/(?:errors|jobs|needs-a-person|schedules|outbox|history|new-job|(?:jobs|queues)\/[^/]+))?\/*$/;
+
 function shell(context: RouteContext, { mount = AT_ROOT }: HttpDeps): Response | Promise<Response> {
-  return boardPage(context, {
-    title: 'Leasehold',
-    head: html`<script type="module" src="${toAddress('/board/assets/board.js', mount)}"></script>`,
-    // The script builds all addresses from these two. The page's policy allows no inline script that could pass them.
-    body: html`<div id="board" data-board="${mount.board}" data-api="${mount.api}"></div>
-      <noscript><p>The board needs JavaScript.</p></noscript>`,
-  });
+  // A scheduler that calls a wrong path must not look healthy.
+  const status = PAGE_PATH.test(context.req.path) ? 200 : 404;
+  return boardPage(
+    context,
+    {
+      title: 'Leasehold',
+      head: html`<script
+        type="module"
+        src="${toAddress('/board/assets/board.js', mount)}"
+      ></script>`,
+      // The script builds all addresses from these two. The page's policy allows no inline script that could pass them.
+      body: html`<div id="board" data-board="${mount.board}" data-api="${mount.api}"></div>
+        <noscript><p>The board needs JavaScript.</p></noscript>`,
+    },
+    status,
+  );
 }
 
 /**

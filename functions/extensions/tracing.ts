@@ -7,16 +7,19 @@ import {
   TracerProvider,
 } from '@opentelemetry/sdk-trace';
 import type { ReadableSpan, SpanProcessor } from '@opentelemetry/sdk-trace';
-import * as z from 'zod';
 
 import { waitAtMost, waitFields } from '../../shared/lib/async.ts';
 import { isSuccessStatus, percentDecode, plainUrl } from '../../shared/lib/http.ts';
 import { MAX_BUFFERED_SPANS, SPAN_EXPORT_TIMEOUT_MS } from '../../shared/lib/limits.ts';
 import { openTelemetryTracer } from '../../shared/lib/open-telemetry.ts';
-import { stating } from '../../shared/lib/parse.ts';
 import type { Random } from '../../shared/lib/ports.ts';
 import { Secret } from '../../shared/lib/secret.ts';
-import { configError, parseSettings, textSetting } from '../../shared/lib/settings.ts';
+import {
+  configError,
+  numberSetting,
+  parseSettings,
+  textSetting,
+} from '../../shared/lib/settings.ts';
 import type { Variables } from '../../shared/lib/settings.ts';
 import type { Extension, Tracing, TracingPorts } from '../extension.ts';
 
@@ -129,11 +132,7 @@ const SETTINGS = {
   /** Share of the traces started here that is recorded. For other traces, the caller has decided. */
   ratio: [
     'OTEL_TRACES_SAMPLER_ARG',
-    z
-      .union([z.string(), z.number()], stating(RATIO_RULE))
-      .refine((value) => /^(0(\.\d+)?|1(\.0+)?)$/.test(String(value)), RATIO_RULE)
-      .transform(Number)
-      .default(1),
+    numberSetting((text) => /^(0(\.\d+)?|1(\.0+)?)$/.test(text), RATIO_RULE).default(1),
   ],
 } as const;
 

@@ -26,6 +26,7 @@ export type {
   StepOptions,
   Stored,
 } from '../../shared/steps/steps.ts';
+export type { RunDueOptions, RunDueResult } from '../../shared/dispatch/run-due.ts';
 export { LeaseholdError } from '../../shared/lib/errors.ts';
 export type { Duration } from '../../shared/lib/time.ts';
 export type { Logger } from '../../shared/lib/ports.ts';

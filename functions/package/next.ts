@@ -1,5 +1,6 @@
 /** `leasehold/next`: jobs in a Next.js app. */
-export { leasehold } from '../platforms/next/leasehold.ts';
-export type { NextJobs, NextOptions } from '../platforms/next/leasehold.ts';
-export type { Running, StartOptions } from '../platforms/node/leasehold.ts';
+export { leasehold } from '../platforms/serverless/next.ts';
+export type { NextJobs } from '../platforms/serverless/next.ts';
+export type { ServerlessOptions } from '../platforms/serverless/leasehold.ts';
+export type { Running, StartOptions } from '../resident.ts';
 export type { Visitor } from '../http/route.ts';

@@ -1,2 +1,2 @@
 /** `leasehold/vercel-queues`: lets Vercel Queues wake a Next.js app. */
-export { vercelQueues } from '../platforms/next/vercel-queues.ts';
+export { vercelQueues } from '../platforms/serverless/vercel-queues.ts';

@@ -128,7 +128,7 @@ Globals:
   Function:
     Runtime: nodejs24.x
     Architectures: [arm64]
-    CodeUri: ../../
+    CodeUri: ../../dist/service/ # written by `npm run service`
     MemorySize: !Ref MemoryMegabytes
     Timeout: !Ref WorkerTimeout # also for the API, because POST /v1/work runs the job there
     Environment:

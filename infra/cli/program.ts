@@ -7,7 +7,7 @@
  * 3. The command's action gets a `Cli` (cli.ts): a client for the HTTP API (connection.ts), and functions that print text or JSON.
  * 4. An action throws to fail. `reportError` prints the error and chooses the exit code (errors.ts).
  *
- * Most commands only call the HTTP API. `migrate`, `adopt`, `doctor` and `front` connect to Postgres, and `dev` starts one. These
+ * Most commands only call the HTTP API. `board`, `migrate`, `adopt`, `doctor` and `front` connect to Postgres, and `dev` starts one. These
  * load their code on use, so that the command line starts fast.
  *
  * Texts of jobs come from strangers. Print them only through `printable` or a table (terminal.ts), which escape control characters.
@@ -17,6 +17,7 @@ import { CommanderError } from 'commander';
 import { LeaseholdApiError } from '../../shared/client/connection.ts';
 import { errorFields, LeaseholdError } from '../../shared/lib/errors.ts';
 import type { FieldProblem } from '../../shared/lib/errors.ts';
+import { readManifest } from '../dev/state-folder.ts';
 import { frontCommands } from '../front/command.ts';
 import { CliCommand, usesColour, openCli } from './cli.ts';
 import type { GlobalOptions, Register } from './cli.ts';
@@ -29,9 +30,11 @@ import { queueCommands } from './commands/queues.ts';
 import { scheduleCommands } from './commands/schedules.ts';
 import {
   adoptCommand,
+  boardCommand,
   devCommand,
   doctorCommand,
   migrateCommand,
+  supabaseCommand,
   tokenCommand,
 } from './commands/setup.ts';
 import { statsCommands, statusCommand } from './commands/stats.ts';
@@ -47,7 +50,16 @@ const GROUPS: readonly (readonly [heading: string, commands: readonly Register[]
   ['Queues and schedules:', [queueCommands, scheduleCommands]],
   [
     'Your app:',
-    [devCommand, migrateCommand, adoptCommand, tokenCommand, doctorCommand, frontCommands],
+    [
+      devCommand,
+      boardCommand,
+      migrateCommand,
+      supabaseCommand,
+      adoptCommand,
+      tokenCommand,
+      doctorCommand,
+      frontCommands,
+    ],
   ],
 ];
 
@@ -111,6 +123,7 @@ export function createProgram(
   const program = new CliCommand('leasehold', (options) => openCli(terminal, options, endWith))
     .description('Background jobs in your Postgres: their jobs, queues and schedules.')
     .usage('<command> [options]')
+    .version(readManifest().version, '--version', 'print the version of the package')
     .option('--json', 'print the result as JSON')
     .option('--url <url>', 'instead of LEASEHOLD_URL')
     .option('--token-file <file>', 'instead of LEASEHOLD_TOKEN: a file that contains the token')

@@ -10,8 +10,8 @@
  */
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { existsSync, readFileSync } from 'node:fs';
-import { constants } from 'node:os';
+import { chmodSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { constants, tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 import { isLoopback } from '../../shared/lib/http.ts';
@@ -35,6 +35,10 @@ interface DevOptions {
   readonly folder: string;
   readonly env: NodeJS.ProcessEnv;
   readonly print: (line: string) => void;
+  /** Whether the command gets an empty database, which is deleted afterwards. */
+  readonly isFresh?: boolean;
+  /** Where `.leasehold/` is. Default: in the folder of the app. */
+  readonly stateIn?: string;
 }
 
 /**
@@ -44,6 +48,7 @@ interface DevOptions {
  */
 export async function dev(options: DevOptions): Promise<number> {
   const { command, folder, env, print } = options;
+  if (options.isFresh) return await runOnFreshDatabase(options);
   const host = URL.parse(env['DATABASE_URL'] ?? '')?.hostname;
   if (host !== undefined && !isLoopback(host)) {
     print(`DATABASE_URL is on another machine (${host}). It is used as it is, and not migrated.`);
@@ -59,8 +64,36 @@ export async function dev(options: DevOptions): Promise<number> {
     writePrivateFile(state.authorization, `authorization: Bearer ${token}\n`);
     print(`the board: http://localhost:${guessPort(options)}/leasehold/sign-in?token=${token}`);
     print('if your app has another port or path, change them in this link');
+    if (hidesBoard(folder)) print(SINGLE_PAGE_ADVICE);
     print(`starting ${command.join(' ')}`);
     return { variables: { LEASEHOLD_DEV: '1', LEASEHOLD_DEV_TOKEN: token } };
+  });
+}
+
+/** It ignores `DATABASE_URL`, and has a folder of its own. So tests can run beside the dev server, and never touch its data. */
+async function runOnFreshDatabase(options: DevOptions): Promise<number> {
+  const stateIn = mkdtempSync(join(tmpdir(), 'leasehold-fresh-'));
+  chmodSync(stateIn, 0o755); // Postgres may run as another user
+  try {
+    const env = { ...options.env, DATABASE_URL: '' };
+    return await runWithDatabase({ ...options, env, stateIn }, () => ({ variables: {} }));
+  } finally {
+    rmSync(stateIn, { recursive: true, force: true });
+  }
+}
+
+const SINGLE_PAGE_ADVICE =
+  'your single-page app hides the board. Add to "assets" in your wrangler file: "run_worker_first": ["/leasehold", "/leasehold/*"], with the paths of your own API';
+
+/** With this setting, Cloudflare gives a browser the app's page for every path, and never asks the Worker. */
+function hidesBoard(folder: string): boolean {
+  return ['jsonc', 'json', 'toml'].some((extension) => {
+    const file = join(folder, `wrangler.${extension}`);
+    const text = existsSync(file) ? readFileSync(file, 'utf8') : '';
+    return (
+      text.includes('single-page-application') &&
+      !/run_worker_first\W*(?:true|[^\]]*\/leasehold)/.test(text)
+    );
   });
 }
 
@@ -100,7 +133,7 @@ export async function runWithDatabase(
     void running.run().finally(() => process.exit(128 + constants.signals[signal]));
   for (const signal of SIGNALS) process.once(signal, quit);
   try {
-    const state = openStateFolder(folder);
+    const state = openStateFolder(options.stateIn ?? folder);
     const lock = takeRunLock(state.lock, print);
     running.add('lock', () => lock.release());
     const url = env['DATABASE_URL'] || undefined;
@@ -137,7 +170,7 @@ function guessPort({ command, folder, env }: DevOptions): string {
   return /\bvite\b/.test(text) ? '5173' : env['PORT'] || '3000';
 }
 
-/** Lets each Node process load the file that passes the variables to `wrangler dev`. */
+/** Lets each Node process load the file that passes the variables to a Worker. */
 function nodeOptions(env: NodeJS.ProcessEnv): string {
   const file = join(ROOT, 'infra/dev/wrangler-variables.cjs');
   const quoted = /\s/.test(file) ? JSON.stringify(file) : file;

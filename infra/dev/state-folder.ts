@@ -15,6 +15,14 @@ import { commandLine, signalTree } from './processes.ts';
 /** The top of this repository, or of the installed package. */
 export const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 
+/** Reads the `package.json` of Leasehold. */
+export function readManifest(): {
+  readonly version: string;
+  readonly devDependencies: Readonly<Record<string, string>>;
+} {
+  return JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as never;
+}
+
 /** The files and folders of `npm start` in this repository, or of `leasehold dev` in an app. */
 export interface StateFolder {
   readonly path: string;

@@ -1,5 +1,8 @@
 /** Reads the routines of a database from its catalogue, and the SQL of the front from its files. */
 import { readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { ROOT } from '../dev/state-folder.ts';
 import type pg from 'pg';
 
 /** A routine of a database, as `pg_proc` describes it. */
@@ -68,16 +71,16 @@ export function listArguments({ parameters }: Signature, ...first: string[]): st
   return [...first, ...parameters.map(({ name }) => name)].join(', ');
 }
 
-const SQL = new URL('./sql/', import.meta.url);
+const SQL = join(ROOT, 'infra/front/sql');
 
 /** Reads one file of `infra/front/sql/`. */
 export function readSqlFile(path: string): string {
-  return readFileSync(new URL(path, SQL), 'utf8');
+  return readFileSync(join(SQL, path), 'utf8');
 }
 
 /** Reads all SQL for the front, or all SQL for a database behind it. */
 export function readSqlFolder(folder: 'front' | 'part'): string {
-  return readdirSync(new URL(folder, SQL))
+  return readdirSync(join(SQL, folder))
     .toSorted()
     .map((file) => readSqlFile(`${folder}/${file}`))
     .join('\n');

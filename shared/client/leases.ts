@@ -21,7 +21,7 @@ type ClaimRequest = Omit<ApiInput<'claimFromQueue'>, 'queue'>;
 export type Completion = Report<'completeLease'>;
 
 /** When the successful request was sent, in milliseconds of the local clock. The lease time is counted from here. */
-interface Sent {
+export interface Sent {
   readonly sentAt: number;
 }
 

@@ -379,7 +379,7 @@ type Parser = (text: string) => unknown;
  * The types of our own results, by their fixed number in Postgres. The drivers have parsers too, but an app can replace those
  * for the whole process, for example to get 64-bit integers as numbers. Some also depend on the time zone of the process.
  */
-const PARSERS: ReadonlyMap<number, Parser> = new Map<number, Parser>([
+export const PARSERS: ReadonlyMap<number, Parser> = new Map<number, Parser>([
   [16, (text) => text === 't'], // boolean
   [17, parseBytea],
   [20, asText], // bigint

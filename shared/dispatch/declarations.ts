@@ -8,11 +8,10 @@ import type { Job } from '../jobs/define-job.ts';
 import { newestVersion } from '../jobs/payload.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
-import { parseWith } from '../lib/parse.ts';
+import { QUEUE_RANGES } from '../lib/limits.ts';
 import type { Sql, SqlOptions } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
-import { queueSettings } from '../queues/schemas.ts';
 import type { QueueSettings } from '../queues/schemas.ts';
 import { cronProblem, zoneProblem } from '../schedules/slots.ts';
 import type { Declared, Declarer } from './platform.ts';
@@ -292,10 +291,15 @@ function toQueueSettings(queue: string, limits: QueueLimits): QueueSettings {
     backoff_base_ms: backoff && milliseconds(backoff.first),
     backoff_cap_ms: backoff && milliseconds(backoff.longest),
   });
-  const checked = parseWith(queueSettings, settings);
-  if (checked.ok) return settings;
-  const [{ path, message } = { path: 'limits', message: 'are not valid' }] = checked.problems;
-  throw invalid(`${path} of queue "${queue}"`, message);
+  for (const [name, [least, most]] of Object.entries(QUEUE_RANGES)) {
+    const value = settings[name as keyof typeof QUEUE_RANGES];
+    if (value === undefined || (value === null && /limit|attempts/.test(name))) continue;
+    if (value === null || !Number.isInteger(value) || value < least || value > most)
+      throw invalid(`${name} of queue "${queue}"`, `must be an integer from ${least} to ${most}`);
+  }
+  if (![undefined, 'block', 'continue'].includes(onDead))
+    throw invalid(`on_dead of queue "${queue}"`, 'must be "block" or "continue"');
+  return settings;
 }
 
 function invalid(what: string, rule: string): LeaseholdError {

@@ -31,7 +31,7 @@ import { defined } from '../lib/collections.ts';
 import { MAX_OWNER_CHARS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import type { Sql } from '../lib/ports.ts';
-import { CHANGE_TYPES, LOG_EVENT_TYPES, LOG_ORDERS } from './log.ts';
+import { CHANGE_TYPES, createStreamResponse, LOG_EVENT_TYPES, LOG_ORDERS } from './log.ts';
 import type { LiveFeed } from './log.ts';
 
 const CURSOR_RULE = 'must be the cursor of an event';
@@ -396,16 +396,4 @@ export async function listChanges(
     if (row.is_last || changes.length === limit) return { changes, next_cursor: row.cursor };
   }
   return { changes, next_cursor: null };
-}
-
-/** Returns a stream that proxies must not cache or buffer. */
-export function createStreamResponse(body: ReadableStream<Uint8Array>, polls = false): Response {
-  return new Response(body, {
-    headers: {
-      'content-type': 'text/event-stream; charset=utf-8',
-      'cache-control': 'no-store, no-transform',
-      'x-accel-buffering': 'no',
-      ...(polls ? { 'leasehold-feed': 'polls' } : {}),
-    },
-  });
 }

@@ -98,3 +98,15 @@ export interface LiveFeed extends EventFeed {
    */
   open(viewer: ViewerRequest): Promise<ReadableStream<Uint8Array>>;
 }
+
+/** Returns a stream that proxies must not cache or buffer. */
+export function createStreamResponse(body: ReadableStream<Uint8Array>, polls = false): Response {
+  return new Response(body, {
+    headers: {
+      'content-type': 'text/event-stream; charset=utf-8',
+      'cache-control': 'no-store, no-transform',
+      'x-accel-buffering': 'no',
+      ...(polls ? { 'leasehold-feed': 'polls' } : {}),
+    },
+  });
+}

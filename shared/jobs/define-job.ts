@@ -8,6 +8,9 @@ import type { JobRequest, PayloadArgs } from './enqueue.ts';
 import { toJobFields } from './options.ts';
 import { checkStorable, newestVersion, parseNewPayload } from './payload.ts';
 
+/** Raise it when a copy of an earlier version could no longer add or run a `Job` of this one. */
+export const JOB_FORMAT = 1;
+
 /** The function that does the work. Its result is stored if it is JSON of at most 256 KiB. */
 export type Run<Output> = (
   job: HandlerJob<Output>,
@@ -63,6 +66,8 @@ export interface Job<Type extends string = string, Input = any, Output = any> {
   implement(run: Run<Output> | { readonly runBatch: RunBatch<Output> }): Job<Type, Input, Output>;
   /** @internal Only a type. */
   readonly '~input'?: Input;
+  /** @internal See `JOB_FORMAT`. */
+  readonly '~format': number;
   /** @internal */
   readonly '~options': JobOptions<Type, Input, Output>;
 }
@@ -82,6 +87,7 @@ export function defineJob<const Type extends string, Input = undefined, Output =
 ): Job<Type, Input, Output> {
   const { type, queue = type, attempts, fairShare } = options;
   return {
+    '~format': JOB_FORMAT,
     type,
     queue,
     job: (...[payload, enqueueOptions = {}]) => ({

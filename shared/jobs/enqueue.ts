@@ -27,9 +27,9 @@ export interface Enqueued {
   readonly runAt: Date;
 }
 
-/** Jobs without a payload need no argument. */
+/** Jobs without a payload need no argument. `any` takes that branch too, and must stay `any` for jobs of another copy to fit. */
 export type PayloadArgs<Input> = [Input] extends [undefined]
-  ? [payload?: undefined, options?: EnqueueOptions]
+  ? [payload?: Input, options?: EnqueueOptions]
   : [payload: Input, options?: EnqueueOptions];
 
 export type JobInput<J> = J extends { readonly '~input'?: infer Input } ? Input : never;

@@ -13,6 +13,7 @@ import { isValidName, QUEUE_NAME_RULE, TYPE_NAME_RULE } from '../lib/names.ts';
 import { toSeconds } from '../lib/time.ts';
 import type { Hooks } from './context.ts';
 import { defineJob } from './define-job.ts';
+import { JOB_FORMAT } from './define-job.ts';
 import type { Job, JobDefinition } from './define-job.ts';
 
 /** Jobs for one call of `runBatch`, if it declares no `batchSize`. */
@@ -91,6 +92,16 @@ export function createRegistry(
     maxJobsPerCall: Math.max(1, ...[...queues.values()].map(({ jobsPerCall = 1 }) => jobsPerCall)),
     definition: (type) => allByType.get(type),
   };
+}
+
+/** An app may have several copies of the package. @throws {LeaseholdError} `config_invalid` if they don't understand each other */
+export function checkFormat(job: Job): void {
+  if (job?.['~format'] === JOB_FORMAT) return;
+  const message =
+    job?.['~format'] === undefined
+      ? 'An entry of "jobs" is not the result of defineJob. If it is undefined, look for imports in a circle.'
+      : `The job "${job.type}" comes from a copy of Leasehold with another version. Find it with "npm ls leasehold", and install one version.`;
+  throw new LeaseholdError('config_invalid', message);
 }
 
 function withDefaultTimeout(definition: JobDefinition, seconds: number | undefined): JobDefinition {

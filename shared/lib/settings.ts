@@ -1,20 +1,29 @@
 /**
  * Reads settings from the platform's variables. Each part has one table, which names each of its variables once, with its rule
  * and its default. The type of the settings derives from that table. The core's table is in config.ts.
+ *
+ * Each cold start reads them, so this file does without zod, whose import costs more than all of our code.
  */
-import * as z from 'zod';
-
 import { LeaseholdError } from './errors.ts';
 import type { FieldProblem } from './errors.ts';
-import { parseWith, stating } from './parse.ts';
 import { Secret } from './secret.ts';
 import { decodeWebhookKey } from './webhook.ts';
 
 /** What a platform gives an app. On Cloudflare it also has bindings. */
 export type Variables = Readonly<Record<string, unknown>>;
 
-type Table = Readonly<Record<string, readonly [variable: string, schema: z.ZodType]>>;
-type Settings<Fields extends Table> = { [Field in keyof Fields]: z.output<Fields[Field][1]> };
+type Table = Readonly<Record<string, readonly [variable: string, setting: Setting<unknown>]>>;
+type Settings<Fields extends Table> = {
+  [Field in keyof Fields]: Fields[Field][1] extends Setting<infer Value> ? Value : never;
+};
+
+/** The rule for one variable. */
+export interface Setting<Value> {
+  parse(value: unknown): { readonly value: Value } | { readonly problem: string };
+  optional(): Setting<Value | undefined>;
+  default(unset: Value): Setting<Value>;
+  transform<Next>(convert: (value: Value) => Next): Setting<Next>;
+}
 
 /**
  * Reads the variables that a table names. An empty variable counts as missing.
@@ -28,10 +37,10 @@ export function parseSettings<const Fields extends Table>(
 ): Settings<Fields> {
   const settings: Record<string, unknown> = {};
   const problems: FieldProblem[] = [];
-  for (const [field, [path, schema]] of Object.entries(table)) {
-    const parsed = parseWith(schema, variables[path] === '' ? undefined : variables[path]);
-    if (parsed.ok) settings[field] = parsed.value;
-    else problems.push(...parsed.problems.map(({ message }) => ({ path, message })));
+  for (const [field, [path, setting]] of Object.entries(table)) {
+    const parsed = setting.parse(variables[path] === '' ? undefined : variables[path]);
+    if ('value' in parsed) settings[field] = parsed.value;
+    else problems.push({ path, message: parsed.problem });
   }
   if (problems.length > 0) throw configError(problems);
   return settings as Settings<Fields>;
@@ -45,10 +54,52 @@ export function configError(problems: readonly FieldProblem[]): LeaseholdError {
   });
 }
 
+/** @throws {LeaseholdError} `config_invalid` unless the option is left out, or is an integer from 1 to `most` */
+export function checkCount(
+  path: string,
+  value: number | undefined,
+  most: number,
+): number | undefined {
+  if (value === undefined || (Number.isInteger(value) && value >= 1 && value <= most)) return value;
+  throw configError([{ path, message: `must be an integer from 1 to ${most}` }]);
+}
+
 /** @param rule what the text must be, as the end of a sentence */
 export function textSetting(check: RegExp | ((text: string) => boolean), rule: string) {
   const isValid = check instanceof RegExp ? (text: string) => check.test(text) : check;
-  return z.string(stating(rule)).refine(isValid, rule);
+  return checked((value): value is string => typeof value === 'string' && isValid(value), rule);
+}
+
+/** Most platforms give variables as text, some as numbers. Both are accepted. */
+export function numberSetting(isValid: (text: string) => boolean, rule: string) {
+  const isNumber = (value: unknown): value is string | number =>
+    (typeof value === 'string' || typeof value === 'number') && isValid(String(value));
+  return checked(isNumber, rule).transform(Number);
+}
+
+function checked<Value>(isValid: (value: unknown) => value is Value, rule: string): Setting<Value> {
+  return createSetting<Value>((value) =>
+    isValid(value)
+      ? { value }
+      : { problem: value === undefined ? `is required; it ${rule}` : rule },
+  );
+}
+
+function createSetting<Value>(parse: Setting<Value>['parse']): Setting<Value> {
+  const or = <Unset>(unset: Unset) =>
+    createSetting<Value | Unset>((value) =>
+      value === undefined ? { value: unset } : parse(value),
+    );
+  return {
+    parse,
+    optional: () => or(undefined),
+    default: or,
+    transform: <Next>(convert: (value: Value) => Next) =>
+      createSetting<Next>((value) => {
+        const parsed = parse(value);
+        return 'value' in parsed ? { value: convert(parsed.value) } : parsed;
+      }),
+  };
 }
 
 /** Like `textSetting`, for a text that must never be printed. */
@@ -56,14 +107,11 @@ export function secretSetting(isValid: (text: string) => boolean, rule: string) 
   return textSetting(isValid, rule).transform((text) => new Secret(text));
 }
 
-/** Most platforms give variables as text, some as numbers. Both are accepted. */
 export function integerSetting(min: number, max: number) {
-  const rule = `must be an integer from ${min} to ${max}`;
-  return z
-    .union([z.string(), z.number()], stating(rule))
-    .refine((value) => /^[1-9]\d*$/.test(String(value)), rule)
-    .transform(Number)
-    .refine((value) => value >= min && value <= max, rule);
+  return numberSetting(
+    (text) => /^[1-9]\d*$/.test(text) && Number(text) >= min && Number(text) <= max,
+    `must be an integer from ${min} to ${max}`,
+  );
 }
 
 /** One or two `whsec_…` keys, with a space between them. */

@@ -4,11 +4,8 @@
  *
  * Each function throws `config_invalid`, with the invalid settings by name.
  */
-import * as z from 'zod';
-
 import type { Config } from '../lib/config.ts';
 import { plainUrl } from '../lib/http.ts';
-import { stating } from '../lib/parse.ts';
 import type { Secret } from '../lib/secret.ts';
 import {
   configError,
@@ -38,8 +35,8 @@ export function parseHttpTarget(variables: Variables, { pushTargets, pushSecrets
     keys: ['LEASEHOLD_OUTBOX_SECRETS', signingKeysSetting()],
     format: [
       'LEASEHOLD_OUTBOX_FORMAT',
-      z
-        .enum(['structured', 'binary'], stating('must be "structured" or "binary"'))
+      textSetting(/^(?:structured|binary)$/, 'must be "structured" or "binary"')
+        .transform((text) => text as 'structured' | 'binary')
         .default('structured'),
     ],
     source: sourceSetting(),

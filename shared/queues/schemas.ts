@@ -20,10 +20,10 @@ import {
   MAX_DELAY_SECONDS,
   MAX_LEASE_SECONDS,
   MAX_REASON_CHARS,
-  MAX_RUN_SECONDS,
   MAX_SNOOZES,
   MAX_WEIGHT,
   MIN_LEASE_SECONDS,
+  QUEUE_RANGES,
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 
@@ -31,11 +31,6 @@ import { stating } from '../lib/parse.ts';
 export const DELIVERIES = ['handler', 'push', 'pull'] as const;
 export type Delivery = (typeof DELIVERIES)[number];
 
-const MAX_BACKOFF_MS = 30 * 24 * 60 * 60 * 1000;
-const MAX_LIMIT = 10_000;
-const MIN_INTERVAL_MS = 100;
-const MAX_INTERVAL_MS = 24 * 60 * 60 * 1000;
-const MAX_KEY_CONCURRENCY = 100;
 const MAX_RETENTION_DAYS = 3650;
 const MAX_URL_CHARS = 2000;
 
@@ -48,19 +43,27 @@ export const queueSettings = named(
   z.strictObject(
     {
       lease_seconds: integer(MIN_LEASE_SECONDS, MAX_LEASE_SECONDS).optional(),
-      max_run_seconds: integer(1, MAX_RUN_SECONDS).optional(),
+      max_run_seconds: integer(...QUEUE_RANGES.max_run_seconds).optional(),
       max_attempts: integer(1, MAX_ATTEMPTS).optional(),
-      max_unknown_attempts: integer(1, MAX_ATTEMPTS).nullable().optional(),
-      backoff_base_ms: integer(0, MAX_BACKOFF_MS).optional(),
-      backoff_cap_ms: integer(0, MAX_BACKOFF_MS).optional(),
+      max_unknown_attempts: integer(...QUEUE_RANGES.max_unknown_attempts)
+        .nullable()
+        .optional(),
+      backoff_base_ms: integer(...QUEUE_RANGES.backoff_base_ms).optional(),
+      backoff_cap_ms: integer(...QUEUE_RANGES.backoff_cap_ms).optional(),
       retry_budget_seconds: integer(1, MAX_DELAY_SECONDS).optional(),
       weight: integer(1, MAX_WEIGHT).optional(),
-      concurrency_limit: integer(1, MAX_LIMIT).nullable().optional(),
-      rate_limit: integer(1, MAX_LIMIT).nullable().optional(),
-      rate_interval_ms: integer(MIN_INTERVAL_MS, MAX_INTERVAL_MS).optional(),
-      key_concurrency: integer(1, MAX_KEY_CONCURRENCY).optional(),
-      key_rate_limit: integer(1, MAX_LIMIT).nullable().optional(),
-      key_rate_interval_ms: integer(MIN_INTERVAL_MS, MAX_INTERVAL_MS).optional(),
+      concurrency_limit: integer(...QUEUE_RANGES.concurrency_limit)
+        .nullable()
+        .optional(),
+      rate_limit: integer(...QUEUE_RANGES.rate_limit)
+        .nullable()
+        .optional(),
+      rate_interval_ms: integer(...QUEUE_RANGES.rate_interval_ms).optional(),
+      key_concurrency: integer(...QUEUE_RANGES.key_concurrency).optional(),
+      key_rate_limit: integer(...QUEUE_RANGES.key_rate_limit)
+        .nullable()
+        .optional(),
+      key_rate_interval_ms: integer(...QUEUE_RANGES.key_rate_interval_ms).optional(),
       on_dead: z.enum(['block', 'continue'], stating(ON_DEAD_RULE)).optional(),
       on_exhausted: z.enum(['dead', 'escalate'], stating(ON_EXHAUSTED_RULE)).optional(),
       escalate_after: integer(1, MAX_ATTEMPTS).optional(),

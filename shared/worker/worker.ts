@@ -80,6 +80,8 @@ export interface WorkerOptions {
   };
   /** Local milliseconds at which the platform ends this invocation. Default: never. */
   readonly deadline?: number;
+  /** Local milliseconds from which it claims nothing. Default: never. */
+  readonly claimsUntil?: number;
   /** For how many calls of handlers the worker claims. Default: no limit. */
   readonly budget?: number;
   /** How many steps its jobs may run together. Default: no limit. */
@@ -167,7 +169,7 @@ export class Worker {
   /** Jobs whose handler has ended, and whose report is not stored yet. */
   #unreported = 0;
   #budget: number;
-  #claimsUntil = Infinity;
+  #claimsUntil: number;
   #idEnd: string | undefined;
   /** The virtual time of the queue that claimed last. */
   #virtualTime = 0;
@@ -184,6 +186,7 @@ export class Worker {
     this.#deps = { clock, timer, log, fetch, tracer, ...shared };
     this.#defer = options.defer ?? ((run) => void Promise.resolve().then(run));
     this.#budget = budget;
+    this.#claimsUntil = options.claimsUntil ?? Infinity;
     this.#recovered = options.recovered ?? { last: 0, others: 0 };
   }
 

@@ -4,6 +4,7 @@ import { burnDown } from './burn-down.ts';
 import { burst } from './burst.ts';
 import { claimCost } from './claim-cost.ts';
 import { claimers } from './claimers.ts';
+import { coldStart } from './cold-start.ts';
 import { controls } from './controls.ts';
 import { crashRecovery } from './crash-recovery.ts';
 import { delayedBacklog } from './delayed-backlog.ts';
@@ -23,6 +24,7 @@ import { workerCost } from './worker-cost.ts';
 export const BENCHES: readonly Bench[] = [
   packageBench,
   burst,
+  coldStart,
   jobCost,
   featureCost,
   frontCost,

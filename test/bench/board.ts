@@ -1,6 +1,6 @@
 import pg from 'pg';
 
-import { createNodeJobs } from '../../functions/platforms/node/leasehold.ts';
+import { leasehold } from '../../functions/package/node.ts';
 import { migrate } from '../../infra/migrate.ts';
 import { MAX_ROLL_UP_EVENTS } from '../../shared/stats/stats.ts';
 import { fillHistory } from './board/fill-history.ts';
@@ -40,7 +40,7 @@ export const board: Bench<{ jobs: number; repeats: number }> = {
       await fillHistory(pool, 290, '30 min');
       await database.settle();
 
-      const app = createNodeJobs({
+      const app = leasehold({
         jobs: [],
         database: appPool,
         access: () => ({ name: 'bench', scopes: 'everything' }),

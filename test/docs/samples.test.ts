@@ -30,7 +30,11 @@ test('the TypeScript samples have no type errors', { timeout: 120_000 }, async (
   symlinkSync(join(ROOT, 'node_modules'), join(folder, 'node_modules'));
   const config = {
     extends: join(SUPPORT, 'tsconfig.json'),
-    include: ['**/*.ts', join(SUPPORT, '*.ts'), join(ROOT, 'functions/platforms/next/*.d.ts')],
+    include: [
+      '**/*.ts',
+      join(SUPPORT, '*.ts'),
+      join(ROOT, 'functions/platforms/serverless/*.d.ts'),
+    ],
     exclude: ['node_modules', join(SUPPORT, 'pages.ts')],
   };
   writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify(config));

@@ -5,7 +5,7 @@ import { z } from 'zod';
 import { createApp } from '../../functions/http/app.ts';
 import { createRemoteFeed, parseViewerUrl } from '../../functions/platforms/cloudflare/remote.ts';
 import { dispatch } from '../../shared/dispatch/dispatcher.ts';
-import { createStreamResponse } from '../../shared/history/api.ts';
+import { createStreamResponse } from '../../shared/history/log.ts';
 import type { LogEvent } from '../../shared/history/api.ts';
 import { createPacedFeed, createSingleBatchFeed } from '../../shared/history/feed.ts';
 import type { FeedHub } from '../../shared/history/feed.ts';

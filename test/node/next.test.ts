@@ -12,7 +12,7 @@ interface Module {
 }
 
 // This repository has no copy of Next.js, so the compiler must not follow this import.
-const file: string = '../../functions/platforms/next/leasehold.ts';
+const file: string = '../../functions/platforms/serverless/next.ts';
 vi.mock('next/server', () => ({ after: () => undefined }));
 const next = (await import(file)) as Module;
 

@@ -87,10 +87,7 @@ test(
 );
 
 test('the service builds, reads its secret, and runs a job', LONG, async () => {
-  // With this setting, SAM would install in the checkout, and remove its dev dependencies.
-  expect(readFileSync(join(ROOT, 'infra/aws/samconfig.toml'), 'utf8')).not.toContain(
-    'build_in_source',
-  );
+  await promisify(execFile)('npm', ['run', 'service'], { cwd: ROOT });
   const stack = await createLambdaStack({ build: { folder: await samBuild(TEMPLATE_PATH) } });
   onTestFinished(() => stack.close());
   const id = await stack.enqueue({ queue: testJob.queue, type: testJob.type, payload: {} });

@@ -1,16 +1,17 @@
 /** The npm package as a user installs it. */
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { ROOT } from '../tidy/source-files.ts';
 import { createApp, type App } from './support/app.ts';
 
 const LONG_MS = 240_000;
+const DIST = 'node_modules/leasehold/dist/esm';
 const TSC = join(ROOT, 'node_modules/.bin/tsc');
 const TSC_OPTIONS = ['--strict', '--module', 'nodenext', '--target', 'es2022', '--noEmit'];
 
 interface Manifest {
-  readonly exports: Readonly<Record<string, string | Readonly<Record<string, string>>>>;
+  readonly peerDependencies: Readonly<Record<string, string>>;
   readonly dependencies: Readonly<Record<string, string>>;
 }
 
@@ -28,8 +29,9 @@ describe('the npm package', { timeout: LONG_MS }, () => {
   const OPTIONAL = /^\.\/(?:aws-.*|lambda|mcp|nats|next|tracing|vercel-queues)$/;
 
   test('each sub-path can be imported in Node, and has types', async () => {
-    const names = Object.keys(manifest.exports)
-      .filter((name) => !name.includes('*') && name !== './package.json')
+    const names = readdirSync(join(app.folder, DIST))
+      .filter((file) => /^[^_].*\.js$/.test(file))
+      .map((file) => `./${file.slice(0, -3)}`.replace('/index', ''))
       .filter((name) => !OPTIONAL.test(name))
       .map((name) => name.replace('.', 'leasehold'));
     expect(names).toContain('leasehold');
@@ -43,13 +45,18 @@ describe('the npm package', { timeout: LONG_MS }, () => {
   test('the package describes the same API as the docs', async () => {
     app.write({
       'docs.ts': `
-        import { openapiDocument } from './node_modules/leasehold/functions/http/openapi.js';
+        import { apiDocs } from 'leasehold/api-docs';
+        import { leasehold } from 'leasehold/node';
         import { writeFileSync } from 'node:fs';
-        writeFileSync('openapi.json', JSON.stringify(openapiDocument()));`,
+        const jobs = leasehold({ jobs: [], use: [apiDocs], path: '/' });
+        const response = await jobs.fetch(new Request('http://localhost/openapi.json'));
+        writeFileSync('openapi.json', await response.text());`,
     });
-    await app.run('node', ['docs.ts']);
-    const read = (folder: string): unknown =>
-      JSON.parse(readFileSync(join(folder, 'openapi.json'), 'utf8'));
+    await app.run('node', ['docs.ts'], { DATABASE_URL: 'postgres://unused' });
+    const read = (folder: string): unknown => ({
+      ...JSON.parse(readFileSync(join(folder, 'openapi.json'), 'utf8')),
+      servers: 'differ',
+    });
     expect(read(app.folder)).toEqual(read(join(ROOT, 'docs')));
   });
 
@@ -58,6 +65,18 @@ describe('the npm package', { timeout: LONG_MS }, () => {
       'server.ts': "import { leasehold } from 'leasehold/node';\nleasehold({ jobs: [] });",
     });
     expect(await app.run(TSC, [...TSC_OPTIONS, 'server.ts'])).toBe('');
+  });
+
+  test('the manifest names each package that the code imports, and no other', () => {
+    const imported = readdirSync(join(app.folder, DIST)).flatMap((file) => {
+      const text = readFileSync(join(app.folder, DIST, file), 'utf8');
+      const found = text.matchAll(
+        /(?:^(?:import .*|\}) from |\bimport\()"((?:@[\w-]+\/)?[\w-]+)["/]/gm,
+      );
+      return [...found].map(([, name]) => name);
+    });
+    const named = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies });
+    expect(new Set(imported)).toEqual(new Set(named));
   });
 
   test('P.10 an app that needs no cloud, broker or agent does not install packages for them', () => {

@@ -9,10 +9,9 @@ import { createApp, type App } from './support/app.ts';
 const LONG_MS = 240_000;
 const manifest = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as {
   readonly engines: { readonly node: string };
-  readonly dependencies: Readonly<Record<string, string>>;
 };
 const OLDEST = /\d+\.\d+\.\d+/.exec(manifest.engines.node)?.[0] ?? '';
-const CLI = 'node_modules/leasehold/infra/cli/main.js';
+const CLI = 'node_modules/leasehold/dist/esm/_cli.js';
 
 const SERVER = `
 import { defineJob } from 'leasehold';
@@ -73,13 +72,15 @@ console.log(JSON.stringify({ node: process.versions.node, results, pages }));
 
 let app: App;
 beforeAll(async () => {
-  const { hono, zod } = manifest.dependencies;
+  const [hono, zod] = ['hono', 'zod'].map((name) => {
+    const text = readFileSync(join(ROOT, 'node_modules', name, 'package.json'), 'utf8');
+    return (JSON.parse(text) as { version: string }).version;
+  });
   app = await createApp(
     {
       'package.json': JSON.stringify({ type: 'module', allowScripts: { node: true } }),
       'server.js': SERVER,
     },
-    // On Node 20, npm chooses Hono 4 by itself.
     [`node@${OLDEST}`, `hono@${hono}`, `zod@${zod}`],
   );
 }, LONG_MS);
@@ -111,11 +112,9 @@ test(
   { timeout: LONG_MS },
   async () => {
     const folder = join(app.folder, 'node_modules/leasehold');
-    const imports = globSync('{functions,infra,shared}/**/*.js', { cwd: folder }).flatMap(
-      (file) => [
-        ...readFileSync(join(folder, file), 'utf8').matchAll(/^import (\{[^}]*\} from 'node:.*)/gm),
-      ],
-    );
+    const imports = globSync('dist/esm/*.js', { cwd: folder }).flatMap((file) => [
+      ...readFileSync(join(folder, file), 'utf8').matchAll(/^import (\{[^}]*\} from "node:.*)/gm),
+    ]);
     expect(imports.length).toBeGreaterThan(20);
     const modules = imports.map(([line]) => `data:text/javascript,${encodeURIComponent(line)}`);
     app.write({ 'imports.js': `for (const url of ${JSON.stringify(modules)}) await import(url);` });

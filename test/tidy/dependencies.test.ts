@@ -19,9 +19,10 @@ const benchLock = readIfPresent('test/bench/package-lock.json') ?? '';
 const direct = { ...manifest.dependencies, ...manifest.devDependencies };
 
 describe('dependencies', () => {
-  test('every version number is exact', () => {
+  // The ranges of `dependencies` are those of the published package. Here, the lock file fixes them.
+  test('every version number is exact, but those that apps install', () => {
     const loose = Object.entries({
-      ...direct,
+      ...manifest.devDependencies,
       ...manifest.overrides,
       ...bench.devDependencies,
     }).filter(([, version]) => !/^(?:npm:[\w-]+@)?\d+\.\d+\.\d+(?:-[\w.]+)?$/.test(version));

@@ -73,7 +73,7 @@ describe('the direction of imports', () => {
     ).toEqual([]);
   });
 
-  test('a platform uses no other one, but Lambda and Next.js run in Node', () => {
+  test('a platform uses no other one, but Lambda and other functions run in Node', () => {
     const getPlatform = (path = '') => /^functions\/platforms\/(\w+)\//.exec(path)?.[1];
     expect(
       find(({ path, target }) => {

@@ -21,7 +21,7 @@ const IMPLEMENTS_PORTS = new Set([
   'functions/board/client/browser-ports.ts',
 ]);
 /** There, the settings are in the environment of the process, and `leasehold()` reads them. */
-const IN_NODE = /^functions\/platforms\/(?:aws|next|node)\//;
+const IN_NODE = /^functions\/platforms\/(?:aws|node|serverless)\//;
 
 test('shared/ and functions/ use time, randomness and the environment only through ports', () => {
   const wrong = [...sourceFiles('shared', ['.ts']), ...sourceFiles('functions', ['.ts', '.tsx'])]

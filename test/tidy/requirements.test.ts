@@ -16,12 +16,13 @@ const GROUPS: readonly (readonly [group: string, count: number])[] = [
   ['O', 6],
   ['X', 3],
   ['W', 13],
+  ['E', 8],
 ];
 const IDS = GROUPS.flatMap(([group, count]) =>
   Array.from({ length: count }, (_, index) => `${group}.${index + 1}`),
 );
-const ID = /\b(?:S[1-4]|[BCDHOWX])\.\d+\b/g;
-const ROW = /^\|\s*((?:S[1-4]|[BCDHOWX])\.\d+)\s*\|([^|]+)\|([^|]+)\|\s*$/;
+const ID = /\b(?:S[1-4]|[BCDEHOWX])\.\d+\b/g;
+const ROW = /^\|\s*((?:S[1-4]|[BCDEHOWX])\.\d+)\s*\|([^|]+)\|([^|]+)\|\s*$/;
 
 interface Row {
   readonly id: string;

@@ -124,6 +124,7 @@ export function leasehold<const List extends readonly Job[]>(
   };
   const core = createCore(options, {
     mount: parseMount(path),
+    options: ['database'],
     defaultLogger: lambdaLogger,
     flush,
     getInvocation: async () => {

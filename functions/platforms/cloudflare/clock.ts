@@ -3,7 +3,7 @@ import * as workers from 'cloudflare:workers';
 import { AlarmClock } from '../../../shared/dispatch/alarm-clock.ts';
 import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { Task } from '../../../shared/dispatch/platform.ts';
-import { createStreamResponse } from '../../../shared/history/api.ts';
+import { createStreamResponse } from '../../../shared/history/log.ts';
 import { createFeedHub } from '../../../shared/history/feed.ts';
 import type { FeedHub } from '../../../shared/history/feed.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
@@ -16,6 +16,8 @@ import type { ClockStub, Isolate, Workers } from './platform.ts';
 import { FEED_FULL_STATUS, parseViewerUrl, toMetricsResult } from './remote.ts';
 import type { MetricsResult } from './remote.ts';
 
+/** The dev server of a framework may run the app in Node, with a stand-in for the module that has no such class. */
+const DurableObject: typeof workers.DurableObject = workers.DurableObject ?? Object;
 /** Storage key: the schedules and limits of the code that were applied last. */
 const DECLARED = 'declared';
 /** Cloudflare ends an alarm after 15 minutes. */
@@ -33,7 +35,7 @@ const RUNNER_MS = 15 * 60_000 - 10_000;
  *
  * @example export { LeaseholdClock } from 'leasehold/cloudflare';
  */
-export class LeaseholdClock extends workers.DurableObject implements ClockStub {
+export class LeaseholdClock extends DurableObject implements ClockStub {
   #hub: FeedHub | undefined;
   #metrics: MetricsCache | undefined;
   /** What this runner holds, or will hold when its alarm rings. */

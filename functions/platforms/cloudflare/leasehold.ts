@@ -6,11 +6,12 @@ import type { Env } from '../../../shared/jobs/context.ts';
 import type { Job } from '../../../shared/jobs/define-job.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
-import { createAsyncStorage, webClock, webIds } from '../../../shared/lib/web-ports.ts';
+import { createAsyncStorage, webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
 import { mountedRequest, parseMount } from '../../http/mount.ts';
 import type { Jobs } from '../../jobs.ts';
 import { createCore, getWorkerName } from '../../leasehold.ts';
 import type { LeaseholdOptions } from '../../options.ts';
+import { createIdlePlatform, createResident } from '../../resident.ts';
 import { CLOCK, createPlatform, getObject, mounted, TASK_HEADER, TIME_LIMIT } from './platform.ts';
 import type { Isolate, SelfProps, UserRequest, Workers } from './platform.ts';
 
@@ -50,6 +51,8 @@ type WorkerWithJobs<App> = Omit<App, 'fetch' | 'scheduled'> & {
 export interface CloudflareJobs<List extends readonly Job[]> extends Jobs<List> {
   /** The default export of your main file: your app, with the jobs, the board and the HTTP API beside it. */
   worker<App extends WorkerApp>(app?: App): WorkerWithJobs<App>;
+  /** Serves the board and the HTTP API. `worker` does that itself, so you need it only under the dev server of a framework. */
+  fetch(this: void, request: Request): Promise<Response>;
 }
 
 /**
@@ -67,12 +70,30 @@ export function leasehold<const List extends readonly Job[]>(
   const requests = createAsyncStorage<UserRequest>();
   const core = createCore(options, {
     mount: parseMount(path),
+    options: ['database'],
     getInvocation: async () => {
       const isolate = await loadIsolate();
-      return { runtime: isolate.runtime, platform: createPlatform(isolate, requests?.getStore()) };
+      const { runtime, workers } = isolate;
+      if (workers.DurableObject !== undefined)
+        return { runtime, platform: createPlatform(isolate, requests?.getStore()) };
+      resident.startSoon();
+      return {
+        runtime,
+        platform: resident.getWorker()?.platform ?? createIdlePlatform(runtime, isolate.workerName),
+      };
     },
   });
   const { log } = core;
+  // In Node, under the dev server of a framework, there are no durable objects. A worker in that process replaces them.
+  const resident = createResident(options, {
+    log,
+    isDev: 'process' in globalThis && !('WebSocketPair' in globalThis),
+    defer: (run) => void webTimer.after(0, run),
+    getIdleDeps: () =>
+      loadIsolate().then(({ runtime, workerName }) =>
+        runtime.createDeps(createIdlePlatform(runtime, workerName)),
+      ),
+  });
   let cached: Isolate | undefined;
   const getIsolate = (workers: Workers): Isolate => {
     const { env } = workers;
@@ -113,6 +134,7 @@ export function leasehold<const List extends readonly Job[]>(
   };
   return {
     ...core.jobs,
+    fetch: (request) => core.serve(mountedRequest(request, path)),
     worker: (app) => {
       mounted.getIsolate = getIsolate;
       const { fetch, scheduled } = (app ?? {}) as WorkerApp & {
@@ -165,7 +187,7 @@ async function importWorkers(): Promise<Workers> {
   const workers: unknown = await import('cloudflare:workers').catch(() => {
     throw new LeaseholdError(
       'config_invalid',
-      'leasehold/cloudflare runs in Workers only. To test a job, use runOnce from leasehold/testing.',
+      'leasehold/cloudflare runs in Workers only. To test a job, use leasehold/testing or leasehold/pglite.',
     );
   });
   return workers as Workers;

@@ -45,6 +45,8 @@ const RATE_LIMIT_RETRY_SECONDS = 10;
 
 /** What we use of the module `cloudflare:workers`. It needs no binding. */
 export interface Workers {
+  /** Missing in the stand-in with which the dev server of a framework runs the app in Node. */
+  readonly DurableObject?: unknown;
   readonly env: Env & { readonly LEASEHOLD_RATE_LIMIT?: RateLimit };
   readonly exports: {
     default(options: { readonly props: SelfProps }): Pick<Fetcher, 'fetch'>;

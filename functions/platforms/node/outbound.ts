@@ -1,7 +1,4 @@
-import { lookup } from 'node:dns/promises';
-import { request as httpRequest } from 'node:http';
 import type { IncomingMessage, RequestOptions } from 'node:http';
-import { request as httpsRequest } from 'node:https';
 import { isIP } from 'node:net';
 import type { LookupFunction } from 'node:net';
 import { Readable } from 'node:stream';
@@ -18,13 +15,17 @@ const WITHOUT_BODY = new Set([101, 204, 205, 304]);
  */
 export const nodeOutbound: Outbound = {
   lookup: async (host) => {
+    const { lookup } = await import('node:dns/promises');
     const found = await lookup(host.replace(/^\[|\]$/g, ''), { all: true });
     return found.map(({ address }) => address);
   },
   fetch: async (request, { addresses } = {}) => {
     const url = new URL(request.url);
     const body = Buffer.from(await request.arrayBuffer());
-    const send = url.protocol === 'https:' ? httpsRequest : httpRequest;
+    // Loaded on use, because they would double the time of a cold start.
+    const { request: send } = await (url.protocol === 'https:'
+      ? import('node:https')
+      : import('node:http'));
     const options: RequestOptions = {
       method: request.method,
       headers: { ...Object.fromEntries(request.headers), 'content-length': body.byteLength },

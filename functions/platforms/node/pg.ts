@@ -22,36 +22,50 @@ import {
 } from '../../../shared/database/errors.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Logger, Sql, Timer } from '../../../shared/lib/ports.ts';
+import { configError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds, webRandom, webTimer } from '../../../shared/lib/web-ports.ts';
 
+interface PoolOptions {
+  readonly connectionString?: string | undefined;
+  readonly max?: number;
+  /** Whether all copies of the app in this process use one pool, as they should after a hot reload. */
+  readonly isShared?: boolean;
+}
+
+const POOLS = Symbol.for('leasehold.pools');
+
 /**
- * Returns the database of the app: its created pool, or a new one for `DATABASE_URL`.
+ * Returns the database of the app: its own pool, or a new one for `DATABASE_URL`.
  *
  * @throws {LeaseholdError} `config_invalid` when neither is there, or the variable is no URL of a Postgres
  */
 export async function openPool(
   pool: PgPool | undefined,
   log: Logger,
-  {
-    connectionString = process.env['DATABASE_URL'],
-    max,
-  }: { readonly connectionString?: string | undefined; readonly max?: number } = {},
+  { connectionString = process.env['DATABASE_URL'], max, isShared }: PoolOptions = {},
 ): Promise<Sql> {
   const ports = { clock: webClock, timer: webTimer, random: webRandom, log };
-  if (pool !== undefined) return createPgSql(pool, ports);
+  if (pool !== undefined) {
+    if (typeof pool.connect === 'function') return createPgSql(pool, ports);
+    const message = "must be a Pool of pg. For PGlite, use createTestQueue from 'leasehold/pglite'";
+    throw configError([{ path: 'database', message }]);
+  }
   if (!connectionString) throw databaseMissing();
   // `pg` would take any other text for the name of a database. Unlike over HTTP, the URL needs no user and no password.
   if (!/^postgres(?:ql)?:$/.test(URL.parse(connectionString)?.protocol ?? '')) throw noPostgres();
   // Loaded on use, because an app that passes a pool may use another driver.
   const { default: pg } = await import('pg');
   // The app cannot close this pool, and a script that has added its jobs should end at once.
-  const created = new pg.Pool({
+  const pools = isShared
+    ? ((globalThis as Record<symbol, Record<string, PgPool>>)[POOLS] ??= {})
+    : {};
+  const created = (pools[connectionString] ??= new pg.Pool({
     connectionString,
     max,
     allowExitOnIdle: true,
     // Otherwise a connection that never opens keeps its slot in the pool for good.
     connectionTimeoutMillis: FIRST_TRY_TIMEOUT_MS,
-  });
+  }));
   return createPgSql(created, ports);
 }
 
@@ -88,21 +102,23 @@ const POOL_EXHAUSTED =
   'The pool has no free connection. Raise its `max`, or find the code that holds its connections.';
 
 /** The spare connections of each pool. An app may create its jobs again for the same pool, as Next.js does in development. */
-const SPARES = new WeakMap<PgPool, { pool?: PgPool }>();
+const SPARES = Symbol.for('leasehold.spares');
+type Spares = WeakMap<PgPool, { pool?: PgPool }>;
 
 /**
- * Creates the `Sql` port for any Postgres, over the connections of a pool. The app can use the same pool for its created
+ * Creates the `Sql` port for any Postgres, over the connections of a pool. The app can use the same pool for its own
  * statements. It closes the pool itself.
  *
  * @example const sql = createPgSql(new pg.Pool({ connectionString }), { clock, timer, random, log });
  */
 export function createPgSql(pool: PgPool, ports: SqlPorts): Sql {
   const { timer, log } = ports;
+  const spares = ((globalThis as Record<symbol, Spares>)[SPARES] ??= new WeakMap());
   // The server has closed an idle connection, as it does when it restarts. The pool opens another one when it needs it.
   // Without a listener, the event would end the process.
-  if (!SPARES.has(pool)) pool.on('error', () => undefined);
-  const spare = SPARES.get(pool) ?? {};
-  SPARES.set(pool, spare);
+  if (!spares.has(pool)) pool.on('error', () => undefined);
+  const spare = spares.get(pool) ?? {};
+  spares.set(pool, spare);
   let hasWarned = false;
   const connectSpare = (): Promise<SqlClient> => connect((spare.pool ??= copyPool(pool)), timer);
   const giveUp = async (): Promise<never> => {

@@ -1,4 +1,8 @@
-/** The commands that set an app up and check it: `dev`, `migrate`, `adopt`, `token` and `doctor`. */
+/** The commands that set an app up and check it: `dev`, `board`, `migrate`, `supabase`, `adopt`, `token` and `doctor`. */
+import { once } from 'node:events';
+import { readFile } from 'node:fs/promises';
+import { join } from 'node:path';
+
 import { DatabaseFailure, getRemedy, createRedactor } from '../../../shared/database/errors.ts';
 import {
   MAX_OWNER_CHARS,
@@ -8,11 +12,13 @@ import {
 import { isValidName, nameRule, QUEUE_NAME_RULE, SCOPES } from '../../../shared/lib/names.ts';
 import type { Scope } from '../../../shared/lib/names.ts';
 import { localToken } from '../../dev/secrets.ts';
+import { ROOT } from '../../dev/state-folder.ts';
 import type { Register } from '../cli.ts';
 import { readSettings, signingSecret } from '../connection.ts';
+import type { Settings } from '../connection.ts';
 import type { Finding } from '../doctor/finding.ts';
 import { errorCode, EXIT, rejected, usageError } from '../errors.ts';
-import { several } from '../options.ts';
+import { several, wholeNumber } from '../options.ts';
 import { paintState, printable } from '../terminal.ts';
 
 export const devCommand: Register = (program) => {
@@ -20,7 +26,8 @@ export const devCommand: Register = (program) => {
     .command('dev')
     .description('run your dev server with a local database')
     .argument('<command...>', 'the command that starts your dev server')
-    .usage('-- <command...>')
+    .option('--fresh', 'use an empty database, and delete it afterwards; for tests')
+    .usage('[--fresh] -- <command...>')
     .addHelpText(
       'after',
       `
@@ -31,14 +38,97 @@ It prints a link that signs you in to the board.
 Examples
   leasehold dev -- next dev
   leasehold dev -- npm run dev
-  leasehold dev -- wrangler dev`,
+  leasehold dev -- wrangler dev
+  leasehold dev --fresh -- vitest run`,
     )
-    .runs(async (cli, command: readonly string[]) => {
+    .runs(async (cli, command: readonly string[], { fresh }: { readonly fresh?: boolean }) => {
       const { env, err } = cli.terminal;
       const { dev } = await import('../../dev/dev.ts');
       const print = (line: string): void => err(`· ${line}\n`);
       // Not `terminal.folder`: `npm run` calls scripts in the top folder of the app, wherever the person is.
-      cli.endWith(await dev({ command, folder: process.cwd(), env, print }));
+      cli.endWith(
+        await dev({ command, folder: process.cwd(), env, print, isFresh: fresh === true }),
+      );
+    });
+};
+
+export const boardCommand: Register = (program) => {
+  program
+    .command('board')
+    .description('open the board for a database, on this machine')
+    .option('--env-file <file>', 'file that sets DATABASE_URL, such as .env')
+    .option('--port <n>', 'default: any free port', wholeNumber(1, 65_535))
+    .option('--read-only', 'allow no changes')
+    .addHelpText(
+      'after',
+      `
+It needs only DATABASE_URL, and runs no jobs. A job that you add or retry starts with the next wake-up of your app. To wake
+the app at once, also set LEASEHOLD_URL and LEASEHOLD_AUTH_SECRET. Stop it with Ctrl-C.
+
+Example
+  leasehold board --env-file .env.production --read-only`,
+    )
+    .runs(async (cli, options: { envFile?: string; port?: number; readOnly?: boolean }) => {
+      const settings = readSettings(cli.terminal, options.envFile);
+      const { LEASEHOLD_URL: url, LEASEHOLD_AUTH_SECRET: secret } = settings;
+      const connectionString = getDatabaseUrl(settings, 'board');
+      const { startBoard } = await import('../../../functions/platforms/node/board.ts');
+      const { link, stop } = await startBoard({
+        connectionString,
+        port: options.port ?? 0,
+        isReadOnly: options.readOnly === true,
+        app: url && secret ? { url, secret } : undefined,
+      }).catch((error: unknown) => {
+        if (errorCode(error) !== 'EADDRINUSE') throw error;
+        throw usageError(
+          `Port ${options.port} is in use. Choose another one, or leave --port out.`,
+        );
+      });
+      cli.print({ link }, () => `The board: ${link}\nThis link signs you in. Stop with Ctrl-C.\n`);
+      await once(cli.terminal.signal, 'abort');
+      stop();
+    });
+};
+
+function getDatabaseUrl(settings: Settings, command: string): string {
+  const url = settings['DATABASE_URL'];
+  if (!url) {
+    throw usageError(
+      `DATABASE_URL is not set. Set it to the connection string of your database, or name a file that does: leasehold ${command} --env-file .env`,
+    );
+  }
+  if (/^postgres(ql)?:\/\//.test(url)) return url;
+  throw usageError('DATABASE_URL must start with postgres:// or postgresql://.');
+}
+
+export const supabaseCommand: Register = (program) => {
+  program
+    .command('supabase')
+    .description('print the SQL by which a database at Supabase wakes your function')
+    .argument('<url>', 'address of the function')
+    .addHelpText(
+      'after',
+      `
+The database then calls the function after an insert, and from pg_cron when something is due. Run the SQL after that of
+"leasehold migrate". It holds no secret.
+
+Example
+  leasehold supabase https://abc.supabase.co/functions/v1/leasehold > supabase/migrations/20270101000001_wake.sql`,
+    )
+    .runs(async (cli, url: string) => {
+      // The address becomes a literal in SQL, so it may only have plain characters.
+      if (!/^https?:\/\/[\w.-]+(?::\d+)?(?:\/[\w.~-]+)+\/?$/.test(url))
+        throw usageError(
+          'Pass the address of the function, such as https://abc.supabase.co/functions/v1/leasehold.',
+        );
+      // The request has the secret. Plain http is only for the names of a local Supabase.
+      if (/^http:\/\/(?!(?:127\.0\.0\.1|localhost|host\.docker\.internal|kong)[:/])/.test(url))
+        throw usageError(
+          'The address must begin with https://, because each request has your CRON_SECRET.',
+        );
+      const text = await readFile(join(ROOT, 'infra/supabase.sql'), 'utf8');
+      const sql = text.replace('{{url}}', url.replace(/\/$/, ''));
+      cli.print({ sql }, () => sql);
     });
 };
 
@@ -47,27 +137,27 @@ export const migrateCommand: Register = (program) => {
     .command('migrate')
     .description('create or update the tables in your database')
     .option('--env-file <file>', 'file that sets DATABASE_URL, such as .env')
+    .option('--print', 'change nothing, and print the SQL for a migration tool of your own')
     .addHelpText(
       'after',
       `
 Everything is in the schema "leasehold"; your own tables stay as they are. Run it after each update of the package, before you
 deploy. You can run it again at any time. DATABASE_URL may be a pooled connection.
 
-Example
-  leasehold migrate --env-file .env`,
+With --print it needs no database. The SQL installs the schema, or updates it from any earlier version, with the grants.
+
+Examples
+  leasehold migrate --env-file .env
+  leasehold migrate --print > drizzle/0003_leasehold.sql`,
     )
-    .runs(async (cli, { envFile }: { readonly envFile?: string }) => {
+    .runs(async (cli, { envFile, print }: { envFile?: string; print?: boolean }) => {
       const { terminal, json } = cli;
-      const connectionString = readSettings(terminal, envFile)['DATABASE_URL'];
-      if (!connectionString) {
-        throw usageError(
-          'DATABASE_URL is not set. Set it to the connection string of your database, or name a file that does: leasehold migrate --env-file .env',
-        );
+      const { migrate, migrationSql } = await import('../../migrate.ts');
+      if (print) {
+        const sql = await migrationSql();
+        return cli.print({ sql }, () => sql);
       }
-      if (!/^postgres(ql)?:\/\//.test(connectionString)) {
-        throw usageError('DATABASE_URL must start with postgres:// or postgresql://.');
-      }
-      const { migrate } = await import('../../migrate.ts');
+      const connectionString = getDatabaseUrl(readSettings(terminal, envFile), 'migrate');
       const log = (line: string): void => (json ? terminal.err : terminal.out)(`${line}\n`);
       try {
         const { applied } = await migrate({ connectionString, log });

@@ -19,13 +19,17 @@ export const startProcessForm: StartForm = async (variables, given) => {
     background.add(task);
     void task.then(() => background.delete(task));
   };
-  const jobs: ReturnType<typeof createNodeJobs> = createNodeJobs(
+  const { jobs, getDeps }: ReturnType<typeof createNodeJobs> = createNodeJobs(
     { jobs: JOBS, path: '/', database: database.pool, use: [mcp], logger: new RecordingLog() },
     {
+      options: [],
+      isDev: false,
+      getSettings: () => ({ timeLimit: undefined, environment: undefined, databaseUrl: undefined }),
+      serve: () => undefined,
       platform: () => ({
         waitUntil,
         launch: async (tasks) => {
-          const deps = await jobs.deps();
+          const deps = await getDeps();
           for (const task of tasks) waitUntil(runTask(deps, task));
         },
       }),
@@ -37,7 +41,7 @@ export const startProcessForm: StartForm = async (variables, given) => {
   vi.unstubAllEnvs();
   return {
     fetch: (path, init) => jobs.fetch(new Request(`${ORIGIN}${path}`, init)),
-    drain: async () => await tick(await jobs.deps()),
+    drain: async () => await tick(await getDeps()),
     close: async () => {
       while (background.size > 0) await Promise.all(background);
       await database.drop();

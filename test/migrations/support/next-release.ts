@@ -5,7 +5,7 @@ import { pathToFileURL } from 'node:url';
 import { build } from 'esbuild';
 
 import { openStateFolder, ROOT } from '../../../infra/dev/state-folder.ts';
-import type { migrate } from '../../../infra/migrate.ts';
+import type { migrate, migrationSql } from '../../../infra/migrate.ts';
 
 const MIGRATION = '9000_rehearsal.sql';
 /** The new last parameter of each routine: an argument for one, and a result column for the other. */
@@ -13,6 +13,7 @@ const NEW_PARAMETERS = { claim: 'p_rehearsal int default null', complete: 'out r
 
 export interface NextRelease {
   readonly migrate: typeof migrate;
+  readonly migrationSql: typeof migrationSql;
   /** Deletes its files. */
   remove(): void;
 }
@@ -37,9 +38,9 @@ export async function createNextRelease(): Promise<NextRelease> {
     format: 'esm',
     platform: 'node',
   });
-  const migrator = (await import(pathToFileURL(outfile).href)) as Pick<NextRelease, 'migrate'>;
+  const migrator = (await import(pathToFileURL(outfile).href)) as Omit<NextRelease, 'remove'>;
   return {
-    migrate: migrator.migrate,
+    ...migrator,
     remove: () => rmSync(folder, { recursive: true, force: true }),
   };
 }

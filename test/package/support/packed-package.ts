@@ -1,13 +1,18 @@
+import { execFile } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { existsSync, mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { promisify } from 'node:util';
 
-import { openStateFolder } from '../../../infra/dev/state-folder.ts';
-import { buildPackage } from '../../../infra/package/build-package.ts';
+import { openStateFolder, ROOT } from '../../../infra/dev/state-folder.ts';
 import { readIfPresent, sourceFiles } from '../../tidy/source-files.ts';
 
+/** A lock of this age is that of a run that was killed. */
+const ABANDONED_MS = 120_000;
+
 /**
- * Builds the npm package, unless an earlier test has built it from the same sources. `TEST_PACKAGE` names another
+ * Runs `npm pack`, unless an earlier test has built it from the same sources. `TEST_PACKAGE` names another
  * tarball to test, such as that of an older commit.
  *
  * @returns the path of the tarball
@@ -18,18 +23,24 @@ export async function packedPackage(): Promise<string> {
   const packages = join(openStateFolder().path, 'packages');
   const version = sourcesHash();
   const kept = join(packages, version);
-  if (!existsSync(kept)) {
-    mkdirSync(packages, { recursive: true });
-    const outdated = readdirSync(packages).filter((name) => !name.startsWith(version));
-    for (const name of outdated) rmSync(join(packages, name), { recursive: true, force: true });
-    const target = `${kept}-${process.pid}`;
-    await buildPackage(target);
+  // `npm pack` builds in dist/, so only one test file at a time may call it.
+  const lock = join(packages, 'packing');
+  mkdirSync(packages, { recursive: true });
+  while (!existsSync(kept)) {
+    if (mkdirSync(lock, { recursive: true }) === undefined) {
+      const since = statSync(lock, { throwIfNoEntry: false })?.mtimeMs ?? Date.now();
+      if (since < Date.now() - ABANDONED_MS) rmSync(lock, { recursive: true, force: true });
+      await sleep(200);
+      continue;
+    }
     try {
-      renameSync(target, kept);
+      const outdated = readdirSync(packages).filter((name) => name !== 'packing');
+      for (const name of outdated) rmSync(join(packages, name), { recursive: true, force: true });
+      await promisify(execFile)('npm', ['pack', `--pack-destination=${lock}`], { cwd: ROOT });
+      renameSync(lock, kept);
     } catch (error) {
-      rmSync(target, { recursive: true, force: true });
-      // Another test file may have built the same package meanwhile.
-      if (!existsSync(kept)) throw error;
+      rmSync(lock, { recursive: true, force: true });
+      throw error;
     }
   }
   const tarball = readdirSync(kept).find((name) => name.endsWith('.tgz')) ?? '';

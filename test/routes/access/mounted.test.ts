@@ -97,7 +97,7 @@ describe('the board under a path', () => {
     };
     expect(await typeOf('/leasehold/assets/board.js')).toEqual([200, 'text/javascript']);
     expect(await typeOf('/leasehold/assets/jobs')).toEqual([404, 'application/problem+json']);
-    expect(await typeOf('/leasehold/board.js')).toEqual([200, 'text/html']);
+    expect(await typeOf('/leasehold/board.js')).toEqual([404, 'text/html']);
   });
 
   test.each([

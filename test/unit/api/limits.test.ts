@@ -57,14 +57,25 @@ describe('the times of a handler must be within their limits', () => {
   ])('%s', (field, least, most) => {
     const load = (seconds: number) => () =>
       createRegistry([
-        defineJob({ ...JOB, schema: z.unknown(), run: () => undefined, [field]: `${seconds} s` }),
+        defineJob({
+          queue: JOB.queue,
+          type: JOB.type,
+          schema: z.unknown(),
+          run: () => undefined,
+          [field]: `${seconds} s`,
+        }),
       ]);
     for (const seconds of [least, most]) expect(load(seconds)).not.toThrow();
     for (const seconds of [least - 1, most + 1]) expect(load(seconds)).toThrow(field);
   });
 
   test('without its own lease time, a handler uses that of the queue', () => {
-    const plain = defineJob({ ...JOB, schema: z.unknown(), run: () => undefined });
+    const plain = defineJob({
+      queue: JOB.queue,
+      type: JOB.type,
+      schema: z.unknown(),
+      run: () => undefined,
+    });
     expect(createRegistry([plain]).getQueue(JOB.queue)?.leaseSeconds).toBeUndefined();
   });
 });

@@ -15,7 +15,10 @@ const DATABASE_URL = 'postgres://app:secret@db.example.com/app';
 
 function createRuntime(options: Partial<LeaseholdOptions>, env: Env = { DATABASE_URL }): Runtime {
   const unused = (): Promise<never> => Promise.reject(new Error('not used here'));
-  const core = createCore({ jobs: [], ...options }, { mount: undefined, getInvocation: unused });
+  const core = createCore(
+    { jobs: [], ...options },
+    { mount: undefined, options: [], getInvocation: unused },
+  );
   return core.createRuntime({ env, sql: { query: unused } });
 }
 

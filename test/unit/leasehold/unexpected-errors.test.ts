@@ -19,6 +19,7 @@ interface Cloudflare {
 const cloudflare: string = '../../../functions/platforms/cloudflare/leasehold.ts';
 const env = vi.hoisted(() => ({ DATABASE_URL: 'postgres://app:secret@db.example.com/app' }));
 vi.mock('cloudflare:workers', () => ({
+  DurableObject: Object,
   env,
   exports: {
     default: () => undefined,

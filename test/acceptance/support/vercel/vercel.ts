@@ -8,15 +8,13 @@
  * - The URL of a single deployment is protected. Only the production domain is open.
  * - A route with a trigger in `vercel.json` has no URL. A message goes to the deployment that sent it, also if that is an old one.
  */
-import { fork } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
-import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
-import { Agent, request as forward } from 'node:http';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { join } from 'node:path';
 import { z } from 'zod';
 import { startLoopbackServer } from '../../../support/loopback-server.ts';
+import { startInstance, type Instance } from '../instance.ts';
 import { createQueues, type Queues } from './queues.ts';
 
 type Variables = Readonly<Record<string, string>>;
@@ -115,7 +113,11 @@ export async function startVercel({ folder, env, maxDurationMs }: VercelOptions)
     headers['x-vercel-id'] = chain;
     headers['x-vercel-oidc-token'] = OIDC_TOKEN;
     if (deployment.instance?.isAlive() !== true) {
-      deployment.instance = startInstance(folder, deployment.env, (text) => (output += text));
+      deployment.instance = startInstance(
+        join(import.meta.dirname, 'instance.ts'),
+        { cwd: folder, env: deployment.env },
+        (text) => (output += text),
+      );
     }
     counts.invocations += 1;
     counts.open += 1;
@@ -169,85 +171,6 @@ export async function startVercel({ folder, env, maxDurationMs }: VercelOptions)
       queues.close();
       await crash();
       await edge.close();
-    },
-  };
-}
-
-interface Instance {
-  isAlive(): boolean;
-  /** Resolves when the invocation has ended. */
-  invoke(
-    request: IncomingMessage,
-    response: ServerResponse,
-    maxDurationMs: number,
-  ): Promise<Outcome>;
-  kill(): Promise<void>;
-}
-
-type Outcome = 'ended' | 'timeout' | 'crashed';
-
-function startInstance(cwd: string, env: Variables, print: (text: string) => void): Instance {
-  const child = fork(join(import.meta.dirname, 'instance.ts'), {
-    cwd,
-    env,
-    execArgv: [],
-    silent: true,
-  });
-  for (const stream of [child.stdout, child.stderr]) stream?.setEncoding('utf8').on('data', print);
-  const agent = new Agent({ keepAlive: true });
-  const open = new Map<string, (outcome: Outcome) => void>();
-  const started = Promise.withResolvers<number>();
-  let isAlive = true;
-  child.on('message', ({ port, ended = '' }: { port?: number; ended?: string }) => {
-    if (port === undefined) open.get(ended)?.('ended');
-    else started.resolve(port);
-  });
-  const exit = once(child, 'exit').then(() => {
-    isAlive = false;
-    agent.destroy();
-    open.forEach((end) => end('crashed'));
-  });
-  const kill = async (): Promise<void> => {
-    isAlive = false;
-    child.kill('SIGKILL');
-    await exit;
-  };
-  return {
-    isAlive: () => isAlive,
-    kill,
-    invoke: async (request, response, maxDurationMs) => {
-      const id = randomUUID();
-      const ended = Promise.withResolvers<Outcome>();
-      open.set(id, ended.resolve);
-      child.kill('SIGCONT');
-      const fail = (): void =>
-        void (response.headersSent ? response.destroy() : response.writeHead(500).end());
-      const port = await Promise.race([started.promise, exit]);
-      const timer = setTimeout(() => {
-        ended.resolve('timeout');
-        void kill();
-      }, maxDurationMs);
-      const deadline = new Date(Date.now() + maxDurationMs).toISOString();
-      const headers = {
-        ...request.headers,
-        'x-invocation': id,
-        'x-vercel-internal-deadline': deadline,
-      };
-      if (typeof port === 'number') {
-        const { method, url: path } = request;
-        const upstream = forward(
-          { host: '127.0.0.1', port, method, path, headers, agent },
-          (from) =>
-            from.on('error', fail).pipe(response.writeHead(from.statusCode ?? 500, from.headers)),
-        );
-        request.pipe(upstream.on('error', fail));
-        response.on('close', () => response.writableFinished || upstream.destroy());
-      } else fail();
-      const outcome = await ended.promise;
-      clearTimeout(timer);
-      open.delete(id);
-      if (open.size === 0) child.kill('SIGSTOP');
-      return outcome;
     },
   };
 }

@@ -1,5 +1,5 @@
 /**
- * A host that runs Node only during an invocation: a request, and what it passes to `waitUntil`. Nothing here knows Next.js.
+ * A host that runs Node only during an invocation: a request, and what it passes to `waitUntil`.
  *
  * Each worker and each dispatcher should have an invocation of its own. So the app sends itself a message, in the first way
  * that it has:
@@ -11,17 +11,15 @@
  * Requests go to the newest deployment. Messages of a queue return to their sender, so that passes each wake-up on by a
  * request. Otherwise old code would wake itself for ever.
  */
-import type { Config } from '../../../shared/lib/config.ts';
-import type { DispatchDeps } from '../../../shared/dispatch/platform.ts';
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { timingSafeEqual } from 'node:crypto';
-import * as z from 'zod';
 
 import { setClock, tick, wake } from '../../../shared/dispatch/dispatcher.ts';
-import type { Platform } from '../../../shared/dispatch/platform.ts';
+import type { DispatchDeps, Platform, Task } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
+import type { Config } from '../../../shared/lib/config.ts';
 import { errorFields } from '../../../shared/lib/errors.ts';
 import { REPORT_MARGIN_MS, WAKE_TIMEOUT_MS } from '../../../shared/lib/limits.ts';
+import { isUuid } from '../../../shared/lib/names.ts';
 import type { Logger, LogFields } from '../../../shared/lib/ports.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import type { MessageQueue } from '../../extension.ts';
@@ -30,14 +28,14 @@ interface FunctionSettings {
   /** Creates the ports for the current invocation, with `FunctionHost.platform`. */
   readonly deps: () => Promise<DispatchDeps>;
   readonly log: Logger;
-  /** Keeps the current request's invocation alive. */
-  readonly waitUntil: Platform['waitUntil'];
-  /** When the host ends the current request's invocation, in local milliseconds. */
-  readonly deadline: () => number;
-  /** The cron route of the newest deployment. It gets the secret, so never take it from a request. */
-  readonly url: string | undefined;
+  /** Keeps the current request's invocation alive. Undefined: the host has no way. */
+  readonly waitUntil: Platform['waitUntil'] | undefined;
+  /** When the time of the current request's invocation has begun and will end, in local milliseconds. */
+  readonly getLifetime: () => { readonly start: number; readonly deadline: number };
+  /** The cron route of the newest deployment. It gets the secret, so never take it from a request. False: the app wants none. */
+  readonly getUrl: () => string | false | undefined;
   readonly secret: string | undefined;
-  /** What else a request needs to reach `url`. */
+  /** What else a request needs to reach that route. */
   readonly headers: Readonly<Record<string, string>>;
   readonly queue: MessageQueue | undefined;
   /** Whether the queue wakes an idle app for the safety sweep. */
@@ -52,11 +50,7 @@ interface FunctionHost {
   readonly serveQueue: (request: Request) => Promise<Response>;
 }
 
-const messageSchema = z.union([
-  z.object({ task: z.literal('work'), queue: z.string(), launch_id: z.uuid().optional() }),
-  z.object({ task: z.enum(['relay', 'upkeep', 'wake', 'tick']) }),
-]);
-type Message = z.infer<typeof messageSchema>;
+type Message = Task | { readonly task: 'wake' } | { readonly task: 'tick' };
 const WAKE = { task: 'wake' } as const;
 
 /** With a cron, a dispatcher stays long enough for a first retry. */
@@ -83,7 +77,7 @@ interface Invocation {
 }
 
 export function createFunctionHost(settings: FunctionSettings): FunctionHost {
-  const { deps, log, url, secret, queue } = settings;
+  const { deps, log, secret, queue } = settings;
   const invocations = new AsyncLocalStorage<Invocation>();
   const warned = new Set<string>();
   let nextSweep: number | undefined;
@@ -92,15 +86,28 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
     if (!warned.has(event)) log.warn(event, fields);
     warned.add(event);
   };
+  const keepAlive: Platform['waitUntil'] = (task) => {
+    const advice =
+      'Your host may freeze running jobs. Pass its waitUntil and maxDuration to leasehold(). On your own server, call jobs.start() instead.';
+    try {
+      if (settings.waitUntil === undefined) warnOnce('no_wait_until', { advice });
+      else settings.waitUntil(task);
+    } catch (error) {
+      warnOnce('wait_until_failed', errorFields(error)); // Some throw outside of a request.
+    }
+  };
   const open = (isOurs: boolean): Invocation => {
-    const deadline = settings.deadline();
-    const halfway = (webClock.now() + deadline) / 2;
-    const stayMs = queue ? QUEUE_STAY_MS : Math.min(CRON_STAY_MS, (halfway - webClock.now()) / 2);
+    const { start, deadline } = settings.getLifetime();
+    const halfway = (start + deadline) / 2;
+    const leftMs = Math.max(0, halfway - webClock.now());
+    const stayMs = queue ? QUEUE_STAY_MS : Math.min(CRON_STAY_MS, leftMs / 2);
     return { deadline, halfway, stayMs, isOurs, inRequest: AsyncLocalStorage.snapshot() };
   };
 
   /** Returns whether the newest deployment has taken the message. */
   const post = async (message: Message): Promise<boolean> => {
+    const url = settings.getUrl();
+    if (url === false) return false;
     if (!url || !secret) {
       warnOnce('cannot_call_itself', {
         advice: `Set ${secret ? 'the option "url"' : 'CRON_SECRET'}. On your own server, call jobs.start() instead.`,
@@ -163,7 +170,7 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
   const platform: FunctionHost['platform'] = (config) => {
     const invocation = invocations.getStore() ?? open(false);
     const { inRequest, halfway, stayMs } = invocation;
-    const waitUntil: Platform['waitUntil'] = (task) => inRequest(() => settings.waitUntil(task));
+    const waitUntil: Platform['waitUntil'] = (task) => inRequest(() => keepAlive(task));
     /** @param neededAt when the messages' work begins */
     const start = async (messages: readonly Message[], neededAt = 0): Promise<void> => {
       const left = invocation.hasFailedToSend ? messages : await inRequest(() => send(messages));
@@ -205,29 +212,40 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
   return {
     platform,
     serveCron: async (request) => {
-      if (!hasSecret(request, secret)) {
+      if (!(await hasSecret(request, secret))) {
         const text = 'CRON_SECRET is not set, or differs from the one in the request.';
         return new Response(text, { status: 401 });
       }
       const body: unknown = await request.json().catch(() => undefined);
       const invocation = open(true);
       await invocations.run(invocation, deps); // Wrong settings fail the request.
-      settings.waitUntil(run(invocation, messageSchema.safeParse(body).data ?? { task: 'tick' }));
+      // A process whose time counts from its start may be too old. The next wake-up finds the work again.
+      if (webClock.now() <= invocation.halfway)
+        keepAlive(run(invocation, parseMessage(body) ?? { task: 'tick' }));
       return new Response(null, { status: 202 });
     },
     serveQueue: async (request) => {
       if (queue === undefined) return new Response('Not found', { status: 404 });
       const invocation = open(true);
       return await queue.receive(request, async (payload) => {
-        const message = messageSchema.safeParse(payload).data ?? WAKE;
+        const message = parseMessage(payload) ?? WAKE;
         if (message.task !== 'wake' || !(await post(message))) await run(invocation, message);
       });
     },
   };
 }
 
-function hasSecret(request: Request, secret: string | undefined): boolean {
-  const sent = Buffer.from(request.headers.get('authorization') ?? '');
-  const wanted = Buffer.from(`Bearer ${secret}`);
+function parseMessage(body: unknown): Message | undefined {
+  const { task, queue, launch_id: id } = Object(body) as Record<string, unknown>;
+  if (task === 'relay' || task === 'upkeep' || task === 'wake' || task === 'tick') return { task };
+  if (task !== 'work' || typeof queue !== 'string') return undefined;
+  return { task, queue, launch_id: typeof id === 'string' && isUuid(id) ? id : undefined };
+}
+
+async function hasSecret(request: Request, secret: string | undefined): Promise<boolean> {
+  const { timingSafeEqual } = await import('node:crypto');
+  const encoder = new TextEncoder();
+  const sent = encoder.encode(request.headers.get('authorization') ?? '');
+  const wanted = encoder.encode(`Bearer ${secret}`);
   return Boolean(secret) && sent.length === wanted.length && timingSafeEqual(sent, wanted);
 }

@@ -1,0 +1,93 @@
+/** `leasehold board`: the board for any database, served on this machine. It runs no jobs. */
+import { createHash, randomBytes } from 'node:crypto';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { userInfo } from 'node:os';
+
+import { mountedRequest, parseMount } from '../../http/mount.ts';
+import { createCore } from '../../leasehold.ts';
+import type { Invocation } from '../../leasehold.ts';
+import { createHandler } from './handler.ts';
+import { openPool } from './pg.ts';
+import { createForward } from './wake-url.ts';
+import { createIdlePlatform } from '../../resident.ts';
+import { ensureSchema } from '../../../shared/database/schema.ts';
+import type { Scope } from '../../../shared/lib/names.ts';
+
+const PATH = '/leasehold';
+/** Without `work`, because only workers and schedulers need that. */
+const OPERATOR: readonly Scope[] = ['read', 'operate', 'enqueue', 'human', 'signal'];
+
+interface BoardOptions {
+  readonly connectionString: string;
+  /** 0: any free one. */
+  readonly port: number;
+  readonly isReadOnly: boolean;
+  /** The app that runs the jobs, and its secret. It is woken after each change. */
+  readonly app?: { readonly url: string; readonly secret: string } | undefined;
+}
+
+/**
+ * Starts the server on the loopback interface. Other users and web pages can reach that too, so it needs the secret of the link.
+ *
+ * @returns the link that signs in, and the function that stops the server
+ * @throws {LeaseholdError} if the database is away or not migrated
+ */
+export async function startBoard({ connectionString, port, isReadOnly, app }: BoardOptions) {
+  const token = randomBytes(32).toString('base64url');
+  // Comparing hashes tells a caller nothing by its time.
+  const isToken = (text: string | null | undefined): boolean => hash(text ?? '') === hash(token);
+  // Browsers send a cookie to all ports of a host, so each board has its own.
+  const cookie = `leasehold_board_${hash(token).slice(0, 8)}`;
+  const visitor = { name: getUserName(), scopes: isReadOnly ? (['read'] as const) : OPERATOR };
+  const access = ({ headers }: Request) =>
+    isToken(new RegExp(`${cookie}=([\\w-]+)`).exec(headers.get('cookie') ?? '')?.[1])
+      ? visitor
+      : undefined;
+
+  const core = createCore(
+    { jobs: [], access },
+    {
+      mount: parseMount(PATH),
+      options: [],
+      getInvocation: async (): Promise<Invocation> => ({ runtime, platform }),
+    },
+  );
+  const sql = await openPool(undefined, core.log, { connectionString });
+  const runtime = core.createRuntime({
+    sql,
+    env: { LEASEHOLD_AUTH_SECRET: app?.secret },
+    defaultEnvironment: 'development',
+  });
+  const platform = {
+    ...createIdlePlatform(runtime, 'board'),
+    forward: app && createForward(app.url, runtime.config, core.log),
+  };
+  await ensureSchema(sql, runtime.ports.schema);
+
+  const serve = async (request: Request): Promise<Response> => {
+    if (!isToken(new URL(request.url).searchParams.get('token')))
+      return await core.serve(mountedRequest(request, PATH));
+    const session = `${cookie}=${token}; Path=${PATH}; HttpOnly; SameSite=Strict`;
+    return new Response(null, { status: 303, headers: { location: PATH, 'set-cookie': session } });
+  };
+  const server = createServer(createHandler(serve, PATH));
+  await once(server.listen(port, '127.0.0.1'), 'listening');
+  return {
+    link: `http://127.0.0.1:${(server.address() as AddressInfo).port}${PATH}?token=${token}`,
+    stop: (): void => server.close().closeAllConnections(),
+  };
+}
+
+function hash(text: string): string {
+  return createHash('sha256').update(text).digest('hex');
+}
+
+function getUserName(): string {
+  try {
+    return userInfo().username;
+  } catch {
+    return 'board'; // In a container, the user may have no name.
+  }
+}

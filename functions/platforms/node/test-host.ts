@@ -1,0 +1,28 @@
+import { LeaseholdError } from '../../../shared/lib/errors.ts';
+import type { Sql } from '../../../shared/lib/ports.ts';
+import { REPLACE_HOST } from '../../leasehold.ts';
+import type { ReplaceHost } from '../../leasehold.ts';
+import { createIdlePlatform } from '../../resident.ts';
+
+/**
+ * Gives the `jobs` of any platform this database, and a host that starts nothing. Returns the function that undoes this.
+ *
+ * @throws {LeaseholdError} `config_invalid`
+ */
+export function useTestHost(jobs: object, sql: Sql, env: object): () => void {
+  const replaceHost = Reflect.get(jobs, REPLACE_HOST) as ReplaceHost | undefined;
+  if (replaceHost === undefined) {
+    const message =
+      'createTestQueue needs what leasehold() has returned, from the same version of the package.';
+    throw new LeaseholdError('config_invalid', message);
+  }
+  replaceHost((createRuntime) => {
+    const runtime = createRuntime({
+      env: env as NodeJS.ProcessEnv,
+      sql,
+      defaultEnvironment: 'test',
+    });
+    return { runtime, platform: createIdlePlatform(runtime, 'test') };
+  });
+  return () => replaceHost();
+}

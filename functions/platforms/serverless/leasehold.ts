@@ -1,0 +1,153 @@
+/**
+ * `leasehold()` for any host that runs Node or Deno, calls the app with requests, and has a `waitUntil`. It runs in three ways:
+ *
+ * - As a function (`function-host.ts`), on the hosts of `hosts.ts` and wherever `start` was not called.
+ * - On a server, `start` runs a worker. A framework may load the app's modules several times, and all copies use that one worker.
+ * - Under a dev server, the newest code starts a worker by itself.
+ */
+import type { Platform } from '../../../shared/dispatch/platform.ts';
+import type { Job } from '../../../shared/jobs/define-job.ts';
+import { checkCount, configError } from '../../../shared/lib/settings.ts';
+import { webClock, webIds } from '../../../shared/lib/web-ports.ts';
+import type { RecoveredJobs } from '../../../shared/worker/worker.ts';
+import { parseMount } from '../../http/mount.ts';
+import { getWorkerName } from '../../leasehold.ts';
+import { createJsonLogger, guardLogger } from '../../logger.ts';
+import { createNodeJobs, isDevServer } from '../node/leasehold.ts';
+import type { NodeJobs, NodeOptions } from '../node/leasehold.ts';
+import { createFunctionHost } from './function-host.ts';
+import { detectHost } from './hosts.ts';
+
+export interface ServerlessOptions<
+  List extends readonly Job[] = readonly Job[],
+> extends NodeOptions<List> {
+  /** Keeps the current invocation alive until the task ends. It needs `maxDuration`. Default: that of Vercel, Netlify or Supabase. */
+  readonly waitUntil?: (task: Promise<unknown>) => void;
+  /**
+   * How many seconds a function may run. A job's `timeout` must be at least 5 s shorter; on Supabase, than half of it. Default: 300
+   * on Vercel, 60 on Netlify, 150 on Supabase.
+   */
+  readonly maxDuration?: number;
+  /**
+   * Where the app reaches itself, such as `https://www.example.com`, with its base path. Leasehold sends `CRON_SECRET` there. With
+   * `false`, jobs run in the invocation that adds or finds them. Default: the address of this environment on those three hosts.
+   */
+  readonly url?: string | false | undefined;
+}
+
+/** Its `fetch` and `handler` also serve `/leasehold/cron`, for a scheduler that sends `CRON_SECRET` as a bearer token. */
+export interface ServerlessJobs<
+  List extends readonly Job[] = readonly Job[],
+> extends NodeJobs<List> {
+  /** The route that Vercel Queues call. It responds with 404 without `vercelQueues`. */
+  readonly queueRoute: { readonly POST: (request: Request) => Promise<Response> };
+}
+
+/** What all copies of the app in this process share. */
+interface Shared {
+  /** Instances of a function may have the same host name and process id. */
+  readonly id: string;
+  readonly recovered: RecoveredJobs;
+  /** That of the worker. */
+  platform?: Platform;
+}
+
+/** An invocation needs this long for its start, its claim and its report. */
+const OVERHEAD_SECONDS = 5;
+
+/**
+ * Runs jobs in functions: on Vercel, Netlify, Supabase, or any other host with a `waitUntil`. Route `/leasehold/*` to `jobs.fetch`,
+ * set `CRON_SECRET`, and let a scheduler call `/leasehold/cron` (docs/run/deploy-serverless.md). A dev server needs neither.
+ *
+ * @throws {LeaseholdError} `config_invalid` if `maxDuration` is missing, or not a whole number of seconds
+ * @example
+ * export const jobs = leasehold({ jobs: [sendWelcome] });
+ * app.all('/leasehold/*', (c) => jobs.fetch(c.req.raw));
+ */
+export function leasehold<const List extends readonly Job[]>(
+  options: ServerlessOptions<List>,
+): ServerlessJobs<List> {
+  return createServerlessJobs(options);
+}
+
+/** @param ofFramework the `waitUntil` of a framework, which also works on a server */
+export function createServerlessJobs<const List extends readonly Job[]>(
+  options: ServerlessOptions<List>,
+  ofFramework?: Platform['waitUntil'],
+): ServerlessJobs<List> {
+  const { env } = process;
+  const host = detectHost();
+  const isDev = host === undefined && isDevServer();
+  const seconds =
+    checkCount('maxDuration', options.maxDuration, 86_400) ?? host?.seconds ?? Infinity;
+  if (options.waitUntil !== undefined && seconds === Infinity) {
+    const message = 'is required with waitUntil: the seconds after which your host ends a function';
+    throw configError([{ path: 'maxDuration', message }]);
+  }
+  // A process begins jobs only in the first half of its life.
+  const usable = host?.startedAt === undefined ? seconds : Math.floor(seconds / 2);
+  if (usable <= OVERHEAD_SECONDS)
+    throw configError([
+      { path: 'maxDuration', message: 'is too short for any job. Give the function at least 12 s' },
+    ]);
+  if (options.url && !/^https?:$/.test(URL.parse(options.url)?.protocol ?? ''))
+    throw configError([
+      { path: 'url', message: 'must be a URL such as https://www.example.com, or false' },
+    ]);
+  const toCron = (path = '/leasehold'): string => `${parseMount(path)?.api ?? ''}/cron`;
+  const functions = createFunctionHost({
+    deps: () => getDeps(),
+    log: guardLogger(options.logger, createJsonLogger(webClock)),
+    waitUntil: options.waitUntil ?? ofFramework ?? host?.waitUntil,
+    getLifetime: () => {
+      const start = host?.startedAt ?? webClock.now();
+      return { start, deadline: host?.getDeadline?.() || start + seconds * 1000 };
+    },
+    getUrl: () => {
+      const url = options.url === false ? false : options.url || host?.getUrl();
+      return url && `${url.replace(/\/$/, '')}${toCron(options.path)}`;
+    },
+    secret: env['CRON_SECRET'],
+    headers: host?.headers ?? {},
+    queue:
+      host?.name === 'vercel'
+        ? options.use?.find((part) => part.messageQueue)?.messageQueue
+        : undefined,
+    sweeps: env['VERCEL_ENV'] === 'production',
+  });
+
+  const key = Symbol.for(`leasehold ${options.name} ${toCron(options.path)}`);
+  const shared = ((globalThis as Record<symbol, Shared | undefined>)[key] ??= {
+    id: webIds.uuidv7().slice(-8),
+    recovered: { last: 0, others: 0 },
+  });
+  const isFunction = host !== undefined || (options.waitUntil !== undefined && !isDev);
+  const instance = `${host?.name ?? 'function'}/${shared.id}`;
+  const name = isFunction && { workerName: getWorkerName(instance, options, env) };
+  const { jobs, getDeps } = createNodeJobs<List>(options, {
+    options: ['waitUntil', 'maxDuration', 'url'],
+    isDev,
+    getSettings: () => ({
+      timeLimit:
+        usable < Infinity && !isDev
+          ? { name: 'its function', maxTimeoutSeconds: usable - OVERHEAD_SECONDS }
+          : undefined,
+      environment: host ? host.getEnvironment() : isFunction ? 'production' : undefined,
+      databaseUrl: host?.databaseUrl,
+    }),
+    platform: (config) =>
+      shared.platform ?? { ...functions.platform(config), ...name, recovered: shared.recovered },
+    serve: (request, path) =>
+      new URL(request.url).pathname === toCron(path) ? functions.serveCron(request) : undefined,
+  });
+  return {
+    ...jobs,
+    queueRoute: { POST: functions.serveQueue },
+    start: async (startOptions) => {
+      if (isFunction) return { stop: async () => undefined };
+      const running = await jobs.start(startOptions);
+      if (!isDev) shared.platform = (await getDeps()).platform;
+      return running;
+    },
+  };
+}

@@ -1,0 +1,40 @@
+/** Next.js is `leasehold/serverless` with `after` as its `waitUntil`, and with the exports of a route. */
+import { after } from 'next/server';
+
+import type { Job } from '../../../shared/jobs/define-job.ts';
+import { createServerlessJobs } from './leasehold.ts';
+import type { ServerlessJobs, ServerlessOptions } from './leasehold.ts';
+
+export interface NextJobs<
+  List extends readonly Job[] = readonly Job[],
+> extends ServerlessJobs<List> {
+  /** The exports of `app/leasehold/[[...path]]/route.ts`: the board, the HTTP API and `/leasehold/cron`. */
+  readonly route: Readonly<
+    Record<'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE', (request: Request) => Promise<Response>>
+  >;
+}
+
+/**
+ * Runs jobs in a Next.js app. On your own server, call `jobs.start()` in `instrumentation.ts`. On Vercel, set `CRON_SECRET`, and
+ * add `vercelQueues` or a cron; there, `start` does nothing. `next dev` needs none of this.
+ *
+ * @throws {LeaseholdError} `config_invalid` if `maxDuration` is not a whole number of seconds
+ * @example
+ * export const jobs = leasehold({ jobs: [sendWelcome] }); // lib/jobs.ts
+ * export const { GET, POST, PUT, PATCH, DELETE } = jobs.route; // app/leasehold/[[...path]]/route.ts
+ */
+export function leasehold<const List extends readonly Job[]>(
+  options: ServerlessOptions<List>,
+): NextJobs<List> {
+  const jobs = createServerlessJobs(options, waitUntil);
+  const { fetch } = jobs;
+  return { ...jobs, route: { GET: fetch, POST: fetch, PUT: fetch, PATCH: fetch, DELETE: fetch } };
+}
+
+function waitUntil(task: Promise<unknown>): void {
+  try {
+    after(task);
+  } catch {
+    // There is no request, as in a script. That process stays alive anyway.
+  }
+}

@@ -1,0 +1,346 @@
+/**
+ * The worker of a process that stays alive, and its clock. The process wakes the worker for its own jobs. The clock runs the
+ * dispatcher for all others: at their due times, when another process calls `POST /v1/wake`, and as a poll.
+ *
+ * A dev server evaluates the app's code again after each edit, and so calls `leasehold()` again in the same process. Copies with
+ * the same `name` and a common job type count as versions of one app. Only the newest runs a worker, and older ones use that.
+ */
+import { isDatabaseDown } from '../shared/database/errors.ts';
+import { ensureSchema, reportMismatch } from '../shared/database/schema.ts';
+import { GONE_AFTER_SECONDS } from '../shared/dispatch/declarations.ts';
+import { getPollInterval, wake } from '../shared/dispatch/dispatcher.ts';
+import type { DispatchDeps, Platform, Task } from '../shared/dispatch/platform.ts';
+import { DEFAULT_CONCURRENCY } from '../shared/dispatch/run-due.ts';
+import { createWorker, runTask } from '../shared/dispatch/tasks.ts';
+import { createFeedHub } from '../shared/history/feed.ts';
+import { explainMissingTables } from '../shared/jobs/enqueue.ts';
+import { waitAtMost } from '../shared/lib/async.ts';
+import { errorFields, getErrorCode } from '../shared/lib/errors.ts';
+import {
+  FAILED_TICK_MS,
+  FEED_PACE_MS,
+  MAX_CONCURRENCY,
+  MIN_POLL_MS,
+  RING_GAP_MS,
+} from '../shared/lib/limits.ts';
+import type { Logger, WaitPorts } from '../shared/lib/ports.ts';
+import { checkCount } from '../shared/lib/settings.ts';
+import { milliseconds } from '../shared/lib/time.ts';
+import type { Duration } from '../shared/lib/time.ts';
+import { webTimer } from '../shared/lib/web-ports.ts';
+import type { Runtime } from './leasehold.ts';
+import type { LeaseholdOptions } from './options.ts';
+
+export interface StartOptions {
+  /**
+   * How many handlers run at the same time in this process, 1 to 10,000. One that ignores its `signal` keeps its slot for 30 s
+   * more. Default: `maxConcurrency` if you set it, or 10.
+   */
+  readonly concurrency?: number;
+  /**
+   * The longest pause between two polls for jobs of other processes. After work, the process polls every 100 ms, and then
+   * slows down. With `false` it polls once an hour, so that an idle database can sleep. Default: `'2 s'`.
+   */
+  readonly pollInterval?: Duration | false;
+}
+
+export interface Running {
+  /**
+   * Begins no further job or step, and waits for running handlers. Their `signal` fires 1 s before `timeout` is over (default:
+   * `'10 s'`). A job whose handler then ends goes back without spending an attempt. One that still runs keeps its lease.
+   */
+  stop(options?: { readonly timeout?: Duration }): Promise<void>;
+}
+
+interface ResidentHost {
+  /** The ports of this process, with a platform that starts nothing. */
+  readonly getIdleDeps: () => Promise<DispatchDeps>;
+  readonly log: Logger;
+  /** Whether a dev server runs the app, which may load it again, or end it without a word. */
+  readonly isDev: boolean;
+  /** Runs a function after all that is ready to run now. */
+  readonly defer: (run: () => void) => void;
+}
+
+export interface Resident {
+  /** A second call returns the same worker. */
+  start(this: void, options?: StartOptions): Promise<Running>;
+  /** The same in the background, where the app has not asked for a worker. A failure is logged. */
+  startSoon(): void;
+  /** Undefined: no worker runs. */
+  getWorker(): Pick<ProcessWorker, 'platform' | 'pollsOften'> | undefined;
+}
+
+/** The part of a process that one copy of the app has. */
+interface Copy extends Resident {
+  /** Stops the worker, if there is one. */
+  stop(timeoutMs: number): Promise<void>;
+}
+
+/** What the versions of one app share. */
+interface Versions {
+  readonly name: string | undefined;
+  types: readonly string[];
+  newest: Copy;
+  /** Those of the latest `start`. Undefined: no worker is wanted. */
+  options?: StartOptions | undefined;
+}
+
+/** Jobs that have begun end with their old code. */
+const RELOAD_STOP_MS = 15 * 60_000;
+const VERSIONS = Symbol.for('leasehold.versions');
+
+/** Creates the worker of one `leasehold()`. After a hot reload, it takes over from that of the earlier version. */
+export function createResident({ name, jobs }: LeaseholdOptions, host: ResidentHost): Resident {
+  let worker: ProcessWorker | undefined;
+  let starting: Promise<Running> | undefined;
+  let stopping: Promise<void> | undefined;
+
+  const start = async (options: StartOptions): Promise<Running> => {
+    await stopping?.catch(() => undefined);
+    const idle = await host.getIdleDeps();
+    const { detach = (run) => run() } = idle.platform;
+    const started = (worker = await detach(() => createProcessWorker(idle, options, host)));
+    return {
+      stop: async ({ timeout = '10 s' } = {}) => {
+        const timeoutMs = milliseconds(timeout);
+        const isCurrent = worker === started || versions.newest !== copy;
+        if (isCurrent) versions.options = undefined;
+        await (isCurrent ? versions.newest.stop(timeoutMs) : stopping);
+      },
+    };
+  };
+  const copy: Copy = {
+    getWorker: () => worker,
+    start: (options = versions.options ?? {}) => {
+      if (starting === undefined) versions.options = options;
+      return (starting ??= start(options).catch((error: unknown) => {
+        starting = undefined;
+        throw error;
+      }));
+    },
+    startSoon: () => {
+      if (starting !== undefined) return;
+      copy.start().catch((error: unknown) => host.log.error('start_failed', errorFields(error)));
+    },
+    stop: async (timeoutMs) => {
+      if (worker === undefined) await starting?.catch(() => undefined);
+      const running = worker;
+      if (running !== undefined) {
+        worker = starting = undefined;
+        running.platform.feed.changed(); // Open streams start to poll.
+        stopping = running.stop(timeoutMs);
+      }
+      await stopping;
+    },
+  };
+
+  const types = jobs.map(({ type }) => type);
+  const apps = host.isDev ? ((globalThis as Record<symbol, Versions[]>)[VERSIONS] ??= []) : [];
+  const earlier = apps.find(
+    (app) => app.name === name && app.types.some((type) => types.includes(type)),
+  );
+  const versions: Versions = earlier ?? { name, types, newest: copy };
+  if (earlier === undefined) apps.push(versions);
+  else {
+    void earlier.newest.stop(RELOAD_STOP_MS);
+    Object.assign(earlier, { types, newest: copy });
+    // The new code may not call `start` again. If it does, its options count.
+    webTimer.after(0, () => versions.options && versions.newest.startSoon());
+  }
+  return {
+    start: (options) => versions.newest.start(options),
+    startSoon: () => versions.newest.startSoon(),
+    getWorker: () => versions.newest.getWorker(),
+  };
+}
+
+/**
+ * Creates the platform of a process without a worker. It starts nothing.
+ *
+ * @param polls whether open streams must poll, because no worker tells them of changes
+ */
+export function createIdlePlatform(
+  { ports }: Runtime,
+  workerName: string,
+  polls = (): boolean => true,
+): Platform {
+  return {
+    workerName,
+    deadline: () => Infinity,
+    recovered: { last: 0, others: 0 },
+    waitUntil: () => undefined,
+    launch: async () => undefined,
+    wakeAt: async () => undefined,
+    feed: createFeedHub(ports, { polls }),
+  };
+}
+
+interface ProcessWorker {
+  stop(timeoutMs: number): Promise<void>;
+  /** The platform of the process while its worker runs. */
+  readonly platform: Platform;
+  /** Whether its polls notice the changes of all processes in time for the live feed. */
+  readonly pollsOften: boolean;
+}
+
+/** `start` waits this long for the database, and then leaves it to the clock. */
+const START_MS = 5000;
+const SIGN_OFF_MS = 1000;
+const TICK_MS = 60_000;
+const DAY_MS = 86_400_000;
+
+/** @throws {LeaseholdError} for a wrong option, missing tables or a wrong login; never because the database is away */
+async function createProcessWorker(
+  idle: DispatchDeps,
+  options: StartOptions,
+  { isDev, defer }: ResidentHost,
+): Promise<ProcessWorker> {
+  const { detach = (run) => run() } = idle.platform;
+  const { config, clock, timer, declared } = idle;
+  const { pollInterval = '2 s' } = options;
+  const concurrency =
+    checkCount('concurrency', options.concurrency, MAX_CONCURRENCY) ??
+    config.maxConcurrency ??
+    DEFAULT_CONCURRENCY;
+  const pollMs = pollInterval === false ? undefined : milliseconds(pollInterval);
+  const tickMs = TICK_MS + (pollMs ?? config.safetySweepMs ?? DAY_MS);
+  const declarer = {
+    process: idle.ids.uuidv7(),
+    // In development, each edit ends the old process without a word.
+    seconds: isDev ? 0 : Math.ceil(tickMs / 1000) + GONE_AFTER_SECONDS,
+  };
+  // Until the schema is checked and the limits of the code are written, only the dispatcher wakes the worker.
+  let isPrepared = await prepare(idle, declarer);
+
+  const tasks = new Set<Promise<unknown>>();
+  const waitUntil = (task: Promise<unknown>): void => {
+    tasks.add(task);
+    void task.then(() => tasks.delete(task));
+  };
+  /** The relay and the upkeep run once at a time. True: it was launched again meanwhile. */
+  const again = new Map<Task['task'], boolean>();
+  const runAlone = async (task: Task): Promise<void> => {
+    if (again.has(task.task)) return void again.set(task.task, true);
+    do {
+      again.set(task.task, false);
+      await runTask(deps, task);
+    } while (again.get(task.task) === true && !stopping.signal.aborted);
+    again.delete(task.task);
+  };
+  const launch = async (launched: readonly Task[]): Promise<void> => {
+    if (stopping.signal.aborted) return;
+    for (const task of launched) {
+      if (task.task !== 'work') waitUntil(runAlone(task));
+      else if (isPrepared) worker.wake(task.queue);
+    }
+    // A limit of the queue may hold its jobs back, and only the dispatcher knows until when.
+    wakeAt(clock.now() + MIN_POLL_MS);
+  };
+  const platform: Platform = {
+    ...idle.platform,
+    forward: undefined,
+    declarer,
+    waitUntil,
+    worker: { wake: (queue, hints) => worker.wake(queue, hints) },
+    launch: (launched) => detach(() => launch(launched)),
+    wakeAt: async (time) => detach(() => wakeAt(time)),
+  };
+  const deps = { ...idle, platform };
+  const stopping = new AbortController();
+  const worker = createWorker(deps, { concurrency, defer });
+  const wakeAt = createClock(deps, stopping.signal, (hasWorked) => {
+    isPrepared ||= hasWorked;
+    return pollMs === undefined
+      ? (config.safetySweepMs ?? Infinity)
+      : getPollInterval(deps, pollMs);
+  });
+  // The first claims need not wait for the first tick.
+  if (isPrepared) for (const queue of idle.handlers.queues) worker.wake(queue);
+  wakeAt(0);
+
+  return {
+    platform,
+    pollsOften: pollMs !== undefined && pollMs <= FEED_PACE_MS,
+    stop: async (timeoutMs) => {
+      const endsAt = clock.now() + timeoutMs;
+      stopping.abort();
+      await worker.stop(endsAt - clock.now());
+      await waitAtMost(timer, endsAt - clock.now(), async () => {
+        while (tasks.size > 0) await Promise.all(tasks);
+      });
+      // If this is lost, the process counts as gone some minutes later.
+      await waitAtMost(timer, SIGN_OFF_MS, async () => {
+        await declared?.apply(idle, { ...declarer, seconds: null });
+      });
+    },
+  };
+}
+
+/** Checks the schema, and writes the schedules and limits of the code. Returns false if the clock has to try again. */
+async function prepare(
+  deps: Pick<DispatchDeps, 'sql' | 'schema' | 'declared' | 'environment' | keyof WaitPorts>,
+  declarer: Platform['declarer'],
+): Promise<boolean> {
+  const done = await waitAtMost(deps.timer, START_MS, async () => {
+    await explainMissingTables(ensureSchema(deps.sql, deps.schema));
+    await deps.declared?.apply(deps, declarer);
+  });
+  if (done.kind === 'error' && !isAway(done.error)) reportMismatch(deps, done.error);
+  return done.kind === 'value';
+}
+
+function isAway(error: unknown): boolean {
+  return getErrorCode(error) === 'database_unavailable' || isDatabaseDown(error);
+}
+
+/**
+ * Returns the function that sets the clock. The clock runs one dispatcher at a time, at the earliest time that was asked for.
+ *
+ * @param getPauseMs called after each run, with whether it succeeded. Returns the longest pause before the next one
+ */
+function createClock(
+  deps: DispatchDeps,
+  stopping: AbortSignal,
+  getPauseMs: (hasWorked: boolean) => number,
+): (time: number) => void {
+  const { clock, timer, log, dispatcher } = deps;
+  let next = Infinity;
+  /** The earliest time of the next run. Infinity: one is running. */
+  let freeAt = 0;
+  let cancel: (() => void) | undefined;
+  let failures = 0;
+  let retryAt = Infinity;
+  stopping.addEventListener('abort', () => cancel?.());
+
+  const setTimer = (): void => {
+    cancel?.();
+    if (stopping.aborted || freeAt === Infinity) return;
+    const waitMs = Math.max(next, freeAt) - clock.now();
+    cancel = timer.after(Math.max(waitMs, 0), () => deps.platform.waitUntil(run()));
+  };
+  const run = async (): Promise<void> => {
+    next = freeAt = Infinity;
+    // Polls go on after a failure. But the tick is repeated, and logged, with a backoff.
+    const isRetry = clock.now() >= retryAt;
+    if (isRetry) [retryAt, dispatcher.tickAt] = [Infinity, 0];
+    let hasWorked = true;
+    await wake(deps, stopping).catch((error: unknown) => {
+      hasWorked = false;
+      if (retryAt < Infinity || stopping.aborted) return;
+      failures = isRetry ? failures + 1 : 0;
+      retryAt = clock.now() + Math.min(FAILED_TICK_MS * 2 ** failures, TICK_MS);
+      // The driver logs an outage itself.
+      if (getErrorCode(error) !== 'database_unavailable')
+        log.error('poll_failed', errorFields(error));
+    });
+    next = Math.min(next, retryAt, clock.now() + getPauseMs(hasWorked));
+    freeAt = clock.now() + RING_GAP_MS;
+    setTimer();
+  };
+  return (time) => {
+    if (time >= next) return;
+    next = time;
+    setTimer();
+  };
+}

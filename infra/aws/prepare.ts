@@ -1,0 +1,31 @@
+/**
+ * `npm run service`: writes `dist/service/`, the folder from which `sam build` builds the service. SAM installs only
+ * `dependencies`. The service also needs esbuild and the optional peers, which our own `package.json` must not give to apps.
+ */
+import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { ROOT } from '../dev/state-folder.ts';
+
+type Versions = Readonly<Record<string, string>>;
+
+const folder = join(ROOT, 'dist/service');
+const { dependencies, devDependencies, peerDependencies } = JSON.parse(
+  readFileSync(join(ROOT, 'package.json'), 'utf8'),
+) as Record<'dependencies' | 'devDependencies' | 'peerDependencies', Versions>;
+const more = Object.entries(devDependencies).filter(
+  ([name]) => name in peerDependencies || name === 'esbuild',
+);
+const manifest = {
+  name: 'leasehold-service',
+  private: true,
+  type: 'module',
+  dependencies: { ...dependencies, ...Object.fromEntries(more) },
+  allowScripts: { esbuild: true },
+};
+
+rmSync(folder, { recursive: true, force: true });
+for (const name of ['functions', 'shared', 'package-lock.json']) {
+  cpSync(join(ROOT, name), join(folder, name), { recursive: true });
+}
+writeFileSync(join(folder, 'package.json'), JSON.stringify(manifest, null, 2));

@@ -1,0 +1,84 @@
+/**
+ * Builds `dist/`. `npm pack` and `npm publish` call this first.
+ *
+ * - `dist/esm/` has one bundle for each sub-path, and the chunks that they share or load on use. Names with `_` are private.
+ * - `dist/cjs/` has the same files as CommonJS, for `require` and Jest. It also has the types of both. An app's
+ *   emitted declarations may name any of them, so `types/` is exported.
+ *
+ * All files lie two folders deep, as `infra/dev/state-folder.ts` does. So `ROOT` is the top of the package there too.
+ */
+import { execFileSync } from 'node:child_process';
+import { globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { basename, join, posix } from 'node:path';
+import { build, transform } from 'esbuild';
+
+import { ROOT } from '../dev/state-folder.ts';
+
+const ESM = join(ROOT, 'dist/esm');
+const CJS = join(ROOT, 'dist/cjs');
+/** Each file is a sub-path. Those in infra/ read SQL files, so they need Node. */
+const sources = globSync('{functions/package,infra/package/entries}/*.ts', { cwd: ROOT });
+const entries = sources.map((file) => {
+  const name = basename(file, '.ts');
+  return { in: file.replaceAll('\\', '/'), out: name.endsWith('-in-node') ? `_${name}` : name };
+});
+
+for (const folder of [ESM, CJS]) {
+  rmSync(folder, { recursive: true, force: true });
+  mkdirSync(folder, { recursive: true });
+}
+await buildCode();
+buildTypes();
+
+async function buildCode(): Promise<void> {
+  const { outputFiles } = await build({
+    absWorkingDir: ROOT,
+    entryPoints: [...entries, { in: 'infra/cli/main.ts', out: '_cli' }],
+    outdir: ESM,
+    chunkNames: '_[name]-[hash]',
+    bundle: true,
+    splitting: true,
+    format: 'esm',
+    platform: 'node',
+    target: 'node20',
+    packages: 'external',
+    external: ['cloudflare:*'],
+    write: false,
+  });
+  writeFileSync(join(CJS, 'package.json'), '{ "type": "commonjs", "sideEffects": false }\n');
+  for (const { path, text: bundled } of outputFiles) {
+    // esbuild also imports chunks of which a file uses nothing. Our modules have no effects, so that only costs time.
+    const text = bundled.replaceAll(/^import "\.\/_chunk-\w+\.js";\n/gm, '');
+    const isProgram = basename(path) === '_cli.js';
+    writeFileSync(path, text, { mode: isProgram ? 0o755 : 0o644 });
+    if (isProgram) continue;
+    const ownUrl = text.includes('import.meta.url');
+    const { code } = await transform(text, {
+      format: 'cjs',
+      platform: 'node',
+      // Jest rejects `import()`.
+      supported: { 'dynamic-import': false },
+      define: { 'import.meta.url': '__url' },
+      banner: `"use strict";${ownUrl ? 'const __url = require("node:url").pathToFileURL(__filename).href;' : ''}`,
+    });
+    writeFileSync(join(CJS, basename(path)), code);
+  }
+}
+
+/** An ES module can use the types of CommonJS, but not the other way round. So there is one copy of each type. */
+function buildTypes(): void {
+  execFileSync(join(ROOT, 'node_modules/.bin/tsc'), ['-p', 'infra/package'], {
+    cwd: ROOT,
+    stdio: ['ignore', 2, 2],
+  });
+  const types = join(CJS, 'types');
+  for (const file of globSync('**/*.d.ts', { cwd: types })) {
+    const text = readFileSync(join(types, file), 'utf8');
+    writeFileSync(join(types, file), text.replaceAll(/(['"]\.[^'"]*)\.ts(['"])/g, '$1.js$2'));
+  }
+  for (const entry of entries) {
+    const path = posix.join('types', entry.in.replace(/\.ts$/, '.js'));
+    writeFileSync(join(CJS, `${entry.out}.d.ts`), `export * from './${path}';\n`);
+    writeFileSync(join(ESM, `${entry.out}.d.ts`), `export * from '../cjs/${path}';\n`);
+  }
+}

@@ -1,0 +1,97 @@
+/** `npm run package`: packs the package into `dist/`, checks its manifest and its types, and prints its sizes. It publishes nothing. */
+import { spawnSync } from 'node:child_process';
+import { mkdirSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { basename, join } from 'node:path';
+import { gzipSync } from 'node:zlib';
+import { build } from 'esbuild';
+import type { Plugin } from 'esbuild';
+import { publint } from 'publint';
+import { formatMessage } from 'publint/utils';
+
+import { ROOT } from '../dev/state-folder.ts';
+
+const KB = 1024;
+const ESM = join(ROOT, 'dist/esm');
+/** The most that a sub-path may load at a cold start, in KB. The HTTP API, the board and the drivers load on first use. */
+const LIMITS: Readonly<Record<string, number>> = {
+  index: 5,
+  client: 5,
+  cloudflare: 116,
+  lambda: 97,
+  next: 72,
+  node: 70,
+  serverless: 72,
+};
+const manifest = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as {
+  readonly version: string;
+  readonly peerDependencies: object;
+};
+const withoutLazyParts: Plugin = {
+  name: 'without what loads on first use',
+  setup: (builder) =>
+    builder.onResolve({ filter: /./ }, ({ kind }) =>
+      kind === 'dynamic-import' ? { external: true } : undefined,
+    ),
+};
+
+mkdirSync(join(ROOT, 'dist'), { recursive: true });
+run('npm', ['pack', '--pack-destination=dist', '--loglevel=error']);
+const tarball = join(ROOT, `dist/leasehold-${manifest.version}.tgz`);
+console.log(`${(statSync(tarball).size / KB).toFixed(0)} KB`);
+
+const names = readdirSync(ESM)
+  .filter((file) => /^[^_].*\.js$/.test(file))
+  .map((file) => basename(file, '.js'));
+console.log('\nIn the bundle of an app, compressed:');
+console.log(`${'in all'.padStart(41)}     at a cold start`);
+for (const name of names) {
+  const [kb, kbAtStart] = [await bundleKb(name, []), await bundleKb(name, [withoutLazyParts])];
+  const limit = LIMITS[name];
+  const isTooLarge = limit !== undefined && kbAtStart > limit;
+  const rule = limit === undefined ? '' : `  at most ${limit}${isTooLarge ? ': too large' : ''}`;
+  console.log(
+    `  ${`leasehold/${name}`.padEnd(30)}${kb.toFixed(1).padStart(6)} KB${kbAtStart.toFixed(1).padStart(16)} KB${rule}`,
+  );
+  if (isTooLarge) process.exitCode = 1;
+}
+
+const pack = { tarball: new Uint8Array(readFileSync(tarball)).buffer };
+const { messages, pkg } = await publint({ pack, strict: true, level: 'warning' });
+for (const message of messages) {
+  console.error(`publint: ${formatMessage(message, pkg, { color: false })}`);
+  process.exitCode = 1;
+}
+const subPaths = names.map((name) => (name === 'index' ? '.' : name));
+run(
+  'attw',
+  [tarball, '--format=ascii', '--no-definitely-typed', '--entrypoints', ...subPaths],
+  true,
+);
+
+/** @param isQuiet shows the output only after a failure */
+function run(command: string, args: readonly string[], isQuiet = false): void {
+  const done = spawnSync(command, args, {
+    cwd: ROOT,
+    encoding: 'utf8',
+    stdio: ['ignore', 'pipe', 2],
+  });
+  if (done.status !== 0 || !isQuiet) process.stdout.write(done.stdout);
+  if (done.status !== 0) process.exit(1);
+}
+
+/** What a sub-path adds to the bundle of an app, minified and compressed. Optional peers don't count: the app has them anyway. */
+async function bundleKb(name: string, plugins: Plugin[]): Promise<number> {
+  const { outputFiles } = await build({
+    entryPoints: [join(ESM, `${name}.js`)],
+    bundle: true,
+    write: false,
+    minify: true,
+    format: 'esm',
+    platform: 'node',
+    external: ['cloudflare:*', 'pg-native', ...Object.keys(manifest.peerDependencies)],
+    legalComments: 'none',
+    logLevel: 'error',
+    plugins,
+  });
+  return outputFiles.reduce((sum, { contents }) => sum + gzipSync(contents).length, 0) / KB;
+}

@@ -1,0 +1,76 @@
+/** Runs in Node or Deno, as the runtime of `HOST`: it has that host's globals, and serves the `fetch` handler of the file `ENTRY`. */
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { Buffer } from 'node:buffer';
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import process from 'node:process';
+import { pathToFileURL } from 'node:url';
+
+type Handler = (request: Request) => Promise<Response>;
+const { HOST, ENTRY = '', URL: url = '' } = process.env;
+const contexts = new AsyncLocalStorage<{ waitUntil(task: Promise<unknown>): void }>();
+const waitUntil = (task: Promise<unknown>): void => contexts.getStore()?.waitUntil(task);
+let served: Handler | undefined;
+
+if (HOST === 'vercel') {
+  Reflect.set(globalThis, Symbol.for('@vercel/request-context'), {
+    get: () => contexts.getStore(),
+  });
+  const fetchDirectly = fetch;
+  globalThis.fetch = (input, init) =>
+    fetchDirectly(
+      typeof input === 'string' ? input.replace('https://app.vercel.app', url) : input,
+      init,
+    );
+} else if (HOST === 'netlify') {
+  const facts = { deploy: { context: 'production', id: '1' }, site: { name: 'shop', url } };
+  Reflect.set(globalThis, 'Netlify', {
+    get context() {
+      const context = contexts.getStore();
+      return context ? { ...facts, ...context } : null;
+    },
+  });
+} else if (HOST === 'supabase') {
+  Reflect.set(globalThis, 'EdgeRuntime', { waitUntil });
+} else {
+  Reflect.set(globalThis, 'neonWaitUntil', waitUntil);
+}
+
+const server = createServer();
+await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
+server.keepAliveTimeout = 0; // After a freeze, this timer would close a connection that the host has just used.
+if (HOST === 'supabase') {
+  Object.defineProperty(Reflect.get(globalThis, 'Deno'), 'serve', {
+    value: (handler: Handler) => (served = handler),
+  });
+}
+const { default: main } = (await import(pathToFileURL(ENTRY).href)) as {
+  default: Handler | { fetch: Handler };
+};
+const handle = served ?? (typeof main === 'function' ? main : main.fetch);
+server.on('request', (incoming, outgoing) => void invoke(incoming, outgoing));
+process.on('disconnect', () => process.exit());
+process.send?.({ port: (server.address() as AddressInfo).port });
+
+async function invoke(incoming: IncomingMessage, outgoing: ServerResponse): Promise<void> {
+  const { method = 'GET', headers } = incoming;
+  const body = Buffer.concat(await incoming.toArray());
+  const request = new Request(`http://${headers.host}${incoming.url}`, {
+    method,
+    headers: headers as Record<string, string>,
+    body: body.length > 0 ? body : null,
+  });
+  const tasks: Promise<unknown>[] = [];
+  const response = await contexts.run({ waitUntil: (task) => void tasks.push(task) }, async () => {
+    try {
+      return (await handle(request)) ?? new Response(null, { status: 202 });
+    } catch (error) {
+      return new Response(String(error), { status: 500 });
+    }
+  });
+  const bytes = Buffer.from(await response.arrayBuffer());
+  outgoing.writeHead(response.status, [...response.headers].flat());
+  await new Promise((resolve) => outgoing.end(bytes, () => resolve(undefined)));
+  while (tasks.length > 0) await Promise.allSettled(tasks.splice(0));
+  process.send?.({ ended: headers['x-invocation'] });
+}

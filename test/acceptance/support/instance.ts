@@ -1,0 +1,85 @@
+/** The process of a function. It is frozen while no invocation is open, and killed when one runs out of time. */
+import { fork, type ForkOptions } from 'node:child_process';
+import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { Agent, request as forward } from 'node:http';
+import type { IncomingMessage, ServerResponse } from 'node:http';
+
+export interface Instance {
+  isAlive(): boolean;
+  /** Resolves when the invocation has ended. */
+  invoke(
+    request: IncomingMessage,
+    response: ServerResponse,
+    maxDurationMs: number,
+  ): Promise<Outcome>;
+  kill(): Promise<void>;
+}
+
+type Outcome = 'ended' | 'timeout' | 'crashed';
+
+/** @param file sends `{ port }` when it listens, and `{ ended }` with the header `x-invocation` of each invocation that is over */
+export function startInstance(
+  file: string,
+  options: ForkOptions,
+  print: (text: string) => void,
+): Instance {
+  const child = fork(file, { execArgv: [], silent: true, ...options });
+  for (const stream of [child.stdout, child.stderr]) stream?.setEncoding('utf8').on('data', print);
+  const agent = new Agent({ keepAlive: true });
+  const open = new Map<string, (outcome: Outcome) => void>();
+  const started = Promise.withResolvers<number>();
+  let isAlive = true;
+  child.on('message', ({ port, ended = '' }: { port?: number; ended?: string }) => {
+    if (port === undefined) open.get(ended)?.('ended');
+    else started.resolve(port);
+  });
+  const exit = once(child, 'exit').then(() => {
+    isAlive = false;
+    agent.destroy();
+    open.forEach((end) => end('crashed'));
+  });
+  const kill = async (): Promise<void> => {
+    isAlive = false;
+    child.kill('SIGKILL');
+    await exit;
+  };
+  return {
+    isAlive: () => isAlive,
+    kill,
+    invoke: async (request, response, maxDurationMs) => {
+      const id = randomUUID();
+      const ended = Promise.withResolvers<Outcome>();
+      open.set(id, ended.resolve);
+      child.kill('SIGCONT');
+      const fail = (): void =>
+        void (response.headersSent ? response.destroy() : response.writeHead(500).end());
+      const port = await Promise.race([started.promise, exit]);
+      const timer = setTimeout(() => {
+        ended.resolve('timeout');
+        void kill();
+      }, maxDurationMs);
+      const deadline = new Date(Date.now() + maxDurationMs).toISOString();
+      const headers = {
+        ...request.headers,
+        'x-invocation': id,
+        'x-vercel-internal-deadline': deadline,
+      };
+      if (typeof port === 'number') {
+        const { method, url: path } = request;
+        const upstream = forward(
+          { host: '127.0.0.1', port, method, path, headers, agent },
+          (from) =>
+            from.on('error', fail).pipe(response.writeHead(from.statusCode ?? 500, from.headers)),
+        );
+        request.pipe(upstream.on('error', fail));
+        response.on('close', () => response.writableFinished || upstream.destroy());
+      } else fail();
+      const outcome = await ended.promise;
+      clearTimeout(timer);
+      open.delete(id);
+      if (open.size === 0) child.kill('SIGSTOP');
+      return outcome;
+    },
+  };
+}

@@ -1,0 +1,87 @@
+/** `jobs.runDue()`, for scripts and outside schedulers. */
+import { setTimeout } from 'node:timers/promises';
+import { afterAll, beforeEach, expect, test } from 'vitest';
+
+import { defineJob, unchecked } from '../../functions/package/index.ts';
+import type { Job, JobContext } from '../../functions/package/index.ts';
+import { leasehold } from '../../functions/package/node.ts';
+import { createTestDatabase } from '../support/database.ts';
+import { RecordingLog } from '../unit/support/recording-log.ts';
+
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+beforeEach(
+  async () =>
+    void (await db.pool.query('delete from leasehold.job_state; delete from leasehold.schedules')),
+);
+
+const createJobs = (jobs: Job[], environment = 'production') =>
+  leasehold({ jobs, database: db.pool, logger: new RecordingLog(), environment });
+
+test('E.1 runs a backlog, children, their parent and the jobs of a key, and tells when to come again', async () => {
+  let [running, most] = [0, 0];
+  const child = defineJob({
+    type: 'child',
+    schema: unchecked<string>(),
+    run: async ({ payload }) => {
+      most = Math.max(most, (running += 1));
+      await db.pool.query('select');
+      running -= 1;
+      if (payload === 'bad') throw new Error('No.');
+    },
+  });
+  const parent = defineJob({
+    type: 'parent',
+    run: async (_, ctx) => {
+      await ctx.spawn('all', [
+        child.job('a', { orderingKey: 'k' }),
+        child.job('b', { orderingKey: 'k' }),
+      ]);
+      await ctx.join('all');
+    },
+  });
+  const jobs = createJobs([child, parent]);
+  await jobs.enqueueAll([
+    parent.job(),
+    child.job('bad', { attempts: 1 }),
+    ...Array.from({ length: 250 }, () => child.job('c')),
+  ]);
+  const { runAt } = await jobs.enqueue(child, 'later', { delay: '1 h' });
+
+  const { nextRunAt, succeeded, failed } = await jobs.runDue({ concurrency: 3 });
+  expect([succeeded, failed, most, running]).toEqual([253, 1, 3, 0]);
+  expect(Math.abs(Number(nextRunAt) - Number(runAt))).toBeLessThan(5000);
+});
+
+test('runs a cron that is due', async () => {
+  const jobs = createJobs([defineJob({ type: 'yearly', cron: '0 0 1 1 *', run: () => undefined })]);
+  expect(await jobs.runDue()).toMatchObject({ succeeded: 0 });
+  await db.pool.query(
+    `update leasehold.schedules set decided_until = now() - interval '400 days', next_slot_at = now()`,
+  );
+  expect(await jobs.runDue()).toMatchObject({ succeeded: 1 });
+});
+
+test('after stopAfter it begins no job, and lets those that run finish', async () => {
+  // It takes longer than the call may begin jobs.
+  const run = (_: unknown, { signal }: JobContext) => setTimeout(3100, undefined, { signal });
+  const long = defineJob({ type: 'long', timeout: '1 min', attempts: 1, run });
+  const jobs = createJobs([long]);
+  await jobs.enqueueAll([long.job(), long.job(), long.job()]);
+  const result = await jobs.runDue({ stopAfter: '3 s', concurrency: 2 });
+  expect(result).toMatchObject({ succeeded: 2, failed: 0, other: 0 });
+  expect(Number(result.nextRunAt)).toBeLessThan(Date.now() + 2000);
+});
+
+test('throws in the database of another environment, and for a wrong option', async () => {
+  await createJobs([]).runDue();
+  await expect(createJobs([], 'preview').runDue()).rejects.toMatchObject({
+    code: 'environment_mismatch',
+  });
+  await expect(createJobs([]).runDue({ concurrency: 0 })).rejects.toThrow(
+    'concurrency must be an integer',
+  );
+  expect(() => leasehold({ jobs: [], log: console } as never)).toThrow(
+    'log is no option of this leasehold()',
+  );
+});

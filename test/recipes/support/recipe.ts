@@ -1,0 +1,127 @@
+/** Takes a recipe from its page, and checks the app that it makes. */
+import { onTestFinished, expect } from 'vitest';
+import { samplesOf } from '../../docs/support/pages.ts';
+import { createApp, type App } from '../../package/support/app.ts';
+import type { TestDatabase } from '../../support/database.ts';
+import { readIfPresent } from '../../tidy/source-files.ts';
+
+export const LONG = { timeout: 300_000 };
+const PATIENCE = { timeout: 60_000, interval: 100 };
+
+/**
+ * Returns the files of a section, by the name in their first line, and its commands.
+ *
+ * @param heading default: the part before the first section
+ */
+export function readRecipe(page: string, heading?: string) {
+  const sections = (readIfPresent(`docs/${page}`) ?? '').split(/^## /m);
+  const text =
+    heading === undefined ? sections[0] : sections.find((one) => one.startsWith(`${heading}\n`));
+  if (!text) throw new Error(`${page} has no section "${heading}".`);
+  const blocks = (language: string) =>
+    samplesOf({ path: page, text }, language).map((sample) => sample.text);
+  const files = [...blocks('js'), ...blocks('jsonc')].map(
+    (code) => [/^\/\/ (\S+)/.exec(code)?.[1] ?? '', code] as const,
+  );
+  return {
+    files: Object.fromEntries(files),
+    commands: blocks('sh')
+      .flatMap((block) => block.trim().split('\n'))
+      .map((line) => line.replace(/ +#.*/, '')),
+  };
+}
+
+/** The page's `jobs.js`, whose mail service is busy at first for one address. That is the only change. */
+export function readJobsFile(page: string, entry?: string): string {
+  const text = readRecipe(page).files['src/jobs.js'] ?? '';
+  const busy = `run: (job) => job.payload.to.startsWith('busy') && job.attempt === 1 ? Promise.reject(new Error('Busy.')) : `;
+  return text.replace('run: (job) => ', busy).replace(/leasehold\/\w+/, (found) => entry ?? found);
+}
+
+/** Creates an app for this test. */
+export async function installRecipe(
+  files: Readonly<Record<string, string>>,
+  packages: readonly string[],
+): Promise<App> {
+  const manifest = {
+    type: 'module',
+    allowScripts: { bun: true, deno: true, esbuild: true, workerd: true },
+  };
+  const app = await createApp({ 'package.json': JSON.stringify(manifest), ...files }, [
+    'zod',
+    ...packages,
+  ]);
+  onTestFinished(() => app.remove());
+  return app;
+}
+
+export interface Served {
+  readonly url: string;
+  readonly token: string;
+  output(): string;
+}
+
+export function post(
+  { url, token }: Served,
+  path: string,
+  body: object,
+  method = 'POST',
+): Promise<Response> {
+  const headers = { 'content-type': 'application/json', authorization: `Bearer ${token}` };
+  return fetch(`${url}${path}`, { method, headers, body: JSON.stringify(body) });
+}
+
+export async function signUp(served: Served, email: string): Promise<void> {
+  expect(await (await post(served, '/signup', { email })).text()).toBe('Check your inbox.');
+}
+
+export async function expectOutput(served: Served, text: string): Promise<void> {
+  await expect.poll(served.output, PATIENCE).toContain(text);
+}
+
+/** Adds a job over the HTTP API, which is due in a second. */
+export async function addDelayed(served: Served, to: string): Promise<void> {
+  const body = { queue: 'email.welcome', type: 'email.welcome', payload: { to }, delay_seconds: 1 };
+  expect((await post(served, '/leasehold/v1/jobs', body)).status).toBe(201);
+}
+
+/** A job, a retry, a delay, and the board with its script and its data. */
+export async function expectWorkingApp(
+  served: Served,
+  db: TestDatabase,
+  add = signUp,
+): Promise<void> {
+  const { url, token } = served;
+  await add(served, 'ada@example.com');
+  await expectOutput(served, 'Welcome, ada@example.com!');
+  const backoff = await post(
+    served,
+    '/leasehold/v1/queues/email.welcome',
+    { backoff_base_ms: 200 },
+    'PUT',
+  );
+  expect(backoff.status).toBe(200);
+  await add(served, 'busy@example.com');
+  await addDelayed(served, 'late@example.com');
+  const read = async (): Promise<unknown[]> =>
+    (
+      await db.pool.query<[string]>({
+        rowMode: 'array',
+        text: `select (j.payload ->> 'to') || ' ' || e.attempt from leasehold.job_events e join leasehold.jobs j on j.id = e.job_id where e.type = 'completed' order by 1`,
+      })
+    ).rows.flat();
+  await expect
+    .poll(read, PATIENCE)
+    .toEqual(['ada@example.com 1', 'busy@example.com 2', 'late@example.com 1']);
+
+  const page = await fetch(`${url}/leasehold/jobs`, { headers: { accept: 'text/html' } });
+  const script = /<script type="module" src="([^"]+)"/.exec(await page.text())?.[1];
+  expect(script).toBe('/leasehold/assets/board.js');
+  expect((await (await fetch(`${url}${script}`)).text()).length).toBeGreaterThan(50_000);
+  const overview = await fetch(`${url}/leasehold/v1/overview`, {
+    headers: { authorization: `Bearer ${token}` },
+  });
+  expect(await overview.text()).toContain('email.welcome');
+  expect((await fetch(`${url}/leasehold/v1/overview`)).status).toBe(401);
+  expect((await fetch(`${url}/leasehold/tick`)).status).toBe(404);
+}

@@ -1,0 +1,122 @@
+/** The recipes that need Vite, as their pages print them. */
+import { expect, test } from 'vitest';
+import { expectHotReload, startDevServer } from './support/dev-server.ts';
+import {
+  expectWorkingApp,
+  installRecipe,
+  LONG,
+  readJobsFile,
+  readRecipe,
+} from './support/recipe.ts';
+
+const PAGE = 'start-frameworks.md';
+const VITE = 'vite@8.4.6';
+const WRANGLER = 'wrangler@4.170.0';
+const KIT = [VITE, '@sveltejs/kit@3.5.3', 'svelte@5.63.0', '@sveltejs/vite-plugin-svelte@7.4.0'];
+const inWorkers = readJobsFile(PAGE, 'leasehold/cloudflare');
+const plugin = readRecipe(PAGE, 'The Cloudflare Vite plugin');
+const kit = readRecipe(PAGE, 'SvelteKit');
+
+/** What a new SvelteKit app has. */
+const createKitFiles = (adapter: string) => ({
+  'vite.config.js': `import adapter from '@sveltejs/adapter-${adapter}';
+import { sveltekit } from '@sveltejs/kit/vite';
+export default { plugins: [sveltekit({ adapter: adapter() })] };`,
+  'src/app.html':
+    '<html><head>%sveltekit.head%</head><body><div>%sveltekit.body%</div></body></html>',
+  'src/routes/+page.svelte': '<h1>Shop</h1>',
+});
+
+test('E.3 E.4 SvelteKit works in development, after edits, and built', LONG, async () => {
+  const source = readJobsFile(PAGE);
+  const app = await installRecipe(
+    { ...createKitFiles('node'), ...kit.files, 'src/jobs.js': source },
+    [...KIT, '@sveltejs/adapter-node@6.0.6'],
+  );
+  await app.run('npx', ['vite', 'build']);
+  const built = await startDevServer(app, 'npx leasehold dev -- env HOST=127.0.0.1 node build');
+  await expectWorkingApp(built.served, built.db);
+  // Its own handler of SIGTERM stops the worker, so the process ends by itself.
+  await built.stop();
+  expect(built.served.output()).not.toMatch(/"level":"error"/);
+  const { served, db } = await startDevServer(app, kit.commands[0]);
+  await expectWorkingApp(served, db);
+  await expectHotReload(app, served, source);
+});
+
+test(
+  'E.3 the Cloudflare Vite plugin gets the variables of leasehold dev, also beside .dev.vars',
+  LONG,
+  async () => {
+    const app = await installRecipe(
+      {
+        ...plugin.files,
+        'src/jobs.js': inWorkers,
+        '.dev.vars': 'MAIL_KEY=test',
+        'index.html': '<h1>Shop</h1>',
+        'vite.config.js': `import { cloudflare } from '@cloudflare/vite-plugin';
+export default { plugins: [cloudflare({ inspectorPort: false })] };`,
+      },
+      [VITE, WRANGLER, '@cloudflare/vite-plugin@1.72.0'],
+    );
+    const { served, db } = await startDevServer(app, plugin.commands[0]);
+    await expectWorkingApp(served, db);
+    expect(served.output()).not.toContain('hides the board');
+  },
+);
+
+test(
+  'E.3 SvelteKit generates the Worker: jobs run under vite dev, and in the built Worker',
+  LONG,
+  async () => {
+    const { files, commands } = readRecipe(PAGE, 'A framework that generates the Worker');
+    const wrangler = {
+      name: 'shop',
+      main: '.svelte-kit/cloudflare/_worker.js',
+      compatibility_date: '2026-11-01',
+      assets: { binding: 'ASSETS', directory: '.svelte-kit/cloudflare' },
+      migrations: [{ tag: 'leasehold', new_sqlite_classes: ['LeaseholdClock'] }],
+    };
+    const app = await installRecipe(
+      {
+        ...createKitFiles('cloudflare'),
+        ...kit.files,
+        ...files,
+        'src/jobs.js': inWorkers,
+        'wrangler.jsonc': JSON.stringify(wrangler),
+      },
+      [...KIT, WRANGLER, '@sveltejs/adapter-cloudflare@8.0.4'],
+    );
+    await app.run('sh', ['-c', `${commands[1]} --dry-run`]);
+    const built = await startDevServer(app, 'npx leasehold dev -- wrangler dev worker.js');
+    await expectWorkingApp(built.served, built.db);
+    await built.stop();
+    const { served, db } = await startDevServer(app, commands[0]);
+    await expectWorkingApp(served, db);
+    await expectHotReload(app, served, inWorkers);
+    expect(served.output()).not.toMatch(/wake_failed|start_failed/);
+  },
+);
+
+test("E.6 the recipe for Cloudflare's Vitest plugin passes in random order", LONG, async () => {
+  const { files, commands } = readRecipe('guides/test-your-jobs.md', 'Test inside of Workers');
+  const config = plugin.files['wrangler.jsonc']?.replace(/ {2}"assets": [^}]*\},\n/, '') ?? '';
+  const app = await installRecipe(
+    {
+      ...plugin.files,
+      ...files,
+      'wrangler.jsonc': config,
+      'src/jobs.js': inWorkers,
+      'test/again.test.js': files['test/worker.test.js'] ?? '',
+    },
+    [VITE, WRANGLER, 'vitest@5.1.2', '@cloudflare/vitest-plugin@1.11.3'],
+  );
+  for (const seed of [1, 2, 3]) {
+    const output = await app.run(
+      'sh',
+      ['-c', `${commands[1]} --sequence.shuffle --sequence.seed=${seed}`],
+      { NO_COLOR: '1' },
+    );
+    expect(output).toContain('6 passed');
+  }
+});
