@@ -196,6 +196,8 @@ export class Worker {
     if (hints !== undefined) queue.hints = hints;
     // A queue that was empty has not saved up claims.
     if (!this.#due.has(queue)) queue.virtualTime = Math.max(queue.virtualTime, this.#virtualTime);
+    // Its next jobs may be slow, and those that were claimed ahead would take the slots of other queues.
+    if (!this.#due.has(queue) && queue.calls === 0) queue.samples = 0;
     queue.wakes += 1;
     this.#due.add(queue);
     this.#claimSoon();

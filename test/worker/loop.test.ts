@@ -296,3 +296,17 @@ describe('runBatch', () => {
     expect(hasEnded).toBe(true);
   });
 });
+
+test('W.3: a queue that was idle claims nothing ahead for the speed of its earlier jobs', async () => {
+  let jobMs = 1;
+  const { add, calls, time } = setUp(4, { a: { run: () => time.timer.sleep(jobMs) } });
+  add('a', 20);
+  await time.advance(1000);
+  expect(Math.max(...calls.claims)).toBeGreaterThan(4);
+
+  jobMs = 5000;
+  calls.claims.length = 0;
+  add('a', 20);
+  await time.advance(100);
+  expect(calls.claims).toEqual([4]);
+});
