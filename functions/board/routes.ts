@@ -30,20 +30,15 @@ export const PAGE_PATH =
 function shell(context: RouteContext, { mount = AT_ROOT }: HttpDeps): Response | Promise<Response> {
   // A scheduler that calls a wrong path must not look healthy.
   const status = PAGE_PATH.test(context.req.path) ? 200 : 404;
-  return boardPage(
-    context,
-    {
-      title: 'Leasehold',
-      head: html`<script
-        type="module"
-        src="${toAddress('/board/assets/board.js', mount)}"
-      ></script>`,
-      // The script builds all addresses from these two. The page's policy allows no inline script that could pass them.
-      body: html`<div id="board" data-board="${mount.board}" data-api="${mount.api}"></div>
-        <noscript><p>The board needs JavaScript.</p></noscript>`,
-    },
-    status,
-  );
+  const script = toAddress('/board/assets/board.js', mount);
+  const page = {
+    title: 'Leasehold',
+    head: html`<script type="module" src="${script}"></script>`,
+    // The script builds all addresses from these two. The page's policy allows no inline script that could pass them.
+    body: html`<div id="board" data-board="${mount.board}" data-api="${mount.api}"></div>
+      <noscript><p>The board needs JavaScript.</p></noscript>`,
+  };
+  return boardPage(context, page, status);
 }
 
 /**
