@@ -35,10 +35,6 @@ test.each([
 
 test('no other file and no other address is served', async () => {
   for (const path of ['/board.js', '/assets/board.js', '/board/assets/', '/board/assets/x.js']) {
-    const { status, headers } = await get(path);
-    expect([path, status === 404 || headers.get('content-type')]).toEqual([
-      path,
-      path === '/board/assets/' ? 'text/html; charset=UTF-8' : true,
-    ]);
+    expect([path, (await get(path)).status]).toEqual([path, 404]);
   }
 });
