@@ -74,6 +74,11 @@ interface Invocation {
   /** Whether Leasehold has sent the request. Then handlers may see its context, because that has nothing of a user. */
   readonly isOurs: boolean;
   hasFailedToSend?: boolean;
+  /**
+   * Its open tasks. 0: it had some, and is over. Deno's `node:http` lets a request inherit the context of an earlier one, and the
+   * `waitUntil` of that one may keep nothing alive any more.
+   */
+  tasks?: number;
 }
 
 export function createFunctionHost(settings: FunctionSettings): FunctionHost {
@@ -101,7 +106,11 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
     const halfway = (start + deadline) / 2;
     const leftMs = Math.max(0, halfway - webClock.now());
     const stayMs = queue ? QUEUE_STAY_MS : Math.min(CRON_STAY_MS, leftMs / 2);
-    return { deadline, halfway, stayMs, isOurs, inRequest: AsyncLocalStorage.snapshot() };
+    const snapshot = AsyncLocalStorage.snapshot();
+    const inRequest: Invocation['inRequest'] = (call) =>
+      invocation.tasks === 0 ? call() : snapshot(call);
+    const invocation: Invocation = { deadline, halfway, stayMs, isOurs, inRequest };
+    return invocation;
   };
 
   /** Returns whether the newest deployment has taken the message. */
@@ -168,9 +177,11 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
   };
 
   const platform: FunctionHost['platform'] = (config) => {
-    const invocation = invocations.getStore() ?? open(false);
+    const current = invocations.getStore();
+    const invocation = current === undefined || current.tasks === 0 ? open(false) : current;
     const { inRequest, halfway, stayMs } = invocation;
-    const waitUntil: Platform['waitUntil'] = (task) => inRequest(() => keepAlive(task));
+    const waitUntil: Platform['waitUntil'] = (task) =>
+      inRequest(() => keepAlive(track(invocation, task)));
     /** @param neededAt when the messages' work begins */
     const start = async (messages: readonly Message[], neededAt = 0): Promise<void> => {
       const left = invocation.hasFailedToSend ? messages : await inRequest(() => send(messages));
@@ -221,7 +232,7 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
       await invocations.run(invocation, deps); // Wrong settings fail the request.
       // A process whose time counts from its start may be too old. The next wake-up finds the work again.
       if (webClock.now() <= invocation.halfway)
-        keepAlive(run(invocation, parseMessage(body) ?? { task: 'tick' }));
+        keepAlive(track(invocation, run(invocation, parseMessage(body) ?? { task: 'tick' })));
       return new Response(null, { status: 202 });
     },
     serveQueue: async (request) => {
@@ -229,10 +240,18 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
       const invocation = open(true);
       return await queue.receive(request, async (payload) => {
         const message = parseMessage(payload) ?? WAKE;
-        if (message.task !== 'wake' || !(await post(message))) await run(invocation, message);
+        if (message.task !== 'wake' || !(await post(message)))
+          await track(invocation, run(invocation, message));
       });
     },
   };
+}
+
+/** Counts a task while it is open. An invocation that is over stays so. */
+function track(invocation: Invocation, task: Promise<unknown>): Promise<unknown> {
+  if (invocation.tasks === 0) return task;
+  invocation.tasks = (invocation.tasks ?? 0) + 1;
+  return task.finally(() => (invocation.tasks = (invocation.tasks ?? 1) - 1));
 }
 
 function parseMessage(body: unknown): Message | undefined {
