@@ -61,7 +61,9 @@ describe('with only a cron', { timeout: 90_000 }, () => {
     await shop.add(...many(60, job));
     await expect.poll(() => host.vercel.counts.loops, { timeout: 45_000 }).toBeGreaterThan(0);
     await observer.started('image', observer.runs('image').length + 1);
-    await observer.until(() => observer.runs('endless')[0]?.state === 'cut');
+    // The function has stopped and reported the endless job itself.
+    const errors = `select error ->> 'code' from leasehold.attempts where error is not null`;
+    await expect.poll(() => shop.select(errors), PATIENCE).toEqual(['run_deadline_exceeded']);
 
     await shop.select('delete from leasehold.job_state where lane = 3');
     await expect.poll(() => host.vercel.isIdle(), PATIENCE).toBe(true);

@@ -28,11 +28,14 @@ for (const name of ['@next/request-context', '@vercel/request-context']) {
 // Vercel's hosts are on this machine. Its runtime adds the id of the current request to each fetch, to recognise loops.
 const fetchDirectly = fetch;
 globalThis.fetch = async (input, init) => {
-  const request = new Request(input, init);
-  const { protocol, host, pathname, search } = new URL(request.url);
+  const { protocol, host, pathname, search } = new URL(
+    input instanceof Request ? input.url : input,
+  );
   if (protocol !== 'https:' || !/\.(?:vercel\.app|vercel-queue\.com)$/.test(host)) {
-    return await fetchDirectly(request);
+    // Not through a new Request: once that is garbage, Node no longer passes an abort on.
+    return await fetchDirectly(input, init);
   }
+  const request = new Request(input, init);
   const headers = new Headers(request.headers);
   headers.set('x-forwarded-host', host);
   headers.set('x-vercel-id', String(contexts.getStore()?.headers['x-vercel-id'] ?? ''));
