@@ -10,13 +10,13 @@ import { ensureSchema, reportMismatch } from '../shared/database/schema.ts';
 import { GONE_AFTER_SECONDS } from '../shared/dispatch/declarations.ts';
 import { getPollInterval, wake } from '../shared/dispatch/dispatcher.ts';
 import type { DispatchDeps, Platform, Task } from '../shared/dispatch/platform.ts';
-import { DEFAULT_CONCURRENCY } from '../shared/dispatch/run-due.ts';
 import { createWorker, runTask } from '../shared/dispatch/tasks.ts';
 import { createFeedHub } from '../shared/history/feed.ts';
 import { explainMissingTables } from '../shared/jobs/enqueue.ts';
 import { waitAtMost } from '../shared/lib/async.ts';
 import { errorFields, getErrorCode } from '../shared/lib/errors.ts';
 import {
+  DEFAULT_CONCURRENCY,
   FAILED_TICK_MS,
   FEED_PACE_MS,
   MAX_CONCURRENCY,

@@ -1,5 +1,6 @@
 /** `jobs.runDue()`: the dispatcher and a worker in the caller's own process, until nothing is due. */
 import { checkEnvironment, ensureSchema } from '../database/schema.ts';
+import { DEFAULT_CONCURRENCY } from '../lib/limits.ts';
 import { delayMilliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 import { dispatch, setClock, tick } from './dispatcher.ts';
@@ -24,7 +25,6 @@ export interface RunDueResult {
   readonly nextRunAt: Date | undefined;
 }
 
-export const DEFAULT_CONCURRENCY = 10;
 /** A poll may only make jobs due, by firing a schedule or waking a parent. The next one then runs them. */
 const QUIET_POLLS = 2;
 

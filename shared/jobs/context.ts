@@ -136,7 +136,7 @@ export type BatchContext = Pick<
 export type RunBatch<Output> = (
   jobs: readonly BatchJob<Output>[],
   context: BatchContext,
-  // oxlint-disable-next-line typescript/no-explicit-any -- as for `Run`
+  // oxlint-disable-next-line typescript/no-explicit-any -- an inferred result would make jobs that call `jobs.enqueue` refer to themselves
 ) => any;
 
 /** Called with everything that a job throws, so that an error tracker can show it. */

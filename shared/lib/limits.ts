@@ -236,3 +236,9 @@ export const QUEUE_RANGES = {
   key_rate_limit: [1, 10_000],
   key_rate_interval_ms: [100, 86_400_000],
 } as const;
+
+/** What an invocation needs besides its job: for its start, the claim, the report and the wake-ups. */
+export const OVERHEAD_SECONDS = 5;
+
+/** How many handlers a process runs at the same time, unless the app sets a number. */
+export const DEFAULT_CONCURRENCY = 10;

@@ -10,6 +10,7 @@ import { createRegistry } from '../../../shared/jobs/registry.ts';
 import type { TimeLimit } from '../../../shared/jobs/registry.ts';
 import { pause, waitAtMost, waitFields } from '../../../shared/lib/async.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
+import { OVERHEAD_SECONDS } from '../../../shared/lib/limits.ts';
 import type { Logger, Sql } from '../../../shared/lib/ports.ts';
 import { configError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
@@ -69,8 +70,6 @@ export interface LambdaJobs<List extends readonly Job[] = readonly Job[]> extend
 const END_MARGIN_MS = 1000;
 /** The time-out of the function that runs jobs. A new function has three seconds, which is too short for most jobs. */
 const TIME_OUT_SECONDS = { least: 10, most: 900 };
-/** What an invocation needs besides its job: for the claim, the report and the wake-ups. */
-const OVERHEAD_SECONDS = 5;
 /** Few, because Lambda may start hundreds of containers, and a Postgres accepts only some hundred connections. */
 const CONNECTIONS_PER_CONTAINER = 2;
 

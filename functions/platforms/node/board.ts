@@ -36,15 +36,15 @@ interface BoardOptions {
  */
 export async function startBoard({ connectionString, port, isReadOnly, app }: BoardOptions) {
   const token = randomBytes(32).toString('base64url');
+  const tokenHash = hash(token);
   // Comparing hashes tells a caller nothing by its time.
-  const isToken = (text: string | null | undefined): boolean => hash(text ?? '') === hash(token);
+  const isToken = (text: string | null | undefined): boolean => hash(text ?? '') === tokenHash;
   // Browsers send a cookie to all ports of a host, so each board has its own.
-  const cookie = `leasehold_board_${hash(token).slice(0, 8)}`;
+  const cookie = `leasehold_board_${tokenHash.slice(0, 8)}`;
+  const cookiePattern = new RegExp(`${cookie}=([\\w-]+)`);
   const visitor = { name: getUserName(), scopes: isReadOnly ? (['read'] as const) : OPERATOR };
   const access = ({ headers }: Request) =>
-    isToken(new RegExp(`${cookie}=([\\w-]+)`).exec(headers.get('cookie') ?? '')?.[1])
-      ? visitor
-      : undefined;
+    isToken(cookiePattern.exec(headers.get('cookie') ?? '')?.[1]) ? visitor : undefined;
 
   const core = createCore(
     { jobs: [], access },

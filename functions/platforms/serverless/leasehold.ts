@@ -7,6 +7,7 @@
  */
 import type { Platform } from '../../../shared/dispatch/platform.ts';
 import type { Job } from '../../../shared/jobs/define-job.ts';
+import { OVERHEAD_SECONDS } from '../../../shared/lib/limits.ts';
 import { checkCount, configError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds } from '../../../shared/lib/web-ports.ts';
 import type { RecoveredJobs } from '../../../shared/worker/worker.ts';
@@ -51,9 +52,6 @@ interface Shared {
   /** That of the worker. */
   platform?: Platform;
 }
-
-/** An invocation needs this long for its start, its claim and its report. */
-const OVERHEAD_SECONDS = 5;
 
 /**
  * Runs jobs in functions: on Vercel, Netlify, Supabase, or any other host with a `waitUntil`. Route `/leasehold/*` to `jobs.fetch`,
