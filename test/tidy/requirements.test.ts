@@ -13,7 +13,7 @@ const GROUPS: readonly (readonly [group: string, count: number])[] = [
   ['B', 7],
   ['H', 4],
   ['D', 16],
-  ['O', 6],
+  ['O', 10],
   ['X', 3],
   ['W', 13],
   ['E', 8],
