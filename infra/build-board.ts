@@ -8,7 +8,6 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { build } from 'esbuild';
-import type { Plugin } from 'esbuild';
 
 import { ROOT } from './dev/state-folder.ts';
 
@@ -46,10 +45,8 @@ export async function buildBoard(): Promise<string> {
     minify: true,
     legalComments: 'eof',
     jsx: 'automatic',
-    jsxImportSource: 'hono/jsx/dom',
-    alias: { 'hono/jsx/dom/jsx-runtime': `./${CLIENT}/jsx-runtime.ts` },
+    jsxImportSource: 'preact',
     define: { 'process.env.NODE_ENV': '"production"' },
-    plugins: [withoutDocumentElements],
     logLevel: 'silent',
   });
   const files = outputFiles.map(({ path, text }) => [
@@ -66,15 +63,5 @@ export const BOARD_FILES: Readonly<
 > = ${JSON.stringify(Object.fromEntries(files), null, 2)};
 `;
 }
-
-/** Hono can move a `<title>` or `<link>` of a component to the head of the page. The board has none, so leave that code out. */
-const withoutDocumentElements: Plugin = {
-  name: 'without document elements',
-  setup: (builder) => {
-    builder.onLoad({ filter: /intrinsic-element[/]components\.js$/ }, () => ({
-      contents: 'export const components_exports = {};',
-    }));
-  },
-};
 
 if (process.argv[1] === fileURLToPath(import.meta.url)) await writeBoard();

@@ -335,6 +335,7 @@ interface ApiErrorDetails {
    * carried out. `unexpected_response`: the response does not come from this API.
    */
   readonly code: string;
+  readonly remedy?: string | undefined;
   readonly problems?: readonly FieldProblem[];
   readonly requestId?: string | undefined;
   readonly retryAfterSeconds?: number | undefined;
@@ -351,6 +352,8 @@ export class LeaseholdApiError extends Error {
   override readonly name = 'LeaseholdApiError';
   readonly status: number;
   readonly code: string;
+  /** What to do about it, in a sentence. */
+  readonly remedy: string | undefined;
   /** The invalid fields of the request. */
   readonly problems: readonly FieldProblem[];
   /** Identifies the request in the log of the service. */
@@ -363,6 +366,7 @@ export class LeaseholdApiError extends Error {
     super(message, details.cause === undefined ? undefined : { cause: details.cause });
     this.status = details.status;
     this.code = details.code;
+    this.remedy = details.remedy;
     this.problems = details.problems ?? [];
     this.requestId = details.requestId;
     this.retryAfterSeconds = details.retryAfterSeconds;
@@ -377,7 +381,7 @@ const KNOWN = ['type', 'title', 'status', 'detail', 'code', 'remedy', 'problems'
 export function toApiError(status: number, headers: Headers, text: string): LeaseholdApiError {
   const body = tryParseJson(text);
   const problem = body !== undefined && isJsonObject(body) ? body : {};
-  const { detail, code } = problem;
+  const { detail, code, remedy } = problem;
   const after = Number(headers.get('retry-after') ?? Number.NaN);
   const details = {
     status,
@@ -391,7 +395,13 @@ export function toApiError(status: number, headers: Headers, text: string): Leas
     });
   }
   const problems = Array.isArray(problem['problems']) ? problem['problems'].filter(isProblem) : [];
-  return new LeaseholdApiError(detail, { ...details, code, problems, facts: pickFacts(problem) });
+  return new LeaseholdApiError(detail, {
+    ...details,
+    code,
+    remedy: typeof remedy === 'string' ? remedy : undefined,
+    problems,
+    facts: pickFacts(problem),
+  });
 }
 
 function isProblem(value: unknown): value is FieldProblem {

@@ -9,14 +9,14 @@ import {
   total,
   withSwitches,
 } from '../../functions/board/client/health.ts';
-import type { Overview, QueueHealth } from '../../functions/board/client/wire.ts';
 import { LOG_EVENT_TYPES } from '../../shared/history/log.ts';
+import type { Overview, QueueOverview } from '../../shared/queues/schemas.ts';
 import type { Stats } from '../../shared/stats/api.ts';
 import { logEvent } from './support.ts';
 
 const NOW = Date.parse('2030-05-17T12:00:00Z');
 const count = (n: number, capped = false) => ({ count: n, capped });
-const queue = (dueForSeconds: number | null, more: Partial<QueueHealth> = {}): QueueHealth =>
+const queue = (dueForSeconds: number | null, more: Partial<QueueOverview> = {}): QueueOverview =>
   ({
     name: 'emails',
     paused: null,
@@ -26,7 +26,7 @@ const queue = (dueForSeconds: number | null, more: Partial<QueueHealth> = {}): Q
     oldest_due_at:
       dueForSeconds === null ? null : new Date(NOW - dueForSeconds * 1000).toISOString(),
     ...more,
-  }) as QueueHealth;
+  }) as QueueOverview;
 
 describe('the health of a queue', () => {
   test.each([

@@ -1,9 +1,8 @@
 /** Which token the board uses to finish a job that needs a person. */
 import { expect, test } from 'vitest';
 
-import { report } from '../../functions/board/client/views/people/lease-calls.ts';
-import type { Holder } from '../../functions/board/client/views/people/lease-calls.ts';
-import type { JobSummary } from '../../functions/board/client/wire.ts';
+import { report, type Holder } from '../../functions/board/client/views/people/lease-calls.ts';
+import type { JobSummary } from '../../shared/jobs/schemas.ts';
 import { jobRow } from './support.ts';
 
 type Lease = NonNullable<JobSummary['lease']>;
@@ -14,14 +13,14 @@ function mariasBoard(): {
   readonly board: Holder;
 } {
   const asked: unknown[] = [];
-  const send = async (_method: string, path: string, body: unknown): Promise<unknown> => {
-    asked.push([path, body]);
+  const call = async (name: string, body: unknown): Promise<unknown> => {
+    asked.push([name, body]);
     return { jobs: [{ id: 'a', fencing_token: '9' }] };
   };
   return {
     asked,
     board: {
-      api: { send: send as Holder['api']['send'] },
+      call: call as Holder['call'],
       session: { actor: 'maria' },
       newClaimId: () => 'new',
     },
@@ -35,7 +34,7 @@ function held(by: string | null, token: string | null): JobSummary {
 }
 
 const CLAIM = [
-  '/v1/claims',
+  'claimFromQueues',
   { job_id: 'a', as_person: true, claim_id: 'new', lease_seconds: 3600 },
 ] as const;
 
@@ -45,8 +44,8 @@ test('S2.4 a job is finished with the token of the person who has it, wherever s
   // Her time ran out, and she took the job again in another window.
   await report(board, held('maria', '4'), 'complete', { result: 'done' });
   expect(asked).toEqual([
-    ['/v1/leases/a/complete', { result: 'done', fencing_token: '3' }],
-    ['/v1/leases/a/complete', { result: 'done', fencing_token: '4' }],
+    ['completeLease', { id: 'a', result: 'done', fencing_token: '3' }],
+    ['completeLease', { id: 'a', result: 'done', fencing_token: '4' }],
   ]);
 });
 
@@ -54,6 +53,6 @@ test('S2.4 a job that is free, or was taken by another person, is taken first', 
   for (const job of [held(null, null), held('tom', '3')]) {
     const { asked, board } = mariasBoard();
     await report(board, job, 'release', {});
-    expect(asked).toEqual([CLAIM, ['/v1/leases/a/release', { fencing_token: '9' }]]);
+    expect(asked).toEqual([CLAIM, ['releaseLease', { id: 'a', fencing_token: '9' }]]);
   }
 });

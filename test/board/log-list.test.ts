@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest';
+
 import {
   fitsLog,
   MAX_LISTED_EVENTS,
@@ -6,11 +7,11 @@ import {
   withOlder,
   type LogList,
 } from '../../functions/board/client/log-list.ts';
-import type { BoardEvent } from '../../functions/board/client/wire.ts';
+import type { LogEvent } from '../../shared/history/api.ts';
 import { logEvent } from './support.ts';
 
 /** An event at this second of the day, in a transaction. */
-function at(second: number, xact = second): BoardEvent {
+function at(second: number, xact = second): LogEvent {
   return logEvent(`j${second}`, {
     cursor: `${xact}_j${second}`,
     at: new Date(Date.UTC(2030, 4, 17) + second * 1000).toISOString(),
@@ -33,7 +34,7 @@ describe('the log on the activity page', () => {
   test('drops the oldest events beyond its limit, and can load them again', () => {
     const list = Array.from({ length: MAX_LISTED_EVENTS }, (_, i) => at(i + 10)).toReversed();
     const full = { events: list, older: null };
-    expect(withNews(full, [list[3] as BoardEvent])).toEqual(full);
+    expect(withNews(full, [list[3] as LogEvent])).toEqual(full);
     const cut = withNews(full, [at(MAX_LISTED_EVENTS + 10)]);
     expect(cut.events).toHaveLength(MAX_LISTED_EVENTS);
     expect(cut.events.at(-1)?.id).toBe('j11');

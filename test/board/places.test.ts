@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
-import { createApi, type Api } from '../../functions/board/client/api.ts';
-import { describe as describeFault, Problem } from '../../functions/board/client/problem.ts';
+import { describe as describeFault } from '../../functions/board/client/problem.ts';
 import { jobPath, pathTo, placeOf, queuePath } from '../../functions/board/client/router.ts';
 import { rowAfterKey, rowWindow } from '../../functions/board/client/views/jobs/virtual.ts';
+import { LeaseholdApiError, toApiError } from '../../shared/client/connection.ts';
 
 describe('addresses of the board', () => {
   test.each([
@@ -58,37 +58,22 @@ describe('the drawn rows of a long list', () => {
   });
 });
 
-describe('calls to the server', () => {
-  const api = (answer: Response | Error, signedOut = (): void => undefined): Api =>
-    createApi({
-      fetch: () => (answer instanceof Error ? Promise.reject(answer) : Promise.resolve(answer)),
-      signedOut,
-    });
-
-  test('show the text of a problem, with its remedy and its fields', async () => {
+describe('failed calls', () => {
+  test('show the text of a problem, with its remedy and its fields', () => {
     const problem = {
       code: 'invalid_request',
       detail: 'Invalid request.',
       remedy: 'Read the rule.',
       problems: [{ path: 'reason', message: 'is required' }],
     };
-    const { send } = api(Response.json(problem, { status: 400 }));
-    const fault: unknown = await send('POST', '/v1/x', {}).catch((error: unknown) => error);
-    expect(fault).toBeInstanceOf(Problem);
-    expect(describeFault(fault)).toEqual({
+    expect(describeFault(toApiError(400, new Headers(), JSON.stringify(problem)))).toEqual({
       what: 'Invalid request. reason is required.',
       remedy: 'Read the rule.',
     });
   });
 
-  test('report the end of the session, and a lost connection is not an error of the page', async () => {
-    let out = 0;
-    const ended = api(new Response('', { status: 401 }), () => void (out += 1));
-    await ended.get('/v1/x').catch(() => undefined);
-    expect(out).toBe(1);
-    const down: unknown = await api(new TypeError('failed to fetch'))
-      .get('/v1/x')
-      .catch((error: unknown) => error);
+  test('a lost connection is not an error of the page', () => {
+    const down = new LeaseholdApiError('', { status: 0, code: 'no_response' });
     expect(describeFault(down).what).toBe('The server cannot be reached.');
     expect(describeFault(new RangeError('x')).what).toContain('Something went wrong');
   });

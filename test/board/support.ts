@@ -1,4 +1,5 @@
-import type { BoardEvent, JobSummary } from '../../functions/board/client/wire.ts';
+import type { LogEvent } from '../../shared/history/api.ts';
+import type { JobSummary } from '../../shared/jobs/schemas.ts';
 
 /** A job as in a list. The ids only need to be sortable. */
 export function jobRow(id: string, more: Partial<JobSummary> = {}): JobSummary {
@@ -16,7 +17,7 @@ export function jobRow(id: string, more: Partial<JobSummary> = {}): JobSummary {
   } as JobSummary;
 }
 
-export function logEvent(id: string, more: Partial<BoardEvent> = {}): BoardEvent {
+export function logEvent(id: string, more: Partial<LogEvent> = {}): LogEvent {
   return {
     id,
     cursor: null,

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 
 import { axisOf } from '../../functions/board/client/views/timeline/axis.ts';
 import { entriesOf } from '../../functions/board/client/views/timeline/entries.ts';
-import type { Job } from '../../functions/board/client/wire.ts';
+import type { Job } from '../../shared/jobs/schemas.ts';
 
 const at = (ms: number): string => new Date(ms).toISOString();
 

@@ -86,7 +86,7 @@ describe('the direction of imports', () => {
 
   test('the pages of the board load no code of the server', () => {
     const server =
-      /^(?:functions\/(?!board\/client\/)|shared\/(?:api|client|database)\/|.*\/api\.ts$)/;
+      /^(?:functions\/(?!board\/client\/)|shared\/(?:api|database)\/|.*\/api\.ts$)/;
     expect(
       find(
         ({ path, target = '', typeOnly }) =>

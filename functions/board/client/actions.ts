@@ -1,8 +1,7 @@
 /** The changes that people can make to jobs and queues. Each dialog says beforehand what will happen. */
+import type { Job, JobSummary } from '../../../shared/jobs/schemas.ts';
 import type { Board } from './board-state.ts';
 import { plural, shortId } from './parts/format.ts';
-import { omitEmpty } from './router.ts';
-import type { Job, JobSummary } from './wire.ts';
 
 export const REASON = { name: 'reason', label: 'Reason', required: true, lines: 2, max: 1000 };
 
@@ -15,7 +14,7 @@ export function askCancel(board: Board, job: JobSummary & Partial<Job>): void {
     ({ kind, children }) => kind === 'spawn' && children?.['open'],
   );
   const runs = job.state === 'running';
-  board.asked.set({
+  board.ask({
     title: `Cancel ${nameOfJob(job)}?`,
     effect: runs
       ? `${job.lease?.owner ?? 'Its worker'} gets the request with its next heartbeat. The job ends as cancelled, even if the work is finished by then.`
@@ -25,11 +24,11 @@ export function askCancel(board: Board, job: JobSummary & Partial<Job>): void {
     fields: [{ ...REASON, required: false }],
     option: hasChildren ? 'Cancel its children too' : undefined,
     async run({ reason }, children) {
-      const { outcome } = await board.api.send<{ readonly outcome: string }>(
-        'POST',
-        `/v1/jobs/${job.id}/cancel`,
-        { ...omitEmpty({ reason }), children },
-      );
+      const { outcome } = await board.call('cancelJob', {
+        id: job.id,
+        reason: reason || undefined,
+        children,
+      });
       return outcome === 'cancelled' ? 'The job is cancelled.' : 'The worker is asked to stop.';
     },
   });
@@ -43,7 +42,7 @@ export function stepsAfterRetry(fromStep: string | undefined): string {
 
 export function askAssign(board: Board, job: JobSummary): void {
   const now = job.dead ?? job.escalated;
-  board.asked.set({
+  board.ask({
     title: `Who takes care of ${nameOfJob(job)}?`,
     effect:
       'The owner and the note are shown with the job, and stored in its history. The job does not run.',
@@ -59,7 +58,7 @@ export function askAssign(board: Board, job: JobSummary): void {
       { name: 'note', label: 'Note', initial: now?.note ?? '', lines: 3, max: 4000 },
     ],
     async run({ owner, note }) {
-      await board.api.send('PATCH', `/v1/dead-jobs/${job.id}`, { owner, note: note ?? '' });
+      await board.call('noteDeadJob', { id: job.id, owner, note: note ?? '' });
       return `${owner} is now the owner.`;
     },
   });

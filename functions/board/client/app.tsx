@@ -1,10 +1,10 @@
-import { ErrorBoundary, useEffect, useRef } from 'hono/jsx/dom';
+import { useEffect, useErrorBoundary, useRef } from 'preact/hooks';
 
 import type { Board } from './board-state.ts';
 import { FrontNote } from './frame/front-note.tsx';
 import { ShortcutHelp, useShortcuts } from './frame/shortcuts.tsx';
 import { SideBar } from './frame/side-bar.tsx';
-import { BoardContext, useBoard, useCell } from './hooks.ts';
+import { BoardContext, useBoard } from './hooks.ts';
 import { Head } from './parts/page.tsx';
 import { Button, Empty, Link } from './parts/parts.tsx';
 import { PAGE_NAMES, pathTo, type Page, type Place } from './router.ts';
@@ -16,10 +16,10 @@ import { JobsView } from './views/jobs/jobs.tsx';
 import { NewJobView } from './views/new-job/new-job.tsx';
 import { OutboxView } from './views/outbox/outbox.tsx';
 import { OverviewView } from './views/overview/overview.tsx';
+import { Palette } from './views/palette/palette.tsx';
 import { PeopleView } from './views/people/people.tsx';
 import { QueueView } from './views/queue/queue.tsx';
 import { SchedulesView } from './views/schedules/schedules.tsx';
-import { Palette } from './views/palette/palette.tsx';
 
 export function App({ board }: { readonly board: Board }) {
   return (
@@ -39,7 +39,7 @@ export function App({ board }: { readonly board: Board }) {
 }
 
 function Sheet() {
-  const here = useCell(useBoard().place);
+  const here = useBoard().place.value;
   const where = 'id' in here ? `${here.page} ${here.id}` : here.page;
   const seen = useRef(where);
   useEffect(() => document.querySelector<HTMLElement>(':popover-open')?.hidePopover(), [here]);
@@ -54,16 +54,7 @@ function Sheet() {
   return (
     <main class="sheet" id="main">
       <FrontNote />
-      <ErrorBoundary
-        key={where}
-        fallbackRender={() => (
-          <Empty title="Something went wrong on this page">
-            <Button onClick={() => location.reload()}>Load the page again</Button>
-          </Empty>
-        )}
-      >
-        <View key={where} place={here} />
-      </ErrorBoundary>
+      <View key={where} place={here} />
     </main>
   );
 }
@@ -86,6 +77,14 @@ const VIEWS: Readonly<Record<Page, typeof JobsView>> = {
 };
 
 function View({ place }: { readonly place: Place }) {
+  const [error] = useErrorBoundary((thrown) => reportError(thrown)) as [unknown, unknown];
+  if (error !== undefined) {
+    return (
+      <Empty title="Something went wrong on this page">
+        <Button onClick={() => location.reload()}>Load the page again</Button>
+      </Empty>
+    );
+  }
   if (place.page === 'job') return <JobView key={place.id} id={place.id} />;
   if (place.page === 'queue') return <QueueView name={place.id} query={place.query} />;
   if (place.page === 'unknown') {
@@ -103,14 +102,14 @@ function View({ place }: { readonly place: Place }) {
 }
 
 function Overlay() {
-  const open = useCell(useBoard().overlay);
+  const open = useBoard().overlay.value;
   useShortcuts();
   if (open === undefined) return null;
   return open === 'search' ? <Palette /> : <ShortcutHelp />;
 }
 
 function Notices() {
-  const all = useCell(useBoard().notices);
+  const all = useBoard().notices.value;
   return (
     <div class="notices" role="status" aria-live="polite">
       {all.map(({ id, text, bad }) => (

@@ -1,26 +1,25 @@
 /** The state that all views of a page share: the session, live data and the current place. Created when the page opens. */
+import { signal, type Signal } from '@preact/signals';
+
+import { connect } from '../../../shared/client/connection.ts';
+import type { LogChanges, LogEvent } from '../../../shared/history/api.ts';
+import type { JobSummary } from '../../../shared/jobs/schemas.ts';
+import type { Overview } from '../../../shared/queues/schemas.ts';
 import type { Mount } from '../../http/mount.ts';
-import { createApi } from './api.ts';
-import type { Api } from './api.ts';
-import { everySecond, newClaimId, nowMs, random, wait } from './browser-ports.ts';
-import { changeMemory } from './change-memory.ts';
-import type { ChangeMemory } from './change-memory.ts';
-import { withSwitches } from './health.ts';
-import { followStream } from './live-stream.ts';
-import type { Connection } from './live-stream.ts';
-import { watchPageUse } from './page-use.ts';
-import { cell } from './parts/cell.ts';
-import type { Cell } from './parts/cell.ts';
-import { stored } from './parts/stored.ts';
-import { placeOf } from './router.ts';
-import type { Place } from './router.ts';
-import { goToSignIn } from './session.ts';
 import type { AskedAction } from './asked-action.ts';
-import type { BoardEvent, Change, JobSummary, Overview, Session } from './wire.ts';
+import { everySecond, newClaimId, nowMs, random, wait } from './browser-ports.ts';
+import { changeMemory, type ChangeMemory } from './change-memory.ts';
+import { withSwitches } from './health.ts';
+import { followStream, type Connection } from './live-stream.ts';
+import { watchPageUse } from './page-use.ts';
+import { stored } from './parts/stored.ts';
+import type { Call } from './problem.ts';
+import { placeOf, type Place } from './router.ts';
+import { goToSignIn, type Session } from './session.ts';
 
 export interface FreshChange {
   /** Contains each event once, even if the stream sends it twice. */
-  readonly events: readonly BoardEvent[];
+  readonly events: readonly LogEvent[];
   readonly jobs: readonly JobSummary[];
 }
 
@@ -31,33 +30,35 @@ export interface Notice {
 }
 
 export interface Board {
-  readonly api: Api;
+  readonly call: Call;
   readonly session: Session;
   readonly mount: Mount;
   readonly may: (scope: string) => boolean;
   readonly memory: ChangeMemory;
-  readonly overview: Cell<Overview | undefined>;
+  readonly overview: Signal<Overview | undefined>;
   /** Why the overview could not be loaded. */
-  readonly overviewFailure: Cell<unknown>;
+  readonly overviewFailure: Signal<unknown>;
   /** Loads the overview and the data of all views again. */
   readonly reload: () => void;
-  readonly connection: Cell<Connection>;
+  readonly connection: Signal<Connection>;
   /** Grows when loaded data may have missed a change; views then load again. 0: wait a moment before the first load. */
-  readonly generation: Cell<number>;
+  readonly generation: Signal<number>;
   /** Milliseconds of the server's clock, updated every second. */
-  readonly clock: Cell<number>;
+  readonly clock: Signal<number>;
   /** Events since the page opened, newest first, at most a thousand. */
-  readonly latest: Cell<readonly BoardEvent[]>;
-  readonly place: Cell<Place>;
-  readonly notices: Cell<readonly Notice[]>;
-  readonly asked: Cell<AskedAction | undefined>;
-  readonly overlay: Cell<'search' | 'shortcuts' | undefined>;
+  readonly latest: Signal<readonly LogEvent[]>;
+  readonly place: Signal<Place>;
+  readonly notices: Signal<readonly Notice[]>;
+  readonly asked: Signal<AskedAction | undefined>;
+  /** Opens the dialog of an action. */
+  readonly ask: (action: AskedAction) => void;
+  readonly overlay: Signal<'search' | 'shortcuts' | undefined>;
   /** The pinned filters; see `usePins`. */
-  readonly pins: Cell<string>;
+  readonly pins: Signal<string>;
   /** `light`, `dark`, or empty to follow the system. */
-  readonly theme: Cell<string>;
+  readonly theme: Signal<string>;
   /** Not empty if the person has turned the single-key shortcuts off. */
-  readonly keysOff: Cell<string>;
+  readonly keysOff: Signal<string>;
   /** Opens a place of the board; see `router.ts`. */
   readonly go: (path: string, how?: 'push' | 'replace') => void;
   readonly notify: (text: string, bad?: boolean) => void;
@@ -70,20 +71,20 @@ const STREAM_HEAD_START_MS = 400;
 const NOTICE_MS = 6000;
 const LATEST_EVENTS = 1000;
 
-export function createBoard(session: Session, mount: Mount, theme: Cell<string>): Board {
+export function createBoard(session: Session, mount: Mount, theme: Signal<string>): Board {
   const listeners = new Set<(change: FreshChange) => void>();
   const memory = changeMemory();
-  const overview = cell<Overview | undefined>(undefined);
-  const overviewFailure = cell<unknown>(undefined);
-  const connection = cell<Connection>('connecting');
-  const generation = cell(0);
-  const clock = cell(nowMs());
-  const latest = cell<readonly BoardEvent[]>([]);
+  const overview = signal<Overview | undefined>(undefined);
+  const overviewFailure = signal<unknown>(undefined);
+  const connection = signal<Connection>('connecting');
+  const generation = signal(0);
+  const clock = signal(nowMs());
+  const latest = signal<readonly LogEvent[]>([]);
   const here = (): Place => placeOf(location.pathname.slice(mount.board.length), location.search);
-  const place = cell(here());
-  const notices = cell<readonly Notice[]>([]);
-  const asked = cell<AskedAction | undefined>(undefined);
-  const overlay = cell<'search' | 'shortcuts' | undefined>(undefined);
+  const place = signal(here());
+  const notices = signal<readonly Notice[]>([]);
+  const asked = signal<AskedAction | undefined>(undefined);
+  const overlay = signal<'search' | 'shortcuts' | undefined>(undefined);
   let aheadMs = 0;
   let lastNotice = 0;
   let hasSent = false;
@@ -91,27 +92,42 @@ export function createBoard(session: Session, mount: Mount, theme: Cell<string>)
 
   const takeOverview = (seen: Overview): void => {
     aheadMs = Date.parse(seen.at) - nowMs();
-    clock.set(nowMs() + aheadMs);
-    overview.set(seen);
-    overviewFailure.set(undefined);
+    clock.value = nowMs() + aheadMs;
+    overview.value = seen;
+    overviewFailure.value = undefined;
   };
-  const api = createApi({
-    fetch: (path, init) =>
-      fetch(mount.api + path, init).finally(() => (hasSent ||= 'body' in init)),
-    signedOut,
+  const { send } = connect({
+    url: location.origin + mount.api,
+    async fetch(request) {
+      const response = await fetch(request).finally(() => (hasSent ||= request.method !== 'GET'));
+      if (response.status === 401) signedOut();
+      return response;
+    },
   });
+  // A person sees a failure at once, and decides whether to try again. A caller that asks for more attempts gets a key.
+  const call: Call = async (name, input, options) =>
+    (
+      await send(
+        name,
+        input,
+        options?.maxAttempts ? options : { ...options, maxAttempts: 1, keyed: false },
+      )
+    ).value;
   const loadOverview = (): void =>
-    void api.get<Overview>('/v1/overview').then(takeOverview, overviewFailure.set);
+    void call('readOverview', {}).then(
+      takeOverview,
+      (error: unknown) => void (overviewFailure.value = error),
+    );
   const renew = (): void => {
-    generation.set(generation.get() + 1);
+    generation.value = generation.peek() + 1;
     loadOverview();
   };
-  const applyChange = (change: Change): void => {
+  const applyChange = (change: LogChanges): void => {
     const events = memory.take(change);
     if (events.length > 0)
-      latest.set([...events.toReversed(), ...latest.get()].slice(0, LATEST_EVENTS));
-    const seen = overview.get();
-    if (seen !== undefined) overview.set(withSwitches(seen, events));
+      latest.value = [...events.toReversed(), ...latest.peek()].slice(0, LATEST_EVENTS);
+    const seen = overview.peek();
+    if (seen !== undefined) overview.value = withSwitches(seen, events);
     for (const listener of listeners) listener({ events, jobs: change.jobs });
   };
 
@@ -134,33 +150,33 @@ export function createBoard(session: Session, mount: Mount, theme: Cell<string>)
     {
       message({ event, data }) {
         if (event === 'reset') renew();
-        else if (event === 'change') applyChange(JSON.parse(data) as Change);
+        else if (event === 'change') applyChange(JSON.parse(data) as LogChanges);
         else if (event === 'overview') takeOverview(JSON.parse(data) as Overview);
       },
-      connection: connection.set,
+      connection: (state) => void (connection.value = state),
       fresh: renew,
       signedOut,
     },
     open.signal,
   );
   void wait(STREAM_HEAD_START_MS).then(() => {
-    if (generation.get() === 0) renew();
+    if (generation.peek() === 0) renew();
   });
   // Behind a front, the stream covers only one database. So load again after each action, and on each new page.
-  place.watch(() => overview.get()?.live_database && loadOverview());
+  place.subscribe(() => overview.peek()?.live_database && loadOverview());
   everySecond(() => {
-    clock.set(nowMs() + aheadMs);
-    if (hasSent && overview.get()?.live_database) renew();
+    clock.value = nowMs() + aheadMs;
+    if (hasSent && overview.peek()?.live_database) renew();
     hasSent = false;
   });
   addEventListener('popstate', () => {
-    asked.set(undefined);
-    overlay.set(undefined);
-    place.set(here());
+    asked.value = undefined;
+    overlay.value = undefined;
+    place.value = here();
   });
 
   return {
-    api,
+    call,
     session,
     mount,
     may: (scope) => session.scopes.includes(scope),
@@ -175,6 +191,7 @@ export function createBoard(session: Session, mount: Mount, theme: Cell<string>)
     place,
     notices,
     asked,
+    ask: (action) => void (asked.value = action),
     overlay,
     pins: stored('pins'),
     theme,
@@ -183,14 +200,14 @@ export function createBoard(session: Session, mount: Mount, theme: Cell<string>)
       const address = mount.board + path;
       if (how === 'push') history.pushState(null, '', address);
       else history.replaceState(null, '', address);
-      place.set(here());
+      place.value = here();
     },
     notify(text, bad = false) {
       lastNotice += 1;
       const notice = { id: lastNotice, text, bad };
-      notices.set([...notices.get(), notice]);
-      void wait(NOTICE_MS).then(() =>
-        notices.set(notices.get().filter(({ id }) => id !== notice.id)),
+      notices.value = [...notices.peek(), notice];
+      void wait(NOTICE_MS).then(
+        () => (notices.value = notices.peek().filter(({ id }) => id !== notice.id)),
       );
     },
     onChange(listener) {

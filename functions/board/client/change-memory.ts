@@ -2,13 +2,14 @@
  * Remembers what the stream has sent: the ids of its events, and the newest state of each job. A list that was requested before
  * a change arrived must not undo that change. An event that comes twice, first early and then settled, counts once.
  */
-import type { BoardEvent, Change, JobSummary } from './wire.ts';
+import type { LogChanges, LogEvent } from '../../../shared/history/api.ts';
+import type { JobSummary } from '../../../shared/jobs/schemas.ts';
 
 export interface ChangeMemory {
   /** Grows with each change. Read it before sending a request. */
   readonly mark: () => number;
   /** Stores a change, and returns its events that are new. */
-  readonly take: (change: Change) => readonly BoardEvent[];
+  readonly take: (change: LogChanges) => readonly LogEvent[];
   /** The current state of all jobs that changed since a mark. The answer to a request from that time may be older. */
   readonly changedSince: (mark: number) => readonly JobSummary[];
 }

@@ -1,6 +1,6 @@
 /** Describes an event in words: what happened, and the most useful details. */
+import type { LogEvent } from '../../../shared/history/api.ts';
 import { words } from './parts/format.ts';
-import type { BoardEvent } from './wire.ts';
 
 export type Tone = 'plain' | 'good' | 'bad' | 'warn' | 'active';
 
@@ -47,7 +47,7 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   signalled: ['Signal', 'active'],
 };
 
-export function describeEvent({ type, details }: Pick<BoardEvent, 'type' | 'details'>): EventText {
+export function describeEvent({ type, details }: Pick<LogEvent, 'type' | 'details'>): EventText {
   const [what, tone] = (Object.hasOwn(PHRASES, type) ? PHRASES[type] : undefined) ?? [
     words(type),
     'plain',

@@ -1,7 +1,9 @@
 /** The state of a queue. Age counts more than depth: a long queue that moves is fine, but one old job may mean trouble. */
+import type { CappedCount } from '../../../shared/api/fields.ts';
+import type { LogEvent } from '../../../shared/history/api.ts';
+import type { Overview, QueueOverview } from '../../../shared/queues/schemas.ts';
 import type { Stats } from '../../../shared/stats/api.ts';
 import { secondsSince } from './parts/format.ts';
-import type { BoardEvent, Count, Overview, QueueHealth } from './wire.ts';
 
 /** In the order of how much a queue needs a person. */
 const HEALTHS = ['dead', 'circuit_open', 'late', 'person', 'paused', 'well'] as const;
@@ -11,7 +13,7 @@ export const LATE_SECONDS = 5 * 60;
 /** A queue that finished a job within this time is not idle. */
 const BUSY_SECONDS = 5 * 60;
 
-export function healthOf(queue: QueueHealth, nowMs: number): (typeof HEALTHS)[number] {
+export function healthOf(queue: QueueOverview, nowMs: number): (typeof HEALTHS)[number] {
   const { push_resume_at, oldest_due_at } = queue;
   if (queue.dead.count > 0) return 'dead';
   if (queue.paused !== null) return 'paused';
@@ -21,7 +23,7 @@ export function healthOf(queue: QueueHealth, nowMs: number): (typeof HEALTHS)[nu
 }
 
 /** Whether no job is due or running, and none has finished for a few minutes. */
-export function isIdle(queue: QueueHealth, hour: Stats, nowMs: number): boolean {
+export function isIdle(queue: QueueOverview, hour: Stats, nowMs: number): boolean {
   if (queue.oldest_due_at !== null || queue.running.count > 0) return false;
   const done = hour.parts.find(({ name }) => name === queue.name)?.done ?? [];
   const firstRecent = (secondsSince(hour.from, nowMs) - BUSY_SECONDS) / hour.step_seconds;
@@ -29,9 +31,9 @@ export function isIdle(queue: QueueHealth, hour: Stats, nowMs: number): boolean 
 }
 
 /** Sorts queues in trouble first, the worst on top. Healthy queues are sorted by name, so that they stay in place. */
-export function byNeed(nowMs: number): (left: QueueHealth, right: QueueHealth) => number {
-  const rank = (queue: QueueHealth): number => HEALTHS.indexOf(healthOf(queue, nowMs));
-  const wait = ({ oldest_due_at: since }: QueueHealth): number =>
+export function byNeed(nowMs: number): (left: QueueOverview, right: QueueOverview) => number {
+  const rank = (queue: QueueOverview): number => HEALTHS.indexOf(healthOf(queue, nowMs));
+  const wait = ({ oldest_due_at: since }: QueueOverview): number =>
     Math.max(LATE_SECONDS, since === null ? 0 : secondsSince(since, nowMs));
   return (left, right) =>
     rank(left) - rank(right) ||
@@ -40,8 +42,11 @@ export function byNeed(nowMs: number): (left: QueueHealth, right: QueueHealth) =
     left.name.localeCompare(right.name);
 }
 
-export function total(queues: readonly QueueHealth[], pick: (queue: QueueHealth) => Count): Count {
-  return queues.reduce<Count>(
+export function total(
+  queues: readonly QueueOverview[],
+  pick: (queue: QueueOverview) => CappedCount,
+): CappedCount {
+  return queues.reduce<CappedCount>(
     (sum, queue) => ({
       count: sum.count + pick(queue).count,
       capped: sum.capped || pick(queue).capped,
@@ -51,7 +56,7 @@ export function total(queues: readonly QueueHealth[], pick: (queue: QueueHealth)
 }
 
 /** Applies pauses from the event stream at once, without waiting for the next overview. They explain why nothing moves. */
-export function withSwitches(seen: Overview, events: readonly BoardEvent[]): Overview {
+export function withSwitches(seen: Overview, events: readonly LogEvent[]): Overview {
   const switches = events.filter(({ type }) => type === 'paused' || type === 'resumed');
   if (switches.length === 0) return seen;
   const paused = new Map(switches.map((event) => [event.queue, pauseOf(event)]));
@@ -64,7 +69,7 @@ export function withSwitches(seen: Overview, events: readonly BoardEvent[]): Ove
   };
 }
 
-function pauseOf({ type, at, actor, details }: BoardEvent): QueueHealth['paused'] {
+function pauseOf({ type, at, actor, details }: LogEvent): QueueOverview['paused'] {
   if (type === 'resumed') return null;
   const reason =
     typeof details === 'object' && details !== null && 'reason' in details

@@ -1,22 +1,11 @@
-/**
- * Hooks with which views read the board's state and load their data.
- *
- * An effect with a clean-up must be a `useLayoutEffect`. hono starts a `useEffect` one frame later, and never cleans it up
- * if an input changes or the view closes before then. Its `useSyncExternalStore` has the same fault.
- */
-import {
-  createContext,
-  useCallback,
-  useContext,
-  useLayoutEffect,
-  useRef,
-  useState,
-} from 'hono/jsx/dom';
+/** Hooks with which views read the board's state and load their data. */
+import { createContext } from 'preact';
+import { useCallback, useContext, useLayoutEffect, useRef, useState } from 'preact/hooks';
 
+import type { CallName } from '../../../shared/api/calls.ts';
+import type { ApiInput, ApiResult } from '../../../shared/client/connection.ts';
 import type { Board, FreshChange } from './board-state.ts';
-import type { Cell } from './parts/cell.ts';
 import { EMPTY_LIST, withChanges, withPage, type JobList, type ListKind } from './job-list.ts';
-import type { JobPage } from './wire.ts';
 
 export const BoardContext = createContext<Board | undefined>(undefined);
 
@@ -24,17 +13,6 @@ export function useBoard(): Board {
   const board = useContext(BoardContext);
   if (board === undefined) throw new Error('This view is not inside a BoardContext.');
   return board;
-}
-
-export function useCell<T>(watched: Cell<T>): T {
-  const value = watched.get();
-  const [, setTurn] = useState(0);
-  useLayoutEffect(() => {
-    const update = (): void => setTurn((last) => last + 1);
-    if (!Object.is(value, watched.get())) update();
-    return watched.watch(update);
-  }, [watched]);
-  return value;
 }
 
 /** Calls the listener with each change while the view is shown. It always calls the newest listener. */
@@ -52,7 +30,7 @@ export function useTicks(listener: () => void): void {
   latest.current = listener;
   useLayoutEffect(
     () =>
-      clock.watch(() => {
+      clock.subscribe(() => {
         if (!document.hidden) latest.current();
       }),
     [clock],
@@ -60,43 +38,46 @@ export function useTicks(listener: () => void): void {
 }
 
 export interface Loaded<T> {
-  /** The last answer for this path. */
+  /** The last answer for this input. */
   readonly value: T | undefined;
   readonly error: unknown;
   readonly reload: () => void;
 }
 
-/** Loads a path, and loads it again when the stream starts anew. The old value stays visible until the new one arrives. */
-export function useLoaded<T>(path: string): Loaded<T> & Pick<Pages, 'isBusy'> {
-  const { api, generation } = useBoard();
-  const era = useCell(generation);
+/** Makes a call, and makes it again when the stream starts anew. The old value stays visible until the new one arrives. */
+export function useLoaded<Name extends CallName>(
+  name: Name,
+  input: ApiInput<Name>,
+): Loaded<ApiResult<Name>> & Pick<Pages, 'isBusy'> {
+  const { call, generation } = useBoard();
+  const key = JSON.stringify([name, input]);
+  const era = generation.value;
   const [turn, setTurn] = useState(0);
   const [state, setState] = useState<{
-    readonly path: string;
-    readonly value?: T | undefined;
+    readonly key: string;
+    readonly value?: ApiResult<Name> | undefined;
     readonly error?: unknown;
-  }>({ path });
+  }>({ key });
   const running = useRef<AbortController | undefined>(undefined);
   useLayoutEffect(() => {
     if (era === 0) return undefined;
     const gone = new AbortController();
     running.current = gone;
-    api
-      .get<T>(path, gone.signal)
+    call(name, input, { signal: gone.signal })
       .finally(() => {
         if (running.current === gone) running.current = undefined;
       })
       .then(
-        (value) => setState({ path, value }),
+        (value) => setState({ key, value }),
         (error: unknown) => {
           if (!gone.signal.aborted) {
-            setState((was) => ({ path, value: was.path === path ? was.value : undefined, error }));
+            setState((was) => ({ key, value: was.key === key ? was.value : undefined, error }));
           }
         },
       );
     return () => gone.abort();
-  }, [path, era, turn]);
-  const isOurs = state.path === path;
+  }, [key, era, turn]);
+  const isOurs = state.key === key;
   return {
     value: isOurs ? state.value : undefined,
     error: isOurs ? state.error : undefined,
@@ -127,7 +108,7 @@ export function usePages(
   next: string | null,
   read: (cursor: string | null, signal: AbortSignal) => Promise<() => void>,
 ): Pages {
-  const era = useCell(useBoard().generation);
+  const era = useBoard().generation.value;
   const [turn, setTurn] = useState(0);
   const [error, setError] = useState<unknown>(undefined);
   const [loading, setLoading] = useState(true);
@@ -167,14 +148,17 @@ export interface LiveList extends Pages {
   readonly list: JobList;
 }
 
-/** A paged list of jobs that the stream keeps up to date. `path` names the list; the cursor is added to it. */
-export function useJobList(path: string, kind: ListKind): LiveList {
-  const { api, memory } = useBoard();
+/** The jobs that need a person, page by page. The stream keeps them up to date. */
+export function useEscalations(queue: string | undefined, kind: ListKind): LiveList {
+  const { call, memory } = useBoard();
   const [list, setList] = useState<JobList>(EMPTY_LIST);
-  const pages = usePages([path], list.next, async (cursor, signal) => {
+  const pages = usePages([queue], list.next, async (cursor, signal) => {
     const mark = memory.mark();
-    const from = cursor === null ? path : `${path}&cursor=${encodeURIComponent(cursor)}`;
-    const page = await api.get<JobPage>(from, signal);
+    const page = await call(
+      'listEscalations',
+      { queue, limit: 50, cursor: cursor ?? undefined },
+      { signal },
+    );
     const read = { rows: page.jobs, next: page.next_cursor };
     return () =>
       setList((was) => {

@@ -1,5 +1,5 @@
 /** A partly loaded, sorted list of jobs that is updated when jobs change. */
-import type { JobSummary } from './wire.ts';
+import type { JobSummary } from '../../../shared/jobs/schemas.ts';
 
 export interface ListKind {
   /** Whether a job belongs to the list. */

@@ -1,6 +1,7 @@
-import { useLayoutEffect, useRef, useState } from 'hono/jsx/dom';
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 
-import type { Api } from './api.ts';
+import type { ApiInput } from '../../../shared/client/connection.ts';
+import type { LogEvent } from '../../../shared/history/api.ts';
 import { useBoard, useChanges, usePages, type Pages } from './hooks.ts';
 import {
   fitsLog,
@@ -10,18 +11,12 @@ import {
   type LogFilter,
   type LogList,
 } from './log-list.ts';
-import { withQuery } from './router.ts';
-import type { BoardEvent } from './wire.ts';
+import type { Call } from './problem.ts';
 
-const PAGE_SIZE = '100';
+const PAGE_SIZE = 100;
 /** Maximum number of pages that one search reads before it reports that it has found nothing yet. */
 const MAX_PAGES = 5;
 const NONE: LogList = { events: [], older: null };
-
-interface LogPage {
-  readonly events: readonly BoardEvent[];
-  readonly next_cursor: string | null;
-}
 
 export interface LiveLog extends Pages {
   readonly list: LogList;
@@ -29,15 +24,15 @@ export interface LiveLog extends Pages {
 
 /** The event log, newest first. Older pages load on demand, and the stream adds new events. */
 export function useLiveLog({ queue, actor, type }: LogFilter): LiveLog {
-  const { api } = useBoard();
+  const { call } = useBoard();
   const inputs = [queue, actor, type];
   const [list, setList] = useState<LogList>(NONE);
   /** Events that arrived since the newest page was requested. */
-  const news = useRef<readonly BoardEvent[]>([]);
+  const news = useRef<readonly LogEvent[]>([]);
   useLayoutEffect(() => setList(NONE), inputs);
   const pages = usePages(inputs, list.older, async (from, signal) => {
     if (from === null) news.current = [];
-    const page = await readDown(api, { queue, actor, type }, from, signal);
+    const page = await readDown(call, { queue, actor, type }, from, signal);
     return () =>
       setList((was) => (from === null ? withNews(page, news.current) : withOlder(was, page)));
   });
@@ -53,20 +48,15 @@ export function useLiveLog({ queue, actor, type }: LogFilter): LiveLog {
 
 /** Reads pages until one has a matching event, but only a few. */
 async function readDown(
-  api: Api,
+  call: Call,
   filter: LogFilter,
   from: string | null,
   signal: AbortSignal,
 ): Promise<LogList> {
   let older = from;
   for (let pages = 1; ; pages += 1) {
-    const path = withQuery('/v1/events', {
-      order: 'newest',
-      ...filter,
-      limit: PAGE_SIZE,
-      cursor: older ?? undefined,
-    });
-    const page = await api.get<LogPage>(path, signal);
+    const input = { ...filter, order: 'newest', limit: PAGE_SIZE, cursor: older ?? undefined };
+    const page = await call('readEventLog', input as ApiInput<'readEventLog'>, { signal });
     const events = page.events.filter((event) => fitsLog(filter, event));
     older = page.next_cursor;
     if (events.length > 0 || older === null || pages === MAX_PAGES) return { events, older };

@@ -4,9 +4,8 @@
  *
  * On some platforms, an open stream makes the server poll the database. There, a quiet and unused page pauses its stream.
  */
-import { EventStreamParser } from '../../../shared/lib/event-stream.ts';
-import type { StreamMessage } from '../../../shared/lib/event-stream.ts';
-import type { Change } from './wire.ts';
+import type { LogChanges } from '../../../shared/history/api.ts';
+import { EventStreamParser, type StreamMessage } from '../../../shared/lib/event-stream.ts';
 
 export type Connection = 'connecting' | 'live' | 'paused' | 'lost';
 
@@ -106,7 +105,7 @@ export function pause(failures: number, retryMs: number | undefined, random: num
 }
 
 function hasEvents({ event, data }: StreamMessage): boolean {
-  return event === 'change' && (JSON.parse(data) as Change).events.length > 0;
+  return event === 'change' && (JSON.parse(data) as LogChanges).events.length > 0;
 }
 
 /** @param take returns whether to read on */

@@ -1,9 +1,9 @@
 /** The event log from the newest event down to a certain place. New events are added. */
-import type { BoardEvent } from './wire.ts';
+import type { LogEvent } from '../../../shared/history/api.ts';
 
 export interface LogList {
   /** Newest first, without duplicates. */
-  readonly events: readonly BoardEvent[];
+  readonly events: readonly LogEvent[];
   /** Cursor of the next older page. Null: everything is loaded. */
   readonly older: string | null;
 }
@@ -18,7 +18,7 @@ export interface LogFilter {
 export const MAX_LISTED_EVENTS = 1000;
 
 /** Heartbeats only show when the filter asks for them, because there are so many. */
-export function fitsLog({ queue, actor, type }: LogFilter, event: BoardEvent): boolean {
+export function fitsLog({ queue, actor, type }: LogFilter, event: LogEvent): boolean {
   return (
     (queue === undefined || event.queue === queue) &&
     (actor === undefined || event.actor === actor) &&
@@ -29,7 +29,7 @@ export function fitsLog({ queue, actor, type }: LogFilter, event: BoardEvent): b
 /** Adds new events. If the list gets too long, the oldest are dropped. */
 export function withNews(
   list: LogList,
-  events: readonly BoardEvent[],
+  events: readonly LogEvent[],
   most = MAX_LISTED_EVENTS,
 ): LogList {
   if (events.length === 0) return list;
@@ -48,13 +48,13 @@ export function withOlder(list: LogList, page: LogList): LogList {
   return { events: inOrder(list.events, page.events), older: page.older };
 }
 
-function inOrder(known: readonly BoardEvent[], more: readonly BoardEvent[]): readonly BoardEvent[] {
+function inOrder(known: readonly LogEvent[], more: readonly LogEvent[]): readonly LogEvent[] {
   const all = new Map([...known, ...more].map((event) => [event.id, event]));
   return [...all.values()].toSorted(newestFirst);
 }
 
 /** Returns the cursors of events, in the order of the log. */
-function places(events: readonly BoardEvent[]): readonly string[] {
+function places(events: readonly LogEvent[]): readonly string[] {
   return events.flatMap(({ cursor }) => cursor ?? []).toSorted(byPlace);
 }
 
@@ -70,7 +70,7 @@ function byPlace(left: string, right: string): number {
   return ours < theirs ? -1 : 1;
 }
 
-function newestFirst(left: BoardEvent, right: BoardEvent): number {
+function newestFirst(left: LogEvent, right: LogEvent): number {
   if (left.at !== right.at) return left.at < right.at ? 1 : -1;
   if (left.id.charAt(0) !== right.id.charAt(0)) return 0;
   return Number(right.id.slice(1)) - Number(left.id.slice(1));

@@ -1,5 +1,14 @@
 import type { Mount } from '../../http/mount.ts';
-import type { Session } from './wire.ts';
+
+/** The session, as `GET /board/session` returns it. */
+export interface Session {
+  readonly actor: string;
+  readonly scopes: readonly string[];
+  /** The only queues that this person may see. Null: all. */
+  readonly queues: readonly string[] | null;
+  /** When the session ends. Null: the app around the board has signed the person in. */
+  readonly expires_at: string | null;
+}
 
 /** Returns the session of this browser. Without one, it opens the sign-in page and never resolves. */
 export async function readSession(mount: Mount): Promise<Session> {

@@ -1,10 +1,10 @@
-import { useBoard, useCell } from '../hooks.ts';
+import { useBoard } from '../hooks.ts';
 import { Button } from '../parts/parts.tsx';
 
 /** With several databases: says which one is live, and which are down. */
 export function FrontNote() {
   const { overview, reload } = useBoard();
-  const { live_database: live, databases_left_out: down } = useCell(overview) ?? {};
+  const { live_database: live, databases_left_out: down } = overview.value ?? {};
   return live === undefined ? null : (
     <p class={down ? 'note watch' : 'note'} role="status">
       <span>

@@ -1,6 +1,6 @@
 import type { IconName } from '../parts/icon.tsx';
 import type { Page } from '../router.ts';
-import type { Session } from '../wire.ts';
+import type { Session } from '../session.ts';
 
 export interface MenuEntry {
   readonly page: Page;

@@ -1,6 +1,6 @@
-import { useLayoutEffect } from 'hono/jsx/dom';
+import { useLayoutEffect } from 'preact/hooks';
 
-import { useBoard, useCell } from '../hooks.ts';
+import { useBoard } from '../hooks.ts';
 import { Modal } from '../parts/modal.tsx';
 import { PAGE_NAMES, pathTo } from '../router.ts';
 import { menuFor } from './menu.ts';
@@ -14,16 +14,16 @@ export function useShortcuts(): void {
     let afterG = false;
     const handle = ({ key, metaKey, ctrlKey, altKey, target }: KeyboardEvent): boolean => {
       if ((metaKey || ctrlKey) && key === 'k') {
-        overlay.set('search');
+        overlay.value = 'search';
         return true;
       }
       const typing = (target as Element).matches(TEXT_INPUTS);
-      if (typing || metaKey || ctrlKey || altKey || keysOff.get() !== '') return false;
+      if (typing || metaKey || ctrlKey || altKey || keysOff.peek() !== '') return false;
       const entry = menuFor(session).find(({ letter }) => afterG && letter === key);
       afterG = key === 'g';
       if (entry !== undefined) go(pathTo(entry.page));
-      else if (key === '?') overlay.set('shortcuts');
-      else if (key === '/') overlay.set('search');
+      else if (key === '?') overlay.value = 'shortcuts';
+      else if (key === '/') overlay.value = 'search';
       else return false;
       return true;
     };
@@ -39,8 +39,8 @@ export function useShortcuts(): void {
 
 export function ShortcutHelp() {
   const { session, keysOff, overlay } = useBoard();
-  const on = useCell(keysOff) === '';
-  const close = (): void => overlay.set(undefined);
+  const on = keysOff.value === '';
+  const close = (): void => void (overlay.value = undefined);
   const rows = [
     ['Search or jump to', '/', 'Ctrl K'],
     ['Move in a list', '↑', '↓', 'j', 'k'],
@@ -71,7 +71,7 @@ export function ShortcutHelp() {
             type="checkbox"
             class="check"
             checked={on}
-            onChange={() => keysOff.set(on ? '1' : '')}
+            onChange={() => (keysOff.value = on ? '1' : '')}
           />
           Use /, ? and g as shortcuts
         </label>

@@ -1,5 +1,5 @@
 import { total } from '../health.ts';
-import { useBoard, useCell } from '../hooks.ts';
+import { useBoard } from '../hooks.ts';
 import { counted } from '../parts/format.ts';
 import { Icon } from '../parts/icon.tsx';
 import { Button, Link } from '../parts/parts.tsx';
@@ -31,8 +31,8 @@ const THEMES = [
 /** The side bar. On phones it becomes the top and bottom bars. */
 export function SideBar() {
   const { session, overlay, connection, overview } = useBoard();
-  const state = useCell(connection);
-  const isPartlyLive = useCell(overview)?.live_database !== undefined && state === 'live';
+  const state = connection.value;
+  const isPartlyLive = overview.value?.live_database !== undefined && state === 'live';
   const menu = menuFor(session);
   return (
     <header class="side">
@@ -44,7 +44,7 @@ export function SideBar() {
         type="button"
         class="find"
         aria-label="Search or jump to, Ctrl K"
-        onClick={() => overlay.set('search')}
+        onClick={() => (overlay.value = 'search')}
       >
         <Icon name="search" />
         <span>Search or jump to</span> <kbd>Ctrl K</kbd>
@@ -77,7 +77,7 @@ export function SideBar() {
           <span class="clip">{session.actor}</span>
         </div>
         <div>
-          <Button class="link" onClick={() => overlay.set('shortcuts')}>
+          <Button class="link" onClick={() => (overlay.value = 'shortcuts')}>
             Shortcuts
           </Button>
           <SignOut />
@@ -96,8 +96,8 @@ export function SideBar() {
 
 function PageLink({ page, icon, count }: MenuEntry) {
   const { overview, place } = useBoard();
-  const here = useCell(place).page;
-  const queues = useCell(overview)?.queues ?? [];
+  const here = place.value.page;
+  const queues = overview.value?.queues ?? [];
   const jobs = count && total(queues, (queue) => queue[count]);
   return (
     <Link to={pathTo(page)} current={(PARENTS[here] ?? here) === page}>
@@ -134,7 +134,7 @@ function Pins() {
 
 function ThemeSwitch() {
   const { theme } = useBoard();
-  const chosen = useCell(theme);
+  const chosen = theme.value;
   return (
     <fieldset class="theme" aria-label="Theme">
       {THEMES.map(({ value, label, icon }) => (
@@ -143,8 +143,8 @@ function ThemeSwitch() {
           type="button"
           title={label}
           aria-label={label}
-          aria-pressed={String(value === chosen)}
-          onClick={() => theme.set(value)}
+          aria-pressed={value === chosen}
+          onClick={() => (theme.value = value)}
         >
           <Icon name={icon} />
         </button>

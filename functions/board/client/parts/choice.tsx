@@ -13,7 +13,7 @@ export function Choice<Value extends string>(props: {
         <button
           key={value}
           type="button"
-          aria-pressed={String(value === props.value)}
+          aria-pressed={value === props.value}
           onClick={() => props.onChange(value)}
         >
           {props.options[value]}

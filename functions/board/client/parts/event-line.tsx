@@ -1,30 +1,34 @@
-import { memo } from 'hono/jsx/dom';
+import { useMemo } from 'preact/hooks';
 
+import type { LogEvent } from '../../../../shared/history/api.ts';
 import { describeEvent } from '../describe-event.ts';
+import { jobPath, queuePath } from '../router.ts';
 import { shortId } from './format.ts';
 import { Link, Moment } from './parts.tsx';
-import { jobPath, queuePath } from '../router.ts';
-import type { BoardEvent } from '../wire.ts';
 
 /** One event in a list: when it happened, what, to which job, and who did it. */
-export const EventLine = memo(({ event }: { readonly event: BoardEvent }) => {
+export function EventLine({ event }: { readonly event: LogEvent }) {
   const { what, detail, tone } = describeEvent(event);
-  return (
-    <li class={`event tone-${tone}`}>
-      <span class="event-time quiet">
-        <Moment at={event.at} />
-      </span>
-      <span class={`event-what tone-${tone}`}>{what}</span>
-      <span class="event-job">
-        <Subject event={event} />
-      </span>
-      <span class="event-detail">{detail}</span>
-      <span class="event-actor quiet">{event.actor}</span>
-    </li>
+  // A list has up to a thousand of these lines, and only the new ones need work.
+  return useMemo(
+    () => (
+      <li class={`event tone-${tone}`}>
+        <span class="event-time quiet">
+          <Moment at={event.at} />
+        </span>
+        <span class={`event-what tone-${tone}`}>{what}</span>
+        <span class="event-job">
+          <Subject event={event} />
+        </span>
+        <span class="event-detail">{detail}</span>
+        <span class="event-actor quiet">{event.actor}</span>
+      </li>
+    ),
+    [event],
   );
-});
+}
 
-function Subject({ event }: { readonly event: BoardEvent }) {
+function Subject({ event }: { readonly event: LogEvent }) {
   if (event.job_id !== null) {
     return (
       <Link to={jobPath(event.job_id)}>

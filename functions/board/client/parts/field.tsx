@@ -1,14 +1,14 @@
-import type { Child } from 'hono/jsx/dom';
+import type { ComponentChildren } from 'preact';
 
 import { Icon } from './icon.tsx';
 
 /** A labelled input with its hint and its problem. With `options` it is a select, with `rows` a text area. */
 export function Field(props: {
   readonly id: string;
-  readonly label: Child;
+  readonly label: ComponentChildren;
   readonly value: string;
   readonly onInput: (value: string) => void;
-  readonly hint?: Child;
+  readonly hint?: ComponentChildren;
   readonly problem?: string | undefined;
   /** Labels by value. */
   readonly options?: Readonly<Record<string, string>> | undefined;
@@ -20,7 +20,7 @@ export function Field(props: {
   const shared = {
     id,
     class: 'input',
-    'aria-invalid': problem ? 'true' : 'false',
+    'aria-invalid': Boolean(problem),
     'aria-describedby': problem || hint ? `${id}-note` : undefined,
     onInput: (event: Event) => props.onInput((event.target as HTMLInputElement).value),
     ...props.input,
@@ -52,7 +52,10 @@ export function Field(props: {
 }
 
 /** What is wrong with a field or a form. */
-export function ProblemLine(props: { readonly id?: string; readonly children?: Child }) {
+export function ProblemLine(props: {
+  readonly id?: string;
+  readonly children?: ComponentChildren;
+}) {
   return (
     <p class="problem" id={props.id} role="alert">
       <Icon name="errors" />

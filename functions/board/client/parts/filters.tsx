@@ -1,5 +1,5 @@
 /** Choices above a list. They are part of the address. */
-import { useBoard, useCell } from '../hooks.ts';
+import { useBoard } from '../hooks.ts';
 import type { Query } from '../router.ts';
 import { sentence } from './format.ts';
 
@@ -51,7 +51,7 @@ export function FilterSelect({ textOf = optionText, ...props }: SelectProps) {
 }
 
 export function QueueSelect({ value, change }: FilterProps) {
-  const seen = useCell(useBoard().overview);
+  const seen = useBoard().overview.value;
   const names = (seen?.queues ?? []).map(({ name }) => name).toSorted();
   return (
     <FilterSelect

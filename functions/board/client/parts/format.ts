@@ -1,5 +1,5 @@
 /** Formats times and counts. The texts are short; the exact value is in the title next to them. */
-import type { Count } from '../wire.ts';
+import type { CappedCount } from '../../../../shared/api/fields.ts';
 
 const MINUTE = 60;
 const HOUR = 60 * MINUTE;
@@ -42,7 +42,7 @@ export function millis(ms: number | null): string {
   return ms < 10_000 ? `${(ms / 1000).toFixed(1)} s` : span(ms / 1000);
 }
 
-export function counted({ count, capped }: Count): string {
+export function counted({ count, capped }: CappedCount): string {
   return `${wholeNumber(count)}${capped ? '+' : ''}`;
 }
 

@@ -1,8 +1,8 @@
 /** Reads and writes the JSON that people edit. */
-import { isExactJsonNumber } from '../../../../shared/lib/json.ts';
+import { isExactJsonNumber, type JsonValue } from '../../../../shared/lib/json.ts';
 
 export type ReadJson =
-  | { readonly value: unknown; readonly problem?: undefined }
+  | { readonly value: JsonValue; readonly problem?: undefined }
   | { readonly value?: undefined; readonly problem: string };
 
 const STRING_OR_NUMBER = /"(?:[^"\\]|\\.)*"|(-?\d[\d.eE+-]*)/g;
@@ -10,9 +10,9 @@ const STRING_OR_NUMBER = /"(?:[^"\\]|\\.)*"|(-?\d[\d.eE+-]*)/g;
 /** Refuses a number that JavaScript would round, as the API does. */
 export function readJson(text: string): ReadJson {
   const line = (at: number): string => `Line ${text.slice(0, at).split('\n').length}: `;
-  let value: unknown;
+  let value: JsonValue;
   try {
-    value = JSON.parse(text);
+    value = JSON.parse(text) as JsonValue;
   } catch (error) {
     const at = /position (\d+)/.exec(String(error))?.[1];
     return {

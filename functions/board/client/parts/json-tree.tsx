@@ -1,7 +1,6 @@
 /** Payloads, results and errors as a tree. */
-import { useState } from 'hono/jsx/dom';
+import { useState } from 'preact/hooks';
 
-import { useCell } from '../hooks.ts';
 import { pathTo } from '../router.ts';
 import { jsonText } from './json-text.ts';
 import { Button, CopyButton, Link } from './parts.tsx';
@@ -25,9 +24,9 @@ export function JsonSection(
   const { title, value } = props;
   const name = title.toLowerCase();
   const choice = stored(`hide_${name}`);
-  const hidden = useCell(choice) !== '';
+  const hidden = choice.value !== '';
   const action = hidden ? 'Show' : 'Hide';
-  const toggle = (): void => choice.set(hidden ? '' : 'yes');
+  const toggle = (): void => void (choice.value = hidden ? '' : 'yes');
   return (
     <section aria-label={title}>
       <div class="section-head">

@@ -1,4 +1,5 @@
-import { useLayoutEffect, useRef, type Child } from 'hono/jsx/dom';
+import type { ComponentChildren } from 'preact';
+import { useLayoutEffect, useRef } from 'preact/hooks';
 
 /** A dialog that is open while it is rendered. Afterwards the focus returns to where it was. */
 export function Modal(props: {
@@ -8,7 +9,7 @@ export function Modal(props: {
   /** A click outside closes it. Not for forms, which would lose their input. */
   readonly light?: boolean;
   readonly onClose: () => void;
-  readonly children?: Child;
+  readonly children?: ComponentChildren;
 }) {
   const dialog = useRef<HTMLDialogElement>(null);
   useLayoutEffect(() => {

@@ -1,13 +1,13 @@
-import type { Child } from 'hono/jsx/dom';
+import type { ComponentChildren } from 'preact';
 
 import { Link } from './parts.tsx';
 
 /** The top of a page. The children are its actions. The title gets the focus when the page opens. */
 export function Head(props: {
-  readonly title: Child;
+  readonly title: ComponentChildren;
   /** The page above this one. */
   readonly crumb?: { readonly name: string; readonly to: string };
-  readonly children?: Child;
+  readonly children?: ComponentChildren;
 }) {
   const { title, crumb, children } = props;
   return (
@@ -29,6 +29,6 @@ export function Head(props: {
 }
 
 /** The sentence that opens a page. Put its main point in `<strong>`. */
-export function Answer({ children }: { readonly children?: Child }) {
+export function Answer({ children }: { readonly children?: ComponentChildren }) {
   return <p class="answer">{children}</p>;
 }

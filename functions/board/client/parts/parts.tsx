@@ -1,20 +1,19 @@
 /** Small components that all views use. */
-import type { Child } from 'hono/jsx/dom';
-import { memo } from 'hono/jsx/dom';
+import type { ComponentChildren } from 'preact';
 
-import { clockTime, relative, secondsSince, sentence, shortId, span } from './format.ts';
-import { Icon } from './icon.tsx';
-import { useBoard, useCell, type LiveList } from '../hooks.ts';
+import type { JobSummary } from '../../../../shared/jobs/schemas.ts';
+import { useBoard, type LiveList } from '../hooks.ts';
 import { describe } from '../problem.ts';
 import { jobPath } from '../router.ts';
-import type { JobSummary } from '../wire.ts';
+import { clockTime, relative, secondsSince, sentence, shortId, span } from './format.ts';
+import { Icon } from './icon.tsx';
 
 /** A link within the board. It changes the view without loading the page. Other clicks, such as "new tab", work as usual. */
 export function Link(props: {
   /** A place of the board; see `router.ts`. */
   readonly to: string;
   readonly class?: string;
-  readonly children?: Child;
+  readonly children?: ComponentChildren;
   readonly current?: boolean;
   readonly label?: string;
   readonly tabindex?: number | undefined;
@@ -44,7 +43,7 @@ export function Button(props: {
   readonly class?: string;
   readonly label?: string;
   readonly onClick: () => void;
-  readonly children?: Child;
+  readonly children?: ComponentChildren;
 }) {
   return (
     <button
@@ -79,25 +78,25 @@ export function JobName(props: {
 }
 
 /** A time as "5 min ago" or "in 5 min". It is updated every second. */
-export const Ago = memo(({ at, plain }: { readonly at: string; readonly plain?: boolean }) => {
-  const now = useCell(useBoard().clock);
+export function Ago({ at, plain }: { readonly at: string; readonly plain?: boolean }) {
+  const now = useBoard().clock.value;
   return (
     <time datetime={at} title={clockTime(at, now)}>
       {plain === true ? span(secondsSince(at, now)) : relative(at, now)}
     </time>
   );
-});
+}
 
 /** A time of day. Its title shows the exact time and the age. */
-export const Moment = memo(({ at }: { readonly at: string }) => {
+export function Moment({ at }: { readonly at: string }) {
   const { clock } = useBoard();
-  const now = clock.get();
+  const now = clock.peek();
   return (
     <time datetime={at} title={`${at}, ${relative(at, now)}`}>
       {clockTime(at, now)}
     </time>
   );
-});
+}
 
 export function errorText(error: unknown): string {
   if (typeof error === 'string') return error;
@@ -121,7 +120,13 @@ export function endedWhy(ended: { readonly reason: string; readonly error: unkno
     : errorText(error);
 }
 
-export function Empty({ title, children }: { readonly title: string; readonly children?: Child }) {
+export function Empty({
+  title,
+  children,
+}: {
+  readonly title: string;
+  readonly children?: ComponentChildren;
+}) {
   return (
     <div class="empty">
       <b>{title}</b>
@@ -142,7 +147,10 @@ export function Failure(props: { readonly error: unknown; readonly retry: () => 
 }
 
 /** Shown instead of rows, or above them: an error, "Loading", or the `children` for an empty list. */
-export function ListNotice(props: { readonly live: LiveList; readonly children: Child }) {
+export function ListNotice(props: {
+  readonly live: LiveList;
+  readonly children: ComponentChildren;
+}) {
   const { list, loading, error, reload } = props.live;
   if (error !== undefined) return <Failure error={error} retry={reload} />;
   if (list.rows.length > 0) return null;
@@ -161,7 +169,7 @@ export function CopyButton(props: {
   readonly text: string;
   readonly label: string;
   readonly class?: string;
-  readonly children?: Child;
+  readonly children?: ComponentChildren;
 }) {
   const { notify } = useBoard();
   const copy = async (): Promise<void> => {

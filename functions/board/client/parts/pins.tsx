@@ -1,4 +1,4 @@
-import { useBoard, useCell } from '../hooks.ts';
+import { useBoard } from '../hooks.ts';
 import { Icon } from './icon.tsx';
 import { Button } from './parts.tsx';
 
@@ -14,11 +14,11 @@ const MAX_PINS = 12;
 /** Returns the pins, and a function that adds or removes one. */
 export function usePins(): readonly [readonly Pin[], (pin: Pin) => void] {
   const { pins } = useBoard();
-  const all = new URLSearchParams(useCell(pins));
+  const all = new URLSearchParams(pins.value);
   const toggle = ({ name, to }: Pin): void => {
     if (all.has(to)) all.delete(to);
     else all.set(to, name);
-    pins.set(new URLSearchParams([...all].slice(-MAX_PINS)).toString());
+    pins.value = new URLSearchParams([...all].slice(-MAX_PINS)).toString();
   };
   return [[...all].map(([to, name]) => ({ to, name })), toggle];
 }

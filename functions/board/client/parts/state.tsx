@@ -1,6 +1,6 @@
-import type { Child } from 'hono/jsx/dom';
+import type { ComponentChildren } from 'preact';
 
-import type { JobSummary } from '../wire.ts';
+import type { JobSummary } from '../../../../shared/jobs/schemas.ts';
 import { Icon } from './icon.tsx';
 import { waitsInStep } from './waiting-for.ts';
 
@@ -24,7 +24,7 @@ export type Look = keyof typeof LOOKS;
 export function State(props: {
   readonly look: Look;
   readonly bare?: boolean;
-  readonly children?: Child;
+  readonly children?: ComponentChildren;
 }) {
   const { icon, word } = LOOKS[props.look];
   return (

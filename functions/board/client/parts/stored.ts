@@ -1,20 +1,22 @@
-import { cell, type Cell } from './cell.ts';
+import { signal, type Signal } from '@preact/signals';
 
-/** One cell per name, because each listens to the window for as long as the page is open. */
-const cells = new Map<string, Cell<string>>();
+/** One signal per name, because each listens to the window for as long as the page is open. */
+const signals = new Map<string, Signal<string>>();
 
 /** A text that this browser remembers; empty at first. If storage is blocked, it lasts until the page closes. */
-export function stored(name: string): Cell<string> {
-  const known = cells.get(name);
+export function stored(name: string): Signal<string> {
+  const known = signals.get(name);
   if (known) return known;
   const key = `leasehold_${name}`;
-  const value = cell(ifAllowed(() => localStorage.getItem(key)) ?? '');
-  value.watch(() => ifAllowed(() => localStorage.setItem(key, value.get())));
+  const text = signal(ifAllowed(() => localStorage.getItem(key)) ?? '');
+  text.subscribe((next) =>
+    ifAllowed(() => (next ? localStorage.setItem(key, next) : localStorage.removeItem(key))),
+  );
   addEventListener('storage', (event) => {
-    if (event.key === key) value.set(event.newValue ?? '');
+    if (event.key === key) text.value = event.newValue ?? '';
   });
-  cells.set(name, value);
-  return value;
+  signals.set(name, text);
+  return text;
 }
 
 function ifAllowed<T>(use: () => T): T | undefined {

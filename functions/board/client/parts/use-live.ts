@@ -1,14 +1,20 @@
-import { useRef } from 'hono/jsx/dom';
+import { useRef } from 'preact/hooks';
 
+import type { CallName } from '../../../../shared/api/calls.ts';
+import type { ApiInput, ApiResult } from '../../../../shared/client/connection.ts';
+import type { LogEvent } from '../../../../shared/history/api.ts';
 import { nowMs } from '../browser-ports.ts';
 import { useChanges, useLoaded, useTicks, type Loaded, type Pages } from '../hooks.ts';
-import type { BoardEvent } from '../wire.ts';
 
 const RELOAD_GAP_MS = 5000;
 
-/** Loads a path, and loads it again after events that matter. */
-export function useLive<T>(path: string, matters: (event: BoardEvent) => boolean): Loaded<T> {
-  const loaded = useLoaded<T>(path);
+/** Makes a call, and makes it again after events that matter. */
+export function useLive<Name extends CallName>(
+  name: Name,
+  input: ApiInput<Name>,
+  matters: (event: LogEvent) => boolean,
+): Loaded<ApiResult<Name>> {
+  const loaded = useLoaded(name, input);
   useReloads(loaded, matters);
   return loaded;
 }
@@ -16,7 +22,7 @@ export function useLive<T>(path: string, matters: (event: BoardEvent) => boolean
 /** Reloads at once, and then at most every five seconds. It waits while the tab is hidden or a request is running. */
 export function useReloads(
   { reload, isBusy }: Pick<Pages, 'reload' | 'isBusy'>,
-  matters: (event: BoardEvent) => boolean,
+  matters: (event: LogEvent) => boolean,
 ): void {
   const state = useRef({ stale: false, at: 0 }).current;
   const refresh = (): void => {
@@ -34,8 +40,8 @@ export function useReloads(
 
 /** Matches events of these types, in one queue or in all. */
 export function eventsOf(
-  types: readonly BoardEvent['type'][],
+  types: readonly LogEvent['type'][],
   queue?: string,
-): (event: BoardEvent) => boolean {
+): (event: LogEvent) => boolean {
   return (event) => types.includes(event.type) && (queue === undefined || event.queue === queue);
 }

@@ -1,4 +1,4 @@
-import type { JobSummary } from '../wire.ts';
+import type { JobSummary } from '../../../../shared/jobs/schemas.ts';
 import { relative } from './format.ts';
 
 const REASONS: Readonly<Record<string, string>> = {

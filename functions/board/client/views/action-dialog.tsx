@@ -1,7 +1,7 @@
-import { useMemo, useState } from 'hono/jsx/dom';
+import { useMemo, useState } from 'preact/hooks';
 
 import type { ActionField, AskedAction } from '../asked-action.ts';
-import { useBoard, useCell } from '../hooks.ts';
+import { useBoard } from '../hooks.ts';
 import { Field, ProblemLine } from '../parts/field.tsx';
 import { Icon } from '../parts/icon.tsx';
 import { Modal } from '../parts/modal.tsx';
@@ -11,7 +11,7 @@ import { describe } from '../problem.ts';
 /** Shows the dialog for the current action. There is one at a time. */
 export function ActionDialog() {
   const { asked, newClaimId } = useBoard();
-  const action = useCell(asked);
+  const action = asked.value;
   const key = useMemo(newClaimId, [action]);
   return action === undefined ? null : <OpenDialog key={key} action={action} />;
 }
@@ -27,7 +27,7 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
   const [missing, setMissing] = useState<ActionField | undefined>(undefined);
   const [problem, setProblem] = useState('');
   const close = (): void => {
-    if (asked.get() === action) asked.set(undefined);
+    if (asked.peek() === action) asked.value = undefined;
   };
 
   const confirm = async (run: AskedAction['run']): Promise<void> => {
@@ -50,7 +50,7 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
     } catch (error) {
       const { what, remedy } = describe(error);
       // The person may have closed the dialog while the request was running.
-      if (asked.get() !== action) notify(what, true);
+      if (asked.peek() !== action) notify(what, true);
       setProblem(`${what} ${remedy}`);
       setProgress('');
     }
@@ -105,7 +105,7 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
             type="submit"
             class={action.danger === true ? 'button danger' : 'button primary'}
             autofocus={fields.length === 0 && action.danger !== true}
-            aria-disabled={String(progress !== '')}
+            aria-disabled={progress !== ''}
           >
             {progress || action.confirm}
           </button>

@@ -1,14 +1,11 @@
-import { useMemo, useState } from 'hono/jsx/dom';
+import { useMemo, useState } from 'preact/hooks';
 
-import type { ChangePage } from '../../../../../shared/history/api.ts';
 import type { Stats, StatsTotals } from '../../../../../shared/stats/api.ts';
 import type { Loaded } from '../../hooks.ts';
-import { RANGE_WORDS, RangeChoice } from '../../parts/choice.tsx';
-import type { Range } from '../../parts/choice.tsx';
+import { RANGE_WORDS, RangeChoice, type Range } from '../../parts/choice.tsx';
 import { millis, span } from '../../parts/format.ts';
 import { Empty, Failure, Loading, Moment } from '../../parts/parts.tsx';
 import { eventsOf, useLive } from '../../parts/use-live.ts';
-import { withQuery } from '../../router.ts';
 import { Lanes } from './lanes.tsx';
 import { percentAt, stepName, ticksOf } from './time-axis.ts';
 
@@ -85,9 +82,9 @@ function Figure(props: {
       role="slider"
       tabindex={0}
       aria-labelledby="day-title"
-      aria-valuemin="0"
+      aria-valuemin={0}
       aria-valuemax={steps}
-      aria-valuenow={String(step ?? steps)}
+      aria-valuenow={step ?? steps}
       aria-valuetext={`${step === undefined ? 'In total' : stepName(stats, step)}: ${inWords(shown)}`}
       onPointerDown={point}
       onPointerMove={point}
@@ -119,8 +116,9 @@ function Figure(props: {
 
 /** Marks the pauses among the newest 100 changes. */
 function Pauses({ stats, queue }: { readonly stats: Stats; readonly queue: string | undefined }) {
-  const { value } = useLive<ChangePage>(
-    withQuery('/v1/changes', { since: stats.from, queue, limit: '100' }),
+  const { value } = useLive(
+    'listChanges',
+    { since: stats.from, queue, limit: 100 },
     eventsOf(['paused'], queue),
   );
   const pauses = value?.changes.filter(({ type }) => type === 'paused') ?? [];

@@ -1,4 +1,4 @@
-import type { Child } from 'hono/jsx/dom';
+import type { ComponentChildren } from 'preact';
 
 import type { Stats, StatsTotals } from '../../../../../shared/stats/api.ts';
 import { millis, wholeNumber } from '../../parts/format.ts';
@@ -76,7 +76,7 @@ function Lane(props: {
   readonly scale: string;
   /** Shapes by CSS class, from back to front. */
   readonly paths: Readonly<Record<string, string>>;
-  readonly children: Child;
+  readonly children: ComponentChildren;
 }) {
   return (
     <div class="lane">

@@ -2,7 +2,6 @@ import type { ErrorGroups, Stats } from '../../../../../shared/stats/api.ts';
 import type { Loaded } from '../../hooks.ts';
 import type { Range } from '../../parts/choice.tsx';
 import { eventsOf, useLive } from '../../parts/use-live.ts';
-import { withQuery } from '../../router.ts';
 
 /** The API counts rare types and codes under this name. No job has it. */
 export const OTHER = '(other)';
@@ -10,10 +9,7 @@ export const OTHER = '(other)';
 const FAILURES = ['failed', 'lease_expired', 'dead'] as const;
 
 export function useStats(range: Range, queue?: string, type?: string): Loaded<Stats> {
-  return useLive(
-    withQuery('/v1/stats', { range, queue, type }),
-    eventsOf(['completed', ...FAILURES], queue),
-  );
+  return useLive('readStats', { range, queue, type }, eventsOf(['completed', ...FAILURES], queue));
 }
 
 export function useErrors(
@@ -23,7 +19,8 @@ export function useErrors(
   code?: string,
 ): Loaded<ErrorGroups> {
   return useLive(
-    withQuery('/v1/errors', { range, queue, type, code }),
+    'listErrors',
+    { range, queue, type, code },
     eventsOf(['retried', 'discarded', ...FAILURES], queue),
   );
 }

@@ -1,4 +1,4 @@
-import { useEffect, useState } from 'hono/jsx/dom';
+import { useEffect, useState } from 'preact/hooks';
 
 import type { ErrorGroup, ErrorGroups } from '../../../../../shared/stats/api.ts';
 import { useBoard } from '../../hooks.ts';
@@ -7,8 +7,7 @@ import { plural, wholeNumber } from '../../parts/format.ts';
 import { Fresh } from '../../parts/fresh.tsx';
 import { Answer, Head } from '../../parts/page.tsx';
 import { Failure, Link, Loading, Moment } from '../../parts/parts.tsx';
-import { pathTo } from '../../router.ts';
-import type { Filters } from '../../router.ts';
+import { pathTo, type Filters } from '../../router.ts';
 import { useErrors } from '../charts/use-stats.ts';
 import { Group } from './group.tsx';
 

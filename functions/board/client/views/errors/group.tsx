@@ -1,4 +1,4 @@
-import { useEffect, useState } from 'hono/jsx/dom';
+import { useEffect, useState } from 'preact/hooks';
 
 import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
 import { useBoard, useLoaded } from '../../hooks.ts';
@@ -6,8 +6,7 @@ import { plural, shortId, wholeNumber } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Ago, Button, Failure, Link, Moment } from '../../parts/parts.tsx';
 import { Spark } from '../../parts/spark.tsx';
-import { jobPath, pathTo, withQuery } from '../../router.ts';
-import type { JobPage } from '../../wire.ts';
+import { jobPath, pathTo } from '../../router.ts';
 import { OTHER } from '../charts/use-stats.ts';
 import { askResolveGroup } from '../job/dead-actions.ts';
 
@@ -39,7 +38,7 @@ export function Group(props: {
             <button
               type="button"
               class="group-name"
-              aria-expanded={open ? 'true' : 'false'}
+              aria-expanded={open}
               onClick={() => setOpen(!open)}
             >
               {group.code}
@@ -81,10 +80,8 @@ export function Group(props: {
 function Details({ group }: { readonly group: ErrorGroup }) {
   const board = useBoard();
   const { queue, type, code, dead } = group;
-  const filter = { queue, type, code, state: dead > 0 ? 'dead' : '' };
-  const { value, error, reload } = useLoaded<JobPage>(
-    withQuery('/v1/jobs', { ...filter, limit: '3' }),
-  );
+  const filter = { queue, type, code, state: dead > 0 ? 'dead' : undefined } as const;
+  const { value, error, reload } = useLoaded('listJobs', { ...filter, limit: 3 });
   useEffect(() => {
     if (value) reload();
   }, [group.last_at, dead]);

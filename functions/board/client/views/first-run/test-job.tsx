@@ -1,3 +1,4 @@
+import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { useBoard, useChanges, useLoaded } from '../../hooks.ts';
 import { duration } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
@@ -5,7 +6,6 @@ import { Button, Link } from '../../parts/parts.tsx';
 import { lookOfState, State } from '../../parts/state.tsx';
 import { describe } from '../../problem.ts';
 import { jobPath } from '../../router.ts';
-import type { JobPage, JobSummary } from '../../wire.ts';
 import { TEST_TYPE } from './snippets.ts';
 
 const STEPS = [
@@ -16,16 +16,17 @@ const STEPS = [
 
 /** Follows the newest test job, whether the button or a snippet has added it. */
 export function TestJob({ maySend }: { readonly maySend: boolean }) {
-  const { api, notify, session } = useBoard();
-  const { value, reload } = useLoaded<JobPage>(`/v1/jobs?type=${TEST_TYPE}&limit=1`);
+  const { call, notify, session } = useBoard();
+  const { value, reload } = useLoaded('listJobs', { type: TEST_TYPE, limit: 1 });
   useChanges(({ jobs }) => {
     if (jobs.some(({ type }) => type === TEST_TYPE)) reload();
   });
   const job = value?.jobs[0];
   const send = (): void => {
-    api
-      .send('POST', '/v1/jobs', { type: TEST_TYPE, payload: { from: session.actor } })
-      .then(reload, (error: unknown) => notify(describe(error).what, true));
+    call('enqueueJob', { type: TEST_TYPE, payload: { from: session.actor } }).then(
+      reload,
+      (error: unknown) => notify(describe(error).what, true),
+    );
   };
   return (
     <section class="test" aria-label="Test job" data-step={job && stepOf(job)}>

@@ -1,3 +1,4 @@
+import type { Change } from '../../../../../shared/history/api.ts';
 import { useBoard } from '../../hooks.ts';
 import { minuteText } from '../../parts/calendar.ts';
 import { plural, shortId, words } from '../../parts/format.ts';
@@ -5,13 +6,12 @@ import { OldAndNew } from '../../parts/old-and-new.tsx';
 import { Button, Link } from '../../parts/parts.tsx';
 import { Face } from '../../parts/state.tsx';
 import { jobPath, pathTo, queuePath } from '../../router.ts';
-import type { LoggedChange } from '../../wire.ts';
 import { askSetBack, canSetBack, describeField, isLogged } from './changed-fields.ts';
 
 const VERBS: Readonly<Record<string, string>> = { configured: 'changed', edited: 'changed' };
 
 /** Who changed what, and why. */
-export function ChangeLine(props: { readonly change: LoggedChange; readonly changed: () => void }) {
+export function ChangeLine(props: { readonly change: Change; readonly changed: () => void }) {
   const { change } = props;
   const { actor, at, reason } = change;
   const board = useBoard();
@@ -48,7 +48,7 @@ export function ChangeLine(props: { readonly change: LoggedChange; readonly chan
   );
 }
 
-function Subject({ change }: { readonly change: LoggedChange }) {
+function Subject({ change }: { readonly change: Change }) {
   const { type, queue, schedule, count, job_id: id, job_type: jobType } = change;
   if (type.endsWith('deleted'))
     return (

@@ -1,14 +1,13 @@
 /** The old and new values of a change: how they read, and how to set them back. */
+import type { Change } from '../../../../../shared/history/api.ts';
 import type { Board } from '../../board-state.ts';
 import { dayText, minuteText } from '../../parts/calendar.ts';
 import { sentence } from '../../parts/format.ts';
 import { Problem } from '../../problem.ts';
-import type { LoggedChange } from '../../wire.ts';
 import { SETTINGS, settingText } from '../queue/setting-fields.ts';
 import { SCHEDULE_SETTINGS, settingWords, type SettingName } from '../schedules/draft.ts';
-import { scheduleUrl } from '../schedules/schedule-actions.ts';
 
-type Field = LoggedChange['fields'][number];
+type Field = Change['fields'][number];
 type Values = Readonly<Record<string, unknown>>;
 
 /** The log does not keep the values of payloads and headers. */
@@ -16,7 +15,7 @@ export function isLogged(field: Field): boolean {
   return field.old !== null || field.new !== null;
 }
 
-export function describeField({ type, schedule }: LoggedChange, field: Field) {
+export function describeField({ type, schedule }: Change, field: Field) {
   const { name } = field;
   const described = (label: string, words: (value: unknown) => string) => ({
     label,
@@ -44,7 +43,7 @@ function plain(value: unknown): string {
   return typeof value === 'string' ? value : JSON.stringify(value);
 }
 
-export function canSetBack({ type, fields }: LoggedChange): boolean {
+export function canSetBack({ type, fields }: Change): boolean {
   return (
     (type === 'configured' || type === 'schedule_edited') &&
     fields.length > 0 &&
@@ -52,10 +51,9 @@ export function canSetBack({ type, fields }: LoggedChange): boolean {
   );
 }
 
-export function askSetBack(board: Board, change: LoggedChange, done: () => void): void {
+export function askSetBack(board: Board, change: Change, done: () => void): void {
   const { schedule, queue, fields } = change;
-  const url = schedule ? scheduleUrl(schedule) : `/v1/queues/${encodeURIComponent(queue)}`;
-  board.asked.set({
+  board.ask({
     title: `Set ${schedule ?? queue} back?`,
     effect: fields
       .map((field) => describeField(change, field))
@@ -63,21 +61,16 @@ export function askSetBack(board: Board, change: LoggedChange, done: () => void)
       .join(' '),
     confirm: 'Set back',
     async run() {
-      const current = await board.api.get<Values & { readonly settings?: Values }>(url);
-      const values = current.settings ?? current;
+      const values: Values = await (schedule
+        ? board.call('getSchedule', { name: schedule })
+        : board.call('getQueue', { queue }));
       if (fields.some((field) => plain(values[field.name]) !== plain(field.new))) {
-        throw new Problem(
-          409,
-          'changed_again',
-          'These settings have changed again since then. Nothing was set back.',
-          '',
-        );
+        throw new Problem('These settings have changed again since then. Nothing was set back.');
       }
-      await board.api.send(
-        schedule ? 'PATCH' : 'PUT',
-        url,
-        Object.fromEntries(fields.map(({ name, old }) => [name, old])),
-      );
+      const old = Object.fromEntries(fields.map((field) => [field.name, field.old]));
+      await (schedule
+        ? board.call('editSchedule', { ...old, name: schedule })
+        : board.call('putQueue', { ...old, queue }));
       done();
       return `${schedule ?? queue} is set back.`;
     },

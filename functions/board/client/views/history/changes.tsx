@@ -1,5 +1,6 @@
-import { useState } from 'hono/jsx/dom';
+import { useState } from 'preact/hooks';
 
+import type { Change, ChangePage, LogEvent } from '../../../../../shared/history/api.ts';
 import { CHANGE_TYPES } from '../../../../../shared/history/log.ts';
 import { useBoard, useChanges, usePages } from '../../hooks.ts';
 import { fitsLog } from '../../log-list.ts';
@@ -10,20 +11,17 @@ import { Fresh } from '../../parts/fresh.tsx';
 import { Answer } from '../../parts/page.tsx';
 import { Button, Empty, Failure, Loading } from '../../parts/parts.tsx';
 import { stored } from '../../parts/stored.ts';
-import { withQuery } from '../../router.ts';
-import type { BoardEvent, ChangePage, LoggedChange } from '../../wire.ts';
 import { ChangeLine } from './change-line.tsx';
-import { ActorFilter } from './tab.tsx';
-import type { TabProps } from './tab.tsx';
+import { ActorFilter, type TabProps } from './tab.tsx';
 
 const DAY_MS = 86_400_000;
 const lastVisit = stored('history_visit');
 
 /** What people changed, by day. New changes wait behind a button, so that no row moves under the pointer. */
 export function Changes({ query, change }: TabProps) {
-  const { api, clock } = useBoard();
+  const { call, clock } = useBoard();
   const { queue, actor } = query;
-  const [visit] = useState(Number(lastVisit.get()));
+  const [visit] = useState(Number(lastVisit.peek()));
   const [list, setList] = useState<ChangePage | undefined>(undefined);
   const [hasNews, setHasNews] = useState(false);
   const { error, reload, loadMore } = usePages(
@@ -31,9 +29,10 @@ export function Changes({ query, change }: TabProps) {
     list?.next_cursor ?? null,
     async (cursor, signal) => {
       if (cursor === null) setHasNews(false);
-      const page = await api.get<ChangePage>(
-        withQuery('/v1/changes', { queue, actor, limit: '100', cursor: cursor ?? undefined }),
-        signal,
+      const page = await call(
+        'listChanges',
+        { queue, actor, limit: 100, cursor: cursor ?? undefined },
+        { signal },
       );
       return () => {
         setList((was) =>
@@ -41,8 +40,8 @@ export function Changes({ query, change }: TabProps) {
         );
         // The clock only moves once per second, so the newest change can be ahead of it.
         if (!(cursor ?? queue ?? actor))
-          lastVisit.set(
-            String(Math.max(clock.get(), ...page.changes.map(({ at }) => Date.parse(at)))),
+          lastVisit.value = String(
+            Math.max(clock.peek(), ...page.changes.map(({ at }) => Date.parse(at))),
           );
       };
     },
@@ -55,7 +54,7 @@ export function Changes({ query, change }: TabProps) {
   if (list === undefined) return failure || <Loading />;
   const { changes, next_cursor: next } = list;
   const recent = changes.filter(
-    ({ at }) => Date.parse(at) > (visit || clock.get() - DAY_MS),
+    ({ at }) => Date.parse(at) > (visit || clock.peek() - DAY_MS),
   ).length;
   return (
     <>
@@ -91,20 +90,20 @@ export function Changes({ query, change }: TabProps) {
   );
 }
 
-function isChange({ type, details }: BoardEvent): boolean {
+function isChange({ type, details }: LogEvent): boolean {
   return type === 'completed'
     ? (details as { readonly lane?: string } | null)?.lane === 'human'
     : CHANGE_TYPES.some((one) => one === type);
 }
 
 function Days(props: {
-  readonly changes: readonly LoggedChange[];
+  readonly changes: readonly Change[];
   readonly visit: number;
-  readonly firstSeen: LoggedChange | undefined;
+  readonly firstSeen: Change | undefined;
   readonly changed: () => void;
 }) {
   const { changes, visit } = props;
-  const now = useBoard().clock.get();
+  const now = useBoard().clock.peek();
   const names = { [midnight(now)]: 'Today', [midnight(now, -1)]: 'Yesterday' };
   return (
     <>

@@ -1,11 +1,11 @@
-import { useState } from 'hono/jsx/dom';
+import { useState } from 'preact/hooks';
 
+import { LOG_EVENT_TYPES } from '../../../../../shared/history/log.ts';
+import { useLiveLog, type LiveLog } from '../../live-log.ts';
 import { EventLine } from '../../parts/event-line.tsx';
 import { FilterSelect, QueueSelect } from '../../parts/filters.tsx';
-import { useLiveLog, type LiveLog } from '../../live-log.ts';
 import { Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
 import { pathTo } from '../../router.ts';
-import { LOG_EVENT_TYPES } from '../../wire.ts';
 import { ActorFilter, type TabProps } from './tab.tsx';
 
 /** The event log, newest first. New events appear automatically, except while the pointer is on the list. */

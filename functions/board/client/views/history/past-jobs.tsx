@@ -1,13 +1,13 @@
-import { useState } from 'hono/jsx/dom';
+import { useState } from 'preact/hooks';
 
+import type { ApiInput } from '../../../../../shared/client/connection.ts';
+import type { PastBoard } from '../../../../../shared/history/api.ts';
+import { useBoard, useLoaded } from '../../hooks.ts';
 import { FilterSelect, QueueSelect, STATES } from '../../parts/filters.tsx';
 import { clockTime, localInput, sentence, wholeNumber } from '../../parts/format.ts';
-import { useBoard, useLoaded } from '../../hooks.ts';
-import { Button, Empty, Failure, JobName, Loading } from '../../parts/parts.tsx';
 import { Answer } from '../../parts/page.tsx';
+import { Button, Empty, Failure, JobName, Loading } from '../../parts/parts.tsx';
 import { lookOfState, State } from '../../parts/state.tsx';
-import { withQuery } from '../../router.ts';
-import type { PastBoard } from '../../wire.ts';
 import type { TabProps } from './tab.tsx';
 
 const HOUR_MS = 60 * 60 * 1000;
@@ -20,9 +20,9 @@ const STEPS = [
 /** The board as it was at a chosen time, reconstructed from the event log. */
 export function PastJobs({ query, change }: TabProps) {
   const board = useBoard();
-  const [anHourAgo] = useState(new Date(board.clock.get() - HOUR_MS).toISOString());
+  const [anHourAgo] = useState(new Date(board.clock.peek() - HOUR_MS).toISOString());
   const { at = anHourAgo, queue, state } = query;
-  const now = board.clock.get();
+  const now = board.clock.peek();
   const choose = (ms: number): void => change({ at: new Date(ms).toISOString() });
   return (
     <>
@@ -51,7 +51,7 @@ export function PastJobs({ query, change }: TabProps) {
           change={change}
         />
         {STEPS.map(([name, ms]) => (
-          <Button key={name} onClick={() => choose(board.clock.get() - ms)}>
+          <Button key={name} onClick={() => choose(board.clock.peek() - ms)}>
             {name}
           </Button>
         ))}
@@ -66,9 +66,9 @@ function Past(filter: {
   readonly queue: string | undefined;
   readonly state: string | undefined;
 }) {
-  const { api, clock } = useBoard();
-  const path = withQuery('/v1/board', { ...filter, limit: '100' });
-  const { value, error, reload } = useLoaded<PastBoard>(path);
+  const { call, clock } = useBoard();
+  const input = { ...filter, limit: 100 } as ApiInput<'readPastBoard'>;
+  const { value, error, reload } = useLoaded('readPastBoard', input);
   const [older, setOlder] = useState<readonly PastBoard[]>([]);
   const [failure, setFailure] = useState<unknown>(undefined);
   if (error !== undefined) return <Failure error={error} retry={reload} />;
@@ -78,7 +78,7 @@ function Past(filter: {
   const next = pages.at(-1)?.next_before ?? null;
   const more = (): void => {
     if (next === null) return;
-    api.get<PastBoard>(`${path}&before=${encodeURIComponent(next)}`).then((page) => {
+    call('readPastBoard', { ...input, before: next }).then((page) => {
       setOlder([...older, page]);
       setFailure(undefined);
     }, setFailure);
@@ -86,7 +86,7 @@ function Past(filter: {
   return (
     <>
       <Answer>
-        <strong>As it was at {clockTime(filter.at, clock.get())}.</strong> This page does not
+        <strong>As it was at {clockTime(filter.at, clock.peek())}.</strong> This page does not
         update.
       </Answer>
       <Then first={value} />

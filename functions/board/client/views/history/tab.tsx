@@ -1,5 +1,5 @@
 /** What the tabs of the history share. */
-import { useLayoutEffect, useState } from 'hono/jsx/dom';
+import { useLayoutEffect, useState } from 'preact/hooks';
 
 import type { Filters, Query } from '../../router.ts';
 

@@ -1,12 +1,13 @@
 /** Retries or discards dead jobs: chosen ones, or a whole group of errors. */
+import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
+import type { DryRun, Resolved } from '../../../../../shared/people/api.ts';
 import { nameOfJobs, REASON, stepsAfterRetry, theJobs } from '../../actions.ts';
 import type { AskedAction } from '../../asked-action.ts';
 import type { Board } from '../../board-state.ts';
 import { plural, sentence } from '../../parts/format.ts';
-import { describe, Problem } from '../../problem.ts';
+import { describe, isRejected } from '../../problem.ts';
 import { jobPath } from '../../router.ts';
-import type { DryRun, JobSummary, Resolved } from '../../wire.ts';
 import { inParts, progressText, skipped } from '../jobs/bulk.ts';
 
 type Decision = 'retry' | 'discard';
@@ -22,10 +23,10 @@ export function resolveAction(
   return {
     ...wording(decision, jobs.length, fromStep),
     title: `${sentence(decision)} ${nameOfJobs(jobs)}?`,
-    async run({ reason }, _checked, progress) {
+    async run({ reason = '' }, _checked, progress) {
       const outcomes = await run(async (part) => {
         const body = { job_ids: part.map(({ id }) => id), reason, from_step: fromStep };
-        return (await board.api.send<Resolved>('POST', `/v1/dead-jobs/${decision}`, body)).jobs;
+        return (await board.call(`${decision}DeadJobs`, body)).jobs;
       }, progress);
       return resultText(decision, outcomes);
     },
@@ -52,10 +53,7 @@ export async function askResolveGroup(
   typed?: string,
 ): Promise<void> {
   const send = <T>(body: object): Promise<T> =>
-    board.api.send('POST', `/v1/dead-jobs/${decision}-matching`, {
-      filter: { queue, type, code },
-      ...body,
-    });
+    board.call(`${decision}Matching`, { filter: { queue, type, code }, ...body }) as Promise<T>;
   const found = await send<DryRun>({ dry_run: true }).catch((error: unknown) =>
     board.notify(describe(error).what, true),
   );
@@ -81,12 +79,12 @@ export async function askResolveGroup(
       decision === 'retry' && count > 1
         ? { label: 'Try one first', run: ({ reason }) => tryOne(board, found, reason) }
         : undefined,
-    async run({ reason }, _checked, progress) {
+    async run({ reason = '' }, _checked, progress) {
       do {
         const answer = await send<Resolved>({ reason, expected_count: count, cursor }).catch(
           async (error: unknown) => {
-            const isMismatch = error instanceof Problem && error.code === 'count_mismatch';
-            if (!isMismatch || cursor || board.asked.get() !== action) throw error;
+            const isMismatch = isRejected(error, 'count_mismatch');
+            if (!isMismatch || cursor || board.asked.peek() !== action) throw error;
             await askResolveGroup(board, decision, { queue, type, code }, reason);
           },
         );
@@ -94,20 +92,16 @@ export async function askResolveGroup(
         outcomes.push(...answer.jobs);
         cursor = answer.next_cursor;
         progress(progressText(outcomes.length, count));
-      } while (cursor && board.asked.get() === action);
+      } while (cursor && board.asked.peek() === action);
       return resultText(decision, outcomes);
     },
   };
-  board.asked.set(action);
+  board.ask(action);
 }
 
 /** Retries one job and opens it, so that the person can watch it run. */
-async function tryOne(
-  board: Board,
-  { sample: [id = ''] }: DryRun,
-  reason?: string,
-): Promise<string> {
-  const { jobs } = await board.api.send<Resolved>('POST', '/v1/dead-jobs/retry', {
+async function tryOne(board: Board, { sample: [id = ''] }: DryRun, reason = ''): Promise<string> {
+  const { jobs } = await board.call('retryDeadJobs', {
     job_ids: [id],
     reason,
   });

@@ -1,5 +1,7 @@
 /** The dialogs for jobs that have not ended. */
+import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { nameOfJobs, REASON, theJobs } from '../../actions.ts';
+import type { AskedAction } from '../../asked-action.ts';
 import type { Board } from '../../board-state.ts';
 import { viewerZone } from '../../parts/calendar.ts';
 import { localInput } from '../../parts/format.ts';
@@ -7,9 +9,6 @@ import { PRIORITY_NAMES } from '../../parts/job-options.ts';
 import { readJson } from '../../parts/json-text.ts';
 import { waitsInStep } from '../../parts/waiting-for.ts';
 import { Problem } from '../../problem.ts';
-import { omitEmpty } from '../../router.ts';
-import type { Job, JobSummary } from '../../wire.ts';
-import type { AskedAction } from '../../asked-action.ts';
 import { oneByOne } from '../jobs/bulk.ts';
 
 type Jobs = readonly JobSummary[];
@@ -21,13 +20,15 @@ export function runNowAction(board: Board, jobs: Jobs): AskedAction {
     title: `Run ${nameOfJobs(jobs)} now?`,
     effect: 'The scheduled time no longer applies.',
     confirm: `Run ${theJobs(jobs.length)} now`,
-    run: edit(board, jobs, 'can start now', () => ({ run_at: new Date(board.clock.get()) })),
+    run: edit(board, jobs, 'can start now', () => ({
+      run_at: new Date(board.clock.peek()).toISOString(),
+    })),
   };
 }
 
 export function rescheduleAction(board: Board, jobs: Jobs): AskedAction {
   const due = Date.parse(jobs[0]?.run_at ?? '');
-  const now = board.clock.get();
+  const now = board.clock.peek();
   const initial = localInput(due > now ? due : now + HOUR_MS).slice(0, 16);
   return {
     title: `Reschedule ${nameOfJobs(jobs)}?`,
@@ -37,7 +38,9 @@ export function rescheduleAction(board: Board, jobs: Jobs): AskedAction {
       : undefined,
     confirm: `Reschedule ${theJobs(jobs.length)}`,
     fields: [{ name: 'at', label: 'Run at', type: 'datetime-local', required: true, initial }],
-    run: edit(board, jobs, 'rescheduled', ({ at = '' }) => ({ run_at: new Date(at) })),
+    run: edit(board, jobs, 'rescheduled', ({ at = '' }) => ({
+      run_at: new Date(at).toISOString(),
+    })),
   };
 }
 
@@ -62,7 +65,7 @@ function edit(
 ): AskedAction['run'] {
   const run = oneByOne(board, jobs, done);
   return (values, _checked, progress) =>
-    run((id) => board.api.send('PATCH', `/v1/jobs/${id}`, bodyOf(values)), progress);
+    run((id) => board.call('editJob', { id, ...bodyOf(values) }), progress);
 }
 
 export function cancelAction(board: Board, jobs: Jobs): AskedAction {
@@ -74,7 +77,7 @@ export function cancelAction(board: Board, jobs: Jobs): AskedAction {
     danger: true,
     fields: [{ ...REASON, required: false }],
     run: ({ reason }, _checked, progress) =>
-      run((id) => board.api.send('POST', `/v1/jobs/${id}/cancel`, omitEmpty({ reason })), progress),
+      run((id) => board.call('cancelJob', { id, reason: reason || undefined }), progress),
   };
 }
 
@@ -102,14 +105,10 @@ export function signalAction(board: Board, job: Job): AskedAction {
       },
       { name: 'data', label: 'Payload as JSON', lines: 4, max: 100_000 },
     ],
-    async run({ name, data }) {
+    async run({ name = '', data }) {
       const { value: payload, problem } = readJson(data || 'null');
-      if (problem) throw new Problem(0, 'invalid_request', problem, '');
-      const { outcome } = await board.api.send<{ readonly outcome: string }>(
-        'POST',
-        `/v1/jobs/${job.id}/signals`,
-        { name, payload, signal_id },
-      );
+      if (problem) throw new Problem(problem);
+      const { outcome } = await board.call('signalJob', { id: job.id, name, payload, signal_id });
       return SIGNAL_OUTCOMES[outcome] ?? 'The job got the signal.';
     },
   };

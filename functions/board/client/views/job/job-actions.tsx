@@ -1,9 +1,9 @@
+import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { askAssign, askCancel } from '../../actions.ts';
 import { useBoard } from '../../hooks.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Button, Link } from '../../parts/parts.tsx';
 import { pathTo } from '../../router.ts';
-import type { Job } from '../../wire.ts';
 import { EscalationActions } from '../people/escalation-actions.tsx';
 import { resolveAction } from './dead-actions.ts';
 import { priorityAction, rescheduleAction, runNowAction, signalAction } from './edit-actions.ts';
@@ -11,7 +11,7 @@ import { priorityAction, rescheduleAction, runNowAction, signalAction } from './
 /** Everything that this person may do with the job in its present state. */
 export function JobActions({ job }: { readonly job: Job }) {
   const board = useBoard();
-  const ask = board.asked.set;
+  const { ask } = board;
   const state = board.may('operate') ? job.state : undefined;
   const isLive = job.state === 'pending' || job.state === 'running';
   return (

@@ -1,19 +1,17 @@
-import type { ErrorGroups } from '../../../../../shared/stats/api.ts';
-import { useBoard, useCell, useLoaded } from '../../hooks.ts';
+import type { Job } from '../../../../../shared/jobs/schemas.ts';
+import { useBoard, useLoaded } from '../../hooks.ts';
 import { plural, relative, secondsSince, sentence, span } from '../../parts/format.ts';
 import { Answer } from '../../parts/page.tsx';
 import { endedWhy, Link, Moment } from '../../parts/parts.tsx';
 import { waitingFor } from '../../parts/waiting-for.ts';
-import { pathTo, withQuery } from '../../router.ts';
-import type { Filters } from '../../router.ts';
-import type { Job } from '../../wire.ts';
+import { pathTo } from '../../router.ts';
 
 type Sentence = string | false | null | undefined;
 
 /** What has happened to the job, and why. */
 export function JobAnswer({ job }: { readonly job: Job }) {
   const { queue, type, dead, last_error } = job;
-  const [first, ...rest] = sentencesOf(job, useCell(useBoard().clock)).flatMap((text) =>
+  const [first, ...rest] = sentencesOf(job, useBoard().clock.value).flatMap((text) =>
     text ? text.replace(/[^.!?]$/, '$&.') : [],
   );
   const note = (dead ?? job.escalated)?.note ?? job.note;
@@ -64,8 +62,8 @@ function sentencesOf(job: Job, now: number): Sentence[] {
   return [`Cancelled ${when} by ${job.finished_by}`, job.reason];
 }
 
-function Others({ group }: { readonly group: Filters }) {
-  const found = useLoaded<ErrorGroups>(withQuery('/v1/errors', group)).value?.groups[0];
+function Others({ group }: { readonly group: Record<'queue' | 'type' | 'code', string> }) {
+  const found = useLoaded('listErrors', group).value?.groups[0];
   return (
     <span>
       {found && found.dead > 1 && (

@@ -1,5 +1,6 @@
-import type { Child } from 'hono/jsx/dom';
+import type { ComponentChildren } from 'preact';
 
+import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { plural, sentence, shortId, words } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { JsonSection } from '../../parts/json-tree.tsx';
@@ -13,9 +14,8 @@ import {
   Loading,
   Moment,
 } from '../../parts/parts.tsx';
-import { Problem } from '../../problem.ts';
+import { isRejected } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
-import type { Job } from '../../wire.ts';
 import { Timeline } from '../timeline/timeline.tsx';
 import { JobActions } from './job-actions.tsx';
 import { JobAnswer } from './job-answer.tsx';
@@ -23,7 +23,7 @@ import { useJob } from './use-job.ts';
 
 export function JobView({ id }: { readonly id: string }) {
   const { value: job, error, reload } = useJob(id);
-  const isUnknown = error instanceof Problem && (error.status === 404 || error.status === 400);
+  const isUnknown = isRejected(error, 404, 400);
   return (
     <div class="job">
       <Head crumb={{ name: 'Jobs', to: pathTo('jobs') }} title={job?.type ?? 'Job'}>
@@ -61,7 +61,7 @@ export function JobView({ id }: { readonly id: string }) {
 function Facts({ job }: { readonly job: Job }) {
   const { queue, ordering_key, dedup_key, tags, manual_retries, snoozes } = job;
   const ended = job.finished_at ?? job.dead?.since;
-  const facts: Readonly<Record<string, Child>> = {
+  const facts: Readonly<Record<string, ComponentChildren>> = {
     Id: (
       <CopyButton class="link" text={job.id} label={`Copy the id ${shortId(job.id)}`}>
         <code>{shortId(job.id)}</code>

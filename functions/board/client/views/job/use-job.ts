@@ -1,7 +1,7 @@
-import { useRef, useState } from 'hono/jsx/dom';
+import { useRef, useState } from 'preact/hooks';
 
-import { useBoard, useCell, useChanges, useLoaded, useTicks, type Loaded } from '../../hooks.ts';
-import type { Job, JobSummary } from '../../wire.ts';
+import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { useBoard, useChanges, useLoaded, useTicks, type Loaded } from '../../hooks.ts';
 
 /** These events do not end an attempt, so the job need not be loaded at once. */
 const QUIET = new Set([
@@ -17,8 +17,8 @@ const QUIET = new Set([
 /** Loads a job, and keeps it up to date from the stream. */
 export function useJob(id: string): Loaded<Job> {
   const { generation } = useBoard();
-  const era = useCell(generation);
-  const { value, error, reload } = useLoaded<Job>(`/v1/jobs/${encodeURIComponent(id)}`);
+  const era = generation.value;
+  const { value, error, reload } = useLoaded('getJob', { id });
   const [live, setLive] = useState<{ readonly job: JobSummary; readonly era: number } | undefined>(
     undefined,
   );

@@ -1,11 +1,11 @@
+import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import type { AskedAction } from '../../asked-action.ts';
 import type { Board } from '../../board-state.ts';
 import { useBoard } from '../../hooks.ts';
 import { plural, wholeNumber } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Button } from '../../parts/parts.tsx';
 import { Problem } from '../../problem.ts';
-import type { JobSummary } from '../../wire.ts';
-import type { AskedAction } from '../../asked-action.ts';
 import { resolveAction } from '../job/dead-actions.ts';
 import {
   cancelAction,
@@ -88,26 +88,21 @@ function selectedJobs({ rows, selected }: ListState): JobSummary[] {
  * nothing happens. Waiting jobs start all the time, so those are only skipped.
  */
 function ask(board: Board, list: StillList, { applies, dialog }: BulkAction): void {
-  const all = selectedJobs(list.state.get());
+  const all = selectedJobs(list.state.peek());
   const jobs = all.filter(applies);
   const others = all.length - jobs.length;
   const action = dialog(board, jobs);
   let mustCheck = applies === isDead;
-  board.asked.set({
+  board.ask({
     ...action,
     effect:
       action.effect +
       (others > 0 ? ` This does not apply to ${plural(others, 'other selected job')}.` : ''),
     async run(...input) {
-      const count = selectedJobs(list.state.get()).filter(applies).length;
+      const count = selectedJobs(list.state.peek()).filter(applies).length;
       if (mustCheck && count !== jobs.length) {
         const detail = `Your selection now has ${plural(count, 'dead job')}, not ${jobs.length}.`;
-        throw new Problem(
-          0,
-          'count_mismatch',
-          detail,
-          'Nothing was changed. Check the list again.',
-        );
+        throw new Problem(`${detail} Nothing was changed. Check the list again.`);
       }
       mustCheck = false;
       const message = await action.run(...input);

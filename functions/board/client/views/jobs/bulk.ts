@@ -1,8 +1,8 @@
 /** Changes the selected jobs, a few at a time. */
+import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import type { Board } from '../../board-state.ts';
 import { plural, wholeNumber } from '../../parts/format.ts';
-import { Problem } from '../../problem.ts';
-import type { JobSummary } from '../../wire.ts';
+import { isRejected } from '../../problem.ts';
 
 const CALLS_AT_ONCE = 4;
 
@@ -18,8 +18,8 @@ export function inParts<T>(board: Board, jobs: readonly JobSummary[], size: numb
     change: (part: readonly JobSummary[]) => Promise<readonly T[]>,
     progress: Progress,
   ) => {
-    const dialog = board.asked.get();
-    while (results.length < jobs.length && board.asked.get() === dialog) {
+    const dialog = board.asked.peek();
+    while (results.length < jobs.length && board.asked.peek() === dialog) {
       if (jobs.length > size) progress(progressText(results.length, jobs.length));
       results.push(...(await change(jobs.slice(results.length, results.length + size))));
     }
@@ -35,8 +35,7 @@ export function progressText(done: number, all: number): string {
 export function oneByOne(board: Board, jobs: readonly JobSummary[], done: string) {
   const run = inParts<boolean>(board, jobs, CALLS_AT_ONCE);
   const skip = (error: unknown): false => {
-    if (jobs.length > 1 && error instanceof Problem && [404, 409].includes(error.status))
-      return false;
+    if (jobs.length > 1 && isRejected(error, 404, 409)) return false;
     throw error;
   };
   return async (send: (id: string) => Promise<unknown>, progress: Progress): Promise<string> => {

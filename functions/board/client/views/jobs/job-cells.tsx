@@ -1,15 +1,15 @@
-import { useBoard, useCell } from '../../hooks.ts';
+import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { useBoard } from '../../hooks.ts';
 import { clockTime, secondsSince, shortId, span } from '../../parts/format.ts';
 import { endedWhy, isQuestion, Link } from '../../parts/parts.tsx';
 import { lookOf, State } from '../../parts/state.tsx';
 import { waitingFor, waitsInStep } from '../../parts/waiting-for.ts';
 import { jobPath } from '../../router.ts';
-import type { JobSummary } from '../../wire.ts';
 
 export function JobCells({ job }: { readonly job: JobSummary }) {
   const hasError =
     job.last_error && !job.lease && !waitsInStep(job) && !isQuestion(job.escalated?.reason ?? '');
-  const now = useCell(useBoard().clock);
+  const now = useBoard().clock.value;
   // Only the largest unit, so that the column does not change every second.
   const age = span(secondsSince(job.created_at, now)).split(' ', 2).join(' ');
   const text = latest(job, now);

@@ -1,6 +1,6 @@
 /** The filters of the Jobs page. They have the names of `listJobs`. */
+import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { omitEmpty, type Filters } from '../../router.ts';
-import type { JobSummary } from '../../wire.ts';
 
 /** What people type before a colon, the filter that it sets, and a hint. */
 export const TOKENS = [

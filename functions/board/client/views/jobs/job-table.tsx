@@ -1,4 +1,4 @@
-import { useEffect, useLayoutEffect, useRef, useState } from 'hono/jsx/dom';
+import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import { useBoard } from '../../hooks.ts';
 import { shortId } from '../../parts/format.ts';
@@ -24,7 +24,7 @@ export function JobTable({ list, state }: { readonly list: StillList; readonly s
   const drawn = rows.slice(first, end);
   const tabStop = drawn.find(({ id }) => id === place.jobId) ?? drawn[0];
   const indexOf = (id?: string | null): number => rows.findIndex((row) => row.id === id);
-  const anchor = useRef<string>(null);
+  const anchor = useRef<string | null>(null);
   const wantsFocus = useRef(place.jobId !== undefined);
   const hasAll = rows.every(({ id }) => selected.has(id));
 
@@ -41,7 +41,7 @@ export function JobTable({ list, state }: { readonly list: StillList; readonly s
   }, [view]);
 
   const toggle = (id: string, asRange: boolean): void => {
-    const next = new Set(list.state.get().selected);
+    const next = new Set(list.state.peek().selected);
     const change = next.has(id) ? 'delete' : 'add';
     const ends = [id, asRange ? anchor.current : id].map(indexOf).filter((at) => at >= 0);
     for (const row of rows.slice(Math.min(...ends), Math.max(...ends) + 1)) next[change](row.id);
@@ -159,7 +159,7 @@ function Check({
 }
 
 function useViewport() {
-  const body = useRef<HTMLElement>(null);
+  const body = useRef<HTMLTableSectionElement>(null);
   const [view, setView] = useState({ scrolled: 0, height: innerHeight, rowHeight: 40 });
   const measure = (): void => {
     if (!body.current?.isConnected) return;

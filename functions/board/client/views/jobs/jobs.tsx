@@ -1,7 +1,7 @@
-import { useEffect, useMemo } from 'hono/jsx/dom';
+import { useEffect, useMemo } from 'preact/hooks';
 
 import { total } from '../../health.ts';
-import { useBoard, useCell } from '../../hooks.ts';
+import { useBoard } from '../../hooks.ts';
 import { counted, plural } from '../../parts/format.ts';
 import { Fresh } from '../../parts/fresh.tsx';
 import { Icon } from '../../parts/icon.tsx';
@@ -62,7 +62,7 @@ function tabOf({ due = '', state = due && 'pending' }: Filters): string {
 
 function Tabs({ tokens, current }: { readonly tokens: Filters; readonly current: string }) {
   const { queue, ...others } = tokens;
-  const all = useCell(useBoard().overview)?.queues ?? [];
+  const all = useBoard().overview.value?.queues ?? [];
   // The overview counts whole queues, so its numbers are wrong for any other filter.
   const queues =
     Object.keys(others).length > 0 ? [] : all.filter(({ name }) => !queue || name === queue);
@@ -93,7 +93,7 @@ function Tabs({ tokens, current }: { readonly tokens: Filters; readonly current:
 
 function Results({ filter }: { readonly filter: Filters }) {
   const list = useStillList(filter);
-  const state = useCell(list.state);
+  const state = list.state.value;
   const { rows, page, fresh, loading, error } = state;
   const isFiltered = Object.keys(filter).length > 0;
   const news =

@@ -1,4 +1,4 @@
-import { useRef, useState } from 'hono/jsx/dom';
+import { useRef, useState } from 'preact/hooks';
 
 import { useBoard } from '../../hooks.ts';
 import { clockTime } from '../../parts/format.ts';
@@ -11,7 +11,7 @@ export function SearchBox({ filter }: { readonly filter: Filters }) {
   const { go, clock } = useBoard();
   const input = useRef<HTMLInputElement>(null);
   const [hints, setHints] = useState(false);
-  const tokens = tokensOf(filter, clock.get());
+  const tokens = tokensOf(filter, clock.peek());
   const write = (text: string): void => {
     if (input.current) input.current.value = text;
     input.current?.focus();
@@ -27,7 +27,7 @@ export function SearchBox({ filter }: { readonly filter: Filters }) {
       role="search"
       onSubmit={(event: Event) => {
         event.preventDefault();
-        show(withTyped(filter, input.current?.value ?? '', clock.get()));
+        show(withTyped(filter, input.current?.value ?? '', clock.peek()));
       }}
     >
       <div class="search-box">

@@ -1,12 +1,10 @@
 /** A list of jobs that holds still: rows change in place, and new jobs are only counted until the person asks for them. */
-import type { JobSearchPage } from '../../../../../shared/jobs/schemas.ts';
+import { signal, type Signal } from '@preact/signals';
+
+import type { JobSearchPage, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { MAX_PAGE_SIZE } from '../../../../../shared/lib/limits.ts';
 import type { Board } from '../../board-state.ts';
-import { cell } from '../../parts/cell.ts';
-import type { Cell } from '../../parts/cell.ts';
-import { withQuery } from '../../router.ts';
 import type { Filters } from '../../router.ts';
-import type { JobSummary } from '../../wire.ts';
 import { matches } from './job-filter.ts';
 
 export const MAX_FRESH_JOBS = MAX_PAGE_SIZE;
@@ -30,7 +28,7 @@ export interface ListState {
 }
 
 export interface StillList {
-  readonly state: Cell<ListState>;
+  readonly state: Signal<ListState>;
   /** Where the person was, for Back. */
   readonly place: { scrollY: number; jobId?: string };
   readonly reload: () => void;
@@ -43,21 +41,24 @@ export interface StillList {
 }
 
 export function createStillList(board: Board, filter: Filters): StillList {
-  const { api, memory, generation, clock } = board;
-  const state = cell<ListState>({ rows: [], fresh: new Set(), selected: new Set(), loading: true });
-  const set = (change: Partial<ListState>): void => state.set({ ...state.get(), ...change });
+  const { call, memory, generation, clock } = board;
+  const state = signal<ListState>({
+    rows: [],
+    fresh: new Set(),
+    selected: new Set(),
+    loading: true,
+  });
+  const set = (change: Partial<ListState>): void =>
+    void (state.value = { ...state.peek(), ...change });
   let request = new AbortController();
   let mustCheck = false;
 
   const read = (cursor?: string): Promise<JobSearchPage> =>
-    api.get(
-      withQuery('/v1/jobs', { ...filter, limit: `${MAX_PAGE_SIZE}`, cursor }),
-      request.signal,
-    );
+    call('listJobs', { ...filter, limit: MAX_PAGE_SIZE, cursor }, { signal: request.signal });
 
   /** @param searched whether the jobs are known to match the search */
   function apply(jobs: readonly JobSummary[], searched = !filter['search']): void {
-    const was = state.get();
+    const was = state.peek();
     if (was.page === undefined || jobs.length === 0) return;
     const changed = new Map(jobs.map((job) => [job.id, job]));
     const rows = was.rows.map((row) => changed.get(row.id) ?? row);
@@ -65,7 +66,7 @@ export function createStillList(board: Board, filter: Filters): StillList {
     const fresh = new Set(was.fresh);
     for (const job of changed.values()) {
       const isOnLaterPage = job.id < (was.page.next_cursor ?? '');
-      if (isOnLaterPage || !matches(filter, job, clock.get())) fresh.delete(job.id);
+      if (isOnLaterPage || !matches(filter, job, clock.peek())) fresh.delete(job.id);
       else if (!searched) mustCheck = true;
       // An empty list has no rows that could move.
       else if (was.rows.length === 0) rows.push(job);
@@ -90,7 +91,7 @@ export function createStillList(board: Board, filter: Filters): StillList {
         jobs.push(...page.jobs);
       }
       if (signal.aborted) return false;
-      if (cursor) set({ page, loading: false, rows: [...state.get().rows, ...jobs] });
+      if (cursor) set({ page, loading: false, rows: [...state.peek().rows, ...jobs] });
       else set({ page, loading: false, rows: jobs, fresh: new Set(), stale: false });
       apply(memory.changedSince(mark));
       return true;
@@ -110,14 +111,16 @@ export function createStillList(board: Board, filter: Filters): StillList {
   }
 
   function onStreamStart(): void {
-    if (!state.get().page || board.overview.get()?.live_database) return void load();
+    if (!state.peek().page || board.overview.peek()?.live_database) return void load();
     // The first page cannot show that a job has left its state, or what happened further down.
-    set({ stale: state.get().rows.length > (filter['state'] ? 0 : MAX_PAGE_SIZE) });
+    set({ stale: state.peek().rows.length > (filter['state'] ? 0 : MAX_PAGE_SIZE) });
     void compareWithServer();
   }
 
-  const stops = [board.onChange(({ jobs }) => apply(jobs)), generation.watch(onStreamStart)];
-  if (generation.get() > 0) void load();
+  const stops = [
+    board.onChange(({ jobs }) => apply(jobs)),
+    generation.subscribe((era) => era > 0 && onStreamStart()),
+  ];
   const select = (ids: Iterable<string>): void => set({ selected: new Set(ids) });
   return {
     state,
@@ -125,16 +128,16 @@ export function createStillList(board: Board, filter: Filters): StillList {
     select,
     reload() {
       // Read far enough to keep the selection.
-      const { rows, selected, fresh } = state.get();
+      const { rows, selected, fresh } = state.peek();
       const last = rows.findLastIndex(({ id }) => selected.has(id));
       void load(undefined, Math.ceil((last + 1 + fresh.size) / MAX_PAGE_SIZE));
     },
     loadMore() {
-      const { loading, page } = state.get();
+      const { loading, page } = state.peek();
       if (!loading && page?.next_cursor) void load(page.next_cursor);
     },
     async selectAll() {
-      if (await load(undefined, MAX_SELECTED_PAGES)) select(state.get().rows.map(({ id }) => id));
+      if (await load(undefined, MAX_SELECTED_PAGES)) select(state.peek().rows.map(({ id }) => id));
     },
     check() {
       if (mustCheck) void compareWithServer();

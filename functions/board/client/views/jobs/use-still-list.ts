@@ -1,4 +1,4 @@
-import { useEffect, useLayoutEffect, useMemo, useRef } from 'hono/jsx/dom';
+import { useEffect, useLayoutEffect, useMemo, useRef } from 'preact/hooks';
 
 import type { Board } from '../../board-state.ts';
 import { useBoard, useTicks } from '../../hooks.ts';

@@ -1,8 +1,9 @@
 /** The form of a new job, and the request that it makes. */
+import type { ApiInput } from '../../../../../shared/client/connection.ts';
+import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { NUMBER_FIELDS } from '../../parts/job-options.ts';
 import { jsonText, readJson } from '../../parts/json-text.ts';
 import { omitEmpty } from '../../router.ts';
-import type { Job } from '../../wire.ts';
 
 /** The text of each field, by its name in the API. `when` is a delay in seconds, or `at`. */
 export type Draft = Readonly<Record<string, string>>;
@@ -47,7 +48,7 @@ export function problemsOf(draft: Draft): Draft {
 }
 
 /** The body for `enqueueJob`. Empty fields are left out, so they get their default. */
-export function requestOf(draft: Draft): object {
+export function requestOf(draft: Draft): ApiInput<'enqueueJob'> {
   const { queue, type, priority, ordering_key, dedup_key, on_duplicate, tags, when } = draft;
   const { payload = '', headers = '', at = '' } = draft;
   const numbers = NUMBER_OPTIONS.filter((name) => draft[name]);
@@ -65,7 +66,7 @@ export function requestOf(draft: Draft): object {
     tags: tags ? tags.split('\n').filter(Boolean) : undefined,
     headers: headers === '{}' ? undefined : readJson(headers).value,
     payload: readJson(payload).value,
-  };
+  } as ApiInput<'enqueueJob'>;
 }
 
 /** A job that was added in SQL can have a number that is too large for JavaScript. The API then returns it rounded. */

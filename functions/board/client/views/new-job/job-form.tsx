@@ -1,8 +1,11 @@
-import { useRef, useState } from 'hono/jsx/dom';
+import { useRef, useState } from 'preact/hooks';
 
+import type { ApiInput } from '../../../../../shared/client/connection.ts';
+import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { createIds } from '../../../../../shared/lib/web-ports.ts';
+import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import { nameOfJob } from '../../actions.ts';
-import { useBoard, useCell, useLoaded } from '../../hooks.ts';
+import { useBoard, useLoaded } from '../../hooks.ts';
 import { Choice } from '../../parts/choice.tsx';
 import { Field, ProblemLine, Suggestions } from '../../parts/field.tsx';
 import { shortId } from '../../parts/format.ts';
@@ -11,12 +14,17 @@ import { JsonField } from '../../parts/json-field.tsx';
 import { jsonText } from '../../parts/json-text.ts';
 import { Answer } from '../../parts/page.tsx';
 import { CopyButton, Link } from '../../parts/parts.tsx';
-import { describe, Problem } from '../../problem.ts';
+import { describe, isRejected } from '../../problem.ts';
 import { jobPath, pathTo } from '../../router.ts';
-import type { Job, JobPage, QueueHealth } from '../../wire.ts';
 import { curlCommand } from '../first-run/snippets.ts';
-import { draftOf, hasUnsafeNumber, NUMBER_OPTIONS, problemsOf, requestOf } from './draft.ts';
-import type { Draft } from './draft.ts';
+import {
+  draftOf,
+  hasUnsafeNumber,
+  NUMBER_OPTIONS,
+  problemsOf,
+  requestOf,
+  type Draft,
+} from './draft.ts';
 
 const WHEN = { '0': 'Now', '600': 'In 10 min', '3600': 'In 1 h', at: 'Other time' };
 const ON_DUPLICATE = { '': 'Keep the other job', replace: 'Replace the other job' };
@@ -29,11 +37,11 @@ export function JobForm({
   readonly queue?: string | undefined;
 }) {
   const { overview, mount } = useBoard();
-  const queues = useCell(overview)?.queues;
+  const queues = overview.value?.queues;
   const [draft, setDraft] = useState(() => draftOf(source, queue));
   const [submitted, setSubmitted] = useState(false);
   const { add, busy, failure } = useAddJob();
-  const recent = useLoaded<JobPage>('/v1/jobs').value?.jobs ?? [];
+  const recent = useLoaded('listJobs', {}).value?.jobs ?? [];
   const types = new Set(
     recent.filter((job) => !draft['queue'] || job.queue === draft['queue']).map(({ type }) => type),
   );
@@ -140,7 +148,7 @@ export function JobForm({
           ))}
           {failure && <ProblemLine>{failure}</ProblemLine>}
           <div class="send">
-            <button type="submit" class="button primary" aria-disabled={String(busy)}>
+            <button type="submit" class="button primary" aria-disabled={busy}>
               Add job
             </button>
             <Link class="button plain" to={source ? jobPath(source.id) : pathTo('jobs')}>
@@ -162,20 +170,16 @@ export function JobForm({
 
 /** All requests of a form have the same job id. So a double click, or a second try after a lost answer, adds one job. */
 function useAddJob() {
-  const { api, clock, go, notify } = useBoard();
-  const id = useRef<string>(null);
+  const { call, clock, go, notify } = useBoard();
+  const id = useRef<string | null>(null);
   const [busy, setBusy] = useState(false);
   const [failure, setFailure] = useState('');
-  const add = async (request: object): Promise<void> => {
+  const add = async (request: ApiInput<'enqueueJob'>): Promise<void> => {
     if (busy) return;
-    id.current ??= createIds({ now: clock.get }).uuidv7();
+    id.current ??= createIds({ now: () => clock.peek() }).uuidv7();
     setBusy(true);
     try {
-      const added = await api.send<{ readonly id: string; readonly outcome: string }>(
-        'POST',
-        '/v1/jobs',
-        { ...request, id: id.current },
-      );
+      const added = await call('enqueueJob', { ...request, id: id.current });
       if (added.outcome !== 'duplicate') {
         notify('Job added.');
         return go(jobPath(added.id), 'replace');
@@ -185,7 +189,7 @@ function useAddJob() {
       );
     } catch (error) {
       const { what, remedy } = describe(error);
-      const exists = error instanceof Problem && error.code === 'job_id_conflict';
+      const exists = isRejected(error, 'job_id_conflict');
       setFailure(
         exists
           ? `Job ${shortId(id.current)} was already added, without your latest changes.`
@@ -197,7 +201,7 @@ function useAddJob() {
   return { add, busy, failure };
 }
 
-function warningsOf(draft: Draft, source?: Job, queues?: readonly QueueHealth[]): string[] {
+function warningsOf(draft: Draft, source?: Job, queues?: readonly QueueOverview[]): string[] {
   const name = draft['queue']?.trim();
   const queue = queues?.find((one) => one.name === name);
   const isBlocked =

@@ -2,7 +2,6 @@ import { useBoard, useLoaded } from '../../hooks.ts';
 import { Head } from '../../parts/page.tsx';
 import { Empty, Failure, Loading } from '../../parts/parts.tsx';
 import { pathTo, type Filters } from '../../router.ts';
-import type { Job } from '../../wire.ts';
 import { JobForm } from './job-form.tsx';
 
 export function NewJobView({ query }: { readonly query: Filters }) {
@@ -21,7 +20,7 @@ export function NewJobView({ query }: { readonly query: Filters }) {
 }
 
 function CopyOf({ id }: { readonly id: string }) {
-  const { value, error, reload } = useLoaded<Job>(`/v1/jobs/${encodeURIComponent(id)}`);
+  const { value, error, reload } = useLoaded('getJob', { id });
   if (value) return <JobForm source={value} />;
   return error === undefined ? <Loading /> : <Failure error={error} retry={reload} />;
 }

@@ -1,10 +1,10 @@
+import type { OutboxEventSummary, OutboxMetrics } from '../../../../../shared/outbox/api.ts';
 import { useLoaded } from '../../hooks.ts';
 import { counted, plural, span, wholeNumber } from '../../parts/format.ts';
 import { Answer, Head } from '../../parts/page.tsx';
 import { Ago, Button, Failure, Loading, Moment } from '../../parts/parts.tsx';
 import { State, type Look } from '../../parts/state.tsx';
-import type { OutboxEvent, OutboxMetrics } from '../../wire.ts';
-import { Quarantined, type EventPage } from './quarantined.tsx';
+import { Quarantined } from './quarantined.tsx';
 
 const LOOKS: Readonly<Record<string, Look>> = {
   published: 'done',
@@ -14,10 +14,10 @@ const LOOKS: Readonly<Record<string, Look>> = {
 
 /** Loads when it opens, and again on demand. The stream only has events of jobs and queues, not of the outbox. */
 export function OutboxView() {
-  const metrics = useLoaded<OutboxMetrics>('/v1/outbox/metrics');
-  const stopped = useLoaded<EventPage>('/v1/outbox/events?state=quarantined&limit=20');
-  const held = useLoaded<EventPage>('/v1/outbox/events?state=held&limit=200');
-  const latest = useLoaded<EventPage>('/v1/outbox/events?limit=12');
+  const metrics = useLoaded('readOutboxMetrics', {});
+  const stopped = useLoaded('listEvents', { state: 'quarantined', limit: 20 });
+  const held = useLoaded('listEvents', { state: 'held', limit: 200 });
+  const latest = useLoaded('listEvents', { limit: 12 });
   const all = [metrics, stopped, held, latest];
   const reload = (): void => all.forEach((part) => part.reload());
   const error = all.find((part) => part.error !== undefined)?.error;
@@ -107,7 +107,7 @@ function Feed({
   events,
 }: {
   readonly title: string;
-  readonly events: readonly OutboxEvent[];
+  readonly events: readonly OutboxEventSummary[];
 }) {
   if (events.length === 0) return null;
   return (

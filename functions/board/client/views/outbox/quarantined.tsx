@@ -1,5 +1,6 @@
-import { useEffect, useState } from 'hono/jsx/dom';
+import { useEffect, useState } from 'preact/hooks';
 
+import type { OutboxEventSummary } from '../../../../../shared/outbox/api.ts';
 import { REASON } from '../../actions.ts';
 import type { Board } from '../../board-state.ts';
 import { useBoard, useLoaded } from '../../hooks.ts';
@@ -7,19 +8,12 @@ import { plural } from '../../parts/format.ts';
 import { JsonSection } from '../../parts/json-tree.tsx';
 import { Ago, Button, errorText, Failure, Loading, Moment } from '../../parts/parts.tsx';
 import { State } from '../../parts/state.tsx';
-import { withQuery } from '../../router.ts';
-import type { OutboxEvent } from '../../wire.ts';
-
-export interface EventPage {
-  readonly events: readonly OutboxEvent[];
-  readonly next_cursor: string | null;
-}
 
 const SHOWN_BEHIND = 5;
 
 /** A quarantined event, and the events that wait behind it. */
 export function Quarantined(props: {
-  readonly event: OutboxEvent;
+  readonly event: OutboxEventSummary;
   readonly isFirst: boolean;
   readonly changed: () => void;
 }) {
@@ -27,9 +21,7 @@ export function Quarantined(props: {
   const board = useBoard();
   const [isOpen, setOpen] = useState(props.isFirst);
   const { aggregate_type, aggregate_id } = event;
-  const line = useLoaded<EventPage>(
-    withQuery('/v1/outbox/events', { aggregate_type, aggregate_id, limit: '200' }),
-  );
+  const line = useLoaded('listEvents', { aggregate_type, aggregate_id, limit: 200 });
   useEffect(() => {
     if (line.value ?? line.error) line.reload();
   }, [event]);
@@ -45,7 +37,7 @@ export function Quarantined(props: {
             <button
               type="button"
               class="group-name"
-              aria-expanded={String(isOpen)}
+              aria-expanded={isOpen}
               onClick={() => setOpen(!isOpen)}
             >
               {event.type}
@@ -104,9 +96,7 @@ export function Quarantined(props: {
 }
 
 function Payload({ id }: { readonly id: string }) {
-  const { value, error, reload } = useLoaded<{ readonly payload: unknown }>(
-    `/v1/outbox/events/${id}`,
-  );
+  const { value, error, reload } = useLoaded('getEvent', { id });
   if (error !== undefined) return <Failure error={error} retry={reload} />;
   return value ? <JsonSection title="Payload" value={value.payload} personal /> : <Loading />;
 }
@@ -114,23 +104,19 @@ function Payload({ id }: { readonly id: string }) {
 function askResolve(
   board: Board,
   verb: 'replay' | 'skip',
-  event: OutboxEvent,
+  event: OutboxEventSummary,
   done: () => void,
 ): void {
   const behind = `Later events of ${event.aggregate_type} ${event.aggregate_id} can then be published.`;
   const replay = verb === 'replay';
-  board.asked.set({
+  board.ask({
     title: replay ? `Send ${event.type} again?` : `Skip ${event.type}?`,
     effect: `${replay ? 'It keeps its id, so the receiver can recognise a repeat.' : 'The event is never published.'} ${behind}`,
     confirm: replay ? 'Send again' : 'Skip the event',
     danger: !replay,
     fields: [{ ...REASON, hint: 'Saved in the event’s history.' }],
-    async run({ reason }) {
-      const { resolved } = await board.api.send<{ readonly resolved: number }>(
-        'POST',
-        `/v1/outbox/${verb}`,
-        { event_ids: [event.id], reason },
-      );
+    async run({ reason = '' }) {
+      const { resolved } = await board.call(`${verb}Events`, { event_ids: [event.id], reason });
       done();
       if (resolved === 0) return 'The event is no longer quarantined. Nothing changed.';
       return replay ? 'The event will be sent again.' : 'The event is skipped.';

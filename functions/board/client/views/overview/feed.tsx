@@ -1,11 +1,11 @@
-import { useRef } from 'hono/jsx/dom';
+import { useRef } from 'preact/hooks';
 
+import type { LogEvent } from '../../../../../shared/history/api.ts';
 import { describeEvent } from '../../describe-event.ts';
-import { useBoard, useCell, useLoaded } from '../../hooks.ts';
+import { useBoard, useLoaded } from '../../hooks.ts';
 import { Failure, Link, Moment } from '../../parts/parts.tsx';
 import { State, type Look } from '../../parts/state.tsx';
 import { jobPath, pathTo, queuePath } from '../../router.ts';
-import type { BoardEvent } from '../../wire.ts';
 
 const SHOWN_EVENTS = 10;
 /** The shape of an event, and the words after the name of its job or queue. */
@@ -31,13 +31,11 @@ const LINES: Readonly<Record<string, readonly [Look, string]>> = {
 /** The latest event of each job or queue, without repeats. The list holds still while the pointer or the focus is in it. */
 export function Feed() {
   const { latest, clock } = useBoard();
-  const live = useCell(latest);
-  useCell(clock); // to catch up after the pointer has left
-  const { value, error, reload } = useLoaded<{ readonly events: readonly BoardEvent[] }>(
-    '/v1/events?order=newest&limit=50',
-  );
+  const live = latest.value;
+  void clock.value; // to catch up after the pointer has left
+  const { value, error, reload } = useLoaded('readEventLog', { order: 'newest', limit: 50 });
   const list = useRef<HTMLOListElement>(null);
-  const shown = useRef<readonly BoardEvent[]>([]);
+  const shown = useRef<readonly LogEvent[]>([]);
   if (!list.current?.matches(':hover, :focus-within'))
     shown.current = newestOf([...live, ...(value?.events ?? [])]);
   return (
@@ -59,15 +57,15 @@ export function Feed() {
   );
 }
 
-function newestOf(events: readonly BoardEvent[]): readonly BoardEvent[] {
-  const bySubject = new Map<string | null, BoardEvent>();
+function newestOf(events: readonly LogEvent[]): readonly LogEvent[] {
+  const bySubject = new Map<string | null, LogEvent>();
   for (const event of events.toSorted(
     (left, right) => Date.parse(right.at) - Date.parse(left.at),
   )) {
     const subject = event.job_id ?? event.queue;
     if (event.type !== 'heartbeat' && !bySubject.has(subject)) bySubject.set(subject, event);
   }
-  const byKind = new Map<string, BoardEvent>();
+  const byKind = new Map<string, LogEvent>();
   for (const event of bySubject.values()) {
     const kind = `${event.type} ${event.queue} ${event.job_type}`;
     if (!byKind.has(kind)) byKind.set(kind, event);
@@ -75,7 +73,7 @@ function newestOf(events: readonly BoardEvent[]): readonly BoardEvent[] {
   return [...byKind.values()].slice(0, SHOWN_EVENTS);
 }
 
-function Line({ event }: { readonly event: BoardEvent }) {
+function Line({ event }: { readonly event: LogEvent }) {
   const { what, detail } = describeEvent(event);
   const { job_id, job_type, queue, actor } = event;
   const [look, words] = LINES[event.type] ?? ['waiting', `· ${what}`];

@@ -1,5 +1,6 @@
+import type { Overview, QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import { healthOf, total } from '../../health.ts';
-import { useBoard, useCell } from '../../hooks.ts';
+import { useBoard } from '../../hooks.ts';
 import { rangeOf, type Range } from '../../parts/choice.tsx';
 import { plural } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
@@ -7,7 +8,6 @@ import { Answer, Head } from '../../parts/page.tsx';
 import { Failure, Link, Loading } from '../../parts/parts.tsx';
 import { useLive } from '../../parts/use-live.ts';
 import { pathTo, type Filters } from '../../router.ts';
-import type { JobPage, Overview, QueueHealth } from '../../wire.ts';
 import { Charts } from '../charts/charts.tsx';
 import { useStats } from '../charts/use-stats.ts';
 import { FirstRun } from '../first-run/first-run.tsx';
@@ -20,11 +20,12 @@ const FIRST_JOBS = 20;
 
 export function OverviewView({ query }: { readonly query: Filters }) {
   const board = useBoard();
-  const seen = useCell(board.overview);
-  const failure = useCell(board.overviewFailure);
+  const seen = board.overview.value;
+  const failure = board.overviewFailure.value;
   let isNew = true;
-  const newest = useLive<JobPage>(
-    `/v1/jobs?limit=${FIRST_JOBS}`,
+  const newest = useLive(
+    'listJobs',
+    { limit: FIRST_JOBS },
     (event) => isNew && event.type === 'created',
   );
   if (newest.value)
@@ -84,8 +85,8 @@ function Dashboard({ seen, range }: { readonly seen: Overview; readonly range: R
   );
 }
 
-function Summary({ queues }: { readonly queues: readonly QueueHealth[] }) {
-  const now = useCell(useBoard().clock);
+function Summary({ queues }: { readonly queues: readonly QueueOverview[] }) {
+  const now = useBoard().clock.value;
   const needy = queues.filter(
     (queue) => queue.dead.count > 0 || ['circuit_open', 'late'].includes(healthOf(queue, now)),
   ).length;

@@ -1,31 +1,29 @@
-import { useRef } from 'hono/jsx/dom';
+import { useRef } from 'preact/hooks';
 
+import type { CappedCount } from '../../../../../shared/api/fields.ts';
+import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { Stats } from '../../../../../shared/stats/api.ts';
 import { byNeed, isIdle, LATE_SECONDS } from '../../health.ts';
-import { useBoard, useCell } from '../../hooks.ts';
-import { RANGES } from '../../parts/choice.tsx';
-import type { Range } from '../../parts/choice.tsx';
+import { useBoard } from '../../hooks.ts';
+import { RANGES, type Range } from '../../parts/choice.tsx';
 import { counted, secondsSince, span, wholeNumber } from '../../parts/format.ts';
 import { Link } from '../../parts/parts.tsx';
 import { Spark } from '../../parts/spark.tsx';
 import { State } from '../../parts/state.tsx';
-import { pathTo, queuePath } from '../../router.ts';
-import type { Filters } from '../../router.ts';
-import type { Count, QueueHealth } from '../../wire.ts';
+import { pathTo, queuePath, type Filters } from '../../router.ts';
 import { useErrors, useStats } from '../charts/use-stats.ts';
 import { PauseButton } from '../queue/pause.tsx';
-import { statusOf } from './status.ts';
-import type { Status } from './status.ts';
+import { statusOf, type Status } from './status.ts';
 
 const IDLE: Status = { look: 'waiting', title: 'Idle' };
 const WELL: Status = { look: 'running', title: 'Keeps up' };
 
 export function QueueTable(props: {
-  readonly queues: readonly QueueHealth[];
+  readonly queues: readonly QueueOverview[];
   readonly range: Range;
   readonly stats: Stats | undefined;
 }) {
-  const now = useCell(useBoard().clock);
+  const now = useBoard().clock.value;
   const groups = useErrors('1h').value?.groups ?? [];
   const hour = useStats('1h').value;
   const parts = props.stats?.parts ?? [];
@@ -35,7 +33,7 @@ export function QueueTable(props: {
   const queues = props.queues.toSorted(byNeed(now));
   // Rows keep their places while the pointer or the focus is in the table.
   if (table.current?.matches(':hover, :focus-within')) {
-    const placeOf = ({ name }: QueueHealth): number =>
+    const placeOf = ({ name }: QueueOverview): number =>
       places.current.get(name) ?? places.current.size;
     queues.sort((left, right) => placeOf(left) - placeOf(right));
   }
@@ -81,7 +79,7 @@ export function QueueTable(props: {
 }
 
 function Row(props: {
-  readonly queue: QueueHealth;
+  readonly queue: QueueOverview;
   readonly status: Status;
   readonly part: Stats['parts'][number] | undefined;
   readonly top: number;
@@ -148,7 +146,7 @@ function Row(props: {
   );
 }
 
-function LongestWait({ queue, now }: { readonly queue: QueueHealth; readonly now: number }) {
+function LongestWait({ queue, now }: { readonly queue: QueueOverview; readonly now: number }) {
   if (queue.paused !== null) return <span class="quiet">paused</span>;
   if (queue.oldest_due_at === null) return <span class="quiet">–</span>;
   const seconds = secondsSince(queue.oldest_due_at, now);
@@ -165,7 +163,7 @@ function CountCell({
   filter,
 }: {
   readonly label: string;
-  readonly jobs: Count;
+  readonly jobs: CappedCount;
   readonly filter: Filters;
 }) {
   return (

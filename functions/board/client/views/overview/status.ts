@@ -1,9 +1,9 @@
+import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
 import { healthOf, LATE_SECONDS } from '../../health.ts';
 import { plural, relative, secondsSince, span } from '../../parts/format.ts';
 import type { Look } from '../../parts/state.tsx';
 import { pathTo, queuePath } from '../../router.ts';
-import type { QueueHealth } from '../../wire.ts';
 
 export interface Status {
   readonly look: Look;
@@ -17,7 +17,7 @@ export interface Status {
 
 /** The most important fact about a queue, in words. Undefined: all is well. */
 export function statusOf(
-  queue: QueueHealth,
+  queue: QueueOverview,
   groups: readonly ErrorGroup[],
   nowMs: number,
 ): Status | undefined {
@@ -75,7 +75,7 @@ function commonErrors(groups: readonly ErrorGroup[], queue: string): string {
   return `Failed with ${first}${others.length === 0 ? '' : ` and ${plural(others.length, 'other error')}`}`;
 }
 
-function whyLate({ running, concurrency_limit: limit }: QueueHealth): string {
+function whyLate({ running, concurrency_limit: limit }: QueueOverview): string {
   if (running.count === 0) return 'Jobs are due, but none is running';
   return limit !== null && running.count >= limit
     ? `At its limit of ${plural(limit, 'job')} at once`

@@ -1,7 +1,6 @@
-import type { JobSearchPage } from '../../../../../shared/jobs/schemas.ts';
-import type { Api } from '../../api.ts';
-import { withQuery } from '../../router.ts';
-import type { JobSummary } from '../../wire.ts';
+import type { ApiInput } from '../../../../../shared/client/connection.ts';
+import type { JobSearchPage, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import type { Call } from '../../problem.ts';
 
 export interface FoundJobs {
   /** Dead jobs first, then the newest. */
@@ -17,12 +16,12 @@ export const MAX_REQUESTS = 20;
 
 /** Searches from the newest job backwards, and yields all that it has found after each request. */
 export async function* findJobs(
-  api: Pick<Api, 'get'>,
+  call: Call,
   search: string,
   signal: AbortSignal,
 ): AsyncGenerator<FoundJobs> {
-  const read = (query: Readonly<Record<string, string>>): Promise<JobSearchPage> =>
-    api.get(withQuery('/v1/jobs', { search, limit: String(SHOWN_JOBS), ...query }), signal);
+  const read = (query: ApiInput<'listJobs'>): Promise<JobSearchPage> =>
+    call('listJobs', { search, limit: SHOWN_JOBS, ...query }, { signal });
   // Ask for dead jobs separately, or newer jobs of the same customer would hide them.
   const [dead, first] = await Promise.all([read({ state: 'dead' }), read({})]);
   const found = new Map(dead.jobs.map((job) => [job.id, job]));

@@ -1,8 +1,8 @@
+import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import type { Board } from '../../board-state.ts';
 import { menuFor } from '../../frame/menu.ts';
 import type { IconName } from '../../parts/icon.tsx';
 import { PAGE_NAMES, pathTo, queuePath } from '../../router.ts';
-import type { JobSummary } from '../../wire.ts';
 import { askResolveGroup } from '../job/dead-actions.ts';
 import { askPause, askResume } from '../queue/pause.tsx';
 
@@ -39,7 +39,7 @@ export function pageOptions({ session }: Board): readonly Option[] {
 }
 
 export function queueOptions({ overview }: Board): readonly Option[] {
-  return (overview.get()?.queues ?? []).map(({ name }) => ({
+  return (overview.value?.queues ?? []).map(({ name }) => ({
     name,
     icon: 'overview',
     to: queuePath(name),
@@ -52,7 +52,7 @@ export function actionOptions(board: Board): readonly Option[] {
   if (board.may('enqueue')) options.push({ name: 'New job', icon: 'plus', to: pathTo('new-job') });
   if (!board.may('operate')) return options;
   options.push({ name: 'New schedule', icon: 'plus', to: pathTo('schedules', { new: '1' }) });
-  for (const { name, paused, dead } of board.overview.get()?.queues ?? []) {
+  for (const { name, paused, dead } of board.overview.value?.queues ?? []) {
     options.push(
       paused === null
         ? { name: `Pause ${name}`, icon: 'pause', run: () => askPause(board, name) }

@@ -1,7 +1,8 @@
-import { useEffect, useLayoutEffect, useState } from 'hono/jsx/dom';
+import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 
+import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { wait } from '../../browser-ports.ts';
-import { useBoard, useCell } from '../../hooks.ts';
+import { useBoard } from '../../hooks.ts';
 import { clockTime, shortId } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Modal } from '../../parts/modal.tsx';
@@ -10,7 +11,6 @@ import { usePins } from '../../parts/pins.tsx';
 import { lookOf, State } from '../../parts/state.tsx';
 import { describe } from '../../problem.ts';
 import { jobPath, pathTo } from '../../router.ts';
-import type { JobSummary } from '../../wire.ts';
 import { findJobs, type FoundJobs } from './find-jobs.ts';
 import { actionOptions, matching, pageOptions, queueOptions, type Option } from './options.ts';
 
@@ -35,7 +35,7 @@ export function Palette() {
     options.findIndex((option) => keyOf(option) === chosenKey),
   );
   const chosen = options[at];
-  const close = (): void => overlay.set(undefined);
+  const close = (): void => void (overlay.value = undefined);
   const open = ({ to, run }: Option): void => {
     close();
     if (to !== undefined) go(to);
@@ -72,7 +72,7 @@ export function Palette() {
           role="combobox"
           aria-label="Search"
           aria-controls="found"
-          aria-expanded={String(chosen !== undefined)}
+          aria-expanded={chosen !== undefined}
           aria-activedescendant={chosen && `found-${at}`}
           placeholder="Id, type, tag or payload value"
           autocomplete="off"
@@ -101,7 +101,7 @@ export function Palette() {
         ))}
       </div>
       <p class="palette-foot">
-        <output>{statusOf(search, clock.get())}</output>
+        <output>{statusOf(search, clock.peek())}</output>
         <span>
           <kbd>↑</kbd> <kbd>↓</kbd> choose
         </span>
@@ -114,14 +114,14 @@ export function Palette() {
 }
 
 function useSearch(text: string): Search {
-  const { api } = useBoard();
+  const { call } = useBoard();
   const nothing = { text, jobs: [], backTo: null, done: text === '' };
   const [search, setSearch] = useState<Search>(nothing);
   useLayoutEffect(() => {
     const gone = new AbortController();
     const run = async (): Promise<void> => {
       await wait(TYPING_PAUSE_MS, gone.signal);
-      for await (const found of findJobs(api, text, gone.signal)) setSearch({ text, ...found });
+      for await (const found of findJobs(call, text, gone.signal)) setSearch({ text, ...found });
     };
     const failed = (error: unknown): void => {
       if (!gone.signal.aborted) setSearch({ ...nothing, done: true, error });
@@ -135,7 +135,6 @@ function useSearch(text: string): Search {
 /** Jobs come last, so that their late arrival does not move the other rows. */
 function useGroups({ text, jobs, backTo, done }: Search): [string, readonly Option[]][] {
   const board = useBoard();
-  useCell(board.overview);
   const [pins, togglePin] = usePins();
   const to = pathTo('jobs', { search: text });
   const found = jobs.map((job): Option => ({
@@ -183,8 +182,8 @@ function Row(props: {
       id={props.id}
       role="option"
       tabindex={-1}
-      aria-selected={String(props.selected)}
-      href={to === undefined ? undefined : mount.board + to}
+      aria-selected={props.selected}
+      {...(to !== undefined && { href: mount.board + to })}
       onClick={(event: MouseEvent) => {
         if (event.metaKey || event.ctrlKey) return;
         event.preventDefault();
@@ -208,7 +207,7 @@ function FoundJob({ job }: { readonly job: JobSummary }) {
   const error = job.last_error;
   return (
     <>
-      <State look={lookOf(job, clock.get())} bare />
+      <State look={lookOf(job, clock.peek())} bare />
       <span class="clip">
         {job.type} <code class="quiet">{shortId(job.id)}</code>
         {error && (

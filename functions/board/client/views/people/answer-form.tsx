@@ -1,11 +1,11 @@
-import { useState } from 'hono/jsx/dom';
+import { useState } from 'preact/hooks';
 
+import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { askAssign, askCancel } from '../../actions.ts';
 import { useBoard } from '../../hooks.ts';
 import { Field, ProblemLine } from '../../parts/field.tsx';
 import { Button } from '../../parts/parts.tsx';
 import { useSubmit } from '../../parts/use-submit.ts';
-import type { JobSummary } from '../../wire.ts';
 import { askComplete, questionOf } from './decisions.ts';
 import { useHolder } from './holder.tsx';
 import { report } from './lease-calls.ts';
@@ -20,7 +20,7 @@ export function AnswerForm({ job }: { readonly job: JobSummary }) {
     // Without a lease, `report` takes the job again. That also works after this person's time has run out.
     const free = { id: job.id, lease: null };
     if (question) await report(board, free, 'complete', { result: text });
-    else await report(board, free, 'send-back', { note: text });
+    else await report(board, free, 'sendBack', { note: text });
     board.notify(question ? 'Answer sent. The job continues.' : 'The job is back in its queue.');
     document.querySelector('h1')?.focus();
   });

@@ -1,8 +1,9 @@
 /** Dialogs for what only a person can decide. */
+import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import type { JsonValue } from '../../../../../shared/lib/json.ts';
 import { nameOfJob, stepsAfterRetry } from '../../actions.ts';
 import type { Board } from '../../board-state.ts';
 import { readJson } from '../../parts/json-text.ts';
-import type { JobSummary } from '../../wire.ts';
 import { report } from './lease-calls.ts';
 
 const RESULT = {
@@ -25,7 +26,7 @@ export function questionOf({ escalated }: JobSummary): Question | undefined {
 
 /** Without a `choice`, the person writes the answer. */
 export function askAnswer(board: Board, id: string, question: string, choice?: string): void {
-  board.asked.set({
+  board.ask({
     title: choice === undefined ? 'Answer' : `Answer “${choice}”?`,
     effect: question,
     confirm: 'Send the answer',
@@ -42,7 +43,7 @@ export function askAnswer(board: Board, id: string, question: string, choice?: s
 }
 
 export function askComplete(board: Board, job: JobSummary): void {
-  board.asked.set({
+  board.ask({
     title: `Complete ${nameOfJob(job)}?`,
     effect: 'Use this if you did the work yourself. The job counts as done and does not run again.',
     confirm: 'Complete the job',
@@ -55,7 +56,7 @@ export function askComplete(board: Board, job: JobSummary): void {
 }
 
 export function askSendBack(board: Board, job: JobSummary, fromStep?: string): void {
-  board.asked.set({
+  board.ask({
     title: `Send ${nameOfJob(job)} back?`,
     effect: `The job goes back to “${job.queue}” with a full set of attempts. ${stepsAfterRetry(fromStep)}`,
     confirm: 'Send it back',
@@ -69,8 +70,8 @@ export function askSendBack(board: Board, job: JobSummary, fromStep?: string): v
         hint: 'Agents read it: say what to do differently.',
       },
     ],
-    async run({ note }) {
-      await report(board, job, 'send-back', { note, from_step: fromStep });
+    async run({ note = '' }) {
+      await report(board, job, 'sendBack', { note, from_step: fromStep });
       return 'The job is back in its queue.';
     },
   });
@@ -79,7 +80,7 @@ export function askSendBack(board: Board, job: JobSummary, fromStep?: string): v
 /** Records whether a step with an unknown outcome has happened. */
 export function askResolveStep(board: Board, id: string, name: string, happened: boolean): void {
   const state = happened ? 'done' : 'not done';
-  board.asked.set({
+  board.ask({
     title: `Mark “${name}” as ${state}?`,
     effect: happened
       ? 'First check that it really happened. The next attempt will not do it again.'
@@ -88,18 +89,14 @@ export function askResolveStep(board: Board, id: string, name: string, happened:
     danger: !happened,
     fields: happened ? [RESULT] : [],
     async run({ result }) {
-      await board.api.send('POST', `/v1/jobs/${id}/resolve-step`, {
-        name,
-        happened,
-        result: jsonOrText(result),
-      });
+      await board.call('resolveStep', { id, name, happened, result: jsonOrText(result) });
       return `${name} is marked as ${state}.`;
     },
   });
 }
 
 /** An empty field has no value. A number that would be rounded stays text. */
-function jsonOrText(text = ''): unknown {
+function jsonOrText(text = ''): JsonValue | undefined {
   const { value, problem } = readJson(text);
   return problem ? text || undefined : value;
 }

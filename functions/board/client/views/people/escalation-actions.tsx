@@ -1,7 +1,7 @@
+import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { askAssign, askCancel } from '../../actions.ts';
 import { useBoard } from '../../hooks.ts';
 import { Button } from '../../parts/parts.tsx';
-import type { JobSummary } from '../../wire.ts';
 import { askAnswer, askComplete, askSendBack, questionOf } from './decisions.ts';
 import { HoldButtons, useHolder } from './holder.tsx';
 

@@ -1,10 +1,10 @@
 /** Who has taken a job, and for how much longer. */
-import { useBoard, useCell } from '../../hooks.ts';
+import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { useBoard } from '../../hooks.ts';
 import { secondsSince, span } from '../../parts/format.ts';
 import { Button } from '../../parts/parts.tsx';
 import { Ring } from '../../parts/state.tsx';
 import { describe } from '../../problem.ts';
-import type { JobSummary } from '../../wire.ts';
 import { holderOf, LEASE_SECONDS, report, takeJob } from './lease-calls.ts';
 
 export function HolderLine({ job }: { readonly job: JobSummary }) {
@@ -70,7 +70,7 @@ export function HoldButtons(props: { readonly job: JobSummary; readonly class: s
 
 export function useHolder(job: JobSummary) {
   const { clock, session, may } = useBoard();
-  const now = useCell(clock);
+  const now = clock.value;
   const holder = holderOf(job, now);
   const mine = holder === session.actor;
   const left = job.lease === null ? 0 : -secondsSince(job.lease.expires_at, now);

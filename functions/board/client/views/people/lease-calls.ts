@@ -2,20 +2,15 @@
  * A person has a lease like a worker. The job's summary has its owner and fencing token, so nothing is stored here. That also
  * works for jobs that were taken in another window.
  */
-import type { Api } from '../../api.ts';
-import { Problem } from '../../problem.ts';
-import type { JobSummary } from '../../wire.ts';
+import type { ApiInput } from '../../../../../shared/client/connection.ts';
+import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { Problem, type Call } from '../../problem.ts';
 
 /** The parts of the board that these calls need. */
 export interface Holder {
-  readonly api: Pick<Api, 'send'>;
+  readonly call: Call;
   readonly session: { readonly actor: string };
   readonly newClaimId: () => string;
-}
-
-interface Claimed {
-  readonly id: string;
-  readonly fencing_token: string;
 }
 
 export const LEASE_SECONDS = 60 * 60;
@@ -28,30 +23,26 @@ export function holderOf({ lease }: JobSummary, now: number): string | undefined
 /** Takes this job, or the one that has waited longest. Throws a `Problem` when no job is free. */
 export async function takeJob(
   board: Holder,
-  wanted: { readonly job_id?: string; readonly queues?: readonly string[] },
-): Promise<Claimed> {
-  const { jobs } = await board.api.send<{ readonly jobs: readonly Claimed[] }>(
-    'POST',
-    '/v1/claims',
-    {
-      ...wanted,
-      as_person: true,
-      claim_id: board.newClaimId(),
-      lease_seconds: LEASE_SECONDS,
-    },
-  );
+  wanted: { readonly job_id?: string; readonly queues?: string[] },
+): Promise<{ readonly id: string; readonly fencing_token: string }> {
+  const { jobs } = await board.call('claimFromQueues', {
+    ...wanted,
+    as_person: true,
+    claim_id: board.newClaimId(),
+    lease_seconds: LEASE_SECONDS,
+  });
   if (jobs[0] !== undefined) return jobs[0];
-  throw new Problem(409, 'not_free', 'Another person has this job, or it no longer needs one.', '');
+  throw new Problem('Another person has this job, or it no longer needs one.');
 }
 
 /** Ends or renews this person's lease. If they have none, takes the job first. */
-export async function report(
+export async function report<Verb extends 'complete' | 'heartbeat' | 'release' | 'sendBack'>(
   board: Holder,
   { id, lease }: Pick<JobSummary, 'id' | 'lease'>,
-  verb: 'complete' | 'heartbeat' | 'release' | 'send-back',
-  body: object,
+  verb: Verb,
+  body: Omit<ApiInput<`${Verb}Lease`>, 'id' | 'fencing_token'>,
 ): Promise<void> {
   const { fencing_token } =
     lease?.owner === board.session.actor ? lease : await takeJob(board, { job_id: id });
-  await board.api.send('POST', `/v1/leases/${id}/${verb}`, { ...body, fencing_token });
+  await board.call(`${verb}Lease`, { ...body, id, fencing_token } as ApiInput<`${Verb}Lease`>);
 }

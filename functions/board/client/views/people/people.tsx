@@ -1,13 +1,13 @@
-import { useEffect, useMemo, useState } from 'hono/jsx/dom';
+import { useEffect, useMemo, useState } from 'preact/hooks';
 
-import { useBoard, useChanges, useJobList, type LiveList } from '../../hooks.ts';
+import { useBoard, useChanges, useEscalations, type LiveList } from '../../hooks.ts';
 import { waitingJobs } from '../../job-list.ts';
 import { QueueSelect } from '../../parts/filters.tsx';
 import { plural } from '../../parts/format.ts';
 import { Head } from '../../parts/page.tsx';
 import { Button, Empty, endedWhy, Link, ListNotice } from '../../parts/parts.tsx';
 import { describe } from '../../problem.ts';
-import { jobPath, pathTo, withQuery, type Filters } from '../../router.ts';
+import { jobPath, pathTo, type Filters } from '../../router.ts';
 import { HolderLine } from './holder.tsx';
 import { takeJob } from './lease-calls.ts';
 import { Question } from './question.tsx';
@@ -17,7 +17,7 @@ export function PeopleView({ query }: { readonly query: Filters }) {
   const board = useBoard();
   const { queue } = query;
   const kind = useMemo(() => waitingJobs((job) => job.escalated?.since, queue), [queue]);
-  const live = useJobList(withQuery('/v1/escalations', { queue, limit: '50' }), kind);
+  const live = useEscalations(queue, kind);
   const { rows, next } = live.list;
   const { open, lost } = useOpenJob(live, query);
   const [oldest] = rows;

@@ -1,10 +1,10 @@
+import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { useLoaded } from '../../hooks.ts';
 import { shortId } from '../../parts/format.ts';
 import { JsonSection } from '../../parts/json-tree.tsx';
 import { Ago, endedWhy, Failure, isQuestion, Link, Loading } from '../../parts/parts.tsx';
 import { Face } from '../../parts/state.tsx';
 import { jobPath, queuePath } from '../../router.ts';
-import type { Job, JobSummary } from '../../wire.ts';
 import { AnswerForm } from './answer-form.tsx';
 import { HolderBar } from './holder.tsx';
 
@@ -14,7 +14,7 @@ export function Question({ job }: { readonly job: JobSummary }) {
   // The question of a step is a job of its own. The facts are in the job that asked.
   const isStep = escalated?.reason === 'question';
   const id = (isStep && job.parent_id) || job.id;
-  const { value: source, error, reload } = useLoaded<Job>(`/v1/jobs/${id}`);
+  const { value: source, error, reload } = useLoaded('getJob', { id });
   if (escalated === null) return null;
   const worker = (isStep ? job.created_by : lastWorker(source)) ?? 'A worker';
   return (

@@ -1,14 +1,13 @@
+import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { Board } from '../../board-state.ts';
 import { useBoard } from '../../hooks.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Button } from '../../parts/parts.tsx';
 import { describe } from '../../problem.ts';
-import { omitEmpty, queuePath } from '../../router.ts';
-import type { QueueHealth } from '../../wire.ts';
 
 /** Pauses or resumes a queue. It renders nothing for people who may not. */
 export function PauseButton(props: {
-  readonly queue: Pick<QueueHealth, 'name' | 'paused'>;
+  readonly queue: Pick<QueueOverview, 'name' | 'paused'>;
   readonly class: string;
   /** An icon instead of the word. */
   readonly compact?: boolean;
@@ -28,14 +27,14 @@ export function PauseButton(props: {
   );
 }
 
-export function askPause({ asked, api }: Board, queue: string): void {
-  asked.set({
+export function askPause({ ask, call }: Board, queue: string): void {
+  ask({
     title: `Pause ${queue}?`,
     effect: 'No new jobs start until you resume. Running jobs finish.',
     confirm: `Pause ${queue}`,
     fields: [{ name: 'reason', label: 'Reason', hint: 'Everyone who opens this queue sees it.' }],
     async run({ reason }) {
-      await api.send('POST', `/v1${queuePath(queue)}/pause`, omitEmpty({ reason }));
+      await call('pauseQueue', { queue, reason: reason || undefined });
       return `${queue} is paused.`;
     },
   });
@@ -43,7 +42,7 @@ export function askPause({ asked, api }: Board, queue: string): void {
 
 /** The search box asks first, because Enter after "res" may have been meant for `image.resize`. */
 export function askResume(board: Board, queue: string): void {
-  board.asked.set({
+  board.ask({
     title: `Resume ${queue}?`,
     effect: 'Its waiting jobs can start at once.',
     confirm: `Resume ${queue}`,
@@ -57,7 +56,7 @@ function resume(board: Board, queue: string): void {
   );
 }
 
-async function sendResume({ api }: Board, queue: string): Promise<string> {
-  await api.send('POST', `/v1${queuePath(queue)}/resume`, {});
+async function sendResume({ call }: Board, queue: string): Promise<string> {
+  await call('resumeQueue', { queue });
   return `${queue} resumed.`;
 }

@@ -1,15 +1,14 @@
+import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
-import { useBoard, useCell } from '../../hooks.ts';
+import { useBoard } from '../../hooks.ts';
 import { rangeOf } from '../../parts/choice.tsx';
 import { counted } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Answer, Head } from '../../parts/page.tsx';
 import { Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
 import { eventsOf, useLive } from '../../parts/use-live.ts';
-import { Problem } from '../../problem.ts';
-import { pathTo, queuePath } from '../../router.ts';
-import type { Filters } from '../../router.ts';
-import type { QueueDocument, QueueHealth } from '../../wire.ts';
+import { isRejected } from '../../problem.ts';
+import { pathTo, type Filters } from '../../router.ts';
 import { useErrors } from '../charts/use-stats.ts';
 import { Group } from '../errors/group.tsx';
 import { statusOf } from '../overview/status.ts';
@@ -23,19 +22,20 @@ const SHOWN_GROUPS = 3;
 
 export function QueueView({ name, query }: { readonly name: string; readonly query: Filters }) {
   const board = useBoard();
-  const health = useCell(board.overview)?.queues.find((each) => each.name === name);
+  const health = board.overview.value?.queues.find((each) => each.name === name);
   const {
     value: queue,
     error,
     reload,
-  } = useLive<QueueDocument>(
-    `/v1${queuePath(name)}`,
+  } = useLive(
+    'getQueue',
+    { queue: name },
     eventsOf(['configured', 'paused', 'resumed', 'deleted'], name),
   );
   const range = rangeOf(query['range']);
   const errors = useErrors('24h', name);
   const groups = errors.value?.groups ?? [];
-  const isMissing = error instanceof Problem && error.status === 404;
+  const isMissing = isRejected(error, 404);
   const current = health ?? queue;
   return (
     <>
@@ -86,10 +86,10 @@ function Summary({
   queue,
   groups,
 }: {
-  readonly queue: QueueHealth;
+  readonly queue: QueueOverview;
   readonly groups: readonly ErrorGroup[];
 }) {
-  const status = statusOf(queue, groups, useCell(useBoard().clock));
+  const status = statusOf(queue, groups, useBoard().clock.value);
   return (
     <Answer>
       <strong>{status?.title ?? 'No job is dead or late'}.</strong>{' '}

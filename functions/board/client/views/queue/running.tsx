@@ -1,17 +1,18 @@
-import { useBoard, useCell } from '../../hooks.ts';
+import type { QueueDocument } from '../../../../../shared/queues/schemas.ts';
+import { useBoard } from '../../hooks.ts';
 import { secondsSince, shortId, span } from '../../parts/format.ts';
 import { Failure, Link } from '../../parts/parts.tsx';
 import { Ring } from '../../parts/state.tsx';
 import { useLive } from '../../parts/use-live.ts';
-import { jobPath, pathTo, withQuery } from '../../router.ts';
-import type { JobPage, QueueDocument } from '../../wire.ts';
+import { jobPath, pathTo } from '../../router.ts';
 
 /** The newest running jobs of a queue, with their progress and leases. */
 export function Running({ queue }: { readonly queue: QueueDocument }) {
-  const now = useCell(useBoard().clock);
-  const filter = { queue: queue.name, state: 'running' };
-  const { value, error, reload } = useLive<JobPage>(
-    withQuery('/v1/jobs', { ...filter, limit: '8' }),
+  const now = useBoard().clock.value;
+  const filter = { queue: queue.name, state: 'running' } as const;
+  const { value, error, reload } = useLive(
+    'listJobs',
+    { ...filter, limit: 8 },
     (event) => event.queue === queue.name && event.type !== 'created',
   );
   if (error !== undefined) return <Failure error={error} retry={reload} />;

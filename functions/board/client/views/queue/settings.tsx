@@ -1,5 +1,6 @@
-import { useState } from 'hono/jsx/dom';
+import { useState } from 'preact/hooks';
 
+import type { QueueDocument } from '../../../../../shared/queues/schemas.ts';
 import { useBoard } from '../../hooks.ts';
 import { ProblemLine } from '../../parts/field.tsx';
 import { plural } from '../../parts/format.ts';
@@ -7,8 +8,6 @@ import { OldAndNew } from '../../parts/old-and-new.tsx';
 import { Button } from '../../parts/parts.tsx';
 import { useSubmit } from '../../parts/use-submit.ts';
 import { describe } from '../../problem.ts';
-import { queuePath } from '../../router.ts';
-import type { QueueDocument } from '../../wire.ts';
 import {
   inputText,
   labelWithUnit,
@@ -31,7 +30,7 @@ export function Settings({
   readonly queue: QueueDocument;
   readonly onSaved: () => void;
 }) {
-  const { api, notify } = useBoard();
+  const { call, notify } = useBoard();
   const [typed, setTyped] = useState<Partial<Record<SettingName, string>>>({});
   const [problem, setProblem] = useState('');
   const textOf = (name: SettingName): string =>
@@ -55,11 +54,10 @@ export function Settings({
       return;
     }
     try {
-      await api.send(
-        'PUT',
-        `/v1${queuePath(queue.name)}`,
-        Object.fromEntries(changes.map(({ name, value }) => [name, value])),
-      );
+      await call('putQueue', {
+        ...Object.fromEntries(changes.map(({ name, value }) => [name, value])),
+        queue: queue.name,
+      });
       notify(`${queue.name} saved. The change is in History.`);
       onSaved();
       reset();
@@ -144,7 +142,7 @@ function Row(props: {
     id: name,
     class: setting.isText ? 'input wide' : 'input',
     value: text,
-    'aria-invalid': String(parseSetting(setting, text) === undefined),
+    'aria-invalid': parseSetting(setting, text) === undefined,
     onInput: (event: Event) => props.onInput((event.target as HTMLInputElement).value),
   };
   return (

@@ -1,12 +1,11 @@
-import { useRef } from 'hono/jsx/dom';
+import { useRef } from 'preact/hooks';
 
 import type { Stats } from '../../../../../shared/stats/api.ts';
 import { useBoard } from '../../hooks.ts';
 import type { Range } from '../../parts/choice.tsx';
 import { millis, wholeNumber } from '../../parts/format.ts';
 import { Link } from '../../parts/parts.tsx';
-import { queuePath, withQuery } from '../../router.ts';
-import type { Query } from '../../router.ts';
+import { queuePath, withQuery, type Query } from '../../router.ts';
 import { Charts } from '../charts/charts.tsx';
 import { OTHER, useStats } from '../charts/use-stats.ts';
 

@@ -1,12 +1,12 @@
+import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import { counted, plural } from '../../parts/format.ts';
 import { Ago, Failure, Link } from '../../parts/parts.tsx';
 import { lookOfState, State } from '../../parts/state.tsx';
 import { useLive } from '../../parts/use-live.ts';
-import { jobPath, pathTo, queuePath } from '../../router.ts';
-import type { BlockedKeys, QueueHealth } from '../../wire.ts';
+import { jobPath, pathTo } from '../../router.ts';
 
 /** How many jobs of a queue wait, and for what. */
-export function Waiting({ queue }: { readonly queue: QueueHealth }) {
+export function Waiting({ queue }: { readonly queue: QueueOverview }) {
   const pending = (due: string): string =>
     pathTo('jobs', { queue: queue.name, state: 'pending', due });
   const rows = [
@@ -73,8 +73,9 @@ const BLOCKERS: Readonly<Record<string, string>> = {
 
 /** The first ordering keys whose jobs wait for an earlier one. */
 export function Blocked({ queue }: { readonly queue: string }) {
-  const { value, error, reload } = useLive<BlockedKeys>(
-    `/v1${queuePath(queue)}/blocked-keys?limit=10`,
+  const { value, error, reload } = useLive(
+    'listBlockedKeys',
+    { queue, limit: 10 },
     (event) => event.queue === queue && event.type !== 'heartbeat',
   );
   return (

@@ -1,8 +1,9 @@
 /** The settings of a schedule, as the texts in its form. */
+import type { ApiInput } from '../../../../../shared/client/connection.ts';
+import type { ScheduleAnswer } from '../../../../../shared/schedules/api.ts';
 import { NUMBER_FIELDS, PRIORITY_NAMES } from '../../parts/job-options.ts';
 import { jsonText, readJson } from '../../parts/json-text.ts';
 import { Problem } from '../../problem.ts';
-import type { Schedule } from '../../wire.ts';
 import { cronWords } from './timetable.ts';
 
 export interface Setting {
@@ -50,7 +51,7 @@ export const SCHEDULE_SETTINGS: Readonly<Record<SettingName, Setting>> = {
   ...MORE_SETTINGS,
 };
 
-export function textOf(schedule: Schedule, name: SettingName): string {
+export function textOf(schedule: ScheduleAnswer, name: SettingName): string {
   const value = schedule[name];
   if (name === 'payload') return jsonText(value);
   if (value === null) return '';
@@ -76,12 +77,12 @@ function valueOf(name: SettingName, text: string): unknown {
   if (kind === 'list') return text.split('\n').filter(Boolean);
   if (kind !== 'json') return text;
   const { value, problem } = readJson(text);
-  if (problem) throw new Problem(400, 'invalid_request', `${label}: ${problem}`, '');
+  if (problem) throw new Problem(`${label}: ${problem}`);
   return value;
 }
 
 /** The job that the schedule would add at this time. */
-export function jobOf(schedule: Schedule, atMs: number): object {
+export function jobOf(schedule: ScheduleAnswer, atMs: number): ApiInput<'enqueueJob'> {
   const { name, queue, type, payload } = schedule;
   const options = Object.entries(schedule).filter(
     ([key, value]) => key in JOB_OPTIONS && value !== null,

@@ -4,8 +4,7 @@ import { dayText, minuteText, viewerZone } from '../../parts/calendar.ts';
 import { Choice } from '../../parts/choice.tsx';
 import { Field, Suggestions } from '../../parts/field.tsx';
 import { JsonField } from '../../parts/json-field.tsx';
-import { MORE_SETTINGS, SCHEDULE_SETTINGS } from './draft.ts';
-import type { SettingName } from './draft.ts';
+import { MORE_SETTINGS, SCHEDULE_SETTINGS, type SettingName } from './draft.ts';
 import { cronWords, nextRuns } from './timetable.ts';
 
 const PRESETS = {
@@ -52,7 +51,7 @@ export function ScheduleFields(props: {
         <Field {...field('queue', { list: 'queues' })} />
       </div>
       <Suggestions id="zones" values={Intl.supportedValuesOf('timeZone')} />
-      <Suggestions id="queues" values={overview.get()?.queues.map(({ name }) => name) ?? []} />
+      <Suggestions id="queues" values={overview.peek()?.queues.map(({ name }) => name) ?? []} />
       <Field {...field('type', code)} />
       <JsonField {...field('payload')} rows={4} />
       <details class="fold">
@@ -68,7 +67,7 @@ export function ScheduleFields(props: {
 }
 
 function Preview({ cron, timeZone }: { readonly cron: string; readonly timeZone: string }) {
-  const runs = nextRuns({ cron, time_zone: timeZone }, useBoard().clock.get(), { count: 5 });
+  const runs = nextRuns({ cron, time_zone: timeZone }, useBoard().clock.peek(), { count: 5 });
   const inZone = zoneProblem(timeZone);
   return (
     <div class="said">

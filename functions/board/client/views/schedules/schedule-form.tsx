@@ -1,6 +1,7 @@
-import { useLayoutEffect, useRef, useState } from 'hono/jsx/dom';
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 
-import type { Api } from '../../api.ts';
+import { orOn, type ApiInput } from '../../../../../shared/client/connection.ts';
+import type { ScheduleAnswer } from '../../../../../shared/schedules/api.ts';
 import { useBoard, useChanges, useLoaded } from '../../hooks.ts';
 import { viewerZone } from '../../parts/calendar.ts';
 import { Field, ProblemLine } from '../../parts/field.tsx';
@@ -8,22 +9,27 @@ import { Icon } from '../../parts/icon.tsx';
 import { OldAndNew } from '../../parts/old-and-new.tsx';
 import { Button, Failure, Link, Loading } from '../../parts/parts.tsx';
 import { useSubmit } from '../../parts/use-submit.ts';
-import { Problem } from '../../problem.ts';
+import { Problem, type Call } from '../../problem.ts';
 import { pathTo } from '../../router.ts';
-import type { Schedule } from '../../wire.ts';
-import { requestOf, SCHEDULE_SETTINGS, settingWords, textOf } from './draft.ts';
-import type { Draft, SettingName } from './draft.ts';
-import { askDelete, askRun, askSwitch, scheduleUrl } from './schedule-actions.ts';
+import {
+  requestOf,
+  SCHEDULE_SETTINGS,
+  settingWords,
+  textOf,
+  type Draft,
+  type SettingName,
+} from './draft.ts';
+import { askDelete, askRun, askSwitch } from './schedule-actions.ts';
 import { ScheduleFields } from './schedule-fields.tsx';
 
 interface Props {
   /** Missing for a new schedule. */
-  readonly schedule?: Schedule | undefined;
+  readonly schedule?: ScheduleAnswer | undefined;
   readonly changed: () => void;
 }
 
 export function EditSchedule({ name, changed }: Props & { readonly name: string }) {
-  const { value, error, reload } = useLoaded<Schedule>(scheduleUrl(name));
+  const { value, error, reload } = useLoaded('getSchedule', { name });
   useChanges(({ events }) => {
     if (events.some(({ type }) => type.startsWith('schedule_') && type !== 'schedule_deleted'))
       reload();
@@ -50,8 +56,8 @@ export function ScheduleForm({ schedule, changed }: Props) {
     ([key, text]) => text !== saved(key),
   );
   const { problem, submit } = useSubmit(async () => {
-    if (!schedule) await create(board.api, name.trim(), requestOf(edits));
-    else if (edits.length > 0) await board.api.send('PATCH', scheduleUrl(name), requestOf(edits));
+    if (!schedule) await create(board.call, name.trim(), requestOf(edits));
+    else if (edits.length > 0) await board.call('editSchedule', { ...requestOf(edits), name });
     board.notify(`${name} saved.`);
     board.go(pathTo('schedules'));
     document.querySelector('h1')?.focus();
@@ -101,18 +107,15 @@ export function ScheduleForm({ schedule, changed }: Props) {
 }
 
 /** PUT would replace a schedule with the same name, so look for one first. */
-async function create(api: Api, name: string, request: object): Promise<void> {
-  const other = await api.get(scheduleUrl(name)).catch((error: unknown) => {
-    if (!(error instanceof Problem && error.status === 404)) throw error;
-  });
-  if (other)
-    throw new Problem(409, 'name_taken', `${name} already exists. Choose another name.`, '');
-  await api.send('PUT', scheduleUrl(name), request);
+async function create(call: Call, name: string, request: object): Promise<void> {
+  const other = await orOn('not_found', undefined, call('getSchedule', { name }));
+  if (other) throw new Problem(`${name} already exists. Choose another name.`);
+  await call('putSchedule', { ...request, name } as ApiInput<'putSchedule'>);
 }
 
 function FormHead({ schedule, changed }: Props) {
   const board = useBoard();
-  const title = useRef<HTMLElement>(null);
+  const title = useRef<HTMLHeadingElement>(null);
   useLayoutEffect(() => title.current?.focus(), []);
   const verb = schedule?.paused ? 'Resume' : 'Pause';
   return (

@@ -1,5 +1,6 @@
-import { useState } from 'hono/jsx/dom';
+import { useState } from 'preact/hooks';
 
+import type { ScheduleSummary } from '../../../../../shared/schedules/api.ts';
 import { useBoard, usePages } from '../../hooks.ts';
 import { dayText, minuteText, viewerZone } from '../../parts/calendar.ts';
 import { plural, shortId } from '../../parts/format.ts';
@@ -8,9 +9,7 @@ import { Answer, Head } from '../../parts/page.tsx';
 import { Ago, Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
 import { State } from '../../parts/state.tsx';
 import { useReloads } from '../../parts/use-live.ts';
-import { jobPath, pathTo, withQuery } from '../../router.ts';
-import type { Filters } from '../../router.ts';
-import type { ScheduleSummary } from '../../wire.ts';
+import { jobPath, pathTo, type Filters } from '../../router.ts';
 import { EditSchedule, ScheduleForm } from './schedule-form.tsx';
 import { cronWords } from './timetable.ts';
 import { Week } from './week.tsx';
@@ -22,7 +21,7 @@ interface Page {
 
 /** The list is sorted by name, so a row stays in its place when its schedule runs. */
 export function SchedulesView({ query }: { readonly query: Filters }) {
-  const { api, may } = useBoard();
+  const { call, may } = useBoard();
   const { edit } = query;
   const isNew = 'new' in query && edit === undefined && may('operate') && may('enqueue');
   const [{ schedules, next_cursor: next }, setList] = useState<Page>({
@@ -33,9 +32,10 @@ export function SchedulesView({ query }: { readonly query: Filters }) {
     [],
     next,
     async (cursor, signal) => {
-      const page = await api.get<Page>(
-        withQuery('/v1/schedules', { limit: '200', cursor: cursor ?? undefined }),
-        signal,
+      const page = await call(
+        'listSchedules',
+        { limit: 200, cursor: cursor ?? undefined },
+        { signal },
       );
       return () =>
         setList((was) => ({

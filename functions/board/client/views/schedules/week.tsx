@@ -1,8 +1,8 @@
-import { useMemo } from 'hono/jsx/dom';
+import { useMemo } from 'preact/hooks';
 
+import type { ScheduleSummary } from '../../../../../shared/schedules/api.ts';
 import { useBoard } from '../../hooks.ts';
 import { dayText, midnight, viewerZone } from '../../parts/calendar.ts';
-import type { ScheduleSummary } from '../../wire.ts';
 import { nextRuns } from './timetable.ts';
 
 const HOUR_MS = 3_600_000;
@@ -12,7 +12,7 @@ const MAX_ROWS = 12;
 
 /** One row per schedule, with a mark for each hour in which it runs. */
 export function Week({ schedules }: { readonly schedules: readonly ScheduleSummary[] }) {
-  const now = Math.floor(useBoard().clock.get() / 60_000) * 60_000;
+  const now = Math.floor(useBoard().clock.peek() / 60_000) * 60_000;
   const days = [1, 2, 3, 4, 5, 6, 7].map((day) => midnight(now, day));
   return (
     <section class="section week" aria-labelledby="week-title">

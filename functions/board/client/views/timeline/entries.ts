@@ -1,6 +1,7 @@
 /** Merges the attempts, steps and events of a job into one list. */
+import type { LogEvent } from '../../../../../shared/history/api.ts';
+import type { Job, JobAttempt, JobStep } from '../../../../../shared/jobs/schemas.ts';
 import { describeEvent } from '../../describe-event.ts';
-import type { BoardEvent, Job, JobAttempt, JobStep } from '../../wire.ts';
 
 export interface Entry {
   readonly key: string;
@@ -33,7 +34,7 @@ const COVERED = new Set([
 ]);
 
 /** Oldest first. `events` must have this order too. */
-export function entriesOf(job: Job, events: readonly BoardEvent[], allEvents: boolean): Entry[] {
+export function entriesOf(job: Job, events: readonly LogEvent[], allEvents: boolean): Entry[] {
   const { attempts, lease } = job;
   const entries: Entry[] = [
     ...events.filter(({ type }) => allEvents || !COVERED.has(type)).map(eventEntry),
@@ -88,7 +89,7 @@ export function entriesOf(job: Job, events: readonly BoardEvent[], allEvents: bo
   return entries.toSorted((left, right) => position(left) - position(right));
 }
 
-function eventEntry(event: BoardEvent): Entry {
+function eventEntry(event: LogEvent): Entry {
   const { what, detail } = describeEvent(event);
   return {
     key: event.id,

@@ -1,9 +1,9 @@
-import { useState } from 'hono/jsx/dom';
+import { useState } from 'preact/hooks';
 
+import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { duration, sentence } from '../../parts/format.ts';
 import { JsonTree } from '../../parts/json-tree.tsx';
 import { errorText, Moment } from '../../parts/parts.tsx';
-import type { Job } from '../../wire.ts';
 import type { Axis } from './axis.ts';
 import type { Entry } from './entries.ts';
 import { StepDetails, StepNeeds, stepSummary } from './step-details.tsx';
@@ -38,7 +38,7 @@ export function BarRow(props: {
         <button
           type="button"
           class="entry-name"
-          aria-expanded={open ? 'true' : 'false'}
+          aria-expanded={open}
           onClick={() => setOpen(!open)}
         >
           {entry.name}

@@ -1,14 +1,14 @@
-import { useEffect, useMemo } from 'hono/jsx/dom';
+import { useEffect, useMemo } from 'preact/hooks';
 
+import type { Job, JobStep } from '../../../../../shared/jobs/schemas.ts';
 import { useBoard, useLoaded } from '../../hooks.ts';
 import { plural, sentence, shortId } from '../../parts/format.ts';
 import { JsonTree } from '../../parts/json-tree.tsx';
 import { Ago, Button, errorText, Failure, Link } from '../../parts/parts.tsx';
 import { lookOfState, State } from '../../parts/state.tsx';
-import { jobPath, withQuery } from '../../router.ts';
-import type { Job, JobChild, JobStep } from '../../wire.ts';
+import { jobPath } from '../../router.ts';
 import { resolveAction } from '../job/dead-actions.ts';
-import { askSendBack, askResolveStep } from '../people/decisions.ts';
+import { askResolveStep, askSendBack } from '../people/decisions.ts';
 import { Answers } from '../people/escalation-actions.tsx';
 
 interface Props {
@@ -62,7 +62,7 @@ export function StepDetails({ job, step }: Props) {
   const result = useMemo(() => resultOf(step), [step]);
   const retry = (): void =>
     job.dead
-      ? board.asked.set(resolveAction(board, 'retry', [job], step.name))
+      ? board.ask(resolveAction(board, 'retry', [job], step.name))
       : askSendBack(board, job, step.name);
   return (
     <>
@@ -104,9 +104,7 @@ export function stepSummary(step: JobStep): string {
 }
 
 function Children({ job, step }: Props) {
-  const { value, error, reload } = useLoaded<{ readonly children: readonly JobChild[] }>(
-    withQuery(`/v1/jobs/${job.id}/children`, { step: step.name }),
-  );
+  const { value, error, reload } = useLoaded('listChildren', { id: job.id, step: step.name });
   useEffect(reload, [stepSummary(step)]);
   if (error !== undefined) return <Failure error={error} retry={reload} />;
   return (

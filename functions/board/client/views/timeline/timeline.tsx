@@ -1,10 +1,11 @@
-import { useEffect, useState } from 'hono/jsx/dom';
+import { useEffect, useState } from 'preact/hooks';
 
-import { useBoard, useCell, useChanges, useLoaded } from '../../hooks.ts';
+import type { LogEvent } from '../../../../../shared/history/api.ts';
+import type { Job } from '../../../../../shared/jobs/schemas.ts';
+import { useBoard, useChanges, useLoaded } from '../../hooks.ts';
 import { millis } from '../../parts/format.ts';
 import { Button, Failure } from '../../parts/parts.tsx';
 import { describe } from '../../problem.ts';
-import type { BoardEvent, Job } from '../../wire.ts';
 import { axisOf } from './axis.ts';
 import { entriesOf } from './entries.ts';
 import { BarRow, EventRow } from './row.tsx';
@@ -12,19 +13,13 @@ import { BarRow, EventRow } from './row.tsx';
 /** A narrower part of the ruler has no room for its duration. */
 const MIN_LABEL_PERCENT = 11;
 
-interface History {
-  readonly events: readonly BoardEvent[];
-  readonly next_after: string | null;
-}
-
 /** Attempts, steps, waits, signals, children and questions, oldest first. All other events show on demand. */
 export function Timeline({ job }: { readonly job: Job }) {
   const { id } = job;
-  const { api, clock, notify } = useBoard();
-  const now = new Date(useCell(clock)).toISOString();
-  const path = `/v1/jobs/${encodeURIComponent(id)}/events?limit=200`;
-  const first = useLoaded<History>(path);
-  const [more, setMore] = useState<readonly BoardEvent[]>([]);
+  const { call, clock, notify } = useBoard();
+  const now = new Date(clock.value).toISOString();
+  const first = useLoaded('getJobHistory', { id, limit: 200 });
+  const [more, setMore] = useState<readonly LogEvent[]>([]);
   const [after, setAfter] = useState<string | null>(null);
   const [allEvents, setAllEvents] = useState(false);
   useEffect(() => setAfter(first.value?.next_after ?? null), [first.value]);
@@ -104,7 +99,7 @@ export function Timeline({ job }: { readonly job: Job }) {
       {after === null ? null : (
         <Button
           onClick={() => {
-            void api.get<History>(`${path}&after=${after}`).then(
+            void call('getJobHistory', { id, limit: 200, after }).then(
               (page) => {
                 setMore((was) => [...was, ...page.events]);
                 setAfter(page.next_after);
@@ -120,6 +115,6 @@ export function Timeline({ job }: { readonly job: Job }) {
   );
 }
 
-function sequence({ id }: BoardEvent): number {
+function sequence({ id }: LogEvent): number {
   return Number(id.slice(1));
 }
