@@ -333,6 +333,8 @@ create table leasehold.job_events (
   run_at timestamptz,
   fencing_token bigint,
   attempt int,
+  -- The end of an attempt: how long the handler ran, as its worker said. Read it through leasehold.attempts, which bounds it.
+  run_ms int,
   type text not null,
   actor text not null,
   -- Only if the row ends an attempt: the state of the job afterwards.
@@ -360,7 +362,8 @@ create view leasehold.attempts as
     job_id, id as event_id, fencing_token, attempt, coalesce(details ->> 'owner', actor) as owner, since as started_at,
     at as ended_at, case type when 'completed' then 'succeeded' when 'retried' then 'sent_back' else type end as outcome,
     next_state, run_at as retry_at, error ->> 'code' as error_code, error,
-    case when type = 'lease_expired' and error is not null then 'transient' else details ->> 'class' end as failure_class
+    case when type = 'lease_expired' and error is not null then 'transient' else details ->> 'class' end as failure_class,
+    greatest(least(run_ms, round(date_part('epoch', at - since) * 1000)), 0) as run_ms
   from leasehold.job_events
   where next_state is not null;
 
@@ -413,7 +416,22 @@ create table leasehold.stats (
   primary key (step_seconds, at, queue, type, code)
 ) with (fillfactor = 80);
 
--- The last event that leasehold.stats includes.
+-- Which workers and versions ran the jobs of a queue. leasehold.roll_up_stats derives the rows from job_events.
+create table leasehold.worker_stats (
+  queue text collate "C" not null,
+  -- Empty in the row that has the numbers of all workers of the version.
+  worker text collate "C" not null,
+  -- Empty for workers without a version.
+  version text collate "C" not null,
+  first_at timestamptz not null,
+  last_at timestamptz not null,
+  done bigint not null,
+  failed bigint not null,
+  primary key (queue, worker, version)
+);
+create index worker_stats_by_age on leasehold.worker_stats ((worker = ''), last_at);
+
+-- The last event that leasehold.stats and leasehold.worker_stats include.
 create table leasehold.stats_cursor (
   only_row boolean primary key default true constraint stats_cursor_has_one_row check (only_row),
   xact_id xid8 not null default '0',

@@ -1,5 +1,6 @@
 /** Jobs as text: the page of one job, and the columns of lists. */
 import type { Job, JobAttempt, JobStep, JobSummary } from '../../shared/jobs/schemas.ts';
+import { describeWait, NO_WORKER_ADVICE } from '../../shared/jobs/wait-reason.ts';
 import type { Cli } from './cli.ts';
 import {
   durationText,
@@ -30,6 +31,8 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['id', job.id],
     ['queue', job.queue],
     ['type', job.type],
+    ['not starting', whyNotStarting(job, terminal.now())],
+    ['earlier job', job.wait_reason?.job_id],
     ['parent', ifSet(job.parent_id)],
     ['priority', job.priority],
     ['attempt', `${job.attempt} of ${job.max_attempts}`],
@@ -67,6 +70,12 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
   ].join('');
 }
 
+function whyNotStarting(job: Job, nowMs: number): string | undefined {
+  if (job.wait_reason === null) return undefined;
+  const advice = job.wait_reason.cause === 'no_worker' ? ` ${NO_WORKER_ADVICE}.` : '';
+  return `${describeWait(job.wait_reason, nowMs, job)}.${advice}`;
+}
+
 function attemptsText({ terminal }: Cli, { attempts }: Job): string {
   if (attempts.length === 0) return '';
   const columns: readonly Column<JobAttempt>[] = [
@@ -74,11 +83,7 @@ function attemptsText({ terminal }: Cli, { attempts }: Job): string {
     { title: 'OUTCOME', value: ({ outcome }) => inWords(outcome) },
     { title: 'OWNER', value: ({ owner }) => owner, canShrink: true },
     { title: 'STARTED', value: ({ started_at }) => started_at },
-    {
-      title: 'TOOK',
-      value: ({ started_at, ended_at }) =>
-        durationText(Date.parse(ended_at) - Date.parse(started_at)),
-    },
+    { title: 'TOOK', value: ({ run_ms }) => durationText(run_ms) },
     { title: 'CLASS', value: ({ failure_class }) => failure_class },
     { title: 'ERROR', value: ({ error }) => errorText(error), canShrink: true },
   ];

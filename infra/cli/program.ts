@@ -37,7 +37,7 @@ import {
   supabaseCommand,
   tokenCommand,
 } from './commands/setup.ts';
-import { statsCommands, statusCommand } from './commands/stats.ts';
+import { statsCommands, statusCommand, workersCommand } from './commands/stats.ts';
 import { CliError, EXIT, usageError } from './errors.ts';
 import type { ExitCode } from './errors.ts';
 import { painter, printable, printableJson } from './terminal.ts';
@@ -45,7 +45,10 @@ import type { Terminal } from './terminal.ts';
 
 const GROUPS: readonly (readonly [heading: string, commands: readonly Register[]])[] = [
   ['Jobs:', [enqueueCommands, jobCommands, stepCommands, wakeCommand]],
-  ['Status, errors and history:', [statusCommand, statsCommands, changesCommand, eventCommands]],
+  [
+    'Status, errors and history:',
+    [statusCommand, statsCommands, workersCommand, changesCommand, eventCommands],
+  ],
   ['Dead jobs, and jobs that need a person:', [deadCommands, personCommands]],
   ['Queues and schedules:', [queueCommands, scheduleCommands]],
   [

@@ -318,6 +318,7 @@ export const JOB_SUMMARY: JsonObject = {
 
 export const JOB: JsonObject = {
   ...JOB_SUMMARY,
+  wait_reason: { cause: 'backlog' },
   payload: { to: 'ada@example.com' },
   headers: {},
   max_unknown_attempts: null,

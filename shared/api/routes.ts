@@ -31,6 +31,7 @@ export const CALLS = {
   listBlockedKeys: 'GET /v1/queues/:queue/blocked-keys',
   readStats: 'GET /v1/stats',
   listErrors: 'GET /v1/errors',
+  listWorkers: 'GET /v1/workers',
   listDeadJobs: 'GET /v1/dead-jobs',
   getDeadJob: 'GET /v1/dead-jobs/:id',
   noteDeadJob: 'PATCH /v1/dead-jobs/:id',

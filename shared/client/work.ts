@@ -210,9 +210,15 @@ function createStore(
         delay_ms: delayMs,
         reason,
         question,
+        run_ms,
       } = fields;
       const lease = { id, fencing_token };
-      const failure = { error, class: kind, retry_after_seconds: afterMs && afterMs / 1000 };
+      const failure = {
+        error,
+        class: kind,
+        run_ms,
+        retry_after_seconds: afterMs && afterMs / 1000,
+      };
       const send = {
         fail: () => fail(client, lease, failure, ONCE),
         escalate: () => escalate(client, lease, question, ONCE),
@@ -227,7 +233,7 @@ function createStore(
 
 /** The arguments of all reports. Each has only its own. */
 type ReportFields = Record<'job_id' | 'fencing_token' | 'reason' | 'question', string> &
-  Pick<Parameters<typeof fail>[2], 'error' | 'class'> & {
+  Pick<Parameters<typeof fail>[2], 'error' | 'class' | 'run_ms'> & {
     retry_after_ms?: number;
     delay_ms: number;
   };

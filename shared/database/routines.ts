@@ -17,9 +17,9 @@ export interface Routines {
   claim: { args: { queue: string | null; owner: string | null; claim_id: string | null; lease_seconds?: number | null | undefined; lease_at_most?: number | null | undefined; limit?: number | null | undefined; seconds_per_job?: number | null | undefined; environment?: string | null | undefined; launch_id?: string | null | undefined; recovered?: string | null | undefined }; row: { job_id: string; queue: string; type: string; payload: unknown; headers: unknown; schema_version: number; priority: string; fencing_token: string; attempt: number; max_attempts: number; lease_seconds: number; lease_expires_at: Date; lease_remaining_ms: string; run_deadline_at: Date; run_remaining_ms: string; created_at: Date; ordering_key: string; manual_retries: number; note: string; recovered: boolean } };
   claim_as_person: { args: { owner: string | null; claim_id: string | null; queues?: unknown; job_id?: string | null | undefined; lease_seconds?: number | null | undefined }; row: { job_id: string; queue: string; type: string; payload: unknown; headers: unknown; schema_version: number; priority: string; fencing_token: string; attempt: number; max_attempts: number; lease_seconds: number; lease_expires_at: Date; lease_remaining_ms: string; run_deadline_at: Date; run_remaining_ms: string; created_at: Date; ordering_key: string; manual_retries: number; note: string; recovered: boolean } };
   claim_events: { args: { owner: string | null; claim_id: string | null; lease_seconds?: number | null | undefined; limit?: number | null | undefined; environment?: string | null | undefined }; row: { shard: number; fencing_token: string; leased_until: Date; lease_remaining_ms: string; event_id: string; aggregate_type: string; aggregate_id: string; version: string; type: string; schema_version: number; payload: unknown; headers: unknown; occurred_at: Date; created_at: Date; attempt: number; more_due: boolean } };
-  complete: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; result?: unknown; result_problem?: string | null | undefined; raise?: boolean | null | undefined }; row: { outcome: string; keyed_queue: string; wakes_parent: boolean } };
-  complete_and_claim: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; queue: string | null; claim_id: string | null; result?: unknown; result_problem?: string | null | undefined; lease_seconds?: number | null | undefined; lease_at_most?: number | null | undefined; environment?: string | null | undefined }; row: { outcome: string; job_id: string; queue: string; type: string; payload: unknown; headers: unknown; schema_version: number; priority: string; fencing_token: string; attempt: number; max_attempts: number; lease_seconds: number; lease_expires_at: Date; lease_remaining_ms: string; run_deadline_at: Date; run_remaining_ms: string; created_at: Date; more_due: boolean; ordering_key: string; manual_retries: number; note: string; wakes_parent: boolean; recovered: boolean } };
-  complete_as_person: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; result?: unknown; result_problem?: string | null | undefined }; row: { outcome: string; keyed_queue: string; wakes_parent: boolean } };
+  complete: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; result?: unknown; result_problem?: string | null | undefined; raise?: boolean | null | undefined; run_ms?: number | null | undefined }; row: { outcome: string; keyed_queue: string; wakes_parent: boolean } };
+  complete_and_claim: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; queue: string | null; claim_id: string | null; result?: unknown; result_problem?: string | null | undefined; lease_seconds?: number | null | undefined; lease_at_most?: number | null | undefined; environment?: string | null | undefined; run_ms?: number | null | undefined }; row: { outcome: string; job_id: string; queue: string; type: string; payload: unknown; headers: unknown; schema_version: number; priority: string; fencing_token: string; attempt: number; max_attempts: number; lease_seconds: number; lease_expires_at: Date; lease_remaining_ms: string; run_deadline_at: Date; run_remaining_ms: string; created_at: Date; more_due: boolean; ordering_key: string; manual_retries: number; note: string; wakes_parent: boolean; recovered: boolean } };
+  complete_as_person: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; result?: unknown; result_problem?: string | null | undefined; run_ms?: number | null | undefined }; row: { outcome: string; keyed_queue: string; wakes_parent: boolean } };
   complete_batch: { args: { owner: string | null; reports: unknown; wait?: boolean | null | undefined }; row: { job_id: string; outcome: string; keyed_queue: string; wakes_parent: boolean } };
   configure_queue: { args: { queue: string | null; settings: unknown; actor?: string | null | undefined }; row: { configure_queue: unknown } };
   decline: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; error: unknown }; row: { outcome: string; run_at: Date; more_due: boolean } };
@@ -34,7 +34,7 @@ export interface Routines {
   enqueue_batch: { args: { jobs: unknown; actor: string | null }; row: { job_id: string; outcome: string; queue: string; type: string; priority: string; max_attempts: number; run_at: Date; created_at: Date } };
   escalate: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; question: string | null }; row: { outcome: string; more_due: boolean } };
   events_since: { args: { cursor: string | null; limit: number | null }; row: { cursor: string; event_id: string; aggregate_type: string; aggregate_id: string; version: string; type: string; schema_version: number; payload: unknown; headers: unknown; occurred_at: Date; created_at: Date; payload_dropped_at: Date } };
-  fail: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; error: unknown; class?: string | null | undefined; retry_after_ms?: string | number | null | undefined }; row: { outcome: string; run_at: Date; more_due: boolean } };
+  fail: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; error: unknown; class?: string | null | undefined; retry_after_ms?: string | number | null | undefined; run_ms?: number | null | undefined }; row: { outcome: string; run_at: Date; more_due: boolean } };
   fire_schedule: { args: { name: string | null; decided_until: string | null; slots: unknown; until: string | null; next_slot_at: string | null }; row: { fire_schedule: number } };
   free_keys: { args: { queue: string | null; limit: number | null; actor: string | null }; row: { freed: number; state: string } };
   get_job: { args: { job_id: string | null }; row: { get_job: unknown } };
@@ -57,6 +57,7 @@ export interface Routines {
   list_outbox_events: { args: { filter: unknown; limit: number | null; cursor: string | null }; row: { list_outbox_events: unknown } };
   list_queues: { args: { after: string | null; limit: number | null; only?: unknown }; row: { list_queues: unknown } };
   list_schedules: { args: { after: string | null; limit: number | null; only?: unknown }; row: { list_schedules: unknown } };
+  list_workers: { args: { queues: unknown }; row: { queue: string; worker: string; version: string; first_at: string; last_at: string; done: string; failed: string; running: string } };
   load_steps: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null }; row: { name: string; kind: string; state: string; result: string; count: number } };
   log_changes: { args: { cursor: string | null; seen: string | null; limit: number | null }; row: { log_changes: unknown } };
   log_end: { args: Record<string, never>; row: { xact_id: string } };
@@ -124,9 +125,9 @@ export const PARAMETERS = {
   claim: 'queue owner claim_id lease_seconds lease_at_most limit seconds_per_job environment launch_id recovered',
   claim_as_person: 'owner claim_id queues* job_id lease_seconds',
   claim_events: 'owner claim_id lease_seconds limit environment',
-  complete: 'job_id owner fencing_token result* result_problem raise',
-  complete_and_claim: 'job_id owner fencing_token queue claim_id result* result_problem lease_seconds lease_at_most environment',
-  complete_as_person: 'job_id owner fencing_token result* result_problem',
+  complete: 'job_id owner fencing_token result* result_problem raise run_ms',
+  complete_and_claim: 'job_id owner fencing_token queue claim_id result* result_problem lease_seconds lease_at_most environment run_ms',
+  complete_as_person: 'job_id owner fencing_token result* result_problem run_ms',
   complete_batch: 'owner reports* wait',
   configure_queue: 'queue settings* actor',
   decline: 'job_id owner fencing_token error*',
@@ -141,7 +142,7 @@ export const PARAMETERS = {
   enqueue_batch: 'jobs* actor',
   escalate: 'job_id owner fencing_token question',
   events_since: 'cursor limit',
-  fail: 'job_id owner fencing_token error* class retry_after_ms',
+  fail: 'job_id owner fencing_token error* class retry_after_ms run_ms',
   fire_schedule: 'name decided_until slots* until next_slot_at',
   free_keys: 'queue limit actor',
   get_job: 'job_id',
@@ -164,6 +165,7 @@ export const PARAMETERS = {
   list_outbox_events: 'filter* limit cursor',
   list_queues: 'after limit only*',
   list_schedules: 'after limit only*',
+  list_workers: 'queues*',
   load_steps: 'job_id owner fencing_token',
   log_changes: 'cursor seen limit',
   log_end: '',

@@ -119,6 +119,11 @@ export const jobAttempt = named(
     owner: z.string(),
     started_at: instantText,
     ended_at: instantText,
+    run_ms: count.meta({
+      description:
+        'is how long the handler ran, without the time in which the job waited for others of its batch',
+    }),
+    version: z.string().nullable().meta({ description: 'is the version of the app that ran it' }),
     outcome: openEnum(ATTEMPT_OUTCOMES),
     /** The state of the job after this attempt. */
     next_state: openEnum(NEXT_STATES),
@@ -155,11 +160,44 @@ export const jobStep = named(
   }),
 );
 
+/** Why a job does not start, or why the due jobs of a queue do not. */
+export const waitReason = named(
+  'WaitReason',
+  z.object({
+    cause: openEnum([
+      'pause',
+      'circuit_open',
+      'concurrency_limit',
+      'rate_limit',
+      'key_rate_limit',
+      'ordering_key',
+      'no_handler',
+      'backlog',
+      'busy',
+      'worker',
+      'no_worker',
+    ]).meta({
+      description:
+        'is `backlog` while workers take jobs, `busy` while they run long ones, `worker` while none has come yet, and `no_worker` after two minutes of that',
+    }),
+    since: instantText
+      .optional()
+      .meta({ description: 'is since when a job could have started, but none has' }),
+    until: instantText
+      .optional()
+      .meta({ description: 'is when the rate limit or the open circuit lets the next job start' }),
+    limit: count.optional().meta({ description: 'is the limit that is reached' }),
+    job_id: uuidText.optional().meta({ description: 'is the earlier job of the ordering key' }),
+    job_state: openEnum(JOB_STATES).optional(),
+  }),
+);
+
 /** Everything about one job. */
 export const job = named(
   'Job',
   z.object({
     ...summaryFields,
+    wait_reason: waitReason.nullable(),
     payload: anyJson,
     headers: anyObject,
     ...shownJobOptions,
@@ -189,6 +227,7 @@ export const jobSearchPage = named(
 );
 
 export type JobSearchPage = z.infer<typeof jobSearchPage>;
+export type WaitReason = z.infer<typeof waitReason>;
 export type JobSummary = z.infer<typeof jobSummary>;
 export type JobAttempt = z.infer<typeof jobAttempt>;
 export type JobStep = z.infer<typeof jobStep>;

@@ -99,6 +99,13 @@ const reportedError = z
     },
   });
 
+const runMs = integer(0, 2 ** 31 - 1)
+  .optional()
+  .meta({
+    description:
+      'is how long the work on this job took, in milliseconds; at most the time from claim to report counts, which is also the default',
+  });
+
 /** Reports a failed attempt. Without a `class` it is `unknown`, and the queue can set a smaller number of attempts for it. */
 const failRequest = named(
   'FailRequest',
@@ -106,6 +113,7 @@ const failRequest = named(
     {
       fencing_token: fencingToken,
       error: reportedError,
+      run_ms: runMs,
       class: oneOf(FAILURE_CLASSES).default('unknown'),
       // Workers pass on what another service asked for, so a value outside the range is adjusted, not rejected.
       retry_after_seconds: z
@@ -218,6 +226,7 @@ const successFields = {
   fencing_token: fencingToken,
   result: reportedResult,
   result_problem: reportedText(MAX_RESULT_PROBLEM_CHARS).optional(),
+  run_ms: runMs,
 };
 
 /** Takes one more job in the same call. The request names the queue, which saves a query. */

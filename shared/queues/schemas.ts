@@ -15,6 +15,7 @@ import {
   textForPeople,
   uuidText,
 } from '../api/fields.ts';
+import { waitReason } from '../jobs/schemas.ts';
 import {
   MAX_ATTEMPTS,
   MAX_DELAY_SECONDS,
@@ -194,6 +195,7 @@ const queueOverview = z.object({
   expired: cappedCount,
   dead: cappedCount,
   escalated: cappedCount,
+  wait_reason: waitReason.nullable(),
   oldest_due_at: instantText.nullable(),
   next_due_at: instantText.nullable().meta({ description: 'is null while a job is due already' }),
   oldest_expired_at: instantText.nullable(),

@@ -1,5 +1,5 @@
 /**
- * The calls of the HTTP API for charts and error groups. stats.ts has the overview.
+ * The calls of the HTTP API for charts, error groups and workers. stats.ts has the overview.
  */
 import * as z from 'zod';
 
@@ -21,6 +21,7 @@ import { getErrorCode, errorFields } from '../lib/errors.ts';
 import { MAX_ERROR_CODE_CHARS } from '../lib/limits.ts';
 import {
   listErrors,
+  listWorkers,
   MAX_ROLL_UP_CALLS_PER_READ,
   MIN_ROLL_UP_EVENTS_PER_READ,
   readStats,
@@ -54,7 +55,7 @@ const totals = z.object({
   /** From due to started, for each attempt. */
   wait_p50_ms: milliseconds,
   wait_p95_ms: milliseconds,
-  /** From started to finished, for each successful attempt. */
+  /** How long the handler ran, for each successful attempt. */
   run_p50_ms: milliseconds,
   run_p95_ms: milliseconds,
 });
@@ -105,6 +106,27 @@ const errorGroups = named(
   }),
 );
 
+const activity = {
+  /** The queues whose jobs it ran. */
+  queues: z.array(z.string()),
+  first_at: instantText.meta({ description: 'is when it started its first job' }),
+  last_at: instantText.meta({ description: 'is when it last started or ended a job' }),
+  running: count,
+  done: count.meta({ description: 'counts the attempts that succeeded since `first_at`' }),
+  failed: count.meta({ description: 'counts the attempts that failed since `first_at`' }),
+};
+
+const workerList = named(
+  'WorkerList',
+  period.pick({ at: true, complete_until: true }).extend({
+    workers: z.array(z.object({ name: z.string(), version: z.string().nullable(), ...activity })),
+    /** The number of workers that the response leaves out. */
+    left_out: count,
+    versions: z.array(z.object({ version: z.string(), ...activity })),
+  }),
+);
+
+export type WorkerList = z.infer<typeof workerList>;
 export type StatsRange = z.infer<typeof range>;
 export type StatsPeriod = z.infer<typeof period>;
 export type StatsTotals = z.infer<typeof totals>;
@@ -154,6 +176,26 @@ export const STATS_API = {
       await catchUp(call);
       const body = await listErrors(call.sql, defined({ range, queues, type, code }));
       if (body.groups.length === 0 && queue !== undefined) await requireExisting(call, queue);
+      return { body };
+    },
+  ),
+  listWorkers: operation(
+    {
+      route: 'GET /v1/workers',
+      summary: 'List the workers and versions that ran jobs lately',
+      description:
+        'Lists up to 200 workers of the last 24 hours, the last seen first, and up to 200 versions of the last 90 days, the newest first. Workers send no sign of life, so one that has had no job is not listed. The `first_at` of a version marks its deployment.',
+      access: 'read',
+      queueCheck: 'handler',
+      query: z.strictObject({ queue: filter.queue }),
+      responses: { 200: { description: 'The workers and versions.', body: workerList } },
+      errors: ['not_found'],
+    },
+    async ({ queue }, call) => {
+      const queues = visibleQueues(call, queue);
+      await catchUp(call);
+      const body = await listWorkers(call.sql, queues);
+      if (body.workers.length === 0 && queue !== undefined) await requireExisting(call, queue);
       return { body };
     },
   ),

@@ -217,6 +217,54 @@ interface ErrorGroupRow {
   readonly trend: ByStep<number>;
 }
 
+const LIST_WORKERS = `with found as (
+    select
+      w.worker, w.version, min(w.first_at) as first_at, max(w.last_at) as last_at, sum(w.running) as running,
+      sum(w.done) as done, sum(w.failed) as failed, array_agg(distinct w.queue collate "C") as queues
+    from leasehold.list_workers($1::jsonb) w
+    group by 1, 2
+  )
+  select
+    to_jsonb(now()) as at,
+    (select to_jsonb(min(g.since)) from leasehold.stats_gap() g) as gap,
+    (select count(*)::int from found where worker <> '') as count,
+    (select jsonb_agg(f) from (
+      select * from found where worker <> '' order by running > 0 desc, last_at desc, worker limit $2::int
+    ) f) as workers,
+    (select jsonb_agg(f) from (
+      select * from found where worker = '' and version <> '' order by first_at desc, version limit $2::int
+    ) f) as versions`;
+
+type WorkerRow = Record<'worker' | 'version' | 'first_at' | 'last_at', string> &
+  Record<'running' | 'done' | 'failed', number> & { queues: string[] };
+
+/**
+ * Lists the workers of the last 24 hours, and the versions of the last 90 days.
+ *
+ * @param queues count only the jobs of these queues. Default: all
+ */
+export async function listWorkers(sql: Sql, queues?: readonly string[]) {
+  const [row] = await sql.query<
+    { at: string; gap: string | null; count: number } & Record<
+      'workers' | 'versions',
+      WorkerRow[] | null
+    >
+  >(LIST_WORKERS, [queues === undefined ? null : JSON.stringify(queues), MAX_STATS_GROUPS]);
+  if (row === undefined) throw new TypeError('leasehold.list_workers returned no row');
+  const workers = (row.workers ?? []).map(({ worker, version, ...rest }) => ({
+    name: worker,
+    version: version || null,
+    ...rest,
+  }));
+  return {
+    at: new Date(row.at).toISOString(),
+    complete_until: row.gap === null ? null : new Date(row.gap).toISOString(),
+    workers,
+    left_out: row.count - workers.length,
+    versions: (row.versions ?? []).map(({ worker: _, ...version }) => version),
+  };
+}
+
 /** The columns that both statements return. Times are JSON texts. */
 type PeriodRow = Readonly<{
   period: { start: string; at: string };

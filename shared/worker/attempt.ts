@@ -106,6 +106,8 @@ export class Attempt {
   #job: ClaimedJob;
   /** Local milliseconds at which the queue's time limit ends the attempt. */
   #runEndsAt: number;
+  /** Local milliseconds at which the handler began. */
+  #startedAt: number | undefined;
   /** The number of the last heartbeat. */
   #beats = 0;
   #abort: AbortController | undefined;
@@ -132,15 +134,17 @@ export class Attempt {
     const { store, complete, batchCall, onHandled } = this.#input;
     const span = this.#startSpan();
     const job = this.#job;
+    const { clock, timer, log } = this.#ports;
     let ending = await this.#checkAndRun();
+    // Jobs share claims and reports, so the database cannot know this time.
+    const runMs = Math.max(0, Math.round(clock.now() - (this.#startedAt ?? Infinity)));
     // A pause would count against the job if it had finished no step.
     if (ending.kind === 'paused' && this.#deps.stopping.aborted) ending = SHUTTING_DOWN;
     batchCall?.leave(job.job_id);
     const hasLease = !['suspended', 'cancelled', 'lease_lost'].includes(ending.kind);
     await onHandled?.(this.#stillRunning, hasLease);
-    const { clock, timer, log } = this.#ports;
     const until = Math.min(this.#lease.stopAt, this.#deps.deadline);
-    const outcome = await report({ clock, timer, log, job, store, complete, until }, ending);
+    const outcome = await report({ clock, timer, log, job, store, complete, until, runMs }, ending);
     if (span !== undefined) endSpan(span, outcome);
     return outcome;
   }
@@ -251,7 +255,7 @@ export class Attempt {
    */
   #start(definition: JobDefinition, progress: Progress, endsAt: number): Promise<Ending> {
     const { clock, timer, stepBudget } = this.#deps;
-    const startedAt = clock.now();
+    const startedAt = (this.#startedAt = clock.now());
     let end: (ending: Ending) => void;
     const ended = new Promise<Ending>((resolve) => (end = resolve));
     let endingWithoutSteps: Ending | undefined;

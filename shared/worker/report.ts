@@ -66,6 +66,8 @@ interface ReportInput extends WaitPorts {
   readonly complete: Completer;
   /** Local milliseconds until which a report without a response is repeated. */
   readonly until: number;
+  /** How long the handler ran, in whole milliseconds. Undefined: it never began. */
+  readonly runMs?: number;
 }
 
 /** Reports how an attempt ended, and logs the outcome. Never rejects. */
@@ -91,7 +93,8 @@ export async function report(input: ReportInput, ending: Ending): Promise<RunOut
       case 'failed': {
         const { error, failureClass, retryAfterMs } = ending;
         const failure = { ...lease, error, class: failureClass, retry_after_ms: retryAfterMs };
-        return await send('fail', failure, 'retrying', { code: error.code, class: failureClass });
+        const fields = { code: error.code, class: failureClass };
+        return await send('fail', { ...failure, run_ms: input.runMs }, 'retrying', fields);
       }
       case 'declined': {
         const { error } = ending;
@@ -132,11 +135,11 @@ const ASKED = 'asked_for_human';
 
 /** The work is done, and without this report the job would run again. So a rejected report is sent again without its result. */
 async function reportSuccess(input: ReportInput, value: unknown): Promise<RunOutcome> {
-  const { clock, timer, job, log, until, complete } = input;
+  const { clock, timer, job, log, until, complete, runMs: run_ms } = input;
   const { job_id, fencing_token } = job;
   let { result, resultProblem } = toStorableResult(value);
   const send = async (): Promise<Reported | { readonly outcome: 'unknown' }> => {
-    const success = { job_id, fencing_token, result, result_problem: resultProblem };
+    const success = { job_id, fencing_token, result, result_problem: resultProblem, run_ms };
     // While another transaction holds a key of the job, poll with a growing pause.
     for (let pauseMs = 2; ; pauseMs = Math.min(2 * pauseMs, MAX_LOCKED_PAUSE_MS)) {
       const end = await complete(success, job.ordering_key !== null);

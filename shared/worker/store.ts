@@ -50,7 +50,7 @@ export type Request<Name extends ReportName | 'claim' | 'complete' | 'heartbeat'
 
 export type Success = Pick<
   Request<'complete'>,
-  'job_id' | 'fencing_token' | 'result' | 'result_problem'
+  'job_id' | 'fencing_token' | 'result' | 'result_problem' | 'run_ms'
 >;
 
 /** The state of a job after a report. */

@@ -143,6 +143,7 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     expect((await call('GET', '/v1/overview')).body['queues']).not.toEqual([]);
     expect((await call('GET', '/v1/stats')).body['parts']).not.toEqual([]);
     await call('GET', '/v1/errors');
+    await call('GET', '/v1/workers');
     await post('/v1/queues/q/resume');
     expect((await call('DELETE', '/v1/queues/q')).status).toBe(204);
     expect((await call('GET', '/v1/queues/none')).status).toBe(404);

@@ -63,6 +63,7 @@ const READER = [
   'list_outbox_events',
   'list_queues',
   'list_schedules',
+  'list_workers',
   'log_changes',
   'matching_dead_jobs',
   'metrics',

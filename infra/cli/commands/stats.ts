@@ -1,11 +1,18 @@
 import { Option } from 'commander';
 
 import type { CappedCount } from '../../../shared/api/fields.ts';
+import { describeWait } from '../../../shared/jobs/wait-reason.ts';
 import type { QueueOverview } from '../../../shared/queues/schemas.ts';
-import type { ErrorGroup, Stats, StatsPeriod, StatsRange } from '../../../shared/stats/api.ts';
+import type {
+  ErrorGroup,
+  Stats,
+  StatsPeriod,
+  StatsRange,
+  WorkerList,
+} from '../../../shared/stats/api.ts';
 import { rejectTypos } from '../cli.ts';
 import type { Cli, CliCommand, Register } from '../cli.ts';
-import { durationText, relativeText } from '../terminal.ts';
+import { durationText, printable, relativeText } from '../terminal.ts';
 import type { Column } from '../terminal.ts';
 
 /** Work that has been due for longer than this is shown in red. */
@@ -31,6 +38,10 @@ Example
         api.readStats({ range: '1h' }),
       ]);
       cli.rows(overview, columns(cli, hour), overview.queues, 'No queues.');
+      for (const { name, wait_reason: reason } of overview.queues) {
+        if (reason === null || ['pause', 'backlog', 'worker'].includes(reason.cause)) continue;
+        cli.note(`${printable(name)}: ${describeWait(reason, Date.parse(overview.at))}.`);
+      }
       if (overview.left_out > 0) cli.note(`${overview.left_out} more queues are not shown.`);
       cli.noteCoverage(overview);
       noteIfIncomplete(cli, hour);
@@ -88,7 +99,7 @@ const BARS = '·▁▂▃▄▅▆▇█';
 const TREND_CHARS = 12;
 
 const STATS_HELP = `
-WAIT is the time from due to started, and RUN from started to done. Both show the median, and then the 95th percentile.
+WAIT is the time from due to started, and RUN is the time in the handler. Both show the median, and then the 95th percentile.
 With --queue, there is one row per job type.
 
 Example
@@ -129,7 +140,53 @@ export const statsCommands: Register = (program) => {
     });
 };
 
-function noteIfIncomplete(cli: Cli, { complete_until: until }: StatsPeriod): void {
+const WORKERS_HELP = `
+Workers send no sign of life, so one that has had no job is not listed. The counts begin at FIRST JOB.
+
+Examples
+  leasehold workers --queue emails
+  leasehold workers --versions`;
+
+export const workersCommand: Register = (program) => {
+  program
+    .command('workers')
+    .description('show the workers that ran jobs in the last 24 hours')
+    .option('--queue <queue>', 'only this queue')
+    .option('--versions', 'show the versions of the last 90 days instead')
+    .addHelpText('after', WORKERS_HELP)
+    .runs(async (cli, options: { readonly queue?: string; readonly versions?: boolean }) => {
+      const found = await cli.client().api.listWorkers({ queue: options.queue });
+      if (options.versions === true) {
+        const rows = found.versions.map((one) => ({ ...one, name: one.version }));
+        cli.rows(found, workerColumns(cli, 'VERSION'), rows, 'No worker has had a version.');
+      } else {
+        const none = 'No worker ran a job in the last 24 hours.';
+        cli.rows(found, workerColumns(cli, 'WORKER'), found.workers, none);
+        if (found.left_out > 0) cli.note(`${found.left_out} more workers are not shown.`);
+      }
+      noteIfIncomplete(cli, found);
+    });
+};
+
+function workerColumns(
+  { terminal }: Cli,
+  title: string,
+): readonly Column<WorkerList['workers'][number]>[] {
+  return [
+    { title, value: ({ name }) => name },
+    { title: 'RUNNING', value: ({ running }) => running },
+    { title: 'DONE', value: ({ done }) => done },
+    { title: 'FAILED', value: ({ failed }) => failed },
+    { title: 'FIRST JOB', value: ({ first_at }) => relativeText(first_at, terminal.now()) },
+    { title: 'LAST SEEN', value: ({ last_at }) => relativeText(last_at, terminal.now()) },
+    { title: 'QUEUES', value: ({ queues }) => queues.join(', '), canShrink: true },
+  ];
+}
+
+function noteIfIncomplete(
+  cli: Cli,
+  { complete_until: until }: Pick<StatsPeriod, 'complete_until'>,
+): void {
   if (until !== null) cli.note(`Counted up to ${until}. Run the command again to count more.`);
 }
 

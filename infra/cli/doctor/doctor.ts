@@ -49,9 +49,11 @@ export async function runChecks(
   );
   // The service and the database both know the last scheduled pass. Report it only once.
   const hasTick = service.some(({ check }) => check === 'service.tick');
+  // Both know the due jobs too. The database sees all queues, whatever the token allows.
+  const hasDueWork = database.some(({ check }) => check === 'database.due_work');
   return [
     ...checkConfig(settings),
-    ...service,
+    ...service.filter(({ check }) => !hasDueWork || check !== 'service.due_work'),
     ...database.filter(({ check }) => !hasTick || check !== 'database.tick'),
   ];
 }

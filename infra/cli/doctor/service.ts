@@ -1,8 +1,11 @@
 /** Checks whether the service responds, whether jobs and schedules run, and whether the clocks agree. */
 import type { ApiResult } from '../../../shared/client/connection.ts';
 import { SERVICE_API } from '../../../shared/dispatch/api.ts';
+import { describeWait } from '../../../shared/jobs/wait-reason.ts';
 import { decodeJwt } from '../../../shared/lib/jwt.ts';
 import { MAX_PAGE_SIZE, SIGNATURE_TOLERANCE_SECONDS } from '../../../shared/lib/limits.ts';
+import { overview } from '../../../shared/queues/schemas.ts';
+import type { Overview } from '../../../shared/queues/schemas.ts';
 import type { ScheduleSummary } from '../../../shared/schedules/api.ts';
 import type { Connection } from '../connection.ts';
 import { durationText } from '../terminal.ts';
@@ -99,17 +102,18 @@ async function readyFindings(
   bearer: string | undefined,
   now: () => number,
 ): Promise<readonly Finding[]> {
-  const response = await tryFetch(
-    `${url}/v1/ready`,
-    bearer === undefined ? {} : { authorization: `Bearer ${bearer}` },
-  );
+  const headers = bearer === undefined ? {} : { authorization: `Bearer ${bearer}` };
+  const response = await tryFetch(`${url}/v1/ready`, headers);
   const body: unknown = await response?.json().catch(() => undefined);
   const ready = SERVICE_API.ready.responses[200].body.safeParse(body);
   if (ready.success) {
     const { schema_version: schema, last_tick_at: tick } = ready.data;
+    const queues = await tryFetch(`${url}/v1/overview`, headers);
+    const seen = overview.safeParse(await queues?.json().catch(() => undefined)).data;
     return [
       ok(READY, `the code fits its database, schema ${schema}`),
       checkTick('service.tick', tick, now()),
+      ...(seen ? checkDueWork('service.due_work', seen, tick !== null) : []),
     ];
   }
   const { detail, code } = parseProblem(body);
@@ -150,11 +154,8 @@ async function tryFetch(
 }
 
 const LONG_WAIT_MS = 10 * 60 * 1000;
-/** A cron that calls the app every minute has come by then. */
-const WORKER_WAIT_MS = 90_000;
 const MAX_QUEUES = 20;
 const MAX_JOBS = 20;
-const COUNTED = 1000;
 const MAX_SCHEDULE_PAGES = 10;
 
 type SchedulePage = ApiResult<'listSchedules'>;
@@ -183,6 +184,7 @@ export async function checkWork({ query }: DoctorDatabase): Promise<readonly Fin
     `select leasehold.last_upkeep('tick') as at, clock_timestamp() as now`,
   );
   const nowMs = tick?.now.getTime() ?? 0;
+  const [now] = await query<{ overview: Overview }>('select leasehold.overview() as overview');
   const broken = await query<{
     job_id: string;
     error_code: string;
@@ -193,7 +195,7 @@ export async function checkWork({ query }: DoctorDatabase): Promise<readonly Fin
   ]);
   return [
     checkTick('database.tick', tick?.at?.toISOString() ?? null, nowMs),
-    ...(await checkDueWork(query, Boolean(tick?.at))),
+    ...(now ? checkDueWork('database.due_work', now.overview, Boolean(tick?.at)) : []),
     ...(broken.length === 0
       ? [ok('database.quarantine', 'every job can be processed')]
       : broken.map(({ job_id: id, error_code: code, message, retry_at: at }) =>
@@ -207,42 +209,32 @@ export async function checkWork({ query }: DoctorDatabase): Promise<readonly Fin
   ];
 }
 
-interface DueQueue {
-  readonly queue: string;
-  readonly due: number;
-  readonly delivery: string;
-  readonly waited_ms: number;
-  /** A job of the queue is running, or was claimed while the oldest one waited, or in the minute before. */
-  readonly has_worker: boolean;
-}
-
 /** Due jobs are fine only if a worker takes jobs of their queue, and they have not waited long. */
-async function checkDueWork(query: Query, hasTicked: boolean): Promise<readonly Finding[]> {
-  const check = 'database.due_work';
-  const queues = await query<DueQueue>(
-    `select d.queue, d.due, d.delivery, date_part('epoch', clock_timestamp() - d.oldest_due_at) * 1000 as waited_ms,
-       coalesce((claims.page #>> '{events, 0, at}')::timestamptz > d.oldest_due_at - interval '1 minute', false)
-         or d.expired = 0 and running.page -> 'jobs' <> '[]' as has_worker
-     from leasehold.due_queues($1, $2) d,
-       leasehold.job_events_before(null, jsonb_build_object('queue', d.queue, 'type', 'claimed'), 1) claims (page),
-       leasehold.list_jobs(jsonb_build_object('queue', d.queue, 'state', 'running'), 1, null) running (page)
-     where d.due > 0`,
-    [MAX_QUEUES, COUNTED],
-  );
-  const findings = queues.flatMap(({ queue, due, delivery, waited_ms: ms, has_worker }) => {
-    const found = `queue ${queue}: ${due >= COUNTED ? `${COUNTED} or more` : due} due, the oldest for ${durationText(ms)}`;
-    if (has_worker) {
-      const todo = `Its workers are behind. Add workers, or raise its limits: leasehold queues get '${queue}'`;
-      return ms > LONG_WAIT_MS ? [warn(check, found, todo)] : [];
+function checkDueWork(check: string, { at, queues }: Overview, hasTicked: boolean): Finding[] {
+  const nowMs = Date.parse(at);
+  const findings = queues.flatMap((queue) => {
+    const { name, due, expired, delivery, wait_reason: reason } = queue;
+    if (reason === null || reason.cause === 'pause') return [];
+    const why = describeWait(reason, nowMs);
+    if (reason.cause === 'no_handler') {
+      const todo = `Deploy a worker that knows it, or cancel it: leasehold list --queue '${name}'`;
+      return [warn(check, `queue ${name}: ${why}`, todo)];
     }
-    if (hasTicked && ms < WORKER_WAIT_MS) {
+    const waitedMs = nowMs - Date.parse(queue.oldest_due_at ?? queue.oldest_expired_at ?? at);
+    const count = `${due.count + expired.count}${due.capped ? ' or more' : ''}`;
+    const found = `queue ${name}: ${count} due, the oldest for ${durationText(waitedMs)}`;
+    if (reason.cause === 'worker' && hasTicked) {
       const todo = 'To see whether a worker takes them, run the doctor again in two minutes.';
       return [skipped(check, found, todo)];
     }
-    return [warn(check, `${found}, and no worker takes them`, remedyFor(queue, delivery))];
+    if (reason.cause === 'worker' || reason.cause === 'no_worker')
+      return [warn(check, `${found}, and no worker takes them`, remedyFor(name, delivery))];
+    const todo = `Add workers, or raise its limits: leasehold queues get '${name}'`;
+    return waitedMs > LONG_WAIT_MS ? [warn(check, `${found}. ${why}`, todo)] : [];
   });
-  if (findings.length > 0) return findings;
-  return [ok(check, queues.length === 0 ? 'no job is due' : 'workers take the jobs that are due')];
+  if (findings.length > 0) return findings.slice(0, MAX_QUEUES);
+  const isDue = queues.some(({ wait_reason }) => wait_reason !== null);
+  return [ok(check, isDue ? 'no due job lacks a worker' : 'no job is due')];
 }
 
 /** Checks for schedules that fail to add their jobs. */
@@ -273,9 +265,8 @@ function remedyFor(queue: string, delivery: string): string {
   if (delivery === 'push') {
     return `Check whether its target responds. To see the target: leasehold queues get '${queue}'`;
   }
-  if (delivery === 'pull')
-    return 'Check that its workers run, and that it has not reached a limit.';
-  return 'Check that your app runs jobs (in Node: jobs.start()), that its list of jobs has this one, and that the queue has not reached a limit.';
+  if (delivery === 'pull') return 'Check that its workers run.';
+  return 'Check that your app runs jobs (in Node: jobs.start()), and that its list of jobs has this one.';
 }
 
 /** Twice the default pause between two scheduled passes. */

@@ -21,6 +21,7 @@ export const QUEUE_TABLES = {
   quarantine: 'queue = any ($1)',
   rate_starts: 'queue = any ($1)',
   stats: 'queue = any ($1)',
+  worker_stats: 'queue = any ($1)',
   queue_events: 'queue = any ($1)',
   queues: 'name = any ($1)',
 };

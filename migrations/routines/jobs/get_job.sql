@@ -3,6 +3,7 @@
 --
 --   attempts  the newest 100 that have ended, newest last. If there are more, "earlier_attempts" is the path of the
 --             full history, else null
+--   wait_reason  why a pending job does not start: see leasehold.job_wait_reason
 --   steps     in the order in which they were first recorded, each with:
 --     state        as stored, but a begun step is "running" while its attempt runs, and "uncertain" afterwards
 --     result_json  the result or the error as JSON text. Results and options are included up to 1 MiB in total, newest first
@@ -24,6 +25,7 @@ as $$
       'max_unknown_attempts', j.max_unknown_attempts,
       'retry_budget_seconds', j.retry_budget_seconds,
       'escalate_after', j.escalate_after,
+      'wait_reason', leasehold.job_wait_reason(j.id),
       'result', f.result,
       'result_problem', f.result_problem,
       'attempts', (
@@ -35,6 +37,8 @@ as $$
               'owner', a.owner,
               'started_at', leasehold.iso(a.started_at),
               'ended_at', leasehold.iso(a.ended_at),
+              'run_ms', a.run_ms,
+              'version', nullif(leasehold.worker_version(a.owner), ''),
               'outcome', a.outcome,
               'next_state', a.next_state,
               'retry_at', leasehold.iso(a.retry_at),

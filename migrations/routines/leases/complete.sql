@@ -5,6 +5,8 @@
 --   p_result_problem  why there is no result, if the caller could not store it
 --   p_raise           for a call in the handler's own transaction: raise an error unless this call ends the attempt, so
 --                     that the handler's writes roll back (default false)
+--   p_run_ms          how long the handler ran, for the charts. Never counts as more than the time from claim to report,
+--                     which is the default
 --
 -- Returns one row with the outcome:
 --   succeeded
@@ -24,6 +26,7 @@ create or replace function leasehold.complete(
   p_result jsonb default null,
   p_result_problem text default null,
   p_raise boolean default false,
+  p_run_ms int default null,
   out outcome text,
   out keyed_queue text,
   out wakes_parent boolean
@@ -59,13 +62,14 @@ begin
     and s.cancel_requested_by is null
   returning s.attempt, s.started_at into v_attempt, v_started_at;
   if found then
-    insert into leasehold.job_events (job_id, since, fencing_token, attempt, type, actor, next_state, result, result_problem)
-    values (p_job_id, v_started_at, p_fencing_token, v_attempt, 'completed', p_owner, 'succeeded', p_result,
+    insert into leasehold.job_events (job_id, since, fencing_token, attempt, run_ms, type, actor, next_state, result, result_problem)
+    values (p_job_id, v_started_at, p_fencing_token, v_attempt, p_run_ms, 'completed', p_owner, 'succeeded', p_result,
       left(p_result_problem, 200));
     outcome := 'succeeded';
   else
     select e.outcome, e.keyed_queue, e.wakes_parent into outcome, keyed_queue, wakes_parent
-    from leasehold.end_succeeded(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, p_raise, leasehold.lane('leased')) e;
+    from leasehold.end_succeeded(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, p_raise, leasehold.lane('leased'),
+      p_run_ms) e;
   end if;
 end
 $$;
@@ -83,6 +87,7 @@ create or replace function leasehold.end_succeeded(
   p_result_problem text,
   p_raise boolean,
   p_lane int,
+  p_run_ms int default null,
   out outcome text,
   out keyed_queue text,
   out wakes_parent boolean
@@ -124,7 +129,7 @@ begin
     raise exception using errcode = 'LH008', message = 'cancel_requested: the job was cancelled; roll back, and report with fail';
   elsif r.cancel_requested_at is not null then
     outcome := 'cancelled';
-    perform leasehold.end_attempt(r, clock_timestamp(), r.owner, 'completed', outcome, null, null, null);
+    perform leasehold.end_attempt(r, clock_timestamp(), r.owner, 'completed', outcome, null, null, null, p_run_ms => p_run_ms);
     perform leasehold.end_cancelled(r, r.cancel_requested_by, r.cancel_reason, p_result, p_result_problem);
     return;
   end if;
@@ -134,7 +139,8 @@ begin
       else 'completed' end, array[r.job_id], r.owner, null);
   end if;
   delete from leasehold.job_state s where s.job_id = r.job_id;
-  perform leasehold.end_attempt(r, clock_timestamp(), r.owner, 'completed', outcome, null, null, null, p_result, p_result_problem);
+  perform leasehold.end_attempt(r, clock_timestamp(), r.owner, 'completed', outcome, null, null, null, p_result, p_result_problem,
+    p_run_ms);
   perform leasehold.end_links(r, outcome, r.owner, p_result);
   if r.ordering_key is not null then
     perform leasehold.unpark(r.queue, r.ordering_key, r.owner);

@@ -3,7 +3,7 @@
 --
 --   p_job_id, p_owner, p_fencing_token   the worker's lease that ends, as for leasehold.complete
 --   p_queue, p_claim_id                  what to claim next, as for leasehold.claim
---   p_result, p_result_problem           as for leasehold.complete
+--   p_result, p_result_problem, p_run_ms as for leasehold.complete
 --   p_lease_seconds, p_lease_at_most     as for leasehold.claim
 --   p_environment                        as for leasehold.claim
 --
@@ -22,7 +22,8 @@ create or replace function leasehold.complete_and_claim(
   p_result_problem text default null,
   p_lease_seconds int default null,
   p_lease_at_most int default null,
-  p_environment text default null
+  p_environment text default null,
+  p_run_ms int default null
 )
 returns table (
   outcome text,
@@ -59,7 +60,7 @@ set enable_bitmapscan = off
 as $$
 #variable_conflict use_column
 declare
-  v_end constant record := leasehold.complete(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem);
+  v_end constant record := leasehold.complete(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, false, p_run_ms);
   v_outcome constant text := v_end.outcome;
 begin
   if v_outcome <> 'lease_lost' then

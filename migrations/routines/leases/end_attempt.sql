@@ -68,7 +68,8 @@ create or replace function leasehold.end_attempt(
   p_error jsonb,
   p_details jsonb,
   p_result jsonb default null,
-  p_result_problem text default null
+  p_result_problem text default null,
+  p_run_ms int default null
 )
 returns void
 language plpgsql
@@ -78,9 +79,9 @@ begin
     p_details := coalesce(p_details, '{}') || '{"lane": "human"}';
   end if;
   insert into leasehold.job_events
-    (job_id, at, since, run_at, fencing_token, attempt, type, actor, next_state, details, error, result, result_problem)
+    (job_id, at, since, run_at, fencing_token, attempt, type, actor, next_state, details, error, result, result_problem, run_ms)
   values (r.job_id, p_now, r.started_at, p_retry_at, r.fencing_token, r.attempt, p_type, p_actor, p_next_state, p_details,
-    p_error, p_result, left(p_result_problem, 200));
+    p_error, p_result, left(p_result_problem, 200), p_run_ms);
 end
 $$;
 

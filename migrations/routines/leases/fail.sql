@@ -8,6 +8,7 @@
 --                     is set, the job is dead after this many unknown failures
 --   p_retry_after_ms  the delay that the other service asked for. It can make the backoff longer, up to backoff_cap_ms,
 --                     but never shorter
+--   p_run_ms          as for leasehold.complete
 --
 -- Returns one row: pending, with the time of the next attempt; dead; escalated; cancelled, if the job was cancelled
 -- while it was running; or lease_lost (nothing changed). A repeat returns the same row.
@@ -21,7 +22,8 @@ create or replace function leasehold.fail(
   p_fencing_token bigint,
   p_error jsonb,
   p_class text default 'unknown',
-  p_retry_after_ms bigint default null
+  p_retry_after_ms bigint default null,
+  p_run_ms int default null
 )
 returns table (outcome text, run_at timestamptz, more_due boolean)
 language plpgsql
@@ -103,7 +105,8 @@ begin
   end if;
 
   perform leasehold.end_attempt(r, v_now, r.owner, 'failed', v_state, v_retry_at, p_error,
-    jsonb_build_object('attempt', r.attempt, 'code', v_code, 'class', p_class, 'retry_at', leasehold.iso(v_retry_at)));
+    jsonb_build_object('attempt', r.attempt, 'code', v_code, 'class', p_class, 'retry_at', leasehold.iso(v_retry_at)),
+    p_run_ms => p_run_ms);
 
   case v_state
     when 'cancelled' then perform leasehold.end_cancelled(r, r.cancel_requested_by, r.cancel_reason);
@@ -113,7 +116,7 @@ begin
   return query select v_state, v_retry_at, leasehold.has_due(r.queue);
 end
 $$;
-comment on function leasehold.fail(uuid, text, bigint, jsonb, text, bigint) is 'roles: worker; front: job';
+comment on function leasehold.fail(uuid, text, bigint, jsonb, text, bigint, int) is 'roles: worker; front: job';
 
 -- The same function for an error as text: JSON or just a message. Postgres chooses it for untyped parameters and
 -- literals. A jsonb parameter with the escape \u0000 or half a surrogate pair fails before any routine runs. From text,
@@ -124,7 +127,8 @@ create or replace function leasehold.fail(
   p_fencing_token bigint,
   p_error text,
   p_class text default 'unknown',
-  p_retry_after_ms bigint default null
+  p_retry_after_ms bigint default null,
+  p_run_ms int default null
 )
 returns table (outcome text, run_at timestamptz, more_due boolean)
 language plpgsql
@@ -148,10 +152,10 @@ begin
   end;
   return query
   select f.*
-  from leasehold.fail(p_job_id, p_owner, p_fencing_token, v_error, p_class, p_retry_after_ms) f;
+  from leasehold.fail(p_job_id, p_owner, p_fencing_token, v_error, p_class, p_retry_after_ms, p_run_ms) f;
 end
 $$;
-comment on function leasehold.fail(uuid, text, bigint, text, text, bigint) is 'roles: worker; front: job';
+comment on function leasehold.fail(uuid, text, bigint, text, text, bigint, int) is 'roles: worker; front: job';
 
 -- leasehold.attempt_error: turns a reported error into the form that is stored: an object with a code of up to 100
 -- characters and a message of up to 2,000. Other fields are stored if the whole object is at most 8 KiB. Never raises.

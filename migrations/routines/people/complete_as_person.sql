@@ -10,6 +10,7 @@ create or replace function leasehold.complete_as_person(
   p_fencing_token bigint,
   p_result jsonb default null,
   p_result_problem text default null,
+  p_run_ms int default null,
   out outcome text,
   out keyed_queue text,
   out wakes_parent boolean
@@ -25,7 +26,7 @@ as $$
 begin
   if (select s.lane from leasehold.job_state s where s.job_id = p_job_id) is distinct from leasehold.lane('with_person') then
     select c.outcome, c.keyed_queue, c.wakes_parent into outcome, keyed_queue, wakes_parent
-    from leasehold.complete(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem) c;
+    from leasehold.complete(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, false, p_run_ms) c;
     return;
   end if;
   if leasehold.json_problem(p_result, 262144) is not null then

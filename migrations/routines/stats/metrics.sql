@@ -131,7 +131,7 @@ comment on function leasehold.metrics is 'roles: reader; front: merge by merge_m
 -- leasehold.recent_transitions: what happened in each queue since a given time, from at most the newest p_cap events.
 -- Internal: metrics calls it. Returns {"from": the result is complete since this time, "queues": {name: {
 --   "transitions": {type: count}
---   "claim_ms", "run_ms", "total_ms": {"count", "p50", "p95", "p99"}: from due to claimed, from claimed to completed,
+--   "claim_ms", "run_ms", "total_ms": {"count", "p50", "p95", "p99"}: from due to claimed, the handler's own time,
 --     from added to completed; null when there were none
 --   "retries": [{"code", "attempt", "count"}]: attempts that were followed by a retry: the twenty most frequent pairs
 --     of error code and attempt number. All others are counted under one pair of nulls
@@ -156,8 +156,8 @@ begin
     select
       j.queue, e.type, e.attempt, e.next_state, e.error ->> 'code' as error_code,
       -- People take hours, and would set off the alerts about slow workers.
-      case when e.details ->> 'lane' is distinct from 'human'
-        then extract(epoch from e.at - e.since)::double precision * 1000 end as took_ms,
+      case when e.details ->> 'lane' is distinct from 'human' and e.since is not null
+        then greatest(least(e.run_ms, extract(epoch from e.at - e.since)::double precision * 1000), 0) end as took_ms,
       extract(epoch from e.at - j.created_at)::double precision * 1000 as total_ms
     from unnest(v_events) e
     join leasehold.jobs j on j.id = e.job_id

@@ -7,6 +7,7 @@
 --   name, paused, delivery, push_resume_at, concurrency_limit
 --   counts {"count", "capped"} that stop at 1,000: due, delayed, parked, running, leases_close_to_expiry, expired,
 --     dead, escalated
+--   wait_reason: why its jobs do not start (leasehold.wait_reasons), or null
 --   times or null: oldest_due_at, next_due_at, oldest_expired_at, oldest_dead_at, oldest_escalated_at
 -- Raises LH001. Example: select leasehold.overview('["emails"]');
 create or replace function leasehold.overview(p_queues jsonb default null, p_limit int default 200)
@@ -63,6 +64,13 @@ begin
       ) as ord
     from considered q
     cross join lateral leasehold.queue_heads(q.name) h
+  ),
+  shown as materialized (
+    select c.* from chosen c order by c.is_in_use desc, c.ord limit p_limit
+  ),
+  reasons as materialized (
+    select jsonb_object_agg(r.queue, r.reason) as by_queue
+    from leasehold.wait_reasons(array(select s.name from shown s where coalesce(s.first_run_at, s.first_lease_end_at) is not null)) r
   )
   select jsonb_agg(
     jsonb_build_object(
@@ -74,6 +82,7 @@ begin
       'delivery', q.delivery,
       'push_resume_at', case when q.push_resume_at > v_now then leasehold.iso(q.push_resume_at) end,
       'concurrency_limit', q.concurrency_limit,
+      'wait_reason', (select r.by_queue -> q.name from reasons r),
       'due', leasehold.capped(c.due, v_cap),
       'delayed', leasehold.capped(c.delayed, v_cap),
       'parked', leasehold.capped(c.parked, v_cap),
@@ -91,9 +100,8 @@ begin
     order by q.ord
   )
   into v_queues
-  from (select c.*, row_number() over (order by c.is_in_use desc, c.ord) as rank from chosen c) q
-  cross join lateral leasehold.queue_counts(q.name, v_now, v_cap) c
-  where q.rank <= p_limit;
+  from shown q
+  cross join lateral leasehold.queue_counts(q.name, v_now, v_cap) c;
 
   return jsonb_build_object(
     'at', leasehold.iso(v_now),

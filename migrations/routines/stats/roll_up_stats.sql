@@ -5,6 +5,8 @@
 -- Charts come from the history. roll_up_stats adds new events to the table stats, and stats_cursor remembers the last one.
 -- read_stats and list_errors read that table, and add up to 5,000 newer events. stats_gap says whether that was enough.
 --
+-- list_workers reads worker_stats in the same way. wait_reasons.sql says why jobs do not start.
+--
 -- overview and metrics show the present. They count rows of job_state in the claim index, and stop each count at a cap.
 
 -- leasehold.roll_up_stats: adds new events to leasehold.stats, and deletes steps that no chart shows any more.
@@ -88,6 +90,15 @@ begin
       last_at = greatest(s.last_at, excluded.last_at),
       last_job_id = case when excluded.last_at > s.last_at then excluded.last_job_id else s.last_job_id end
   ),
+  workers as (
+    insert into leasehold.worker_stats as w
+    select * from leasehold.count_workers(v_horizon, v_page)
+    on conflict (queue, worker, version) do update
+    set first_at = least(w.first_at, excluded.first_at),
+      last_at = greatest(w.last_at, excluded.last_at),
+      done = w.done + excluded.done,
+      failed = w.failed + excluded.failed
+  ),
   page as (
     select e.xact_id, e.id from leasehold.uncounted_events(v_horizon, v_page) e
   )
@@ -104,6 +115,12 @@ begin
       array(select o.ctid from leasehold.stats o where o.step_seconds = v_steps[i] and o.at < now() - v_retention[i] limit 2 * v_page)
     );
   end loop;
+  delete from leasehold.worker_stats w
+  where w.ctid = any (array(
+    (select o.ctid from leasehold.worker_stats o where (o.worker = '') = false and o.last_at < now() - interval '25 hours' limit v_page)
+    union all
+    (select o.ctid from leasehold.worker_stats o where (o.worker = '') = true and o.last_at < now() - interval '90 days' limit v_page)
+  ));
   return case when v_count = v_page then p_limit else coalesce(v_count, 0) end;
 exception when query_canceled then
   if not leasehold.shrink_upkeep_page('roll_up_stats', v_page) then
@@ -132,7 +149,7 @@ as $$
       case when e.next_state = 'pending' then coalesce(e.error ->> 'code', e.type) end as code,
       -- People take hours, which would hide the times of workers.
       case when e.since is not null and e.details ->> 'lane' is distinct from 'human' then
-        ('1e' || 12 * round(4 * ln(greatest(date_part('epoch', e.at - e.since) * 1000, 1)) / ln(2::float8))::int)::numeric
+        ('1e' || 12 * round(4 * ln(greatest(least(e.run_ms, date_part('epoch', e.at - e.since) * 1000), 1)) / ln(2::float8))::int)::numeric
       end as histogram
     from leasehold.uncounted_events(p_before, p_limit) e
     join leasehold.jobs j on j.id = e.job_id
@@ -158,12 +175,13 @@ $$;
 -- below p_before. The planner inlines it, so it runs with the settings of its caller. Internal.
 create or replace function leasehold.uncounted_events(p_before xid8, p_limit int)
 returns table (
-  xact_id xid8, id bigint, job_id uuid, at timestamptz, since timestamptz, type text, next_state text, details jsonb, error jsonb
+  xact_id xid8, id bigint, job_id uuid, at timestamptz, since timestamptz, type text, next_state text, details jsonb, error jsonb,
+  run_ms int, actor text
 )
 language sql
 stable
 as $$
-  select e.xact_id, e.id, e.job_id, e.at, e.since, e.type, e.next_state, e.details, e.error
+  select e.xact_id, e.id, e.job_id, e.at, e.since, e.type, e.next_state, e.details, e.error, e.run_ms, e.actor
   from leasehold.job_events e
   where (e.xact_id, e.id) > ((select c.xact_id from leasehold.stats_cursor c), (select c.event_id from leasehold.stats_cursor c))
     and e.xact_id < p_before

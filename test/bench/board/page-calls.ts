@@ -36,6 +36,7 @@ export function pageCalls(jobId: string): Readonly<Record<string, readonly strin
     Job: [`jobs/${jobId}`, `jobs/${jobId}/events`, 'errors?queue=queue-1&type=type.1&code=code_1'],
     'New job': ['queues'],
     'Needs a person': ['escalations'],
+    Workers: ['workers', 'workers?queue=queue-1'],
     Schedules: ['schedules'],
     Outbox: [
       'outbox/events?limit=12',

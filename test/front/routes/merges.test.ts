@@ -1,7 +1,7 @@
 import { beforeAll, expect, test } from 'vitest';
 
 import { listChanges } from '../../../shared/history/api.ts';
-import { listErrors, readStats } from '../../../shared/stats/stats.ts';
+import { listErrors, listWorkers, readStats } from '../../../shared/stats/stats.ts';
 import { addJob, newJob } from '../../sql/support/lease-core.ts';
 import { call, stoppedJob, useCluster } from '../support/sql-front.ts';
 import type { Row } from '../support/sql-front.ts';
@@ -103,6 +103,11 @@ withFront('X.1 merged answers', () => {
       { queue: 'in-second', dead: 3 },
       { queue: 'last', dead: 1 },
     ]);
+    const { workers } = await listWorkers(sql);
+    expect(new Set(workers.flatMap(({ queues }) => queues))).toEqual(
+      new Set(['in-home', 'in-second', 'last']),
+    );
+    expect(workers.reduce((sum, { failed }) => sum + failed, 0)).toBe(7);
   });
 
   test('X.1 a search finds an id or a similar name in any database', async () => {

@@ -77,6 +77,7 @@ describe('S1.19 leasehold.overview', () => {
 
     expect(await overviewOf(queue)).toEqual({
       name: queue,
+      wait_reason: { cause: 'backlog' },
       paused: null,
       delivery: 'handler',
       push_resume_at: null,

@@ -1,0 +1,98 @@
+-- leasehold.list_workers: the workers that ran jobs in the last 24 hours, and the versions of the last 90 days. They come
+-- from the history, so no worker has to send a sign of life. Reads at most 20,000 stored rows of each kind.
+--
+--   p_queues  a JSON array: only these queues; null: all
+--
+-- Returns rows per queue, which the caller adds up by worker and version. A row with an empty worker covers the whole version.
+-- Example: select worker, max(last_at) from leasehold.list_workers(null) where worker <> '' group by 1;
+create or replace function leasehold.list_workers(p_queues jsonb)
+returns table (queue text, worker text, version text, first_at text, last_at text, done bigint, failed bigint, running bigint)
+language sql
+stable
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+as $$
+  select s.queue, s.worker, s.version, leasehold.iso(s.first_at), leasehold.iso(s.last_at), s.done, s.failed, s.running
+  from (
+    select w.*, 0 as running
+    from (values (false, interval '24 hours'), (true, interval '90 days')) k (is_version, age)
+    cross join lateral (
+      select o.*
+      from leasehold.worker_stats o
+      where (o.worker = '') = k.is_version and o.last_at >= now() - k.age and (p_queues is null or p_queues ? o.queue)
+      order by o.last_at desc
+      limit 20000
+    ) w
+    union all
+    select n.*, 0
+    from leasehold.count_workers(pg_snapshot_xmax(leasehold.log_snapshot()), 5000) n
+    where (p_queues is null or p_queues ? n.queue) and (n.worker = '' or n.last_at >= now() - interval '24 hours')
+    union all
+    select r.queue, w.name, leasehold.worker_version(r.worker), r.first_at, r.last_at, 0, 0, r.jobs
+    from leasehold.running_workers(p_queues) r, lateral (values (r.worker), ('')) w (name)
+  ) s
+$$;
+comment on function leasehold.list_workers is $$
+  roles: reader;
+  front: rows and leasehold_front.database_of((response).queue) = database
+$$;
+
+-- leasehold.count_workers: turns leasehold.uncounted_events into rows like those of leasehold.worker_stats. Changes nothing.
+-- Internal.
+create or replace function leasehold.count_workers(p_before xid8, p_limit int)
+returns setof leasehold.worker_stats
+language sql
+stable
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+set enable_hashjoin = off
+set enable_mergejoin = off
+as $$
+  select c.queue, w.name, leasehold.worker_version(c.actor), min(c.first_at), max(c.last_at), sum(c.done)::bigint, sum(c.failed)::bigint
+  from (
+    select
+      j.queue, e.actor, min(e.at) as first_at, max(e.at) as last_at, count(*) filter (where e.type = 'completed') as done,
+      count(*) filter (where e.type = 'failed') as failed
+    from leasehold.uncounted_events(p_before, p_limit) e
+    join leasehold.jobs j on j.id = e.job_id
+    where leasehold.is_by_worker(e.type, e.since, e.details)
+    group by 1, 2
+  ) c, lateral (values (c.actor), ('')) w (name)
+  group by 1, 2, 3
+$$;
+
+-- leasehold.is_by_worker: whether an event says that its actor, a worker, has started or ended an attempt. Internal.
+create or replace function leasehold.is_by_worker(p_type text, p_since timestamptz, p_details jsonb) returns boolean
+language sql
+immutable
+return p_since is not null and p_type <> 'lease_expired' and p_details ->> 'lane' is distinct from 'human';
+
+-- leasehold.worker_version: the version in a name such as web-1/42@3f9c2ab. Empty for other names, such as bot@example.com.
+-- Internal.
+create or replace function leasehold.worker_version(p_worker text) returns text
+language sql
+immutable
+return coalesce(substring(p_worker from '^(?!push/)[^@]*/[^@]*@(.+)$'), '');
+
+-- leasehold.running_workers: who holds leases now, per queue. Counts at most 10,000 leases. Internal.
+create or replace function leasehold.running_workers(p_queues jsonb)
+returns table (queue text, worker text, jobs bigint, first_at timestamptz, last_at timestamptz)
+language sql
+stable
+as $$
+  select r.queue, r.owner, count(*), min(r.started_at), max(r.started_at)
+  from (
+    select s.queue, s.owner, s.started_at
+    from leasehold.live_queues() live (queue)
+    left join lateral leasehold.trusted_floors(live.queue, statement_timestamp()) f on true
+    cross join lateral leasehold.running_leases(live.queue, statement_timestamp(), f, 10000) l
+    cross join lateral (select x.queue, x.owner, x.started_at from leasehold.job_state x where x.job_id = l.job_id offset 0) s
+    where l.claim_id is not null and (p_queues is null or p_queues ? live.queue)
+    limit 10000
+  ) r
+  group by 1, 2
+$$;

@@ -1,0 +1,195 @@
+-- leasehold.wait_reasons: why the jobs of these queues do not start. One row per queue that has due jobs, or whose next job
+-- a worker has declined. Internal: overview and get_job call it. `reason` has the first `cause` that applies:
+--
+--   pause
+--   circuit_open       with until
+--   concurrency_limit  with limit
+--   rate_limit         with limit and until
+--   no_handler         nothing is due, because workers have declined the next job
+--   backlog            a worker has started or ended a job of the queue in the last 30 seconds
+--   busy               jobs of the queue are running, or one of its workers is running jobs of another queue
+--   worker             nothing holds the jobs back, and no worker has come; with since
+--   no_worker          the same for two minutes or more
+--
+-- `since` is the latest of these times: the oldest job became due, a worker was last seen, a pause or a rate limit ended, the
+-- settings changed. So a queue that was only just set free raises no alarm.
+-- Example: select * from leasehold.wait_reasons('{emails}');
+create or replace function leasehold.wait_reasons(p_queues text[])
+returns table (queue text, reason jsonb)
+language plpgsql
+stable
+rows 10
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+set enable_hashjoin = off
+set enable_mergejoin = off
+as $$
+#variable_conflict use_column
+declare
+  v_lately constant interval := interval '30 seconds';
+  v_alarm constant interval := interval '2 minutes';
+  v_now constant timestamptz := statement_timestamp();
+  -- These two are read once, and only if a queue needs them.
+  v_recent record;
+  v_has_recent boolean := false;
+  v_running text[];
+  v_due_at timestamptz;
+  v_rate_at timestamptz;
+  v_seen_at timestamptz;
+  v_since timestamptz;
+  v_leases record;
+  q leasehold.queues;
+  f leasehold.claim_floors;
+begin
+  for q in select x.* from leasehold.queues x where x.name = any (p_queues) loop
+    queue := q.name;
+    select least(h.first_run_at, h.first_lease_end_at) into v_due_at from leasehold.queue_heads(q.name) h;
+    select t.* into f from leasehold.trusted_floors(q.name, v_now) t;
+    if v_due_at is null or v_due_at > v_now then
+      reason := '{"cause": "no_handler"}';
+      if exists (
+        select
+        from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low')) l (lane)
+        cross join lateral (
+          select s.job_id from leasehold.job_state s
+          where s.queue = q.name and s.lane = l.lane and s.run_at > v_now
+          order by s.run_at
+          limit 1
+        ) head
+        where leasehold.is_declined(head.job_id)
+      ) then
+        return next;
+      end if;
+      continue;
+    end if;
+
+    select count(*) as jobs, max(s.started_at) as started_at into v_leases
+    from leasehold.running_leases(q.name, v_now, f) l
+    cross join lateral (select x.started_at from leasehold.job_state x where x.job_id = l.job_id offset 0) s
+    where l.claim_id is not null; -- without one, the job was quarantined and does not run
+    v_rate_at := case when q.rate_limit is not null then (
+      select r.at + make_interval(secs => q.rate_interval_ms / 1000.0)
+      from leasehold.rate_starts r
+      where r.queue = q.name and r.key = ''
+      order by r.at desc
+      offset q.rate_limit - 1
+      limit 1
+    ) end;
+    reason := case
+      when q.paused_at is not null then '{"cause": "pause"}'
+      when q.push_resume_at > v_now then jsonb_build_object('cause', 'circuit_open', 'until', leasehold.iso(q.push_resume_at))
+      when v_leases.jobs >= q.concurrency_limit then jsonb_build_object('cause', 'concurrency_limit', 'limit', q.concurrency_limit)
+      when v_rate_at > v_now then jsonb_build_object('cause', 'rate_limit', 'limit', q.rate_limit, 'until', leasehold.iso(v_rate_at))
+      when v_leases.started_at > v_now - v_lately then '{"cause": "backlog"}'
+    end;
+
+    if reason is null then
+      if not v_has_recent then
+        v_recent := leasehold.recent_workers();
+        v_has_recent := true;
+      end if;
+      v_seen_at := greatest(
+        (select max(w.last_at) from leasehold.worker_stats w where w.queue = q.name and w.worker = ''),
+        (select max(w.value::timestamptz) from jsonb_each_text(v_recent.seen -> q.name) w)
+      );
+      v_since := greatest(v_due_at, v_seen_at, v_recent.known_from, v_rate_at, q.push_resume_at, (
+        select max(e.at)
+        from (select x.at, x.type from leasehold.queue_events x where x.queue = q.name and x.xact_id is not null order by x.id desc limit 20) e
+        where e.type in ('resumed', 'configured')
+      ));
+      if v_seen_at > v_now - v_lately then
+        reason := '{"cause": "backlog"}';
+      else
+        v_running := coalesce(v_running, array(select distinct r.worker from leasehold.running_workers(null) r));
+        reason := jsonb_build_object('since', leasehold.iso(v_since), 'cause', case
+          when v_leases.jobs > 0 or v_recent.seen -> q.name ?| v_running
+            or exists (select from leasehold.worker_stats w where w.queue = q.name and w.worker = any (v_running)) then 'busy'
+          when v_since > v_now - v_alarm then 'worker'
+          else 'no_worker'
+        end);
+      end if;
+    end if;
+    return next;
+  end loop;
+end
+$$;
+
+-- leasehold.recent_workers: what leasehold.worker_stats does not know yet, from at most the newest 5,000 events. Internal.
+--   seen        {queue: {worker: when it last started or ended an attempt}}
+--   known_from  null, unless there are more events: before this time, a worker may have been missed
+create or replace function leasehold.recent_workers(out seen jsonb, out known_from timestamptz)
+language sql
+stable
+as $$
+  with events as materialized (
+    select e.job_id, e.at, e.actor, leasehold.is_by_worker(e.type, e.since, e.details) as is_by_worker
+    from leasehold.job_events e
+    where (e.xact_id, e.id) > ((select c.xact_id from leasehold.stats_cursor c), (select c.event_id from leasehold.stats_cursor c))
+    order by e.xact_id desc, e.id desc
+    limit 5000
+  )
+  select
+    (
+      select jsonb_object_agg(q.queue, q.workers)
+      from (
+        select w.queue, jsonb_object_agg(w.actor, leasehold.iso(w.at)) as workers
+        from (
+          select j.queue, e.actor, max(e.at) as at from events e join leasehold.jobs j on j.id = e.job_id where e.is_by_worker group by 1, 2
+        ) w
+        group by 1
+      ) q
+    ),
+    (select min(e.at) from events e having count(*) = 5000)
+$$;
+
+-- leasehold.is_declined: whether the last thing that happened to a job is leasehold.decline. Internal.
+create or replace function leasehold.is_declined(p_job_id uuid) returns boolean
+language sql
+stable
+as $$
+  select e.type = 'released' and e.error is not null from leasehold.job_events e where e.job_id = p_job_id order by e.id desc limit 1
+$$;
+
+-- leasehold.job_wait_reason: why a pending job does not start. Null for other jobs, and for one that only waits for its time
+-- or at a step. A due job has the reason of its queue (leasehold.wait_reasons). Internal: get_job calls it. Further causes:
+--   ordering_key    with job_id and job_state of the job in front
+--   no_handler      the last worker did not know its type, or the version of its payload
+--   key_rate_limit  with limit and until
+create or replace function leasehold.job_wait_reason(p_job_id uuid) returns jsonb
+language plpgsql
+stable
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+  v_now constant timestamptz := statement_timestamp();
+  v_reason jsonb;
+  s leasehold.job_state;
+  q leasehold.queues;
+begin
+  select x.* into s from leasehold.job_state x where x.job_id = p_job_id;
+  if leasehold.live_state(s) is distinct from 'pending' then
+    return null;
+  end if;
+  select x.* into q from leasehold.queues x where x.name = s.queue;
+  if s.lane = leasehold.lane('parked') then
+    return '{"cause": "ordering_key"}' || coalesce((
+      select jsonb_build_object('job_id', o.job_id, 'job_state', leasehold.live_state(o))
+      from leasehold.job_state o
+      where o.queue = s.queue and o.ordering_key = s.ordering_key and o.lane < leasehold.lane('parked')
+        and (o.stop_reason is null or q.on_dead = 'block')
+      order by o.stop_reason is null, o.key_seq
+      limit 1
+    ), '{}');
+  elsif s.run_at <= v_now then
+    v_reason := (select r.reason from leasehold.wait_reasons(array[s.queue]) r);
+  elsif s.ordering_key is not null and leasehold.key_start_at(q, s.ordering_key, v_now) >= greatest(s.run_at, v_now + interval '1 ms') then
+    return jsonb_build_object('cause', 'key_rate_limit', 'limit', q.key_rate_limit, 'until', leasehold.iso(s.run_at));
+  end if;
+  if coalesce(v_reason ->> 'cause' in ('backlog', 'busy', 'worker'), true) and leasehold.is_declined(p_job_id) then
+    return '{"cause": "no_handler"}';
+  end if;
+  return v_reason;
+end
+$$;

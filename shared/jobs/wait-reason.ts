@@ -1,0 +1,62 @@
+/** Why jobs do not start, in the words that the board and the command line share. `leasehold.wait_reasons` finds the cause. */
+import type { WaitReason } from './schemas.ts';
+
+/** What is in front of a job with an ordering key, by its state. */
+const EARLIER_JOB: Readonly<Record<string, string>> = {
+  dead: ', which is dead',
+  escalated: ', which needs a person',
+  running: ', which is running',
+};
+
+/**
+ * Returns one sentence, without a full stop.
+ *
+ * @param job the job that waits; without it, the sentence is about a queue
+ * @example describeWait({ cause: 'concurrency_limit', limit: 2 }, Date.now()) // 'At its limit of 2 jobs at once'
+ */
+export function describeWait(
+  { cause, since, until, limit, job_state }: WaitReason,
+  nowMs: number,
+  job?: { readonly type: string; readonly ordering_key: string | null },
+): string {
+  const is = (state: string): string =>
+    job ? `Its queue is ${state}` : state.charAt(0).toUpperCase() + state.slice(1);
+  const jobs = limit === 1 ? '1 job' : `${limit} jobs`;
+  const next = `the next can start in ${roughly(Date.parse(until ?? '') - nowMs)}`;
+  switch (cause) {
+    case 'pause':
+      return is('paused');
+    case 'circuit_open':
+      return `The target of the pushes keeps failing; ${next}`;
+    case 'concurrency_limit':
+      return is(`at its limit of ${jobs} at once`);
+    case 'rate_limit':
+      return is(`at its rate limit of ${jobs}; ${next}`);
+    case 'key_rate_limit':
+      return `Its key ${job?.ordering_key} is at its rate limit of ${jobs}; ${next}`;
+    case 'ordering_key':
+      return `Waiting for an earlier job of ${job?.ordering_key}${EARLIER_JOB[job_state ?? ''] ?? ''}`;
+    case 'no_handler':
+      return `No worker had a handler for ${job ? `this ${job.type} job` : 'the next job'}`;
+    case 'backlog':
+      return job ? 'Waiting for a worker' : 'Workers are taking its jobs';
+    case 'busy':
+      return 'The workers are busy with other jobs';
+    case 'no_worker':
+      return `No job${job ? ' of its queue' : ''} has started for ${roughly(nowMs - Date.parse(since ?? ''))}`;
+    default:
+      return 'Waiting for a worker';
+  }
+}
+
+/** What to check after `no_worker`. */
+export const NO_WORKER_ADVICE = 'Check that a worker runs, and that its code has this job type';
+
+function roughly(ms: number): string {
+  const seconds = Math.max(1, Math.round(ms / 1000));
+  if (seconds < 120) return `${seconds} s`;
+  if (seconds < 7200) return `${Math.floor(seconds / 60)} min`;
+  return seconds < 172_800
+    ? `${Math.floor(seconds / 3600)} h`
+    : `${Math.floor(seconds / 86_400)} days`;
+}
