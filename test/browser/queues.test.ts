@@ -107,4 +107,17 @@ withBrowser('the charts and settings of queues', () => {
     await page.getByText('images saved.').waitFor();
     expect(await agent.call('GET', '/v1/queues/images')).toMatchObject({ concurrency_limit: null });
   });
+
+  test('S2.6 Pause shows at once on a failing queue, and only on hover on a healthy one', async () => {
+    const job = { queue: 'images', type: 'image.resize', payload: {}, max_attempts: 1 };
+    await agent.call('POST', '/v1/jobs', job);
+    await agent.call('POST', '/v1/queues/images/resume');
+    await (await agent.claim('images')).fail('bad_format', 'Cannot read HEIC files');
+    await page.mouse.move(0, 0);
+    await page.goto('/board');
+    const opacity = (name: string): Promise<string> =>
+      page.getByRole('button', { name }).evaluate((button) => getComputedStyle(button).opacity);
+    expect(await opacity('Pause images')).toBe('1');
+    expect(await opacity('Pause emails')).toBe('0');
+  });
 });

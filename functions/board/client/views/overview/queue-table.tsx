@@ -94,6 +94,7 @@ function Row(props: {
   );
   // The last step is still running, and would look like a drop.
   const trend = part?.done.slice(0, -1) ?? [];
+  const healthy = status.look === 'running' || status.look === 'waiting';
   return (
     <tr>
       <th scope="row">
@@ -133,7 +134,7 @@ function Row(props: {
       <td class="num do">
         <PauseButton
           queue={queue}
-          class={queue.paused ? 'little' : 'little plain on-hover'}
+          class={queue.paused ? 'little' : `little plain ${healthy ? 'on-hover' : ''}`}
           compact={status.to !== undefined}
         />
         {status.to && (
