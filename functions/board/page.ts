@@ -1,7 +1,10 @@
+/**
+ * What all pages of the board share. A proxy may serve them under another path, which no header reliably tells. So pages,
+ * forms and redirects name only relative addresses.
+ */
 import { html, raw } from 'hono/html';
 import type { ContentfulStatusCode } from 'hono/utils/http-status';
 
-import { toAddress } from '../http/mount.ts';
 import type { RouteContext } from '../http/route.ts';
 
 /** Load only files of this origin, never run text as code, and let no other site show the page in a frame. */
@@ -38,10 +41,7 @@ export function boardPage(
           <meta name="color-scheme" content="light dark" />
           <title>${page.title}</title>
           <link rel="icon" href="data:," />
-          <link
-            rel="stylesheet"
-            href="${toAddress('/board/assets/board.css', context.env.mount)}"
-          />
+          <link rel="stylesheet" href="${toAssetAddress(context, 'board.css')}" />
           ${page.head ?? raw('')}
         </head>
         <body>
@@ -50,4 +50,16 @@ export function boardPage(
       </html> `,
     status,
   );
+}
+
+/** Returns the address of the script or the style, relative to the requested page. */
+export function toAssetAddress(context: RouteContext, name: string): string {
+  // From `/ops/queue`, no relative path leads below it without naming `queue`. A query does.
+  if (countPathParts(context) === 0) return `?asset=${name}`;
+  return `${'../'.repeat(context.req.path.split('/').length - 3)}assets/${name}`;
+}
+
+/** How many parts of the requested path come after the board's own address: 2 for `/jobs/1`. */
+export function countPathParts(context: RouteContext): number {
+  return context.req.path.split('/').filter(Boolean).length - 1;
 }

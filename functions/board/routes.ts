@@ -2,10 +2,11 @@
 import { html } from 'hono/html';
 
 import { LeaseholdError } from '../../shared/lib/errors.ts';
-import { toAddress, AT_ROOT } from '../http/mount.ts';
+import { AT_ROOT } from '../http/mount.ts';
 import type { HttpDeps, Route, RouteContext } from '../http/route.ts';
 import { BOARD_FILES } from './built-files.ts';
-import { boardPage } from './page.ts';
+import { placeOf } from './client/router.ts';
+import { boardPage, countPathParts, toAssetAddress } from './page.ts';
 import { signIn, signInPage, signOut } from './sign-in.ts';
 
 /**
@@ -23,20 +24,43 @@ const boardHome: Route = {
 /** Serves the same page for every path of the board. The script reads the path, and explains one that it doesn't know. */
 const boardPath: Route = { ...boardHome, path: '/board/*' };
 
-/** The paths that `client/router.ts` knows. */
-export const PAGE_PATH =
-  /^\/board(?:\/(?:errors|jobs|needs-a-person|schedules|outbox|history|new-job|(?:jobs|queues)\/[^/]+))?\/*$/;
-
 function shell(context: RouteContext, { mount = AT_ROOT }: HttpDeps): Response | Promise<Response> {
+  const depth = countPathParts(context);
+  const asset = context.req.query('asset');
+  if (depth === 0 && asset !== undefined) return serveAsset(context, asset);
   // A scheduler that calls a wrong path must not look healthy.
-  const status = PAGE_PATH.test(context.req.path) ? 200 : 404;
-  const script = toAddress('/board/assets/board.js', mount);
+  const status = placeOf(context.req.path.slice('/board'.length)).page === 'unknown' ? 404 : 200;
+  const script = toAssetAddress(context, 'board.js');
   const page = {
     title: 'Leasehold',
     head: html`<script type="module" src="${script}"></script>`,
-    // The script builds all addresses from these two. The page's policy allows no inline script that could pass them.
-    body: html`<div id="board" data-board="${mount.board}" data-api="${mount.api}"></div>
-      <noscript><p>The board needs JavaScript.</p></noscript>`,
+    // The script finds its addresses from these attributes, and replaces the text. The page's policy allows no inline script.
+    body: html`<div
+      id="board"
+      data-board="${mount.board}"
+      data-api="${mount.api}"
+      data-depth="${depth}"
+    >
+      <div class="door not-started">
+        <p>
+          <strong>The board's script has not started.</strong> The browser's console says which of
+          these is the cause:
+        </p>
+        <ul>
+          <li>
+            It did not arrive as JavaScript. <a href="${script}">Open the script</a>: if you see
+            something else, a proxy or another route of the app responds in its place.
+          </li>
+          <li>
+            The app adds a Content-Security-Policy that blocks it. Leave that header out for this
+            path: the board has its own.
+          </li>
+          <li>
+            JavaScript is off, or the browser is older than Chrome 123, Firefox 125 or Safari 17.5.
+          </li>
+        </ul>
+      </div>
+    </div>`,
   };
   return boardPage(context, page, status);
 }
@@ -50,19 +74,20 @@ const boardAsset: Route = {
   path: '/board/assets/:name',
   access: { kind: 'public' },
   database: false,
-  handle: (context) => {
-    const name = context.req.param('name') ?? '';
-    const file = Object.hasOwn(BOARD_FILES, name) ? BOARD_FILES[name] : undefined;
-    if (file === undefined) {
-      throw new LeaseholdError('not_found', 'The board has no file with this name.');
-    }
-    const headers = { etag: file.etag, 'cache-control': 'no-cache' };
-    if (isAmong(file.etag, context.req.header('if-none-match'))) {
-      return new Response(null, { status: 304, headers });
-    }
-    return new Response(file.text, { headers: { ...headers, 'content-type': file.type } });
-  },
+  handle: (context) => serveAsset(context, context.req.param('name') ?? ''),
 };
+
+function serveAsset(context: RouteContext, name: string): Response {
+  const file = Object.hasOwn(BOARD_FILES, name) ? BOARD_FILES[name] : undefined;
+  if (file === undefined) {
+    throw new LeaseholdError('not_found', 'The board has no file with this name.');
+  }
+  const headers = { etag: file.etag, 'cache-control': 'no-cache' };
+  if (isAmong(file.etag, context.req.header('if-none-match'))) {
+    return new Response(null, { status: 304, headers });
+  }
+  return new Response(file.text, { headers: { ...headers, 'content-type': file.type } });
+}
 
 /** A platform that compresses the file marks its tag as weak (`W/`). The content is still the same. */
 function isAmong(etag: string, list = ''): boolean {

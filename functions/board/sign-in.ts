@@ -88,16 +88,16 @@ async function readForm(context: RouteContext): Promise<URLSearchParams> {
   return new URLSearchParams(new TextDecoder().decode(await readBody(context)));
 }
 
-/** Returns a path within the board, or its home page. It never redirects to another site. */
-function toBoardPath(context: RouteContext, next: string | undefined): string {
+/** Returns a page of the board, or its home page, relative to the sign-in page. It never leads to another site. */
+function toBoardPath(context: RouteContext, next = ''): string {
   const { mount } = context.env;
-  const here = new URL(context.req.url);
-  const url = next !== undefined && URL.canParse(next, here.href) ? new URL(next, here) : here;
+  const here = new URL(toAddress(PATH, mount), context.req.url);
+  const url = URL.canParse(next, here.href) ? new URL(next, here) : here;
   const route = toRoutePath(url.pathname, mount);
   if (url.origin !== here.origin || route === undefined || !isBoardRoute(route) || route === PATH) {
-    return toAddress('/board', mount);
+    return './';
   }
-  return `${url.pathname}${url.search}${url.hash}`;
+  return `.${route.slice('/board'.length) || '/'}${url.search}${url.hash}`;
 }
 
 function formPage(
@@ -105,9 +105,9 @@ function formPage(
   next: string | undefined,
   error?: LeaseholdError,
 ): Response | Promise<Response> {
-  const { config, identify, mount, devToken } = context.env;
+  const { config, identify, devToken } = context.env;
   if ((config.authSecret ?? devToken) === undefined) {
-    return closedPage(context, identify !== undefined);
+    return closedPage(context, next);
   }
   const status = error === undefined ? 200 : PROBLEMS[error.code].status;
   return boardPage(
@@ -116,10 +116,16 @@ function formPage(
       title: 'Sign in · Leasehold',
       body: html`<main class="door">
         <h1><i class="mark"></i>Sign in to Leasehold</h1>
-        <form method="post" action="${toAddress(PATH, mount)}">
+        ${
+          identify === undefined
+            ? raw('')
+            : html`${appSignIn(context, next)}
+                <p>Or use a token:</p>`
+        }
+        <form method="post" action="sign-in">
           ${error === undefined ? raw('') : html`<p class="problem" role="alert">${error.message}</p>`}
           ${isSecureUrl(callerUrl(context)) ? raw('') : html`<p class="problem">This page came without https. Others on the network can read your token.</p>`}
-          <input type="hidden" name="next" value="${next ?? toAddress('/board', mount)}" />
+          <input type="hidden" name="next" value="${next ?? './'}" />
           <div class="field">
             <label for="token">Access token</label>
             <input
@@ -156,15 +162,14 @@ function formPage(
 }
 
 /** Without a secret for tokens, only the app around the board can let people in. */
-function closedPage(context: RouteContext, appDecides: boolean): Response | Promise<Response> {
-  const board = toAddress('/board', context.env.mount);
+function closedPage(context: RouteContext, next: string | undefined): Response | Promise<Response> {
   return boardPage(context, {
     title: 'Closed · Leasehold',
     body: html`<main class="door">
       <h1><i class="mark"></i>Leasehold</h1>
       ${
-        appDecides
-          ? html`<p>Sign in to the app first. Then <a href="${board}">open the board again</a>.</p>`
+        context.env.identify !== undefined
+          ? appSignIn(context, next)
           : html`<p>
               The board is closed. To open it, pass <code>access</code> to <code>leasehold()</code>,
               or set <code>LEASEHOLD_AUTH_SECRET</code> and sign in with a token.
@@ -174,6 +179,13 @@ function closedPage(context: RouteContext, appDecides: boolean): Response | Prom
   });
 }
 
+function appSignIn(context: RouteContext, next: string | undefined) {
+  const board = toBoardPath(context, next);
+  return html`<p>
+    <a href="/">Sign in to the app</a> first. Then <a href="${board}">open the board again</a>.
+  </p>`;
+}
+
 /** Deletes the session cookie. The token itself stays valid until it expires. */
 export const signOut: Route = {
   method: 'POST',
@@ -181,10 +193,10 @@ export const signOut: Route = {
   access: { kind: 'public' },
   database: false,
   idempotencyKey: 'ignored',
-  handle: (context, { mount }) => {
+  handle: (context) => {
     requireSameOrigin(context);
     removeSession(context);
-    return context.redirect(toAddress('/board/sign-in', mount), 303);
+    return context.redirect('sign-in', 303);
   },
 };
 

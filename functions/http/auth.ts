@@ -145,7 +145,10 @@ function isListOf(value: unknown, isItem: (item: unknown) => boolean): boolean {
 
 interface SessionCookie {
   readonly name: string;
-  /** Apps on the same host have different paths, so they do not see each other's sessions. */
+  /**
+   * Empty in an app: the browser then takes the folder of the sign-in page, which is right behind every proxy. Apps on the same
+   * host have different paths, so they do not see each other's sessions.
+   */
   readonly path: string;
   readonly secure: boolean;
 }
@@ -160,16 +163,20 @@ const PLAIN_NAME = 'leasehold_session';
  */
 export function sessionCookie(context: RouteContext): SessionCookie {
   const secure = usesHttps(context) || context.req.header('origin')?.startsWith('https:') === true;
-  const path = context.env.mount?.api || '/';
+  const path = getCookiePath(context);
   return { name: secure ? secureName(path) : PLAIN_NAME, path, secure };
 }
 
 /** Returns the session token of the request, if it has one. */
 function readSessionToken(context: RouteContext): string | undefined {
-  const secure = getCookie(context, secureName(context.env.mount?.api || '/'));
+  const secure = getCookie(context, secureName(getCookiePath(context)));
   // Over https, the plain cookie does not count: another site of the same domain could have set it.
   const token = secure ?? (usesHttps(context) ? undefined : getCookie(context, PLAIN_NAME));
   return token === '' ? undefined : token;
+}
+
+function getCookiePath({ env }: RouteContext): string {
+  return env.mount?.api ? '' : '/';
 }
 
 function usesHttps(context: RouteContext): boolean {
@@ -207,7 +214,14 @@ export function requireSameOrigin(context: RouteContext): void {
   const same =
     site === undefined ? origin === own || origin === `https://${host}` : site === 'same-origin';
   if (same) return;
-  throw new HttpError('csrf_rejected', 'The request does not come from a page of this origin.', {});
+  // Over plain http, browsers send only `Origin`. `X-Forwarded-Host` does not count: with CORS, a foreign page could send it.
+  const remedy =
+    site === undefined ? ' Behind a proxy, use https, or pass on the Host header.' : '';
+  throw new HttpError(
+    'csrf_rejected',
+    `The request does not come from a page of this origin.${remedy}`,
+    {},
+  );
 }
 
 /**

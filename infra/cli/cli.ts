@@ -8,7 +8,8 @@ import { LeaseholdApiError } from '../../shared/client/connection.ts';
 import { DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE } from '../../shared/lib/limits.ts';
 import { findConnection } from './connection.ts';
 import type { Connection, ConnectionOptions } from './connection.ts';
-import { CliError, didYouMean, EXIT, notFound, rejected, usageError } from './errors.ts';
+import { didYouMean, getTypeWarning } from '../../shared/lib/suggest.ts';
+import { CliError, EXIT, notFound, rejected, usageError } from './errors.ts';
 import { wholeNumber } from './options.ts';
 import { painter, printable, printableJson, table } from './terminal.ts';
 import type { Column, Paint, Terminal } from './terminal.ts';
@@ -290,6 +291,18 @@ export async function unknownName(
   const names = known.map(({ name }) => name);
   const message = `There is no ${kind} "${text}".${didYouMean(text, names)} ${remedy}`;
   return new CliError(message.trimEnd(), EXIT.notFound, 'not_found');
+}
+
+/** Warns on standard error if the app does not define a job type. A token that may not read gets no warning. */
+export async function warnOfUnknownType(cli: Cli, type: string): Promise<void> {
+  if (cli.json) return;
+  // The job or schedule is stored by now, so the command must not fail.
+  const known = await cli
+    .client()
+    .api.listJobTypes({})
+    .catch(() => undefined);
+  const warning = getTypeWarning(type, known?.types ?? []);
+  if (warning !== undefined) cli.note(printable(`${type}: ${warning}`));
 }
 
 /**

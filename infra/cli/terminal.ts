@@ -247,6 +247,7 @@ export function relativeText(instant: string, nowMs: number): string {
 export const STATE_FILTERS = {
   waiting: { state: 'pending', due: 'now' },
   scheduled: { state: 'pending', due: 'later' },
+  pending: { state: 'pending' },
   running: { state: 'running' },
   'needs-a-person': { state: 'escalated' },
   dead: { state: 'dead' },

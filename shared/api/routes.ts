@@ -4,6 +4,7 @@ export const CALLS = {
   enqueueJob: 'POST /v1/jobs',
   enqueueJobs: 'POST /v1/jobs/batch',
   listJobs: 'GET /v1/jobs',
+  listJobTypes: 'GET /v1/job-types',
   getJob: 'GET /v1/jobs/:id',
   editJob: 'PATCH /v1/jobs/:id',
   cancelJob: 'POST /v1/jobs/:id/cancel',

@@ -16,6 +16,7 @@
 import * as z from 'zod';
 
 import {
+  allowsQueue,
   listedQueue,
   noSuchJob,
   requireOperatorOrLease,
@@ -69,6 +70,7 @@ import type { EnqueuedJob } from './enqueue.ts';
 import { PRIORITIES } from './options.ts';
 import type { NewJob } from './options.ts';
 import { applyDefinition } from './payload.ts';
+import { testJob } from './registry.ts';
 import { job, JOB_STATES, jobOptions, jobSearchPage } from './schemas.ts';
 import type { Job, JobSearchPage, JobState } from './schemas.ts';
 
@@ -196,6 +198,11 @@ const MAX_SEARCH_CHARS = 300;
 const CURSOR_RULE = 'must be the next_cursor of an earlier response';
 const params = { id: jobId };
 
+const jobTypes = named(
+  'JobTypes',
+  z.object({ types: z.array(z.object({ type: z.string(), queue: z.string() })) }),
+);
+
 export const JOB_API = {
   enqueueJob: operation(
     {
@@ -308,6 +315,25 @@ export const JOB_API = {
       const args = { filter, limit, before: cursor ?? null };
       return { body: await callValue<'list_jobs', JobSearchPage>(call.sql, 'list_jobs', args) };
     },
+  ),
+  listJobTypes: operation(
+    {
+      route: 'GET /v1/job-types',
+      summary: 'List the job types of the app',
+      description:
+        'The types that the code of this deployment defines, sorted by name. Other types can be added too, but only a worker elsewhere can run them. A token that is limited to certain queues sees only their types.',
+      access: 'read',
+      queueCheck: 'handler',
+      responses: { 200: { description: 'The types, each with its queue.', body: jobTypes } },
+    },
+    async (_input, call) => ({
+      body: {
+        types: call.handlers.jobs
+          .filter((job) => job !== testJob && allowsQueue(call, job.queue))
+          .map(({ type, queue }) => ({ type, queue }))
+          .toSorted((one, other) => (one.type < other.type ? -1 : 1)),
+      },
+    }),
   ),
   getJob: operation(
     {

@@ -33,6 +33,8 @@ export interface JobRegistry {
   readonly maxJobsPerCall: number;
   /** The job of a type, also if this deployment only adds such jobs. */
   definition(type: string): Job | undefined;
+  /** All jobs that this deployment adds or runs. */
+  readonly jobs: readonly Job[];
 }
 
 /** The jobs that a worker can run in one queue. A claim does not know the type of the next job, so it uses these limits. */
@@ -91,6 +93,7 @@ export function createRegistry(
     getQueue: (queue) => queues.get(queue),
     maxJobsPerCall: Math.max(1, ...[...queues.values()].map(({ jobsPerCall = 1 }) => jobsPerCall)),
     definition: (type) => allByType.get(type),
+    jobs,
   };
 }
 

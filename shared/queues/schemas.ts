@@ -178,6 +178,8 @@ export type BlockedKeys = z.infer<typeof blockedKeyPage>;
 
 const queueOverview = z.object({
   name: z.string(),
+  /** Null if only its jobs exist, and no row of the queue. */
+  created_at: instantText.nullable(),
   paused,
   delivery: openEnum(DELIVERIES),
   /** Nothing is pushed before this time, because the target failed too often; else null. */

@@ -124,6 +124,8 @@ const summaryFields = {
   last_job_id: uuidText.nullable(),
   created_at: instantText,
   created_by: z.string(),
+  /** Whether the `cron` of a job in an app's code has created it. */
+  from_code: z.boolean(),
   updated_at: instantText,
 };
 

@@ -68,7 +68,7 @@ describe('tail', () => {
     const id = await add('live');
     await following.printed(1);
     expect(following.lines[0]).toMatch(
-      new RegExp(`^\\S+Z  created +live  try  ${id}  by cli-tests`),
+      new RegExp(`^\\S+Z  created +live  try  ${id.slice(-8)}  by cli-tests`),
     );
     await cli.client.cancel(id);
     await following.printed(2);

@@ -141,6 +141,7 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await post('/v1/queues/q/pause', { reason: 'r' });
     await call('GET', '/v1/queues/q');
     expect((await call('GET', '/v1/overview')).body['queues']).not.toEqual([]);
+    await call('GET', '/v1/job-types');
     expect((await call('GET', '/v1/stats')).body['parts']).not.toEqual([]);
     await call('GET', '/v1/errors');
     await call('GET', '/v1/workers');

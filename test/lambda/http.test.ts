@@ -55,7 +55,7 @@ describe.each(WAYS)('C.1 through %s', (name, send) => {
       200,
       'text/html; charset=UTF-8',
     ]);
-    expect(await page.text()).toContain('src="/board/assets/board.js"');
+    expect(await page.text()).toContain('board.js"></script>');
     const file = { method: 'GET', path: '/board/assets/board.js' };
     const script = await send(file);
     expect(script.headers.get('content-type')).toBe('text/javascript; charset=utf-8');
@@ -76,7 +76,7 @@ describe.each(WAYS)('C.1 through %s', (name, send) => {
       },
       body: new URLSearchParams({ token: stack.token }).toString(),
     });
-    expect([answer.status, answer.headers.get('location')]).toEqual([303, '/board']);
+    expect([answer.status, answer.headers.get('location')]).toEqual([303, './']);
     const cookie = answer.headers
       .getSetCookie()
       .map((one) => one.split(';')[0])

@@ -4,7 +4,6 @@ import { request as send, type IncomingMessage, type ServerResponse } from 'node
 import { text } from 'node:stream/consumers';
 import { afterAll, expect, test, vi } from 'vitest';
 
-import { PAGE_PATH } from '../../functions/board/routes.ts';
 import { jobPath, PAGES, pathTo, queuePath } from '../../functions/board/client/router.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { localToken } from '../../infra/dev/secrets.ts';
@@ -45,7 +44,7 @@ const add = (path: string, payload: string, more = {}) =>
 
 test('E.3 under the path of a mount, the page, the form and the API use that path', async () => {
   expect(await (await fetch(server.url('/acme/admin'))).text()).toContain(
-    'src="/acme/admin/assets/board.js"',
+    'data-board="/acme/admin"',
   );
   expect((await add('/acme/admin/v1/jobs', 'grüße')).status).toBe(201);
   expect((await db.pool.query('select payload from leasehold.jobs')).rows).toEqual([
@@ -57,8 +56,8 @@ test('E.3 under the path of a mount, the page, the form and the API use that pat
     body: new URLSearchParams({ token }),
     redirect: 'manual',
   });
-  expect([status, headers.get('location')]).toEqual([303, '/acme/admin']);
-  expect(headers.get('set-cookie')).toContain('Path=/acme/admin;');
+  expect([status, headers.get('location')]).toEqual([303, './']);
+  expect(headers.get('set-cookie')).not.toContain('Path=');
 });
 
 test('other paths go on to the app, and so does a mount with odd characters', async () => {
@@ -87,5 +86,5 @@ test('E.1 an unknown path never gets 200, and each page of the board does', asyn
   for (const path of ['/cron', '/jobs/1/2', '/queues', '/v1/nothing'])
     expect((await fetch(server.url(`/leasehold${path}`))).status).toBe(404);
   const paths = [...PAGES.map((page) => pathTo(page)), jobPath('1'), queuePath('a/b')];
-  expect(paths.filter((path) => !PAGE_PATH.test(`/board${path}`))).toEqual([]);
+  for (const path of paths) expect((await fetch(server.url(`/leasehold${path}`))).status).toBe(200);
 });

@@ -40,7 +40,7 @@ describe('npm start', { timeout: LONG_MS }, () => {
     expect(json(enqueue)).toMatchObject({ type: 'report.csv' });
     await expect.poll(() => json(show)['state'], { timeout: 10_000 }).toBe('succeeded');
     const board = /^ {2}board +(\S+)$/m.exec(run.output())?.[1] ?? '';
-    expect(await (await fetch(board)).text()).toContain('/board/assets/board.js');
+    expect(await (await fetch(board)).text()).toContain('?asset=board.js');
     expect((await fetch(`${board}/assets/board.js`)).status).toBe(200);
 
     expect(filesOthersCanRead(join(checkout.path, '.leasehold'))).toEqual(['.gitignore']);

@@ -5,6 +5,7 @@ import { parseJsonBytes } from '../../../shared/lib/json.ts';
 import type { JsonObject, JsonValue } from '../../../shared/lib/json.ts';
 import { MAX_BATCH_JOBS } from '../../../shared/lib/limits.ts';
 import { copyJobFields, toJobFields, withJobOptions } from '../api-options.ts';
+import { warnOfUnknownType } from '../cli.ts';
 import type { Cli, CliCommand, Register } from '../cli.ts';
 import { notFound, usageError } from '../errors.ts';
 import { jobText } from '../job-text.ts';
@@ -108,6 +109,7 @@ async function addJob(cli: Cli, job: NewJob, options: EnqueueOptions): Promise<v
     ...defined({ queue, id, delay_seconds: delay, run_at: runAt }),
     ...toJobFields(options),
   });
+  await warnOfUnknownType(cli, job.type);
   if (options.wait === undefined) {
     cli.print(stored, () => storedText(cli, stored));
     return;

@@ -228,7 +228,10 @@ function feedColumns(paint: Paint): readonly Column<LogEvent>[] {
 /** One line for `tail`. It has no fixed columns, because the widths of later lines are unknown. */
 function eventLine(paint: Paint, event: LogEvent): string {
   const type = paintEvent(paint, event.type, printable(eventName(event.type)).padEnd(TYPE_CHARS));
-  const about = [event.queue, event.job_type, event.job_id].filter((part) => part !== null);
+  // A queue often has the name of its type. Other commands accept the short id.
+  const about = [...new Set([event.queue, event.job_type, event.job_id?.slice(-8)])].filter(
+    Boolean,
+  );
   const details = detailsText(event.details);
   const line = [
     paint(event.at, 'gray'),

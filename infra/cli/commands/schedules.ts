@@ -7,7 +7,7 @@ import type { ScheduleAnswer, ScheduleSummary } from '../../../shared/schedules/
 import { MISSED_POLICIES, OVERLAP_POLICIES } from '../../../shared/schedules/slots.ts';
 import type { MissedPolicy, OverlapPolicy } from '../../../shared/schedules/slots.ts';
 import { toJobFields, withJobOptions } from '../api-options.ts';
-import { printPages, unknownName, withPaging } from '../cli.ts';
+import { printPages, unknownName, warnOfUnknownType, withPaging } from '../cli.ts';
 import type { Cli, CliCommand, PageOptions, Register } from '../cli.ts';
 import { rejected } from '../errors.ts';
 import { readJsonInput, several, wholeNumber } from '../options.ts';
@@ -76,6 +76,7 @@ Example
       const passed = { ...(await toScheduleFields(cli, options)), cron, time_zone: timeZone, type };
       await rejectLostSettings(name, passed, await client.api.getSchedule({ name }));
       show(cli, await client.api.putSchedule({ payload: null, ...passed, name }));
+      await warnOfUnknownType(cli, type);
     });
 
   withScheduleOptions(
@@ -104,6 +105,7 @@ Examples
       const fields = await toScheduleFields(cli, options);
       const unset = Object.fromEntries((options.unset ?? []).map((field) => [field, null]));
       show(cli, await cli.client().api.editSchedule({ ...fields, ...unset, name }));
+      if (options.type !== undefined) await warnOfUnknownType(cli, options.type);
     });
 
   schedules

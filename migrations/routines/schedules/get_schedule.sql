@@ -44,6 +44,7 @@ as $$
     'last_job_id', s.last_job_id,
     'created_at', leasehold.iso(s.created_at),
     'created_by', s.created_by,
+    'from_code', s.declared is not null,
     'updated_at', leasehold.iso(s.updated_at)
   ) || (
     select jsonb_object_agg(o, s.options -> o)

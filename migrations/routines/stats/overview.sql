@@ -75,6 +75,7 @@ begin
   select jsonb_agg(
     jsonb_build_object(
       'name', q.name,
+      'created_at', leasehold.iso(q.created_at),
       'paused', case
         when q.paused_at is not null then
           jsonb_build_object('since', leasehold.iso(q.paused_at), 'by', q.paused_by, 'reason', q.pause_reason)

@@ -116,8 +116,8 @@ export async function expectWorkingApp(
 
   const page = await fetch(`${url}/leasehold/jobs`, { headers: { accept: 'text/html' } });
   const script = /<script type="module" src="([^"]+)"/.exec(await page.text())?.[1];
-  expect(script).toBe('/leasehold/assets/board.js');
-  expect((await (await fetch(`${url}${script}`)).text()).length).toBeGreaterThan(50_000);
+  expect(script).toBe('assets/board.js');
+  expect((await (await fetch(`${url}/leasehold/${script}`)).text()).length).toBeGreaterThan(50_000);
   const overview = await fetch(`${url}/leasehold/v1/overview`, {
     headers: { authorization: `Bearer ${token}` },
   });

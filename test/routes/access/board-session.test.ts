@@ -71,7 +71,7 @@ describe('S2.8 signing in', () => {
   test('exchanges a token for a cookie that scripts and other sites cannot use', async () => {
     const token = await signToken('read', { subject: 'anna', queues: ['emails'] });
     const response = await signIn({ token: `  Bearer ${token}\n` });
-    expect([response.status, response.headers.get('location')]).toEqual([303, '/board']);
+    expect([response.status, response.headers.get('location')]).toEqual([303, './']);
     const [kept, ...others] = response.headers.getSetCookie();
     expect(others).toEqual([]);
     expect(kept).toMatch(
@@ -94,17 +94,17 @@ describe('S2.8 signing in', () => {
   });
 
   test.each([
-    ['/board/jobs?state=dead#top', '/board/jobs?state=dead#top'],
-    ['/board', '/board'],
-    ['/boardroom', '/board'],
-    ['/v1/jobs', '/board'],
-    ['/board/../v1/jobs', '/board'],
-    ['//evil.example/board/jobs', '/board'],
-    ['https://evil.example/board/jobs', '/board'],
-    ['\\\\evil.example/board', '/board'],
-    ['/board/sign-in', '/board'],
-    ['javascript:alert(1)', '/board'],
-    ['http://[', '/board'],
+    ['/board/jobs?state=dead#top', './jobs?state=dead#top'],
+    ['/board', './'],
+    ['/boardroom', './'],
+    ['/v1/jobs', './'],
+    ['/board/../v1/jobs', './'],
+    ['//evil.example/board/jobs', './'],
+    ['https://evil.example/board/jobs', './'],
+    ['\\\\evil.example/board', './'],
+    ['/board/sign-in', './'],
+    ['javascript:alert(1)', './'],
+    ['http://[', './'],
   ])('with next=%s, continues at %s', async (next, location) => {
     const response = await signIn({ token: await signToken('read'), next });
     expect([response.status, response.headers.get('location')]).toEqual([303, location]);
@@ -182,7 +182,7 @@ describe('S2.8 signing in', () => {
     expect(await codeOf(await send('/board/sign-out', init))).toBe('csrf_rejected');
     const headers = { cookie, ...OWN_PAGE };
     const response = await send('/board/sign-out', { method: 'POST', headers });
-    expect([response.status, response.headers.get('location')]).toEqual([303, '/board/sign-in']);
+    expect([response.status, response.headers.get('location')]).toEqual([303, 'sign-in']);
     expect(response.headers.getSetCookie()).toEqual([
       expect.stringMatching(/^__Host-leasehold=; Max-Age=0; Path=\/; Secure/),
     ]);

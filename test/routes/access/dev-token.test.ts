@@ -36,7 +36,7 @@ test('a program sends the token as a bearer token', async () => {
 
 test('the link sets a cookie, which pages of other sites cannot use', async () => {
   const link = await send(`/sign-in?token=${TOKEN}`);
-  expect([link.status, link.headers.get('location')]).toEqual([303, '/leasehold']);
+  expect([link.status, link.headers.get('location')]).toEqual([303, './']);
   const [cookie = ''] = link.headers.get('set-cookie')?.split(';') ?? [];
   expect((await send('/session', { headers: { cookie } })).status).toBe(200);
   const foreign = { method: 'POST', headers: { cookie, origin: 'https://evil.example' } };

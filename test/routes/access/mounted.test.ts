@@ -76,18 +76,20 @@ describe('the request of an app that mounts Leasehold', () => {
 });
 
 describe('the board under a path', () => {
-  test('its page and its sign-in name only addresses under the path', async () => {
-    const page = await (await send('/leasehold/jobs')).text();
-    expect(page).toContain('<div id="board" data-board="/leasehold" data-api="/leasehold">');
-    const form = await (await send('/leasehold/sign-in')).text();
-    const named = [...`${page}${form}`.matchAll(/(?:href|src|action|value)="(\/[^"]*)"/g)];
-    expect(named.map(([, address]) => address)).toEqual([
-      '/leasehold/assets/board.css',
-      '/leasehold/assets/board.js',
-      '/leasehold/assets/board.css',
-      '/leasehold/sign-in',
-      '/leasehold',
-    ]);
+  test.each([
+    ['', '?asset='],
+    ['/', '?asset='],
+    ['/jobs', 'assets/'],
+    ['/jobs/', '../assets/'],
+    ['/queues/a%2Fb', '../assets/'],
+    ['/sign-in', 'assets/'],
+  ])('the page "%s" names only relative addresses, whatever headers say', async (path, files) => {
+    const headers = { 'x-forwarded-prefix': '//evil.example' };
+    const page = await (await send(`/leasehold${path}`, { headers })).text();
+    expect(page).toContain(`href="${files}board.css"`);
+    expect(page).not.toMatch(/(?:href|src|action|value)="\/|evil/);
+    const style = await send(new URL(`${files}board.css`, `${HOST}/leasehold${path}`).href);
+    expect(style.headers.get('content-type')).toContain('text/css');
   });
 
   test('a file and a page are different things', async () => {
@@ -101,14 +103,16 @@ describe('the board under a path', () => {
   });
 
   test.each([
-    ['/leasehold/jobs?state=dead', '/leasehold/jobs?state=dead'],
-    ['/leasehold', '/leasehold'],
-    ['/leasehold/sign-in', '/leasehold'],
-    ['/leasehold/v1/jobs', '/leasehold'],
-    ['/board/jobs', '/leasehold'],
-    ['/other', '/leasehold'],
-    ['//evil.example/leasehold', '/leasehold'],
-    ['http://[', '/leasehold'],
+    ['/leasehold/jobs?state=dead', './jobs?state=dead'],
+    ['./jobs/1', './jobs/1'],
+    ['../other', './'],
+    ['/leasehold', './'],
+    ['/leasehold/sign-in', './'],
+    ['/leasehold/v1/jobs', './'],
+    ['/board/jobs', './'],
+    ['/other', './'],
+    ['//evil.example/leasehold', './'],
+    ['http://[', './'],
   ])('after the sign-in with next=%s, it continues at %s', async (next, location) => {
     const response = await signIn(next);
     expect([response.status, response.headers.get('location')]).toEqual([303, location]);
@@ -118,17 +122,15 @@ describe('the board under a path', () => {
     const [cookie = '', ...others] = (await signIn('')).headers.getSetCookie();
     expect(others).toEqual([]);
     expect(cookie).toMatch(
-      /^__Secure-leasehold=[\w.-]+; Max-Age=\d+; Path=\/leasehold; HttpOnly; Secure; SameSite=Strict$/,
+      /^__Secure-leasehold=[\w.-]+; Max-Age=\d+; HttpOnly; Secure; SameSite=Strict$/,
     );
     const headers = { cookie: cookie.split(';', 1).join() };
     expect((await send('/leasehold/session', { headers })).status).toBe(200);
     expect((await send('/leasehold/v1/ready', { headers })).status).toBe(200);
     const init = { method: 'POST', headers: { ...headers, ...OWN_PAGE } };
     const signedOut = await send('/leasehold/sign-out', init);
-    expect(signedOut.headers.get('location')).toBe('/leasehold/sign-in');
-    expect(signedOut.headers.get('set-cookie')).toMatch(
-      /^__Secure-leasehold=; Max-Age=0; Path=\/leasehold; Secure/,
-    );
+    expect(signedOut.headers.get('location')).toBe('sign-in');
+    expect(signedOut.headers.get('set-cookie')).toMatch(/^__Secure-leasehold=; Max-Age=0; Secure/);
   });
 
   test('without keys for tokens, it says how to get in', async () => {
@@ -137,8 +139,10 @@ describe('the board under a path', () => {
     expect(closed).toContain('The board is closed.');
     const identify = async (): Promise<undefined> => undefined;
     const other = await (await send('/leasehold/sign-in', {}, { config, identify })).text();
-    expect(other).toContain('<a href="/leasehold">open the board again</a>');
+    expect(other).toContain('<a href="./">open the board again</a>');
     expect(`${closed}${other}`).not.toContain('<form');
+    const both = await (await send('/leasehold/sign-in', {}, { identify })).text();
+    expect(both).toMatch(/Sign in to the app[^]*<form/);
   });
 
   test('a person whom the app lets in has no session that could end', async () => {

@@ -78,6 +78,7 @@ describe('S1.19 leasehold.overview', () => {
     expect(await overviewOf(queue)).toEqual({
       name: queue,
       wait_reason: { cause: 'backlog' },
+      created_at: expect.stringMatching(/Z$/) as string,
       paused: null,
       delivery: 'handler',
       push_resume_at: null,
