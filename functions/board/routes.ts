@@ -5,8 +5,8 @@ import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { AT_ROOT } from '../http/mount.ts';
 import type { HttpDeps, Route, RouteContext } from '../http/route.ts';
 import { BOARD_FILES } from './built-files.ts';
-import { placeOf } from './client/router.ts';
 import { boardPage, countPathParts, toAssetAddress } from './page.ts';
+import { placeOf } from './places.ts';
 import { signIn, signInPage, signOut } from './sign-in.ts';
 
 /**

@@ -34,14 +34,14 @@ withBrowser('the charts and settings of queues', () => {
       .waitFor();
 
   test('O.3 the charts cover three ranges, for all queues, one queue and one type', async () => {
-    await chartSays('Last 24 hours', 'In total: 4 done');
+    await chartSays('Last hour', 'In total: 4 done');
     expect(await page.getByRole('slider').innerText()).toMatch(
       /Waiting time, median\s+\d.*95% within \d.*Run time, median\s+\d.*95% within \d/s,
     );
     await page.getByRole('button', { name: '7 d' }).click();
     await chartSays('Last 7 days', 'In total: 4 done');
     await page.getByRole('table').getByRole('link', { name: 'emails', exact: true }).click();
-    await chartSays('Last 24 hours', 'In total: 3 done');
+    await chartSays('Last hour', 'In total: 3 done');
     await page.getByRole('button', { name: '1 h' }).click();
     await chartSays('Last hour', 'In total: 3 done');
     expect(await page.getByRole('slider').getAttribute('aria-valuemax')).toBe('60');
@@ -66,9 +66,9 @@ withBrowser('the charts and settings of queues', () => {
 
   test('O.3 a finished job and a pause appear without a reload', async () => {
     await page.goto('/board/queues/images');
-    await chartSays('Last 24 hours', 'In total: 1 done');
+    await chartSays('Last hour', 'In total: 1 done');
     await run('images', 'image.resize');
-    await chartSays('Last 24 hours', 'In total: 2 done');
+    await chartSays('Last hour', 'In total: 2 done');
     await agent.call('POST', '/v1/queues/images/pause');
     expect(await page.locator('.pause-mark').innerText()).toBe('images paused');
   });

@@ -120,7 +120,7 @@ withBrowser('steps on the board', () => {
     job = await agent.claim('choice');
     await job.wait('approve', 'question', question);
     await job.complete();
-    await row('approve').getByText('Answered by anna').waitFor();
+    await row('approve').getByText('Answered by anna: refund').waitFor();
     await press('approve');
     await row('approve').getByText('answer "refund"').waitFor();
   });

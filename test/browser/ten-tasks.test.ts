@@ -191,7 +191,7 @@ withBrowser('the ten daily tasks', () => {
 
     test.each(TASKS)('%s', async (title, maxClicks, run) => {
       await page.goto('/board');
-      await page.getByRole('slider', { name: 'Last 24 hours' }).waitFor();
+      await page.getByRole('slider', { name: /^Last / }).waitFor();
       const maria = operatorOf(page);
       await run(maria);
       report.push(`${String(maria.count()).padStart(3)} ${unit}  ${title}`);

@@ -5,7 +5,7 @@ import { connect } from '../../../shared/client/connection.ts';
 import type { LogChanges, LogEvent } from '../../../shared/history/api.ts';
 import type { JobSummary } from '../../../shared/jobs/schemas.ts';
 import type { Overview } from '../../../shared/queues/schemas.ts';
-import type { Mount } from '../../http/mount.ts';
+import { toHref, type PublicMount } from './address.ts';
 import type { AskedAction } from './asked-action.ts';
 import { everySecond, newClaimId, nowMs, random, wait } from './browser-ports.ts';
 import { changeMemory, type ChangeMemory } from './change-memory.ts';
@@ -32,7 +32,7 @@ export interface Notice {
 export interface Board {
   readonly call: Call;
   readonly session: Session;
-  readonly mount: Mount;
+  readonly mount: PublicMount;
   readonly may: (scope: string) => boolean;
   readonly memory: ChangeMemory;
   readonly overview: Signal<Overview | undefined>;
@@ -71,7 +71,7 @@ const STREAM_HEAD_START_MS = 400;
 const NOTICE_MS = 6000;
 const LATEST_EVENTS = 1000;
 
-export function createBoard(session: Session, mount: Mount, theme: Signal<string>): Board {
+export function createBoard(session: Session, mount: PublicMount, theme: Signal<string>): Board {
   const listeners = new Set<(change: FreshChange) => void>();
   const memory = changeMemory();
   const overview = signal<Overview | undefined>(undefined);
@@ -197,7 +197,7 @@ export function createBoard(session: Session, mount: Mount, theme: Signal<string
     theme,
     keysOff: stored('keys_off'),
     go(path, how = 'push') {
-      const address = mount.board + path;
+      const address = toHref(mount, path);
       if (how === 'push') history.pushState(null, '', address);
       else history.replaceState(null, '', address);
       place.value = here();

@@ -1,6 +1,7 @@
 /** Describes an event in words: what happened, and the most useful details. */
 import type { LogEvent } from '../../../shared/history/api.ts';
 import { words } from './parts/format.ts';
+import { dayText, minuteText } from './parts/calendar.ts';
 
 export type Tone = 'plain' | 'good' | 'bad' | 'warn' | 'active';
 
@@ -81,9 +82,14 @@ function detailOf(type: string, given: Details): string {
           text(given, 'schedule'),
           text(given, 'from_step', 'from step '),
           nameAsWords(given, 'state'),
+          type === 'edited' ? dueText(text(given, 'run_at')) : '',
           text(given, 'priority', 'priority '),
         ];
   return parts.filter((part) => part !== '').join(' · ');
+}
+
+function dueText(at: string): string {
+  return at && `due ${dayText(at)} ${minuteText(at)}`;
 }
 
 function text(given: Details, name: string, before = ''): string {

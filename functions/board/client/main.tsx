@@ -1,5 +1,6 @@
 import { options, render } from 'preact';
 
+import { findMount } from './address.ts';
 import { App } from './app.tsx';
 import { createBoard } from './board-state.ts';
 import { stored } from './parts/stored.ts';
@@ -23,13 +24,32 @@ function showMarks(text: string): string {
   );
 }
 
-/** Starts the board in the browser. It is a single page that calls the API with the session cookie. */
 const root = document.getElementById('board');
 if (root !== null) {
-  const { board = '', api = '' } = root.dataset;
-  const mount = { board, api };
+  // This removes the page's own text, which says that the script has not started.
+  root.replaceChildren();
+  await start(root).catch((error: unknown) => {
+    reportError(error);
+    const text = `The board could not start. ${error instanceof Error ? error.message : String(error)}`;
+    root.replaceChildren(
+      Object.assign(document.createElement('p'), {
+        className: 'door',
+        role: 'alert',
+        textContent: text,
+      }),
+    );
+  });
+}
+
+/** Starts the board in the browser. It is a single page that calls the API with the session cookie. */
+async function start(page: HTMLElement): Promise<void> {
+  if (!CSS.supports('color', 'light-dark(red, red)') || !('popover' in page))
+    throw new Error('This browser is too old. Use Chrome 123, Firefox 125, Safari 17.5 or later.');
+  const mount = findMount(page.dataset);
+  if (page.dataset['depth'] === '0')
+    history.replaceState(null, '', mount.home + location.search + location.hash);
   // Apply the theme before the first request, so that the page does not flash.
   const theme = stored('theme');
   theme.subscribe((name) => document.documentElement.setAttribute('data-theme', name));
-  render(<App board={createBoard(await readSession(mount), mount, theme)} />, root);
+  render(<App board={createBoard(await readSession(mount), mount, theme)} />, page);
 }

@@ -3,38 +3,9 @@
  * shows the same view.
  */
 
-export const PAGE_NAMES = {
-  overview: 'Overview',
-  errors: 'Errors',
-  jobs: 'Jobs',
-  'needs-a-person': 'Needs a person',
-  schedules: 'Schedules',
-  outbox: 'Outbox',
-  history: 'History',
-  'new-job': 'New job',
-};
-export type Page = keyof typeof PAGE_NAMES;
-export const PAGES = Object.keys(PAGE_NAMES) as Page[];
+import type { Filters, Page } from '../places.ts';
 
-/** The filters of a page. */
-export type Filters = Readonly<Record<string, string>>;
-
-export type Place = { readonly query: Filters } & (
-  { readonly page: Page | 'unknown' } | { readonly page: 'job' | 'queue'; readonly id: string }
-);
-
-export function placeOf(path: string, search = ''): Place {
-  const query = Object.fromEntries(new URLSearchParams(search));
-  const parts = path.replace(/\/+$/, '').split('/').slice(1).map(decoded);
-  const [room, id] = parts;
-  if (parts.length === 0) return { page: 'overview', query };
-  if (parts.length === 2 && id !== undefined && id !== '') {
-    if (room === 'jobs') return { page: 'job', id, query };
-    if (room === 'queues') return { page: 'queue', id, query };
-  }
-  const page = PAGES.find((name) => name === room && name !== 'overview');
-  return parts.length === 1 && page !== undefined ? { page, query } : { page: 'unknown', query };
-}
+export { PAGE_NAMES, PAGES, placeOf, type Filters, type Page, type Place } from '../places.ts';
 
 export type Query = Readonly<Record<string, string | undefined>>;
 
@@ -61,12 +32,4 @@ export function omitEmpty(query: Query): Filters {
   return Object.fromEntries(
     Object.entries(query).flatMap(([name, value]) => (value ? [[name, value]] : [])),
   );
-}
-
-function decoded(part: string): string {
-  try {
-    return decodeURIComponent(part);
-  } catch {
-    return part;
-  }
 }

@@ -10,17 +10,34 @@ export interface Session {
   readonly expires_at: string | null;
 }
 
-/** Returns the session of this browser. Without one, it opens the sign-in page and never resolves. */
+/**
+ * Returns the session of this browser. Without one, it opens the sign-in page and never resolves.
+ *
+ * @throws with a message for the person, if the call fails or something other than Leasehold responds
+ */
 export async function readSession(mount: Mount): Promise<Session> {
-  const response = await fetch(`${mount.board}/session`);
-  if (response.ok) return (await response.json()) as Session;
-  goToSignIn(mount);
-  return new Promise(() => undefined);
+  const path = `${mount.board}/session`;
+  const response = await fetch(path).catch(() => {
+    throw new Error(
+      `${path} cannot be reached. The server is down, or a proxy or the app's Content-Security-Policy blocks the call.`,
+    );
+  });
+  const body = (await response.json().catch(() => null)) as
+    (Session & { readonly code?: string; readonly detail?: string }) | null;
+  if (response.ok && Array.isArray(body?.scopes)) return body;
+  if (body?.code === 'unauthenticated') {
+    goToSignIn(mount);
+    return new Promise(() => undefined);
+  }
+  const why =
+    body?.detail ??
+    'That is not a response of Leasehold: a proxy or another route of the app is in the way.';
+  throw new Error(`${path} responded with status ${response.status}. ${why}`);
 }
 
 /** Opens the sign-in page, which leads back to the current address. */
 export function goToSignIn({ board }: Mount): void {
-  const here = `${location.pathname}${location.search}`;
+  const here = `.${location.pathname.slice(board.length) || '/'}${location.search}`;
   location.assign(`${board}/sign-in?next=${encodeURIComponent(here)}`);
 }
 

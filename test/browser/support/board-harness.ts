@@ -72,7 +72,7 @@ export async function signIn(page: Page, token: string): Promise<void> {
   await page.goto('/board/sign-in');
   await page.getByLabel('Token').fill(token);
   await page.getByRole('button', { name: 'Sign in' }).click();
-  await page.waitForURL((url) => /^\/board\/?$/.test(url.pathname));
+  await page.waitForURL((url) => url.pathname === '/board');
 }
 
 function complaintsOf(page: Page): string[] {

@@ -1,3 +1,5 @@
+import { nowMs } from '../browser-ports.ts';
+
 /** A row of buttons, of which one is pressed. */
 export function Choice<Value extends string>(props: {
   readonly label: string;
@@ -33,9 +35,18 @@ export const RANGE_WORDS: Readonly<Record<Range, string>> = {
   '7d': '7 days',
 };
 
-/** The range that an address names, or 24 hours. */
-export function rangeOf(text = ''): Range {
-  return Object.hasOwn(RANGES, text) ? (text as Range) : '24h';
+/** The range that an address names. Without one: 24 hours, or 1 hour if all these queues are younger than that. */
+export function rangeOf(
+  text = '',
+  queues: readonly { readonly created_at: string | null }[] = [],
+): Range {
+  if (Object.hasOwn(RANGES, text)) return text as Range;
+  const isNew =
+    queues.length > 0 &&
+    queues.every(
+      ({ created_at }) => created_at !== null && nowMs() - Date.parse(created_at) < 3_600_000,
+    );
+  return isNew ? '1h' : '24h';
 }
 
 export function RangeChoice(props: {

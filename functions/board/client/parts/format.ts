@@ -93,3 +93,14 @@ export function sentence(name: string): string {
   const text = words(name);
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
+
+/** "emails · email.welcome". A default queue has the name of its type, which then stands only once. */
+export function distinctNames(...names: readonly string[]): string {
+  return [...new Set(names)].join(' · ');
+}
+
+/** A person's answer, short enough for one row. */
+export function answerText(answer: unknown): string {
+  const text = typeof answer === 'string' ? answer : JSON.stringify(answer ?? null);
+  return text.length > 80 ? `${text.slice(0, 80)}…` : text;
+}

@@ -1,5 +1,5 @@
 /** Payloads, results and errors as a tree. */
-import { useState } from 'preact/hooks';
+import { useMemo, useState } from 'preact/hooks';
 
 import { pathTo } from '../router.ts';
 import { jsonText } from './json-text.ts';
@@ -8,6 +8,10 @@ import { stored } from './stored.ts';
 
 const ENTRIES_AT_ONCE = 100;
 const MAX_OPEN_ENTRIES = 8;
+/** Longer texts and names are cut. */
+const MAX_TEXT_CHARS = 2000;
+/** From this size on, a value has a download. */
+const LARGE_BYTES = 2000;
 /** Texts that look like an id or an address, such as `cus_4711`. */
 const SEARCHABLE = /^(?=.*[\d@])[\w@.+-]{4,64}$/;
 
@@ -51,11 +55,27 @@ export function JsonSection(
 
 /** Only open branches are rendered, so a large value stays fast. */
 export function JsonTree(props: Props) {
+  const file = useMemo(
+    () => new Blob([JSON.stringify(props.value ?? null)], { type: 'application/json' }),
+    [props.value],
+  );
+  const isLarge = file.size >= LARGE_BYTES || entriesOf(props.value).length > ENTRIES_AT_ONCE;
   return (
     <div class="tree">
       {entriesOf(props.value).length === 0 ? <Leaf {...props} /> : <Entries {...props} top />}
+      {isLarge && (
+        <Button class="link" onClick={() => download(file)}>
+          Download all ({Math.ceil(file.size / 1000).toLocaleString('en')} kB)
+        </Button>
+      )}
     </div>
   );
+}
+
+function download(file: Blob): void {
+  const href = URL.createObjectURL(file);
+  Object.assign(document.createElement('a'), { href, download: 'value.json' }).click();
+  URL.revokeObjectURL(href);
 }
 
 function Entries({ value, searchable, top = false }: Props & { readonly top?: boolean }) {
@@ -80,7 +100,7 @@ function Entries({ value, searchable, top = false }: Props & { readonly top?: bo
 function Entry({ name, top, ...props }: Props & { readonly name: string; readonly top: boolean }) {
   const size = entriesOf(props.value).length;
   const [open, setOpen] = useState(top && size <= MAX_OPEN_ENTRIES);
-  const key = <span class="key">{name}</span>;
+  const key = <span class="key">{cut(name)}</span>;
   if (size === 0) {
     return (
       <li class="leaf">
@@ -107,7 +127,17 @@ function Leaf({ value, searchable }: Props) {
   if (typeof value !== 'string') return <span class="value">{jsonText(value)}</span>;
   if (searchable && SEARCHABLE.test(value))
     return <Link to={pathTo('jobs', { search: value })}>"{value}"</Link>;
-  return <span class="text">"{value}"</span>;
+  return <span class="text">"{cut(value)}"</span>;
+}
+
+function cut(text: string) {
+  if (text.length <= MAX_TEXT_CHARS) return text;
+  return (
+    <>
+      {text.slice(0, MAX_TEXT_CHARS)}
+      <span class="quiet">… ({text.length.toLocaleString('en')} characters in all)</span>
+    </>
+  );
 }
 
 function entriesOf(value: unknown): [string, unknown][] {

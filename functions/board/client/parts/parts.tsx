@@ -7,6 +7,7 @@ import { describe } from '../problem.ts';
 import { jobPath } from '../router.ts';
 import { clockTime, relative, secondsSince, sentence, shortId, span } from './format.ts';
 import { Icon } from './icon.tsx';
+import { toHref } from '../address.ts';
 
 /** A link within the board. It changes the view without loading the page. Other clicks, such as "new tab", work as usual. */
 export function Link(props: {
@@ -21,7 +22,7 @@ export function Link(props: {
   const { go, mount } = useBoard();
   return (
     <a
-      href={mount.board + props.to}
+      href={toHref(mount, props.to)}
       class={props.class}
       aria-current={props.current === true ? 'page' : undefined}
       aria-label={props.label}
@@ -174,7 +175,7 @@ export function CopyButton(props: {
   const { notify } = useBoard();
   const copy = async (): Promise<void> => {
     try {
-      await navigator.clipboard.writeText(props.text);
+      await copyText(props.text);
       notify('Copied.');
     } catch {
       notify('The browser does not allow copying here.', true);
@@ -190,4 +191,17 @@ export function CopyButton(props: {
       )}
     </Button>
   );
+}
+
+/** Pages that came over plain http have no `navigator.clipboard`. */
+async function copyText(text: string): Promise<void> {
+  if (isSecureContext) return await navigator.clipboard.writeText(text);
+  const fill = (event: ClipboardEvent): void => {
+    event.clipboardData?.setData('text/plain', text);
+    event.preventDefault();
+  };
+  document.addEventListener('copy', fill);
+  const isCopied = document.execCommand('copy');
+  document.removeEventListener('copy', fill);
+  if (!isCopied) throw new Error('The browser has not copied the text.');
 }

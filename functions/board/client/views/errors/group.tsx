@@ -2,7 +2,7 @@ import { useEffect, useState } from 'preact/hooks';
 
 import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
 import { useBoard, useLoaded } from '../../hooks.ts';
-import { plural, shortId, wholeNumber } from '../../parts/format.ts';
+import { distinctNames, plural, shortId, wholeNumber } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Ago, Button, Failure, Link, Moment } from '../../parts/parts.tsx';
 import { Spark } from '../../parts/spark.tsx';
@@ -45,9 +45,7 @@ export function Group(props: {
             </button>
           </h3>
           <p class="clip">{group.sample.message}</p>
-          <p class="small quiet">
-            {group.queue} · {group.type}
-          </p>
+          <p class="small quiet">{distinctNames(group.queue, group.type)}</p>
         </div>
         <div class="group-trend">
           <Spark values={group.trend} top={props.top ?? 0} bars={dead > 0 ? 'dead' : 'known'} />

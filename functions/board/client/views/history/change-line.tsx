@@ -1,7 +1,7 @@
 import type { Change } from '../../../../../shared/history/api.ts';
-import { useBoard } from '../../hooks.ts';
+import { useBoard, useLoaded } from '../../hooks.ts';
 import { minuteText } from '../../parts/calendar.ts';
-import { plural, shortId, words } from '../../parts/format.ts';
+import { answerText, plural, shortId, words } from '../../parts/format.ts';
 import { OldAndNew } from '../../parts/old-and-new.tsx';
 import { Button, Link } from '../../parts/parts.tsx';
 import { Face } from '../../parts/state.tsx';
@@ -23,6 +23,7 @@ export function ChangeLine(props: { readonly change: Change; readonly changed: (
       <p>
         <b>{actor === board.session.actor ? 'You' : actor}</b> {VERBS[verb] ?? words(verb)}{' '}
         <Subject change={change} />
+        {change.type === 'answered' && change.job_id !== null && <GivenAnswer id={change.job_id} />}
         {fields.map((field) => {
           const texts = describeField(change, field);
           return isLogged(field) ? (
@@ -46,6 +47,12 @@ export function ChangeLine(props: { readonly change: Change; readonly changed: (
       <time datetime={at}>{minuteText(at)}</time>
     </li>
   );
+}
+
+/** The history of changes keeps no results, so this reads the question itself, for as long as it exists. */
+function GivenAnswer({ id }: { readonly id: string }) {
+  const { value } = useLoaded('getJob', { id });
+  return value ? <small>Answer: {answerText(value.result)}</small> : null;
 }
 
 function Subject({ change }: { readonly change: Change }) {

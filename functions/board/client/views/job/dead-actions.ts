@@ -71,7 +71,7 @@ export async function askResolveGroup(
   const action: AskedAction = {
     ...words,
     title: `${sentence(decision)} ${plural(count, 'dead job')} ${code ? `with ${code}` : `of ${queue}`}?`,
-    effect: `${type ? `Only ${type} in ${queue}. ` : ''}${words.effect} If the number changes before you confirm, nothing happens.`,
+    effect: `${type && type !== queue ? `Only ${type} in ${queue}. ` : ''}${words.effect} If the number changes before you confirm, nothing happens.`,
     warning:
       typed && 'The number has changed, so nothing has happened yet. Confirm the new number.',
     fields: [{ ...words.fields[0], initial: typed ?? '' }],

@@ -10,7 +10,7 @@ export const TOKENS = [
   ['tag', 'tag', 'a tag'],
   ['key', 'ordering_key', 'an ordering key'],
   ['dedup', 'dedup_key', 'a dedup key'],
-  ['since', 'from', 'added after: 30m, 2h, 7d or 11:47'],
+  ['since', 'from', 'added after: 30m, 2h, 7d, yesterday or 11:47'],
   ['until', 'until', 'added before'],
 ] as const;
 
@@ -41,6 +41,11 @@ export function withTyped(filter: Filters, text: string, now: number): Filters {
 
 /** A text that is not a time stays unchanged, so that the API explains the mistake. */
 function instantOf(text: string, now: number): string {
+  if (text === 'today' || text === 'yesterday') {
+    const day = new Date(now);
+    day.setHours(text === 'today' ? 0 : -24, 0, 0, 0);
+    return day.toISOString();
+  }
   const [, count, unit = ''] = /^(\d{1,4})([mhd])$/.exec(text) ?? [];
   const today = /^\d\d?:\d\d$/.test(text) ? `${new Date(now).toDateString()} ` : '';
   // JavaScript reads a date without a time as UTC, but the person means their own day.

@@ -5,7 +5,7 @@ import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { createIds } from '../../../../../shared/lib/web-ports.ts';
 import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import { nameOfJob } from '../../actions.ts';
-import { useBoard, useLoaded } from '../../hooks.ts';
+import { useBoard } from '../../hooks.ts';
 import { Choice } from '../../parts/choice.tsx';
 import { Field, ProblemLine, Suggestions } from '../../parts/field.tsx';
 import { shortId } from '../../parts/format.ts';
@@ -25,6 +25,7 @@ import {
   requestOf,
   type Draft,
 } from './draft.ts';
+import { TypeField } from '../../parts/type-field.tsx';
 
 const WHEN = { '0': 'Now', '600': 'In 10 min', '3600': 'In 1 h', at: 'Other time' };
 const ON_DUPLICATE = { '': 'Keep the other job', replace: 'Replace the other job' };
@@ -41,10 +42,6 @@ export function JobForm({
   const [draft, setDraft] = useState(() => draftOf(source, queue));
   const [submitted, setSubmitted] = useState(false);
   const { add, busy, failure } = useAddJob();
-  const recent = useLoaded('listJobs', {}).value?.jobs ?? [];
-  const types = new Set(
-    recent.filter((job) => !draft['queue'] || job.queue === draft['queue']).map(({ type }) => type),
-  );
   const problems = problemsOf(draft);
   const field = (name: string) => ({
     id: `job-${name}`,
@@ -84,13 +81,8 @@ export function JobForm({
               label="Queue"
               input={{ list: 'queues', placeholder: 'The default of its type' }}
             />
-            <Field
-              {...field('type')}
-              label="Job type"
-              input={{ list: 'types', required: true, spellcheck: false }}
-            />
+            <TypeField {...field('type')} />
             <Suggestions id="queues" values={queues?.map(({ name }) => name) ?? []} />
-            <Suggestions id="types" values={[...types]} />
           </div>
           <JsonField {...field('payload')} label="Payload" rows={12} />
           <fieldset class="field">

@@ -33,7 +33,7 @@ export function OverviewView({ query }: { readonly query: Filters }) {
       newest.value.next_cursor === null &&
       newest.value.jobs.every(({ type }) => type === TEST_TYPE);
   const error = newest.value && seen ? undefined : (newest.error ?? failure);
-  const range = rangeOf(query['range']);
+  const range = rangeOf(query['range'], seen?.queues);
   return (
     <>
       <Head title="Overview">

@@ -13,6 +13,7 @@ import { describe } from '../../problem.ts';
 import { jobPath, pathTo } from '../../router.ts';
 import { findJobs, type FoundJobs } from './find-jobs.ts';
 import { actionOptions, matching, pageOptions, queueOptions, type Option } from './options.ts';
+import { toHref } from '../../address.ts';
 
 const TYPING_PAUSE_MS = 200;
 
@@ -183,7 +184,7 @@ function Row(props: {
       role="option"
       tabindex={-1}
       aria-selected={props.selected}
-      {...(to !== undefined && { href: mount.board + to })}
+      {...(to !== undefined && { href: toHref(mount, to) })}
       onClick={(event: MouseEvent) => {
         if (event.metaKey || event.ctrlKey) return;
         event.preventDefault();

@@ -3,7 +3,7 @@ import { useEffect, useMemo, useState } from 'preact/hooks';
 import { useBoard, useChanges, useEscalations, type LiveList } from '../../hooks.ts';
 import { waitingJobs } from '../../job-list.ts';
 import { QueueSelect } from '../../parts/filters.tsx';
-import { plural } from '../../parts/format.ts';
+import { distinctNames, plural } from '../../parts/format.ts';
 import { Head } from '../../parts/page.tsx';
 import { Button, Empty, endedWhy, Link, ListNotice } from '../../parts/parts.tsx';
 import { describe } from '../../problem.ts';
@@ -53,7 +53,9 @@ export function PeopleView({ query }: { readonly query: Filters }) {
               <Link key={job.id} to={pathOf(job.id)} current={job === open}>
                 <b>{job.escalated && endedWhy(job.escalated)}</b>
                 <span>
-                  {job.escalated?.reason === 'question' ? job.created_by : job.type} · {job.queue}
+                  {job.escalated?.reason === 'question'
+                    ? job.queue
+                    : distinctNames(job.type, job.queue)}
                 </span>
                 <HolderLine job={job} />
               </Link>

@@ -16,19 +16,22 @@ export function Question({ job }: { readonly job: JobSummary }) {
   const id = (isStep && job.parent_id) || job.id;
   const { value: source, error, reload } = useLoaded('getJob', { id });
   if (escalated === null) return null;
-  const worker = (isStep ? job.created_by : lastWorker(source)) ?? 'A worker';
+  const worker = isStep ? job.created_by : lastWorker(source);
+  const asker = source?.type ?? shortId(id);
   return (
     <>
       <article class="question" aria-labelledby="question-title">
         <HolderBar job={job} />
         <header>
           <p class="asker">
-            <Face name={worker} agent />
-            <b>{worker}</b>{' '}
+            <Face name={asker} agent />
+            <b>
+              <Link to={jobPath(id)}>{asker}</Link>
+            </b>{' '}
             <span class="quiet">
-              {isQuestion(escalated.reason) ? 'asked' : 'failed'} <Ago at={escalated.since} /> in
-            </span>{' '}
-            <Link to={jobPath(id)}>{source?.type ?? shortId(id)}</Link>
+              {isQuestion(escalated.reason) ? 'asked' : 'failed'} <Ago at={escalated.since} />
+              {worker && ` on ${worker}`}
+            </span>
           </p>
           <h2 id="question-title">{endedWhy(escalated)}</h2>
           {escalated.note && <p>Note: {escalated.note}</p>}

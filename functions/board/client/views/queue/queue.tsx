@@ -32,7 +32,7 @@ export function QueueView({ name, query }: { readonly name: string; readonly que
     { queue: name },
     eventsOf(['configured', 'paused', 'resumed', 'deleted'], name),
   );
-  const range = rangeOf(query['range']);
+  const range = rangeOf(query['range'], board.overview.value?.queues);
   const errors = useErrors('24h', name);
   const groups = errors.value?.groups ?? [];
   const isMissing = isRejected(error, 404);

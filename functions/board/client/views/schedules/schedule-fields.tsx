@@ -6,6 +6,7 @@ import { Field, Suggestions } from '../../parts/field.tsx';
 import { JsonField } from '../../parts/json-field.tsx';
 import { MORE_SETTINGS, SCHEDULE_SETTINGS, type SettingName } from './draft.ts';
 import { cronWords, nextRuns } from './timetable.ts';
+import { TypeField } from '../../parts/type-field.tsx';
 
 const PRESETS = {
   '0 * * * *': 'Hourly',
@@ -52,7 +53,7 @@ export function ScheduleFields(props: {
       </div>
       <Suggestions id="zones" values={Intl.supportedValuesOf('timeZone')} />
       <Suggestions id="queues" values={overview.peek()?.queues.map(({ name }) => name) ?? []} />
-      <Field {...field('type', code)} />
+      <TypeField {...field('type', code)} />
       <JsonField {...field('payload')} rows={4} />
       <details class="fold">
         <summary>More options</summary>

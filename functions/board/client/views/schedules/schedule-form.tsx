@@ -66,6 +66,13 @@ export function ScheduleForm({ schedule, changed }: Props) {
   return (
     <form class="edit drawer" aria-labelledby="edit-title" onSubmit={submit}>
       <FormHead schedule={schedule} changed={changed} />
+      {schedule?.from_code && (
+        <p class="note">
+          This schedule comes from the app's code. Your changes to its time, type and queue hold
+          until its definition there changes. If you delete it, it returns when the app starts. To
+          stop it, pause it.
+        </p>
+      )}
       {!schedule && (
         <Field
           id="schedule-name"

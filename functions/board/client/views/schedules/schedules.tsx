@@ -141,7 +141,11 @@ function List({
               </th>
               <td class="s-queue">
                 {one.type}
-                <small>{one.queue}</small>
+                <small>
+                  {[one.queue !== one.type && one.queue, one.from_code && 'from the code']
+                    .filter(Boolean)
+                    .join(' · ')}
+                </small>
               </td>
               <td class="s-queue">
                 {one.last_job_id ? (

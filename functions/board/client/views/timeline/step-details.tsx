@@ -2,7 +2,7 @@ import { useEffect, useMemo } from 'preact/hooks';
 
 import type { Job, JobStep } from '../../../../../shared/jobs/schemas.ts';
 import { useBoard, useLoaded } from '../../hooks.ts';
-import { plural, sentence, shortId } from '../../parts/format.ts';
+import { answerText, plural, sentence, shortId } from '../../parts/format.ts';
 import { JsonTree } from '../../parts/json-tree.tsx';
 import { Ago, Button, errorText, Failure, Link } from '../../parts/parts.tsx';
 import { lookOfState, State } from '../../parts/state.tsx';
@@ -99,7 +99,9 @@ export function stepSummary(step: JobStep): string {
   if (result === null) return 'Timed out';
   const end = result as Readonly<Record<string, string | undefined>>;
   if (kind === 'question')
-    return `${end['state'] === 'succeeded' ? 'Answered' : 'Cancelled'} by ${end['by']}`;
+    return end['state'] === 'succeeded'
+      ? `Answered by ${end['by']}: ${answerText(end['answer'])}`
+      : `Cancelled by ${end['by']}`;
   return end['signal'] ?? '';
 }
 
