@@ -13,6 +13,11 @@ export interface FollowOptions {
   /** Starts after this event. Default: starts now. */
   readonly cursor?: string | undefined;
   readonly signal?: AbortSignal | undefined;
+  /**
+   * Called after each part of the stream that you have handled, also after a heartbeat. A later call of `followLog` can continue
+   * at `cursor`. `polls`: the open stream queries the database even while nothing changes.
+   */
+  readonly onProgress?: (progress: { readonly cursor: string; readonly polls: boolean }) => void;
 }
 
 export type Followed =
@@ -26,7 +31,7 @@ export type Followed =
   | { readonly kind: 'cut' };
 
 /** After this long without data, the connection counts as lost. The service sends heartbeats three times as often. */
-const SILENCE_MS = 45_000;
+export const SILENCE_MS = 45_000;
 /** How many early events are remembered, to recognise them when they come again. */
 const MAX_EARLY_IDS = 10_000;
 
@@ -38,7 +43,7 @@ const MAX_EARLY_IDS = 10_000;
  */
 export async function* followLog(
   { '~connection': connection }: Connected,
-  { queue, cursor, signal }: FollowOptions = {},
+  { queue, cursor, signal, onProgress }: FollowOptions = {},
 ): AsyncGenerator<Followed, void, void> {
   const early = new Set<string>();
   let last = cursor;
@@ -47,7 +52,7 @@ export async function* followLog(
     let isConnected = false;
     let thrown: unknown;
     try {
-      const reader = await openStream(connection, { queue, last, signal });
+      const { reader, polls } = await openStream(connection, { queue, last, signal });
       try {
         for await (const chunk of readChunks(connection, reader, signal)) {
           failures = 0;
@@ -60,6 +65,7 @@ export async function* followLog(
             if (followed !== undefined) yield followed;
           }
           last = parser.lastEventId ?? last;
+          if (last !== undefined) onProgress?.({ cursor: last, polls });
         }
       } finally {
         await reader.cancel().catch(() => undefined);
@@ -85,7 +91,7 @@ async function openStream(
     last,
     signal,
   }: { queue: string | undefined; last: string | undefined } & Pick<FollowOptions, 'signal'>,
-): Promise<ReadableStreamDefaultReader<Uint8Array>> {
+): Promise<{ reader: ReadableStreamDefaultReader<Uint8Array>; polls: boolean }> {
   const search = queue === undefined ? '' : `?${new URLSearchParams({ queue }).toString()}`;
   const request = new Request(`${url}/v1/events/stream${search}`, {
     headers: {
@@ -110,7 +116,7 @@ async function openStream(
       code: 'unexpected_response',
     });
   }
-  return body.getReader();
+  return { reader: body.getReader(), polls: headers.get('leasehold-feed') === 'polls' };
 }
 
 async function* readChunks(

@@ -1,100 +1,96 @@
-import { describe, expect, test } from 'vitest';
-import {
-  followStream,
-  pause,
-  type StreamListener,
-  type StreamPorts,
-} from '../../functions/board/client/live-stream.ts';
+/** How the tabs of a browser share the stream. */
+import { expect, onTestFinished, test } from 'vitest';
 
-describe('following the stream', () => {
-  interface World {
-    readonly asked: (string | undefined)[];
-    readonly notices: string[];
-    readonly waits: number[];
-  }
+import { SharedStream } from '../../functions/board/client/live-stream.ts';
+import { connect } from '../../shared/client/connection.ts';
+import { SILENCE_MS } from '../../shared/client/follow-log.ts';
+import { ManualClock } from '../unit/support/manual-clock.ts';
 
-  /** Each response is one connection. After the last one, the page is closed. */
-  async function follow(answers: readonly (Response | Error)[]): Promise<World> {
-    const world: World = { asked: [], notices: [], waits: [] };
-    const open = new AbortController();
-    const left = [...answers];
-    const ports: StreamPorts = {
-      open: (lastEventId) => {
-        world.asked.push(lastEventId);
-        const next = left.shift();
-        if (left.length === 0) queueMicrotask(() => undefined);
-        if (next instanceof Response) return Promise.resolve(next);
-        return Promise.reject(next ?? new Error('nothing is left'));
+/** Tabs of one browser. Each stream of their server sends one overview with the cursor `7_j1`, and stays open. */
+function createBrowser() {
+  const time = new ManualClock(1_000_000_000);
+  const requests: Request[] = [];
+  const tabs = new Set<SharedStream>();
+  const server = { status: 200 };
+  const connection = connect({
+    url: 'http://board.test',
+    ports: { clock: time, timer: time.timer },
+    async fetch(request) {
+      requests.push(request);
+      if (server.status !== 200) return new Response('', server);
+      const first = new TextEncoder().encode('event: overview\nid: 7_j1\ndata: {}\n\n');
+      const body = new ReadableStream({ start: (controller) => controller.enqueue(first) });
+      return new Response(body, { headers: { 'content-type': 'text/event-stream' } });
+    },
+  });
+  const openTab = () => {
+    const seen = { state: '', resets: 0, overviews: 0 };
+    const stream: SharedStream = new SharedStream(connection, {
+      message({ kind }) {
+        if (kind === 'reset') seen.resets += 1;
+        if (kind === 'overview') seen.overviews += 1;
       },
-      wait: (ms, signal) => {
-        if (ms === 45_000) {
-          return new Promise((resolve) => signal.addEventListener('abort', () => resolve()));
-        }
-        world.waits.push(ms);
-        if (left.length === 0) open.abort();
-        return Promise.resolve();
+      state: (state) => void (seen.state = state),
+      broadcast(broadcast) {
+        if (!tabs.has(stream)) return;
+        for (const tab of tabs) if (tab !== stream) queueMicrotask(() => tab.receive(broadcast));
       },
-      random: () => 1,
-      now: () => 0,
-      lastUse: () => 0,
-      nextUse: () => Promise.resolve(),
-    };
-    const listener: StreamListener = {
-      message: ({ event, data }) => void world.notices.push(`${event} ${data}`),
-      connection: (state) => void world.notices.push(state),
-      fresh: () => void world.notices.push('fresh'),
-      signedOut: () => void world.notices.push('signed out'),
-    };
-    await followStream(ports, listener, open.signal);
-    return world;
-  }
+    });
+    tabs.add(stream);
+    stream.setVisible(true);
+    onTestFinished(() => stream.setVisible(false));
+    return { stream, seen };
+  };
+  /** The cursor at which each open stream has started. */
+  const open = (): (string | null)[] =>
+    requests
+      .filter(({ signal }) => !signal.aborted)
+      .map(({ headers }) => headers.get('last-event-id'));
+  return { time, server, tabs, openTab, open };
+}
 
-  test('starts with the first message, and reconnects with the last id', async () => {
-    const world = await follow([
-      new Response(
-        'event: change\nid: 7_j1\ndata: {}\n\nevent: hand_over\nretry: 90\ndata: {}\n\n',
-      ),
-      new Response('event: change\nid: 8_j2\ndata: {"n":2}\n\n'),
-    ]);
-    expect(world.asked).toEqual([undefined, '7_j1']);
-    expect(world.notices).toEqual([
-      'live',
-      'fresh',
-      'change {}',
-      'hand_over {}',
-      'live',
-      'change {"n":2}',
-    ]);
-    expect(world.waits[0]).toBe(90);
-  });
-
-  test('waits longer after each failure, and reports that the connection is lost', async () => {
-    const down = new Error('down');
-    const world = await follow([
-      down,
-      new Response('', { status: 503 }),
-      down,
-      new Response(':\n\n'),
-    ]);
-    expect(world.notices).toEqual(['connecting', 'lost', 'lost', 'live']);
-    expect(world.waits.slice(0, 3)).toEqual([500, 1000, 2000]);
-  });
-
-  test('loads everything again if it cannot continue', async () => {
-    const world = await follow([new Error('down'), new Response('event: change\ndata: {}\n\n')]);
-    expect(world.asked).toEqual([undefined, undefined]);
-    expect(world.notices).toContain('fresh');
-  });
-
-  test('ends when the session has ended', async () => {
-    const world = await follow([new Response('', { status: 401 })]);
-    expect(world.notices).toEqual(['signed out']);
-  });
-
-  test('waits at most 15 seconds, with random differences between pages', () => {
-    expect(pause(0, undefined, 0.5)).toBe(500);
-    expect(pause(0, 90, 0.5)).toBe(90);
-    expect(pause(20, 90, 1)).toBe(15_000);
-    expect(pause(20, 90, 0)).toBe(7500);
-  });
+test('a hidden tab has no stream, and continues at its cursor without loading again', async () => {
+  const { openTab, open } = createBrowser();
+  const { stream, seen } = openTab();
+  await expect.poll(() => seen.overviews).toBe(1);
+  stream.setVisible(false);
+  expect(open()).toEqual([]);
+  stream.setVisible(true);
+  await expect.poll(() => seen).toEqual({ state: 'live', resets: 1, overviews: 2 });
+  expect(open()).toEqual(['7_j1']);
 });
+
+test('tabs that open at the same moment keep one stream, and one takes over when the leader crashes', async () => {
+  const { time, tabs, openTab, open } = createBrowser();
+  const [first, second] = [openTab(), openTab()];
+  await expect.poll(() => [first.seen.state, second.seen.state]).toEqual(['live', 'live']);
+  expect(open()).toHaveLength(1);
+
+  await time.advance(10);
+  const { resets } = first.seen;
+  const leader = openTab();
+  // The new stream does not start at the cursor of the other tabs.
+  await expect.poll(() => first.seen.resets).toBe(resets + 1);
+  await expect.poll(() => leader.seen.overviews).toBe(1);
+  tabs.delete(leader.stream);
+  leader.stream.setVisible(false);
+  first.stream.checkLeader();
+  await time.advance(SILENCE_MS + 1);
+  expect(open()).toEqual([]);
+  first.stream.checkLeader();
+  await expect.poll(open).toEqual(['7_j1']);
+});
+
+test.each([503, 403])(
+  'after status %i, the tab says that the connection is lost, and tries again',
+  async (status) => {
+    const { time, server, openTab } = createBrowser();
+    server.status = status;
+    const { seen } = openTab();
+    await expect.poll(() => seen).toMatchObject({ state: 'lost', resets: 0 });
+    server.status = 200;
+    await expect
+      .poll(() => time.advance(15_000).then(() => seen))
+      .toMatchObject({ state: 'live', resets: 1 });
+  },
+);

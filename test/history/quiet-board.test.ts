@@ -1,10 +1,10 @@
 /** The board's stream against the feeds of Lambda, which must poll. */
 import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
 
-import { followStream, QUIET_MS } from '../../functions/board/client/live-stream.ts';
+import { QUIET_MS, SharedStream } from '../../functions/board/client/live-stream.ts';
 import { createApp } from '../../functions/http/app.ts';
+import { connect } from '../../shared/client/connection.ts';
 import { createPacedFeed, createSingleBatchFeed } from '../../shared/history/feed.ts';
-import { pause } from '../../shared/lib/async.ts';
 import { FEED_PACE_MS } from '../../shared/lib/limits.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
@@ -23,32 +23,24 @@ test.each([
     const { sql } = app.deps();
     const query = vi.spyOn(sql, 'query');
     const feed = createFeed({ ...app.deps(), sql, clock: time, timer: time.timer });
-    const use = Promise.withResolvers<void>();
     const page = { state: '', messages: '', usedAt: time.now() };
-    const closed = new AbortController();
-    onTestFinished(() => closed.abort());
-    void followStream(
-      {
-        open: async (id, signal) => {
-          const headers = id === undefined ? {} : { 'last-event-id': id };
-          const request = await app.request('GET', '/v1/events/stream', { headers });
-          const answer = await createApp(app.deps({ feed })).fetch(request);
-          return new Response(answer.body?.pipeThrough(new TransformStream(), { signal }), answer);
-        },
-        wait: async (ms, signal) => void (await pause(time.timer, ms, signal)),
-        random: () => 0,
-        now: () => time.now(),
-        lastUse: () => page.usedAt,
-        nextUse: () => use.promise,
+    const connection = connect({
+      url: 'http://board.test',
+      ports: { clock: time, timer: time.timer },
+      async fetch({ headers: sent, signal }) {
+        const headers = Object.fromEntries(sent);
+        const request = await app.request('GET', '/v1/events/stream', { headers });
+        const answer = await createApp(app.deps({ feed })).fetch(request);
+        return new Response(answer.body?.pipeThrough(new TransformStream(), { signal }), answer);
       },
-      {
-        message: ({ event, data }) => void (page.messages += `${event} ${data}\n`),
-        connection: (state) => void (page.state = state),
-        fresh: () => undefined,
-        signedOut: () => undefined,
-      },
-      closed.signal,
-    );
+    });
+    const stream = new SharedStream(connection, {
+      message: (message) => void (page.messages += `${JSON.stringify(message)}\n`),
+      state: (state) => void (page.state = state),
+      broadcast: () => undefined,
+    });
+    stream.setVisible(true);
+    onTestFinished(() => stream.setVisible(false));
     const within = { interval: 10, timeout: 15_000 };
     const stateLater = (): Promise<string> => time.advance(FEED_PACE_MS).then(() => page.state);
     await expect.poll(() => page.state, within).toBe('live');
@@ -64,8 +56,7 @@ test.each([
     const job = { queue: 'quiet', type: 't', payload: 1 };
     const { body } = await app.call('POST', '/v1/jobs', { body: job });
     await waitForStableLog(sql);
-    page.usedAt = time.now();
-    use.resolve();
+    stream.touch();
     await expect
       .poll(() => page.messages, within)
       .toMatch(new RegExp(`${String(body['id'])}.*overview`, 's'));

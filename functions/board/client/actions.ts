@@ -58,8 +58,14 @@ export function askAssign(board: Board, job: JobSummary): void {
       { name: 'note', label: 'Note', initial: now?.note ?? '', lines: 3, max: 4000 },
     ],
     async run({ owner, note }) {
-      await board.call('noteDeadJob', { id: job.id, owner, note: note ?? '' });
-      return `${owner} is now the owner.`;
+      if (owner === now?.owner && note === (now?.note ?? '')) return '';
+      await board.call('noteDeadJob', {
+        id: job.id,
+        // Send only what the person has changed, so that a colleague's change of the other field stays.
+        ...(owner !== now?.owner && { owner }),
+        ...(note !== (now?.note ?? '') && { note }),
+      });
+      return owner === now?.owner ? 'The note is saved.' : `${owner} is now the owner.`;
     },
   });
 }

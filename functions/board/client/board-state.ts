@@ -1,5 +1,5 @@
 /** The state that all views of a page share: the session, live data and the current place. Created when the page opens. */
-import { signal, type Signal } from '@preact/signals';
+import { computed, signal, type ReadonlySignal, type Signal } from '@preact/signals';
 
 import { connect } from '../../../shared/client/connection.ts';
 import type { LogChanges, LogEvent } from '../../../shared/history/api.ts';
@@ -7,11 +7,10 @@ import type { JobSummary } from '../../../shared/jobs/schemas.ts';
 import type { Overview } from '../../../shared/queues/schemas.ts';
 import { toHref, type PublicMount } from './address.ts';
 import type { AskedAction } from './asked-action.ts';
-import { everySecond, newClaimId, nowMs, random, wait } from './browser-ports.ts';
+import { everySecond, newClaimId, nowMs, wait } from './browser-ports.ts';
 import { changeMemory, type ChangeMemory } from './change-memory.ts';
 import { withSwitches } from './health.ts';
-import { followStream, type Connection } from './live-stream.ts';
-import { watchPageUse } from './page-use.ts';
+import { SharedStream, type Broadcast, type StreamState } from './live-stream.ts';
 import { stored } from './parts/stored.ts';
 import type { Call } from './problem.ts';
 import { placeOf, type Place } from './router.ts';
@@ -35,12 +34,12 @@ export interface Board {
   readonly mount: PublicMount;
   readonly may: (scope: string) => boolean;
   readonly memory: ChangeMemory;
-  readonly overview: Signal<Overview | undefined>;
+  readonly overview: ReadonlySignal<Overview | undefined>;
   /** Why the overview could not be loaded. */
   readonly overviewFailure: Signal<unknown>;
   /** Loads the overview and the data of all views again. */
   readonly reload: () => void;
-  readonly connection: Signal<Connection>;
+  readonly connection: Signal<StreamState>;
   /** Grows when loaded data may have missed a change; views then load again. 0: wait a moment before the first load. */
   readonly generation: Signal<number>;
   /** Milliseconds of the server's clock, updated every second. */
@@ -68,18 +67,25 @@ export interface Board {
 
 /** If the stream takes longer to open, views load without it, and load again when it is open. */
 const STREAM_HEAD_START_MS = 400;
+const SIGNS_OF_USE = ['pointermove', 'pointerdown', 'keydown', 'wheel', 'focus'];
 const NOTICE_MS = 6000;
 const LATEST_EVENTS = 1000;
 
 export function createBoard(session: Session, mount: PublicMount, theme: Signal<string>): Board {
   const listeners = new Set<(change: FreshChange) => void>();
   const memory = changeMemory();
-  const overview = signal<Overview | undefined>(undefined);
+  const snapshot = signal<Overview | undefined>(undefined);
   const overviewFailure = signal<unknown>(undefined);
-  const connection = signal<Connection>('connecting');
+  const connection = signal<StreamState>('connecting');
   const generation = signal(0);
   const clock = signal(nowMs());
   const latest = signal<readonly LogEvent[]>([]);
+  const overview = computed(() => {
+    const seen = snapshot.value;
+    if (seen === undefined) return undefined;
+    const later = latest.value.filter(({ at }) => Date.parse(at) >= Date.parse(seen.at));
+    return withSwitches(seen, later.toReversed());
+  });
   const here = (): Place => placeOf(location.pathname.slice(mount.board.length), location.search);
   const place = signal(here());
   const notices = signal<readonly Notice[]>([]);
@@ -91,12 +97,14 @@ export function createBoard(session: Session, mount: PublicMount, theme: Signal<
   const signedOut = (): void => goToSignIn(mount);
 
   const takeOverview = (seen: Overview): void => {
+    // Overviews come from requests and from the stream, in any order.
+    if (Date.parse(seen.at) < Date.parse(snapshot.peek()?.at ?? '')) return;
     aheadMs = Date.parse(seen.at) - nowMs();
     clock.value = nowMs() + aheadMs;
-    overview.value = seen;
+    snapshot.value = seen;
     overviewFailure.value = undefined;
   };
-  const { send } = connect({
+  const client = connect({
     url: location.origin + mount.api,
     async fetch(request) {
       const response = await fetch(request).finally(() => (hasSent ||= request.method !== 'GET'));
@@ -107,7 +115,7 @@ export function createBoard(session: Session, mount: PublicMount, theme: Signal<
   // A person sees a failure at once, and decides whether to try again. A caller that asks for more attempts gets a key.
   const call: Call = async (name, input, options) =>
     (
-      await send(
+      await client.send(
         name,
         input,
         options?.maxAttempts ? options : { ...options, maxAttempts: 1, keyed: false },
@@ -126,39 +134,27 @@ export function createBoard(session: Session, mount: PublicMount, theme: Signal<
     const events = memory.take(change);
     if (events.length > 0)
       latest.value = [...events.toReversed(), ...latest.peek()].slice(0, LATEST_EVENTS);
-    const seen = overview.peek();
-    if (seen !== undefined) overview.value = withSwitches(seen, events);
     for (const listener of listeners) listener({ events, jobs: change.jobs });
   };
 
-  const open = new AbortController();
-  void followStream(
-    {
-      open: (lastEventId, signal) =>
-        fetch(`${mount.api}/v1/events/stream`, {
-          headers: {
-            accept: 'text/event-stream',
-            ...(lastEventId === undefined ? {} : { 'last-event-id': lastEventId }),
-          },
-          cache: 'no-store',
-          signal,
-        }),
-      wait,
-      random,
-      ...watchPageUse(),
+  // A tab that was opened with another session may see other queues.
+  const channel = new BroadcastChannel(JSON.stringify([mount.api, session.actor, session.queues]));
+  const stream = new SharedStream(client, {
+    message(message) {
+      if (message.kind === 'reset') renew();
+      else if (message.kind === 'change') applyChange(message);
+      else if (message.kind === 'overview') takeOverview(message.overview);
     },
-    {
-      message({ event, data }) {
-        if (event === 'reset') renew();
-        else if (event === 'change') applyChange(JSON.parse(data) as LogChanges);
-        else if (event === 'overview') takeOverview(JSON.parse(data) as Overview);
-      },
-      connection: (state) => void (connection.value = state),
-      fresh: renew,
-      signedOut,
-    },
-    open.signal,
-  );
+    state: (state) => void (connection.value = state),
+    broadcast: channel.postMessage.bind(channel),
+  });
+  channel.addEventListener('message', ({ data }) => stream.receive(data as Broadcast));
+  const showOrHide = (): void => stream.setVisible(document.visibilityState === 'visible');
+  for (const name of ['visibilitychange', 'pageshow']) addEventListener(name, showOrHide);
+  addEventListener('pagehide', () => stream.setVisible(false));
+  for (const name of SIGNS_OF_USE)
+    addEventListener(name, () => stream.touch(), { capture: true, passive: true });
+  showOrHide();
   void wait(STREAM_HEAD_START_MS).then(() => {
     if (generation.peek() === 0) renew();
   });
@@ -166,6 +162,7 @@ export function createBoard(session: Session, mount: PublicMount, theme: Signal<
   place.subscribe(() => overview.peek()?.live_database && loadOverview());
   everySecond(() => {
     clock.value = nowMs() + aheadMs;
+    stream.checkLeader();
     if (hasSent && overview.peek()?.live_database) renew();
     hasSent = false;
   });

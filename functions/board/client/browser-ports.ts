@@ -3,10 +3,6 @@ export function nowMs(): number {
   return Date.now();
 }
 
-export function random(): number {
-  return Math.random();
-}
-
 /** A UUID of version 4. Pages that came over plain http have no `crypto.randomUUID`. */
 export function newClaimId(): string {
   return 'xxxxxxxx-xxxx-4xxx-8xxx-xxxxxxxxxxxx'.replaceAll('x', () =>

@@ -1,5 +1,6 @@
 /** Describes an event in words: what happened, and the most useful details. */
 import type { LogEvent } from '../../../shared/history/api.ts';
+import { dayText, minuteText } from './parts/calendar.ts';
 import { words } from './parts/format.ts';
 import { dayText, minuteText } from './parts/calendar.ts';
 
@@ -67,6 +68,10 @@ function isObject(value: unknown): value is Details {
 }
 
 function detailOf(type: string, given: Details): string {
+  if (type === 'edited' && !('priority' in given)) {
+    const at = text(given, 'run_at');
+    return `runs ${dayText(at)} at ${minuteText(at)}`;
+  }
   const parts =
     type === 'configured' || type === 'created'
       ? []

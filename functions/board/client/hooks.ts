@@ -1,11 +1,11 @@
 /** Hooks with which views read the board's state and load their data. */
+import { signal } from '@preact/signals';
 import { createContext } from 'preact';
-import { useCallback, useContext, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { useContext, useLayoutEffect, useMemo, useRef } from 'preact/hooks';
 
 import type { CallName } from '../../../shared/api/calls.ts';
 import type { ApiInput, ApiResult } from '../../../shared/client/connection.ts';
 import type { Board, FreshChange } from './board-state.ts';
-import { EMPTY_LIST, withChanges, withPage, type JobList, type ListKind } from './job-list.ts';
 
 export const BoardContext = createContext<Board | undefined>(undefined);
 
@@ -38,134 +38,103 @@ export function useTicks(listener: () => void): void {
 }
 
 export interface Loaded<T> {
-  /** The last answer for this input. */
+  /** The last result for this input. It stays while a newer one loads. */
   readonly value: T | undefined;
   readonly error: unknown;
-  readonly reload: () => void;
-}
-
-/** Makes a call, and makes it again when the stream starts anew. The old value stays visible until the new one arrives. */
-export function useLoaded<Name extends CallName>(
-  name: Name,
-  input: ApiInput<Name>,
-): Loaded<ApiResult<Name>> & Pick<Pages, 'isBusy'> {
-  const { call, generation } = useBoard();
-  const key = JSON.stringify([name, input]);
-  const era = generation.value;
-  const [turn, setTurn] = useState(0);
-  const [state, setState] = useState<{
-    readonly key: string;
-    readonly value?: ApiResult<Name> | undefined;
-    readonly error?: unknown;
-  }>({ key });
-  const running = useRef<AbortController | undefined>(undefined);
-  useLayoutEffect(() => {
-    if (era === 0) return undefined;
-    const gone = new AbortController();
-    running.current = gone;
-    call(name, input, { signal: gone.signal })
-      .finally(() => {
-        if (running.current === gone) running.current = undefined;
-      })
-      .then(
-        (value) => setState({ key, value }),
-        (error: unknown) => {
-          if (!gone.signal.aborted) {
-            setState((was) => ({ key, value: was.key === key ? was.value : undefined, error }));
-          }
-        },
-      );
-    return () => gone.abort();
-  }, [key, era, turn]);
-  const isOurs = state.key === key;
-  return {
-    value: isOurs ? state.value : undefined,
-    error: isOurs ? state.error : undefined,
-    isBusy: () => running.current !== undefined,
-    reload: useCallback(() => setTurn((last) => last + 1), []),
-  };
-}
-
-export interface Pages {
   readonly loading: boolean;
   /** Whether a request is running now. `loading` only changes with the next render. */
   readonly isBusy: () => boolean;
-  readonly error: unknown;
+  readonly reload: () => void;
   /** Loads the next page, unless a request is running or everything is loaded. */
   readonly loadMore: () => void;
-  readonly reload: () => void;
+}
+
+/** Makes a call, and makes it again when the stream starts anew. */
+export function useLoaded<Name extends CallName>(
+  name: Name,
+  input: ApiInput<Name>,
+): Loaded<ApiResult<Name>> {
+  const { call } = useBoard();
+  return useResource([name, input], { load: (signal) => call(name, input, { signal }) });
+}
+
+interface Source<T> {
+  /** Loads the value. For a later page, it gets the cursor and the value so far, and returns the longer value. */
+  readonly load: (signal: AbortSignal, cursor?: string, before?: T) => Promise<T>;
+  /** The cursor of the next page, or null. */
+  readonly next?: (value: T) => string | null;
+  /** Applies a change from the stream. It must not matter if the value has that change already. */
+  readonly update?: (value: T, change: FreshChange) => T;
 }
 
 /**
- * Loads a list page by page, with one request at a time. It starts again when one of the `inputs` changes, when the stream
- * starts anew, and on `reload`.
+ * Loads a value or a list, and keeps it up to date. It starts again when `inputs` change, when the stream starts anew, and on
+ * `reload`.
  *
- * @param next cursor of the next page; null when everything is loaded
- * @param read requests the page at a cursor, or the first one; returns a function that shows it
+ * An old response never replaces a newer state: a new request aborts the one before, and changes that arrive during a request
+ * are applied to its response too.
  */
-export function usePages(
-  inputs: readonly unknown[],
-  next: string | null,
-  read: (cursor: string | null, signal: AbortSignal) => Promise<() => void>,
-): Pages {
-  const era = useBoard().generation.value;
-  const [turn, setTurn] = useState(0);
-  const [error, setError] = useState<unknown>(undefined);
-  const [loading, setLoading] = useState(true);
-  const latest = useRef({ next, request: undefined as AbortController | undefined });
-  latest.current.next = next;
-
-  const load = useCallback((cursor: string | null) => {
-    const refs = latest.current;
-    refs.request?.abort();
-    const request = new AbortController();
-    refs.request = request;
-    setLoading(true);
-    const end = (failure: unknown, show?: () => void): void => {
-      if (request.signal.aborted) return;
-      refs.request = undefined;
-      show?.();
-      setError(failure);
-      setLoading(false);
-    };
-    read(cursor, request.signal).then((show) => end(undefined, show), end);
-  }, inputs);
+export function useResource<T>(inputs: readonly unknown[], source: Source<T>): Loaded<T> {
+  const generation = useBoard().generation.value;
+  const latest = useRef(source);
+  latest.current = source;
+  const resource = useMemo(() => createResource(latest), [JSON.stringify(inputs)]);
   useLayoutEffect(() => {
-    if (era === 0) return undefined;
-    load(null);
-    return () => latest.current.request?.abort();
-  }, [load, era, turn]);
-  const loadMore = useCallback(() => {
-    const refs = latest.current;
-    if (refs.request === undefined && refs.next !== null) load(refs.next);
-  }, [load]);
-  const reload = useCallback(() => setTurn((last) => last + 1), []);
-  const isBusy = useCallback(() => latest.current.request !== undefined, []);
-  return { loading, isBusy, error, loadMore, reload };
+    if (generation > 0) resource.actions.reload();
+    return resource.abort;
+  }, [resource, generation]);
+  useChanges(resource.apply);
+  return { ...resource.state.value, ...resource.actions };
 }
 
-export interface LiveList extends Pages {
-  readonly list: JobList;
-}
-
-/** The jobs that need a person, page by page. The stream keeps them up to date. */
-export function useEscalations(queue: string | undefined, kind: ListKind): LiveList {
-  const { call, memory } = useBoard();
-  const [list, setList] = useState<JobList>(EMPTY_LIST);
-  const pages = usePages([queue], list.next, async (cursor, signal) => {
-    const mark = memory.mark();
-    const page = await call(
-      'listEscalations',
-      { queue, limit: 50, cursor: cursor ?? undefined },
-      { signal },
-    );
-    const read = { rows: page.jobs, next: page.next_cursor };
-    return () =>
-      setList((was) => {
-        const whole = withPage(kind, cursor === null ? EMPTY_LIST : was, read);
-        return withChanges(kind, whole, memory.changedSince(mark));
-      });
+function createResource<T>(source: { readonly current: Source<T> }) {
+  const state = signal<Pick<Loaded<T>, 'value' | 'error' | 'loading'>>({
+    value: undefined,
+    error: undefined,
+    loading: true,
   });
-  useChanges(({ jobs }) => setList((was) => withChanges(kind, was, jobs)));
-  return { list, ...pages };
+  const set = (change: Partial<typeof state.value>): void =>
+    void (state.value = { ...state.peek(), ...change });
+  const update = (value: T, change: FreshChange): T =>
+    source.current.update?.(value, change) ?? value;
+  let running: { readonly request: AbortController; readonly changes: FreshChange[] } | undefined;
+  const abort = (): void => {
+    running?.request.abort();
+    running = undefined;
+  };
+  const load = (cursor?: string, before?: T): void => {
+    abort();
+    const ours = { request: new AbortController(), changes: [] };
+    running = ours;
+    set({ loading: true });
+    const end = (result: { value?: T; error: unknown }): void => {
+      if (running !== ours) return;
+      running = undefined;
+      set({ ...result, loading: false });
+    };
+    source.current.load(ours.request.signal, cursor, before).then(
+      (value) => end({ value: ours.changes.reduce<T>(update, value), error: undefined }),
+      (error: unknown) => end({ error }),
+    );
+  };
+  return {
+    state,
+    abort,
+    apply(this: void, change: FreshChange): void {
+      if (source.current.update === undefined) return;
+      running?.changes.push(change);
+      const { value } = state.peek();
+      const updated = value === undefined ? value : update(value, change);
+      if (updated !== value) set({ value: updated });
+    },
+    actions: {
+      isBusy: () => running !== undefined,
+      reload: () => load(),
+      loadMore(): void {
+        const { value } = state.peek();
+        const cursor = value && source.current.next?.(value);
+        if (cursor && !running) load(cursor, value);
+      },
+    },
+  };
 }

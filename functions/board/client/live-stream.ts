@@ -1,141 +1,151 @@
 /**
- * Follows the stream of changes while the page is open. After a break it continues at the last event, with a longer wait after
- * each failure. A stream without heartbeats counts as broken. If it cannot continue, the views load their data again.
+ * The tabs of a browser share one stream of changes. Over HTTP/1.1 a browser has only six connections per host, and the app
+ * around the board needs them too.
  *
- * On some platforms, an open stream makes the server poll the database. There, a quiet and unused page pauses its stream.
+ * The tab that was opened or shown last leads: it follows the log, and broadcasts all that it gets to the other visible tabs. Each
+ * leader has a higher rank than the one before, which then stops. When a leader is hidden or closed, or falls silent, a visible tab
+ * takes over. A hidden tab takes no part, and continues at its own cursor when it is shown. A tab loads its data again if a new leader
+ * starts at another cursor. This needs no Web Locks, which pages over plain http don't have.
+ *
+ * On some platforms, an open stream makes the server poll the database. There, a quiet and unused leader pauses the stream, and
+ * the next tab that a person uses takes over.
  */
-import type { LogChanges } from '../../../shared/history/api.ts';
-import { EventStreamParser, type StreamMessage } from '../../../shared/lib/event-stream.ts';
+import type { Connection } from '../../../shared/client/connection.ts';
+import { followLog, SILENCE_MS, type Followed } from '../../../shared/client/follow-log.ts';
+import { pause } from '../../../shared/lib/async.ts';
 
-export type Connection = 'connecting' | 'live' | 'paused' | 'lost';
+export type StreamState = 'connecting' | 'live' | 'paused' | 'lost';
 
-/** Times are in milliseconds. */
-export interface PageUse {
-  readonly now: () => number;
-  readonly lastUse: () => number;
-  /** Resolves when a person next uses the page. */
-  readonly nextUse: () => Promise<void>;
-}
-
-export interface StreamPorts extends PageUse {
-  readonly open: (lastEventId: string | undefined, signal: AbortSignal) => Promise<Response>;
-  /** Resolves after this time, or as soon as the signal fires. */
-  readonly wait: (ms: number, signal: AbortSignal) => Promise<void>;
-  /** Returns a number from 0 to 1. */
-  readonly random: () => number;
+/** What a leader tells all tabs, including itself. */
+export interface Broadcast {
+  readonly rank: number;
+  /** `released`: the leader has stopped, and another tab should take over. */
+  readonly state: StreamState | 'released';
+  readonly cursor: string | undefined;
+  readonly message?: Followed | undefined;
 }
 
 export interface StreamListener {
-  readonly message: (message: StreamMessage) => void;
-  readonly connection: (state: Connection) => void;
-  /** The stream has started anew, so loaded data may have missed something. */
-  readonly fresh: () => void;
-  /** The session has ended, and the stream with it. */
-  readonly signedOut: () => void;
+  /** After `reset`, loaded data may have missed a change. */
+  readonly message: (message: Followed) => void;
+  readonly state: (state: StreamState) => void;
+  /** Must reach `receive` in the other tabs. */
+  readonly broadcast: (broadcast: Broadcast) => void;
 }
 
-/** The server sends heartbeats more often than this. */
-const SILENCE_MS = 45_000;
-const FIRST_WAIT_MS = 500;
-const LONGEST_WAIT_MS = 15_000;
 /** A stream that polls is paused after this time without a change or a use of the page. */
 export const QUIET_MS = 60_000;
-/** After a longer pause, loading again is cheaper than reading all missed events. */
+/** After a longer gap, loading again is cheaper than reading all missed events. */
 const MAX_CATCH_UP_MS = 10 * 60_000;
+/** The pause after an error that only an operator can repair. */
+const RETRY_MS = 15_000;
 
-export async function followStream(
-  ports: StreamPorts,
-  listener: StreamListener,
-  signal: AbortSignal,
-): Promise<void> {
-  let lastEventId: string | undefined;
-  let failures = 0;
-  let changedAt = ports.now();
-  while (!signal.aborted) {
-    let isQuiet = false;
-    const parser = new EventStreamParser();
-    const connection = new AbortController();
-    const stop = (): void => connection.abort();
-    signal.addEventListener('abort', stop, { once: true });
-    try {
-      const response = await ports.open(lastEventId, connection.signal);
-      if (response.status === 401) return listener.signedOut();
-      if (!response.ok || response.body === null) throw new Error(`status ${response.status}`);
-      const polls = response.headers.get('leasehold-feed') === 'polls';
-      let isFresh = lastEventId === undefined;
-      await readAll(response.body, ports, connection, (piece) => {
-        const messages = parser.push(piece);
-        failures = 0;
-        listener.connection('live');
-        // The first message of a new stream marks its start. Data that is loaded from now on misses nothing.
-        if (isFresh && messages.length > 0) {
-          isFresh = false;
-          listener.fresh();
-        }
-        for (const message of messages) listener.message(message);
-        lastEventId = parser.lastEventId ?? lastEventId;
-        if (polls && messages.some(hasEvents)) changedAt = ports.now();
-        isQuiet = polls && ports.now() - Math.max(changedAt, ports.lastUse()) >= QUIET_MS;
-        return !isQuiet;
-      });
-    } catch {
-      failures += 1;
-    } finally {
-      connection.abort();
-      signal.removeEventListener('abort', stop);
-    }
-    if (signal.aborted) return;
-    if (isQuiet) {
-      const pausedAt = ports.now();
-      listener.connection('paused');
-      await ports.nextUse();
-      if (ports.now() - pausedAt > MAX_CATCH_UP_MS) lastEventId = undefined;
-      continue;
-    }
-    if (failures > 0) listener.connection(failures > 1 ? 'lost' : 'connecting');
-    await ports.wait(pause(failures, parser.retryMs, ports.random()), signal);
+export class SharedStream {
+  readonly #connection: Connection;
+  readonly #listener: StreamListener;
+  /** The last broadcast, and when it came. */
+  #last: Broadcast = { rank: 0, state: 'released', cursor: undefined };
+  #heardAt = 0;
+  #activeAt = 0;
+  #hasGap = true;
+  #isVisible = false;
+  #leading: AbortController | undefined;
+
+  constructor(connection: Connection, listener: StreamListener) {
+    this.#connection = connection;
+    this.#listener = listener;
   }
-}
 
-/** Wait before the next stream: as the server asked after a normal end, else longer with each failure, and randomised. */
-export function pause(failures: number, retryMs: number | undefined, random: number): number {
-  if (failures === 0) return retryMs ?? FIRST_WAIT_MS;
-  const most = Math.min(FIRST_WAIT_MS * 2 ** (failures - 1), LONGEST_WAIT_MS);
-  return most / 2 + (most / 2) * random;
-}
+  setVisible(isVisible: boolean): void {
+    if (isVisible === this.#isVisible) return;
+    this.#isVisible = isVisible;
+    if (isVisible) void this.#lead();
+    else if (this.#leading) this.#stop('released');
+  }
 
-function hasEvents({ event, data }: StreamMessage): boolean {
-  return event === 'change' && (JSON.parse(data) as LogChanges).events.length > 0;
-}
+  /** A person uses this tab. */
+  touch(): void {
+    this.#activeAt = this.#connection.clock.now();
+    if (this.#isVisible && this.#last.state === 'paused') void this.#lead();
+  }
 
-/** @param take returns whether to read on */
-async function readAll(
-  body: ReadableStream<Uint8Array>,
-  ports: StreamPorts,
-  connection: AbortController,
-  take: (piece: string) => boolean,
-): Promise<void> {
-  const reader = body.getReader();
-  const decoder = new TextDecoder();
-  for (;;) {
-    const watch = new AbortController();
-    const silence = ports.wait(SILENCE_MS, watch.signal).then(() => {
-      if (!watch.signal.aborted) connection.abort();
+  /** Takes over from a leader that has crashed or is frozen. Call it regularly. */
+  checkLeader(): void {
+    const isSilent = this.#connection.clock.now() - this.#heardAt > SILENCE_MS;
+    if (this.#isVisible && !this.#leading && isSilent && this.#last.state !== 'paused')
+      void this.#lead();
+  }
+
+  receive(broadcast: Broadcast): void {
+    if (!this.#isVisible || broadcast.rank < this.#last.rank) return;
+    this.#leading?.abort();
+    this.#leading = undefined;
+    this.#apply(broadcast);
+    if (broadcast.state === 'released') void this.#lead();
+  }
+
+  async #lead(): Promise<void> {
+    const { clock, random, timer } = this.#connection;
+    this.#leading = new AbortController();
+    this.#activeAt = clock.now();
+    const { signal } = this.#leading;
+    const publish = (change: Partial<Broadcast>): void => {
+      if (!signal.aborted) this.#publish(change);
+    };
+    publish({
+      // The random part decides between tabs that take over at the same moment.
+      rank: Math.max(this.#last.rank + 1, clock.now()) + random.next(),
+      state: 'connecting',
+      cursor: clock.now() - this.#heardAt > MAX_CATCH_UP_MS ? undefined : this.#last.cursor,
     });
-    try {
-      const { value, done } = await Promise.race([reader.read(), silent(connection.signal)]);
-      if (done || !take(decoder.decode(value, { stream: true }))) return;
-    } finally {
-      watch.abort();
-      await silence;
+    const onProgress = ({ cursor, polls }: { cursor: string; polls: boolean }): void => {
+      publish({ state: 'live', cursor });
+      if (polls && !signal.aborted && clock.now() - this.#activeAt >= QUIET_MS)
+        this.#stop('paused');
+    };
+    const client = { '~connection': this.#connection };
+    while (!signal.aborted) {
+      try {
+        for await (const message of followLog(client, {
+          cursor: this.#last.cursor,
+          signal,
+          onProgress,
+        })) {
+          if (message.kind === 'change') this.#activeAt = clock.now();
+          if (message.kind !== 'cut') publish({ state: 'live', message });
+          else publish({ state: this.#last.state === 'live' ? 'connecting' : 'lost' });
+        }
+      } catch {
+        publish({ state: 'lost' });
+        await pause(timer, RETRY_MS, signal);
+      }
     }
   }
-}
 
-function silent(signal: AbortSignal): Promise<never> {
-  return new Promise((_resolve, reject) => {
-    const stop = (): void => reject(new Error('the stream was closed'));
-    if (signal.aborted) stop();
-    else signal.addEventListener('abort', stop, { once: true });
-  });
+  #stop(state: 'paused' | 'released'): void {
+    this.#leading?.abort();
+    this.#leading = undefined;
+    this.#publish({ state });
+  }
+
+  #publish(change: Partial<Broadcast>): void {
+    const broadcast = { ...this.#last, message: undefined, ...change };
+    this.#listener.broadcast(broadcast);
+    this.#apply(broadcast);
+  }
+
+  #apply(broadcast: Broadcast): void {
+    const { rank, state, cursor, message } = broadcast;
+    if (rank !== this.#last.rank)
+      this.#hasGap ||= cursor === undefined || cursor !== this.#last.cursor;
+    this.#last = broadcast;
+    this.#heardAt = this.#connection.clock.now();
+    this.#listener.state(state === 'released' ? 'connecting' : state);
+    // The stream has started, so data that is loaded from now on misses nothing.
+    if (state === 'live' && this.#hasGap) {
+      this.#hasGap = false;
+      this.#listener.message({ kind: 'reset' });
+    }
+    if (message) this.#listener.message(message);
+  }
 }

@@ -59,7 +59,7 @@ begin
   returning s.* into r;
   v_new := jsonb_build_object('run_at', leasehold.iso(r.run_at), 'priority', leasehold.lane_priority(r.home_lane));
   insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
-  values (p_job_id, 'edited', p_actor, r.fencing_token, v_new);
+  values (p_job_id, 'edited', p_actor, r.fencing_token, case when p_priority is null then v_new - 'priority' else v_new end);
   perform leasehold.log_job_action('edited', array[p_job_id], p_actor, null,
     leasehold.changed_fields(v_old, case when p_run_at is null then v_old || (v_new - 'run_at') else v_new end));
   return 'edited';

@@ -2,7 +2,7 @@
 import type { ComponentChildren } from 'preact';
 
 import type { JobSummary } from '../../../../shared/jobs/schemas.ts';
-import { useBoard, type LiveList } from '../hooks.ts';
+import { useBoard } from '../hooks.ts';
 import { describe } from '../problem.ts';
 import { jobPath } from '../router.ts';
 import { clockTime, relative, secondsSince, sentence, shortId, span } from './format.ts';
@@ -145,17 +145,6 @@ export function Failure(props: { readonly error: unknown; readonly retry: () => 
       <Button onClick={props.retry}>Try again</Button>
     </div>
   );
-}
-
-/** Shown instead of rows, or above them: an error, "Loading", or the `children` for an empty list. */
-export function ListNotice(props: {
-  readonly live: LiveList;
-  readonly children: ComponentChildren;
-}) {
-  const { list, loading, error, reload } = props.live;
-  if (error !== undefined) return <Failure error={error} retry={reload} />;
-  if (list.rows.length > 0) return null;
-  return loading ? <Loading /> : <>{props.children}</>;
 }
 
 export function Loading() {

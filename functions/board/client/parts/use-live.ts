@@ -4,7 +4,7 @@ import type { CallName } from '../../../../shared/api/calls.ts';
 import type { ApiInput, ApiResult } from '../../../../shared/client/connection.ts';
 import type { LogEvent } from '../../../../shared/history/api.ts';
 import { nowMs } from '../browser-ports.ts';
-import { useChanges, useLoaded, useTicks, type Loaded, type Pages } from '../hooks.ts';
+import { useChanges, useLoaded, useTicks, type Loaded } from '../hooks.ts';
 
 const RELOAD_GAP_MS = 5000;
 
@@ -21,7 +21,7 @@ export function useLive<Name extends CallName>(
 
 /** Reloads at once, and then at most every five seconds. It waits while the tab is hidden or a request is running. */
 export function useReloads(
-  { reload, isBusy }: Pick<Pages, 'reload' | 'isBusy'>,
+  { reload, isBusy }: Pick<Loaded<unknown>, 'reload' | 'isBusy'>,
   matters: (event: LogEvent) => boolean,
 ): void {
   const state = useRef({ stale: false, at: 0 }).current;

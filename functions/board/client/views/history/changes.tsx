@@ -1,8 +1,8 @@
-import { useState } from 'preact/hooks';
+import { useRef, useState } from 'preact/hooks';
 
 import type { Change, ChangePage, LogEvent } from '../../../../../shared/history/api.ts';
 import { CHANGE_TYPES } from '../../../../../shared/history/log.ts';
-import { useBoard, useChanges, usePages } from '../../hooks.ts';
+import { useBoard, useChanges, useResource } from '../../hooks.ts';
 import { fitsLog } from '../../log-list.ts';
 import { dayText, midnight, minuteText } from '../../parts/calendar.ts';
 import { QueueSelect } from '../../parts/filters.tsx';
@@ -22,30 +22,23 @@ export function Changes({ query, change }: TabProps) {
   const { call, clock } = useBoard();
   const { queue, actor } = query;
   const [visit] = useState(Number(lastVisit.peek()));
-  const [list, setList] = useState<ChangePage | undefined>(undefined);
   const [hasNews, setHasNews] = useState(false);
-  const { error, reload, loadMore } = usePages(
-    [queue, actor],
-    list?.next_cursor ?? null,
-    async (cursor, signal) => {
-      if (cursor === null) setHasNews(false);
-      const page = await call(
-        'listChanges',
-        { queue, actor, limit: 100, cursor: cursor ?? undefined },
-        { signal },
-      );
-      return () => {
-        setList((was) =>
-          cursor && was ? { ...page, changes: [...was.changes, ...page.changes] } : page,
+  const { value, error, reload, loadMore } = useResource<ChangePage>([queue, actor], {
+    async load(signal, cursor, before) {
+      if (!cursor) setHasNews(false);
+      const page = await call('listChanges', { queue, actor, limit: 100, cursor }, { signal });
+      // The clock only moves once per second, so the newest change can be ahead of it.
+      if (!(cursor ?? queue ?? actor))
+        lastVisit.value = String(
+          Math.max(clock.peek(), ...page.changes.map(({ at }) => Date.parse(at))),
         );
-        // The clock only moves once per second, so the newest change can be ahead of it.
-        if (!(cursor ?? queue ?? actor))
-          lastVisit.value = String(
-            Math.max(clock.peek(), ...page.changes.map(({ at }) => Date.parse(at))),
-          );
-      };
+      return { ...page, changes: [...(before?.changes ?? []), ...page.changes] };
     },
-  );
+    next: (page) => page.next_cursor,
+  });
+  // The old list stays while another filter loads, so that the filter keeps the focus.
+  const shown = useRef(value);
+  const list = (shown.current = value ?? shown.current);
   useChanges(({ events }) => {
     if (events.some((event) => isChange(event) && fitsLog({ queue, actor }, event)))
       setHasNews(true);

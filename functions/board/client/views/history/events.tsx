@@ -1,17 +1,44 @@
 import { useState } from 'preact/hooks';
 
+import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import { LOG_EVENT_TYPES } from '../../../../../shared/history/log.ts';
-import { useLiveLog, type LiveLog } from '../../live-log.ts';
+import { useBoard, useResource, type Loaded } from '../../hooks.ts';
+import {
+  fitsLog,
+  MAX_LISTED_EVENTS,
+  withNews,
+  withOlder,
+  type LogFilter,
+  type LogList,
+} from '../../log-list.ts';
 import { EventLine } from '../../parts/event-line.tsx';
 import { FilterSelect, QueueSelect } from '../../parts/filters.tsx';
 import { Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
+import type { Call } from '../../problem.ts';
 import { pathTo } from '../../router.ts';
 import { ActorFilter, type TabProps } from './tab.tsx';
+
+/** One search reads at most this many pages before it says that it has found nothing yet. */
+const MAX_PAGES = 5;
+const NO_EVENTS: LogList = { events: [], older: null };
 
 /** The event log, newest first. New events appear automatically, except while the pointer is on the list. */
 export function AllEvents({ query, change }: TabProps) {
   const { queue, actor, type } = query;
-  const log = useLiveLog({ queue, actor, type });
+  const filter = { queue, actor, type };
+  const { call } = useBoard();
+  const log = useResource<LogList>([filter], {
+    load: async (signal, cursor, before = NO_EVENTS) =>
+      withOlder(before, await readOlder(call, filter, cursor, signal)),
+    next: (list) => list.older,
+    update: (list, { events }) =>
+      // Keep everything that the person has loaded, even if it is more than the usual maximum.
+      withNews(
+        list,
+        events.filter((event) => fitsLog(filter, event)),
+        Math.max(MAX_LISTED_EVENTS, list.events.length),
+      ),
+  });
   const isFiltered = (queue ?? actor ?? type) !== undefined;
   return (
     <>
@@ -33,8 +60,30 @@ export function AllEvents({ query, change }: TabProps) {
   );
 }
 
-function Events({ log, isFiltered }: { readonly log: LiveLog; readonly isFiltered: boolean }) {
-  const { list, loading, error } = log;
+/** Reads pages until one has a matching event, but only a few. */
+async function readOlder(
+  call: Call,
+  filter: LogFilter,
+  from: string | undefined,
+  signal: AbortSignal,
+): Promise<LogList> {
+  for (let pages = 1, cursor = from; ; pages += 1) {
+    const input = { ...filter, order: 'newest', limit: 100, cursor } as ApiInput<'readEventLog'>;
+    const { events: all, next_cursor: older } = await call('readEventLog', input, { signal });
+    const events = all.filter((event) => fitsLog(filter, event));
+    if (events.length > 0 || older === null || pages === MAX_PAGES) return { events, older };
+    cursor = older;
+  }
+}
+
+function Events({
+  log,
+  isFiltered,
+}: {
+  readonly log: Loaded<LogList>;
+  readonly isFiltered: boolean;
+}) {
+  const { value: list = NO_EVENTS, loading, error } = log;
   const [held, setHeld] = useState<typeof list | undefined>(undefined);
   return (
     <>

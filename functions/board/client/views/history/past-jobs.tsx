@@ -2,7 +2,7 @@ import { useState } from 'preact/hooks';
 
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import type { PastBoard } from '../../../../../shared/history/api.ts';
-import { useBoard, useLoaded } from '../../hooks.ts';
+import { useBoard, useResource } from '../../hooks.ts';
 import { FilterSelect, QueueSelect, STATES } from '../../parts/filters.tsx';
 import { clockTime, localInput, sentence, wholeNumber } from '../../parts/format.ts';
 import { Answer } from '../../parts/page.tsx';
@@ -68,21 +68,18 @@ function Past(filter: {
 }) {
   const { call, clock } = useBoard();
   const input = { ...filter, limit: 100 } as ApiInput<'readPastBoard'>;
-  const { value, error, reload } = useLoaded('readPastBoard', input);
-  const [older, setOlder] = useState<readonly PastBoard[]>([]);
-  const [failure, setFailure] = useState<unknown>(undefined);
-  if (error !== undefined) return <Failure error={error} retry={reload} />;
-  if (value === undefined) return <Loading />;
-  const pages = [value, ...older];
-  const jobs = pages.flatMap((page) => page.jobs);
-  const next = pages.at(-1)?.next_before ?? null;
-  const more = (): void => {
-    if (next === null) return;
-    call('readPastBoard', { ...input, before: next }).then((page) => {
-      setOlder([...older, page]);
-      setFailure(undefined);
-    }, setFailure);
-  };
+  const { value, error, reload, loadMore } = useResource<PastBoard>([input], {
+    async load(signal, before, first) {
+      const page = await call('readPastBoard', { ...input, before }, { signal });
+      return first
+        ? { ...first, jobs: [...first.jobs, ...page.jobs], next_before: page.next_before }
+        : page;
+    },
+    next: (page) => page.next_before,
+  });
+  const failure = error !== undefined && <Failure error={error} retry={reload} />;
+  if (value === undefined) return failure || <Loading />;
+  const { jobs, next_before: next } = value;
   return (
     <>
       <Answer>
@@ -125,9 +122,9 @@ function Past(filter: {
           </tbody>
         </table>
       )}
-      {failure === undefined ? null : <Failure error={failure} retry={more} />}
+      {failure}
       {next === null ? null : (
-        <Button class="load-more" onClick={more}>
+        <Button class="load-more" onClick={loadMore}>
           Load more
         </Button>
       )}

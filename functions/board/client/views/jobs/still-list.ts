@@ -52,6 +52,7 @@ export function createStillList(board: Board, filter: Filters): StillList {
     void (state.value = { ...state.peek(), ...change });
   let request = new AbortController();
   let mustCheck = false;
+  let comparisons = 0;
 
   const read = (cursor?: string): Promise<JobSearchPage> =>
     call('listJobs', { ...filter, limit: MAX_PAGE_SIZE, cursor }, { signal: request.signal });
@@ -104,7 +105,11 @@ export function createStillList(board: Board, filter: Filters): StillList {
   async function compareWithServer(): Promise<void> {
     mustCheck = false;
     const mark = memory.mark();
+    const number = (comparisons += 1);
+    const ours = request;
     const page = await read().catch(() => undefined);
+    // A later request has newer rows.
+    if (ours !== request || number !== comparisons) return;
     if (page === undefined) return set({ stale: true });
     apply(page.jobs, true);
     apply(memory.changedSince(mark));

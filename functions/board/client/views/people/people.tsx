@@ -1,11 +1,11 @@
 import { useEffect, useMemo, useState } from 'preact/hooks';
 
-import { useBoard, useChanges, useEscalations, type LiveList } from '../../hooks.ts';
-import { waitingJobs } from '../../job-list.ts';
+import { useBoard, useChanges, useResource, type Loaded } from '../../hooks.ts';
+import { EMPTY_LIST, waitingJobs, withChanges, withPage, type JobList } from '../../job-list.ts';
 import { QueueSelect } from '../../parts/filters.tsx';
 import { distinctNames, plural } from '../../parts/format.ts';
 import { Head } from '../../parts/page.tsx';
-import { Button, Empty, endedWhy, Link, ListNotice } from '../../parts/parts.tsx';
+import { Button, Empty, endedWhy, Failure, Link, Loading } from '../../parts/parts.tsx';
 import { describe } from '../../problem.ts';
 import { jobPath, pathTo, type Filters } from '../../router.ts';
 import { HolderLine } from './holder.tsx';
@@ -16,9 +16,16 @@ import { Question } from './question.tsx';
 export function PeopleView({ query }: { readonly query: Filters }) {
   const board = useBoard();
   const { queue } = query;
-  const kind = useMemo(() => waitingJobs((job) => job.escalated?.since, queue), [queue]);
-  const live = useEscalations(queue, kind);
-  const { rows, next } = live.list;
+  const kind = waitingJobs((job) => job.escalated?.since, queue);
+  const live = useResource<JobList>([queue], {
+    async load(signal, cursor, before = EMPTY_LIST) {
+      const page = await board.call('listEscalations', { queue, limit: 50, cursor }, { signal });
+      return withPage(kind, before, { rows: page.jobs, next: page.next_cursor });
+    },
+    next: (list) => list.next,
+    update: (list, { jobs }) => withChanges(kind, list, jobs),
+  });
+  const { rows, next } = live.value ?? EMPTY_LIST;
   const { open, lost } = useOpenJob(live, query);
   const [oldest] = rows;
   const pathOf = (job: string): string => pathTo('needs-a-person', { queue, job });
@@ -37,12 +44,17 @@ export function PeopleView({ query }: { readonly query: Filters }) {
         />
         {board.may('human') && oldest && <Button onClick={takeOldest}>Take the oldest</Button>}
       </Head>
-      <ListNotice live={live}>
+      {live.error === undefined ? (
+        !live.value && <Loading />
+      ) : (
+        <Failure error={live.error} retry={live.reload} />
+      )}
+      {live.value && !oldest && (
         <Empty title="No job needs a person">
           A job waits here when its worker has a question, or when its queue hands failed jobs to
           people.
         </Empty>
-      </ListNotice>
+      )}
       {oldest && (
         <div class="desk">
           <nav class="asks" aria-label="Questions">
@@ -85,8 +97,8 @@ export function PeopleView({ query }: { readonly query: Filters }) {
  * After the person's own answer, the oldest job opens. After a colleague's, the job is `lost` and none opens, because the
  * next click would answer a question that the person has not read.
  */
-function useOpenJob(live: LiveList, query: Filters) {
-  const { rows, next } = live.list;
+function useOpenJob(live: Loaded<JobList>, query: Filters) {
+  const { rows, next } = live.value ?? EMPTY_LIST;
   const { session } = useBoard();
   const visit = useMemo(() => ({ id: undefined as string | undefined, lastActor: '' }), [query]);
   const [, setTurn] = useState(0);

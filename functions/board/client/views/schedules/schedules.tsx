@@ -1,7 +1,6 @@
-import { useState } from 'preact/hooks';
-
+import type { ApiResult } from '../../../../../shared/client/connection.ts';
 import type { ScheduleSummary } from '../../../../../shared/schedules/api.ts';
-import { useBoard, usePages } from '../../hooks.ts';
+import { useBoard, useResource } from '../../hooks.ts';
 import { dayText, minuteText, viewerZone } from '../../parts/calendar.ts';
 import { plural, shortId } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
@@ -14,36 +13,21 @@ import { EditSchedule, ScheduleForm } from './schedule-form.tsx';
 import { cronWords } from './timetable.ts';
 import { Week } from './week.tsx';
 
-interface Page {
-  readonly schedules: readonly ScheduleSummary[];
-  readonly next_cursor: string | null;
-}
+type Page = ApiResult<'listSchedules'>;
 
 /** The list is sorted by name, so a row stays in its place when its schedule runs. */
 export function SchedulesView({ query }: { readonly query: Filters }) {
   const { call, may } = useBoard();
   const { edit } = query;
   const isNew = 'new' in query && edit === undefined && may('operate') && may('enqueue');
-  const [{ schedules, next_cursor: next }, setList] = useState<Page>({
-    schedules: [],
-    next_cursor: null,
-  });
-  const { error, loading, reload, loadMore, isBusy } = usePages(
-    [],
-    next,
-    async (cursor, signal) => {
-      const page = await call(
-        'listSchedules',
-        { limit: 200, cursor: cursor ?? undefined },
-        { signal },
-      );
-      return () =>
-        setList((was) => ({
-          ...page,
-          schedules: [...(cursor ? was.schedules : []), ...page.schedules],
-        }));
+  const { value, error, loading, reload, loadMore, isBusy } = useResource<Page>([], {
+    async load(signal, cursor, before) {
+      const page = await call('listSchedules', { limit: 200, cursor }, { signal });
+      return { ...page, schedules: [...(before?.schedules ?? []), ...page.schedules] };
     },
-  );
+    next: (page) => page.next_cursor,
+  });
+  const { schedules = [], next_cursor: next = null } = value ?? {};
   useReloads(
     { reload, isBusy },
     ({ type, actor }) => type.startsWith('schedule_') || actor.startsWith('schedule:'),

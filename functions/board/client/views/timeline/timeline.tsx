@@ -1,11 +1,11 @@
-import { useEffect, useState } from 'preact/hooks';
+import { useState } from 'preact/hooks';
 
+import type { ApiResult } from '../../../../../shared/client/connection.ts';
 import type { LogEvent } from '../../../../../shared/history/api.ts';
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
-import { useBoard, useChanges, useLoaded } from '../../hooks.ts';
+import { useBoard, useResource } from '../../hooks.ts';
 import { millis } from '../../parts/format.ts';
 import { Button, Failure } from '../../parts/parts.tsx';
-import { describe } from '../../problem.ts';
 import { axisOf } from './axis.ts';
 import { entriesOf } from './entries.ts';
 import { BarRow, EventRow } from './row.tsx';
@@ -13,22 +13,27 @@ import { BarRow, EventRow } from './row.tsx';
 /** A narrower part of the ruler has no room for its duration. */
 const MIN_LABEL_PERCENT = 11;
 
+type History = ApiResult<'getJobHistory'>;
+
 /** Attempts, steps, waits, signals, children and questions, oldest first. All other events show on demand. */
 export function Timeline({ job }: { readonly job: Job }) {
   const { id } = job;
-  const { call, clock, notify } = useBoard();
+  const { call, clock } = useBoard();
   const now = new Date(clock.value).toISOString();
-  const first = useLoaded('getJobHistory', { id, limit: 200 });
-  const [more, setMore] = useState<readonly LogEvent[]>([]);
-  const [after, setAfter] = useState<string | null>(null);
   const [allEvents, setAllEvents] = useState(false);
-  useEffect(() => setAfter(first.value?.next_after ?? null), [first.value]);
-  useChanges(({ events }) => {
-    const ours = events.filter((event) => event.job_id === id);
-    if (ours.length > 0) setMore((was) => [...was, ...ours]);
+  const history = useResource<History>([id], {
+    async load(signal, after, before) {
+      const page = await call('getJobHistory', { id, limit: 200, after }, { signal });
+      return withEvents(page, before?.events ?? []);
+    },
+    next: (page) => page.next_after,
+    update: (page, change) =>
+      withEvents(
+        page,
+        change.events.filter((event) => event.job_id === id),
+      ),
   });
-  const all = new Map([...(first.value?.events ?? []), ...more].map((event) => [event.id, event]));
-  const events = [...all.values()].toSorted((left, right) => sequence(left) - sequence(right));
+  const events = history.value?.events ?? [];
   const entries = entriesOf(job, events, allEvents);
   const periods = entries
     .filter(({ state }) => state)
@@ -62,7 +67,9 @@ export function Timeline({ job }: { readonly job: Job }) {
           </Button>
         </span>
       </div>
-      {first.error === undefined ? null : <Failure error={first.error} retry={first.reload} />}
+      {history.error === undefined ? null : (
+        <Failure error={history.error} retry={history.reload} />
+      )}
       {job.earlier_attempts && (
         <p class="quiet">Only the last {job.attempts.length} attempts have a bar.</p>
       )}
@@ -96,23 +103,18 @@ export function Timeline({ job }: { readonly job: Job }) {
           </ol>
         </div>
       </div>
-      {after === null ? null : (
-        <Button
-          onClick={() => {
-            void call('getJobHistory', { id, limit: 200, after }).then(
-              (page) => {
-                setMore((was) => [...was, ...page.events]);
-                setAfter(page.next_after);
-              },
-              (error: unknown) => notify(describe(error).what, true),
-            );
-          }}
-        >
-          Load later events
-        </Button>
-      )}
+      {history.value?.next_after && <Button onClick={history.loadMore}>Load later events</Button>}
     </section>
   );
+}
+
+function withEvents(page: History, more: readonly LogEvent[]): History {
+  if (more.length === 0) return page;
+  const all = new Map([...page.events, ...more].map((event) => [event.id, event]));
+  return {
+    ...page,
+    events: [...all.values()].toSorted((left, right) => sequence(left) - sequence(right)),
+  };
 }
 
 function sequence({ id }: LogEvent): number {
