@@ -1,6 +1,7 @@
 import type { ComponentChildren } from 'preact';
 
 import { Icon } from './icon.tsx';
+import { readJson } from './json-text.ts';
 
 /** A labelled input with its hint and its problem. With `options` it is a select, with `rows` a text area. */
 export function Field(props: {
@@ -78,5 +79,39 @@ export function Suggestions({
         <option key={value}>{value}</option>
       ))}
     </datalist>
+  );
+}
+
+/** A text area for JSON that shows a mistake while the person types. */
+export function JsonField(props: {
+  readonly id: string;
+  readonly label: string;
+  readonly value: string;
+  readonly onInput: (text: string) => void;
+  readonly rows?: number;
+  readonly problem?: string | undefined;
+}) {
+  const { id, value } = props;
+  const problem = value.trim() === '' ? props.problem : readJson(value).problem;
+  return (
+    <div class="field">
+      <label for={id}>{props.label}</label>
+      <textarea
+        class="input mono"
+        id={id}
+        name={id}
+        rows={props.rows ?? 10}
+        spellcheck={false}
+        autocapitalize="off"
+        aria-describedby={`${id}-problem`}
+        aria-invalid={problem ? 'true' : 'false'}
+        value={value}
+        onInput={(event: Event) => props.onInput((event.target as HTMLTextAreaElement).value)}
+      />
+      <p class="problem" id={`${id}-problem`} role="status">
+        {problem && <Icon name="errors" />}
+        {problem}
+      </p>
+    </div>
   );
 }

@@ -1,8 +1,8 @@
 import type { Change } from '../../../../../shared/history/api.ts';
 import { useBoard, useLoaded } from '../../hooks.ts';
 import { minuteText } from '../../parts/calendar.ts';
+import { OldAndNew } from '../../parts/form.tsx';
 import { answerText, plural, shortId, words } from '../../parts/format.ts';
-import { OldAndNew } from '../../parts/old-and-new.tsx';
 import { Button, Link } from '../../parts/parts.tsx';
 import { Face } from '../../parts/state.tsx';
 import { jobPath, pathTo, queuePath } from '../../router.ts';
@@ -26,12 +26,8 @@ export function ChangeLine(props: { readonly change: Change; readonly changed: (
         {change.type === 'answered' && change.job_id !== null && <GivenAnswer id={change.job_id} />}
         {fields.map((field) => {
           const texts = describeField(change, field);
-          return isLogged(field) ? (
-            <OldAndNew key={field.name} {...texts} />
-          ) : (
-            <span key={field.name} class="was">
-              {texts.label} <b>changed</b>
-            </span>
+          return (
+            <OldAndNew key={field.name} {...texts} old={isLogged(field) ? texts.old : undefined} />
           );
         })}
         {reason && <small>“{reason}”</small>}

@@ -2,10 +2,11 @@
 import type { Change } from '../../../../../shared/history/api.ts';
 import type { Board } from '../../board-state.ts';
 import { dayText, minuteText } from '../../parts/calendar.ts';
+import { describeValue, type Fields } from '../../parts/form.tsx';
 import { sentence } from '../../parts/format.ts';
 import { Problem } from '../../problem.ts';
-import { SETTINGS, settingText } from '../queue/setting-fields.ts';
-import { SCHEDULE_SETTINGS, settingWords, type SettingName } from '../schedules/draft.ts';
+import { SETTINGS } from '../queue/settings.tsx';
+import { SCHEDULE_FIELDS } from '../schedules/schedule-fields.tsx';
 
 type Field = Change['fields'][number];
 type Values = Readonly<Record<string, unknown>>;
@@ -22,18 +23,9 @@ export function describeField({ type, schedule }: Change, field: Field) {
     old: words(field.old),
     new: words(field.new),
   });
-  if (type === 'configured' && name in SETTINGS) {
-    const setting = SETTINGS[name as keyof typeof SETTINGS];
-    return described(setting.label, (value) =>
-      settingText(setting, value as string | number | null),
-    );
-  }
-  if (schedule && name in SCHEDULE_SETTINGS) {
-    const setting = name as SettingName;
-    return described(SCHEDULE_SETTINGS[setting].label, (value) =>
-      settingWords(setting, plain(value ?? '')),
-    );
-  }
+  const specs: Fields = type === 'configured' ? SETTINGS : schedule ? SCHEDULE_FIELDS : {};
+  const spec = specs[name];
+  if (spec) return described(spec.label, (value) => describeValue(spec, value));
   return name.endsWith('_at')
     ? described('Run at', (at) => `${dayText(plain(at))} ${minuteText(plain(at))}`)
     : described(sentence(name), (value) => plain(value ?? 'None'));

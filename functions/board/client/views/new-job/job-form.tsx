@@ -1,34 +1,28 @@
 import { useRef, useState } from 'preact/hooks';
 
-import type { ApiInput } from '../../../../../shared/client/connection.ts';
+import { orOn, type ApiInput } from '../../../../../shared/client/connection.ts';
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { createIds } from '../../../../../shared/lib/web-ports.ts';
 import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import { nameOfJob } from '../../actions.ts';
 import { useBoard } from '../../hooks.ts';
 import { Choice } from '../../parts/choice.tsx';
-import { Field, ProblemLine, Suggestions } from '../../parts/field.tsx';
+import { Field, JsonField, ProblemLine, Suggestions } from '../../parts/field.tsx';
+import { FormFields, useForm, type Fields, type Form } from '../../parts/form.tsx';
 import { shortId } from '../../parts/format.ts';
-import { NUMBER_FIELDS, PRIORITY_NAMES } from '../../parts/job-options.ts';
-import { JsonField } from '../../parts/json-field.tsx';
+import { JOB_FIELDS, JOB_OPTIONS } from '../../parts/job-options.ts';
 import { jsonText } from '../../parts/json-text.ts';
 import { Answer } from '../../parts/page.tsx';
 import { CopyButton, Link } from '../../parts/parts.tsx';
-import { describe, isRejected } from '../../problem.ts';
+import { TypeField } from '../../parts/type-field.tsx';
+import { Problem } from '../../problem.ts';
 import { jobPath, pathTo } from '../../router.ts';
 import { curlCommand } from '../first-run/snippets.ts';
-import {
-  draftOf,
-  hasUnsafeNumber,
-  NUMBER_OPTIONS,
-  problemsOf,
-  requestOf,
-  type Draft,
-} from './draft.ts';
-import { TypeField } from '../../parts/type-field.tsx';
 
 const WHEN = { '0': 'Now', '600': 'In 10 min', '3600': 'In 1 h', at: 'Other time' };
-const ON_DUPLICATE = { '': 'Keep the other job', replace: 'Replace the other job' };
+const RUN_AT: Fields = { run_at: { label: 'Run at', kind: 'time', required: true } };
+/** These headers tie a job to its trace and its parent. A copy belongs to neither. */
+const UNCOPIED_HEADERS = new Set(['traceparent', 'tracestate', 'parent_id']);
 
 export function JobForm({
   source,
@@ -39,26 +33,21 @@ export function JobForm({
 }) {
   const { overview, mount } = useBoard();
   const queues = overview.value?.queues;
-  const [draft, setDraft] = useState(() => draftOf(source, queue));
-  const [submitted, setSubmitted] = useState(false);
-  const { add, busy, failure } = useAddJob();
-  const problems = problemsOf(draft);
-  const field = (name: string) => ({
-    id: `job-${name}`,
-    value: draft[name] ?? '',
-    problem: submitted ? problems[name] : undefined,
-    onInput: (text: string) => setDraft((was) => ({ ...was, [name]: text })),
+  const [when, setWhen] = useState('0');
+  const add = useAddJob();
+  const toRequest = (values: object) =>
+    ({
+      payload: null,
+      ...values,
+      delay_seconds: Number(when) || undefined,
+    }) as ApiInput<'enqueueJob'>;
+  const form = useForm(when === 'at' ? { ...JOB_FIELDS, ...RUN_AT } : JOB_FIELDS, {
+    prefix: 'job-',
+    initial: source ? toCopy(source) : { queue, priority: 'normal', payload: {} },
+    send: (values) => add(toRequest(values)),
   });
-  const submit = (event: Event): void => {
-    event.preventDefault();
-    setSubmitted(true);
-    const [wrong] = Object.keys(problems);
-    if (wrong === undefined) return void add(requestOf(draft));
-    const input = document.getElementById(`job-${wrong}`);
-    input?.closest('details')?.setAttribute('open', '');
-    input?.focus();
-  };
-  const code = curlCommand(location.origin + mount.api, jsonText(requestOf(draft)));
+  const { field, problem, submit } = form;
+  const code = curlCommand(location.origin + mount.api, jsonText(toRequest(form.values)));
   return (
     <form class="plans" noValidate onSubmit={submit}>
       <div>
@@ -87,16 +76,8 @@ export function JobForm({
           <JsonField {...field('payload')} label="Payload" rows={12} />
           <fieldset class="field">
             <legend>When</legend>
-            <Choice
-              class="presets"
-              label="Start"
-              options={WHEN}
-              value={field('when').value}
-              onChange={field('when').onInput}
-            />
-            {draft['when'] === 'at' && (
-              <Field {...field('at')} label="Run at" input={{ type: 'datetime-local' }} />
-            )}
+            <Choice class="presets" label="Start" options={WHEN} value={when} onChange={setWhen} />
+            {when === 'at' && <Field {...field('run_at')} input={{ type: 'datetime-local' }} />}
           </fieldset>
           <details class="fold">
             <summary>
@@ -106,41 +87,17 @@ export function JobForm({
               </span>
             </summary>
             <div class="pair">
-              <Field {...field('priority')} label="Priority" options={PRIORITY_NAMES} />
-              <Field
-                {...field('ordering_key')}
-                label="Ordering key"
-                hint="Jobs with the same key run one after another."
-              />
-              <Field
-                {...field('dedup_key')}
-                label="Dedup key"
-                hint="Only one job with this key can wait or run."
-              />
-              <Field
-                {...field('on_duplicate')}
-                label="If the key is taken"
-                options={ON_DUPLICATE}
-              />
-              <Field {...field('tags')} label="Tags" rows={3} hint="One per line." />
-              <JsonField {...field('headers')} label="Headers" rows={3} />
-              {NUMBER_OPTIONS.map((name) => (
-                <Field
-                  {...field(name)}
-                  label={NUMBER_FIELDS[name].label}
-                  input={{ inputmode: 'numeric' }}
-                />
-              ))}
+              <FormFields form={form} fields={JOB_OPTIONS} />
             </div>
           </details>
-          {warningsOf(draft, source, queues).map((text) => (
+          {warningsOf(form, source, queues).map((text) => (
             <p key={text} class="note watch">
               {text}
             </p>
           ))}
-          {failure && <ProblemLine>{failure}</ProblemLine>}
+          {problem && <ProblemLine>{problem}</ProblemLine>}
           <div class="send">
-            <button type="submit" class="button primary" aria-disabled={busy}>
+            <button type="submit" class="button primary">
               Add job
             </button>
             <Link class="button plain" to={source ? jobPath(source.id) : pathTo('jobs')}>
@@ -160,46 +117,44 @@ export function JobForm({
   );
 }
 
+function toCopy(source: Job): Readonly<Record<string, unknown>> {
+  const headers = Object.entries(source.headers).filter(([name]) => !UNCOPIED_HEADERS.has(name));
+  return {
+    ...source,
+    headers: headers.length > 0 ? Object.fromEntries(headers) : null,
+    run_at: null,
+  };
+}
+
 /** All requests of a form have the same job id. So a double click, or a second try after a lost answer, adds one job. */
 function useAddJob() {
   const { call, clock, go, notify } = useBoard();
   const id = useRef<string | null>(null);
-  const [busy, setBusy] = useState(false);
-  const [failure, setFailure] = useState('');
-  const add = async (request: ApiInput<'enqueueJob'>): Promise<void> => {
-    if (busy) return;
-    id.current ??= createIds({ now: () => clock.peek() }).uuidv7();
-    setBusy(true);
-    try {
-      const added = await call('enqueueJob', { ...request, id: id.current });
-      if (added.outcome !== 'duplicate') {
-        notify('Job added.');
-        return go(jobPath(added.id), 'replace');
-      }
-      setFailure(
+  return async (request: ApiInput<'enqueueJob'>): Promise<void> => {
+    const ours = (id.current ??= createIds({ now: () => clock.peek() }).uuidv7());
+    const added = await orOn(
+      'job_id_conflict',
+      undefined,
+      call('enqueueJob', { ...request, id: ours }),
+    );
+    if (!added)
+      throw new Problem(`Job ${shortId(ours)} was already added, without your latest changes.`);
+    if (added.outcome === 'duplicate')
+      throw new Problem(
         `Not added: job ${shortId(added.id)} has the same dedup key. Change the key under “More options”.`,
       );
-    } catch (error) {
-      const { what, remedy } = describe(error);
-      const exists = isRejected(error, 'job_id_conflict');
-      setFailure(
-        exists
-          ? `Job ${shortId(id.current)} was already added, without your latest changes.`
-          : `${what} ${remedy}`,
-      );
-    }
-    setBusy(false);
+    notify('Job added.');
+    go(jobPath(added.id), 'replace');
   };
-  return { add, busy, failure };
 }
 
-function warningsOf(draft: Draft, source?: Job, queues?: readonly QueueOverview[]): string[] {
-  const name = draft['queue']?.trim();
+function warningsOf(form: Form, source?: Job, queues?: readonly QueueOverview[]): string[] {
+  const name = form.text('queue').trim();
   const queue = queues?.find((one) => one.name === name);
   const isBlocked =
     (source?.dead ?? source?.escalated)?.blocks_ordering_key &&
     name === source?.queue &&
-    draft['ordering_key'] === source?.ordering_key;
+    form.text('ordering_key') === source?.ordering_key;
   return [
     hasUnsafeNumber(source?.payload) &&
       'The original has a very large number, which may be rounded here. Check it, and put it in quotes.',
@@ -208,4 +163,10 @@ function warningsOf(draft: Draft, source?: Job, queues?: readonly QueueOverview[
     isBlocked &&
       'The original blocks this ordering key. The copy waits until the original is finished or discarded.',
   ].flatMap((text) => text || []);
+}
+
+/** A job that was added in SQL can have a number that is too large for JavaScript. The API then returns it rounded. */
+function hasUnsafeNumber(value: unknown): boolean {
+  if (typeof value === 'number') return Math.abs(value) > Number.MAX_SAFE_INTEGER;
+  return typeof value === 'object' && value !== null && Object.values(value).some(hasUnsafeNumber);
 }

@@ -1,28 +1,86 @@
-import { useState } from 'preact/hooks';
-
-import type { QueueDocument } from '../../../../../shared/queues/schemas.ts';
+import type { QueueDocument, QueueSettings } from '../../../../../shared/queues/schemas.ts';
 import { useBoard } from '../../hooks.ts';
 import { ProblemLine } from '../../parts/field.tsx';
-import { plural } from '../../parts/format.ts';
-import { OldAndNew } from '../../parts/old-and-new.tsx';
-import { Button } from '../../parts/parts.tsx';
-import { useSubmit } from '../../parts/use-submit.ts';
-import { describe } from '../../problem.ts';
 import {
-  inputText,
-  labelWithUnit,
-  parseSetting,
-  ruleOf,
-  SETTINGS,
-  settingText,
-  type SettingName,
-} from './setting-fields.ts';
+  describeValue,
+  FormChanges,
+  UNITS,
+  useForm,
+  type FieldSpec,
+  type Form,
+} from '../../parts/form.tsx';
+import { plural } from '../../parts/format.ts';
+import { Button } from '../../parts/parts.tsx';
 
-const NAMES = Object.keys(SETTINGS) as SettingName[];
+/** The settings that people change most often come first. */
+export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
+  concurrency_limit: {
+    label: 'Jobs at once',
+    hint: 'All workers together',
+    none: 'no limit',
+    kind: 'number',
+  },
+  rate_limit: { label: 'Starts per interval', none: 'no limit', kind: 'number' },
+  rate_interval_ms: { label: 'Interval', unitMs: 1, required: true },
+  max_attempts: {
+    label: 'Attempts',
+    hint: 'For jobs that are added from now on',
+    kind: 'number',
+    required: true,
+  },
+  backoff_base_ms: {
+    label: 'First retry within',
+    hint: 'Then longer each time',
+    unitMs: 1,
+    required: true,
+  },
+  lease_seconds: {
+    label: 'Lease',
+    hint: 'A worker must report this often',
+    unitMs: UNITS.s,
+    required: true,
+  },
+  retention_days: { label: 'Keep finished jobs for', unitMs: UNITS.d, required: true },
+  max_run_seconds: { label: 'Longest attempt', unitMs: UNITS.s, required: true },
+  max_unknown_attempts: {
+    label: 'Attempts for unclassified errors',
+    none: 'the same',
+    kind: 'number',
+  },
+  backoff_cap_ms: { label: 'Longest wait for a retry', unitMs: 1, required: true },
+  retry_budget_seconds: { label: 'Stop retrying after', unitMs: UNITS.s, required: true },
+  on_exhausted: {
+    label: 'A job that keeps failing',
+    options: { dead: 'is dead', escalate: 'needs a person' },
+  },
+  escalate_after: { label: 'Failures until it needs a person', kind: 'number', required: true },
+  key_concurrency: {
+    label: 'Open jobs per ordering key',
+    hint: '1 keeps strict order',
+    kind: 'number',
+    required: true,
+  },
+  key_rate_limit: { label: 'Starts per key and interval', none: 'no limit', kind: 'number' },
+  key_rate_interval_ms: { label: 'Interval per key', unitMs: 1, required: true },
+  on_dead: {
+    label: 'After a dead job, the key’s next job',
+    options: { block: 'waits', continue: 'runs' },
+  },
+  weight: {
+    label: 'Weight',
+    hint: 'A higher weight gets more turns',
+    kind: 'number',
+    required: true,
+  },
+  max_snoozes: { label: 'Snoozes per job', kind: 'number', required: true },
+  delivery: { label: 'Delivery', options: { handler: 'handler', pull: 'pull', push: 'push' } },
+  target_url: { label: 'URL for push', none: 'none' },
+};
+
 /** The others are behind "More settings". */
 const COMMON_SETTINGS = 7;
 
-/** The settings of a queue. It sends only what the person has changed, so a colleague's other changes stay. */
+/** The settings of a queue. */
 export function Settings({
   queue,
   onSaved,
@@ -31,57 +89,31 @@ export function Settings({
   readonly onSaved: () => void;
 }) {
   const { call, notify } = useBoard();
-  const [typed, setTyped] = useState<Partial<Record<SettingName, string>>>({});
-  const [problem, setProblem] = useState('');
-  const textOf = (name: SettingName): string =>
-    typed[name] ?? inputText(SETTINGS[name], queue[name]);
-  const changes = NAMES.map((name) => ({
-    name,
-    setting: SETTINGS[name],
-    value: parseSetting(SETTINGS[name], textOf(name)),
-  })).filter(({ name, value }) => value !== queue[name]);
   const reset = (): void => {
-    setTyped({});
-    setProblem('');
+    form.reset();
     document.getElementById('settings-title')?.focus({ preventScroll: true }); // the buttons disappear
   };
-  const { submit } = useSubmit(async () => {
-    if (changes.length === 0) return;
-    const wrong = changes.find(({ value }) => value === undefined);
-    if (wrong) {
-      setProblem(`${wrong.setting.label}: ${ruleOf(wrong.setting)}`);
-      document.getElementById(wrong.name)?.focus();
-      return;
-    }
-    try {
-      await call('putQueue', {
-        ...Object.fromEntries(changes.map(({ name, value }) => [name, value])),
-        queue: queue.name,
-      });
+  const form: Form = useForm(SETTINGS, {
+    prefix: '',
+    saved: queue,
+    async send(values) {
+      if (changes.length === 0) return;
+      await call('putQueue', { ...values, queue: queue.name });
       notify(`${queue.name} saved. The change is in History.`);
       onSaved();
       reset();
-    } catch (error) {
-      // The server names a setting as the API does.
-      setProblem(
-        changes.reduce(
-          (text, { name, setting }) => text.replace(name, labelWithUnit(setting)),
-          describe(error).what,
-        ),
-      );
-    }
+    },
   });
-  const rows = NAMES.map((name) => (
-    <Row
-      key={name}
-      name={name}
-      queue={queue}
-      text={textOf(name)}
-      onInput={(text) => {
-        setTyped((was) => ({ ...was, [name]: text }));
-        setProblem('');
-      }}
-    />
+  const { changes, wrong, submit } = form;
+  // The server names a setting as the API does, and its numbers are in the unit of the API.
+  const problem = wrong
+    ? `${wrong.spec.label}: ${wrong.problem}`
+    : changes.reduce(
+        (text, { name, spec }) => text.replace(name, labelWithUnit(spec)),
+        form.problem,
+      );
+  const rows = (Object.keys(SETTINGS) as (keyof QueueSettings)[]).map((name) => (
+    <Row key={name} name={name} queue={queue} form={form} />
   ));
   return (
     <form class="settings" aria-labelledby="settings-title" onSubmit={submit}>
@@ -98,14 +130,7 @@ export function Settings({
       {changes.length > 0 && (
         <div class="unsaved">
           <div class="said" aria-live="polite">
-            {changes.map(({ name, setting, value }) => (
-              <OldAndNew
-                key={name}
-                label={setting.label}
-                old={settingText(setting, queue[name])}
-                new={value === undefined ? '?' : settingText(setting, value)}
-              />
-            ))}
+            <FormChanges form={form} />
             {problem === '' ? null : <ProblemLine>{problem}</ProblemLine>}
           </div>
           <div class="send">
@@ -122,28 +147,33 @@ export function Settings({
   );
 }
 
+function labelWithUnit({ label, unitMs }: FieldSpec): string {
+  const unit = Object.entries(UNITS).find(([, size]) => size === unitMs);
+  return unit ? `${label} (in ${unit[0]})` : label;
+}
+
 function Row(props: {
-  readonly name: SettingName;
+  readonly name: keyof QueueSettings;
   readonly queue: QueueDocument;
-  readonly text: string;
-  readonly onInput: (text: string) => void;
+  readonly form: Form;
 }) {
-  const { name, text } = props;
+  const { name, form } = props;
+  const text = form.text(name);
   const setting = SETTINGS[name];
   const { label, hint, options } = setting;
   if (!useBoard().may('operate'))
     return (
       <li>
         <span>{label}</span>
-        <span>{settingText(setting, props.queue[name])}</span>
+        <span>{describeValue(setting, props.queue[name])}</span>
       </li>
     );
   const shared = {
     id: name,
-    class: setting.isText ? 'input wide' : 'input',
+    class: name === 'target_url' ? 'input wide' : 'input',
     value: text,
-    'aria-invalid': parseSetting(setting, text) === undefined,
-    onInput: (event: Event) => props.onInput((event.target as HTMLInputElement).value),
+    'aria-invalid': form.changes.some((change) => change.name === name && change.problem),
+    onInput: (event: Event) => form.set(name, (event.target as HTMLInputElement).value),
   };
   return (
     <li>

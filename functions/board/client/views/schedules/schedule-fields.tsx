@@ -2,11 +2,31 @@ import { cronProblem, zoneProblem } from '../../../../../shared/schedules/slots.
 import { useBoard } from '../../hooks.ts';
 import { dayText, minuteText, viewerZone } from '../../parts/calendar.ts';
 import { Choice } from '../../parts/choice.tsx';
-import { Field, Suggestions } from '../../parts/field.tsx';
-import { JsonField } from '../../parts/json-field.tsx';
-import { MORE_SETTINGS, SCHEDULE_SETTINGS, type SettingName } from './draft.ts';
+import { Field, JsonField, Suggestions } from '../../parts/field.tsx';
+import { FormFields, type Fields, type Form } from '../../parts/form.tsx';
+import { JOB_FIELDS, JOB_OPTIONS } from '../../parts/job-options.ts';
 import { cronWords, nextRuns } from './timetable.ts';
 import { TypeField } from '../../parts/type-field.tsx';
+
+const MORE_FIELDS: Fields = {
+  overlap: {
+    label: 'If the last job still runs',
+    options: { allow: 'Run anyway', skip: 'Skip this run' },
+  },
+  missed: {
+    label: 'Missed runs',
+    options: { latest: 'Run the latest', all: 'Run all', skip: 'Skip them' },
+  },
+  missed_limit: { label: 'Most runs to catch up', kind: 'number' },
+  ...JOB_OPTIONS,
+};
+
+export const SCHEDULE_FIELDS: Fields = {
+  cron: { label: 'When', words: cronWords },
+  time_zone: { label: 'Time zone' },
+  ...JOB_FIELDS,
+  ...MORE_FIELDS,
+};
 
 const PRESETS = {
   '0 * * * *': 'Hourly',
@@ -15,24 +35,10 @@ const PRESETS = {
   '30 7 * * 1': 'Weekly',
 };
 
-export function ScheduleFields(props: {
-  readonly text: (name: SettingName) => string;
-  readonly edit: (name: SettingName, text: string) => void;
-}) {
+export function ScheduleFields({ form }: { readonly form: Form }) {
   const { may, overview } = useBoard();
   const disabled = !may('operate');
-  const field = (name: SettingName, input: object = {}) => {
-    const { label, options, kind } = SCHEDULE_SETTINGS[name];
-    return {
-      id: `schedule-${name}`,
-      label,
-      options,
-      rows: kind === 'list' ? 3 : 1,
-      value: props.text(name),
-      onInput: (text: string) => props.edit(name, text),
-      input: { spellcheck: false, ...(kind === 'number' && { type: 'number' }), ...input },
-    };
-  };
+  const { field } = form;
   const code = { class: 'input mono', required: true };
   return (
     <fieldset class="schedule-fields" disabled={disabled}>
@@ -42,11 +48,11 @@ export function ScheduleFields(props: {
           label="Common times"
           class="presets"
           options={PRESETS}
-          value={props.text('cron')}
-          onChange={(cron) => props.edit('cron', cron)}
+          value={form.text('cron')}
+          onChange={(cron) => form.set('cron', cron)}
         />
       )}
-      <Preview cron={props.text('cron')} timeZone={props.text('time_zone')} />
+      <Preview cron={form.text('cron')} timeZone={form.text('time_zone')} />
       <div class="pair">
         <Field {...field('time_zone', { list: 'zones', required: true })} />
         <Field {...field('queue', { list: 'queues' })} />
@@ -58,9 +64,7 @@ export function ScheduleFields(props: {
       <details class="fold">
         <summary>More options</summary>
         <div class="pair">
-          {(Object.keys(MORE_SETTINGS) as SettingName[]).map((name) => (
-            <Field key={name} {...field(name)} />
-          ))}
+          <FormFields form={form} fields={MORE_FIELDS} />
         </div>
       </details>
     </fieldset>

@@ -5,22 +5,13 @@ import type { ScheduleAnswer } from '../../../../../shared/schedules/api.ts';
 import { useBoard, useChanges, useLoaded } from '../../hooks.ts';
 import { viewerZone } from '../../parts/calendar.ts';
 import { Field, ProblemLine } from '../../parts/field.tsx';
+import { FormChanges, useForm } from '../../parts/form.tsx';
 import { Icon } from '../../parts/icon.tsx';
-import { OldAndNew } from '../../parts/old-and-new.tsx';
 import { Button, Failure, Link, Loading } from '../../parts/parts.tsx';
-import { useSubmit } from '../../parts/use-submit.ts';
 import { Problem, type Call } from '../../problem.ts';
 import { pathTo } from '../../router.ts';
-import {
-  requestOf,
-  SCHEDULE_SETTINGS,
-  settingWords,
-  textOf,
-  type Draft,
-  type SettingName,
-} from './draft.ts';
 import { askDelete, askRun, askSwitch } from './schedule-actions.ts';
-import { ScheduleFields } from './schedule-fields.tsx';
+import { SCHEDULE_FIELDS, ScheduleFields } from './schedule-fields.tsx';
 
 interface Props {
   /** Missing for a new schedule. */
@@ -42,27 +33,24 @@ export function EditSchedule({ name, changed }: Props & { readonly name: string 
   );
 }
 
-/** Sends only what the person has edited, so all other settings stay, even if a colleague changes them meanwhile. */
 export function ScheduleForm({ schedule, changed }: Props) {
   const board = useBoard();
   const [name, setName] = useState(schedule?.name ?? '');
-  const [draft, setDraft] = useState<Draft>(
-    schedule
-      ? {}
-      : { cron: '30 7 * * *', time_zone: viewerZone(), payload: '{}', priority: 'normal' },
-  );
-  const saved = (key: SettingName): string => (schedule ? textOf(schedule, key) : '');
-  const edits = (Object.entries(draft) as [SettingName, string][]).filter(
-    ([key, text]) => text !== saved(key),
-  );
-  const { problem, submit } = useSubmit(async () => {
-    if (!schedule) await create(board.call, name.trim(), requestOf(edits));
-    else if (edits.length > 0) await board.call('editSchedule', { ...requestOf(edits), name });
-    board.notify(`${name} saved.`);
-    board.go(pathTo('schedules'));
-    document.querySelector('h1')?.focus();
-    changed();
+  const form = useForm(SCHEDULE_FIELDS, {
+    prefix: 'schedule-',
+    saved: schedule,
+    initial: { cron: '30 7 * * *', time_zone: viewerZone(), payload: {}, priority: 'normal' },
+    async send(values) {
+      if (!schedule) await create(board.call, name.trim(), { payload: null, ...values });
+      else if (Object.keys(values).length > 0)
+        await board.call('editSchedule', { ...values, name });
+      board.notify(`${name} saved.`);
+      board.go(pathTo('schedules'));
+      document.querySelector('h1')?.focus();
+      changed();
+    },
   });
+  const { problem, submit } = form;
   return (
     <form class="edit drawer" aria-labelledby="edit-title" onSubmit={submit}>
       <FormHead schedule={schedule} changed={changed} />
@@ -82,15 +70,10 @@ export function ScheduleForm({ schedule, changed }: Props) {
           input={{ required: true, pattern: '.*\\S.*', placeholder: 'For example: daily-export' }}
         />
       )}
-      <ScheduleFields
-        text={(key) => draft[key] ?? saved(key)}
-        edit={(key, text) => setDraft((was) => ({ ...was, [key]: text }))}
-      />
-      {schedule && edits.length > 0 && (
+      <ScheduleFields form={form} />
+      {schedule && form.changes.length > 0 && (
         <p class="said">
-          {edits.map(([key, text]) => (
-            <Edit key={key} name={key} old={saved(key)} new={text} />
-          ))}
+          <FormChanges form={form} />
         </p>
       )}
       {board.may('operate') && (
@@ -154,23 +137,5 @@ function FormHead({ schedule, changed }: Props) {
         </div>
       )}
     </div>
-  );
-}
-
-/** A changed setting of a schedule. */
-function Edit(props: { readonly name: SettingName; readonly old: string; readonly new: string }) {
-  const { label, kind } = SCHEDULE_SETTINGS[props.name];
-  if (kind === 'json')
-    return (
-      <span class="was">
-        {label} <b>changed</b>
-      </span>
-    );
-  return (
-    <OldAndNew
-      label={label}
-      old={settingWords(props.name, props.old)}
-      new={settingWords(props.name, props.new)}
-    />
   );
 }

@@ -1,0 +1,219 @@
+/**
+ * The forms of jobs, schedules and queues. A table describes the fields by their names in the API: how a value reads, and how a
+ * text becomes a value. A form stores only the texts that the person has changed, and sends only those. All other fields show the
+ * newest saved value, so a colleague's change of another field stays.
+ */
+import { useRef, useState } from 'preact/hooks';
+
+import { describe } from '../problem.ts';
+import { Field, JsonField } from './field.tsx';
+import { jsonText, readJson, type ReadJson } from './json-text.ts';
+
+export interface FieldSpec {
+  readonly label: string;
+  readonly hint?: string;
+  /** Default: a text without spaces at its ends. A `key` keeps them. A `list` has one text per line. */
+  readonly kind?: 'number' | 'json' | 'list' | 'key' | 'time';
+  /** For a duration: the milliseconds in one unit of the API's number. */
+  readonly unitMs?: number;
+  /** Labels by value. */
+  readonly options?: Readonly<Record<string, string>>;
+  readonly required?: boolean;
+  /** What an empty field means. Default: "Default". */
+  readonly none?: string;
+  /** Puts a text into words for people. */
+  readonly words?: (text: string) => string;
+}
+
+export type Fields = Readonly<Record<string, FieldSpec>>;
+type Values = Readonly<Record<string, unknown>>;
+
+export const UNITS = { d: 86_400_000, h: 3_600_000, min: 60_000, s: 1000, ms: 1 };
+
+export type Form = ReturnType<typeof useForm>;
+
+/**
+ * @param options.prefix starts the ids of the inputs
+ * @param options.saved the values on the server; missing if the form creates something
+ * @param options.initial the values with which such a form starts
+ * @param options.send gets the changed values. An emptied field is null
+ */
+export function useForm(
+  fields: Fields,
+  {
+    prefix,
+    saved,
+    initial,
+    send,
+  }: {
+    readonly prefix: string;
+    readonly saved?: Values | undefined;
+    readonly initial?: Values;
+    readonly send: (values: Values) => Promise<void>;
+  },
+) {
+  const [typed, setTyped] = useState<Readonly<Record<string, string | undefined>>>({});
+  const [submitted, setSubmitted] = useState(false);
+  const getSpec = (name: string): FieldSpec => fields[name] ?? { label: name };
+  const startText = (name: string): string => toText(getSpec(name), (saved ?? initial)?.[name]);
+  const text = (name: string): string => typed[name] ?? startText(name);
+  const changes = Object.entries(fields)
+    .filter(([name]) => !saved || typed[name] !== undefined)
+    .map(([name, spec]) => ({
+      name,
+      spec,
+      old: saved?.[name] ?? null,
+      ...parseText(spec, text(name)),
+    }))
+    .filter(({ value, old }) => JSON.stringify(value) !== JSON.stringify(old));
+  const values = Object.fromEntries(changes.map(({ name, value }) => [name, value]));
+  const wrong = changes.find((change) => change.problem);
+  const { problem, submit } = useSubmit(async () => {
+    setSubmitted(true);
+    if (wrong === undefined) return await send(values);
+    const input = document.getElementById(prefix + wrong.name);
+    input?.closest('details')?.setAttribute('open', '');
+    input?.focus();
+  });
+  const set = (name: string, next: string): void => {
+    setTyped((was) => ({ ...was, [name]: next === startText(name) ? undefined : next }));
+    setSubmitted(false);
+  };
+  return {
+    changes,
+    values,
+    text,
+    set,
+    submit,
+    /** The first field with a mistake, and why the server has rejected the values. The next input clears both. */
+    wrong: submitted ? wrong : undefined,
+    problem: submitted ? problem : '',
+    reset: (): void => setTyped({}),
+    /** The properties of a `Field`. */
+    field: (name: string, input: object = {}) => {
+      const { label, hint, kind, options } = getSpec(name);
+      return {
+        id: prefix + name,
+        label,
+        hint,
+        options,
+        rows: kind === 'list' || kind === 'json' ? 3 : 1,
+        value: text(name),
+        problem: submitted ? changes.find((change) => change.name === name)?.problem : undefined,
+        onInput: (next: string) => set(name, next),
+        input: { spellcheck: false, ...(kind === 'number' && { inputmode: 'numeric' }), ...input },
+      };
+    },
+  };
+}
+
+/** Submits a form once at a time. `problem` says why the last try failed. */
+export function useSubmit(send: () => Promise<void>): {
+  readonly problem: string;
+  readonly submit: (event: Event) => void;
+} {
+  const busy = useRef(false);
+  const [problem, setProblem] = useState('');
+  const submit = (event: Event): void => {
+    event.preventDefault();
+    if (busy.current) return;
+    busy.current = true;
+    setProblem('');
+    void send()
+      .catch((error: unknown) => setProblem(describe(error).what))
+      .finally(() => (busy.current = false));
+  };
+  return { problem, submit };
+}
+
+/** A value for an input. A duration gets the largest unit in which it is exact. */
+function toText({ kind, unitMs, required }: FieldSpec, value: unknown): string {
+  if (kind === 'json' && (required || value)) return jsonText(value);
+  if (Array.isArray(value)) return value.join('\n');
+  if (typeof value !== 'number') return typeof value === 'string' ? value : '';
+  if (unitMs === undefined) return String(value);
+  const ms = value * unitMs;
+  const [unit, size] = Object.entries(UNITS).find(([, each]) => ms >= each && ms % each === 0) ?? [
+    's',
+    1,
+  ];
+  return `${ms / size} ${unit}`;
+}
+
+/** The value for the API. The server checks the range. */
+function parseText({ kind, unitMs, required }: FieldSpec, input: string): ReadJson {
+  const text = input.trim();
+  if (text === '' && !required) return { value: null };
+  if (unitMs !== undefined) {
+    const [, amount, unit] = /^(\d+(?:\.\d+)?) *(d|h|min|s|ms)$/.exec(text) ?? [];
+    const value = Math.round(Number(amount) * UNITS[unit as keyof typeof UNITS]) / unitMs;
+    if (Number.isInteger(value)) return { value };
+    return {
+      problem:
+        unitMs === UNITS.d
+          ? 'Enter whole days, such as 30 d.'
+          : 'Enter a time, such as 30 s, 5 min or 2 h.',
+    };
+  }
+  if (kind === 'number')
+    return /^\d{1,15}$/.test(text) ? { value: Number(text) } : { problem: 'Enter a whole number.' };
+  if (kind === 'time')
+    return Date.parse(text)
+      ? { value: new Date(text).toISOString() }
+      : { problem: 'Enter a time.' };
+  if (kind === 'json') return readJson(input);
+  if (kind === 'list') return { value: input.split('\n').filter(Boolean) };
+  return text === ''
+    ? { problem: 'This field is required.' }
+    : { value: kind === 'key' ? input : text };
+}
+
+export function describeValue(spec: FieldSpec, value: unknown): string {
+  const text = toText(spec, value);
+  return spec.words?.(text) ?? spec.options?.[text] ?? (text || (spec.none ?? 'Default'));
+}
+
+/** The inputs of some fields of a form. */
+export function FormFields({ form, fields }: { readonly form: Form; readonly fields: Fields }) {
+  return (
+    <>
+      {Object.entries(fields).map(([name, { kind }]) =>
+        kind === 'json' ? (
+          <JsonField key={name} {...form.field(name)} />
+        ) : (
+          <Field key={name} {...form.field(name)} />
+        ),
+      )}
+    </>
+  );
+}
+
+/** What a form will change. */
+export function FormChanges({ form }: { readonly form: Form }) {
+  return (
+    <>
+      {form.changes.map(({ name, spec, old, value, problem }) => (
+        <OldAndNew
+          key={name}
+          label={spec.label}
+          old={spec.kind === 'json' ? undefined : describeValue(spec, old)}
+          new={problem ? '?' : describeValue(spec, value)}
+        />
+      ))}
+    </>
+  );
+}
+
+/** A changed value, as in "Jobs at once 8 → 12". Without `old`, it only says that the value has changed. */
+export function OldAndNew(props: {
+  readonly label: string;
+  readonly old: string | undefined;
+  readonly new: string;
+}) {
+  return (
+    <span class="was">
+      {props.label} {props.old !== undefined && <span>{props.old} →</span>}{' '}
+      <b>{props.old === undefined ? 'changed' : props.new}</b>
+    </span>
+  );
+}
