@@ -32,7 +32,7 @@ withBrowser('a board that is not alone', () => {
 
   async function send(method: 'POST' | 'PUT' | 'PATCH', path: string, body: object) {
     const response = await app.leasehold.call(method, path, { body });
-    expect(response.status).toBeLessThan(300);
+    expect(response.status, JSON.stringify(response.body)).toBeLessThan(300);
     return response.body;
   }
 
@@ -125,7 +125,13 @@ withBrowser('a board that is not alone', () => {
       path: '/v1/schedules/shared',
       method: 'PATCH',
       mine: ['Schema version', 'schema_version'],
-      create: { cron: '0 3 * * *', queue: 'shared', type: 'shared.job', payload: {} },
+      create: {
+        cron: '0 3 * * *',
+        time_zone: 'UTC',
+        queue: 'shared',
+        type: 'shared.job',
+        payload: {},
+      },
     },
   ] as const)(
     'O.10 $form keeps what a colleague has changed, even in a field that the person has touched',
