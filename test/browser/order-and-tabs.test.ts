@@ -153,6 +153,13 @@ withBrowser('a board that is not alone', () => {
     },
   );
 
+  test('O.4 a job can be added by hand, although the browser makes no UUIDs over plain http', async () => {
+    await page.goto('/ops/new-job?queue=shared');
+    await page.getByLabel('Job type').fill('by.hand');
+    await page.getByRole('button', { name: 'Add job' }).click();
+    await page.getByText('Job added.').waitFor();
+  });
+
   test('ten tabs share one stream, so the app still answers, and all stay live when the leader closes', async () => {
     const tabs = [page];
     await page.goto('/ops/history?view=events&queue=tabs');

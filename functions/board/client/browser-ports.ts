@@ -10,6 +10,9 @@ export function newClaimId(): string {
   );
 }
 
+// The client makes job ids and idempotency keys with it.
+if (!('randomUUID' in crypto)) Object.assign(crypto, { randomUUID: newClaimId });
+
 /** Resolves after this time, or as soon as the signal fires. */
 export function wait(ms: number, signal?: AbortSignal): Promise<void> {
   return new Promise((resolve) => {

@@ -2,7 +2,6 @@
 import type { LogEvent } from '../../../shared/history/api.ts';
 import { dayText, minuteText } from './parts/calendar.ts';
 import { words } from './parts/format.ts';
-import { dayText, minuteText } from './parts/calendar.ts';
 
 export type Tone = 'plain' | 'good' | 'bad' | 'warn' | 'active';
 
