@@ -1,12 +1,12 @@
 /** The server side of the board: one HTML page, its script and style, and the session. The script is in client/. */
 import { html } from 'hono/html';
 
+import { placeOf } from '../../shared/lib/board-pages.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { AT_ROOT } from '../http/mount.ts';
 import type { HttpDeps, Route, RouteContext } from '../http/route.ts';
 import { BOARD_FILES } from './built-files.ts';
 import { boardPage, countPathParts, toAssetAddress } from './page.ts';
-import { placeOf } from './places.ts';
 import { signIn, signInPage, signOut } from './sign-in.ts';
 
 /**

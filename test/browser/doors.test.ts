@@ -48,7 +48,7 @@ withBrowser('doors of the board', () => {
     await context.clearCookies();
     await page.getByRole('link', { name: 'Schedules' }).click();
     await page.waitForURL(/\/board\/sign-in\?next=/);
-    expect(new URL(page.url()).searchParams.get('next')).toBe('/board/schedules');
+    expect(new URL(page.url()).searchParams.get('next')).toBe('./schedules');
     await close();
   });
 

@@ -3,9 +3,16 @@
  * shows the same view.
  */
 
-import type { Filters, Page } from '../places.ts';
+import type { Filters, Page } from '../../../shared/lib/board-pages.ts';
 
-export { PAGE_NAMES, PAGES, placeOf, type Filters, type Page, type Place } from '../places.ts';
+export {
+  PAGE_NAMES,
+  PAGES,
+  placeOf,
+  type Filters,
+  type Page,
+  type Place,
+} from '../../../shared/lib/board-pages.ts';
 
 export type Query = Readonly<Record<string, string | undefined>>;
 
