@@ -44,6 +44,7 @@ export function describeWait(
       return 'The workers are busy with other jobs';
     case 'no_worker':
       return `No job${job ? ' of its queue' : ''} has started for ${roughly(nowMs - Date.parse(since ?? ''))}`;
+    case 'worker':
     default:
       return 'Waiting for a worker';
   }

@@ -6,6 +6,7 @@ export const PAGE_NAMES = {
   jobs: 'Jobs',
   'needs-a-person': 'Needs a person',
   schedules: 'Schedules',
+  workers: 'Workers',
   outbox: 'Outbox',
   history: 'History',
   'new-job': 'New job',

@@ -231,7 +231,7 @@ const LIST_WORKERS = `with found as (
     (select jsonb_agg(f) from (
       select * from found where worker <> '' order by running > 0 desc, last_at desc, worker limit $2::int
     ) f) as workers,
-    (select jsonb_agg(f) from (
+    (select jsonb_agg(to_jsonb(f) - 'worker') from (
       select * from found where worker = '' and version <> '' order by first_at desc, version limit $2::int
     ) f) as versions`;
 
@@ -245,10 +245,10 @@ type WorkerRow = Record<'worker' | 'version' | 'first_at' | 'last_at', string> &
  */
 export async function listWorkers(sql: Sql, queues?: readonly string[]) {
   const [row] = await sql.query<
-    { at: string; gap: string | null; count: number } & Record<
-      'workers' | 'versions',
-      WorkerRow[] | null
-    >
+    { at: string; gap: string | null; count: number } & {
+      workers: WorkerRow[] | null;
+      versions: Omit<WorkerRow, 'worker'>[] | null;
+    }
   >(LIST_WORKERS, [queues === undefined ? null : JSON.stringify(queues), MAX_STATS_GROUPS]);
   if (row === undefined) throw new TypeError('leasehold.list_workers returned no row');
   const workers = (row.workers ?? []).map(({ worker, version, ...rest }) => ({
@@ -261,7 +261,7 @@ export async function listWorkers(sql: Sql, queues?: readonly string[]) {
     complete_until: row.gap === null ? null : new Date(row.gap).toISOString(),
     workers,
     left_out: row.count - workers.length,
-    versions: (row.versions ?? []).map(({ worker: _, ...version }) => version),
+    versions: row.versions ?? [],
   };
 }
 

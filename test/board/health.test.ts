@@ -3,8 +3,8 @@ import { describe, expect, test } from 'vitest';
 import { describeEvent } from '../../functions/board/client/describe-event.ts';
 import {
   byNeed,
+  hasFinishedLately,
   healthOf,
-  isIdle,
   LATE_SECONDS,
   total,
   withSwitches,
@@ -33,6 +33,8 @@ describe('the health of a queue', () => {
     ['well', queue(null)],
     ['well', queue(LATE_SECONDS - 1)],
     ['dead', queue(LATE_SECONDS, { dead: count(1) })],
+    ['stalled', queue(120, { dead: count(1), wait_reason: { cause: 'no_worker' } })],
+    ['well', queue(120, { wait_reason: { cause: 'busy' } })],
     ['person', queue(1, { escalated: count(1) })],
     ['circuit_open', queue(1, { push_resume_at: '2030-05-17T12:01:00Z' })],
     ['late', queue(LATE_SECONDS)],
@@ -47,8 +49,8 @@ describe('the health of a queue', () => {
       step_seconds: 60,
       parts: [{ name: 'emails', done: [0, 0, 11, 0] }],
     } as Stats;
-    expect(isIdle(queue(null), hour, NOW)).toBe(false);
-    expect(isIdle(queue(null), hour, NOW + 5 * 60_000)).toBe(true);
+    expect(hasFinishedLately(queue(null), hour, NOW)).toBe(true);
+    expect(hasFinishedLately(queue(null), hour, NOW + 5 * 60_000)).toBe(false);
   });
 
   test('queues are sorted by need, then by a long wait, then by name', () => {

@@ -20,6 +20,7 @@ import { Palette } from './views/palette/palette.tsx';
 import { PeopleView } from './views/people/people.tsx';
 import { QueueView } from './views/queue/queue.tsx';
 import { SchedulesView } from './views/schedules/schedules.tsx';
+import { WorkersView } from './views/workers/workers.tsx';
 
 export function App({ board }: { readonly board: Board }) {
   return (
@@ -71,6 +72,7 @@ const VIEWS: Readonly<Record<Page, typeof JobsView>> = {
   jobs: JobsView,
   'needs-a-person': PeopleView,
   schedules: SchedulesView,
+  workers: WorkersView,
   outbox: OutboxView,
   history: HistoryView,
   'new-job': NewJobView,

@@ -9,7 +9,7 @@ import { toHref, type PublicMount } from './address.ts';
 import type { AskedAction } from './asked-action.ts';
 import { everySecond, newClaimId, nowMs, wait } from './browser-ports.ts';
 import { changeMemory, type ChangeMemory } from './change-memory.ts';
-import { withSwitches } from './health.ts';
+import { mayStall, withSwitches } from './health.ts';
 import { SharedStream, type Broadcast, type StreamState } from './live-stream.ts';
 import { stored } from './parts/stored.ts';
 import type { Call } from './problem.ts';
@@ -70,6 +70,8 @@ const STREAM_HEAD_START_MS = 400;
 const SIGNS_OF_USE = ['pointermove', 'pointerdown', 'keydown', 'wheel', 'focus'];
 const NOTICE_MS = 6000;
 const LATEST_EVENTS = 1000;
+/** How often the overview is loaded while jobs should start, and no event comes. */
+const POLL_MS = 10_000;
 
 export function createBoard(session: Session, mount: PublicMount, theme: Signal<string>): Board {
   const listeners = new Set<(change: FreshChange) => void>();
@@ -94,6 +96,7 @@ export function createBoard(session: Session, mount: PublicMount, theme: Signal<
   let aheadMs = 0;
   let lastNotice = 0;
   let hasSent = false;
+  let polledAt = 0;
   const signedOut = (): void => goToSignIn(mount);
 
   const takeOverview = (seen: Overview): void => {
@@ -165,6 +168,12 @@ export function createBoard(session: Session, mount: PublicMount, theme: Signal<
     stream.checkLeader();
     if (hasSent && overview.peek()?.live_database) renew();
     hasSent = false;
+    // The stream sends the overview after events. When workers stop, no event says so.
+    const seen = overview.peek();
+    const now = clock.peek();
+    if (document.hidden || !seen || now - Math.max(Date.parse(seen.at), polledAt) < POLL_MS) return;
+    polledAt = now;
+    if (seen.queues.some((queue) => mayStall(queue, now))) loadOverview();
   });
   addEventListener('popstate', () => {
     asked.value = undefined;

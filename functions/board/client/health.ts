@@ -6,7 +6,7 @@ import type { Stats } from '../../../shared/stats/api.ts';
 import { secondsSince } from './parts/format.ts';
 
 /** In the order of how much a queue needs a person. */
-const HEALTHS = ['dead', 'circuit_open', 'late', 'person', 'paused', 'well'] as const;
+const HEALTHS = ['stalled', 'dead', 'circuit_open', 'late', 'person', 'paused', 'well'] as const;
 
 /** If a job has been due for this long, the queue is `late`. */
 export const LATE_SECONDS = 5 * 60;
@@ -15,6 +15,7 @@ const BUSY_SECONDS = 5 * 60;
 
 export function healthOf(queue: QueueOverview, nowMs: number): (typeof HEALTHS)[number] {
   const { push_resume_at, oldest_due_at } = queue;
+  if (queue.paused === null && queue.wait_reason?.cause === 'no_worker') return 'stalled';
   if (queue.dead.count > 0) return 'dead';
   if (queue.paused !== null) return 'paused';
   if (push_resume_at && secondsSince(push_resume_at, nowMs) < 0) return 'circuit_open';
@@ -22,12 +23,19 @@ export function healthOf(queue: QueueOverview, nowMs: number): (typeof HEALTHS)[
   return queue.escalated.count > 0 ? 'person' : 'well';
 }
 
-/** Whether no job is due or running, and none has finished for a few minutes. */
-export function isIdle(queue: QueueOverview, hour: Stats, nowMs: number): boolean {
-  if (queue.oldest_due_at !== null || queue.running.count > 0) return false;
+/** Whether a job has finished in the last few minutes. */
+export function hasFinishedLately(queue: QueueOverview, hour: Stats, nowMs: number): boolean {
   const done = hour.parts.find(({ name }) => name === queue.name)?.done ?? [];
   const firstRecent = (secondsSince(hour.from, nowMs) - BUSY_SECONDS) / hour.step_seconds;
-  return !done.slice(Math.max(0, firstRecent)).some(Boolean);
+  return done.slice(Math.max(0, firstRecent)).some(Boolean);
+}
+
+/** Whether time alone can change why its jobs wait. Never true of an idle queue, so that its database can sleep. */
+export function mayStall(queue: QueueOverview, nowMs: number): boolean {
+  const { wait_reason: reason, next_due_at } = queue;
+  if (queue.paused !== null || reason?.cause === 'no_worker') return false;
+  const from = reason?.until ?? queue.oldest_due_at ?? queue.oldest_expired_at ?? next_due_at;
+  return queue.running.count > 0 || (from !== null && Date.parse(from) <= nowMs);
 }
 
 /** Sorts queues in trouble first, the worst on top. Healthy queues are sorted by name, so that they stay in place. */

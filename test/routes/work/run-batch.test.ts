@@ -151,3 +151,23 @@ test.each([
     message,
   );
 });
+
+test('O.10 the worker reports the time of each job, not that of its batch', async () => {
+  const job = defineJob({
+    type: 'timed',
+    schema,
+    runBatch: async ([quick]) => {
+      quick?.fail(new PermanentError('bad', 'It is bad.'));
+      await new Promise((resolve) => setTimeout(resolve, 60));
+    },
+  });
+  const work = createBatchWork(app, job);
+  await work.add(2);
+  await work.poke({ clock: webClock });
+  const { rows } = await app.database.pool.query<{ type: string; run_ms: number }>(
+    `select type, run_ms from leasehold.job_events where job_id = any ($1) and run_ms is not null order by run_ms`,
+    [work.ids],
+  );
+  expect(rows.map(({ type }) => type)).toEqual(['failed', 'completed']);
+  expect(rows[1]?.run_ms).toBeGreaterThanOrEqual(50);
+});

@@ -16,6 +16,7 @@ const MENU: readonly MenuEntry[] = [
   { page: 'jobs', icon: 'jobs', letter: 'j' },
   { page: 'needs-a-person', icon: 'person', letter: 'p', count: 'escalated' },
   { page: 'schedules', icon: 'schedules', letter: 's' },
+  { page: 'workers', icon: 'workers', letter: 'w' },
   { page: 'outbox', icon: 'outbox', letter: 'x' },
   { page: 'history', icon: 'history', letter: 'h' },
 ];

@@ -1,4 +1,5 @@
-import type { JobSummary } from '../../../../shared/jobs/schemas.ts';
+import type { JobSummary, WaitReason } from '../../../../shared/jobs/schemas.ts';
+import { describeWait } from '../../../../shared/jobs/wait-reason.ts';
 import { relative } from './format.ts';
 
 const REASONS: Readonly<Record<string, string>> = {
@@ -9,9 +10,18 @@ const REASONS: Readonly<Record<string, string>> = {
   question: 'Waiting for an answer',
 };
 
-/** Why a pending job does not run. */
-export function waitingFor(job: JobSummary, now: number): string {
+/**
+ * Why a pending job does not run.
+ *
+ * @param reason of the job or its queue. The stream can be ahead of it, so `waiting_for` has the last word on pauses and keys
+ */
+export function waitingFor(job: JobSummary, now: number, reason?: WaitReason | null): string {
   const { waiting_for, run_at } = job;
+  const isCurrent =
+    reason?.cause !== 'pause' &&
+    waiting_for !== 'pause' &&
+    (reason?.cause === 'ordering_key') === (waiting_for === 'ordering_key');
+  if (reason && isCurrent) return describeWait(reason, now, job);
   if (waiting_for === 'ordering_key') return `Waiting for an earlier job of ${job.ordering_key}`;
   const runs = job.attempt > 0 ? 'Runs again' : 'Runs';
   const later = `${waiting_for === 'sleep' ? 'Sleeping, continues' : runs} ${relative(run_at, now)}`;

@@ -8,6 +8,7 @@ import { Empty, Failure, Loading, Moment } from '../../parts/parts.tsx';
 import { eventsOf, useLive } from '../../parts/use-live.ts';
 import { Lanes } from './lanes.tsx';
 import { percentAt, stepName, ticksOf } from './time-axis.ts';
+import { useWorkers } from './use-stats.ts';
 
 const RANGE_BEFORE = { '1h': 'the hour before', '24h': 'yesterday', '7d': 'last week' };
 
@@ -98,7 +99,7 @@ function Figure(props: {
         note={step === undefined ? comparison(stats, range) : `in ${span(stats.step_seconds)}`}
       />
       <div class="over">
-        <Pauses stats={stats} queue={props.queue} />
+        <Marks stats={stats} queue={props.queue} />
         {step === undefined ? null : (
           <span class="cursor" style={{ left: `${(100 * (step + 0.5)) / steps}%` }} />
         )}
@@ -114,25 +115,34 @@ function Figure(props: {
   );
 }
 
-/** Marks the pauses among the newest 100 changes. */
-function Pauses({ stats, queue }: { readonly stats: Stats; readonly queue: string | undefined }) {
+/** Marks deployments, and the pauses among the newest 100 changes. */
+function Marks({ stats, queue }: { readonly stats: Stats; readonly queue: string | undefined }) {
   const { value } = useLive(
     'listChanges',
     { since: stats.from, queue, limit: 100 },
     eventsOf(['paused'], queue),
   );
   const pauses = value?.changes.filter(({ type }) => type === 'paused') ?? [];
+  const versions = useWorkers().value?.versions ?? [];
+  const marks = [
+    ...pauses.map(({ id, at, queue: name }) => ({ id, at, text: `${name} paused` })),
+    ...versions
+      .filter(
+        ({ first_at, queues }) => first_at >= stats.from && (!queue || queues.includes(queue)),
+      )
+      .map(({ version, first_at: at }) => ({ id: version, at, text: `Version ${version}` })),
+  ].toSorted((left, right) => left.at.localeCompare(right.at));
   return (
     <div>
-      {pauses.toReversed().map((pause) => {
-        const percent = Math.min(100, percentAt(stats, Date.parse(pause.at)));
+      {marks.map(({ id, at, text }) => {
+        const percent = Math.min(100, percentAt(stats, Date.parse(at)));
         return (
           <span
-            key={pause.id}
+            key={id}
             class={percent < 50 ? 'pause-mark early' : 'pause-mark'}
             style={{ left: `${percent}%` }}
           >
-            <span class="clip">{pause.queue} paused</span>
+            <span class="clip">{text}</span>
           </span>
         );
       })}

@@ -1,4 +1,4 @@
-import type { ErrorGroups, Stats } from '../../../../../shared/stats/api.ts';
+import type { ErrorGroups, Stats, WorkerList } from '../../../../../shared/stats/api.ts';
 import type { Loaded } from '../../hooks.ts';
 import type { Range } from '../../parts/choice.tsx';
 import { eventsOf, useLive } from '../../parts/use-live.ts';
@@ -10,6 +10,10 @@ const FAILURES = ['failed', 'lease_expired', 'dead'] as const;
 
 export function useStats(range: Range, queue?: string, type?: string): Loaded<Stats> {
   return useLive('readStats', { range, queue, type }, eventsOf(['completed', ...FAILURES], queue));
+}
+
+export function useWorkers(queue?: string): Loaded<WorkerList> {
+  return useLive('listWorkers', { queue }, eventsOf(['claimed', 'completed', ...FAILURES], queue));
 }
 
 export function useErrors(

@@ -51,6 +51,22 @@ function GivenAnswer({ id }: { readonly id: string }) {
   return value ? <small>Answer: {answerText(value.result)}</small> : null;
 }
 
+/** The database learns of a deployment only when the new version starts a job. */
+export function VersionLine({ version, at }: { readonly version: string; readonly at: string }) {
+  return (
+    <li>
+      <Face name="Version" agent />
+      <p>
+        <b>Version {version}</b> ran its first job{' '}
+        <small>
+          <Link to={pathTo('workers')}>Show workers</Link>
+        </small>
+      </p>
+      <time datetime={at}>{minuteText(at)}</time>
+    </li>
+  );
+}
+
 function Subject({ change }: { readonly change: Change }) {
   const { type, queue, schedule, count, job_id: id, job_type: jobType } = change;
   if (type.endsWith('deleted'))

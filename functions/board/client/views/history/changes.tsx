@@ -2,6 +2,7 @@ import { useRef, useState } from 'preact/hooks';
 
 import type { Change, ChangePage, LogEvent } from '../../../../../shared/history/api.ts';
 import { CHANGE_TYPES } from '../../../../../shared/history/log.ts';
+import type { WorkerList } from '../../../../../shared/stats/api.ts';
 import { useBoard, useChanges, useResource } from '../../hooks.ts';
 import { fitsLog } from '../../log-list.ts';
 import { dayText, midnight, minuteText } from '../../parts/calendar.ts';
@@ -11,8 +12,12 @@ import { Fresh } from '../../parts/fresh.tsx';
 import { Answer } from '../../parts/page.tsx';
 import { Button, Empty, Failure, Loading } from '../../parts/parts.tsx';
 import { stored } from '../../parts/stored.ts';
-import { ChangeLine } from './change-line.tsx';
+import { useWorkers } from '../charts/use-stats.ts';
+import { ChangeLine, VersionLine } from './change-line.tsx';
 import { ActorFilter, type TabProps } from './tab.tsx';
+
+/** A change, or the first job of a new version. */
+type Line = Change | (WorkerList['versions'][number] & { readonly at: string });
 
 const DAY_MS = 86_400_000;
 const lastVisit = stored('history_visit');
@@ -43,9 +48,20 @@ export function Changes({ query, change }: TabProps) {
     if (events.some((event) => isChange(event) && fitsLog({ queue, actor }, event)))
       setHasNews(true);
   });
+  const versions = useWorkers().value?.versions ?? [];
   const failure = error !== undefined && <Failure error={error} retry={reload} />;
   if (list === undefined) return failure || <Loading />;
-  const { changes, next_cursor: next } = list;
+  const { next_cursor: next } = list;
+  const loadedFrom = next === null ? '' : (list.changes.at(-1)?.at ?? '');
+  const changes: readonly Line[] = [
+    ...list.changes,
+    ...versions
+      .filter(
+        ({ first_at, queues }) =>
+          !actor && first_at >= loadedFrom && (!queue || queues.includes(queue)),
+      )
+      .map((version) => ({ ...version, at: version.first_at })),
+  ].toSorted((left, right) => Date.parse(right.at) - Date.parse(left.at));
   const recent = changes.filter(
     ({ at }) => Date.parse(at) > (visit || clock.peek() - DAY_MS),
   ).length;
@@ -66,7 +82,9 @@ export function Changes({ query, change }: TabProps) {
       {failure}
       <Fresh news={hasNews && 'Show new changes'} calm="Newest first" show={reload} />
       {changes.length === 0 && (
-        <Empty title="No changes found">Pauses, settings, retries and schedules appear here.</Empty>
+        <Empty title="No changes found">
+          Pauses, settings, retries, schedules and new versions appear here.
+        </Empty>
       )}
       <Days
         changes={changes}
@@ -90,9 +108,9 @@ function isChange({ type, details }: LogEvent): boolean {
 }
 
 function Days(props: {
-  readonly changes: readonly Change[];
+  readonly changes: readonly Line[];
   readonly visit: number;
-  readonly firstSeen: Change | undefined;
+  readonly firstSeen: Line | undefined;
   readonly changed: () => void;
 }) {
   const { changes, visit } = props;
@@ -114,7 +132,11 @@ function Days(props: {
                     You were last here on {dayText(visit)} at {minuteText(visit)}
                   </li>
                 ),
-                <ChangeLine key={change.id} change={change} changed={props.changed} />,
+                'version' in change ? (
+                  <VersionLine key={change.version} {...change} />
+                ) : (
+                  <ChangeLine key={change.id} change={change} changed={props.changed} />
+                ),
               ])}
           </ol>
         </section>

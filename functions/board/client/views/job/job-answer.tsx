@@ -1,10 +1,11 @@
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
+import { NO_WORKER_ADVICE } from '../../../../../shared/jobs/wait-reason.ts';
 import { useBoard, useLoaded } from '../../hooks.ts';
 import { plural, relative, secondsSince, sentence, span } from '../../parts/format.ts';
 import { Answer } from '../../parts/page.tsx';
 import { endedWhy, Link, Moment } from '../../parts/parts.tsx';
 import { waitingFor } from '../../parts/waiting-for.ts';
-import { pathTo } from '../../router.ts';
+import { jobPath, pathTo } from '../../router.ts';
 
 type Sentence = string | false | null | undefined;
 
@@ -20,6 +21,9 @@ export function JobAnswer({ job }: { readonly job: Job }) {
       <Answer>
         <strong class={dead ? 'act' : ''}>{first}</strong> {rest.join(' ')}{' '}
         {dead && last_error && <Others group={{ queue, type, code: last_error.code }} />}
+        {job.waiting_for === 'ordering_key' && job.wait_reason?.job_id && (
+          <Link to={jobPath(job.wait_reason.job_id)}>Open that job</Link>
+        )}
       </Answer>
       {note && (
         <p class="note">
@@ -54,7 +58,9 @@ function sentencesOf(job: Job, now: number): Sentence[] {
   }
   if (job.finished_at === null)
     return [
-      waitingFor(job, now),
+      waitingFor(job, now, job.wait_reason),
+      job.wait_reason?.cause === 'no_worker' && NO_WORKER_ADVICE,
+      job.wait_reason?.cause === 'no_handler' && error,
       job.attempts.at(-1)?.outcome === 'failed' && error && `Last error: ${error}`,
     ];
   const when = relative(job.finished_at, now);

@@ -1,4 +1,4 @@
-import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import type { JobSummary, WaitReason } from '../../../../../shared/jobs/schemas.ts';
 import { useBoard } from '../../hooks.ts';
 import { clockTime, secondsSince, shortId, span } from '../../parts/format.ts';
 import { endedWhy, isQuestion, Link } from '../../parts/parts.tsx';
@@ -9,10 +9,14 @@ import { jobPath } from '../../router.ts';
 export function JobCells({ job }: { readonly job: JobSummary }) {
   const hasError =
     job.last_error && !job.lease && !waitsInStep(job) && !isQuestion(job.escalated?.reason ?? '');
-  const now = useBoard().clock.value;
+  const { clock, overview } = useBoard();
+  const now = clock.value;
   // Only the largest unit, so that the column does not change every second.
   const age = span(secondsSince(job.created_at, now)).split(' ', 2).join(' ');
-  const text = latest(job, now);
+  // A due job waits for what its queue waits for.
+  const queue = overview.value?.queues.find(({ name }) => name === job.queue);
+  const isShared = job.waiting_for === null && queue?.wait_reason?.cause !== 'no_handler';
+  const text = latest(job, now, isShared ? queue?.wait_reason : null);
   return (
     <>
       <td class="j-state">
@@ -40,8 +44,8 @@ export function JobCells({ job }: { readonly job: JobSummary }) {
   );
 }
 
-function latest(job: JobSummary, now: number): string {
-  if (job.state === 'pending') return waitingFor(job, now);
+function latest(job: JobSummary, now: number, reason: WaitReason | null | undefined): string {
+  if (job.state === 'pending') return waitingFor(job, now, reason);
   const owner = (job.dead ?? job.escalated)?.owner;
   const parts = job.lease
     ? [job.lease.progress, job.lease.owner]

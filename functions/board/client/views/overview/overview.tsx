@@ -1,3 +1,4 @@
+import { describeWait } from '../../../../../shared/jobs/wait-reason.ts';
 import type { Overview, QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import { healthOf, total } from '../../health.ts';
 import { useBoard } from '../../hooks.ts';
@@ -88,12 +89,27 @@ function Dashboard({ seen, range }: { readonly seen: Overview; readonly range: R
 function Summary({ queues }: { readonly queues: readonly QueueOverview[] }) {
   const now = useBoard().clock.value;
   const needy = queues.filter(
-    (queue) => queue.dead.count > 0 || ['circuit_open', 'late'].includes(healthOf(queue, now)),
+    (queue) =>
+      queue.dead.count > 0 || ['stalled', 'circuit_open', 'late'].includes(healthOf(queue, now)),
   ).length;
   const paused = queues.filter((queue) => queue.paused !== null).length;
   const { count, capped } = total(queues, (queue) => queue.escalated);
+  const stalled = queues.filter((queue) => healthOf(queue, now) === 'stalled');
+  // The shortest of their silences is true of all of them.
+  const since = stalled
+    .map(({ wait_reason }) => wait_reason?.since ?? '')
+    .toSorted()
+    .at(-1);
   return (
     <Answer>
+      {since && (
+        <>
+          <strong class="act">
+            {describeWait({ cause: 'no_worker', since }, now)} in{' '}
+            {stalled.length === 1 ? stalled[0]?.name : plural(stalled.length, 'queue')}.
+          </strong>{' '}
+        </>
+      )}
       <strong>
         {needy === 0
           ? 'No job is dead or late.'

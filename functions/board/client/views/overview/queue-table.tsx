@@ -3,7 +3,7 @@ import { useRef } from 'preact/hooks';
 import type { CappedCount } from '../../../../../shared/api/fields.ts';
 import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { Stats } from '../../../../../shared/stats/api.ts';
-import { byNeed, isIdle, LATE_SECONDS } from '../../health.ts';
+import { byNeed, hasFinishedLately, LATE_SECONDS } from '../../health.ts';
 import { useBoard } from '../../hooks.ts';
 import { RANGES, type Range } from '../../parts/choice.tsx';
 import { counted, secondsSince, span, wholeNumber } from '../../parts/format.ts';
@@ -68,14 +68,19 @@ export function QueueTable(props: {
             now={now}
             top={top}
             part={parts.find(({ name }) => name === queue.name)}
-            status={
-              statusOf(queue, groups, now) ?? (hour && isIdle(queue, hour, now) ? IDLE : WELL)
-            }
+            status={statusOf(queue, groups, now) ?? calmStatus(queue, hour, now)}
           />
         ))}
       </tbody>
     </table>
   );
+}
+
+/** "Keeps up" needs a job that has started lately. */
+function calmStatus(queue: QueueOverview, hour: Stats | undefined, now: number): Status {
+  if (queue.running.count > 0 || queue.wait_reason?.cause === 'backlog') return WELL;
+  if (hour && hasFinishedLately(queue, hour, now)) return WELL;
+  return queue.oldest_due_at === null ? IDLE : { look: 'waiting', title: 'Waiting for a worker' };
 }
 
 function Row(props: {

@@ -1,9 +1,13 @@
+import { describeWait, NO_WORKER_ADVICE } from '../../../../../shared/jobs/wait-reason.ts';
 import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
 import { healthOf, LATE_SECONDS } from '../../health.ts';
 import { plural, relative, secondsSince, span } from '../../parts/format.ts';
 import type { Look } from '../../parts/state.tsx';
 import { pathTo, queuePath } from '../../router.ts';
+
+/** A job that has only just become due says nothing about the workers. */
+const FRESH_SECONDS = 5;
 
 export interface Status {
   readonly look: Look;
@@ -31,7 +35,16 @@ export function statusOf(
     };
   }
   const wait = queue.oldest_due_at ? secondsSince(queue.oldest_due_at, nowMs) : 0;
+  const why = whyWaiting(queue, nowMs);
   switch (healthOf(queue, nowMs)) {
+    case 'stalled':
+      return {
+        look: 'dead',
+        title: `${why}${dead.count > 0 ? `, ${deadJobs}` : ''}`,
+        detail: NO_WORKER_ADVICE,
+        to: pathTo('workers', { queue: name }),
+        action: 'Open workers',
+      };
     case 'dead':
       return {
         look: 'dead',
@@ -50,7 +63,7 @@ export function statusOf(
       return {
         look: 'late',
         title: 'Falling behind',
-        detail: whyLate(queue),
+        detail: why,
         to: queuePath(name),
         action: 'Open queue',
       };
@@ -63,7 +76,7 @@ export function statusOf(
       };
     case 'paused':
     case 'well':
-      return undefined;
+      return why === '' ? undefined : { look: 'waiting', title: why };
   }
 }
 
@@ -75,9 +88,11 @@ function commonErrors(groups: readonly ErrorGroup[], queue: string): string {
   return `Failed with ${first}${others.length === 0 ? '' : ` and ${plural(others.length, 'other error')}`}`;
 }
 
-function whyLate({ running, concurrency_limit: limit }: QueueOverview): string {
-  if (running.count === 0) return 'Jobs are due, but none is running';
-  return limit !== null && running.count >= limit
-    ? `At its limit of ${plural(limit, 'job')} at once`
-    : '';
+/** What holds the jobs of a queue back. Empty: nothing waits, or jobs have started lately. */
+export function whyWaiting({ wait_reason: reason }: QueueOverview, nowMs: number): string {
+  // The stream tells of pauses and their ends, sooner than the reason does.
+  if (!reason || reason.cause === 'backlog' || reason.cause === 'pause') return '';
+  const isFresh =
+    reason.cause === 'worker' && secondsSince(reason.since ?? '', nowMs) < FRESH_SECONDS;
+  return isFresh ? '' : describeWait(reason, nowMs);
 }

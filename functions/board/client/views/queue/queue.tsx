@@ -11,7 +11,7 @@ import { isRejected } from '../../problem.ts';
 import { pathTo, type Filters } from '../../router.ts';
 import { useErrors } from '../charts/use-stats.ts';
 import { Group } from '../errors/group.tsx';
-import { statusOf } from '../overview/status.ts';
+import { statusOf, whyWaiting } from '../overview/status.ts';
 import { PauseButton } from './pause.tsx';
 import { Running } from './running.tsx';
 import { Settings } from './settings.tsx';
@@ -89,11 +89,15 @@ function Summary({
   readonly queue: QueueOverview;
   readonly groups: readonly ErrorGroup[];
 }) {
-  const status = statusOf(queue, groups, useBoard().clock.value);
+  const now = useBoard().clock.value;
+  const status = statusOf(queue, groups, now);
+  const why = whyWaiting(queue, now);
+  const isSaid = `${status?.title} ${status?.detail}`.includes(why) || queue.paused !== null;
   return (
     <Answer>
       <strong>{status?.title ?? 'No job is dead or late'}.</strong>{' '}
       {status?.detail || `${counted(queue.running)} running, ${counted(queue.due)} due now`}.
+      {!isSaid && ` ${why}.`}
     </Answer>
   );
 }

@@ -1,7 +1,7 @@
 import { useState } from 'preact/hooks';
 
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
-import { duration, sentence } from '../../parts/format.ts';
+import { duration, millis, sentence } from '../../parts/format.ts';
 import { JsonTree } from '../../parts/json-tree.tsx';
 import { errorText, Moment } from '../../parts/parts.tsx';
 import type { Axis } from './axis.ts';
@@ -49,7 +49,9 @@ export function BarRow(props: {
         {waited_from && bar('idle', waited_from, started_at)}
         {bar(tone, started_at, ended_at)}
       </div>
-      <span class="dur">{duration(started_at, ended_at)}</span>
+      <span class="dur">
+        {attempt && !entry.byPerson ? millis(attempt.run_ms) : duration(started_at, ended_at)}
+      </span>
       <span class={`outcome clip ${tone === 'ok' && !outcome ? 'is-plain' : ''}`} title={outcome}>
         <span class={tone === 'dead' ? 'act' : ''}>{WORDS[state] ?? sentence(state)}</span>
         {outcome && ' · '}
@@ -62,6 +64,7 @@ export function BarRow(props: {
             Started at <Moment at={started_at} />
             {entry.detail && ` on ${entry.detail}`}
             {waited_from && `, after waiting ${duration(waited_from, started_at)}`}.{' '}
+            {attempt?.version && `Version: ${attempt.version}. `}
             {attempt?.failure_class && `Kind of error: ${attempt.failure_class}.`}
           </p>
           {step && <StepDetails job={job} step={step} />}

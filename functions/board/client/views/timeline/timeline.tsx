@@ -48,12 +48,20 @@ export function Timeline({ job }: { readonly job: Job }) {
     { from, to },
     periods.filter(({ isWork }) => isWork),
   );
+  // From claim to report, a short job mostly waits for the others of its batch.
+  const workMs = entries
+    .filter(({ waited_from, byPerson }) => waited_from !== undefined && !byPerson)
+    .reduce(
+      (sum, { attempt, started_at }) =>
+        sum + (attempt?.run_ms ?? Math.max(0, Date.parse(now) - Date.parse(started_at))),
+      0,
+    );
   return (
     <section class="section fall-section" aria-label="Timeline">
       <div class="section-head">
         <h2>Timeline</h2>
         <span class="small quiet">
-          {axis.workMs > 0 && `${millis(to - from)} in total, ${millis(axis.workMs)} of work`}
+          {axis.workMs > 0 && `${millis(to - from)} in total, ${millis(workMs)} of work`}
         </span>
         <span class="end">
           {axis.stretches.some(({ shortened }) => shortened) && (

@@ -1,0 +1,41 @@
+import { afterAll, beforeAll, expect, test } from 'vitest';
+
+import { createAgent } from './support/agent.ts';
+import { axeFaults } from './support/axe.ts';
+import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { withBrowser } from './support/chromium.ts';
+
+withBrowser('workers on the board', () => {
+  let board: BoardHarness;
+  beforeAll(async () => {
+    board = await createBoardHarness();
+  });
+  afterAll(() => board.close());
+
+  test('O.8 O.9 a silence is noticed without any event, and leads to the workers and their versions', async () => {
+    const agent = await createAgent(board, 'web-1/42@v42');
+    for (const queue of ['emails', 'images']) {
+      await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull' });
+      await agent.call('POST', '/v1/jobs', { queue, type: 'work', payload: {} });
+    }
+    await (await agent.claim('emails')).complete();
+    const { page } = await board.person();
+    await page.getByText('Version v42').waitFor();
+    expect(await page.getByRole('row', { name: 'emails' }).innerText()).toContain('Keeps up');
+    expect(await page.getByRole('row', { name: 'images' }).innerText()).not.toContain('Keeps up');
+
+    await board.deployment.database.pool.query(
+      `begin;
+       set local session_replication_role = replica;
+       update leasehold.job_state set run_at = run_at - interval '2 minutes';
+       update leasehold.queue_events set at = at - interval '2 minutes';
+       commit`,
+    );
+    await page.getByText('No job has started for 2 min in images.').waitFor({ timeout: 30_000 });
+    await page.getByRole('link', { name: 'Workers', exact: true }).click();
+    await page.getByRole('row', { name: 'web-1/42 · v42 emails 0 1 0' }).waitFor();
+    expect(await axeFaults(page)).toEqual([]);
+    await page.goto('/board/history');
+    await page.getByText('Version v42 ran its first job').waitFor();
+  });
+});
