@@ -254,6 +254,8 @@ create table leasehold.job_state (
   stop_reason text,
   stopped_at timestamptz,
   error jsonb,
+  -- Only for an error without a code of its own: see leasehold.error_fingerprint.
+  fingerprint text,
   assignee text
 ) with (
   fillfactor = 60,
@@ -316,7 +318,8 @@ create type leasehold.claimed_job as (
 create view leasehold.dead_jobs as
   select
     job_id, queue, lane, case lane when 8 then 'dead' else 'escalated' end as state, stop_reason as reason, error, attempt,
-    fencing_token, run_at as dead_at, assignee as owner, note, manual_retries, ordering_key as blocks_key
+    fencing_token, run_at as dead_at, assignee as owner, note, manual_retries, ordering_key as blocks_key,
+    coalesce(fingerprint, error ->> 'code', stop_reason) as fingerprint
   from leasehold.job_state
   where stop_reason is not null;
 
@@ -344,6 +347,8 @@ create table leasehold.job_events (
   error jsonb,
   result jsonb,
   result_problem text,
+  -- Only for an error without a code of its own: see leasehold.error_fingerprint.
+  fingerprint text,
   primary key (job_id, id)
 );
 -- Readers page by (xact_id, id) below the oldest running transaction, so that a late commit is never skipped.
@@ -401,19 +406,19 @@ create table leasehold.stats (
   at timestamptz not null,
   queue text collate "C" not null,
   type text collate "C" not null,
-  -- Empty in the row that has all numbers of the type. A row with an error code counts only the retries with that code.
-  code text collate "C" not null,
+  -- Empty in the row that has all numbers of the type. A row with the fingerprint of an error counts only its retries.
+  fingerprint text collate "C" not null,
   done bigint not null,
   retried bigint not null,
   dead bigint not null,
   -- Histograms with twelve digits per bin, so that + and sum() merge them. A time near 2^(n/4) ms adds 10^(12n).
   waits numeric not null,
   runs numeric not null,
-  -- Only in rows with a code.
+  -- Only in rows with a fingerprint.
   first_at timestamptz,
   last_at timestamptz,
   last_job_id uuid,
-  primary key (step_seconds, at, queue, type, code)
+  primary key (step_seconds, at, queue, type, fingerprint)
 ) with (fillfactor = 80);
 
 -- Which workers and versions ran the jobs of a queue. leasehold.roll_up_stats derives the rows from job_events.
@@ -542,6 +547,8 @@ create table leasehold.idempotency_keys (
   status int,
   headers jsonb,
   body text,
+  -- The jobs that a bulk action has chosen: see leasehold.plan_request.
+  plan jsonb,
   primary key (actor, key)
 );
 create index idempotency_keys_by_age on leasehold.idempotency_keys (created_at);

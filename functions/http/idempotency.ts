@@ -1,4 +1,4 @@
-import { callRow, callSql } from '../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
 import { errorFields, invalidRequest, LeaseholdError } from '../../shared/lib/errors.ts';
 import { utf8Bytes } from '../../shared/lib/json.ts';
 import { MAX_IDEMPOTENCY_KEY_CHARS } from '../../shared/lib/limits.ts';
@@ -22,7 +22,7 @@ const IN_FLIGHT_RETRY_SECONDS = 1;
  * error (5xx), the key is free again. A 401, 403 or 404 stores nothing.
  *
  * If a call is cut off in between, the next call with the key runs the route again, with the same seed. The route then creates
- * the same ids, and so the same rows.
+ * the same ids, and so the same rows. A route that chooses its jobs by a filter gets the same ones from `keepPlan`.
  *
  * Without the header, and on routes that ignore it, the route just runs.
  *
@@ -53,6 +53,7 @@ export async function withIdempotencyKey(
   const { response, thrown } = await runRoute(context, route, {
     ...deps,
     ids: derivedIds(begun.seed, begun.created_at),
+    keepPlan: (plan) => callValue(deps.sql, 'plan_request', { actor, key, plan }),
   });
   const stored = await toStored(response);
   await callSql(deps.sql, 'end_request', { actor, key, status: null, ...stored }).catch(

@@ -26,6 +26,11 @@ import { oneJob, WORKER_TOOLS } from './worker-tools.ts';
 
 const { id: _id, ...fields } = JOB_API.enqueueJob.body.shape;
 
+const requestKey = z
+  .string()
+  .regex(/^[A-Za-z0-9._:/-]{1,200}$/)
+  .optional();
+
 const enqueue = tool({
   name: 'enqueue',
   title: 'Add a job',
@@ -44,11 +49,7 @@ const enqueue = tool({
         'The task, as any JSON. It must contain everything that the worker needs. Refer to large data instead of including it.',
       run_at: 'Start the job no earlier than this time. Not together with `delay_seconds`.',
     }),
-    idempotency_key: z
-      .string()
-      .regex(/^[A-Za-z0-9._:/-]{1,200}$/)
-      .optional()
-      .describe('A text that you choose, a new one for each job.'),
+    idempotency_key: requestKey.describe('A text that you choose, a new one for each job.'),
   }),
   output: JOB_API.enqueueJob.responses[200].body,
   request: ({ idempotency_key: idempotencyKey, ...body }) => ({
@@ -102,8 +103,8 @@ const listJobs = tool({
       type: 'Only jobs of this type.',
       tag: 'Only jobs with this tag.',
       search:
-        'Words that must all match: a short id, part of a type, a tag, a key, a payload value, or `field:value`.',
-      code: 'Only jobs whose last error has this code.',
+        'Words that must all match: a short id, part of a type or of an error message, a tag, a key, a payload value, or `field:value`.',
+      fingerprint: 'Only jobs whose last error has this fingerprint; see list_errors.',
       from: 'Only jobs created at this time or later.',
       until: 'Only jobs created before this time.',
     }),
@@ -117,8 +118,8 @@ const listErrors = tool({
   name: 'list_errors',
   title: 'List errors',
   description:
-    'Groups errors by queue, type and code: how many jobs are dead now, how many attempts were retried in the last 24 hours, and ' +
-    'a sample. Pass a `code` to `list_jobs` to find the jobs. Returns `{groups, left_out}`.',
+    'Groups errors by queue, type and kind: how many jobs are dead now, how many attempts were retried in the last 24 hours, and ' +
+    'a sample with the message. `is_new` marks errors that began in that time. Pass a `fingerprint` to `list_jobs` to find the jobs. Returns `{groups, left_out}`.',
   scope: 'read',
   hints: READ_ONLY,
   input: z.strictObject(
@@ -226,10 +227,19 @@ const retry = tool({
     'Gives a dead job all its attempts again. Finished steps do not run again, unless you name one in `from_step`.',
   scope: 'operate',
   hints: CHANGES,
-  input: z.strictObject({ job_id: job, reason, from_step: fromStep }),
+  input: z.strictObject({
+    job_id: job,
+    reason,
+    from_step: fromStep,
+    idempotency_key: requestKey.describe(
+      'A new text that you choose. If you lose the response, repeat the call with the same one.',
+    ),
+  }),
   output: DEAD_JOB_API.retryDeadJobs.responses[200].body,
-  request: ({ job_id: id, ...others }) =>
-    toCallRequest('retryDeadJobs', { job_ids: [id], ...others }),
+  request: ({ job_id: id, idempotency_key: idempotencyKey, ...others }) => ({
+    ...toCallRequest('retryDeadJobs', { job_ids: [id], ...others }),
+    idempotencyKey,
+  }),
 });
 
 const cancel = tool({

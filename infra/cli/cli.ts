@@ -318,8 +318,41 @@ export async function rejectTypos(cli: Cli, { queue, error }: NamedFilter): Prom
   }
   if (error === undefined) return;
   const known = await api.listErrors({ queue, range: '7d' }).catch(() => undefined);
-  const codes = known?.groups.map(({ code }) => code) ?? [];
+  const codes = known?.groups.map(({ fingerprint }) => fingerprint) ?? [];
   const suggestion = codes.includes(error) ? '' : didYouMean(error, codes);
   if (suggestion === '') return;
   throw new CliError(`No job has the error "${error}".${suggestion}`, EXIT.notFound, 'not_found');
+}
+
+export const ERROR_HELP = 'its code or id from leasehold errors, or several words of its message';
+
+/**
+ * Returns the fingerprint that `--error` names. A single word is never taken for a part of a message: a script that
+ * discards the code `timeout` must not hit other errors on a day without that code.
+ *
+ * @throws {CliError} unless the words fit exactly one kind of error
+ */
+export async function findFingerprint(
+  cli: Cli,
+  { queue, type, error }: NamedFilter & { readonly type?: string },
+): Promise<string | undefined> {
+  if (error === 'handler_error') {
+    throw usageError(
+      'All errors without a code have "handler_error". Choose one from: leasehold errors',
+    );
+  }
+  if (!error?.includes(' ')) return error;
+  const { groups } = await cli.client().api.listErrors({ queue, type, range: '7d' });
+  if (groups.some(({ fingerprint }) => fingerprint === error)) return error;
+  const fitting = new Map(
+    groups
+      .filter(({ sample }) => sample.message.toLowerCase().includes(error.toLowerCase()))
+      .map(({ fingerprint, sample }) => [fingerprint, sample.message]),
+  );
+  if (fitting.size === 1) return [...fitting.keys()][0];
+  if (fitting.size === 0) throw notFound(`error with "${error}" in leasehold errors`);
+  const choices = [...fitting]
+    .slice(0, 5)
+    .map(([id, message]) => `${id} (${message.slice(0, 80)})`);
+  throw usageError(`"${error}" fits ${fitting.size} errors. Use one id: ${choices.join(', ')}`);
 }

@@ -1,4 +1,5 @@
 /** Jobs as text: the page of one job, and the columns of lists. */
+import { readError } from '../../shared/jobs/read-error.ts';
 import type { Job, JobAttempt, JobStep, JobSummary } from '../../shared/jobs/schemas.ts';
 import { describeWait, NO_WORKER_ADVICE } from '../../shared/jobs/wait-reason.ts';
 import type { Cli } from './cli.ts';
@@ -53,8 +54,8 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['ended', when(job.finished_at)],
     ['ended by', ifSet(job.finished_by)],
     ['reason', job.reason ?? (aside === null ? undefined : inWords(aside.reason))],
-    ['error code', job.last_error?.code],
     ['error', errorText(aside?.error) ?? job.last_error?.message],
+    ['error id', job.last_error?.fingerprint],
     [`${inWords(job.state)} since`, when(aside?.since)],
     ['owner', ifSet(aside?.owner)],
     ['note', ifSet(aside?.note ?? job.note)],
@@ -64,6 +65,7 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
   return [
     state,
     head,
+    stackText(cli, job),
     attemptsText(cli, job),
     stepsText(job, withPayload),
     bodyText(job, withPayload),
@@ -74,6 +76,24 @@ function whyNotStarting(job: Job, nowMs: number): string | undefined {
   if (job.wait_reason === null) return undefined;
   const advice = job.wait_reason.cause === 'no_worker' ? ` ${NO_WORKER_ADVICE}.` : '';
   return `${describeWait(job.wait_reason, nowMs, job)}.${advice}`;
+}
+
+/** The last error like a stack trace, if there is more to it than its message. `--json` has the folded frames. */
+function stackText({ paint }: Cli, job: Job): string {
+  if (job.last_error === null) return '';
+  const error =
+    (job.dead ?? job.escalated)?.error ?? job.attempts.findLast((one) => one.error !== null)?.error;
+  const { title, problems, stack, causes } = readError(error ?? null);
+  const lines = [
+    ...problems.map((problem) => `  ${printable(problem)}`),
+    ...stack.flatMap(({ isApp, frames }) =>
+      isApp
+        ? frames.map((frame) => `  ${printable(frame)}`)
+        : paint(`  … ${frames.length} more in packages and the runtime`, 'gray'),
+    ),
+    ...causes.map((cause) => `Caused by: ${printable(cause)}`),
+  ];
+  return lines.length === 0 ? '' : `\n${paint(printable(title), 'bold')}\n${lines.join('\n')}\n`;
 }
 
 function attemptsText({ terminal }: Cli, { attempts }: Job): string {
@@ -220,6 +240,8 @@ function moreText(job: JobSummary): string | null {
     return lease.progress === null ? lease.owner : `${lease.owner}: ${lease.progress}`;
   }
   if (escalated !== null) return errorText(escalated.error) ?? inWords(escalated.reason);
-  if (error !== null) return `${error.code}: ${error.message}`;
+  if (error !== null) {
+    return error.code === error.fingerprint ? `${error.code}: ${error.message}` : error.message;
+  }
   return reason ?? finished_by;
 }

@@ -157,6 +157,8 @@ export interface CallOptions {
 export interface SendOptions extends CallOptions {
   /** How often the request is sent at most. Use 1 when your code repeats the call by itself. Default: 5. */
   readonly maxAttempts?: number;
+  /** For a POST that you may repeat yourself after it has thrown. Default: a new key, which covers the client's own repeats. */
+  readonly idempotencyKey?: string | undefined;
   /** The trace to which the request belongs. */
   readonly trace?: TraceContext | undefined;
 }
@@ -194,12 +196,15 @@ async function send<Name extends CallName>(
   connection: Connection,
   name: Name,
   input: ApiInput<Name>,
-  { signal, trace, keyed, maxAttempts = MAX_SEND_ATTEMPTS }: KeyedOptions = {},
+  { signal, trace, keyed, idempotencyKey, maxAttempts = MAX_SEND_ATTEMPTS }: KeyedOptions = {},
 ): Promise<Received<ApiResult<Name>>> {
   const { clock, timer, random, ids } = connection;
   const request = toCallRequest(name, input);
-  const needsKey = keyed ?? needsIdempotencyKey(request);
-  const headers = { ...(needsKey && { 'idempotency-key': ids.uuidv7() }), ...trace };
+  const needsKey = idempotencyKey !== undefined || (keyed ?? needsIdempotencyKey(request));
+  const headers = {
+    ...(needsKey && { 'idempotency-key': idempotencyKey ?? ids.uuidv7() }),
+    ...trace,
+  };
   const wait = request.body?.['wait'] ?? request.query?.['wait'];
   const waitMs = typeof wait === 'number' ? wait * 1000 : 0;
   const lastStart = clock.now() + RETRY_BUDGET_MS + waitMs;

@@ -25,7 +25,7 @@ export interface Routines {
   decline: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; error: unknown }; row: { outcome: string; run_at: Date; more_due: boolean } };
   delete_queue: { args: { queue: string | null; actor: string | null }; row: { delete_queue: string } };
   delete_schedule: { args: { name: string | null; actor?: string | null | undefined }; row: { delete_schedule: boolean } };
-  discard: { args: { job_ids: unknown; reason: string | null; actor: string | null }; row: { job_id: string; outcome: string } };
+  discard: { args: { job_ids: unknown; reason: string | null; actor: string | null; request_id?: string | null | undefined }; row: { job_id: string; outcome: string } };
   due_queues: { args: { limit: number | null; per_queue: number | null; served?: unknown }; row: { queue: string; due: number; expired: number; oldest_due_at: Date; weight: number; delivery: string; target_url: string; startable: number; workers: number; launching: number; is_limited: boolean } };
   due_schedules: { args: { limit: number | null }; row: { schedule: unknown; now: Date } };
   edit_job: { args: { job_id: string | null; run_at: string | null; priority: string | null; actor: string | null }; row: { edit_job: string } };
@@ -51,7 +51,7 @@ export interface Routines {
   list_changes: { args: { filter: unknown; limit: number | null; cursor: string | null }; row: { at: Date; id: string; cursor: string; change: unknown; is_last: boolean } };
   list_children: { args: { job_id: string | null; step: string | null }; row: { id: string; queue: string; type: string; state: string } };
   list_dead_jobs: { args: { queue: string | null; limit: number | null; after: string | null }; row: { list_dead_jobs: unknown } };
-  list_errors: { args: { step_seconds: number | null; from: string | null; queues: unknown; type: string | null; code: string | null; limit: number | null }; row: { queue: string; type: string; code: string; dead: string; retried: string; first_at: string; last_at: string; sample: unknown; trend: unknown; left_out: string } };
+  list_errors: { args: { step_seconds: number | null; from: string | null; queues: unknown; type: string | null; fingerprint: string | null; limit: number | null }; row: { queue: string; type: string; fingerprint: string; dead: string; retried: string; first_at: string; last_at: string; is_new: boolean; sample: unknown; trend: unknown; left_out: string } };
   list_escalations: { args: { queue: string | null; limit: number | null; after: string | null; only?: unknown }; row: { list_escalations: unknown } };
   list_jobs: { args: { filter: unknown; limit: number | null; before: string | null }; row: { list_jobs: unknown } };
   list_outbox_events: { args: { filter: unknown; limit: number | null; cursor: string | null }; row: { list_outbox_events: unknown } };
@@ -61,7 +61,7 @@ export interface Routines {
   load_steps: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null }; row: { name: string; kind: string; state: string; result: string; count: number } };
   log_changes: { args: { cursor: string | null; seen: string | null; limit: number | null }; row: { log_changes: unknown } };
   log_end: { args: Record<string, never>; row: { xact_id: string } };
-  matching_dead_jobs: { args: { queue: string | null; type: string | null; reason: string | null; from: string | null; until: string | null; limit: number | null; code?: string | null | undefined; after_at?: string | null | undefined; after_id?: string | null | undefined }; row: { job_id: string; dead_at: Date } };
+  matching_dead_jobs: { args: { queue: string | null; type: string | null; reason: string | null; from: string | null; until: string | null; limit: number | null; fingerprint?: string | null | undefined; after_at?: string | null | undefined; after_id?: string | null | undefined }; row: { job_id: string; dead_at: Date; fingerprint: string } };
   metrics: { args: Record<string, never>; row: { metrics: unknown } };
   new_job_id: { args: Record<string, never>; row: { new_job_id: string } };
   next_round: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; round: number | null; value: string | null }; row: { outcome: string; state: string; result: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
@@ -73,6 +73,7 @@ export interface Routines {
   park_event: { args: { consumer: string | null; event_id: string | null; aggregate_type: string | null; aggregate_id: string | null; version: string | number | null; event: unknown; sender?: string | null | undefined }; row: { park_event: string } };
   parked_event: { args: { consumer: string | null; aggregate_type: string | null; aggregate_id: string | null; sender?: string | null | undefined }; row: { event_id: string; version: string; event: unknown } };
   pause: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null }; row: { outcome: string; run_at: Date; more_due: boolean } };
+  plan_request: { args: { actor: string | null; key: string | null; plan: unknown }; row: { plan_request: unknown } };
   put_schedule: { args: { schedule: unknown; next_slot_at: string | null; actor: string | null; must_exist?: boolean | null | undefined }; row: { put_schedule: unknown } };
   quarantine_broken: { args: { queue: string | null; limit?: number | null | undefined }; row: { job_id: string; error_code: string; message: string; retry_at: Date } };
   quarantine_schedule: { args: { name: string | null; decided_until: string | null; sqlstate: string | null; message: string | null }; row: { quarantine_schedule: Date } };
@@ -90,7 +91,7 @@ export interface Routines {
   retain: { args: { limit: number | null; key_hours: number | null }; row: { removed: number; more: boolean } };
   retain_outbox: { args: { limit: number | null; payload_days: number | null; event_days: number | null; inbox_days: number | null }; row: { removed: number; more: boolean } };
   retention_backlog: { args: Record<string, never>; row: { kind: string; since: Date } };
-  retry: { args: { job_ids: unknown; reason: string | null; actor: string | null; per_second?: number | null | undefined; from_step?: string | null | undefined; ahead?: number | null | undefined }; row: { job_id: string; outcome: string; clash: string; queue: string } };
+  retry: { args: { job_ids: unknown; reason: string | null; actor: string | null; per_second?: number | null | undefined; from_step?: string | null | undefined; ahead?: number | null | undefined; request_id?: string | null | undefined }; row: { job_id: string; outcome: string; clash: string; queue: string } };
   roll_up_stats: { args: { limit: number | null; least?: number | null | undefined }; row: { roll_up_stats: number } };
   save_step: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; state: string | null; result?: string | null | undefined; failures?: number | null | undefined; took_ms?: number | null | undefined; raise?: boolean | null | undefined }; row: { outcome: string; state: string; result: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
   schema_version: { args: Record<string, never>; row: { version: number; oldest_code: number } };
@@ -133,7 +134,7 @@ export const PARAMETERS = {
   decline: 'job_id owner fencing_token error*',
   delete_queue: 'queue actor',
   delete_schedule: 'name actor',
-  discard: 'job_ids* reason actor',
+  discard: 'job_ids* reason actor request_id',
   due_queues: 'limit per_queue served*',
   due_schedules: 'limit',
   edit_job: 'job_id run_at priority actor',
@@ -159,7 +160,7 @@ export const PARAMETERS = {
   list_changes: 'filter* limit cursor',
   list_children: 'job_id step',
   list_dead_jobs: 'queue limit after',
-  list_errors: 'step_seconds from queues* type code limit',
+  list_errors: 'step_seconds from queues* type fingerprint limit',
   list_escalations: 'queue limit after only*',
   list_jobs: 'filter* limit before',
   list_outbox_events: 'filter* limit cursor',
@@ -169,7 +170,7 @@ export const PARAMETERS = {
   load_steps: 'job_id owner fencing_token',
   log_changes: 'cursor seen limit',
   log_end: '',
-  matching_dead_jobs: 'queue type reason from until limit code after_at after_id',
+  matching_dead_jobs: 'queue type reason from until limit fingerprint after_at after_id',
   metrics: '',
   new_job_id: '',
   next_round: 'job_id owner fencing_token name round value',
@@ -181,6 +182,7 @@ export const PARAMETERS = {
   park_event: 'consumer event_id aggregate_type aggregate_id version event* sender',
   parked_event: 'consumer aggregate_type aggregate_id sender',
   pause: 'job_id owner fencing_token',
+  plan_request: 'actor key plan*',
   put_schedule: 'schedule* next_slot_at actor must_exist',
   quarantine_broken: 'queue limit',
   quarantine_schedule: 'name decided_until sqlstate message',
@@ -198,7 +200,7 @@ export const PARAMETERS = {
   retain: 'limit key_hours',
   retain_outbox: 'limit payload_days event_days inbox_days',
   retention_backlog: '',
-  retry: 'job_ids* reason actor per_second from_step ahead',
+  retry: 'job_ids* reason actor per_second from_step ahead request_id',
   roll_up_stats: 'limit least',
   save_step: 'job_id owner fencing_token name state result failures took_ms raise',
   schema_version: '',

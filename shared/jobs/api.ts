@@ -284,7 +284,7 @@ export const JOB_API = {
       route: 'GET /v1/jobs',
       summary: 'Find jobs',
       description:
-        'Newest first, without payloads and results. A page can be short or empty although more pages follow: continue until `next_cursor` is null. `search` has up to five words, and each must match: an id or its last 8 characters, a part of the type, a tag, a key, a whole value in the payload (`cus_4711`), or a field at any depth with its value (`customer.id:cus_4711`). Put a value with spaces in double quotes. In a payload that takes more than 128 KiB in Postgres, only top-level values and fields with their whole path are found, and nothing in arrays. `code` is the code of `last_error`. `due` selects pending jobs whose time has come (`now`) or not (`later`).',
+        'Newest first, without payloads and results. A page can be short or empty although more pages follow: continue until `next_cursor` is null. `search` has up to five words, and each must match: an id or its last 8 characters, a part of the type, a part of the first 500 characters of an unfinished job’s last error, a tag, a key, a whole value in the payload (`cus_4711`), or a field at any depth with its value (`customer.id:cus_4711`). Put a value with spaces in double quotes. In a payload that takes more than 128 KiB in Postgres, only top-level values and fields with their whole path are found, and nothing in arrays. `fingerprint` is that of `last_error`. `include=payload_preview` adds the first 120 characters of each payload of up to about 2 kB. `due` selects pending jobs whose time has come (`now`) or not (`later`).',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({
@@ -295,7 +295,8 @@ export const JOB_API = {
         ordering_key: keyText(MAX_KEY_CHARS).optional(),
         dedup_key: keyText(MAX_KEY_CHARS).optional(),
         search: keyText(MAX_SEARCH_CHARS).optional(),
-        code: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
+        fingerprint: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
+        include: oneOf(['payload_preview']).optional(),
         due: oneOf(['now', 'later']).optional(),
         from: instant.optional(),
         until: instant.optional(),

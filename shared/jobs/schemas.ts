@@ -100,7 +100,9 @@ const summaryFields = {
   /** A message from the person who sent the job back. Every worker gets it with the job. */
   note: z.string().nullable(),
   /** The newest error, with the first 200 characters of its message; null when the job has succeeded or was cancelled. */
-  last_error: z.object({ code: z.string(), message: z.string() }).nullable(),
+  last_error: z
+    .object({ code: z.string(), fingerprint: z.string(), message: z.string() })
+    .nullable(),
   dead: z.object(quarantineFields).nullable(),
   /** Set when the job needs a person; `lease` says who has it. With the reason `question`, `error` has `message` and `choices`. */
   escalated: z.object(quarantineFields).nullable(),
@@ -109,7 +111,14 @@ const summaryFields = {
 };
 
 /** A job as lists show it, without payload and result. */
-export const jobSummary = named('JobSummary', z.object(summaryFields));
+export const jobSummary = named(
+  'JobSummary',
+  z.object({
+    ...summaryFields,
+    /** Only with `include=payload_preview`: the first 120 characters of the JSON; null for a payload of more than about 2 kB. */
+    payload_preview: z.string().nullable().optional(),
+  }),
+);
 
 export const jobAttempt = named(
   'JobAttempt',

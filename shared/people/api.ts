@@ -8,8 +8,8 @@
  * - Discard: the job ends as cancelled, and the jobs that waited for it can start.
  *
  * The operator names up to 1,000 ids, or a filter. A filter takes two calls: a dry run counts the matches, and the real call
- * must repeat that count. So nobody resolves more jobs than they have seen. Each job has its own outcome, and each call is safe
- * to repeat: a job that is resolved already has the outcome `not_dead`.
+ * must repeat that count. So nobody resolves more jobs than they have seen. Each job has its own outcome. With the same
+ * `Idempotency-Key`, a repeat has the same outcomes and changes nothing, even if a job has died again.
  *
  * A job is escalated when a worker asks a person, or when its queue has `on_exhausted: escalate`. This file only lists these
  * jobs. A person claims one with `as_person`, and ends the lease like a worker does: see `shared/leases/`.
@@ -57,6 +57,8 @@ import { getVisibleJob } from '../steps/api.ts';
 
 /** Ids in the response to a dry run. */
 const MAX_SAMPLE_IDS = 20;
+/** Kinds of errors in the response to a dry run. */
+const MAX_SAMPLE_ERRORS = 5;
 
 /** Sets who takes care of a dead job, and a note about it. */
 const noteDeadJobRequest = named(
@@ -108,7 +110,7 @@ const discardRequest = named(
 
 const MAX_DEAD_REASON_CHARS = 100;
 const FILTER_RULE =
-  'must be an object with any of "queue", "type", "code", "reason", "from" and "until"';
+  'must be an object with any of "queue", "type", "fingerprint", "reason", "from" and "until"';
 
 /** Selects dead jobs. At least one field is required, so that an empty filter never selects all of them by mistake. */
 const filter = z
@@ -116,7 +118,7 @@ const filter = z
     {
       queue: queueName.optional(),
       type: typeName.optional(),
-      code: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
+      fingerprint: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
       reason: keyText(MAX_DEAD_REASON_CHARS).optional(),
       from: instant.optional(),
       until: instant.optional(),
@@ -209,6 +211,8 @@ const dryRun = named(
     count,
     more: z.boolean(),
     sample: z.array(uuidText),
+    /** The five most common errors of these jobs, each with the message of its newest job. */
+    errors: z.array(z.object({ fingerprint: z.string(), message: z.string(), count })),
   }),
 );
 
@@ -229,7 +233,7 @@ const listQuery = z.strictObject({
 });
 
 const BULK_RULES =
-  'Send the request with `dry_run` first, then again with the count that you got. If the count has changed since, the call fails with `count_mismatch` and changes nothing. One call handles the oldest 1,000 jobs. While the response has a `next_cursor`, send the same request again with it as `cursor`. Jobs that die in the meantime are left alone.';
+  'Send the request with `dry_run` first, then again with the count that you got. If the count has changed since, the call fails with `count_mismatch` and changes nothing. One call handles the oldest 1,000 jobs. While the response has a `next_cursor`, send the same request again with it as `cursor`. Jobs that die in the meantime are left alone. Give each call its own `Idempotency-Key`: a repeat after a lost response then changes nothing, and has the same outcomes.';
 const params = { id: jobId };
 const bulk = {
   access: 'operate',
@@ -421,7 +425,9 @@ async function resolveMatching(
   const queue = listedQueue(call, request.filter.queue, 'filter.queue');
   const { expected_count: expected, reason, dry_run: dryRun = false } = request;
   const cursor = dryRun ? undefined : request.cursor;
-  const found = await findMatching(call.sql, { ...request.filter, queue }, cursor);
+  const { errors, ...page } = await findMatching(call.sql, { ...request.filter, queue }, cursor);
+  // If this request has run before, the jobs that it resolved then no longer match.
+  const found = dryRun || call.keepPlan === undefined ? page : await call.keepPlan(page);
   const { ids, ahead } = found;
   if (ids.length === 0 && request.filter.queue !== undefined) {
     await requireExisting(call, request.filter.queue);
@@ -429,7 +435,16 @@ async function resolveMatching(
   const count = Math.min(found.count, MAX_MATCHING_JOBS);
   const more = found.count > count;
   if (dryRun || expected === undefined || reason === undefined) {
-    return { body: { dry_run: true as const, count, more, sample: ids.slice(0, MAX_SAMPLE_IDS) } };
+    const sample = ids.slice(0, MAX_SAMPLE_IDS);
+    return {
+      body: {
+        dry_run: true as const,
+        count,
+        more,
+        sample,
+        errors: await withMessages(call, errors),
+      },
+    };
   }
   if (cursor === undefined && found.count !== expected) {
     throw new LeaseholdError(
@@ -441,12 +456,12 @@ async function resolveMatching(
   if (ids.length === 0) return toResolved({ jobs: [], changed: {} });
   const outcome = await resolve(call, ids, { reason, per_second: request.per_second, ahead });
   const { body, changed } = toResolved(outcome);
-  return { body: { ...body, ...defined({ next_cursor: found.nextCursor }) }, changed };
+  return { body: { ...body, ...defined({ next_cursor: found.nextCursor ?? undefined }) }, changed };
 }
 
 // Times in cursors are microseconds since 1970.
 const MATCHING_JOBS = `with found as (
-    select m.job_id, (extract(epoch from m.dead_at) * 1000000)::bigint as at, row_number() over (order by m.dead_at, m.job_id) as n
+    select m.job_id, m.fingerprint, (extract(epoch from m.dead_at) * 1000000)::bigint as at, row_number() over (order by m.dead_at, m.job_id) as n
     from leasehold.matching_dead_jobs(
       $1::text, $2::text, $3::text, $4::timestamptz,
       least($5::timestamptz, timestamptz 'epoch' + $8::bigint * interval '1 microsecond'),
@@ -456,6 +471,13 @@ const MATCHING_JOBS = `with found as (
   select
     coalesce(jsonb_agg(job_id order by n) filter (where n <= $11::int), '[]') as ids,
     count(*)::int as count,
+    (
+      select coalesce(jsonb_agg(e order by e.count desc, e.fingerprint), '[]')
+      from (
+        select fingerprint, count(*), (array_agg(job_id order by n desc))[1] as job_id
+        from found group by 1 order by 2 desc, 1 limit $12::int
+      ) e
+    ) as errors,
     coalesce($8::bigint, max(at) + 1) || '_' || max(at || '_' || job_id) filter (where n = $11::int) as rest
   from found`;
 
@@ -466,30 +488,68 @@ const MATCHING_JOBS = `with found as (
  * @returns `count`: without a cursor, all matches, up to one more than `MAX_MATCHING_JOBS`; `ahead`: the jobs of earlier pages
  */
 async function findMatching(sql: Sql, where: z.infer<typeof filter>, cursor: string | undefined) {
-  const { queue, type, code, reason, from, until } = where;
+  const { queue, type, fingerprint, reason, from, until } = where;
   const limit = MAX_RESOLVED_JOBS;
   const [earlier, end, afterAt, afterId] = cursor?.split('_') ?? [];
   const most = (cursor === undefined ? MAX_MATCHING_JOBS : limit) + 1;
-  const values = [queue, type, reason, from, until, most, code, end, afterAt, afterId, limit];
-  const [row] = await sql.query<{ ids: string[]; count: number; rest: string }>(
+  const values = [
+    queue,
+    type,
+    reason,
+    from,
+    until,
+    most,
+    fingerprint,
+    end,
+    afterAt,
+    afterId,
+    limit,
+    MAX_SAMPLE_ERRORS,
+  ];
+  const [row] = await sql.query<{
+    ids: string[];
+    count: number;
+    errors: CountedError[];
+    rest: string;
+  }>(
     MATCHING_JOBS,
     values.map((value) => value ?? null),
   );
   if (row === undefined) throw new TypeError('leasehold.matching_dead_jobs returned no row');
-  const { ids, count, rest } = row;
+  const { ids, count, errors, rest } = row;
   const ahead = Number(earlier ?? 0);
-  return { ids, count, ahead, nextCursor: count > limit ? `${ahead + limit}_${rest}` : undefined };
+  return {
+    ids,
+    count,
+    errors,
+    ahead,
+    nextCursor: count > limit ? `${ahead + limit}_${rest}` : null,
+  };
+}
+
+type CountedError = Readonly<{ fingerprint: string; count: number; job_id: string }>;
+
+async function withMessages(
+  call: Call,
+  errors: readonly CountedError[],
+): Promise<DryRun['errors']> {
+  return await Promise.all(
+    errors.map(async ({ job_id: id, ...error }) => ({
+      ...error,
+      message: (await getVisibleJob(call, id))?.last_error?.message ?? '',
+    })),
+  );
 }
 
 async function retryJobs(
-  { sql, actor }: Call,
+  { sql, actor, ids: newIds }: Call,
   ids: readonly string[],
   decision: Decision,
 ): Promise<Outcome> {
   const rows: (ResolvedRow & { clash: string | null; queue: string | null })[] = await callSql(
     sql,
     'retry',
-    { ...decision, job_ids: ids, actor },
+    { ...decision, job_ids: ids, actor, request_id: newIds.uuidv7() },
   );
   const queues = rows.flatMap(({ queue }) => queue ?? []);
   return {
@@ -504,7 +564,7 @@ async function retryJobs(
 }
 
 async function discardJobs(
-  { sql, actor }: Call,
+  { sql, actor, ids: newIds }: Call,
   ids: readonly string[],
   { reason }: Decision,
 ): Promise<Outcome> {
@@ -512,6 +572,7 @@ async function discardJobs(
     job_ids: ids,
     reason,
     actor,
+    request_id: newIds.uuidv7(),
   });
   return {
     jobs: rows.map(({ job_id, outcome }) => ({ id: job_id, outcome })),

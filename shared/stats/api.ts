@@ -84,7 +84,12 @@ const stats = named(
 const errorGroup = z.object({
   queue: z.string(),
   type: z.string(),
-  code: z.string(),
+  fingerprint: z.string().meta({
+    description:
+      'is the code of the error, or 12 hex digits if it has none of its own; pass it to other calls to select these jobs',
+  }),
+  /** The error first came in the last 24 hours, and not in the 13 days before. */
+  is_new: z.boolean(),
   /** Jobs that are dead now, however long ago they died. */
   dead: count,
   /** Failed attempts in the range after which the job runs again. */
@@ -92,7 +97,7 @@ const errorGroup = z.object({
   first_at: instantText,
   last_at: instantText,
   /** The newest dead job, or else the newest failure. The message is empty if the job was deleted. */
-  sample: z.object({ job_id: uuidText, message: z.string() }),
+  sample: z.object({ job_id: uuidText, name: z.string().nullable(), message: z.string() }),
   /** `dead` and `retried` together, per step. */
   trend: z.array(count),
 });
@@ -159,22 +164,22 @@ export const STATS_API = {
   listErrors: operation(
     {
       route: 'GET /v1/errors',
-      summary: 'List errors by queue, type and code',
+      summary: 'List errors by queue, type and kind',
       description:
-        'Counts the jobs that are dead now (the newest 100,000), and the automatic retries in the range (24 hours by default). Lists up to 200 groups, those with the most dead jobs first. If a queue has more than 100 groups in one step, the retries of the rest count as `(other)`.',
+        'Errors are of one kind if they have the same code. Without a code, name and message count, but not the numbers, ids, addresses and quoted parts in it, except for an HTTP status. Counts the jobs that are dead now (the newest 100,000), and the automatic retries in the range (24 hours by default). Lists up to 200 groups, those with the most dead jobs first. If a queue has more than 100 groups in one step, the retries of the rest count as `(other)`.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({
         ...filter,
-        code: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
+        fingerprint: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
       }),
       responses: { 200: { description: 'The groups.', body: errorGroups } },
       errors: ['not_found'],
     },
-    async ({ range = '24h', queue, type, code }, call) => {
+    async ({ range = '24h', queue, type, fingerprint }, call) => {
       const queues = visibleQueues(call, queue);
       await catchUp(call);
-      const body = await listErrors(call.sql, defined({ range, queues, type, code }));
+      const body = await listErrors(call.sql, defined({ range, queues, type, fingerprint }));
       if (body.groups.length === 0 && queue !== undefined) await requireExisting(call, queue);
       return { body };
     },

@@ -176,28 +176,28 @@ function percentileMs(histogram: string, percent: number): number | null {
 
 const LIST_ERRORS = `${WITH_PERIOD},
   found as (
-    select e.queue, e.type, e.code, e.dead, e.retried, e.first_at, e.last_at, e.sample, e.trend, e.left_out
+    select e.queue, e.type, e.fingerprint, e.dead, e.retried, e.first_at, e.last_at, e.is_new, e.sample, e.trend, e.left_out
     from period p, leasehold.list_errors($1::int, p.start, $3::jsonb, $4::text, $5::text, $6::int) e
   )
   select
     to_jsonb(p) as period,
     (select to_jsonb(min(g.since)) from leasehold.stats_gap() g) as gap,
-    (select jsonb_agg(to_jsonb(f) - 'left_out' order by dead desc, retried desc, queue, type, code) from found f) as groups,
+    (select jsonb_agg(to_jsonb(f) - 'left_out' order by dead desc, retried desc, queue, type, fingerprint) from found f) as groups,
     (select coalesce(sum(1 + left_out), 0)::int from found) as count
   from period p`;
 
 /**
- * Groups dead jobs and automatic retries by queue, type and error code. The group with the most dead jobs comes first.
+ * Groups dead jobs and automatic retries by queue, type and fingerprint. The group with the most dead jobs comes first.
  *
  * @example const { groups } = await listErrors(sql, { range: '24h' });
  */
-export async function listErrors(sql: Sql, input: StatsFilter & { readonly code?: string }) {
+export async function listErrors(sql: Sql, input: StatsFilter & { readonly fingerprint?: string }) {
   const [row] = await sql.query<
     PeriodRow & {
       groups: ErrorGroupRow[] | null;
       count: number;
     }
-  >(LIST_ERRORS, [...filterValues(input), input.code ?? null, MAX_STATS_GROUPS]);
+  >(LIST_ERRORS, [...filterValues(input), input.fingerprint ?? null, MAX_STATS_GROUPS]);
   if (row === undefined) throw new TypeError('leasehold.list_errors returned no row');
   const groups = (row.groups ?? [])
     .slice(0, MAX_STATS_GROUPS)
@@ -208,12 +208,17 @@ export async function listErrors(sql: Sql, input: StatsFilter & { readonly code?
 interface ErrorGroupRow {
   readonly queue: string;
   readonly type: string;
-  readonly code: string;
+  readonly fingerprint: string;
+  readonly is_new: boolean;
   readonly dead: number;
   readonly retried: number;
   readonly first_at: string;
   readonly last_at: string;
-  readonly sample: { readonly job_id: string; readonly message: string };
+  readonly sample: {
+    readonly job_id: string;
+    readonly name: string | null;
+    readonly message: string;
+  };
   readonly trend: ByStep<number>;
 }
 

@@ -59,13 +59,15 @@ withBrowser('the Errors page', () => {
   test('a new group waits until the person asks for it', async () => {
     await addDeadJobs(agent, 'images', 1, 'too_large');
     await openLive(page, '/errors?queue=images');
-    const names = page.getByRole('heading', { level: 3 });
+    const names = page.getByText(/^\s*New\s+\w+ · images/);
     await names.waitFor();
     await addDeadJobs(agent, 'images', 2, 'no_memory');
     await page.getByText('3 jobs are dead').waitFor();
-    expect(await names.allTextContents()).toEqual(['too_large']);
+    expect(await names.allTextContents()).toEqual([expect.stringContaining('too_large')]);
     await press(page, '1 new error');
-    await expect.poll(() => names.allTextContents()).toEqual(['no_memory', 'too_large']);
+    await expect
+      .poll(() => names.allTextContents())
+      .toEqual([expect.stringContaining('no_memory'), expect.stringContaining('too_large')]);
   });
 
   test('O.1 a group that is too large for one request is retried completely', async () => {
@@ -83,6 +85,61 @@ withBrowser('the Errors page', () => {
     await confirm(page, 'Retry 1,001 jobs');
     expect(await listIds(agent, 'queue=outage&state=dead')).toEqual([]);
   }, 120_000);
+
+  test('O.10 after a lost response, a second click retries nothing twice and shows the true count', async () => {
+    const { pool } = board.deployment.database;
+    await addDeadJobs(agent, 'lost', 3, 'down');
+    await openLive(page, '/errors?queue=lost');
+    await press(page, 'Retry 3');
+    await page.getByLabel('What changed?').fill('It is back');
+    await page.evaluate(`{
+      const real = window.fetch;
+      window.fetch = async (request, init) => {
+        const response = await real(request, init);
+        if (!response.url.endsWith('retry-matching')) return response;
+        window.fetch = real;
+        throw new TypeError('Failed to fetch');
+      };
+    }`);
+    await press(page, 'Retry 3 jobs');
+    await page.getByText('The server cannot be reached.').waitFor();
+    await pool.query(
+      `select leasehold.bury(s, now(), 'test', 'attempts_used_up', '{"code": "down"}') from leasehold.job_state s where queue = 'lost'`,
+    );
+    await page.getByLabel('What changed?').fill('It is really back');
+    await confirm(page, 'Retry 3 jobs');
+    await page.getByText('3 jobs will run again.').first().waitFor();
+    expect(await listIds(agent, 'queue=lost&state=dead')).toHaveLength(3);
+  });
+
+  test('O.7 a stack shows the frames of the app, and folds the others', async () => {
+    const { pool } = board.deployment.database;
+    const error = {
+      name: 'TypeError',
+      message: 'fetch failed',
+      stack:
+        'TypeError: fetch failed\n    at charge (/app/pay.js:12:3)\n    at run (/app/node_modules/leasehold/index.js:1:2)',
+      causes: [{ name: 'Error', message: 'connect ECONNREFUSED' }],
+    };
+    await pool.query(
+      `select leasehold.enqueue(leasehold.new_job_id(), 'traced', 'pay', '{"customer": "cus_9"}')`,
+    );
+    await pool.query(
+      `select leasehold.fail(job_id, 'w', fencing_token, $1::jsonb, 'permanent') from leasehold.claim('traced', 'w', gen_random_uuid())`,
+      [JSON.stringify(error)],
+    );
+    await openLive(page, '/jobs?search=fetch');
+    await page.getByText('customer: cus_9').waitFor();
+    await page.getByRole('link', { name: 'pay', exact: true }).click();
+    const trace = page.getByRole('region', { name: 'Error' });
+    expect((await trace.innerText()).split(/\n+/).slice(-4)).toEqual([
+      'TypeError: fetch failed',
+      'at charge (/app/pay.js:12:3)',
+      '1 frame in packages and the runtime',
+      'Caused by: connect ECONNREFUSED',
+    ]);
+    expect(await axeFaults(page)).toEqual([]);
+  });
 
   test('a person who may only read gets no actions', async () => {
     const [id] = await addDeadJobs(agent, 'audit', 1, 'denied');

@@ -47,7 +47,7 @@ test("O.2 task 1: see why a customer's job failed", async () => {
 
 test('O.1 task 2: retry all jobs with one error', async () => {
   expect(await run('errors')).toMatch(
-    /gateway_auth +payments +payment.refund +2 +0 +·+\S+ .*Refused/,
+    /Refused\. +gateway_auth +payments +payment.refund +2 +0 +·+\S+ /,
   );
   expect(idsIn(await run('list --error gateway_auth'))).toHaveLength(2);
   expect(await run('retry --error gateway_auth --yes --reason renewed')).toBe('Retried 2 jobs.\n');

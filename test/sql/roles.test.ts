@@ -112,6 +112,7 @@ const SERVICE = [
   'claim_events',
   'due_schedules',
   'end_request',
+  'plan_request',
   'fire_schedule',
   'roll_up_stats',
   'record_push',

@@ -121,7 +121,7 @@ test('O.3 a queue keeps 100 types and codes per step, and its totals stay right'
   const { groups } = await listErrors(db.sql, { range: '1h', queues: ['wide'] });
   expect([total.retried, parts.length, groups.length]).toEqual([190, 101, 101]);
   expect(parts[0]).toMatchObject({ name: '(other)', total: { retried: 20 } });
-  expect(groups[0]).toMatchObject({ type: '(other)', code: '(other)', retried: 20 });
+  expect(groups[0]).toMatchObject({ type: '(other)', fingerprint: '(other)', retried: 20 });
 });
 
 test('O.3 steps that no chart shows are deleted', async () => {

@@ -89,18 +89,20 @@ test('O.1 errors are grouped by queue, type and code, and one group can be retri
 
   const { groups } = await errors('queue=pay');
   expect(groups).toMatchObject([
-    { code: 'auth', dead: 2, retried: 1, first_at: longAgo, sample: { job_id: newest } },
-    { code: 'auth', type: 'charge', dead: 1, retried: 0 },
-    { code: 'declined', dead: 1, sample: { message: `declined of ${declined}` } },
-    { code: 'busy', dead: 0, retried: 2, sample: { message: `busy of ${declined}` } },
+    { fingerprint: 'auth', dead: 2, retried: 1, first_at: longAgo, sample: { job_id: newest } },
+    { fingerprint: 'auth', type: 'charge', dead: 1, retried: 0 },
+    { fingerprint: 'declined', dead: 1, sample: { message: `declined of ${declined}` } },
+    { fingerprint: 'busy', dead: 0, retried: 2, sample: { message: `busy of ${declined}` } },
   ]);
   expect(groups.map(({ trend }) => trend.reduce((sum, one) => sum + one))).toEqual([2, 1, 1, 2]);
 
-  const filter = { queue: 'pay', type: 'refund', code: 'auth' };
+  const filter = { queue: 'pay', type: 'refund', fingerprint: 'auth' };
   expect(await retryMatching({ filter, expected_count: 2, reason: 'r' })).toMatchObject({
     resolved: 2,
   });
-  expect((await errors('type=refund&code=auth')).groups).toMatchObject([{ dead: 0, retried: 1 }]);
+  expect((await errors('type=refund&fingerprint=auth')).groups).toMatchObject([
+    { dead: 0, retried: 1 },
+  ]);
 });
 
 test('O.1 a token sees only the errors and numbers of its queues', async () => {
@@ -126,9 +128,12 @@ test('O.1 a large group is retried 1,000 at a time, each job once, at one pace',
   await addJobs('many', 1000);
   await addJobs('many', 2);
   await buryAll('many');
-  const filter = { queue: 'many', code: (await errors('queue=many')).groups[0]?.code };
-  // These jobs have no error, so leasehold.error_code uses the reason.
-  expect(filter.code).toBe('attempts_used_up');
+  const filter = {
+    queue: 'many',
+    fingerprint: (await errors('queue=many')).groups[0]?.fingerprint,
+  };
+  // These jobs have no error, so the reason is their fingerprint.
+  expect(filter.fingerprint).toBe('attempts_used_up');
   const order = { filter, expected_count: 1002, reason: 'r', per_second: 1 };
   expect(await retryMatching({ ...order, expected_count: 1000 })).toMatchObject({
     actual_count: 1002,
@@ -153,13 +158,13 @@ test.each(['two\nlines', '\u001b[31mred'])(
   async (code) => {
     const queue = `odd-${code.charCodeAt(0)}`;
     const id = await failWith(queue, 't', [code]);
-    const query = `code=${encodeURIComponent(code)}`;
-    expect(await errors(query)).toMatchObject({ groups: [{ code }] });
+    const query = `fingerprint=${encodeURIComponent(code)}`;
+    expect(await errors(query)).toMatchObject({ groups: [{ fingerprint: code }] });
     expect((await app.call('GET', `/v1/jobs?${query}`)).body).toMatchObject({ jobs: [{ id }] });
     expect((await app.call('GET', `/v1/jobs?${query}%00`)).status).toBe(400);
-    expect(await retryMatching({ filter: { code }, expected_count: 1, reason: 'r' })).toMatchObject(
-      { resolved: 1 },
-    );
+    expect(
+      await retryMatching({ filter: { fingerprint: code }, expected_count: 1, reason: 'r' }),
+    ).toMatchObject({ resolved: 1 });
   },
 );
 

@@ -1,7 +1,14 @@
 import { defined } from '../../../shared/lib/collections.ts';
 import { MAX_MATCHING_JOBS, MAX_RETRIES_PER_SECOND } from '../../../shared/lib/limits.ts';
 import type { DryRun, Resolved } from '../../../shared/people/api.ts';
-import { printPages, rejectTypos, wholeId, withPaging } from '../cli.ts';
+import {
+  ERROR_HELP,
+  findFingerprint,
+  printPages,
+  rejectTypos,
+  wholeId,
+  withPaging,
+} from '../cli.ts';
 import type { Cli, CliCommand, PageOptions, Register } from '../cli.ts';
 import { EXIT, notFound, rejected, usageError } from '../errors.ts';
 import { jobText, quarantineColumns } from '../job-text.ts';
@@ -15,7 +22,7 @@ that you give with --expect or confirm when asked. --yes accepts the current num
 
 Examples
   leasehold VERB 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --reason 'the mail server is back'
-  leasehold VERB --error gateway_auth --dry-run
+  leasehold VERB --error 'Gateway answered 401' --dry-run
   leasehold VERB --queue emails --expect 42 --reason 'the mail server is back'`;
 
 export const deadCommands: Register = (program) => {
@@ -79,7 +86,7 @@ function resolveCommand(program: CliCommand, verb: 'retry' | 'discard'): CliComm
     .option('--reason <text>', 'the reason, for the log; required except with --dry-run')
     .option('--queue <queue>', 'filter: jobs of this queue')
     .option('--type <type>', 'filter: jobs of this type')
-    .option('--error <code>', 'filter: jobs with this error code; see leasehold errors')
+    .option('--error <error>', `filter: jobs with this error: ${ERROR_HELP}`)
     .option('--since <time>', `filter: jobs that died ${SINCE_HELP}`)
     .option('--until <time>', 'filter: jobs that died before this time')
     .option(
@@ -127,10 +134,11 @@ export async function resolveDead(
   ids: readonly string[],
   options: ResolveOptions,
 ): Promise<void> {
-  const { queue, type, error, expect, dryRun, yes } = options;
+  const { queue, type, expect, dryRun, yes } = options;
   const from = pastTime(options.since, cli.terminal.now());
   const until = pastTime(options.until, cli.terminal.now());
-  const filter = defined({ queue, type, code: error, from, until });
+  const fingerprint = await findFingerprint(cli, options);
+  const filter = defined({ queue, type, fingerprint, from, until });
   const filtered = Object.keys(filter).length > 0;
   if (filtered === ids.length > 0)
     throw usageError('Pass either job ids or a filter such as --error or --queue.');
@@ -204,6 +212,7 @@ async function agreedCount(
   }
   if (yes === true || seen.count === 0) return seen.count;
   const conditions = Object.entries(filter).map(([name, value]) => `${name} ${printable(value)}`);
+  cli.terminal.err(errorsText(seen));
   const answer = await ask?.(
     `${WORDS[verb].ask} ${jobsText(seen.count)} (${conditions.join(', ')})? [y/N] `,
   );
@@ -224,8 +233,18 @@ function reportDryRun(cli: Cli, verb: Verb, seen: DryRun): void {
     const count = seen.more ? `More than ${seen.count}` : String(seen.count);
     const sample = seen.sample.map((id) => `  ${printable(id)}\n`).join('');
     const rest = seen.count > seen.sample.length && seen.sample.length > 0 ? '  …\n' : '';
-    return `${count} ${WORDS[verb].would}.\n${sample}${rest}`;
+    return `${count} ${WORDS[verb].would}.\n${errorsText(seen)}${sample}${rest}`;
   });
+}
+
+/** The errors of the matching jobs, so that the person sees whether the filter takes too much. */
+function errorsText({ count, errors }: DryRun): string {
+  const lines = errors.map(
+    ({ count: jobs, message, fingerprint }) => `${jobs} × ${message || fingerprint}`,
+  );
+  const others = errors.reduce((left, error) => left - error.count, count);
+  if (others > 0) lines.push(`${others} with other errors`);
+  return lines.map((line) => `  ${printable(line)}\n`).join('');
 }
 
 /** If some of the jobs could not be changed, the exit code says so, because a script has to notice it. */

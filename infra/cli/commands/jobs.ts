@@ -8,7 +8,14 @@ import type { Job } from '../../../shared/jobs/schemas.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { MAX_WAIT_SECONDS, MAX_WAKE_QUEUES } from '../../../shared/lib/limits.ts';
 import type { JobChild } from '../../../shared/steps/api.ts';
-import { readPages, rejectTypos, wholeId, withPaging } from '../cli.ts';
+import {
+  ERROR_HELP,
+  findFingerprint,
+  readPages,
+  rejectTypos,
+  wholeId,
+  withPaging,
+} from '../cli.ts';
 import type { Cli, PageOptions, Register } from '../cli.ts';
 import { EXIT, notFound, rejected, usageError } from '../errors.ts';
 import type { ExitCode } from '../errors.ts';
@@ -37,6 +44,7 @@ const LIST_EXAMPLES = `
 Examples
   leasehold list cus_4711 --state dead
   leasehold list refund customer_id:cus_4711
+  leasehold list card declined
   leasehold list --queue emails --state running
   leasehold list --tag nightly --since yesterday --all --json`;
 
@@ -73,9 +81,9 @@ Example
     .description('list or search jobs, the newest first')
     .argument(
       '[words...]',
-      'a short id, part of a type, a tag, a key, a payload value, or field:value',
+      'a short id, part of a type or of an error message, a tag, a key, a payload value, or field:value',
     )
-    .option('--error <code>', 'jobs whose last error has this code')
+    .option('--error <error>', `jobs with this last error: ${ERROR_HELP}`)
     .option('--queue <queue>')
     .addOption(new Option('--state <state>').choices(Object.keys(STATE_FILTERS)))
     .option('--type <type>')
@@ -153,7 +161,7 @@ async function listJobs(cli: Cli, words: readonly string[], options: ListOptions
     tag,
     ...(state === undefined ? {} : STATE_FILTERS[state]),
     search: words.join(' ') || undefined,
-    code: options.error,
+    fingerprint: await findFingerprint(cli, options),
     ordering_key: options.orderingKey,
     dedup_key: options.dedupKey,
     from: pastTime(options.since, cli.terminal.now()),

@@ -10,7 +10,7 @@ import type {
   StatsRange,
   WorkerList,
 } from '../../../shared/stats/api.ts';
-import { rejectTypos } from '../cli.ts';
+import { ERROR_HELP, findFingerprint, rejectTypos } from '../cli.ts';
 import type { Cli, CliCommand, Register } from '../cli.ts';
 import { durationText, printable, relativeText } from '../terminal.ts';
 import type { Column } from '../terminal.ts';
@@ -106,12 +106,13 @@ Example
   leasehold stats --queue emails --range 7d`;
 
 const ERRORS_HELP = `
-DEAD counts the jobs that are dead now. RETRIED counts the automatic retries in the range.
+DEAD counts the jobs that are dead now. RETRIED counts the automatic retries in the range. NEW marks errors that
+began in the last 24 hours. ID is the error's code, or a fingerprint of its message if it has none.
 
 Examples
   leasehold errors --queue payments
-  leasehold list --error gateway_auth
-  leasehold retry --error gateway_auth --reason 'The key is renewed.'`;
+  leasehold list --error 'Gateway answered 401'
+  leasehold retry --error 'Gateway answered 401' --reason 'The key is renewed.'`;
 
 export const statsCommands: Register = (program) => {
   withRange(program.command('stats'))
@@ -127,12 +128,13 @@ export const statsCommands: Register = (program) => {
     });
 
   withRange(program.command('errors'))
-    .description('show errors, grouped by queue, type and code')
-    .option('--error <code>', 'only this error code')
+    .description('show errors, grouped by queue, type and kind')
+    .option('--error <error>', `only this error: ${ERROR_HELP}`)
     .addHelpText('after', ERRORS_HELP)
     .runs(async (cli, options: StatsOptions & { readonly error?: string }) => {
-      const { error, ...filter } = options;
-      const found = await cli.client().api.listErrors({ ...filter, code: error });
+      const { error: _error, ...filter } = options;
+      const fingerprint = await findFingerprint(cli, options);
+      const found = await cli.client().api.listErrors({ ...filter, fingerprint });
       if (found.groups.length === 0) await rejectTypos(cli, options);
       cli.rows(found, errorColumns(cli), found.groups, `No errors in the last ${options.range}.`);
       if (found.left_out > 0) cli.note(`${found.left_out} more groups are not shown.`);
@@ -213,7 +215,8 @@ function statsColumns(title: string): readonly Column<Stats['parts'][number]>[] 
 
 function errorColumns({ terminal, paint }: Cli): readonly Column<ErrorGroup>[] {
   return [
-    { title: 'ERROR', value: ({ code }) => code },
+    { title: 'ERROR', value: ({ sample }) => sample.message, canShrink: true },
+    { title: 'ID', value: ({ fingerprint }) => fingerprint },
     { title: 'QUEUE', value: ({ queue }) => queue, canShrink: true },
     { title: 'TYPE', value: ({ type }) => type, canShrink: true },
     {
@@ -225,7 +228,7 @@ function errorColumns({ terminal, paint }: Cli): readonly Column<ErrorGroup>[] {
     { title: 'TREND', value: ({ trend }) => trendText(trend) },
     { title: 'FIRST', value: ({ first_at }) => relativeText(first_at, terminal.now()) },
     { title: 'LAST', value: ({ last_at }) => relativeText(last_at, terminal.now()) },
-    { title: 'SAMPLE', value: ({ sample }) => sample.message, canShrink: true },
+    { title: 'NEW', value: ({ is_new }) => (is_new ? 'new' : null) },
   ];
 }
 

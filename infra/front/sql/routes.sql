@@ -137,7 +137,7 @@ return query
 -- One call per queue.
 return query
   select r.*
-  from leasehold_front.split_by_queue(p_job_ids, 1000) s, unnest(leasehold_queue.discard(s.queue, s.items, p_reason, p_actor)) r
+  from leasehold_front.split_by_queue(p_job_ids, 1000) s, unnest(leasehold_queue.discard(s.queue, s.items, p_reason, p_actor, p_request_id)) r
   order by r.job_id;
 
 -- route due_queues
@@ -192,7 +192,7 @@ declare
   v_left_out text;
 begin
   select array_agg(distinct a.response), min(a.database) filter (where a.is_left_out) into v_rows, v_left_out
-  from leasehold_all.matching_dead_jobs(p_queue, p_type, p_reason, p_from, p_until, p_limit, p_code, p_after_at, p_after_id) a;
+  from leasehold_all.matching_dead_jobs(p_queue, p_type, p_reason, p_from, p_until, p_limit, p_fingerprint, p_after_at, p_after_id) a;
   perform leasehold_front.raise_unavailable(v_left_out);
   return query select * from unnest(v_rows) r order by r.dead_at, r.job_id limit least(greatest(p_limit, 0), 100001);
 end;
@@ -237,7 +237,7 @@ begin
   for s in select * from leasehold_front.split_by_queue(p_job_ids, 1000) loop
     v_rows := v_rows || leasehold_queue.retry(
       s.queue, s.items, p_reason, p_actor, p_per_second, p_from_step,
-      p_ahead + (select count(*)::int from unnest(v_rows) r where r.outcome = 'retried')
+      p_ahead + (select count(*)::int from unnest(v_rows) r where r.outcome = 'retried'), p_request_id
     );
   end loop;
   return query select * from unnest(v_rows) r order by r.job_id;

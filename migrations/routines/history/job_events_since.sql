@@ -245,7 +245,7 @@ create or replace function leasehold.event_details(e leasehold.job_events) retur
 language sql
 stable
 as $$
-  select coalesce(e.details, case e.type
+  select coalesce(e.details - 'request_id', case e.type
     when 'claimed' then jsonb_build_object(
       'attempt', e.attempt,
       'lease_seconds', round(extract(epoch from e.run_at - e.at)),

@@ -201,8 +201,8 @@ as $$
   end
 $$;
 
--- leasehold.last_error: the code and the start of the message of an unfinished job's newest error, or null. Reads at most
--- 200 events, because heartbeats and steps can make a history long. Internal.
+-- leasehold.last_error: the code, the fingerprint and the start of the message of an unfinished job's newest error, or null.
+-- Internal.
 create or replace function leasehold.last_error(s leasehold.job_state) returns jsonb
 language plpgsql
 stable
@@ -212,17 +212,25 @@ begin
   if s.stop_reason = 'question' then
     return null;
   elsif s.stop_reason is null and s.fencing_token > 0 then
-    s.error := (
-      select e.error
-      from (select x.id, x.error from leasehold.job_events x where x.job_id = s.job_id order by x.id desc limit 200) e
-      where e.error is not null
-      order by e.id desc
-      limit 1
-    );
+    select e.error, e.fingerprint into s.error, s.fingerprint from leasehold.newest_error(s.job_id) e;
   end if;
   return case when s.error is not null or s.stop_reason is not null then jsonb_build_object(
     'code', coalesce(s.error ->> 'code', s.stop_reason, 'unknown'),
+    'fingerprint', coalesce(s.fingerprint, s.error ->> 'code', s.stop_reason, 'unknown'),
     'message', left(coalesce(s.error ->> 'message', ''), 200)
   ) end;
 end
+$$;
+
+-- leasehold.newest_error: the newest error in the history of a job, or no row. Reads at most 200 events, because heartbeats
+-- and steps can make a history long. Internal.
+create or replace function leasehold.newest_error(p_job_id uuid) returns table (error jsonb, fingerprint text)
+language sql
+stable
+as $$
+  select e.error, e.fingerprint
+  from (select x.id, x.error, x.fingerprint from leasehold.job_events x where x.job_id = p_job_id order by x.id desc limit 200) e
+  where e.error is not null
+  order by e.id desc
+  limit 1
 $$;

@@ -1,9 +1,10 @@
 -- leasehold.list_jobs: jobs in pages, newest first.
 --
 --   p_filter  a JSON object, any of: queue, type, state (pending, running, succeeded, dead, escalated, cancelled), tag,
---             ordering_key, dedup_key, from, until (times; they apply to the creation time in the job's id), code (of
+--             ordering_key, dedup_key, from, until (times; they apply to the creation time in the job's id), fingerprint (of
 --             leasehold.last_error), due (now or later: only pending jobs), search (up to 5 words that must all match:
---             the id of a job, or see leasehold.matches_word)
+--             the id of a job, a part of the last error's message, or see leasehold.matches_word), include (payload_preview:
+--             adds the first 120 characters of each payload that takes at most 2,000 bytes)
 --   p_limit   1 to 200
 --   p_before  next_cursor of the previous page, or null
 --
@@ -31,7 +32,7 @@ declare
   v_tag text := p_filter ->> 'tag';
   v_ordering_key text := p_filter ->> 'ordering_key';
   v_dedup_key text := p_filter ->> 'dedup_key';
-  v_code text := p_filter ->> 'code';
+  v_fingerprint text := p_filter ->> 'fingerprint';
   v_due text := p_filter ->> 'due';
   v_words text[] := array(
     select replace(m[1], '"', '') from regexp_matches(p_filter ->> 'search', e'(?:"[^"]*"|[^\\s"])+', 'g') m
@@ -49,6 +50,8 @@ declare
   v_paths jsonpath[];
   v_ids uuid[];
   v_scan int;
+  v_messages jsonb;
+  v_messages_end uuid;
   v_matches boolean;
   v_is_last boolean;
   v_rows refcursor;
@@ -80,6 +83,10 @@ begin
   v_paths := array(select leasehold.payload_path(w, true) from unnest(v_words) w);
   v_ids := coalesce(v_ids, leasehold.candidate_jobs(p_filter, v_low, v_high, v_most_candidates));
   v_scan := case when v_ids is null then 100000 else v_most_candidates end;
+  if v_words <> '{}' and coalesce(v_state, '') not in ('succeeded', 'cancelled') then
+    select m.messages, m.last_id into v_messages, v_messages_end
+    from leasehold.matching_messages(v_words, v_queue, v_ids, v_low, v_high, v_scan) m;
+  end if;
 
   -- Returns the jobs that match, and the one at which this call must stop. Only one half of the union runs. Its rows come
   -- in order and one by one, so a fetch reads no further than it has to.
@@ -95,25 +102,27 @@ begin
           and (v_dedup_key is null or x.dedup_key = v_dedup_key)
           -- The first word rules out most jobs without the cost of a subquery.
           and (v_words = '{}'
-            or leasehold.matches_word(v_words[1], v_paths[1], x.id, x.type, x.tags, x.ordering_key, x.dedup_key, x.payload) is true)
+            or leasehold.matches_word(v_words[1], v_paths[1], x.id, x.type, x.tags, x.ordering_key, x.dedup_key, x.payload) is true
+            or v_messages is not null and strpos(v_messages ->> x.id::text, lower(v_words[1])) > 0)
           and (cardinality(v_words) < 2 or not exists (
             select from unnest(v_words[2:], v_paths[2:]) w (word, path)
             where leasehold.matches_word(w.word, w.path, x.id, x.type, x.tags, x.ordering_key, x.dedup_key, x.payload) is not true
+              and coalesce(strpos(v_messages ->> x.id::text, lower(w.word)), 0) = 0
           ))
           and case
-            when v_state is null and v_due is null and v_code is null then true
-            when v_state in ('succeeded', 'cancelled') and v_due is null and v_code is null then
+            when v_state is null and v_due is null and v_fingerprint is null then true
+            when v_state in ('succeeded', 'cancelled') and v_due is null and v_fingerprint is null then
               (select f.state = v_state from leasehold.job_end(x.id) f)
             else (
               select (v_state is null or leasehold.live_state(s) = v_state)
                 and (v_due is null or leasehold.live_state(s) = 'pending' and (s.run_at > clock_timestamp()) = (v_due = 'later'))
-                and (v_code is null or leasehold.last_error(s) ->> 'code' = v_code)
+                and (v_fingerprint is null or leasehold.last_error(s) ->> 'fingerprint' = v_fingerprint)
               from leasehold.job_state s
               where s.job_id = x.id
             )
           end as matches,
         -- Even a busy database examines 1,000 jobs per call, unless it has to search large payloads.
-        x.seen = v_scan or clock_timestamp() > v_deadline and (
+        x.seen = v_scan or x.id is not distinct from v_messages_end or clock_timestamp() > v_deadline and (
           x.seen >= 1000 or v_words <> '{}' and (pg_column_size(x.payload) > 2000 or pg_column_compression(x.payload) is not null)
         ) as is_last
       from (
@@ -133,7 +142,15 @@ begin
     fetch v_rows into v_last, v_matches, v_is_last;
     exit when not found;
     if v_matches then
-      v_document := (select leasehold.job_document(j) from leasehold.jobs j where j.id = v_last);
+      v_document := (
+        select leasehold.job_document(j) || case when p_filter ->> 'include' = 'payload_preview' then jsonb_build_object(
+          -- A larger payload would have to be fetched and decompressed.
+          'payload_preview',
+          case when pg_column_size(j.payload) <= 2000 and pg_column_compression(j.payload) is null then left(j.payload::text, 120) end
+        ) else '{}' end
+        from leasehold.jobs j
+        where j.id = v_last
+      );
       -- The lease may have expired in the meantime. The job is then pending and no longer running.
       if v_state is null or v_document ->> 'state' = v_state then
         v_jobs := v_jobs || v_document;
@@ -171,7 +188,7 @@ declare
     when v_state = 'escalated' then leasehold.lanes('with_person', 'escalated')
     when v_state = 'dead' then leasehold.lanes('dead')
     when v_state = 'pending' or v_due is not null then leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'parked')
-    when p_filter ->> 'code' is not null
+    when p_filter ->> 'fingerprint' is not null
       then leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'with_person', 'escalated', 'dead', 'parked')
   end;
   v_ids uuid[];
@@ -220,6 +237,37 @@ begin
   end if;
   return null;
 end
+$$;
+
+-- leasehold.matching_messages: the last errors that contain one of p_words in their first 500 characters, as {job id: message
+-- in lower case}, or null. Looks at the unfinished jobs among p_ids, or else at the newest p_limit from p_low to p_high.
+-- It stops after 5,000 jobs that have run. last_id is then the last one, and the search must stop there too. Internal.
+create or replace function leasehold.matching_messages(
+  p_words text[], p_queue text, p_ids uuid[], p_low uuid, p_high uuid, p_limit int
+)
+returns table (messages jsonb, last_id uuid)
+language sql
+stable
+as $$
+  with tried as materialized (
+    select s.job_id, lower(left(coalesce(s.error, (select e.error from leasehold.newest_error(s.job_id) e)) ->> 'message', 500)) as message
+    from (
+      (
+        select x.job_id, x.queue, x.fencing_token, x.error from leasehold.job_state x
+        where p_ids is null and x.job_id >= p_low and x.job_id < p_high
+        order by x.job_id desc
+        limit p_limit
+      )
+      union all
+      select x.job_id, x.queue, x.fencing_token, x.error from leasehold.job_state x where p_ids is not null and x.job_id = any (p_ids)
+    ) s
+    where (p_queue is null or s.queue = p_queue) and (s.error is not null or s.fencing_token > 0)
+    limit 5000
+  )
+  select
+    jsonb_object_agg(t.job_id, t.message) filter (where exists (select from unnest(p_words) w where strpos(t.message, lower(w)) > 0)),
+    case when count(*) = 5000 then (select o.job_id from tried o order by o.job_id limit 1) end
+  from tried t
 $$;
 
 -- leasehold.matches_word: whether one word of a search fits a job; null means no. p_path is its deep leasehold.payload_path.

@@ -79,9 +79,11 @@ begin
     p_details := coalesce(p_details, '{}') || '{"lane": "human"}';
   end if;
   insert into leasehold.job_events
-    (job_id, at, since, run_at, fencing_token, attempt, type, actor, next_state, details, error, result, result_problem, run_ms)
+    (job_id, at, since, run_at, fencing_token, attempt, type, actor, next_state, details, error, result, result_problem, run_ms,
+      fingerprint)
   values (r.job_id, p_now, r.started_at, p_retry_at, r.fencing_token, r.attempt, p_type, p_actor, p_next_state, p_details,
-    p_error, p_result, left(p_result_problem, 200), p_run_ms);
+    p_error, p_result, left(p_result_problem, 200), p_run_ms,
+    case when p_error is not null then leasehold.error_fingerprint(p_error) end);
 end
 $$;
 
@@ -142,6 +144,7 @@ begin
     stopped_at = p_now,
     stop_reason = p_reason,
     error = p_error,
+    fingerprint = leasehold.error_fingerprint(p_error),
     step = 0,
     ordering_key = case when v_blocks then s.ordering_key end,
     (dedup_key, after_job_id, snoozes, releases, waits_for) = (null, null, null, null, null),

@@ -4,11 +4,12 @@
 --   p_job_ids  a JSON array of 1 to 1,000 ids
 --   p_reason   required; the first 1,000 characters are stored
 --   p_actor    who discards them, 1 to 200 characters
+--   p_request_id  as for leasehold.retry
 --
 -- Returns one row per id: discarded, or not_dead. An escalated job is not_dead: cancel it instead.
 -- Raises LH001.
 -- Example: select * from leasehold.discard('["…"]', 'customer left', 'maria');
-create or replace function leasehold.discard(p_job_ids jsonb, p_reason text, p_actor text)
+create or replace function leasehold.discard(p_job_ids jsonb, p_reason text, p_actor text, p_request_id uuid default null)
 returns table (job_id uuid, outcome text)
 language plpgsql
 security definer
@@ -31,11 +32,12 @@ begin
     d := null;
     delete from leasehold.job_state l where l.job_id = v_id and l.lane = leasehold.lane('dead') returning l.* into d;
     if d.job_id is null then
-      return query select v_id, 'not_dead';
+      return query select v_id, case when leasehold.was_resolved_by(v_id, 'discarded', p_request_id) then 'discarded' else 'not_dead' end;
       continue;
     end if;
     insert into leasehold.job_events (job_id, type, actor, fencing_token, attempt, details)
-    values (v_id, 'discarded', p_actor, d.fencing_token, d.attempt, jsonb_build_object('reason', p_reason));
+    values (v_id, 'discarded', p_actor, d.fencing_token, d.attempt,
+      jsonb_strip_nulls(jsonb_build_object('reason', p_reason, 'request_id', p_request_id)));
     perform leasehold.end_links(d, 'cancelled', p_actor);
     if d.ordering_key is not null then
       perform leasehold.unpark(d.queue, d.ordering_key, p_actor);

@@ -9,24 +9,24 @@ create or replace function leasehold.matching_dead_jobs(
   p_from timestamptz,
   p_until timestamptz,
   p_limit int,
-  p_code text default null,
+  p_fingerprint text default null,
   p_after_at timestamptz default null,
   p_after_id uuid default null
 )
-returns table (job_id uuid, dead_at timestamptz)
+returns table (job_id uuid, dead_at timestamptz, fingerprint text)
 language sql
 stable
 security definer
 set search_path = pg_catalog, pg_temp
 set jit = off
 as $$
-  select d.job_id, d.dead_at
+  select d.job_id, d.dead_at, d.fingerprint
   from leasehold.dead_jobs d
   join leasehold.jobs j on j.id = d.job_id
   where d.lane = leasehold.lane('dead')
     and (p_queue is null or d.queue = p_queue)
     and (p_type is null or j.type = p_type)
-    and (p_code is null or coalesce(d.error ->> 'code', d.reason) = p_code)
+    and (p_fingerprint is null or d.fingerprint = p_fingerprint)
     and (p_reason is null or d.reason = p_reason)
     and (p_from is null or d.dead_at >= p_from)
     and (p_until is null or d.dead_at < p_until)

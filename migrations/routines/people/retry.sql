@@ -19,6 +19,8 @@
 --   p_per_second  1 to 1,000: how many jobs become due per second (default: all at once)
 --   p_from_step   this step and all later ones run again. By default, only the steps that failed do
 --   p_ahead       with p_per_second: how many jobs of earlier calls become due before these
+--   p_request_id  makes the call safe to repeat: a job that a call with this id has retried is left alone, and has the
+--                 same outcome again, even if it has died since
 --
 -- Returns one row per id:
 --   retried          only this outcome has the job's queue, so that the caller can wake it
@@ -34,7 +36,8 @@ create or replace function leasehold.retry(
   p_actor text,
   p_per_second int default null,
   p_from_step text default null,
-  p_ahead int default 0
+  p_ahead int default 0,
+  p_request_id uuid default null
 )
 returns table (job_id uuid, outcome text, clash uuid, queue text)
 language plpgsql
@@ -66,6 +69,10 @@ begin
   v_now := clock_timestamp();
 
   foreach v_id in array v_ids loop
+    if leasehold.was_resolved_by(v_id, 'retried', p_request_id) then
+      return query select v_id, 'retried', null::uuid, j.queue from leasehold.jobs j where j.id = v_id;
+      continue;
+    end if;
     d := null;
     select l.* into d from leasehold.job_state l where l.job_id = v_id and l.lane = leasehold.lane('dead') for update;
     if d.job_id is null then
@@ -80,7 +87,7 @@ begin
     end if;
     v_clash := leasehold.revive(
       d, v_now, v_now + make_interval(secs => coalesce((p_ahead + cardinality(v_retried)) / p_per_second::double precision, 0)),
-      p_actor, null, jsonb_build_object('reason', p_reason), p_from_step
+      p_actor, null, jsonb_strip_nulls(jsonb_build_object('reason', p_reason, 'request_id', p_request_id)), p_from_step
     );
     if v_clash is not null then
       return query select v_id, 'dedup_key_taken', v_clash, null::text;
@@ -147,7 +154,7 @@ begin
     note = p_note,
     response_bytes = leasehold.response_bytes(jsonb_build_array(j.payload, j.headers, p_note)),
     step = 0,
-    (stop_reason, stopped_at, error, assignee) = (null, null, null, null),
+    (stop_reason, stopped_at, error, fingerprint, assignee) = (null, null, null, null, null),
     (owner, claim_id, started_at, run_deadline_at, lease_seconds, progress) = (null, null, null, null, null, null)
   where s.job_id = d.job_id;
 
@@ -179,6 +186,19 @@ begin
     perform leasehold.unpark(j.queue, j.ordering_key, p_actor);
   end if;
   return null;
+end
+$$;
+
+-- leasehold.was_resolved_by: whether the call with this id has already written an event of p_type for the job. Internal.
+create or replace function leasehold.was_resolved_by(p_job_id uuid, p_type text, p_request_id uuid) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return p_request_id is not null and exists (
+    select from leasehold.job_events e
+    where e.job_id = p_job_id and e.type = p_type and e.details ->> 'request_id' = p_request_id::text
+  );
 end
 $$;
 

@@ -22,7 +22,7 @@ as $$
     s.step, case when s.step < 0 then null when p_by_type then s.type else s.queue end collate "C",
     sum(s.done), sum(s.retried), sum(s.dead), sum(s.waits) filter (where s.step >= 0), sum(s.runs) filter (where s.step >= 0)
   from leasehold.current_stats(p_step_seconds, p_from - make_interval(secs => p_steps * p_step_seconds), p_from, p_queues, p_type) s
-  where s.code = '' and s.step < p_steps
+  where s.fingerprint = '' and s.step < p_steps
   group by 1, 2
 $$;
 -- The caller adds up the rows of several databases.
@@ -37,14 +37,14 @@ create or replace function leasehold.current_stats(
   p_step_seconds int, p_from timestamptz, p_zero timestamptz, p_queues jsonb, p_type text
 )
 returns table (
-  step int, queue text, type text, code text, done bigint, retried bigint, dead bigint, waits numeric, runs numeric,
+  step int, queue text, type text, fingerprint text, done bigint, retried bigint, dead bigint, waits numeric, runs numeric,
   first_at timestamptz, last_at timestamptz, last_job_id uuid
 )
 language sql
 stable
 as $$
   select
-    floor(date_part('epoch', s.at - p_zero) / p_step_seconds)::int, s.queue, s.type, s.code, s.done, s.retried, s.dead,
+    floor(date_part('epoch', s.at - p_zero) / p_step_seconds)::int, s.queue, s.type, s.fingerprint, s.done, s.retried, s.dead,
     s.waits, s.runs, s.first_at, s.last_at, s.last_job_id
   from (
     select * from leasehold.stats o where o.step_seconds = p_step_seconds

@@ -28,7 +28,7 @@ set jit = off
 set enable_bitmapscan = off
 as $$
 declare
-  -- Per queue and step: this many types, and as many pairs of type and code.
+  -- Per queue and step: this many types, and as many pairs of type and fingerprint.
   v_most_names constant int := 100;
   v_steps constant int[] := '{60, 1800, 7200}';
   -- A little more than twice the range of each chart, which is compared with the range before.
@@ -50,7 +50,7 @@ begin
   -- One statement counts and moves the cursor, so both see the same events even if retention deletes some.
   with fresh as (
     select
-      s.step, date_bin(make_interval(secs => s.step), n.at, 'epoch') as at, n.queue, n.type, n.code,
+      s.step, date_bin(make_interval(secs => s.step), n.at, 'epoch') as at, n.queue, n.type, n.fingerprint,
       sum(n.done) as done, sum(n.retried) as retried, sum(n.dead) as dead, sum(n.waits) as waits, sum(n.runs) as runs,
       min(n.first_at) as first_at, max(n.last_at) as last_at, (array_agg(n.last_job_id order by n.last_at desc))[1] as last_job_id
     from leasehold.count_events(v_horizon, v_page) n
@@ -61,13 +61,13 @@ begin
     select
       f.*,
       k.is_known or v_most_names >= k.names + row_number() over (
-        partition by f.step, f.at, f.queue, f.code = '', k.is_known order by f.done + f.retried + f.dead desc
+        partition by f.step, f.at, f.queue, f.fingerprint = '', k.is_known order by f.done + f.retried + f.dead desc
       ) as has_room
     from fresh f
     cross join lateral (
-      select count(*) as names, count(*) filter (where s.type = f.type and s.code = f.code) > 0 as is_known
+      select count(*) as names, count(*) filter (where s.type = f.type and s.fingerprint = f.fingerprint) > 0 as is_known
       from leasehold.stats s
-      where s.step_seconds = f.step and s.at = f.at and s.queue = f.queue and (s.code = '') = (f.code = '')
+      where s.step_seconds = f.step and s.at = f.at and s.queue = f.queue and (s.fingerprint = '') = (f.fingerprint = '')
     ) k
   ),
   added as (
@@ -75,12 +75,12 @@ begin
     select
       p.step, p.at, p.queue,
       case when p.has_room then p.type else '(other)' end,
-      case when p.has_room or p.code = '' then p.code else '(other)' end,
+      case when p.has_room or p.fingerprint = '' then p.fingerprint else '(other)' end,
       sum(p.done), sum(p.retried), sum(p.dead), sum(p.waits), sum(p.runs),
       min(p.first_at), max(p.last_at), (array_agg(p.last_job_id order by p.last_at desc))[1]
     from fitted p
     group by 1, 2, 3, 4, 5
-    on conflict (step_seconds, at, queue, type, code) do update
+    on conflict (step_seconds, at, queue, type, fingerprint) do update
     set done = s.done + excluded.done,
       retried = s.retried + excluded.retried,
       dead = s.dead + excluded.dead,
@@ -146,7 +146,9 @@ as $$
   with events as materialized (
     select
       date_bin('1 minute', e.at, 'epoch') as minute, j.queue, j.type, e.at, e.job_id, e.type as event,
-      case when e.next_state = 'pending' then coalesce(e.error ->> 'code', e.type) end as code,
+      e.next_state = 'pending' as is_retry,
+      -- A last attempt is no retry, but its row tells later that the error is not new.
+      case when e.next_state in ('pending', 'dead') then coalesce(e.fingerprint, e.error ->> 'code', e.type) end as fingerprint,
       -- People take hours, which would hide the times of workers.
       case when e.since is not null and e.details ->> 'lane' is distinct from 'human' then
         ('1e' || 12 * round(4 * ln(greatest(least(e.run_ms, date_part('epoch', e.at - e.since) * 1000), 1)) / ln(2::float8))::int)::numeric
@@ -154,21 +156,22 @@ as $$
     from leasehold.uncounted_events(p_before, p_limit) e
     join leasehold.jobs j on j.id = e.job_id
     where e.type in ('claimed', 'dead') or e.next_state = 'succeeded'
-      or (e.type in ('failed', 'lease_expired') and e.next_state = 'pending')
+      or (e.type in ('failed', 'lease_expired') and e.next_state in ('pending', 'dead'))
   )
   select
     60, e.minute, e.queue, e.type, '',
-    count(*) filter (where e.event = 'completed'), count(e.code), count(*) filter (where e.event = 'dead'),
+    count(*) filter (where e.event = 'completed'), count(*) filter (where e.is_retry), count(*) filter (where e.event = 'dead'),
     coalesce(sum(e.histogram) filter (where e.event = 'claimed'), 0),
     coalesce(sum(e.histogram) filter (where e.event = 'completed'), 0),
     null, null, null
   from events e
   group by e.minute, e.queue, e.type
   union all
-  select 60, e.minute, e.queue, e.type, e.code, 0, count(*), 0, 0, 0, min(e.at), max(e.at), (array_agg(e.job_id order by e.at desc))[1]
+  select 60, e.minute, e.queue, e.type, e.fingerprint, 0, count(*) filter (where e.is_retry), 0, 0, 0,
+    min(e.at), max(e.at), (array_agg(e.job_id order by e.at desc))[1]
   from events e
-  where e.code is not null
-  group by e.minute, e.queue, e.type, e.code
+  where e.fingerprint is not null
+  group by e.minute, e.queue, e.type, e.fingerprint
 $$;
 
 -- leasehold.uncounted_events: the first p_limit events that leasehold.stats does not include yet, from transactions
@@ -176,12 +179,12 @@ $$;
 create or replace function leasehold.uncounted_events(p_before xid8, p_limit int)
 returns table (
   xact_id xid8, id bigint, job_id uuid, at timestamptz, since timestamptz, type text, next_state text, details jsonb, error jsonb,
-  run_ms int, actor text
+  run_ms int, actor text, fingerprint text
 )
 language sql
 stable
 as $$
-  select e.xact_id, e.id, e.job_id, e.at, e.since, e.type, e.next_state, e.details, e.error, e.run_ms, e.actor
+  select e.xact_id, e.id, e.job_id, e.at, e.since, e.type, e.next_state, e.details, e.error, e.run_ms, e.actor, e.fingerprint
   from leasehold.job_events e
   where (e.xact_id, e.id) > ((select c.xact_id from leasehold.stats_cursor c), (select c.event_id from leasehold.stats_cursor c))
     and e.xact_id < p_before

@@ -15,13 +15,13 @@ export function pageCalls(jobId: string): Readonly<Record<string, readonly strin
     ],
     Jobs: [
       'jobs',
-
+      'jobs?include=payload_preview&limit=200',
       'jobs?state=pending&due=now',
       'jobs?state=pending&due=later',
       'jobs?state=succeeded',
       'jobs?state=cancelled',
       'jobs?state=dead',
-      'jobs?state=dead&queue=queue-1&type=type.1&code=code_1',
+      'jobs?state=dead&queue=queue-1&type=type.1&fingerprint=code_1',
     ],
     Search: [
       jobId,
@@ -32,8 +32,14 @@ export function pageCalls(jobId: string): Readonly<Record<string, readonly strin
       'customer_id:cus_4711',
       'order.id:1',
       'no+match',
+      'provider+refused',
+      'refused+order+4711',
     ].map(search),
-    Job: [`jobs/${jobId}`, `jobs/${jobId}/events`, 'errors?queue=queue-1&type=type.1&code=code_1'],
+    Job: [
+      `jobs/${jobId}`,
+      `jobs/${jobId}/events`,
+      'errors?queue=queue-1&type=type.1&fingerprint=code_1',
+    ],
     'New job': ['queues'],
     'Needs a person': ['escalations'],
     Workers: ['workers', 'workers?queue=queue-1'],

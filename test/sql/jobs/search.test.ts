@@ -113,8 +113,8 @@ describe('behind many newer jobs', () => {
       [{ state: 'pending', due: 'later' }, retrying],
       [{ state: 'running' }, running],
       [{ state: 'dead' }, dead],
-      [{ code: 'permanent' }, dead],
-      [{ code: 'transient' }, retrying],
+      [{ fingerprint: 'permanent' }, dead],
+      [{ fingerprint: 'transient' }, retrying],
       [{ search: refund }, refund],
     ] as const) {
       expect(await pages(filter)).toEqual([[id]]);

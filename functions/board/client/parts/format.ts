@@ -104,3 +104,8 @@ export function answerText(answer: unknown): string {
   const text = typeof answer === 'string' ? answer : JSON.stringify(answer ?? null);
   return text.length > 80 ? `${text.slice(0, 80)}…` : text;
 }
+
+/** The message of an error in quotation marks, short enough for a sentence. */
+export function quoted(message: string): string {
+  return `“${message.length > 80 ? `${message.slice(0, 79).toWellFormed()}…` : message}”`;
+}

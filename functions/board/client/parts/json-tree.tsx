@@ -1,4 +1,5 @@
 /** Payloads, results and errors as a tree. */
+import type { ComponentChildren } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 
 import { pathTo } from '../router.ts';
@@ -23,7 +24,11 @@ interface Props {
 
 /** A value with a heading and "Copy". A `personal` one can be hidden, and this browser remembers that for its title. */
 export function JsonSection(
-  props: Props & { readonly title: string; readonly personal?: boolean },
+  props: Props & {
+    readonly title: string;
+    readonly personal?: boolean;
+    readonly children?: ComponentChildren;
+  },
 ) {
   const { title, value } = props;
   const name = title.toLowerCase();
@@ -47,7 +52,7 @@ export function JsonSection(
       {hidden ? (
         <p class="quiet">Hidden for all jobs in this browser.</p>
       ) : (
-        <JsonTree value={value} searchable={props.searchable} />
+        (props.children ?? <JsonTree value={value} searchable={props.searchable} />)
       )}
     </section>
   );

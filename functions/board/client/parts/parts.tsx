@@ -103,7 +103,8 @@ export function errorText(error: unknown): string {
   if (typeof error === 'string') return error;
   if (typeof error !== 'object' || error === null) return '';
   const { code, message } = error as { readonly code?: unknown; readonly message?: unknown };
-  return [code, message].filter((part) => typeof part === 'string' && part !== '').join(': ');
+  const ownCode = code === 'handler_error' || code === 'unknown' ? '' : code;
+  return [ownCode, message].filter((part) => typeof part === 'string' && part !== '').join(': ');
 }
 
 /** Whether a job needs a person because a handler or a worker has asked for one. */

@@ -1,4 +1,9 @@
-import type { ErrorGroups, Stats, WorkerList } from '../../../../../shared/stats/api.ts';
+import type {
+  ErrorGroup,
+  ErrorGroups,
+  Stats,
+  WorkerList,
+} from '../../../../../shared/stats/api.ts';
 import type { Loaded } from '../../hooks.ts';
 import type { Range } from '../../parts/choice.tsx';
 import { eventsOf, useLive } from '../../parts/use-live.ts';
@@ -20,11 +25,16 @@ export function useErrors(
   range: Range,
   queue?: string,
   type?: string,
-  code?: string,
+  fingerprint?: string,
 ): Loaded<ErrorGroups> {
   return useLive(
     'listErrors',
-    { range, queue, type, code },
+    { range, queue, type, fingerprint },
     eventsOf(['retried', 'discarded', ...FAILURES], queue),
   );
+}
+
+/** The message of a group. It is missing if the job was deleted. */
+export function titleOf({ sample, fingerprint }: ErrorGroup): string {
+  return fingerprint === OTHER ? 'Other errors' : sample.message || fingerprint;
 }

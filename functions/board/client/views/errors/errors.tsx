@@ -3,20 +3,20 @@ import { useEffect, useState } from 'preact/hooks';
 import type { ErrorGroup, ErrorGroups } from '../../../../../shared/stats/api.ts';
 import { useBoard } from '../../hooks.ts';
 import { RANGE_WORDS, RangeChoice, rangeOf } from '../../parts/choice.tsx';
-import { plural, wholeNumber } from '../../parts/format.ts';
+import { plural, quoted, wholeNumber } from '../../parts/format.ts';
 import { Fresh } from '../../parts/fresh.tsx';
 import { Answer, Head } from '../../parts/page.tsx';
 import { Failure, Link, Loading, Moment } from '../../parts/parts.tsx';
 import { pathTo, type Filters } from '../../router.ts';
-import { useErrors } from '../charts/use-stats.ts';
+import { titleOf, useErrors } from '../charts/use-stats.ts';
 import { Group } from './group.tsx';
 
 export function ErrorsView({ query }: { readonly query: Filters }) {
   const { go } = useBoard();
   const range = rangeOf(query['range']);
-  const { queue, type, code } = query;
-  const { value, error, reload } = useErrors(range, queue, type, code);
-  const only = [queue, type, code].filter(Boolean).join(' · ');
+  const { queue, type, fingerprint } = query;
+  const { value, error, reload } = useErrors(range, queue, type, fingerprint);
+  const only = [...new Set([queue, type])].filter(Boolean).join(' · ');
   return (
     <>
       <Head title={only ? `Errors in ${only}` : 'Errors'}>
@@ -26,12 +26,17 @@ export function ErrorsView({ query }: { readonly query: Filters }) {
         />
       </Head>
       {value ? (
-        <Groups key={range + only} answer={value} period={RANGE_WORDS[range]} reload={reload} />
+        <Groups
+          key={[range, only, fingerprint].join()}
+          answer={value}
+          period={RANGE_WORDS[range]}
+          reload={reload}
+        />
       ) : (
         error === undefined && <Loading />
       )}
       {error !== undefined && <Failure error={error} retry={reload} />}
-      {only && (
+      {(only || fingerprint) && (
         <p class="older quiet">
           <Link to={pathTo('errors', { range })}>Show all errors</Link>
         </p>
@@ -40,7 +45,8 @@ export function ErrorsView({ query }: { readonly query: Filters }) {
   );
 }
 
-const keyOf = ({ queue, type, code }: ErrorGroup): string => JSON.stringify([queue, type, code]);
+const keyOf = ({ queue, type, fingerprint }: ErrorGroup): string =>
+  JSON.stringify([queue, type, fingerprint]);
 
 /** Groups keep their place while their numbers change, so a click never retries the wrong one. */
 function Groups(props: {
@@ -144,7 +150,8 @@ function Summary({
       <strong>
         {plural(sum('dead'), 'job is', 'jobs are')} dead for {plural(reasons.length, 'reason')}.
       </strong>{' '}
-      {reasons.length > 1 && `${wholeNumber(worst.dead)} of them failed with ${worst.code}.`}
+      {reasons.length > 1 &&
+        `${wholeNumber(worst.dead)} of them failed with ${quoted(titleOf(worst))}.`}
     </Answer>
   );
 }

@@ -7,10 +7,10 @@ import { Icon } from '../../parts/icon.tsx';
 import { Ago, Button, Failure, Link, Moment } from '../../parts/parts.tsx';
 import { Spark } from '../../parts/spark.tsx';
 import { jobPath, pathTo } from '../../router.ts';
-import { OTHER } from '../charts/use-stats.ts';
+import { OTHER, titleOf } from '../charts/use-stats.ts';
 import { askResolveGroup } from '../job/dead-actions.ts';
 
-/** The jobs of one queue and type that failed with the same code. */
+/** The jobs of one queue and type that failed in the same way. */
 export function Group(props: {
   readonly group: ErrorGroup;
   readonly open?: boolean;
@@ -22,6 +22,10 @@ export function Group(props: {
   const { dead, retried } = group;
   const [open, setOpen] = useState(props.open === true);
   const state = dead > 0 ? 'dead' : 'retrying';
+  // Its own code, or else a name that says more than "Error".
+  const kind = /^[0-9a-f]{12}$/.test(group.fingerprint)
+    ? group.sample.name?.replace(/^Error$/, '')
+    : group.fingerprint;
   const counts = [
     `${dead ? wholeNumber(dead) : 'none'} dead`,
     `${retried ? wholeNumber(retried) : 'none'} retried`,
@@ -41,11 +45,13 @@ export function Group(props: {
               aria-expanded={open}
               onClick={() => setOpen(!open)}
             >
-              {group.code}
+              <span class="clip">{titleOf(group)}</span>
             </button>
           </h3>
-          <p class="clip">{group.sample.message}</p>
-          <p class="small quiet">{distinctNames(group.queue, group.type)}</p>
+          <p class="small quiet">
+            {group.is_new && <b class="tag">New</b>}{' '}
+            {distinctNames(...(kind ? [kind] : []), group.queue, group.type)}
+          </p>
         </div>
         <div class="group-trend">
           <Spark values={group.trend} top={props.top ?? 0} bars={dead > 0 ? 'dead' : 'known'} />
@@ -77,8 +83,8 @@ export function Group(props: {
 
 function Details({ group }: { readonly group: ErrorGroup }) {
   const board = useBoard();
-  const { queue, type, code, dead } = group;
-  const filter = { queue, type, code, state: dead > 0 ? 'dead' : undefined } as const;
+  const { queue, type, fingerprint, dead } = group;
+  const filter = { queue, type, fingerprint, state: dead > 0 ? 'dead' : undefined } as const;
   const { value, error, reload } = useLoaded('listJobs', { ...filter, limit: 3 });
   useEffect(() => {
     if (value) reload();
@@ -101,7 +107,7 @@ function Details({ group }: { readonly group: ErrorGroup }) {
         ))}
       </ul>
       <p class="group-more">
-        {type !== OTHER && code !== OTHER && (
+        {type !== OTHER && fingerprint !== OTHER && (
           <Link to={pathTo('jobs', filter)}>
             Show {dead > 0 ? plural(dead, 'dead job') : 'jobs that are still retrying'}
           </Link>

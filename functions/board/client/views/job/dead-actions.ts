@@ -1,14 +1,15 @@
 /** Retries or discards dead jobs: chosen ones, or a whole group of errors. */
+import type { SendOptions } from '../../../../../shared/client/connection.ts';
 import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
 import type { DryRun, Resolved } from '../../../../../shared/people/api.ts';
 import { nameOfJobs, REASON, stepsAfterRetry, theJobs } from '../../actions.ts';
 import type { AskedAction } from '../../asked-action.ts';
 import type { Board } from '../../board-state.ts';
-import { plural, sentence } from '../../parts/format.ts';
+import { plural, quoted, sentence } from '../../parts/format.ts';
 import { describe, isRejected } from '../../problem.ts';
 import { jobPath } from '../../router.ts';
-import { inParts, progressText, skipped } from '../jobs/bulk.ts';
+import { inParts, progressText, repeatable, skipped } from '../jobs/bulk.ts';
 
 type Decision = 'retry' | 'discard';
 type Outcome = Resolved['jobs'][number];
@@ -20,13 +21,14 @@ export function resolveAction(
   fromStep?: string,
 ): AskedAction {
   const run = inParts<Outcome>(board, jobs, MAX_RESOLVED_JOBS);
+  const once = repeatable<Resolved>(board);
   return {
     ...wording(decision, jobs.length, fromStep),
     title: `${sentence(decision)} ${nameOfJobs(jobs)}?`,
     async run({ reason = '' }, _checked, progress) {
       const outcomes = await run(async (part) => {
         const body = { job_ids: part.map(({ id }) => id), reason, from_step: fromStep };
-        return (await board.call(`${decision}DeadJobs`, body)).jobs;
+        return (await once((options) => board.call(`${decision}DeadJobs`, body, options))).jobs;
       }, progress);
       return resultText(decision, outcomes);
     },
@@ -44,16 +46,20 @@ export async function askResolveGroup(
   {
     queue,
     type,
-    code,
+    fingerprint,
   }: {
     readonly queue: string;
     readonly type?: string | undefined;
-    readonly code?: string | undefined;
+    readonly fingerprint?: string | undefined;
   },
   typed?: string,
 ): Promise<void> {
-  const send = <T>(body: object): Promise<T> =>
-    board.call(`${decision}Matching`, { filter: { queue, type, code }, ...body }) as Promise<T>;
+  const send = <T>(body: object, options?: SendOptions): Promise<T> =>
+    board.call(
+      `${decision}Matching`,
+      { filter: { queue, type, fingerprint }, ...body },
+      options,
+    ) as Promise<T>;
   const found = await send<DryRun>({ dry_run: true }).catch((error: unknown) =>
     board.notify(describe(error).what, true),
   );
@@ -66,28 +72,29 @@ export async function askResolveGroup(
       true,
     );
   const words = wording(decision, count);
+  const once = repeatable<Resolved>(board);
   const outcomes: Outcome[] = [];
   let cursor: string | undefined;
   const action: AskedAction = {
     ...words,
-    title: `${sentence(decision)} ${plural(count, 'dead job')} ${code ? `with ${code}` : `of ${queue}`}?`,
-    effect: `${type && type !== queue ? `Only ${type} in ${queue}. ` : ''}${words.effect} If the number changes before you confirm, nothing happens.`,
+    title: `${sentence(decision)} ${plural(count, 'dead job')} ${fingerprint ? `with ${quoted(found.errors[0]?.message || fingerprint)}` : `of ${queue}`}?`,
+    effect: `${type ? `Only ${type}${type === queue ? '' : ` in ${queue}`}. ` : errorsText(found)}${words.effect} If the number changes before you confirm, nothing happens.`,
     warning:
       typed && 'The number has changed, so nothing has happened yet. Confirm the new number.',
     fields: [{ ...words.fields[0], initial: typed ?? '' }],
     instead:
       decision === 'retry' && count > 1
-        ? { label: 'Try one first', run: ({ reason }) => tryOne(board, found, reason) }
+        ? { label: 'Try one first', run: tryOne(board, found) }
         : undefined,
     async run({ reason = '' }, _checked, progress) {
       do {
-        const answer = await send<Resolved>({ reason, expected_count: count, cursor }).catch(
-          async (error: unknown) => {
-            const isMismatch = isRejected(error, 'count_mismatch');
-            if (!isMismatch || cursor || board.asked.peek() !== action) throw error;
-            await askResolveGroup(board, decision, { queue, type, code }, reason);
-          },
-        );
+        const answer = await once((options) =>
+          send({ reason, expected_count: count, cursor }, options),
+        ).catch(async (error: unknown) => {
+          const isMismatch = isRejected(error, 'count_mismatch');
+          if (!isMismatch || cursor || board.asked.peek() !== action) throw error;
+          await askResolveGroup(board, decision, { queue, type, fingerprint }, reason);
+        });
         if (!answer) return '';
         outcomes.push(...answer.jobs);
         cursor = answer.next_cursor;
@@ -99,14 +106,23 @@ export async function askResolveGroup(
   board.ask(action);
 }
 
+function errorsText({ errors }: DryRun): string {
+  const parts = errors.map(
+    ({ count, message, fingerprint }) => `${count} × ${quoted(message || fingerprint)}`,
+  );
+  return `Most common: ${parts.join(', ')}. `;
+}
+
 /** Retries one job and opens it, so that the person can watch it run. */
-async function tryOne(board: Board, { sample: [id = ''] }: DryRun, reason = ''): Promise<string> {
-  const { jobs } = await board.call('retryDeadJobs', {
-    job_ids: [id],
-    reason,
-  });
-  board.go(jobPath(id));
-  return resultText('retry', jobs);
+function tryOne(board: Board, { sample: [id = ''] }: DryRun): AskedAction['run'] {
+  const once = repeatable<Resolved>(board);
+  return async ({ reason = '' }) => {
+    const { jobs } = await once((options) =>
+      board.call('retryDeadJobs', { job_ids: [id], reason }, options),
+    );
+    board.go(jobPath(id));
+    return resultText('retry', jobs);
+  };
 }
 
 function wording(decision: Decision, count: number, fromStep?: string) {

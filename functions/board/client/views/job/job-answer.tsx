@@ -20,7 +20,9 @@ export function JobAnswer({ job }: { readonly job: Job }) {
     <>
       <Answer>
         <strong class={dead ? 'act' : ''}>{first}</strong> {rest.join(' ')}{' '}
-        {dead && last_error && <Others group={{ queue, type, code: last_error.code }} />}
+        {dead && last_error && (
+          <Others group={{ queue, type, fingerprint: last_error.fingerprint }} />
+        )}
         {job.waiting_for === 'ordering_key' && job.wait_reason?.job_id && (
           <Link to={jobPath(job.wait_reason.job_id)}>Open that job</Link>
         )}
@@ -68,7 +70,7 @@ function sentencesOf(job: Job, now: number): Sentence[] {
   return [`Cancelled ${when} by ${job.finished_by}`, job.reason];
 }
 
-function Others({ group }: { readonly group: Record<'queue' | 'type' | 'code', string> }) {
+function Others({ group }: { readonly group: Record<'queue' | 'type' | 'fingerprint', string> }) {
   const found = useLoaded('listErrors', group).value?.groups[0];
   return (
     <span>

@@ -1,6 +1,7 @@
 import type { ComponentChildren } from 'preact';
 
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
+import { ErrorTrace } from '../../parts/error-trace.tsx';
 import { plural, sentence, shortId, words } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { JsonSection } from '../../parts/json-tree.tsx';
@@ -116,7 +117,11 @@ function Data({ job }: { readonly job: Job }) {
     Boolean(error) && job.state !== 'succeeded' && !isQuestion(job.escalated?.reason ?? '');
   return (
     <div class="data">
-      {hasError && <JsonSection key="error" title="Error" value={error} />}
+      {hasError && (
+        <JsonSection key="error" title="Error" value={error}>
+          <ErrorTrace error={error} />
+        </JsonSection>
+      )}
       {job.result !== null && (
         <JsonSection key="result" title="Result" value={job.result} personal />
       )}

@@ -1,4 +1,5 @@
 /** Changes the selected jobs, a few at a time. */
+import type { SendOptions } from '../../../../../shared/client/connection.ts';
 import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import type { Board } from '../../board-state.ts';
 import { plural, wholeNumber } from '../../parts/format.ts';
@@ -24,6 +25,26 @@ export function inParts<T>(board: Board, jobs: readonly JobSummary[], size: numb
       results.push(...(await change(jobs.slice(results.length, results.length + size))));
     }
     return results;
+  };
+}
+
+/**
+ * Returns a function that sends one request of a dialog. If nobody knows whether the last one was carried out, it sends that
+ * one again instead, with the same `Idempotency-Key`. So nothing happens twice, and the response has the true count.
+ */
+export function repeatable<T>(board: Board) {
+  let open: (() => Promise<T>) | undefined;
+  return async (send: (options: SendOptions) => Promise<T>): Promise<T> => {
+    const idempotencyKey = board.newClaimId();
+    open ??= () => send({ idempotencyKey });
+    try {
+      const result = await open();
+      open = undefined;
+      return result;
+    } catch (error) {
+      if (isRejected(error, 400, 404, 'count_mismatch')) open = undefined;
+      throw error;
+    }
   };
 }
 

@@ -3,12 +3,17 @@ import { useBoard } from '../../hooks.ts';
 import { clockTime, secondsSince, shortId, span } from '../../parts/format.ts';
 import { endedWhy, isQuestion, Link } from '../../parts/parts.tsx';
 import { lookOf, State } from '../../parts/state.tsx';
+import { stored } from '../../parts/stored.ts';
 import { waitingFor, waitsInStep } from '../../parts/waiting-for.ts';
 import { jobPath } from '../../router.ts';
 
 export function JobCells({ job }: { readonly job: JobSummary }) {
-  const hasError =
-    job.last_error && !job.lease && !waitsInStep(job) && !isQuestion(job.escalated?.reason ?? '');
+  const hasCode =
+    job.last_error &&
+    job.last_error.code === job.last_error.fingerprint &&
+    !job.lease &&
+    !waitsInStep(job) &&
+    !isQuestion(job.escalated?.reason ?? '');
   const { clock, overview } = useBoard();
   const now = clock.value;
   // Only the largest unit, so that the column does not change every second.
@@ -17,6 +22,8 @@ export function JobCells({ job }: { readonly job: JobSummary }) {
   const queue = overview.value?.queues.find(({ name }) => name === job.queue);
   const isShared = job.waiting_for === null && queue?.wait_reason?.cause !== 'no_handler';
   const text = latest(job, now, isShared ? queue?.wait_reason : null);
+  const preview =
+    stored('hide_payload').value === '' && job.payload_preview?.replace(/^\{|\}$|^null$|"/g, '');
   return (
     <>
       <td class="j-state">
@@ -26,10 +33,11 @@ export function JobCells({ job }: { readonly job: JobSummary }) {
         <Link class="name" to={jobPath(job.id)} tabindex={-1}>
           {job.type}
         </Link>{' '}
-        <code class="quiet">{shortId(job.id)}</code>
+        <code class="quiet">{shortId(job.id)}</code>{' '}
+        {preview && <small class="quiet">{preview}</small>}
       </th>
       <td class="j-what clip" title={text}>
-        {hasError && <code>{job.last_error?.code}</code>} {text}
+        {hasCode && <code>{job.last_error?.code}</code>} {text}
       </td>
       <td class="j-who clip quiet">{job.queue}</td>
       <td class="num j-tries quiet">

@@ -4,7 +4,7 @@ import { omitEmpty, type Filters } from '../../router.ts';
 
 /** What people type before a colon, the filter that it sets, and a hint. */
 export const TOKENS = [
-  ['error', 'code', 'an error code'],
+  ['error', 'fingerprint', 'the code or id of an error'],
   ['queue', 'queue', 'the name of a queue'],
   ['type', 'type', 'a whole job type'],
   ['tag', 'tag', 'a tag'],
@@ -13,6 +13,9 @@ export const TOKENS = [
   ['since', 'from', 'added after: 30m, 2h, 7d, yesterday or 11:47'],
   ['until', 'until', 'added before'],
 ] as const;
+
+export const SEARCH_HELP =
+  'Search finds ids, parts of job types and error messages, and whole tags, keys and payload values in the same case: cus_4711, but not cus_47.';
 
 const UNIT_MS: Readonly<Record<string, number>> = { m: 60_000, h: 3_600_000, d: 86_400_000 };
 
@@ -56,7 +59,7 @@ function instantOf(text: string, now: number): string {
 
 /** Tests everything but `search`, for which the server must read payloads. */
 export function matches(filter: Filters, job: JobSummary, now: number): boolean {
-  const { tag, code, due, from, until } = filter;
+  const { tag, fingerprint, due, from, until } = filter;
   const created = Date.parse(job.created_at);
   const isLater = job.waiting_for !== null && Date.parse(job.run_at) > now;
   return (
@@ -64,7 +67,7 @@ export function matches(filter: Filters, job: JobSummary, now: number): boolean 
       (name) => !filter[name] || filter[name] === job[name],
     ) &&
     (!tag || job.tags.includes(tag)) &&
-    (!code || job.last_error?.code === code) &&
+    (!fingerprint || job.last_error?.fingerprint === fingerprint) &&
     (!due || (job.state === 'pending' && isLater === (due === 'later'))) &&
     (!from || created >= Date.parse(from)) &&
     (!until || created < Date.parse(until))

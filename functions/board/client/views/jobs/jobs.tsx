@@ -10,7 +10,7 @@ import { Button, Empty, Failure, Link, Loading, Moment } from '../../parts/parts
 import { PinButton } from '../../parts/pins.tsx';
 import { pathTo, type Filters } from '../../router.ts';
 import { BulkBar } from './bulk-bar.tsx';
-import { filterOf } from './job-filter.ts';
+import { filterOf, SEARCH_HELP } from './job-filter.ts';
 import { JobTable } from './job-table.tsx';
 import { SearchBox } from './search-box.tsx';
 import { MAX_FRESH_JOBS } from './still-list.ts';
@@ -110,6 +110,7 @@ function Results({ filter }: { readonly filter: Filters }) {
         <Empty
           title={isFiltered ? `No ${page.next_cursor ? 'recent ' : ''}jobs match` : 'No jobs yet'}
         >
+          {filter['search'] && `${SEARCH_HELP} `}
           {isFiltered ? (
             <Link to={pathTo('jobs')}>Show all jobs</Link>
           ) : (

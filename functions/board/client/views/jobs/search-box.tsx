@@ -64,7 +64,7 @@ export function SearchBox({ filter }: { readonly filter: Filters }) {
         />
       </div>
       <div class="suggest" hidden={!hints}>
-        <p>Search for any value in a payload, or add a filter</p>
+        <p>Search for a payload value or an error message, or add a filter</p>
         {TOKENS.map(([prefix, , hint]) => (
           <button
             type="button"

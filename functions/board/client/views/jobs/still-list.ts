@@ -55,14 +55,22 @@ export function createStillList(board: Board, filter: Filters): StillList {
   let comparisons = 0;
 
   const read = (cursor?: string): Promise<JobSearchPage> =>
-    call('listJobs', { ...filter, limit: MAX_PAGE_SIZE, cursor }, { signal: request.signal });
+    call(
+      'listJobs',
+      { ...filter, include: 'payload_preview', limit: MAX_PAGE_SIZE, cursor },
+      { signal: request.signal },
+    );
 
   /** @param searched whether the jobs are known to match the search */
   function apply(jobs: readonly JobSummary[], searched = !filter['search']): void {
     const was = state.peek();
     if (was.page === undefined || jobs.length === 0) return;
     const changed = new Map(jobs.map((job) => [job.id, job]));
-    const rows = was.rows.map((row) => changed.get(row.id) ?? row);
+    const rows = was.rows.map((row) => {
+      const job = changed.get(row.id);
+      // The stream has no payloads.
+      return job ? { payload_preview: row.payload_preview, ...job } : row;
+    });
     for (const { id } of rows) changed.delete(id);
     const fresh = new Set(was.fresh);
     for (const job of changed.values()) {

@@ -2,9 +2,10 @@ import { describeWait, NO_WORKER_ADVICE } from '../../../../../shared/jobs/wait-
 import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
 import { healthOf, LATE_SECONDS } from '../../health.ts';
-import { plural, relative, secondsSince, span } from '../../parts/format.ts';
+import { plural, quoted, relative, secondsSince, span } from '../../parts/format.ts';
 import type { Look } from '../../parts/state.tsx';
 import { pathTo, queuePath } from '../../router.ts';
+import { titleOf } from '../charts/use-stats.ts';
 
 /** A job that has only just become due says nothing about the workers. */
 const FRESH_SECONDS = 5;
@@ -81,11 +82,10 @@ export function statusOf(
 }
 
 function commonErrors(groups: readonly ErrorGroup[], queue: string): string {
-  const [first, ...others] = new Set(
-    groups.filter((group) => group.queue === queue && group.dead > 0).map(({ code }) => code),
-  );
+  const dead = groups.filter((group) => group.queue === queue && group.dead > 0);
+  const [first, ...others] = new Map(dead.map((group) => [group.fingerprint, group])).values();
   if (first === undefined) return '';
-  return `Failed with ${first}${others.length === 0 ? '' : ` and ${plural(others.length, 'other error')}`}`;
+  return `Failed with ${quoted(titleOf(first))}${others.length === 0 ? '' : ` and ${plural(others.length, 'other error')}`}`;
 }
 
 /** What holds the jobs of a queue back. Empty: nothing waits, or jobs have started lately. */

@@ -6,11 +6,12 @@ import { useBoard } from '../../hooks.ts';
 import { clockTime, shortId } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Modal } from '../../parts/modal.tsx';
-import { Ago, Button } from '../../parts/parts.tsx';
+import { Ago, errorText, Button } from '../../parts/parts.tsx';
 import { usePins } from '../../parts/pins.tsx';
 import { lookOf, State } from '../../parts/state.tsx';
 import { describe } from '../../problem.ts';
 import { jobPath, pathTo } from '../../router.ts';
+import { SEARCH_HELP } from '../jobs/job-filter.ts';
 import { findJobs, type FoundJobs } from './find-jobs.ts';
 import { actionOptions, matching, pageOptions, queueOptions, type Option } from './options.ts';
 import { toHref } from '../../address.ts';
@@ -167,7 +168,7 @@ function statusOf({ text, jobs, backTo, done, error }: Search, nowMs: number): s
   if (error !== undefined) return describe(error).what;
   if (!done) return 'Searching …';
   const reach = backTo === null ? 'all jobs' : `back to ${clockTime(backTo, nowMs)}`;
-  return `${jobs.length === 0 ? 'No jobs match. ' : ''}Searched ${reach}.`;
+  return `${jobs.length === 0 ? 'No jobs match. ' : ''}Searched ${reach}.${jobs.length === 0 ? ` ${SEARCH_HELP}` : ''}`;
 }
 
 function Row(props: {
@@ -211,11 +212,7 @@ function FoundJob({ job }: { readonly job: JobSummary }) {
       <State look={lookOf(job, clock.peek())} bare />
       <span class="clip">
         {job.type} <code class="quiet">{shortId(job.id)}</code>
-        {error && (
-          <small class="clip">
-            {error.code}: {error.message}
-          </small>
-        )}
+        {error && <small class="clip">{errorText(error)}</small>}
       </span>
       <span class="end quiet">
         <Ago at={job.created_at} />

@@ -120,7 +120,7 @@ function Errors({
       </div>
       <ul class="groups">
         {groups.slice(0, SHOWN_GROUPS).map((group) => (
-          <Group key={`${group.type} ${group.code}`} group={group} top={top} />
+          <Group key={`${group.type} ${group.fingerprint}`} group={group} top={top} />
         ))}
       </ul>
     </section>

@@ -1,8 +1,8 @@
 import { useState } from 'preact/hooks';
 
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
+import { ErrorTrace } from '../../parts/error-trace.tsx';
 import { duration, millis, sentence } from '../../parts/format.ts';
-import { JsonTree } from '../../parts/json-tree.tsx';
 import { errorText, Moment } from '../../parts/parts.tsx';
 import type { Axis } from './axis.ts';
 import type { Entry } from './entries.ts';
@@ -68,7 +68,7 @@ export function BarRow(props: {
             {attempt?.failure_class && `Kind of error: ${attempt.failure_class}.`}
           </p>
           {step && <StepDetails job={job} step={step} />}
-          {attempt?.error ? <JsonTree value={attempt.error} /> : null}
+          {attempt?.error ? <ErrorTrace error={attempt.error} /> : null}
         </div>
       )}
     </li>

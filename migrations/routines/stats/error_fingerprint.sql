@@ -1,0 +1,54 @@
+-- leasehold.error_fingerprint: what errors of one kind have in common, if they have no code of their own: 12 hex digits.
+-- Null for an error with its own code, which is then its fingerprint. Only a failure pays for this. Internal.
+--
+-- It is a hash of the error's name, the words of its message, and an HTTP status in it. So leasehold.stats holds no text
+-- of a message. The status counts because 401 needs a new key, and 503 only patience.
+-- Example: select leasehold.error_fingerprint('{"code": "unknown", "message": "Gateway answered 401 for cus_4711"}');
+create or replace function leasehold.error_fingerprint(p_error jsonb) returns text
+language plpgsql
+stable
+as $$
+declare
+  v_message text collate "C" := p_error ->> 'message';
+  v_words text;
+begin
+  if (p_error ->> 'code' in ('handler_error', 'unknown')) is not true then
+    return null;
+  end if;
+  -- An apostrophe within a word starts no quotation.
+  v_words := leasehold.constant_words(
+    regexp_replace(v_message, e'"(?:[^"\\\\]|\\\\.)*"|`[^`]*`|“[^”]*”|‘[^’]*’|(?:^|\\W)''(?:[^'']|''\\w)*''(?!\\w)', ' ', 'g')
+  );
+  if v_words = '' then
+    -- All of it is quoted, as in a JSON response.
+    v_words := leasehold.constant_words(translate(v_message, '"', ' '));
+  end if;
+  return left(encode(sha256(convert_to(concat_ws(
+    e'\n', p_error ->> 'name', v_words,
+    coalesce(
+      substring(v_message from e'^([45][0-2][0-9]):? (?:[A-Z{]|status)'),
+      substring(v_message from
+        e'(?i)(?:status|code|http(?:/[0-9.]+)?|error|answered|returned|responded|response|got|received|(?:failed|responded) with)'
+        '[ :=("]{1,3}([45][0-2][0-9])(?![.,-]?\\w)')
+    )
+  ), 'utf8')), 'hex'), 12);
+end
+$$;
+
+-- leasehold.constant_words: the words of a message that are the same for each job, in lower case. Internal.
+create or replace function leasehold.constant_words(p_message text) returns text
+language sql
+immutable
+as $$
+  select left(btrim(regexp_replace(lower(regexp_replace(
+    p_message collate "C",
+    -- Amounts with a currency or a unit, and the names in dates.
+    e'\\S*[0-9]\\S* (?:[A-Z]{3}|ms|s|min|h|[kKMG]i?B)\\M|\\m(?:USD|EUR|GBP|CHF|JPY|CAD|AUD)\\M'
+    '|\\m(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun|Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)\\M'
+    -- Whatever has a digit, mail addresses, URLs, hosts, paths, and values after "=".
+    '|\\S*(?:[0-9@]|://|::|\\.(?:com|net|org|io|dev|app|internal|local)\\M)\\S*|(?:^|\\s)/\\S+|=\\S+'
+    -- Ids that happen to have no digit: cus_NffrFeUf, hex, and random letters.
+    '|\\S*(?:[a-z]_[a-z]*[A-Z]|[a-f]{8}|(?:[a-z]{1,3}[A-Z]+){4})\\S*',
+    ' ', 'g'
+  )), e'(?:[\\x01-\\x40\\x5b-\\x60\\x7b-\\x7f]|€|£|¥)+', ' ', 'g')), 300)
+$$;
