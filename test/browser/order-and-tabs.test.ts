@@ -108,7 +108,7 @@ withBrowser('a board that is not alone', () => {
     await page.getByRole('button', { name: 'Reschedule' }).click();
     await page.getByRole('button', { name: 'Reschedule the job' }).click();
     const line = await page.getByRole('listitem').filter({ hasText: 'Changed' }).textContent();
-    expect(line).toMatch(/runs .+ at \d\d:\d\d/);
+    expect(line).toMatch(/due .+ \d\d:\d\d/);
     expect(line).not.toContain('priority');
   });
 

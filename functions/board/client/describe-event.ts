@@ -67,10 +67,6 @@ function isObject(value: unknown): value is Details {
 }
 
 function detailOf(type: string, given: Details): string {
-  if (type === 'edited' && !('priority' in given)) {
-    const at = text(given, 'run_at');
-    return `runs ${dayText(at)} at ${minuteText(at)}`;
-  }
   const parts =
     type === 'configured' || type === 'created'
       ? []
