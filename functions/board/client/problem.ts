@@ -30,7 +30,8 @@ export function describe(error: unknown): { readonly what: string; readonly reme
   if (!(error instanceof LeaseholdApiError))
     return { what: 'Something went wrong on this page.', remedy: 'Load the page again.' };
   const { code, message, problems, remedy = 'Try again in a moment.' } = error;
-  if (code === 'no_response') return { what: 'The server cannot be reached.', remedy };
+  const isCutOff = code === 'unexpected_response' && error.status === 200;
+  if (code === 'no_response' || isCutOff) return { what: 'The server cannot be reached.', remedy };
   const fields = problems.map((field) => `${field.path} ${field.message}.`.trim());
   return { what: [message, ...fields].join(' '), remedy };
 }
