@@ -122,7 +122,7 @@ withBrowser('an operator in a hurry, on a busy board', () => {
     await addJobs(agent, 'slow', 1);
     await openLive(page, '');
     await page.route('**/v1/stats?*queue=slow', () => undefined);
-    const requests = requestsTo('/v1/stats?range=24h&queue=slow');
+    const requests = requestsTo('/v1/stats?range=1h&queue=slow');
     await page.getByRole('table').getByRole('link', { name: 'slow', exact: true }).click();
     await page.getByLabel('Jobs at once').waitFor();
     await finishOne('slow');

@@ -37,7 +37,7 @@ withBrowser('actions on one job', () => {
       const send = globalThis.fetch.bind(globalThis);
       globalThis.fetch = async (url, init) => {
         const answer = await send(url, init);
-        if (init?.method !== 'POST') return answer;
+        if ((url as Request).method !== 'POST') return answer;
         globalThis.fetch = send;
         throw new Error('The answer is lost.');
       };

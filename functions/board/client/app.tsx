@@ -1,7 +1,6 @@
 import { useEffect, useErrorBoundary, useRef } from 'preact/hooks';
 
 import type { Board } from './board-state.ts';
-import { FrontNote } from './frame/front-note.tsx';
 import { ShortcutHelp, useShortcuts } from './frame/shortcuts.tsx';
 import { SideBar } from './frame/side-bar.tsx';
 import { BoardContext, useBoard } from './hooks.ts';
@@ -120,5 +119,22 @@ function Notices() {
         </p>
       ))}
     </div>
+  );
+}
+
+/** With several databases: says which one is live, and which are down. */
+function FrontNote() {
+  const { overview, reload } = useBoard();
+  const { live_database: live, databases_left_out: down } = overview.value ?? {};
+  return live === undefined ? null : (
+    <p class={down ? 'note watch' : 'note'} role="status">
+      <span>
+        {down && <b>Down and left out: {down.join(', ')}. </b>}
+        Live updates, event log and outbox cover only the database “{live}”.{' '}
+        <Button class="link" onClick={reload}>
+          Refresh all databases
+        </Button>
+      </span>
+    </p>
   );
 }

@@ -1,13 +1,14 @@
+import type { ComponentChildren } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 
 import type { Stats, StatsTotals } from '../../../../../shared/stats/api.ts';
 import type { Loaded } from '../../hooks.ts';
+import { dayText, minuteText } from '../../parts/calendar.ts';
 import { RANGE_WORDS, RangeChoice, type Range } from '../../parts/choice.tsx';
-import { millis, span } from '../../parts/format.ts';
+import { millis, span, wholeNumber } from '../../parts/format.ts';
 import { Empty, Failure, Loading, Moment } from '../../parts/parts.tsx';
+import { bars, caps, line, topOf } from '../../parts/plot.ts';
 import { eventsOf, useLive } from '../../parts/use-live.ts';
-import { Lanes } from './lanes.tsx';
-import { percentAt, stepName, ticksOf } from './time-axis.ts';
 import { useWorkers } from './use-stats.ts';
 
 const RANGE_BEFORE = { '1h': 'the hour before', '24h': 'yesterday', '7d': 'last week' };
@@ -171,4 +172,134 @@ function comparison({ total, done_before }: Stats, range: Range): string {
   const percent = Math.round((100 * total.done) / done_before) - 100;
   if (percent === 0) return `Same as ${RANGE_BEFORE[range]}`;
   return `${Math.abs(percent)}% ${percent > 0 ? 'more' : 'fewer'} than ${RANGE_BEFORE[range]}`;
+}
+
+interface Numbers {
+  readonly series: Stats['series'];
+  /** The values for the labels. */
+  readonly shown: StatsTotals;
+}
+
+/** Four plots that share one time axis. */
+function Lanes({ series, shown, note }: Numbers & { readonly note: string }) {
+  const { done, dead, retried } = series;
+  const failed = dead.map((count, at) => count + (retried[at] ?? 0));
+  const doneTop = topOf(done);
+  const failedTop = topOf(failed);
+  return (
+    <div>
+      <Lane
+        name="Done"
+        note={note}
+        steps={done.length}
+        scale={wholeNumber(doneTop)}
+        paths={{ 'bar-done': bars(done, doneTop), 'bar-cap': caps(done, doneTop) }}
+      >
+        <b class={shown.done > 0 ? undefined : 'zero'}>{wholeNumber(shown.done)}</b>
+      </Lane>
+      <Lane
+        name="Failed"
+        note={`${wholeNumber(shown.retried)} retried`}
+        steps={done.length}
+        scale={wholeNumber(failedTop)}
+        paths={{ 'bar-retry': bars(failed, failedTop), 'bar-dead': bars(dead, failedTop) }}
+      >
+        <b class={shown.dead > 0 ? 'act' : 'zero'}>{wholeNumber(shown.dead)} dead</b>
+      </Lane>
+      <TimeLane name="Waiting time" kind="wait" series={series} shown={shown} />
+      <TimeLane name="Run time" kind="run" series={series} shown={shown} />
+    </div>
+  );
+}
+
+/** The median as a line, and the 95th percentile as a band. */
+function TimeLane({
+  name,
+  kind,
+  series,
+  shown,
+}: Numbers & { readonly name: string; readonly kind: 'wait' | 'run' }) {
+  const p50 = `${kind}_p50_ms` as const;
+  const p95 = `${kind}_p95_ms` as const;
+  const top = topOf(series[p95]);
+  return (
+    <Lane
+      name={`${name}, median`}
+      note={shown[p95] === null ? 'No jobs' : `95% within ${millis(shown[p95])}`}
+      steps={series.done.length}
+      scale={millis(top)}
+      paths={{
+        band: line(series[p95], top, true),
+        edge: line(series[p95], top),
+        middle: line(series[p50], top),
+      }}
+    >
+      <b>{millis(shown[p50])}</b>
+    </Lane>
+  );
+}
+
+function Lane(props: {
+  readonly name: string;
+  readonly note: string;
+  readonly steps: number;
+  readonly scale: string;
+  /** Shapes by CSS class, from back to front. */
+  readonly paths: Readonly<Record<string, string>>;
+  readonly children: ComponentChildren;
+}) {
+  return (
+    <div class="lane">
+      <p>
+        <span>{props.name}</span>
+        {props.children}
+        <small>{props.note}</small>
+      </p>
+      <svg
+        class="plot"
+        viewBox={`0 0 ${props.steps} 100`}
+        preserveAspectRatio="none"
+        aria-hidden="true"
+      >
+        <path class="grid" d={`M0 1h${props.steps}`} />
+        {Object.entries(props.paths).map(([name, shape]) => (
+          <path key={name} class={name} d={shape} />
+        ))}
+      </svg>
+      <span class="scale">{props.scale}</span>
+    </div>
+  );
+}
+
+// Places and names times on a chart, in the viewer's time zone.
+
+const MINUTE_MS = 60_000;
+const TICK_MINUTES = { '1h': 10, '24h': 180, '7d': 1440 };
+
+/** The distance of a time from the left edge, in percent. */
+function percentAt({ from, step_seconds, series }: Stats, ms: number): number {
+  return (100 * (ms - Date.parse(from))) / (series.done.length * step_seconds * 1000);
+}
+
+/** Round times for the axis. None is so close to an edge that its label would stick out. */
+function ticksOf(stats: Stats, range: Range): { label: string; percent: number }[] {
+  const ticks = [];
+  for (let ms = Date.parse(stats.from); percentAt(stats, ms) < 96; ms += MINUTE_MS) {
+    const date = new Date(ms);
+    const percent = percentAt(stats, ms);
+    const isRound = (date.getHours() * 60 + date.getMinutes()) % TICK_MINUTES[range] === 0;
+    if (isRound && percent > 2)
+      ticks.push({ label: range === '7d' ? day(ms) : minuteText(ms), percent });
+  }
+  return ticks;
+}
+
+/** "Fri 25, 14:00 to 14:30". */
+function stepName({ from, step_seconds }: Stats, step: number): string {
+  const startOf = (at: number): number => Date.parse(from) + at * step_seconds * 1000;
+  return `${day(startOf(step))}, ${minuteText(startOf(step))} to ${minuteText(startOf(step + 1))}`;
+}
+
+function day(ms: number): string {
+  return dayText(ms).split(' ', 2).join(' ');
 }

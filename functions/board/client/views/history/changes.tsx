@@ -3,17 +3,23 @@ import { useRef, useState } from 'preact/hooks';
 import type { Change, ChangePage, LogEvent } from '../../../../../shared/history/api.ts';
 import { CHANGE_TYPES } from '../../../../../shared/history/log.ts';
 import type { WorkerList } from '../../../../../shared/stats/api.ts';
-import { useBoard, useChanges, useResource } from '../../hooks.ts';
+import type { Board } from '../../board-state.ts';
+import { useBoard, useChanges, useLoaded, useResource } from '../../hooks.ts';
 import { fitsLog } from '../../log-list.ts';
 import { dayText, midnight, minuteText } from '../../parts/calendar.ts';
 import { QueueSelect } from '../../parts/filters.tsx';
-import { plural } from '../../parts/format.ts';
+import { describeValue, OldAndNew, type Fields } from '../../parts/form.tsx';
+import { answerText, plural, sentence, shortId, words } from '../../parts/format.ts';
 import { Fresh } from '../../parts/fresh.tsx';
 import { Answer } from '../../parts/page.tsx';
-import { Button, Empty, Failure, Loading } from '../../parts/parts.tsx';
+import { Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
+import { Face } from '../../parts/state.tsx';
 import { stored } from '../../parts/stored.ts';
+import { Problem } from '../../problem.ts';
+import { jobPath, pathTo, queuePath } from '../../router.ts';
 import { useWorkers } from '../charts/use-stats.ts';
-import { ChangeLine, VersionLine } from './change-line.tsx';
+import { SETTINGS } from '../queue/settings.tsx';
+import { SCHEDULE_FIELDS } from '../schedules/schedule-fields.tsx';
 import { ActorFilter, type TabProps } from './tab.tsx';
 
 /** A change, or the first job of a new version. */
@@ -143,4 +149,158 @@ function Days(props: {
       ))}
     </>
   );
+}
+
+const VERBS: Readonly<Record<string, string>> = { configured: 'changed', edited: 'changed' };
+
+/** Who changed what, and why. */
+function ChangeLine(props: { readonly change: Change; readonly changed: () => void }) {
+  const { change } = props;
+  const { actor, at, reason } = change;
+  const board = useBoard();
+  const verb = change.type.replace('schedule_', '');
+  const fields = verb === 'created' || verb === 'deleted' ? [] : change.fields;
+  return (
+    <li>
+      <Face name={actor} agent={/^code(:|$)/.test(actor)} />
+      <p>
+        <b>{actor === board.session.actor ? 'You' : actor}</b> {VERBS[verb] ?? words(verb)}{' '}
+        <Subject change={change} />
+        {change.type === 'answered' && change.job_id !== null && <GivenAnswer id={change.job_id} />}
+        {fields.map((field) => {
+          const texts = describeField(change, field);
+          return (
+            <OldAndNew key={field.name} {...texts} old={isLogged(field) ? texts.old : undefined} />
+          );
+        })}
+        {reason && <small>“{reason}”</small>}
+      </p>
+      {board.may('operate') && canSetBack(change) && (
+        <Button
+          class="little plain on-hover"
+          onClick={() => askSetBack(board, change, props.changed)}
+        >
+          Set back
+        </Button>
+      )}
+      <time datetime={at}>{minuteText(at)}</time>
+    </li>
+  );
+}
+
+/** The history of changes keeps no results, so this reads the question itself, for as long as it exists. */
+function GivenAnswer({ id }: { readonly id: string }) {
+  const { value } = useLoaded('getJob', { id });
+  return value ? <small>Answer: {answerText(value.result)}</small> : null;
+}
+
+/** The database learns of a deployment only when the new version starts a job. */
+function VersionLine({ version, at }: { readonly version: string; readonly at: string }) {
+  return (
+    <li>
+      <Face name="Version" agent />
+      <p>
+        <b>Version {version}</b> ran its first job{' '}
+        <small>
+          <Link to={pathTo('workers')}>Show workers</Link>
+        </small>
+      </p>
+      <time datetime={at}>{minuteText(at)}</time>
+    </li>
+  );
+}
+
+function Subject({ change }: { readonly change: Change }) {
+  const { type, queue, schedule, count, job_id: id, job_type: jobType } = change;
+  if (type.endsWith('deleted'))
+    return (
+      <>
+        the {schedule ? 'schedule' : 'queue'} {schedule ?? queue}
+      </>
+    );
+  if (schedule)
+    return (
+      <>
+        the schedule <Link to={pathTo('schedules', { edit: schedule })}>{schedule}</Link>
+      </>
+    );
+  const queueLink = <Link to={queuePath(queue)}>{queue}</Link>;
+  if (count === null) return queueLink;
+  if (id === null)
+    return (
+      <>
+        {plural(count, jobType ? `${jobType} job` : 'job')} in {queueLink}
+      </>
+    );
+  return (
+    <>
+      <Link to={jobPath(id)}>
+        {type === 'answered' ? 'a question' : `${jobType ?? 'job'} ${shortId(id)}`}
+      </Link>{' '}
+      in {queueLink}
+    </>
+  );
+}
+
+// The old and new values of a change: how they read, and how to set them back.
+
+type Field = Change['fields'][number];
+type Values = Readonly<Record<string, unknown>>;
+
+/** The log does not keep the values of payloads and headers. */
+function isLogged(field: Field): boolean {
+  return field.old !== null || field.new !== null;
+}
+
+function describeField({ type, schedule }: Change, field: Field) {
+  const { name } = field;
+  const described = (label: string, words: (value: unknown) => string) => ({
+    label,
+    old: words(field.old),
+    new: words(field.new),
+  });
+  const specs: Fields = type === 'configured' ? SETTINGS : schedule ? SCHEDULE_FIELDS : {};
+  const spec = specs[name];
+  if (spec) return described(spec.label, (value) => describeValue(spec, value));
+  return name.endsWith('_at')
+    ? described('Run at', (at) => `${dayText(plain(at))} ${minuteText(plain(at))}`)
+    : described(sentence(name), (value) => plain(value ?? 'None'));
+}
+
+function plain(value: unknown): string {
+  return typeof value === 'string' ? value : JSON.stringify(value);
+}
+
+function canSetBack({ type, fields }: Change): boolean {
+  return (
+    (type === 'configured' || type === 'schedule_edited') &&
+    fields.length > 0 &&
+    fields.every(isLogged)
+  );
+}
+
+function askSetBack(board: Board, change: Change, done: () => void): void {
+  const { schedule, queue, fields } = change;
+  board.ask({
+    title: `Set ${schedule ?? queue} back?`,
+    effect: fields
+      .map((field) => describeField(change, field))
+      .map((texts) => `${texts.label} ${texts.new} → ${texts.old}.`)
+      .join(' '),
+    confirm: 'Set back',
+    async run() {
+      const values: Values = await (schedule
+        ? board.call('getSchedule', { name: schedule })
+        : board.call('getQueue', { queue }));
+      if (fields.some((field) => plain(values[field.name]) !== plain(field.new))) {
+        throw new Problem('These settings have changed again since then. Nothing was set back.');
+      }
+      const old = Object.fromEntries(fields.map((field) => [field.name, field.old]));
+      await (schedule
+        ? board.call('editSchedule', { ...old, name: schedule })
+        : board.call('putQueue', { ...old, queue }));
+      done();
+      return `${schedule ?? queue} is set back.`;
+    },
+  });
 }
