@@ -56,8 +56,10 @@ const everywhere: TestUserConfig = {
   restoreMocks: true,
 };
 
-/** Builds the Worker, once per run and only when one of these tests runs. */
-const builds = { globalSetup: ['test/support/build-setup.ts'] };
+/** Builds the Worker and installs the shop, once per run and only when one of these tests runs. */
+const builds = {
+  globalSetup: ['test/support/build-setup.ts', 'test/browser/support/install-setup.ts'],
+};
 
 export default defineConfig({
   root,

@@ -4,7 +4,7 @@
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { createAgent, type Agent, type HeldJob } from './support/agent.ts';
-import { createBoardHarness, type BoardHarness, type Person } from './support/board-harness.ts';
+import { createServiceHarness, type BoardHarness, type Person } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
 const SECOND = 1000;
@@ -17,7 +17,7 @@ withBrowser('one board, two people and an agent', () => {
   let anna: Person;
   let ben: Person;
   beforeAll(async () => {
-    board = await createBoardHarness();
+    board = await createServiceHarness();
     agent = await createAgent(board, 'agent-7');
     const quick = { backoff_base_ms: 0, backoff_cap_ms: 0, delivery: 'pull' };
     await agent.call('PUT', '/v1/queues/refunds', { ...quick, on_exhausted: 'escalate' });

@@ -10,10 +10,10 @@ import { ROOT } from '../../infra/dev/state-folder.ts';
 import { createAgent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
 import { createBoardHarness } from './support/board-harness.ts';
-import type { BoardHarness, Person } from './support/board-harness.ts';
+import type { Person, ShopHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
-import { fillBoard } from './support/sample-board.ts';
-import type { SampleBoard } from './support/sample-board.ts';
+import { runShopDay } from './support/shop-day.ts';
+import type { JobName, ShopDay } from './support/shop-day.ts';
 
 const KEEPS_PICTURES = process.env['SCREENS'] === 'keep';
 const WINDOWS = [
@@ -24,17 +24,17 @@ const WINDOWS = [
   { width: 1280, height: 1000, colorScheme: 'light', axe: true },
 ] as const;
 
-/** `:dead` in a path is that job of the sample. The sign is a text that shows when the page has loaded. */
+/** `:dead` in a path is that job of the shop's day. The sign is a text that shows when the page has loaded. */
 type Screen = readonly [name: string, path: string, sign: string];
 
 const PICTURED: readonly Screen[] = [
   ['overview', '', 'Run time'],
-  ['errors', '/errors', 'gateway_auth'],
-  ['jobs', '/jobs', 'image.resize'],
+  ['errors', '/errors', 'Gateway answered 401'],
+  ['jobs', '/jobs', 'video.export'],
   ['job', '/jobs/:dead', '27 other'],
   ['job-with-steps', '/jobs/:order', 'print-label'],
   ['new-job', '/new-job?from=:dead', 'More options'],
-  ['queue', '/queues/images', 'Run time'],
+  ['queue', '/queues/payment.charge', 'Run time'],
   ['needs-a-person', '/needs-a-person', 'cus_8810'],
   ['schedules', '/schedules', 'Next 7 days'],
   ['schedule', '/schedules?edit=weekly-report', 'Time zone'],
@@ -42,17 +42,17 @@ const PICTURED: readonly Screen[] = [
   ['history', '/history', 'Warehouse upgrade'],
 ];
 const OTHERS: readonly Screen[] = [
-  ['dead jobs', '/jobs?state=dead', 'payment.refund'],
-  ['running job', '/jobs/:running', '4 of 6 sizes'],
+  ['dead jobs', '/jobs?state=dead', 'payment.charge'],
+  ['running job', '/jobs/:running', 'Running'],
   ['free question', '/needs-a-person?job=:asked', 'cus_8810'],
   ['new schedule', '/schedules?new=1', 'Time zone'],
-  ['all events', '/history?view=events', 'image.resize'],
+  ['all events', '/history?view=events', 'video.export'],
   ['past jobs', '/history?view=jobs', 'As it was at'],
 ];
 /** The buttons that open dialogs, with their pages. */
 const DIALOGS = [
   ['Search or jump to', ''],
-  ['Pause emails', ''],
+  ['Pause email', ''],
   ['Retry 28', '/errors'],
   ['Discard', '/jobs/:dead'],
   ['Reschedule', '/jobs/:delayed'],
@@ -64,13 +64,13 @@ const DIALOGS = [
   ['Set back', '/history'],
 ] as const;
 
-withBrowser('O.5 the screens of the board', () => {
-  let board: BoardHarness;
-  let sample: SampleBoard;
+withBrowser('O.5 O.7 O.8 O.9 the screens of the board', () => {
+  let board: ShopHarness;
+  let day: ShopDay;
   let maria: Person;
   const options = { reducedMotion: 'reduce', timezoneId: afternoonZone() } as const;
   beforeAll(async () => {
-    board = await createBoardHarness();
+    board = await createBoardHarness({ role: 'web' });
     maria = await board.person({ subject: 'maria@acme.test' }, options);
   });
   afterAll(() => board.close());
@@ -90,13 +90,13 @@ withBrowser('O.5 the screens of the board', () => {
   describe('with data', () => {
     beforeAll(async () => {
       await maria.page.goto('about:blank');
-      sample = await fillBoard(board, options.timezoneId);
-    });
+      day = await runShopDay(board, options.timezoneId);
+    }, 120_000);
 
     async function open(path: string): Promise<Page> {
       const { page } = maria;
       await page.goto(
-        `/board${path.replace(/:(\w+)/, (_, job: keyof SampleBoard) => sample[job])}`,
+        `/board${path.replace(/:(\w+)/, (_, job: JobName) => day.jobs[job])}`,
       );
       await page.getByText('Live', { exact: true }).first().waitFor();
       return page;

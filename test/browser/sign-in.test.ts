@@ -4,14 +4,14 @@ import { MAX_SESSION_TOKEN_CHARS } from '../../shared/lib/limits.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
 import { startLoopbackServer } from '../support/loopback-server.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, signIn } from './support/board-harness.ts';
+import { createServiceHarness, signIn } from './support/board-harness.ts';
 import type { BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
 withBrowser('signing in to the board', () => {
   let board: BoardHarness;
   beforeAll(async () => {
-    board = await createBoardHarness();
+    board = await createServiceHarness();
   });
   afterAll(() => board.close());
 

@@ -12,7 +12,7 @@ withBrowser('steps on the board', () => {
   let anna: Person;
   let page: Page;
   beforeAll(async () => {
-    board = await createBoardHarness({ LEASEHOLD_TIMED_WAKES: 'on' });
+    board = await createBoardHarness();
     agent = await createAgent(board, 'agent-7');
     anna = await board.person({ subject: 'anna' });
     ({ page } = anna);

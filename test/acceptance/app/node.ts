@@ -1,13 +1,20 @@
 /** The shop as a server. With `ROLE=worker` it also runs jobs, as docs/start-node.md shows. */
 import { createServer, type IncomingMessage } from 'node:http';
 import { buffer } from 'node:stream/consumers';
+import { pipeline } from 'node:stream/promises';
 import { leasehold } from 'leasehold/node';
 import type { StartOptions } from 'leasehold/node';
+import { relay } from 'leasehold/relay';
 import { createShop } from './shop.ts';
 
 const { ROLE, PORT, WAKE_URL, START_OPTIONS = '{}', STOP_TIMEOUT = '10 s' } = process.env;
 const shop = createShop(process.env);
-const jobs = leasehold({ ...shop.options, ...(WAKE_URL && { wakeUrl: WAKE_URL }) });
+const jobs = leasehold({
+  ...shop.options,
+  ...(WAKE_URL && { wakeUrl: WAKE_URL }),
+  ...(process.env['LEASEHOLD_OUTBOX_TARGET_URL'] && { use: [relay] }),
+});
+const { path = '/leasehold' } = shop.options as { readonly path?: string };
 
 if (ROLE === 'worker') {
   const running = await jobs.start(JSON.parse(START_OPTIONS) as StartOptions);
@@ -20,8 +27,8 @@ if (ROLE === 'worker') {
 createServer((incoming, outgoing) => {
   void respond(incoming).then(async (response) => {
     outgoing.writeHead(response.status, [...response.headers].flat());
-    for await (const chunk of response.body ?? []) outgoing.write(chunk);
-    outgoing.end();
+    // It fails when a browser leaves the board, which ends the live stream.
+    await pipeline(response.body ?? [], outgoing).catch(() => undefined);
   });
 }).listen(Number(PORT), '127.0.0.1', () => process.stdout.write('listening\n'));
 
@@ -33,5 +40,5 @@ async function respond(incoming: IncomingMessage): Promise<Response> {
     headers: headers as Record<string, string>,
     body: body.length > 0 ? body : null,
   });
-  return url.startsWith('/leasehold') ? jobs.fetch(request) : shop.handle(request, jobs);
+  return url.startsWith(path) ? jobs.fetch(request) : shop.handle(request, jobs);
 }

@@ -9,7 +9,7 @@
  * that response ends. Without `OBSERVER_URL`, it just takes `ms`.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { defineJob, unchecked } from 'leasehold';
+import { AskPerson, defineJob, unchecked } from 'leasehold';
 import type { Duration, Enqueue, Enqueued, EnqueueOptions } from 'leasehold';
 import type { Job, JobContext, JobRequest } from 'leasehold';
 
@@ -23,6 +23,8 @@ export interface ShopSettings {
   readonly longTimeout?: Duration;
   /** When `report.yearly` runs. Default: once a year, so that the shop is idle. */
   readonly cron?: string;
+  /** Adds the jobs of the shop's daily trade, which the board's tests use. Release 2 has a new bug in its receipts. */
+  readonly release?: 1 | 2;
   /** More options of `leasehold()`, such as `wakeUrl` or `version`. */
   readonly options?: Readonly<Record<string, unknown>>;
 }
@@ -78,6 +80,31 @@ export interface Order extends Work {
   readonly options?: Omit<EnqueueOptions, 'at'>;
 }
 
+/** The payload of the daily trade. */
+export interface Sale {
+  readonly customer_id: string;
+  readonly order_id: string;
+  readonly email: string;
+  readonly cents: number;
+  readonly locale: string;
+  /** The gateway's key for `us` is revoked, and the CRM for `us` is down. */
+  readonly region: 'eu' | 'us';
+  /** The card 0002 is declined. Guests have none, which the handler forgets. */
+  readonly card?: { readonly last4: string } | undefined;
+}
+
+/** With a `release`, `POST /jobs` also takes these. */
+export interface TradeOrder extends Sale, Pick<Order, 'options'> {
+  readonly type:
+    | 'payment.charge'
+    | 'email.receipt'
+    | 'crm.sync'
+    | 'crm.merge'
+    | 'sms.send'
+    | 'report.export'
+    | 'order.return';
+}
+
 interface Jobs {
   readonly enqueue: Enqueue;
   enqueueAll(jobs: readonly JobRequest[]): Promise<Enqueued[]>;
@@ -87,8 +114,8 @@ const tenants = new AsyncLocalStorage<string | undefined>();
 
 export function createShop(env: { readonly SHOP_SETTINGS?: string | undefined }) {
   const settings = JSON.parse(env.SHOP_SETTINGS ?? '{}') as ShopSettings;
-  const { maxConcurrency, jobsPerInvocation } = settings;
-  const all = defineJobs(settings);
+  const { maxConcurrency, jobsPerInvocation, release } = settings;
+  const all = [...defineJobs(settings), ...(release ? defineTradeJobs(release) : [])];
   return {
     /** For `leasehold()`. */
     options: {
@@ -97,6 +124,7 @@ export function createShop(env: { readonly SHOP_SETTINGS?: string | undefined })
       queues: {
         email: { backoff: { first: '500 ms', longest: '500 ms' } },
         'partner.call': { rate: { jobs: 2, per: '1 s' } },
+        ...(release && TRADE_QUEUES),
       } as const,
       ...(maxConcurrency === undefined ? {} : { maxConcurrency }),
       ...(jobsPerInvocation === undefined ? {} : { jobsPerInvocation }),
@@ -206,6 +234,89 @@ async function work(
 /** Global, because Next.js loads this module once for each route. */
 function processId(): string {
   return ((globalThis as { shopProcess?: string }).shopProcess ??= crypto.randomUUID());
+}
+
+const QUICK_RETRIES = { backoff: { first: '100 ms', longest: '100 ms' } } as const;
+const TRADE_QUEUES = {
+  'payment.charge': QUICK_RETRIES,
+  'crm.sync': QUICK_RETRIES,
+  'order.return': QUICK_RETRIES,
+  'sms.send': { rate: { jobs: 2, per: '1 h' } },
+} as const;
+
+/** No error here has a code or a class of Leasehold. They are what SDKs throw, and what bugs cause. */
+function defineTradeJobs(release: 1 | 2): Job[] {
+  const common = { schema: unchecked<Sale>(), attempts: 3 };
+  const receipt = defineJob({
+    ...common,
+    type: 'email.receipt',
+    queue: 'email',
+    run: async ({ payload: { email, cents, locale } }, { attempt }) => {
+      const total = release === 1 ? formatEuros(cents) : (cents / 100).toLocaleString(locale);
+      await callService(40);
+      if (attempt === 1 && email.endsWith('.net')) throw new Error('The mail server is busy.');
+      return { total };
+    },
+  });
+  return [
+    receipt,
+    defineJob({ ...common, type: 'payment.charge', run: ({ payload }) => chargeCard(payload) }),
+    defineJob({ ...common, type: 'sms.send', run: () => callService(30) }),
+    defineJob({ ...common, type: 'report.export', run: () => callService(300) }),
+    defineJob({ type: 'invoice.create', cron: '0 3 * * *', run: () => callService(200) }),
+    defineJob({
+      ...common,
+      type: 'crm.sync',
+      run: async ({ payload }) => {
+        // Nothing listens on this port.
+        if (payload.region === 'us') await fetch('http://127.0.0.1:2/contacts');
+        await callService(60);
+      },
+    }),
+    defineJob({
+      ...common,
+      type: 'crm.merge',
+      run: () => Promise.reject(new AskPerson('Are these two the same customer?')),
+    }),
+    defineJob({
+      ...common,
+      type: 'order.return',
+      run: async ({ payload }, ctx) => {
+        await ctx.step('find-order', () => callService(50, { paid: formatEuros(payload.cents) }));
+        await ctx.step('print-label', async () => {
+          await callService(120);
+          if (ctx.attempt === 1) throw new Error('The carrier closed the connection.');
+          return { parcel: 'JD0146' };
+        });
+        await ctx.waitFor('warehouse', { signals: ['received'], timeout: '14 days' });
+        await ctx.spawn('notify', [receipt.job(payload), receipt.job(payload)]);
+        await ctx.join('notify');
+        await ctx.askPerson('approve', 'Only 2 of 3 chairs came back. How much may I refund?', {
+          choices: ['Refund 856 €', 'Refund 1,280 €', 'No refund'],
+          timeout: '3 days',
+        });
+        await ctx.step('refund', () => callService(80));
+      },
+    }),
+  ];
+}
+
+async function chargeCard({ card, cents, email, region }: Sale): Promise<object> {
+  const last4 = (card as NonNullable<typeof card>).last4;
+  const request = `req_${crypto.randomUUID().slice(-12)}`;
+  await callService(80);
+  if (region === 'us') throw new Error(`Gateway answered 401 to ${request}: invalid API key`);
+  if (last4 === '0002') throw new Error(`Card of ${email} was declined for ${formatEuros(cents)}`);
+  return { request };
+}
+
+/** Takes about so long. */
+function callService<Result = undefined>(ms: number, result?: Result): Promise<Result | undefined> {
+  return new Promise((resolve) => setTimeout(() => resolve(result), ms * (0.5 + Math.random())));
+}
+
+function formatEuros(cents: number): string {
+  return `${(cents / 100).toFixed(2)} EUR`;
 }
 
 async function addJobs(orders: Order[], all: Job[], jobs: Jobs): Promise<Enqueued[]> {

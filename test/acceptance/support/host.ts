@@ -4,7 +4,7 @@
  */
 import { readFileSync } from 'node:fs';
 import { createApp, type App } from '../../package/support/app.ts';
-import type { Order, ShopSettings } from '../app/shop.ts';
+import type { Order, ShopSettings, TradeOrder } from '../app/shop.ts';
 
 export interface Host<D extends Deployment = Deployment> {
   readonly name: string;
@@ -98,7 +98,7 @@ export function shopVariables(settings: Settings): Record<string, string> {
 /** Adds up to 1,000 jobs in one request and one commit, and returns their ids. */
 export async function addJobs(
   { url }: Pick<Deployment, 'url'>,
-  orders: readonly Order[],
+  orders: readonly (Order | TradeOrder)[],
   headers: Readonly<Record<string, string>> = {},
 ): Promise<string[]> {
   const body = JSON.stringify(orders);

@@ -27,7 +27,7 @@ export interface HeldJob {
 }
 
 export async function createAgent(
-  { deployment, worker }: Pick<BoardHarness, 'deployment' | 'worker'>,
+  { deployment, api }: Pick<BoardHarness, 'deployment' | 'api'>,
   name: string,
 ): Promise<Agent> {
   const token = await deployment.token({
@@ -35,7 +35,7 @@ export async function createAgent(
     scopes: ['enqueue', 'work', 'read', 'operate', 'signal'],
   });
   const call = async (method: string, path: string, body?: object): Promise<unknown> => {
-    const response = await fetch(`${worker.url}${path}`, {
+    const response = await fetch(`${api}${path}`, {
       method,
       headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json' },
       ...(body === undefined ? {} : { body: JSON.stringify(body) }),

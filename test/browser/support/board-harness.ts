@@ -1,20 +1,34 @@
 import type { Browser, BrowserContext, BrowserContextOptions, Page } from 'playwright-core';
 
+import type { Job } from '../../../shared/jobs/schemas.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
 import { createDeployment } from '../../support/deployment.ts';
 import type { DeployedWorker, Deployment, TokenOf } from '../../support/deployment.ts';
+import { createAgent } from './agent.ts';
 import { launchChromium } from './chromium.ts';
+import { createShopDeployment, type ProcessSettings, type ShopDeployment } from './shop.ts';
 
-/** A deployment in workerd, and people who use its board in their own browsers. */
+/** A deployment, and people who use its board in their own browsers. */
 export interface BoardHarness {
-  readonly deployment: Deployment;
-  readonly worker: DeployedWorker;
+  readonly deployment: Pick<Deployment, 'database' | 'token' | 'close'>;
+  /** The server of the board. */
+  readonly worker: Pick<DeployedWorker, 'url' | 'job'>;
+  /** The address before `/v1`. */
+  readonly api: string;
   readonly browser: Browser;
   /** A new browser profile, signed in, with the board open. */
   person(who?: Partial<TokenOf>, options?: BrowserContextOptions): Promise<Person>;
   /** A new browser profile without a session and without a page. */
   stranger(options?: BrowserContextOptions): Promise<Person>;
   close(): Promise<void>;
+}
+
+export interface ShopHarness extends BoardHarness {
+  readonly shop: ShopDeployment;
+}
+
+export interface ServiceHarness extends BoardHarness {
+  readonly worker: DeployedWorker;
 }
 
 export interface Person {
@@ -28,23 +42,46 @@ export interface Person {
 }
 
 /**
- * @param env settings of the Worker on top of the usual ones
+ * Deploys the shop of the acceptance suite on Node, with its board under `/board`.
+ *
+ * @param settings by default, one process serves the board and runs the jobs
  * @example
  * const board = await createBoardHarness();
  * const anna = await board.person({ subject: 'anna' });
  * await anna.page.goto('/board/jobs');
  */
-export async function createBoardHarness(
+export async function createBoardHarness(settings: ProcessSettings = {}): Promise<ShopHarness> {
+  const shop = await createShopDeployment();
+  const { url } = await shop.start(settings);
+  return { ...(await openBoard(shop, url, `${url}/board`)), shop };
+}
+
+/**
+ * Deploys Leasehold as a service of its own, in workerd.
+ *
+ * @param env settings of the Worker on top of the usual ones
+ */
+export async function createServiceHarness(
   env: Readonly<Record<string, string>> = {},
-): Promise<BoardHarness> {
+): Promise<ServiceHarness> {
   const deployment = await createDeployment();
   const worker = await deployment.start(env);
+  return { ...(await openBoard(deployment, worker.url, worker.url)), worker };
+}
+
+async function openBoard(
+  deployment: BoardHarness['deployment'],
+  url: string,
+  api: string,
+): Promise<BoardHarness> {
   const browser = await launchChromium();
   const stranger = (options: BrowserContextOptions = {}): Promise<Person> =>
-    newPerson(browser, { baseURL: worker.url, ...options });
+    newPerson(browser, { baseURL: url, ...options });
+  const reader = await createAgent({ deployment, api }, 'tester');
   return {
     deployment,
-    worker,
+    api,
+    worker: { url, job: async (id) => (await reader.call('GET', `/v1/jobs/${id}`)) as Job },
     browser,
     stranger,
     person: async (who = {}, options = {}) => {
