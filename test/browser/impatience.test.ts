@@ -195,7 +195,7 @@ withBrowser('an operator in a hurry, on a busy board', () => {
   test('O.2 the search in Jobs reads past empty pages', async () => {
     const [older, newer] = await addJobs(agent, 'deep', 2, { tags: ['needle'] });
     await page.route(
-      ({ pathname, searchParams }) => pathname === '/v1/jobs' && !searchParams.has('cursor'),
+      ({ pathname, searchParams }) => pathname.endsWith('/v1/jobs') && !searchParams.has('cursor'),
       (route) =>
         route.fulfill({ json: { jobs: [], next_cursor: newer, searched_back_to: new Date() } }),
     );

@@ -1,14 +1,29 @@
-/** The ten daily tasks of an operator. Each starts on the overview. The test prints how many clicks or keys it took. */
+/**
+ * The daily tasks of an operator, on a day at the shop. Each starts on the overview. The test prints how many clicks or keys it
+ * took. screens.test.ts checks the same pages with axe.
+ */
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { createBoardHarness, type BoardHarness, type Person } from './support/board-harness.ts';
+import { createAgent, type Agent } from './support/agent.ts';
+import { axeFaults } from './support/axe.ts';
+import { createBoardHarness, type Person, type ShopHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { withKeyboard, withMouse, type Operator } from './support/operator.ts';
-import { fillBoard, type SampleBoard } from './support/sample-board.ts';
+import { letTimePass, runShopDay, type JobName, type ShopDay } from './support/shop-day.ts';
 
-let board: BoardHarness;
-let sample: SampleBoard;
+let board: ShopHarness;
+let day: ShopDay;
+let api: Agent;
 let page: Page;
+
+/** A job that does not start, its type, and what its page says. */
+const CAUSES: readonly (readonly [JobName, string, RegExp])[] = [
+  ['paused', 'report.export', /paused/],
+  ['limited', 'video.export', /limit of 2/],
+  ['throttled', 'sms.send', /rate limit/],
+  ['blocked', 'crm.sync', /earlier job of acc_7.*dead/],
+  ['misspelt', 'crm.snyc', /No worker had a handler/],
+];
 
 const TASKS: readonly (readonly [
   title: string,
@@ -16,55 +31,75 @@ const TASKS: readonly (readonly [
   run: (maria: Operator) => Promise<void>,
 ])[] = [
   [
-    'O.2 task 1: see why the job of customer cus_4711 failed',
+    'O.2 O.7 task 1: see why the job of customer cus_4711 failed, and how many failed like it',
     2,
     async (maria) => {
       await find(maria, 'cus_4711');
-      await see('The gateway rejected the API key (401)');
+      await see(/Gateway answered 401 to req_/);
+      await link('27 other jobs').waitFor();
     },
   ],
   [
-    'O.1 task 2: retry all jobs with one error',
+    'O.7 ids, amounts and addresses do not split a group, and different errors do not share one',
+    1,
+    async (maria) => {
+      expect(await select(`select count(distinct error ->> 'message')::int ${DEAD_PAYMENTS}`)).toEqual([28 + 5 + 1]);
+      await maria.use(menu('Errors'));
+      await see('44 jobs are dead for 5 reasons.');
+      for (const [hasText, count] of [
+        ['Gateway answered 401', 28],
+        ['was declined for', 5],
+        ['Cannot read properties of undefined', 3],
+      ] as const) {
+        await group(hasText).getByRole('button', { name: `Retry ${count}` }).waitFor();
+      }
+    },
+  ],
+  [
+    'O.1 O.7 task 2: retry exactly the 28 jobs that the gateway rejected',
     3,
     async (maria) => {
+      const rejected = `select job_id ${DEAD_PAYMENTS} and error ->> 'message' like 'Gateway%' order by 1`;
+      const ids = await select(rejected);
+      expect(ids).toHaveLength(28);
       await maria.use(menu('Errors'));
       await maria.use(button('Retry 28'));
       await maria.type(dialog().getByLabel('What changed?'), 'New key');
       await confirm(maria, 'Retry 28 jobs');
-      const { rows } = await board.deployment.database.pool.query(
-        `select lane = 8 as dead, type, count(*)::int from leasehold.job_state s join leasehold.jobs on id = job_id
-       where type like 'payment.%' group by 1, 2 order by 1`,
-      );
-      expect(rows).toEqual([
-        { dead: false, type: 'payment.refund', count: 28 },
-        { dead: true, type: 'payment.capture', count: 6 },
-      ]);
+      expect(await select(`select job_id from leasehold.job_events where type = 'retried' order by 1`)).toEqual(ids);
+      // The key is still wrong, so the worker fails them again.
+      await expect.poll(() => select(rejected), { timeout: 20_000 }).toEqual(ids);
     },
   ],
   [
-    'S2.6 task 3: pause a queue',
+    'S2.6 task 3: pause a failing queue',
     5,
     async (maria) => {
-      await maria.use(button('Pause crm-sync'));
-      await maria.type(dialog().getByLabel('Reason'), 'CRM is down');
-      await confirm(maria, 'Pause crm-sync');
-      expect(await read('queues/crm-sync')).toMatchObject({
-        paused: { by: 'maria', reason: 'CRM is down' },
+      await maria.use(button('Pause payment.charge'));
+      await maria.type(dialog().getByLabel('Reason'), 'Wrong key');
+      await confirm(maria, 'Pause payment.charge');
+      expect(await read('queues/payment.charge')).toMatchObject({
+        paused: { by: 'maria', reason: 'Wrong key' },
       });
     },
   ],
-  ['O.2 task 4: find a job by its short id', 2, (maria) => find(maria, sample.dead.slice(-8))],
+  ['O.2 task 4: find a job by its short id', 2, (maria) => find(maria, day.jobs.dead.slice(-8))],
   ['O.2 task 4: find a job by a tag', 2, (maria) => find(maria, 'shop-oslo')],
   ['O.2 task 4: find a job by a payload value', 2, (maria) => find(maria, 'customer_id:cus_4711')],
+  [
+    'O.7 task 4: find a job by words of its error',
+    2,
+    (maria) => find(maria, 'fetch failed', day.jobs.unreachable, 'crm.sync'),
+  ],
   [
     'O.3 task 5: see throughput and latency of a queue for 24 hours',
     5,
     async (maria) => {
       await maria.use(
-        page.getByRole('main').getByRole('link', { name: 'images', exact: true }).first(),
+        page.getByRole('main').getByRole('link', { name: 'email', exact: true }).first(),
       );
-      await page.getByRole('heading', { level: 1, name: 'images' }).waitFor();
-      const { total } = (await read('stats?range=24h&queue=images')) as { total: { done: number } };
+      await page.getByRole('heading', { level: 1, name: 'email' }).waitFor();
+      const { total } = (await read('stats?range=24h&queue=email')) as { total: { done: number } };
       expect(total.done).toBeGreaterThan(100);
       const lanes = page.locator('.lane');
       await lanes.getByText(String(total.done), { exact: true }).waitFor();
@@ -80,8 +115,9 @@ const TASKS: readonly (readonly [
       await maria.use(page.getByRole('radio', { name: 'Refund 856 €' }));
       await maria.use(button('Send “Refund 856 €”'));
       await page.getByText('Answer sent.').waitFor();
-      const { steps } = await board.worker.job(sample.order);
-      expect(await read(`jobs/${steps.at(-1)?.question_id}`)).toMatchObject({
+      const { steps } = await board.worker.job(day.jobs.order);
+      const question = steps.find(({ name }) => name === 'approve');
+      expect(await read(`jobs/${question?.question_id}`)).toMatchObject({
         result: 'Refund 856 €',
         finished_by: 'maria',
       });
@@ -91,12 +127,12 @@ const TASKS: readonly (readonly [
     'O.4 task 7: move a delayed job',
     5,
     async (maria) => {
-      const day = new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10);
-      await find(maria, 'reminder', sample.delayed, 'email.reminder');
+      const date = new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10);
+      await find(maria, 'reminder', day.jobs.delayed, 'email.receipt');
       await maria.use(button('Reschedule'));
-      await maria.type(dialog().getByLabel('Run at'), day.replace(/(\d+)-(\d+)-(\d+)/, '$2$3$1'));
+      await maria.type(dialog().getByLabel('Run at'), date.replace(/(\d+)-(\d+)-(\d+)/, '$2$3$1'));
       await confirm(maria, 'Reschedule the job');
-      expect((await board.worker.job(sample.delayed)).run_at).toContain(day);
+      expect((await board.worker.job(day.jobs.delayed)).run_at).toContain(date);
     },
   ],
   [
@@ -104,13 +140,13 @@ const TASKS: readonly (readonly [
     5,
     async (maria) => {
       await maria.use(menu('Schedules'));
-      await maria.use(link('nightly-invoices'));
+      await maria.use(link('morning-digest'));
       await maria.type(field('When'), '0 4 * * *');
       await maria.use(button('Save'));
-      await page.getByText('nightly-invoices saved.').waitFor();
-      expect(await read('schedules/nightly-invoices')).toMatchObject({
+      await page.getByText('morning-digest saved.').waitFor();
+      expect(await read('schedules/morning-digest')).toMatchObject({
         cron: '0 4 * * *',
-        payload: { scope: 'all' },
+        payload: { name: 'morning-digest' },
       });
     },
   ],
@@ -120,13 +156,13 @@ const TASKS: readonly (readonly [
     async (maria) => {
       await maria.use(menu('Schedules'));
       await maria.use(link('New schedule'));
-      await maria.type(field('Name'), 'digest\t0 8 * * *');
-      await maria.type(field('Queue'), 'emails\temail.digest');
+      await maria.type(field('Name'), 'evening\t0 8 * * *');
+      await maria.type(field('Queue'), 'email\temail.digest');
       await maria.use(button('Create schedule'));
-      await link('digest').waitFor();
-      expect(await read('schedules/digest')).toMatchObject({
+      await link('evening').waitFor();
+      expect(await read('schedules/evening')).toMatchObject({
         cron: '0 8 * * *',
-        queue: 'emails',
+        queue: 'email',
         type: 'email.digest',
       });
     },
@@ -136,11 +172,11 @@ const TASKS: readonly (readonly [
     5,
     async (maria) => {
       await maria.use(link('New job'));
-      await maria.type(field('Queue'), 'emails');
-      await maria.type(field('Job type'), 'email.test');
+      await maria.type(field('Queue'), 'email');
+      await maria.type(field('Job type'), 'email.send');
       expect(await addJob(maria)).toMatchObject({
-        queue: 'emails',
-        type: 'email.test',
+        queue: 'email',
+        type: 'email.send',
         payload: { n: 1 },
       });
     },
@@ -152,7 +188,7 @@ const TASKS: readonly (readonly [
       await find(maria, 'cus_4711');
       await maria.use(link('Run as new job'));
       expect(await addJob(maria)).toMatchObject({
-        type: 'payment.refund',
+        type: 'payment.charge',
         tags: ['shop-oslo'],
         payload: { n: 1 },
       });
@@ -164,14 +200,66 @@ const TASKS: readonly (readonly [
     async (maria) => {
       await see('Warehouse upgrade');
       await maria.use(menu('History'));
-      await see(/sam@acme.test paused exports.*Warehouse upgrade/);
-      await see('Jobs at once 40 → 4');
+      await see(/sam@acme.test paused report.export.*Warehouse upgrade/);
+      await see('Jobs at once 8 → 2');
       await see('Every Monday at 09:00 → Every Monday at 07:30');
+    },
+  ],
+  [
+    'O.7 task 12: read a stack trace, with the frames of the app in view',
+    2,
+    async (maria) => {
+      await find(maria, 'cus_4711');
+      const trace = await page.getByRole('region', { name: 'Error' }).innerText();
+      expect(trace).toMatch(/Gateway answered 401.*\n+\s*at chargeCard \(.*shop\.ts:\d+/);
+      expect(trace).not.toContain('node_modules');
+    },
+  ],
+  [
+    'O.7 task 12: see the cause of "fetch failed"',
+    2,
+    async (maria) => {
+      await find(maria, day.jobs.unreachable, day.jobs.unreachable, 'crm.sync');
+      await see(/Caused by:.*ECONNREFUSED/);
+    },
+  ],
+  [
+    'O.9 task 13: see which workers and versions ran lately',
+    1,
+    async (maria) => {
+      await maria.use(menu('Workers'));
+      await page.getByRole('heading', { level: 1, name: 'Workers' }).waitFor();
+      const names = await select<string>(`select distinct actor from leasehold.job_events where type = 'claimed' and actor like '%@1._.0'`);
+      expect(names).toHaveLength(2);
+      for (const [hasText = '', version = ''] of names.map((name) => name.split('@'))) {
+        await page.getByRole('row').filter({ hasText }).filter({ hasText: version }).waitFor();
+      }
+    },
+  ],
+  ...CAUSES.map(
+    ([name, type, cause]) =>
+      [
+        `O.8 task 14: see why a job does not start: ${name}`,
+        2,
+        async (maria: Operator) => {
+          await find(maria, day.jobs[name].slice(-8), day.jobs[name], type);
+          await page.locator('.answer').getByText(cause).first().waitFor();
+        },
+      ] as const,
+  ),
+  [
+    'O.7 O.9 task 15: see the deployment in the chart, and the error that it brought',
+    1,
+    async (maria) => {
+      await page.getByRole('slider').getByText('1.5.0').waitFor();
+      await maria.use(menu('Errors'));
+      await group('de_DE').or(group('locale')).getByText('New', { exact: true }).waitFor();
+      expect(await group('was declined for').getByText('New', { exact: true }).count()).toBe(0);
     },
   ],
 ];
 
-withBrowser('the ten daily tasks', () => {
+withBrowser('the daily tasks', () => {
   describe.each([
     ['clicks', withMouse],
     ['keys', withKeyboard],
@@ -179,11 +267,12 @@ withBrowser('the ten daily tasks', () => {
     const report: string[] = [];
     let person: Person;
     beforeAll(async () => {
-      board = await createBoardHarness();
-      sample = await fillBoard(board);
+      board = await createBoardHarness({ role: 'web' });
+      day = await runShopDay(board);
+      api = await createAgent(board, 'tester');
       person = await board.person({ subject: 'maria' }, { locale: 'en-US', timezoneId: 'UTC' });
       ({ page } = person);
-    });
+    }, 120_000);
     afterAll(async () => {
       process.stdout.write(`${report.join('\n')}\n`);
       await board.close();
@@ -199,8 +288,25 @@ withBrowser('the ten daily tasks', () => {
       // The form for a new schedule checks that the name is free, and the browser logs that 404.
       expect(person.complaints.filter((text) => !text.includes('404'))).toEqual([]);
     });
+
+    test('O.8 with the worker stopped, the headline says that no job has started', async () => {
+      const headline = page.locator('.answer');
+      await page.goto('/board');
+      await headline.getByText('need you').waitFor();
+      expect(await headline.innerText()).not.toContain('No job has started');
+      await day.worker.stop();
+      await api.call('POST', '/v1/jobs', { type: 'email.send', queue: 'email', payload: {} });
+      await letTimePass(board, '3 minutes');
+      await page.reload();
+      await expect.poll(() => headline.innerText(), { timeout: 10_000 }).toMatch(/^No job has started for 3\smin/);
+      expect(await page.getByText('Keeps up').count()).toBe(0);
+      expect(await axeFaults(page)).toEqual([]);
+    });
   });
 });
+
+const DEAD_PAYMENTS = `from leasehold.dead_jobs where queue = 'payment.charge'`;
+const group = (hasText: string) => page.locator('.group').filter({ hasText });
 
 const button = (name: string) => page.getByRole('button', { name });
 const link = (name: string) => page.getByRole('link', { name });
@@ -209,15 +315,19 @@ const field = (name: string) => page.getByLabel(name, { exact: true }).and(page.
 const dialog = () => page.getByRole('dialog');
 const see = (text: string | RegExp) => page.getByRole('main').getByText(text).first().waitFor();
 
-async function read(path: string): Promise<unknown> {
-  return await (await board.worker.request(`/v1/${path}`)).json();
+const read = (path: string): Promise<unknown> => api.call('GET', `/v1/${path}`);
+
+/** Asks the database, and returns the first column. */
+async function select<Value>(text: string): Promise<Value[]> {
+  const { rows } = await board.shop.database.pool.query<[Value]>({ text, rowMode: 'array' });
+  return rows.map(([value]) => value);
 }
 
 async function find(
   maria: Operator,
   text: string,
-  id = sample.dead,
-  type = 'payment.refund',
+  id = day.jobs.dead,
+  type = 'payment.charge',
 ): Promise<void> {
   await maria.use(button('Search or jump to'));
   await maria.type(page.getByRole('combobox', { name: 'Search' }), text);

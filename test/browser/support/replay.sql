@@ -26,6 +26,8 @@ with planned (source, created_at, minutes_ago) as (
     case
       when is_new then 4 + random() * 42
       when payload ->> 'region' = 'us' then 52 + random() * 120
+      -- These errors are not new: the first of each kind is more than a day old.
+      when row_number() over (partition by payload -> 'card' order by id) = 1 then 1500 + random() * 600
       else 200 + random() * 1100
     end
   from originals
@@ -75,4 +77,5 @@ delete from leasehold.job_events where job_id in (select id from originals);
 delete from leasehold.job_state where job_id in (select id from originals);
 delete from leasehold.jobs where id in (select id from originals);
 delete from leasehold.stats;
+delete from leasehold.worker_stats;
 update leasehold.stats_cursor set xact_id = '0', event_id = 0;

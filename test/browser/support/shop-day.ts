@@ -77,6 +77,7 @@ export async function letTimePass({ shop }: ShopHarness, time: string): Promise<
     update leasehold.job_state set ${ago('run_at', 'stopped_at')};
     update leasehold.job_events set ${ago('at', 'since', 'run_at')};
     delete from leasehold.stats;
+    delete from leasehold.worker_stats;
     update leasehold.stats_cursor set xact_id = '0', event_id = 0;`);
   await shop.database.pool.query('select leasehold.roll_up_stats(50000)');
 }
@@ -141,7 +142,7 @@ async function makeChanges(board: ShopHarness, timeZone: string): Promise<void> 
     board.shop.database.pool.query(`
       set local session_replication_role = replica;
       update leasehold.queue_events set at = at - interval '${time}';
-      update leasehold.queues set paused_at = paused_at - interval '${time}' where paused_at is not null`);
+      update leasehold.queues set paused_at = paused_at - interval '${time}', created_at = created_at - interval '${time}'`);
   for (const [name, cron, queue, type] of [
     ['morning-digest', '0 7 * * 1-5', 'email', 'email.digest'],
     ['weekly-report', '0 9 * * 1', 'report.export', 'report.export'],
@@ -214,7 +215,7 @@ async function addOpenJobs(board: ShopHarness, worker: ShopProcess): Promise<Sho
     `4 = (select count(*) from leasehold.job_events e join leasehold.jobs j on j.id = e.job_id
       where e.type = 'claimed' and j.type in ('video.export', 'sms.send'))`,
   );
-  const typo = await sam.call('POST', '/v1/jobs', { type: 'crm.snyc', payload: { all: true } });
+  const typo = await sam.call('POST', '/v1/jobs', { queue: 'crm.sync', type: 'crm.snyc', payload: { all: true } });
   const reminder = { delay: '15 h', tags: ['reminder'] } as const;
   return {
     order,
