@@ -40,10 +40,13 @@ const PICTURED: readonly Screen[] = [
   ['schedule', '/schedules?edit=weekly-report', 'Time zone'],
   ['outbox', '/outbox', 'Payload'],
   ['history', '/history', 'Warehouse upgrade'],
+  ['workers', '/workers', 'Versions of the last'],
 ];
 const OTHERS: readonly Screen[] = [
   ['dead jobs', '/jobs?state=dead', 'payment.charge'],
   ['running job', '/jobs/:running', 'Running'],
+  ['failed fetch', '/jobs/:unreachable', 'Caused by'],
+  ['blocked job', '/jobs/:blocked', 'earlier job'],
   ['free question', '/needs-a-person?job=:asked', 'cus_8810'],
   ['new schedule', '/schedules?new=1', 'Time zone'],
   ['all events', '/history?view=events', 'video.export'],
@@ -95,9 +98,7 @@ withBrowser('O.5 O.7 O.8 O.9 the screens of the board', () => {
 
     async function open(path: string): Promise<Page> {
       const { page } = maria;
-      await page.goto(
-        `/board${path.replace(/:(\w+)/, (_, job: JobName) => day.jobs[job])}`,
-      );
+      await page.goto(`/board${path.replace(/:(\w+)/, (_, job: JobName) => day.jobs[job])}`);
       await page.getByText('Live', { exact: true }).first().waitFor();
       return page;
     }

@@ -43,7 +43,9 @@ const TASKS: readonly (readonly [
     'O.7 ids, amounts and addresses do not split a group, and different errors do not share one',
     1,
     async (maria) => {
-      expect(await select(`select count(distinct error ->> 'message')::int ${DEAD_PAYMENTS}`)).toEqual([28 + 5 + 1]);
+      expect(
+        await select(`select count(distinct error ->> 'message')::int ${DEAD_PAYMENTS}`),
+      ).toEqual([28 + 5 + 1]);
       await maria.use(menu('Errors'));
       await see('44 jobs are dead for 5 reasons.');
       for (const [hasText, count] of [
@@ -51,7 +53,9 @@ const TASKS: readonly (readonly [
         ['was declined for', 5],
         ['Cannot read properties of undefined', 3],
       ] as const) {
-        await group(hasText).getByRole('button', { name: `Retry ${count}` }).waitFor();
+        await group(hasText)
+          .getByRole('button', { name: `Retry ${count}` })
+          .waitFor();
       }
     },
   ],
@@ -66,7 +70,9 @@ const TASKS: readonly (readonly [
       await maria.use(button('Retry 28'));
       await maria.type(dialog().getByLabel('What changed?'), 'New key');
       await confirm(maria, 'Retry 28 jobs');
-      expect(await select(`select job_id from leasehold.job_events where type = 'retried' order by 1`)).toEqual(ids);
+      expect(
+        await select(`select job_id from leasehold.job_events where type = 'retried' order by 1`),
+      ).toEqual(ids);
       // The key is still wrong, so the worker fails them again.
       await expect.poll(() => select(rejected), { timeout: 20_000 }).toEqual(ids);
     },
@@ -229,7 +235,9 @@ const TASKS: readonly (readonly [
     async (maria) => {
       await maria.use(menu('Workers'));
       await page.getByRole('heading', { level: 1, name: 'Workers' }).waitFor();
-      const names = await select<string>(`select distinct actor from leasehold.job_events where type = 'claimed' and actor like '%@1._.0'`);
+      const names = await select<string>(
+        `select distinct actor from leasehold.job_events where type = 'claimed' and actor like '%@1._.0'`,
+      );
       expect(names).toHaveLength(2);
       for (const [hasText = '', version = ''] of names.map((name) => name.split('@'))) {
         await page.getByRole('row').filter({ hasText }).filter({ hasText: version }).waitFor();
@@ -298,7 +306,9 @@ withBrowser('the daily tasks', () => {
       await api.call('POST', '/v1/jobs', { type: 'email.send', queue: 'email', payload: {} });
       await letTimePass(board, '3 minutes');
       await page.reload();
-      await expect.poll(() => headline.innerText(), { timeout: 10_000 }).toMatch(/^No job has started for 3\smin/);
+      await expect
+        .poll(() => headline.innerText(), { timeout: 10_000 })
+        .toMatch(/^No job has started for 3\smin/);
       expect(await page.getByText('Keeps up').count()).toBe(0);
       expect(await axeFaults(page)).toEqual([]);
     });

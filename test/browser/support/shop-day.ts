@@ -189,7 +189,10 @@ async function publishEvents(board: ShopHarness, worker: ShopProcess): Promise<v
   for (const type of ['order.created', 'order.shipped', 'refund.created', 'order.closed']) {
     await appendEvent(shop, { aggregate_type: 'order', aggregate_id: 'ord_20655', type });
   }
-  await waitUntil(board, 'exists (select from leasehold.outbox_holds where quarantined_at is not null)');
+  await waitUntil(
+    board,
+    'exists (select from leasehold.outbox_holds where quarantined_at is not null)',
+  );
 }
 
 async function addOpenJobs(board: ShopHarness, worker: ShopProcess): Promise<ShopDay['jobs']> {
@@ -215,7 +218,11 @@ async function addOpenJobs(board: ShopHarness, worker: ShopProcess): Promise<Sho
     `4 = (select count(*) from leasehold.job_events e join leasehold.jobs j on j.id = e.job_id
       where e.type = 'claimed' and j.type in ('video.export', 'sms.send'))`,
   );
-  const typo = await sam.call('POST', '/v1/jobs', { queue: 'crm.sync', type: 'crm.snyc', payload: { all: true } });
+  const typo = await sam.call('POST', '/v1/jobs', {
+    queue: 'crm.sync',
+    type: 'crm.snyc',
+    payload: { all: true },
+  });
   const reminder = { delay: '15 h', tags: ['reminder'] } as const;
   return {
     order,
