@@ -2,7 +2,7 @@
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
-import { createBoardHarness, type BoardHarness, type Person } from './support/board-harness.ts';
+import { createServiceHarness, type BoardHarness, type Person } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
 /** More than one page of the log. */
@@ -14,7 +14,7 @@ withBrowser('S2.6 S2.7 all events in the history', () => {
   let anna: Person;
   let page: Page;
   beforeAll(async () => {
-    board = await createBoardHarness();
+    board = await createServiceHarness();
     agent = await createAgent(board, 'agent-7');
     for (const queue of ['parcels', 'letters']) {
       await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull' });
