@@ -96,7 +96,7 @@ function Groups(props: {
       {shown.length > 0 && (
         <Fresh
           news={fresh > 0 && plural(fresh, 'new error')}
-          calm="No new kinds of errors"
+          calm="The list is up to date"
           show={() => {
             setShown(groups);
             props.reload();
@@ -151,7 +151,7 @@ function Summary({
         {plural(sum('dead'), 'job is', 'jobs are')} dead for {plural(reasons.length, 'reason')}.
       </strong>{' '}
       {reasons.length > 1 &&
-        `${wholeNumber(worst.dead)} of them failed with ${quoted(titleOf(worst))}.`}
+        `${wholeNumber(worst.dead)} of them failed with an error like ${quoted(titleOf(worst))}.`}
     </Answer>
   );
 }
