@@ -2,7 +2,7 @@ import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { createServiceHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { addDeadJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
 
@@ -11,7 +11,7 @@ withBrowser('the Errors page', () => {
   let agent: Agent;
   let page: Page;
   beforeAll(async () => {
-    board = await createBoardHarness();
+    board = await createServiceHarness();
     agent = await createAgent(board, 'agent-7');
     ({ page } = await board.person({ subject: 'anna' }));
   });

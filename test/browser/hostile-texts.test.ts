@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { createAgent } from './support/agent.ts';
-import { createBoardHarness } from './support/board-harness.ts';
+import { createServiceHarness } from './support/board-harness.ts';
 import type { BoardHarness, Person } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { appendEvent, quarantine } from './support/outbox.ts';
@@ -20,7 +20,7 @@ withBrowser('texts of others on the board', () => {
   let person: Person;
   let jobs: Awaited<ReturnType<typeof fill>>;
   beforeAll(async () => {
-    board = await createBoardHarness();
+    board = await createServiceHarness();
     jobs = await fill(board);
     person = await board.person({ subject: hostile('person') });
   });

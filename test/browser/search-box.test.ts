@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { MAX_REQUESTS } from '../../functions/board/client/views/palette/find-jobs.ts';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { createServiceHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
 withBrowser('the search box', () => {
@@ -12,7 +12,7 @@ withBrowser('the search box', () => {
   let page: Page;
   let deadId: string;
   beforeAll(async () => {
-    board = await createBoardHarness();
+    board = await createServiceHarness();
     agent = await createAgent(board, 'agent-7');
     await agent.call('PUT', '/v1/queues/payments', { delivery: 'pull', max_attempts: 1 });
     const job = { queue: 'payments', payload: { customer_id: 'cus_4711' } };

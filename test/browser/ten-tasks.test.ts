@@ -304,11 +304,11 @@ withBrowser('the daily tasks', () => {
       expect(await headline.innerText()).not.toContain('No job has started');
       await day.worker.stop();
       await api.call('POST', '/v1/jobs', { type: 'email.send', queue: 'email', payload: {} });
-      await letTimePass(board, '3 minutes');
+      await letTimePass(board, '10 minutes');
       await page.reload();
       await expect
         .poll(() => headline.innerText(), { timeout: 10_000 })
-        .toMatch(/^No job has started for 3\smin/);
+        .toMatch(/^No job has started for 10\smin/);
       expect(await page.getByText('Keeps up').count()).toBe(0);
       expect(await axeFaults(page)).toEqual([]);
     });

@@ -2,13 +2,13 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { createAgent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { createServiceHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
 withBrowser('workers on the board', () => {
   let board: BoardHarness;
   beforeAll(async () => {
-    board = await createBoardHarness();
+    board = await createServiceHarness();
   });
   afterAll(() => board.close());
 

@@ -34,7 +34,7 @@ export function JobCells({ job }: { readonly job: JobSummary }) {
           {job.type}
         </Link>{' '}
         <code class="quiet">{shortId(job.id)}</code>{' '}
-        {preview && <small class="quiet">{preview}</small>}
+        {preview && <small class="j-payload quiet clip">{preview}</small>}
       </th>
       <td class="j-what clip" title={text}>
         {hasCode && <code>{job.last_error?.code}</code>} {text}
