@@ -32,7 +32,7 @@ withBrowser('a board that is not alone', () => {
 
   async function send(method: 'POST' | 'PUT' | 'PATCH', path: string, body: object) {
     const response = await app.leasehold.call(method, path, { body });
-    expect(response.status, JSON.stringify(response.body)).toBeLessThan(300);
+    if (response.status >= 300) throw new Error(JSON.stringify(response.body));
     return response.body;
   }
 
@@ -158,6 +158,7 @@ withBrowser('a board that is not alone', () => {
     await page.getByLabel('Job type').fill('by.hand');
     await page.getByRole('button', { name: 'Add job' }).click();
     await page.getByText('Job added.').waitFor();
+    expect(await read('/v1/jobs?type=by.hand')).toMatchObject({ jobs: [{ queue: 'shared' }] });
   });
 
   test('ten tabs share one stream, so the app still answers, and all stay live when the leader closes', async () => {

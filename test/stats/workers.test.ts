@@ -37,6 +37,7 @@ async function claim(queue: string, owner = `host/${queue}`) {
     owner,
     claim_id: crypto.randomUUID(),
   });
+  if (job_id === null) throw new Error(`No job is due in ${queue}.`);
   return { job_id, fencing_token, owner };
 }
 

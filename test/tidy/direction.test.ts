@@ -85,8 +85,7 @@ describe('the direction of imports', () => {
   });
 
   test('the pages of the board load no code of the server', () => {
-    const server =
-      /^(?:functions\/(?!board\/client\/)|shared\/(?:api|database)\/|.*\/api\.ts$)/;
+    const server = /^(?:functions\/(?!board\/client\/)|shared\/(?:api|database)\/|.*\/api\.ts$)/;
     expect(
       find(
         ({ path, target = '', typeOnly }) =>

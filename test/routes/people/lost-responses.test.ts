@@ -27,7 +27,8 @@ async function buryAll(queue: string): Promise<void> {
 
 async function retriesPerJob(queue: string): Promise<unknown[]> {
   const text = 'select distinct manual_retries from leasehold.job_state where queue = $1';
-  return (await pool.query({ text, values: [queue], rowMode: 'array' })).rows.flat();
+  const { rows } = await pool.query<{ manual_retries: number }>(text, [queue]);
+  return rows.map((row) => row.manual_retries);
 }
 
 /**
