@@ -115,7 +115,7 @@ export const jobSummary = named(
   'JobSummary',
   z.object({
     ...summaryFields,
-    /** Only with `include=payload_preview`: the first 120 characters of the JSON; null for a payload of more than about 2 kB. */
+    /** Only with `include=payload_preview`: the first 120 characters of the JSON, with ids and names first; null for a payload of more than about 2 kB. */
     payload_preview: z.string().nullable().optional(),
   }),
 );

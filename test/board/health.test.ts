@@ -64,10 +64,12 @@ describe('the health of a queue', () => {
     ];
     expect(
       queues
-        .toSorted(byNeed(NOW))
+        .toSorted(byNeed(NOW, () => false))
         .map(({ name }) => name)
         .join(' '),
     ).toBe('dead older old a b deep');
+    const withBusy = queues.toSorted(byNeed(NOW, ({ name }) => name === 'deep'));
+    expect(withBusy.map(({ name }) => name).join(' ')).toBe('dead older old deep a b');
   });
 
   test('counts are added, and the sum still shows when there are more', () => {

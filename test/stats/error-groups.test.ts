@@ -156,6 +156,17 @@ Caused by: connect ECONNREFUSED
   expect((await cli.run(['get', id])).out).toContain('schema.\n  to: must be a text\n');
 });
 
+test('the preview of a payload starts with the fields that identify something', async () => {
+  for (const payload of [{ n: 1, paid: true, to: 'sam', customer_id: 'c1' }, {}, [1]])
+    await addJob(sql, { queue: 'ids', payload });
+  const { jobs } = await api.listJobs({ queue: 'ids', include: 'payload_preview' });
+  expect(jobs.map((job) => job.payload_preview)).toEqual([
+    '[1]',
+    '{}',
+    '{"customer_id": "c1", "to": "sam", "n": 1, "paid": true}',
+  ]);
+});
+
 test('a list shows the start of small payloads, and only on request', async () => {
   for (const size of [1, 500, 50_000])
     await addJob(sql, { queue: 'peek', payload: { a: 'x'.repeat(size) } });

@@ -11,7 +11,7 @@ const HEALTHS = ['stalled', 'dead', 'circuit_open', 'late', 'person', 'paused', 
 /** If a job has been due for this long, the queue is `late`. */
 export const LATE_SECONDS = 5 * 60;
 /** A queue that finished a job within this time is not idle. */
-const BUSY_SECONDS = 5 * 60;
+export const BUSY_SECONDS = 5 * 60;
 
 export function healthOf(queue: QueueOverview, nowMs: number): (typeof HEALTHS)[number] {
   const { push_resume_at, oldest_due_at } = queue;
@@ -38,8 +38,11 @@ export function mayStall(queue: QueueOverview, nowMs: number): boolean {
   return queue.running.count > 0 || (from !== null && Date.parse(from) <= nowMs);
 }
 
-/** Sorts queues in trouble first, the worst on top. Healthy queues are sorted by name, so that they stay in place. */
-export function byNeed(nowMs: number): (left: QueueOverview, right: QueueOverview) => number {
+/** Sorts queues in trouble first, the worst on top, then busy ones, then idle ones. Equals stay in place, by name. */
+export function byNeed(
+  nowMs: number,
+  isBusy: (queue: QueueOverview) => boolean,
+): (left: QueueOverview, right: QueueOverview) => number {
   const rank = (queue: QueueOverview): number => HEALTHS.indexOf(healthOf(queue, nowMs));
   const wait = ({ oldest_due_at: since }: QueueOverview): number =>
     Math.max(LATE_SECONDS, since === null ? 0 : secondsSince(since, nowMs));
@@ -47,6 +50,7 @@ export function byNeed(nowMs: number): (left: QueueOverview, right: QueueOvervie
     rank(left) - rank(right) ||
     right.dead.count - left.dead.count ||
     wait(right) - wait(left) ||
+    Number(isBusy(right)) - Number(isBusy(left)) ||
     left.name.localeCompare(right.name);
 }
 

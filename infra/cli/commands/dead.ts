@@ -1,3 +1,4 @@
+import { resolveMatching } from '../../../shared/client/resolve-matching.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { MAX_MATCHING_JOBS, MAX_RETRIES_PER_SECOND } from '../../../shared/lib/limits.ts';
 import type { DryRun, Resolved } from '../../../shared/people/api.ts';
@@ -171,25 +172,16 @@ export async function resolveDead(
   const reason = requireReason(options);
   const expected_count = expect ?? (await agreedCount(cli, verb, yes, filter, countMatching));
   const request = { filter, expected_count, reason, ...pace };
-  report(cli, verb, await resolveAll(cli, (cursor) => matching({ ...request, cursor })));
-}
-
-/** One call changes a limited number of jobs. This repeats it until all are done, and adds up the results. */
-async function resolveAll(
-  cli: Cli,
-  send: (cursor: string | undefined) => Promise<DryRun | Resolved>,
-): Promise<Resolved> {
-  const all: Resolved = { resolved: 0, jobs: [] };
-  let cursor: string | undefined;
-  do {
-    const part = await send(cursor);
-    if ('dry_run' in part) throw new Error('The service responded with a dry run.');
-    all.resolved += part.resolved;
-    all.jobs.push(...part.jobs);
-    cursor = part.next_cursor;
-    if (cursor !== undefined) cli.note(`${jobsText(all.resolved)} so far…`);
-  } while (cursor !== undefined);
-  return all;
+  const total: Resolved = { resolved: 0, jobs: [] };
+  await resolveMatching(
+    total,
+    (cursor) => matching({ ...request, cursor }),
+    () => {
+      cli.note(`${jobsText(total.resolved)} so far…`);
+      return true;
+    },
+  );
+  report(cli, verb, total);
 }
 
 /** The number of matching jobs, confirmed by the person or by `--yes`. */

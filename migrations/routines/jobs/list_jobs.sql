@@ -4,7 +4,7 @@
 --             ordering_key, dedup_key, from, until (times; they apply to the creation time in the job's id), fingerprint (of
 --             leasehold.last_error), due (now or later: only pending jobs), search (up to 5 words that must all match:
 --             the id of a job, a part of the last error's message, or see leasehold.matches_word), include (payload_preview:
---             adds the first 120 characters of each payload that takes at most 2,000 bytes)
+--             adds the first 120 characters of each payload that takes at most 2,000 bytes, with ids and names first)
 --   p_limit   1 to 200
 --   p_before  next_cursor of the previous page, or null
 --
@@ -146,7 +146,16 @@ begin
         select leasehold.job_document(j) || case when p_filter ->> 'include' = 'payload_preview' then jsonb_build_object(
           -- A larger payload would have to be fetched and decompressed.
           'payload_preview',
-          case when pg_column_size(j.payload) <= 2000 and pg_column_compression(j.payload) is null then left(j.payload::text, 120) end
+          case when pg_column_size(j.payload) <= 2000 and pg_column_compression(j.payload) is null then left(coalesce(
+            -- jsonb puts short keys first, but people look for the fields that identify something.
+            (
+              select '{' || string_agg(to_jsonb(f.key)::text || ': ' || f.value::text, ', '
+                order by f.key !~ '(^id|[_-]id|Id|ID)$', f.key !~* '^(.*email|to|name)$', f.position) || '}'
+              from jsonb_each(case when jsonb_typeof(j.payload) = 'object' then j.payload end)
+                with ordinality f (key, value, position)
+            ),
+            j.payload::text
+          ), 120) end
         ) else '{}' end
         from leasehold.jobs j
         where j.id = v_last

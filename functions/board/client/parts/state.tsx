@@ -2,7 +2,7 @@ import type { ComponentChildren } from 'preact';
 
 import type { JobSummary } from '../../../../shared/jobs/schemas.ts';
 import { Icon } from './icon.tsx';
-import { waitsInStep } from './waiting-for.ts';
+import { lacksHandler, waitsInStep } from './waiting-for.ts';
 
 const LOOKS = {
   waiting: { icon: 'waiting', word: 'Waiting' },
@@ -45,7 +45,7 @@ export function lookOfState(state: string): Look {
 /** Like `lookOfState`, but also tells waiting, scheduled and retrying jobs apart. */
 export function lookOf(job: JobSummary, nowMs: number): Look {
   if (job.state !== 'pending') return lookOfState(job.state);
-  if (Date.parse(job.run_at) <= nowMs) return 'waiting';
+  if (Date.parse(job.run_at) <= nowMs || lacksHandler(job)) return 'waiting';
   return job.last_error && !waitsInStep(job) ? 'retrying' : 'scheduled';
 }
 

@@ -33,3 +33,8 @@ export function waitingFor(job: JobSummary, now: number, reason?: WaitReason | n
 export function waitsInStep({ waiting_for }: JobSummary): boolean {
   return ['sleep', 'signal', 'join', 'question'].includes(waiting_for ?? '');
 }
+
+/** Whether the last worker that claimed a pending job had no handler for its type. That is not a failed attempt. */
+export function lacksHandler(job: JobSummary): boolean {
+  return job.state === 'pending' && job.last_error?.code === 'unknown_type' && !waitsInStep(job);
+}

@@ -1,5 +1,6 @@
 /** Retries or discards dead jobs: chosen ones, or a whole group of errors. */
 import type { SendOptions } from '../../../../../shared/client/connection.ts';
+import { resolveMatching } from '../../../../../shared/client/resolve-matching.ts';
 import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
 import type { DryRun, Resolved } from '../../../../../shared/people/api.ts';
@@ -73,8 +74,7 @@ export async function askResolveGroup(
     );
   const words = wording(decision, count);
   const once = repeatable<Resolved>(board);
-  const outcomes: Outcome[] = [];
-  let cursor: string | undefined;
+  const total: Resolved = { resolved: 0, jobs: [] };
   const action: AskedAction = {
     ...words,
     title: `${sentence(decision)} ${plural(count, 'dead job')} ${fingerprint ? `with ${quoted(found.errors[0]?.message || fingerprint)}` : `of ${queue}`}?`,
@@ -87,20 +87,22 @@ export async function askResolveGroup(
         ? { label: 'Try one first', run: tryOne(board, found) }
         : undefined,
     async run({ reason = '' }, _checked, progress) {
-      do {
-        const answer = await once((options) =>
-          send({ reason, expected_count: count, cursor }, options),
-        ).catch(async (error: unknown) => {
-          const isMismatch = isRejected(error, 'count_mismatch');
-          if (!isMismatch || cursor || board.asked.peek() !== action) throw error;
-          await askResolveGroup(board, decision, { queue, type, fingerprint }, reason);
-        });
-        if (!answer) return '';
-        outcomes.push(...answer.jobs);
-        cursor = answer.next_cursor;
-        progress(progressText(outcomes.length, count));
-      } while (cursor && board.asked.peek() === action);
-      return resultText(decision, outcomes);
+      const isOpen = (): boolean => board.asked.peek() === action;
+      try {
+        await resolveMatching(
+          total,
+          (cursor) => once((options) => send({ reason, expected_count: count, cursor }, options)),
+          () => {
+            progress(progressText(total.jobs.length, count));
+            return isOpen();
+          },
+        );
+      } catch (error) {
+        if (!isRejected(error, 'count_mismatch') || total.next_cursor || !isOpen()) throw error;
+        await askResolveGroup(board, decision, { queue, type, fingerprint }, reason);
+        return '';
+      }
+      return resultText(decision, total.jobs);
     },
   };
   board.ask(action);

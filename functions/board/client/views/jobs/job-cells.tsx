@@ -4,7 +4,7 @@ import { clockTime, secondsSince, shortId, span } from '../../parts/format.ts';
 import { endedWhy, isQuestion, Link } from '../../parts/parts.tsx';
 import { lookOf, State } from '../../parts/state.tsx';
 import { stored } from '../../parts/stored.ts';
-import { waitingFor, waitsInStep } from '../../parts/waiting-for.ts';
+import { lacksHandler, waitingFor, waitsInStep } from '../../parts/waiting-for.ts';
 import { jobPath } from '../../router.ts';
 
 export function JobCells({ job }: { readonly job: JobSummary }) {
@@ -12,6 +12,7 @@ export function JobCells({ job }: { readonly job: JobSummary }) {
     job.last_error &&
     job.last_error.code === job.last_error.fingerprint &&
     !job.lease &&
+    !lacksHandler(job) &&
     !waitsInStep(job) &&
     !isQuestion(job.escalated?.reason ?? '');
   const { clock, overview } = useBoard();
@@ -53,6 +54,8 @@ export function JobCells({ job }: { readonly job: JobSummary }) {
 }
 
 function latest(job: JobSummary, now: number, reason: WaitReason | null | undefined): string {
+  if (lacksHandler(job) && job.waiting_for !== 'pause')
+    return `No worker had code for the type ${job.type}`;
   if (job.state === 'pending') return waitingFor(job, now, reason);
   const owner = (job.dead ?? job.escalated)?.owner;
   const parts = job.lease

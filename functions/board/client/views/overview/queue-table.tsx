@@ -3,7 +3,7 @@ import { useRef } from 'preact/hooks';
 import type { CappedCount } from '../../../../../shared/api/fields.ts';
 import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { Stats } from '../../../../../shared/stats/api.ts';
-import { byNeed, hasFinishedLately, LATE_SECONDS } from '../../health.ts';
+import { BUSY_SECONDS, byNeed, hasFinishedLately, LATE_SECONDS } from '../../health.ts';
 import { useBoard } from '../../hooks.ts';
 import { RANGES, type Range } from '../../parts/choice.tsx';
 import { counted, secondsSince, span, wholeNumber } from '../../parts/format.ts';
@@ -30,7 +30,11 @@ export function QueueTable(props: {
   const top = Math.max(0, ...parts.map(({ done }) => Math.max(...done)));
   const table = useRef<HTMLTableElement>(null);
   const places = useRef(new Map<string, number>());
-  const queues = props.queues.toSorted(byNeed(now));
+  // A queue stays among the busy ones for some minutes, so that its row does not move with each job.
+  const busyUntil = useRef(new Map<string, number>()).current;
+  for (const queue of props.queues)
+    if (calmStatus(queue, hour, now) !== IDLE) busyUntil.set(queue.name, now + BUSY_SECONDS * 1000);
+  const queues = props.queues.toSorted(byNeed(now, ({ name }) => (busyUntil.get(name) ?? 0) > now));
   // Rows keep their places while the pointer or the focus is in the table.
   if (table.current?.matches(':hover, :focus-within')) {
     const placeOf = ({ name }: QueueOverview): number =>

@@ -180,6 +180,7 @@ function Row(props: {
   const { mount } = useBoard();
   const { name, icon, to, job } = props.option;
   return (
+    // oxlint-disable-next-line jsx-a11y/click-events-have-key-events -- The combobox keeps the focus and handles the keys.
     <a
       id={props.id}
       role="option"
