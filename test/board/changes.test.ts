@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest';
-import { changeMemory } from '../../functions/board/client/change-memory.ts';
 import {
+  changeMemory,
   EMPTY_LIST,
-  type ListKind,
   waitingJobs,
   withChanges,
   withPage,
+  type ListKind,
 } from '../../functions/board/client/job-list.ts';
 import { jobRow, logEvent } from './support.ts';
 

@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest';
 
-import { describeEvent } from '../../functions/board/client/describe-event.ts';
+import { describeEvent } from '../../functions/board/client/event-log.ts';
 import {
   byNeed,
   hasFinishedLately,
-  healthOf,
+  getHealth,
   LATE_SECONDS,
   total,
   withSwitches,
@@ -40,7 +40,7 @@ describe('the health of a queue', () => {
     ['late', queue(LATE_SECONDS)],
     ['paused', queue(LATE_SECONDS, { paused: { since: '', by: '', reason: null } })],
   ])('%s', (health, seen) => {
-    expect(healthOf(seen, NOW)).toBe(health);
+    expect(getHealth(seen, NOW)).toBe(health);
   });
 
   test('a queue whose last attempt ended a minute ago is not idle', () => {

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { matches, withTyped } from '../../functions/board/client/views/jobs/job-filter.ts';
+import { matches, withTyped } from '../../functions/board/client/views/jobs/search.ts';
 import { jobRow } from './support.ts';
 
 const NOW = Date.parse('2026-03-01T12:00:00Z');

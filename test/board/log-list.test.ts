@@ -6,7 +6,7 @@ import {
   withNews,
   withOlder,
   type LogList,
-} from '../../functions/board/client/log-list.ts';
+} from '../../functions/board/client/event-log.ts';
 import type { LogEvent } from '../../shared/history/api.ts';
 import { logEvent } from './support.ts';
 

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { describe as describeFault } from '../../functions/board/client/problem.ts';
 import { jobPath, pathTo, placeOf, queuePath } from '../../functions/board/client/router.ts';
-import { rowAfterKey, rowWindow } from '../../functions/board/client/views/jobs/virtual.ts';
+import { rowAfterKey, rowWindow } from '../../functions/board/client/job-list.ts';
 import { LeaseholdApiError, toApiError } from '../../shared/client/connection.ts';
 
 describe('addresses of the board', () => {

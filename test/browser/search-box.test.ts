@@ -1,6 +1,6 @@
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { MAX_REQUESTS } from '../../functions/board/client/views/palette/find-jobs.ts';
+import { MAX_REQUESTS } from '../../functions/board/client/views/jobs/search.ts';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
 import { createServiceHarness, type BoardHarness } from './support/board-harness.ts';

@@ -1,25 +1,24 @@
 import { useEffect, useErrorBoundary, useRef } from 'preact/hooks';
 
 import type { Board } from './board-state.ts';
-import { ShortcutHelp, useShortcuts } from './frame/shortcuts.tsx';
-import { SideBar } from './frame/side-bar.tsx';
+import { ShortcutHelp, SideBar, useShortcuts } from './frame.tsx';
 import { BoardContext, useBoard } from './hooks.ts';
 import { Head } from './parts/page.tsx';
 import { Button, Empty, Link } from './parts/parts.tsx';
 import { PAGE_NAMES, pathTo, type Page, type Place } from './router.ts';
 import { ActionDialog } from './views/action-dialog.tsx';
-import { ErrorsView } from './views/errors/errors.tsx';
+import { ErrorsView } from './views/errors.tsx';
 import { HistoryView } from './views/history/history.tsx';
 import { JobView } from './views/job/job.tsx';
 import { JobsView } from './views/jobs/jobs.tsx';
-import { NewJobView } from './views/new-job/new-job.tsx';
-import { OutboxView } from './views/outbox/outbox.tsx';
-import { OverviewView } from './views/overview/overview.tsx';
-import { Palette } from './views/palette/palette.tsx';
+import { NewJobView } from './views/new-job.tsx';
+import { OutboxView } from './views/outbox.tsx';
+import { OverviewView } from './views/overview.tsx';
+import { Palette } from './views/palette.tsx';
 import { PeopleView } from './views/people/people.tsx';
 import { QueueView } from './views/queue/queue.tsx';
 import { SchedulesView } from './views/schedules/schedules.tsx';
-import { WorkersView } from './views/workers/workers.tsx';
+import { WorkersView } from './views/workers.tsx';
 
 export function App({ board }: { readonly board: Board }) {
   return (
@@ -44,7 +43,7 @@ function Sheet() {
   const seen = useRef(where);
   useEffect(() => document.querySelector<HTMLElement>(':popover-open')?.hidePopover(), [here]);
   useEffect(() => {
-    document.title = `${titleOf(here)} · Leasehold`;
+    document.title = `${getTitle(here)} · Leasehold`;
     if (seen.current === where) return;
     seen.current = where;
     scrollTo(0, 0);
@@ -59,7 +58,7 @@ function Sheet() {
   );
 }
 
-function titleOf(place: Place): string {
+function getTitle(place: Place): string {
   if (place.page === 'job') return 'Job';
   if (place.page === 'queue') return place.id;
   return place.page === 'unknown' ? 'Not found' : PAGE_NAMES[place.page];

@@ -5,16 +5,13 @@ import { connect } from '../../../shared/client/connection.ts';
 import type { LogChanges, LogEvent } from '../../../shared/history/api.ts';
 import type { JobSummary } from '../../../shared/jobs/schemas.ts';
 import type { Overview } from '../../../shared/queues/schemas.ts';
-import { toHref, type PublicMount } from './address.ts';
-import type { AskedAction } from './asked-action.ts';
-import { everySecond, newClaimId, nowMs, wait } from './browser-ports.ts';
-import { changeMemory, type ChangeMemory } from './change-memory.ts';
+import { everySecond, newClaimId, nowMs, stored, wait } from './browser-ports.ts';
 import { mayStall, withSwitches } from './health.ts';
+import { changeMemory, type ChangeMemory } from './job-list.ts';
 import { SharedStream, type Broadcast, type StreamState } from './live-stream.ts';
-import { stored } from './parts/stored.ts';
 import type { Call } from './problem.ts';
 import { placeOf, type Place } from './router.ts';
-import { goToSignIn, type Session } from './session.ts';
+import { goToSignIn, toHref, type PublicMount, type Session } from './session.ts';
 
 export interface FreshChange {
   /** Contains each event once, even if the stream sends it twice. */
@@ -22,7 +19,7 @@ export interface FreshChange {
   readonly jobs: readonly JobSummary[];
 }
 
-export interface Notice {
+interface Notice {
   readonly id: number;
   readonly text: string;
   readonly bad: boolean;
@@ -222,4 +219,38 @@ export function createBoard(session: Session, mount: PublicMount, theme: Signal<
     },
     newClaimId,
   };
+}
+
+export interface ActionField {
+  readonly name: string;
+  readonly label: string;
+  readonly hint?: string;
+  readonly initial?: string;
+  readonly required?: boolean;
+  readonly lines?: number;
+  readonly max?: number;
+  readonly type?: 'datetime-local' | 'number';
+  /** Radio buttons instead of a text: labels by value. */
+  readonly choices?: Readonly<Record<string, string>>;
+}
+
+/** A change that a person must confirm. The dialog says beforehand what will happen. */
+export interface AskedAction {
+  readonly title: string;
+  /** What will happen, in a sentence. */
+  readonly effect: string;
+  readonly warning?: string | undefined;
+  readonly confirm: string;
+  readonly danger?: boolean;
+  readonly fields?: readonly ActionField[];
+  /** The label of a checkbox. `run` learns whether it is checked. */
+  readonly option?: string | undefined;
+  /** A second way to confirm, such as "Try one first". */
+  readonly instead?: { readonly label: string; readonly run: AskedAction['run'] } | undefined;
+  /** Makes the change. Returns a message for the person, or an empty text. If it throws, the dialog shows the error. */
+  readonly run: (
+    values: Readonly<Record<string, string>>,
+    checked: boolean,
+    progress: (text: string) => void,
+  ) => Promise<string>;
 }

@@ -13,7 +13,7 @@ export const LATE_SECONDS = 5 * 60;
 /** A queue that finished a job within this time is not idle. */
 export const BUSY_SECONDS = 5 * 60;
 
-export function healthOf(queue: QueueOverview, nowMs: number): (typeof HEALTHS)[number] {
+export function getHealth(queue: QueueOverview, nowMs: number): (typeof HEALTHS)[number] {
   const { push_resume_at, oldest_due_at } = queue;
   if (queue.paused === null && queue.wait_reason?.cause === 'no_worker') return 'stalled';
   if (queue.dead.count > 0) return 'dead';
@@ -43,7 +43,7 @@ export function byNeed(
   nowMs: number,
   isBusy: (queue: QueueOverview) => boolean,
 ): (left: QueueOverview, right: QueueOverview) => number {
-  const rank = (queue: QueueOverview): number => HEALTHS.indexOf(healthOf(queue, nowMs));
+  const rank = (queue: QueueOverview): number => HEALTHS.indexOf(getHealth(queue, nowMs));
   const wait = ({ oldest_due_at: since }: QueueOverview): number =>
     Math.max(LATE_SECONDS, since === null ? 0 : secondsSince(since, nowMs));
   return (left, right) =>
@@ -71,7 +71,7 @@ export function total(
 export function withSwitches(seen: Overview, events: readonly LogEvent[]): Overview {
   const switches = events.filter(({ type }) => type === 'paused' || type === 'resumed');
   if (switches.length === 0) return seen;
-  const paused = new Map(switches.map((event) => [event.queue, pauseOf(event)]));
+  const paused = new Map(switches.map((event) => [event.queue, toPause(event)]));
   return {
     ...seen,
     queues: seen.queues.map((queue) => {
@@ -81,7 +81,7 @@ export function withSwitches(seen: Overview, events: readonly LogEvent[]): Overv
   };
 }
 
-function pauseOf({ type, at, actor, details }: LogEvent): QueueOverview['paused'] {
+function toPause({ type, at, actor, details }: LogEvent): QueueOverview['paused'] {
   if (type === 'resumed') return null;
   const reason =
     typeof details === 'object' && details !== null && 'reason' in details

@@ -1,4 +1,5 @@
-/** A partly loaded, sorted list of jobs that is updated when jobs change. */
+/** Lists of jobs: how they follow the event stream, and which rows are in sight. */
+import type { LogChanges, LogEvent } from '../../../shared/history/api.ts';
 import type { JobSummary } from '../../../shared/jobs/schemas.ts';
 
 export interface ListKind {
@@ -77,4 +78,94 @@ function fits(wanted: string | undefined, actual: string | null): boolean {
 function compare(left: string, right: string): number {
   if (left === right) return 0;
   return left < right ? -1 : 1;
+}
+
+// Remembers what the stream has sent: the ids of its events, and the newest state of each job. A list that was requested before
+// a change arrived must not undo that change. An event that comes twice, first early and then settled, counts once.
+
+export interface ChangeMemory {
+  /** Grows with each change. Read it before sending a request. */
+  readonly mark: () => number;
+  /** Stores a change, and returns its events that are new. */
+  readonly take: (change: LogChanges) => readonly LogEvent[];
+  /** The current state of all jobs that changed since a mark. The answer to a request from that time may be older. */
+  readonly changedSince: (mark: number) => readonly JobSummary[];
+}
+
+interface ChangedJob {
+  readonly job: JobSummary;
+  readonly mark: number;
+}
+
+/** @param capacity maximum number of events, and of jobs; the oldest are forgotten first */
+export function changeMemory(capacity = 5000): ChangeMemory {
+  const events = new Set<string>();
+  const jobs = new Map<string, ChangedJob>();
+  let mark = 0;
+  return {
+    mark: () => mark,
+    take(change) {
+      mark += 1;
+      for (const job of change.jobs) {
+        jobs.delete(job.id); // so that the job moves to the end
+        jobs.set(job.id, { job, mark });
+      }
+      const fresh = change.events.filter(({ id }) => !events.has(id));
+      for (const { id } of fresh) events.add(id);
+      forget(events, capacity);
+      forget(jobs, capacity);
+      return fresh;
+    },
+    changedSince: (from) =>
+      [...jobs.values()].filter((changed) => changed.mark > from).map(({ job }) => job),
+  };
+}
+
+function forget(kept: Set<string> | Map<string, unknown>, capacity: number): void {
+  for (const key of kept.keys()) {
+    if (kept.size <= capacity) return;
+    kept.delete(key);
+  }
+}
+
+interface Viewport {
+  readonly rows: number;
+  readonly rowHeight: number;
+  /** Distance from the top of the list to the top of the window, in pixels. Negative when the list starts lower. */
+  readonly scrolled: number;
+  readonly height: number;
+  readonly extra: number;
+}
+
+/** Returns which rows of a long list to draw: the visible ones, and a few around them. `end` is the index after the last. */
+export function rowWindow({ rows, rowHeight, scrolled, height, extra }: Viewport) {
+  const first = Math.floor(Math.max(0, scrolled) / rowHeight) - extra;
+  const end = Math.ceil((Math.max(0, scrolled) + height) / rowHeight) + extra;
+  return { first: clamp(first, rows), end: clamp(end, rows) };
+}
+
+/** The row that a key moves to, from the row `at`. Undefined when the key has no meaning in lists. */
+export function rowAfterKey(
+  key: string,
+  at: number,
+  rows: number,
+  page: number,
+): number | undefined {
+  const steps: Readonly<Record<string, number>> = {
+    ArrowDown: 1,
+    j: 1,
+    ArrowUp: -1,
+    k: -1,
+    PageDown: page,
+    PageUp: -page,
+    Home: -Infinity,
+    End: Infinity,
+  };
+  const step = Object.hasOwn(steps, key) ? steps[key] : undefined;
+  if (step === undefined || rows === 0) return undefined;
+  return clamp(at + step, rows - 1);
+}
+
+function clamp(value: number, most: number): number {
+  return Math.min(Math.max(value, 0), most);
 }

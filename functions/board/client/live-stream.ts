@@ -25,7 +25,7 @@ export interface Broadcast {
   readonly message?: Followed | undefined;
 }
 
-export interface StreamListener {
+interface StreamListener {
   /** After `reset`, loaded data may have missed a change. */
   readonly message: (message: Followed) => void;
   readonly state: (state: StreamState) => void;

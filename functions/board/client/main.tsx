@@ -1,10 +1,9 @@
 import { options, render } from 'preact';
 
-import { findMount } from './address.ts';
 import { App } from './app.tsx';
 import { createBoard } from './board-state.ts';
-import { stored } from './parts/stored.ts';
-import { readSession } from './session.ts';
+import { stored } from './browser-ports.ts';
+import { findMount, readSession } from './session.ts';
 
 const DIRECTION_MARKS = /[\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/g;
 

@@ -1,5 +1,6 @@
 /** Formats times and counts. The texts are short; the exact value is in the title next to them. */
 import type { CappedCount } from '../../../../shared/api/fields.ts';
+import { isExactJsonNumber, type JsonValue } from '../../../../shared/lib/json.ts';
 
 const MINUTE = 60;
 const HOUR = 60 * MINUTE;
@@ -108,4 +109,58 @@ export function answerText(answer: unknown): string {
 /** The message of an error in quotation marks, short enough for a sentence. */
 export function quoted(message: string): string {
   return `“${message.length > 80 ? `${message.slice(0, 79).toWellFormed()}…` : message}”`;
+}
+
+/** Days and times of day, in the given time zone or the viewer's. */
+
+/** "Mon 21 Dec". */
+export function dayText(at: number | string, timeZone?: string): string {
+  return new Date(at)
+    .toLocaleDateString('en-GB', { weekday: 'short', day: 'numeric', month: 'short', timeZone })
+    .replace(',', '');
+}
+
+/** "07:30". */
+export function minuteText(at: number | string, timeZone?: string): string {
+  return new Date(at).toLocaleTimeString('en-GB', { timeStyle: 'short', timeZone });
+}
+
+/** The start of the viewer's day, a number of days later. */
+export function midnight(at: number | string, days = 0): number {
+  return new Date(at).setHours(24 * days, 0, 0, 0);
+}
+
+export function viewerZone(): string {
+  return new Intl.DateTimeFormat().resolvedOptions().timeZone;
+}
+
+// Reads and writes the JSON that people edit.
+
+export type ReadJson =
+  | { readonly value: JsonValue; readonly problem?: undefined }
+  | { readonly value?: undefined; readonly problem: string };
+
+const STRING_OR_NUMBER = /"(?:[^"\\]|\\.)*"|(-?\d[\d.eE+-]*)/g;
+
+/** Refuses a number that JavaScript would round, as the API does. */
+export function readJson(text: string): ReadJson {
+  const line = (at: number): string => `Line ${text.slice(0, at).split('\n').length}: `;
+  let value: JsonValue;
+  try {
+    value = JSON.parse(text) as JsonValue;
+  } catch (error) {
+    const at = /position (\d+)/.exec(String(error))?.[1];
+    return {
+      problem: `${at ? line(Number(at)) : ''}This is not valid JSON. Check for a missing quote or comma.`,
+    };
+  }
+  for (const { 1: number, index } of text.matchAll(STRING_OR_NUMBER)) {
+    if (number !== undefined && !isExactJsonNumber(number))
+      return { problem: `${line(index)}${number} would be rounded. Put it in quotes.` };
+  }
+  return { value };
+}
+
+export function jsonText(value: unknown): string {
+  return JSON.stringify(value ?? null, null, 2);
 }

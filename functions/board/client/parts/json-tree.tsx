@@ -2,10 +2,11 @@
 import type { ComponentChildren } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 
+import { readError } from '../../../../shared/jobs/read-error.ts';
+import { stored } from '../browser-ports.ts';
 import { pathTo } from '../router.ts';
-import { jsonText } from './json-text.ts';
+import { jsonText, plural } from './format.ts';
 import { Button, CopyButton, Link } from './parts.tsx';
-import { stored } from './stored.ts';
 
 const ENTRIES_AT_ONCE = 100;
 const MAX_OPEN_ENTRIES = 8;
@@ -64,10 +65,10 @@ export function JsonTree(props: Props) {
     () => new Blob([JSON.stringify(props.value ?? null)], { type: 'application/json' }),
     [props.value],
   );
-  const isLarge = file.size >= LARGE_BYTES || entriesOf(props.value).length > ENTRIES_AT_ONCE;
+  const isLarge = file.size >= LARGE_BYTES || toEntries(props.value).length > ENTRIES_AT_ONCE;
   return (
     <div class="tree">
-      {entriesOf(props.value).length === 0 ? <Leaf {...props} /> : <Entries {...props} top />}
+      {toEntries(props.value).length === 0 ? <Leaf {...props} /> : <Entries {...props} top />}
       {isLarge && (
         <Button class="link" onClick={() => download(file)}>
           Download all ({Math.ceil(file.size / 1000).toLocaleString('en')} kB)
@@ -85,7 +86,7 @@ function download(file: Blob): void {
 
 function Entries({ value, searchable, top = false }: Props & { readonly top?: boolean }) {
   const [shown, setShown] = useState(ENTRIES_AT_ONCE);
-  const entries = entriesOf(value);
+  const entries = toEntries(value);
   return (
     <ul>
       {entries.slice(0, shown).map(([name, child]) => (
@@ -103,7 +104,7 @@ function Entries({ value, searchable, top = false }: Props & { readonly top?: bo
 }
 
 function Entry({ name, top, ...props }: Props & { readonly name: string; readonly top: boolean }) {
-  const size = entriesOf(props.value).length;
+  const size = toEntries(props.value).length;
   const [open, setOpen] = useState(top && size <= MAX_OPEN_ENTRIES);
   const key = <span class="key">{cut(name)}</span>;
   if (size === 0) {
@@ -145,6 +146,38 @@ function cut(text: string) {
   );
 }
 
-function entriesOf(value: unknown): [string, unknown][] {
+function toEntries(value: unknown): [string, unknown][] {
   return typeof value === 'object' && value !== null ? Object.entries(value) : [];
+}
+
+/** An error like a stack trace: the message, the frames of the app, and the causes. Other frames are folded. */
+export function ErrorTrace({ error }: { readonly error: unknown }) {
+  const { title, problems, stack, causes, details } = readError(error);
+  const lines = (texts: readonly string[]) => texts.map((text) => <p class="trace-line">{text}</p>);
+  return (
+    <>
+      <div class="tree trace">
+        <p>
+          <b>{title}</b>
+        </p>
+        {lines(problems)}
+        {stack.map(({ isApp, frames }) =>
+          isApp ? (
+            lines(frames)
+          ) : (
+            <details class="quiet">
+              <summary>{plural(frames.length, 'frame')} in packages and the runtime</summary>
+              {lines(frames)}
+            </details>
+          ),
+        )}
+        {causes.map((cause) => (
+          <p>
+            <b>Caused by:</b> {cause}
+          </p>
+        ))}
+      </div>
+      {Object.keys(details).length > 0 && <JsonTree value={details} />}
+    </>
+  );
 }

@@ -5,9 +5,9 @@ import type { JobSummary } from '../../../../shared/jobs/schemas.ts';
 import { useBoard } from '../hooks.ts';
 import { describe } from '../problem.ts';
 import { jobPath } from '../router.ts';
+import { toHref } from '../session.ts';
 import { clockTime, relative, secondsSince, sentence, shortId, span } from './format.ts';
 import { Icon } from './icon.tsx';
-import { toHref } from '../address.ts';
 
 /** A link within the board. It changes the view without loading the page. Other clicks, such as "new tab", work as usual. */
 export function Link(props: {

@@ -1,8 +1,9 @@
 import type { ComponentChildren } from 'preact';
 
-import type { JobSummary } from '../../../../shared/jobs/schemas.ts';
+import type { JobSummary, WaitReason } from '../../../../shared/jobs/schemas.ts';
+import { describeWait } from '../../../../shared/jobs/wait-reason.ts';
+import { relative } from './format.ts';
 import { Icon } from './icon.tsx';
-import { lacksHandler, waitsInStep } from './waiting-for.ts';
 
 const LOOKS = {
   waiting: { icon: 'waiting', word: 'Waiting' },
@@ -36,15 +37,15 @@ export function State(props: {
 }
 
 /** The look of a state as the API names it. */
-export function lookOfState(state: string): Look {
+export function getStateLook(state: string): Look {
   if (state === 'succeeded') return 'done';
   if (state === 'escalated') return 'person';
   return Object.hasOwn(LOOKS, state) ? (state as Look) : 'waiting';
 }
 
-/** Like `lookOfState`, but also tells waiting, scheduled and retrying jobs apart. */
-export function lookOf(job: JobSummary, nowMs: number): Look {
-  if (job.state !== 'pending') return lookOfState(job.state);
+/** Like `getStateLook`, but also tells waiting, scheduled and retrying jobs apart. */
+export function getLook(job: JobSummary, nowMs: number): Look {
+  if (job.state !== 'pending') return getStateLook(job.state);
   if (Date.parse(job.run_at) <= nowMs || lacksHandler(job)) return 'waiting';
   return job.last_error && !waitsInStep(job) ? 'retrying' : 'scheduled';
 }
@@ -72,4 +73,41 @@ export function Ring({ left }: { readonly left: number }) {
       <circle cx="9" cy="9" r="7" pathLength="100" />
     </svg>
   );
+}
+
+const REASONS: Readonly<Record<string, string>> = {
+  dedup_key: 'Waiting for the running job that it replaces',
+  pause: 'Its queue is paused',
+  signal: 'Waiting for a signal',
+  join: 'Waiting for its children',
+  question: 'Waiting for an answer',
+};
+
+/**
+ * Why a pending job does not run.
+ *
+ * @param reason of the job or its queue. The stream can be ahead of it, so `waiting_for` has the last word on pauses and keys
+ */
+export function waitingFor(job: JobSummary, now: number, reason?: WaitReason | null): string {
+  const { waiting_for, run_at } = job;
+  const isCurrent =
+    reason?.cause !== 'pause' &&
+    waiting_for !== 'pause' &&
+    (reason?.cause === 'ordering_key') === (waiting_for === 'ordering_key');
+  if (reason && isCurrent) return describeWait(reason, now, job);
+  if (waiting_for === 'ordering_key') return `Waiting for an earlier job of ${job.ordering_key}`;
+  const runs = job.attempt > 0 ? 'Runs again' : 'Runs';
+  const later = `${waiting_for === 'sleep' ? 'Sleeping, continues' : runs} ${relative(run_at, now)}`;
+  const isDue = waiting_for === null || Date.parse(run_at) <= now;
+  return REASONS[waiting_for ?? ''] ?? (isDue ? 'Waiting for a worker' : later);
+}
+
+/** Whether the job's own handler waits. Its last error, if any, is then over. */
+export function waitsInStep({ waiting_for }: JobSummary): boolean {
+  return ['sleep', 'signal', 'join', 'question'].includes(waiting_for ?? '');
+}
+
+/** Whether the last worker that claimed a pending job had no handler for its type. That is not a failed attempt. */
+export function lacksHandler(job: JobSummary): boolean {
+  return job.state === 'pending' && job.last_error?.code === 'unknown_type' && !waitsInStep(job);
 }

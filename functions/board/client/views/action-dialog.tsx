@@ -1,10 +1,10 @@
 import { useMemo, useState } from 'preact/hooks';
 
-import type { ActionField, AskedAction } from '../asked-action.ts';
+import type { ActionField, AskedAction } from '../board-state.ts';
 import { useBoard } from '../hooks.ts';
-import { Field, ProblemLine } from '../parts/field.tsx';
+import { Field, ProblemLine } from '../parts/form.tsx';
 import { Icon } from '../parts/icon.tsx';
-import { Modal } from '../parts/modal.tsx';
+import { Modal } from '../parts/page.tsx';
 import { Button } from '../parts/parts.tsx';
 import { describe } from '../problem.ts';
 

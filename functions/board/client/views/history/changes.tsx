@@ -4,23 +4,29 @@ import type { Change, ChangePage, LogEvent } from '../../../../../shared/history
 import { CHANGE_TYPES } from '../../../../../shared/history/log.ts';
 import type { WorkerList } from '../../../../../shared/stats/api.ts';
 import type { Board } from '../../board-state.ts';
+import { stored } from '../../browser-ports.ts';
+import { fitsLog } from '../../event-log.ts';
 import { useBoard, useChanges, useLoaded, useResource } from '../../hooks.ts';
-import { fitsLog } from '../../log-list.ts';
-import { dayText, midnight, minuteText } from '../../parts/calendar.ts';
+import { useWorkers } from '../../parts/charts.tsx';
 import { QueueSelect } from '../../parts/filters.tsx';
 import { describeValue, OldAndNew, type Fields } from '../../parts/form.tsx';
-import { answerText, plural, sentence, shortId, words } from '../../parts/format.ts';
-import { Fresh } from '../../parts/fresh.tsx';
-import { Answer } from '../../parts/page.tsx';
+import {
+  answerText,
+  dayText,
+  midnight,
+  minuteText,
+  plural,
+  sentence,
+  shortId,
+  words,
+} from '../../parts/format.ts';
+import { ActorFilter, Answer, Fresh, type TabProps } from '../../parts/page.tsx';
 import { Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
 import { Face } from '../../parts/state.tsx';
-import { stored } from '../../parts/stored.ts';
 import { Problem } from '../../problem.ts';
 import { jobPath, pathTo, queuePath } from '../../router.ts';
-import { useWorkers } from '../charts/use-stats.ts';
 import { SETTINGS } from '../queue/settings.tsx';
-import { SCHEDULE_FIELDS } from '../schedules/schedule-fields.tsx';
-import { ActorFilter, type TabProps } from './tab.tsx';
+import { SCHEDULE_FIELDS } from '../schedules/schedule-form.tsx';
 
 /** A change, or the first job of a new version. */
 type Line = Change | (WorkerList['versions'][number] & { readonly at: string });

@@ -1,26 +1,52 @@
 import type { ComponentChildren } from 'preact';
+import { useRef } from 'preact/hooks';
 
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
-import { ErrorTrace } from '../../parts/error-trace.tsx';
-import { plural, sentence, shortId, words } from '../../parts/format.ts';
-import { Icon } from '../../parts/icon.tsx';
-import { JsonSection } from '../../parts/json-tree.tsx';
-import { Head } from '../../parts/page.tsx';
+import { NO_WORKER_ADVICE } from '../../../../../shared/jobs/wait-reason.ts';
+import { askAssign, askCancel } from '../../actions.ts';
 import {
+  useBoard,
+  useChanges,
+  useLoaded,
+  useResource,
+  useTicks,
+  type Loaded,
+} from '../../hooks.ts';
+import {
+  plural,
+  relative,
+  secondsSince,
+  sentence,
+  shortId,
+  span,
+  words,
+} from '../../parts/format.ts';
+import { Icon } from '../../parts/icon.tsx';
+import { ErrorTrace, JsonSection } from '../../parts/json-tree.tsx';
+import { Answer, Head } from '../../parts/page.tsx';
+import {
+  Button,
   CopyButton,
   Empty,
+  endedWhy,
   Failure,
   isQuestion,
   Link,
   Loading,
   Moment,
 } from '../../parts/parts.tsx';
+import { waitingFor } from '../../parts/state.tsx';
 import { isRejected } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
-import { Timeline } from '../timeline/timeline.tsx';
-import { JobActions } from './job-actions.tsx';
-import { JobAnswer } from './job-answer.tsx';
-import { useJob } from './use-job.ts';
+import { EscalationActions } from '../people/decisions.tsx';
+import {
+  priorityAction,
+  rescheduleAction,
+  resolveAction,
+  runNowAction,
+  signalAction,
+} from './actions.ts';
+import { Timeline } from './timeline.tsx';
 
 export function JobView({ id }: { readonly id: string }) {
   const { value: job, error, reload } = useJob(id);
@@ -130,5 +156,188 @@ function Data({ job }: { readonly job: Job }) {
         <JsonSection key="headers" title="Headers" value={job.headers} personal />
       )}
     </div>
+  );
+}
+
+/** These events do not end an attempt, so the job need not be loaded at once. */
+const QUIET = new Set([
+  'heartbeat',
+  'progressed',
+  'unparked',
+  'created',
+  'claimed',
+  'noted',
+  'step',
+]);
+
+/** Loads a job, and keeps it up to date from the stream. */
+function useJob(id: string): Loaded<Job> {
+  const { call, clock } = useBoard();
+  const loaded = useResource<Job>([id], {
+    load: (signal) => call('getJob', { id }, { signal }),
+    update(job, { jobs }) {
+      const changed = jobs.find((one) => one.id === id);
+      return changed ? { ...job, ...changed } : job;
+    },
+  });
+  const { value, reload } = loaded;
+  // Steps and children can end many times per second, so load them at most once per second.
+  const stale = useRef(false);
+  const ticks = useRef(0);
+  useTicks(() => {
+    // No event of the job says that the reason for its wait has changed.
+    const isAsked = value?.state === 'pending' && !document.hidden && ++ticks.current % 5 === 0;
+    const isSettled = ['pause', 'ordering_key', 'no_worker'].includes(
+      value?.wait_reason?.cause ?? '',
+    );
+    const mayWait =
+      !isSettled && Date.parse(value?.wait_reason?.until ?? value?.run_at ?? '') <= clock.peek();
+    if (stale.current || (isAsked && mayWait)) reload();
+    stale.current = false;
+  });
+  useChanges(({ jobs, events }) => {
+    const types = events.filter((event) => event.job_id === id).map(({ type }) => type);
+    if (types.includes('step') || jobs.some((one) => one.parent_id === id)) stale.current = true;
+    if (types.some((type) => !QUIET.has(type))) reload();
+    else if (value?.wait_reason && events.some(({ queue }) => queue === value.queue))
+      stale.current = true;
+  });
+  return loaded;
+}
+
+type Sentence = string | false | null | undefined;
+
+/** What has happened to the job, and why. */
+function JobAnswer({ job }: { readonly job: Job }) {
+  const { queue, type, dead, last_error } = job;
+  const [first, ...rest] = toSentences(job, useBoard().clock.value).flatMap((text) =>
+    text ? text.replace(/[^.!?]$/, '$&.') : [],
+  );
+  const note = (dead ?? job.escalated)?.note ?? job.note;
+  return (
+    <>
+      <Answer>
+        <strong class={dead ? 'act' : ''}>{first}</strong> {rest.join(' ')}{' '}
+        {dead && last_error && (
+          <Others group={{ queue, type, fingerprint: last_error.fingerprint }} />
+        )}
+        {job.waiting_for === 'ordering_key' && job.wait_reason?.job_id && (
+          <Link to={jobPath(job.wait_reason.job_id)}>Open that job</Link>
+        )}
+      </Answer>
+      {note && (
+        <p class="note">
+          <span>
+            <b>{job.note ? 'Note for the worker:' : 'Note:'}</b> {note}
+          </span>
+        </p>
+      )}
+    </>
+  );
+}
+
+function toSentences(job: Job, now: number): Sentence[] {
+  const { lease, dead, last_error, cancel_requested: stop } = job;
+  const error = last_error && (last_error.message || sentence(last_error.code));
+  if (dead)
+    return [
+      `Dead after ${plural(job.attempt, 'attempt')}`,
+      error,
+      dead.blocks_ordering_key && `It blocks later jobs of ${job.ordering_key}`,
+    ];
+  if (job.escalated)
+    return ['Needs a person', endedWhy(job.escalated), lease && `${lease.owner} has it`];
+  if (lease) {
+    const left = -secondsSince(lease.expires_at, now);
+    return [
+      `Attempt ${job.attempt}, running on ${lease.owner}`,
+      lease.progress,
+      left > 0 ? `Must report back within ${span(left)}` : 'Its lease has expired',
+      stop && `Asked to stop by ${stop.by}${stop.reason ? `: ${stop.reason}` : ''}`,
+    ];
+  }
+  if (job.finished_at === null)
+    return [
+      waitingFor(job, now, job.wait_reason),
+      job.wait_reason?.cause === 'no_worker' && NO_WORKER_ADVICE,
+      job.wait_reason?.cause === 'no_handler' && error,
+      job.attempts.at(-1)?.outcome === 'failed' && error && `Last error: ${error}`,
+    ];
+  const when = relative(job.finished_at, now);
+  if (job.state === 'succeeded') return ['Done', `${job.finished_by} finished it ${when}`];
+  return [`Cancelled ${when} by ${job.finished_by}`, job.reason];
+}
+
+function Others({ group }: { readonly group: Record<'queue' | 'type' | 'fingerprint', string> }) {
+  const found = useLoaded('listErrors', group).value?.groups[0];
+  return (
+    <span>
+      {found && found.dead > 1 && (
+        <>
+          <Link to={pathTo('errors', group)}>{plural(found.dead - 1, 'other job')}</Link> failed
+          like this since <Moment at={found.first_at} />.
+        </>
+      )}
+    </span>
+  );
+}
+
+/** Everything that this person may do with the job in its present state. */
+function JobActions({ job }: { readonly job: Job }) {
+  const board = useBoard();
+  const { ask } = board;
+  const state = board.may('operate') ? job.state : undefined;
+  const isLive = job.state === 'pending' || job.state === 'running';
+  return (
+    <>
+      {state && isLive && !job.cancel_requested && (
+        <Button class="plain" onClick={() => askCancel(board, job)}>
+          Cancel
+        </Button>
+      )}
+      {state === 'dead' && (
+        <Button class="plain" onClick={() => askAssign(board, job)}>
+          Assign
+        </Button>
+      )}
+      {state === 'dead' && (
+        <Button class="plain" onClick={() => ask(resolveAction(board, 'discard', [job]))}>
+          Discard
+        </Button>
+      )}
+      {state === 'pending' && (
+        <Button class="plain" onClick={() => ask(priorityAction(board, [job]))}>
+          Priority
+        </Button>
+      )}
+      {board.may('signal') && (isLive || (!job.finished_at && job.steps.length > 0)) && (
+        <Button
+          class={job.waiting_for === 'signal' ? 'primary' : 'plain'}
+          onClick={() => ask(signalAction(board, job))}
+        >
+          Send signal
+        </Button>
+      )}
+      {board.may('enqueue') && job.type !== 'leasehold.question' && (
+        <Link class="button" to={pathTo('new-job', { from: job.id })}>
+          Run as new job
+        </Link>
+      )}
+      {state === 'pending' && (
+        <Button onClick={() => ask(rescheduleAction(board, [job]))}>Reschedule</Button>
+      )}
+      {state && job.waiting_for === 'time' && (
+        <Button class="primary" onClick={() => ask(runNowAction(board, [job]))}>
+          Run now
+        </Button>
+      )}
+      {state === 'dead' && (
+        <Button class="primary" onClick={() => ask(resolveAction(board, 'retry', [job]))}>
+          <Icon name="retry" />
+          Retry
+        </Button>
+      )}
+      {job.state === 'escalated' && <EscalationActions job={job} />}
+    </>
   );
 }

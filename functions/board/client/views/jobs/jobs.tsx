@@ -1,20 +1,25 @@
-import { useEffect, useMemo } from 'preact/hooks';
+import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 
+import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import type { AskedAction, Board } from '../../board-state.ts';
 import { total } from '../../health.ts';
 import { useBoard } from '../../hooks.ts';
-import { counted, plural } from '../../parts/format.ts';
-import { Fresh } from '../../parts/fresh.tsx';
+import { clockTime, counted, plural, wholeNumber } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
-import { Head } from '../../parts/page.tsx';
+import { Fresh, Head, PinButton } from '../../parts/page.tsx';
 import { Button, Empty, Failure, Link, Loading, Moment } from '../../parts/parts.tsx';
-import { PinButton } from '../../parts/pins.tsx';
-import { pathTo, type Filters } from '../../router.ts';
-import { BulkBar } from './bulk-bar.tsx';
-import { filterOf, SEARCH_HELP } from './job-filter.ts';
+import { Problem } from '../../problem.ts';
+import { pathTo, type Filters, type Query } from '../../router.ts';
+import {
+  cancelAction,
+  priorityAction,
+  rescheduleAction,
+  resolveAction,
+  runNowAction,
+} from '../job/actions.ts';
 import { JobTable } from './job-table.tsx';
-import { SearchBox } from './search-box.tsx';
-import { MAX_FRESH_JOBS } from './still-list.ts';
-import { useStillList } from './use-still-list.ts';
+import { SEARCH_HELP, toFilter, TOKENS, toWords, withTyped } from './search.ts';
+import { MAX_FRESH_JOBS, useStillList, type ListState, type StillList } from './still-list.ts';
 
 /** The name of a tab, its filters `state` and `due`, and the counts of the overview that it adds up. */
 const TABS = [
@@ -30,12 +35,12 @@ const TABS = [
 
 export function JobsView({ query }: { readonly query: Filters }) {
   const { may, newClaimId } = useBoard();
-  const filter = filterOf(query);
+  const filter = toFilter(query);
   const path = pathTo('jobs', filter);
   // Each visit has a list of its own, even with the same filter.
   const visit = useMemo(newClaimId, [query]);
   const { state: _state, due: _due, ...tokens } = filter;
-  const name = [tabOf(filter), ...Object.values(tokens)]
+  const name = [getTab(filter), ...Object.values(tokens)]
     .filter((part) => part && part !== 'All')
     .join(', ');
   return (
@@ -50,13 +55,13 @@ export function JobsView({ query }: { readonly query: Filters }) {
         )}
       </Head>
       <SearchBox filter={filter} />
-      <Tabs tokens={tokens} current={tabOf(filter)} />
+      <Tabs tokens={tokens} current={getTab(filter)} />
       <Results key={visit} filter={filter} />
     </>
   );
 }
 
-function tabOf({ due = '', state = due && 'pending' }: Filters): string {
+function getTab({ due = '', state = due && 'pending' }: Filters): string {
   return TABS.find((tab) => tab[1] === state && tab[2] === due)?.[0] ?? state;
 }
 
@@ -129,4 +134,197 @@ function Results({ filter }: { readonly filter: Filters }) {
       <BulkBar list={list} state={state} />
     </div>
   );
+}
+
+/** Shows each filter as a token. Enter adds one, and Backspace removes the last. */
+function SearchBox({ filter }: { readonly filter: Filters }) {
+  const { go, clock } = useBoard();
+  const input = useRef<HTMLInputElement>(null);
+  const [hints, setHints] = useState(false);
+  const tokens = toTokens(filter, clock.peek());
+  const write = (text: string): void => {
+    if (input.current) input.current.value = text;
+    input.current?.focus();
+    setHints(false);
+  };
+  const show = (next: Query): void => {
+    go(pathTo('jobs', next), 'replace');
+    write('');
+  };
+  return (
+    <form
+      class="search"
+      role="search"
+      onSubmit={(event: Event) => {
+        event.preventDefault();
+        show(withTyped(filter, input.current?.value ?? '', clock.peek()));
+      }}
+    >
+      <div class="search-box">
+        <Icon name="search" />
+        <span class="tokens">
+          {tokens.map(({ label, value, without }) => (
+            <span class="token" key={`${label}:${value}`}>
+              {label && <span>{label}</span>}
+              {value}
+              <button
+                type="button"
+                aria-label={`Remove ${label} ${value}`}
+                onClick={() => show(without)}
+              >
+                <Icon name="close" />
+              </button>
+            </span>
+          ))}
+        </span>
+        <input
+          ref={input}
+          aria-label="Add a filter"
+          placeholder="Type, id, tag or customer_id:cus_4711"
+          autocomplete="off"
+          autocapitalize="off"
+          spellcheck={false}
+          onFocus={() => setHints(!input.current?.value)}
+          onInput={() => setHints(!input.current?.value)}
+          onKeyDown={({ key, repeat }: KeyboardEvent) => {
+            const last = tokens.at(-1);
+            if (key === 'Escape') setHints(false);
+            if (key === 'Backspace' && !repeat && !input.current?.value && last) show(last.without);
+          }}
+        />
+      </div>
+      <div class="suggest" hidden={!hints}>
+        <p>Search for a payload value or an error message, or add a filter</p>
+        {TOKENS.map(([prefix, , hint]) => (
+          <button
+            type="button"
+            tabindex={-1}
+            onMouseDown={(event: Event) => event.preventDefault()}
+            onClick={() => write(`${prefix}:`)}
+          >
+            <code>{prefix}:</code>
+            <span>{hint}</span>
+          </button>
+        ))}
+      </div>
+    </form>
+  );
+}
+
+function toTokens(filter: Filters, now: number) {
+  const words = toWords(filter['search']);
+  return [
+    ...TOKENS.flatMap(([label, name]) => {
+      const value = filter[name];
+      if (value === undefined) return [];
+      const isTime = (name === 'from' || name === 'until') && Date.parse(value) > 0;
+      return {
+        label,
+        value: isTime ? clockTime(value, now) : value,
+        without: { ...filter, [name]: '' },
+      };
+    }),
+    ...words.map((value) => ({
+      label: '',
+      value,
+      without: { ...filter, search: words.filter((word) => word !== value).join(' ') },
+    })),
+  ];
+}
+
+interface BulkAction {
+  readonly name: string;
+  readonly applies: (job: JobSummary) => boolean;
+  readonly dialog: (board: Board, jobs: readonly JobSummary[]) => AskedAction;
+}
+
+const isDead = (job: JobSummary): boolean => job.state === 'dead';
+const isPending = (job: JobSummary): boolean => job.state === 'pending';
+
+const ACTIONS: readonly BulkAction[] = [
+  { name: 'Retry', applies: isDead, dialog: (board, jobs) => resolveAction(board, 'retry', jobs) },
+  {
+    name: 'Discard',
+    applies: isDead,
+    dialog: (board, jobs) => resolveAction(board, 'discard', jobs),
+  },
+  { name: 'Run now', applies: (job) => job.waiting_for === 'time', dialog: runNowAction },
+  { name: 'Run later', applies: isPending, dialog: rescheduleAction },
+  { name: 'Priority', applies: isPending, dialog: priorityAction },
+  {
+    name: 'Cancel jobs',
+    applies: (job) => isPending(job) || job.state === 'running',
+    dialog: cancelAction,
+  },
+];
+
+/** Offers the actions that apply to at least one selected job. */
+function BulkBar({ list, state }: { readonly list: StillList; readonly state: ListState }) {
+  const board = useBoard();
+  const jobs = selectedJobs(state);
+  if (jobs.length === 0) return null;
+  const hasAllRows = jobs.length === state.rows.length;
+  const hasOlder = Boolean(state.page?.next_cursor);
+  return (
+    <div class="bulk" role="region" aria-label="Selected jobs">
+      <p>
+        <b role="status">
+          {hasAllRows && hasOlder ? 'The newest ' : ''}
+          {wholeNumber(jobs.length)} selected
+        </b>
+        {(!hasAllRows || hasOlder || state.fresh.size > 0) && (
+          <Button class="link" onClick={() => void list.selectAll()}>
+            {state.loading ? 'Loading …' : 'Select all that match'}
+          </Button>
+        )}
+      </p>
+      <div>
+        {ACTIONS.filter(({ applies }) => jobs.some(applies)).map((action) => (
+          <Button
+            key={action.name}
+            class={action.name === 'Retry' ? 'little primary' : 'little'}
+            onClick={() => ask(board, list, action)}
+          >
+            {action.name}
+          </Button>
+        ))}
+        <Button class="little plain square" label="Clear selection" onClick={() => list.select([])}>
+          <Icon name="close" />
+        </Button>
+      </div>
+    </div>
+  );
+}
+
+function selectedJobs({ rows, selected }: ListState): JobSummary[] {
+  return rows.filter(({ id }) => selected.has(id));
+}
+
+/**
+ * Only the jobs that the dialog has counted are changed. If fewer are dead by then, another person is working on them, so
+ * nothing happens. Waiting jobs start all the time, so those are only skipped.
+ */
+function ask(board: Board, list: StillList, { applies, dialog }: BulkAction): void {
+  const all = selectedJobs(list.state.peek());
+  const jobs = all.filter(applies);
+  const others = all.length - jobs.length;
+  const action = dialog(board, jobs);
+  let mustCheck = applies === isDead;
+  board.ask({
+    ...action,
+    effect:
+      action.effect +
+      (others > 0 ? ` This does not apply to ${plural(others, 'other selected job')}.` : ''),
+    async run(...input) {
+      const count = selectedJobs(list.state.peek()).filter(applies).length;
+      if (mustCheck && count !== jobs.length) {
+        const detail = `Your selection now has ${plural(count, 'dead job')}, not ${jobs.length}.`;
+        throw new Problem(`${detail} Nothing was changed. Check the list again.`);
+      }
+      mustCheck = false;
+      const message = await action.run(...input);
+      list.select([]);
+      return message;
+    },
+  });
 }

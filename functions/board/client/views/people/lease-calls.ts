@@ -16,7 +16,7 @@ export interface Holder {
 export const LEASE_SECONDS = 60 * 60;
 
 /** The person who has taken the job, or undefined when it is free. */
-export function holderOf({ lease }: JobSummary, now: number): string | undefined {
+export function getHolder({ lease }: JobSummary, now: number): string | undefined {
   return lease !== null && Date.parse(lease.expires_at) > now ? lease.owner : undefined;
 }
 

@@ -1,22 +1,28 @@
-import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
-import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
-import { useBoard } from '../../hooks.ts';
-import { rangeOf } from '../../parts/choice.tsx';
-import { counted } from '../../parts/format.ts';
+import { useRef } from 'preact/hooks';
+
+import type { QueueDocument, QueueOverview } from '../../../../../shared/queues/schemas.ts';
+import type { ErrorGroup, Stats } from '../../../../../shared/stats/api.ts';
+import { getEvents, useBoard, useLive } from '../../hooks.ts';
+import { Charts, OTHER, useErrors, useStats } from '../../parts/charts.tsx';
+import { getRange, type Range } from '../../parts/filters.tsx';
+import {
+  counted,
+  millis,
+  plural,
+  secondsSince,
+  shortId,
+  span,
+  wholeNumber,
+} from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Answer, Head } from '../../parts/page.tsx';
-import { Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
-import { eventsOf, useLive } from '../../parts/use-live.ts';
+import { Ago, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
+import { getStateLook, Ring, State } from '../../parts/state.tsx';
 import { isRejected } from '../../problem.ts';
-import { pathTo, type Filters } from '../../router.ts';
-import { useErrors } from '../charts/use-stats.ts';
-import { Group } from '../errors/group.tsx';
-import { statusOf, whyWaiting } from '../overview/status.ts';
-import { PauseButton } from './pause.tsx';
-import { Running } from './running.tsx';
+import { jobPath, pathTo, queuePath, withQuery, type Filters, type Query } from '../../router.ts';
+import { Group } from '../errors.tsx';
 import { Settings } from './settings.tsx';
-import { TypeCharts } from './type-charts.tsx';
-import { Blocked, Waiting } from './waiting.tsx';
+import { getStatus, PauseButton, whyWaiting } from './status.tsx';
 
 const SHOWN_GROUPS = 3;
 
@@ -30,9 +36,9 @@ export function QueueView({ name, query }: { readonly name: string; readonly que
   } = useLive(
     'getQueue',
     { queue: name },
-    eventsOf(['configured', 'paused', 'resumed', 'deleted'], name),
+    getEvents(['configured', 'paused', 'resumed', 'deleted'], name),
   );
-  const range = rangeOf(query['range'], board.overview.value?.queues);
+  const range = getRange(query['range'], board.overview.value?.queues);
   const errors = useErrors('24h', name);
   const groups = errors.value?.groups ?? [];
   const isMissing = isRejected(error, 404);
@@ -90,7 +96,7 @@ function Summary({
   readonly groups: readonly ErrorGroup[];
 }) {
   const now = useBoard().clock.value;
-  const status = statusOf(queue, groups, now);
+  const status = getStatus(queue, groups, now);
   const why = whyWaiting(queue, now);
   const isSaid = `${status?.title} ${status?.detail}`.includes(why) || queue.paused !== null;
   return (
@@ -124,5 +130,219 @@ function Errors({
         ))}
       </ul>
     </section>
+  );
+}
+
+/** How many jobs of a queue wait, and for what. */
+function Waiting({ queue }: { readonly queue: QueueOverview }) {
+  const pending = (due: string): string =>
+    pathTo('jobs', { queue: queue.name, state: 'pending', due });
+  const rows = [
+    {
+      name: 'Due now',
+      jobs: queue.due,
+      to: pending('now'),
+      note: 'Oldest',
+      at: queue.oldest_due_at,
+    },
+    { name: 'Behind an earlier job of the same key', jobs: queue.parked, to: pending('now') },
+    {
+      name: 'Scheduled',
+      jobs: queue.delayed,
+      to: pending('later'),
+      note: 'Next',
+      at: queue.next_due_at,
+    },
+    {
+      name: 'Needs a person',
+      jobs: queue.escalated,
+      to: pathTo('needs-a-person', { queue: queue.name }),
+      note: 'Oldest',
+      at: queue.oldest_escalated_at,
+    },
+  ];
+  return (
+    <section aria-labelledby="waiting-title">
+      <div class="section-head">
+        <h2 id="waiting-title">Waiting</h2>
+        <Link to={pathTo('jobs', { queue: queue.name })} class="end small">
+          Show all jobs
+        </Link>
+      </div>
+      <ul class="list">
+        {rows.map(({ name, jobs, to, note, at }) =>
+          jobs.count === 0 ? (
+            <li key={name} class="quiet">
+              <span>{name}</span>
+              <span>–</span>
+            </li>
+          ) : (
+            <li key={name}>
+              <Link to={to}>{name}</Link>
+              <b>{counted(jobs)}</b>
+              {at && (
+                <small>
+                  {note}: <Ago at={at} />
+                </small>
+              )}
+            </li>
+          ),
+        )}
+      </ul>
+    </section>
+  );
+}
+
+const BLOCKERS: Readonly<Record<string, string>> = {
+  dead: 'a dead job',
+  escalated: 'a job that needs a person',
+  running: 'a running job',
+};
+
+/** The first ordering keys whose jobs wait for an earlier one. */
+function Blocked({ queue }: { readonly queue: string }) {
+  const { value, error, reload } = useLive(
+    'listBlockedKeys',
+    { queue, limit: 10 },
+    (event) => event.queue === queue && event.type !== 'heartbeat',
+  );
+  return (
+    <section aria-labelledby="blocked-title">
+      <div class="section-head">
+        <h2 id="blocked-title">Blocked keys</h2>
+        {value?.next_cursor && <span class="small quiet">the first {value.keys.length}</span>}
+      </div>
+      {error !== undefined && <Failure error={error} retry={reload} />}
+      <ul class="list">
+        {value?.keys.map(({ ordering_key, waiting, blocked_by, blocked_by_state: state }) => (
+          <li key={ordering_key}>
+            <State look={getStateLook(state ?? '')}>
+              <Link to={pathTo('jobs', { queue, ordering_key })} class="name clip">
+                {ordering_key}
+              </Link>
+            </State>
+            <span>
+              {blocked_by && (
+                <Link to={jobPath(blocked_by)} class="button little">
+                  Open that job
+                </Link>
+              )}
+            </span>
+            <small>
+              {plural(waiting, 'job')} behind {BLOCKERS[state ?? ''] ?? 'an earlier job'}
+            </small>
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}
+
+/** The newest running jobs of a queue, with their progress and leases. */
+function Running({ queue }: { readonly queue: QueueDocument }) {
+  const now = useBoard().clock.value;
+  const filter = { queue: queue.name, state: 'running' } as const;
+  const { value, error, reload } = useLive(
+    'listJobs',
+    { ...filter, limit: 8 },
+    (event) => event.queue === queue.name && event.type !== 'created',
+  );
+  if (error !== undefined) return <Failure error={error} retry={reload} />;
+  if (!value?.jobs.length) return null;
+  return (
+    <section class="section running-now" aria-labelledby="running-title">
+      <div class="section-head">
+        <h2 id="running-title">Running now</h2>
+        <Link to={pathTo('jobs', filter)} class="end small">
+          Show all running jobs
+        </Link>
+      </div>
+      <ul class="list">
+        {value.jobs.map(({ id, type, lease }) => {
+          const left = lease ? -secondsSince(lease.expires_at, now) : 0;
+          return (
+            <li key={id}>
+              <span class="clip">
+                <Link to={jobPath(id)} class="name">
+                  {type}
+                </Link>{' '}
+                <code class="quiet">{shortId(id)}</code>
+              </span>
+              <span class="state small quiet">
+                {left > 0 ? `Lease: ${span(left)}` : 'No recent report'}
+                <Ring left={left / queue.lease_seconds} />
+              </span>
+              <small class="clip">
+                {lease?.progress ?? 'Running'} · {lease?.owner}
+              </small>
+            </li>
+          );
+        })}
+      </ul>
+    </section>
+  );
+}
+
+/** The charts of a queue, and its job types. Choosing a type narrows the charts to it. */
+function TypeCharts({
+  queue,
+  range,
+  type,
+}: {
+  readonly queue: string;
+  readonly range: Range;
+  readonly type: string | undefined;
+}) {
+  const { go } = useBoard();
+  const stats = useStats(range, queue, type);
+  const pathWith = (query: Query): string => withQuery(queuePath(queue), { range, type, ...query });
+  // Keep the rows while new numbers load, so that the chosen link keeps the focus.
+  const parts = useRef<Stats['parts']>([]);
+  if (stats.value)
+    parts.current = stats.value.parts.toSorted((left, right) =>
+      left.name.localeCompare(right.name),
+    );
+  return (
+    <>
+      <Charts
+        stats={stats}
+        range={range}
+        queue={queue}
+        subject={type ?? 'all types'}
+        onRange={(next) => go(pathWith({ range: next }), 'replace')}
+      />
+      <div class="section types">
+        <table class="short" aria-label="Job types" hidden={parts.current.length === 0}>
+          <thead>
+            <tr>
+              <th scope="col">Job type</th>
+              {['Done', 'Failed', 'Median wait', 'Median run'].map((name) => (
+                <th key={name} scope="col" class="num">
+                  {name}
+                </th>
+              ))}
+            </tr>
+          </thead>
+          <tbody>
+            {parts.current.map(({ name, total }) => (
+              <tr key={name}>
+                <th scope="row">
+                  {name === OTHER ? name : <Link to={pathWith({ type: name })}>{name}</Link>}
+                </th>
+                <td class="num">{wholeNumber(total.done)}</td>
+                <td class="num">{wholeNumber(total.dead + total.retried)}</td>
+                <td class="num">{millis(total.wait_p50_ms)}</td>
+                <td class="num">{millis(total.run_p50_ms)}</td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+        {type && (
+          <Link to={pathWith({ type: undefined })} class="button little">
+            Show all types
+          </Link>
+        )}
+      </div>
+    </>
   );
 }

@@ -1,9 +1,9 @@
 import type { QueueDocument, QueueSettings } from '../../../../../shared/queues/schemas.ts';
 import { useBoard } from '../../hooks.ts';
-import { ProblemLine } from '../../parts/field.tsx';
 import {
   describeValue,
   FormChanges,
+  ProblemLine,
   UNITS,
   useForm,
   type FieldSpec,

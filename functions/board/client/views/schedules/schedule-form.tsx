@@ -1,19 +1,30 @@
+import cronstrue from 'cronstrue';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import { orOn, type ApiInput } from '../../../../../shared/client/connection.ts';
 import { createIds } from '../../../../../shared/lib/web-ports.ts';
 import type { ScheduleAnswer } from '../../../../../shared/schedules/api.ts';
+import { cronProblem, slotTimes, zoneProblem } from '../../../../../shared/schedules/slots.ts';
 import type { Board } from '../../board-state.ts';
 import { useBoard, useChanges, useLoaded } from '../../hooks.ts';
-import { viewerZone } from '../../parts/calendar.ts';
-import { Field, ProblemLine } from '../../parts/field.tsx';
-import { FormChanges, useForm } from '../../parts/form.tsx';
+import { Choice } from '../../parts/filters.tsx';
+import {
+  Field,
+  FormChanges,
+  FormFields,
+  JsonField,
+  ProblemLine,
+  Suggestions,
+  useForm,
+  type Fields,
+  type Form,
+} from '../../parts/form.tsx';
+import { dayText, minuteText, viewerZone } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
-import { JOB_OPTIONS } from '../../parts/job-options.ts';
+import { JOB_FIELDS, JOB_OPTIONS, TypeField } from '../../parts/job-fields.tsx';
 import { Button, Failure, Link, Loading } from '../../parts/parts.tsx';
 import { Problem, type Call } from '../../problem.ts';
 import { jobPath, pathTo } from '../../router.ts';
-import { SCHEDULE_FIELDS, ScheduleFields } from './schedule-fields.tsx';
 
 interface Props {
   /** Missing for a new schedule. */
@@ -196,4 +207,126 @@ function askDelete(board: Board, { name }: ScheduleAnswer, done: () => void): vo
       return `${name} deleted.`;
     },
   });
+}
+
+const MORE_FIELDS: Fields = {
+  overlap: {
+    label: 'If the last job still runs',
+    options: { allow: 'Run anyway', skip: 'Skip this run' },
+  },
+  missed: {
+    label: 'Missed runs',
+    options: { latest: 'Run the latest', all: 'Run all', skip: 'Skip them' },
+  },
+  missed_limit: { label: 'Most runs to catch up', kind: 'number' },
+  ...JOB_OPTIONS,
+};
+
+export const SCHEDULE_FIELDS: Fields = {
+  cron: { label: 'When', words: cronWords },
+  time_zone: { label: 'Time zone' },
+  ...JOB_FIELDS,
+  ...MORE_FIELDS,
+};
+
+const PRESETS = {
+  '0 * * * *': 'Hourly',
+  '30 7 * * *': 'Daily',
+  '30 7 * * 1-5': 'Weekdays',
+  '30 7 * * 1': 'Weekly',
+};
+
+function ScheduleFields({ form }: { readonly form: Form }) {
+  const { may, overview } = useBoard();
+  const disabled = !may('operate');
+  const { field } = form;
+  const code = { class: 'input mono', required: true };
+  return (
+    <fieldset class="schedule-fields" disabled={disabled}>
+      <Field {...field('cron', code)} hint="Minute, hour, day, month, weekday" />
+      {!disabled && (
+        <Choice
+          label="Common times"
+          class="presets"
+          options={PRESETS}
+          value={form.text('cron')}
+          onChange={(cron) => form.set('cron', cron)}
+        />
+      )}
+      <Preview cron={form.text('cron')} timeZone={form.text('time_zone')} />
+      <div class="pair">
+        <Field {...field('time_zone', { list: 'zones', required: true })} />
+        <Field {...field('queue', { list: 'queues' })} />
+      </div>
+      <Suggestions id="zones" values={Intl.supportedValuesOf('timeZone')} />
+      <Suggestions id="queues" values={overview.peek()?.queues.map(({ name }) => name) ?? []} />
+      <TypeField {...field('type', code)} />
+      <JsonField {...field('payload')} rows={4} />
+      <details class="fold">
+        <summary>More options</summary>
+        <div class="pair">
+          <FormFields form={form} fields={MORE_FIELDS} />
+        </div>
+      </details>
+    </fieldset>
+  );
+}
+
+function Preview({ cron, timeZone }: { readonly cron: string; readonly timeZone: string }) {
+  const runs = nextRuns({ cron, time_zone: timeZone }, useBoard().clock.peek(), { count: 5 });
+  const inZone = zoneProblem(timeZone);
+  return (
+    <div class="said">
+      <p aria-live="polite">
+        {runs.length > 0 ? (
+          <>
+            <b>{cronWords(cron)}</b>
+            {timeZone !== viewerZone() && ` (${timeZone})`}
+          </>
+        ) : inZone ? (
+          `The time zone ${inZone}.`
+        ) : (
+          `The timetable ${cronProblem(cron) ?? 'has no more runs'}.`
+        )}
+      </p>
+      <ol aria-label="Next runs">
+        {runs.map((run) => (
+          <li key={run}>
+            <span>{dayText(run, timeZone)}</span> {minuteText(run, timeZone)}
+          </li>
+        ))}
+      </ol>
+    </div>
+  );
+}
+
+// A cron expression in words and as times. The server calculates the times with the same code.
+
+/** "30 7 * * 1" → "Every Monday at 07:30". Returns the expression itself if there are no words for it. */
+export function cronWords(cron: string): string {
+  try {
+    return cronstrue
+      .toString(cron, { use24HourTimeFormat: true })
+      .replace(/^At ([\d:]+)$/, 'Every day at $1')
+      .replace(/^At ([\d:]+), only on (\w+day)$/, 'Every $2 at $1');
+  } catch {
+    return cron;
+  }
+}
+
+/** The runs after a time, in milliseconds; none for an invalid timetable. Runs within `gapMs` after another are left out. */
+export function nextRuns(
+  { cron, time_zone }: { readonly cron: string; readonly time_zone: string },
+  afterMs: number,
+  { count = Infinity, untilMs = Infinity, gapMs = 0 },
+): readonly number[] {
+  if (cronProblem(cron) ?? zoneProblem(time_zone)) return [];
+  const times = slotTimes(cron, time_zone);
+  const runs: number[] = [];
+  let next = times.nextAfter(afterMs);
+  while (next !== null && next <= untilMs && runs.length < count) {
+    runs.push(next);
+    next = times.nextAfter(next + gapMs);
+  }
+  return runs;
 }

@@ -2,17 +2,14 @@ import { useMemo } from 'preact/hooks';
 
 import type { ApiResult } from '../../../../../shared/client/connection.ts';
 import type { ScheduleSummary } from '../../../../../shared/schedules/api.ts';
-import { useBoard, useResource } from '../../hooks.ts';
-import { dayText, midnight, minuteText, viewerZone } from '../../parts/calendar.ts';
-import { plural, shortId } from '../../parts/format.ts';
+import { useBoard, useReloads, useResource } from '../../hooks.ts';
+import { dayText, midnight, minuteText, plural, shortId, viewerZone } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Answer, Head } from '../../parts/page.tsx';
 import { Ago, Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
 import { State } from '../../parts/state.tsx';
-import { useReloads } from '../../parts/use-live.ts';
 import { jobPath, pathTo, type Filters } from '../../router.ts';
-import { EditSchedule, ScheduleForm } from './schedule-form.tsx';
-import { cronWords, nextRuns } from './timetable.ts';
+import { cronWords, EditSchedule, nextRuns, ScheduleForm } from './schedule-form.tsx';
 
 type Page = ApiResult<'listSchedules'>;
 

@@ -1,0 +1,185 @@
+/** The event log from the newest event down to a certain place. New events are added. */
+import type { LogEvent } from '../../../shared/history/api.ts';
+import { dayText, minuteText, words } from './parts/format.ts';
+
+export interface LogList {
+  /** Newest first, without duplicates. */
+  readonly events: readonly LogEvent[];
+  /** Cursor of the next older page. Null: everything is loaded. */
+  readonly older: string | null;
+}
+
+export interface LogFilter {
+  readonly queue?: string | undefined;
+  readonly actor?: string | undefined;
+  readonly type?: string | undefined;
+}
+
+/** Maximum length of the list. Older events are dropped and can be loaded again. */
+export const MAX_LISTED_EVENTS = 1000;
+
+/** Heartbeats only show when the filter asks for them, because there are so many. */
+export function fitsLog({ queue, actor, type }: LogFilter, event: LogEvent): boolean {
+  return (
+    (queue === undefined || event.queue === queue) &&
+    (actor === undefined || event.actor === actor) &&
+    (type === undefined ? event.type !== 'heartbeat' : event.type === type)
+  );
+}
+
+/** Adds new events. If the list gets too long, the oldest are dropped. */
+export function withNews(
+  list: LogList,
+  events: readonly LogEvent[],
+  most = MAX_LISTED_EVENTS,
+): LogList {
+  if (events.length === 0) return list;
+  const all = inOrder(list.events, events);
+  if (all.length <= most) return { events: all, older: list.older };
+  const gone = places(all.slice(most)).at(-1) ?? '';
+  // The log is sorted by transaction, the list by time. So find a cursor such that all dropped events are older than it.
+  const older = places(all.slice(0, most)).find((place) => byPlace(gone, place) < 0);
+  return older === undefined
+    ? { events: all, older: list.older }
+    : { events: all.slice(0, most), older };
+}
+
+/** Adds a page of older events. */
+export function withOlder(list: LogList, page: LogList): LogList {
+  return { events: inOrder(list.events, page.events), older: page.older };
+}
+
+function inOrder(known: readonly LogEvent[], more: readonly LogEvent[]): readonly LogEvent[] {
+  const all = new Map([...known, ...more].map((event) => [event.id, event]));
+  return [...all.values()].toSorted(newestFirst);
+}
+
+/** Returns the cursors of events, in the order of the log. */
+function places(events: readonly LogEvent[]): readonly string[] {
+  return events.flatMap(({ cursor }) => cursor ?? []).toSorted(byPlace);
+}
+
+/** Compares cursors such as `7_j12`: transaction, then `j` (job) before `q` (queue), then number. */
+function byPlace(left: string, right: string): number {
+  const [ours = '', theirs = ''] = [left, right].map((cursor) =>
+    cursor
+      .split('_')
+      .map((part) => part.replace(/\d+/, (digits) => digits.padStart(20, '0')))
+      .join('_'),
+  );
+  if (ours === theirs) return 0;
+  return ours < theirs ? -1 : 1;
+}
+
+function newestFirst(left: LogEvent, right: LogEvent): number {
+  if (left.at !== right.at) return left.at < right.at ? 1 : -1;
+  if (left.id.charAt(0) !== right.id.charAt(0)) return 0;
+  return Number(right.id.slice(1)) - Number(left.id.slice(1));
+}
+
+// Describes an event in words: what happened, and the most useful details.
+
+type Tone = 'plain' | 'good' | 'bad' | 'warn' | 'active';
+
+interface EventText {
+  readonly what: string;
+  readonly detail: string;
+  readonly tone: Tone;
+}
+
+type Details = Readonly<Record<string, unknown>>;
+
+const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
+  created: ['Created', 'plain'],
+  claimed: ['Claimed', 'active'],
+  heartbeat: ['Heartbeat', 'plain'],
+  progressed: ['Progress', 'active'],
+  completed: ['Completed', 'good'],
+  failed: ['Failed', 'bad'],
+  lease_expired: ['Lease ran out', 'warn'],
+  dead: ['Dead', 'bad'],
+  escalated: ['Needs a person', 'warn'],
+  retried: ['Retried', 'plain'],
+  discarded: ['Discarded', 'plain'],
+  cancelled: ['Cancelled', 'plain'],
+  cancel_requested: ['Asked to stop', 'warn'],
+  released: ['Released', 'plain'],
+  snoozed: ['Snoozed', 'plain'],
+  edited: ['Changed', 'plain'],
+  noted: ['Note written', 'plain'],
+  unparked: ['No longer blocked by its ordering key', 'plain'],
+  paused: ['Queue paused', 'warn'],
+  resumed: ['Queue resumed', 'good'],
+  configured: ['Queue settings changed', 'plain'],
+  push_rested: ['Pushes paused after failures', 'warn'],
+  deleted: ['Queue deleted', 'warn'],
+  schedule_created: ['Schedule created', 'plain'],
+  schedule_edited: ['Schedule edited', 'plain'],
+  schedule_paused: ['Schedule paused', 'plain'],
+  schedule_resumed: ['Schedule resumed', 'plain'],
+  schedule_deleted: ['Schedule deleted', 'plain'],
+  step: ['Step', 'active'],
+  step_resolved: ['Step resolved', 'plain'],
+  suspended: ['Suspended', 'plain'],
+  signalled: ['Signal', 'active'],
+};
+
+export function describeEvent({ type, details }: Pick<LogEvent, 'type' | 'details'>): EventText {
+  const [what, tone] = (Object.hasOwn(PHRASES, type) ? PHRASES[type] : undefined) ?? [
+    words(type),
+    'plain',
+  ];
+  const given: Details = isObject(details) ? details : {};
+  const byPerson = type === 'claimed' && given['lane'] === 'human';
+  return {
+    what: byPerson ? 'Taken by a person' : what,
+    detail: getDetail(type, given),
+    tone,
+  };
+}
+
+function isObject(value: unknown): value is Details {
+  return typeof value === 'object' && value !== null && !Array.isArray(value);
+}
+
+function getDetail(type: string, given: Details): string {
+  const parts =
+    type === 'configured' || type === 'created'
+      ? []
+      : [
+          number(given, 'attempt', 'attempt '),
+          text(given, 'progress'),
+          nameAsWords(given, 'code'),
+          nameAsWords(given, 'reason'),
+          text(given, 'question'),
+          text(given, 'note'),
+          text(given, 'owner', 'owner '),
+          text(given, 'name'),
+          text(given, 'schedule'),
+          text(given, 'from_step', 'from step '),
+          nameAsWords(given, 'state'),
+          type === 'edited' ? dueText(text(given, 'run_at')) : '',
+          text(given, 'priority', 'priority '),
+        ];
+  return parts.filter((part) => part !== '').join(' · ');
+}
+
+function dueText(at: string): string {
+  return at && `due ${dayText(at)} ${minuteText(at)}`;
+}
+
+function text(given: Details, name: string, before = ''): string {
+  const value = given[name];
+  return typeof value === 'string' && value !== '' ? before + value : '';
+}
+
+/** Shows our own names as words. Texts from people stay unchanged, because they are not in snake_case. */
+function nameAsWords(given: Details, name: string): string {
+  const value = text(given, name);
+  return /^[a-z0-9_]+$/.test(value) ? words(value) : value;
+}
+
+function number(given: Details, name: string, before: string): string {
+  const value = given[name];
+  return typeof value === 'number' ? `${before}${value}` : '';
+}

@@ -1,0 +1,63 @@
+/** The fields of a job, in the forms of jobs and schedules. */
+import type { ComponentProps } from 'preact';
+
+import { PRIORITIES } from '../../../../shared/jobs/options.ts';
+import { getTypeWarning } from '../../../../shared/lib/suggest.ts';
+import { useLoaded } from '../hooks.ts';
+import { Field, Suggestions, type Fields } from './form.tsx';
+import { sentence } from './format.ts';
+
+export const PRIORITY_NAMES = Object.fromEntries(PRIORITIES.map((name) => [name, sentence(name)]));
+
+export const JOB_OPTIONS = {
+  priority: { label: 'Priority', options: PRIORITY_NAMES },
+  ordering_key: {
+    label: 'Ordering key',
+    kind: 'key',
+    hint: 'Jobs with the same key run one after another.',
+  },
+  dedup_key: {
+    label: 'Dedup key',
+    kind: 'key',
+    hint: 'Only one job with this key can wait or run.',
+  },
+  on_duplicate: {
+    label: 'If the key is taken',
+    options: { '': 'Default', return: 'Keep the other job', replace: 'Replace the other job' },
+  },
+  tags: { label: 'Tags', kind: 'list', hint: 'One per line.' },
+  headers: { label: 'Headers', kind: 'json' },
+  max_attempts: { label: 'Attempts', kind: 'number' },
+  max_unknown_attempts: { label: 'Attempts for unclassified errors', kind: 'number' },
+  escalate_after: { label: 'Failures until it needs a person', kind: 'number' },
+  retry_budget_seconds: { label: 'Stop retrying after (seconds)', kind: 'number' },
+  schema_version: { label: 'Schema version', kind: 'number' },
+} satisfies Fields;
+
+export const JOB_FIELDS = {
+  queue: { label: 'Queue' },
+  type: { label: 'Job type', required: true },
+  payload: { label: 'Payload', kind: 'json', required: true },
+  ...JOB_OPTIONS,
+} satisfies Fields;
+
+/** The field for a job type. It offers the app's types, and warns of others, which only a worker elsewhere could run. */
+export function TypeField(props: Omit<ComponentProps<typeof Field>, 'label'>) {
+  const known = useLoaded('listJobTypes', {}).value?.types ?? [];
+  const recent = useLoaded('listJobs', {}).value?.jobs ?? [];
+  const type = props.value.trim();
+  const warning = type === '' ? undefined : getTypeWarning(type, known);
+  const list = `${props.id}-list`;
+  const offered = new Set((known.length > 0 ? known : recent).map((one) => one.type));
+  return (
+    <>
+      <Field
+        {...props}
+        label="Job type"
+        hint={warning && <span class="watch">{warning}</span>}
+        input={{ ...props.input, list, required: true, spellcheck: false }}
+      />
+      <Suggestions id={list} values={[...offered]} />
+    </>
+  );
+}

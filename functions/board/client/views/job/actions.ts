@@ -1,0 +1,342 @@
+/** The dialogs that change jobs: one job, the selected ones, or a whole group of errors. */
+import type { SendOptions } from '../../../../../shared/client/connection.ts';
+import { resolveMatching } from '../../../../../shared/client/resolve-matching.ts';
+import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
+import type { DryRun, Resolved } from '../../../../../shared/people/api.ts';
+import { nameOfJobs, REASON, stepsAfterRetry, theJobs } from '../../actions.ts';
+import type { AskedAction, Board } from '../../board-state.ts';
+import {
+  localInput,
+  plural,
+  quoted,
+  readJson,
+  sentence,
+  viewerZone,
+  wholeNumber,
+} from '../../parts/format.ts';
+import { PRIORITY_NAMES } from '../../parts/job-fields.tsx';
+import { waitsInStep } from '../../parts/state.tsx';
+import { describe, isRejected, Problem } from '../../problem.ts';
+import { jobPath } from '../../router.ts';
+
+type Decision = 'retry' | 'discard';
+type Outcome = Resolved['jobs'][number];
+
+export function resolveAction(
+  board: Board,
+  decision: Decision,
+  jobs: readonly JobSummary[],
+  fromStep?: string,
+): AskedAction {
+  const run = inParts<Outcome>(board, jobs, MAX_RESOLVED_JOBS);
+  const once = repeatable<Resolved>(board);
+  return {
+    ...wording(decision, jobs.length, fromStep),
+    title: `${sentence(decision)} ${nameOfJobs(jobs)}?`,
+    async run({ reason = '' }, _checked, progress) {
+      const outcomes = await run(async (part) => {
+        const body = { job_ids: part.map(({ id }) => id), reason, from_step: fromStep };
+        return (await once((options) => board.call(`${decision}DeadJobs`, body, options))).jobs;
+      }, progress);
+      return resultText(decision, outcomes);
+    },
+  };
+}
+
+/**
+ * Counts the group first. If the count has changed when the person confirms, the server does nothing, and the dialog asks again.
+ *
+ * @param typed the reason from the dialog before
+ */
+export async function askResolveGroup(
+  board: Board,
+  decision: Decision,
+  {
+    queue,
+    type,
+    fingerprint,
+  }: {
+    readonly queue: string;
+    readonly type?: string | undefined;
+    readonly fingerprint?: string | undefined;
+  },
+  typed?: string,
+): Promise<void> {
+  const send = <T>(body: object, options?: SendOptions): Promise<T> =>
+    board.call(
+      `${decision}Matching`,
+      { filter: { queue, type, fingerprint }, ...body },
+      options,
+    ) as Promise<T>;
+  const found = await send<DryRun>({ dry_run: true }).catch((error: unknown) =>
+    board.notify(describe(error).what, true),
+  );
+  if (!found) return;
+  const { count, more } = found;
+  if (count === 0) return board.notify('These jobs are no longer dead.');
+  if (more)
+    return board.notify(
+      `This group has more than ${plural(count, 'job')}. Select some of them in Jobs.`,
+      true,
+    );
+  const words = wording(decision, count);
+  const once = repeatable<Resolved>(board);
+  const total: Resolved = { resolved: 0, jobs: [] };
+  const action: AskedAction = {
+    ...words,
+    title: `${sentence(decision)} ${plural(count, 'dead job')} ${fingerprint ? `with ${quoted(found.errors[0]?.message || fingerprint)}` : `of ${queue}`}?`,
+    effect: `${type ? `Only ${type}${type === queue ? '' : ` in ${queue}`}. ` : errorsText(found)}${words.effect} If the number changes before you confirm, nothing happens.`,
+    warning:
+      typed && 'The number has changed, so nothing has happened yet. Confirm the new number.',
+    fields: [{ ...words.fields[0], initial: typed ?? '' }],
+    instead:
+      decision === 'retry' && count > 1
+        ? { label: 'Try one first', run: tryOne(board, found) }
+        : undefined,
+    async run({ reason = '' }, _checked, progress) {
+      const isOpen = (): boolean => board.asked.peek() === action;
+      try {
+        await resolveMatching(
+          total,
+          (cursor) => once((options) => send({ reason, expected_count: count, cursor }, options)),
+          () => {
+            progress(progressText(total.jobs.length, count));
+            return isOpen();
+          },
+        );
+      } catch (error) {
+        if (!isRejected(error, 'count_mismatch') || total.next_cursor || !isOpen()) throw error;
+        await askResolveGroup(board, decision, { queue, type, fingerprint }, reason);
+        return '';
+      }
+      return resultText(decision, total.jobs);
+    },
+  };
+  board.ask(action);
+}
+
+function errorsText({ errors }: DryRun): string {
+  const parts = errors.map(
+    ({ count, message, fingerprint }) => `${count} × ${quoted(message || fingerprint)}`,
+  );
+  return `Most common: ${parts.join(', ')}. `;
+}
+
+/** Retries one job and opens it, so that the person can watch it run. */
+function tryOne(board: Board, { sample: [id = ''] }: DryRun): AskedAction['run'] {
+  const once = repeatable<Resolved>(board);
+  return async ({ reason = '' }) => {
+    const { jobs } = await once((options) =>
+      board.call('retryDeadJobs', { job_ids: [id], reason }, options),
+    );
+    board.go(jobPath(id));
+    return resultText('retry', jobs);
+  };
+}
+
+function wording(decision: Decision, count: number, fromStep?: string) {
+  const isRetry = decision === 'retry';
+  const subject = count === 1 ? 'The job' : 'The jobs';
+  return {
+    effect: isRetry
+      ? `${subject} will run again with a full set of attempts. ${stepsAfterRetry(fromStep)}`
+      : `${subject} will never run again. The history is kept.`,
+    confirm: `${sentence(decision)} ${theJobs(count)}`,
+    danger: !isRetry,
+    fields: [
+      {
+        ...REASON,
+        lines: 1,
+        label: isRetry ? 'What changed?' : 'Reason',
+        hint: 'Saved in each job’s history.',
+      },
+    ] as const,
+  };
+}
+
+function resultText(decision: Decision, outcomes: readonly Outcome[]): string {
+  const count = (name: string): number => outcomes.filter(({ outcome }) => outcome === name).length;
+  return (
+    (decision === 'retry'
+      ? `${plural(count('retried'), 'job')} will run again.`
+      : `${plural(count('discarded'), 'job')} discarded.`) +
+    skipped(count('dedup_key_taken'), 'another job has the same dedup key') +
+    skipped(count('not_dead'), 'no longer dead')
+  );
+}
+
+// The dialogs for jobs that have not ended.
+
+type Jobs = readonly JobSummary[];
+
+const HOUR_MS = 3_600_000;
+
+export function runNowAction(board: Board, jobs: Jobs): AskedAction {
+  return {
+    title: `Run ${nameOfJobs(jobs)} now?`,
+    effect: 'The scheduled time no longer applies.',
+    confirm: `Run ${theJobs(jobs.length)} now`,
+    run: edit(board, jobs, 'can start now', () => ({
+      run_at: new Date(board.clock.peek()).toISOString(),
+    })),
+  };
+}
+
+export function rescheduleAction(board: Board, jobs: Jobs): AskedAction {
+  const due = Date.parse(jobs[0]?.run_at ?? '');
+  const now = board.clock.peek();
+  const initial = localInput(due > now ? due : now + HOUR_MS).slice(0, 16);
+  return {
+    title: `Reschedule ${nameOfJobs(jobs)}?`,
+    effect: `Enter the time in your time zone, ${viewerZone()}. A time in the past means now.`,
+    warning: jobs.some(waitsInStep)
+      ? 'An earlier time does not end a sleep or a wait within the job.'
+      : undefined,
+    confirm: `Reschedule ${theJobs(jobs.length)}`,
+    fields: [{ name: 'at', label: 'Run at', type: 'datetime-local', required: true, initial }],
+    run: edit(board, jobs, 'rescheduled', ({ at = '' }) => ({
+      run_at: new Date(at).toISOString(),
+    })),
+  };
+}
+
+export function priorityAction(board: Board, jobs: Jobs): AskedAction {
+  const initial = jobs[0]?.priority ?? '';
+  return {
+    title: `Change the priority of ${nameOfJobs(jobs)}?`,
+    effect: 'Workers prefer jobs with a higher priority.',
+    confirm: `Change ${theJobs(jobs.length)}`,
+    fields: [
+      { name: 'priority', label: 'Priority', choices: PRIORITY_NAMES, required: true, initial },
+    ],
+    run: edit(board, jobs, 'changed', ({ priority }) => ({ priority })),
+  };
+}
+
+function edit(
+  board: Board,
+  jobs: Jobs,
+  done: string,
+  bodyOf: (values: Readonly<Record<string, string>>) => object,
+): AskedAction['run'] {
+  const run = oneByOne(board, jobs, done);
+  return (values, _checked, progress) =>
+    run((id) => board.call('editJob', { id, ...bodyOf(values) }), progress);
+}
+
+export function cancelAction(board: Board, jobs: Jobs): AskedAction {
+  const run = oneByOne(board, jobs, 'cancelled');
+  return {
+    title: `Cancel ${nameOfJobs(jobs)}?`,
+    effect: 'Waiting jobs will not run. Running jobs are asked to stop, and end as cancelled.',
+    confirm: `Cancel ${theJobs(jobs.length)}`,
+    danger: true,
+    fields: [{ ...REASON, required: false }],
+    run: ({ reason }, _checked, progress) =>
+      run((id) => board.call('cancelJob', { id, reason: reason || undefined }), progress),
+  };
+}
+
+const SIGNAL_OUTCOMES: Readonly<Record<string, string>> = {
+  buffered: 'The signal is saved until the job waits for it.',
+  ended: 'The job had already ended.',
+};
+
+export function signalAction(board: Board, job: Job): AskedAction {
+  const wait = job.steps.find(({ kind, state }) => kind === 'signal' && state === 'open');
+  const names = wait?.options?.['signals'] as readonly string[] | undefined;
+  const signal_id = board.newClaimId();
+  return {
+    title: `Send a signal to ${nameOfJobs([job])}?`,
+    effect: names
+      ? `The job waits for ${names.join(' or ')}.`
+      : 'The job gets the signal when it waits for it.',
+    confirm: 'Send the signal',
+    fields: [
+      {
+        name: 'name',
+        label: 'Name',
+        required: true,
+        initial: names?.length === 1 ? names.join() : '',
+      },
+      { name: 'data', label: 'Payload as JSON', lines: 4, max: 100_000 },
+    ],
+    async run({ name = '', data }) {
+      const { value: payload, problem } = readJson(data || 'null');
+      if (problem) throw new Problem(problem);
+      const { outcome } = await board.call('signalJob', { id: job.id, name, payload, signal_id });
+      return SIGNAL_OUTCOMES[outcome] ?? 'The job got the signal.';
+    },
+  };
+}
+
+// Changes the selected jobs, a few at a time.
+
+const CALLS_AT_ONCE = 4;
+
+type Progress = (text: string) => void;
+
+/**
+ * Returns a function that calls `change` for each part of the jobs. It stops when the person closes the dialog. After an
+ * error, the next call continues with the part that failed.
+ */
+function inParts<T>(board: Board, jobs: readonly JobSummary[], size: number) {
+  const results: T[] = [];
+  return async (
+    change: (part: readonly JobSummary[]) => Promise<readonly T[]>,
+    progress: Progress,
+  ) => {
+    const dialog = board.asked.peek();
+    while (results.length < jobs.length && board.asked.peek() === dialog) {
+      if (jobs.length > size) progress(progressText(results.length, jobs.length));
+      results.push(...(await change(jobs.slice(results.length, results.length + size))));
+    }
+    return results;
+  };
+}
+
+/**
+ * Returns a function that sends one request of a dialog. If nobody knows whether the last one was carried out, it sends that
+ * one again instead, with the same `Idempotency-Key`. So nothing happens twice, and the response has the true count.
+ */
+function repeatable<T>(board: Board) {
+  let open: (() => Promise<T>) | undefined;
+  return async (send: (options: SendOptions) => Promise<T>): Promise<T> => {
+    const idempotencyKey = board.newClaimId();
+    open ??= () => send({ idempotencyKey });
+    try {
+      const result = await open();
+      open = undefined;
+      return result;
+    } catch (error) {
+      if (isRejected(error, 400, 404, 'count_mismatch')) open = undefined;
+      throw error;
+    }
+  };
+}
+
+function progressText(done: number, all: number): string {
+  return `${wholeNumber(done)} of ${wholeNumber(all)} …`;
+}
+
+/** Like `inParts`, with one request per job. The result is a message that ends with `done`. */
+function oneByOne(board: Board, jobs: readonly JobSummary[], done: string) {
+  const run = inParts<boolean>(board, jobs, CALLS_AT_ONCE);
+  const skip = (error: unknown): false => {
+    if (jobs.length > 1 && isRejected(error, 404, 409)) return false;
+    throw error;
+  };
+  return async (send: (id: string) => Promise<unknown>, progress: Progress): Promise<string> => {
+    const results = await run(
+      (part) => Promise.all(part.map(({ id }) => send(id).then(() => true, skip))),
+      progress,
+    );
+    const changed = results.filter(Boolean).length;
+    return `${plural(changed, 'job')} ${done}.${skipped(results.length - changed, 'started or ended in the meantime')}`;
+  };
+}
+
+function skipped(count: number, why: string): string {
+  return count > 0 ? ` ${plural(count, 'job')} skipped: ${why}.` : '';
+}

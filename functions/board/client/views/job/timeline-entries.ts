@@ -1,0 +1,165 @@
+/** Merges the attempts, steps and events of a job into one list. */
+import type { LogEvent } from '../../../../../shared/history/api.ts';
+import type { Job, JobAttempt, JobStep } from '../../../../../shared/jobs/schemas.ts';
+import { describeEvent } from '../../event-log.ts';
+
+export interface Entry {
+  readonly key: string;
+  readonly name: string;
+  readonly started_at: string;
+  /** Null: it has not ended. */
+  readonly ended_at: string | null;
+  /** Events have no state. */
+  readonly state?: string;
+  readonly detail?: string;
+  /** For attempts: when the wait before it began. */
+  readonly waited_from?: string;
+  readonly byPerson?: boolean;
+  readonly attempt?: JobAttempt;
+  readonly step?: JobStep;
+}
+
+/** Attempts and steps already show these events. */
+const COVERED = new Set([
+  'created',
+  'dead',
+  'claimed',
+  'heartbeat',
+  'progressed',
+  'completed',
+  'failed',
+  'lease_expired',
+  'step',
+  'suspended',
+]);
+
+/** Oldest first. `events` must have this order too. */
+export function toEntries(job: Job, events: readonly LogEvent[], allEvents: boolean): Entry[] {
+  const { attempts, lease } = job;
+  const entries: Entry[] = [
+    ...events.filter(({ type }) => allEvents || !COVERED.has(type)).map(eventEntry),
+    ...attempts.map((attempt, at) => ({
+      ...attempt,
+      key: attempt.fencing_token,
+      ...attemptStart(job, attempt.attempt, attempts[at - 1]),
+      state: attempt.outcome,
+      detail: attempt.owner,
+      attempt,
+    })),
+  ];
+  const last = attempts.at(-1);
+  if (lease !== null && lease.fencing_token !== last?.fencing_token) {
+    const claim = events.find((event) => event.fencing_token === lease.fencing_token);
+    entries.push({
+      key: lease.fencing_token,
+      ...attemptStart(job, job.attempt, last),
+      started_at: claim?.at ?? last?.ended_at ?? job.created_at,
+      ended_at: null,
+      state: 'running',
+      detail: lease.owner,
+    });
+  }
+  if (
+    lease === null &&
+    (job.state === 'pending' || job.escalated) &&
+    !job.steps.some(({ state }) => state === 'open')
+  ) {
+    entries.push({
+      key: 'next',
+      name: job.escalated ? 'Needs a person' : 'Next attempt',
+      byPerson: job.escalated !== null,
+      started_at: job.escalated?.since ?? last?.ended_at ?? job.created_at,
+      ended_at: null,
+      state: 'waiting',
+    });
+  }
+  for (const step of job.steps) {
+    const open = job.finished_at === null ? 'waiting' : 'cancelled';
+    const state = step.state === 'open' ? open : step.state;
+    // A step without an end stopped with its attempt. A wait lasts until the job ends.
+    const stopped =
+      step.kind === 'step'
+        ? attempts.find((one) => one.fencing_token === step.fencing_token)
+        : undefined;
+    const ended_at = step.ended_at ?? stopped?.ended_at ?? job.finished_at;
+    entries.push({ ...step, key: `/${step.name}`, state, ended_at, step });
+  }
+  const position = ({ key, started_at }: Entry): number =>
+    key === 'next' ? Infinity : Date.parse(started_at);
+  return entries.toSorted((left, right) => position(left) - position(right));
+}
+
+function eventEntry(event: LogEvent): Entry {
+  const { what, detail } = describeEvent(event);
+  return {
+    key: event.id,
+    name: what,
+    started_at: event.at,
+    ended_at: event.at,
+    detail: `${detail}${detail && ' · '}${event.actor}`,
+  };
+}
+
+function attemptStart(job: Job, number: number, before: JobAttempt | undefined) {
+  const byPerson = before?.next_state === 'escalated' || job.type === 'leasehold.question';
+  const name = byPerson ? 'Taken by a person' : attemptName(number, before);
+  return { name, byPerson, waited_from: before?.ended_at ?? job.created_at };
+}
+
+function attemptName(number: number, before: JobAttempt | undefined): string {
+  // A wait spends no attempt, and a finished step starts the count again.
+  const wasQueued = before?.next_state === 'pending' && before.outcome !== 'sent_back';
+  return wasQueued && number <= before.attempt ? 'Continued' : `Attempt ${number}`;
+}
+
+/** The axis of the waterfall. Time is linear while work runs. A wait that is longer than all the work is shortened. */
+interface Period {
+  readonly from: number;
+  readonly to: number;
+}
+
+interface Stretch extends Period {
+  readonly shortened: boolean;
+  /** In percent of the axis. */
+  readonly left: number;
+  readonly width: number;
+}
+
+export interface Axis {
+  readonly stretches: readonly Stretch[];
+  readonly workMs: number;
+  /** The position of a time, from 0 to 100. */
+  readonly place: (ms: number) => number;
+}
+
+/** @param work the attempts, oldest first */
+export function createAxis(whole: Period, work: readonly Period[]): Axis {
+  const workMs = work.reduce((sum, { from, to }) => sum + Math.max(0, to - from), 0);
+  const shortMs = workMs / Math.max(3, work.length);
+  let end = whole.from;
+  let length = 0;
+  const parts = [...work.flatMap(({ from, to }) => [from, to]), whole.to].flatMap((to) => {
+    if (to <= end) return [];
+    const shortened = workMs > 0 && to - end > workMs;
+    const part = { from: end, to, shortened, left: length, width: shortened ? shortMs : to - end };
+    end = to;
+    length += part.width;
+    return part;
+  });
+  const stretches = parts.map(({ from, to, shortened, left, width }) => ({
+    from,
+    to,
+    shortened,
+    left: (100 * left) / length,
+    width: (100 * width) / length,
+  }));
+  return {
+    stretches,
+    workMs,
+    place(ms) {
+      const part = stretches.find(({ to }) => ms <= to);
+      if (part === undefined) return 100;
+      return part.left + (part.width * Math.max(0, ms - part.from)) / (part.to - part.from);
+    },
+  };
+}

@@ -1,0 +1,112 @@
+/** The filters of the Jobs page. They have the names of `listJobs`. */
+import type { ApiInput } from '../../../../../shared/client/connection.ts';
+import type { JobSearchPage, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import type { Call } from '../../problem.ts';
+import { omitEmpty, type Filters } from '../../router.ts';
+
+/** What people type before a colon, the filter that it sets, and a hint. */
+export const TOKENS = [
+  ['error', 'fingerprint', 'the code or id of an error'],
+  ['queue', 'queue', 'the name of a queue'],
+  ['type', 'type', 'a whole job type'],
+  ['tag', 'tag', 'a tag'],
+  ['key', 'ordering_key', 'an ordering key'],
+  ['dedup', 'dedup_key', 'a dedup key'],
+  ['since', 'from', 'added after: 30m, 2h, 7d, yesterday or 11:47'],
+  ['until', 'until', 'added before'],
+] as const;
+
+export const SEARCH_HELP =
+  'Search finds ids, parts of job types and error messages, and whole tags, keys and payload values in the same case: cus_4711, but not cus_47.';
+
+const UNIT_MS: Readonly<Record<string, number>> = { m: 60_000, h: 3_600_000, d: 86_400_000 };
+
+export function toFilter(query: Filters): Filters {
+  const names = ['state', 'due', 'search', ...TOKENS.map(([, name]) => name)];
+  return omitEmpty(Object.fromEntries(names.map((name) => [name, query[name]])));
+}
+
+/** Splits a text at spaces, except within quotes. */
+export function toWords(text = ''): string[] {
+  return text.match(/(?:"[^"]*"|\S)+/g) ?? [];
+}
+
+/** Adds what a person has typed. `queue:emails` sets a filter; other words go to the search. */
+export function withTyped(filter: Filters, text: string, now: number): Filters {
+  const next = { ...filter };
+  const search = new Set(toWords(filter['search']));
+  for (const word of toWords(text)) {
+    const name = TOKENS.find(([prefix]) => word.startsWith(`${prefix}:`))?.[1];
+    const value = word.slice(word.indexOf(':') + 1).replace(/^"(.*)"$/, '$1');
+    if (name === undefined) search.add(word);
+    else next[name] = name === 'from' || name === 'until' ? toInstant(value, now) : value;
+  }
+  return omitEmpty({ ...next, search: [...search].join(' ') });
+}
+
+/** A text that is not a time stays unchanged, so that the API explains the mistake. */
+function toInstant(text: string, now: number): string {
+  if (text === 'today' || text === 'yesterday') {
+    const day = new Date(now);
+    day.setHours(text === 'today' ? 0 : -24, 0, 0, 0);
+    return day.toISOString();
+  }
+  const [, count, unit = ''] = /^(\d{1,4})([mhd])$/.exec(text) ?? [];
+  const today = /^\d\d?:\d\d$/.test(text) ? `${new Date(now).toDateString()} ` : '';
+  // JavaScript reads a date without a time as UTC, but the person means their own day.
+  const time = /^\d{4}-\d\d-\d\d$/.test(text) ? 'T00:00' : '';
+  const ms = count ? now - Number(count) * (UNIT_MS[unit] ?? 0) : Date.parse(today + text + time);
+  return Number.isNaN(ms) ? text : new Date(ms).toISOString();
+}
+
+/** Tests everything but `search`, for which the server must read payloads. */
+export function matches(filter: Filters, job: JobSummary, now: number): boolean {
+  const { tag, fingerprint, due, from, until } = filter;
+  const created = Date.parse(job.created_at);
+  const isLater = job.waiting_for !== null && Date.parse(job.run_at) > now;
+  return (
+    (['queue', 'state', 'type', 'ordering_key', 'dedup_key'] as const).every(
+      (name) => !filter[name] || filter[name] === job[name],
+    ) &&
+    (!tag || job.tags.includes(tag)) &&
+    (!fingerprint || job.last_error?.fingerprint === fingerprint) &&
+    (!due || (job.state === 'pending' && isLater === (due === 'later'))) &&
+    (!from || created >= Date.parse(from)) &&
+    (!until || created < Date.parse(until))
+  );
+}
+
+export interface FoundJobs {
+  /** Dead jobs first, then the newest. */
+  readonly jobs: readonly JobSummary[];
+  /** Older jobs have not been searched. Null: all jobs have. */
+  readonly backTo: string | null;
+  readonly done: boolean;
+}
+
+const SHOWN_JOBS = 6;
+/** Each request searches a part of the jobs. The Jobs page can search further. */
+export const MAX_REQUESTS = 20;
+
+/** Searches from the newest job backwards, and yields all that it has found after each request. */
+export async function* findJobs(
+  call: Call,
+  search: string,
+  signal: AbortSignal,
+): AsyncGenerator<FoundJobs> {
+  const read = (query: ApiInput<'listJobs'>): Promise<JobSearchPage> =>
+    call('listJobs', { search, limit: SHOWN_JOBS, ...query }, { signal });
+  // Ask for dead jobs separately, or newer jobs of the same customer would hide them.
+  const [dead, first] = await Promise.all([read({ state: 'dead' }), read({})]);
+  const found = new Map(dead.jobs.map((job) => [job.id, job]));
+  for (let page = first, requests = 2; ; requests += 1) {
+    for (const job of page.jobs) found.set(job.id, job);
+    const cursor = found.size < SHOWN_JOBS && requests < MAX_REQUESTS ? page.next_cursor : null;
+    const jobs = [...found.values()].toSorted(
+      (left, right) => Number(right.state === 'dead') - Number(left.state === 'dead'),
+    );
+    yield { jobs: jobs.slice(0, SHOWN_JOBS), backTo: page.searched_back_to, done: cursor === null };
+    if (cursor === null) return;
+    page = await read({ cursor });
+  }
+}
