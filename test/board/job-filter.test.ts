@@ -5,7 +5,7 @@ import { jobRow } from './support.ts';
 const NOW = Date.parse('2026-03-01T12:00:00Z');
 
 test.each([
-  ['error:timeout tag:tenant:acme', { code: 'timeout', tag: 'tenant:acme' }],
+  ['error:timeout tag:tenant:acme', { fingerprint: 'timeout', tag: 'tenant:acme' }],
   ['queue:"my mails" customer_id:7 refund', { queue: 'my mails', search: 'customer_id:7 refund' }],
   ['since:2h', { from: '2026-03-01T10:00:00.000Z' }],
   ['since:yesterday', { from: new Date(2026, 2, new Date(NOW).getDate() - 1).toISOString() }],
@@ -18,7 +18,7 @@ test.each([
   [{ tag: 'vip', ordering_key: 'k', dedup_key: 'd', due: 'later' }, true],
   [{ tag: 'v' }, false],
   [{ ordering_key: 'other' }, false],
-  [{ code: 'timeout' }, false],
+  [{ fingerprint: 'timeout' }, false],
   [{ due: 'now' }, false],
 ])('a job from the stream matches %j: %s', (filter, expected) => {
   const job = jobRow('a', {
