@@ -2,7 +2,7 @@ import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createServiceHarness, type BoardHarness } from './support/board-harness.ts';
+import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { addDeadJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
 
@@ -11,15 +11,15 @@ withBrowser('the Errors page', () => {
   let agent: Agent;
   let page: Page;
   beforeAll(async () => {
-    board = await createServiceHarness();
+    board = await createBoardHarness();
     agent = await createAgent(board, 'agent-7');
     ({ page } = await board.person({ subject: 'anna' }));
   });
   afterAll(() => board.close());
 
-  test('O.1 three clicks retry a group, and no job with another code', async () => {
-    const refused = await addDeadJobs(agent, 'payments', 3, 'gateway_auth');
-    await addDeadJobs(agent, 'payments', 2, 'card_declined');
+  test('O.1 three clicks retry a group, and no job with another error', async () => {
+    const refused = await addDeadJobs(agent, 'refunds', 3, 'Gateway answered 401');
+    await addDeadJobs(agent, 'refunds', 2, 'The card was declined');
     await openLive(page, '');
     await page.getByRole('navigation').getByRole('link', { name: 'Errors' }).click();
     await page.getByText('5 jobs are dead for 2 reasons.').waitFor();
@@ -32,11 +32,11 @@ withBrowser('the Errors page', () => {
   });
 
   test('O.1 a group is not discarded if its count has changed', async () => {
-    await addDeadJobs(agent, 'parcels', 2, 'printer_jam');
+    await addDeadJobs(agent, 'parcels', 2, 'The printer is jammed');
     await openLive(page, '/errors?queue=parcels');
     await press(page, 'Discard 2');
     await page.getByLabel('Reason').fill('Old labels');
-    await addDeadJobs(agent, 'parcels', 1, 'printer_jam');
+    await addDeadJobs(agent, 'parcels', 1, 'The printer is jammed');
     await press(page, 'Discard 2 jobs');
     await page.getByText('The number has changed').waitFor();
     expect(await listIds(agent, 'queue=parcels&state=dead')).toHaveLength(3);
@@ -46,7 +46,7 @@ withBrowser('the Errors page', () => {
   });
 
   test('O.1 a dead job leads to the others, and one of them can be tried first', async () => {
-    const [id] = await addDeadJobs(agent, 'mails', 3, 'mailbox_full');
+    const [id] = await addDeadJobs(agent, 'mails', 3, 'The mailbox is full');
     await openLive(page, `/jobs/${id}`);
     await page.getByRole('link', { name: '2 other jobs' }).click();
     await press(page, 'Retry 3');
@@ -57,26 +57,27 @@ withBrowser('the Errors page', () => {
   });
 
   test('a new group waits until the person asks for it', async () => {
-    await addDeadJobs(agent, 'images', 1, 'too_large');
+    await addDeadJobs(agent, 'images', 1, 'The file is too large');
     await openLive(page, '/errors?queue=images');
-    const names = page.getByText(/^\s*New\s+\w+ · images/);
+    const names = page.getByRole('heading', { level: 3 });
     await names.waitFor();
-    await addDeadJobs(agent, 'images', 2, 'no_memory');
+    await page.getByText(/^\s*New\s+images/).waitFor();
+    await addDeadJobs(agent, 'images', 2, 'Out of memory');
     await page.getByText('3 jobs are dead').waitFor();
-    expect(await names.allTextContents()).toEqual([expect.stringContaining('too_large')]);
+    expect(await names.allTextContents()).toEqual(['The file is too large']);
     await press(page, '1 new error');
     await expect
       .poll(() => names.allTextContents())
-      .toEqual([expect.stringContaining('no_memory'), expect.stringContaining('too_large')]);
+      .toEqual(['Out of memory', 'The file is too large']);
   });
 
   test('O.1 a group that is too large for one request is retried completely', async () => {
     const { pool } = board.deployment.database;
-    await addDeadJobs(agent, 'outage', 1, 'down');
+    await addDeadJobs(agent, 'outage', 1, 'Down');
     await pool.query(
       `select leasehold.enqueue(leasehold.new_job_id(), 'outage', 'payment.refund', '{}') from generate_series(1, 1000)`,
     );
-    const failSome = `select leasehold.fail(job_id, 'w', fencing_token, '{"code": "down", "message": "Down"}'::jsonb)
+    const failSome = `select leasehold.fail(job_id, 'w', fencing_token, '{"code": "handler_error", "message": "Down"}'::jsonb)
       from leasehold.claim('outage', 'w', gen_random_uuid(), p_limit => 100)`;
     for (let more = true; more;) more = (await pool.query(failSome)).rows.length > 0;
     await openLive(page, '/errors?queue=outage');
@@ -88,7 +89,7 @@ withBrowser('the Errors page', () => {
 
   test('O.10 after a lost response, a second click retries nothing twice and shows the true count', async () => {
     const { pool } = board.deployment.database;
-    await addDeadJobs(agent, 'lost', 3, 'down');
+    await addDeadJobs(agent, 'lost', 3, 'Down');
     await openLive(page, '/errors?queue=lost');
     await press(page, 'Retry 3');
     await page.getByLabel('What changed?').fill('It is back');
@@ -104,7 +105,7 @@ withBrowser('the Errors page', () => {
     await press(page, 'Retry 3 jobs');
     await page.getByText('The server cannot be reached.').waitFor();
     await pool.query(
-      `select leasehold.bury(s, now(), 'test', 'attempts_used_up', '{"code": "down"}') from leasehold.job_state s where queue = 'lost'`,
+      `select leasehold.bury(s, now(), 'test', 'attempts_used_up', '{"code": "handler_error", "message": "Down"}') from leasehold.job_state s where queue = 'lost'`,
     );
     await page.getByLabel('What changed?').fill('It is really back');
     await confirm(page, 'Retry 3 jobs');
@@ -142,7 +143,7 @@ withBrowser('the Errors page', () => {
   });
 
   test('a person who may only read gets no actions', async () => {
-    const [id] = await addDeadJobs(agent, 'audit', 1, 'denied');
+    const [id] = await addDeadJobs(agent, 'audit', 1, 'The gateway said no');
     const reader = await board.person({ scopes: ['read'] });
     for (const path of ['/errors?queue=audit', '/jobs?queue=audit', `/jobs/${id}`]) {
       await openLive(reader.page, path);

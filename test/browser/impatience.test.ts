@@ -2,7 +2,7 @@ import type { Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createServiceHarness, type BoardHarness } from './support/board-harness.ts';
+import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { addDeadJobs, addJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
 
@@ -11,7 +11,7 @@ withBrowser('an operator in a hurry, on a busy board', () => {
   let agent: Agent;
   let page: Page;
   beforeAll(async () => {
-    board = await createServiceHarness();
+    board = await createBoardHarness();
     agent = await createAgent(board, 'agent-7');
   });
   beforeEach(async () => {
@@ -87,8 +87,8 @@ withBrowser('an operator in a hurry, on a busy board', () => {
   });
 
   test('O.2 the search box retries the dead jobs of one queue', async () => {
-    for (const code of ['auth', 'timeout']) await addDeadJobs(agent, 'cards', 1, code);
-    const others = await addDeadJobs(agent, 'banks', 1, 'auth');
+    for (const message of ['Denied', 'Timed out']) await addDeadJobs(agent, 'cards', 1, message);
+    const others = await addDeadJobs(agent, 'banks', 1, 'Denied');
     await openLive(page, '/history');
     await page.keyboard.type('/retry cards');
     await page.getByRole('option', { name: 'Retry the dead jobs of cards' }).click();
@@ -149,7 +149,7 @@ withBrowser('an operator in a hurry, on a busy board', () => {
     const names = page.getByRole('rowheader');
     await names.first().hover();
     const before = await names.allInnerTexts();
-    await addDeadJobs(agent, 'worst', 3, 'auth');
+    await addDeadJobs(agent, 'worst', 3, 'Denied');
     await page.getByRole('link', { name: '3 dead jobs' }).waitFor();
     expect(await names.allInnerTexts()).toEqual(before);
     await page.mouse.move(0, 0);

@@ -4,7 +4,7 @@ import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createServiceHarness, type BoardHarness } from './support/board-harness.ts';
+import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { addJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
 
@@ -13,7 +13,7 @@ withBrowser('actions on one job', () => {
   let agent: Agent;
   let page: Page;
   beforeAll(async () => {
-    board = await createServiceHarness();
+    board = await createBoardHarness();
     agent = await createAgent(board, 'agent-7');
     ({ page } = await board.person({ subject: 'anna' }));
   });

@@ -2,7 +2,7 @@ import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createServiceHarness, type BoardHarness } from './support/board-harness.ts';
+import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { addDeadJobs, addJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
 
@@ -11,7 +11,7 @@ withBrowser('the list of jobs', () => {
   let agent: Agent;
   let page: Page;
   beforeAll(async () => {
-    board = await createServiceHarness();
+    board = await createBoardHarness();
     agent = await createAgent(board, 'agent-7');
     ({ page } = await board.person({ subject: 'anna' }));
   });
@@ -96,7 +96,7 @@ withBrowser('the list of jobs', () => {
   }, 120_000);
 
   test('selected jobs are not discarded if one of them was retried in the meantime', async () => {
-    const [id] = await addDeadJobs(agent, 'dead', 3, 'gateway_auth');
+    const [id] = await addDeadJobs(agent, 'dead', 3, 'Gateway answered 401');
     await openLive(page, '/jobs?queue=dead');
     await page.getByLabel('Select all rows').click();
     await press(page, 'Discard');

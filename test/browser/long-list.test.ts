@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { MAX_BATCH_JOBS } from '../../shared/lib/limits.ts';
 import { createAgent } from './support/agent.ts';
 import type { Agent } from './support/agent.ts';
-import { createServiceHarness } from './support/board-harness.ts';
+import { createBoardHarness } from './support/board-harness.ts';
 import type { BoardHarness, Person } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
@@ -19,7 +19,7 @@ withBrowser('a list of ten thousand jobs', () => {
   let anna: Person;
   let page: Page;
   beforeAll(async () => {
-    board = await createServiceHarness();
+    board = await createBoardHarness();
     agent = await createAgent(board, 'agent-7');
     await agent.call('PUT', '/v1/queues/bulk', { delivery: 'pull' });
     for (let from = 0; from < JOBS; from += MAX_BATCH_JOBS) {

@@ -4,7 +4,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { createAgent } from './support/agent.ts';
 import type { Agent } from './support/agent.ts';
-import { createServiceHarness } from './support/board-harness.ts';
+import { createBoardHarness } from './support/board-harness.ts';
 import type { BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
@@ -42,7 +42,7 @@ async function addSchedule(name: string): Promise<string> {
 
 withBrowser('schedules and history', () => {
   beforeAll(async () => {
-    board = await createServiceHarness();
+    board = await createBoardHarness();
     sam = await createAgent(board, 'sam');
     await sam.call('PUT', '/v1/queues/cards', { delivery: 'pull', concurrency_limit: 8 });
     ({ page } = await board.person({ subject: 'anna' }));

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { MAX_REQUESTS } from '../../functions/board/client/views/jobs/search.ts';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createServiceHarness, type BoardHarness } from './support/board-harness.ts';
+import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
 withBrowser('the search box', () => {
@@ -12,13 +12,13 @@ withBrowser('the search box', () => {
   let page: Page;
   let deadId: string;
   beforeAll(async () => {
-    board = await createServiceHarness();
+    board = await createBoardHarness();
     agent = await createAgent(board, 'agent-7');
     await agent.call('PUT', '/v1/queues/payments', { delivery: 'pull', max_attempts: 1 });
     const job = { queue: 'payments', payload: { customer_id: 'cus_4711' } };
     await agent.call('POST', '/v1/jobs', { ...job, type: 'payment.refund', tags: ['vip'] });
     const held = await agent.claim('payments');
-    await held.fail('gateway_auth', 'The key was revoked');
+    await held.fail('handler_error', 'The key was revoked');
     deadId = held.id;
     // More newer jobs of this customer than the box shows.
     for (let count = 0; count < 8; count += 1)
@@ -37,7 +37,7 @@ withBrowser('the search box', () => {
   test('O.2 a payload value finds the dead job first, with its error', async () => {
     await search('cus_4711');
     expect(await page.getByRole('option', { selected: true }).innerText()).toContain(
-      'gateway_auth: The key was revoked',
+      'The key was revoked',
     );
     expect(await axeFaults(page)).toEqual([]);
     await page.keyboard.press('ArrowDown');

@@ -2,13 +2,13 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { createAgent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createServiceHarness, type BoardHarness } from './support/board-harness.ts';
+import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
 withBrowser('workers on the board', () => {
   let board: BoardHarness;
   beforeAll(async () => {
-    board = await createServiceHarness();
+    board = await createBoardHarness();
   });
   afterAll(() => board.close());
 

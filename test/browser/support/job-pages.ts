@@ -36,14 +36,15 @@ export async function addJobs(
   return added.jobs.map(({ id }) => id);
 }
 
+/** Adds jobs that die of an ordinary error, which has no code of its own. */
 export async function addDeadJobs(
   agent: Agent,
   queue: string,
   count: number,
-  code: string,
+  message: string,
 ): Promise<string[]> {
   const ids = await addJobs(agent, queue, count);
-  for (const _ of ids) await (await agent.claim(queue)).fail(code, 'The gateway said no');
+  for (const _ of ids) await (await agent.claim(queue)).fail('handler_error', message);
   return ids;
 }
 
