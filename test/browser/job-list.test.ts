@@ -50,6 +50,7 @@ withBrowser('the list of jobs', () => {
     await page.goBack();
     await page.getByText('2 new jobs').waitFor();
     await page.getByText('96 selected').waitFor();
+    await row(ids[96]).waitFor();
     await expect.poll(() => row(ids[96]).boundingBox()).toEqual(before);
     expect(await page.evaluate('document.documentElement.scrollWidth')).toBe(width);
     await page.setViewportSize({ width: 1280, height: 720 });

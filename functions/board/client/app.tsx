@@ -1,4 +1,4 @@
-import { useEffect, useErrorBoundary, useRef } from 'preact/hooks';
+import { useEffect, useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks';
 
 import type { Board } from './board-state.ts';
 import { ShortcutHelp, SideBar, useShortcuts } from './frame.tsx';
@@ -42,11 +42,14 @@ function Sheet() {
   const where = 'id' in here ? `${here.page} ${here.id}` : here.page;
   const seen = useRef(where);
   useEffect(() => document.querySelector<HTMLElement>(':popover-open')?.hidePopover(), [here]);
+  // A later effect could come after a list has restored its scroll position.
+  useLayoutEffect(() => {
+    if (seen.current !== where) scrollTo(0, 0);
+  }, [where]);
   useEffect(() => {
     document.title = `${getTitle(here)} · Leasehold`;
     if (seen.current === where) return;
     seen.current = where;
-    scrollTo(0, 0);
     if (document.activeElement?.closest('main')) return;
     document.querySelector('h1')?.focus({ preventScroll: true });
   }, [where]);
