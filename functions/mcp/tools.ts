@@ -119,7 +119,7 @@ const listErrors = tool({
   title: 'List errors',
   description:
     'Groups errors by queue, type and kind: how many jobs are dead now, how many attempts were retried in the last 24 hours, and ' +
-    'a sample with the message. `is_new` marks errors that began in that time. Pass a `fingerprint` to `list_jobs` to find the jobs. Returns `{groups, left_out}`.',
+    'a sample with the message. Errors that began in that time are marked as new. Pass a `fingerprint` to `list_jobs` to find the jobs. Returns `{groups, left_out}`.',
   scope: 'read',
   hints: READ_ONLY,
   input: z.strictObject(

@@ -271,7 +271,7 @@ withBrowser('the daily tasks', () => {
   describe.each([
     ['clicks', withMouse],
     ['keys', withKeyboard],
-  ] as const)('with %s', (unit, operatorOf) => {
+  ] as const)('O.7 O.9 with %s', (unit, operatorOf) => {
     const report: string[] = [];
     let person: Person;
     beforeAll(async () => {

@@ -41,6 +41,7 @@ describe('a push', () => {
         owner: 'push/hooks',
         fencingToken: '7',
         result: { status: 200, body: 'done' },
+        runMs: 0,
       },
     ]);
     expect(push.recorded).toEqual([true]);

@@ -57,6 +57,7 @@ test('a saved schedule is returned in the format of the API', async () => {
     last_job_id: null,
     created_at: expect.stringMatching(/Z$/) as string,
     created_by: 'maria',
+    from_code: false,
     updated_at: expect.stringMatching(/Z$/) as string,
   });
   expect(await callValue(database.sql, 'get_schedule', { name: 'nightly' })).toEqual(stored);

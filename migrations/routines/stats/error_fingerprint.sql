@@ -29,7 +29,7 @@ begin
       substring(v_message from e'^([45][0-2][0-9]):? (?:[A-Z{]|status)'),
       substring(v_message from
         e'(?i)(?:status|code|http(?:/[0-9.]+)?|error|answered|returned|responded|response|got|received|(?:failed|responded) with)'
-        '[ :=("]{1,3}([45][0-2][0-9])(?![.,-]?\\w)')
+        || e'[ :=("]{1,3}([45][0-2][0-9])(?![.,-]?\\w)')
     )
   ), 'utf8')), 'hex'), 12);
 end
@@ -44,11 +44,11 @@ as $$
     p_message collate "C",
     -- Amounts with a currency or a unit, and the names in dates.
     e'\\S*[0-9]\\S* (?:[A-Z]{3}|ms|s|min|h|[kKMG]i?B)\\M|\\m(?:USD|EUR|GBP|CHF|JPY|CAD|AUD)\\M'
-    '|\\m(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun|Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)\\M'
+    || e'|\\m(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun|Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)\\M'
     -- Whatever has a digit, mail addresses, URLs, hosts, paths, and values after "=".
-    '|\\S*(?:[0-9@]|://|::|\\.(?:com|net|org|io|dev|app|internal|local)\\M)\\S*|(?:^|\\s)/\\S+|=\\S+'
+    || e'|\\S*(?:[0-9@]|://|::|\\.(?:com|net|org|io|dev|app|internal|local)\\M)\\S*|(?:^|\\s)/\\S+|=\\S+'
     -- Ids that happen to have no digit: cus_NffrFeUf, hex, and random letters.
-    '|\\S*(?:[a-z]_[a-z]*[A-Z]|[a-f]{8}|(?:[a-z]{1,3}[A-Z]+){4})\\S*',
+    || e'|\\S*(?:[a-z]_[a-z]*[A-Z]|[a-f]{8}|(?:[a-z]{1,3}[A-Z]+){4})\\S*',
     ' ', 'g'
   )), e'(?:[\\x01-\\x40\\x5b-\\x60\\x7b-\\x7f]|€|£|¥)+', ' ', 'g')), 300)
 $$;

@@ -21,7 +21,7 @@ describe('an attempt', () => {
     expect(outcome).toEqual({ outcome: 'succeeded' });
     expect(seen).toMatchObject({ idempotencyKey: JOB_ID, fencingToken: '7', attempt: 2 });
     expect(run.calls.complete).toEqual([
-      { jobId: JOB_ID, owner: 'worker-1', fencingToken: '7', result: { done: true } },
+      { jobId: JOB_ID, owner: 'worker-1', fencingToken: '7', result: { done: true }, runMs: 0 },
     ]);
     expect(run.log.lines[0]).toEqual({
       level: 'info',
