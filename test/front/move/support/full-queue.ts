@@ -38,7 +38,7 @@ export async function rowsOf(database: TestDatabase): Promise<Record<string, str
     queue_events: `select to_jsonb(e) - 'xact_id' - 'id', rank() over (order by id), xact_id is null from leasehold.queue_events e`,
     parents_to_wake: 'select parent_id from leasehold.parents_to_wake',
     rate_starts: 'select queue, key, at from leasehold.rate_starts',
-    stats: `select size, type, code, sum(done), sum(retried), sum(dead), sum(waits), sum(runs)
+    stats: `select size, type, fingerprint, sum(done), sum(retried), sum(dead), sum(waits), sum(runs)
       from unnest('{60, 1800, 7200}'::int[]) size, leasehold.current_stats(size, 'epoch', now(), null, null) group by 1, 2, 3`,
   };
   const rows: Record<string, string[]> = {};
