@@ -93,6 +93,17 @@ const STATS = `
   where ${QUEUE_TABLES.stats}
   group by 1, 2, 3, 4, 5`;
 
+/** The same for workers and versions. */
+const WORKER_STATS = `
+  select queue, worker, version, min(first_at), max(last_at), sum(done), sum(failed)
+  from (
+    select * from leasehold.worker_stats
+    union all
+    select * from leasehold.count_workers(pg_snapshot_xmax(leasehold.log_snapshot()), null)
+  ) w
+  where ${QUEUE_TABLES.worker_stats}
+  group by 1, 2, 3`;
+
 /** Claims read only the starts within the interval of a limit. */
 const RECENT_STARTS = `
   select r.* from leasehold.queues q
@@ -117,6 +128,7 @@ export async function copyQueues(move: Move, slotsSince: string): Promise<void> 
   const { source, target, queues } = move;
   const special: Record<string, [query: string, ...values: string[]]> = {
     stats: [STATS],
+    worker_stats: [WORKER_STATS],
     rate_starts: [RECENT_STARTS],
     schedule_slots: [`${SLOTS} and slot_at >= $2`, slotsSince],
   };
@@ -233,6 +245,7 @@ export async function deleteQueues(
   // A roll-up may have counted the last events of these jobs meanwhile. Wait for it, and delete its rows.
   await database.rows('select from leasehold.stats_cursor for update');
   await database.rows(`delete from leasehold.stats where ${tables.stats}`, [queues]);
+  await database.rows(`delete from leasehold.worker_stats where ${tables.worker_stats}`, [queues]);
 }
 
 /** Deletes jobs with all their rows, in one statement. */
