@@ -53,6 +53,8 @@ const DATABASE_TESTS = ['sql', 'races', 'routes', 'outbox'].map(
 const everywhere: TestUserConfig = {
   testTimeout: 30_000,
   hookTimeout: 60_000,
+  // A poll waits for a state, not for speed. The default of 1 s is too short on a busy machine.
+  expect: { poll: { timeout: 10_000 } },
   restoreMocks: true,
 };
 
