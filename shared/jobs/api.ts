@@ -456,16 +456,15 @@ async function toNewJob(request: EnqueueRequest, call: Call, inside?: JsonPath):
   const { queue = definition?.queue ?? request.type } = request;
   requireQueue(call, queue);
   if (queue !== definition?.queue) await requireKnownQueue(call, queue);
-  const checked = await applyDefinition(definition, request, inside);
+  const checked = await applyDefinition(definition, request, inside, fields);
   return defined({
-    ...fields,
+    ...checked.options,
+    type: request.type,
     id: request.id ?? call.ids.uuidv7(),
     queue,
     payload: checked.payload,
     defaults: checked.defaults,
     delay_ms: delay === undefined ? undefined : Math.round(delay * 1000),
-    max_attempts: request.max_attempts ?? definition?.['~options'].attempts,
-    ordering_key: request.ordering_key ?? checked.tenant,
     schema_version: checked.schemaVersion,
     // Headers in the request win over the trace context of the HTTP call.
     headers: { ...call.trace, ...request.headers },

@@ -4,6 +4,8 @@ import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Duration } from '../lib/time.ts';
 import { webIds } from '../lib/web-ports.ts';
 import type { HandlerJob, JobContext, RunBatch } from './context.ts';
+import { withDefinedOptions } from './defined-options.ts';
+import type { DefinedOptions } from './defined-options.ts';
 import type { JobRequest, PayloadArgs } from './enqueue.ts';
 import { toJobFields } from './options.ts';
 import { checkStorable, newestVersion, parseNewPayload } from './payload.ts';
@@ -18,17 +20,13 @@ export type Run<Output> = (
   // oxlint-disable-next-line typescript/no-explicit-any -- an inferred result would make jobs that call `jobs.enqueue` refer to themselves
 ) => any;
 
-export interface JobOptions<Type extends string, Input, Output> {
+export interface JobOptions<Type extends string, Input, Output> extends DefinedOptions<Output> {
   /** Names this kind of job in the whole app, for ever: `'email.welcome'`. 1 to 128 characters. */
   readonly type: Type;
   /** Jobs of one queue share its limits and can be paused together. Default: a queue of its own, with the name of the type. */
   readonly queue?: string;
   /** Checks the payload: a schema of zod, valibot, arktype or another library with Standard Schema. Default: no payload. */
   readonly schema?: StandardSchema<Input, Output>;
-  /** Returns the tenant of a job, 1 to 200 characters. Tenants take turns, each with up to 10 jobs at once (`keyConcurrency`). */
-  readonly fairShare?: (payload: Output) => string;
-  /** Attempts before the job is dead, 1 to 100. Default: the setting of the queue. */
-  readonly attempts?: number;
   /** The longest time of one attempt, up to the limit of the platform. Default: the setting of the queue, 15 minutes; 25 s on Cloudflare. */
   readonly timeout?: Duration;
   /** If an attempt has not called `progress` with a new value for this long, its lease is no longer renewed. It is stopped when that ends. Default: no such limit. */
@@ -85,7 +83,7 @@ export interface Job<Type extends string = string, Input = any, Output = any> {
 export function defineJob<const Type extends string, Input = undefined, Output = Input>(
   options: JobOptions<Type, Input, Output>,
 ): Job<Type, Input, Output> {
-  const { type, queue = type, attempts, fairShare } = options;
+  const { type, queue = type, fairShare } = options;
   return {
     '~format': JOB_FORMAT,
     type,
@@ -98,14 +96,11 @@ export function defineJob<const Type extends string, Input = undefined, Output =
             'invalid_request',
             'Use "fairShare" or "orderingKey", not both.',
           );
-        const orderingKey = fairShare?.(value as Output);
-        // Callers may also pass `attempts: undefined`.
-        const own = defined({ attempts: enqueueOptions.attempts ?? attempts, orderingKey });
-        checkStorable({ ...enqueueOptions, ...own, payload: stored.payload });
+        checkStorable({ ...enqueueOptions, payload: stored.payload });
         if (enqueueOptions.delay !== undefined && enqueueOptions.runAt !== undefined)
           throw new LeaseholdError('invalid_request', 'Give either "delay" or "runAt", not both.');
         const version = defined({ schema_version: newestVersion(options) });
-        const fields = toJobFields({ ...enqueueOptions, ...own });
+        const fields = withDefinedOptions(options, value, toJobFields(enqueueOptions));
         return { type, queue, ...stored, ...version, ...fields, id: fields.id ?? webIds.uuidv7() };
       },
     }),

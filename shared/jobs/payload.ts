@@ -4,6 +4,7 @@
  * A payload is stored as the input of its schema, and the schema runs again in each attempt. So a transform may return a
  * value that is not JSON. For each attempt to get the same value, the defaults are stored too (decision 32).
  */
+import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { FieldProblem } from '../lib/errors.ts';
 import {
@@ -20,6 +21,8 @@ import { toFieldProblems } from '../lib/parse.ts';
 import type { ParseOutcome } from '../lib/parse.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import { webClock } from '../lib/web-ports.ts';
+import { withDefinedOptions } from './defined-options.ts';
+import type { DefinedOptions, JobFields } from './defined-options.ts';
 import type { PayloadDefault } from './options.ts';
 
 interface NewPayload {
@@ -33,16 +36,15 @@ interface NewPayload {
 
 interface DefinedPayload extends Omit<NewPayload, 'value'> {
   readonly schemaVersion: number | undefined;
-  /** What `fairShare` returns. */
-  readonly tenant?: string | undefined;
+  /** The options of the call, and those that the definition adds. */
+  readonly options: JobFields;
 }
 
 /** What the definition of a job says about its payload. */
-interface PayloadRules {
+interface PayloadRules extends DefinedOptions<never> {
   readonly type: string;
   readonly schema?: Schema;
   readonly schemaVersions?: readonly number[];
-  readonly fairShare?: (payload: never) => string;
 }
 
 type Schema = StandardSchema<unknown, unknown> | undefined;
@@ -135,18 +137,22 @@ export async function parseNewPayload(
  * as it is. So does a version that is newer than the definition's, because only newer code knows its schema.
  *
  * @param inside the path of the job in the request
+ * @param call its options, which win over those of the definition
  * @throws {LeaseholdError} `invalid_request` as `parseNewPayload`, and for an old version that the definition has dropped
  */
 export async function applyDefinition(
   definition: { readonly '~options': PayloadRules } | undefined,
   job: { readonly payload: JsonValue; readonly schema_version?: number | null | undefined },
   inside: JsonPath = [],
+  call: JobFields = {},
 ): Promise<DefinedPayload> {
   const rules = definition?.['~options'];
   const newest = rules && newestVersion(rules);
   const schemaVersion = job.schema_version ?? newest;
   if (rules === undefined || (schemaVersion ?? 1) > (newest ?? Infinity)) {
-    return { payload: job.payload, schemaVersion };
+    // Key functions need a payload that they know.
+    const always = defined({ type: '', priority: rules?.priority, attempts: rules?.attempts });
+    return { payload: job.payload, schemaVersion, options: withDefinedOptions(always, null, call) };
   }
   if (rules.schemaVersions?.includes(schemaVersion ?? 1) === false) {
     const path = formatJsonPath([...inside, 'schema_version']);
@@ -155,7 +161,7 @@ export async function applyDefinition(
   }
   const text = JSON.stringify(job.payload);
   const { value, ...stored } = await parseNewPayload(rules, text, [...inside, 'payload']);
-  return { ...stored, schemaVersion, tenant: rules.fairShare?.(value as never) };
+  return { ...stored, schemaVersion, options: withDefinedOptions(rules, value, call) };
 }
 
 /** The version of the payloads that this code adds: the newest that it understands. Undefined: the definition names none. */

@@ -117,6 +117,9 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   type: true,
   queue: true,
   schema: true,
+  priority: true,
+  orderingKey: true,
+  dedupKey: true,
   fairShare: true,
   attempts: true,
   timeout: true,
@@ -138,6 +141,8 @@ function findProblem(definition: JobDefinition, limit: TimeLimit | undefined): s
     return `has the unknown option "${unknown}": use ${Object.keys(JOB_OPTIONS).join(', ')}`;
   if (definition.run !== undefined && definition.runBatch !== undefined)
     return 'has both run and runBatch: remove one of them';
+  if (definition.fairShare !== undefined && definition.orderingKey !== undefined)
+    return 'has both fairShare and orderingKey: remove one of them';
   if (!isValidName(queue, MAX_QUEUE_NAME_CHARS)) return `has a queue that ${QUEUE_NAME_RULE}`;
   if (!isValidName(type, MAX_TYPE_NAME_CHARS)) return `has a type that ${TYPE_NAME_RULE}`;
   for (const [option, least, most] of [

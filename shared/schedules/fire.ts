@@ -152,20 +152,20 @@ async function fireOne(
 }
 
 /**
- * Runs the schema once per job, so that each has its own defaults. If the payload no longer fits, the job is added all the same:
- * other code may know it, and otherwise its attempt shows the problem to people.
+ * Applies the definition once per job, so that each has its own defaults and keys. If the payload no longer fits, the job is added
+ * all the same: other code may know it, and otherwise its attempt shows the problem to people.
  */
 async function defaultsPerJob(sql: Sql, definition: Job | undefined, name: string, jobs: number) {
-  if (definition?.['~options'].schema === undefined || jobs === 0) return [];
+  if (definition === undefined || jobs === 0) return [];
   const stored: Schedule | null = await callValue(sql, 'get_schedule', { name });
   if (stored?.type !== definition.type) return [];
   const job = { payload: stored.payload, schema_version: stored.schema_version ?? 1 };
   const checks = Array.from({ length: jobs }, () => applyDefinition(definition, job));
-  return (await Promise.allSettled(checks)).map((check) =>
-    check.status === 'fulfilled' && check.value.defaults !== undefined
-      ? { defaults: check.value.defaults, updated_at: stored.updated_at }
-      : {},
-  );
+  return (await Promise.allSettled(checks)).map((check) => {
+    if (check.status === 'rejected') return {};
+    const { defaults, options } = check.value;
+    return { defaults, options, updated_at: stored.updated_at };
+  });
 }
 
 /** @returns the number of new jobs, or null when the schedule was handled, paused or deleted meanwhile */

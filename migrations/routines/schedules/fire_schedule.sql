@@ -15,8 +15,9 @@
 --   p_name             the schedule
 --   p_decided_until    decided_until as the caller read it. If it has changed, another pass has decided the slots
 --   p_slots            a JSON array of {"at": time, "job_id": UUID version 7}: the slots that create jobs, oldest first.
---                      A slot may have "defaults" (see leasehold.with_defaults), and the schedule's "updated_at" that they
---                      belong to. If the schedule has changed since then, they are ignored
+--                      A slot may have "defaults" (see leasehold.with_defaults), "options" from the definition of the job,
+--                      which count where the schedule has none, and the schedule's "updated_at" that both belong to. If
+--                      the schedule has changed since then, they are ignored
 --   p_until            slots up to this time are now decided
 --   p_next_slot_at     the next slot after that, or null
 --
@@ -55,8 +56,10 @@ begin
       message = format('queue: there is no queue "%s"; create it, or choose another queue for the schedule', s.queue);
   end if;
   for v_slot in
-    select e.at, e.job_id, case when e.updated_at = leasehold.iso(s.updated_at) then e.defaults end as defaults
-    from jsonb_to_recordset(p_slots) as e (at timestamptz, job_id uuid, defaults jsonb, updated_at text)
+    select e.at, e.job_id,
+      case when e.updated_at = leasehold.iso(s.updated_at) then e.defaults end as defaults,
+      case when e.updated_at = leasehold.iso(s.updated_at) then e.options end as options
+    from jsonb_to_recordset(p_slots) as e (at timestamptz, job_id uuid, defaults jsonb, options jsonb, updated_at text)
     order by e.at
   loop
     continue when s.overlap = 'skip'
@@ -68,13 +71,13 @@ begin
     select b.job_id, b.outcome
     into v_job
     from leasehold.enqueue_batch(
-      jsonb_build_array(s.options || jsonb_build_object(
+      jsonb_build_array(coalesce(v_slot.options, '{}') || jsonb_strip_nulls(s.options) || jsonb_build_object(
         'id', v_slot.job_id,
         'queue', s.queue,
         'type', s.type,
         'payload', leasehold.with_defaults(s.payload, v_slot.defaults),
         'priority', s.priority,
-        'max_attempts', s.max_attempts,
+        'max_attempts', coalesce(s.max_attempts, (v_slot.options ->> 'max_attempts')::int),
         'headers', coalesce(nullif(s.options -> 'headers', 'null'), '{}')
           || jsonb_build_object('schedule', p_name, 'slot_at', leasehold.iso(v_slot.at))
       )),

@@ -1,0 +1,65 @@
+/**
+ * The options that the definition of a job decides for each new job. Every way in that knows the definition calls
+ * `withDefinedOptions`: the app's code, `spawn`, events, the HTTP API and schedules. Plain SQL does not know it.
+ */
+import { defined } from '../lib/collections.ts';
+import { LeaseholdError } from '../lib/errors.ts';
+import type { NewJob, Priority } from './options.ts';
+
+/** Returns a key of 1 to 200 characters for a payload, or undefined for a job without this key. */
+export type KeyFunction<Payload> = (payload: Payload) => string | undefined;
+
+/** The options of `defineJob` that each new job gets, unless the call that adds it has its own. */
+export interface DefinedOptions<Payload> {
+  /** Jobs with a higher priority usually start first. Default: `'normal'`. */
+  readonly priority?: Priority;
+  /** Attempts before the job is dead, 1 to 100. Default: the setting of the queue. */
+  readonly attempts?: number;
+  /** Returns a key of 1 to 200 characters. Jobs with the same key run one after another, in the order in which you add them. */
+  readonly orderingKey?: KeyFunction<Payload>;
+  /** Returns a key of 1 to 200 characters. Only one job with this key can wait or run. If you add another one, you get the first. */
+  readonly dedupKey?: KeyFunction<Payload>;
+  /** Returns the tenant of a job, 1 to 200 characters. Tenants take turns, each with up to 10 jobs at once (`keyConcurrency`). */
+  readonly fairShare?: (payload: Payload) => string;
+}
+
+/** The options of a new job, by their SQL names. */
+export type JobFields = {
+  readonly [Name in Exclude<keyof NewJob, 'payload'>]?: NewJob[Name] | undefined;
+};
+
+/**
+ * Returns the options of a call, with those of the definition where the call has none.
+ *
+ * @param payload what the handler will get
+ * @throws {LeaseholdError} `invalid_request` if a key function throws or returns no text
+ */
+export function withDefinedOptions(
+  definition: DefinedOptions<never> & { readonly type: string },
+  payload: unknown,
+  call: JobFields,
+): Partial<NewJob> {
+  const key = (option: string, getKey: KeyFunction<never> | undefined) => {
+    let cause: unknown;
+    try {
+      const value: unknown = getKey?.(payload as never);
+      // Postgres can't store U+0000 or half of a surrogate pair.
+      if (value === undefined || (typeof value === 'string' && !/[\p{Cc}\p{Cs}]/u.test(value)))
+        return value;
+    } catch (error) {
+      cause = error;
+    }
+    const message = `The ${option} of "${definition.type}" must return a text without control characters.`;
+    throw new LeaseholdError('invalid_request', message, { cause });
+  };
+  return defined({
+    ...call,
+    priority: call.priority ?? definition.priority,
+    max_attempts: call.max_attempts ?? definition.attempts,
+    ordering_key:
+      call.ordering_key ??
+      key('fairShare', definition.fairShare) ??
+      key('orderingKey', definition.orderingKey),
+    dedup_key: call.dedup_key ?? key('dedupKey', definition.dedupKey),
+  });
+}
