@@ -1,11 +1,11 @@
 /** `leasehold`: what jobs are made of. It holds no platform, so any code can import it. */
 export { defineJob } from '../../shared/jobs/define-job.ts';
-export type { Job, JobOptions } from '../../shared/jobs/define-job.ts';
+export type { Job, JobOptions, Run } from '../../shared/jobs/define-job.ts';
 export type { Enqueue, Enqueued, JobRequest } from '../../shared/jobs/enqueue.ts';
-export type { BatchContext, BatchJob } from '../../shared/jobs/context.ts';
+export type { BatchContext, BatchJob, HandlerJob } from '../../shared/jobs/context.ts';
 export type { Env, JobContext } from '../../shared/jobs/context.ts';
 export type { EnqueueOptions } from '../../shared/jobs/options.ts';
-export type { JobStatus } from '../../shared/jobs/job-status.ts';
+export type { JobResult, JobStatus } from '../../shared/jobs/job-status.ts';
 export type { OnError } from '../../shared/jobs/context.ts';
 export { unchecked } from '../../shared/lib/standard-schema.ts';
 export type { StandardSchema } from '../../shared/lib/standard-schema.ts';

@@ -13,14 +13,24 @@ import { checkStorable, newestVersion, parseNewPayload } from './payload.ts';
 /** Raise it when a copy of an earlier version could no longer add or run a `Job` of this one. */
 export const JOB_FORMAT = 1;
 
-/** The function that does the work. Its result is stored if it is JSON of at most 256 KiB. */
+/**
+ * The function that does the work. Its result is stored if it is JSON of at most 256 KiB.
+ *
+ * A job keeps the type of this whole function, and not that of its result. So the compiler reads the function's body only
+ * when someone asks for the result (`JobResult`), and a job may use `jobs` or add itself without referring to itself.
+ */
 export type Run<Output> = (
   job: HandlerJob<Output>,
   context: JobContext,
-  // oxlint-disable-next-line typescript/no-explicit-any -- an inferred result would make jobs that call `jobs.enqueue` refer to themselves
+  // oxlint-disable-next-line typescript/no-explicit-any -- with any other type, the compiler would read the body at once
 ) => any;
 
-export interface JobOptions<Type extends string, Input, Output> extends DefinedOptions<Output> {
+export interface JobOptions<
+  Type extends string,
+  Input,
+  Output,
+  Handler = Run<Output>,
+> extends DefinedOptions<Output> {
   /** Names this kind of job in the whole app, for ever: `'email.welcome'`. 1 to 128 characters. */
   readonly type: Type;
   /** Jobs of one queue share its limits and can be paused together. Default: a queue of its own, with the name of the type. */
@@ -42,7 +52,7 @@ export interface JobOptions<Type extends string, Input, Output> extends DefinedO
   /** IANA time zone of `cron`, such as `'Europe/Oslo'`. Default: `'UTC'`. */
   readonly timeZone?: string;
   /** Does the work. Leave it out where jobs are only added, and use `implement` where they run. */
-  readonly run?: Run<Output>;
+  readonly run?: Handler;
   /** Instead of `run`: does the work of many due jobs in one call. */
   readonly runBatch?: RunBatch<Output>;
   /** The most jobs that a worker takes at once, 1 to 100. 1 turns batches off. The smallest value in a queue counts. Default: 50 with `runBatch`, else 100. */
@@ -55,15 +65,19 @@ export type JobDefinition = JobOptions<string, any, any>;
 
 /** One kind of job: what its payload looks like, and what to do. */
 // oxlint-disable-next-line typescript/no-explicit-any -- a list may hold jobs with any payload
-export interface Job<Type extends string = string, Input = any, Output = any> {
+export interface Job<Type extends string = string, Input = any, Output = any, Handler = unknown> {
   readonly type: Type;
   readonly queue: string;
   /** This job with a payload, for `enqueueAll`, `transactionList` and `spawn`. */
   job(...args: PayloadArgs<Input>): JobRequest;
   /** The same job with the code that runs it. */
-  implement(run: Run<Output> | { readonly runBatch: RunBatch<Output> }): Job<Type, Input, Output>;
+  implement<Own extends Run<Output> = Run<Output>>(
+    run: Own | { readonly runBatch: RunBatch<Output> },
+  ): Job<Type, Input, Output, Own>;
   /** @internal Only a type. */
   readonly '~input'?: Input;
+  /** @internal Only a type. */
+  readonly '~run'?: Handler;
   /** @internal See `JOB_FORMAT`. */
   readonly '~format': number;
   /** @internal */
@@ -80,9 +94,12 @@ export interface Job<Type extends string = string, Input = any, Output = any> {
  *   run: (job, { env, signal }) => sendMail(env.MAIL_KEY, job.payload.to, { signal }),
  * });
  */
-export function defineJob<const Type extends string, Input = undefined, Output = Input>(
-  options: JobOptions<Type, Input, Output>,
-): Job<Type, Input, Output> {
+export function defineJob<
+  const Type extends string,
+  Input = undefined,
+  Output = Input,
+  Handler extends Run<Output> = Run<Output>,
+>(options: JobOptions<Type, Input, Output, Handler>): Job<Type, Input, Output, Handler> {
   const { type, queue = type, fairShare } = options;
   return {
     '~format': JOB_FORMAT,

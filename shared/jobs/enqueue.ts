@@ -20,11 +20,13 @@ import { toEventError } from '../outbox/events.ts';
 import type { EnqueueOptions, NewJob, Priority } from './options.ts';
 
 /** The result of adding a job. */
-export interface Enqueued {
+export interface Enqueued<J = unknown> {
   readonly id: string;
   /** `exists`: the job had been added before. `duplicate`: this is another job, which has the same `dedupKey`. */
   readonly outcome: 'created' | 'exists' | 'duplicate';
   readonly runAt: Date;
+  /** @internal Only a type, for `jobs.result`. */
+  readonly '~job'?: J;
 }
 
 /** Jobs without a payload need no argument. `any` takes that branch too, and must stay `any` for jobs of another copy to fit. */
@@ -38,7 +40,7 @@ export type JobInput<J> = J extends { readonly '~input'?: infer Input } ? Input 
 export type Enqueue = <J extends AnyJob>(
   job: J,
   ...args: PayloadArgs<JobInput<J>>
-) => Promise<Enqueued>;
+) => Promise<Enqueued<J>>;
 
 /** A job with its payload, ready to be added. */
 export interface JobRequest {
@@ -56,7 +58,7 @@ export async function createNewJob(job: AnyJob, args: readonly unknown[]): Promi
   return await job.job(...(args as never))['~newJob']();
 }
 
-export function toEnqueued({ job_id, outcome, run_at }: EnqueuedJob): Enqueued {
+export function toEnqueued<J>({ job_id, outcome, run_at }: EnqueuedJob): Enqueued<J> {
   return { id: job_id, outcome, runAt: run_at };
 }
 

@@ -1,4 +1,16 @@
+import type { Stored } from '../steps/steps.ts';
 import type { Job, JobState } from './schemas.ts';
+
+/**
+ * The result of a job as it is stored: what its `run` returns. It is `unknown` for a job without `run`.
+ *
+ * @example type Report = JobResult<typeof buildReport>;
+ */
+export type JobResult<J> = J extends { readonly '~run'?: (...args: never) => infer Returned }
+  ? unknown extends Awaited<Returned>
+    ? unknown
+    : Stored<Awaited<Returned>>
+  : unknown;
 
 /** What has become of a job. `GET /v1/jobs/{id}` of the HTTP API tells more, such as every attempt. */
 export interface JobStatus {
