@@ -85,8 +85,8 @@ create table leasehold.queues (
   key_rate_interval_ms bigint not null default 60000
     constraint key_rate_interval_ms_range check (key_rate_interval_ms between 100 and 86400000),
   -- Whether a dead job blocks the later jobs of its ordering key until a person resolves it.
-  on_dead text not null default 'block'
-    constraint on_dead_is_known check (on_dead in ('block', 'continue')),
+  key_after_death text not null default 'block'
+    constraint key_after_death_is_known check (key_after_death in ('block', 'continue')),
   -- How many attempts a job has for failures of the class unknown; null: max_attempts.
   max_unknown_attempts int
     constraint max_unknown_attempts_range check (max_unknown_attempts between 1 and 100),

@@ -428,9 +428,9 @@ function endJoin(
     ...children?.({ type, payload }),
   }));
   const has = (state: string): boolean => ended.some((child) => child.state === state);
-  if (options?.on_dead === 'wait' && has('dead'))
+  if (options?.on_dead_child === 'wait' && has('dead'))
     throw invalid('It would wait forever for a dead child.');
-  const hasFailed = options?.on_dead === 'fail' && (has('dead') || has('cancelled'));
+  const hasFailed = options?.on_dead_child === 'fail' && (has('dead') || has('cancelled'));
   return { state: hasFailed ? 'failed' : 'done', result: JSON.stringify(ended) };
 }
 

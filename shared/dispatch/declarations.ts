@@ -65,7 +65,7 @@ function withFairShare(queues: Declarations['queues'], jobs: readonly Job[]) {
     if (options.fairShare === undefined || !(options.run ?? options.runBatch)) continue;
     if (jobs.some((job) => job.queue === queue && !job['~options'].fairShare))
       throw new LeaseholdError('config_invalid', `All jobs of queue "${queue}" need "fairShare".`);
-    limits[queue] = { keyConcurrency: 10, onDead: 'continue', ...limits[queue] };
+    limits[queue] = { keyConcurrency: 10, keyAfterDeath: 'continue', ...limits[queue] };
   }
   return limits;
 }
@@ -120,8 +120,8 @@ export interface QueueLimits {
   readonly rate?: Rate | null;
   /** How many jobs of one ordering key may run at the same time, 1 to 100. Default: 1, in strict order; 10 with `fairShare`. (`key_concurrency`) */
   readonly keyConcurrency?: number;
-  /** Whether a dead job holds up the next jobs of its ordering key. Default: `'block'`; `'continue'` with `fairShare`. (`on_dead`) */
-  readonly onDead?: 'block' | 'continue';
+  /** Whether a dead job holds up the next jobs of its ordering key. Default: `'block'`; `'continue'` with `fairShare`. (`key_after_death`) */
+  readonly keyAfterDeath?: 'block' | 'continue';
   /** How many jobs of one ordering key may start within a time. Default: no limit. (`key_rate_limit`, `key_rate_interval_ms`) */
   readonly keyRate?: Rate | null;
   /** The longest time of one attempt. A longer `timeout` of a job raises it. Default: 15 minutes. (`max_run_seconds`) */
@@ -274,7 +274,7 @@ function toStoredSchedule({
 
 function toQueueSettings(queue: string, limits: QueueLimits): QueueSettings {
   const { concurrency, rate, timeout, unknownAttempts, backoff, ...perKey } = limits;
-  const { keyConcurrency, keyRate, onDead, ...rest } = perKey;
+  const { keyConcurrency, keyRate, keyAfterDeath, ...rest } = perKey;
   const [unknown] = Object.keys(rest);
   if (unknown !== undefined)
     throw invalid(`${unknown} of queue "${queue}"`, 'is not a known limit');
@@ -283,7 +283,7 @@ function toQueueSettings(queue: string, limits: QueueLimits): QueueSettings {
     rate_limit: rate && rate.jobs,
     rate_interval_ms: rate ? milliseconds(rate.per) : undefined,
     key_concurrency: keyConcurrency,
-    on_dead: onDead,
+    key_after_death: keyAfterDeath,
     key_rate_limit: keyRate && keyRate.jobs,
     key_rate_interval_ms: keyRate ? milliseconds(keyRate.per) : undefined,
     max_run_seconds: timeout && Math.ceil(milliseconds(timeout) / 1000),
@@ -297,8 +297,8 @@ function toQueueSettings(queue: string, limits: QueueLimits): QueueSettings {
     if (value === null || !Number.isInteger(value) || value < least || value > most)
       throw invalid(`${name} of queue "${queue}"`, `must be an integer from ${least} to ${most}`);
   }
-  if (![undefined, 'block', 'continue'].includes(onDead))
-    throw invalid(`on_dead of queue "${queue}"`, 'must be "block" or "continue"');
+  if (![undefined, 'block', 'continue'].includes(keyAfterDeath))
+    throw invalid(`key_after_death of queue "${queue}"`, 'must be "block" or "continue"');
   return settings;
 }
 

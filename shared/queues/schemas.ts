@@ -35,7 +35,7 @@ export type Delivery = (typeof DELIVERIES)[number];
 const MAX_RETENTION_DAYS = 3650;
 const MAX_URL_CHARS = 2000;
 
-const ON_DEAD_RULE = 'must be "block" or "continue"';
+const KEY_AFTER_DEATH_RULE = 'must be "block" or "continue"';
 const ON_EXHAUSTED_RULE = 'must be "dead" or "escalate"';
 
 /** Settings that are left out keep their value. Null removes a limit or the target. */
@@ -65,7 +65,7 @@ export const queueSettings = named(
         .nullable()
         .optional(),
       key_rate_interval_ms: integer(...QUEUE_RANGES.key_rate_interval_ms).optional(),
-      on_dead: z.enum(['block', 'continue'], stating(ON_DEAD_RULE)).optional(),
+      key_after_death: z.enum(['block', 'continue'], stating(KEY_AFTER_DEATH_RULE)).optional(),
       on_exhausted: z.enum(['dead', 'escalate'], stating(ON_EXHAUSTED_RULE)).optional(),
       escalate_after: integer(1, MAX_ATTEMPTS).optional(),
       max_snoozes: integer(1, MAX_SNOOZES).optional(),
@@ -112,7 +112,7 @@ const queueFields = {
   /** 100 ms to 1 day; default 1 minute. */
   key_rate_interval_ms: count,
   /** Whether a dead job blocks the later jobs of its ordering key; default `block`. */
-  on_dead: openEnum(['block', 'continue']),
+  key_after_death: openEnum(['block', 'continue']),
   /** What happens to a job without attempts left: it is `dead` (default), or it needs a person. */
   on_exhausted: openEnum(['dead', 'escalate']),
   /** 1 to 100; default 3. After this many failed attempts a job needs a person, if `on_exhausted` is `escalate`. */

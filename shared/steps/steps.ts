@@ -171,7 +171,7 @@ export interface JoinOptions {
    * What a dead child means. `'continue'` (default): it has ended. `'fail'`: `join` throws a `PermanentError` with the code
    * `child_failed` at once, also for a cancelled child. `'wait'`: wait until a person retries or discards it.
    */
-  readonly onDead?: 'continue' | 'fail' | 'wait';
+  readonly onDeadChild?: 'continue' | 'fail' | 'wait';
 }
 
 export interface EndedChild {
@@ -242,9 +242,9 @@ export function createSteps<Context>(
         return await journal.write({ routine: 'spawn', name, jobs });
       });
     },
-    join: async (shortName, { onDead } = {}) => {
+    join: async (shortName, { onDeadChild } = {}) => {
       const name = `${toFullName(shortName)}/joined`;
-      const wait = { name, kind: 'join', options: { on_dead: onDead } } as const;
+      const wait = { name, kind: 'join', options: { on_dead_child: onDeadChild } } as const;
       const children = await runWait<(EndedChild & { result_left_out: boolean })[]>(scope, wait);
       return (children ?? []).map(({ result_left_out: resultLeftOut, ...child }) => ({
         ...child,

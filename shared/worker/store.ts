@@ -135,7 +135,7 @@ export type Wait = {
   readonly timeout_ms?: number | undefined;
   readonly options?: {
     readonly signals?: readonly string[];
-    readonly on_dead?: 'continue' | 'fail' | 'wait' | undefined;
+    readonly on_dead_child?: 'continue' | 'fail' | 'wait' | undefined;
     readonly question?: string;
     readonly choices?: readonly string[] | undefined;
   };

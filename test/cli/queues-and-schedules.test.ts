@@ -21,9 +21,13 @@ describe('queues', () => {
       '--create',
       'max_attempts=8',
       'concurrency_limit=20',
-      'on_dead=continue',
+      'key_after_death=continue',
     ]);
-    expect(made).toMatchObject({ max_attempts: 8, concurrency_limit: 20, on_dead: 'continue' });
+    expect(made).toMatchObject({
+      max_attempts: 8,
+      concurrency_limit: 20,
+      key_after_death: 'continue',
+    });
     const cleared = ['queues', 'set', 'emails', 'concurrency_limit=null'];
     expect((await cli.json<QueueDocument>(cleared)).concurrency_limit).toBeNull();
     expect((await cli.run(['queues', 'get', 'emails'])).out).toMatch(/\nmax_attempts +8\n/);

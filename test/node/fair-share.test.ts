@@ -46,7 +46,7 @@ test('X.3 keyConcurrency sets the places, and an app that only adds jobs leaves 
   await declare({ ...app, jobs: [job] });
   expect(await callValue(db.sql, 'queue_document', { queue: 'wide' })).toMatchObject({
     key_concurrency: 40,
-    on_dead: 'continue',
+    key_after_death: 'continue',
   });
 });
 

@@ -74,11 +74,11 @@ test.each([
   ['fail', { state: 'dead', error: { code: 'child_failed' } }],
   ['wait', { state: 'pending' }],
 ] as const)(
-  'D.7 a join with a dead child and onDead "%s" is resolved by one poll',
-  async (onDead, end) => {
+  'D.7 a join with a dead child and onDeadChild "%s" is resolved by one poll',
+  async (onDeadChild, end) => {
     const id = await add(async (ctx) => {
       await ctx.spawn('all', [double.job(2), double.job(-1)]);
-      return await ctx.join('all', { onDead });
+      return await ctx.join('all', { onDeadChild });
     });
     await run();
     for (let child = 0; child < 2; child += 1) {

@@ -35,7 +35,7 @@ test('a change of the queue settings starts the jobs that waited for their order
   });
   await world.pass(60_000, { cron: false });
   expect(payloads.size).toBe(0);
-  await world.call('PUT', '/v1/queues/orders', { body: { on_dead: 'continue' } });
+  await world.call('PUT', '/v1/queues/orders', { body: { key_after_death: 'continue' } });
   await world.pass(60_000, { cron: false });
   expect(payloads).toEqual(new Set(keys));
 });

@@ -171,7 +171,7 @@ as $$
     select jsonb_build_object(
       'reason', s.stop_reason, 'error', s.error, 'since', leasehold.iso(s.stopped_at), 'owner', s.assignee, 'note', s.note,
       'blocks_ordering_key', s.ordering_key is not null
-        and (select q.on_dead from leasehold.queues q where q.name = s.queue) is distinct from 'continue'
+        and (select q.key_after_death from leasehold.queues q where q.name = s.queue) is distinct from 'continue'
     )
   ) a (side)
 $$;

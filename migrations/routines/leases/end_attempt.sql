@@ -118,7 +118,7 @@ as $$
 $$;
 
 -- leasehold.bury: moves a live job to the lane of dead or escalated jobs, as p_state says. The caller
--- has locked the job's ordering key, and then its row. The queue's setting on_dead decides whether the job blocks its
+-- has locked the job's ordering key, and then its row. The queue's setting key_after_death decides whether the job blocks its
 -- ordering key. The job keeps the note of a person who sent it back earlier. Internal.
 create or replace function leasehold.bury(
   r leasehold.job_state,
@@ -136,7 +136,7 @@ declare
   v_blocks boolean := false;
 begin
   if r.ordering_key is not null then
-    select coalesce((select q.on_dead = 'block' from leasehold.queues q where q.name = r.queue), true) into v_blocks;
+    select coalesce((select q.key_after_death = 'block' from leasehold.queues q where q.name = r.queue), true) into v_blocks;
   end if;
   update leasehold.job_state s
   set lane = case p_state when 'dead' then leasehold.lane('dead') else leasehold.lane('escalated') end,

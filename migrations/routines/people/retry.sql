@@ -6,7 +6,7 @@
 --   with_person  a person has a lease on it, with a fencing token like a worker. They call complete_as_person, send_back,
 --                release or cancel. If the lease expires, the job is escalated again
 --
--- Such a job has given up its dedup key. It keeps its ordering key, and blocks the later jobs, unless on_dead is "continue".
+-- Such a job has given up its dedup key. It keeps its ordering key, and blocks the later jobs, unless key_after_death is "continue".
 -- retry and send_back both end in revive, which makes the job pending under its old id, with all its attempts.
 -- Each decision is also recorded for list_changes.
 

@@ -55,7 +55,7 @@ as $$
     where l.queue = p_queue
       and l.blocks_key = p.key
       and l.lane between leasehold.lane('with_person') and leasehold.lane('dead')
-      and not exists (select 1 from leasehold.queues q where q.name = p_queue and q.on_dead = 'continue')
+      and not exists (select 1 from leasehold.queues q where q.name = p_queue and q.key_after_death = 'continue')
     order by l.dead_at
     limit 1
   ) d on true

@@ -27,7 +27,7 @@
 --     rate_limit 1 to 10000 or null: how many jobs may start within any rate_interval_ms, 100 to 86400000 (60000)
 --     key_concurrency 1 to 100 (1): how many jobs of one ordering key may be in progress; 1 is strict order
 --     key_rate_limit, key_rate_interval_ms: the same as rate_limit, per ordering key
---     on_dead block or continue (block): whether a dead job blocks the later jobs of its ordering key
+--     key_after_death block or continue (block): whether a dead job blocks the later jobs of its ordering key
 --     on_exhausted dead or escalate (dead): whether a job without attempts left is dead or needs a person
 --     escalate_after 1 to 100 (3): with on_exhausted = escalate, a job needs a person after this many failed attempts
 --     max_snoozes 1 to 100000 (1000): how often one job may be snoozed
@@ -71,7 +71,7 @@ begin
           or not v_value between v_ranges -> v_name -> 0 and v_ranges -> v_name -> 1
           then format('must be a whole number between %s and %s', v_ranges -> v_name ->> 0, v_ranges -> v_name ->> 1)
       end
-      when v_name = 'on_dead' then case when v_value #>> '{}' not in ('block', 'continue') then 'must be block or continue' end
+      when v_name = 'key_after_death' then case when v_value #>> '{}' not in ('block', 'continue') then 'must be block or continue' end
       when v_name = 'on_exhausted' then case when v_value #>> '{}' not in ('dead', 'escalate') then 'must be dead or escalate' end
       when v_name = 'delivery' then case when v_value #>> '{}' not in ('handler', 'push', 'pull') then 'must be handler, push or pull' end
       when v_name = 'target_url' then case
@@ -117,7 +117,7 @@ begin
     key_concurrency = q.key_concurrency,
     key_rate_limit = q.key_rate_limit,
     key_rate_interval_ms = q.key_rate_interval_ms,
-    on_dead = q.on_dead,
+    key_after_death = q.key_after_death,
     on_exhausted = q.on_exhausted,
     escalate_after = q.escalate_after,
     max_snoozes = q.max_snoozes,
@@ -126,7 +126,7 @@ begin
     retention_days = q.retention_days,
     -- Jobs that wait behind an ordering key may be allowed to start now. leasehold.free_keys releases them in steps.
     free_keys_after = case
-      when q.key_concurrency > queues.key_concurrency or q.on_dead = 'continue' and queues.on_dead = 'block' then ''
+      when q.key_concurrency > queues.key_concurrency or q.key_after_death = 'continue' and queues.key_after_death = 'block' then ''
       else queues.free_keys_after
     end,
     -- With a new target or delivery, earlier failed pushes no longer count.

@@ -1,5 +1,5 @@
 -- leasehold.free_keys: releases jobs that no longer need to wait behind their ordering key, after a change of
--- key_concurrency or on_dead. Each call does one bounded step.
+-- key_concurrency or key_after_death. Each call does one bounded step.
 --
 --   p_queue  the queue
 --   p_limit  at most this many ordering keys, 1 to 1,000

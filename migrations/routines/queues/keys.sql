@@ -23,7 +23,7 @@ begin
       hint = 'At other levels, the transaction does not see which jobs of the key have ended since it began.';
   end if;
   select * into q from leasehold.queues where name = p_queue;
-  if q.on_dead is distinct from 'continue'
+  if q.key_after_death is distinct from 'continue'
     and exists (select 1 from leasehold.job_state s where s.queue = p_queue and s.ordering_key = p_key
       and s.lane between leasehold.lane('with_person') and leasehold.lane('dead'))
   then

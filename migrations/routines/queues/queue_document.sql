@@ -22,7 +22,7 @@ as $$
     'key_concurrency', q.key_concurrency,
     'key_rate_limit', q.key_rate_limit,
     'key_rate_interval_ms', q.key_rate_interval_ms,
-    'on_dead', q.on_dead,
+    'key_after_death', q.key_after_death,
     'on_exhausted', q.on_exhausted,
     'escalate_after', q.escalate_after,
     'max_snoozes', q.max_snoozes,

@@ -178,7 +178,7 @@ begin
       select jsonb_build_object('job_id', o.job_id, 'job_state', leasehold.live_state(o))
       from leasehold.job_state o
       where o.queue = s.queue and o.ordering_key = s.ordering_key and o.lane < leasehold.lane('parked')
-        and (o.stop_reason is null or q.on_dead = 'block')
+        and (o.stop_reason is null or q.key_after_death = 'block')
       order by o.stop_reason is null, o.key_seq
       limit 1
     ), '{}');

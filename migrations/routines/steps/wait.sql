@@ -5,7 +5,7 @@
 --   p_kind, p_options  and the result that each kind records:
 --     sleep     no options and no result
 --     signal    {"signals": 1 to 20 names}: {"signal", "payload", "by", "at"} of the first one that was sent in time
---     join      {"on_dead": continue (default), fail or wait}, with the name "<name of the spawn>/joined": a list of {"id",
+--     join      {"on_dead_child": continue (default), fail or wait}, with the name "<name of the spawn>/joined": a list of {"id",
 --               "state", "result", "error", "result_left_out"}. See leasehold.join_state
 --     question  {"question": up to 4,000 characters, "choices": 1 to 20 texts (optional)}: {"state": succeeded or
 --               cancelled, "answer", "by"}
@@ -71,13 +71,13 @@ begin
       when p_kind = 'signal' and (coalesce(p_options -> 'signals', '[]') = '[]'
         or leasehold.tags_problem(p_options -> 'signals') is not null)
         then 'signals: give 1 to 20 names of 1 to 100 characters'
-      when p_options ->> 'on_dead' not in ('continue', 'fail', 'wait') then 'on_dead: must be continue, fail or wait'
+      when p_options ->> 'on_dead_child' not in ('continue', 'fail', 'wait') then 'on_dead_child: must be continue, fail or wait'
       when p_kind = 'question' and char_length(coalesce(p_options ->> 'question', '')) not between 1 and 4000
         then 'question: give 1 to 4000 characters'
       when p_options -> 'choices' = '[]' or leasehold.tags_problem(p_options -> 'choices') is not null
         then 'choices: give 1 to 20 texts of 1 to 100 characters'
       else leasehold.unknown_name(p_options, case p_kind
-        when 'signal' then '{signals}' when 'join' then '{on_dead}' when 'question' then '{question,choices}' else '{}'
+        when 'signal' then '{signals}' when 'join' then '{on_dead_child}' when 'question' then '{question,choices}' else '{}'
       end::text[])
     end;
     if v_problem is not null then

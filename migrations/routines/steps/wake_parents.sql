@@ -45,7 +45,7 @@ end
 $$;
 comment on function leasehold.wake_parents is 'roles: service; front: queue names';
 
--- leasehold.join_state: whether a join or a question is still open, is done or has failed. Internal. The option on_dead says
+-- leasehold.join_state: whether a join or a question is still open, is done or has failed. Internal. The option on_dead_child says
 -- what a dead child means:
 --   continue  it has ended
 --   fail      the join fails at once, also if the child was cancelled
@@ -55,8 +55,8 @@ language sql
 stable
 as $$
   select case
-    when t.options ->> 'on_dead' = 'fail' and bool_or(c.state in ('dead', 'cancelled')) then 'failed'
-    when bool_or(c.state = 'open' or c.state = 'dead' and t.options ->> 'on_dead' = 'wait') then 'open'
+    when t.options ->> 'on_dead_child' = 'fail' and bool_or(c.state in ('dead', 'cancelled')) then 'failed'
+    when bool_or(c.state = 'open' or c.state = 'dead' and t.options ->> 'on_dead_child' = 'wait') then 'open'
     else 'done'
   end
   from leasehold.children c

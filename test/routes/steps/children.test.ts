@@ -84,7 +84,7 @@ describe('D.7 the parent continues after its last child', () => {
   });
 
   test('the dead child is discarded', async () => {
-    const { parent, id } = await parentOf('discarded', { on_dead: 'wait' });
+    const { parent, id } = await parentOf('discarded', { on_dead_child: 'wait' });
     const child = await claimJob(app, 'discarded');
     await dispatchesAfter(() => report(app, child, 'fail', { class: 'permanent' }));
     expect(

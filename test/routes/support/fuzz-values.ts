@@ -119,7 +119,7 @@ const FIELDS: Readonly<Record<string, fc.Arbitrary<unknown>>> = {
   backoff_base_ms: fc.constantFrom(0, 2_592_000_000),
   delivery: fc.constantFrom('handler', 'push', 'pull'),
   target_url: fc.constantFrom('https://hooks.example.com/', 'https://10.0.0.1/', 'nonsense', null),
-  on_dead: fc.constantFrom('block', 'continue'),
+  key_after_death: fc.constantFrom('block', 'continue'),
   on_exhausted: fc.constantFrom('dead', 'escalate'),
   depth: fc.nat(8),
   cron: fc.constantFrom('* * * * *', '0 0 30 2 *', '60 * * * *'),

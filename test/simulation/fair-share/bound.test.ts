@@ -47,7 +47,7 @@ const BROKEN: Readonly<Record<string, Fault>> = {
   },
   'a dead job does not pass its place on': {
     routine: 'bury',
-    from: "q.on_dead = 'block'",
+    from: "q.key_after_death = 'block'",
     to: 'true',
   },
   'a retry goes to the head of the queue': {

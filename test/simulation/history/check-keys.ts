@@ -18,7 +18,7 @@ interface KeyEventRow {
  */
 const eventsOfKeys = (column: 'ordering_key' | 'dedup_key'): string =>
   `select e.job_id, e.type, j.queue, j.${column} as key, j.key_seq::float8 as key_seq,
-     coalesce(q.key_concurrency, 1) as room, coalesce(q.on_dead, 'block') = 'block' as dead_block
+     coalesce(q.key_concurrency, 1) as room, coalesce(q.key_after_death, 'block') = 'block' as dead_block
    from leasehold.job_events e
    join leasehold.jobs j on j.id = e.job_id
    left join leasehold.queues q on q.name = j.queue

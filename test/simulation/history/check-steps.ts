@@ -25,7 +25,7 @@ const CHECKS: readonly (readonly [rule: HistoryRule, text: string, query: string
      and not exists (
        select from leasehold.children c join leasehold.job_state child on child.job_id = c.child_id
        where c.parent_id = t.job_id and c.step_id = coalesce((t.options -> 'spawn')::bigint, t.id)
-         and c.state <> 'duplicate' and (child.lane <> 8 or t.options ->> 'on_dead' = 'wait'))`,
+         and c.state <> 'duplicate' and (child.lane <> 8 or t.options ->> 'on_dead_child' = 'wait'))`,
   ],
   [
     'signals_once',

@@ -95,7 +95,7 @@ class Attempt {
     }));
     yield* this.#step('spawn', 'parts', jobs);
     yield* this.#step('wait', 'parts/joined', 'join', null, {
-      on_dead: random.pick(['continue', 'fail', 'wait']),
+      on_dead_child: random.pick(['continue', 'fail', 'wait']),
     });
   }
 

@@ -5,7 +5,7 @@ import { SeededRandom } from './random.ts';
 export const QUEUES = {
   plain: { lease_seconds: 1 },
   keyed: { lease_seconds: 1 },
-  loose: { lease_seconds: 2, on_dead: 'continue', key_concurrency: 2 },
+  loose: { lease_seconds: 2, key_after_death: 'continue', key_concurrency: 2 },
   narrow: { lease_seconds: 1, concurrency_limit: 2, rate_limit: 20, rate_interval_ms: 1000 },
 } as const;
 export const QUEUE_NAMES = ['plain', 'keyed', 'loose', 'narrow'] as const;

@@ -159,8 +159,8 @@ describe('keys of jobs that need a person', () => {
     expect((await claimJob(db.sql, 'keyed')).job_id).toBe(second);
   });
 
-  test('with on_dead: continue, they do not wait', async () => {
-    await createEscalatingQueue(db, 'goes-on', { on_dead: 'continue' });
+  test('with key_after_death: continue, they do not wait', async () => {
+    await createEscalatingQueue(db, 'goes-on', { key_after_death: 'continue' });
     await addEscalatedJob(db, { queue: 'goes-on', ordering_key: 'a' });
     const next = await addJob(db.sql, { queue: 'goes-on', ordering_key: 'a' });
     expect((await claimJob(db.sql, 'goes-on')).job_id).toBe(next);

@@ -40,7 +40,7 @@ describe('changed settings free waiting jobs', () => {
     expect(await queuesToFree()).toEqual([]);
   });
 
-  test('on_dead: continue: dead jobs no longer block their keys', async () => {
+  test('key_after_death: continue: dead jobs no longer block their keys', async () => {
     const queue = 'goes on';
     await addJob(db.sql, { queue, ordering_key: 'A' });
     const next = await addJob(db.sql, { queue, ordering_key: 'A' });
@@ -56,7 +56,7 @@ describe('changed settings free waiting jobs', () => {
     expect(await callSql(db.sql, 'blocked_keys', { queue, limit: 10, after: null })).toMatchObject([
       { ordering_key: 'A' },
     ]);
-    await updateQueue(queue, { on_dead: 'continue' });
+    await updateQueue(queue, { key_after_death: 'continue' });
     expect(await freeWaitingJobs(queue)).toEqual({ freed: 1, state: 'done' });
     expect((await claimJob(db.sql, queue)).job_id).toBe(next);
     const later = await addJob(db.sql, { queue, ordering_key: 'B' });

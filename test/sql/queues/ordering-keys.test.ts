@@ -81,7 +81,7 @@ describe('an ordering key', () => {
     expect((await claimJob(db.sql, 'retry')).job_id).toBe(a2);
   });
 
-  test('S1.14 on_dead: block: a dead job blocks its key until it is discarded', async () => {
+  test('S1.14 key_after_death: block: a dead job blocks its key until it is discarded', async () => {
     const a1 = await addKeyedJob('block', 'A');
     const a2 = await addKeyedJob('block', 'A');
     await callRow(db.sql, 'fail', {
@@ -102,7 +102,7 @@ describe('an ordering key', () => {
     expect((await claimJob(db.sql, 'block')).job_id).toBe(late);
   });
 
-  test('S1.14 on_dead: block: a retried job is the first of its key again', async () => {
+  test('S1.14 key_after_death: block: a retried job is the first of its key again', async () => {
     const a1 = await addKeyedJob('again', 'A');
     const a2 = await addKeyedJob('again', 'A');
     await callRow(db.sql, 'fail', {
@@ -118,10 +118,10 @@ describe('an ordering key', () => {
     expect((await claimJob(db.sql, 'again')).job_id).toBe(a2);
   });
 
-  test('S1.14 on_dead: continue: the next job can start after a dead one', async () => {
+  test('S1.14 key_after_death: continue: the next job can start after a dead one', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'continue',
-      settings: { on_dead: 'continue' },
+      settings: { key_after_death: 'continue' },
       actor: 'test',
     });
     await addKeyedJob('continue', 'A');
@@ -150,7 +150,7 @@ describe('an ordering key', () => {
     const a2 = await addKeyedJob('crash', 'A');
     await callValue(db.sql, 'configure_queue', {
       queue: 'crash',
-      settings: { on_dead: 'continue' },
+      settings: { key_after_death: 'continue' },
       actor: 'test',
     });
     await claimJob(db.sql, 'crash');
@@ -260,7 +260,7 @@ describe('an ordering key', () => {
   test('completing, ending, retrying and discarding jobs of the same keys at once does not deadlock', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'mixed',
-      settings: { on_dead: 'continue', backoff_base_ms: 0 },
+      settings: { key_after_death: 'continue', backoff_base_ms: 0 },
       actor: 'test',
     });
     const work = async (owner: string): Promise<boolean> => {

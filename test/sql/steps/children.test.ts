@@ -100,7 +100,7 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
     },
   );
 
-  test('on_dead: fail ends the join at once, and a retry of the parent joins again', async () => {
+  test('on_dead_child: fail ends the join at once, and a retry of the parent joins again', async () => {
     const [parent, first] = await lab.family();
     await lab.join(parent, 'fail');
     await lab.kill(first);
@@ -119,7 +119,7 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
     expect((await lab.join(await lab.claim(), 'fail')).outcome).toBe('suspended');
   });
 
-  test('on_dead: wait lasts until a person has decided on the dead child', async () => {
+  test('on_dead_child: wait lasts until a person has decided on the dead child', async () => {
     const [parent, first, second] = await lab.family();
     await lab.join(parent, 'wait');
     await lab.kill(first);

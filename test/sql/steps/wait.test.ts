@@ -76,7 +76,7 @@ describe('leasehold.wait and leasehold.suspend', () => {
     ['sleep', {}, /timeout_ms:/],
     ['signal', { signals: [] }, /signals:/],
     ['signal', { signals: ['a'], signal: 'b' }, /signal: is not a known/],
-    ['join', { on_dead: 'ignore' }, /on_dead:/],
+    ['join', { on_dead_child: 'ignore' }, /on_dead_child:/],
     ['join', {}, /no children were spawned/],
     ['question', { question: 'Q?', choices: [] }, /choices:/],
   ])('leasehold.wait rejects %s with %j', async (kind, options, problem) => {

@@ -85,8 +85,10 @@ class StepLab {
     return [parent, await this.claim(), await this.claim()] as const;
   }
 
-  join(lease: Lease, onDead = 'continue', sql = this.db.sql) {
-    return callStep(sql, lease, 'wait', 'parts/joined', 'join', null, { on_dead: onDead });
+  join(lease: Lease, onDeadChild = 'continue', sql = this.db.sql) {
+    return callStep(sql, lease, 'wait', 'parts/joined', 'join', null, {
+      on_dead_child: onDeadChild,
+    });
   }
 
   ask(lease: Lease, sql = this.db.sql) {

@@ -62,7 +62,7 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
   },
   key_rate_limit: { label: 'Starts per key and interval', none: 'no limit', kind: 'number' },
   key_rate_interval_ms: { label: 'Interval per key', unitMs: 1, required: true },
-  on_dead: {
+  key_after_death: {
     label: 'After a dead job, the key’s next job',
     options: { block: 'waits', continue: 'runs' },
   },
