@@ -46,8 +46,10 @@ export async function processOnce<Db, Value>(
 ): Promise<ProcessOutcome<Value>> {
   return await runTransaction<Db, ProcessOutcome<Value>>(
     db,
-    async (tx, enqueue, publish, adapter) =>
-      await explainMissingTables(processOnceIn(adapter, receipt, () => run(tx, enqueue, publish))),
+    async (tx, enqueue, publish, schedules, adapter) =>
+      await explainMissingTables(
+        processOnceIn(adapter, receipt, () => run(tx, enqueue, publish, schedules)),
+      ),
     LATER,
   );
 }

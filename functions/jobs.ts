@@ -30,9 +30,26 @@ import {
 import type { Enqueue, Enqueued, JobRequest } from '../shared/jobs/enqueue.ts';
 import { toJobStatus } from '../shared/jobs/job-status.ts';
 import type { CancelOutcome, JobStatus } from '../shared/jobs/job-status.ts';
+import type {
+  DiscardOutcome,
+  ListJobs,
+  ReasonOption,
+  RescheduleOptions,
+  RescheduleOutcome,
+  ResolveJobs,
+  RetryOptions,
+  RetryOutcome,
+  Schedules,
+} from '../shared/jobs/manage.ts';
 import { checkStorable, toStorableResult } from '../shared/jobs/payload.ts';
 import type { Job as JobDocument } from '../shared/jobs/schemas.ts';
-import { APP, runTransaction, runTransactionList } from '../shared/jobs/transaction.ts';
+import {
+  APP,
+  deleteQuery,
+  runTransaction,
+  runTransactionList,
+  upsertQuery,
+} from '../shared/jobs/transaction.ts';
 import type {
   EventRequest,
   InTransaction,
@@ -51,6 +68,7 @@ import { toStepJson } from '../shared/steps/journal.ts';
 import type { SignalOutcome } from '../shared/steps/steps.ts';
 import { JobStopped, LeaseLost } from '../shared/worker/ending.ts';
 import type { Lease } from '../shared/worker/store.ts';
+import type * as Manage from './manage.ts';
 
 /** Adds jobs and follows them. */
 export interface Jobs<List extends readonly Job[] = readonly Job[]> {
@@ -109,6 +127,29 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
     payload?: unknown,
     options?: { readonly id?: string },
   ): Promise<SignalOutcome>;
+  /**
+   * Finds jobs, the newest first, in pages. With a definition as the first argument, you get its jobs with their typed payloads.
+   *
+   * @example const { jobs: failed, nextCursor } = await jobs.list(sendMail, { state: 'dead', tag: mailing.id });
+   */
+  readonly list: ListJobs;
+  /** Retries a dead job, or up to 1,000. Each gets all its attempts again. */
+  readonly retry: ResolveJobs<RetryOptions, RetryOutcome>;
+  /** Gives up a dead job, or up to 1,000. Each ends as cancelled, and cannot be retried. */
+  readonly discard: ResolveJobs<ReasonOption, DiscardOutcome>;
+  /** Changes the time or the priority of a pending job. */
+  reschedule(id: string, options: RescheduleOptions): Promise<RescheduleOutcome>;
+  /**
+   * No more jobs of this queue start. Running jobs continue, and you can still add jobs. False: it was paused already.
+   *
+   * @param queue its name, or the definition of one of its jobs
+   * @throws {LeaseholdError} `not_found`, with the most similar name
+   */
+  pauseQueue(queue: string | Pick<Job, 'queue'>, options?: ReasonOption): Promise<boolean>;
+  /** Lets the jobs of a paused queue start again. False: it was not paused. */
+  resumeQueue(queue: string | Pick<Job, 'queue'>, options?: ReasonOption): Promise<boolean>;
+  /** Creates, reads, pauses and deletes schedules, such as one per customer (docs/guides/manage-jobs-in-code.md). */
+  readonly schedules: Schedules;
   /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
   wake(): Promise<void>;
   /**
@@ -153,6 +194,7 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
     return added.map(toEnqueued);
   };
   return {
+    ...createManagement(ports),
     enqueueAll,
     enqueue: async (job, ...args) => {
       const deps = await depsToEnqueue();
@@ -219,6 +261,35 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
   };
 }
 
+/** The calls that do what the board can. Their code loads on first use. */
+function createManagement(ports: JobsPorts) {
+  const call = async <Value>(run: (manage: typeof Manage, app: Manage.App) => Promise<Value>) => {
+    const deps = await ports.deps();
+    return await run(await import('./manage.ts'), { deps, start: createStart(ports, deps) });
+  };
+  type Overloaded = 'list' | 'retry' | 'discard';
+  const overloaded = (name: Overloaded) => (first: never, options?: object) =>
+    call<unknown>((manage, app) => manage[name](app, first, options));
+  return {
+    list: overloaded('list') as Jobs['list'],
+    retry: overloaded('retry') as Jobs['retry'],
+    discard: overloaded('discard') as Jobs['discard'],
+    reschedule: (...args) => call((manage, app) => manage.reschedule(app, ...args)),
+    pauseQueue: (...args) => call((manage, app) => manage.setQueuePaused(app, true, ...args)),
+    resumeQueue: (...args) => call((manage, app) => manage.setQueuePaused(app, false, ...args)),
+    schedules: {
+      upsert: (...args) => call((manage, app) => manage.upsertSchedule(app, ...args)),
+      get: (name) => call((manage, app) => manage.getSchedule(app, name)),
+      list: (options) => call((manage, app) => manage.listSchedules(app, options)),
+      pause: (name) => call((manage, app) => manage.setSchedulePaused(app, true, name)),
+      resume: (name) => call((manage, app) => manage.setSchedulePaused(app, false, name)),
+      delete: (name) => call((manage, app) => manage.deleteSchedule(app, name)),
+      upsertQuery,
+      deleteQuery,
+    },
+  } satisfies Partial<Jobs>;
+}
+
 /**
  * Returns the function that starts what a commit has added. It never throws: the jobs exist now, and if a wake-up gets lost,
  * they start a little later.
@@ -249,8 +320,10 @@ interface App extends JobsPorts {
 
 /** Adds to the context of a job what comes from the app around it. */
 export function extendContext(app: App): NonNullable<Hooks['extendContext']> {
+  const { schedules } = createManagement(app);
   return (context, { queue, type }) => ({
     env: app.env,
+    schedules,
     enqueue: app.enqueue,
     log: logWith(app.log, {
       job_id: context.lease.jobId,

@@ -6,6 +6,13 @@ export type { BatchContext, BatchJob, HandlerJob } from '../../shared/jobs/conte
 export type { Env, JobContext } from '../../shared/jobs/context.ts';
 export type { EnqueueOptions } from '../../shared/jobs/options.ts';
 export type { JobResult, JobStatus } from '../../shared/jobs/job-status.ts';
+export type {
+  JobFilter,
+  ListedJob,
+  ListedSchedule,
+  ScheduleStatus,
+} from '../../shared/jobs/manage.ts';
+export type { ScheduleOptions, ScheduleWriter } from '../../shared/schedules/write.ts';
 export type { OnError } from '../../shared/jobs/context.ts';
 export { unchecked } from '../../shared/lib/standard-schema.ts';
 export type { StandardSchema } from '../../shared/lib/standard-schema.ts';

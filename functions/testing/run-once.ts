@@ -12,6 +12,7 @@ import type { Enqueue, JobInput } from '../../shared/jobs/enqueue.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
 import { checkPayload } from '../../shared/jobs/payload.ts';
+import { deleteQuery, upsertQuery } from '../../shared/jobs/transaction.ts';
 import type { InTransaction } from '../../shared/jobs/transaction.ts';
 import { isKind, LeaseholdError } from '../../shared/lib/errors.ts';
 import type { Logger, Timer } from '../../shared/lib/ports.ts';
@@ -282,16 +283,22 @@ function extendInTest(
     enqueued.push({ type: added.type, payload: added.payload });
     return { id: added.id, outcome: 'created', runAt: new Date(added.run_at ?? webClock.now()) };
   };
+  // Only checks the arguments. To see the calls, a test passes `schedules` of its own.
+  const schedules = overrides.schedules ?? {
+    upsert: (...args) => upsertQuery(...args)['~schedule'](),
+    delete: (name) => deleteQuery(name)['~schedule'](),
+  };
   // The test's own database: there, your changes are committed, and no table of Leasehold is needed.
   const commit = <Db, Value>(db: Db, run: InTransaction<Db, Value>): Promise<Value> =>
     createOpener(db)(async (tx, adapter) => {
-      const value = await run(tx, enqueue, rejectEvent);
+      const value = await run(tx, enqueue, rejectEvent, schedules);
       await checkOpen(adapter);
       return value;
     });
   return (context) => ({
     ...context,
     env: env as Env,
+    schedules,
     enqueue,
     transaction: (name, db, run, options) => context.step(name, () => commit(db, run), options),
     transactionList: (name, sql, queries) =>

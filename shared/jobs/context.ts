@@ -6,6 +6,7 @@
 import type { NeonHttp, Transactional } from '../database/transaction.ts';
 import type { JsonObject } from '../lib/json.ts';
 import type { Clock, Logger } from '../lib/ports.ts';
+import type { ScheduleWriter } from '../schedules/write.ts';
 import type { StepOptions, Steps, Stored } from '../steps/steps.ts';
 import type { GuardedFetch } from '../worker/guarded-fetch.ts';
 import type { Lease } from '../worker/store.ts';
@@ -81,6 +82,8 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
   readonly env: Env;
   /** Adds another job. */
   readonly enqueue: Enqueue;
+  /** Creates, changes and deletes schedules, as `jobs.schedules` does. */
+  readonly schedules: ScheduleWriter;
   /**
    * A step that commits together with your changes, so they are saved exactly once. The job continues afterwards.
    *

@@ -1,7 +1,8 @@
 /**
  * Adds jobs and events in the app's own transaction, so that Postgres saves them with the app's changes, or not at all.
  *
- * - `runTransaction` opens the transaction, and gives the callback `enqueue` and `publish`. It is behind `jobs.transaction`.
+ * - `runTransaction` opens the transaction, and gives the callback `enqueue`, `publish` and `schedules`. It is behind
+ *   `jobs.transaction`.
  * - `runTransactionList` does the same for Neon over HTTP, which sends one list of queries. It is behind `jobs.transactionList`.
  *
  * Both can end with one more statement of ours. `ctx.transaction` saves its step with it, and `ctx.finish` the end of the job. If
@@ -30,6 +31,7 @@ import type { Changed } from '../dispatch/changed.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { newEventValues } from '../outbox/events.ts';
 import type { AppendedEvent, NewEvent } from '../outbox/events.ts';
+import type { ScheduleWrite, ScheduleWriter, Upsert } from '../schedules/write.ts';
 import {
   createNewJob,
   ENQUEUED_COLUMNS,
@@ -49,6 +51,7 @@ export type InTransaction<Db, Value> = (
   tx: TransactionClient<Db>,
   enqueue: Enqueue,
   publish: Publish,
+  schedules: ScheduleWriter,
 ) => Promise<Value>;
 
 /** Publishes an event if the transaction commits. */
@@ -71,6 +74,7 @@ export async function runTransaction<Db, Value>(
   last: (adapter: Transaction, value: Value) => Promise<unknown> = checkOpen,
 ): Promise<Value> {
   const added: EnqueuedJob[] = [];
+  const runAt: Date[] = [];
   let relay = false;
   let mayHaveCommitted = false;
   try {
@@ -89,8 +93,18 @@ export async function runTransaction<Db, Value>(
           relay = true;
           return appended;
         });
+      const write = (query: ScheduleQuery) =>
+        call(async (inside) => {
+          const { statement, changed } = await query['~schedule']();
+          await explainMissingTables(inside.run(statement));
+          runAt.push(...(changed.runAt ?? []));
+        });
+      const schedules: ScheduleWriter = {
+        upsert: (...args) => write(upsertQuery(...args)),
+        delete: (name) => write(deleteQuery(name)),
+      };
       try {
-        const value = await runCallback(() => run(tx, enqueue, publish, adapter));
+        const value = await runCallback(() => run(tx, enqueue, publish, schedules, adapter));
         await flush();
         await last(adapter, value);
         mayHaveCommitted = true;
@@ -101,7 +115,8 @@ export async function runTransaction<Db, Value>(
     });
   } finally {
     // If the commit itself fails, its response may only be lost. So start the jobs anyway. After a rollback there are none.
-    if (mayHaveCommitted && (added.length > 0 || relay)) await start({ added, relay });
+    if (mayHaveCommitted && (added.length + runAt.length > 0 || relay))
+      await start({ added, relay, runAt });
   }
 }
 
@@ -156,13 +171,30 @@ export interface EventRequest {
   readonly '~event': NewEvent;
 }
 
+/** A change of a schedule that is stored if its list commits. */
+export interface ScheduleQuery {
+  /** @internal Checks the options. */
+  readonly '~schedule': () => Promise<ScheduleWrite>;
+}
+
+export const upsertQuery: Upsert<ScheduleQuery> = (...args) => ({
+  '~schedule': async () =>
+    await (await import('../schedules/write.ts')).prepareUpsert(APP.actor, ...args),
+});
+
+export const deleteQuery = (name: string): ScheduleQuery => ({
+  '~schedule': async () => (await import('../schedules/write.ts')).prepareDelete(APP.actor, name),
+});
+
 /** The results of a list of queries, in its order. */
 export type ListResults<Queries extends readonly unknown[]> = {
   -readonly [Index in keyof Queries]: Queries[Index] extends JobRequest
     ? Enqueued
     : Queries[Index] extends EventRequest
       ? AppendedEvent
-      : Awaited<Queries[Index]>;
+      : Queries[Index] extends ScheduleQuery
+        ? undefined
+        : Awaited<Queries[Index]>;
 };
 
 /**
@@ -176,14 +208,22 @@ export async function runTransactionList<const Queries extends readonly unknown[
   start: Start,
   last?: Statement,
 ): Promise<ListResults<Queries>> {
-  const statements = await Promise.all(queries.map(toStatement));
+  const runAt: Date[] = [];
+  const statements = await Promise.all(
+    queries.map(async (query) => {
+      if (!isSchedule(query)) return await toStatement(query);
+      const { statement, changed } = await query['~schedule']();
+      runAt.push(...(changed.runAt ?? []));
+      return statement;
+    }),
+  );
   const list = queries.map((query, index) => {
     const statement = statements[index];
     return statement === undefined ? query : toQuery(sql, statement);
   });
   if (last !== undefined) list.push(toQuery(sql, last));
   const relay = queries.some(isEvent);
-  const hasWork = relay || queries.some(isJob);
+  const hasWork = relay || runAt.length > 0 || queries.some(isJob);
   const results = await explainMissingTables(sendList(sql, list)).catch(async (error: unknown) => {
     // Without a response of the database, the list may have committed. So run the dispatcher.
     if (hasWork && !errorWithState(error)) await start({ dispatch: true, relay });
@@ -192,13 +232,14 @@ export async function runTransactionList<const Queries extends readonly unknown[
   const added: EnqueuedJob[] = [];
   const values = queries.map((query, index) => {
     const result = results[index];
+    if (isSchedule(query)) return undefined;
     if (isEvent(query)) return readAppended(result);
     if (!isJob(query)) return result;
     const stored = readEnqueued(result);
     added.push(...stored);
     return toEnqueued(only(stored));
   });
-  if (hasWork) await start({ added, relay });
+  if (hasWork) await start({ added, relay, runAt });
   return values as ListResults<Queries>;
 }
 
@@ -209,6 +250,10 @@ async function toStatement(query: unknown): Promise<Statement | undefined> {
 
 function isJob(query: unknown): query is JobRequest {
   return typeof query === 'object' && query !== null && '~newJob' in query;
+}
+
+function isSchedule(query: unknown): query is ScheduleQuery {
+  return typeof query === 'object' && query !== null && '~schedule' in query;
 }
 
 function isEvent(query: unknown): query is EventRequest {

@@ -4,7 +4,8 @@
  * Each such time is a slot. A row of `leasehold.schedules` holds the job to add, the next slot (`next_slot_at`), and the time up
  * to which all slots are handled (`decided_until`). Postgres cannot read cron expressions, so this code calculates the slots.
  *
- * 1. An operator stores a schedule with the calls in this file, or an app declares `cron` on a job.
+ * 1. An operator stores a schedule with the calls in this file, or an app declares `cron` on a job, or calls
+ *    `jobs.schedules.upsert` (`write.ts`).
  * 2. At `next_slot_at` the dispatcher wakes up and calls `fireSchedules` in `fire.ts`.
  * 3. `slots.ts` decides which slots since `decided_until` get a job. Slots during a pause get none, and the policy `missed`
  *    decides about slots that an outage has missed.
@@ -23,17 +24,12 @@ import {
   count,
   coverage,
   instantText,
-  integer,
-  jsonWithin,
   named,
   nextCursor,
-  oneOf,
   openEnum,
   pageLimit,
-  queueName,
   SCHEDULE,
   scheduleName,
-  typeName,
   uuidText,
 } from '../api/fields.ts';
 import { operation } from '../api/operation.ts';
@@ -42,56 +38,14 @@ import { callValue } from '../database/call-sql.ts';
 import type { Changed } from '../dispatch/changed.ts';
 import { PRIORITIES } from '../jobs/options.ts';
 import { applyDefinition } from '../jobs/payload.ts';
-import { jobOptions, shownJobOptions } from '../jobs/schemas.ts';
+import { shownJobOptions } from '../jobs/schemas.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
-import { MAX_MISSED_SLOTS, MAX_PAYLOAD_BYTES } from '../lib/limits.ts';
-import { stating } from '../lib/parse.ts';
-import {
-  CRON_RULE,
-  cronProblem,
-  MISSED_POLICIES,
-  OVERLAP_POLICIES,
-  slotTimes,
-  ZONE_RULE,
-  zoneProblem,
-} from './slots.ts';
+import { editScheduleRequest, scheduleRequest } from './request.ts';
+import { cronProblem, MISSED_POLICIES, OVERLAP_POLICIES, slotTimes, zoneProblem } from './slots.ts';
 
 /** Upcoming times in a response about a schedule. */
 const SHOWN_SLOTS = 5;
-
-const DEFAULT_MISSED_LIMIT = 10;
-
-const { priority, ...otherOptions } = jobOptions;
-
-/** The whole schedule. Fields that are left out get their default. */
-const scheduleRequest = named(
-  'ScheduleRequest',
-  z.strictObject(
-    {
-      cron: checkedText(CRON_RULE, cronProblem),
-      time_zone: checkedText(ZONE_RULE, zoneProblem),
-      queue: queueName.optional(),
-      type: typeName,
-      payload: jsonWithin(MAX_PAYLOAD_BYTES),
-      priority: priority.default('normal'),
-      ...nullByDefault(otherOptions),
-      missed: oneOf(MISSED_POLICIES).default('latest'),
-      missed_limit: integer(1, MAX_MISSED_SLOTS).default(DEFAULT_MISSED_LIMIT),
-      overlap: oneOf(OVERLAP_POLICIES).default('allow'),
-    },
-    stating('must be an object with "cron", "time_zone", "type" and "payload"'),
-  ),
-);
-
-/** The fields to change. Null restores the default. */
-const editScheduleRequest = named(
-  'EditScheduleRequest',
-  z
-    .strictObject(editable(scheduleRequest.shape), stating('must be an object of fields to change'))
-    .refine((edit) => Object.keys(edit).length > 0, { message: 'must name a field to change' })
-    .meta({ minProperties: 1 }),
-);
 
 const summaryFields = {
   name: z.string(),
@@ -163,48 +117,6 @@ export type ScheduleAnswer = z.infer<typeof schedule>;
 /** A schedule as the database stores it. */
 export type Schedule = Omit<ScheduleAnswer, 'next_slots'>;
 
-function checkedText(rule: string, findProblem: (value: string) => string | undefined) {
-  return z
-    .string(stating(rule))
-    .check((context) => {
-      const message = findProblem(context.value);
-      if (message !== undefined) {
-        context.issues.push({ code: 'custom', message, input: context.value });
-      }
-    })
-    .meta({ description: rule });
-}
-
-type Shape = Readonly<Record<string, z.ZodType>>;
-
-type NullByDefault<Options extends Shape> = {
-  [Name in keyof Options]: z.ZodDefault<z.ZodNullable<Options[Name]>>;
-};
-
-type Editable<Fields extends Shape> = {
-  [Name in keyof Fields]: Fields[Name] extends z.ZodDefault<infer Inner>
-    ? z.ZodOptional<z.ZodNullable<Inner>>
-    : z.ZodOptional<Fields[Name]>;
-};
-
-/** Makes each option nullable. Null, the default, means the default of a new job. */
-function nullByDefault<Options extends Shape>(options: Options): NullByDefault<Options> {
-  const entries = Object.entries(options).map(([name, option]) => [
-    name,
-    option.nullable().default(null),
-  ]);
-  return Object.fromEntries(entries) as NullByDefault<Options>;
-}
-
-/** Makes each field optional. Fields with a default also accept null, which restores it. */
-function editable<Fields extends Shape>(fields: Fields): Editable<Fields> {
-  const entries = Object.entries(fields).map(([name, field]) => [
-    name,
-    (field instanceof z.ZodDefault ? (field.unwrap() as z.ZodType).nullable() : field).optional(),
-  ]);
-  return Object.fromEntries(entries) as Editable<Fields>;
-}
-
 const params = { name: scheduleName };
 const responses = { 200: { description: 'The schedule as it is now.', body: schedule } };
 const changing = {
@@ -268,7 +180,7 @@ export const SCHEDULE_API = {
       await requireOwnName(call, name);
       // The defaults are not stored here: each job of the schedule gets its own.
       const { schemaVersion = null } = await applyDefinition(definition, request);
-      const schedule = await store(call, {
+      const schedule = await storeSchedule(call, {
         ...request,
         name,
         queue,
@@ -297,7 +209,7 @@ export const SCHEDULE_API = {
       const version = await checkEditedJob(call, stored, edit);
       // Store both together. Then the next slot fits them, even if another request changes one of them meanwhile.
       const times = { cron: edit.cron ?? cron, time_zone: edit.time_zone ?? time_zone };
-      const schedule = await store(
+      const schedule = await storeSchedule(
         call,
         { ...edit, ...version, ...times, name },
         { must_exist: true },
@@ -356,7 +268,7 @@ async function checkEditedJob(
   return defined({ schema_version: checked.schemaVersion });
 }
 
-function wakeAtNextSlot({ next_slot_at: nextSlotAt }: Schedule): Changed {
+export function wakeAtNextSlot({ next_slot_at: nextSlotAt }: Schedule): Changed {
   return nextSlotAt === null ? {} : { runAt: [new Date(nextSlotAt)] };
 }
 
@@ -364,7 +276,9 @@ function wakeAtNextSlot({ next_slot_at: nextSlotAt }: Schedule): Changed {
  * Stores a schedule with its next slot. The database's clock decides what "next" means, and the stored row returns its time.
  * If our clock was ahead and skipped a slot, this stores the schedule again with the right slot.
  */
-async function store<Fields extends { readonly cron: string; readonly time_zone: string }>(
+export async function storeSchedule<
+  Fields extends { readonly cron: string; readonly time_zone: string },
+>(
   { sql, clock, actor }: Call,
   schedule: Fields,
   options?: { readonly must_exist: true },

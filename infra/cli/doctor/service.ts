@@ -156,7 +156,6 @@ async function tryFetch(
 const LONG_WAIT_MS = 10 * 60 * 1000;
 const MAX_QUEUES = 20;
 const MAX_JOBS = 20;
-const MAX_SCHEDULE_PAGES = 10;
 
 type SchedulePage = ApiResult<'listSchedules'>;
 
@@ -242,15 +241,14 @@ async function checkSchedules(query: Query): Promise<readonly Finding[]> {
   const check = 'database.schedules';
   const failing: ScheduleSummary[] = [];
   let after: string | null = null;
-  for (let page = 0; page < MAX_SCHEDULE_PAGES; page += 1) {
+  do {
     const [row]: readonly { page: SchedulePage }[] = await query<{ page: SchedulePage }>(
       'select leasehold.list_schedules($1, $2) as page',
       [after, MAX_PAGE_SIZE],
     );
     failing.push(...(row?.page.schedules ?? []).filter(({ failure }) => failure !== null));
     after = row?.page.next_cursor ?? null;
-    if (after === null) break;
-  }
+  } while (after !== null);
   if (failing.length === 0) return [ok(check, 'no schedule fails')];
   return failing.map(({ name, failure }) =>
     warn(

@@ -218,6 +218,7 @@ declare
   v_old constant text := leasehold_front.queue_of_schedule(p_schedule ->> 'name');
   v_new constant text := coalesce(p_schedule ->> 'queue', v_old);
 begin
+  perform leasehold_front.reject_marked_transaction(v_new);
   if v_old is null or leasehold_front.database_of(v_old) = leasehold_front.database_of(v_new) then
     return (leasehold_queue.put_schedule(coalesce(v_old, v_new), p_schedule, p_next_slot_at, p_actor, p_must_exist))[1];
   end if;

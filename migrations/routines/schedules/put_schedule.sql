@@ -7,6 +7,7 @@
 --
 --   p_schedule      {"name", "cron", "time_zone", "queue", "type", "payload", "missed", "missed_limit", "overlap"} and any
 --                   option of leasehold.enqueue_batch except id, delay_ms and run_at
+--                   With "from_code": false, a schedule that a cron line has created no longer follows the code
 --   p_next_slot_at  the first slot after now, or null when there is none
 --   p_actor         who changes it, 1 to 200 characters
 --   p_must_exist    true: only change a schedule that exists
@@ -28,7 +29,8 @@ set search_path = pg_catalog, pg_temp
 as $$
 declare
   v_fields constant text[] := array[
-    'name', 'cron', 'time_zone', 'queue', 'type', 'payload', 'priority', 'max_attempts', 'missed', 'missed_limit', 'overlap'
+    'name', 'cron', 'time_zone', 'queue', 'type', 'payload', 'priority', 'max_attempts', 'missed', 'missed_limit', 'overlap',
+    'from_code'
   ];
   v_options constant text[] := array(
     select o from unnest(leasehold.new_job_options()) o where o not in ('id', 'delay_ms', 'run_at', 'defaults')
@@ -91,6 +93,8 @@ begin
       when (old.cron, old.time_zone) = (excluded.cron, excluded.time_zone) then least(old.next_slot_at, excluded.next_slot_at)
       else excluded.next_slot_at
     end,
+    declared = case when p_schedule -> 'from_code' = 'false' then null else old.declared end,
+    declared_by = case when p_schedule -> 'from_code' = 'false' then '{}' else old.declared_by end,
     updated_at = clock_timestamp()
   returning * into s;
   delete from leasehold.quarantine where kind = 'schedule' and id = s.name;

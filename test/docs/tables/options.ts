@@ -14,6 +14,9 @@ const INTERFACES = {
   steps: ['shared/steps/steps.ts', 'Steps'],
   'step-options': ['shared/steps/steps.ts', 'StepOptions'],
   'queue-limits': ['shared/dispatch/declarations.ts', 'QueueLimits'],
+  'schedule-options': ['shared/schedules/write.ts', 'ScheduleTimes'],
+  'schedule-functions': ['shared/jobs/manage.ts', 'Schedules'],
+  'job-filter': ['shared/jobs/manage.ts', 'JobFilter', 'shared/jobs/manage.ts', 'PageOptions'],
   functions: ['functions/jobs.ts', 'Jobs'],
 } as const;
 

@@ -1,5 +1,7 @@
 import { expect, test } from 'vitest';
 
+import { defineJob } from '../../../shared/jobs/define-job.ts';
+import { prepareDelete, prepareUpsert } from '../../../shared/schedules/write.ts';
 import { call, useCluster } from '../support/sql-front.ts';
 import type { Row } from '../support/sql-front.ts';
 import { withFront } from '../support/with-front.ts';
@@ -39,6 +41,20 @@ withFront('X.1 schedules in two databases', () => {
       updated_at: after?.['updated_at'],
     });
     expect(await placesOf('follows')).toEqual(['second']);
+  });
+
+  test('J.9 the front rejects a change of a schedule that must commit with the app', async () => {
+    await put('kept', 'in-second');
+    const job = defineJob({ type: 'report', queue: 'in-second' });
+    const writes = [
+      await prepareUpsert('app', 'new', job, { cron: '@daily' }),
+      prepareDelete('app', 'kept'),
+    ];
+    for (const { statement } of writes) {
+      const sent = cluster.front.pool.query(statement.text, [...statement.values]);
+      await expect(sent).rejects.toThrow('Connect directly to the database "second"');
+    }
+    expect([await placesOf('new'), await placesOf('kept')]).toEqual([[], ['second']]);
   });
 
   test('X.1 a refused change leaves the schedule where it is', async () => {

@@ -53,5 +53,6 @@ declare
   v_found constant record := leasehold_front.find_schedules(array[p_name]);
 begin
   perform leasehold_front.raise_unavailable(v_found.left_out[1]) where not v_found.schedules ? p_name;
+  perform leasehold_front.reject_marked_transaction(v_found.schedules -> p_name ->> 'queue') where v_found.schedules ? p_name;
   return v_found.schedules -> p_name ->> 'queue';
 end $$;

@@ -16,3 +16,12 @@ begin
     perform leasehold_front.reject_transaction(p_queue);
   end if;
 end $$;
+
+-- People change schedules outside of transactions, and need no comment. The package marks its calls inside of one.
+create or replace function leasehold_front.reject_marked_transaction(p_queue text)
+returns void language plpgsql as $$
+begin
+  if current_query() like '%/* in transaction */' then
+    perform leasehold_front.reject_transaction(p_queue);
+  end if;
+end $$;

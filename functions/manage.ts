@@ -1,0 +1,296 @@
+/**
+ * What the board can do, for the app's own code: list and resolve jobs, pause queues, and manage schedules.
+ *
+ * Each function runs the `operation()` of the HTTP API in this process: the same schema checks the input, and the same handler
+ * does the work. This file converts the names in both directions. `jobs.ts` loads it on first use, so a cold start pays nothing.
+ */
+import * as z from 'zod';
+
+import type { Call, Handled, Operation, ResponseBody } from '../shared/api/operation.ts';
+import type { Changed } from '../shared/dispatch/changed.ts';
+import type { DispatchDeps } from '../shared/dispatch/platform.ts';
+import { JOB_API } from '../shared/jobs/api.ts';
+import type { Job } from '../shared/jobs/define-job.ts';
+import { explainMissingTables, isInCallback } from '../shared/jobs/enqueue.ts';
+import type {
+  JobFilter,
+  JobList,
+  ListedJob,
+  ListedSchedule,
+  PageOptions,
+  ReasonOption,
+  RescheduleOptions,
+  RescheduleOutcome,
+  RetryOptions,
+  ScheduleList,
+  ScheduleStatus,
+} from '../shared/jobs/manage.ts';
+import { checkPayload, checkStorable } from '../shared/jobs/payload.ts';
+import type { JobSummary } from '../shared/jobs/schemas.ts';
+import { APP } from '../shared/jobs/transaction.ts';
+import type { Start } from '../shared/jobs/transaction.ts';
+import { defined } from '../shared/lib/collections.ts';
+import { LeaseholdError } from '../shared/lib/errors.ts';
+import type { ErrorCode } from '../shared/lib/errors.ts';
+import type { JsonValue } from '../shared/lib/json.ts';
+import { isUuid, SCOPES } from '../shared/lib/names.ts';
+import { delayMilliseconds } from '../shared/lib/time.ts';
+import { DEAD_JOB_API } from '../shared/people/api.ts';
+import { QUEUE_API } from '../shared/queues/api.ts';
+import { SCHEDULE_API, storeSchedule, wakeAtNextSlot } from '../shared/schedules/api.ts';
+import type { Schedule, ScheduleSummary } from '../shared/schedules/api.ts';
+import { parseOptions, parseSchedule } from '../shared/schedules/write.ts';
+
+/** The ports of the current invocation. */
+export interface App {
+  readonly deps: DispatchDeps;
+  readonly start: Start;
+}
+
+export async function list(
+  app: App,
+  first: Job | JobFilter = {},
+  second: JobFilter = {},
+): Promise<JobList> {
+  const job = '~options' in first ? first : undefined;
+  const filter: JobFilter = job ? { ...second, type: job.type } : first;
+  const { orderingKey, dedupKey, from, until, limit, ...same } = filter;
+  const page = await run(app, JOB_API.listJobs, {
+    ...same,
+    ordering_key: orderingKey,
+    dedup_key: dedupKey,
+    from: from?.toJSON(),
+    until: until?.toJSON(),
+    limit: limit?.toString(),
+  });
+  const jobs = page.jobs.map(toListedJob);
+  return {
+    jobs: job && jobs.length > 0 ? await withPayloads(app, job, jobs) : jobs,
+    nextCursor: page.next_cursor ?? undefined,
+  };
+}
+
+function toListedJob(job: JobSummary): ListedJob {
+  const { id, type, queue, state, priority, tags, last_error: error } = job;
+  return {
+    id,
+    type,
+    queue,
+    state,
+    priority,
+    attempts: job.attempt,
+    error: error ? { code: error.code, message: error.message } : undefined,
+    tags,
+    orderingKey: job.ordering_key ?? undefined,
+    dedupKey: job.dedup_key ?? undefined,
+    createdAt: new Date(job.created_at),
+    runAt: new Date(job.run_at),
+    finishedAt: job.finished_at === null ? undefined : new Date(job.finished_at),
+  };
+}
+
+/** One round trip for the whole page. Retention may have deleted a job meanwhile, and then it is left out. */
+async function withPayloads({ deps }: App, { '~options': options }: Job, jobs: ListedJob[]) {
+  const rows = await deps.sql.query<{ id: string; payload: JsonValue }>(
+    `select id, job -> 'payload' as payload
+     from jsonb_array_elements_text($1::jsonb) id, leasehold.get_job(id::uuid) job where job is not null`,
+    [JSON.stringify(jobs.map(({ id }) => id))],
+  );
+  const payloads = new Map<string, unknown>();
+  for (const row of rows) {
+    const checked = await checkPayload(options.schema, row.payload);
+    payloads.set(row.id, checked.ok ? checked.value : undefined);
+  }
+  return jobs
+    .filter(({ id }) => payloads.has(id))
+    .map((job) => ({ ...job, payload: payloads.get(job.id) }));
+}
+
+type Ids = string | readonly string[];
+
+export async function retry(app: App, ids: Ids, options: RetryOptions = {}): Promise<unknown> {
+  const { reason = 'Retried by the app.', fromStep, perSecond, ...unknown } = options;
+  const input = { ...unknown, reason, from_step: fromStep, per_second: perSecond };
+  return await resolve(ids, (job_ids) =>
+    run(app, DEAD_JOB_API.retryDeadJobs, { ...input, job_ids }),
+  );
+}
+
+export async function discard(app: App, ids: Ids, options: ReasonOption = {}): Promise<unknown> {
+  const { reason = 'Discarded by the app.', ...unknown } = options;
+  return await resolve(ids, (job_ids) =>
+    run(app, DEAD_JOB_API.discardDeadJobs, { ...unknown, reason, job_ids }),
+  );
+}
+
+async function resolve(
+  ids: Ids,
+  send: (ids: readonly string[]) => Promise<{ jobs: readonly { id: string; outcome: string }[] }>,
+): Promise<unknown> {
+  if (typeof ids === 'string')
+    return isUuid(ids) ? (await send([ids])).jobs[0]?.outcome : 'not_dead';
+  return ids.length === 0 ? [] : (await send(ids)).jobs.map(({ id, outcome }) => ({ id, outcome }));
+}
+
+export async function reschedule(
+  app: App,
+  id: string,
+  { delay, runAt, ...same }: RescheduleOptions,
+): Promise<RescheduleOutcome> {
+  if (delay !== undefined && runAt !== undefined)
+    throw new LeaseholdError('invalid_request', 'Give either "delay" or "runAt", not both.');
+  checkStorable({ runAt });
+  if (!isUuid(id)) return 'not_found';
+  const at =
+    delay === undefined ? runAt : new Date(app.deps.clock.now() + delayMilliseconds(delay));
+  try {
+    await run(app, JOB_API.editJob, { ...same, run_at: at?.toISOString() }, { id });
+    return 'rescheduled';
+  } catch (error) {
+    if (hasCode(error, 'not_found')) return 'not_found';
+    if (hasCode(error, 'job_not_pending')) return 'not_pending';
+    throw error;
+  }
+}
+
+export async function setQueuePaused(
+  app: App,
+  paused: boolean,
+  target: string | { readonly queue: string },
+  options: ReasonOption = {},
+): Promise<boolean> {
+  const queue = typeof target === 'string' ? target : target.queue;
+  const operation = paused ? QUEUE_API.pauseQueue : QUEUE_API.resumeQueue;
+  const send = async () => (await run(app, operation, options, { queue })).changed;
+  try {
+    return await send();
+  } catch (error) {
+    const isOurs = app.deps.handlers.jobs.some((job) => job.queue === queue);
+    if (!isOurs || !hasCode(error, 'not_found')) throw error;
+    // The queue of one of the app's jobs is no misspelling. It has only had no job yet.
+    await run(app, QUEUE_API.putQueue, {}, { queue });
+    return await send();
+  }
+}
+
+export async function upsertSchedule(
+  app: App,
+  ...args: Parameters<typeof parseSchedule>
+): Promise<ScheduleStatus> {
+  warnInTransaction(app);
+  const settings = await parseSchedule(...args);
+  const stored = await explainMissingTables(storeSchedule(createCall(app), settings));
+  await app.start(wakeAtNextSlot(stored));
+  return toScheduleStatus(stored);
+}
+
+export async function getSchedule(app: App, name: string): Promise<ScheduleStatus | undefined> {
+  try {
+    return toScheduleStatus(await run(app, SCHEDULE_API.getSchedule, {}, { name }));
+  } catch (error) {
+    if (hasCode(error, 'not_found')) return undefined;
+    throw error;
+  }
+}
+
+export async function listSchedules(app: App, options: PageOptions = {}): Promise<ScheduleList> {
+  const query = { ...options, limit: options.limit?.toString() };
+  const page = await run(app, SCHEDULE_API.listSchedules, query);
+  return {
+    schedules: page.schedules.map(toListedSchedule),
+    nextCursor: page.next_cursor ?? undefined,
+  };
+}
+
+export async function setSchedulePaused(
+  app: App,
+  paused: boolean,
+  name: string,
+): Promise<ScheduleStatus> {
+  const operation = paused ? SCHEDULE_API.pauseSchedule : SCHEDULE_API.resumeSchedule;
+  return toScheduleStatus(await run(app, operation, {}, { name }));
+}
+
+export async function deleteSchedule(app: App, name: string): Promise<boolean> {
+  warnInTransaction(app);
+  try {
+    await run(app, SCHEDULE_API.deleteSchedule, {}, { name });
+    return true;
+  } catch (error) {
+    if (hasCode(error, 'not_found')) return false;
+    throw error;
+  }
+}
+
+function warnInTransaction({ deps }: App): void {
+  if (!isInCallback()) return;
+  deps.log.warn('schedule_outside_transaction', {
+    advice:
+      'This change stays even if the transaction around it rolls back. Use the schedules of the callback: (tx, enqueue, publish, schedules) => …',
+  });
+}
+
+function toScheduleStatus(schedule: Schedule): ScheduleStatus {
+  return { ...toListedSchedule(schedule), payload: schedule.payload ?? undefined };
+}
+
+function toListedSchedule(schedule: ScheduleSummary): ListedSchedule {
+  const { name, type, queue, cron, missed, overlap, paused, next_slot_at: next } = schedule;
+  return {
+    name,
+    type,
+    queue,
+    cron,
+    timeZone: schedule.time_zone,
+    missed,
+    missedLimit: schedule.missed_limit,
+    overlap,
+    paused,
+    nextRunAt: next === null ? undefined : new Date(next),
+    lastJobId: schedule.last_job_id ?? undefined,
+    failure: schedule.failure?.message,
+    fromCode: schedule.from_code,
+  };
+}
+
+/**
+ * Runs one call of the HTTP API without HTTP, and sends its wake-ups.
+ *
+ * @param fields its query or its body
+ * @param params the parts of its path
+ */
+async function run<Op extends Operation & Handled<Call>>(
+  app: App,
+  operation: Op,
+  fields: object,
+  params: object = {},
+): Promise<ResponseBody<Op>> {
+  const schema = operation.query ?? operation.body;
+  const input = defined({
+    ...(schema && (parseOptions(schema, fields) as object)),
+    ...parseOptions(z.object(operation.params ?? {}), params),
+  });
+  const reply = Promise.resolve(operation.handle(input as never, createCall(app)));
+  const { body, changed } = (await explainMissingTables(reply)) as Reply<Op>;
+  if (!operation.route.startsWith('GET')) await app.start(changed ?? {});
+  return body;
+}
+
+type Reply<Op extends Operation> = { readonly body: ResponseBody<Op>; readonly changed?: Changed };
+
+/** The app may do everything. Only calls that wait use `request` and `waits`, and this file runs none of them. */
+function createCall({ deps }: App): Call {
+  const call: Omit<Call, 'request' | 'waits'> = {
+    ...deps,
+    ...APP,
+    scopes: new Set(SCOPES),
+    onlyQueues: undefined,
+    expiresAtMs: undefined,
+    startedAt: deps.clock.now(),
+  };
+  return call as Call;
+}
+
+function hasCode(error: unknown, code: ErrorCode): boolean {
+  return error instanceof LeaseholdError && error.code === code;
+}

@@ -1,0 +1,170 @@
+/** The types of `jobs.list`, `jobs.retry`, `jobs.schedules` and the other calls that do in code what the board can. */
+import type { Duration } from '../lib/time.ts';
+import type { ScheduleTimes, Upsert } from '../schedules/write.ts';
+import type { Job } from './define-job.ts';
+import type { Priority } from './options.ts';
+import type { JobState } from './schemas.ts';
+import type { ScheduleQuery } from './transaction.ts';
+
+/** Which page of a list to read. */
+export interface PageOptions {
+  /** The most items of one page, 1 to 200. Default: 50. */
+  readonly limit?: number;
+  /** The `nextCursor` of the page before. Default: the first page. */
+  readonly cursor?: string | undefined;
+}
+
+/** Which jobs to list. A job must match every field. */
+export interface JobFilter extends PageOptions {
+  /** The name of a queue. */
+  readonly queue?: string;
+  /** The type of a job. If you pass the definition instead, you also get the payloads. */
+  readonly type?: string;
+  /** `'pending'`, `'running'`, `'succeeded'`, `'dead'`, `'escalated'` or `'cancelled'`. */
+  readonly state?: JobState;
+  /** One of the job's `tags`. */
+  readonly tag?: string;
+  /** The job's `orderingKey`. */
+  readonly orderingKey?: string;
+  /** The job's `dedupKey`. */
+  readonly dedupKey?: string;
+  /** As the search of the board: up to five words, such as `'customerId:cus_4711'`. */
+  readonly search?: string;
+  /** Pending jobs whose time has come (`'now'`), or has not (`'later'`). */
+  readonly due?: 'now' | 'later';
+  /** Jobs that were added at this time or later. */
+  readonly from?: Date;
+  /** Jobs that were added before this time. */
+  readonly until?: Date;
+}
+
+/** A job in a list. `jobs.get` also has its result. */
+export interface ListedJob<Type extends string = string> {
+  readonly id: string;
+  readonly type: Type;
+  readonly queue: string;
+  readonly state: JobState;
+  readonly priority: Priority;
+  /** How often it was tried, with the running attempt. */
+  readonly attempts: number;
+  /** The newest error, with the first 200 characters of its message. Undefined after a success. */
+  readonly error: { readonly code: string; readonly message: string } | undefined;
+  readonly tags: readonly string[];
+  readonly orderingKey: string | undefined;
+  readonly dedupKey: string | undefined;
+  readonly createdAt: Date;
+  /** When it starts, at the earliest. */
+  readonly runAt: Date;
+  /** When it succeeded or was cancelled. */
+  readonly finishedAt: Date | undefined;
+}
+
+export interface JobList<Item = ListedJob> {
+  readonly jobs: readonly Item[];
+  /** Undefined: this is the last page. A page can be short or empty although more follow. */
+  readonly nextCursor: string | undefined;
+}
+
+/** A job in the list of one definition. */
+export type ListedWithPayload<J extends Job> = ListedJob<J['type']> & {
+  /** What the handler gets. Undefined: the stored payload does not fit the schema. */
+  readonly payload: PayloadOutput<J> | undefined;
+};
+
+type PayloadOutput<J extends Job> =
+  NonNullable<J['~options']['run']> extends (job: infer Handled, context: never) => unknown
+    ? Handled[keyof Handled & 'payload']
+    : never;
+
+export interface ListJobs {
+  (filter?: JobFilter): Promise<JobList>;
+  <J extends Job>(job: J, filter?: Omit<JobFilter, 'type'>): Promise<JobList<ListedWithPayload<J>>>;
+}
+
+export interface ReasonOption {
+  /** Why you do it, for the history. Up to 1,000 characters. */
+  readonly reason?: string;
+}
+
+export interface RetryOptions extends ReasonOption {
+  /** Forgets this step and all later ones, so that they run again. Default: finished steps stay. */
+  readonly fromStep?: string;
+  /** How many of the jobs become due per second. Default: all at once. */
+  readonly perSecond?: number;
+}
+
+/** `dedup_key_taken`: another job with its `dedupKey` waits or runs. `not_dead`: no dead job has this id. */
+export type RetryOutcome = 'retried' | 'dedup_key_taken' | 'no_such_step' | 'not_dead';
+export type DiscardOutcome = 'discarded' | 'not_dead';
+
+/** Takes one id, or up to 1,000. A list gets one outcome for each id. */
+export interface ResolveJobs<Options, Outcome> {
+  (id: string, options?: Options): Promise<Outcome>;
+  (
+    ids: readonly string[],
+    options?: Options,
+  ): Promise<{ readonly id: string; readonly outcome: Outcome }[]>;
+}
+
+/** Give at least one field, and not both `delay` and `runAt`. */
+export interface RescheduleOptions {
+  /** Start after this time, counted from now. */
+  readonly delay?: Duration;
+  /** Start at this time. A time in the past means now. */
+  readonly runAt?: Date;
+  readonly priority?: Priority;
+}
+
+/** `not_pending`: the job runs or has ended. */
+export type RescheduleOutcome = 'rescheduled' | 'not_pending' | 'not_found';
+
+/** A schedule in a list. */
+export interface ListedSchedule extends Required<ScheduleTimes> {
+  readonly name: string;
+  readonly type: string;
+  readonly queue: string;
+  readonly paused: boolean;
+  /** When it adds its next job. Undefined while it is paused. */
+  readonly nextRunAt: Date | undefined;
+  readonly lastJobId: string | undefined;
+  /** Why it could not add its last job. */
+  readonly failure: string | undefined;
+  /** Whether the `cron` of a definition has created it. */
+  readonly fromCode: boolean;
+}
+
+export interface ScheduleStatus<Payload = unknown> extends ListedSchedule {
+  readonly payload: Payload;
+}
+
+export interface ScheduleList {
+  readonly schedules: readonly ListedSchedule[];
+  /** Undefined: this is the last page. */
+  readonly nextCursor: string | undefined;
+}
+
+/** Schedules that the app creates while it runs. No deployment removes them. */
+export interface Schedules {
+  /**
+   * Creates the schedule with this name, or replaces it: options that you leave out get their default. A paused one stays paused.
+   * It is safe to repeat, and loses no time that is due if `cron` and `timeZone` stay the same.
+   *
+   * @throws {LeaseholdError} `invalid_request` naming the option, or the field of the payload
+   * @example await jobs.schedules.upsert(`sync:${id}`, syncCustomer, { cron: '0 6 * * *', timeZone, payload: { id } });
+   */
+  readonly upsert: Upsert<Promise<ScheduleStatus>>;
+  /** Reads a schedule with its payload. Undefined: there is none with this name. */
+  get(name: string): Promise<ScheduleStatus | undefined>;
+  /** Lists all schedules in pages, sorted by name, without payloads. */
+  list(options?: PageOptions): Promise<ScheduleList>;
+  /** The schedule adds no jobs until you resume it. Times during the pause are skipped. An unknown name throws `not_found`. */
+  pause(name: string): Promise<ScheduleStatus>;
+  /** Ends the pause. An unknown name throws `not_found`. */
+  resume(name: string): Promise<ScheduleStatus>;
+  /** Deletes a schedule. Jobs that it has added stay. False: there was none with this name. */
+  readonly delete: (name: string) => Promise<boolean>;
+  /** `upsert` as a query for `transactionList`. Alone, it does nothing. */
+  readonly upsertQuery: Upsert<ScheduleQuery>;
+  /** `delete` as a query for `transactionList`. Alone, it does nothing. */
+  deleteQuery(name: string): ScheduleQuery;
+}

@@ -1,0 +1,90 @@
+/** What a caller may say about a schedule. The HTTP API and `jobs.schedules` check it with the same schema. */
+import * as z from 'zod';
+
+import { integer, jsonWithin, named, oneOf, queueName, typeName } from '../api/fields.ts';
+import { jobOptions } from '../jobs/schemas.ts';
+import { MAX_MISSED_SLOTS, MAX_PAYLOAD_BYTES } from '../lib/limits.ts';
+import { stating } from '../lib/parse.ts';
+import {
+  CRON_RULE,
+  cronProblem,
+  MISSED_POLICIES,
+  OVERLAP_POLICIES,
+  ZONE_RULE,
+  zoneProblem,
+} from './slots.ts';
+
+const DEFAULT_MISSED_LIMIT = 10;
+
+const { priority, ...otherOptions } = jobOptions;
+
+/** The whole schedule. Fields that are left out get their default. */
+export const scheduleRequest = named(
+  'ScheduleRequest',
+  z.strictObject(
+    {
+      cron: checkedText(CRON_RULE, cronProblem),
+      time_zone: checkedText(ZONE_RULE, zoneProblem),
+      queue: queueName.optional(),
+      type: typeName,
+      payload: jsonWithin(MAX_PAYLOAD_BYTES),
+      priority: priority.default('normal'),
+      ...nullByDefault(otherOptions),
+      missed: oneOf(MISSED_POLICIES).default('latest'),
+      missed_limit: integer(1, MAX_MISSED_SLOTS).default(DEFAULT_MISSED_LIMIT),
+      overlap: oneOf(OVERLAP_POLICIES).default('allow'),
+    },
+    stating('must be an object with "cron", "time_zone", "type" and "payload"'),
+  ),
+);
+
+/** The fields to change. Null restores the default. */
+export const editScheduleRequest = named(
+  'EditScheduleRequest',
+  z
+    .strictObject(editable(scheduleRequest.shape), stating('must be an object of fields to change'))
+    .refine((edit) => Object.keys(edit).length > 0, { message: 'must name a field to change' })
+    .meta({ minProperties: 1 }),
+);
+
+function checkedText(rule: string, findProblem: (value: string) => string | undefined) {
+  return z
+    .string(stating(rule))
+    .check((context) => {
+      const message = findProblem(context.value);
+      if (message !== undefined) {
+        context.issues.push({ code: 'custom', message, input: context.value });
+      }
+    })
+    .meta({ description: rule });
+}
+
+type Shape = Readonly<Record<string, z.ZodType>>;
+
+type NullByDefault<Options extends Shape> = {
+  [Name in keyof Options]: z.ZodDefault<z.ZodNullable<Options[Name]>>;
+};
+
+type Editable<Fields extends Shape> = {
+  [Name in keyof Fields]: Fields[Name] extends z.ZodDefault<infer Inner>
+    ? z.ZodOptional<z.ZodNullable<Inner>>
+    : z.ZodOptional<Fields[Name]>;
+};
+
+/** Makes each option nullable. Null, the default, means the default of a new job. */
+function nullByDefault<Options extends Shape>(options: Options): NullByDefault<Options> {
+  const entries = Object.entries(options).map(([name, option]) => [
+    name,
+    option.nullable().default(null),
+  ]);
+  return Object.fromEntries(entries) as NullByDefault<Options>;
+}
+
+/** Makes each field optional. Fields with a default also accept null, which restores it. */
+function editable<Fields extends Shape>(fields: Fields): Editable<Fields> {
+  const entries = Object.entries(fields).map(([name, field]) => [
+    name,
+    (field instanceof z.ZodDefault ? (field.unwrap() as z.ZodType).nullable() : field).optional(),
+  ]);
+  return Object.fromEntries(entries) as Editable<Fields>;
+}
