@@ -28,8 +28,6 @@ import {
   toEnqueued,
 } from '../shared/jobs/enqueue.ts';
 import type { Enqueue, Enqueued, JobRequest } from '../shared/jobs/enqueue.ts';
-import { toJobStatus } from '../shared/jobs/job-status.ts';
-import type { CancelOutcome, JobStatus } from '../shared/jobs/job-status.ts';
 import type {
   DiscardOutcome,
   ListJobs,
@@ -41,7 +39,14 @@ import type {
   RetryOutcome,
   Schedules,
 } from '../shared/jobs/manage.ts';
+import type {
+  CancelOutcome,
+  JobResult,
+  JobStatus,
+  ResultOptions,
+} from '../shared/jobs/job-status.ts';
 import { checkStorable, toStorableResult } from '../shared/jobs/payload.ts';
+import { reportUnlisted } from '../shared/jobs/registry.ts';
 import type { Job as JobDocument } from '../shared/jobs/schemas.ts';
 import {
   APP,
@@ -81,7 +86,9 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
    */
   readonly enqueue: Enqueue;
   /** Adds up to 1,000 jobs in one round trip: all of them or none. The result has the same order. */
-  enqueueAll(jobs: readonly JobRequest[]): Promise<Enqueued[]>;
+  enqueueAll<const Requests extends readonly JobRequest[]>(
+    jobs: Requests,
+  ): Promise<ListResults<Requests>>;
   /**
    * Runs your transaction. Jobs that you add with `enqueue` exist only if it commits, and start by themselves. The same holds
    * for events that you `publish` (docs/guides/send-events.md).
@@ -108,8 +115,20 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
   ): Promise<ListResults<Queries>>;
   /** An event with its data, for `transactionList`. */
   event(event: NewEvent): EventRequest;
-  /** Reads a job with its state, attempts and result. Undefined: there is no such job. */
-  get(id: string): Promise<JobStatus | undefined>;
+  /** Reads a job with its state, attempts, progress and result. Undefined: there is no such job. */
+  get<J = unknown>(job: Enqueued<J> | string): Promise<JobStatus<JobResult<J>> | undefined>;
+  get<J extends Job>(definition: J, id: string): Promise<JobStatus<JobResult<J>> | undefined>;
+  /**
+   * Waits for a job, and returns what its `run` has returned (docs/guides/wait-for-a-result.md).
+   *
+   * @param job what `enqueue` has returned, or an id. With a definition before it, an id has a typed result too
+   * @throws {JobFailedError} if the job is dead, was cancelled, has expired or needs a person
+   * @throws {ResultTimeoutError} when `timeout` is over. The job goes on
+   * @throws {LeaseholdError} `not_found` if there is no such job
+   * @example const { url } = await jobs.result(await jobs.enqueue(buildReport, { month }), { timeout: '20 s' });
+   */
+  result<J = unknown>(job: Enqueued<J> | string, options?: ResultOptions): Promise<JobResult<J>>;
+  result<J extends Job>(definition: J, id: string, options?: ResultOptions): Promise<JobResult<J>>;
   /** Cancels a job. A running one is asked to stop. */
   cancel(id: string, options?: { readonly reason?: string }): Promise<CancelOutcome>;
   /**
@@ -169,6 +188,8 @@ interface JobsPorts {
   flush?(): Promise<void>;
 }
 
+const loadResult = () => import('../shared/jobs/result.ts');
+
 /** Creates what `leasehold()` returns on every platform. */
 export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<List> {
   let hasWarned = false;
@@ -193,9 +214,11 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
     await createStart(ports, deps)({ added });
     return added.map(toEnqueued);
   };
+  const read = async (job_id: string): Promise<JobDocument | null> =>
+    await callValue<'get_job', JobDocument | null>((await ports.deps()).sql, 'get_job', { job_id });
   return {
     ...createManagement(ports),
-    enqueueAll,
+    enqueueAll: enqueueAll as Jobs['enqueueAll'],
     enqueue: async (job, ...args) => {
       const deps = await depsToEnqueue();
       const newJob = await createNewJob(job, args);
@@ -208,17 +231,9 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
     transactionList: async (sql, queries) =>
       await runTransactionList(sql, queries, createStart(ports, await ports.deps())),
     event: (event) => ({ '~event': event }),
-    get: async (id) => {
-      if (!isUuid(id)) return undefined;
-      const job = await callValue<'get_job', JobDocument | null>(
-        (await ports.deps()).sql,
-        'get_job',
-        {
-          job_id: id,
-        },
-      );
-      return job === null ? undefined : toJobStatus(job);
-    },
+    get: async (...args: unknown[]) => (await (await loadResult()).getStatus(read, args)) as never,
+    result: async (...args: unknown[]) =>
+      (await (await loadResult()).waitForResult(await ports.deps(), read, args)) as never,
     cancel: async (id, { reason } = {}) => {
       if (!isUuid(id)) return 'not_found';
       const deps = await ports.deps();
@@ -297,6 +312,7 @@ function createManagement(ports: JobsPorts) {
 function createStart({ flush }: Pick<JobsPorts, 'flush'>, deps: DispatchDeps): Start {
   return async (changed) => {
     try {
+      reportUnlisted(deps, changed.added ?? []);
       deps.feed.changed();
       afterCommit(deps, changed);
       await flush?.();
@@ -355,15 +371,21 @@ export function extendContext(app: App): NonNullable<Hooks['extendContext']> {
       }),
     finish: async (db, run) => {
       const start = createStart(app, await app.deps());
+      let value: unknown;
       await once(() =>
-        runTransaction(db, run, start, (tx, result) => completeIn(tx, context.lease, result)),
+        runTransaction(db, run, start, (tx, result) => {
+          value = result;
+          return completeIn(tx, context.lease, result);
+        }),
       );
+      return value as never;
     },
     finishList: async (sql, queries, result) => {
       const start = createStart(app, await app.deps());
       await once(() =>
         runTransactionList(sql, queries, start, completeStatement(context.lease, result)),
       );
+      return result as never;
     },
   });
 }

@@ -5,7 +5,6 @@ export type { Enqueue, Enqueued, JobRequest } from '../../shared/jobs/enqueue.ts
 export type { BatchContext, BatchJob, HandlerJob } from '../../shared/jobs/context.ts';
 export type { Env, JobContext } from '../../shared/jobs/context.ts';
 export type { EnqueueOptions } from '../../shared/jobs/options.ts';
-export type { JobResult, JobStatus } from '../../shared/jobs/job-status.ts';
 export type {
   JobFilter,
   ListedJob,
@@ -13,6 +12,8 @@ export type {
   ScheduleStatus,
 } from '../../shared/jobs/manage.ts';
 export type { ScheduleOptions, ScheduleWriter } from '../../shared/schedules/write.ts';
+export type { JobResult, JobStatus, ResultOptions } from '../../shared/jobs/job-status.ts';
+export { JobFailedError, ResultTimeoutError } from '../../shared/jobs/result-errors.ts';
 export type { OnError } from '../../shared/jobs/context.ts';
 export { unchecked } from '../../shared/lib/standard-schema.ts';
 export type { StandardSchema } from '../../shared/lib/standard-schema.ts';

@@ -1,6 +1,6 @@
 import type { Job } from '../../shared/jobs/define-job.ts';
 import { createNewJob } from '../../shared/jobs/enqueue.ts';
-import type { JobInput } from '../../shared/jobs/enqueue.ts';
+import type { JobInput, Returned } from '../../shared/jobs/enqueue.ts';
 import { AskPerson } from '../../shared/jobs/errors.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
 import { isKind } from '../../shared/lib/errors.ts';
@@ -21,7 +21,7 @@ export type RehearseOptions = TestContext & {
 };
 
 /** The end that all runs have reached. */
-export interface Rehearsed extends Ran {
+export interface Rehearsed<Result = unknown> extends Ran<Result> {
   /** The names of the steps, in the order in which they ended. A round of a loop is `<loop>/<round>`. */
   readonly steps: readonly string[];
 }
@@ -39,7 +39,7 @@ export interface Rehearsed extends Ran {
 export async function rehearse<J extends Job>(
   job: J,
   ...[payload, options = {}]: ContextArgs<JobInput<J>, RehearseOptions>
-): Promise<Rehearsed> {
+): Promise<Rehearsed<Returned<J>>> {
   const stage: Stage = { job, options, added: await createNewJob(job, [payload]) };
   const whole = await perform(stage);
   // Let the clock move, so that a step that returns the time differs.
@@ -66,7 +66,7 @@ export async function rehearse<J extends Job>(
     });
     compare(which, whole, resumed);
   }
-  return { result: whole.result, enqueued: whole.enqueued, steps };
+  return { result: whole.result as Returned<J>, enqueued: whole.enqueued, steps };
 }
 
 interface Stage {

@@ -8,7 +8,7 @@ import { checkOpen, createOpener, sendList } from '../../shared/database/transac
 import type { AttemptContext, Env, JobContext } from '../../shared/jobs/context.ts';
 import type { Job } from '../../shared/jobs/define-job.ts';
 import { createNewJob } from '../../shared/jobs/enqueue.ts';
-import type { Enqueue, JobInput } from '../../shared/jobs/enqueue.ts';
+import type { Enqueue, JobInput, Returned } from '../../shared/jobs/enqueue.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
 import { checkPayload } from '../../shared/jobs/payload.ts';
@@ -56,9 +56,9 @@ interface Replies {
 }
 
 /** What happened in a test. */
-export interface Ran {
+export interface Ran<Result = unknown> {
   /** What `run` returned. */
-  readonly result: unknown;
+  readonly result: Result;
   /** The jobs that it added or spawned. They did not run. */
   readonly enqueued: readonly AddedJob[];
 }
@@ -80,10 +80,10 @@ export interface RanBatch extends Pick<Ran, 'enqueued'> {
 export async function runOnce<J extends Job>(
   job: J,
   ...[payload, context = {}]: ContextArgs<JobInput<J>>
-): Promise<Ran> {
+): Promise<Ran<Returned<J>>> {
   const enqueued: AddedJob[] = [];
   const result = await runInTest(job, await createNewJob(job, [payload]), context, { enqueued });
-  return { result, enqueued };
+  return { result: result as Returned<J>, enqueued };
 }
 
 /**
@@ -194,7 +194,7 @@ export async function runInTest(
     }
   });
   for (const restore of restores.toReversed()) restore();
-  if (ending.kind === 'returned') return ending.value ?? finished;
+  if (ending.kind === 'returned') return ending.value === undefined ? finished : ending.value;
   if (gate.isInterrupted) stop.abort(new JobStopped('interrupted'));
   if (errors.length > 0) throw errors[0];
   overrides.signal?.throwIfAborted();
@@ -303,10 +303,15 @@ function extendInTest(
     transaction: (name, db, run, options) => context.step(name, () => commit(db, run), options),
     transactionList: (name, sql, queries) =>
       context.step(name, async () => void (await sendList(sql, queries))),
-    finish: async (db, run) => onFinish(await commit(db, run)),
+    finish: async (db, run) => {
+      const result = await commit(db, run);
+      onFinish(result);
+      return result;
+    },
     finishList: async (sql, queries, result) => {
       await sendList(sql, queries);
       onFinish(result);
+      return result as never;
     },
     ...overrides,
   });

@@ -1,11 +1,11 @@
 import type { Job } from '../jobs/define-job.ts';
 import type { Enqueued, JobInput, PayloadArgs } from '../jobs/enqueue.ts';
-import { toJobStatus } from '../jobs/job-status.ts';
-import type { CancelOutcome, JobStatus } from '../jobs/job-status.ts';
+import type { CancelOutcome, JobResult, JobStatus, ResultOptions } from '../jobs/job-status.ts';
 import { toJobFields } from '../jobs/options.ts';
 import type { EnqueueOptions } from '../jobs/options.ts';
+import type { ReadJob } from '../jobs/result.ts';
 import type { JsonValue } from '../lib/json.ts';
-import { toSeconds } from '../lib/time.ts';
+import { MAX_WAIT_SECONDS } from '../lib/limits.ts';
 import type { Duration } from '../lib/time.ts';
 import { queueAttributes } from '../lib/tracing.ts';
 import type { TraceContext } from '../lib/tracing.ts';
@@ -34,7 +34,7 @@ export interface Client<App = AnyApp> extends Connected {
   enqueue<Type extends JobType<App>>(
     type: Type,
     ...args: EnqueueArgs<App, Type>
-  ): Promise<Enqueued>;
+  ): Promise<Enqueued<Named<AppJob<App>, Type>>>;
   /**
    * Adds up to 1,000 jobs in one request: all of them or none. The result has the same order.
    *
@@ -42,11 +42,32 @@ export interface Client<App = AnyApp> extends Connected {
    */
   enqueueAll(jobs: readonly ClientJobRequest<App>[]): Promise<Enqueued[]>;
   /**
-   * Reads a job with its state, attempts and result. Undefined: there is no such job.
+   * Reads a job with its state, attempts, progress and result. Undefined: there is no such job.
    *
    * @param options.wait waits for the job to end, but at most this long, up to `'20 s'`
    */
-  get(id: string, options?: { readonly wait?: Duration }): Promise<JobStatus | undefined>;
+  get<J = unknown>(
+    job: Enqueued<J> | string,
+    options?: { readonly wait?: Duration },
+  ): Promise<JobStatus<JobResult<J>> | undefined>;
+  get<Type extends JobType<App>>(
+    type: Type,
+    id: string,
+    options?: { readonly wait?: Duration },
+  ): Promise<JobStatus<JobResult<Named<AppJob<App>, Type>>> | undefined>;
+  /**
+   * Waits for a job, and returns what its `run` has returned. The token needs the scope `read`.
+   *
+   * @param job what `enqueue` has returned, or an id. With a type before it, an id has a typed result too
+   * @throws {JobFailedError | ResultTimeoutError | LeaseholdError} as `jobs.result` does. Import them from `leasehold`
+   * @example const { url } = await client.result(await client.enqueue('report.build', { month }), { timeout: '20 s' });
+   */
+  result<J = unknown>(job: Enqueued<J> | string, options?: ResultOptions): Promise<JobResult<J>>;
+  result<Type extends JobType<App>>(
+    type: Type,
+    id: string,
+    options?: ResultOptions,
+  ): Promise<JobResult<Named<AppJob<App>, Type>>>;
   /** Cancels a job. A running one is asked to stop. With `children`, the same happens to its open children. */
   cancel(
     id: string,
@@ -84,6 +105,10 @@ export interface Client<App = AnyApp> extends Connected {
 export function createClient<App = AnyApp>(options: ClientOptions): Client<App> {
   const connection = connect(options);
   const { send } = connection;
+  const read: ReadJob = async (id, waitMs, signal) => {
+    const wait = Math.min(MAX_WAIT_SECONDS, Math.floor(waitMs / 1000)) || undefined;
+    return (await orOn('not_found', undefined, send('getJob', { id, wait }, { signal })))?.value;
+  };
   return {
     enqueue: async (type, ...[payload, jobOptions]) => {
       const request: Request = { ...jobOptions, type, payload };
@@ -103,11 +128,9 @@ export function createClient<App = AnyApp>(options: ClientOptions): Client<App> 
       });
       return added.map((job, at) => toEnqueued(job, requests[at]?.id));
     },
-    get: async (id, { wait } = {}) => {
-      const call = send('getJob', { id, wait: toSeconds(wait) });
-      const found = await orOn('not_found', undefined, call);
-      return found && toJobStatus(found.value);
-    },
+    get: async (...args: unknown[]) => (await (await loadResult()).getStatus(read, args)) as never,
+    result: async (...args: unknown[]) =>
+      (await (await loadResult()).waitForResult(connection, read, args)) as never,
     cancel: async (id, { reason, children } = {}) => {
       const known = orOn(
         'job_ended',
@@ -131,6 +154,8 @@ export function createClient<App = AnyApp>(options: ClientOptions): Client<App> 
     '~connection': connection,
   };
 }
+
+const loadResult = () => import('../jobs/result.ts');
 
 /** One request cancels up to 1,000 children. */
 async function cancelAll(
@@ -163,10 +188,10 @@ function toRequest(
 }
 
 /** Only this call knows an id that it created. If the job exists, an earlier attempt has created it, and its response was lost. */
-function toEnqueued(
+function toEnqueued<J>(
   { id, outcome, run_at: runAt }: AddedJob,
   usersId: string | undefined,
-): Enqueued {
+): Enqueued<J> {
   const isOurs = outcome === 'exists' && usersId === undefined;
   return { id, outcome: isOurs ? 'created' : outcome, runAt: new Date(runAt) };
 }

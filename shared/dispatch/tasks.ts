@@ -2,6 +2,7 @@
 import type { Completed } from '../../shared/worker/store.ts';
 import { callSql, callValue, queryClaim } from '../database/call-sql.ts';
 import { ensureSchema, reportMismatch } from '../database/schema.ts';
+import { reportUnlisted } from '../jobs/registry.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { errorFields } from '../lib/errors.ts';
 import { MAX_WAKE_QUEUES, PUBLISH_ATTEMPTS, RELAY_LEASE_SECONDS } from '../lib/limits.ts';
@@ -244,6 +245,7 @@ function createStore(deps: DispatchDeps, owner: string, options: SqlWorkerOption
         const rows: Promise<StepWritten[]> = callSql(sql, write.routine, args);
         const [written = LEASE_LOST] = await rows.finally(changed);
         if (write.routine === 'spawn') {
+          reportUnlisted(deps, write.jobs);
           const queues = [...new Set(write.jobs.map(({ queue }) => queue))].slice(
             0,
             MAX_WAKE_QUEUES,

@@ -104,19 +104,23 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
   transactionList(name: string, sql: NeonHttp, queries: readonly unknown[]): Promise<void>;
   /**
    * Saves your changes and the end of the job together, so no change is ever saved twice. Do it last: afterwards the job is done,
-   * and its result is what your callback returned. If the job belongs to another worker by now, your changes are rolled back.
+   * and its result is what your callback returned. Return that from `run`, so that the result has its type. If the job belongs to another worker by now, your changes are rolled back.
    *
    * @param db a `pg` Pool, or the client of postgres, Drizzle, Kysely or Prisma
-   * @example await finish(db, async (tx) => await tx.insert(receipts).values({ orderId }));
+   * @example return await finish(db, async (tx) => await tx.insert(receipts).values({ orderId }).returning());
    */
-  finish<Db>(db: Db & Transactional<Db>, run: InTransaction<Db, unknown>): Promise<void>;
+  finish<Db, Result>(db: Db & Transactional<Db>, run: InTransaction<Db, Result>): Promise<Result>;
   /**
    * The same for Neon over HTTP.
    *
    * @param result the result of the job
    * @example await finishList(sql, [sql`insert into receipts (order_id) values (${orderId})`]);
    */
-  finishList(sql: NeonHttp, queries: readonly unknown[], result?: unknown): Promise<void>;
+  finishList<Result = void>(
+    sql: NeonHttp,
+    queries: readonly unknown[],
+    result?: Result,
+  ): Promise<Result>;
 }
 
 /** One job, as `runBatch` gets it. Its first outcome counts, and is saved at once. */

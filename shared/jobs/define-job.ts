@@ -69,7 +69,7 @@ export interface Job<Type extends string = string, Input = any, Output = any, Ha
   readonly type: Type;
   readonly queue: string;
   /** This job with a payload, for `enqueueAll`, `transactionList` and `spawn`. */
-  job(...args: PayloadArgs<Input>): JobRequest;
+  job(...args: PayloadArgs<Input>): JobRequest<Job<Type, Input, Output, Handler>>;
   /** The same job with the code that runs it. */
   implement<Own extends Run<Output> = Run<Output>>(
     run: Own | { readonly runBatch: RunBatch<Output> },

@@ -36,6 +36,13 @@ export type PayloadArgs<Input> = [Input] extends [undefined]
 
 export type JobInput<J> = J extends { readonly '~input'?: infer Input } ? Input : never;
 
+/** What the `run` of a job returns, before it is stored. */
+export type Returned<J> = J extends { readonly '~run'?: (...args: never) => infer Value }
+  ? unknown extends Awaited<Value>
+    ? unknown
+    : Awaited<Value>
+  : unknown;
+
 /** Adds one job. The payload's type follows from the job alone, so the compiler points at the wrong field. */
 export type Enqueue = <J extends AnyJob>(
   job: J,
@@ -43,7 +50,9 @@ export type Enqueue = <J extends AnyJob>(
 ) => Promise<Enqueued<J>>;
 
 /** A job with its payload, ready to be added. */
-export interface JobRequest {
+export interface JobRequest<J = unknown> {
+  /** @internal Only a type, for `jobs.result`. */
+  readonly '~job'?: J;
   /** @internal Checks the payload. */
   readonly '~newJob': () => Promise<NewJob>;
 }

@@ -1,19 +1,26 @@
+import type { Duration } from '../lib/time.ts';
 import type { Stored } from '../steps/steps.ts';
+import type { Returned } from './enqueue.ts';
 import type { Job, JobState } from './schemas.ts';
 
 /**
- * The result of a job as it is stored: what its `run` returns. It is `unknown` for a job without `run`.
+ * The result of a job as it is stored: what its `run` returns, with undefined for null. It is `unknown` for a job without `run`.
  *
  * @example type Report = JobResult<typeof buildReport>;
  */
-export type JobResult<J> = J extends { readonly '~run'?: (...args: never) => infer Returned }
-  ? unknown extends Awaited<Returned>
-    ? unknown
-    : Stored<Awaited<Returned>>
-  : unknown;
+export type JobResult<J> = NullAsUndefined<Stored<Returned<J>>>;
+
+type NullAsUndefined<Value> = Value extends null ? undefined : Value;
+
+export interface ResultOptions {
+  /** How long to wait, up to 1 day. Keep it below the time limit of your function. Default: 30 s. */
+  readonly timeout?: Duration;
+  /** Stops the waiting, but not the job. */
+  readonly signal?: AbortSignal | undefined;
+}
 
 /** What has become of a job. `GET /v1/jobs/{id}` of the HTTP API tells more, such as every attempt. */
-export interface JobStatus {
+export interface JobStatus<Result = unknown> {
   readonly id: string;
   readonly type: string;
   readonly queue: string;
@@ -22,7 +29,9 @@ export interface JobStatus {
   /** How often it was tried, with the running attempt. */
   readonly attempts: number;
   /** What `run` returned, as JSON. Undefined until the job has succeeded. */
-  readonly result: unknown;
+  readonly result: Result | undefined;
+  /** The last value of `ctx.progress` that a heartbeat has saved. Undefined unless the job is running. */
+  readonly progress: string | undefined;
   /** Why the last attempt failed, or what it asked a person. Undefined after a success. */
   readonly error: { readonly code: string; readonly message: string } | undefined;
   readonly createdAt: Date;
@@ -51,6 +60,7 @@ export function toJobStatus(job: Job): JobStatus {
     state,
     attempts: job.attempt,
     result: job.result ?? undefined,
+    progress: job.lease?.progress ?? undefined,
     error: error ? { code: error.code, message: error.message } : undefined,
     createdAt: new Date(job.created_at),
     runAt: new Date(job.run_at),

@@ -10,6 +10,7 @@ import {
   MIN_LEASE_SECONDS,
 } from '../lib/limits.ts';
 import { isValidName, QUEUE_NAME_RULE, TYPE_NAME_RULE } from '../lib/names.ts';
+import type { Logger } from '../lib/ports.ts';
 import { toSeconds } from '../lib/time.ts';
 import type { Hooks } from './context.ts';
 import { defineJob } from './define-job.ts';
@@ -95,6 +96,29 @@ export function createRegistry(
     definition: (type) => allByType.get(type),
     jobs,
   };
+}
+
+const REPORTED_TYPES = new WeakMap<JobRegistry, Set<string>>();
+
+/**
+ * Warns of added jobs that the app does not list, once per type and process. It does not throw: the job is stored, and runs as
+ * soon as a deployment lists it.
+ */
+export function reportUnlisted(
+  { handlers, log }: { readonly handlers: JobRegistry; readonly log: Logger },
+  added: readonly { readonly type: string }[],
+): void {
+  for (const { type } of added) {
+    if (handlers.definition(type) !== undefined) continue;
+    const reported = REPORTED_TYPES.get(handlers) ?? new Set();
+    if (reported.has(type)) continue;
+    REPORTED_TYPES.set(handlers, reported.add(type));
+    log.warn('job_not_listed', {
+      type,
+      advice:
+        'This app will not run the job. Add it to leasehold({ jobs }). If another service runs it, list a definition without "run".',
+    });
+  }
 }
 
 /** An app may have several copies of the package. @throws {LeaseholdError} `config_invalid` if they don't understand each other */

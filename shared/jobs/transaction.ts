@@ -188,8 +188,8 @@ export const deleteQuery = (name: string): ScheduleQuery => ({
 
 /** The results of a list of queries, in its order. */
 export type ListResults<Queries extends readonly unknown[]> = {
-  -readonly [Index in keyof Queries]: Queries[Index] extends JobRequest
-    ? Enqueued
+  -readonly [Index in keyof Queries]: Queries[Index] extends JobRequest<infer J>
+    ? Enqueued<J>
     : Queries[Index] extends EventRequest
       ? AppendedEvent
       : Queries[Index] extends ScheduleQuery

@@ -85,6 +85,8 @@ export interface PollOptions {
   readonly deadlineMs: number;
   /** Stops the checks, for example because the caller has disconnected. */
   readonly signal?: AbortSignal;
+  readonly firstPauseMs?: number;
+  readonly maxPauseMs?: number;
 }
 
 /**
@@ -96,10 +98,10 @@ export interface PollOptions {
  */
 export async function pollUntil<Value>(
   { clock, timer }: { readonly clock: Clock; readonly timer: Timer },
-  { deadlineMs, signal }: PollOptions,
+  { deadlineMs, signal, firstPauseMs = FIRST_POLL_MS, maxPauseMs = MAX_POLL_MS }: PollOptions,
   poll: () => Promise<Value | undefined>,
 ): Promise<Value | undefined> {
-  for (let pauseMs = FIRST_POLL_MS; ; pauseMs = Math.min(MAX_POLL_MS, pauseMs * POLL_GROWTH)) {
+  for (let pauseMs = firstPauseMs; ; pauseMs = Math.min(maxPauseMs, pauseMs * POLL_GROWTH)) {
     const seen = await poll();
     if (seen !== undefined) return seen;
     const leftMs = deadlineMs - clock.now();

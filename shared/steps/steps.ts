@@ -20,7 +20,7 @@
  *
  * `api.ts` has the HTTP calls that reach a job from outside, such as a signal. Users read the comments of the types below.
  */
-import type { JobRequest } from '../jobs/enqueue.ts';
+import type { JobRequest, Returned } from '../jobs/enqueue.ts';
 import { AskPerson, millisecondsUntil } from '../jobs/errors.ts';
 import { isKind, LeaseholdError } from '../lib/errors.ts';
 import { safeText } from '../lib/json.ts';
@@ -99,8 +99,11 @@ export interface Steps<Context> {
    * @example await ctx.spawn('mails', users.map((user) => sendWelcome.job({ to: user.email })));
    */
   readonly spawn: (name: string, jobs: readonly JobRequest[]) => Promise<string[]>;
-  /** Waits for the children of the `spawn` with this name, and returns them in their order. */
-  readonly join: (name: string, options?: JoinOptions) => Promise<EndedChild[]>;
+  /** Waits for the children of the `spawn` with this name, and returns them in their order. `join<typeof child>(name)` gives their results a type. */
+  readonly join: <J = unknown>(
+    name: string,
+    options?: JoinOptions,
+  ) => Promise<EndedChild<Exclude<Stored<Returned<J>>, undefined>>[]>;
   /**
    * Runs any number of rounds. Each returns the JSON value with which the next one starts, or undefined to end the loop. Steps
    * of the round's own context belong to that round, and are deleted with its end.
@@ -174,11 +177,12 @@ export interface JoinOptions {
   readonly onDeadChild?: 'continue' | 'fail' | 'wait';
 }
 
-export interface EndedChild {
+export interface EndedChild<Result = unknown> {
   readonly id: string;
   /** `duplicate`: another job had the child's `dedupKey`, and `join` did not wait for it. */
   readonly state: 'succeeded' | 'dead' | 'cancelled' | 'duplicate';
-  readonly result: unknown;
+  /** Null if it has none. */
+  readonly result: Result | null;
   /** Why a dead child has failed. */
   readonly error: { readonly code: string; readonly message: string } | null;
   /** Results are left out beyond 64 KiB each, or 512 KiB together. Read them with `jobs.get`. */
@@ -245,7 +249,10 @@ export function createSteps<Context>(
     join: async (shortName, { onDeadChild } = {}) => {
       const name = `${toFullName(shortName)}/joined`;
       const wait = { name, kind: 'join', options: { on_dead_child: onDeadChild } } as const;
-      const children = await runWait<(EndedChild & { result_left_out: boolean })[]>(scope, wait);
+      const children = await runWait<(EndedChild<never> & { result_left_out: boolean })[]>(
+        scope,
+        wait,
+      );
       return (children ?? []).map(({ result_left_out: resultLeftOut, ...child }) => ({
         ...child,
         resultLeftOut,

@@ -1,0 +1,45 @@
+/** What `jobs.result` throws. They stand apart from result.ts, so that an app can import them without the code that waits. */
+import type { JobStatus } from './job-status.ts';
+
+/**
+ * Why a job has no result.
+ *
+ * - `dead`: it has failed, and has no attempt left. A person can still retry it.
+ * - `escalated`: it needs a person, and may go on after their decision.
+ * - `cancelled`: someone has cancelled it, or a newer job has replaced it.
+ * - `expired`: it did not start in time.
+ * - `result_not_stored`: it has succeeded, but its result is too large, or cannot be stored.
+ */
+export type NoResultReason = 'dead' | 'escalated' | 'cancelled' | 'expired' | 'result_not_stored';
+
+/**
+ * The job has stopped without a result. The message may quote the job's own error, so treat it like a payload.
+ *
+ * @example if (error instanceof JobFailedError && error.code === 'card_declined') return askForAnotherCard();
+ */
+export class JobFailedError extends Error {
+  override readonly name = 'JobFailedError';
+  readonly reason: NoResultReason;
+  /** For a job that is dead or needs a person, the code of its error, such as `card_declined`. Otherwise the same as `reason`. */
+  readonly code: string;
+  readonly job: JobStatus;
+
+  constructor(message: string, details: Pick<JobFailedError, 'reason' | 'code' | 'job'>) {
+    super(message);
+    this.reason = details.reason;
+    this.code = details.code;
+    this.job = details.job;
+  }
+}
+
+/** The time to wait is over. The job goes on, and you can wait for it again. */
+export class ResultTimeoutError extends Error {
+  override readonly name = 'ResultTimeoutError';
+  /** The job as it was last seen. Undefined if no read has returned. */
+  readonly job: JobStatus | undefined;
+
+  constructor(message: string, job: JobStatus | undefined) {
+    super(message);
+    this.job = job;
+  }
+}

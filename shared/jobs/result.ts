@@ -1,0 +1,140 @@
+/**
+ * `get` and `result`, for the app and for the client. Both load this file on first use, and say how they read a job.
+ *
+ * Waiting is polling, and holds no connection between two reads. The app reads the database. The client sends requests that
+ * wait on the server. The pauses grow, so a short job is seen soon, and a long wait fits into the 50 subrequests of a Worker.
+ */
+import { MAX_POLL_MS, pollUntil, waitAtMost } from '../lib/async.ts';
+import { LeaseholdError } from '../lib/errors.ts';
+import { isUuid } from '../lib/names.ts';
+import type { Clock, Timer } from '../lib/ports.ts';
+import { milliseconds, toSeconds } from '../lib/time.ts';
+import type { Duration } from '../lib/time.ts';
+import { toJobStatus } from './job-status.ts';
+import type { JobStatus, ResultOptions } from './job-status.ts';
+import { JobFailedError, ResultTimeoutError } from './result-errors.ts';
+import type { NoResultReason } from './result-errors.ts';
+import type { Job } from './schemas.ts';
+
+const DEFAULT_TIMEOUT = '30 s';
+const MAX_TIMEOUT_MS = 86_400_000;
+const FIRST_PAUSE_MS = 100;
+/** The longest pause is this part of the time-out. So a wait of a day has fewer than 40 reads. */
+const LONGEST_PAUSE_SHARE = 1 / 10;
+/** How long the last read may take after the time-out. */
+const LAST_READ_MS = 5000;
+
+/** Reads a job. It may wait up to `waitMs` for the job's end. */
+export type ReadJob = (
+  id: string,
+  waitMs: number,
+  signal?: AbortSignal,
+) => Promise<Job | null | undefined>;
+
+interface Target {
+  readonly id: string;
+  /** Undefined: any. */
+  readonly type: string | undefined;
+  readonly options: ResultOptions & { readonly wait?: Duration };
+}
+
+/** @param args those of `get` */
+export async function getStatus(
+  read: ReadJob,
+  args: readonly unknown[],
+): Promise<JobStatus | undefined> {
+  const target = parseTarget(args);
+  const job = await findJob(read, target, (toSeconds(target.options.wait) ?? 0) * 1000);
+  return job && toJobStatus(job);
+}
+
+/**
+ * Waits until a job has stopped, and returns its result. It changes nothing.
+ *
+ * @param args those of `result`
+ * @throws {JobFailedError | ResultTimeoutError | LeaseholdError} or the reason of the signal
+ */
+export async function waitForResult(
+  ports: { readonly clock: Clock; readonly timer: Timer },
+  read: ReadJob,
+  args: readonly unknown[],
+): Promise<unknown> {
+  const target = parseTarget(args);
+  const { timeout = DEFAULT_TIMEOUT, signal } = target.options;
+  const timeoutMs = milliseconds(timeout);
+  if (timeoutMs > MAX_TIMEOUT_MS)
+    throw new LeaseholdError('invalid_request', 'The "timeout" of a result is at most 1 day.');
+  signal?.throwIfAborted();
+
+  const deadlineMs = ports.clock.now() + timeoutMs;
+  const maxPauseMs = Math.max(MAX_POLL_MS, timeoutMs * LONGEST_PAUSE_SHARE);
+  let seen: Job | undefined;
+  const poll = (stop: AbortSignal): Promise<Job | undefined> =>
+    pollUntil(
+      ports,
+      { deadlineMs, signal: stop, firstPauseMs: FIRST_PAUSE_MS, maxPauseMs },
+      async () => {
+        seen = await findJob(read, target, Math.max(0, deadlineMs - ports.clock.now()), stop);
+        if (seen === undefined) throw noSuchJob(target);
+        return seen.state === 'pending' || seen.state === 'running' ? undefined : seen;
+      },
+    );
+  // A read that hangs must hold up neither the time-out nor the signal.
+  const waited = await waitAtMost(ports.timer, timeoutMs + LAST_READ_MS, poll, signal);
+  signal?.throwIfAborted();
+  if (waited.kind === 'error') throw waited.error;
+  if (waited.kind === 'value' && waited.value !== undefined) return toResult(waited.value);
+  throw new ResultTimeoutError(
+    `The job ${target.id} has no result after ${timeout}. It goes on: wait again, or cancel it.`,
+    seen && toJobStatus(seen),
+  );
+}
+
+/** A job is named by its id, by what `enqueue` has returned, or by its definition or type and its id. Options follow. */
+function parseTarget([first, second, third]: readonly unknown[]): Target {
+  const given = first as string | Partial<Pick<Job, 'id' | 'type'>> | undefined;
+  const isTyped = typeof second === 'string';
+  const field = typeof given === 'string' ? given : given?.[isTyped ? 'type' : 'id'];
+  if (field === undefined && typeof given === 'object' && 'type' in given)
+    throw new LeaseholdError('invalid_request', 'Pass the id of the job after its definition.');
+  return isTyped
+    ? { id: second, type: field, options: third ?? {} }
+    : { id: field ?? '', type: undefined, options: second ?? {} };
+}
+
+/** A job of another type counts as missing, because the type of its result would be wrong. */
+async function findJob(
+  read: ReadJob,
+  { id, type }: Target,
+  waitMs: number,
+  signal?: AbortSignal,
+): Promise<Job | undefined> {
+  const job = isUuid(id) ? await read(id, waitMs, signal) : undefined;
+  return job && (type === undefined || job.type === type) ? job : undefined;
+}
+
+function noSuchJob({ type }: Target): LeaseholdError {
+  return new LeaseholdError(
+    'not_found',
+    `No job${type === undefined ? '' : ` of the type "${type}"`} has this id. Its transaction has not committed, or it has ended and its history was deleted.`,
+  );
+}
+
+function toResult(document: Job): unknown {
+  const job = toJobStatus(document);
+  const fail = (reason: NoResultReason, what: string, detail?: string | null, code?: string) =>
+    new JobFailedError(`The job "${job.type}" ${what}${detail ? `: ${detail}` : '.'}`, {
+      reason,
+      code: code ?? reason,
+      job,
+    });
+  if (job.state === 'succeeded') {
+    if (document.result_problem === null) return job.result;
+    throw fail('result_not_stored', 'has succeeded without a result', document.result_problem);
+  }
+  if (job.state === 'cancelled') throw fail('cancelled', 'was cancelled', document.reason);
+  const code = job.error?.code ?? (document.dead ?? document.escalated)?.reason;
+  throw job.state === 'dead'
+    ? fail('dead', 'has failed', job.error?.message, code)
+    : fail('escalated', 'needs a person', job.error?.message, code);
+}
