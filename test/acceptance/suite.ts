@@ -114,6 +114,15 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       expect(shop.observer.runs().filter(({ attempt }) => attempt > 1)).toEqual([]);
     });
 
+    test('J.2: a request waits for the result of the job that it has added', async () => {
+      const shop = await deploy(usual);
+      await addJobs(shop.host, [{ type: 'email.send', name: 'awaited', ms: 200 }], {
+        'x-wait': '1',
+      });
+      expect(await shop.select('select 1 from leasehold.job_state')).toEqual([]);
+      expect(shop.observer.runs('awaited')).toHaveLength(1);
+    });
+
     test('W.1: a burst fills maxConcurrency, and only its producer adds to that', async () => {
       const shop = await deploy(usual);
       await shop.add(...many(30, { type: 'image.resize', name: 'burst' }));

@@ -16,6 +16,7 @@ import { z } from 'zod';
 import { defineJob, unchecked } from 'leasehold';
 import { createClient } from 'leasehold/client';
 import { leasehold } from 'leasehold/node';
+import { runOnce } from 'leasehold/testing';
 
 const welcome = defineJob({
   type: 'email.welcome',
@@ -34,7 +35,13 @@ const bill = defineJob({
 });
 const report = defineJob({ type: 'report', schema: unchecked<{ month: string }>() });
 const nightly = defineJob({ type: 'nightly', cron: '0 2 * * *', run: () => jobs.enqueue(report, { month: '2026-01' }) });
-const jobs = leasehold({ jobs: [welcome, tips, bill, report, nightly] });
+const built = report.implement(async (job) => ({ url: job.payload.month, next: (await jobs.enqueue(nightly)).id }));
+const again = defineJob({ type: 'again', run: (_job, ctx) => ctx.enqueue(again) });
+const waiter = defineJob({ type: 'waiter', run: async () => await jobs.result(await jobs.enqueue(tips, { to })) });
+const booked = defineJob({ type: 'booked', run: (_job, ctx) => ctx.finish(pool, async () => ({ receipt: 1 })) });
+const maybe = defineJob({ type: 'maybe', run: (job) => (job.attempt > 1 ? 1 : null) });
+const jobs = leasehold({ jobs: [welcome, tips, bill, built, nightly, again, waiter, booked, maybe] });
+declare const id: string;
 
 const client = createClient<typeof jobs>({ url: 'https://shop.example.com/leasehold', token: 'x' });
 const anyClient = createClient({ url: 'https://shop.example.com/leasehold' });
@@ -48,6 +55,13 @@ const kysely = new Kysely<{ orders: { id: number } }>({ dialect: new PostgresDia
 `.split('\n');
 
 const RIGHT = [
+  `jobs.enqueue(again).then((job) => jobs.result(job, { timeout: '20 s' })).then((next) => next.id.length)`,
+  `jobs.result(waiter, id).then((length): number => length)`,
+  `jobs.result(maybe, id).then((count): number | undefined => count)`,
+  `jobs.get(built, id).then((job) => [job?.result?.url.length, job?.progress?.length])`,
+  `jobs.enqueueAll([tips.job({ to }), booked.job()]).then(([, job]) => jobs.result(job)).then((one) => one.receipt)`,
+  `jobs.enqueueAll([to].map((one) => tips.job({ to: one }))).then((all) => all.map(async (job) => (await jobs.result(job)).toFixed()))`,
+  `anyClient.result('resize', id)`,
   `jobs.enqueue(welcome, { to })`,
   `jobs.enqueue(tips, { to }, { delay: '3 days', dedupKey: to })`,
   `jobs.enqueue(bill, { to })`,
@@ -87,6 +101,10 @@ const WRONG: readonly (readonly [code: string, message: string])[] = [
     `defineJob({ type: 'a', schema: z.object({ to: z.email() }), run: (job) => job.payload.‸too })`,
     `Property 'too' does not exist on type '{ to: string; }'`,
   ],
+  [
+    `defineJob({ type: 'a', schema: z.object({ id: z.number() }), ‸orderingKey: (payload) => payload.id })`,
+    `Type 'number' is not assignable to type 'string`,
+  ],
   [`defineJob({ type: 'a', ‸attemps: 3 })`, `Did you mean to write 'attempts'?`],
   [
     `defineJob({ type: 'a', ‸cron: '0 2 * * *', schema: z.object({ to: z.email() }) })`,
@@ -124,20 +142,49 @@ const WRONG: readonly (readonly [code: string, message: string])[] = [
   ],
 ];
 
+/** The message of each is one line. */
+const WRONG_IN_ONE_LINE: typeof WRONG = [
+  [`jobs.enqueue(welcome, { ‸to: 1 })`, `Type 'number' is not assignable to type 'string'`],
+  [
+    `defineJob({ type: 'a', schema: z.object({ to: z.email() }), orderingKey: (payload) => payload.‸too })`,
+    `Property 'too' does not exist on type '{ to: string; }'`,
+  ],
+  [
+    `jobs.enqueue(built, { month: '' }).then(async (job) => (await jobs.result(job)).‸uri)`,
+    `Property 'uri' does not exist on type '{ url: string; next: string; }'`,
+  ],
+  [`jobs.result(booked, id).then((one) => one.‸bill)`, `on type '{ receipt: number; }'`],
+  [`jobs.result(waiter, id).then((count): string => ‸count)`, `Type 'number' is not assignable`],
+  [`jobs.result(report, id).then((one) => ‸one.url)`, `'one' is of type 'unknown'`],
+  [`jobs.result(id).then((one) => ‸one.url)`, `'one' is of type 'unknown'`],
+  [`jobs.get(booked, id).then((job) => ‸job?.result.receipt)`, `is possibly 'undefined'`],
+  [`client.result('report', id).then((one) => one.‸uri)`, `Property 'uri' does not exist`],
+  [
+    `client.enqueue('booked').then(async (job) => (await client.result(job)).‸bill)`,
+    `on type '{ receipt: number; }'`,
+  ],
+  [`runOnce(booked).then((ran) => ran.result.‸bill)`, `on type '{ receipt: number; }'`],
+  [
+    `defineJob({ type: 'a', run: async (_job, ctx) => (await ctx.join<typeof booked>('a'))[0]?.result?.‸bill })`,
+    `on type '{ receipt: number; }'`,
+  ],
+];
+const ALL_WRONG = [...WRONG, ...WRONG_IN_ONE_LINE];
+
 const inFunction = (code: string): string => `void (() => ${code});`;
 
 let faults: readonly TypeFault[];
 beforeAll(async () => {
-  const wrong = WRONG.map(([code]) => code.replace('‸', ''));
+  const wrong = ALL_WRONG.map(([code]) => code.replace('‸', ''));
   const lines = [...APP, ...[...RIGHT, ...wrong].map(inFunction)];
-  faults = await compile(lines, ['client', 'node']);
+  faults = await compile(lines, ['client', 'node', 'testing']);
 }, 180_000);
 
 test('P.2 right uses compile, with schemas of zod, valibot and arktype', () => {
   expect(faults.filter(({ line }) => line < APP.length + RIGHT.length)).toEqual([]);
 });
 
-test.each(WRONG.map((wrong, at) => [...wrong, at] as const))('%s', (code, message, at) => {
+test.each(ALL_WRONG.map((wrong, at) => [...wrong, at] as const))('%s', (code, message, at) => {
   const found = faults.filter(({ line }) => line === APP.length + RIGHT.length + at);
   expect(found).toEqual([
     {
@@ -146,4 +193,11 @@ test.each(WRONG.map((wrong, at) => [...wrong, at] as const))('%s', (code, messag
       message: expect.stringContaining(message) as string,
     },
   ]);
+});
+
+test('J.2 a wrong payload, key function or use of a result is an error of one line', () => {
+  const found = faults.filter(({ line }) => line >= APP.length + RIGHT.length + WRONG.length);
+  expect(found.map(({ message }) => message.split('\n').length)).toEqual(
+    WRONG_IN_ONE_LINE.map(() => 1),
+  );
 });

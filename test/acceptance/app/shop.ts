@@ -74,7 +74,7 @@ export type JobType =
   | 'list.import'
   | 'search.index';
 
-/** `POST /jobs` takes a list of up to 1,000 of these, and responds with their ids. The header `x-tenant` names the tenant. */
+/** `POST /jobs` takes a list of up to 1,000 of these, and responds with their ids. The header `x-tenant` names the tenant. With `x-wait`, the response waits for their results. */
 export interface Order extends Work {
   readonly type: JobType;
   readonly options?: Omit<EnqueueOptions, 'at'>;
@@ -108,6 +108,7 @@ export interface TradeOrder extends Sale, Pick<Order, 'options'> {
 interface Jobs {
   readonly enqueue: Enqueue;
   enqueueAll(jobs: readonly JobRequest[]): Promise<Enqueued[]>;
+  result(job: Enqueued): Promise<unknown>;
 }
 
 const tenants = new AsyncLocalStorage<string | undefined>();
@@ -137,6 +138,7 @@ export function createShop(env: { readonly SHOP_SETTINGS?: string | undefined })
       try {
         const tenant = request.headers.get('x-tenant') ?? undefined;
         const added = await tenants.run(tenant, () => addJobs(orders, all, jobs));
+        if (request.headers.has('x-wait')) for (const job of added) await jobs.result(job);
         return Response.json(added.map(({ id }) => id));
       } catch (error) {
         return new Response(String(error), { status: 500 });

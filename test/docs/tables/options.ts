@@ -49,7 +49,9 @@ function membersOf(source: string, name: string): string[][] {
   const [, body] =
     new RegExp(`^export interface ${name}\\b[^]*?\\{\\n([^]*?)^\\}`, 'm').exec(source) ?? [];
   if (body === undefined) throw new Error(`The interface ${name} has moved.`);
-  return [...body.matchAll(MEMBER)].map(([, comment = '', member = '']) => {
+  // The first overload has the comment.
+  const members = [...body.matchAll(MEMBER)].filter((one, at, all) => one[2] !== all[at - 1]?.[2]);
+  return members.map(([, comment = '', member = '']) => {
     const text = textOf(comment);
     const [, whenLeftOut = ''] = /Default: (.*?)\.(?= |$)/.exec(text) ?? [];
     return [`\`${member}\``, text.replace(/ ?Default: .*?\.(?= |$)/, ''), whenLeftOut];
