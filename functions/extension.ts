@@ -1,9 +1,9 @@
+import type { Middleware } from '../shared/jobs/middleware.ts';
 import type { Config } from '../shared/lib/config.ts';
 import type { LeaseholdError } from '../shared/lib/errors.ts';
-import type { Clock, Outbound, Random, Timer, WaitPorts } from '../shared/lib/ports.ts';
+import type { Clock, Outbound, Timer } from '../shared/lib/ports.ts';
 import { configError, findOnlyVariable } from '../shared/lib/settings.ts';
 import type { Variables } from '../shared/lib/settings.ts';
-import type { Tracer } from '../shared/lib/tracing.ts';
 import type { Publisher } from '../shared/outbox/publish.ts';
 import type { relayPass } from '../shared/outbox/relay.ts';
 import type { Route } from './http/route.ts';
@@ -14,7 +14,7 @@ import type { Route } from './http/route.ts';
  *
  * @example leasehold({ jobs, use: [mcp] });
  */
-export interface Extension {
+export interface Extension extends Middleware {
   /** @internal Served beside the API. */
   readonly routes?: readonly Route[];
   /** @internal Each extension with a publisher brings the relay, so that apps without events don't load it. */
@@ -23,8 +23,6 @@ export interface Extension {
   readonly publishers?: Partial<
     Record<TargetVariable, (variables: Variables, ports: PublisherPorts) => Publisher>
   >;
-  /** @internal Creates the tracer from the variables of the platform. Undefined: tracing is off. */
-  readonly tracing?: (variables: Variables, ports: TracingPorts) => Tracing | undefined;
   /** @internal Starts invocations, now or at a time. */
   readonly messageQueue?: MessageQueue;
 }
@@ -46,19 +44,6 @@ export interface QueueMessage {
   readonly at?: number;
   /** Without `at`: of this deployment's messages with this key, only one per day is delivered. */
   readonly key?: string;
-}
-
-export interface TracingPorts extends WaitPorts {
-  readonly random: Random;
-  /** Sends the spans. Do not use the port for pushes here: it rejects private addresses. */
-  readonly fetch: (request: Request) => Promise<Response>;
-}
-
-/** The spans of one isolate, kept until they are exported. */
-export interface Tracing {
-  readonly tracer: Tracer;
-  /** Exports all ended spans; run it in the background. Never rejects: spans that cannot be sent are dropped. */
-  flush(): Promise<void>;
 }
 
 /** The error for a variable that only works with an extension, which is exported as `name` from `leasehold/<subPath>`. */

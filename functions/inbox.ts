@@ -17,14 +17,19 @@ import type { SignedEventOutcome } from '../shared/inbox/receive.ts';
 import { explainMissingTables } from '../shared/jobs/enqueue.ts';
 import type { Enqueue } from '../shared/jobs/enqueue.ts';
 import { runTransactionList, runTransaction } from '../shared/jobs/transaction.ts';
-import type { ListResults, InTransaction, Publish, Start } from '../shared/jobs/transaction.ts';
+import type {
+  ListResults,
+  InTransaction,
+  Publish,
+  TransactionHooks,
+} from '../shared/jobs/transaction.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
 import { MAX_BODY_BYTES } from '../shared/lib/limits.ts';
 import { webClock } from '../shared/lib/web-ports.ts';
 import { readAtMost } from './http/body.ts';
 
 /** These functions need no `leasehold()`, so only the app can start the jobs that it adds: with `jobs.wake()`. */
-const LATER: Start = async () => undefined;
+const LATER: TransactionHooks = { start: async () => undefined };
 
 /**
  * Applies an event once, in your own transaction. `run` is called only if the event is new. Its changes and the record of the

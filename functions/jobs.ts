@@ -45,6 +45,9 @@ import type {
   JobStatus,
   ResultOptions,
 } from '../shared/jobs/job-status.ts';
+import { addThrough } from '../shared/jobs/middleware.ts';
+import type { Chain } from '../shared/jobs/middleware.ts';
+import type { NewJob } from '../shared/jobs/options.ts';
 import { checkStorable, toStorableResult } from '../shared/jobs/payload.ts';
 import { reportUnlisted } from '../shared/jobs/registry.ts';
 import type { Job as JobDocument } from '../shared/jobs/schemas.ts';
@@ -60,6 +63,7 @@ import type {
   InTransaction,
   ListResults,
   Start,
+  TransactionHooks,
 } from '../shared/jobs/transaction.ts';
 import { errorFields } from '../shared/lib/errors.ts';
 import { safeText } from '../shared/lib/json.ts';
@@ -186,6 +190,7 @@ interface JobsPorts {
   deps(): Promise<DispatchDeps>;
   /** Waits for the wake-ups, on platforms that stop the process with the response. */
   flush?(): Promise<void>;
+  readonly enqueueHooks?: Chain;
 }
 
 const loadResult = () => import('../shared/jobs/result.ts');
@@ -210,9 +215,11 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
     const deps = await depsToEnqueue();
     const jobs = await Promise.all(requests.map((request) => request['~newJob']()));
     if (jobs.length === 0) return [];
-    const added = await explainMissingTables(enqueueBatch(deps.sql, { jobs, ...APP }));
-    await createStart(ports, deps)({ added });
-    return added.map(toEnqueued);
+    return await addThrough(ports.enqueueHooks, jobs, async (all) => {
+      const added = await explainMissingTables(enqueueBatch(deps.sql, { jobs: all, ...APP }));
+      await createStart(ports, deps)({ added });
+      return added.map(toEnqueued);
+    });
   };
   const read = async (job_id: string): Promise<JobDocument | null> =>
     await callValue<'get_job', JobDocument | null>((await ports.deps()).sql, 'get_job', { job_id });
@@ -222,14 +229,16 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
     enqueue: async (job, ...args) => {
       const deps = await depsToEnqueue();
       const newJob = await createNewJob(job, args);
-      const added = await explainMissingTables(enqueue(deps.sql, { job: newJob, ...APP }));
-      await createStart(ports, deps)({ added: [added] });
-      return toEnqueued(added);
+      return await addThrough(ports.enqueueHooks, [newJob], async ([one]) => {
+        const added = await explainMissingTables(enqueue(deps.sql, { job: one as NewJob, ...APP }));
+        await createStart(ports, deps)({ added: [added] });
+        return toEnqueued(added);
+      });
     },
     transaction: async (db, run) =>
-      await runTransaction(db, run, createStart(ports, await ports.deps())),
+      await runTransaction(db, run, createHooks(ports, await ports.deps())),
     transactionList: async (sql, queries) =>
-      await runTransactionList(sql, queries, createStart(ports, await ports.deps())),
+      await runTransactionList(sql, queries, createHooks(ports, await ports.deps())),
     event: (event) => ({ '~event': event }),
     get: async (...args: unknown[]) => (await (await loadResult()).getStatus(read, args)) as never,
     result: async (...args: unknown[]) =>
@@ -305,6 +314,10 @@ function createManagement(ports: JobsPorts) {
   } satisfies Partial<Jobs>;
 }
 
+function createHooks(ports: JobsPorts, deps: DispatchDeps): TransactionHooks {
+  return { start: createStart(ports, deps), enqueueHooks: ports.enqueueHooks };
+}
+
 /**
  * Returns the function that starts what a commit has added. It never throws: the jobs exist now, and if a wake-up gets lost,
  * they start a little later.
@@ -355,7 +368,7 @@ export function extendContext(app: App): NonNullable<Hooks['extendContext']> {
           await runTransaction(
             db,
             run,
-            createStart(app, await app.deps()),
+            createHooks(app, await app.deps()),
             async (tx, result) => await tx.run(stepStatement(context.lease, step.name, result)),
           ),
         options,
@@ -365,15 +378,15 @@ export function extendContext(app: App): NonNullable<Hooks['extendContext']> {
         await runTransactionList(
           sql,
           queries,
-          createStart(app, await app.deps()),
+          createHooks(app, await app.deps()),
           stepStatement(context.lease, step.name),
         );
       }),
     finish: async (db, run) => {
-      const start = createStart(app, await app.deps());
+      const hooks = createHooks(app, await app.deps());
       let value: unknown;
       await once(() =>
-        runTransaction(db, run, start, (tx, result) => {
+        runTransaction(db, run, hooks, (tx, result) => {
           value = result;
           return completeIn(tx, context.lease, result);
         }),
@@ -381,9 +394,9 @@ export function extendContext(app: App): NonNullable<Hooks['extendContext']> {
       return value as never;
     },
     finishList: async (sql, queries, result) => {
-      const start = createStart(app, await app.deps());
+      const hooks = createHooks(app, await app.deps());
       await once(() =>
-        runTransactionList(sql, queries, start, completeStatement(context.lease, result)),
+        runTransactionList(sql, queries, hooks, completeStatement(context.lease, result)),
       );
       return result as never;
     },

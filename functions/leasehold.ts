@@ -20,6 +20,7 @@ import type { Declared, DispatchDeps, Platform } from '../shared/dispatch/platfo
 import type { LiveFeed } from '../shared/history/log.ts';
 import type { Env, OnError } from '../shared/jobs/context.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
+import { pickChain } from '../shared/jobs/middleware.ts';
 import { checkFormat, createRegistry, testJob } from '../shared/jobs/registry.ts';
 import type { JobRegistry, TimeLimit } from '../shared/jobs/registry.ts';
 import { defined } from '../shared/lib/collections.ts';
@@ -136,7 +137,11 @@ export function createCore<List extends readonly Job[]>(
     const { runtime, platform } = await getInvocation();
     return runtime.createDeps(platform);
   };
-  const jobsPorts = { deps: getDeps, ...defined({ flush: host.flush }) };
+  const jobsPorts = {
+    deps: getDeps,
+    enqueueHooks: pickChain(options.use, 'enqueue'),
+    ...defined({ flush: host.flush }),
+  };
   const replaceHost: ReplaceHost = (create) => void (replaced = create?.(core.createRuntime));
   const jobs = { ...createJobs<List>(jobsPorts), [REPLACE_HOST]: replaceHost };
   const core: Core<List> = {
@@ -180,7 +185,11 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   const jobs = [...options.jobs, testJob];
   checkTypes(jobs);
   const onError = options.onError ?? (isDevelopment(variables) ? logErrors(log) : undefined);
-  const handlers = createRegistry(jobs, defined({ timeLimit, onError, extendContext: extend }));
+  const middleware = { enqueueHooks: pickChain(use, 'enqueue'), runHooks: pickChain(use, 'run') };
+  const handlers = createRegistry(
+    jobs,
+    defined({ timeLimit, onError, ...middleware, extendContext: extend }),
+  );
   const wanted = readConfig(options, variables);
   const config = parts.limitConfig?.(wanted) ?? wanted;
   const named = options.environment || config.environment || getHostEnvironment(variables);
@@ -188,12 +197,9 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   const schema = { verified: false };
   const ports = { sql, schema, clock: webClock, timer: webTimer, random: webRandom, log };
   const publisher = choosePublisher(variables, { ...ports, config, outbound, use });
-  const tracing = use
-    .map((part) => part.tracing?.(variables, { ...ports, fetch: (request) => fetch(request) }))
-    .find((found) => found !== undefined);
   const forDispatch = {
     ...ports,
-    ...defined({ publisher, tracer: tracing?.tracer, flushSpans: tracing?.flush }),
+    ...defined({ publisher }),
     ids: webIds,
     config,
     handlers,

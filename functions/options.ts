@@ -54,7 +54,7 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
   /** Your own logger, such as `console`. It gets all events. Default: only problems, as lines of JSON on the console. */
   readonly logger?: Logger;
   /**
-   * Optional parts, each from a sub-path of its own: `apiDocs` from `leasehold/api-docs`, `mcp`, `metrics`, `nats`, `relay` and `tracing`.
+   * Your middleware, outermost first, and optional parts, each from a sub-path of its own: `apiDocs` from `leasehold/api-docs`, `mcp`, `metrics`, `nats`, `relay` and `tracing`.
    * On Lambda also the parts from `leasehold/aws-…`.
    *
    * @example use: [mcp, metrics]
@@ -79,6 +79,9 @@ const NAMES: Readonly<Record<keyof LeaseholdOptions, true>> = {
 
 /** In JavaScript, a misspelt option would have no effect. @throws {LeaseholdError} `config_invalid` */
 export function checkOptionNames(options: LeaseholdOptions, ofHost: readonly string[]): void {
+  // Other frameworks take a function, which would do nothing here.
+  if (options.use?.some((part) => typeof part !== 'object' || part === null))
+    throw configError([{ path: 'use', message: 'takes only objects, such as { enqueue, run }' }]);
   const known = [...Object.keys(NAMES), ...ofHost];
   const path = Object.keys(options).find((name) => !known.includes(name));
   if (path === undefined) return;

@@ -3,7 +3,7 @@
  *
  * A request takes these steps:
  *
- * 1. It gets a request id and a span. A service of its own insists on https.
+ * 1. It gets a request id, and its trace context is read. A service of its own insists on https.
  * 2. The router finds its route. auth.ts identifies the caller, and checks the route's scopes.
  * 3. A known caller may send a larger body, and counts against the rate limit.
  * 4. If the route uses the database, the version of the schema is checked.
@@ -25,8 +25,7 @@ import { groupBy } from '../../shared/lib/collections.ts';
 import { errorFields, HttpError, LeaseholdError } from '../../shared/lib/errors.ts';
 import { isSecureUrl } from '../../shared/lib/http.ts';
 import type { Ids } from '../../shared/lib/ports.ts';
-import { logWith, NO_TRACER, readTraceContext } from '../../shared/lib/tracing.ts';
-import type { Span } from '../../shared/lib/tracing.ts';
+import { logWith, readTraceContext } from '../../shared/lib/tracing.ts';
 import { BOARD_ROUTES } from '../board/routes.ts';
 import { authorise } from './auth.ts';
 import { OPEN_BODY, TOKEN_BODY } from './body.ts';
@@ -87,10 +86,9 @@ function buildApp(routes: readonly Route[]): HonoBase<AppEnv> {
     context.set('startedAt', startedAt);
     context.set('bodyLimit', OPEN_BODY);
     context.set('callApp', async (request) => await app.fetch(request, deps));
-    const span = startRequestSpan(context, deps);
-    context.set('trace', span.context);
+    const { req } = context;
+    context.set('trace', readTraceContext(req.header('traceparent'), req.header('tracestate')));
     await next();
-    endRequestSpan(context, deps, span);
     // Not `context.header`, which copies the response for each header, and turns its body into a stream.
     const { headers } = context.res;
     headers.set('x-request-id', context.get('requestId'));
@@ -174,35 +172,6 @@ function listMethods(routes: readonly Route[]): string {
  */
 export function getRequestId(sent: string | undefined, ids: Ids): string {
   return sent !== undefined && /^[A-Za-z0-9._-]{1,64}$/.test(sent) ? sent : ids.uuidv7();
-}
-
-type SpanDeps = Pick<HttpDeps, 'tracer' | 'flushSpans' | 'platform'>;
-
-/** Starts the span of a request. Without a tracer, it only passes on the caller's trace context. */
-export function startRequestSpan(context: RouteContext, { tracer = NO_TRACER }: SpanDeps): Span {
-  const { method } = context.req;
-  return tracer.start(method, {
-    kind: 'server',
-    parent: readTraceContext(context.req.header('traceparent'), context.req.header('tracestate')),
-    attributes: { 'http.request.method': method },
-  });
-}
-
-/** Ends the span with the status of the response. Spans are exported in the background. */
-export function endRequestSpan(context: RouteContext, deps: SpanDeps, span: Span): void {
-  const route = context.get('route');
-  const { status } = context.res;
-  if (route !== undefined) {
-    span.rename(`${context.req.method} ${route}`);
-    span.set({ 'http.route': route });
-  }
-  span.set({
-    'http.response.status_code': status,
-    'leasehold.request_id': context.get('requestId'),
-  });
-  span.end(status >= 500 ? String(status) : undefined);
-  const { flushSpans } = deps;
-  if (flushSpans !== undefined) deps.platform.waitUntil(flushSpans());
 }
 
 /** Pages for people are redirected to https. Programs get an error, so that their authors notice. */

@@ -15,6 +15,12 @@ export type { ScheduleOptions, ScheduleWriter } from '../../shared/schedules/wri
 export type { JobResult, JobStatus, ResultOptions } from '../../shared/jobs/job-status.ts';
 export { JobFailedError, ResultTimeoutError } from '../../shared/jobs/result-errors.ts';
 export type { OnError } from '../../shared/jobs/context.ts';
+export type {
+  AddingJob,
+  AttemptEnd,
+  Middleware,
+  MiddlewareContext,
+} from '../../shared/jobs/middleware.ts';
 export { unchecked } from '../../shared/lib/standard-schema.ts';
 export type { StandardSchema } from '../../shared/lib/standard-schema.ts';
 export {

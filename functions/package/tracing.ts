@@ -1,3 +1,2 @@
-/** `leasehold/tracing`: sends spans to any backend of OpenTelemetry. */
+/** `leasehold/tracing`: a middleware for the app's own OpenTelemetry. */
 export { tracing } from '../extensions/tracing.ts';
-export { openTelemetryTracer } from '../../shared/lib/open-telemetry.ts';

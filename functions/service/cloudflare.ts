@@ -6,7 +6,6 @@ import { mcp } from '../package/mcp.ts';
 import { metrics } from '../package/metrics.ts';
 import { nats } from '../package/nats.ts';
 import { relay } from '../package/relay.ts';
-import { tracing } from '../package/tracing.ts';
 import { JOBS } from './jobs.ts';
 
 export { LeaseholdClock } from '../package/cloudflare.ts';
@@ -15,7 +14,7 @@ export { LeaseholdClock } from '../package/cloudflare.ts';
 const jobs = leasehold({
   jobs: JOBS,
   path: '/',
-  use: [apiDocs, mcp, metrics, nats, relay, tracing],
+  use: [apiDocs, mcp, metrics, nats, relay],
   logger: createJsonLogger(webClock),
 });
 

@@ -10,7 +10,6 @@ import { metrics } from '../package/metrics.ts';
 import { nats } from '../package/nats.ts';
 import { neonOverHttp } from '../package/neon.ts';
 import { relay } from '../package/relay.ts';
-import { tracing } from '../package/tracing.ts';
 import { JOBS } from './jobs.ts';
 
 /** Leasehold as a service of its own, on AWS Lambda. `infra/aws/template.yaml` deploys it. */
@@ -18,19 +17,7 @@ export const { api, stream, work } = leasehold({
   jobs: JOBS,
   path: '/',
   database: neonOverHttp,
-  use: [
-    apiDocs,
-    mcp,
-    metrics,
-    nats,
-    relay,
-    tracing,
-    eventBridge,
-    scheduler,
-    secretsManager,
-    sns,
-    ssm,
-  ],
+  use: [apiDocs, mcp, metrics, nats, relay, eventBridge, scheduler, secretsManager, sns, ssm],
   // The alarms of the stack count events in the log.
   logger: lambdaLogger,
 });

@@ -1,5 +1,4 @@
 import type { Job } from '../../shared/jobs/define-job.ts';
-import { createNewJob } from '../../shared/jobs/enqueue.ts';
 import type { JobInput, Returned } from '../../shared/jobs/enqueue.ts';
 import { AskPerson } from '../../shared/jobs/errors.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
@@ -7,7 +6,7 @@ import { isKind } from '../../shared/lib/errors.ts';
 import { webTimer } from '../../shared/lib/web-ports.ts';
 import { LeaseLost } from '../../shared/worker/ending.ts';
 import type { LoadedStep } from '../../shared/worker/store.ts';
-import { createMemorySteps, runInTest } from './run-once.ts';
+import { addInTest, createMemorySteps, runInTest } from './run-once.ts';
 import type { AddedJob, ContextArgs, Ran, TestContext } from './run-once.ts';
 
 /** As many attempts as a job can have. */
@@ -40,7 +39,7 @@ export async function rehearse<J extends Job>(
   job: J,
   ...[payload, options = {}]: ContextArgs<JobInput<J>, RehearseOptions>
 ): Promise<Rehearsed<Returned<J>>> {
-  const stage: Stage = { job, options, added: await createNewJob(job, [payload]) };
+  const stage: Stage = { job, options, added: await addInTest(job, payload, options) };
   const whole = await perform(stage);
   // Let the clock move, so that a step that returns the time differs.
   await webTimer.sleep(2);
@@ -167,10 +166,10 @@ function compare(which: string, whole: Performance, other: Performance): void {
   }
   for (const part of ['result', 'enqueued', 'observed'] as const) {
     const [expected, found] = [whole, other].map((run) =>
-      // Parallel steps may add their jobs in any order.
+      // Parallel steps may add their jobs in any order. Headers, such as a trace, differ in each run.
       part === 'enqueued'
         ? `[${run.enqueued
-            .map((one) => JSON.stringify(one))
+            .map((one) => JSON.stringify({ ...one, headers: undefined }))
             .toSorted()
             .join()}]`
         : JSON.stringify(run[part]),

@@ -10,6 +10,8 @@ import type { Job } from '../../shared/jobs/define-job.ts';
 import { createNewJob } from '../../shared/jobs/enqueue.ts';
 import type { Enqueue, JobInput, Returned } from '../../shared/jobs/enqueue.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
+import { addThrough, pickChain } from '../../shared/jobs/middleware.ts';
+import type { Middleware } from '../../shared/jobs/middleware.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
 import { checkPayload } from '../../shared/jobs/payload.ts';
 import { deleteQuery, upsertQuery } from '../../shared/jobs/transaction.ts';
@@ -22,11 +24,13 @@ import { StepGate } from '../../shared/steps/gate.ts';
 import { StepJournal } from '../../shared/steps/journal.ts';
 import { createSteps } from '../../shared/steps/steps.ts';
 import type { EndedChild, StepContext, Steps } from '../../shared/steps/steps.ts';
-import { callRun } from '../../shared/worker/attempt.ts';
+import { callRun, toMiddlewareContext } from '../../shared/worker/attempt.ts';
 import { createBatchCall } from '../../shared/worker/batch.ts';
 import type { BatchCall } from '../../shared/worker/batch.ts';
 import { JobStopped, LeaseLost, thrownEnding } from '../../shared/worker/ending.ts';
+import type { Ending } from '../../shared/worker/ending.ts';
 import { LocalLease } from '../../shared/worker/lease.ts';
+import { openHooks } from '../../shared/worker/run-hooks.ts';
 import type {
   LoadedStep,
   StepRecord,
@@ -39,6 +43,8 @@ import type {
 export interface AddedJob {
   readonly type: string;
   readonly payload: unknown;
+  /** Only if it has any. */
+  readonly headers?: Readonly<Record<string, string>>;
 }
 
 /** What the waits of a job get in a test. Sleeps end at once, and so does a wait with a `timeout` that gets nothing. */
@@ -82,7 +88,7 @@ export async function runOnce<J extends Job>(
   ...[payload, context = {}]: ContextArgs<JobInput<J>>
 ): Promise<Ran<Returned<J>>> {
   const enqueued: AddedJob[] = [];
-  const result = await runInTest(job, await createNewJob(job, [payload]), context, { enqueued });
+  const result = await runInTest(job, await addInTest(job, payload, context), context, { enqueued });
   return { result: result as Returned<J>, enqueued };
 }
 
@@ -97,7 +103,7 @@ export async function runBatchOnce<J extends Job>(
   context: TestContext = {},
 ): Promise<RanBatch> {
   const enqueued: AddedJob[] = [];
-  const jobs = await Promise.all(payloads.map((payload) => createNewJob(job, [payload])));
+  const jobs = await Promise.all(payloads.map((payload) => addInTest(job, payload, context)));
   const batchCall = createBatchCall(jobs.map(({ id }) => id));
   const runs = jobs.map(async (one) => {
     try {
@@ -112,7 +118,13 @@ export async function runBatchOnce<J extends Job>(
 
 /** Parts of what the job gets. A test names only the bindings that the job uses. */
 export type TestContext = Partial<Omit<JobContext, 'env' | 'loop'>> &
-  Replies & { readonly env?: Partial<Env> };
+  Replies & {
+    readonly env?: Partial<Env>;
+    /** The app's middleware. It sees how the job is added, its attempt, and the jobs that it adds. */
+    readonly use?: readonly Middleware[];
+    /** The headers with which the job is added. */
+    readonly headers?: Readonly<Record<string, string>>;
+  };
 
 export type ContextArgs<Input, Context = TestContext> = [Input] extends [undefined]
   ? [payload?: undefined, context?: Context]
@@ -133,6 +145,29 @@ const NO_DELAY: Timer = {
     for (let tick = 0; tick < 20; tick += 1) await Promise.resolve();
   },
 };
+
+/** Creates the job under test, as `jobs.enqueue` would. */
+export async function addInTest(
+  job: Job,
+  payload: unknown,
+  { use, headers = {} }: TestContext,
+): Promise<NewJob> {
+  return await throughHooks(use, await createNewJob(job, [payload, { headers }]));
+}
+
+function throughHooks(use: TestContext['use'], job: NewJob): Promise<NewJob> {
+  return addThrough(pickChain(use, 'enqueue'), [job], async ([one]) => one as NewJob);
+}
+
+function toAddedJob({ type, payload, headers }: NewJob): AddedJob {
+  const stored = toStoredHeaders(headers);
+  return { type, payload, ...(Object.keys(stored).length > 0 && { headers: stored }) };
+}
+
+/** Middleware may set a header to undefined. */
+function toStoredHeaders(headers: NewJob['headers']): Record<string, string> {
+  return JSON.parse(JSON.stringify(headers ?? {})) as Record<string, string>;
+}
 
 /** Runs one attempt without a database. Returns its result, or throws the error that has ended it. */
 export async function runInTest(
@@ -169,7 +204,7 @@ export async function runInTest(
     queue,
     type,
     payload: checked.value,
-    headers: {},
+    headers: toStoredHeaders(added.headers),
     schemaVersion,
     attempt: context.attempt,
     maxAttempts: 1,
@@ -180,8 +215,15 @@ export async function runInTest(
   const extend = extendInTest(overrides, enqueued, (result) => void (finished = result));
   const toContext = (functions: Steps<JobContext>): JobContext =>
     extend({ ...context, ...functions, step: watchErrors(functions.step, restores) });
-  const scope = { ...context, gate, journal, timer: NO_DELAY, jobId: context.idempotencyKey };
-  const ending = await gate.run(async () => {
+  const scope = {
+    ...context,
+    gate,
+    journal,
+    timer: NO_DELAY,
+    jobId: context.idempotencyKey,
+    enqueueHooks: pickChain(overrides.use, 'enqueue'),
+  };
+  const callHandler = async (): Promise<Ending> => {
     try {
       const jobContext = toContext(createSteps(scope, toContext));
       return {
@@ -192,11 +234,24 @@ export async function runInTest(
       errors.push(error);
       return thrownEnding(error, context.clock.now());
     }
+  };
+  const hooks = pickChain(overrides.use, 'run') ?? [];
+  let end: (ending: Ending) => void;
+  const ended = new Promise<Ending>((resolve) => (end = resolve));
+  const closeHooks = openHooks(hooks, {
+    job: { ...handlerJob, payload: added.payload },
+    context: toMiddlewareContext(toContext(createSteps(scope, toContext))),
+    clock: context.clock,
+    isBatch: definition.runBatch !== undefined,
+    begin: () => void gate.run(callHandler).then(end),
+    onSkip: (skipped) => end(skipped),
+    onError: (error) => void errors.push(error),
   });
+  const { ending, thrown } = await closeHooks({ ending: await ended, thrown: errors[0] });
   for (const restore of restores.toReversed()) restore();
   if (ending.kind === 'returned') return ending.value === undefined ? finished : ending.value;
   if (gate.isInterrupted) stop.abort(new JobStopped('interrupted'));
-  if (errors.length > 0) throw errors[0];
+  if (errors.length > 0) throw thrown ?? errors[0];
   overrides.signal?.throwIfAborted();
   throw new LeaseLost('The attempt was cut off.');
 }
@@ -279,8 +334,8 @@ function extendInTest(
   onFinish: (result: unknown) => void,
 ): (context: AttemptContext & Steps<JobContext>) => JobContext {
   const enqueue: Enqueue = async (other, ...args) => {
-    const added = await createNewJob(other, args);
-    enqueued.push({ type: added.type, payload: added.payload });
+    const added = await throughHooks(overrides.use, await createNewJob(other, args));
+    enqueued.push(toAddedJob(added));
     return { id: added.id, outcome: 'created', runAt: new Date(added.run_at ?? webClock.now()) };
   };
   // Only checks the arguments. To see the calls, a test passes `schedules` of its own.
@@ -364,7 +419,7 @@ export function createMemorySteps(
         'A child has the ordering key of its parent, so it could never start. Use another key.',
       );
     spawned.set(`${name}/joined`, jobs);
-    enqueued.push(...jobs.map(({ type, payload }) => ({ type, payload })));
+    enqueued.push(...jobs.map(toAddedJob));
     return JSON.stringify(jobs.map(({ id }) => id));
   };
   const endWait = (wait: Wait): StepRecord => {

@@ -1,16 +1,15 @@
 import type { Job } from '../jobs/define-job.ts';
 import type { Enqueued, JobInput, PayloadArgs } from '../jobs/enqueue.ts';
 import type { CancelOutcome, JobResult, JobStatus, ResultOptions } from '../jobs/job-status.ts';
+import { addThrough, pickChain } from '../jobs/middleware.ts';
 import { toJobFields } from '../jobs/options.ts';
 import type { EnqueueOptions } from '../jobs/options.ts';
 import type { ReadJob } from '../jobs/result.ts';
 import type { JsonValue } from '../lib/json.ts';
 import { MAX_WAIT_SECONDS } from '../lib/limits.ts';
 import type { Duration } from '../lib/time.ts';
-import { queueAttributes } from '../lib/tracing.ts';
-import type { TraceContext } from '../lib/tracing.ts';
 import type { SignalOutcome } from '../steps/steps.ts';
-import { connect, createApi, LeaseholdApiError, orOn } from './connection.ts';
+import { connect, createApi, orOn } from './connection.ts';
 import type {
   ApiClient,
   ApiInput,
@@ -109,24 +108,22 @@ export function createClient<App = AnyApp>(options: ClientOptions): Client<App> 
     const wait = Math.min(MAX_WAIT_SECONDS, Math.floor(waitMs / 1000)) || undefined;
     return (await orOn('not_found', undefined, send('getJob', { id, wait }, { signal })))?.value;
   };
+  const hooks = pickChain(options.use, 'enqueue');
   return {
     enqueue: async (type, ...[payload, jobOptions]) => {
       const request: Request = { ...jobOptions, type, payload };
-      const [added] = await traced(connection, async (trace) => {
-        const input = toRequest(request, connection);
-        const { value } = await send('enqueueJob', input, { trace, keyed: false });
-        return [value];
-      });
+      const { value: added } = await addThrough(hooks, [toRequest(request, connection)], ([job]) =>
+        send('enqueueJob', job as ApiInput<'enqueueJob'>, { keyed: false }),
+      );
       return toEnqueued(added, request.id);
     },
     enqueueAll: async (requests) => {
       if (requests.length === 0) return [];
       const jobs = requests.map((request) => toRequest(request, connection));
-      const added = await traced(connection, async (trace) => {
-        const { value } = await send('enqueueJobs', { jobs }, { trace, keyed: false });
-        return value.jobs;
-      });
-      return added.map((job, at) => toEnqueued(job, requests[at]?.id));
+      const { value } = await addThrough(hooks, jobs, (all) =>
+        send('enqueueJobs', { jobs: [...all] }, { keyed: false }),
+      );
+      return value.jobs.map((job, at) => toEnqueued(job, requests[at]?.id));
     },
     get: async (...args: unknown[]) => (await (await loadResult()).getStatus(read, args)) as never,
     result: async (...args: unknown[]) =>
@@ -194,25 +191,6 @@ function toEnqueued<J>(
 ): Enqueued<J> {
   const isOurs = outcome === 'exists' && usersId === undefined;
   return { id, outcome: isOurs ? 'created' : outcome, runAt: new Date(runAt) };
-}
-
-/** Runs the call in the span of a producer. The spans of its jobs refer to this one. */
-async function traced<Added extends readonly AddedJob[]>(
-  { tracer }: Connection,
-  call: (trace: TraceContext | undefined) => Promise<Added>,
-): Promise<Added> {
-  const span = tracer?.start('enqueue', { kind: 'producer' });
-  try {
-    const added = await call(span?.context);
-    const queues = [...new Set(added.map(({ queue }) => queue))];
-    span?.rename(`enqueue ${queues.length === 1 ? queues.join('') : 'into several queues'}`);
-    span?.set(queueAttributes(queues.join(' '), 'enqueue'));
-    span?.end();
-    return added;
-  } catch (thrown) {
-    span?.end(thrown instanceof LeaseholdApiError ? thrown.code : 'aborted');
-    throw thrown;
-  }
 }
 
 /** What `createClient` needs of an app: `typeof jobs`. */

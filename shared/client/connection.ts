@@ -15,6 +15,7 @@ import type { CallName, CallRequest } from '../api/calls.ts';
 import type { CallInput, ResponseBody } from '../api/operation.ts';
 import { CALLS } from '../api/routes.ts';
 import type { Contract } from '../api/subjects.ts';
+import type { Middleware } from '../jobs/middleware.ts';
 import { waitAtMost } from '../lib/async.ts';
 import type { WaitOutcome } from '../lib/async.ts';
 import type { ErrorFacts, FieldProblem } from '../lib/errors.ts';
@@ -22,7 +23,7 @@ import { isSuccessStatus, isTransientStatus } from '../lib/http.ts';
 import { isJsonObject } from '../lib/json.ts';
 import type { JsonObject, JsonValue } from '../lib/json.ts';
 import type { Clock, Ids, Random, Timer } from '../lib/ports.ts';
-import type { TraceContext, Tracer } from '../lib/tracing.ts';
+import type { TraceContext } from '../lib/tracing.ts';
 import { createIds, webClock, webRandom, webTimer } from '../lib/web-ports.ts';
 
 export interface ClientOptions {
@@ -35,8 +36,8 @@ export interface ClientOptions {
   readonly token?: string | (() => string | Promise<string>) | undefined;
   /** Default: the global `fetch`. */
   readonly fetch?: (request: Request) => Promise<Response>;
-  /** Creates the spans of producers and pull workers; see `openTelemetryTracer`. Default: no tracing. */
-  readonly tracer?: Tracer;
+  /** Middleware, outermost first. `enqueue` hooks see `enqueue` and `enqueueAll`, and `run` hooks the jobs of `work`. */
+  readonly use?: readonly Middleware[];
   /** @internal Replaces the clock, timer, random numbers or ids in tests. */
   readonly ports?: Partial<ClientPorts>;
 }
@@ -55,7 +56,7 @@ export interface Connection extends ClientPorts {
   /** The header with the token. */
   readonly authorization: () => Promise<Readonly<Record<string, string>>>;
   readonly fetch: (request: Request) => Promise<Response>;
-  readonly tracer: Tracer | undefined;
+  readonly use: readonly Middleware[] | undefined;
   readonly send: Send;
 }
 
@@ -66,7 +67,7 @@ export interface Connected {
 }
 
 export function connect(options: ClientOptions): Connection {
-  const { url, token, tracer, ports } = options;
+  const { url, token, use, ports } = options;
   const clock = ports?.clock ?? webClock;
   const connection: Connection = {
     clock,
@@ -80,7 +81,7 @@ export function connect(options: ClientOptions): Connection {
       return value === undefined ? {} : { authorization: `Bearer ${value}` };
     },
     fetch: options.fetch ?? ((request: Request) => fetch(request)),
-    tracer,
+    use,
     send: (name, input, sendOptions) => send(connection, name, input, sendOptions),
   };
   return connection;

@@ -1,6 +1,7 @@
 /** The worker of `shared/worker/` over the HTTP API. */
 import type { AttemptContext, HandlerJob } from '../jobs/context.ts';
 import type { JobDefinition } from '../jobs/define-job.ts';
+import { pickChain } from '../jobs/middleware.ts';
 import type { LeasedJob } from '../leases/claims.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { defined } from '../lib/collections.ts';
@@ -101,6 +102,7 @@ export async function work(
   };
   const jobs = {
     find: () => definition,
+    hooks: { runHooks: pickChain(connection.use, 'run') },
     leaseSeconds: toSeconds(lease),
     timeoutSeconds: toSeconds(timeout),
     batchSize,

@@ -3,7 +3,6 @@ import type { LiveFeed } from '../history/log.ts';
 import type { JobRegistry } from '../jobs/registry.ts';
 import type { Config } from '../lib/config.ts';
 import type { EventFeed, Ids, Outbound, Random, Sql, WaitPorts } from '../lib/ports.ts';
-import type { Tracer } from '../lib/tracing.ts';
 import type { Publisher } from '../outbox/publish.ts';
 import type { relayPass } from '../outbox/relay.ts';
 import type { MetricsSource } from '../stats/metrics.ts';
@@ -93,9 +92,6 @@ export interface DispatchDeps extends WaitPorts {
   /** Where the relay publishes events of the outbox. Undefined: this deployment publishes none. */
   readonly publisher?: Publisher;
   readonly use: readonly { readonly relayPass?: typeof relayPass }[];
-  readonly tracer?: Tracer;
-  /** Exports the spans that have ended. */
-  readonly flushSpans?: () => Promise<void>;
 }
 
 /** What a process remembers between invocations. All of it may be lost. */

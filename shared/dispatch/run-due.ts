@@ -81,7 +81,6 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
     deps.dispatcher.relayedAt = 0;
   }
   await worker.stop(0); // Don't wait for handlers that have ignored their signal.
-  await deps.flushSpans?.();
   if (errors.length > 0) throw errors[0];
   if (nextAt === Infinity) return { ...counts, nextRunAt: undefined };
   await setClock(outer, nextAt);

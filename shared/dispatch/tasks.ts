@@ -6,7 +6,6 @@ import { reportUnlisted } from '../jobs/registry.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { errorFields } from '../lib/errors.ts';
 import { MAX_WAKE_QUEUES, PUBLISH_ATTEMPTS, RELAY_LEASE_SECONDS } from '../lib/limits.ts';
-import { tracedClaim } from '../lib/tracing.ts';
 import type { RelayReport } from '../outbox/relay.ts';
 import type { QueueDocument } from '../queues/schemas.ts';
 import { guardedFetch } from '../worker/guarded-fetch.ts';
@@ -48,7 +47,6 @@ export async function runTask(deps: DispatchDeps, task: Task): Promise<void> {
   } catch (error) {
     await onFailure(deps, task, error);
   }
-  await deps.flushSpans?.();
 }
 
 async function onFailure(deps: DispatchDeps, task: Task, error: unknown): Promise<void> {
@@ -197,12 +195,7 @@ function createStore(deps: DispatchDeps, owner: string, options: SqlWorkerOption
       launchId = undefined;
       // Behind a front, a database that is down must not hold the slots of other queues.
       const claim = (): Promise<ClaimedJob[]> => callSql(sql, 'claim', args, { failIfDown: true });
-      const jobs = await tracedClaim(
-        deps,
-        [args.queue],
-        () => queryClaim(sql, args.queue, claim),
-        (all) => all,
-      );
+      const jobs = await queryClaim(sql, args.queue, claim);
       if (jobs[0] !== undefined) {
         changed();
         options.onClaim?.(jobs[0]);

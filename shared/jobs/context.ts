@@ -11,6 +11,7 @@ import type { StepOptions, Steps, Stored } from '../steps/steps.ts';
 import type { GuardedFetch } from '../worker/guarded-fetch.ts';
 import type { Lease } from '../worker/store.ts';
 import type { Enqueue } from './enqueue.ts';
+import type { Chain } from './middleware.ts';
 import type { InTransaction } from './transaction.ts';
 
 /** The job, as its handler gets it. */
@@ -156,7 +157,7 @@ export type OnError = (
 type AppContext = Omit<JobContext, keyof AttemptContext | keyof Steps<unknown>> &
   Partial<Pick<JobContext, 'log'>>;
 
-/** How the app takes part in each attempt. Pushed jobs and pull workers have no app. */
+/** How the app takes part in each attempt. Pushed jobs have no app, and pull workers have only `runHooks`. */
 export interface Hooks {
   /** Called before the handler, and before each round of a loop. */
   readonly extendContext?: (
@@ -164,4 +165,7 @@ export interface Hooks {
     job: Pick<HandlerJob<unknown>, 'queue' | 'type'>,
   ) => AppContext;
   readonly onError?: OnError | undefined;
+  readonly runHooks?: Chain;
+  /** For `spawn`. */
+  readonly enqueueHooks?: Chain;
 }

@@ -40,6 +40,8 @@ import {
   toEnqueued,
 } from './enqueue.ts';
 import type { Enqueue, Enqueued, EnqueuedJob, JobRequest } from './enqueue.ts';
+import { addThrough } from './middleware.ts';
+import type { Chain } from './middleware.ts';
 import { PRIORITIES } from './options.ts';
 import type { NewJob } from './options.ts';
 
@@ -60,6 +62,12 @@ export type Publish = (event: NewEvent) => Promise<AppendedEvent>;
 /** Starts what a commit has added. It never throws. */
 export type Start = (changed: Changed) => Promise<void>;
 
+/** How the app takes part in a transaction. */
+export interface TransactionHooks {
+  readonly start: Start;
+  readonly enqueueHooks?: Chain;
+}
+
 /**
  * Runs the caller's transaction, and starts its jobs after the commit.
  *
@@ -70,7 +78,7 @@ export async function runTransaction<Db, Value>(
   run: (
     ...inside: [...Parameters<InTransaction<Db, Value>>, adapter: Transaction]
   ) => Promise<Value>,
-  start: Start,
+  { start, enqueueHooks }: TransactionHooks,
   last: (adapter: Transaction, value: Value) => Promise<unknown> = checkOpen,
 ): Promise<Value> {
   const added: EnqueuedJob[] = [];
@@ -83,7 +91,9 @@ export async function runTransaction<Db, Value>(
       const enqueue: Enqueue = (job, ...args) =>
         call(async (inside) => {
           const newJob = await createNewJob(job, args);
-          const stored = await explainMissingTables(enqueueIn(inside, [newJob], APP));
+          const stored = await addThrough(enqueueHooks, [newJob], (jobs) =>
+            explainMissingTables(enqueueIn(inside, jobs, APP)),
+          );
           added.push(...stored);
           return toEnqueued(only(stored));
         });
@@ -205,13 +215,30 @@ export type ListResults<Queries extends readonly unknown[]> = {
 export async function runTransactionList<const Queries extends readonly unknown[]>(
   sql: NeonHttp,
   queries: Queries,
-  start: Start,
+  { start, enqueueHooks }: TransactionHooks,
   last?: Statement,
 ): Promise<ListResults<Queries>> {
+  const jobs = await Promise.all(queries.filter(isJob).map((query) => query['~newJob']()));
+  return await addThrough(enqueueHooks, jobs, (all) =>
+    sendWithJobs(sql, queries, all, start, last),
+  );
+}
+
+/** @param jobs one for each job among the queries, in their order */
+async function sendWithJobs<const Queries extends readonly unknown[]>(
+  sql: NeonHttp,
+  queries: Queries,
+  jobs: readonly NewJob[],
+  start: Start,
+  last: Statement | undefined,
+): Promise<ListResults<Queries>> {
+  const left = [...jobs];
   const runAt: Date[] = [];
   const statements = await Promise.all(
     queries.map(async (query) => {
-      if (!isSchedule(query)) return await toStatement(query);
+      if (isJob(query)) return enqueueStatement(left.splice(0, 1), APP);
+      if (isEvent(query)) return appendStatement(query['~event'], APP);
+      if (!isSchedule(query)) return undefined;
       const { statement, changed } = await query['~schedule']();
       runAt.push(...(changed.runAt ?? []));
       return statement;
@@ -241,11 +268,6 @@ export async function runTransactionList<const Queries extends readonly unknown[
   });
   if (hasWork) await start({ added, relay, runAt });
   return values as ListResults<Queries>;
-}
-
-async function toStatement(query: unknown): Promise<Statement | undefined> {
-  if (isJob(query)) return enqueueStatement([await query['~newJob']()], APP);
-  return isEvent(query) ? appendStatement(query['~event'], APP) : undefined;
 }
 
 function isJob(query: unknown): query is JobRequest {

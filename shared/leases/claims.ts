@@ -38,7 +38,6 @@ import {
   MIN_SECONDS_PER_JOB,
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import { tracedClaim } from '../lib/tracing.ts';
 import type { ClaimedJob } from '../worker/store.ts';
 
 /** The fields that every claim over HTTP can have. */
@@ -234,30 +233,24 @@ async function claimJobs(call: Call, request: ClaimRequest, queues: () => readon
   const claimId = request.claim_id ?? call.ids.uuidv7();
   const { sql, actor: owner, environment } = call;
   const args = { ...request, owner, claim_id: claimId, environment };
-  const claimed = await tracedClaim(
-    call,
-    queues(),
-    async () =>
-      await waitForCaller(call, request.wait ?? 0, async () => {
-        const names = queues();
-        let skipped = 0;
-        for (const queue of names) {
-          // Skip a queue whose database is down, unless all other queues were skipped too.
-          const failIfDown = skipped < names.length - 1;
-          try {
-            const claim = (): Promise<LeaseRow[]> =>
-              callSql(sql, 'claim', { ...args, queue }, { failIfDown });
-            const jobs = await queryClaim(sql, queue, claim);
-            if (jobs.length > 0) return jobs;
-          } catch (error) {
-            if (!failIfDown || !isDatabaseDown(error)) throw error;
-            skipped += 1;
-          }
-        }
-        return undefined;
-      }),
-    (jobs) => jobs ?? [],
-  );
+  const claimed = await waitForCaller(call, request.wait ?? 0, async () => {
+    const names = queues();
+    let skipped = 0;
+    for (const queue of names) {
+      // Skip a queue whose database is down, unless all other queues were skipped too.
+      const failIfDown = skipped < names.length - 1;
+      try {
+        const claim = (): Promise<LeaseRow[]> =>
+          callSql(sql, 'claim', { ...args, queue }, { failIfDown });
+        const jobs = await queryClaim(sql, queue, claim);
+        if (jobs.length > 0) return jobs;
+      } catch (error) {
+        if (!failIfDown || !isDatabaseDown(error)) throw error;
+        skipped += 1;
+      }
+    }
+    return undefined;
+  });
   return toClaimResponse(claimId, claimed ?? []);
 }
 

@@ -65,6 +65,8 @@ export const LEASE_MARGIN_MS = 1000;
 export const REPORT_RETRY_MS = 1000;
 /** Time that an aborted handler gets to clean up. Then its attempt is reported without waiting for it. */
 export const ABORT_GRACE_MS = 500;
+/** How long the report of an attempt waits for middleware. */
+export const MIDDLEWARE_GRACE_MS = 5000;
 /** A handler that ignores its signal keeps its slot for this long. Then the log has `handler_abandoned`. */
 export const HANDLER_GRACE_MS = 30_000;
 /** Time reserved at the end of an invocation for reporting the result. */
@@ -218,9 +220,6 @@ export const FEED_BATCH_MS = 100;
 export const FEED_HINT_TIMEOUT_MS = 5000;
 /** Pages of changes per response on platforms that cannot stream. Further changes come with the next response. */
 export const MAX_SINGLE_BATCH_PAGES = 5;
-/** Finished spans that an isolate keeps until it sends them. Further spans are dropped. */
-export const MAX_BUFFERED_SPANS = 2048;
-export const SPAN_EXPORT_TIMEOUT_MS = 5000;
 
 /** The lowest and highest values of those settings of a queue that can also stand in the code. */
 export const QUEUE_RANGES = {

@@ -22,6 +22,8 @@
  */
 import type { JobRequest, Returned } from '../jobs/enqueue.ts';
 import { AskPerson, millisecondsUntil } from '../jobs/errors.ts';
+import { addThrough } from '../jobs/middleware.ts';
+import type { Chain } from '../jobs/middleware.ts';
 import { isKind, LeaseholdError } from '../lib/errors.ts';
 import { safeText } from '../lib/json.ts';
 import { MAX_NOTE_CHARS } from '../lib/limits.ts';
@@ -201,6 +203,7 @@ export interface StepScope {
   /** The signal of the handler. */
   readonly signal: AbortSignal;
   readonly jobId: string;
+  readonly enqueueHooks?: Chain;
 }
 
 /**
@@ -243,7 +246,9 @@ export function createSteps<Context>(
       const name = toFullName(shortName);
       return once(scope, { name, kind: 'spawn' }, async () => {
         const jobs = await Promise.all(requests.map((request) => request['~newJob']()));
-        return await journal.write({ routine: 'spawn', name, jobs });
+        return await addThrough(scope.enqueueHooks, jobs, (all) =>
+          journal.write({ routine: 'spawn', name, jobs: all }),
+        );
       });
     },
     join: async (shortName, { onDeadChild } = {}) => {

@@ -3,7 +3,8 @@
  *
  * 1. `#checkAndRun` checks that the job may begin: its type is known, its lease is still valid, and there is enough time.
  * 2. `#runUnderLease` starts the handler, and renews the lease meanwhile (`lease.ts`).
- * 3. `#callHandler` checks the payload, and calls `run` with the job and its context.
+ * 3. `#callHandler` checks the payload, and calls `run` with the job and its context. The app's middleware stands around
+ *    this stage and the next (`run-hooks.ts`).
  * 4. `#stopHandler` runs only if the lease is lost, the time is up, the job is cancelled or the process stops. It fires the
  *    handler's signal. JavaScript cannot kill a function, so it then waits a moment for the handler to end.
  * 5. `run` reports the `Ending`, once (`report.ts`).
@@ -13,15 +14,15 @@
 import type { AttemptContext, HandlerJob, JobContext } from '../jobs/context.ts';
 import type { JobDefinition } from '../jobs/define-job.ts';
 import { AskPerson, Snooze } from '../jobs/errors.ts';
+import type { MiddlewareContext } from '../jobs/middleware.ts';
 import { checkPayload } from '../jobs/payload.ts';
 import type { QueueJobs } from '../jobs/registry.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { errorFields, isKind } from '../lib/errors.ts';
-import { ABORT_GRACE_MS, REPORT_MARGIN_MS } from '../lib/limits.ts';
+import { ABORT_GRACE_MS, MIDDLEWARE_GRACE_MS, REPORT_MARGIN_MS } from '../lib/limits.ts';
 import type { Logger, WaitPorts } from '../lib/ports.ts';
 import { toSeconds } from '../lib/time.ts';
-import { logWith, queueAttributes, readJobTrace } from '../lib/tracing.ts';
-import type { Span, Tracer } from '../lib/tracing.ts';
+import { logWith } from '../lib/tracing.ts';
 import { StepGate } from '../steps/gate.ts';
 import { StepJournal } from '../steps/journal.ts';
 import type { StepBudget } from '../steps/journal.ts';
@@ -46,14 +47,14 @@ import { confirmLease, keepLease, leaseAtMost, LocalLease, Progress } from './le
 import type { Evidence } from './lease.ts';
 import { report } from './report.ts';
 import type { Completer, RunOutcome } from './report.ts';
+import { openHooks } from './run-hooks.ts';
+import type { CloseHooks } from './run-hooks.ts';
 import type { ClaimedJob, Heartbeat, Store } from './store.ts';
 
 /** What the attempts of one worker share. */
 export interface AttemptDeps extends WaitPorts {
   /** Sends the requests of handlers. */
   readonly fetch: GuardedFetch;
-  /** Without it, tracing is off. */
-  readonly tracer?: Tracer | undefined;
   /** Local milliseconds at which the platform ends this invocation. */
   readonly deadline: number;
   readonly stepBudget: StepBudget;
@@ -103,7 +104,7 @@ export class Attempt {
   readonly #input: AttemptInput;
   readonly #ports: WaitPorts;
   readonly #lease: LocalLease;
-  #job: ClaimedJob;
+  readonly #job: ClaimedJob;
   /** Local milliseconds at which the queue's time limit ends the attempt. */
   #runEndsAt: number;
   /** Local milliseconds at which the handler began. */
@@ -118,6 +119,10 @@ export class Attempt {
   /** Ends the wait for the handler. It is set while `#runUnderLease` waits. */
   #stop: ((reason: StopReason) => void) | undefined;
   #stillRunning: Promise<unknown> | undefined;
+  /** Set if the attempt runs inside of middleware. */
+  #closeHooks: CloseHooks | undefined;
+  /** The first error that has ended the handler or a step, unless the handler was told to stop. */
+  #thrown: unknown;
 
   constructor(deps: AttemptDeps, input: AttemptInput) {
     const { job, claimSentAt } = input;
@@ -132,10 +137,10 @@ export class Attempt {
   /** Never rejects, whatever the handler does. */
   async run(): Promise<RunOutcome> {
     const { store, complete, batchCall, onHandled } = this.#input;
-    const span = this.#startSpan();
     const job = this.#job;
     const { clock, timer, log } = this.#ports;
     let ending = await this.#checkAndRun();
+    if (this.#closeHooks !== undefined) ending = await this.#leaveHooks(this.#closeHooks, ending);
     // Jobs share claims and reports, so the database cannot know this time.
     const runMs = Math.max(0, Math.round(clock.now() - (this.#startedAt ?? Infinity)));
     // A pause would count against the job if it had finished no step.
@@ -144,9 +149,7 @@ export class Attempt {
     const hasLease = !['suspended', 'cancelled', 'lease_lost'].includes(ending.kind);
     await onHandled?.(this.#stillRunning, hasLease);
     const until = Math.min(this.#lease.stopAt, this.#deps.deadline);
-    const outcome = await report({ clock, timer, log, job, store, complete, until, runMs }, ending);
-    if (span !== undefined) endSpan(span, outcome);
-    return outcome;
+    return await report({ clock, timer, log, job, store, complete, until, runMs }, ending);
   }
 
   /** Fires the handler's signal, because the process is about to end. */
@@ -255,6 +258,7 @@ export class Attempt {
    */
   #start(definition: JobDefinition, progress: Progress, endsAt: number): Promise<Ending> {
     const { clock, timer, stepBudget } = this.#deps;
+    const { hooks } = this.#input.queue;
     const startedAt = (this.#startedAt = clock.now());
     let end: (ending: Ending) => void;
     const ended = new Promise<Ending>((resolve) => (end = resolve));
@@ -276,17 +280,34 @@ export class Attempt {
         stepBudget,
         onProgress: () => progress.move(),
       });
+      // `handled` is set by now, because the handler starts after the payload's check.
       void gate.run(() => handled).then(end);
-      return (this.#scope = { gate, journal, clock, timer, signal, jobId: this.#job.job_id });
+      const ofJob = { jobId: this.#job.job_id, enqueueHooks: hooks?.enqueueHooks };
+      return (this.#scope = { gate, journal, clock, timer, signal, ...ofJob });
     };
     let steps: Steps<JobContext> | undefined;
     const context: WorkerContext = this.#createContext(progress, endsAt, () => {
       return (steps ??= createSteps(getScope(), (round) => this.#extend({ ...context, ...round })));
     });
-    const handled: Promise<Ending> = this.#callHandler(definition, context, getScope);
-    void handled.then((ending) => {
-      if (this.#scope === undefined) end((endingWithoutSteps = ending));
-    });
+    let handled: Promise<Ending>;
+    const begin = (): void => {
+      handled = this.#callHandler(definition, context, getScope);
+      void handled.then((ending) => {
+        if (this.#scope === undefined) end((endingWithoutSteps = ending));
+      });
+    };
+    if (hooks?.runHooks === undefined) begin();
+    else {
+      this.#closeHooks = openHooks(hooks.runHooks, {
+        job: toHandlerJob(this.#job, this.#job.payload),
+        context: toMiddlewareContext(this.#extend(context)),
+        clock,
+        isBatch: definition.runBatch !== undefined,
+        begin,
+        onSkip: (ending) => end(ending),
+        onError: (error) => void this.#onError(error),
+      });
+    }
     return ended;
   }
 
@@ -360,29 +381,20 @@ export class Attempt {
     return Object.assign(context, parts) as JobContext;
   }
 
-  /** Starts the span of this attempt, within the trace that added the job. Undefined: tracing is off. */
-  #startSpan(): Span | undefined {
-    const { tracer } = this.#deps;
-    if (tracer === undefined) return undefined;
-    const job = this.#job;
-    const verb = this.#input.queue.isPushed === true ? 'push' : 'process';
-    const span = tracer.start(`${verb} ${job.queue}`, {
-      kind: verb === 'push' ? 'client' : 'consumer',
-      parent: readJobTrace(job),
-      attributes: {
-        ...queueAttributes(job.queue, verb),
-        'messaging.message.id': job.job_id,
-        'leasehold.job.type': job.type,
-        'leasehold.job.attempt': job.attempt,
-      },
-    });
-    // The handler finds this span in the job's headers, so that its own calls belong to it.
-    this.#job = { ...job, headers: { ...job.headers, ...span.context } };
-    return span;
+  /** Lets the middleware finish. No heartbeat is sent any more, so half of the time that is left stays for the report. */
+  async #leaveHooks(close: CloseHooks, ending: Ending): Promise<Ending> {
+    const { clock, timer, deadline } = this.#deps;
+    const leftMs = Math.min(this.#lease.stopAt, deadline) - clock.now();
+    const waitMs = Math.min(MIDDLEWARE_GRACE_MS, leftMs > 0 ? leftMs / 2 : ABORT_GRACE_MS);
+    const waited = await waitAtMost(timer, waitMs, () => close({ ending, thrown: this.#thrown }));
+    if (waited.kind === 'value') return waited.value.ending;
+    this.#ports.log.warn('middleware_too_slow');
+    return ending;
   }
 
   /** Tells the app's error tracker. Never rejects: a broken tracker must not change how the job ends, or end the process. */
   async #onError(error: unknown): Promise<void> {
+    if (this.#abort?.signal.aborted !== true) this.#thrown ??= error;
     const onError = this.#input.queue.hooks?.onError;
     if (onError === undefined || !isFailure(error)) return;
     const { job_id: id, type, queue, attempt, max_attempts: maxAttempts } = this.#job;
@@ -446,6 +458,19 @@ export function callRun(
   return (batchCall ?? createBatchCall([job.id])).join(runBatch, job, context);
 }
 
+/** Middleware gets no steps, because they belong to the handler. */
+export function toMiddlewareContext(context: JobContext): MiddlewareContext {
+  const { env, log, timeLeftMs } = context;
+  return {
+    env,
+    log,
+    timeLeftMs,
+    get signal() {
+      return context.signal;
+    },
+  };
+}
+
 /** A job that waits, asks a person or never began has not failed. */
 function isFailure(error: unknown): boolean {
   return !(
@@ -478,9 +503,4 @@ export function toHandlerJob<Payload>(job: ClaimedJob, payload: Payload): Handle
     maxAttempts: job.max_attempts,
     createdAt: job.created_at,
   };
-}
-
-function endSpan(span: Span, { outcome, code }: RunOutcome): void {
-  span.set({ 'leasehold.outcome': outcome });
-  span.end(code ?? (outcome === 'lease_lost' || outcome === 'unknown' ? outcome : undefined));
 }

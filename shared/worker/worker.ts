@@ -28,7 +28,6 @@ import {
   REPORT_MARGIN_MS,
 } from '../lib/limits.ts';
 import type { Ids, WaitPorts } from '../lib/ports.ts';
-import type { Tracer } from '../lib/tracing.ts';
 import { Attempt, createJobLog } from './attempt.ts';
 import type { AttemptDeps, AttemptInput } from './attempt.ts';
 import { createBatchCall } from './batch.ts';
@@ -61,7 +60,6 @@ const NOT_STARTED = 'It was claimed ahead, and got no slot in time.';
 interface WorkerPorts extends WaitPorts {
   readonly ids: Ids;
   readonly fetch: GuardedFetch;
-  readonly tracer?: Tracer | undefined;
 }
 
 /**
@@ -178,12 +176,12 @@ export class Worker {
   #pending = 0;
   #whenIdle: (() => void)[] = [];
 
-  constructor({ clock, timer, log, ids, fetch, tracer }: WorkerPorts, options: WorkerOptions) {
+  constructor({ clock, timer, log, ids, fetch }: WorkerPorts, options: WorkerOptions) {
     const { deadline = Infinity, budget = Infinity, maxSteps = Infinity } = options;
     const shared = { deadline, stepBudget: { left: maxSteps }, stopping: this.#stopping.signal };
     this.#options = options;
     this.#ids = ids;
-    this.#deps = { clock, timer, log, fetch, tracer, ...shared };
+    this.#deps = { clock, timer, log, fetch, ...shared };
     this.#defer = options.defer ?? ((run) => void Promise.resolve().then(run));
     this.#budget = budget;
     this.#claimsUntil = options.claimsUntil ?? Infinity;

@@ -84,10 +84,11 @@ async function endOf(jobs: NodeJobs, id: string): Promise<string | undefined> {
 }
 
 test('the first calls share one pool and one set of settings, also when they come together', async () => {
-  const tracing = vi.fn<() => undefined>(); // called once for each set
-  const jobs = leasehold({ jobs: [sendMail], database: db.pool, use: [{ tracing }] });
+  const environment = vi.fn<() => string>(() => 'production'); // read once for each set
+  const options = { jobs: [sendMail], database: db.pool };
+  const jobs = leasehold(Object.defineProperty(options, 'environment', { get: environment }));
   await Promise.all(['a', 'b', 'c'].map((payload) => jobs.enqueue(sendMail, payload)));
-  expect(tracing).toHaveBeenCalledTimes(1);
+  expect(environment).toHaveBeenCalledTimes(1);
 });
 
 describe('a process that runs jobs', () => {
