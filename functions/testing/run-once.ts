@@ -88,7 +88,9 @@ export async function runOnce<J extends Job>(
   ...[payload, context = {}]: ContextArgs<JobInput<J>>
 ): Promise<Ran<Returned<J>>> {
   const enqueued: AddedJob[] = [];
-  const result = await runInTest(job, await addInTest(job, payload, context), context, { enqueued });
+  const result = await runInTest(job, await addInTest(job, payload, context), context, {
+    enqueued,
+  });
   return { result: result as Returned<J>, enqueued };
 }
 

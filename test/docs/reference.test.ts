@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { referencePages, TABLES, withTables } from './tables/pages.ts';
 import { readIfPresent, sourceFiles } from '../tidy/source-files.ts';
 
-const VARIABLE = /\b(?:LEASEHOLD|OTEL)_[A-Z_]*[A-Z]\b/g;
+const VARIABLE = /\bLEASEHOLD_[A-Z_]*[A-Z]\b/g;
 /** Only `leasehold dev` and tests set these. */
 const NOT_SETTINGS = /^LEASEHOLD_(?:DEV|DEV_TOKEN|INSERT_POKES|TIMED_WAKES)$/;
 

@@ -1,36 +1,31 @@
-import { afterAll, beforeAll, expect, test } from 'vitest';
-import { createDeployment, type Deployment } from '../support/deployment.ts';
-import { startCollector, type Collector } from '../tracing/support/collector.ts';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { buildWorker } from '../support/build-worker.ts';
+import { createDeployment } from '../support/deployment.ts';
 
-let deployment: Deployment;
-let collector: Collector;
-beforeAll(async () => {
-  [deployment, collector] = await Promise.all([createDeployment(), startCollector()]);
-});
-afterAll(async () => {
-  await deployment.close();
-  await collector.close();
-});
+test(
+  'J.7 on workerd, middleware carries a tenant and a trace, and flushes the spans',
+  { timeout: 120_000 },
+  async () => {
+    const folder = mkdtempSync(join(tmpdir(), 'leasehold-traced-'));
+    onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
+    const build = await buildWorker(folder, 'test/runtime/worker/traced-app.ts');
+    const deployment = await createDeployment(build);
+    onTestFinished(() => deployment.close());
+    const worker = await deployment.start();
 
-const JOB = {
-  queue: 'reports',
-  type: 'report.csv',
-  payload: { rows: [{ city: 'Oslo', visits: 7 }] },
-};
-
-test('S1.19 workerd sends the spans of adding and running a job after the responses', async () => {
-  const worker = await deployment.start({
-    OTEL_EXPORTER_OTLP_ENDPOINT: `${collector.url}/otlp/`,
-    LEASEHOLD_INSERT_POKES: 'off',
-  });
-  await worker.enqueue(JOB);
-  expect(await worker.poke('reports')).toMatchObject({ outcome: 'succeeded' });
-  const named = (name: string) => collector.spans.find((span) => span.name === name);
-  await expect.poll(() => named('process reports')).toBeDefined();
-  expect(named('process reports')).toMatchObject({
-    traceId: named('POST /v1/jobs')?.traceId,
-    parentSpanId: named('POST /v1/jobs')?.spanId,
-    attributes: { 'service.name': 'leasehold', 'leasehold.outcome': 'succeeded' },
-  });
-  expect(new Set(collector.requests.map(({ path }) => path))).toEqual(new Set(['/otlp/v1/traces']));
-});
+    for (const tenant of ['/acme', '/globex']) {
+      const { id } = (await (await worker.request(tenant)).json()) as { id: string };
+      const read = async (): Promise<unknown> =>
+        await (await worker.request(`/leasehold/v1/jobs/${id}`)).json();
+      await expect.poll(read).toMatchObject({ state: 'succeeded', result: tenant });
+    }
+    const traces = (name: string): string[] =>
+      worker.logs.filter((line) => line.startsWith(`span: ${name}`)).map((line) => line.slice(-32));
+    await expect.poll(() => traces('process who')).toHaveLength(2);
+    expect(traces('process who')).toEqual(traces('enqueue who'));
+    expect(new Set(traces('process who')).size).toBe(2);
+  },
+);

@@ -20,8 +20,7 @@ const LAYERS = [
   'shared/lib',
 ];
 /** Packages that `shared/` can use, because they run on every platform. */
-const SHARED_PACKAGES =
-  /^(?:@neondatabase\/serverless|@opentelemetry\/api|croner|jsonc-parser|zod)(?:\/|$)/;
+const SHARED_PACKAGES = /^(?:@neondatabase\/serverless|croner|jsonc-parser|zod)(?:\/|$)/;
 const COMMENT_OR_REEXPORT = /\/\*[^]*?\*\/|export (?:type )?\{[^}]*\} from '[^']+';/g;
 
 const imports = sourceFiles('.', ['.ts', '.tsx']).flatMap((file) =>

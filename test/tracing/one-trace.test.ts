@@ -1,191 +1,149 @@
-import type { HttpDeps } from '../../functions/http/route.ts';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+/** `leasehold/tracing`, with OpenTelemetry's own SDK as the app's provider. */
+import { context, propagation, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
+import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks';
+import {
+  CompositePropagator,
+  W3CBaggagePropagator,
+  W3CTraceContextPropagator,
+} from '@opentelemetry/core';
+import { TracerProvider } from '@opentelemetry/sdk-trace';
+import type { ReadableSpan } from '@opentelemetry/sdk-trace';
+import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest';
 import { z } from 'zod';
 
-import type { Tracing } from '../../functions/extension.ts';
-import { tracing } from '../../functions/extensions/tracing.ts';
-import { createApp } from '../../functions/http/app.ts';
-import { createClient } from '../../shared/client/client.ts';
-import type { Client } from '../../shared/client/client.ts';
-import { work } from '../../shared/client/work.ts';
-import { runTask } from '../../shared/dispatch/tasks.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
-import { createRegistry } from '../../shared/jobs/registry.ts';
-import { SCOPES } from '../../shared/lib/names.ts';
-import { webClock, webRandom, webTimer } from '../../shared/lib/web-ports.ts';
-import { createPushApp } from '../push/support/push-app.ts';
-import type { PushApp } from '../push/support/push-app.ts';
-import { signToken } from '../routes/support/app-harness.ts';
+import { defineJob } from '../../functions/package/index.ts';
+import { leasehold } from '../../functions/package/node.ts';
+import type { NodeJobs } from '../../functions/package/node.ts';
+import { tracing } from '../../functions/package/tracing.ts';
+import { createClient, work } from '../../functions/package/worker.ts';
+import { createTestDatabase } from '../support/database.ts';
+import type { TestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
-import { startCollector } from './support/collector.ts';
-import type { CollectedSpan, Collector } from './support/collector.ts';
 
-let push: PushApp;
-let collector: Collector;
-let service: Tracing;
-let shop: Tracing;
-let client: Client;
-const log = new RecordingLog();
-const seenByHandler: unknown[] = [];
-const handlers = createRegistry([
-  defineJob({
-    queue: 'handled',
-    type: 'order.paid',
-    schema: z.object({ order: z.number() }),
-    run: async (job) => {
-      seenByHandler.push(job.headers['traceparent']);
-      if (job.payload.order < 0) throw new Error('a secret word');
-    },
-  }),
-]);
+const spans: ReadableSpan[] = [];
+const tracer = trace.getTracer('shop');
+const pay = defineJob({
+  type: 'pay',
+  schema: z.number(),
+  run: async ({ payload, headers }, ctx) => {
+    if (payload < 0) throw new Error('a secret word');
+    if (payload === 0) await ctx.sleep('nap', '1 h');
+    await Promise.resolve();
+    tracer.startSpan('bank').end();
+    return headers['traceparent'];
+  },
+});
 
-const deps = (): HttpDeps =>
-  push.app.deps({ handlers, tracer: service.tracer, flushSpans: () => service.flush() });
-
+let db: TestDatabase;
+let jobs: NodeJobs;
 beforeAll(async () => {
-  push = await createPushApp();
-  collector = await startCollector();
-  const tracingOf = (serviceName: string): Tracing => {
-    const variables = {
-      OTEL_EXPORTER_OTLP_ENDPOINT: collector.url,
-      OTEL_SERVICE_NAME: serviceName,
-    };
-    const ports = { clock: webClock, timer: webTimer, random: webRandom, log };
-    const made = tracing.tracing?.(variables, { ...ports, fetch: (request) => fetch(request) });
-    if (made === undefined) throw new Error('tracing is off');
-    return made;
-  };
-  service = tracingOf('jobs');
-  shop = tracingOf('shop');
-  client = createClient({
-    url: 'https://leasehold.test',
-    token: await signToken(SCOPES.join(' ')),
-    fetch: async (request) => await createApp(deps()).fetch(request),
-    tracer: shop.tracer,
+  const nothing = async (): Promise<void> => undefined;
+  const onEnd = (span: ReadableSpan): void => void spans.push(span);
+  const processor = { onStart: () => undefined, onEnd, forceFlush: nothing, shutdown: nothing };
+  const propagators = [new W3CTraceContextPropagator(), new W3CBaggagePropagator()];
+  trace.setGlobalTracerProvider(new TracerProvider({ spanProcessors: [processor] }));
+  propagation.setGlobalPropagator(new CompositePropagator({ propagators }));
+  context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
+  db = await createTestDatabase();
+  jobs = leasehold({
+    jobs: [pay],
+    use: [tracing],
+    database: db.pool,
+    logger: new RecordingLog(),
+    access: () => ({ name: 'tester', scopes: 'everything' }),
   });
 });
+beforeEach(() => void spans.splice(0));
 afterAll(async () => {
-  await collector.close();
-  await push.close();
+  for (const api of [trace, propagation, context]) api.disable();
+  await db.drop();
 });
 
-/** Sends the remaining spans of both, and returns the only new span with this name. */
-async function collected(): Promise<(name: string) => CollectedSpan> {
-  await push.app.backgroundDone();
-  await shop.flush();
-  const spans = collector.spans.splice(0);
-  return (name) => {
-    const found = spans.filter((span) => span.name === name);
-    if (found.length !== 1) {
-      throw new Error(`${found.length} of ${name} in ${spans.map((span) => span.name).join(', ')}`);
-    }
-    return found[0] as CollectedSpan;
-  };
+function only(name: string): ReadableSpan {
+  const found = spans.filter((span) => span.name === name);
+  expect(found, name).toHaveLength(1);
+  return found[0] as ReadableSpan;
 }
 
-const below = (parent: CollectedSpan): object => ({
-  traceId: parent.traceId,
-  parentSpanId: parent.spanId,
-});
+/** Each span is the child of the one before it. */
+function expectLine(...names: string[]): void {
+  const line = names.map(only);
+  expect(line.slice(1).map((span) => span.parentSpanContext?.spanId)).toEqual(
+    line.slice(0, -1).map((span) => span.spanContext().spanId),
+  );
+  expect(new Set(line.map((span) => span.spanContext().traceId)).size).toBe(1);
+}
 
-test('S1.19 one trace covers the producer, adding the job and the run of the handler', async () => {
-  await client.enqueue('order.paid', { order: 1 }, { queue: 'handled' });
-  await push.work('handled', deps());
-  const span = await collected();
-  const producer = span('enqueue handled');
-  expect(producer).toMatchObject({ kind: 4, attributes: { 'service.name': 'shop' } });
-  const request = span('POST /v1/jobs');
-  expect(request).toMatchObject({ ...below(producer), kind: 2 });
-  expect(request.attributes).toMatchObject({
-    'service.name': 'jobs',
-    'http.response.status_code': 201,
-  });
-  const run = span('process handled');
-  expect(run).toMatchObject({ ...below(request), kind: 5, status: 0 });
-  expect(run.attributes).toMatchObject({
-    'leasehold.outcome': 'succeeded',
+function inSpan<Value>(name: string, run: () => Promise<Value>): Promise<Value> {
+  return tracer.startActiveSpan(name, (span) => run().finally(() => span.end()));
+}
+
+const send = (request: Request): Promise<Response> => jobs.fetch(request);
+const URL = 'https://shop.test/leasehold';
+
+test('J.7 one trace covers the request, adding the job, its attempt and the calls of its handler', async () => {
+  const { id } = await inSpan('request', () => jobs.enqueue(pay, 1));
+  await inSpan('another request', () => jobs.runDue());
+  expectLine('request', 'enqueue pay', 'process pay', 'bank');
+  expect(only('enqueue pay').kind).toBe(SpanKind.PRODUCER);
+  const attempt = only('process pay');
+  expect(attempt.kind).toBe(SpanKind.CONSUMER);
+  expect(attempt.attributes).toMatchObject({
+    'messaging.message.id': id,
     'leasehold.job.attempt': 1,
+    'leasehold.outcome': 'returned',
   });
-  expect(seenByHandler).toEqual([`00-${run.traceId}-${run.spanId}-01`]);
-  // The claim belongs to the trace of its caller, and links to the trace of the job.
-  const claim = span('claim handled');
-  expect(claim).toMatchObject({ ...below(span('POST /v1/work')), links: [request.spanId] });
+  const { traceId, spanId } = attempt.spanContext();
+  expect((await jobs.get(id))?.result).toBe(`00-${traceId}-${spanId}-01`);
 });
 
-test('S1.19 a job that the deployment starts by itself is in the trace, too', async () => {
-  await client.enqueue('order.paid', { order: 2 }, { queue: 'handled' });
-  await push.app.backgroundDone();
-  await runTask(deps(), { task: 'work', queue: 'handled' });
-  const span = await collected();
-  expect(span('process handled')).toMatchObject(below(span('POST /v1/jobs')));
+test('J.7 a failed attempt is a span with its error code, without its text or payload', async () => {
+  await jobs.enqueue(pay, -8_180_339_887, { attempts: 1 });
+  await jobs.runDue();
+  const { status, attributes, events } = only('process pay');
+  expect(status.code).toBe(SpanStatusCode.ERROR);
+  expect(attributes).toMatchObject({
+    'leasehold.outcome': 'failed',
+    'error.type': expect.any(String) as unknown,
+  });
+  expect(JSON.stringify({ status, attributes, events })).not.toMatch(/secret word|8180339887/);
 });
 
-test('S1.19 a failed attempt is a span with its error code, without its text or payload', async () => {
-  await client.enqueue('order.paid', { order: -8_180_339_887 }, { queue: 'handled' });
-  await push.work('handled', deps());
-  const run = (await collected())('process handled');
-  expect(run.status).toBe(2);
-  expect(run.attributes).toMatchObject({ 'leasehold.outcome': 'retrying' });
-  expect(run.attributes['error.type']).toEqual(expect.any(String));
-  expect(JSON.stringify(run)).not.toMatch(/secret word|8180339887/);
+test('J.7 the span of a job that sleeps ends without an error', async () => {
+  await jobs.enqueue(pay, 0);
+  await jobs.runDue();
+  expect(only('process pay').status.code).toBe(SpanStatusCode.UNSET);
+  expect(only('process pay').attributes['leasehold.outcome']).toBe('waiting');
 });
 
-test('S1.19 a pushed job sends the trace of its push to the receiver', async () => {
-  await push.configure('pushed', '/ok');
-  await client.enqueue('order.paid', { order: 3 }, { queue: 'pushed' });
-  await push.work('pushed', deps());
-  const span = await collected();
-  const sent = span('push pushed');
-  expect(sent).toMatchObject({ ...below(span('POST /v1/jobs')), kind: 3 });
-  const [received] = push.receiver.received;
-  expect(received?.headers['traceparent']).toBe(`00-${sent.traceId}-${sent.spanId}-01`);
-});
-
-test('S1.19 a pull worker continues the trace of its job', async () => {
-  await client.enqueue('order.paid', { order: 3 }, { queue: 'pulled' });
+test('J.7 a client and a pull worker continue the trace', async () => {
+  const client = createClient({ url: URL, fetch: send, use: [tracing] });
+  await inSpan('request', () => client.enqueue('pulled'));
   const stop = new AbortController();
-  const seen: unknown[] = [];
-  await work(
-    client,
-    'pulled',
-    async (job) => {
-      seen.push(job.headers['traceparent']);
-      stop.abort();
-    },
-    { signal: stop.signal },
-  );
-  const span = await collected();
-  const run = span('process pulled');
-  expect(run).toMatchObject({
-    ...below(span('POST /v1/jobs')),
-    attributes: { 'service.name': 'shop' },
-  });
-  expect(seen).toEqual([`00-${run.traceId}-${run.spanId}-01`]);
+  const run = (): void => {
+    tracer.startSpan('bank').end();
+    stop.abort();
+  };
+  await work(client, 'pulled', run, { signal: stop.signal, wait: '0 s' });
+  expectLine('request', 'enqueue pulled', 'process pulled', 'bank');
 });
 
-test('if the caller does not sample its trace, no spans are sent, and the trace still continues', async () => {
-  const traceparent = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00';
-  const request = await push.app.request('POST', '/v1/jobs', {
-    body: { queue: 'unsampled', type: 't', payload: null },
-    headers: { traceparent },
-  });
-  const { body } = await push.app.callApp({ deps: deps() }, request);
-  const job = await push.job(body['id'] as string);
-  expect(job.headers['traceparent']).toMatch(
-    /^00-0af7651916cd43dd8448eb211c80319c-[0-9a-f]{16}-00$/,
-  );
-  await push.app.backgroundDone();
-  expect(collector.spans).toEqual([]);
+test("J.7 the traceparent of an HTTP call is the parent of the job's attempt", async () => {
+  const [traceId, spanId] = ['0af7651916cd43dd8448eb211c80319c', 'b7ad6b7169203331'];
+  const { api } = createClient({ url: URL, fetch: send });
+  const options = { trace: { traceparent: `00-${traceId}-${spanId}-01` } };
+  await api.enqueueJob({ type: 'pay', payload: 1 }, options);
+  await jobs.runDue();
+  expect(only('process pay').parentSpanContext).toMatchObject({ traceId, spanId });
 });
 
-test('refused spans are dropped and logged, and no request fails', async () => {
-  collector.status = 503;
-  expect((await createApp(deps()).fetch(await push.app.request('GET', '/v1/queues'))).status).toBe(
-    200,
+test('J.7 large baggage is left out, and the trace continues', async () => {
+  const baggage = propagation.createBaggage({ large: { value: 'x'.repeat(4000) } });
+  const active = propagation.setBaggage(context.active(), baggage);
+  const { id } = await context.with(active, () => jobs.enqueue(pay, 1, { delay: '1 h' }));
+  const { rows } = await db.pool.query(
+    'select jsonb_object_keys(headers) as name from leasehold.jobs where id = $1',
+    [id],
   );
-  await push.app.backgroundDone();
-  collector.status = 200;
-  expect(log.lines.filter(({ event }) => event === 'spans_dropped')).toMatchObject([
-    { fields: { spans: 1, reason: 'rejected', status: 503 } },
-  ]);
+  expect(rows).toEqual([{ name: 'traceparent' }]);
 });
