@@ -48,7 +48,7 @@ import type {
 import { addThrough } from '../shared/jobs/middleware.ts';
 import type { Chain } from '../shared/jobs/middleware.ts';
 import type { NewJob } from '../shared/jobs/options.ts';
-import { checkStorable, toStorableResult } from '../shared/jobs/payload.ts';
+import { checkStorable, encodePayload, toStorableResult } from '../shared/jobs/payload.ts';
 import { reportUnlisted } from '../shared/jobs/registry.ts';
 import type { Job as JobDocument } from '../shared/jobs/schemas.ts';
 import {
@@ -73,7 +73,7 @@ import type { Logger } from '../shared/lib/ports.ts';
 import { checkCount } from '../shared/lib/settings.ts';
 import { logWith } from '../shared/lib/tracing.ts';
 import type { NewEvent } from '../shared/outbox/events.ts';
-import { toStepJson } from '../shared/steps/journal.ts';
+import { toStepResult } from '../shared/steps/journal.ts';
 import type { SignalOutcome } from '../shared/steps/steps.ts';
 import { JobStopped, LeaseLost } from '../shared/worker/ending.ts';
 import type { Lease } from '../shared/worker/store.ts';
@@ -140,7 +140,7 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
    * `not_found`: nothing was stored.
    *
    * @param to the id of the job, or its queue and dedup key
-   * @param payload JSON of up to 64 KiB
+   * @param payload up to 64 KiB as JSON. Dates and the other types of `Stored` survive
    * @param options.id a UUID. If you send a signal again with the same id, nothing changes
    * @example await jobs.sendSignal({ queue: fulfilOrder.queue, dedupKey: order.id }, 'accepted', { by: 'ada' });
    */
@@ -255,10 +255,12 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
     sendSignal: async (to, name, payload, { id } = {}) => {
       if (typeof to === 'string' && !isUuid(to)) return 'not_found';
       checkStorable({ id, to, name, payload });
+      const [text, payload_types] = payload === undefined ? [] : encodePayload(name, payload);
       const deps = await ports.deps();
       const input = {
         name,
-        payload: JSON.stringify(payload),
+        payload: text,
+        payload_types,
         signal_id: id ?? deps.ids.uuidv7(),
         ...APP,
       };
@@ -441,13 +443,14 @@ export async function completeIn(
 export function completeStatement(lease: Lease, result?: unknown): Statement {
   const storable = toStorableResult(result);
   return {
-    text: 'select outcome from leasehold.complete($1::text::uuid, $2::text, $3::text::bigint, $4::text::jsonb, $5::text, true)',
+    text: 'select outcome from leasehold.complete($1::text::uuid, $2::text, $3::text::bigint, $4::text::jsonb, $5::text, true, p_result_types => $6::text::jsonb)',
     values: [
       lease.jobId,
       lease.owner,
       lease.fencingToken,
       storable.result === undefined ? null : JSON.stringify(storable.result),
       storable.resultProblem ?? null,
+      storable.resultTypes === undefined ? null : JSON.stringify(storable.resultTypes),
     ],
   };
 }
@@ -457,8 +460,9 @@ export function completeStatement(lease: Lease, result?: unknown): Statement {
  * cancelled, so that the whole transaction rolls back.
  */
 export function stepStatement(lease: Lease, name: string, result?: unknown): Statement {
+  const { result: text, result_types: types = null } = toStepResult(name, result);
   return {
-    text: "select outcome from leasehold.save_step($1::text::uuid, $2::text, $3::text::bigint, $4::text, 'done', $5::text, 0, 0, true)",
-    values: [lease.jobId, lease.owner, lease.fencingToken, name, toStepJson(name, result) ?? null],
+    text: "select outcome from leasehold.save_step($1::text::uuid, $2::text, $3::text::bigint, $4::text, 'done', $5::text, 0, 0, true, $6::text)",
+    values: [lease.jobId, lease.owner, lease.fencingToken, name, text, types],
   };
 }

@@ -25,7 +25,7 @@ import type {
   ScheduleList,
   ScheduleStatus,
 } from '../shared/jobs/manage.ts';
-import { checkPayload, checkStorable } from '../shared/jobs/payload.ts';
+import { checkPayload, checkStorable, readPayload } from '../shared/jobs/payload.ts';
 import type { JobSummary } from '../shared/jobs/schemas.ts';
 import { APP } from '../shared/jobs/transaction.ts';
 import type { Start } from '../shared/jobs/transaction.ts';
@@ -91,14 +91,14 @@ function toListedJob(job: JobSummary): ListedJob {
 
 /** One round trip for the whole page. Retention may have deleted a job meanwhile, and then it is left out. */
 async function withPayloads({ deps }: App, { '~options': options }: Job, jobs: ListedJob[]) {
-  const rows = await deps.sql.query<{ id: string; payload: JsonValue }>(
-    `select id, job -> 'payload' as payload
+  const rows = await deps.sql.query<{ id: string; payload: JsonValue; payload_types: JsonValue }>(
+    `select id, job -> 'payload' as payload, job -> 'payload_types' as payload_types
      from jsonb_array_elements_text($1::jsonb) id, leasehold.get_job(id::uuid) job where job is not null`,
     [JSON.stringify(jobs.map(({ id }) => id))],
   );
   const payloads = new Map<string, unknown>();
   for (const row of rows) {
-    const checked = await checkPayload(options.schema, row.payload);
+    const checked = await checkPayload(options.schema, readPayload(row));
     payloads.set(row.id, checked.ok ? checked.value : undefined);
   }
   return jobs
@@ -231,7 +231,7 @@ function warnInTransaction({ deps }: App): void {
 }
 
 function toScheduleStatus(schedule: Schedule): ScheduleStatus {
-  return { ...toListedSchedule(schedule), payload: schedule.payload ?? undefined };
+  return { ...toListedSchedule(schedule), payload: readPayload(schedule) ?? undefined };
 }
 
 function toListedSchedule(schedule: ScheduleSummary): ListedSchedule {

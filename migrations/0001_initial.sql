@@ -146,6 +146,7 @@ create type leasehold.new_job as (
   queue text,
   type text,
   payload jsonb,
+  payload_types jsonb,
   delay_ms bigint,
   run_at timestamptz,
   priority text,
@@ -174,6 +175,8 @@ create table leasehold.jobs (
   queue text collate "C" not null,
   type text collate "C" not null,
   payload jsonb not null,
+  -- Which values of the payload are dates, big integers and so on: see leasehold.types_problem. Null for plain JSON.
+  payload_types jsonb,
   headers jsonb not null default '{}',
   created_by text not null,
   ordering_key text collate "C",
@@ -295,6 +298,7 @@ create type leasehold.claimed_job as (
   queue text,
   type text,
   payload jsonb,
+  payload_types jsonb,
   headers jsonb,
   schema_version int,
   priority text,
@@ -346,6 +350,7 @@ create table leasehold.job_events (
   details jsonb,
   error jsonb,
   result jsonb,
+  result_types jsonb,
   result_problem text,
   -- Only for an error without a code of its own: see leasehold.error_fingerprint.
   fingerprint text,
@@ -377,7 +382,7 @@ create view leasehold.finished_jobs as
   select
     job_id, id as event_id, coalesce(next_state, 'cancelled') as state,
     attempt, fencing_token, at as finished_at,
-    actor as finished_by, result, result_problem,
+    actor as finished_by, result, result_types, result_problem,
     (details ->> 'reason') || coalesce(' by ' || (details ->> 'by'), '') as reason
   from leasehold.job_events
   where next_state = 'succeeded' or type in ('cancelled', 'discarded');
@@ -473,6 +478,7 @@ create table leasehold.steps (
   state text not null,
   -- JSON: the result, or the last error. Not jsonb, which reorders keys and rejects U+0000.
   result text,
+  result_types text,
   -- Of the attempt that wrote the row last.
   fencing_token bigint not null,
   started_at timestamptz not null,
@@ -492,6 +498,7 @@ create type leasehold.step_result as (
   outcome text,
   state text,
   result text,
+  result_types text,
   lease_remaining_ms bigint,
   cancel_requested boolean,
   run_at timestamptz
@@ -504,6 +511,7 @@ create table leasehold.signals (
   position bigint generated always as identity,
   name text collate "C" not null,
   payload json,
+  payload_types jsonb,
   actor text not null,
   at timestamptz not null,
   woke boolean not null,
@@ -523,6 +531,7 @@ create table leasehold.children (
   state text not null,
   -- The result, or the error of a dead child; null if it has more than 64 KiB.
   result jsonb,
+  result_types jsonb,
   ended_by text,
   primary key (parent_id, step_id, position)
 );

@@ -426,6 +426,8 @@ export const FIELD_NOTES: Readonly<Record<string, string>> = {
   on_duplicate:
     'What to do when a job with the same dedup key waits or runs: `return` that job (default), or `replace` it. A running job continues, and the new one starts after it.',
   tags: 'Words to find the job by.',
+  payload_types:
+    'Which values of the payload a JavaScript handler gets as another type than JSON has, such as `{"at": "Date"}`. Null or left out for plain JSON.',
   headers: 'Short texts beside the payload, such as the trace context.',
   claim_next: 'Takes your next job in the same call.',
   next: 'The job that `claim_next` took, or null when none was due.',
@@ -443,6 +445,7 @@ export const FIELD_NOTES: Readonly<Record<string, string>> = {
   from_step: 'This step and all later ones run again. Default: only the steps that failed.',
   progress: 'The progress in words for people, such as `40 of 100 rows`.',
   result: 'The result of the work.',
+  result_types: 'As `payload_types`, for the result.',
   result_problem: 'Why there is no result.',
   class: 'Whether a retry can help: `transient` yes, `permanent` no.',
   retry_after_seconds:

@@ -38,8 +38,8 @@ export type {
   ReceivedSignal,
   StepContext,
   StepOptions,
-  Stored,
 } from '../../shared/steps/steps.ts';
+export type { Stored } from '../../shared/lib/values.ts';
 export type { RunDueOptions, RunDueResult } from '../../shared/dispatch/run-due.ts';
 export { LeaseholdError } from '../../shared/lib/errors.ts';
 export type { Duration } from '../../shared/lib/time.ts';

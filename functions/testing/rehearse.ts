@@ -3,6 +3,7 @@ import type { JobInput, Returned } from '../../shared/jobs/enqueue.ts';
 import { AskPerson } from '../../shared/jobs/errors.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
 import { isKind } from '../../shared/lib/errors.ts';
+import { encode } from '../../shared/lib/values.ts';
 import { webTimer } from '../../shared/lib/web-ports.ts';
 import { LeaseLost } from '../../shared/worker/ending.ts';
 import type { LoadedStep } from '../../shared/worker/store.ts';
@@ -169,10 +170,10 @@ function compare(which: string, whole: Performance, other: Performance): void {
       // Parallel steps may add their jobs in any order. Headers, such as a trace, differ in each run.
       part === 'enqueued'
         ? `[${run.enqueued
-            .map((one) => JSON.stringify({ ...one, headers: undefined }))
+            .map((one) => encode({ ...one, headers: undefined })[0])
             .toSorted()
             .join()}]`
-        : JSON.stringify(run[part]),
+        : encode(run[part])[0],
     );
     if (found !== expected)
       fail(

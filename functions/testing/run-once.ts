@@ -13,7 +13,7 @@ import { PermanentError } from '../../shared/jobs/errors.ts';
 import { addThrough, pickChain } from '../../shared/jobs/middleware.ts';
 import type { Middleware } from '../../shared/jobs/middleware.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
-import { checkPayload } from '../../shared/jobs/payload.ts';
+import { checkPayload, readPayload } from '../../shared/jobs/payload.ts';
 import { deleteQuery, upsertQuery } from '../../shared/jobs/transaction.ts';
 import type { InTransaction } from '../../shared/jobs/transaction.ts';
 import { isKind, LeaseholdError } from '../../shared/lib/errors.ts';
@@ -21,7 +21,7 @@ import type { Logger, Timer } from '../../shared/lib/ports.ts';
 import { createAsyncStorage, webClock, webTimer } from '../../shared/lib/web-ports.ts';
 import { misuse, StepNotDone } from '../../shared/steps/errors.ts';
 import { StepGate } from '../../shared/steps/gate.ts';
-import { StepJournal } from '../../shared/steps/journal.ts';
+import { StepJournal, toStepResult } from '../../shared/steps/journal.ts';
 import { createSteps } from '../../shared/steps/steps.ts';
 import type { EndedChild, StepContext, Steps } from '../../shared/steps/steps.ts';
 import { callRun, toMiddlewareContext } from '../../shared/worker/attempt.ts';
@@ -161,9 +161,13 @@ function throughHooks(use: TestContext['use'], job: NewJob): Promise<NewJob> {
   return addThrough(pickChain(use, 'enqueue'), [job], async ([one]) => one as NewJob);
 }
 
-function toAddedJob({ type, payload, headers }: NewJob): AddedJob {
-  const stored = toStoredHeaders(headers);
-  return { type, payload, ...(Object.keys(stored).length > 0 && { headers: stored }) };
+function toAddedJob(job: NewJob): AddedJob {
+  const stored = toStoredHeaders(job.headers);
+  return {
+    type: job.type,
+    payload: readPayload(job),
+    ...(Object.keys(stored).length > 0 && { headers: stored }),
+  };
 }
 
 /** Middleware may set a header to undefined. */
@@ -181,7 +185,9 @@ export async function runInTest(
   const { id, schema_version: schemaVersion = 1 } = added;
   const definition = job['~options'];
   const hasHandler = definition.run !== undefined || definition.runBatch !== undefined;
-  const checked = hasHandler ? await checkPayload(definition.schema, added.payload) : undefined;
+  const checked = hasHandler
+    ? await checkPayload(definition.schema, readPayload(added))
+    : undefined;
   if (checked?.ok !== true) {
     throw new LeaseholdError('invalid_request', `The job "${job.type}" has no \`run\` function.`);
   }
@@ -241,7 +247,7 @@ export async function runInTest(
   let end: (ending: Ending) => void;
   const ended = new Promise<Ending>((resolve) => (end = resolve));
   const closeHooks = openHooks(hooks, {
-    job: { ...handlerJob, payload: added.payload },
+    job: { ...handlerJob, payload: readPayload(added) },
     context: toMiddlewareContext(toContext(createSteps(scope, toContext))),
     clock: context.clock,
     isBatch: definition.runBatch !== undefined,
@@ -429,10 +435,11 @@ export function createMemorySteps(
     const reply = wait.kind === 'question' ? findAnswer(wait, replies) : takeSignal(wait, signals);
     if (reply === null && wait.timeout_ms === undefined)
       throw invalid('It would wait forever. Pass `signals` or `answers`.');
-    return { state: 'done', result: JSON.stringify(reply) };
+    return { state: 'done', ...toStepResult(wait.name, reply) };
   };
   const toStep = (write: StepWrite): LoadedStep => {
     const { name } = write;
+    const result_types = ('result_types' in write && write.result_types) || null;
     switch (write.routine) {
       case 'save_step':
         return {
@@ -440,11 +447,12 @@ export function createMemorySteps(
           kind: 'step',
           state: write.state,
           result: write.result,
+          result_types,
           count: write.failures,
         };
       case 'next_round': {
         const state = write.value === null ? 'done' : 'open';
-        return { name, kind: 'loop', state, result: write.value, count: write.round };
+        return { name, kind: 'loop', state, result: write.value, result_types, count: write.round };
       }
       case 'spawn':
         return { name, kind: 'spawn', state: 'done', result: spawn(name, write.jobs), count: 0 };
@@ -483,24 +491,24 @@ function findAnswer({ name, options }: Wait, { answers = {} }: Replies): object 
 }
 
 function endJoin(
-  { options }: Wait,
+  { name, options }: Wait,
   jobs: readonly NewJob[] | undefined,
   { children }: Replies,
 ): StepRecord {
   if (jobs === undefined) throw invalid('No children were spawned with this name.');
-  const ended = jobs.map(({ id, type, payload }) => ({
-    id,
+  const ended = jobs.map((job) => ({
+    id: job.id,
     state: 'succeeded',
     result: null,
     error: null,
     result_left_out: false,
-    ...children?.({ type, payload }),
+    ...children?.({ type: job.type, payload: readPayload(job) }),
   }));
   const has = (state: string): boolean => ended.some((child) => child.state === state);
   if (options?.on_dead_child === 'wait' && has('dead'))
     throw invalid('It would wait forever for a dead child.');
   const hasFailed = options?.on_dead_child === 'fail' && (has('dead') || has('cancelled'));
-  return { state: hasFailed ? 'failed' : 'done', result: JSON.stringify(ended) };
+  return { state: hasFailed ? 'failed' : 'done', ...toStepResult(name, ended) };
 }
 
 function invalid(message: string): LeaseholdError {

@@ -5,7 +5,7 @@ import * as z from 'zod';
 import * as fields from '../../shared/api/fields.ts';
 import { createOptionSchemas } from '../../shared/jobs/options.ts';
 import type { CliCommand } from './cli.ts';
-import { namedValues, secondsWithin, several, wholeNumber } from './options.ts';
+import { jsonValue, namedValues, secondsWithin, several, wholeNumber } from './options.ts';
 
 const SCHEMAS = createOptionSchemas(z.array, fields).request;
 
@@ -25,6 +25,7 @@ const HELP: Readonly<Record<string, readonly [value: string, description: string
   on_duplicate: ['what', 'what to do if there is a job with the same --dedup-key'],
   tags: ['tag', 'a tag to find the job by; repeat it for more'],
   headers: ['name=value', 'a header of the job; repeat it for more'],
+  payload_types: ['json', 'values of the payload that are no plain JSON, such as {"at":"Date"}'],
 } satisfies { [Name in keyof JobFields]: readonly [string, string] };
 
 const OPTIONS = Object.entries(SCHEMAS).map(
@@ -66,6 +67,7 @@ function createOption(name: string, schema: z.ZodType): Option {
   const flag = name.replace(isRepeated ? /s$/ : /_seconds$/, '').replaceAll('_', '-');
   const [value, description] = HELP[name] ?? ['value', `the field "${name}" of POST /v1/jobs`];
   const option = new Option(type === 'boolean' ? `--${flag}` : `--${flag} <${value}>`, description);
+  if (name === 'payload_types') return option.argParser(jsonValue);
   if (rules.enum !== undefined) return option.choices(rules.enum.map(String));
   if (type === 'array') return option.argParser(several);
   if (type === 'object') return option.argParser(namedValues);

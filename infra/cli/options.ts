@@ -4,7 +4,7 @@ import { resolve } from 'node:path';
 import { InvalidArgumentError } from 'commander';
 import * as z from 'zod';
 
-import { parseJsonBytes } from '../../shared/lib/json.ts';
+import { parseJsonBytes, parseJsonString } from '../../shared/lib/json.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
 import { CliError, errorCode, EXIT, usageError } from './errors.ts';
 import type { Terminal } from './terminal.ts';
@@ -67,6 +67,13 @@ export function namedValues(
   const at = text.indexOf('=');
   if (at < 1) throw new InvalidArgumentError('It must be name=value.');
   return { ...before, [text.slice(0, at)]: text.slice(at + 1) };
+}
+
+/** Parses an option that is JSON. */
+export function jsonValue(text: string): JsonValue {
+  const parsed = parseJsonString(text);
+  if (!parsed.ok) throw new InvalidArgumentError('It must be JSON.');
+  return parsed.value;
 }
 
 export const SINCE_HELP = 'from this time on: 2h, 3d, today, yesterday, or 2030-01-31T12:00Z';

@@ -11,6 +11,7 @@ import {
 } from '../lib/limits.ts';
 import { isValidName, nameRule } from '../lib/names.ts';
 import { stating } from '../lib/parse.ts';
+import { hasFields } from '../lib/values.ts';
 import { utcInstant } from '../lib/time.ts';
 
 const MAX_SCHEDULE_NAME_CHARS = 128;
@@ -185,6 +186,20 @@ export function jsonWithin(maxBytes: number): z.ZodType<JsonValue, JsonValue> {
     });
 }
 
+const MARKS_RULE =
+  'must have the shape of its value, with "Date", "BigInt", "Uint8Array", "Set", "Map", or ["Set" or "Map", the marks of the items]';
+
+/** Says which values in some JSON are of a type that JSON lacks. The database limits the size. */
+export const typeMarks = z
+  .custom<JsonValue>(isTypeMarks, stating(MARKS_RULE))
+  .meta({ description: MARKS_RULE });
+
+function isTypeMarks(marks: unknown): boolean {
+  if (typeof marks === 'string') return /^(?:Date|BigInt|Uint8Array|Set|Map)$/.test(marks);
+  if (!Array.isArray(marks)) return hasFields(marks) && Object.values(marks).every(isTypeMarks);
+  return marks.length === 2 && (marks[0] === 'Set' || marks[0] === 'Map') && isTypeMarks(marks[1]);
+}
+
 const HEADERS_RULE = `must be an object of strings, with at most ${MAX_JOB_HEADERS_BYTES} bytes as JSON text`;
 
 /** Short texts that travel beside the payload, such as the trace context. */
@@ -320,11 +335,13 @@ export const JOB: JsonObject = {
   ...JOB_SUMMARY,
   wait_reason: { cause: 'backlog' },
   payload: { to: 'ada@example.com' },
+  payload_types: null,
   headers: {},
   max_unknown_attempts: null,
   retry_budget_seconds: null,
   escalate_after: null,
   result: null,
+  result_types: null,
   result_problem: null,
   attempts: [],
   earlier_attempts: null,
@@ -333,6 +350,7 @@ export const JOB: JsonObject = {
 
 export const LEASED_JOB: JsonObject = {
   ...ENQUEUE,
+  payload_types: null,
   headers: {},
   schema_version: 1,
   priority: 'normal',

@@ -81,7 +81,7 @@ export interface Client<App = AnyApp> extends Connected {
   sendSignal(
     job: string | { readonly queue: string; readonly dedupKey: string },
     name: string,
-    payload?: JsonValue,
+    payload?: unknown,
     options?: { readonly id?: string },
   ): Promise<SignalOutcome>;
   /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
@@ -112,14 +112,15 @@ export function createClient<App = AnyApp>(options: ClientOptions): Client<App> 
   return {
     enqueue: async (type, ...[payload, jobOptions]) => {
       const request: Request = { ...jobOptions, type, payload };
-      const { value: added } = await addThrough(hooks, [toRequest(request, connection)], ([job]) =>
+      const input = await toRequest(request, connection);
+      const { value: added } = await addThrough(hooks, [input], ([job]) =>
         send('enqueueJob', job as ApiInput<'enqueueJob'>, { keyed: false }),
       );
       return toEnqueued(added, request.id);
     },
     enqueueAll: async (requests) => {
       if (requests.length === 0) return [];
-      const jobs = requests.map((request) => toRequest(request, connection));
+      const jobs = await Promise.all(requests.map((request) => toRequest(request, connection)));
       const { value } = await addThrough(hooks, jobs, (all) =>
         send('enqueueJobs', { jobs: [...all] }, { keyed: false }),
       );
@@ -137,7 +138,7 @@ export function createClient<App = AnyApp>(options: ClientOptions): Client<App> 
       return await orOn('not_found', 'not_found' as const, known);
     },
     sendSignal: async (job, name, payload, { id = connection.ids.uuidv7() } = {}) => {
-      const signal = { name, payload, signal_id: id };
+      const signal = { name, ...(await toPayloadFields(payload)), signal_id: id };
       const call =
         typeof job === 'string'
           ? send('signalJob', { id: job, ...signal })
@@ -169,19 +170,38 @@ type AddedJob = ApiResult<'enqueueJob'>;
 type Request = UntypedOptions & { readonly type: string; readonly payload?: unknown };
 
 /** The id is new for each job, so that a repeated request adds the job only once. */
-function toRequest(
+async function toRequest(
   { type, payload, ...options }: Request,
   { ids }: Connection,
-): ApiInput<'enqueueJob'> {
+): Promise<ApiInput<'enqueueJob'>> {
   const { id = ids.uuidv7(), delay_ms: delayMs, tags, ...fields } = toJobFields(options);
   return {
     ...fields,
     id,
     type,
-    payload: (payload ?? null) as JsonValue,
+    ...(await toPayloadFields(payload ?? null)),
     delay_seconds: delayMs && delayMs / 1000,
     tags: tags && [...tags],
   };
+}
+
+/** The code for dates and other types loads on first use, because plain JSON does not need it. */
+async function toPayloadFields(
+  payload: unknown,
+): Promise<{ readonly payload: JsonValue; readonly payload_types?: JsonValue | undefined }> {
+  if (isPlain(payload, 0)) return { payload: payload as JsonValue };
+  const [text = 'null', types] = (await import('../lib/values.ts')).encode(payload, 'payload');
+  return { payload: JSON.parse(text) as JsonValue, payload_types: types };
+}
+
+/** The depth ends the search in a cycle. */
+function isPlain(value: unknown, depth: number): boolean {
+  if (typeof value !== 'object' || !value) return !/bigint|function/.test(typeof value);
+  return (
+    depth < 64 &&
+    (value.constructor === Object || Array.isArray(value)) &&
+    Object.values(value).every((part) => isPlain(part, depth + 1))
+  );
 }
 
 /** Only this call knows an id that it created. If the job exists, an earlier attempt has created it, and its response was lost. */

@@ -2,11 +2,11 @@
 import type { AttemptContext, HandlerJob } from '../jobs/context.ts';
 import type { JobDefinition } from '../jobs/define-job.ts';
 import { pickChain } from '../jobs/middleware.ts';
+import { readPayload } from '../jobs/payload.ts';
 import type { LeasedJob } from '../leases/claims.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { defined } from '../lib/collections.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
-import type { JsonValue } from '../lib/json.ts';
 import { MAX_CLAIM_BATCH } from '../lib/limits.ts';
 import type { Logger } from '../lib/ports.ts';
 import { milliseconds, toSeconds } from '../lib/time.ts';
@@ -32,7 +32,7 @@ const MAX_CONCURRENCY = 100;
 export type PullContext = Omit<AttemptContext, 'lease' | 'fetch'>;
 
 /** Runs one job. The return value is stored as the result. An error ends the attempt, as in other handlers. */
-export type PullHandler = (job: HandlerJob<JsonValue>, context: PullContext) => unknown;
+export type PullHandler = (job: HandlerJob<unknown>, context: PullContext) => unknown;
 
 export interface WorkOptions {
   /** Stops the worker. It takes no more jobs and waits for the running ones. */
@@ -56,7 +56,7 @@ export interface WorkOptions {
   readonly stopTimeout?: Duration;
   readonly logger?: Logger;
   /** Called after each job, also one that was released. If it throws, the worker stops as with `signal`, and `work` throws the error. */
-  readonly onEnd?: (job: HandlerJob<JsonValue>, outcome: RunOutcome) => void;
+  readonly onEnd?: (job: HandlerJob<unknown>, outcome: RunOutcome) => void;
 }
 
 /**
@@ -125,7 +125,7 @@ export async function work(
       openQueue: () => ({ store, jobs }),
       onEnd: (job, outcome) => {
         try {
-          options.onEnd?.(toHandlerJob(job, job.payload), outcome);
+          options.onEnd?.(toHandlerJob(job, readPayload(job)), outcome);
         } catch (error) {
           fault.abort(error);
         }

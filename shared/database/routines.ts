@@ -14,11 +14,11 @@ export interface Routines {
   board_at: { args: { at: string | null; filter: unknown; limit: number | null; before: string | null }; row: { board_at: unknown } };
   cancel: { args: { job_id: string | null; actor: string | null; reason?: string | null | undefined }; row: { cancel: string } };
   check_environment: { args: { environment: string | null; raise?: boolean | null | undefined }; row: { check_environment: string } };
-  claim: { args: { queue: string | null; owner: string | null; claim_id: string | null; lease_seconds?: number | null | undefined; lease_at_most?: number | null | undefined; limit?: number | null | undefined; seconds_per_job?: number | null | undefined; environment?: string | null | undefined; launch_id?: string | null | undefined; recovered?: string | null | undefined }; row: { job_id: string; queue: string; type: string; payload: unknown; headers: unknown; schema_version: number; priority: string; fencing_token: string; attempt: number; max_attempts: number; lease_seconds: number; lease_expires_at: Date; lease_remaining_ms: string; run_deadline_at: Date; run_remaining_ms: string; created_at: Date; ordering_key: string; manual_retries: number; note: string; recovered: boolean } };
-  claim_as_person: { args: { owner: string | null; claim_id: string | null; queues?: unknown; job_id?: string | null | undefined; lease_seconds?: number | null | undefined }; row: { job_id: string; queue: string; type: string; payload: unknown; headers: unknown; schema_version: number; priority: string; fencing_token: string; attempt: number; max_attempts: number; lease_seconds: number; lease_expires_at: Date; lease_remaining_ms: string; run_deadline_at: Date; run_remaining_ms: string; created_at: Date; ordering_key: string; manual_retries: number; note: string; recovered: boolean } };
+  claim: { args: { queue: string | null; owner: string | null; claim_id: string | null; lease_seconds?: number | null | undefined; lease_at_most?: number | null | undefined; limit?: number | null | undefined; seconds_per_job?: number | null | undefined; environment?: string | null | undefined; launch_id?: string | null | undefined; recovered?: string | null | undefined }; row: { job_id: string; queue: string; type: string; payload: unknown; payload_types: unknown; headers: unknown; schema_version: number; priority: string; fencing_token: string; attempt: number; max_attempts: number; lease_seconds: number; lease_expires_at: Date; lease_remaining_ms: string; run_deadline_at: Date; run_remaining_ms: string; created_at: Date; ordering_key: string; manual_retries: number; note: string; recovered: boolean } };
+  claim_as_person: { args: { owner: string | null; claim_id: string | null; queues?: unknown; job_id?: string | null | undefined; lease_seconds?: number | null | undefined }; row: { job_id: string; queue: string; type: string; payload: unknown; payload_types: unknown; headers: unknown; schema_version: number; priority: string; fencing_token: string; attempt: number; max_attempts: number; lease_seconds: number; lease_expires_at: Date; lease_remaining_ms: string; run_deadline_at: Date; run_remaining_ms: string; created_at: Date; ordering_key: string; manual_retries: number; note: string; recovered: boolean } };
   claim_events: { args: { owner: string | null; claim_id: string | null; lease_seconds?: number | null | undefined; limit?: number | null | undefined; environment?: string | null | undefined }; row: { shard: number; fencing_token: string; leased_until: Date; lease_remaining_ms: string; event_id: string; aggregate_type: string; aggregate_id: string; version: string; type: string; schema_version: number; payload: unknown; headers: unknown; occurred_at: Date; created_at: Date; attempt: number; more_due: boolean } };
-  complete: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; result?: unknown; result_problem?: string | null | undefined; raise?: boolean | null | undefined; run_ms?: number | null | undefined }; row: { outcome: string; keyed_queue: string; wakes_parent: boolean } };
-  complete_and_claim: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; queue: string | null; claim_id: string | null; result?: unknown; result_problem?: string | null | undefined; lease_seconds?: number | null | undefined; lease_at_most?: number | null | undefined; environment?: string | null | undefined; run_ms?: number | null | undefined }; row: { outcome: string; job_id: string; queue: string; type: string; payload: unknown; headers: unknown; schema_version: number; priority: string; fencing_token: string; attempt: number; max_attempts: number; lease_seconds: number; lease_expires_at: Date; lease_remaining_ms: string; run_deadline_at: Date; run_remaining_ms: string; created_at: Date; more_due: boolean; ordering_key: string; manual_retries: number; note: string; wakes_parent: boolean; recovered: boolean } };
+  complete: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; result?: unknown; result_problem?: string | null | undefined; raise?: boolean | null | undefined; run_ms?: number | null | undefined; result_types?: unknown }; row: { outcome: string; keyed_queue: string; wakes_parent: boolean } };
+  complete_and_claim: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; queue: string | null; claim_id: string | null; result?: unknown; result_problem?: string | null | undefined; lease_seconds?: number | null | undefined; lease_at_most?: number | null | undefined; environment?: string | null | undefined; run_ms?: number | null | undefined; result_types?: unknown }; row: { outcome: string; job_id: string; queue: string; type: string; payload: unknown; payload_types: unknown; headers: unknown; schema_version: number; priority: string; fencing_token: string; attempt: number; max_attempts: number; lease_seconds: number; lease_expires_at: Date; lease_remaining_ms: string; run_deadline_at: Date; run_remaining_ms: string; created_at: Date; more_due: boolean; ordering_key: string; manual_retries: number; note: string; wakes_parent: boolean; recovered: boolean } };
   complete_as_person: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; result?: unknown; result_problem?: string | null | undefined; run_ms?: number | null | undefined }; row: { outcome: string; keyed_queue: string; wakes_parent: boolean } };
   complete_batch: { args: { owner: string | null; reports: unknown; wait?: boolean | null | undefined }; row: { job_id: string; outcome: string; keyed_queue: string; wakes_parent: boolean } };
   configure_queue: { args: { queue: string | null; settings: unknown; actor?: string | null | undefined }; row: { configure_queue: unknown } };
@@ -30,7 +30,7 @@ export interface Routines {
   due_schedules: { args: { limit: number | null }; row: { schedule: unknown; now: Date } };
   edit_job: { args: { job_id: string | null; run_at: string | null; priority: string | null; actor: string | null }; row: { edit_job: string } };
   end_request: { args: { actor: string | null; key: string | null; status: number | null; headers?: unknown; body?: string | null | undefined }; row: { end_request: unknown } };
-  enqueue: { args: { id: string | null; queue: string | null; type: string | null; payload: unknown; delay_ms?: string | number | null | undefined; run_at?: string | null | undefined; priority?: string | null | undefined; max_attempts?: number | null | undefined; headers?: unknown; schema_version?: number | null | undefined; actor?: string | null | undefined; ordering_key?: string | null | undefined; dedup_key?: string | null | undefined; on_duplicate?: string | null | undefined; tags?: string | null | undefined; max_unknown_attempts?: number | null | undefined; retry_budget_seconds?: number | null | undefined; escalate_after?: number | null | undefined }; row: { job_id: string; outcome: string; queue: string; type: string; priority: string; max_attempts: number; run_at: Date; created_at: Date } };
+  enqueue: { args: { id: string | null; queue: string | null; type: string | null; payload: unknown; delay_ms?: string | number | null | undefined; run_at?: string | null | undefined; priority?: string | null | undefined; max_attempts?: number | null | undefined; headers?: unknown; schema_version?: number | null | undefined; actor?: string | null | undefined; ordering_key?: string | null | undefined; dedup_key?: string | null | undefined; on_duplicate?: string | null | undefined; tags?: string | null | undefined; max_unknown_attempts?: number | null | undefined; retry_budget_seconds?: number | null | undefined; escalate_after?: number | null | undefined; payload_types?: unknown }; row: { job_id: string; outcome: string; queue: string; type: string; priority: string; max_attempts: number; run_at: Date; created_at: Date } };
   enqueue_batch: { args: { jobs: unknown; actor: string | null }; row: { job_id: string; outcome: string; queue: string; type: string; priority: string; max_attempts: number; run_at: Date; created_at: Date } };
   escalate: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; question: string | null }; row: { outcome: string; more_due: boolean } };
   events_since: { args: { cursor: string | null; limit: number | null }; row: { cursor: string; event_id: string; aggregate_type: string; aggregate_id: string; version: string; type: string; schema_version: number; payload: unknown; headers: unknown; occurred_at: Date; created_at: Date; payload_dropped_at: Date } };
@@ -58,13 +58,13 @@ export interface Routines {
   list_queues: { args: { after: string | null; limit: number | null; only?: unknown }; row: { list_queues: unknown } };
   list_schedules: { args: { after: string | null; limit: number | null; only?: unknown }; row: { list_schedules: unknown } };
   list_workers: { args: { queues: unknown }; row: { queue: string; worker: string; version: string; first_at: string; last_at: string; done: string; failed: string; running: string } };
-  load_steps: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null }; row: { name: string; kind: string; state: string; result: string; count: number } };
+  load_steps: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null }; row: { name: string; kind: string; state: string; result: string; result_types: string; count: number } };
   log_changes: { args: { cursor: string | null; seen: string | null; limit: number | null }; row: { log_changes: unknown } };
   log_end: { args: Record<string, never>; row: { xact_id: string } };
   matching_dead_jobs: { args: { queue: string | null; type: string | null; reason: string | null; from: string | null; until: string | null; limit: number | null; fingerprint?: string | null | undefined; after_at?: string | null | undefined; after_id?: string | null | undefined }; row: { job_id: string; dead_at: Date; fingerprint: string } };
   metrics: { args: Record<string, never>; row: { metrics: unknown } };
   new_job_id: { args: Record<string, never>; row: { new_job_id: string } };
-  next_round: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; round: number | null; value: string | null }; row: { outcome: string; state: string; result: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
+  next_round: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; round: number | null; value: string | null; result_types?: string | null | undefined }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
   next_wake: { args: { served?: unknown }; row: { next_wake: Date } };
   note_dead_job: { args: { job_id: string | null; owner: string | null; note: string | null; actor: string | null }; row: { note_dead_job: boolean } };
   outbox_metrics: { args: Record<string, never>; row: { outbox_metrics: unknown } };
@@ -93,19 +93,19 @@ export interface Routines {
   retention_backlog: { args: Record<string, never>; row: { kind: string; since: Date } };
   retry: { args: { job_ids: unknown; reason: string | null; actor: string | null; per_second?: number | null | undefined; from_step?: string | null | undefined; ahead?: number | null | undefined; request_id?: string | null | undefined }; row: { job_id: string; outcome: string; clash: string; queue: string } };
   roll_up_stats: { args: { limit: number | null; least?: number | null | undefined }; row: { roll_up_stats: number } };
-  save_step: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; state: string | null; result?: string | null | undefined; failures?: number | null | undefined; took_ms?: number | null | undefined; raise?: boolean | null | undefined }; row: { outcome: string; state: string; result: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
+  save_step: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; state: string | null; result?: string | null | undefined; failures?: number | null | undefined; took_ms?: number | null | undefined; raise?: boolean | null | undefined; result_types?: string | null | undefined }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
   schema_version: { args: Record<string, never>; row: { version: number; oldest_code: number } };
   send_back: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; note: string | null; from_step?: string | null | undefined }; row: { outcome: string; run_at: Date; clash: string } };
   set_queue_paused: { args: { queue: string | null; paused: boolean | null; actor: string | null; reason?: string | null | undefined }; row: { set_queue_paused: boolean } };
   set_schedule_paused: { args: { name: string | null; paused: boolean | null; actor?: string | null | undefined }; row: { set_schedule_paused: unknown } };
-  signal: { args: { job_id: string | null; name: string | null; payload?: string | null | undefined; signal_id?: string | null | undefined; actor?: string | null | undefined }; row: { outcome: string; job_id: string; queue: string } };
-  signal_by_key: { args: { queue: string | null; dedup_key: string | null; name: string | null; payload?: string | null | undefined; signal_id?: string | null | undefined; actor?: string | null | undefined }; row: { outcome: string; job_id: string; queue: string } };
+  signal: { args: { job_id: string | null; name: string | null; payload?: string | null | undefined; signal_id?: string | null | undefined; actor?: string | null | undefined; payload_types?: unknown }; row: { outcome: string; job_id: string; queue: string } };
+  signal_by_key: { args: { queue: string | null; dedup_key: string | null; name: string | null; payload?: string | null | undefined; signal_id?: string | null | undefined; actor?: string | null | undefined; payload_types?: unknown }; row: { outcome: string; job_id: string; queue: string } };
   skip_events: { args: { event_ids: unknown; reason: string | null; actor: string | null }; row: { event_id: string; outcome: string } };
   snooze: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; delay_ms: string | number | null; reason?: string | null | undefined }; row: { outcome: string; run_at: Date } };
-  spawn: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; jobs: unknown }; row: { outcome: string; state: string; result: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
+  spawn: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; jobs: unknown }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
   stats_gap: { args: Record<string, never>; row: { since: Date } };
   suggest_name: { args: { kind: string | null; name: string | null; only?: unknown }; row: { suggest_name: string } };
-  wait: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; kind: string | null; timeout_ms?: string | number | null | undefined; options?: unknown }; row: { outcome: string; state: string; result: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
+  wait: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; kind: string | null; timeout_ms?: string | number | null | undefined; options?: unknown }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
   wake_parents: { args: Record<string, never>; row: { wake_parents: unknown } };
 }
 
@@ -126,8 +126,8 @@ export const PARAMETERS = {
   claim: 'queue owner claim_id lease_seconds lease_at_most limit seconds_per_job environment launch_id recovered',
   claim_as_person: 'owner claim_id queues* job_id lease_seconds',
   claim_events: 'owner claim_id lease_seconds limit environment',
-  complete: 'job_id owner fencing_token result* result_problem raise run_ms',
-  complete_and_claim: 'job_id owner fencing_token queue claim_id result* result_problem lease_seconds lease_at_most environment run_ms',
+  complete: 'job_id owner fencing_token result* result_problem raise run_ms result_types*',
+  complete_and_claim: 'job_id owner fencing_token queue claim_id result* result_problem lease_seconds lease_at_most environment run_ms result_types*',
   complete_as_person: 'job_id owner fencing_token result* result_problem run_ms',
   complete_batch: 'owner reports* wait',
   configure_queue: 'queue settings* actor',
@@ -139,7 +139,7 @@ export const PARAMETERS = {
   due_schedules: 'limit',
   edit_job: 'job_id run_at priority actor',
   end_request: 'actor key status headers* body',
-  enqueue: 'id queue type payload* delay_ms run_at priority max_attempts headers* schema_version actor ordering_key dedup_key on_duplicate tags max_unknown_attempts retry_budget_seconds escalate_after',
+  enqueue: 'id queue type payload* delay_ms run_at priority max_attempts headers* schema_version actor ordering_key dedup_key on_duplicate tags max_unknown_attempts retry_budget_seconds escalate_after payload_types*',
   enqueue_batch: 'jobs* actor',
   escalate: 'job_id owner fencing_token question',
   events_since: 'cursor limit',
@@ -173,7 +173,7 @@ export const PARAMETERS = {
   matching_dead_jobs: 'queue type reason from until limit fingerprint after_at after_id',
   metrics: '',
   new_job_id: '',
-  next_round: 'job_id owner fencing_token name round value',
+  next_round: 'job_id owner fencing_token name round value result_types',
   next_wake: 'served*',
   note_dead_job: 'job_id owner note actor',
   outbox_metrics: '',
@@ -202,13 +202,13 @@ export const PARAMETERS = {
   retention_backlog: '',
   retry: 'job_ids* reason actor per_second from_step ahead request_id',
   roll_up_stats: 'limit least',
-  save_step: 'job_id owner fencing_token name state result failures took_ms raise',
+  save_step: 'job_id owner fencing_token name state result failures took_ms raise result_types',
   schema_version: '',
   send_back: 'job_id owner fencing_token note from_step',
   set_queue_paused: 'queue paused actor reason',
   set_schedule_paused: 'name paused actor',
-  signal: 'job_id name payload signal_id actor',
-  signal_by_key: 'queue dedup_key name payload signal_id actor',
+  signal: 'job_id name payload signal_id actor payload_types*',
+  signal_by_key: 'queue dedup_key name payload signal_id actor payload_types*',
   skip_events: 'event_ids* reason actor',
   snooze: 'job_id owner fencing_token delay_ms reason',
   spawn: 'job_id owner fencing_token name jobs*',

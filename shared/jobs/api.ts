@@ -463,6 +463,7 @@ async function toNewJob(request: EnqueueRequest, call: Call, inside?: JsonPath):
     id: request.id ?? call.ids.uuidv7(),
     queue,
     payload: checked.payload,
+    payload_types: checked.payload_types,
     defaults: checked.defaults,
     delay_ms: delay === undefined ? undefined : Math.round(delay * 1000),
     schema_version: checked.schemaVersion,

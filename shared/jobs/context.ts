@@ -6,8 +6,9 @@
 import type { NeonHttp, Transactional } from '../database/transaction.ts';
 import type { JsonObject } from '../lib/json.ts';
 import type { Clock, Logger } from '../lib/ports.ts';
+import type { Stored } from '../lib/values.ts';
 import type { ScheduleWriter } from '../schedules/write.ts';
-import type { StepOptions, Steps, Stored } from '../steps/steps.ts';
+import type { StepOptions, Steps } from '../steps/steps.ts';
 import type { GuardedFetch } from '../worker/guarded-fetch.ts';
 import type { Lease } from '../worker/store.ts';
 import type { Enqueue } from './enqueue.ts';

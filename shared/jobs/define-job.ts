@@ -8,7 +8,7 @@ import { withDefinedOptions } from './defined-options.ts';
 import type { DefinedOptions } from './defined-options.ts';
 import type { JobRequest, PayloadArgs } from './enqueue.ts';
 import { toJobFields } from './options.ts';
-import { checkStorable, newestVersion, parseNewPayload } from './payload.ts';
+import { checkStorable, encodePayload, newestVersion, parseNewPayload } from './payload.ts';
 
 /** Raise it when a copy of an earlier version could no longer add or run a `Job` of this one. */
 export const JOB_FORMAT = 1;
@@ -107,7 +107,7 @@ export function defineJob<
     queue,
     job: (...[payload, enqueueOptions = {}]) => ({
       '~newJob': async () => {
-        const { value, ...stored } = await parseNewPayload(options, toJson(type, payload));
+        const { value, ...stored } = await parseNewPayload(options, encodePayload(type, payload));
         if (fairShare !== undefined && enqueueOptions.orderingKey !== undefined)
           throw new LeaseholdError(
             'invalid_request',
@@ -127,20 +127,4 @@ export function defineJob<
     },
     '~options': options,
   };
-}
-
-/** Turns a payload into what the worker will read. So a schema that only fits before JSON, such as `z.date()`, fails here. */
-function toJson(type: string, payload: unknown): string {
-  try {
-    // A function or a symbol gives undefined, which has no `trim`.
-    return JSON.stringify(payload ?? null).trim();
-  } catch (error) {
-    throw new LeaseholdError(
-      'invalid_request',
-      `The payload of "${type}" cannot be written as JSON.`,
-      {
-        cause: error,
-      },
-    );
-  }
 }

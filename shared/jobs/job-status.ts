@@ -1,5 +1,6 @@
 import type { Duration } from '../lib/time.ts';
-import type { Stored } from '../steps/steps.ts';
+import { decode } from '../lib/values.ts';
+import type { Stored } from '../lib/values.ts';
 import type { Returned } from './enqueue.ts';
 import type { Job, JobState } from './schemas.ts';
 
@@ -28,7 +29,7 @@ export interface JobStatus<Result = unknown> {
   readonly state: JobState;
   /** How often it was tried, with the running attempt. */
   readonly attempts: number;
-  /** What `run` returned, as JSON. Undefined until the job has succeeded. */
+  /** What `run` returned, as it is `Stored`. Undefined until the job has succeeded. */
   readonly result: Result | undefined;
   /** The last value of `ctx.progress` that a heartbeat has saved. Undefined unless the job is running. */
   readonly progress: string | undefined;
@@ -59,7 +60,7 @@ export function toJobStatus(job: Job): JobStatus {
     queue,
     state,
     attempts: job.attempt,
-    result: job.result ?? undefined,
+    result: decode(job.result, job.result_types) ?? undefined,
     progress: job.lease?.progress ?? undefined,
     error: error ? { code: error.code, message: error.message } : undefined,
     createdAt: new Date(job.created_at),

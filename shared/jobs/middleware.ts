@@ -42,6 +42,7 @@ export interface AddingJob {
   readonly type: string;
   /** Undefined only in `leasehold/client`, if the deployment chooses the queue. */
   readonly queue: string | undefined;
+  /** As JSON, so a `Date` is text. */
   readonly payload: unknown;
   /** Starts with the caller's own headers. Up to 8 KiB as JSON. Undefined values are left out. */
   readonly headers: Record<string, string | undefined>;

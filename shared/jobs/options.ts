@@ -88,6 +88,7 @@ export function createOptionSchemas(array: typeof Zod.array, fields: typeof Fiel
       on_duplicate: oneOf(['return', 'replace']),
       tags: array(keyText(MAX_TAG_CHARS), { error: tagsRule }).max(MAX_TAGS, tagsRule),
       headers: jobHeaders,
+      payload_types: fields.typeMarks,
     },
     // Null means the setting of the queue.
     response: {

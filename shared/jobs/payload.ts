@@ -3,6 +3,7 @@
  *
  * A payload is stored as the input of its schema, and the schema runs again in each attempt. So a transform may return a
  * value that is not JSON. For each attempt to get the same value, the defaults are stored too (decision 32).
+ * Dates and the other types that JSON lacks are stored as JSON with marks beside it (`shared/lib/values.ts`).
  */
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
@@ -20,14 +21,22 @@ import { isUuid } from '../lib/names.ts';
 import { toFieldProblems } from '../lib/parse.ts';
 import type { ParseOutcome } from '../lib/parse.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
+import { decode, encode, explainUnstorable } from '../lib/values.ts';
 import { webClock } from '../lib/web-ports.ts';
 import { withDefinedOptions } from './defined-options.ts';
 import type { DefinedOptions, JobFields } from './defined-options.ts';
 import type { PayloadDefault } from './options.ts';
 
-interface NewPayload {
-  /** What to store: the payload with its defaults. */
+/** A payload as it is stored and sent. */
+interface StoredPayload {
   readonly payload: JsonValue;
+  /** Its `TypeMarks`. Null or undefined: it is plain JSON. */
+  readonly payload_types?: JsonValue | undefined;
+}
+
+/** What to store: the payload with its defaults. */
+interface NewPayload extends StoredPayload {
+  readonly payload_types?: JsonValue;
   /** The fields that the schema has added. Undefined: none. */
   readonly defaults?: readonly PayloadDefault[];
   /** What the handler will get. */
@@ -47,16 +56,41 @@ interface PayloadRules extends DefinedOptions<never> {
   readonly schemaVersions?: readonly number[];
 }
 
+type EncodedPayload = readonly [text: string, types: JsonValue | undefined];
+/** A default as the schema returns it, so its value need not be JSON. */
+type Default = Pick<PayloadDefault, 'path'> & { readonly value: unknown };
 type Schema = StandardSchema<unknown, unknown> | undefined;
 type Fields = Record<string, unknown>;
 
 /** Each name costs a run of the schema, and a record may have any number of names. */
 const MAX_DEFAULT_NAMES = 100;
 
-/** Checks a payload as it is stored. Without a schema, there is nothing to check. */
+/**
+ * Writes what an app gives as the payload of a job or a signal: its JSON text, and its marks.
+ *
+ * @param name the type of the job, or the name of the signal
+ * @throws {LeaseholdError} `invalid_request`, such as with the path of a cycle
+ */
+export function encodePayload(name: string, payload: unknown): EncodedPayload {
+  try {
+    const [text, types] = encode(payload ?? null, 'payload');
+    // A function or a symbol gives undefined, which has no `trim`.
+    return [(text as string).trim(), types];
+  } catch (error) {
+    const message = `The payload of "${name}" cannot be written as JSON${explainUnstorable(error)}.`;
+    throw new LeaseholdError('invalid_request', message, { cause: error });
+  }
+}
+
+/** The payload of a job or a schedule, with its dates and other types. */
+export function readPayload({ payload, payload_types: types }: StoredPayload): unknown {
+  return decode(payload, types);
+}
+
+/** Checks a payload as it is read from storage. Without a schema, there is nothing to check. */
 export async function checkPayload(
   schema: Schema,
-  stored: JsonValue,
+  stored: unknown,
   inside?: JsonPath,
 ): Promise<ParseOutcome<unknown>> {
   if (schema === undefined) return { ok: true, value: stored ?? undefined };
@@ -69,53 +103,57 @@ export async function checkPayload(
 /**
  * Checks the payload of a new job, and fills in its defaults. Every way in that knows the schema calls this.
  *
- * @param text the payload as JSON. Each run of the schema gets a copy of its own, because a schema may change its input
+ * @param encoded from `encodePayload`. Each run of the schema gets a copy of its own, because a schema may change its input
  * @param inside the path of the payload in the request
  * @throws {LeaseholdError} `invalid_request` if the payload does not fit, or if each attempt would get another value
  */
 export async function parseNewPayload(
   { type, schema }: PayloadRules,
-  text: string,
+  encoded: EncodedPayload,
   inside: JsonPath = ['payload'],
 ): Promise<NewPayload> {
-  const copy = () => JSON.parse(text) as JsonValue;
+  const copy = () => parse(encoded);
   const checked = await checkPayload(schema, copy(), inside);
   if (!checked.ok) throw invalidPayload(type, 'does not fit its schema', checked.problems);
   const { value } = checked;
-  const unchanged = { payload: copy(), value };
+  const unchanged = { ...toStored(encoded), value };
   const first = toComparable(value);
-  if (first === undefined || first === text) return unchanged;
+  if (first === undefined || first === encoded[0]) return unchanged;
 
   const probe = copy();
-  const found = new Set<PayloadDefault>();
-  if (!offerNewFields(probe, JSON.parse(first), [], found)) return unchanged;
-  const runAgain = async (input: JsonValue) => {
+  const found = new Set<Default>();
+  if (!offerNewFields(probe, parse(encodePayload(type, value)), [], found)) return unchanged;
+  const runAgain = async (input: unknown) => {
     const again = await checkPayload(schema, input).catch(() => undefined);
     return again?.ok === true ? toComparable(again.value) : undefined;
   };
   await runAgain(probe);
-  const runWith = (defaults: readonly PayloadDefault[]) =>
+  const runWith = (defaults: readonly Default[]) =>
     runAgain(structuredClone(withDefaults(copy(), defaults)));
   const all = [...found];
-  const stored = (defaults: PayloadDefault[]) => ({
-    payload: withDefaults(copy(), defaults),
-    defaults,
+  const stored = (defaults: Default[]) => ({
+    ...toStored(encodePayload(type, withDefaults(copy(), defaults))),
+    defaults: defaults.map(toJsonDefault),
     value,
   });
   if (all.length > 0 && (await runWith(all)) === first) return stored(all);
 
   // A constant default need not be a valid input, as in `z.string().transform(Number).default(0)`. Then store the valid ones.
   // Two runs can't tell which are constant, because both may read the same time.
-  const valid: PayloadDefault[] = [];
+  const valid: Default[] = [];
   for (const name of [...new Set(all.map(({ path }) => path.at(-1)))].slice(0, MAX_DEFAULT_NAMES)) {
-    const named = all.filter(({ path }) => path.at(-1) === name);
-    const output: unknown = JSON.parse((await runWith(named)) ?? 'null');
+    let named = all.filter(({ path }) => path.at(-1) === name);
+    let result = await runWith(named);
+    // A schema that turns text into a date takes only the text.
+    if (result === undefined && encode(named)[1] !== undefined)
+      result = await runWith((named = named.map(toJsonDefault)));
+    const output: unknown = JSON.parse(result ?? 'null');
     for (const one of named) {
       const time = valueAt(value, one.path);
-      if (JSON.stringify(valueAt(output, one.path)) === JSON.stringify(one.value)) valid.push(one);
+      if (JSON.stringify(valueAt(output, one.path)) === toComparable(one.value)) valid.push(one);
       else if (time instanceof Date && Math.abs(time.getTime() - webClock.now()) < 60_000) {
         const path = formatJsonPath([...inside, ...one.path]);
-        const message = 'its default must be a valid input as JSON, as with z.coerce.date()';
+        const message = 'its default must be a valid input, as with z.date()';
         throw invalidPayload(type, 'would differ in each attempt', [{ path, message }]);
       }
     }
@@ -142,25 +180,31 @@ export async function parseNewPayload(
  */
 export async function applyDefinition(
   definition: { readonly '~options': PayloadRules } | undefined,
-  job: { readonly payload: JsonValue; readonly schema_version?: number | null | undefined },
+  job: StoredPayload & { readonly schema_version?: number | null | undefined },
   inside: JsonPath = [],
   call: JobFields = {},
 ): Promise<DefinedPayload> {
   const rules = definition?.['~options'];
   const newest = rules && newestVersion(rules);
   const schemaVersion = job.schema_version ?? newest;
+  const types = job.payload_types ?? undefined;
   if (rules === undefined || (schemaVersion ?? 1) > (newest ?? Infinity)) {
     // Key functions need a payload that they know.
     const always = defined({ type: '', priority: rules?.priority, attempts: rules?.attempts });
-    return { payload: job.payload, schemaVersion, options: withDefinedOptions(always, null, call) };
+    return {
+      payload: job.payload,
+      ...defined({ payload_types: types }),
+      schemaVersion,
+      options: withDefinedOptions(always, null, call),
+    };
   }
   if (rules.schemaVersions?.includes(schemaVersion ?? 1) === false) {
     const path = formatJsonPath([...inside, 'schema_version']);
     const message = `must be ${rules.schemaVersions.join(' or ')}`;
     throw invalidPayload(rules.type, 'has an old version', [{ path, message }]);
   }
-  const text = JSON.stringify(job.payload);
-  const { value, ...stored } = await parseNewPayload(rules, text, [...inside, 'payload']);
+  const encoded = [JSON.stringify(job.payload), types] as const;
+  const { value, ...stored } = await parseNewPayload(rules, encoded, [...inside, 'payload']);
   return { ...stored, schemaVersion, options: withDefinedOptions(rules, value, call) };
 }
 
@@ -205,13 +249,10 @@ function storageProblem(field: string, value: unknown): string | undefined {
     : undefined;
 }
 
-/** JSON that also shows big integers, sets and maps. Undefined: the value has no such form. */
+/** The JSON of a value, without its marks. Undefined: the value has no such form. */
 function toComparable(value: unknown): string | undefined {
   try {
-    return JSON.stringify(value, (_key, part: unknown) => {
-      if (typeof part === 'bigint') return String(part);
-      return part instanceof Set || part instanceof Map ? [...part] : part;
-    });
+    return encode(value)[0];
   } catch {
     return undefined;
   }
@@ -227,12 +268,13 @@ function offerNewFields(
   probe: unknown,
   output: unknown,
   parent: readonly string[],
-  found: Set<PayloadDefault>,
+  found: Set<Default>,
 ): boolean {
-  if (!hasFields(probe) || !hasFields(output)) return probe !== output;
+  if (!isContainer(probe) || !isContainer(output))
+    return toComparable(probe) !== toComparable(output);
   let differs = false;
   for (const [key, value] of Object.entries(output)) {
-    const field = { path: [...parent, key], value: value as JsonValue };
+    const field = { path: [...parent, key], value };
     if (Object.hasOwn(probe, key)) {
       differs = offerNewFields(probe[key], value, field.path, found) || differs;
       continue;
@@ -248,15 +290,28 @@ function offerNewFields(
   return differs;
 }
 
-function withDefaults(payload: JsonValue, defaults: readonly PayloadDefault[]): JsonValue {
+function withDefaults(payload: unknown, defaults: readonly Default[]): unknown {
   for (const { path, value } of defaults) {
     (valueAt(payload, path.slice(0, -1)) as Fields)[String(path.at(-1))] = value;
   }
   return payload;
 }
 
-function hasFields(value: unknown): value is Fields {
-  return typeof value === 'object' && value !== null;
+/** Defaults are looked for in objects and arrays, but not in a `Map` or a `Set`. */
+function isContainer(value: unknown): value is Fields {
+  return Array.isArray(value) || Object.prototype.toString.call(value) === '[object Object]';
+}
+
+function parse([text, types]: EncodedPayload): unknown {
+  return decode(JSON.parse(text), types);
+}
+
+function toStored([text, types]: EncodedPayload): Omit<NewPayload, 'value'> {
+  return { payload: JSON.parse(text) as JsonValue, ...defined({ payload_types: types }) };
+}
+
+function toJsonDefault({ path, value }: Default): PayloadDefault {
+  return { path, value: JSON.parse(toComparable(value) ?? 'null') as JsonValue };
 }
 
 function invalidPayload(type: string, fault: string, problems: readonly FieldProblem[]) {
@@ -269,6 +324,7 @@ function invalidPayload(type: string, fault: string, problems: readonly FieldPro
 /** The result as plain JSON, or the reason why it cannot be stored. Neither if the handler returned nothing. */
 interface StorableResult {
   readonly result?: JsonValue;
+  readonly resultTypes?: JsonValue;
   readonly resultProblem?: string;
 }
 
@@ -276,41 +332,37 @@ interface StorableResult {
  * Converts a handler's return value to JSON for storage. It never throws: the work is done, and must not run again only
  * because its result cannot be stored. Then `resultProblem` says why.
  *
- * @param returned any value; it is read once, with `JSON.stringify`
+ * @param returned any value
  * @example toStorableResult({ total: 3 }) // { result: { total: 3 } }
- * @example toStorableResult(10n) // { resultProblem: 'The result is not JSON: …' }
+ * @example toStorableResult(10n) // { result: '10', resultTypes: 'BigInt' }
  */
 export function toStorableResult(returned: unknown): StorableResult {
   if (returned === undefined) return {};
-  const text = stringify(returned);
-  if (text === undefined) {
-    return {
-      resultProblem:
-        'The result is not JSON: it is circular or too deep, contains a BigInt, is a function or a symbol, or its toJSON failed.',
-    };
+  let text: string | undefined;
+  let types: JsonValue | undefined;
+  let why = '';
+  try {
+    [text, types] = encode(returned, 'result');
+  } catch (error) {
+    why = explainUnstorable(error);
   }
-  const bytes = utf8Bytes(text);
+  if (text === undefined) {
+    why ||= ': it is too deep, is a function or a symbol, or its toJSON failed';
+    return { resultProblem: `The result is not JSON${why}.` };
+  }
+  const marks = types === undefined ? '' : JSON.stringify(types);
+  const bytes = utf8Bytes(text + marks);
   if (bytes > MAX_RESULT_BYTES) {
     return {
       resultProblem: `The result has ${bytes} bytes of JSON. The limit is ${MAX_RESULT_BYTES}.`,
     };
   }
-  const exceeded = exceededJsonBound(text, MAX_PAYLOAD_DEPTH);
+  const exceeded = exceededJsonBound(text + marks, MAX_PAYLOAD_DEPTH);
   if (exceeded !== undefined) return { resultProblem: `The result ${exceeded}.` };
   const parsed = parseJsonString(text);
-  if (parsed.ok) return { result: parsed.value };
+  if (parsed.ok) return { result: parsed.value, ...defined({ resultTypes: types }) };
   const [first] = parsed.problems;
   return {
     resultProblem: `The result cannot be stored: ${first?.path ?? '$'} ${first?.message ?? ''}`,
   };
-}
-
-function stringify(value: unknown): string | undefined {
-  try {
-    // The type says string, but functions and symbols give undefined.
-    const text: string | undefined = JSON.stringify(value);
-    return text;
-  } catch {
-    return undefined;
-  }
 }

@@ -208,9 +208,11 @@ export const job = named(
     ...summaryFields,
     wait_reason: waitReason.nullable(),
     payload: anyJson,
+    payload_types: anyJson,
     headers: anyObject,
     ...shownJobOptions,
     result: anyJson,
+    result_types: anyJson,
     /** Why a job that succeeded has no result, or null. */
     result_problem: z.string().nullable(),
     /** The last `MAX_SHOWN_ATTEMPTS` attempts that have ended, oldest first. */

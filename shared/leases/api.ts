@@ -21,6 +21,7 @@ import * as z from 'zod';
 
 import { allowedJobs, requireQueue, requireScope } from '../api/access.ts';
 import {
+  anyJson,
   CLAIM_ID,
   fencingToken,
   instantText,
@@ -64,6 +65,7 @@ import {
   MIN_SNOOZE_SECONDS,
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
+import { decode } from '../lib/values.ts';
 import type { Heartbeat } from '../worker/store.ts';
 import { claimFields, leasedJob, toLeasedJob } from './claims.ts';
 import type { LeaseRow } from './claims.ts';
@@ -225,6 +227,7 @@ export const reportedResult = z
 const successFields = {
   fencing_token: fencingToken,
   result: reportedResult,
+  result_types: anyJson.optional(),
   result_problem: reportedText(MAX_RESULT_PROBLEM_CHARS).optional(),
   run_ms: runMs,
 };
@@ -605,11 +608,23 @@ function toReport(
     fencing_token: string;
     result?: unknown;
     result_problem?: string | undefined;
+    result_types?: unknown;
   },
   call: Call,
 ) {
-  const { result, resultProblem = success.result_problem } = toStorableResult(success.result);
-  return { ...withLease(success, call), result, result_problem: resultProblem };
+  // A report is never rejected for its marks. Those that don't fit get lost here.
+  const returned = decode(success.result, success.result_types);
+  const {
+    result,
+    resultTypes,
+    resultProblem = success.result_problem,
+  } = toStorableResult(returned);
+  return {
+    ...withLease(success, call),
+    result,
+    result_types: resultTypes,
+    result_problem: resultProblem,
+  };
 }
 
 /** A person may have the same name as a worker, but must not use that worker's lease. Workers pay nothing for this check. */

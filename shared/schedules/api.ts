@@ -92,6 +92,7 @@ const schedule = named(
   z.object({
     ...summaryFields,
     payload: anyJson,
+    payload_types: anyJson,
     headers: anyObject.nullable(),
     next_slots: z.array(instantText),
   }),
@@ -201,7 +202,7 @@ export const SCHEDULE_API = {
     },
     async ({ name, ...edit }, call) => {
       // Whoever chooses these can add any job.
-      if (['type', 'payload', 'queue'].some((field) => field in edit))
+      if (['type', 'payload', 'payload_types', 'queue'].some((field) => field in edit))
         requireScope(call, 'enqueue');
       const stored = await getAllowedSchedule(call, name);
       const { cron, time_zone } = stored;
@@ -260,11 +261,17 @@ export const SCHEDULE_API = {
 async function checkEditedJob(
   { handlers }: Call,
   stored: Schedule,
-  edit: Partial<Pick<Schedule, 'type' | 'payload' | 'schema_version'>>,
+  edit: Partial<Pick<Schedule, 'type' | 'payload' | 'payload_types' | 'schema_version'>>,
 ): Promise<{ readonly schema_version?: number }> {
-  if (!['type', 'payload', 'schema_version'].some((field) => field in edit)) return {};
+  if (!['type', 'payload', 'payload_types', 'schema_version'].some((field) => field in edit))
+    return {};
   const { type = stored.type, payload = stored.payload, schema_version } = edit;
-  const checked = await applyDefinition(handlers.definition(type), { payload, schema_version });
+  const { payload_types = stored.payload_types } = edit;
+  const checked = await applyDefinition(handlers.definition(type), {
+    payload,
+    payload_types,
+    schema_version,
+  });
   return defined({ schema_version: checked.schemaVersion });
 }
 

@@ -159,12 +159,13 @@ async function defaultsPerJob(sql: Sql, definition: Job | undefined, name: strin
   if (definition === undefined || jobs === 0) return [];
   const stored: Schedule | null = await callValue(sql, 'get_schedule', { name });
   if (stored?.type !== definition.type) return [];
-  const job = { payload: stored.payload, schema_version: stored.schema_version ?? 1 };
+  const job = { ...stored, schema_version: stored.schema_version ?? 1 };
   const checks = Array.from({ length: jobs }, () => applyDefinition(definition, job));
   return (await Promise.allSettled(checks)).map((check) => {
     if (check.status === 'rejected') return {};
-    const { defaults, options } = check.value;
-    return { defaults, options, updated_at: stored.updated_at };
+    const { defaults, options, payload_types } = check.value;
+    // A default may be a date.
+    return { defaults, options: { ...options, payload_types }, updated_at: stored.updated_at };
   });
 }
 

@@ -14,6 +14,7 @@ import {
   openEnum,
   queueName,
   stepName,
+  typeMarks,
   uuidText,
 } from '../api/fields.ts';
 import type { CappedCount } from '../api/fields.ts';
@@ -36,6 +37,7 @@ import type { SignalOutcome } from './steps.ts';
 const signalFields = {
   name: keyText(MAX_TAG_CHARS),
   payload: jsonWithin(MAX_STEP_INPUT_BYTES).optional(),
+  payload_types: typeMarks.optional(),
   signal_id: z.uuid(stating('must be a UUID')).optional(),
 };
 
@@ -117,10 +119,11 @@ export const STEP_API = {
       body: signalRequest,
       example: { name: 'accepted', payload: { by: 'ada' } },
     },
-    async ({ id: job_id, name, payload, signal_id }, { sql, ids, actor }) => {
+    async ({ id: job_id, name, payload, payload_types, signal_id }, { sql, ids, actor }) => {
       const signal = {
         name,
         payload: JSON.stringify(payload),
+        payload_types,
         signal_id: signal_id ?? ids.uuidv7(),
       };
       const sent: SignalRow = await callRow(sql, 'signal', { ...signal, job_id, actor });
@@ -138,10 +141,11 @@ export const STEP_API = {
       example: { dedup_key: 'order-17', name: 'accepted' },
       errors: ['not_found'],
     },
-    async ({ queue, dedup_key, name, payload, signal_id }, { sql, ids, actor }) => {
+    async ({ queue, dedup_key, name, payload, payload_types, signal_id }, { sql, ids, actor }) => {
       const signal = {
         name,
         payload: JSON.stringify(payload),
+        payload_types,
         signal_id: signal_id ?? ids.uuidv7(),
       };
       const sent: SignalRow = await callRow(sql, 'signal_by_key', {

@@ -7,10 +7,18 @@
 import { TransientError } from '../jobs/errors.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { WaitPorts } from '../lib/ports.ts';
+import { decode, encode, explainUnstorable } from '../lib/values.ts';
 import { CANCELLED, Interruption } from '../worker/ending.ts';
 import { sendUntilKnown } from '../worker/lease.ts';
 import type { LocalLease } from '../worker/lease.ts';
-import type { LeaseArgs, LoadedStep, StepRecord, StepStore, StepWrite } from '../worker/store.ts';
+import type {
+  LeaseArgs,
+  LoadedStep,
+  StepRecord,
+  StepResult,
+  StepStore,
+  StepWrite,
+} from '../worker/store.ts';
 import { misuse, recordedError } from './errors.ts';
 
 /** How many more steps and rounds an invocation may run. Its jobs share this number, and pause when it reaches zero. */
@@ -145,16 +153,17 @@ export class StepJournal {
   }
 }
 
-/** Converts the result of a step to the text that is stored. Undefined stays undefined. */
-export function toStepJson(name: string, result: unknown): string | undefined {
+/** Converts the result of a step to the texts that are stored. Undefined becomes null. */
+export function toStepResult(name: string, value: unknown): StepResult {
   try {
-    return JSON.stringify(result);
-  } catch {
-    throw misuse('invalid_step', name);
+    const [result = null, types] = encode(value, 'result');
+    return types === undefined ? { result } : { result, result_types: JSON.stringify(types) };
+  } catch (error) {
+    throw misuse('invalid_step', name, `The result is not JSON${explainUnstorable(error)}.`);
   }
 }
 
 /** Reads a stored result. The first attempt gets it this way too, so that all attempts see the same value. */
-export function parseResult({ result }: StepRecord): unknown {
-  return result === null ? undefined : JSON.parse(result);
+export function parseResult({ result, result_types: types }: StepResult): unknown {
+  return result === null ? undefined : decode(JSON.parse(result), types && JSON.parse(types));
 }

@@ -30,12 +30,13 @@ import { MAX_NOTE_CHARS } from '../lib/limits.ts';
 import type { Clock, Timer } from '../lib/ports.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Duration } from '../lib/time.ts';
+import type { Stored } from '../lib/values.ts';
 import { thrownEnding } from '../worker/ending.ts';
 import type { LoadedStep, StepRecord, Wait } from '../worker/store.ts';
 import { errorDetails, isRecorded, misuse, recordedError, StepNotDone } from './errors.ts';
 import type { ErrorRecord } from './errors.ts';
 import type { StepGate } from './gate.ts';
-import { parseResult, toStepJson } from './journal.ts';
+import { parseResult, toStepResult } from './journal.ts';
 import type { StepJournal } from './journal.ts';
 
 /**
@@ -51,7 +52,7 @@ import type { StepJournal } from './journal.ts';
  */
 export interface Steps<Context> {
   /**
-   * Runs a function and stores its result, as JSON of at most 1 MiB. An error ends the attempt, and your code cannot catch it.
+   * Runs a function and stores its result, of at most 1 MiB (see `Stored`). An error ends the attempt, and your code cannot catch it.
    * Only a `PermanentError`, or the error of the last of `attempts`, is stored and then thrown as a `PermanentError`. It keeps
    * its `name`, its `code` and its own fields. `instanceof` works only for subclasses of `PermanentError`.
    *
@@ -107,7 +108,7 @@ export interface Steps<Context> {
     options?: JoinOptions,
   ) => Promise<EndedChild<Exclude<Stored<Returned<J>>, undefined>>[]>;
   /**
-   * Runs any number of rounds. Each returns the JSON value with which the next one starts, or undefined to end the loop. Steps
+   * Runs any number of rounds. Each returns the value with which the next one starts, or undefined to end the loop. Steps
    * of the round's own context belong to that round, and are deleted with its end.
    *
    * @example await ctx.loop('copy', 0, async (at) => ((await copy(at, 500)) ? at + 500 : undefined));
@@ -142,19 +143,6 @@ export interface StepOptions<Result, Output> {
 }
 
 type Found<Result> = ([Result] extends [void] ? true : Result) | null | undefined;
-
-/** A value after it was stored as JSON. For example, a `Date` becomes a string. */
-export type Stored<Value> = Value extends { toJSON(): infer Json }
-  ? Json
-  : Value extends string | number | boolean
-    ? Value
-    : Value extends readonly (infer Item)[]
-      ? Stored<Item>[]
-      : Value extends (...args: never[]) => unknown
-        ? undefined
-        : Value extends object
-          ? { [Key in keyof Value]: Stored<Value[Key]> }
-          : Value;
 
 export interface ReceivedSignal<Name extends string = string> {
   readonly signal: Name;
@@ -340,9 +328,9 @@ async function runStep({ gate, journal, clock }: StepScope, input: StepRun): Pro
   const startedAt = clock.now();
   let failures = before?.count ?? 0;
   const save = (state: Exclude<StepRecord['state'], 'open'>, value?: unknown) => {
-    const result = toStepJson(name, value) ?? null;
+    const result = toStepResult(name, value);
     const took_ms = Math.round(clock.now() - startedAt);
-    return journal.write({ routine: 'save_step', name, state, result, failures, took_ms });
+    return journal.write({ routine: 'save_step', name, state, ...result, failures, took_ms });
   };
 
   if (check !== undefined) {
@@ -432,14 +420,15 @@ async function runLoop<Value>(
   gate.loops.add(name);
   try {
     const before = await gate.pass(name, () => journal.open(name, 'loop'));
-    let record: StepRecord = before ?? { state: 'open', result: toStepJson(name, first) ?? null };
+    let record: StepRecord = before ?? { state: 'open', ...toStepResult(name, first) };
     for (let round = before?.count ?? 0; record.state === 'open'; round += 1) {
       journal.pauseIfDue();
       gate.throwIfEnded();
       const prefix = `${name}/${round}/`;
-      const value = toStepJson(name, await runRound(parseResult(record) as Value, prefix)) ?? null;
+      const next = await runRound(parseResult(record) as Value, prefix);
+      const { result: value, ...types } = toStepResult(name, next);
       record = await gate.pass(name, () =>
-        journal.write({ routine: 'next_round', name, round: round + 1, value }),
+        journal.write({ routine: 'next_round', name, round: round + 1, value, ...types }),
       );
       journal.closeRound(prefix);
     }

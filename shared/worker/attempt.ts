@@ -15,7 +15,7 @@ import type { AttemptContext, HandlerJob, JobContext } from '../jobs/context.ts'
 import type { JobDefinition } from '../jobs/define-job.ts';
 import { AskPerson, Snooze } from '../jobs/errors.ts';
 import type { MiddlewareContext } from '../jobs/middleware.ts';
-import { checkPayload } from '../jobs/payload.ts';
+import { checkPayload, readPayload } from '../jobs/payload.ts';
 import type { QueueJobs } from '../jobs/registry.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { errorFields, isKind } from '../lib/errors.ts';
@@ -299,7 +299,7 @@ export class Attempt {
     if (hooks?.runHooks === undefined) begin();
     else {
       this.#closeHooks = openHooks(hooks.runHooks, {
-        job: toHandlerJob(this.#job, this.#job.payload),
+        job: toHandlerJob(this.#job, readPayload(this.#job)),
         context: toMiddlewareContext(this.#extend(context)),
         clock,
         isBatch: definition.runBatch !== undefined,
@@ -320,7 +320,7 @@ export class Attempt {
     const { clock, stopping } = this.#deps;
     let hasBegun = false;
     try {
-      const checked = await checkPayload(definition.schema, this.#job.payload);
+      const checked = await checkPayload(definition.schema, readPayload(this.#job));
       if (!checked.ok) {
         const hasSteps = await getScope().journal.hasSteps();
         return (hasSteps ? outgrownPayload : invalidPayload)(checked.problems);

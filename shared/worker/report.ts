@@ -137,9 +137,16 @@ const ASKED = 'asked_for_human';
 async function reportSuccess(input: ReportInput, value: unknown): Promise<RunOutcome> {
   const { clock, timer, job, log, until, complete, runMs: run_ms } = input;
   const { job_id, fencing_token } = job;
-  let { result, resultProblem } = toStorableResult(value);
+  let { result, resultTypes, resultProblem } = toStorableResult(value);
   const send = async (): Promise<Reported | { readonly outcome: 'unknown' }> => {
-    const success = { job_id, fencing_token, result, result_problem: resultProblem, run_ms };
+    const success = {
+      job_id,
+      fencing_token,
+      result,
+      result_types: resultTypes,
+      result_problem: resultProblem,
+      run_ms,
+    };
     // While another transaction holds a key of the job, poll with a growing pause.
     for (let pauseMs = 2; ; pauseMs = Math.min(2 * pauseMs, MAX_LOCKED_PAUSE_MS)) {
       const end = await complete(success, job.ordering_key !== null);
@@ -157,6 +164,7 @@ async function reportSuccess(input: ReportInput, value: unknown): Promise<RunOut
     if (result === undefined) throw error;
     log.warn('result_rejected', errorFields(error));
     result = undefined;
+    resultTypes = undefined;
     resultProblem = 'The database rejected the result.';
     return sendUntilKnown(input, until, send);
   });
@@ -242,7 +250,7 @@ export function createCompleter(
   };
   return (success, hasKey) =>
     new Promise((resolve) => {
-      const size = success.result === undefined ? 0 : utf8Bytes(JSON.stringify(success.result));
+      const size = sizeOf(success.result) + sizeOf(success.result_types);
       if (bytes + size > MAX_RESULT_BYTES) flush();
       bytes += size;
       hasKeys ||= hasKey;
@@ -253,4 +261,8 @@ export function createCompleter(
       if (inFlight === 0) defer(flush);
       else cancelWait = timer.after(MAX_REPORT_WAIT_MS, flush);
     });
+}
+
+function sizeOf(json: unknown): number {
+  return json === undefined ? 0 : utf8Bytes(JSON.stringify(json));
 }

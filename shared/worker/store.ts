@@ -21,6 +21,7 @@ export type ClaimedJob = {
   readonly queue: string;
   readonly type: string;
   readonly payload: JsonValue;
+  readonly payload_types?: JsonValue;
   readonly headers: JsonObject;
   readonly schema_version: number;
   /** Grows with each claim of the job. A 64-bit number as text. */
@@ -50,7 +51,7 @@ export type Request<Name extends ReportName | 'claim' | 'complete' | 'heartbeat'
 
 export type Success = Pick<
   Request<'complete'>,
-  'job_id' | 'fencing_token' | 'result' | 'result_problem' | 'run_ms'
+  'job_id' | 'fencing_token' | 'result' | 'result_types' | 'result_problem' | 'run_ms'
 >;
 
 /** The state of a job after a report. */
@@ -111,17 +112,19 @@ export type LeaseArgs = Pick<ClaimedJob, 'job_id' | 'fencing_token'>;
 
 /** A routine that writes a step, and its arguments. Inside a loop, the name starts with `<loop>/<round>/`. */
 export type StepWrite = { readonly name: string } & (
-  | {
+  | (StepResult & {
       readonly routine: 'save_step';
       readonly state: 'done' | 'failed' | 'retrying' | 'begun';
-      /** The result or the error, as JSON text. */
-      readonly result: string | null;
       /** How often the step has failed so far. */
       readonly failures: number;
       readonly took_ms: number;
-    }
+    })
   /** Ends a round of a loop, and deletes its steps. `round` comes next and starts with `value`. Null ends the loop. */
-  | { readonly routine: 'next_round'; readonly round: number; readonly value: string | null }
+  | (Omit<StepResult, 'result'> & {
+      readonly routine: 'next_round';
+      readonly round: number;
+      readonly value: string | null;
+    })
   /** Returns the result of a wait that is over. Otherwise it ends the lease, and the outcome is `suspended`. */
   | ({ readonly routine: 'wait' } & Wait)
   /** Adds children and records their ids, in one commit. */
@@ -141,11 +144,16 @@ export type Wait = {
   };
 };
 
-export type StepRecord = {
-  /** `begun`: it may have happened. `retrying`: it may run again. `open`: a wait or a loop that is not over. */
-  readonly state: 'done' | 'failed' | 'begun' | 'retrying' | 'open';
+export type StepResult = {
   /** The result or the error, as JSON text. */
   readonly result: string | null;
+  /** Its `TypeMarks`, as JSON text. */
+  readonly result_types?: string | null;
+};
+
+export type StepRecord = StepResult & {
+  /** `begun`: it may have happened. `retrying`: it may run again. `open`: a wait or a loop that is not over. */
+  readonly state: 'done' | 'failed' | 'begun' | 'retrying' | 'open';
 };
 
 export type LoadedStep = StepRecord & {

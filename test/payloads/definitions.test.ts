@@ -242,16 +242,24 @@ describe('defaults and transforms', () => {
           .number()
           .default(5)
           .transform((euros) => euros * 100),
-        since: z.date().default(new Date(0)),
+        since: z
+          .number()
+          .transform((ms) => new Date(ms))
+          .default(new Date(0)),
       });
       expect(await storedBy(own, {})).toEqual({ at: new Date(now).toISOString() });
     });
 
     test('is rejected if it cannot be stored, with the field and the remedy', async () => {
-      const own = z.object({ at: z.date().default(() => new Date()) });
+      const own = z.object({
+        at: z
+          .number()
+          .transform((ms) => new Date(ms))
+          .default(() => new Date()),
+      });
       vi.setSystemTime(now);
       onTestFinished(() => void vi.useRealTimers());
-      await expect(storedBy(own, {})).rejects.toThrow(/payload\.at: .*z\.coerce\.date/);
+      await expect(storedBy(own, {})).rejects.toThrow(/payload\.at: .*z\.date/);
     });
   });
 

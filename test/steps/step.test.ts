@@ -26,7 +26,7 @@ test('D.1 every attempt gets the stored form of a result, and only later ones re
   const query = vi.spyOn(app.deps().sql, 'query');
   await run();
   await runLater();
-  const stored = [Object.entries({ z: '1970-01-01T00:00:00.000Z', a: '\0' }), undefined];
+  const stored = [Object.entries({ z: new Date(0), a: '\0' }), undefined];
   expect(seen).toEqual([stored, stored]);
   expect(query.mock.calls.filter(([text]) => text.includes('load_steps'))).toHaveLength(1);
 });
@@ -216,7 +216,7 @@ test.each<[string, string, Script]>([
     (ctx) => ctx.step('a', () => Promise.resolve().then(() => ctx.waitFor('b'))),
   ],
   ['nests steps', 'not_awaited', (ctx) => ctx.step('a', () => ctx.step('b', away))],
-  ['returns no JSON from a step', 'invalid_step', (ctx) => ctx.step('a', () => 1n)],
+  ['returns no JSON from a step', 'invalid_step', (ctx) => ctx.step('a', () => 10n ** 1000n)],
   ['joins without a spawn', 'invalid_step', (ctx) => ctx.join('a')],
 ])('a handler that %s is dead with %s', async (_what, code, script) => {
   await add(script);

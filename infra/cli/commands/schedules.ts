@@ -196,7 +196,15 @@ async function rejectLostSettings(
 }
 
 function show(cli: Cli, schedule: ScheduleAnswer): void {
-  const { payload: _, headers, tags, failure, next_slots: slots, ...rest } = schedule;
+  const {
+    payload: _,
+    payload_types: _types,
+    headers,
+    tags,
+    failure,
+    next_slots: slots,
+    ...rest
+  } = schedule;
   cli.print(schedule, () =>
     facts([
       ...Object.entries(rest),

@@ -104,12 +104,13 @@ begin
   if v_queue = p_queue then
     v_row := (leasehold_queue.complete_and_claim(
       p_queue, p_job_id, p_owner, p_fencing_token, p_queue, p_claim_id, p_result, p_result_problem, p_lease_seconds, p_lease_at_most,
-      p_environment, p_run_ms
+      p_environment, p_run_ms, p_result_types
     ))[1];
     perform leasehold_front.remember_job(v_row.job_id, v_row.queue);
   else
     select c.outcome, c.wakes_parent, false into v_row.outcome, v_row.wakes_parent, v_row.more_due
-    from unnest(leasehold_queue.complete(v_queue, p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, false, p_run_ms)) c;
+    from unnest(leasehold_queue.complete(v_queue, p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, false, p_run_ms,
+      p_result_types)) c;
     if v_row.outcome <> 'lease_lost' then
       begin
         select to_jsonb(c) into v_next from leasehold.claim(p_queue, p_owner, p_claim_id, p_lease_seconds, p_lease_at_most, 1, null, p_environment) c;

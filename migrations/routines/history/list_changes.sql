@@ -147,7 +147,7 @@ as $$
   select coalesce(
     jsonb_agg(
       case
-        when key in ('payload', 'headers') then jsonb_build_object('name', key, 'old', null, 'new', null)
+        when key in ('payload', 'payload_types', 'headers') then jsonb_build_object('name', key, 'old', null, 'new', null)
         else jsonb_build_object('name', key, 'old', o.value, 'new', n.value)
       end
       order by key collate "C"

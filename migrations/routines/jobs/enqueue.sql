@@ -41,7 +41,8 @@ create or replace function leasehold.enqueue(
   p_tags text[] default null,
   p_max_unknown_attempts int default null,
   p_retry_budget_seconds int default null,
-  p_escalate_after int default null
+  p_escalate_after int default null,
+  p_payload_types jsonb default null
 )
 returns table (
   job_id uuid,
@@ -65,6 +66,7 @@ as $$
         'queue', p_queue,
         'type', p_type,
         'payload', p_payload,
+        'payload_types', p_payload_types,
         'delay_ms', p_delay_ms,
         'run_at', p_run_at,
         'priority', p_priority,
@@ -92,6 +94,8 @@ comment on function leasehold.enqueue is 'roles: producer; front: after require_
 --                              with the same id does not add a second job
 --              queue, type     1 to 128 characters, no control characters, no white space at either end
 --              payload         any JSON value up to 1 MiB and 60 levels
+--              payload_types   which of its values a handler gets as a Date or another type, such as {"at": "Date"}. They count
+--                              as part of its size. A repeat with the same id keeps those of the first call
 --              delay_ms        0 to 366 days in milliseconds (default 0); or
 --              run_at          a time, at most 366 days ahead; the past means now
 --              priority        urgent, high, normal (default) or low
@@ -221,10 +225,11 @@ begin
   new_jobs as (
     -- Insert in the order of ids, so that two batches with the same ids wait for each other instead of deadlocking.
     insert into leasehold.jobs
-      (id, queue, type, payload, headers, schema_version, home_lane, max_attempts, max_unknown_attempts,
+      (id, queue, type, payload, payload_types, headers, schema_version, home_lane, max_attempts, max_unknown_attempts,
         retry_budget_seconds, escalate_after, ordering_key, dedup_key, key_seq, tags, run_at, created_at, created_by)
     select
-      n.id, n.queue, n.type, coalesce(n.payload, 'null'), coalesce(n.headers, '{}'), coalesce(n.schema_version, 1),
+      n.id, n.queue, n.type, coalesce(n.payload, 'null'), n.payload_types,
+      coalesce(n.headers, '{}'), coalesce(n.schema_version, 1),
       leasehold.priority_lane(n.final_priority), n.final_attempts, n.max_unknown_attempts, n.retry_budget_seconds,
       n.escalate_after, n.ordering_key, n.dedup_key,
       case
@@ -237,7 +242,8 @@ begin
     order by n.id, n.ordinality
     on conflict (id) do nothing
     returning id, queue, run_at, max_attempts, max_unknown_attempts, retry_budget_seconds, home_lane, ordering_key,
-      dedup_key, key_seq, tags, leasehold.response_bytes(payload) + leasehold.response_bytes(nullif(headers, '{}')) as response_bytes
+      dedup_key, key_seq, tags, leasehold.response_bytes(payload) + leasehold.response_bytes(payload_types)
+        + leasehold.response_bytes(nullif(headers, '{}')) as response_bytes
   ),
   new_state as (
     -- A job with an ordering key starts parked. The call of unpark below releases the next jobs of the key, in

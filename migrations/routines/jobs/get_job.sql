@@ -21,12 +21,14 @@ as $$
   select leasehold.job_document(j)
     || jsonb_build_object(
       'payload', j.payload,
+      'payload_types', j.payload_types,
       'headers', j.headers,
       'max_unknown_attempts', j.max_unknown_attempts,
       'retry_budget_seconds', j.retry_budget_seconds,
       'escalate_after', j.escalate_after,
       'wait_reason', leasehold.job_wait_reason(j.id),
       'result', f.result,
+      'result_types', f.result_types,
       'result_problem', f.result_problem,
       'attempts', (
         select coalesce(

@@ -28,6 +28,8 @@ begin
         when i.id not between v_first_id and v_last_id
           then 'id: the time in the UUID must be within a day of the database clock'
         when leasehold.json_problem(i.payload, 1048576) is not null then 'payload: ' || leasehold.json_problem(i.payload, 1048576)
+        when leasehold.types_problem(i.payload_types, i.payload, 1048576) is not null
+          then 'payload_types: ' || leasehold.types_problem(i.payload_types, i.payload, 1048576)
         when i.delay_ms not between 0 and 31622400000 then 'delay_ms: must be between 0 and 31622400000'
         when i.run_at > p_now + interval '366 days' then 'run_at: must be at most 366 days ahead'
         when i.priority is not null and leasehold.priority_lane(i.priority) is null

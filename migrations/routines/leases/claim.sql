@@ -165,7 +165,7 @@ begin
       insert into leasehold.job_events (job_id, at, since, run_at, fencing_token, attempt, type, actor)
       values (r.job_id, v_now, r.run_at, v_until, r.token, r.attempt, 'claimed', p_owner);
       return query
-      select j.id, j.queue, j.type, j.payload, j.headers, j.schema_version, 'normal', r.token, r.attempt, j.max_attempts,
+      select j.id, j.queue, j.type, j.payload, j.payload_types, j.headers, j.schema_version, 'normal', r.token, r.attempt, j.max_attempts,
         q.lease_seconds, v_until, q.lease_seconds * 1000::bigint, v_deadline, q.max_run_seconds * 1000::bigint, j.created_at,
         j.ordering_key, r.manual_retries, r.note, r.lease_expiries > 0
       from leasehold.jobs j
@@ -233,7 +233,7 @@ create or replace function leasehold.claimed_leases(p_claim_id uuid, p_owner tex
 returns setof leasehold.claimed_job
 language sql
 as $$
-  select j.id, j.queue, j.type, j.payload, j.headers, j.schema_version, leasehold.lane_priority(s.home_lane),
+  select j.id, j.queue, j.type, j.payload, j.payload_types, j.headers, j.schema_version, leasehold.lane_priority(s.home_lane),
     s.fencing_token, s.attempt, s.max_attempts, s.lease_seconds, s.run_at,
     floor(extract(epoch from s.run_at - clock_timestamp()) * 1000)::bigint, s.run_deadline_at,
     floor(extract(epoch from s.run_deadline_at - clock_timestamp()) * 1000)::bigint, j.created_at, j.ordering_key, s.manual_retries,
@@ -278,7 +278,7 @@ begin
     insert into leasehold.job_events (job_id, at, since, run_at, fencing_token, attempt, type, actor, details)
     select t.job_id, v_now, t.since, v_until, t.fencing_token, t.attempt, 'claimed', p_owner, v_details from taken t
   )
-  select j.id, j.queue, j.type, j.payload, j.headers, j.schema_version, leasehold.lane_priority(t.home_lane),
+  select j.id, j.queue, j.type, j.payload, j.payload_types, j.headers, j.schema_version, leasehold.lane_priority(t.home_lane),
     t.fencing_token, t.attempt, j.max_attempts, p_lease_seconds, v_until, p_lease_seconds * 1000::bigint, v_deadline,
     p_run_seconds * 1000::bigint, j.created_at, j.ordering_key, t.manual_retries, t.note, t.lease_expiries > 0
   from taken t

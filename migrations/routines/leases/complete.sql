@@ -7,6 +7,7 @@
 --                     that the handler's writes roll back (default false)
 --   p_run_ms          how long the handler ran, for the charts. Never counts as more than the time from claim to report,
 --                     which is the default
+--   p_result_types    which values of the result are a Date or another type: see leasehold.types_problem
 --
 -- Returns one row with the outcome:
 --   succeeded
@@ -27,6 +28,7 @@ create or replace function leasehold.complete(
   p_result_problem text default null,
   p_raise boolean default false,
   p_run_ms int default null,
+  p_result_types jsonb default null,
   out outcome text,
   out keyed_queue text,
   out wakes_parent boolean
@@ -44,10 +46,13 @@ declare
   v_started_at timestamptz;
 begin
   if p_result is not null then
-    if leasehold.json_problem(p_result, 262144) is not null then
+    if coalesce(leasehold.json_problem(p_result, 262144), leasehold.types_problem(p_result_types, p_result, 262144)) is not null then
       p_result := null;
+      p_result_types := null;
       p_result_problem := 'result_too_large';
     end if;
+  else
+    p_result_types := null;
   end if;
 
   -- With a condition on the lane instead of the stop_reason, Postgres 18 could read all leases in the claim index.
@@ -62,14 +67,15 @@ begin
     and s.cancel_requested_by is null
   returning s.attempt, s.started_at into v_attempt, v_started_at;
   if found then
-    insert into leasehold.job_events (job_id, since, fencing_token, attempt, run_ms, type, actor, next_state, result, result_problem)
+    insert into leasehold.job_events
+      (job_id, since, fencing_token, attempt, run_ms, type, actor, next_state, result, result_types, result_problem)
     values (p_job_id, v_started_at, p_fencing_token, v_attempt, p_run_ms, 'completed', p_owner, 'succeeded', p_result,
-      left(p_result_problem, 200));
+      p_result_types, left(p_result_problem, 200));
     outcome := 'succeeded';
   else
     select e.outcome, e.keyed_queue, e.wakes_parent into outcome, keyed_queue, wakes_parent
     from leasehold.end_succeeded(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, p_raise, leasehold.lane('leased'),
-      p_run_ms) e;
+      p_run_ms, p_result_types) e;
   end if;
 end
 $$;
@@ -88,6 +94,7 @@ create or replace function leasehold.end_succeeded(
   p_raise boolean,
   p_lane int,
   p_run_ms int default null,
+  p_result_types jsonb default null,
   out outcome text,
   out keyed_queue text,
   out wakes_parent boolean
@@ -130,7 +137,7 @@ begin
   elsif r.cancel_requested_at is not null then
     outcome := 'cancelled';
     perform leasehold.end_attempt(r, clock_timestamp(), r.owner, 'completed', outcome, null, null, null, p_run_ms => p_run_ms);
-    perform leasehold.end_cancelled(r, r.cancel_requested_by, r.cancel_reason, p_result, p_result_problem);
+    perform leasehold.end_cancelled(r, r.cancel_requested_by, r.cancel_reason, p_result, p_result_problem, p_result_types);
     return;
   end if;
   outcome := 'succeeded';
@@ -140,8 +147,8 @@ begin
   end if;
   delete from leasehold.job_state s where s.job_id = r.job_id;
   perform leasehold.end_attempt(r, clock_timestamp(), r.owner, 'completed', outcome, null, null, null, p_result, p_result_problem,
-    p_run_ms);
-  perform leasehold.end_links(r, outcome, r.owner, p_result);
+    p_run_ms, p_result_types);
+  perform leasehold.end_links(r, outcome, r.owner, p_result, p_result_types);
   if r.ordering_key is not null then
     perform leasehold.unpark(r.queue, r.ordering_key, r.owner);
   end if;

@@ -4,6 +4,7 @@
 --   p_job_id, p_owner, p_fencing_token   the worker's lease that ends, as for leasehold.complete
 --   p_queue, p_claim_id                  what to claim next, as for leasehold.claim
 --   p_result, p_result_problem, p_run_ms as for leasehold.complete
+--   p_result_types                       as for leasehold.complete
 --   p_lease_seconds, p_lease_at_most     as for leasehold.claim
 --   p_environment                        as for leasehold.claim
 --
@@ -23,7 +24,8 @@ create or replace function leasehold.complete_and_claim(
   p_lease_seconds int default null,
   p_lease_at_most int default null,
   p_environment text default null,
-  p_run_ms int default null
+  p_run_ms int default null,
+  p_result_types jsonb default null
 )
 returns table (
   outcome text,
@@ -31,6 +33,7 @@ returns table (
   queue text,
   type text,
   payload jsonb,
+  payload_types jsonb,
   headers jsonb,
   schema_version int,
   priority text,
@@ -60,13 +63,14 @@ set enable_bitmapscan = off
 as $$
 #variable_conflict use_column
 declare
-  v_end constant record := leasehold.complete(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, false, p_run_ms);
+  v_end constant record := leasehold.complete(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, false, p_run_ms,
+    p_result_types);
   v_outcome constant text := v_end.outcome;
 begin
   if v_outcome <> 'lease_lost' then
     -- Name each column, so that a running call does not fail when a migration adds a column to claim.
     return query
-    select v_outcome, c.job_id, c.queue, c.type, c.payload, c.headers, c.schema_version, c.priority, c.fencing_token,
+    select v_outcome, c.job_id, c.queue, c.type, c.payload, c.payload_types, c.headers, c.schema_version, c.priority, c.fencing_token,
       c.attempt, c.max_attempts, c.lease_seconds, c.lease_expires_at, c.lease_remaining_ms, c.run_deadline_at,
       c.run_remaining_ms, c.created_at, true, c.ordering_key, c.manual_retries, c.note, v_end.wakes_parent, c.recovered
     from leasehold.claim(p_queue, p_owner, p_claim_id, p_lease_seconds, p_lease_at_most, 1, null, p_environment) c;

@@ -1,7 +1,8 @@
 -- leasehold.complete_batch: ends up to 100 jobs of one worker as succeeded, in one commit.
 --
 --   p_owner    the worker
---   p_reports  a JSON array of {"job_id", "fencing_token", "result", "result_problem", "run_ms"}. The last three are optional
+--   p_reports  a JSON array of {"job_id", "fencing_token", "result", "result_types", "result_problem", "run_ms"}. The last four
+--              are optional
 --   p_wait     false: a job whose ordering key or dedup key another transaction holds gets the outcome "locked", and stays
 --              as it is. The caller tries again. So an open transaction delays no other job, and blocks no connection
 --
@@ -50,12 +51,16 @@ begin
       and s.dedup_key is null
       and s.cancel_requested_by is null
       and leasehold.json_problem(p_reports[array_position(v_ids, s.job_id) - 1]['result'], 262144) is null
+      and leasehold.types_problem(p_reports[array_position(v_ids, s.job_id) - 1]['result_types'],
+        p_reports[array_position(v_ids, s.job_id) - 1]['result'], 262144) is null
     returning s.job_id, s.started_at, s.fencing_token, s.attempt, array_position(v_ids, s.job_id) as ord
   ),
   logged as (
-    insert into leasehold.job_events (job_id, since, fencing_token, attempt, type, actor, next_state, result, result_problem, run_ms)
+    insert into leasehold.job_events
+      (job_id, since, fencing_token, attempt, type, actor, next_state, result, result_types, result_problem, run_ms)
     select e.job_id, e.started_at, e.fencing_token, e.attempt, 'completed', p_owner, 'succeeded',
-      p_reports[e.ord - 1]['result'], left(p_reports[e.ord - 1] ->> 'result_problem', 200), (p_reports[e.ord - 1] ->> 'run_ms')::int
+      p_reports[e.ord - 1]['result'], p_reports[e.ord - 1]['result_types'],
+      left(p_reports[e.ord - 1] ->> 'result_problem', 200), (p_reports[e.ord - 1] ->> 'run_ms')::int
     from ended e
   )
   select array_agg(e.ord) into v_ended from ended e;
@@ -82,7 +87,7 @@ begin
       return query
       select v_ids[i], c.outcome, c.keyed_queue, c.wakes_parent
       from leasehold.complete(v_ids[i], p_owner, v_tokens[i], p_reports[i - 1]['result'], p_reports[i - 1] ->> 'result_problem',
-        false, (p_reports[i - 1] ->> 'run_ms')::int) c;
+        false, (p_reports[i - 1] ->> 'run_ms')::int, p_reports[i - 1]['result_types']) c;
     end if;
   end loop;
 end

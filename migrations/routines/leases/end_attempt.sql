@@ -69,7 +69,8 @@ create or replace function leasehold.end_attempt(
   p_details jsonb,
   p_result jsonb default null,
   p_result_problem text default null,
-  p_run_ms int default null
+  p_run_ms int default null,
+  p_result_types jsonb default null
 )
 returns void
 language plpgsql
@@ -80,9 +81,9 @@ begin
   end if;
   insert into leasehold.job_events
     (job_id, at, since, run_at, fencing_token, attempt, type, actor, next_state, details, error, result, result_problem, run_ms,
-      fingerprint)
+      result_types, fingerprint)
   values (r.job_id, p_now, r.started_at, p_retry_at, r.fencing_token, r.attempt, p_type, p_actor, p_next_state, p_details,
-    p_error, p_result, left(p_result_problem, 200), p_run_ms,
+    p_error, p_result, left(p_result_problem, 200), p_run_ms, p_result_types,
     case when p_error is not null then leasehold.error_fingerprint(p_error) end);
 end
 $$;
@@ -175,7 +176,8 @@ create or replace function leasehold.end_cancelled(
   p_actor text,
   p_reason text,
   p_result jsonb default null,
-  p_result_problem text default null
+  p_result_problem text default null,
+  p_result_types jsonb default null
 )
 returns void
 language plpgsql
@@ -183,9 +185,9 @@ set search_path = pg_catalog, pg_temp
 as $$
 begin
   delete from leasehold.job_state where job_id = r.job_id;
-  insert into leasehold.job_events (job_id, type, actor, fencing_token, attempt, details, result, result_problem)
+  insert into leasehold.job_events (job_id, type, actor, fencing_token, attempt, details, result, result_types, result_problem)
   values (r.job_id, 'cancelled', p_actor, r.fencing_token, r.attempt, jsonb_build_object('reason', left(p_reason, 1000)),
-    p_result, left(p_result_problem, 200));
+    p_result, p_result_types, left(p_result_problem, 200));
   perform leasehold.end_links(r, 'cancelled', p_actor);
   if r.ordering_key is not null then
     perform leasehold.unpark(r.queue, r.ordering_key, p_actor);

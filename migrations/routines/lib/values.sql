@@ -41,6 +41,20 @@ as $$
   end
 $$;
 
+-- leasehold.types_problem: the rule that the marks of a payload or result break, or null. Null without marks. Internal.
+-- Marks say which values in the JSON are a Date, a BigInt, a Uint8Array, a Set or a Map (shared/lib/values.ts). The database
+-- only stores them, and readers ignore those that don't fit. They share the size limit of their value.
+create or replace function leasehold.types_problem(p_types jsonb, p_value jsonb, p_max_bytes int) returns text
+language sql
+stable
+as $$
+  select case
+    when p_types is null then null
+    when leasehold.json_problem(p_types, p_max_bytes - coalesce(leasehold.json_bytes(p_value), 0)) is not null
+      then 'must have at most 60 levels, and together with their value at most ' || p_max_bytes::text || ' bytes as JSON text'
+  end
+$$;
+
 -- leasehold.json_bytes: the size of a value as compact JSON text, which is what every limit counts. Postgres writes a space
 -- after each comma and colon, so those outside of strings are taken off. Internal.
 create or replace function leasehold.json_bytes(p_value jsonb) returns int

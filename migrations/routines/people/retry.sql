@@ -152,7 +152,8 @@ begin
     dedup_key = j.dedup_key,
     manual_retries = s.manual_retries + 1,
     note = p_note,
-    response_bytes = leasehold.response_bytes(jsonb_build_array(j.payload, j.headers, p_note)),
+    response_bytes = leasehold.response_bytes(jsonb_build_array(j.payload, j.headers, p_note))
+      + leasehold.response_bytes(j.payload_types),
     step = 0,
     (stop_reason, stopped_at, error, fingerprint, assignee) = (null, null, null, null, null),
     (owner, claim_id, started_at, run_deadline_at, lease_seconds, progress) = (null, null, null, null, null, null)

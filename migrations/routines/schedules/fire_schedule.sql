@@ -76,6 +76,7 @@ begin
         'queue', s.queue,
         'type', s.type,
         'payload', leasehold.with_defaults(s.payload, v_slot.defaults),
+        'payload_types', coalesce(v_slot.options -> 'payload_types', s.options -> 'payload_types'),
         'priority', s.priority,
         'max_attempts', coalesce(s.max_attempts, (v_slot.options ->> 'max_attempts')::int),
         'headers', coalesce(nullif(s.options -> 'headers', 'null'), '{}')

@@ -10,7 +10,7 @@ security definer
 set search_path = pg_catalog, pg_temp
 as $$
   select jsonb_build_object(
-    'schedules', coalesce(jsonb_agg(leasehold.schedule_document(s) - array['payload', 'headers'] order by s.name), '[]'),
+    'schedules', coalesce(jsonb_agg(leasehold.schedule_document(s) - array['payload', 'payload_types', 'headers'] order by s.name), '[]'),
     'next_cursor', case when count(*) = p_limit then max(s.name) end
   )
   from (

@@ -53,7 +53,8 @@ begin
     leasehold.name_problem('name', s.name),
     leasehold.name_problem('queue', s.queue),
     leasehold.name_problem('type', s.type),
-    'payload: ' || leasehold.json_problem(p_schedule -> 'payload', 1048576)
+    'payload: ' || leasehold.json_problem(p_schedule -> 'payload', 1048576),
+    'payload_types: ' || leasehold.types_problem(nullif(s.options -> 'payload_types', 'null'), s.payload, 1048576)
   );
   if v_problem is not null then
     raise exception using errcode = 'LH001', message = v_problem;

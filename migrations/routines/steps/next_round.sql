@@ -4,6 +4,7 @@
 --   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
 --   p_round  the round that comes next. The first round is 0, so the first call gives 1
 --   p_value  JSON as text: what that round starts with; null ends the loop
+--   p_result_types  the marks of p_value, as for leasehold.save_step
 --
 -- The outcome is saved, or a rejection by leasehold.enter_step. A call that comes again or late changes nothing.
 -- Example: select * from leasehold.next_round('…', 'worker-7', 3, 'copy', 1, '500');
@@ -13,7 +14,8 @@ create or replace function leasehold.next_round(
   p_fencing_token bigint,
   p_name text,
   p_round int,
-  p_value text
+  p_value text,
+  p_result_types text default null
 )
 returns leasehold.step_result
 language plpgsql
@@ -27,7 +29,7 @@ declare
   r leasehold.job_state;
   t leasehold.steps;
 begin
-  e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, 'loop', p_value);
+  e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, 'loop', p_value, p_result_types);
   r := e.job;
   t := e.step;
   if e.rejection is not null or p_round <= t.count then
@@ -42,6 +44,7 @@ begin
   end if;
   t.state := case when p_value is null then 'done' else 'open' end;
   t.result := p_value;
+  t.result_types := p_result_types;
   t.count := p_round;
   return leasehold.write_step(r, t);
 end

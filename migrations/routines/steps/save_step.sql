@@ -28,6 +28,7 @@
 --   p_raise     for a call in the handler's own transaction: raise an error unless this call saves the step, so that the
 --               handler's writes roll back. LH005: the step exists; LH004: the lease is lost; LH008: the job was
 --               cancelled. Make this the last statement
+--   p_result_types  JSON as text: which values of the result are a Date or another type. They count as part of its size
 --
 -- The outcome is saved, or a rejection by leasehold.enter_step. With "exists", use the state and the result of the row.
 -- Example: select * from leasehold.save_step('…', 'worker-7', 3, 'charge', 'done', '{"id": "ch_1"}');
@@ -40,7 +41,8 @@ create or replace function leasehold.save_step(
   p_result text default null,
   p_failures int default 0,
   p_took_ms int default 0,
-  p_raise boolean default false
+  p_raise boolean default false,
+  p_result_types text default null
 )
 returns leasehold.step_result
 language plpgsql
@@ -57,7 +59,7 @@ begin
   if p_state is null or p_state not in ('done', 'failed', 'retrying', 'begun') then
     raise exception using errcode = 'LH001', message = 'state: must be done, failed, retrying or begun';
   end if;
-  e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, 'step', p_result);
+  e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, 'step', p_result, p_result_types);
   r := e.job;
   t := e.step;
   if e.rejection is not null and p_raise then
@@ -78,6 +80,7 @@ begin
   t.needs_check := p_state = 'failed' and t.state = 'begun';
   t.state := p_state;
   t.result := p_result;
+  t.result_types := p_result_types;
   t.count := greatest(t.count, p_failures);
   t.started_at := greatest(r.started_at, clock_timestamp() - greatest(p_took_ms, 0) * interval '1 millisecond');
   return leasehold.write_step(r, t);
@@ -99,6 +102,7 @@ create or replace function leasehold.enter_step(
   p_name text,
   p_kind text,
   p_result text default null,
+  p_result_types text default null,
   out job leasehold.job_state,
   out step leasehold.steps,
   out rejection text
@@ -107,10 +111,11 @@ language plpgsql
 as $$
 declare
   v_parts constant text[] := string_to_array(p_name, '/');
+  v_bytes constant int := coalesce(octet_length(p_result::json::text), 0) + coalesce(octet_length(p_result_types::json::text), 0);
 begin
   if p_name is null or char_length(p_name) not between 1 and 500 or p_name ~ '[[:cntrl:]]' then
     raise exception using errcode = 'LH001', message = 'name: give 1 to 500 characters, no control characters';
-  elsif octet_length(p_result::json::text) > 1048576 then
+  elsif v_bytes > 1048576 then
     raise exception using errcode = 'LH001', message = 'result: give at most 1048576 bytes of JSON';
   end if;
   select s.* into job
@@ -140,7 +145,7 @@ begin
       )::text
     ) then 'round_over'
     when (
-      select count(*) >= 1000 or sum(octet_length(t.result)) + coalesce(octet_length(p_result), 0) > 4194304
+      select count(*) >= 1000 or sum(octet_length(t.result) + coalesce(octet_length(t.result_types), 0)) + v_bytes > 4194304
       from leasehold.steps t
       where t.job_id = p_job_id and t.name <> p_name
         and not (p_kind = 'loop' and starts_with(t.name, p_name || '/')) -- the end of the round deletes these
@@ -161,12 +166,13 @@ declare
   v_lease constant interval := make_interval(secs => r.lease_seconds);
 begin
   insert into leasehold.steps
-    (job_id, name, kind, state, result, fencing_token, started_at, ended_at, count, needs_check, until, options)
-  values (r.job_id, t.name, t.kind, t.state, t.result, r.fencing_token, coalesce(t.started_at, v_now),
+    (job_id, name, kind, state, result, result_types, fencing_token, started_at, ended_at, count, needs_check, until, options)
+  values (r.job_id, t.name, t.kind, t.state, t.result, t.result_types, r.fencing_token, coalesce(t.started_at, v_now),
     case when t.state in ('done', 'failed') then v_now end, t.count, t.needs_check is true, t.until, t.options)
   on conflict (job_id, name) do update
-  set (state, result, fencing_token, ended_at, count, needs_check)
-    = (excluded.state, excluded.result, excluded.fencing_token, excluded.ended_at, excluded.count, excluded.needs_check);
+  set (state, result, result_types, fencing_token, ended_at, count, needs_check)
+    = (excluded.state, excluded.result, excluded.result_types,
+      excluded.fencing_token, excluded.ended_at, excluded.count, excluded.needs_check);
   if t.state not in ('begun', 'retrying') then
     update leasehold.job_state s
     set attempt = 1,
@@ -190,7 +196,7 @@ create or replace function leasehold.to_step_result(p_outcome text, r leasehold.
 returns leasehold.step_result
 language sql
 as $$
-  select p_outcome, t.state, t.result, floor(extract(epoch from r.run_at - clock_timestamp()) * 1000)::bigint,
+  select p_outcome, t.state, t.result, t.result_types, floor(extract(epoch from r.run_at - clock_timestamp()) * 1000)::bigint,
     r.cancel_requested_at is not null, null::timestamptz
 $$;
 

@@ -6,6 +6,7 @@
 --   p_payload    any JSON value up to 64 KiB
 --   p_signal_id  a new UUID for each signal. A repeat with the same id returns the first result, and changes nothing
 --   p_actor      who sends it, 1 to 200 characters. The wait returns it as "by"
+--   p_payload_types  which values of the payload are a Date or another type, such as {"at": "Date"}; up to 64 KiB
 --
 -- Returns the job, its queue and the outcome:
 --   woken      the job waited for this signal, and is due now
@@ -20,6 +21,7 @@ create or replace function leasehold.signal(
   p_payload json default null,
   p_signal_id uuid default gen_random_uuid(),
   p_actor text default session_user,
+  p_payload_types jsonb default null,
   out outcome text,
   out job_id uuid,
   out queue text
@@ -34,6 +36,8 @@ declare
   v_problem constant text := case
     when leasehold.tags_problem(jsonb_build_array(p_name)) is not null then 'name: give 1 to 100 characters, no control characters'
     when octet_length(p_payload::text) > 65536 then 'payload: must be at most 65536 bytes'
+    when leasehold.json_problem(p_payload_types, 65536) is not null
+      then 'payload_types: ' || leasehold.json_problem(p_payload_types, 65536)
     when p_signal_id is null then 'signal_id: give a new UUID for each signal'
     when p_actor is null or char_length(p_actor) not between 1 and 200 then 'actor: give 1 to 200 characters'
   end;
@@ -68,8 +72,8 @@ begin
           and v_now <= coalesce(t.until, 'infinity')
       );
     v_woke := found;
-    insert into leasehold.signals (job_id, id, name, payload, actor, at, woke)
-    values (p_job_id, p_signal_id, p_name, p_payload, p_actor, v_now, v_woke);
+    insert into leasehold.signals (job_id, id, name, payload, payload_types, actor, at, woke)
+    values (p_job_id, p_signal_id, p_name, p_payload, p_payload_types, p_actor, v_now, v_woke);
     insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
     values (p_job_id, 'signalled', p_actor, r.fencing_token, jsonb_build_object('name', p_name, 'woke', v_woke));
   end if;

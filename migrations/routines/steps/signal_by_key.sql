@@ -8,7 +8,8 @@ create or replace function leasehold.signal_by_key(
   p_name text,
   p_payload json default null,
   p_signal_id uuid default gen_random_uuid(),
-  p_actor text default session_user
+  p_actor text default session_user,
+  p_payload_types jsonb default null
 )
 returns table (outcome text, job_id uuid, queue text)
 language plpgsql
@@ -31,7 +32,7 @@ begin
       ),
       (select s.job_id from leasehold.job_state s where s.queue = p_queue and s.dedup_key = p_dedup_key)
     ),
-    p_name, p_payload, p_signal_id, p_actor
+    p_name, p_payload, p_signal_id, p_actor, p_payload_types
   ) a;
 end
 $$;

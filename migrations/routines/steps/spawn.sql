@@ -110,7 +110,13 @@ $$;
 -- leasehold.end_links: a job has succeeded, was cancelled or is dead. This records the outcome for its parent, and withdraws
 -- its questions. The caller has moved or deleted its row. Internal.
 --   p_result  the result, or the error of a dead job
-create or replace function leasehold.end_links(r leasehold.job_state, p_state text, p_actor text, p_result jsonb default null)
+create or replace function leasehold.end_links(
+  r leasehold.job_state,
+  p_state text,
+  p_actor text,
+  p_result jsonb default null,
+  p_result_types jsonb default null
+)
 returns void
 language plpgsql
 as $$
@@ -119,9 +125,13 @@ begin
     return;
   end if;
   p_result := coalesce(p_result, 'null');
+  if coalesce(leasehold.json_problem(p_result, 65536), leasehold.types_problem(p_result_types, p_result, 65536)) is not null then
+    p_result := null;
+    p_result_types := null;
+  end if;
   with ended as (
     update leasehold.children c
-    set state = p_state, ended_by = p_actor, result = case when leasehold.json_problem(p_result, 65536) is null then p_result end
+    set state = p_state, ended_by = p_actor, result = p_result, result_types = p_result_types
     where c.child_id = r.job_id and c.state <> 'duplicate'
     returning c.parent_id
   )

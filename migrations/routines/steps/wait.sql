@@ -142,28 +142,33 @@ begin
     order by x.position
     limit 1;
     if found then
-      update leasehold.signals x set taken = true, payload = null where x.job_id = g.job_id and x.id = g.id;
+      update leasehold.signals x set taken = true, payload = null, payload_types = null where x.job_id = g.job_id and x.id = g.id;
       t.state := 'done';
       t.result := json_build_object('signal', g.name, 'payload', g.payload, 'by', g.actor, 'at', leasehold.iso(g.at));
+      t.result_types := '{"payload": ' || g.payload_types::text || '}';
     end if;
   elsif t.kind = 'join' then
     -- One statement, so that the decision and the list fit together, even while a person retries a dead child.
-    select d.state, case when d.state <> 'open' then (
+    select d.state, e.result, e.result_types
+    into t.state, t.result, t.result_types
+    from leasehold.join_state(t) d (state)
+    left join lateral (
       select coalesce(json_agg(json_build_object(
         'id', x.child_id,
         'state', x.state,
         'result', case when x.state = 'succeeded' and x.bytes <= 524288 then x.result end,
         'error', case when x.state = 'dead' and x.bytes <= 524288 then x.result end,
         'result_left_out', x.state in ('succeeded', 'dead') and (x.result is null or x.bytes > 524288)
-      ) order by x.position), '[]')
+      ) order by x.position), '[]'),
+      json_object_agg(x.index, json_build_object('result', x.result_types))
+        filter (where x.result_types is not null and x.state = 'succeeded' and x.bytes <= 524288)
       from (
-        select y.*, sum(octet_length(y.result::text)) over (order by y.position) as bytes
+        select y.*, row_number() over (order by y.position) - 1 as index,
+          sum(octet_length(y.result::text) + coalesce(octet_length(y.result_types::text), 0)) over (order by y.position) as bytes
         from leasehold.children y
-        where y.parent_id = t.job_id and y.step_id = (t.options -> 'spawn')::bigint
+        where d.state <> 'open' and y.parent_id = t.job_id and y.step_id = (t.options -> 'spawn')::bigint
       ) x
-    ) end
-    into t.state, t.result
-    from leasehold.join_state(t) d (state);
+    ) e (result, result_types) on d.state <> 'open';
   elsif t.kind = 'question' then
     select x.* into c from leasehold.children x where x.parent_id = t.job_id and x.step_id = t.id;
     if c.state <> 'open' then

@@ -12,7 +12,7 @@ describe('a result that cannot be stored gives a reason, not an error', () => {
     ['a NUL in a key', { 'a\u0000': 1 }],
     ['half a surrogate pair', '\ud800'],
     ['a circular object', circular],
-    ['a BigInt', { n: 10n }],
+    ['a BigInt of 1,001 digits', { 'n\u0000': 10n ** 1000n }],
     ['a function', () => undefined],
     ['a symbol', Symbol('x')],
     [
@@ -38,7 +38,7 @@ test.each([
   ['nothing', undefined, {}],
   ['null', null, { result: null }],
   ['an object', { total: 3, skipped: undefined }, { result: { total: 3 } }],
-  ['a date', new Date(0), { result: '1970-01-01T00:00:00.000Z' }],
+  ['a date', new Date(0), { result: '1970-01-01T00:00:00.000Z', resultTypes: 'Date' }],
   [
     'a result at the limit',
     'x'.repeat(MAX_RESULT_BYTES - 2),

@@ -26,6 +26,11 @@ export const JOB_OPTIONS = {
     options: { '': 'Default', return: 'Keep the other job', replace: 'Replace the other job' },
   },
   tags: { label: 'Tags', kind: 'list', hint: 'One per line.' },
+  payload_types: {
+    label: 'Types in the payload',
+    kind: 'json',
+    hint: 'For values that JSON lacks, such as {"at": "Date"}.',
+  },
   headers: { label: 'Headers', kind: 'json' },
   max_attempts: { label: 'Attempts', kind: 'number' },
   max_unknown_attempts: { label: 'Attempts for unclassified errors', kind: 'number' },

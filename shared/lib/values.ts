@@ -1,0 +1,162 @@
+/**
+ * Values that JSON has no form for: `Date`, `BigInt`, `Uint8Array`, `Set` and `Map`.
+ *
+ * Each is stored as readable JSON. Marks that name the types are stored beside that JSON, never inside it. So no JSON from
+ * outside, such as the body of a webhook, can turn into another type (docs/guides/dates-and-other-types.md).
+ *
+ *     value   { at: new Date(0), ids: new Set([7n]), name: 'Ada' }
+ *     JSON    { "at": "1970-01-01T00:00:00.000Z", "ids": ["7"], "name": "Ada" }
+ *     marks   { "at": "Date", "ids": ["Set", { "0": "BigInt" }] }
+ *
+ * Plain JSON has no marks. Payloads, results, steps and signals all go through `encode` and `decode`.
+ */
+import type { JsonValue } from './json.ts';
+
+type TypeName = 'Date' | 'BigInt' | 'Uint8Array' | 'Set' | 'Map';
+
+/** The marks of a value. They have its shape, and leave out what is plain JSON. The JSON of a `Map` is a list of pairs. */
+export type TypeMarks =
+  TypeName | readonly ['Set' | 'Map', TypeMarks] | { readonly [keyOrIndex: string]: TypeMarks };
+
+/**
+ * A value after it was stored. `Date`, `bigint`, `Map`, `Set` and `Uint8Array` stay what they are, and a `Buffer` becomes a
+ * `Uint8Array`. All else follows the rules of JSON: an instance of a class loses its methods, and `undefined` in a list is `null`.
+ */
+export type Stored<Value> = Value extends string | number | boolean | bigint
+  ? Value
+  : Value extends Date
+    ? Date
+    : Value extends Uint8Array
+      ? Uint8Array<ArrayBuffer>
+      : Value extends ReadonlyMap<infer Key, infer Item>
+        ? Map<StoredItem<Key>, StoredItem<Item>>
+        : Value extends ReadonlySet<infer Item>
+          ? Set<StoredItem<Item>>
+          : Value extends { toJSON(): infer Json }
+            ? Stored<Json>
+            : Value extends readonly (infer Item)[]
+              ? StoredItem<Item>[]
+              : Value extends symbol | ((...args: never[]) => unknown)
+                ? undefined
+                : Value extends RegExp | ArrayBuffer | ArrayBufferView
+                  ? Record<string, unknown>
+                  : Value extends object
+                    ? { [Key in keyof Value]: Stored<Value[Key]> }
+                    : Value;
+
+type StoredItem<Item> = Item extends void | symbol | ((...args: never[]) => unknown)
+  ? null
+  : Stored<Item>;
+
+type Fields = Record<string, unknown>;
+
+/** At most 1,000 digits, because the time to read a number grows faster than its length. */
+const INTEGER = /^-?\d{1,1000}$/;
+/** A time without an offset would differ from host to host. */
+const INSTANT = /^[-+\d]+T[\d:.]+(?:Z|[-+]\d\d:\d\d)$/;
+
+class Unstorable extends TypeError {}
+
+/**
+ * Writes a value as JSON text and its marks. Without marks, the text is that of `JSON.stringify`, so it is undefined for
+ * `undefined` or a function.
+ *
+ * @param name begins the path in an error
+ * @throws {Unstorable} with the path of a cycle, or of a BigInt with more than 1,000 digits. Also what a getter or `toJSON` throws
+ * @example encode({ at: new Date(0) }) // ['{"at":"1970-01-01T00:00:00.000Z"}', { at: 'Date' }]
+ */
+export function encode(
+  value: unknown,
+  name = '$',
+): [text: string | undefined, types: TypeMarks | undefined] {
+  const types = findTypes(value, [name], []);
+  return [JSON.stringify(value, types === undefined ? undefined : toJson), types];
+}
+
+/** Says where `encode` has failed, for the end of a sentence. Other errors give no text, because they may quote the value. */
+export function explainUnstorable(error: unknown): string {
+  return error instanceof Unstorable
+    ? `: ${JSON.stringify(error.message).slice(1, -1).slice(-120)}`
+    : '';
+}
+
+function findTypes(given: unknown, path: string[], parents: unknown[]): TypeMarks | undefined {
+  if (typeof given !== 'bigint' && !hasFields(given)) return undefined;
+  const { toJSON } = given as Fields;
+  const value: unknown =
+    typeof toJSON === 'function' && !typeOf(given) ? toJSON.call(given) : given;
+  const type = typeOf(value);
+  if (type === 'BigInt' && !INTEGER.test(String(value)))
+    throw new Unstorable(`${path.join('.')} has more than 1000 digits`);
+  if (type && type !== 'Set' && type !== 'Map') return type;
+  if (!hasFields(value)) return undefined;
+  if (parents.includes(given)) throw new Unstorable(`${path.join('.')} contains itself`);
+  const fields = (type ? [...(value as unknown as Set<unknown>)] : value) as Fields;
+  let inner: Record<string, TypeMarks> | undefined;
+  parents.push(given);
+  for (const key of Object.keys(fields)) {
+    path.push(key);
+    const found = findTypes(fields[key], path, parents);
+    path.pop();
+    // Without a prototype, `__proto__` is a key like any other.
+    if (found) (inner ??= Object.create(null) as Record<string, TypeMarks>)[key] = found;
+  }
+  parents.pop();
+  return type && inner ? [type, inner] : (type ?? inner);
+}
+
+/** Reads the tag, because `instanceof` fails for values from another realm, such as under Jest. An invalid date has no type. */
+function typeOf(value: unknown): TypeName | undefined {
+  if (typeof value !== 'object') return typeof value === 'bigint' ? 'BigInt' : undefined;
+  const tag = Object.prototype.toString.call(value);
+  if (tag === '[object Object]' || (tag === '[object Date]' && Number.isNaN(Number(value))))
+    return undefined;
+  return / (Date|Uint8Array|Set|Map)]/.exec(tag)?.[1] as TypeName | undefined;
+}
+
+/** @param converted what `toJSON` has returned. That of a `Buffer` is of no use */
+function toJson(this: Fields, key: string, converted: unknown): unknown {
+  const value = typeOf(this[key]) ? this[key] : converted;
+  const type = typeOf(value);
+  if (type === 'Date') return new Date(value as Date).toJSON();
+  if (type === 'BigInt') return String(value);
+  if (type === 'Uint8Array')
+    return btoa(Array.from(value as Uint8Array, (byte) => String.fromCharCode(byte)).join(''));
+  return type ? [...(value as Set<unknown>)] : value;
+}
+
+/**
+ * Gives JSON its types back, and leaves `json` as it is. Marks may come from anyone who can add a job. So this never throws:
+ * it ignores a mark that is unknown, names no field, or does not fit its value.
+ *
+ * @example decode({ total: '12' }, { total: 'BigInt' }) // { total: 12n }
+ */
+export function decode(json: unknown, types: unknown): unknown {
+  if (!types) return json;
+  const [type, inner] = (Array.isArray(types) ? types : [types, types]) as unknown[];
+  if (typeof json === 'string') {
+    if (type === 'BigInt' && INTEGER.test(json)) return BigInt(json);
+    if (type === 'Date' && INSTANT.test(json) && !Number.isNaN(Date.parse(json)))
+      return new Date(json);
+    try {
+      if (type === 'Uint8Array') return Uint8Array.from(atob(json), (char) => char.charCodeAt(0));
+    } catch {
+      // It is not base64.
+    }
+  }
+  if (!hasFields(json)) return json;
+  const value = (Array.isArray(json) ? [...(json as JsonValue[])] : { ...json }) as Fields;
+  // Only own fields are set, so `__proto__` never reaches a prototype.
+  if (hasFields(inner))
+    for (const key of Object.keys(value))
+      if (Object.hasOwn(inner, key)) value[key] = decode(value[key], inner[key]);
+  if (!Array.isArray(value)) return value;
+  if (type === 'Map' && value.every((pair) => Array.isArray(pair) && pair.length === 2))
+    return new Map(value as [unknown, unknown][]);
+  return type === 'Set' ? new Set(value) : value;
+}
+
+/** Whether a value is an object or an array. */
+export function hasFields(value: unknown): value is Fields {
+  return typeof value === 'object' && value !== null;
+}

@@ -1,0 +1,334 @@
+/** Dates, big integers, maps, sets and bytes keep their types on every way into a job and out of it. */
+import fc from 'fast-check';
+import { uuidv7 } from 'uuidv7';
+import { afterAll, describe, expect, expectTypeOf, test } from 'vitest';
+import { z } from 'zod';
+
+import { createClient } from '../../functions/package/client.ts';
+import { defineJob, unchecked } from '../../functions/package/index.ts';
+import type { Enqueued, Stored } from '../../functions/package/index.ts';
+import { leasehold } from '../../functions/package/node.ts';
+import { rehearse, runOnce } from '../../functions/package/testing.ts';
+import { work } from '../../functions/package/worker.ts';
+import { callSql } from '../../shared/database/call-sql.ts';
+import { decode, encode } from '../../shared/lib/values.ts';
+import { createTestDatabase } from '../support/database.ts';
+import { RecordingLog } from '../unit/support/recording-log.ts';
+
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+
+const ISO = '2030-01-31T12:00:00.000Z';
+const AT = new Date(ISO);
+const VALUE = {
+  at: AT,
+  cents: 2n ** 64n,
+  seen: new Map([[7n, { days: new Set([AT]) }]]),
+  file: new Uint8Array([0, 255, 1]),
+  text: ISO,
+};
+const JSON_FORM = {
+  at: ISO,
+  cents: '18446744073709551616',
+  seen: [['7', { days: [ISO] }]],
+  file: 'AP8B',
+  text: ISO,
+};
+const schema = z.object({
+  at: z.date(),
+  cents: z.bigint(),
+  seen: z.map(z.bigint(), z.object({ days: z.set(z.date()) })),
+  file: z.instanceof(Uint8Array),
+  text: z.string(),
+});
+
+const typed = defineJob({ type: 'typed', schema, run: ({ payload }) => payload });
+const echo = defineJob({
+  type: 'echo',
+  schema: unchecked<unknown>(),
+  run: ({ payload }) => payload,
+});
+const batch = defineJob({
+  type: 'batch',
+  schema,
+  runBatch: (all) => all.forEach((job) => job.succeed(job.payload)),
+});
+const finishing = defineJob({
+  type: 'finishing',
+  schema,
+  run: ({ payload }, { finish }) => finish(db.pool, async () => payload),
+});
+const dated = defineJob({
+  type: 'dated',
+  schema: z.object({ at: z.date(), now: z.date().default(() => new Date()) }),
+  run: ({ payload }) => payload,
+});
+const flow = defineJob({
+  type: 'flow',
+  run: async (_job, ctx) => {
+    const step = await ctx.step('step', () => VALUE);
+    await ctx.spawn('children', [echo.job('plain'), typed.job(VALUE)]);
+    const children = (await ctx.join('children')).map(({ result }) => result);
+    await ctx.loop('loop', 0n, async (count, inner) => {
+      if (count === 0n) return 1n;
+      // The job waits here, so the next attempt reads all of the above from the database.
+      await inner.waitFor('go');
+      if (count !== 1n) throw new Error('The value of the round has lost its type.');
+      return undefined;
+    });
+    return { step, children, signal: (await ctx.waitFor('data'))?.payload };
+  },
+});
+const booking = defineJob({
+  type: 'booking',
+  run: (_job, ctx) => ctx.transaction('book', db.pool, async () => VALUE),
+});
+const FLOW = { step: VALUE, children: ['plain', VALUE], signal: VALUE };
+
+const jobs = leasehold({
+  jobs: [typed, echo, batch, finishing, dated, flow, booking],
+  database: db.pool,
+  logger: new RecordingLog(),
+  access: () => ({ name: 'test', scopes: 'everything' }),
+});
+const BASE = 'https://shop.test/leasehold';
+const client = createClient({ url: BASE, token: 'any', fetch: jobs.fetch });
+
+async function call(method: string, path: string, body?: unknown) {
+  const headers = { authorization: 'Bearer any', 'content-type': 'application/json' };
+  const init = { method, headers, ...(body !== undefined && { body: JSON.stringify(body) }) };
+  const response = await jobs.fetch(new Request(`${BASE}/v1${path}`, init));
+  return { status: response.status, body: (await response.json()) as Record<string, unknown> };
+}
+
+async function resultOf({ id }: { readonly id?: unknown }): Promise<unknown> {
+  await jobs.runDue();
+  const job = await jobs.get(String(id));
+  expect(job).toMatchObject({ state: 'succeeded' });
+  return job?.result;
+}
+
+async function addBySql(type: string, payload: string, types: string) {
+  const id = uuidv7();
+  const text = 'select leasehold.enqueue($1, $2, $2, $3, p_payload_types => $4)';
+  await db.pool.query(text, [id, type, payload, types]);
+  return { id };
+}
+
+describe('J.6 types survive', () => {
+  test.for(
+    Object.entries({
+      enqueue: () => jobs.enqueue(typed, VALUE),
+      'a transaction': () => jobs.transaction(db.pool, (_tx, enqueue) => enqueue(typed, VALUE)),
+      'the client': () => client.enqueue('typed', VALUE),
+      'a job with a key': () => jobs.enqueue(typed, VALUE, { orderingKey: 'ada' }),
+      finish: () => jobs.enqueue(finishing, VALUE),
+      'a step that is a transaction': () => jobs.enqueue(booking),
+    }),
+  )('from the payload to the result: %s', async ([, add]) => {
+    const job = await add();
+    expect(await resultOf(job)).toEqual(VALUE);
+    expect((await client.get(job.id))?.result).toEqual(VALUE);
+    expect(await jobs.result(job as Enqueued)).toEqual(VALUE);
+  });
+
+  test('in batches', async () => {
+    const keys = [{}, {}, {}, { dedupKey: 'a' }];
+    const added = await jobs.enqueueAll(keys.map((key) => batch.job(VALUE, key)));
+    for (const job of added) expect(await resultOf(job)).toEqual(VALUE);
+  });
+
+  test.for([
+    ['the app', jobs],
+    ['the client', client],
+  ] as const)('in steps, children, loops, and a signal from %s', async ([, sender]) => {
+    const job = await jobs.enqueue(flow);
+    await jobs.runDue();
+    await sender.sendSignal(job.id, 'data', VALUE);
+    expect(await sender.sendSignal(job.id, 'go')).toBe('woken');
+    expect(await resultOf(job)).toEqual(FLOW);
+  });
+
+  test('in leasehold/testing', async () => {
+    const replies = {
+      signals: [{ signal: 'go' }, { signal: 'data', payload: VALUE }],
+      children: ({ payload }: { payload: unknown }) => ({ result: payload }),
+    };
+    expect((await runOnce(typed, VALUE)).result).toEqual(VALUE);
+    expect(await rehearse(flow, undefined, replies)).toMatchObject({
+      result: FLOW,
+      enqueued: [{ payload: 'plain' }, { payload: VALUE }],
+    });
+  });
+
+  test('through a pull worker', async () => {
+    const { id } = await client.enqueue('pulled', VALUE);
+    const stop = new AbortController();
+    const options = { signal: stop.signal, wait: '0 s', onEnd: () => stop.abort() } as const;
+    await work(client, 'pulled', ({ payload }) => [payload], options);
+    expect((await jobs.get(id))?.result).toEqual([VALUE]);
+  });
+
+  test('in a schedule, with a date as default, also after an edit of its payload', async () => {
+    const times = { cron: '0 3 1 1 *', time_zone: 'UTC', type: 'dated' };
+    const job = { payload: { at: new Date(0) }, payload_types: { at: 'Date' } };
+    await call('PUT', '/schedules/yearly', { ...times, ...job });
+    expect((await call('PATCH', '/schedules/yearly', { payload: { at: ISO } })).status).toBe(200);
+    await db.pool.query(
+      `update leasehold.schedules set decided_until = now() - interval '400 days', next_slot_at = now()`,
+    );
+    await jobs.runDue();
+    const id = (await call('GET', '/schedules/yearly')).body['last_job_id'];
+    const { payload } = (await call('GET', `/jobs/${String(id)}`)).body as {
+      payload: { now: string };
+    };
+    expect(await resultOf({ id })).toEqual({ at: AT, now: new Date(payload.now) });
+  });
+
+  test('in the schedules and lists of the app', async () => {
+    const options = { cron: '0 3 1 1 *', payload: VALUE };
+    expect((await jobs.schedules.upsert('from-code', typed, options)).payload).toEqual(VALUE);
+    await jobs.enqueue(typed, VALUE, { tags: ['listed'] });
+    expect((await jobs.list(typed, { tag: 'listed' })).jobs).toMatchObject([{ payload: VALUE }]);
+  });
+
+  test('a repeat with the same id adds nothing, although its default is another date', async () => {
+    const job = await jobs.enqueue(dated, { at: AT });
+    const first = await resultOf(job);
+    expect((await jobs.enqueue(dated, { at: AT }, { id: job.id })).outcome).toBe('exists');
+    expect(first).toEqual({ at: AT, now: expect.any(Date) as Date });
+  });
+
+  test('in any value, and its JSON is that of JSON.stringify if it has no marks', () => {
+    const key = fc.oneof(fc.string(), fc.constantFrom('__proto__', 'length', 'toJSON', '0'));
+    const { value } = fc.letrec<{ value: unknown }>((tie) => ({
+      value: fc.oneof(
+        { maxDepth: 4 },
+        fc.constantFrom(null, true, 'Date', ISO, '12'),
+        fc.integer(),
+        fc.date({ noInvalidDate: true }),
+        fc.bigInt(),
+        fc.uint8Array(),
+        fc.array(tie('value'), { maxLength: 4 }),
+        fc.dictionary(key, tie('value'), { maxKeys: 4, noNullPrototype: true }),
+        fc.array(tie('value'), { maxLength: 4 }).map((items) => new Set(items)),
+        fc.array(fc.tuple(tie('value'), tie('value')), { maxLength: 4 }).map((all) => new Map(all)),
+      ),
+    }));
+    const roundTrip = (given: unknown): void => {
+      const [text = '', types = null] = encode(given);
+      expect(decode(JSON.parse(text), JSON.parse(JSON.stringify(types)))).toEqual(given);
+    };
+    fc.assert(fc.property(value, roundTrip), { numRuns: 1000 });
+    fc.assert(
+      fc.property(fc.jsonValue(), (json) => {
+        expect(encode(json)).toEqual([JSON.stringify(json), undefined]);
+      }),
+    );
+  });
+});
+
+describe('J.6 others see plain JSON', () => {
+  test('the API shows readable JSON, search finds it, and a copy runs as the original', async () => {
+    const job = await jobs.enqueue(typed, VALUE);
+    await jobs.runDue();
+    const { payload, payload_types, result } = (await call('GET', `/jobs/${job.id}`)).body;
+    expect([payload, result]).toEqual([JSON_FORM, JSON_FORM]);
+    const found = await client.api.listJobs({ search: `cents:${JSON_FORM.cents}` });
+    expect(found.jobs[0]?.id).toBe(job.id);
+    const copy = await call('POST', '/jobs', { type: 'typed', payload, payload_types });
+    expect(await resultOf(copy.body)).toEqual(VALUE);
+  });
+
+  test('a plain job has no marks, even if it looks like one with marks', async () => {
+    const body = { at: ISO, payload: { at: ISO }, payload_types: { at: 'Date' }, $type: 'Date' };
+    const job = await jobs.enqueue(echo, body, { headers: { payload_types: '{"at":"Date"}' } });
+    expect(await resultOf(job)).toEqual(body);
+    expect((await call('GET', `/jobs/${job.id}`)).body).toMatchObject({
+      payload_types: null,
+      result_types: null,
+    });
+  });
+
+  test('another language names the type of a date beside the payload', async () => {
+    const job = { type: 'dated', payload: { at: '2030-01-31T13:00:00.000000+01:00' } };
+    expect((await call('POST', '/jobs', job)).status).toBe(400);
+    const misspelt = await call('POST', '/jobs', { ...job, payload_types: { at: 'date' } });
+    expect(JSON.stringify(misspelt.body)).toMatch(/payload_types.*Uint8Array/);
+    const added = await call('POST', '/jobs', { ...job, payload_types: { at: 'Date' } });
+    expect(await resultOf(added.body)).toMatchObject({ at: AT });
+  });
+});
+
+describe('J.6 marks from outside do no harm', () => {
+  test.for([
+    ['a field that is missing', '{"a": 1}', '{"b": {"c": "Date"}}'],
+    ['a prototype', '{"a": []}', '{"__proto__": {"x": "Date"}, "a": {"length": "BigInt"}}'],
+    ['no date', `["soon", "2030-01-31T12:00", 5]`, '{"0": "Date", "1": "Date", "2": "Date"}'],
+    ['no integer', '["1.5", "0x10", ""]', '{"0": "BigInt", "1": "BigInt", "2": "BigInt"}'],
+    ['a huge integer', `"${'9'.repeat(1001)}"`, '"BigInt"'],
+    ['no base64', '"%"', '"Uint8Array"'],
+    ['no pairs', '[1, 2]', '"Map"'],
+    ['no marks', '{"a": {}, "b": [1]}', '{"a": "Set", "b": [7, null], "c": 3}'],
+  ] as const)('the handler gets the JSON as it is: %s', async ([, payload, types]) => {
+    expect(await resultOf(await addBySql('echo', payload, types))).toEqual(JSON.parse(payload));
+  });
+
+  test('they share the size limit of their value', async () => {
+    const half = 'x'.repeat(600_000);
+    await expect(addBySql('echo', `"${half}"`, `{"${half}": "Date"}`)).rejects.toThrow(
+      /payload_types: must have .* 1048576 bytes/,
+    );
+    const { id } = await addBySql('by-sql', '1', 'null');
+    await callSql(db.sql, 'claim', { queue: 'by-sql', owner: 'w', claim_id: uuidv7() });
+    const report = { job_id: id, fencing_token: 1, result: 1, result_types: { [half]: 'Date' } };
+    await callSql(db.sql, 'complete_batch', { owner: 'w', reports: [report] });
+    expect((await call('GET', `/jobs/${id}`)).body).toMatchObject({
+      state: 'succeeded',
+      result_types: null,
+      result_problem: 'result_too_large',
+    });
+  });
+});
+
+describe('J.6 what cannot survive', () => {
+  test('changes as in JSON, and its type says so', async () => {
+    class Order {
+      readonly at = AT;
+      total(): number {
+        return 1;
+      }
+    }
+    const given = {
+      buffer: Buffer.from([1]),
+      order: new Order(),
+      model: { toJSON: () => ({ at: AT }) },
+      url: new URL('https://a.test/'),
+      list: [undefined, Number.NaN, new Date(Number.NaN)],
+    };
+    expect(await resultOf(await jobs.enqueue(echo, given))).toStrictEqual({
+      buffer: new Uint8Array([1]),
+      order: { at: AT },
+      model: { at: AT },
+      url: 'https://a.test/',
+      list: [null, null, null],
+    });
+    expectTypeOf<Stored<typeof given>>().toEqualTypeOf<{
+      buffer: Uint8Array<ArrayBuffer>;
+      order: { readonly at: Date; total: undefined };
+      model: { at: Date };
+      url: string;
+      list: (number | Date | null)[];
+    }>();
+    expectTypeOf<Stored<typeof VALUE>>().toEqualTypeOf<typeof VALUE>();
+  });
+
+  test('is rejected with its path', async () => {
+    const set = new Set<unknown>();
+    const cycle = { items: [set.add(set)] };
+    const message = 'payload.items.0.0 contains itself';
+    await expect(jobs.enqueue(echo, cycle)).rejects.toThrow(message);
+    await expect(client.enqueue('echo', cycle)).rejects.toThrow(message);
+    await expect(jobs.enqueue(echo, { n: 10n ** 1000n })).rejects.toThrow('payload.n has more');
+  });
+});
