@@ -132,6 +132,8 @@ function toResult(document: Job): unknown {
     if (document.result_problem === null) return job.result;
     throw fail('result_not_stored', 'has succeeded without a result', document.result_problem);
   }
+  if (document.reason === 'expired' && document.finished_by === 'leasehold')
+    throw fail('expired', 'has expired before it could start');
   if (job.state === 'cancelled') throw fail('cancelled', 'was cancelled', document.reason);
   const code = job.error?.code ?? (document.dead ?? document.escalated)?.reason;
   throw job.state === 'dead'
