@@ -179,7 +179,7 @@ test.each([
   const job = await jobs.enqueue(double, 1, LATER);
   const document = await client.api.getJob({ id: job.id });
   let now = 0;
-  const fetch = vi.fn(async () => Response.json(document));
+  const fetch = vi.fn<() => Promise<Response>>(async () => Response.json(document));
   const timer = { sleep: async (ms: number) => void (now += ms), after: () => () => undefined };
   const ports = { clock: { now: () => now }, timer };
   const impatient = createClient({ url: 'https://shop.test', fetch, ports });

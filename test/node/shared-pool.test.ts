@@ -3,6 +3,7 @@ import pg from 'pg';
 import { afterAll, expect, onTestFinished, test } from 'vitest';
 
 import { defineJob } from '../../functions/package/index.ts';
+import type { Enqueued } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { freePort } from '../../infra/dev/processes.ts';
 import { createTestDatabase } from '../support/database.ts';
@@ -94,7 +95,7 @@ test('W.3 a transaction that holds ordering keys delays only the reports of thei
   );
   const free = await jobs.enqueueAll([mail.job(), sync.job(undefined, { orderingKey: 'free' })]);
   await expect.poll(() => started, PATIENCE).toBe(8);
-  const read = (added: typeof held) =>
+  const read = (added: readonly Enqueued[]) =>
     Promise.all(added.map(async ({ id }) => (await jobs.get(id))?.state));
 
   const open = jobs.transaction(db.pool, async (_, enqueue) => {

@@ -124,7 +124,7 @@ describe('jobs.transactionList', () => {
 });
 
 describe('finishList', () => {
-  const finish = (context: JobContext, note: string): Promise<void> =>
+  const finish = (context: JobContext, note: string): Promise<unknown> =>
     context.finishList(sql, [sql`insert into notes (note) values (${note})`], { note });
 
   test('finishes the job with its changes', async () => {

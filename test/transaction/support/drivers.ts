@@ -197,7 +197,7 @@ function driverOf<Db>(
         run({ ...writable(tx), tx, enqueue, publish }),
       ),
     finish: async (context, run) => {
-      await context.finish<Db>(db, (tx, enqueue, publish) =>
+      await context.finish<Db, unknown>(db, (tx, enqueue, publish) =>
         run({ ...writable(tx), tx, enqueue, publish }),
       );
     },
