@@ -35,6 +35,8 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['not starting', whyNotStarting(job, terminal.now())],
     ['earlier job', job.wait_reason?.job_id],
     ['parent', ifSet(job.parent_id)],
+    ['onDead job', ifSet(job.on_dead_job_id)],
+    ['dead job', ifSet(job.dead_job_id)],
     ['priority', job.priority],
     ['attempt', `${job.attempt} of ${job.max_attempts}`],
     ['due', when(job.run_at)],

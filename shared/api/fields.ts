@@ -334,6 +334,8 @@ export const JOB_SUMMARY: JsonObject = {
 export const JOB: JsonObject = {
   ...JOB_SUMMARY,
   wait_reason: { cause: 'backlog' },
+  on_dead_job_id: null,
+  dead_job_id: null,
   payload: { to: 'ada@example.com' },
   payload_types: null,
   headers: {},

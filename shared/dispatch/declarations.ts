@@ -33,10 +33,15 @@ export function createDeclared({
     ...(name === undefined ? {} : { app: name }),
     schedules: jobs.flatMap((job) => getSchedules(job)),
     queues: withTimeouts(withFairShare(queues, jobs), jobs),
+    onDead: jobs.flatMap(({ queue, type, '~options': { onDead, run, runBatch } }) =>
+      onDead !== undefined && (run ?? runBatch) ? { queue, type, isSet: onDead !== null } : [],
+    ),
   };
   let applied: string | undefined;
   return {
     hash: hashDeclarations(declarations),
+    mustApplyBefore: (queue) =>
+      applied === undefined && declarations.onDead?.some((one) => one.queue === queue) === true,
     apply: async ({ sql, log, environment }, declarer = { seconds: 60 + GONE_AFTER_SECONDS }) => {
       // Once they are written, a database that is down behind a front must not fail each tick.
       const failIfDown = applied !== undefined;
@@ -156,6 +161,8 @@ export interface Declarations {
   readonly schedules: readonly DeclaredSchedule[];
   /** By the name of the queue. */
   readonly queues: Readonly<Record<string, QueueLimits>>;
+  /** The types that have an `onDead`, or say that they have none. They are stored, merged and removed like limits. */
+  readonly onDead?: readonly { queue: string; type: string; isSet: boolean }[];
 }
 
 /** The arguments of `leasehold.resolve_declarations` that describe the caller. */
@@ -237,15 +244,18 @@ export function hashDeclarations(declarations: Declarations): string {
   return hash.toString(36);
 }
 
-function toStoredForm({ app, schedules, queues }: Declarations) {
+function toStoredForm({ app, schedules, queues, onDead = [] }: Declarations) {
+  const settings = new Map<string, object>(
+    Object.entries(queues).map(([queue, limits]) => [queue, toQueueSettings(queue, limits)]),
+  );
+  for (const { queue, type, isSet } of onDead)
+    settings.set(queue, { ...settings.get(queue), [`on_dead:${type}`]: isSet });
   return {
     app: app ?? null,
     schedules: Object.fromEntries(
       schedules.map((schedule) => [schedule.name, toStoredSchedule(schedule)]),
     ),
-    queues: Object.fromEntries(
-      Object.entries(queues).map(([queue, limits]) => [queue, toQueueSettings(queue, limits)]),
-    ),
+    queues: Object.fromEntries(settings),
   };
 }
 

@@ -123,6 +123,8 @@ export interface Declarer {
 export interface Declared {
   /** Changes when they change, so that a clock can compare without a query. */
   readonly hash: string;
+  /** Whether a job of this queue has an `onDead` that the database may not know yet. Then a claim must not wait for a tick. */
+  mustApplyBefore?(queue: string): boolean;
   /**
    * Tells the database that this code runs, and writes what has changed. Each tick calls it.
    *

@@ -190,6 +190,11 @@ function createStore(deps: DispatchDeps, owner: string, options: SqlWorkerOption
   return {
     owner,
     claim: async (request) => {
+      // After a deployment, a job may die before the first tick. As in a tick, jobs start also if this fails.
+      if (deps.declared?.mustApplyBefore?.(request.queue))
+        await deps.declared.apply(deps, deps.platform.declarer).catch((error: unknown) => {
+          deps.log.error('maintenance_failed', { part: 'declarations', ...errorFields(error) });
+        });
       const args = { ...request, owner, environment, launch_id: launchId };
       const sentAt = clock.now();
       launchId = undefined;

@@ -7,6 +7,7 @@ import type { HandlerJob, JobContext, RunBatch } from './context.ts';
 import { withDefinedOptions } from './defined-options.ts';
 import type { DefinedOptions } from './defined-options.ts';
 import type { JobRequest, PayloadArgs } from './enqueue.ts';
+import type { OnDead } from './on-dead.ts';
 import { toJobFields } from './options.ts';
 import { checkStorable, encodePayload, newestVersion, parseNewPayload } from './payload.ts';
 
@@ -55,6 +56,8 @@ export interface JobOptions<
   readonly run?: Handler;
   /** Instead of `run`: does the work of many due jobs in one call. */
   readonly runBatch?: RunBatch<Output>;
+  /** Runs as a job of its own each time a job of this type dies, also by a crash. `null` removes it in an app without a `name`. */
+  readonly onDead?: OnDead<Output> | null;
   /** The most jobs that a worker takes at once, 1 to 100. 1 turns batches off. The smallest value in a queue counts. Default: 50 with `runBatch`, else 100. */
   readonly batchSize?: number;
 }
@@ -73,6 +76,7 @@ export interface Job<Type extends string = string, Input = any, Output = any, Ha
   /** The same job with the code that runs it. */
   implement<Own extends Run<Output> = Run<Output>>(
     run: Own | { readonly runBatch: RunBatch<Output> },
+    more?: Pick<JobOptions<Type, Input, Output>, 'onDead'>,
   ): Job<Type, Input, Output, Own>;
   /** @internal Only a type. */
   readonly '~input'?: Input;
@@ -121,9 +125,9 @@ export function defineJob<
         return { type, queue, ...stored, ...version, ...fields, id: fields.id ?? webIds.uuidv7() };
       },
     }),
-    implement: (run) => {
+    implement: (run, more) => {
       const { run: _run, runBatch: _runBatch, ...definition } = options;
-      return defineJob({ ...definition, ...(typeof run === 'function' ? { run } : run) });
+      return defineJob({ ...definition, ...more, ...(typeof run === 'function' ? { run } : run) });
     },
     '~options': options,
   };

@@ -1,4 +1,5 @@
 /** The jobs that one deployment can run. The registry checks their definitions at start-up, and groups them by queue. */
+import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import {
   MAX_CLAIM_BATCH,
@@ -85,6 +86,17 @@ export function createRegistry(
     if (problem !== undefined) throw invalidJob(job, problem);
     if (byType.has(job.type)) throw invalidJob(job, 'is defined twice');
     byQueue.set(job.queue, byType.set(job.type, definition));
+    if (!definition.onDead) continue;
+    const onDead = toOnDeadJob(definition);
+    if (
+      !isValidName(onDead.type, MAX_TYPE_NAME_CHARS) ||
+      jobs.some(({ type }) => type === onDead.type)
+    )
+      throw invalidJob(
+        job,
+        `has onDead, so "${onDead.type}" must be a valid type that no other job has`,
+      );
+    byType.set(onDead.type, onDead);
   }
   const queues = new Map([...byQueue].map(([name, byType]) => [name, toQueueJobs(byType, hooks)]));
   const allByType = new Map(jobs.map((job) => [job.type, job]));
@@ -136,6 +148,16 @@ function withDefaultTimeout(definition: JobDefinition, seconds: number | undefin
   return { ...definition, timeout: `${seconds} s` };
 }
 
+/** The job that `leasehold.add_on_dead_job` adds. It has no schema, because it must run also for an invalid payload. */
+function toOnDeadJob(definition: JobDefinition): JobDefinition {
+  const { type, timeout, lease, schemaVersions } = definition;
+  return {
+    type: `${type}.onDead`,
+    ...defined({ timeout, lease, schemaVersions }),
+    run: async (...args) => await (await import('./on-dead.ts')).runOnDead(definition, ...args),
+  };
+}
+
 /** In JavaScript, a misspelt option would have no effect. */
 const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   type: true,
@@ -154,6 +176,7 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   timeZone: true,
   run: true,
   runBatch: true,
+  onDead: true,
   batchSize: true,
 };
 

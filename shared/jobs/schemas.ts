@@ -207,6 +207,12 @@ export const job = named(
   z.object({
     ...summaryFields,
     wait_reason: waitReason.nullable(),
+    on_dead_job_id: uuidText
+      .nullable()
+      .meta({ description: 'is the job that runs `onDead` for the latest death of this one' }),
+    dead_job_id: uuidText
+      .nullable()
+      .meta({ description: 'is the job for whose death this one runs `onDead`' }),
     payload: anyJson,
     payload_types: anyJson,
     headers: anyObject,

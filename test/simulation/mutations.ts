@@ -1,5 +1,6 @@
 import { BATCH_MUTATIONS } from './batch-mutations.ts';
 import { HUMAN_MUTATIONS } from './human-mutations.ts';
+import { ON_DEAD_MUTATIONS } from './on-dead-mutations.ts';
 import { STEP_MUTATIONS } from './step-mutations.ts';
 import type { Fault } from './virtual-clock.ts';
 import type { SeedFault } from './world/run-seed.ts';
@@ -250,5 +251,6 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   ...BATCH_MUTATIONS,
   ...HUMAN_MUTATIONS,
+  ...ON_DEAD_MUTATIONS,
   ...STEP_MUTATIONS,
 ];

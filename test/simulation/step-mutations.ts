@@ -82,7 +82,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     name: 'D.11 a parent does not learn that its child is dead',
     rule: 'children_match',
     shownBy: 15,
-    faults: [{ routine: 'bury', from: "if p_state = 'dead' then", to: 'if false then' }],
+    faults: [{ routine: 'bury', from: 'perform leasehold.end_links(', to: '-- ' }],
   },
   {
     name: 'D.11 a retried child stays dead for its parent',

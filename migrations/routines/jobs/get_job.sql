@@ -26,6 +26,10 @@ as $$
       'max_unknown_attempts', j.max_unknown_attempts,
       'retry_budget_seconds', j.retry_budget_seconds,
       'escalate_after', j.escalate_after,
+      'on_dead_job_id', (
+        select e.details -> 'on_dead_job_id' from leasehold.job_events e where e.job_id = j.id and e.type = 'dead' order by e.id desc limit 1
+      ),
+      'dead_job_id', case when leasehold.is_uuid(j.headers #>> '{dead_job,id}') then j.headers #>> '{dead_job,id}' end,
       'wait_reason', leasehold.job_wait_reason(j.id),
       'result', f.result,
       'result_types', f.result_types,

@@ -120,7 +120,7 @@ $$;
 
 -- leasehold.bury: moves a live job to the lane of dead or escalated jobs, as p_state says. The caller
 -- has locked the job's ordering key, and then its row. The queue's setting key_after_death decides whether the job blocks its
--- ordering key. The job keeps the note of a person who sent it back earlier. Internal.
+-- ordering key. The job keeps the note of a person who sent it back earlier. Every death goes through here. Internal.
 create or replace function leasehold.bury(
   r leasehold.job_state,
   p_now timestamptz,
@@ -135,6 +135,7 @@ set search_path = pg_catalog, pg_temp
 as $$
 declare
   v_blocks boolean := false;
+  v_details jsonb := jsonb_build_object('reason', p_reason);
 begin
   if r.ordering_key is not null then
     select coalesce((select q.key_after_death = 'block' from leasehold.queues q where q.name = r.queue), true) into v_blocks;
@@ -152,10 +153,13 @@ begin
     (owner, claim_id, started_at, run_deadline_at, lease_seconds, progress) = (null, null, null, null, null, null),
     (cancel_requested_at, cancel_requested_by, cancel_reason) = (null, null, null)
   where s.job_id = r.job_id;
+  if p_state = 'dead' then
+    v_details := jsonb_strip_nulls(v_details || jsonb_build_object('on_dead_job_id', leasehold.add_on_dead_job(r, p_actor, p_reason, p_error)));
+  end if;
   -- If the worker has asked for a person, leasehold.escalate has already written the event.
   if p_reason <> 'asked_for_human' then
     insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
-    values (r.job_id, p_now, p_state, p_actor, r.fencing_token, jsonb_build_object('reason', p_reason));
+    values (r.job_id, p_now, p_state, p_actor, r.fencing_token, v_details);
   end if;
   if p_state = 'dead' then
     perform leasehold.end_links(r, 'dead', p_actor, p_error);

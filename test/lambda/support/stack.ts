@@ -45,6 +45,8 @@ export interface StackOptions {
   readonly env?: Readonly<Record<string, string>>;
   readonly timeoutMs?: { readonly api?: number; readonly worker?: number };
   readonly cloud?: CloudOptions;
+  /** Default: a new one. `close` drops it. */
+  readonly database?: TestDatabase;
 }
 
 const SECRET = 'arn:aws:secretsmanager:eu-west-1:123456789012:secret:leasehold-AbCdEf';
@@ -65,7 +67,7 @@ afterAll(async () => {
 
 export async function createLambdaStack(options: StackOptions = {}): Promise<LambdaStack> {
   const build = options.build ?? (await (sharedBuild ??= buildLambda('WorkerFunction')));
-  const database = await createTestDatabase();
+  const database = options.database ?? (await createTestDatabase());
   const cloud = await startCloud({ retriesMs: [50, 100], schedulerLateMs: 0, ...options.cloud });
   const authSecret = randomBytes(32).toString('base64url');
   cloud.secrets.set(

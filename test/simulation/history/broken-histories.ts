@@ -193,6 +193,16 @@ export const BROKEN: readonly (readonly [rule: HistoryRule, what: string, sql: s
     'a hold that is not recorded',
     `update leasehold.job_events set next_state = null where job_id = '$decided' and fencing_token = 3`,
   ],
+  [
+    'on_dead_once',
+    'an onDead job without a death',
+    `update leasehold.jobs set type = 'x.onDead', headers = '{"dead_job": {"id": "$done"}}' where id = '$waiting'`,
+  ],
+  [
+    'on_dead_is_free',
+    'an onDead job of an onDead job',
+    `update leasehold.jobs set type = 'x.onDead.onDead' where id = '$waiting'`,
+  ],
   ['nothing_left_behind', 'a due job', 'select 1'],
 ];
 

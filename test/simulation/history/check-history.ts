@@ -1,6 +1,7 @@
 import pg from 'pg';
 import { checkJob } from './check-job.ts';
 import { checkDedupKeys, checkOrderingKeys } from './check-keys.ts';
+import { checkOnDead } from './check-on-dead.ts';
 import { checkApplied, checkOutbox, countConsumed } from './check-outbox.ts';
 import { checkSteps } from './check-steps.ts';
 import { readJobs } from './job-rows.ts';
@@ -64,6 +65,7 @@ export async function checkHistory(
     await checkDedupKeys(client, report);
     await checkOrderingKeys(client, report);
     await checkSteps(client, report, options.stepEffects);
+    await checkOnDead(client, report);
     await checkOutbox(client, report);
     report.counts.consumed = await countConsumed(client);
     const { jobEffects, eventEffects, drained = false } = options;

@@ -17,6 +17,9 @@ export const HISTORY_RULES = {
   signals_once: 'a signal ends at most one wait',
   children_match: 'children exist together with their step, and their parent knows their state',
   questions: 'only people get a question, and only while its job waits for the answer',
+  on_dead_once:
+    'each death of a job with onDead adds one job, in the same commit; nothing else does',
+  on_dead_is_free: 'an onDead job has no keys, no parent and no onDead',
   log_rebuilds_state: 'the tables can be rebuilt from the event log alone',
   nothing_left_behind: 'when workers find no more jobs, no due job is left',
 } as const;

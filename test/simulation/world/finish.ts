@@ -73,9 +73,16 @@ async function workOff(actor: Actor): Promise<void> {
       await session.begin();
       const error = { code: 'simulated', message: 'M.', fencing_token: lease.fencing_token };
       const isDyingChild = 'parent_id' in taken.headers && actor.random.chance(0.4);
-      if (taken.type === 'in_transaction' || isDyingChild) {
+      // Two kinds of death are too rare by chance: that of an onDead job, and a second one.
+      const mustDie =
+        isDyingChild ||
+        (world.hasOnDead &&
+          /^\w+(?:\.onDead)?$/.test(taken.type) &&
+          taken.manual_retries < 2 &&
+          actor.random.chance(0.5));
+      if (taken.type === 'in_transaction' || mustDie) {
         // This worker writes no effects, so it cannot complete a job of the type in_transaction.
-        const isRetried = !isDyingChild && lease.fencing_token === '1';
+        const isRetried = !mustDie && lease.fencing_token === '1';
         await callRow(session.sql, 'fail', {
           ...lease,
           error,

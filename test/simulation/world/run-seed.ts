@@ -15,7 +15,7 @@ import { readLong } from './long-reader.ts';
 import { operate } from './operator.ts';
 import { drain, relay } from './passes.ts';
 import { decide } from './person.ts';
-import { produce } from './producer.ts';
+import { produce, STEP_TYPES } from './producer.ts';
 import { Session } from './session.ts';
 import { readClock } from './simulated-clock.ts';
 import { Stage } from './stage.ts';
@@ -83,6 +83,7 @@ export async function runSeed(
   };
   try {
     await configure(control, world);
+    if (world.hasOnDead) await declareOnDead(control);
     world.now = await readClock(control);
     const subscriptions = [
       new Subscription('ledger', 'any'),
@@ -126,6 +127,16 @@ async function configure(control: Control, { weather }: World): Promise<void> {
       { ...COMMON, ...QUEUES[queue], ...escalation(weather.escalateAfter.get(queue)) },
     ]);
   }
+}
+
+/** Every type but `in_transaction` gets an `onDead`. */
+async function declareOnDead(control: Control): Promise<void> {
+  const types = Object.fromEntries(
+    ['plain', ...STEP_TYPES].map((type) => [`on_dead:${type}`, true]),
+  );
+  await control.query(`select leasehold.apply_declarations(null, '{}', $1)`, [
+    Object.fromEntries(QUEUE_NAMES.map((queue) => [queue, types])),
+  ]);
 }
 
 function escalation(after: number | undefined): Record<string, unknown> {

@@ -159,6 +159,8 @@ export interface Tally {
 export class World {
   readonly random: SeededRandom;
   weather: Weather;
+  /** Whether jobs have an `onDead`: in every seventh seed. */
+  readonly hasOnDead: boolean;
   /** Jobs that the producers still have to add, all together. */
   jobsToAdd: number;
   /** The clock of the database, in milliseconds since 1970. */
@@ -196,6 +198,7 @@ export class World {
   constructor(seed: number) {
     this.random = new SeededRandom(seed);
     this.weather = weatherOf(this.random, new SeededRandom(~seed), seed % STEPS_EVERY === 0);
+    this.hasOnDead = seed % 7 === 0;
     this.jobsToAdd = this.weather.hasSteps ? JOBS_WITH_STEPS : JOBS;
   }
 

@@ -113,6 +113,8 @@ function Facts({ job }: { readonly job: Job }) {
     'Dedup key': dedup_key && tagLink(dedup_key, { queue, dedup_key }),
     Tags: tags.length > 0 && <span class="tags">{tags.map((tag) => tagLink(tag, { tag }))}</span>,
     'Part of': job.parent_id && <Link to={jobPath(job.parent_id)}>Parent job</Link>,
+    'After its death': job.on_dead_job_id && <OnDeadLink id={job.on_dead_job_id} />,
+    'Runs for': job.dead_job_id && <Link to={jobPath(job.dead_job_id)}>The job that died</Link>,
     Result: job.result_problem && `Not kept: ${words(job.result_problem)}`,
   };
   return (
@@ -127,6 +129,12 @@ function Facts({ job }: { readonly job: Job }) {
         ))}
     </dl>
   );
+}
+
+/** The job that runs `onDead`, with its state as it changes. */
+function OnDeadLink({ id }: { readonly id: string }) {
+  const state = useJob(id).value?.state;
+  return <Link to={jobPath(id)}>onDead job{state && `: ${words(state)}`}</Link>;
 }
 
 function tagLink(text: string, filter: Filters) {
