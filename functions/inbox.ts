@@ -15,27 +15,31 @@ import type {
 import { isOrdered, receiveSignedEvent as readSignedEvent } from '../shared/inbox/receive.ts';
 import type { SignedEventOutcome } from '../shared/inbox/receive.ts';
 import { explainMissingTables } from '../shared/jobs/enqueue.ts';
+import type { Publish } from '../shared/jobs/define-event.ts';
 import type { Enqueue } from '../shared/jobs/enqueue.ts';
 import { runTransactionList, runTransaction } from '../shared/jobs/transaction.ts';
-import type {
-  ListResults,
-  InTransaction,
-  Publish,
-  TransactionHooks,
-} from '../shared/jobs/transaction.ts';
+import type { ListResults, InTransaction, TransactionHooks } from '../shared/jobs/transaction.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
 import { MAX_BODY_BYTES } from '../shared/lib/limits.ts';
 import { webClock } from '../shared/lib/web-ports.ts';
 import { readAtMost } from './http/body.ts';
+import type { Jobs } from './jobs.ts';
 
-/** These functions need no `leasehold()`, so only the app can start the jobs that it adds: with `jobs.wake()`. */
-const LATER: TransactionHooks = { start: async () => undefined };
+interface WithJobs {
+  /** The result of `leasehold()`. With it, the jobs that you add start by themselves, and you can `publish`. */
+  readonly jobs?: Pick<Jobs, '~hooks'>;
+}
+
+/** These functions need no `leasehold()`. Without one, only the app can start the jobs that they add: with `jobs.wake()`. */
+async function getHooks({ jobs }: WithJobs): Promise<TransactionHooks> {
+  return (await jobs?.['~hooks']()) ?? { start: async () => undefined };
+}
 
 /**
  * Applies an event once, in your own transaction. `run` is called only if the event is new. Its changes and the record of the
  * event are committed together or not at all. So acknowledge the event after this, not before.
  *
- * Jobs that you add with `enqueue` belong to the transaction too. Call `jobs.wake()` after it, so that they start at once.
+ * Jobs that you add with `enqueue` belong to the transaction too. They start at once if you pass `jobs`, or call `jobs.wake()` afterwards.
  *
  * @param db a `pg` Pool, or the client of postgres, Drizzle, Kysely or Prisma
  * @throws what `run` throws; then nothing was saved, and the event can come again
@@ -46,7 +50,7 @@ const LATER: TransactionHooks = { start: async () => undefined };
  */
 export async function processOnce<Db, Value>(
   db: Db & Transactional<Db>,
-  receipt: Receipt,
+  receipt: Receipt & WithJobs,
   run: InTransaction<Db, Value>,
 ): Promise<ProcessOutcome<Value>> {
   return await runTransaction<Db, ProcessOutcome<Value>>(
@@ -55,7 +59,7 @@ export async function processOnce<Db, Value>(
       await explainMissingTables(
         processOnceIn(adapter, receipt, () => run(tx, enqueue, publish, schedules)),
       ),
-    LATER,
+    await getHooks(receipt),
   );
 }
 
@@ -68,11 +72,15 @@ export async function processOnce<Db, Value>(
  */
 export async function processOnceInList<const Queries extends readonly unknown[]>(
   sql: NeonHttp,
-  receipt: Receipt,
+  receipt: Receipt & WithJobs,
   queries: Queries,
 ): Promise<ProcessOutcome<ListResults<Queries>>> {
   return await processListOnce(receipt, async (accept) => {
-    const [, ...answers] = await runTransactionList(sql, [toQuery(sql, accept), ...queries], LATER);
+    const [, ...answers] = await runTransactionList(
+      sql,
+      [toQuery(sql, accept), ...queries],
+      await getHooks(receipt),
+    );
     return answers as ListResults<Queries>;
   });
 }
@@ -90,7 +98,7 @@ export async function processOnceInList<const Queries extends readonly unknown[]
  */
 export async function processInOrder<Db, Event extends DeliveredEvent>(
   db: Db & Transactional<Db>,
-  receipt: Omit<Receipt, 'policy' | 'event'> & { readonly event: Event },
+  receipt: Omit<Receipt, 'policy' | 'event'> & WithJobs & { readonly event: Event },
   run: (
     tx: TransactionClient<Db>,
     event: Event & OrderedEvent,

@@ -3,9 +3,9 @@
  *
  * Each method calls SQL directly, not the HTTP API. After a commit, it starts the work that has become due (`createStart`).
  *
- * `extendContext` gives a running job the same abilities: `ctx.enqueue`, `ctx.transaction` and `ctx.finish`.
+ * `extendContext` gives a running job the same abilities: `ctx.enqueue`, `ctx.publish`, `ctx.transaction` and `ctx.finish`.
  */
-import { callRow, callValue } from '../shared/database/call-sql.ts';
+import { AUTOCOMMIT, callRow, callValue } from '../shared/database/call-sql.ts';
 import { errorWithState } from '../shared/database/transaction.ts';
 import type {
   NeonHttp,
@@ -18,6 +18,7 @@ import type { DispatchDeps } from '../shared/dispatch/platform.ts';
 import { runDue } from '../shared/dispatch/run-due.ts';
 import type { RunDueOptions, RunDueResult } from '../shared/dispatch/run-due.ts';
 import type { Env, Hooks } from '../shared/jobs/context.ts';
+import type { Publish } from '../shared/jobs/define-event.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
 import {
   createNewJob,
@@ -27,7 +28,7 @@ import {
   isInCallback,
   toEnqueued,
 } from '../shared/jobs/enqueue.ts';
-import type { Enqueue, Enqueued, JobRequest } from '../shared/jobs/enqueue.ts';
+import type { Enqueue, Enqueued, EnqueuedJob, JobRequest } from '../shared/jobs/enqueue.ts';
 import type {
   DiscardOutcome,
   ListJobs,
@@ -54,12 +55,12 @@ import type { Job as JobDocument } from '../shared/jobs/schemas.ts';
 import {
   APP,
   deleteQuery,
+  publishIn,
   runTransaction,
   runTransactionList,
   upsertQuery,
 } from '../shared/jobs/transaction.ts';
 import type {
-  EventRequest,
   InTransaction,
   ListResults,
   Start,
@@ -72,7 +73,7 @@ import { isUuid } from '../shared/lib/names.ts';
 import type { Logger } from '../shared/lib/ports.ts';
 import { checkCount } from '../shared/lib/settings.ts';
 import { logWith } from '../shared/lib/tracing.ts';
-import type { NewEvent } from '../shared/outbox/events.ts';
+import { toEventError } from '../shared/outbox/events.ts';
 import { toStepResult } from '../shared/steps/journal.ts';
 import type { SignalOutcome } from '../shared/steps/steps.ts';
 import { JobStopped, LeaseLost } from '../shared/worker/ending.ts';
@@ -94,8 +95,17 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
     jobs: Requests,
   ): Promise<ListResults<Requests>>;
   /**
+   * Publishes an event: adds a job for each listener, all or none (docs/guides/start-jobs-with-events.md).
+   *
+   * @throws {LeaseholdError} `invalid_request` when the data does not fit the event or a listener; then nothing was added
+   * @example await jobs.publish(userSignedUp, { email });
+   */
+  readonly publish: Publish;
+  /** @internal For the transactions of `leasehold/inbox`. */
+  readonly '~hooks': () => Promise<TransactionHooks>;
+  /**
    * Runs your transaction. Jobs that you add with `enqueue` exist only if it commits, and start by themselves. The same holds
-   * for events that you `publish` (docs/guides/send-events.md).
+   * for events that you `publish`.
    *
    * @param db a `pg` Pool, or the client of postgres, Drizzle, Kysely or Prisma
    * @throws what `run` throws, or a {LeaseholdError} `database_error` if the transaction has failed or ended while `run` went on
@@ -117,8 +127,6 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
     sql: NeonHttp,
     queries: Queries,
   ): Promise<ListResults<Queries>>;
-  /** An event with its data, for `transactionList`. */
-  event(event: NewEvent): EventRequest;
   /** Reads a job with its state, attempts, progress and result. Undefined: there is no such job. */
   get<J = unknown>(job: Enqueued<J> | string): Promise<JobStatus<JobResult<J>> | undefined>;
   get<J extends Job>(definition: J, id: string): Promise<JobStatus<JobResult<J>> | undefined>;
@@ -239,7 +247,22 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
       await runTransaction(db, run, createHooks(ports, await ports.deps())),
     transactionList: async (sql, queries) =>
       await runTransactionList(sql, queries, createHooks(ports, await ports.deps())),
-    event: (event) => ({ '~event': event }),
+    publish: async (event, ...args) => {
+      const deps = await depsToEnqueue();
+      const hooks = createHooks(ports, deps);
+      const alone: Transaction = {
+        run: ({ text, values }) => deps.sql.query(`${text} ${AUTOCOMMIT}`, values),
+      };
+      const added: EnqueuedJob[] = [];
+      const published = await publishIn(alone, event.event(...args), hooks, added).catch(
+        (error: unknown) => {
+          throw toEventError(error);
+        },
+      );
+      await hooks.start({ added, relay: published.outbox !== undefined });
+      return published;
+    },
+    '~hooks': async () => createHooks(ports, await ports.deps()),
     get: async (...args: unknown[]) => (await (await loadResult()).getStatus(read, args)) as never,
     result: async (...args: unknown[]) =>
       (await (await loadResult()).waitForResult(await ports.deps(), read, args)) as never,
@@ -317,7 +340,11 @@ function createManagement(ports: JobsPorts) {
 }
 
 function createHooks(ports: JobsPorts, deps: DispatchDeps): TransactionHooks {
-  return { start: createStart(ports, deps), enqueueHooks: ports.enqueueHooks };
+  return {
+    start: createStart(ports, deps),
+    enqueueHooks: ports.enqueueHooks,
+    jobs: deps.handlers.jobs,
+  };
 }
 
 /**
@@ -345,6 +372,7 @@ const CANCEL_REQUESTED = 'LH008';
 interface App extends JobsPorts {
   readonly env: Env;
   readonly enqueue: Enqueue;
+  readonly publish: Publish;
   /** Shows what jobs write to their log. */
   readonly log: Logger;
 }
@@ -356,6 +384,7 @@ export function extendContext(app: App): NonNullable<Hooks['extendContext']> {
     env: app.env,
     schedules,
     enqueue: app.enqueue,
+    publish: app.publish,
     log: logWith(app.log, {
       job_id: context.lease.jobId,
       queue,

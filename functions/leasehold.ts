@@ -41,7 +41,7 @@ import { failureResponse } from './http/problems.ts';
 import { createJobs, extendContext } from './jobs.ts';
 import type { Jobs } from './jobs.ts';
 import { createJsonLogger, guardLogger } from './logger.ts';
-import { checkOptionNames } from './options.ts';
+import { checkOptionNames, checkQueueNames } from './options.ts';
 import type { LeaseholdOptions } from './options.ts';
 
 /** The runtime of this process, and what the host gives the current invocation. */
@@ -130,6 +130,7 @@ export function createCore<List extends readonly Job[]>(
   const log = guardLogger(options.logger, host.defaultLogger ?? createJsonLogger(webClock));
   checkOptionNames(options, host.options);
   for (const job of options.jobs) checkFormat(job);
+  checkQueueNames(options);
   const declared = createDeclared(options);
   let replaced: Invocation | undefined;
   const getInvocation = async (): Promise<Invocation> => replaced ?? (await host.getInvocation());
@@ -155,7 +156,13 @@ export function createCore<List extends readonly Job[]>(
         mount: host.mount,
         // Without a logger of the app, show only problems of Leasehold itself. What jobs write is shown in any case.
         log: options.logger === undefined ? { ...log, info: () => undefined } : log,
-        extend: extendContext({ ...jobsPorts, env: given.env, enqueue: jobs.enqueue, log }),
+        extend: extendContext({
+          ...jobsPorts,
+          env: given.env,
+          enqueue: jobs.enqueue,
+          publish: jobs.publish,
+          log,
+        }),
       }),
     serve: async (request, mount) => {
       if (request === undefined) return new Response('Not found', { status: 404 });

@@ -2,7 +2,9 @@ import { configError } from '../shared/lib/settings.ts';
 import type { QueueLimits } from '../shared/dispatch/declarations.ts';
 import type { Env, OnError } from '../shared/jobs/context.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
+import { LeaseholdError } from '../shared/lib/errors.ts';
 import type { Logger } from '../shared/lib/ports.ts';
+import { didYouMean } from '../shared/lib/suggest.ts';
 import type { Visitor } from './http/route.ts';
 import type { Extension } from './extension.ts';
 
@@ -10,7 +12,7 @@ import type { Extension } from './extension.ts';
 export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> {
   /** All jobs that this app adds or runs. */
   readonly jobs: List;
-  /** Limits of queues, by name. What you leave out keeps its value. */
+  /** Limits of the queues of these jobs, by name. They win over the limits in a definition. What you leave out keeps its value. */
   readonly queues?: Readonly<Record<string, QueueLimits>>;
   /**
    * How many workers the dispatcher keeps running at the same time, 1 to 10,000. A process that adds jobs starts a few more:
@@ -88,4 +90,16 @@ export function checkOptionNames(options: LeaseholdOptions, ofHost: readonly str
   throw configError([
     { path, message: `is no option of this leasehold(): use ${known.join(', ')}` },
   ]);
+}
+
+/** Limits under a misspelt name would limit nothing. @throws {LeaseholdError} `config_invalid` */
+export function checkQueueNames({ jobs, queues = {} }: LeaseholdOptions): void {
+  const used = jobs.map(({ queue }) => queue);
+  const name = Object.keys(queues).find((one) => !used.includes(one));
+  if (name === undefined) return;
+  const advice = didYouMean(name, used) || ' Add its job, if need be without `run`.';
+  throw new LeaseholdError(
+    'config_invalid',
+    `No job uses the queue "${name}" of "queues".${advice}`,
+  );
 }

@@ -570,7 +570,7 @@ create table leasehold.schedules (
   queue text collate "C" not null,
   type text collate "C" not null,
   payload jsonb not null,
-  priority text not null default 'normal',
+  priority text,
   max_attempts int,
   -- Which slots to run that were missed because no scheduled pass ran: none, the latest, or all up to missed_limit.
   missed text not null default 'latest' constraint missed_is_known check (missed in ('skip', 'latest', 'all')),

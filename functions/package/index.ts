@@ -1,6 +1,15 @@
 /** `leasehold`: what jobs are made of. It holds no platform, so any code can import it. */
 export { defineJob } from '../../shared/jobs/define-job.ts';
 export type { Job, JobOptions, Run } from '../../shared/jobs/define-job.ts';
+export { defineEvent } from '../../shared/jobs/define-event.ts';
+export type {
+  EventDefinition,
+  EventOptions,
+  EventRequest,
+  Publish,
+  Published,
+  PublishOptions,
+} from '../../shared/jobs/define-event.ts';
 export type { Enqueue, Enqueued, JobRequest } from '../../shared/jobs/enqueue.ts';
 export type { BatchContext, BatchJob, HandlerJob } from '../../shared/jobs/context.ts';
 export type { Env, JobContext } from '../../shared/jobs/context.ts';

@@ -5,7 +5,8 @@
  * once. Two checks are stricter than in production, so that a test finds the mistake: `StrictGate` and `watchErrors`.
  */
 import { checkOpen, createOpener, sendList } from '../../shared/database/transaction.ts';
-import type { AttemptContext, Env, JobContext } from '../../shared/jobs/context.ts';
+import type { AttemptContext, Env, HandlerJob, JobContext } from '../../shared/jobs/context.ts';
+import type { Publish } from '../../shared/jobs/define-event.ts';
 import type { Job } from '../../shared/jobs/define-job.ts';
 import { createNewJob } from '../../shared/jobs/enqueue.ts';
 import type { Enqueue, JobInput, Returned } from '../../shared/jobs/enqueue.ts';
@@ -16,6 +17,8 @@ import type { NewJob } from '../../shared/jobs/options.ts';
 import { checkPayload, readPayload } from '../../shared/jobs/payload.ts';
 import { deleteQuery, upsertQuery } from '../../shared/jobs/transaction.ts';
 import type { InTransaction } from '../../shared/jobs/transaction.ts';
+import { createPublication } from '../../shared/jobs/publish.ts';
+import { defined } from '../../shared/lib/collections.ts';
 import { isKind, LeaseholdError } from '../../shared/lib/errors.ts';
 import type { Logger, Timer } from '../../shared/lib/ports.ts';
 import { createAsyncStorage, webClock, webTimer } from '../../shared/lib/web-ports.ts';
@@ -45,6 +48,8 @@ export interface AddedJob {
   readonly payload: unknown;
   /** Only if it has any. */
   readonly headers?: Readonly<Record<string, string>>;
+  /** Only for an event that the job has published. Its listeners are not added. */
+  readonly isEvent?: true;
 }
 
 /** What the waits of a job get in a test. Sleeps end at once, and so does a wait with a `timeout` that gets nothing. */
@@ -65,7 +70,7 @@ interface Replies {
 export interface Ran<Result = unknown> {
   /** What `run` returned. */
   readonly result: Result;
-  /** The jobs that it added or spawned. They did not run. */
+  /** The jobs that it added or spawned, and the events that it published. They did not run. */
   readonly enqueued: readonly AddedJob[];
 }
 
@@ -120,7 +125,8 @@ export async function runBatchOnce<J extends Job>(
 
 /** Parts of what the job gets. A test names only the bindings that the job uses. */
 export type TestContext = Partial<Omit<JobContext, 'env' | 'loop'>> &
-  Replies & {
+  Replies &
+  Pick<HandlerJob<unknown>, 'scheduledAt' | 'event'> & {
     readonly env?: Partial<Env>;
     /** The app's middleware. It sees how the job is added, its attempt, and the jobs that it adds. */
     readonly use?: readonly Middleware[];
@@ -217,6 +223,7 @@ export async function runInTest(
     attempt: context.attempt,
     maxAttempts: 1,
     createdAt,
+    ...defined({ scheduledAt: overrides.scheduledAt, event: overrides.event }),
   };
   let finished: unknown;
   const restores: (() => void)[] = [];
@@ -351,10 +358,16 @@ function extendInTest(
     upsert: (...args) => upsertQuery(...args)['~schedule'](),
     delete: (name) => deleteQuery(name)['~schedule'](),
   };
+  const publish: Publish = async (event, ...args) => {
+    const request = event.event(...args);
+    const { id, data } = await createPublication(request, []);
+    enqueued.push({ type: event.type, payload: data, isEvent: true });
+    return { id, jobs: [] };
+  };
   // The test's own database: there, your changes are committed, and no table of Leasehold is needed.
   const commit = <Db, Value>(db: Db, run: InTransaction<Db, Value>): Promise<Value> =>
     createOpener(db)(async (tx, adapter) => {
-      const value = await run(tx, enqueue, rejectEvent, schedules);
+      const value = await run(tx, enqueue, publish, schedules);
       await checkOpen(adapter);
       return value;
     });
@@ -363,6 +376,7 @@ function extendInTest(
     env: env as Env,
     schedules,
     enqueue,
+    publish,
     transaction: (name, db, run, options) => context.step(name, () => commit(db, run), options),
     transactionList: (name, sql, queries) =>
       context.step(name, async () => void (await sendList(sql, queries))),
@@ -378,12 +392,6 @@ function extendInTest(
     },
     ...overrides,
   });
-}
-
-function rejectEvent(): Promise<never> {
-  return Promise.reject(
-    new LeaseholdError('invalid_request', 'runOnce has no outbox, so it cannot publish.'),
-  );
 }
 
 const storage = createAsyncStorage<StepGate>();

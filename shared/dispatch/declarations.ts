@@ -4,11 +4,13 @@
  * (`resolve_declarations`), and writes only what has changed (`apply_declarations`).
  */
 import { isDatabaseDown } from '../database/errors.ts';
-import type { Job } from '../jobs/define-job.ts';
-import { newestVersion } from '../jobs/payload.ts';
+import type { Backoff, CronOptions, Job, RateLimit } from '../jobs/define-job.ts';
+import { encodePayload, newestVersion, readPayload } from '../jobs/payload.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
+import type { JsonValue } from '../lib/json.ts';
 import { QUEUE_RANGES } from '../lib/limits.ts';
+import { toFieldProblems } from '../lib/parse.ts';
 import type { Sql, SqlOptions } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
@@ -32,11 +34,14 @@ export function createDeclared({
   const declarations: Declarations = {
     ...(name === undefined ? {} : { app: name }),
     schedules: jobs.flatMap((job) => getSchedules(job)),
-    queues: withTimeouts(withFairShare(queues, jobs), jobs),
+    queues: withTimeouts(withFairShare(withDefinedLimits(queues, jobs), jobs), jobs),
     onDead: jobs.flatMap(({ queue, type, '~options': { onDead, run, runBatch } }) =>
       onDead !== undefined && (run ?? runBatch) ? { queue, type, isSet: onDead !== null } : [],
     ),
   };
+  const names = declarations.schedules.map((schedule) => schedule.name);
+  const twice = names.find((one, index) => names.indexOf(one) < index);
+  if (twice !== undefined) throw invalid(`cron of "${twice}"`, 'is defined twice: change its name');
   let applied: string | undefined;
   return {
     hash: hashDeclarations(declarations),
@@ -90,27 +95,58 @@ function withTimeouts(
   return limits;
 }
 
-function getSchedules({ type, queue, '~options': options }: Job): Declarations['schedules'] {
-  const { cron, timeZone = 'UTC', attempts, run, runBatch } = options;
-  if (cron === undefined || (run ?? runBatch) === undefined) return [];
-  return [
-    {
-      name: type,
-      cron,
-      timeZone,
-      queue,
-      type,
-      ...defined({ attempts, schemaVersion: newestVersion(options) }),
-    },
-  ];
+/** A limit in a definition holds for the whole queue, so its jobs must agree. `queues` wins over them. */
+function withDefinedLimits(queues: Declarations['queues'], jobs: readonly Job[]) {
+  const limits = { ...queues };
+  const first = new Map<string, { readonly type: string; readonly settings: string }>();
+  for (const { type, queue, '~options': options } of jobs) {
+    for (const name of ['concurrency', 'rateLimit', 'backoff'] as const) {
+      if (options[name] === undefined) continue;
+      const limit = { [name]: options[name] };
+      const settings = JSON.stringify(toQueueSettings(queue, limit));
+      const other = first.get(`${name} ${queue}`) ?? { type, settings };
+      if (other.settings !== settings) {
+        const rule = `differs between the jobs "${other.type}" and "${type}": make it the same, or give each its own queue`;
+        throw invalid(`${name} of queue "${queue}"`, rule);
+      }
+      first.set(`${name} ${queue}`, other);
+      limits[queue] = { ...limit, ...limits[queue] };
+    }
+  }
+  return limits;
 }
 
-/** How many jobs may start within a time. */
-export interface Rate {
-  /** 1 to 10,000. */
-  readonly jobs: number;
-  /** 100 ms to 1 day, such as `'1 min'`. */
-  readonly per: Duration;
+function getSchedules({ type, queue, '~options': options }: Job): Declarations['schedules'] {
+  const { cron = [], schema, attempts, run, runBatch } = options;
+  if ((run ?? runBatch) === undefined) return [];
+  return [cron].flat().map((entry, index) => {
+    const one: CronOptions<unknown> = typeof entry === 'string' ? { pattern: entry } : entry;
+    const { name = index === 0 ? type : `${type}:${index + 1}` } = one;
+    const [text, payloadTypes] = encodePayload(type, one.payload);
+    const checked = schema?.['~standard'].validate(
+      readPayload({ payload: JSON.parse(text) as JsonValue, payload_types: payloadTypes }),
+    );
+    // The start can't wait for an asynchronous schema. Its first job shows the problem instead.
+    if (checked instanceof Promise) checked.catch(() => undefined);
+    else if (checked?.issues !== undefined) {
+      const list = toFieldProblems(checked.issues, ['payload']).map(
+        ({ path, message }) => `${path}: ${message}`,
+      );
+      throw invalid(
+        `cron of "${name}"`,
+        `has a payload that does not fit the schema: ${list.join('; ')}`,
+      );
+    }
+    return {
+      name,
+      cron: one.pattern,
+      timeZone: one.timeZone ?? options.timeZone ?? 'UTC',
+      queue,
+      type,
+      payload: JSON.parse(text) as JsonValue,
+      ...defined({ payloadTypes, attempts, schemaVersion: newestVersion(options) }),
+    };
+  });
 }
 
 /**
@@ -122,25 +158,25 @@ export interface QueueLimits {
   /** How many jobs may run at the same time, 1 to 10,000. Default: no limit. (`concurrency_limit` in the API) */
   readonly concurrency?: number | null;
   /** How many jobs may start within a time. Default: no limit. (`rate_limit`, `rate_interval_ms`) */
-  readonly rate?: Rate | null;
+  readonly rateLimit?: RateLimit | null;
   /** How many jobs of one ordering key may run at the same time, 1 to 100. Default: 1, in strict order; 10 with `fairShare`. (`key_concurrency`) */
   readonly keyConcurrency?: number;
   /** Whether a dead job holds up the next jobs of its ordering key. Default: `'block'`; `'continue'` with `fairShare`. (`key_after_death`) */
   readonly keyAfterDeath?: 'block' | 'continue';
   /** How many jobs of one ordering key may start within a time. Default: no limit. (`key_rate_limit`, `key_rate_interval_ms`) */
-  readonly keyRate?: Rate | null;
+  readonly keyRateLimit?: RateLimit | null;
   /** The longest time of one attempt. A longer `timeout` of a job raises it. Default: 15 minutes. (`max_run_seconds`) */
   readonly timeout?: Duration;
   /** A smaller number of attempts for errors that are often bugs: those without a class. Default: none. (`max_unknown_attempts`) */
   readonly unknownAttempts?: number | null;
   /**
-   * The pause before a retry is random. Its upper limit begins with `first` and doubles up to `longest`. Default: 30 s and 1 hour.
+   * The pause before a retry is random. Its upper limit begins with `initial` and doubles up to `max`. Default: 30 s and 1 hour.
    * (`backoff_base_ms`, `backoff_cap_ms`)
    */
-  readonly backoff?: { readonly first: Duration; readonly longest: Duration };
+  readonly backoff?: Backoff;
 }
 
-/** A cron line of a job. Its jobs have no payload. */
+/** A cron line of a job. */
 export interface DeclaredSchedule {
   readonly name: string;
   readonly cron: string;
@@ -148,6 +184,10 @@ export interface DeclaredSchedule {
   readonly timeZone: string;
   readonly queue: string;
   readonly type: string;
+  /** Default: none. */
+  readonly payload?: JsonValue;
+  /** The marks of its dates and other types. */
+  readonly payloadTypes?: JsonValue;
   /** Default: the setting of the queue. */
   readonly attempts?: number;
   /** Default: 1. */
@@ -265,6 +305,8 @@ function toStoredSchedule({
   timeZone,
   queue,
   type,
+  payload = null,
+  payloadTypes = null,
   attempts,
   schemaVersion,
 }: DeclaredSchedule) {
@@ -277,29 +319,31 @@ function toStoredSchedule({
     time_zone: timeZone,
     queue,
     type,
+    payload,
+    payload_types: payloadTypes,
     max_attempts: attempts ?? null,
     schema_version: schemaVersion ?? null,
   };
 }
 
 function toQueueSettings(queue: string, limits: QueueLimits): QueueSettings {
-  const { concurrency, rate, timeout, unknownAttempts, backoff, ...perKey } = limits;
-  const { keyConcurrency, keyRate, keyAfterDeath, ...rest } = perKey;
+  const { concurrency, rateLimit, timeout, unknownAttempts, backoff, ...perKey } = limits;
+  const { keyConcurrency, keyRateLimit, keyAfterDeath, ...rest } = perKey;
   const [unknown] = Object.keys(rest);
   if (unknown !== undefined)
     throw invalid(`${unknown} of queue "${queue}"`, 'is not a known limit');
   const settings = defined({
     concurrency_limit: concurrency,
-    rate_limit: rate && rate.jobs,
-    rate_interval_ms: rate ? milliseconds(rate.per) : undefined,
+    rate_limit: rateLimit && rateLimit.jobs,
+    rate_interval_ms: rateLimit ? milliseconds(rateLimit.per) : undefined,
     key_concurrency: keyConcurrency,
     key_after_death: keyAfterDeath,
-    key_rate_limit: keyRate && keyRate.jobs,
-    key_rate_interval_ms: keyRate ? milliseconds(keyRate.per) : undefined,
+    key_rate_limit: keyRateLimit && keyRateLimit.jobs,
+    key_rate_interval_ms: keyRateLimit ? milliseconds(keyRateLimit.per) : undefined,
     max_run_seconds: timeout && Math.ceil(milliseconds(timeout) / 1000),
     max_unknown_attempts: unknownAttempts,
-    backoff_base_ms: backoff && milliseconds(backoff.first),
-    backoff_cap_ms: backoff && milliseconds(backoff.longest),
+    backoff_base_ms: backoff && milliseconds(backoff.initial),
+    backoff_cap_ms: backoff && milliseconds(backoff.max),
   });
   for (const [name, [least, most]] of Object.entries(QUEUE_RANGES)) {
     const value = settings[name as keyof typeof QUEUE_RANGES];

@@ -11,6 +11,7 @@ import type { ScheduleWriter } from '../schedules/write.ts';
 import type { StepOptions, Steps } from '../steps/steps.ts';
 import type { GuardedFetch } from '../worker/guarded-fetch.ts';
 import type { Lease } from '../worker/store.ts';
+import type { Publish } from './define-event.ts';
 import type { Enqueue } from './enqueue.ts';
 import type { Chain } from './middleware.ts';
 import type { InTransaction } from './transaction.ts';
@@ -29,6 +30,10 @@ export interface HandlerJob<Payload> {
   readonly attempt: number;
   readonly maxAttempts: number;
   readonly createdAt: Date;
+  /** Only if a schedule has added the job: the time that it stands for, however late it runs. */
+  readonly scheduledAt?: Date;
+  /** Only if an event has started the job. */
+  readonly event?: { readonly type: string; readonly id: string };
 }
 
 /** The part of the context that every worker has, also a pull worker. */
@@ -84,6 +89,8 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
   readonly env: Env;
   /** Adds another job. */
   readonly enqueue: Enqueue;
+  /** Publishes an event: adds a job for each listener. Each attempt does so again, unless the call is in a step. */
+  readonly publish: Publish;
   /** Creates, changes and deletes schedules, as `jobs.schedules` does. */
   readonly schedules: ScheduleWriter;
   /**
@@ -138,7 +145,7 @@ export interface BatchJob<Payload> extends HandlerJob<Payload> {
 /** What the whole batch may use. `signal` fires when all of its jobs without an outcome must stop, and `progress` counts for all of them. */
 export type BatchContext = Pick<
   JobContext,
-  'env' | 'enqueue' | 'signal' | 'progress' | 'timeLeftMs'
+  'env' | 'enqueue' | 'publish' | 'signal' | 'progress' | 'timeLeftMs'
 >;
 
 /** Does the work of many jobs. Jobs without an outcome of their own succeed when it returns, and fail when it throws. */

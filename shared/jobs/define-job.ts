@@ -4,6 +4,7 @@ import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Duration } from '../lib/time.ts';
 import { webIds } from '../lib/web-ports.ts';
 import type { HandlerJob, JobContext, RunBatch } from './context.ts';
+import type { EventDefinition, EventInput, EventOutput } from './define-event.ts';
 import { withDefinedOptions } from './defined-options.ts';
 import type { DefinedOptions } from './defined-options.ts';
 import type { JobRequest, PayloadArgs } from './enqueue.ts';
@@ -31,12 +32,13 @@ export interface JobOptions<
   Input,
   Output,
   Handler = Run<Output>,
+  On extends EventDefinition = EventDefinition,
 > extends DefinedOptions<Output> {
   /** Names this kind of job in the whole app, for ever: `'email.welcome'`. 1 to 128 characters. */
   readonly type: Type;
   /** Jobs of one queue share its limits and can be paused together. Default: a queue of its own, with the name of the type. */
   readonly queue?: string;
-  /** Checks the payload: a schema of zod, valibot, arktype or another library with Standard Schema. Default: no payload. */
+  /** Checks the payload: a schema of zod, valibot, arktype or another library with Standard Schema. Default: that of the events in `on`, or no payload. */
   readonly schema?: StandardSchema<Input, Output>;
   /** The longest time of one attempt, up to the limit of the platform. Default: the setting of the queue, 15 minutes; 25 s on Cloudflare. */
   readonly timeout?: Duration;
@@ -46,10 +48,18 @@ export interface JobOptions<
   readonly lease?: Duration;
   /** Versions of the payload that this code understands. New jobs get the highest. Jobs with another one wait for other code. Default: all. */
   readonly schemaVersions?: readonly number[];
-  /** Adds the job at these times: minute, hour, day of the month, month, weekday. Only for jobs without a payload. */
-  readonly cron?: [Input] extends [undefined]
-    ? string
-    : 'A job with `cron` gets no payload: leave out `schema`';
+  /** How many jobs of its queue may run at the same time, 1 to 10,000. Default: no limit. */
+  readonly concurrency?: number;
+  /** How many jobs of its queue may start within a time: `{ jobs: 100, per: '1 min' }`. Default: no limit. */
+  readonly rateLimit?: RateLimit;
+  /** The pause before a retry, for all jobs of its queue. It is random, up to a limit that begins with `initial` and doubles up to `max`. Default: 30 s and 1 hour. */
+  readonly backoff?: Backoff;
+  /** Adds the job whenever one of these events is published, with its data as the payload (docs/guides/start-jobs-with-events.md). */
+  readonly on?: [EventInput<On>] extends [NoInfer<Input>]
+    ? readonly On[]
+    : 'The data of an event does not fit the `schema` of this job';
+  /** Adds the job at these times: minute, hour, day of the month, month, weekday. With a payload: `{ pattern, payload }`. May be a list. */
+  readonly cron?: Cron<NoInfer<Input>> | readonly Cron<NoInfer<Input>>[];
   /** IANA time zone of `cron`, such as `'Europe/Oslo'`. Default: `'UTC'`. */
   readonly timeZone?: string;
   /** Does the work. Leave it out where jobs are only added, and use `implement` where they run. */
@@ -60,6 +70,40 @@ export interface JobOptions<
   readonly onDead?: OnDead<Output> | null;
   /** The most jobs that a worker takes at once, 1 to 100. 1 turns batches off. The smallest value in a queue counts. Default: 50 with `runBatch`, else 100. */
   readonly batchSize?: number;
+}
+
+/** How many jobs may start within a time. */
+export interface RateLimit {
+  /** 1 to 10,000. */
+  readonly jobs: number;
+  /** 100 ms to 1 day, such as `'1 min'`. */
+  readonly per: Duration;
+}
+
+/** The upper limit of the pause before the first retry, and before any retry. */
+export interface Backoff {
+  readonly initial: Duration;
+  readonly max: Duration;
+}
+
+/** One schedule of a job. The pattern alone is enough if the job needs no payload. */
+type Cron<Input> = [Input] extends [undefined]
+  ? string | CronOptions<Input>
+  : PatternAndPayload<Input>;
+
+export interface PatternAndPayload<Input> extends CronOptions<Input> {
+  readonly payload: Input;
+}
+
+export interface CronOptions<Input> {
+  /** Minute, hour, day of the month, month, weekday: `'0 3 * * *'`. */
+  readonly pattern: string;
+  /** The payload of each job. */
+  readonly payload?: Input;
+  /** IANA time zone. Default: `timeZone` of the job. */
+  readonly timeZone?: string;
+  /** Names the schedule in the whole app. Default: the type of the job; from the second entry on with its number, as in `'report:2'`. */
+  readonly name?: string;
 }
 
 /** What `defineJob` was called with. The worker runs a job from this. */
@@ -100,10 +144,12 @@ export interface Job<Type extends string = string, Input = any, Output = any, Ha
  */
 export function defineJob<
   const Type extends string,
-  Input = undefined,
-  Output = Input,
+  On extends EventDefinition = never,
+  Input = [On] extends [never] ? undefined : EventInput<On>,
+  Output = [On] extends [never] ? Input : EventOutput<On>,
   Handler extends Run<Output> = Run<Output>,
->(options: JobOptions<Type, Input, Output, Handler>): Job<Type, Input, Output, Handler> {
+>(definition: JobOptions<Type, Input, Output, Handler, On>): Job<Type, Input, Output, Handler> {
+  const options = withEventSchema(definition as JobDefinition) as JobOptions<Type, Input, Output>;
   const { type, queue = type, fairShare } = options;
   return {
     '~format': JOB_FORMAT,
@@ -126,9 +172,19 @@ export function defineJob<
       },
     }),
     implement: (run, more) => {
-      const { run: _run, runBatch: _runBatch, ...definition } = options;
-      return defineJob({ ...definition, ...more, ...(typeof run === 'function' ? { run } : run) });
+      const { run: _run, runBatch: _runBatch, ...rest } = definition;
+      return defineJob({ ...rest, ...more, ...(typeof run === 'function' ? { run } : run) });
     },
     '~options': options,
   };
+}
+
+/** A job without a schema takes that of its events. With several, it could not tell which one a stored payload belongs to. */
+function withEventSchema(definition: JobDefinition): JobDefinition {
+  const { type, on = [], schema } = definition;
+  const schemas = new Set(on.map((event) => event['~options'].schema));
+  if (schema !== undefined || schemas.size === 0) return definition;
+  if (schemas.size === 1) return { ...definition, ...defined({ schema: [...schemas][0] }) };
+  const message = `The job "${type}" needs a schema, because its events have different ones.`;
+  throw new LeaseholdError('config_invalid', message);
 }

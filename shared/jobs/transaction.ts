@@ -39,11 +39,13 @@ import {
   runCallback,
   toEnqueued,
 } from './enqueue.ts';
+import type { EventRequest, Publish, Published } from './define-event.ts';
 import type { Enqueue, Enqueued, EnqueuedJob, JobRequest } from './enqueue.ts';
 import { addThrough } from './middleware.ts';
 import type { Chain } from './middleware.ts';
 import { PRIORITIES } from './options.ts';
 import type { NewJob } from './options.ts';
+import type { Listener, Publication } from './publish.ts';
 
 /** The actor in the log for everything that the app's own code does. */
 export const APP = { actor: 'app' };
@@ -56,9 +58,6 @@ export type InTransaction<Db, Value> = (
   schedules: ScheduleWriter,
 ) => Promise<Value>;
 
-/** Publishes an event if the transaction commits. */
-export type Publish = (event: NewEvent) => Promise<AppendedEvent>;
-
 /** Starts what a commit has added. It never throws. */
 export type Start = (changed: Changed) => Promise<void>;
 
@@ -66,6 +65,8 @@ export type Start = (changed: Changed) => Promise<void>;
 export interface TransactionHooks {
   readonly start: Start;
   readonly enqueueHooks?: Chain;
+  /** Where `publish` looks for listeners. Undefined: the app is not known, so `publish` throws. */
+  readonly jobs?: readonly Listener[];
 }
 
 /**
@@ -78,9 +79,10 @@ export async function runTransaction<Db, Value>(
   run: (
     ...inside: [...Parameters<InTransaction<Db, Value>>, adapter: Transaction]
   ) => Promise<Value>,
-  { start, enqueueHooks }: TransactionHooks,
+  hooks: TransactionHooks,
   last: (adapter: Transaction, value: Value) => Promise<unknown> = checkOpen,
 ): Promise<Value> {
+  const { start, enqueueHooks } = hooks;
   const added: EnqueuedJob[] = [];
   const runAt: Date[] = [];
   let relay = false;
@@ -97,11 +99,11 @@ export async function runTransaction<Db, Value>(
           added.push(...stored);
           return toEnqueued(only(stored));
         });
-      const publish: Publish = (event) =>
+      const publish: Publish = (event, ...args) =>
         call(async (inside) => {
-          const appended = await explainMissingTables(appendIn(inside, event, APP));
-          relay = true;
-          return appended;
+          const published = await publishIn(inside, event.event(...args), hooks, added);
+          relay ||= published.outbox !== undefined;
+          return published;
         });
       const write = (query: ScheduleQuery) =>
         call(async (inside) => {
@@ -175,12 +177,6 @@ function hasEnded(): LeaseholdError {
   );
 }
 
-/** An event that is published if its list commits. */
-export interface EventRequest {
-  /** @internal */
-  readonly '~event': NewEvent;
-}
-
 /** A change of a schedule that is stored if its list commits. */
 export interface ScheduleQuery {
   /** @internal Checks the options. */
@@ -201,7 +197,7 @@ export type ListResults<Queries extends readonly unknown[]> = {
   -readonly [Index in keyof Queries]: Queries[Index] extends JobRequest<infer J>
     ? Enqueued<J>
     : Queries[Index] extends EventRequest
-      ? AppendedEvent
+      ? Published
       : Queries[Index] extends ScheduleQuery
         ? undefined
         : Awaited<Queries[Index]>;
@@ -215,29 +211,40 @@ export type ListResults<Queries extends readonly unknown[]> = {
 export async function runTransactionList<const Queries extends readonly unknown[]>(
   sql: NeonHttp,
   queries: Queries,
-  { start, enqueueHooks }: TransactionHooks,
+  hooks: TransactionHooks,
   last?: Statement,
 ): Promise<ListResults<Queries>> {
-  const jobs = await Promise.all(queries.filter(isJob).map((query) => query['~newJob']()));
-  return await addThrough(enqueueHooks, jobs, (all) =>
-    sendWithJobs(sql, queries, all, start, last),
+  const events = await Promise.all(
+    queries.map(async (query) => (isEvent(query) ? await prepareEvent(query, hooks) : undefined)),
+  );
+  const perQuery = queries.map(async (query, index) =>
+    isJob(query) ? [await query['~newJob']()] : (events[index]?.jobs ?? []),
+  );
+  const jobs = (await Promise.all(perQuery)).flat();
+  return await addThrough(hooks.enqueueHooks, jobs, (all) =>
+    sendWithJobs(sql, queries, all, events, hooks.start, last),
   );
 }
 
-/** @param jobs one for each job among the queries, in their order */
+/**
+ * @param jobs one for each job among the queries and for each listener of their events, in their order
+ * @param events at the indexes of their queries
+ */
 async function sendWithJobs<const Queries extends readonly unknown[]>(
   sql: NeonHttp,
   queries: Queries,
   jobs: readonly NewJob[],
+  events: readonly (Publication | undefined)[],
   start: Start,
   last: Statement | undefined,
 ): Promise<ListResults<Queries>> {
   const left = [...jobs];
   const runAt: Date[] = [];
   const statements = await Promise.all(
-    queries.map(async (query) => {
+    queries.map(async (query, index) => {
       if (isJob(query)) return enqueueStatement(left.splice(0, 1), APP);
-      if (isEvent(query)) return appendStatement(query['~event'], APP);
+      const event = events[index];
+      if (event) return publishStatement(event, left.splice(0, event.jobs.length));
       if (!isSchedule(query)) return undefined;
       const { statement, changed } = await query['~schedule']();
       runAt.push(...(changed.runAt ?? []));
@@ -249,8 +256,8 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
     return statement === undefined ? query : toQuery(sql, statement);
   });
   if (last !== undefined) list.push(toQuery(sql, last));
-  const relay = queries.some(isEvent);
-  const hasWork = relay || runAt.length > 0 || queries.some(isJob);
+  const relay = events.some((event) => event?.outbox !== undefined);
+  const hasWork = relay || runAt.length > 0 || jobs.length > 0;
   const results = await explainMissingTables(sendList(sql, list)).catch(async (error: unknown) => {
     // Without a response of the database, the list may have committed. So run the dispatcher.
     if (hasWork && !errorWithState(error)) await start({ dispatch: true, relay });
@@ -260,7 +267,8 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
   const values = queries.map((query, index) => {
     const result = results[index];
     if (isSchedule(query)) return undefined;
-    if (isEvent(query)) return readAppended(result);
+    const event = events[index];
+    if (event) return readPublished(event, result, added);
     if (!isJob(query)) return result;
     const stored = readEnqueued(result);
     added.push(...stored);
@@ -268,6 +276,54 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
   });
   if (hasWork) await start({ added, relay, runAt });
   return values as ListResults<Queries>;
+}
+
+/**
+ * Adds the jobs of an event's listeners, and with `outbox` the event itself. It is one statement, so it needs no transaction.
+ *
+ * @param added gets the jobs, which the caller starts after the commit
+ */
+export async function publishIn(
+  transaction: Transaction,
+  request: EventRequest,
+  hooks: TransactionHooks,
+  added: EnqueuedJob[],
+): Promise<Published> {
+  const event = await prepareEvent(request, hooks);
+  const result = await addThrough(hooks.enqueueHooks, event.jobs, (jobs) =>
+    explainMissingTables(transaction.run(publishStatement(event, jobs))),
+  );
+  return readPublished(event, result, added);
+}
+
+async function prepareEvent(request: EventRequest, hooks: TransactionHooks): Promise<Publication> {
+  return await (await import('./publish.ts')).createPublication(request, hooks.jobs);
+}
+
+/** @param jobs those of the event, after the app's middleware */
+function publishStatement({ outbox }: Publication, jobs: readonly NewJob[]): Statement {
+  const enqueue = jobs.length > 0 ? enqueueStatement(jobs, APP) : undefined;
+  if (outbox === undefined) return enqueue ?? { text: 'select 1', values: [] };
+  const { text, values } = appendStatement(outbox, APP);
+  const event = `e.outcome as appended, e.version from (${text}) e`;
+  if (enqueue === undefined) return { text: `select ${event}`, values };
+  const shifted = enqueue.text.replaceAll(/\$(\d)/g, (_, at) => `$${values.length + Number(at)}`);
+  return { text: `select j.*, ${event}, (${shifted}) j`, values: [...values, ...enqueue.values] };
+}
+
+function readPublished(
+  { id, jobs, outbox }: Publication,
+  result: unknown,
+  added: EnqueuedJob[],
+): Published {
+  const stored = jobs.length > 0 ? readEnqueued(result) : [];
+  added.push(...stored);
+  const published = { id, jobs: stored.map((job) => ({ ...toEnqueued(job), type: job.type })) };
+  if (outbox === undefined) return published;
+  const columns = [...(jobs.length > 0 ? ENQUEUED_COLUMNS : []), 'appended', 'version'];
+  const row = only(resultRows(result, columns));
+  const outcome = oneOf(row, 'appended', ['appended', 'exists']);
+  return { ...published, outbox: { outcome, version: row.integer('version') } };
 }
 
 function isJob(query: unknown): query is JobRequest {

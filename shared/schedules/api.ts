@@ -55,8 +55,8 @@ const summaryFields = {
   time_zone: z.string(),
   queue: z.string(),
   type: z.string(),
-  priority: z.enum(PRIORITIES),
-  /** Null for this or one of the next options means the default of a new job. */
+  /** Null for this or one of the next options means what the definition of the job says, or the default of a new job. */
+  priority: z.enum(PRIORITIES).nullable(),
   max_attempts: count.nullable(),
   ...shownJobOptions,
   schema_version: count.nullable(),

@@ -16,8 +16,6 @@ import {
 
 const DEFAULT_MISSED_LIMIT = 10;
 
-const { priority, ...otherOptions } = jobOptions;
-
 /** The whole schedule. Fields that are left out get their default. */
 export const scheduleRequest = named(
   'ScheduleRequest',
@@ -28,8 +26,7 @@ export const scheduleRequest = named(
       queue: queueName.optional(),
       type: typeName,
       payload: jsonWithin(MAX_PAYLOAD_BYTES),
-      priority: priority.default('normal'),
-      ...nullByDefault(otherOptions),
+      ...nullByDefault(jobOptions),
       missed: oneOf(MISSED_POLICIES).default('latest'),
       missed_limit: integer(1, MAX_MISSED_SLOTS).default(DEFAULT_MISSED_LIMIT),
       overlap: oneOf(OVERLAP_POLICIES).default('allow'),

@@ -492,6 +492,7 @@ function whyInterrupted(ending: Ending): JobStopped['why'] {
 
 /** The job as users see it. */
 export function toHandlerJob<Payload>(job: ClaimedJob, payload: Payload): HandlerJob<Payload> {
+  const { slot_at: slot, event: type, event_id: id } = job.headers;
   return {
     id: job.job_id,
     queue: job.queue,
@@ -502,5 +503,7 @@ export function toHandlerJob<Payload>(job: ClaimedJob, payload: Payload): Handle
     attempt: job.attempt,
     maxAttempts: job.max_attempts,
     createdAt: job.created_at,
+    ...(typeof slot === 'string' && { scheduledAt: new Date(slot) }),
+    ...(typeof type === 'string' && typeof id === 'string' && { event: { type, id } }),
   };
 }

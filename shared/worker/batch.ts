@@ -33,7 +33,10 @@ export function createBatchCall(jobIds: readonly string[], stopping?: AbortSigna
   const leave = (jobId: string): void => {
     if (missing.delete(jobId) && missing.size === 0) start?.();
   };
-  const call = async (runBatch: RunBatch<unknown>, { env, enqueue, timeLeftMs }: JobContext) => {
+  const call = async (
+    runBatch: RunBatch<unknown>,
+    { env, enqueue, publish, timeLeftMs }: JobContext,
+  ) => {
     // A job that was stopped while it waited is not part of the call.
     for (const job of open.values())
       if (job.context.signal.aborted) job.fail(job.context.signal.reason);
@@ -44,7 +47,7 @@ export function createBatchCall(jobIds: readonly string[], stopping?: AbortSigna
     try {
       stopping?.throwIfAborted();
       if (jobs.length > 0)
-        await runBatch(jobs, { env, enqueue, timeLeftMs, progress, signal: stop.signal });
+        await runBatch(jobs, { env, enqueue, publish, timeLeftMs, progress, signal: stop.signal });
       for (const job of jobs) job.succeed();
     } catch (error) {
       for (const job of jobs) job.fail(error);

@@ -15,6 +15,7 @@ import { migrationsFolder } from '../../infra/migrations-folder.ts';
 import { readRoutines } from '../../infra/routines.ts';
 import { askDoctor } from '../cli/support/ask-doctor.ts';
 import { createCliHarness } from '../cli/support/cli-harness.ts';
+import { toPublishArgs } from '../outbox/support/outbox.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
 const PATIENCE = { timeout: 20_000 };
@@ -111,7 +112,7 @@ describe('works without', () => {
       await jobs.enqueue(mails, '', { runAt: at }),
       ...(await jobs.enqueueAll(Array.from({ length: 20 }, () => mails.job('', { runAt: at })))),
       await jobs.transaction(pool, async (_, enqueue, publish) => {
-        await publish(EVENT);
+        await publish(...toPublishArgs(EVENT));
         return await enqueue(mails, '', { runAt: at });
       }),
     ];

@@ -80,7 +80,7 @@ export const remind = defineJob({ type: 'remind', run: (_, { attempt }) => {
   if (attempt === 1) throw new Error('The mail server is busy.');
   console.log('Reminded by the', version, 'code');
 } });
-export const jobs = leasehold({ jobs: [sendWelcome, remind], queues: { remind: { backoff: { first: '100 ms', longest: '100 ms' } } } });`,
+export const jobs = leasehold({ jobs: [sendWelcome, remind], queues: { remind: { backoff: { initial: '100 ms', max: '100 ms' } } } });`,
       );
     opened.app.write({
       'lib/jobs.ts': withReminder('old'),

@@ -56,7 +56,7 @@ export const inner${at} = open(members${at});`,
       app.write({
         'emit.ts': `${lines.join('\n')}
 import { z } from 'zod';
-import { defineJob, PermanentError } from 'leasehold';
+import { defineEvent, defineJob, PermanentError } from 'leasehold';
 import { leasehold } from 'leasehold/node';
 import { createClient } from 'leasehold/client';
 type Result<F> = F extends (...args: never) => infer R ? Awaited<R> : F;
@@ -69,7 +69,8 @@ export const client = createClient<typeof jobs>({ url: '', token: '' });
 export const { api } = client;
 export const listed = client.api.listJobs({});
 export const read = client.api.getJob({ id: '' });
-export const event = jobs.event({} as never);
+export const event = defineEvent({ type: 'e' }).event();
+export const published = jobs.publish(defineEvent({ type: 'e' }));
 export const request = mail.job({ to: '' });`,
       });
       const options = [
@@ -137,7 +138,7 @@ try {
       app.write({
         'old/package.json': '{}',
         'old/main.ts': `import { z } from 'zod';
-import { defineJob, PermanentError } from 'leasehold';
+import { defineEvent, defineJob, PermanentError } from 'leasehold';
 import { migrate } from 'leasehold/migrate';
 import { leasehold } from 'leasehold/node';
 const mail = ${JOB};

@@ -7,6 +7,7 @@ import { createAppHarness } from '../routes/support/app-harness.ts';
 import { addJob, claimJob, report } from '../routes/support/pull.ts';
 import { startJob } from '../routes/support/steps.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
+import { toPublishArgs } from '../outbox/support/outbox.ts';
 import { callTool } from './support/call-tool.ts';
 
 const app = await createAppHarness();
@@ -114,7 +115,7 @@ test('an id that is no UUID belongs to no job', async () => {
 
 const event = { aggregateType: 'order', aggregateId: '1', type: 'placed' };
 const publish = (fields: object) =>
-  jobs.transaction(pool, (_tx, _enqueue, send) => send({ ...event, ...fields }));
+  jobs.transaction(pool, (_tx, _enqueue, send) => send(...toPublishArgs({ ...event, ...fields })));
 const key = { queue: 'any', dedupKey: 'k' };
 
 test.each<[string, () => Promise<unknown>]>([

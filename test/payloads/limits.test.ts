@@ -7,6 +7,7 @@ import { leasehold } from '../../functions/package/node.ts';
 import { createPushApp } from '../push/support/push-app.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import { addJob, claimJob, report } from '../routes/support/pull.ts';
+import { toPublishArgs } from '../outbox/support/outbox.ts';
 import { callTool } from './support/call-tool.ts';
 
 const MIB = 1024 * 1024;
@@ -68,7 +69,7 @@ test.each<[string, (payload: object) => Promise<unknown>]>([
     'publish',
     (payload) =>
       jobs.transaction(pool, (_tx, _enqueue, publish) =>
-        publish({ ...event, payload: payload as never }),
+        publish(...toPublishArgs({ ...event, payload: payload as never })),
       ),
   ],
   [

@@ -35,7 +35,7 @@ describe('PUT /v1/schedules/{name}', () => {
     expect(body).toMatchObject({
       name: 'nightly',
       ...NIGHTLY,
-      priority: 'normal',
+      priority: null,
       max_attempts: null,
       missed: 'latest',
       missed_limit: 10,

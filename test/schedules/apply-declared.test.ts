@@ -31,7 +31,7 @@ const NIGHTLY: DeclaredSchedule = {
 const SHOP: Declarations = {
   app: 'shop',
   schedules: [NIGHTLY],
-  queues: { emails: { concurrency: 5, rate: { jobs: 100, per: '1 min' } } },
+  queues: { emails: { concurrency: 5, rateLimit: { jobs: 100, per: '1 min' } } },
 };
 
 const apply = async (changes: Partial<Declarations> = {}) => {
@@ -190,7 +190,7 @@ describe('a limit in the code', () => {
       settings: { concurrency_limit: 1 },
       actor: 'maria',
     });
-    await apply({ queues: { emails: { concurrency: 5, rate: null } } });
+    await apply({ queues: { emails: { concurrency: 5, rateLimit: null } } });
     expect(await queue()).toMatchObject({ concurrency_limit: 1, rate_limit: null, weight: 7 });
     await apply({ queues: { emails: { concurrency: 6 } } });
     expect(await queue()).toMatchObject({ concurrency_limit: 6, weight: 7 });
@@ -222,12 +222,12 @@ describe('a limit in the code', () => {
   test('has a name and a unit for each setting', async () => {
     const all = {
       concurrency: null,
-      rate: null,
+      rateLimit: null,
       keyConcurrency: 2,
-      keyRate: { jobs: 3, per: '2 s' },
+      keyRateLimit: { jobs: 3, per: '2 s' },
       timeout: '1 hour',
       unknownAttempts: 4,
-      backoff: { first: '1 s', longest: '5 min' },
+      backoff: { initial: '1 s', max: '5 min' },
     } as const;
     await apply({ queues: { all } });
     expect(await queue('all')).toMatchObject({

@@ -9,7 +9,7 @@ import { defineJob } from '../../shared/jobs/define-job.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
 import { unchecked } from '../../shared/lib/standard-schema.ts';
 import type { OutboxEventDetails } from '../../shared/outbox/api.ts';
-import { newEvent } from '../outbox/support/outbox.ts';
+import { newEvent, toPublishArgs } from '../outbox/support/outbox.ts';
 import { expireLease } from '../sql/support/lease-core.ts';
 import { DRIVERS } from './support/drivers.ts';
 import type { Driver, OpenForJobs } from './support/drivers.ts';
@@ -101,7 +101,7 @@ describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
     });
     const appended = await driver.save(jobs, async ({ publish, write }) => {
       await write('order');
-      return await publish(event);
+      return await publish(...toPublishArgs(event));
     });
     const stored: OutboxEventDetails | null = await callValue(
       app.database.sql,
@@ -116,10 +116,9 @@ describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
       created_by: 'app',
     });
     expect(appended).toEqual({
-      outcome: 'appended',
-      eventId: event.id,
-      version: 1,
-      createdAt: new Date(stored?.created_at ?? ''),
+      id: event.id,
+      jobs: [],
+      outbox: { outcome: 'appended', version: 1 },
     });
     expect(await notes(app.database.pool)).toEqual(['order']);
   });
@@ -131,7 +130,7 @@ describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
       const [id, event] = [uuidv7(), newEvent({ aggregateId: uuidv7() })];
       const failing = driver.save(jobs, async ({ enqueue, publish, write }) => {
         await write('order');
-        await publish(event);
+        await publish(...toPublishArgs(event));
         await enqueue(send, null, { id });
         if (fault === 'the callback') throw new Error('no stock');
         if (fault === 'a refused job') await enqueue(send, null, { orderingKey: '' });
@@ -173,7 +172,7 @@ describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
       const failing = driver.save(harness.jobs, async (open) => {
         await run(open);
         await open.enqueue(send, null, { id }).catch((error: unknown) => errors.push(error));
-        await open.publish(event).catch((error: unknown) => errors.push(error));
+        await open.publish(...toPublishArgs(event)).catch((error: unknown) => errors.push(error));
       });
       await expect(failing).rejects.toMatchObject(ENDED);
       expect(errors).toMatchObject([ENDED, ENDED]);

@@ -9,8 +9,8 @@ import { z } from 'zod';
 
 import { callValue } from '../../shared/database/call-sql.ts';
 import type { JobContext } from '../../shared/jobs/context.ts';
+import { defineEvent } from '../../shared/jobs/define-event.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
-import { newEvent } from '../outbox/support/outbox.ts';
 import { expireLease } from '../sql/support/lease-core.ts';
 import { createJobsHarness } from './support/jobs-harness.ts';
 import type { JobsHarness } from './support/jobs-harness.ts';
@@ -21,6 +21,12 @@ const send = defineJob({
   schema: z.object({ to: z.array(z.string()) }),
   run: () => undefined,
 });
+const placed = defineEvent({
+  type: 'order.placed',
+  schema: z.object({ order: z.string() }),
+  outbox: { aggregateType: 'order', aggregateId: ({ order }) => order },
+});
+const pack = defineJob({ type: 'pack', on: [placed] });
 const ADA = { to: ['ada', '1'] };
 /** Replaced by each test that runs a job. */
 let handle: (context: JobContext) => unknown;
@@ -29,7 +35,7 @@ const ship = defineJob({ type: 'ship', run: (_job, context) => handle(context) }
 let harness: JobsHarness;
 let sql: NeonQueryFunction<false, false>;
 beforeAll(async () => {
-  harness = await createJobsHarness([send, ship]);
+  harness = await createJobsHarness([send, ship, pack]);
   sql = neon(harness.app.http.connectionString);
   await createNotes(harness.app.database.pool);
 });
@@ -44,16 +50,20 @@ const allNotes = (): Promise<string[]> => notes(harness.app.database.pool);
 describe('jobs.transactionList', () => {
   test('S4.1 saves rows, jobs and events together, and answers in their order', async () => {
     const { app, jobs } = harness;
-    const event = newEvent({ aggregateId: uuidv7() });
+    const event = { id: uuidv7() };
     const [rows, job, published] = await jobs.transactionList(sql, [
       sql`insert into notes (note) values ('order') returning note`,
       send.job(ADA, { delay: '1 s' }),
-      jobs.event(event),
+      placed.event({ order: uuidv7() }, event),
     ]);
     expect(rows).toEqual([{ note: 'order' }]);
     expect(job.outcome).toBe('created');
     expect(await harness.stored(job.id)).toMatchObject({ payload: ADA, created_by: 'app' });
-    expect(published).toMatchObject({ outcome: 'appended', eventId: event.id, version: 1 });
+    expect(published).toMatchObject({
+      id: event.id,
+      jobs: [{ type: 'pack', outcome: 'created' }],
+      outbox: { outcome: 'appended', version: 1 },
+    });
     expect(
       await callValue(app.database.sql, 'get_outbox_event', { event_id: event.id }),
     ).not.toBeNull();
@@ -72,10 +82,10 @@ describe('jobs.transactionList', () => {
 
   test('S4.1 saves nothing if one part fails', async () => {
     const { app, jobs } = harness;
-    const [id, event] = [uuidv7(), newEvent({ aggregateId: uuidv7() })];
+    const [id, event] = [uuidv7(), { id: uuidv7() }];
     const failing = jobs.transactionList(sql, [
       send.job(ADA, { id }),
-      jobs.event(event),
+      placed.event({ order: uuidv7() }, event),
       sql`insert into notes (note) values (null)`,
     ]);
     await expect(failing).rejects.toMatchObject({ code: '23502' });

@@ -13,7 +13,7 @@ import pg from 'pg';
 import postgres from 'postgres';
 import * as v from 'valibot';
 import { z } from 'zod';
-import { defineJob, unchecked } from 'leasehold';
+import { defineEvent, defineJob, unchecked } from 'leasehold';
 import { createClient } from 'leasehold/client';
 import { leasehold } from 'leasehold/node';
 import { runOnce } from 'leasehold/testing';
@@ -108,7 +108,15 @@ const WRONG: readonly (readonly [code: string, message: string])[] = [
   [`defineJob({ type: 'a', ‸attemps: 3 })`, `Did you mean to write 'attempts'?`],
   [
     `defineJob({ type: 'a', ‸cron: '0 2 * * *', schema: z.object({ to: z.email() }) })`,
-    'A job with `cron` gets no payload: leave out `schema`',
+    `Type 'string' is not assignable to type 'PatternAndPayload<`,
+  ],
+  [
+    `defineJob({ type: 'a', schema: z.object({ to: z.email() }), ‸on: [defineEvent({ type: 'e', schema: z.object({ id: z.string() }) })] })`,
+    'The data of an event does not fit the `schema` of this job',
+  ],
+  [
+    `defineJob({ type: 'a', on: [defineEvent({ type: 'e', schema: z.object({ to: z.email() }) })], run: (job) => job.payload.‸too })`,
+    `Property 'too' does not exist on type '{ to: string; }'`,
   ],
   [`client.enqueue('email.welcome', { ‸too: to })`, `'too' does not exist in type '{ to: string;`],
   [`client.‸enqueue('email.welcome')`, `Expected 2-3 arguments, but got 1`],

@@ -1,4 +1,5 @@
 import type pg from 'pg';
+import { defineEvent, unchecked } from '../../../functions/package/index.ts';
 import type { NodeJobs } from '../../../functions/package/node.ts';
 
 export interface Shop {
@@ -12,6 +13,15 @@ export interface Order {
   readonly quantity: number;
 }
 
+/** With `outbox`, an event goes to other services. Those about one order arrive in order. */
+const outbox = { aggregateType: 'order', aggregateId: ({ id }: Pick<Order, 'id'>) => id };
+const orderPlaced = defineEvent({ type: 'order.placed', schema: unchecked<Order>(), outbox });
+const orderChanged = defineEvent({
+  type: 'order.changed',
+  schema: unchecked<Omit<Order, 'sku'>>(),
+  outbox,
+});
+
 /** Saves an order and its event in one transaction, so that both are saved or neither. Returns false if the order exists. */
 export async function placeOrder({ jobs, pool }: Shop, order: Order): Promise<boolean> {
   const { id, sku, quantity } = order;
@@ -21,8 +31,7 @@ export async function placeOrder({ jobs, pool }: Shop, order: Order): Promise<bo
       [id, sku, quantity],
     );
     if (placed.rowCount === 0) return false; // an earlier run of the service has placed it
-    const event = { type: 'order.placed', payload: { sku, quantity } };
-    await publish({ aggregateType: 'order', aggregateId: id, ...event });
+    await publish(orderPlaced, { id, sku, quantity });
     return true;
   });
 }
@@ -39,8 +48,7 @@ export async function changeQuantity(
       [id, quantity],
     );
     if (changed.rowCount === 0) return false;
-    const event = { type: 'order.changed', payload: { quantity } };
-    await publish({ aggregateType: 'order', aggregateId: id, ...event });
+    await publish(orderChanged, { id, quantity });
     return true;
   });
 }

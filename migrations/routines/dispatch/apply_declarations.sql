@@ -2,8 +2,8 @@
 -- has changed in the code since the last call, it writes nothing. So every process can call it when it starts.
 --
 --   p_app        the name of the app; null: no schedule is ever deleted
---   p_schedules  {name: {"cron", "time_zone", "queue", "type", "max_attempts", "schema_version"}}; the caller has checked
---                cron and time_zone
+--   p_schedules  {name: {"cron", "time_zone", "queue", "type", "payload", "max_attempts", "schema_version"}}; the caller
+--                has checked cron and time_zone
 --   p_queues     {name: settings}, as leasehold.configure_queue takes them. A key "on_dead:<type>" is no setting, and
 --                stays in queues.declared: see leasehold.add_on_dead_job
 --

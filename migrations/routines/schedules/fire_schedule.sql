@@ -77,7 +77,7 @@ begin
         'type', s.type,
         'payload', leasehold.with_defaults(s.payload, v_slot.defaults),
         'payload_types', coalesce(v_slot.options -> 'payload_types', s.options -> 'payload_types'),
-        'priority', s.priority,
+        'priority', coalesce(s.priority, v_slot.options ->> 'priority'),
         'max_attempts', coalesce(s.max_attempts, (v_slot.options ->> 'max_attempts')::int),
         'headers', coalesce(nullif(s.options -> 'headers', 'null'), '{}')
           || jsonb_build_object('schedule', p_name, 'slot_at', leasehold.iso(v_slot.at))

@@ -66,7 +66,7 @@ begin
     (name, cron, time_zone, queue, type, payload, priority, max_attempts, options, missed, missed_limit, overlap, decided_until,
       next_slot_at, last_job_id, created_by)
   values (
-    s.name, s.cron, s.time_zone, s.queue, s.type, coalesce(s.payload, 'null'), coalesce(s.priority, 'normal'), s.max_attempts,
+    s.name, s.cron, s.time_zone, s.queue, s.type, coalesce(s.payload, 'null'), s.priority, s.max_attempts,
     s.options, coalesce(s.missed, 'latest'), coalesce(s.missed_limit, 10), coalesce(s.overlap, 'allow'),
     clock_timestamp(),
     p_next_slot_at,

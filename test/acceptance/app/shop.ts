@@ -123,8 +123,8 @@ export function createShop(env: { readonly SHOP_SETTINGS?: string | undefined })
       name: 'shop',
       jobs: all,
       queues: {
-        email: { backoff: { first: '500 ms', longest: '500 ms' } },
-        'partner.call': { rate: { jobs: 2, per: '1 s' } },
+        email: { backoff: { initial: '500 ms', max: '500 ms' } },
+        'partner.call': { rateLimit: { jobs: 2, per: '1 s' } },
         ...(release && TRADE_QUEUES),
       } as const,
       ...(maxConcurrency === undefined ? {} : { maxConcurrency }),
@@ -238,12 +238,12 @@ function processId(): string {
   return ((globalThis as { shopProcess?: string }).shopProcess ??= crypto.randomUUID());
 }
 
-const QUICK_RETRIES = { backoff: { first: '100 ms', longest: '100 ms' } } as const;
+const QUICK_RETRIES = { backoff: { initial: '100 ms', max: '100 ms' } } as const;
 const TRADE_QUEUES = {
   'payment.charge': QUICK_RETRIES,
   'crm.sync': QUICK_RETRIES,
   'order.return': QUICK_RETRIES,
-  'sms.send': { rate: { jobs: 2, per: '1 h' } },
+  'sms.send': { rateLimit: { jobs: 2, per: '1 h' } },
 } as const;
 
 /** No error here has a code or a class of Leasehold. They are what SDKs throw, and what bugs cause. */

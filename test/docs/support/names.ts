@@ -31,7 +31,7 @@ declare global {
   }
 
   // Imports
-  const { AskPerson, defineJob, PermanentError, StepNotDone }: typeof leaseholdCore;
+  const { AskPerson, defineEvent, defineJob, PermanentError, StepNotDone }: typeof leaseholdCore;
   const { leasehold }: typeof leaseholdInNode;
   const { processInOrder }: typeof leaseholdInbox;
   const { rehearse, runOnce }: typeof leaseholdTesting;

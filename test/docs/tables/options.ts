@@ -5,7 +5,15 @@ import { markdownTable } from './table.ts';
 
 /** Interfaces whose members the pages list, by the name of their place. */
 const INTERFACES = {
-  'job-options': ['shared/jobs/define-job.ts', 'JobOptions'],
+  'job-options': [
+    'shared/jobs/define-job.ts',
+    'JobOptions',
+    'shared/jobs/defined-options.ts',
+    'DefinedOptions',
+  ],
+  'cron-options': ['shared/jobs/define-job.ts', 'CronOptions'],
+  'event-options': ['shared/jobs/define-event.ts', 'EventOptions'],
+  'publish-options': ['shared/jobs/define-event.ts', 'PublishOptions'],
   'enqueue-options': ['shared/jobs/options.ts', 'EnqueueOptions'],
   'app-options': ['functions/options.ts', 'LeaseholdOptions'],
   'start-options': ['functions/resident.ts', 'StartOptions'],

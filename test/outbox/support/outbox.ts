@@ -6,6 +6,9 @@ import type { JsonValue } from '../../../shared/lib/json.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
 import { toEventError } from '../../../shared/outbox/events.ts';
+import { defineEvent } from '../../../shared/jobs/define-event.ts';
+import { defined } from '../../../shared/lib/collections.ts';
+import { unchecked } from '../../../shared/lib/standard-schema.ts';
 import type { AppendedEvent, NewEvent } from '../../../shared/outbox/events.ts';
 import type { Publisher } from '../../../shared/outbox/publish.ts';
 import { relayPass } from '../../../shared/outbox/relay.ts';
@@ -136,4 +139,17 @@ export async function clearOutbox(pool: pg.Pool): Promise<void> {
      update leasehold.outbox_shards
      set leased_until = clock_timestamp(), batch_at = null, batch_ms = null, batch_events = null`,
   );
+}
+
+/** The arguments with which `publish` appends this event. */
+export function toPublishArgs(event: NewEvent) {
+  const { type, aggregateType, aggregateId, schemaVersion, payload, headers, occurredAt } = event;
+  const outbox = { aggregateType, aggregateId: () => aggregateId, ...defined({ schemaVersion }) };
+  const options = defined({
+    id: event.id,
+    version: event.version,
+    headers: headers as Record<string, string> | undefined,
+    occurredAt: occurredAt === undefined ? undefined : new Date(occurredAt),
+  });
+  return [defineEvent({ type, schema: unchecked<unknown>(), outbox }), payload, options] as const;
 }

@@ -10,7 +10,7 @@ import { sentence } from './format.ts';
 export const PRIORITY_NAMES = Object.fromEntries(PRIORITIES.map((name) => [name, sentence(name)]));
 
 export const JOB_OPTIONS = {
-  priority: { label: 'Priority', options: PRIORITY_NAMES },
+  priority: { label: 'Priority', options: { '': 'Default', ...PRIORITY_NAMES } },
   ordering_key: {
     label: 'Ordering key',
     kind: 'key',

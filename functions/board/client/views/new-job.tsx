@@ -70,7 +70,7 @@ function JobForm({
     }) as ApiInput<'enqueueJob'>;
   const form = useForm(when === 'at' ? { ...JOB_FIELDS, ...RUN_AT } : JOB_FIELDS, {
     prefix: 'job-',
-    initial: source ? toCopy(source) : { queue, priority: 'normal', payload: {} },
+    initial: source ? toCopy(source) : { queue, payload: {} },
     send: (values) => add(toRequest(values)),
   });
   const { field, problem, submit } = form;

@@ -86,8 +86,13 @@ export function JobView({ id }: { readonly id: string }) {
 }
 
 function Facts({ job }: { readonly job: Job }) {
-  const { queue, ordering_key, dedup_key, tags, manual_retries, snoozes } = job;
+  const { queue, ordering_key, dedup_key, manual_retries, snoozes } = job;
   const ended = job.finished_at ?? job.dead?.since;
+  const { event, event_id: eventId } = job.headers;
+  const eventTag = job.tags.find(
+    (tag) => typeof eventId === 'string' && tag === `event:${eventId}`,
+  );
+  const tags = job.tags.filter((tag) => tag !== eventTag);
   const facts: Readonly<Record<string, ComponentChildren>> = {
     Id: (
       <CopyButton class="link" text={job.id} label={`Copy the id ${shortId(job.id)}`}>
@@ -112,6 +117,11 @@ function Facts({ job }: { readonly job: Job }) {
     'Ordering key': ordering_key && tagLink(ordering_key, { queue, ordering_key }),
     'Dedup key': dedup_key && tagLink(dedup_key, { queue, dedup_key }),
     Tags: tags.length > 0 && <span class="tags">{tags.map((tag) => tagLink(tag, { tag }))}</span>,
+    'Started by event': eventTag && typeof event === 'string' && (
+      <>
+        {event} · <Link to={pathTo('jobs', { tag: eventTag })}>All jobs of this event</Link>
+      </>
+    ),
     'Part of': job.parent_id && <Link to={jobPath(job.parent_id)}>Parent job</Link>,
     'After its death': job.on_dead_job_id && <OnDeadLink id={job.on_dead_job_id} />,
     'Runs for': job.dead_job_id && <Link to={jobPath(job.dead_job_id)}>The job that died</Link>,

@@ -52,7 +52,7 @@ export function ScheduleForm({ schedule, changed }: Props) {
   const form = useForm(SCHEDULE_FIELDS, {
     prefix: 'schedule-',
     saved: schedule,
-    initial: { cron: '30 7 * * *', time_zone: viewerZone(), payload: {}, priority: 'normal' },
+    initial: { cron: '30 7 * * *', time_zone: viewerZone(), payload: {} },
     async send(values) {
       if (!schedule) await create(board.call, name.trim(), { payload: null, ...values });
       else if (Object.keys(values).length > 0)

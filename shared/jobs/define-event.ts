@@ -1,0 +1,101 @@
+/**
+ * Events: an app says what has happened, and need not know who cares.
+ *
+ * `defineEvent` names an event and its data. A job listens with `on: [event]`. `publish` adds one job per listener among the app's
+ * `jobs`, in one statement (publish.ts). An event with `outbox` also goes to other services (shared/outbox/events.ts). Any other
+ * event has no row of its own: its jobs name it in their headers, and share a tag.
+ */
+import type { StandardSchema } from '../lib/standard-schema.ts';
+import type { AppendedEvent } from '../outbox/events.ts';
+import type { Enqueued } from './enqueue.ts';
+
+export interface EventOptions<Type extends string, Input, Output> {
+  /** Names this kind of event, for ever: `'order.placed'`. 1 to 128 characters. */
+  readonly type: Type;
+  /** Checks the data: a schema of zod, valibot, arktype or another library with Standard Schema. Default: no data. */
+  readonly schema?: StandardSchema<Input, Output>;
+  /**
+   * Also sends the event to other services (docs/guides/send-events.md). Events about the same aggregate, such as order 42, go out
+   * in order. `schemaVersion` tells receivers the version of the data. Default: the event stays in the app.
+   */
+  readonly outbox?: {
+    readonly aggregateType: string;
+    readonly aggregateId: (data: Output) => string;
+    readonly schemaVersion?: number;
+  };
+}
+
+/** How one event is published. */
+export interface PublishOptions {
+  /** UUID version 7, at most a day old. If you publish again with the same id, nothing is added twice. Default: a new id. */
+  readonly id?: string;
+  /** Short texts that each job and the outbox store beside the data, such as `traceparent`. */
+  readonly headers?: Readonly<Record<string, string>>;
+  /** For the outbox: the version of the aggregate after this event. Any but the next one is rejected. Default: the next one. */
+  readonly version?: number;
+  /** For the outbox: when it happened. Default: now. */
+  readonly occurredAt?: Date;
+}
+
+/** One kind of event: what its data looks like. */
+// oxlint-disable-next-line typescript/no-explicit-any -- a list may hold events with any data
+export interface EventDefinition<Type extends string = string, Input = any, Output = any> {
+  readonly type: Type;
+  /** This event with its data, for `transactionList`. */
+  event(...args: DataArgs<Input>): EventRequest;
+  /** @internal Only a type. */
+  readonly '~data'?: { readonly input: Input; readonly output: Output };
+  /** @internal */
+  readonly '~options': EventOptions<Type, Input, Output>;
+}
+
+export type EventInput<Event extends EventDefinition> = NonNullable<Event['~data']>['input'];
+export type EventOutput<Event extends EventDefinition> = NonNullable<Event['~data']>['output'];
+
+type DataArgs<Input> = [Input] extends [undefined]
+  ? [data?: Input, options?: PublishOptions]
+  : [data: Input, options?: PublishOptions];
+
+/** An event with its data, ready to be published. */
+export interface EventRequest {
+  /** @internal */
+  readonly '~event': {
+    // oxlint-disable-next-line typescript/no-explicit-any -- the data is checked at run time
+    readonly definition: EventOptions<string, any, any>;
+    readonly data: unknown;
+    readonly options: PublishOptions;
+  };
+}
+
+/** Publishes one event: adds a job for each listener, all or none. */
+export type Publish = <Event extends EventDefinition>(
+  event: Event,
+  ...args: DataArgs<EventInput<Event>>
+) => Promise<Published>;
+
+/** The result of publishing an event. */
+export interface Published {
+  readonly id: string;
+  /** One per listener, in the order of `jobs` in `leasehold()`. */
+  readonly jobs: readonly (Enqueued & { readonly type: string })[];
+  /** Only for an event with `outbox`. */
+  readonly outbox?: Pick<AppendedEvent, 'outcome' | 'version'>;
+}
+
+/**
+ * Defines one kind of event. Jobs name it in `on`, and `publish` adds a job for each of them.
+ *
+ * @example
+ * export const userSignedUp = defineEvent({ type: 'user.signed_up', schema: z.object({ email: z.email() }) });
+ * export const sendWelcome = defineJob({ type: 'email.welcome', on: [userSignedUp], run: ({ payload }) => sendMail(payload.email) });
+ * await jobs.publish(userSignedUp, { email: 'ada@example.com' });
+ */
+export function defineEvent<const Type extends string, Input = undefined, Output = Input>(
+  definition: EventOptions<Type, Input, Output>,
+): EventDefinition<Type, Input, Output> {
+  return {
+    type: definition.type,
+    event: (...[data, options = {}]) => ({ '~event': { definition, data, options } }),
+    '~options': definition,
+  };
+}

@@ -1,0 +1,94 @@
+/**
+ * Turns an event into what the database stores: a job for each listener, and with `outbox` an event for the relay. See
+ * define-event.ts for an overview. Only an app that publishes loads this file.
+ */
+import { defined } from '../lib/collections.ts';
+import { LeaseholdError } from '../lib/errors.ts';
+import { MAX_TYPE_NAME_CHARS } from '../lib/limits.ts';
+import { isValidName, TYPE_NAME_RULE } from '../lib/names.ts';
+import { webIds } from '../lib/web-ports.ts';
+import type { NewEvent } from '../outbox/events.ts';
+import type { EventRequest } from './define-event.ts';
+import type { JobRequest } from './enqueue.ts';
+import type { EnqueueOptions, NewJob } from './options.ts';
+import { checkStorable, encodePayload, parseNewPayload, readPayload } from './payload.ts';
+
+/** What `publish` needs of the result of `defineJob`. */
+export interface Listener {
+  readonly type: string;
+  job(payload: unknown, options: EnqueueOptions): JobRequest;
+  readonly '~options': { readonly on?: readonly { readonly type: string }[] };
+}
+
+/** What one `publish` stores. */
+export interface Publication {
+  readonly id: string;
+  /** With the defaults of its schema. */
+  readonly data: unknown;
+  readonly jobs: readonly NewJob[];
+  readonly outbox?: NewEvent | undefined;
+}
+
+/**
+ * Checks the data of an event, and creates the jobs of its listeners.
+ *
+ * @param jobs all jobs of the app. Undefined: the caller does not know the app
+ * @throws {LeaseholdError} `invalid_request` if the data does not fit the event or one of its listeners
+ */
+export async function createPublication(
+  { '~event': { definition, data, options } }: EventRequest,
+  jobs: readonly Listener[] | undefined,
+): Promise<Publication> {
+  const { type, outbox } = definition;
+  const { id = webIds.uuidv7(), headers, version, occurredAt } = options;
+  if (jobs === undefined)
+    throw invalid(`To find the listeners of "${type}", pass your jobs: { consumer, event, jobs }.`);
+  if (!isValidName(type, MAX_TYPE_NAME_CHARS))
+    throw invalid(`The type of an event ${TYPE_NAME_RULE}.`);
+  checkStorable(options);
+  // Defaults are filled in once, so that all listeners get the same data.
+  const checked = await parseNewPayload(definition, encodePayload(type, data));
+  const { payload, defaults = [], value } = checked;
+  const eventId = id.toLowerCase();
+  const link = {
+    tags: [`event:${eventId}`],
+    headers: { ...headers, event: type, event_id: eventId },
+  };
+  const listeners = jobs.filter((job) => job['~options'].on?.some((one) => one.type === type));
+  const newJobs = listeners.map(async (listener) => {
+    const jobId = await toJobId(eventId, listener.type);
+    const job = await listener.job(readPayload(checked), { id: jobId, ...link })['~newJob']();
+    return { ...job, defaults: [...defaults, ...(job.defaults ?? [])] };
+  });
+  return {
+    id: eventId,
+    data: readPayload(checked),
+    jobs: await Promise.all(newJobs),
+    outbox:
+      outbox &&
+      defined({
+        id: eventId,
+        type,
+        aggregateType: outbox.aggregateType,
+        aggregateId: outbox.aggregateId(value),
+        schemaVersion: outbox.schemaVersion,
+        payload: data === undefined && payload === null ? undefined : payload,
+        headers,
+        version,
+        occurredAt: occurredAt?.toISOString(),
+      }),
+  };
+}
+
+/** The same event and listener always give the same id, so a repeat finds its jobs. It keeps the time and version of the event's id. */
+async function toJobId(eventId: string, listener: string): Promise<string> {
+  const hash = await crypto.subtle.digest('SHA-256', new TextEncoder().encode(eventId + listener));
+  const hex = Array.from(new Uint8Array(hash), (byte) => byte.toString(16).padStart(2, '0')).join(
+    '',
+  );
+  return `${eventId.slice(0, 15)}${hex.slice(0, 3)}-8${hex.slice(3, 6)}-${hex.slice(6, 18)}`;
+}
+
+function invalid(message: string): LeaseholdError {
+  return new LeaseholdError('invalid_request', message);
+}
