@@ -82,7 +82,7 @@ test('J.9 a bulk mailing lists its failed rows in pages, and retries or discards
   expect(failed[0]).toMatchObject({
     attempts: 1,
     error: { code: 'bounced', message: 'No box.' },
-    createdAt: expect.any(Date),
+    createdAt: expect.any(Date) as unknown,
   });
   expect((await jobs.list({ tag: 'march', until: new Date(0) })).jobs).toEqual([]);
 
@@ -123,7 +123,7 @@ test('J.9 a schedule runs in its time zone with its payload, and can be changed,
   expect(made.payload).toEqual({ customer: '1' });
   await passADay();
   await jobs.runDue();
-  expect(synced).toEqual([{ customer: '1', run: expect.any(String) }]);
+  expect(synced).toEqual([{ customer: '1', run: expect.any(String) as unknown }]);
   const { lastJobId = '' } = (await jobs.schedules.get('sync:1')) ?? {};
   expect(await harness.stored(lastJobId)).toMatchObject({ max_attempts: 4 });
 
@@ -134,7 +134,9 @@ test('J.9 a schedule runs in its time zone with its payload, and can be changed,
     paused: true,
     payload: { customer: '2' },
   });
-  expect(await jobs.schedules.resume('sync:1')).toMatchObject({ nextRunAt: expect.any(Date) });
+  expect(await jobs.schedules.resume('sync:1')).toMatchObject({
+    nextRunAt: expect.any(Date) as unknown,
+  });
   expect(await jobs.schedules.delete('sync:1')).toBe(true);
   expect(await jobs.schedules.delete('sync:1')).toBe(false);
   expect(await jobs.schedules.get('sync:1')).toBeUndefined();
@@ -195,7 +197,10 @@ test('J.9 the same holds in a list of queries for Neon over HTTP', async () => {
 });
 
 test('J.9 a handler creates schedules, and a test without a database sees its calls', async () => {
-  const schedules = { upsert: vi.fn(async () => undefined), delete: vi.fn(async () => undefined) };
+  const schedules = {
+    upsert: vi.fn<() => Promise<void>>(async () => undefined),
+    delete: vi.fn<() => Promise<void>>(async () => undefined),
+  };
   await runOnce(onboard);
   await runOnce(onboard, undefined, { schedules });
   expect(schedules.upsert).toHaveBeenCalledTimes(2);
