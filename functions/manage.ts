@@ -26,6 +26,7 @@ import type {
   ScheduleStatus,
 } from '../shared/jobs/manage.ts';
 import { checkPayload, checkStorable, readPayload } from '../shared/jobs/payload.ts';
+import { reportUnlisted } from '../shared/jobs/registry.ts';
 import type { JobSummary } from '../shared/jobs/schemas.ts';
 import { APP } from '../shared/jobs/transaction.ts';
 import type { Start } from '../shared/jobs/transaction.ts';
@@ -180,6 +181,7 @@ export async function upsertSchedule(
   warnInTransaction(app);
   const settings = await parseSchedule(...args);
   const stored = await explainMissingTables(storeSchedule(createCall(app), settings));
+  reportUnlisted(app.deps, [stored]);
   await app.start(wakeAtNextSlot(stored));
   return toScheduleStatus(stored);
 }

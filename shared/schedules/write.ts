@@ -11,6 +11,7 @@ import type { Statement } from '../database/transaction.ts';
 import type { Changed } from '../dispatch/changed.ts';
 import { createNewJob } from '../jobs/enqueue.ts';
 import type { JobInput, JobRequest } from '../jobs/enqueue.ts';
+import { toJobFields } from '../jobs/options.ts';
 import type { EnqueueOptions, NewJob } from '../jobs/options.ts';
 import { invalidRequest } from '../lib/errors.ts';
 import { valueAt } from '../lib/json.ts';
@@ -108,8 +109,8 @@ const withName = z.object({ name: scheduleName });
 const namedRequest = scheduleRequest.extend(withName.shape);
 
 /**
- * Checks the arguments of `upsert`, and returns what `leasehold.put_schedule` takes. The definition creates the job as it does
- * for `enqueue`, so its schema, its keys and its other options hold.
+ * Checks the arguments of `upsert`, and returns what `leasehold.put_schedule` takes. The definition checks the payload as it
+ * does for `enqueue`.
  *
  * @throws {LeaseholdError} `invalid_request` naming the option, or the field of the payload
  */
@@ -123,9 +124,10 @@ export async function parseSchedule(
   if (unknown.length > 0)
     throw invalidRequest(unknown.map((path) => ({ path, message: 'is no option of a schedule' })));
   const newJob = await createNewJob(job, [payload, rest]);
-  const shared = Object.entries(newJob).filter(([field]) => field in scheduleRequest.shape);
+  const shared = Object.entries(newJob).filter(([field]) => FROM_DEFINITION.includes(field));
   const schedule = parseOptions(namedRequest, {
     ...Object.fromEntries(shared),
+    ...toJobFields(rest),
     payload: withoutDefaults(newJob),
     name,
     cron,
@@ -136,6 +138,9 @@ export async function parseSchedule(
   });
   return { ...schedule, from_code: false };
 }
+
+/** Keys and the other options are not stored: `fire.ts` asks the definition for each job, so a new deployment changes them. */
+const FROM_DEFINITION = ['type', 'queue', 'priority', 'schema_version', 'payload_types'];
 
 const JOB_OPTIONS = [
   'priority',

@@ -15,6 +15,7 @@ const sync = defineJob({
   type: 'customer.sync',
   schema: z.object({ customer: z.string(), run: z.string().default(() => crypto.randomUUID()) }),
   attempts: 4,
+  dedupKey: ({ run }) => run,
   run: ({ payload }) => void synced.push(payload),
 });
 let isMailDown = true;
@@ -125,7 +126,10 @@ test('J.9 a schedule runs in its time zone with its payload, and can be changed,
   await jobs.runDue();
   expect(synced).toEqual([{ customer: '1', run: expect.any(String) as unknown }]);
   const { lastJobId = '' } = (await jobs.schedules.get('sync:1')) ?? {};
-  expect(await harness.stored(lastJobId)).toMatchObject({ max_attempts: 4 });
+  expect(await harness.stored(lastJobId)).toMatchObject({
+    max_attempts: 4,
+    dedup_key: synced[0]?.run,
+  });
 
   expect(await jobs.schedules.pause('sync:1')).toMatchObject({ nextRunAt: undefined });
   await jobs.schedules.upsert('sync:1', sync, { cron: '@hourly', payload: { customer: '2' } });
