@@ -123,6 +123,11 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       expect(shop.observer.runs('awaited')).toHaveLength(1);
     });
 
+    test('J.9: a request creates a schedule and lists it, with code that loads on first use', async () => {
+      const shop = await deploy(usual);
+      expect(await addJobs(shop.host, [], { 'x-schedule': '1' })).toContain('digest');
+    });
+
     test('W.1: a burst fills maxConcurrency, and only its producer adds to that', async () => {
       const shop = await deploy(usual);
       await shop.add(...many(30, { type: 'image.resize', name: 'burst' }));

@@ -146,6 +146,21 @@ test('J.9 a schedule runs in its time zone with its payload, and can be changed,
   expect(await jobs.schedules.get('sync:1')).toBeUndefined();
 });
 
+test('J.9 a date in the payload of a schedule stays a date, also in its jobs', async () => {
+  const dated = defineJob({
+    type: 'dated',
+    schema: z.object({ since: z.date() }),
+    run: () => undefined,
+  });
+  const app = deploy(dated);
+  const payload = { since: new Date(0) };
+  await app.schedules.upsert('dated', dated, { ...DAILY, payload });
+  expect((await app.schedules.get('dated'))?.payload).toEqual(payload);
+  await passADay();
+  await app.runDue();
+  expect((await app.list(dated)).jobs).toMatchObject([{ state: 'succeeded', payload }]);
+});
+
 test('J.9 a wrong payload or option is rejected under the name that the code uses', async () => {
   const payload = { customer: '1' };
   const { upsert } = jobs.schedules;

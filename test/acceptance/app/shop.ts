@@ -134,6 +134,14 @@ export function createShop(env: { readonly SHOP_SETTINGS?: string | undefined })
     /** Serves `POST /jobs`. Any other request gets a greeting, and does not touch Leasehold. */
     handle: async (request: Request, jobs: Jobs): Promise<Response> => {
       if (request.method !== 'POST') return new Response('Welcome to the shop.');
+      if (request.headers.has('x-schedule')) {
+        const job = all.find(({ type }) => type === 'email.digest') as Job<string, Work>;
+        await jobs.schedules.upsert('digest', job, {
+          cron: '@yearly',
+          payload: { name: 'digest' },
+        });
+        return Response.json((await jobs.schedules.list()).schedules.map(({ name }) => name));
+      }
       const orders = (await request.json()) as Order[];
       try {
         const tenant = request.headers.get('x-tenant') ?? undefined;
