@@ -158,6 +158,11 @@ create type leasehold.new_job as (
   ordering_key text,
   dedup_key text,
   on_duplicate text,
+  unique_key text,
+  debounce_key text,
+  debounce_seconds double precision,
+  max_wait_seconds double precision,
+  expires_in_seconds double precision,
   tags jsonb,
   escalate_after int,
   defaults jsonb
@@ -183,12 +188,18 @@ create table leasehold.jobs (
   dedup_key text collate "C",
   -- The job's position in its ordering key. The job keeps it through every retry.
   key_seq bigint,
+  unique_key text collate "C",
+  -- Only for a debounced job: later jobs with its key put off the start no further than this. Infinity: no such limit.
+  debounce_until timestamptz,
+  expires_in_seconds double precision,
   tags text[],
   -- For this job only; null: the queue's setting applies.
   max_unknown_attempts int,
   retry_budget_seconds int,
   escalate_after int
 );
+-- With the queue in it, a caller learns nothing of other queues, and the key moves with its queue to another database.
+create unique index jobs_unique_key on leasehold.jobs (queue, type, unique_key) where unique_key is not null;
 -- One value per batch. Each job adds its index in the batch.
 create sequence leasehold.ordering_key_seq as bigint increment 1000;
 
@@ -238,8 +249,10 @@ create table leasehold.job_state (
   ordering_key text collate "C",
   key_seq bigint,
   dedup_key text collate "C",
-  -- The running job that this one has replaced, and waits for. See leasehold.assign_dedup_keys.
+  -- The running job that this one has replaced, and waits for. See leasehold.assign_keys.
   after_job_id uuid,
+  -- No attempt starts after this time. See leasehold.is_late.
+  expires_at timestamptz,
   max_unknown_attempts int,
   snoozes int,
   -- How often workers have released the job. See leasehold.release.
@@ -533,9 +546,13 @@ create table leasehold.children (
   result jsonb,
   result_types jsonb,
   ended_by text,
+  -- When the child expires, for leasehold.next_wake.
+  expires_at timestamptz,
   primary key (parent_id, step_id, position)
 );
 create unique index children_by_id on leasehold.children (child_id) where state <> 'duplicate';
+
+create index children_by_expiry on leasehold.children (expires_at) where expires_at is not null and state = 'open';
 
 -- A child that ends adds a row here, instead of locking its parent. See leasehold.wake_parents.
 create table leasehold.parents_to_wake (

@@ -425,6 +425,16 @@ export const FIELD_NOTES: Readonly<Record<string, string>> = {
   dedup_key: 'Only one job with this key can wait or run in a queue at a time.',
   on_duplicate:
     'What to do when a job with the same dedup key waits or runs: `return` that job (default), or `replace` it. A running job continues, and the new one starts after it.',
+  unique_key:
+    'Adds the job only once per queue, type and key, for as long as its history is kept. A repeat gets the first job, even with another payload.',
+  debounce_key:
+    'A later job with the same type and key replaces this one while it waits. Needs `debounce_seconds`, and excludes `dedup_key`.',
+  debounce_seconds:
+    'With `debounce_key`: the job is due when no other has come for this many seconds.',
+  max_wait_seconds:
+    'With `debounce_key`: the last job is due no later than this many seconds after the first was added. At least `debounce_seconds`.',
+  expires_in_seconds:
+    'No attempt starts later than this many seconds after the first due time. The job is cancelled instead, with the reason `expired`.',
   tags: 'Words to find the job by.',
   payload_types:
     'Which values of the payload a JavaScript handler gets as another type than JSON has, such as `{"at": "Date"}`. Null or left out for plain JSON.',

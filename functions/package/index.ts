@@ -13,7 +13,7 @@ export type {
 export type { Enqueue, Enqueued, JobRequest } from '../../shared/jobs/enqueue.ts';
 export type { BatchContext, BatchJob, HandlerJob } from '../../shared/jobs/context.ts';
 export type { Env, JobContext } from '../../shared/jobs/context.ts';
-export type { EnqueueOptions } from '../../shared/jobs/options.ts';
+export type { Debounce, EnqueueOptions } from '../../shared/jobs/options.ts';
 export type {
   JobFilter,
   ListedJob,

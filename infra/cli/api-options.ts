@@ -23,6 +23,11 @@ const HELP: Readonly<Record<string, readonly [value: string, description: string
   ordering_key: ['key', 'jobs with the same key run one after another'],
   dedup_key: ['key', 'allow only one unfinished job with this key'],
   on_duplicate: ['what', 'what to do if there is a job with the same --dedup-key'],
+  unique_key: ['key', 'add the job only once per type and key'],
+  debounce_key: ['key', 'replace the waiting job of this type with this key'],
+  debounce_seconds: ['duration', 'with --debounce-key: wait until it is quiet for this long'],
+  max_wait_seconds: ['duration', 'with --debounce-key: wait at most this long in all'],
+  expires_in_seconds: ['duration', 'cancel the job if it starts later than this after it is due'],
   tags: ['tag', 'a tag to find the job by; repeat it for more'],
   headers: ['name=value', 'a header of the job; repeat it for more'],
   payload_types: ['json', 'values of the payload that are no plain JSON, such as {"at":"Date"}'],
@@ -43,9 +48,9 @@ export function toJobFields(values: object): JobFields {
   return pickFields(values, (_, option) => option.attributeName());
 }
 
-/** Picks the options of a stored job. */
+/** Picks the options of a stored job. With its unique key, a copy would never be added. */
 export function copyJobFields(job: object): JobFields {
-  return pickFields(job, (name) => name);
+  return pickFields({ ...job, unique_key: null }, (name) => name);
 }
 
 function pickFields(source: object, key: (name: string, option: Option) => string): JobFields {

@@ -43,6 +43,9 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['created', `${when(job.created_at)} by ${job.created_by}`],
     ['ordering key', ifSet(job.ordering_key)],
     ['dedup key', ifSet(job.dedup_key)],
+    ['unique key', ifSet(job.unique_key)],
+    ['debounced until', when(job.debounce?.latest_at)],
+    ['expires', when(job.expires_at)],
     ['tags', job.tags.length === 0 ? undefined : job.tags.join(', ')],
     [
       'retried when dead',

@@ -137,7 +137,7 @@ function rejectRepeatedIds(
   }
 }
 
-/** The job that is stored now. With the outcome `duplicate` it is another job, which has the same dedup key. */
+/** The job that is stored now. With the outcome `duplicate` it is another job, which has the same unique key or dedup key. */
 const enqueuedJob = named(
   'EnqueuedJob',
   z.object({
@@ -209,7 +209,7 @@ export const JOB_API = {
       route: 'POST /v1/jobs',
       summary: 'Add a job',
       description:
-        'Choose the `id` yourself. If you get no response, send the same request again: the job is added only once. Without a `queue`, the job gets the queue of its definition; a type without a definition has a queue of its own name. If a job with the same `dedup_key` is waiting or running in the queue, you get that job back (see `on_duplicate`).',
+        'Choose the `id` yourself. If you get no response, send the same request again: the job is added only once. Without a `queue`, the job gets the queue of its definition; a type without a definition has a queue of its own name. If a job with the same `dedup_key` is waiting or running in the queue, you get that job back (see `on_duplicate`). With a `unique_key`, you also get back a job that has ended.',
       access: 'enqueue',
       queueCheck: 'handler',
       body: enqueueRequest,
@@ -223,7 +223,7 @@ export const JOB_API = {
         },
         200: {
           description:
-            'No job was added. `exists`: this job had been added before. `duplicate`: you get another job, which has the same dedup key.',
+            'No job was added. `exists`: this job had been added before. `duplicate`: you get another job, which has the same unique key or dedup key.',
           body: enqueuedJob,
           example: { ...ENQUEUED, outcome: 'exists' },
           location: true,

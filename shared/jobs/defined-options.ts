@@ -4,7 +4,9 @@
  */
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
-import type { NewJob, Priority } from './options.ts';
+import type { Duration } from '../lib/time.ts';
+import { exactSeconds } from './options.ts';
+import type { Debounce, NewJob, Priority } from './options.ts';
 
 /** Returns a key of 1 to 200 characters for a payload, or undefined for a job without this key. */
 export type KeyFunction<Payload> = (payload: Payload) => string | undefined;
@@ -19,6 +21,12 @@ export interface DefinedOptions<Payload> {
   readonly orderingKey?: KeyFunction<Payload>;
   /** Returns a key of 1 to 200 characters. Only one job with this key can wait or run. If you add another one, you get the first. */
   readonly dedupKey?: KeyFunction<Payload>;
+  /** Returns a key of 1 to 200 characters. The job is added only once per key, also after it has ended. If you add it again, you get the first. */
+  readonly uniqueKey?: KeyFunction<Payload>;
+  /** Waits until no job with the same `key` has been added for `wait`, but at most `maxWait`. Only the last one runs. `key` is a function of the payload. */
+  readonly debounce?: Debounce<KeyFunction<Payload>>;
+  /** No attempt starts later than this after the job was first due. The job is cancelled instead. */
+  readonly expiresIn?: Duration;
   /** Returns the tenant of a job, 1 to 200 characters. Tenants take turns, each with up to 10 jobs at once (`keyConcurrency`). */
   readonly fairShare?: (payload: Payload) => string;
 }
@@ -39,19 +47,26 @@ export function withDefinedOptions(
   payload: unknown,
   call: JobFields,
 ): Partial<NewJob> {
-  const key = (option: string, getKey: KeyFunction<never> | undefined) => {
+  const key = (
+    option: string,
+    getKey: KeyFunction<never> | undefined,
+    invalid = /[\p{Cc}\p{Cs}]/u,
+  ) => {
     let cause: unknown;
     try {
       const value: unknown = getKey?.(payload as never);
       // Postgres can't store U+0000 or half of a surrogate pair.
-      if (value === undefined || (typeof value === 'string' && !/[\p{Cc}\p{Cs}]/u.test(value)))
-        return value;
+      if (value === undefined || (typeof value === 'string' && !invalid.test(value))) return value;
     } catch (error) {
       cause = error;
     }
     const message = `The ${option} of "${definition.type}" must return a text without control characters.`;
     throw new LeaseholdError('invalid_request', message, { cause });
   };
+  // A debounce is a dedup key too, so the call's choice of one turns off the definition's other one.
+  const debounce = call.dedup_key === undefined ? definition.debounce : undefined;
+  const debounceKey = call.debounce_key ?? key('debounce.key', debounce?.key);
+  const waits = debounceKey === undefined ? undefined : debounce;
   return defined({
     ...call,
     priority: call.priority ?? definition.priority,
@@ -60,6 +75,15 @@ export function withDefinedOptions(
       call.ordering_key ??
       key('fairShare', definition.fairShare) ??
       key('orderingKey', definition.orderingKey),
-    dedup_key: call.dedup_key ?? key('dedupKey', definition.dedupKey),
+    dedup_key:
+      call.dedup_key ??
+      (call.debounce_key === undefined ? key('dedupKey', definition.dedupKey) : undefined),
+    unique_key: call.unique_key ?? key('uniqueKey', definition.uniqueKey, /[\0\p{Cs}]/u),
+    debounce_key: debounceKey,
+    debounce_seconds: call.debounce_seconds ?? exactSeconds(waits?.wait),
+    max_wait_seconds:
+      call.max_wait_seconds ??
+      (call.debounce_seconds === undefined ? exactSeconds(waits?.maxWait) : undefined),
+    expires_in_seconds: call.expires_in_seconds ?? exactSeconds(definition.expiresIn),
   });
 }

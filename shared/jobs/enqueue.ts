@@ -22,7 +22,7 @@ import type { EnqueueOptions, NewJob, Priority } from './options.ts';
 /** The result of adding a job. */
 export interface Enqueued<J = unknown> {
   readonly id: string;
-  /** `exists`: the job had been added before. `duplicate`: this is another job, which has the same `dedupKey`. */
+  /** `exists`: the job had been added before. `duplicate`: this is another job, which has the same `uniqueKey` or `dedupKey`. */
   readonly outcome: 'created' | 'exists' | 'duplicate';
   readonly runAt: Date;
   /** @internal Only a type, for `jobs.result`. */
@@ -75,8 +75,8 @@ export function toEnqueued<J>({ job_id, outcome, run_at }: EnqueuedJob): Enqueue
 export type EnqueuedJob<Time = Date> = {
   readonly job_id: string;
   /**
-   * `exists`: the same job was added before, and nothing has changed. `duplicate`: no job was added, because another job with
-   * the same dedup key is waiting or running. This is that other job.
+   * `exists`: the same job was added before, and nothing has changed. `duplicate`: no job was added, because another job has
+   * the unique key, or waits or runs with the dedup key. This is that other job.
    */
   readonly outcome: 'created' | 'exists' | 'duplicate';
   readonly queue: string;

@@ -20,7 +20,7 @@ import {
   MAX_TAG_CHARS,
   MAX_TAGS,
 } from '../lib/limits.ts';
-import { delayMilliseconds } from '../lib/time.ts';
+import { delayMilliseconds, milliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 
 /** Jobs with a higher priority usually start first. Each step is worth five minutes of waiting, so old jobs start too. */
@@ -44,6 +44,12 @@ export interface EnqueueOptions {
    * job starts after it. Default: `'return'`.
    */
   readonly onDuplicate?: 'return' | 'replace';
+  /** Adds the job only once per type and key, also after it has ended. If you add it again, you get the first. 1 to 200 characters. */
+  readonly uniqueKey?: string;
+  /** Waits until no job with this type and `key` has been added for `wait`, but at most `maxWait`. Only the last one runs. */
+  readonly debounce?: Debounce<string>;
+  /** No attempt starts later than this after the job was first due. The job is cancelled instead. */
+  readonly expiresIn?: Duration;
   /** Jobs with the same key run one after another, in the order in which you add them. 1 to 200 characters. */
   readonly orderingKey?: string;
   /** Attempts before the job is dead, 1 to 100. Default: `attempts` of the job's definition. */
@@ -54,9 +60,35 @@ export interface EnqueueOptions {
   readonly headers?: Readonly<Record<string, string>>;
 }
 
+/** How to debounce jobs. */
+export interface Debounce<Key> {
+  /** Jobs of one type with the same key replace each other. 1 to 200 characters. */
+  readonly key: Key;
+  /** How long it must be quiet, such as `'5 s'`. */
+  readonly wait: Duration;
+  /** The last job is due no later than this after the first was added. Default: no limit, so steady input puts it off for ever. */
+  readonly maxWait?: Duration;
+}
+
+/** Converts a duration to seconds with a fraction. */
+export function exactSeconds(duration: Duration | undefined): number | undefined {
+  return duration === undefined ? undefined : milliseconds(duration) / 1000;
+}
+
 /** Gives a user's options their SQL names. Unknown names stay, so that the database or the API rejects a misspelt option. */
 export function toJobFields(options: EnqueueOptions) {
-  const { delay, runAt, attempts, orderingKey, dedupKey, onDuplicate, ...same } = options;
+  const {
+    delay,
+    runAt,
+    attempts,
+    orderingKey,
+    dedupKey,
+    onDuplicate,
+    uniqueKey,
+    debounce,
+    expiresIn,
+    ...same
+  } = options;
   return defined({
     ...same,
     delay_ms: delay === undefined ? undefined : delayMilliseconds(delay),
@@ -65,12 +97,18 @@ export function toJobFields(options: EnqueueOptions) {
     ordering_key: orderingKey,
     dedup_key: dedupKey,
     on_duplicate: onDuplicate,
+    unique_key: uniqueKey,
+    debounce_key: debounce?.key,
+    debounce_seconds: exactSeconds(debounce?.wait),
+    max_wait_seconds: exactSeconds(debounce?.maxWait),
+    expires_in_seconds: exactSeconds(expiresIn),
   });
 }
 
 /** Creates the schemas of the options. `request`: what a caller may send. `response`: what a whole job or a schedule shows too. */
 export function createOptionSchemas(array: typeof Zod.array, fields: typeof Fields) {
-  const { count, integer, jobHeaders, keyText, oneOf } = fields;
+  const { count, integer, jobHeaders, keyText, oneOf, seconds, text } = fields;
+  const duration = seconds(0.001, MAX_DELAY_SECONDS);
   const tagsRule = `must be an array of at most ${MAX_TAGS} tags`;
   return {
     request: {
@@ -86,6 +124,11 @@ export function createOptionSchemas(array: typeof Zod.array, fields: typeof Fiel
       ordering_key: keyText(MAX_KEY_CHARS),
       dedup_key: keyText(MAX_KEY_CHARS),
       on_duplicate: oneOf(['return', 'replace']),
+      unique_key: text(1, MAX_KEY_CHARS),
+      debounce_key: keyText(MAX_KEY_CHARS),
+      debounce_seconds: duration,
+      max_wait_seconds: duration,
+      expires_in_seconds: duration,
       tags: array(keyText(MAX_TAG_CHARS), { error: tagsRule }).max(MAX_TAGS, tagsRule),
       headers: jobHeaders,
       payload_types: fields.typeMarks,

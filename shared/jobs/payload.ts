@@ -190,7 +190,12 @@ export async function applyDefinition(
   const types = job.payload_types ?? undefined;
   if (rules === undefined || (schemaVersion ?? 1) > (newest ?? Infinity)) {
     // Key functions need a payload that they know.
-    const always = defined({ type: '', priority: rules?.priority, attempts: rules?.attempts });
+    const always = defined({
+      type: '',
+      priority: rules?.priority,
+      attempts: rules?.attempts,
+      expiresIn: rules?.expiresIn,
+    });
     return {
       payload: job.payload,
       ...defined({ payload_types: types }),

@@ -166,6 +166,9 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   priority: true,
   orderingKey: true,
   dedupKey: true,
+  uniqueKey: true,
+  debounce: true,
+  expiresIn: true,
   fairShare: true,
   attempts: true,
   timeout: true,
@@ -194,6 +197,13 @@ function findProblem(definition: JobDefinition, limit: TimeLimit | undefined): s
     return 'has both run and runBatch: remove one of them';
   if (definition.fairShare !== undefined && definition.orderingKey !== undefined)
     return 'has both fairShare and orderingKey: remove one of them';
+  if (definition.debounce !== undefined && definition.dedupKey !== undefined)
+    return 'has both debounce and dedupKey: remove one of them';
+  if (
+    definition.debounce &&
+    (typeof definition.debounce.key !== 'function' || !definition.debounce.wait)
+  )
+    return `has an incomplete debounce: write { key: (payload) => payload.id, wait: '5 s' }`;
   if (!isValidName(queue, MAX_QUEUE_NAME_CHARS)) return `has a queue that ${QUEUE_NAME_RULE}`;
   if (!isValidName(type, MAX_TYPE_NAME_CHARS)) return `has a type that ${TYPE_NAME_RULE}`;
   for (const [option, least, most] of [

@@ -46,7 +46,7 @@ export const { request: jobOptions, response: shownJobOptions } = createOptionSc
 );
 
 const WAITS = ['sleep', 'signal', 'join', 'question'] as const;
-/** `duplicate`: another job had the dedup key, and the parent does not wait for it. */
+/** `duplicate`: another job had the dedup key or the unique key, and the parent does not wait for it. */
 export const CHILD_STATES = ['open', 'succeeded', 'dead', 'cancelled', 'duplicate'] as const;
 
 /** Why a job is dead or needs a person, and who takes care of it. */
@@ -217,6 +217,12 @@ export const job = named(
     payload_types: anyJson,
     headers: anyObject,
     ...shownJobOptions,
+    unique_key: z.string().nullable(),
+    /** Set for a debounced job. Later jobs put off the start no further than `latest_at`; null: no such limit. */
+    debounce: z.object({ latest_at: instantText.nullable() }).nullable(),
+    expires_in_seconds: z.number().nullable(),
+    /** No attempt starts after this time; null when the job cannot expire any more. */
+    expires_at: instantText.nullable(),
     result: anyJson,
     result_types: anyJson,
     /** Why a job that succeeded has no result, or null. */

@@ -169,7 +169,7 @@ export interface JoinOptions {
 
 export interface EndedChild<Result = unknown> {
   readonly id: string;
-  /** `duplicate`: another job had the child's `dedupKey`, and `join` did not wait for it. */
+  /** `duplicate`: another job had the child's `dedupKey` or `uniqueKey`, and `join` did not wait for it. */
   readonly state: 'succeeded' | 'dead' | 'cancelled' | 'duplicate';
   /** Null if it has none. */
   readonly result: Result | null;

@@ -92,6 +92,28 @@ export function behaviour(start: StartForm): void {
       }
     });
 
+    test('J.4 J.5 with a unique key is added once, and a debounced one runs with the last payload', async () => {
+      const lively = await startCaller(start, {});
+      try {
+        const debounced = { ...REPORT, debounce_key: 'k', debounce_seconds: 3600 };
+        const first = await lively.enqueue({ ...debounced, unique_key: 'evt_1' });
+        const last = await lively.enqueue({
+          ...debounced,
+          debounce_seconds: 0.05,
+          payload: { rows: [{ city: 'Rome' }] },
+        });
+        expect(await lively.reaches(last, 'succeeded')).toMatchObject({
+          result: { csv: 'city\r\nRome\r\n' },
+        });
+        const again = await lively.call('POST', '/v1/jobs', {
+          body: { ...REPORT, unique_key: 'evt_1' },
+        });
+        expect(again.body).toMatchObject({ id: first, outcome: 'duplicate' });
+      } finally {
+        await lively.form.close();
+      }
+    });
+
     test('is retried with the same key after a temporary failure', async () => {
       await quiet.call('PUT', '/v1/queues/http', { body: { backoff_base_ms: 0 } });
       target.next.push(503);

@@ -25,9 +25,13 @@ const OPTIONS = {
   ordering_key: 'customer 1',
   dedup_key: 'nightly',
   on_duplicate: 'return',
+  unique_key: 'once',
+  expires_in_seconds: 600,
   tags: ['night'],
   headers: { tenant: 'acme' },
-} as const satisfies Record<keyof typeof jobOptions, unknown>;
+} as const;
+/** These exclude a dedup key. */
+const DEBOUNCE = { debounce_key: 'k', debounce_seconds: 5, max_wait_seconds: 60 };
 
 async function enqueueBySql(job: object): Promise<unknown> {
   return await world.database.pool.query(
@@ -37,17 +41,25 @@ async function enqueueBySql(job: object): Promise<unknown> {
 }
 
 test('a schedule can set every job option', async () => {
-  expect(Object.keys(OPTIONS).sort()).toEqual(Object.keys(jobOptions).sort());
+  expect(Object.keys({ ...OPTIONS, ...DEBOUNCE }).sort()).toEqual(Object.keys(jobOptions).sort());
   await world.put('full', OPTIONS);
   await world.ticksStoppedFor('full', 61);
   expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, failed: 0 });
   const { rows } = await world.database.pool.query(
     `select leasehold.lane_priority(home_lane) as priority, max_attempts, max_unknown_attempts, escalate_after,
-       retry_budget_seconds, schema_version, ordering_key, dedup_key, tags, headers
+       retry_budget_seconds, schema_version, ordering_key, dedup_key, unique_key, expires_in_seconds, tags, headers
      from leasehold.jobs where queue = 'served'`,
   );
   const { on_duplicate: _, headers, ...columns } = OPTIONS;
   expect(rows[0]).toMatchObject({ ...columns, headers: { ...headers, schedule: 'full' } });
+
+  await world.put('debounced', DEBOUNCE);
+  await world.ticksStoppedFor('debounced', 61);
+  expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, failed: 0 });
+  const debounced = await world.database.pool.query(
+    `select extract(epoch from debounce_until - created_at)::int as seconds from leasehold.jobs where debounce_until is not null`,
+  );
+  expect(debounced.rows).toEqual([{ seconds: 60 }]);
 });
 
 test('if a live job has the same dedup key, a slot uses that job', async () => {

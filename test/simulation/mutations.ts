@@ -1,6 +1,7 @@
 import { BATCH_MUTATIONS } from './batch-mutations.ts';
 import { HUMAN_MUTATIONS } from './human-mutations.ts';
 import { ON_DEAD_MUTATIONS } from './on-dead-mutations.ts';
+import { KEY_MUTATIONS } from './key-mutations.ts';
 import { STEP_MUTATIONS } from './step-mutations.ts';
 import type { Fault } from './virtual-clock.ts';
 import type { SeedFault } from './world/run-seed.ts';
@@ -177,7 +178,7 @@ export const MUTATIONS: readonly Mutation[] = [
     shownBy: 1,
     faults: [
       {
-        routine: 'assign_dedup_keys',
+        routine: 'assign_keys',
         from: 's.queue = v_wanted.queue and s.dedup_key = v_wanted.dedup_key',
         to: 'false',
       },
@@ -252,5 +253,6 @@ export const MUTATIONS: readonly Mutation[] = [
   ...BATCH_MUTATIONS,
   ...HUMAN_MUTATIONS,
   ...ON_DEAD_MUTATIONS,
+  ...KEY_MUTATIONS,
   ...STEP_MUTATIONS,
 ];

@@ -123,7 +123,7 @@ function storedText({ terminal }: Cli, job: ApiResult<'enqueueJob'>): string {
   const what = {
     created: 'created',
     exists: 'existed already',
-    duplicate: 'not added, because this unfinished job has the same dedup key',
+    duplicate: 'not added, because this job has the same dedup key or unique key',
   }[job.outcome];
   return `${job.id}  ${what}; ${printable(job.queue)}, due ${relativeText(job.run_at, terminal.now())}\n`;
 }

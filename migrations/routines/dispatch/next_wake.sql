@@ -10,6 +10,7 @@
 --   - when a queue may push again after failed pushes
 --   - when a queue that has reached its rate limit may start its due jobs
 --   - in a moment, if a child has ended and leasehold.wake_parents has not checked its parent yet
+--   - when a child expires, and then at growing intervals until it has ended. The claim that ends it wakes nobody
 --   - when the floors of a queue are a minute old. The next poll then reads without them, so they hide no job for longer
 --   - the next slot of a schedule, and the next try of a schedule that failed
 -- Paused queues do not count, because they wait for a person. Walks the claim index as due_queues does, so the cost
@@ -31,6 +32,12 @@ declare
 begin
   return least(
     (select v_now + interval '500 milliseconds' from leasehold.parents_to_wake order by parent_id limit 1),
+    (select min(c.expires_at) from leasehold.children c where c.state = 'open' and c.expires_at > v_now),
+    (
+      select v_now + interval '1 second' + (v_now - max(c.expires_at)) / 4
+      from leasehold.children c
+      where c.state = 'open' and c.expires_at <= v_now
+    ),
     (
       select min(
         case when q.push_resume_at > v_now then q.push_resume_at

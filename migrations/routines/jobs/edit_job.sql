@@ -54,6 +54,7 @@ begin
     lane = case when s.lane = leasehold.lane('parked') then s.lane else coalesce(v_lane, s.lane) end,
     run_at = greatest(coalesce(p_run_at, s.run_at), clock_timestamp()),
     after_job_id = case when p_run_at is null then s.after_job_id end,
+    expires_at = s.expires_at + greatest(interval '0', coalesce(p_run_at, s.run_at) - s.run_at),
     retry_until = s.retry_until + greatest(interval '0', coalesce(p_run_at, s.run_at) - s.run_at)
   where s.job_id = p_job_id
   returning s.* into r;

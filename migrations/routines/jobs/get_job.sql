@@ -30,6 +30,13 @@ as $$
         select e.details -> 'on_dead_job_id' from leasehold.job_events e where e.job_id = j.id and e.type = 'dead' order by e.id desc limit 1
       ),
       'dead_job_id', case when leasehold.is_uuid(j.headers #>> '{dead_job,id}') then j.headers #>> '{dead_job,id}' end,
+      'unique_key', j.unique_key,
+      'debounce', case when j.debounce_until is not null then jsonb_build_object('latest_at', leasehold.iso(j.debounce_until)) end,
+      'expires_in_seconds', j.expires_in_seconds,
+      'expires_at', (
+        select leasehold.iso(s.expires_at) from leasehold.job_state s
+        where j.expires_in_seconds is not null and s.job_id = j.id and s.stop_reason is null and leasehold.is_late(s, 'infinity')
+      ),
       'wait_reason', leasehold.job_wait_reason(j.id),
       'result', f.result,
       'result_types', f.result_types,

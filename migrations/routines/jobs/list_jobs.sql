@@ -102,11 +102,11 @@ begin
           and (v_dedup_key is null or x.dedup_key = v_dedup_key)
           -- The first word rules out most jobs without the cost of a subquery.
           and (v_words = '{}'
-            or leasehold.matches_word(v_words[1], v_paths[1], x.id, x.type, x.tags, x.ordering_key, x.dedup_key, x.payload) is true
+            or leasehold.matches_word(v_words[1], v_paths[1], x.id, x.type, x.tags, x.ordering_key, x.dedup_key, x.unique_key, x.payload) is true
             or v_messages is not null and strpos(v_messages ->> x.id::text, lower(v_words[1])) > 0)
           and (cardinality(v_words) < 2 or not exists (
             select from unnest(v_words[2:], v_paths[2:]) w (word, path)
-            where leasehold.matches_word(w.word, w.path, x.id, x.type, x.tags, x.ordering_key, x.dedup_key, x.payload) is not true
+            where leasehold.matches_word(w.word, w.path, x.id, x.type, x.tags, x.ordering_key, x.dedup_key, x.unique_key, x.payload) is not true
               and coalesce(strpos(v_messages ->> x.id::text, lower(w.word)), 0) = 0
           ))
           and case
@@ -289,6 +289,7 @@ create or replace function leasehold.matches_word(
   p_tags text[],
   p_ordering_key text,
   p_dedup_key text,
+  p_unique_key text,
   p_payload jsonb
 )
 returns boolean
@@ -300,6 +301,7 @@ as $$
     or p_word = any (p_tags)
     or p_word = p_ordering_key
     or p_word = p_dedup_key
+    or p_word = p_unique_key
     or p_payload @@ case
       when pg_column_size(p_payload) <= 2000 and pg_column_compression(p_payload) is null then p_path
       -- "#>" decompresses the payload. A deep search of a larger one could take longer than a whole call may.

@@ -1,11 +1,12 @@
 -- leasehold.check_new_jobs: checks the jobs of leasehold.enqueue_batch in one pass, and raises LH001 for the first invalid
--- one. Returns what the batch needs: its queues, the locks of its keys (null: none), and whether it has dedup keys. Internal.
+-- one. Returns what the batch needs: its queues, the locks of its keys (null: none), and which kinds of keys it has. Internal.
 create or replace function leasehold.check_new_jobs(
   p_jobs jsonb,
   p_now timestamptz,
   out queues text[],
   out key_locks bigint[],
-  out has_dedup_keys boolean
+  out may_be_duplicates boolean,
+  out has_debounce boolean
 )
 language plpgsql
 as $$
@@ -47,11 +48,20 @@ begin
         when char_length(i.dedup_key) not between 1 and 200 or i.dedup_key ~ '[[:cntrl:]]'
           then 'dedup_key: give 1 to 200 characters, no control characters'
         when i.on_duplicate not in ('return', 'replace') then 'on_duplicate: must be return or replace'
+        when char_length(i.unique_key) not between 1 and 200 then 'unique_key: give 1 to 200 characters'
+        when i.expires_in_seconds not between 0.001 and 31622400 then 'expires_in_seconds: must be between 0.001 and 31622400'
+        when num_nonnulls(i.debounce_key, i.debounce_seconds, i.max_wait_seconds) > 0 and leasehold.debounce_problem(i.value) is not null
+          then leasehold.debounce_problem(i.value)
         when i.tags is not null and leasehold.tags_problem(i.tags) is not null then leasehold.tags_problem(i.tags)
       end as problem,
       min(i.ordinality) as ord,
       array_agg(leasehold.key_lock_id('ordering', i.queue, i.ordering_key)) filter (where i.ordering_key is not null) as ordering,
-      array_agg(leasehold.key_lock_id('dedup', i.queue, i.dedup_key)) filter (where i.dedup_key is not null) as dedup
+      array_agg(leasehold.key_lock_id('dedup', i.queue, i.dedup_key)) filter (where i.dedup_key is not null)
+        || array_agg(leasehold.key_lock_id('dedup', i.queue, leasehold.debounce_dedup_key(i.type, i.debounce_key)))
+          filter (where i.debounce_key is not null)
+        || array_agg(leasehold.key_lock_id('unique', i.queue, i.type || ':' || i.unique_key)) filter (where i.unique_key is not null)
+        as dedup,
+      count(i.debounce_key) > 0 as has_debounce
     from rows from (jsonb_populate_recordset(null::leasehold.new_job, p_jobs), jsonb_array_elements(p_jobs)) with ordinality i
     group by 1, 2, 3
     order by 4
@@ -62,7 +72,8 @@ begin
     end if;
     queues := queues || g.queue;
     key_locks := key_locks || g.ordering || g.dedup;
-    has_dedup_keys := has_dedup_keys is true or g.dedup is not null;
+    may_be_duplicates := may_be_duplicates is true or g.dedup is not null;
+    has_debounce := has_debounce is true or g.has_debounce;
   end loop;
 end
 $$;
@@ -81,6 +92,39 @@ begin
     where a.attrelid = 'leasehold.new_job'::regclass and not a.attisdropped
     order by a.attnum
   );
+end
+$$;
+
+-- leasehold.debounce_problem: the rule that the debounce options of a new job break, or null. Internal.
+create or replace function leasehold.debounce_problem(p_job jsonb) returns text
+language plpgsql
+stable
+as $$
+declare
+  i constant leasehold.new_job := jsonb_populate_record(null::leasehold.new_job, p_job);
+begin
+  return case
+    when i.debounce_key is null or char_length(i.debounce_key) not between 1 and 200 or i.debounce_key ~ '[[:cntrl:]]'
+      then 'debounce_key: to debounce, give 1 to 200 characters, no control characters'
+    when i.dedup_key is not null then 'debounce_key: cannot be given together with dedup_key'
+    when i.debounce_seconds is null or i.debounce_seconds not between 0.001 and 31622400
+      then 'debounce_seconds: to debounce, give a wait between 0.001 and 31622400'
+    when i.max_wait_seconds not between i.debounce_seconds and 31622400
+      then 'max_wait_seconds: must be between debounce_seconds and 31622400'
+  end;
+end
+$$;
+
+-- leasehold.debounce_dedup_key: the dedup key of a debounced job. It has the type, so that jobs of different types in one queue
+-- do not replace each other. Like every dedup key, it has at most 200 characters. Internal.
+create or replace function leasehold.debounce_dedup_key(p_type text, p_key text) returns text
+language plpgsql
+immutable
+as $$
+declare
+  v_key constant text := p_type || ':' || p_key;
+begin
+  return case when char_length(v_key) <= 200 then v_key else left(v_key, 136) || encode(sha256(convert_to(v_key, 'UTF8')), 'hex') end;
 end
 $$;
 

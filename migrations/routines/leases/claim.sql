@@ -78,7 +78,8 @@ declare
   end;
   -- The caller can take a recovered job that has this many attempts left. No job has more than 100.
   v_needed constant int := case p_recovered when 'none' then 101 when 'not_last' then 2 else 0 end;
-  v_has_last boolean;
+  -- Whether one of the oldest jobs is recovered and on its last attempt, or may have expired.
+  v_needs_care boolean;
   v_now timestamptz;
   v_until timestamptz;
   v_deadline timestamptz;
@@ -146,7 +147,7 @@ begin
   if q.plain_from = '-infinity' and p_limit = 1 then
     -- The most frequent case has statements of its own. Without arrays and joins, a job costs 7 % less.
     select s.ctid as tid, s.job_id, s.run_at, s.fencing_token + 1 as token, s.attempt + 1 as attempt, s.manual_retries, s.note,
-      s.lease_expiries
+      s.lease_expiries, s.expires_at
     into r
     from leasehold.job_state s
     where s.queue = p_queue and s.lane = leasehold.lane('normal') and s.run_at <= v_now
@@ -154,8 +155,10 @@ begin
     order by s.run_at
     limit 1
     for no key update skip locked;
-    if found then
-      v_now := clock_timestamp();
+    v_now := clock_timestamp();
+    if r.expires_at <= v_now then
+      v_needs_care := true;
+    elsif found then
       v_until := v_now + q.lease_seconds * interval '1 second';
       v_deadline := v_now + q.max_run_seconds * interval '1 second';
       update leasehold.job_state s
@@ -172,11 +175,12 @@ begin
       where j.id = r.job_id;
     end if;
   elsif q.plain_from is not null then
-    select array_agg(l.tid), array_agg(l.run_at), min(l.attempts_left) <= 1 into v_ctids, v_run_ats, v_has_last
+    select array_agg(l.tid), array_agg(l.run_at), bool_or(l.attempts_left <= 1 or l.expires_at <= clock_timestamp())
+    into v_ctids, v_run_ats, v_needs_care
     from (
       select s.*, sum(s.response_bytes) over (rows unbounded preceding) - s.response_bytes as bytes_before
       from (
-        select s.ctid as tid, s.run_at, s.response_bytes,
+        select s.ctid as tid, s.run_at, s.response_bytes, s.expires_at,
           case when s.lease_expiries > 0 then s.max_attempts - s.attempt end as attempts_left
         from leasehold.job_state s
         where s.queue = p_queue and s.lane = leasehold.lane('normal') and s.run_at between q.plain_from and v_now
@@ -191,7 +195,7 @@ begin
     -- Step 1 found no queue. If it exists by now, the next claim reads its settings and takes its jobs.
     perform leasehold.bury_orphans(p_queue, v_now, p_owner);
   end if;
-  if v_has_last or q.plain_from is null and q.lease_seconds is not null then
+  if v_needs_care or q.plain_from is null and q.lease_seconds is not null then
     select l.ctids, l.run_ats into v_ctids, v_run_ats from leasehold.lock_by_lane(p_queue, p_owner, p_limit, v_needed) l;
   end if;
   if v_ctids is not null then
@@ -296,6 +300,7 @@ $$;
 -- priority, so that they cannot hold those up. Some cannot be claimed: the job is dead, escalated, cancelled, waits for a
 -- retry, or is quarantined. The claim ends at most eight of these per job. Leases whose ordering key another transaction has
 -- locked do not count, so that they cannot hide the jobs behind them. The search ends after 300 jobs.
+-- Jobs that are too late (leasehold.is_late) end here: up to 1,000 per claim, or 100 with ordering keys, which need locks.
 -- Each lane is read from its claim floor on (leasehold.refresh_claim_floors). Before the result "nothing due", this function
 -- checks that no job was committed below the floors.
 create or replace function leasehold.lock_by_lane(
@@ -326,6 +331,8 @@ declare
   v_starts int := 0;
   v_rejected int := 0;
   v_reaped int := 0;
+  v_late int := 0;
+  v_first_expiry timestamptz;
   v_chooses boolean := true;
   v_met_leases boolean := false;
   v_searched_again boolean := false;
@@ -344,7 +351,7 @@ begin
   end if;
   v_from := coalesce(v_floors.floors, v_none);
 
-  while cardinality(v_taken) < p_limit and v_bytes < leasehold.response_limit() and v_rejected <= 50 loop
+  while cardinality(v_taken) < p_limit and v_bytes < leasehold.response_limit() and v_rejected <= 50 and v_late < 1000 loop
     if v_chooses then
       v_next := leasehold.choose_lane(p_queue, v_now, v_from);
       v_chooses := false;
@@ -402,6 +409,17 @@ begin
       v_next.since := r.run_at;
     end if;
 
+    if r.expires_at is not null and leasehold.is_late(r, clock_timestamp()) then
+      v_late := v_late + case when r.ordering_key is null then 1 else 10 end;
+      if not leasehold.expire(r) then
+        v_seen := v_seen || r.job_id;
+      elsif r.ordering_key is not null then
+        -- The next job of the key is due now.
+        v_now := clock_timestamp();
+        v_chooses := true;
+      end if;
+      continue;
+    end if;
     v_seen := v_seen || r.job_id;
     if q.key_rate_limit is not null and r.waits_for is null and not leasehold.take_key_start(q, r, clock_timestamp()) then
       v_rejected := v_rejected + 1;
@@ -411,6 +429,7 @@ begin
       p_needed := case when r.max_attempts - r.attempt > 1 then 2 else 101 end;
     end if;
     v_taken := v_taken || r.job_id;
+    v_first_expiry := least(v_first_expiry, r.expires_at);
     v_starts := v_starts + (r.waits_for is null)::int;
     v_bytes := v_bytes + r.response_bytes;
     ctids := ctids || v_ctid;
@@ -420,6 +439,12 @@ begin
   if v_met_leases and ctids is not null then
     -- Ending a lease has moved its row, and maybe that of the job that replaces it.
     ctids := array(select (select s.ctid from leasehold.job_state s where s.job_id = t.id) from unnest(v_taken) t (id));
+  end if;
+  if v_first_expiry <= clock_timestamp() then
+    -- Ending another job may have waited for a lock. Leave the jobs that have become late meanwhile to the next claim.
+    select array_agg(l.tid), array_agg(l.run_at) into ctids, run_ats
+    from unnest(ctids, run_ats, v_taken) l (tid, run_at, id)
+    where not (select leasehold.is_late(s, clock_timestamp()) from leasehold.job_state s where s.job_id = l.id);
   end if;
   if q.rate_limit is not null then
     insert into leasehold.rate_starts (queue, at) select p_queue, clock_timestamp() from generate_series(1, v_starts);

@@ -11,7 +11,7 @@
 --   p_run_ms          as for leasehold.complete
 --
 -- Returns one row: pending, with the time of the next attempt; dead; escalated; cancelled, if the job was cancelled
--- while it was running; or lease_lost (nothing changed). A repeat returns the same row.
+-- while it was running, or would expire before its retry; or lease_lost (nothing changed). A repeat returns the same row.
 -- No retry starts after the job's retry budget has ended. In a queue that escalates, a job needs a person where it
 -- would otherwise be dead, and also after escalate_after failed attempts of any class. max_unknown_attempts has no effect
 -- there.
@@ -93,7 +93,9 @@ begin
       -- A retry also counts towards the rate limit of the ordering key.
       v_retry_at := coalesce(leasehold.key_start_at(q, r.ordering_key, v_retry_at), v_retry_at);
     end if;
-    if v_retry_at > r.retry_until then
+    if r.expires_at is not null and leasehold.is_late(r, v_retry_at) then
+      v_state := 'cancelled';
+    elsif v_retry_at > r.retry_until then
       v_reason := 'retry_budget_used_up';
     end if;
   end if;
@@ -109,7 +111,12 @@ begin
     p_run_ms => p_run_ms);
 
   case v_state
-    when 'cancelled' then perform leasehold.end_cancelled(r, r.cancel_requested_by, r.cancel_reason);
+    when 'cancelled' then
+      if r.cancel_requested_by is null then
+        perform leasehold.expire(r);
+      else
+        perform leasehold.end_cancelled(r, r.cancel_requested_by, r.cancel_reason);
+      end if;
     when 'pending' then perform leasehold.requeue(r.job_id, v_retry_at, r.attempt, v_unknown_failures, 0);
     else perform leasehold.bury(r, v_now, r.owner, v_reason, p_error, v_state);
   end case;

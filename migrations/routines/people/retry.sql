@@ -150,6 +150,7 @@ begin
     retry_until = p_run_at + leasehold.retry_budget(j.id),
     ordering_key = j.ordering_key,
     dedup_key = j.dedup_key,
+    expires_at = null,
     manual_retries = s.manual_retries + 1,
     note = p_note,
     response_bytes = leasehold.response_bytes(jsonb_build_array(j.payload, j.headers, p_note))

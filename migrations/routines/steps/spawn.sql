@@ -5,8 +5,8 @@
 --
 -- The outcome is saved; cancel_requested, without any child; or a rejection by leasehold.enter_step. The result is the list
 -- of ids. A repeat gets the ids of the first call.
--- If another job has the dedup key of a child, the list has the id of that job. A join does not wait for it, because it may
--- be an ancestor. Raises LH001, also for a child with the ordering key of its parent, or of an ancestor that may
+-- If another job has the dedup or unique key of a child, the list has the id of that job. A join does not wait for it, because
+-- it may be an ancestor. Raises LH001, also for a child with the ordering key of its parent, or of an ancestor that may
 -- wait for the parent. Such a child could never start.
 -- Example: select * from leasehold.spawn('…', 'worker-7', 3, 'mails', '[{"id": "…", "queue": "emails", "type": "email.send"}]');
 create or replace function leasehold.spawn(
@@ -27,6 +27,8 @@ declare
   v_problem text;
   v_ancestor leasehold.job_state;
   v_keys jsonb[];
+  v_may_be_duplicates boolean;
+  v_duplicates jsonb;
   v_new jsonb;
   v_new_ids uuid[];
   v_ids uuid[];
@@ -40,6 +42,7 @@ begin
   end if;
   e := leasehold.check_new_jobs(p_jobs, clock_timestamp());
   perform leasehold.lock_keys(e.key_locks);
+  v_may_be_duplicates := e.may_be_duplicates;
   e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, 'spawn');
   r := e.job;
   t := e.step;
@@ -59,6 +62,9 @@ begin
   end loop;
 
   -- Find duplicates here. enqueue_batch would lock their rows, and two parents could then wait for each other.
+  if v_may_be_duplicates then
+    select k.duplicates into v_duplicates from leasehold.assign_keys(p_jobs, clock_timestamp(), p_owner, true) k;
+  end if;
   select
     array_agg(c.new_id order by c.ord),
     array_agg(c.id order by c.ord),
@@ -69,20 +75,18 @@ begin
     select
       i.ord,
       n.id as new_id,
-      case when n.dedup_key is null then n.id else coalesce(
-        (select s.job_id from leasehold.job_state s where s.queue = n.queue and s.dedup_key = n.dedup_key),
-        first_value(n.id) over (partition by n.queue, n.dedup_key order by i.ord)
-      ) end as id,
+      coalesce((v_duplicates ->> n.id::text)::uuid, n.id) as id,
       i.job || jsonb_build_object('headers', coalesce(n.headers, '{}') || jsonb_build_object('parent_id', p_job_id)) as job,
       case
         when n.on_duplicate = 'replace' then 'on_duplicate: a child cannot replace another job'
+        when i.job ->> 'debounce_key' is not null then 'debounce_key: a child cannot be debounced; add it with enqueue instead'
         when jsonb_build_array(n.queue, n.ordering_key) = any (v_keys)
           then 'ordering_key: the parent or an ancestor has this key, so the child could never start; use another key'
         when count(*) over (partition by n.id) > 1 or exists (select from leasehold.jobs j where j.id = n.id)
           then 'id: is in use; give each child a new id'
       end as problem
     from jsonb_array_elements(p_jobs) with ordinality i (job, ord),
-      jsonb_to_record(i.job) n (id uuid, queue text, dedup_key text, ordering_key text, on_duplicate text, headers jsonb)
+      jsonb_to_record(i.job) n (id uuid, queue text, ordering_key text, on_duplicate text, headers jsonb)
   ) c;
   if v_problem is not null then
     raise exception using errcode = 'LH001', message = v_problem;
@@ -92,11 +96,14 @@ begin
   t.result := to_json(coalesce(v_ids, '{}'));
   a := leasehold.write_step(r, t);
   if v_new is not null then
-    perform from leasehold.enqueue_batch(v_new, p_owner);
+    if (select bool_or(b.outcome = 'duplicate') from leasehold.enqueue_batch(v_new, p_owner) b) then
+      raise serialization_failure using message = 'A job with the dedup key of a child has started at the moment of its expiry.';
+    end if;
     update leasehold.job_state s set is_linked = true where s.job_id = any (v_new_ids);
   end if;
-  insert into leasehold.children (parent_id, step_id, position, child_id, state)
-  select p_job_id, x.id, c.ord, c.id, case when c.id = c.new_id then 'open' else 'duplicate' end
+  insert into leasehold.children (parent_id, step_id, position, child_id, state, expires_at)
+  select p_job_id, x.id, c.ord, c.id, case when c.id = c.new_id then 'open' else 'duplicate' end,
+    case when p_jobs -> (c.ord::int - 1) ? 'expires_in_seconds' then (select s.expires_at from leasehold.job_state s where s.job_id = c.new_id) end
   from leasehold.steps x, unnest(v_ids, v_new_ids) with ordinality c (id, new_id, ord)
   where x.job_id = p_job_id and x.name = p_name;
   return a;

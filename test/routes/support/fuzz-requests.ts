@@ -32,7 +32,8 @@ const TEMPLATES: readonly Template[] = [
     body: job,
     optional:
       'id priority delay_seconds run_at max_attempts max_unknown_attempts escalate_after retry_budget_seconds ' +
-      'schema_version ordering_key dedup_key on_duplicate tags headers',
+      'schema_version ordering_key dedup_key on_duplicate tags headers ' +
+      'unique_key debounce_key debounce_seconds max_wait_seconds expires_in_seconds',
   },
   { path: '/jobs/batch', body: { jobs: [job, job] }, optional: 'jobs' },
   { path: '/jobs/:id', body: { priority: 'low' }, optional: 'run_at priority' },

@@ -5,6 +5,21 @@ import type { HistoryRule } from './report.ts';
  * SQL that breaks it. `$done` and similar names stand for the ids of its jobs.
  */
 export const BROKEN: readonly (readonly [rule: HistoryRule, what: string, sql: string])[] = [
+  [
+    'unique_key',
+    'two jobs with one key',
+    `drop index leasehold.jobs_unique_key; update leasehold.jobs set unique_key = 'u' where id in ('$done', '$waiting')`,
+  ],
+  [
+    'debounce',
+    'a job that is due after its longest wait',
+    `update leasehold.jobs set debounce_until = created_at, run_at = created_at + interval '1 s' where id = '$waiting'`,
+  ],
+  [
+    'expiry',
+    'a late start',
+    `update leasehold.jobs set expires_in_seconds = 1, run_at = run_at - interval '1 hour' where id = '$running'`,
+  ],
   ['leases_overlap', 'a second claim', `${log('claimed', 'running', 2)}`],
   ['leases_overlap', 'a lease that was ended early', log('lease_expired', 'running', 1)],
   ['leases_overlap', 'a second hold', person('claimed', 'held', 3)],

@@ -1,5 +1,6 @@
 import pg from 'pg';
 import { checkJob } from './check-job.ts';
+import { checkKeyOptions } from './check-key-options.ts';
 import { checkDedupKeys, checkOrderingKeys } from './check-keys.ts';
 import { checkOnDead } from './check-on-dead.ts';
 import { checkApplied, checkOutbox, countConsumed } from './check-outbox.ts';
@@ -64,6 +65,7 @@ export async function checkHistory(
     await checkJobs(client, report, options);
     await checkDedupKeys(client, report);
     await checkOrderingKeys(client, report);
+    await checkKeyOptions(client, report);
     await checkSteps(client, report, options.stepEffects);
     await checkOnDead(client, report);
     await checkOutbox(client, report);

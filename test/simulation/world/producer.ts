@@ -83,7 +83,7 @@ function newJob(actor: Actor): NewJob {
   const { random, world } = actor;
   const queue = random.pick(world.weather.queues) ?? 'plain';
   const keyed = queue === 'keyed' || queue === 'loose';
-  return {
+  const job: NewJob = {
     id: actor.uuid(),
     queue,
     type: world.weather.hasSteps ? random.pick(STEP_TYPES) : random.pick(JOB_TYPES),
@@ -98,6 +98,22 @@ function newJob(actor: Actor): NewJob {
       dedup_key: `dedup ${random.below(world.weather.keys)}`,
       on_duplicate: random.pick(['return', 'replace']),
     }),
+  };
+  return world.weather.hasKeyOptions ? withKeyOptions(actor, job) : job;
+}
+
+function withKeyOptions({ random, world }: Actor, job: NewJob): NewJob {
+  const mayDebounce = job.dedup_key === undefined && job.delay_ms === undefined;
+  return {
+    ...job,
+    ...(random.chance(0.3) && { unique_key: `unique ${random.below(4)}` }),
+    ...(random.chance(0.4) && { expires_in_seconds: random.between(20, 1500) / 1000 }),
+    ...(mayDebounce &&
+      random.chance(0.4) && {
+        debounce_key: `debounce ${random.below(world.weather.keys)}`,
+        debounce_seconds: 0.6,
+        max_wait_seconds: 0.7,
+      }),
   };
 }
 

@@ -73,6 +73,8 @@ export interface Weather {
   readonly deadEntries: boolean;
   /** Whether the jobs have steps, and wait for signals, children and people. */
   readonly hasSteps: boolean;
+  /** Whether jobs have unique keys, are debounced and expire. */
+  readonly hasKeyOptions: boolean;
 }
 
 /** @param aside separate random numbers for the settings of people */
@@ -98,6 +100,7 @@ export function weatherOf(random: SeededRandom, aside: SeededRandom, hasSteps: b
     doubledHints: 0.2,
     ...peopleOf(aside, hasSteps),
     hasSteps,
+    hasKeyOptions: aside.chance(0.4),
     deadEntries: random.chance(0.5),
   };
 }

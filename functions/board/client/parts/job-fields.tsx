@@ -25,6 +25,23 @@ export const JOB_OPTIONS = {
     label: 'If the key is taken',
     options: { '': 'Default', return: 'Keep the other job', replace: 'Replace the other job' },
   },
+  unique_key: {
+    label: 'Unique key',
+    kind: 'key',
+    hint: 'Only one job of this type ever gets this key.',
+  },
+  expires_in_seconds: {
+    label: 'Expires after',
+    unitMs: 1000,
+    hint: 'It is cancelled if it starts this late.',
+  },
+  debounce_key: {
+    label: 'Debounce key',
+    kind: 'key',
+    hint: 'Only the last job with this key runs.',
+  },
+  debounce_seconds: { label: 'Debounce for', unitMs: 1000 },
+  max_wait_seconds: { label: 'Debounce at most', unitMs: 1000 },
   tags: { label: 'Tags', kind: 'list', hint: 'One per line.' },
   payload_types: {
     label: 'Types in the payload',

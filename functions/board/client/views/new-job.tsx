@@ -150,6 +150,7 @@ function toCopy(source: Job): Readonly<Record<string, unknown>> {
     ...source,
     headers: headers.length > 0 ? Object.fromEntries(headers) : null,
     run_at: null,
+    unique_key: null,
   };
 }
 
@@ -168,7 +169,7 @@ function useAddJob() {
       throw new Problem(`Job ${shortId(ours)} was already added, without your latest changes.`);
     if (added.outcome === 'duplicate')
       throw new Problem(
-        `Not added: job ${shortId(added.id)} has the same dedup key. Change the key under “More options”.`,
+        `Not added: job ${shortId(added.id)} has the same dedup key or unique key. Change the key under “More options”.`,
       );
     notify('Job added.');
     go(jobPath(added.id), 'replace');

@@ -107,6 +107,10 @@ function Facts({ job }: { readonly job: Job }) {
       </>
     ),
     'Runs at': job.waiting_for === 'time' && <Moment at={job.run_at} />,
+    'Runs at the latest': isDebouncing(job) && job.debounce?.latest_at && (
+      <Moment at={job.debounce.latest_at} />
+    ),
+    Expires: job.state === 'pending' && job.expires_at && <Moment at={job.expires_at} />,
     Ended: ended && <Moment at={ended} />,
     'Why it ended': job.dead && sentence(job.dead.reason),
     Attempts: job.attempt > 0 && `${job.attempt} of ${job.max_attempts}`,
@@ -116,6 +120,7 @@ function Facts({ job }: { readonly job: Job }) {
     Owner: (job.dead ?? job.escalated)?.owner,
     'Ordering key': ordering_key && tagLink(ordering_key, { queue, ordering_key }),
     'Dedup key': dedup_key && tagLink(dedup_key, { queue, dedup_key }),
+    'Unique key': job.unique_key && <code>{job.unique_key}</code>,
     Tags: tags.length > 0 && <span class="tags">{tags.map((tag) => tagLink(tag, { tag }))}</span>,
     'Started by event': eventTag && typeof event === 'string' && (
       <>
@@ -231,6 +236,7 @@ function JobAnswer({ job }: { readonly job: Job }) {
   const [first, ...rest] = toSentences(job, useBoard().clock.value).flatMap((text) =>
     text ? text.replace(/[^.!?]$/, '$&.') : [],
   );
+  const replacedBy = getReplacement(job);
   const note = (dead ?? job.escalated)?.note ?? job.note;
   return (
     <>
@@ -242,6 +248,7 @@ function JobAnswer({ job }: { readonly job: Job }) {
         {job.waiting_for === 'ordering_key' && job.wait_reason?.job_id && (
           <Link to={jobPath(job.wait_reason.job_id)}>Open that job</Link>
         )}
+        {replacedBy && <Link to={jobPath(replacedBy)}>Open that job</Link>}
       </Answer>
       {note && (
         <p class="note">
@@ -277,13 +284,31 @@ function toSentences(job: Job, now: number): Sentence[] {
   if (job.finished_at === null)
     return [
       waitingFor(job, now, job.wait_reason),
+      isDebouncing(job) && 'Debounced: a newer job with its key would replace it',
       job.wait_reason?.cause === 'no_worker' && NO_WORKER_ADVICE,
       job.wait_reason?.cause === 'no_handler' && error,
       job.attempts.at(-1)?.outcome === 'failed' && error && `Last error: ${error}`,
     ];
   const when = relative(job.finished_at, now);
   if (job.state === 'succeeded') return ['Done', `${job.finished_by} finished it ${when}`];
+  if (job.reason === 'expired' && job.expires_in_seconds !== null) {
+    const what =
+      job.attempts.length === 0 ? 'It did not start' : 'Its next attempt could not start';
+    return [`Expired ${when}`, `${what} within ${span(job.expires_in_seconds)} of being due`];
+  }
+  const replacedBy = getReplacement(job);
+  if (job.debounce && replacedBy)
+    return [`Debounced ${when}`, `The newer job ${shortId(replacedBy)} has replaced it`];
   return [`Cancelled ${when} by ${job.finished_by}`, job.reason];
+}
+
+function isDebouncing(job: Job): boolean {
+  return job.debounce !== null && job.state === 'pending' && job.attempts.length === 0;
+}
+
+/** The id of the job that has taken over the dedup key. */
+function getReplacement(job: Job): string | undefined {
+  return /^replaced by ([\da-f-]{36})$/.exec(job.reason ?? '')?.[1];
 }
 
 function Others({ group }: { readonly group: Record<'queue' | 'type' | 'fingerprint', string> }) {

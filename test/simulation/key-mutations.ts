@@ -1,0 +1,36 @@
+import type { Mutation } from './mutations.ts';
+
+/** Faults in unique keys, debounce and expiry. */
+export const KEY_MUTATIONS: readonly Mutation[] = [
+  {
+    name: 'enqueue ignores unique keys',
+    rule: 'unique_key',
+    shownBy: 2,
+    faults: [{ routine: 'assign_keys', from: 'j.unique_key = v_wanted.unique_key', to: 'false' }],
+    statements: 'drop index leasehold.jobs_unique_key',
+  },
+  {
+    name: 'each debounced job begins the longest wait again',
+    rule: 'debounce',
+    shownBy: 23,
+    faults: [{ routine: 'assign_keys', from: 'least(v_wanted.until, p_now', to: 'least(p_now' }],
+  },
+  {
+    name: 'a debounced job ignores its longest wait',
+    rule: 'debounce',
+    shownBy: 23,
+    faults: [{ routine: 'assign_keys', from: `'1 second', v_wanted.until)`, to: `'1 second')` }],
+  },
+  {
+    name: 'claim starts a job that has expired',
+    rule: 'expiry',
+    shownBy: 2,
+    faults: [{ routine: 'lock_by_lane', from: 'r.expires_at', to: 'null::timestamptz' }],
+  },
+  {
+    name: 'a job expires before its time',
+    rule: 'expiry',
+    shownBy: 2,
+    faults: [{ routine: 'is_late', from: ' or r.expires_at > p_start', to: '' }],
+  },
+];
