@@ -1,4 +1,4 @@
-import type { Middleware } from '../shared/jobs/middleware.ts';
+import type { Middleware } from '../shared/jobs/context.ts';
 import type { Config } from '../shared/lib/config.ts';
 import type { LeaseholdError } from '../shared/lib/errors.ts';
 import type { Clock, Outbound, Timer } from '../shared/lib/ports.ts';

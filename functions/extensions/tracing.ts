@@ -13,7 +13,8 @@ import {
 import type { Attributes, Context, Span } from '@opentelemetry/api';
 
 import { describeError } from '../../shared/jobs/attempt-error.ts';
-import type { AddingJob, Middleware } from '../../shared/jobs/middleware.ts';
+import type { Middleware } from '../../shared/jobs/context.ts';
+import type { AddingJob } from '../../shared/jobs/middleware.ts';
 
 /** Baggage comes from outside. A longer value is left out, so that it cannot make a job's headers too large. */
 const MAX_HEADER_CHARS = 1024;

@@ -11,7 +11,14 @@ export type {
   PublishOptions,
 } from '../../shared/jobs/define-event.ts';
 export type { Enqueue, Enqueued, JobRequest } from '../../shared/jobs/enqueue.ts';
-export type { BatchContext, BatchJob, HandlerJob } from '../../shared/jobs/context.ts';
+export type {
+  AttemptEnd,
+  BatchContext,
+  BatchJob,
+  HandlerJob,
+  Middleware,
+  MiddlewareContext,
+} from '../../shared/jobs/context.ts';
 export type { Env, JobContext } from '../../shared/jobs/context.ts';
 export type { Debounce, EnqueueOptions } from '../../shared/jobs/options.ts';
 export type {
@@ -25,12 +32,7 @@ export type { JobResult, JobStatus, ResultOptions } from '../../shared/jobs/job-
 export { JobFailedError, ResultTimeoutError } from '../../shared/jobs/result-errors.ts';
 export type { DeadJob, DeadJobError, OnDead } from '../../shared/jobs/on-dead.ts';
 export type { OnError } from '../../shared/jobs/context.ts';
-export type {
-  AddingJob,
-  AttemptEnd,
-  Middleware,
-  MiddlewareContext,
-} from '../../shared/jobs/middleware.ts';
+export type { AddingJob } from '../../shared/jobs/middleware.ts';
 export { unchecked } from '../../shared/lib/standard-schema.ts';
 export type { StandardSchema } from '../../shared/lib/standard-schema.ts';
 export {

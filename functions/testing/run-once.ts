@@ -5,14 +5,19 @@
  * once. Two checks are stricter than in production, so that a test finds the mistake: `StrictGate` and `watchErrors`.
  */
 import { checkOpen, createOpener, sendList } from '../../shared/database/transaction.ts';
-import type { AttemptContext, Env, HandlerJob, JobContext } from '../../shared/jobs/context.ts';
+import type {
+  AttemptContext,
+  Env,
+  HandlerJob,
+  JobContext,
+  Middleware,
+} from '../../shared/jobs/context.ts';
 import type { Publish } from '../../shared/jobs/define-event.ts';
 import type { Job } from '../../shared/jobs/define-job.ts';
 import { createNewJob } from '../../shared/jobs/enqueue.ts';
 import type { Enqueue, JobInput, Returned } from '../../shared/jobs/enqueue.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
 import { addThrough, pickChain } from '../../shared/jobs/middleware.ts';
-import type { Middleware } from '../../shared/jobs/middleware.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
 import { checkPayload, readPayload } from '../../shared/jobs/payload.ts';
 import { deleteQuery, upsertQuery } from '../../shared/jobs/transaction.ts';

@@ -13,7 +13,7 @@ import type { GuardedFetch } from '../worker/guarded-fetch.ts';
 import type { Lease } from '../worker/store.ts';
 import type { Publish } from './define-event.ts';
 import type { Enqueue } from './enqueue.ts';
-import type { Chain } from './middleware.ts';
+import type { Chain, EnqueueMiddleware } from './middleware.ts';
 import type { InTransaction } from './transaction.ts';
 
 /** The job, as its handler gets it. */
@@ -161,6 +161,42 @@ export type OnError = (
   job: Pick<HandlerJob<unknown>, 'id' | 'type' | 'queue' | 'attempt' | 'maxAttempts'>,
 ) => void;
 
+/**
+ * An entry of `use`. The first entry is the outermost: it begins first, and ends last.
+ *
+ * @example
+ * const tenants: Middleware = {
+ *   enqueue: (job, next) => {
+ *     job.headers['tenant'] = tenant.getStore();
+ *     return next();
+ *   },
+ *   run: (job, ctx, next) => tenant.run(job.headers['tenant'], next),
+ * };
+ */
+export interface Middleware extends EnqueueMiddleware {
+  /**
+   * Runs around each attempt. `next` checks the payload and calls the handler. It rejects only if the attempt has failed, and
+   * catching that error does not save the job. What you throw counts as if the handler had thrown it. If you never call `next`,
+   * the attempt fails. After `next`, you have up to 5 seconds.
+   *
+   * @param job its payload is as it was stored, and not checked yet
+   */
+  run?(job: HandlerJob<unknown>, ctx: MiddlewareContext, next: () => Promise<AttemptEnd>): unknown;
+}
+
+/** What a `run` hook may use. A pull worker has no `env`. */
+export type MiddlewareContext = Pick<AttemptContext, 'signal' | 'log' | 'timeLeftMs'> & {
+  readonly env: Env | undefined;
+};
+
+/** How an attempt ended, if it has not failed. */
+export type AttemptEnd =
+  | { readonly outcome: 'returned'; readonly result: unknown }
+  /** The job continues later: it sleeps, snoozes, pauses, or waits for a signal, its children or a person. */
+  | { readonly outcome: 'waiting' }
+  /** The job was cancelled, its lease was lost, or the process stops. */
+  | { readonly outcome: 'stopped' };
+
 /** What the app adds to the context of a job. It may also replace the log. */
 type AppContext = Omit<JobContext, keyof AttemptContext | keyof Steps<unknown>> &
   Partial<Pick<JobContext, 'log'>>;
@@ -173,7 +209,7 @@ export interface Hooks {
     job: Pick<HandlerJob<unknown>, 'queue' | 'type'>,
   ) => AppContext;
   readonly onError?: OnError | undefined;
-  readonly runHooks?: Chain;
+  readonly runHooks?: readonly Middleware[] | undefined;
   /** For `spawn`. */
   readonly enqueueHooks?: Chain;
 }

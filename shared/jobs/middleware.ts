@@ -2,38 +2,18 @@
  * Middleware: the app's own code around adding a job, and around each attempt. It usually carries something from a request to
  * the handler, such as a tenant or a trace, in the headers of the job.
  *
- * This file has the types, and `addThrough`, which every way to add a job from code calls. `shared/worker/run-hooks.ts` has the
- * other half.
+ * Every way to add a job from code calls `addThrough`. `shared/worker/run-hooks.ts` has the other half, and context.ts the type
+ * `Middleware`.
  */
 import { LeaseholdError } from '../lib/errors.ts';
-import type { AttemptContext, Env, HandlerJob } from './context.ts';
 
-/**
- * An entry of `use`. The first entry is the outermost: it begins first, and ends last.
- *
- * @example
- * const tenants: Middleware = {
- *   enqueue: (job, next) => {
- *     job.headers['tenant'] = tenant.getStore();
- *     return next();
- *   },
- *   run: (job, ctx, next) => tenant.run(job.headers['tenant'], next),
- * };
- */
-export interface Middleware {
+/** The half of a `Middleware` that sees new jobs. */
+export interface EnqueueMiddleware {
   /**
    * Runs around each job that your code adds. Set headers, and call `next`, which writes the job. If you throw before that, or
    * never call it, no job of the call is added. Jobs that are added together are written when all have called `next`.
    */
   enqueue?(job: AddingJob, next: () => Promise<void>): unknown;
-  /**
-   * Runs around each attempt. `next` checks the payload and calls the handler. It rejects only if the attempt has failed, and
-   * catching that error does not save the job. What you throw counts as if the handler had thrown it. If you never call `next`,
-   * the attempt fails. After `next`, you have up to 5 seconds.
-   *
-   * @param job its payload is as it was stored, and not checked yet
-   */
-  run?(job: HandlerJob<unknown>, ctx: MiddlewareContext, next: () => Promise<AttemptEnd>): unknown;
 }
 
 /** A job that is about to be added. Only changes to `headers` are stored. */
@@ -48,23 +28,14 @@ export interface AddingJob {
   readonly headers: Record<string, string | undefined>;
 }
 
-/** What a `run` hook may use. A pull worker has no `env`. */
-export type MiddlewareContext = Pick<AttemptContext, 'signal' | 'log' | 'timeLeftMs'> & {
-  readonly env: Env | undefined;
-};
+/** The middleware with an `enqueue` hook, outermost first. Undefined: there is none, and the caller takes its plain way. */
+export type Chain = readonly EnqueueMiddleware[] | undefined;
 
-/** How an attempt ended, if it has not failed. */
-export type AttemptEnd =
-  | { readonly outcome: 'returned'; readonly result: unknown }
-  /** The job continues later: it sleeps, snoozes, pauses, or waits for a signal, its children or a person. */
-  | { readonly outcome: 'waiting' }
-  /** The job was cancelled, its lease was lost, or the process stops. */
-  | { readonly outcome: 'stopped' };
-
-/** The middleware that has one kind of hook, outermost first. Undefined: there is none, and the caller takes its plain way. */
-export type Chain = readonly Middleware[] | undefined;
-
-export function pickChain(use: Chain, hook: keyof Middleware): Chain {
+/** Returns the entries of `use` that have this hook, or undefined if none has. */
+export function pickChain<Entry>(
+  use: readonly Entry[] | undefined,
+  hook: keyof Entry,
+): Entry[] | undefined {
   const chain = use?.filter((one) => one[hook] !== undefined);
   return chain?.length ? chain : undefined;
 }
@@ -87,7 +58,7 @@ export function addThrough<Job extends Addable, Stored>(
 }
 
 async function addWithHooks<Job extends Addable, Stored>(
-  chain: readonly Middleware[],
+  chain: readonly EnqueueMiddleware[],
   jobs: readonly Job[],
   store: (jobs: readonly Job[]) => Promise<Stored>,
 ): Promise<Stored> {
@@ -126,7 +97,7 @@ async function addWithHooks<Job extends Addable, Stored>(
   return await stored;
 }
 
-export function missingNext(hook: keyof Middleware): LeaseholdError {
+export function missingNext(hook: 'enqueue' | 'run'): LeaseholdError {
   return new LeaseholdError(
     'config_invalid',
     `The "${hook}" hook of a middleware ended without calling next(). Return next(), or throw.`,

@@ -11,10 +11,9 @@
  *
  * Most jobs are short and plain. So the signal, the steps and the heartbeats are created only when they are first needed.
  */
-import type { AttemptContext, HandlerJob, JobContext } from '../jobs/context.ts';
+import type { AttemptContext, HandlerJob, JobContext, MiddlewareContext } from '../jobs/context.ts';
 import type { JobDefinition } from '../jobs/define-job.ts';
 import { AskPerson, Snooze } from '../jobs/errors.ts';
-import type { MiddlewareContext } from '../jobs/middleware.ts';
 import { checkPayload, readPayload } from '../jobs/payload.ts';
 import type { QueueJobs } from '../jobs/registry.ts';
 import { waitAtMost } from '../lib/async.ts';

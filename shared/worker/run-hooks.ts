@@ -4,9 +4,8 @@
  * They cannot simply wrap the handler: when a job waits, or ignores its signal, the handler's promise never ends. So `next`
  * starts the handler, but waits for the attempt's `Ending`. The caller passes that to `close`, and reports what comes back.
  */
-import type { HandlerJob } from '../jobs/context.ts';
+import type { AttemptEnd, HandlerJob, Middleware, MiddlewareContext } from '../jobs/context.ts';
 import { missingNext } from '../jobs/middleware.ts';
-import type { AttemptEnd, Middleware, MiddlewareContext } from '../jobs/middleware.ts';
 import { errorFields } from '../lib/errors.ts';
 import type { Clock } from '../lib/ports.ts';
 import { CANCELLED, thrownEnding } from './ending.ts';

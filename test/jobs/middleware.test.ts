@@ -226,8 +226,10 @@ describe('running', () => {
     expect(seen).toEqual([{ outcome: 'waiting' }]);
 
     const final: Middleware = {
-      run: (_job, _context, next) =>
-        next().finally(() => Promise.reject(new PermanentError('mapped', 'No use.'))),
+      run: async (_job, _context, next) => {
+        await next().catch(() => undefined);
+        throw new PermanentError('mapped', 'No use.');
+      },
     };
     expect((await runWith([final], { run: fail }))?.state).toBe('dead');
     expect((await runWith([final], { run: () => 1 }))?.state).toBe('dead');

@@ -61,7 +61,7 @@ afterAll(async () => {
 
 function only(name: string): ReadableSpan {
   const found = spans.filter((span) => span.name === name);
-  expect(found, name).toHaveLength(1);
+  expect(found).toHaveLength(1);
   return found[0] as ReadableSpan;
 }
 
@@ -126,6 +126,7 @@ test('J.7 a client and a pull worker continue the trace', async () => {
   };
   await work(client, 'pulled', run, { signal: stop.signal, wait: '0 s' });
   expectLine('request', 'enqueue pulled', 'process pulled', 'bank');
+  expect(only('process pulled').attributes['leasehold.outcome']).toBe('returned');
 });
 
 test("J.7 the traceparent of an HTTP call is the parent of the job's attempt", async () => {

@@ -18,6 +18,7 @@ const provider = new TracerProvider({
       onStart: () => undefined,
       onEnd: (span) => void ended.push(`span: ${span.name} in ${span.spanContext().traceId}`),
       forceFlush: async () => {
+        // oxlint-disable-next-line no-console -- the test reads the Worker's log
         for (const line of ended.splice(0)) console.log(line);
       },
       shutdown: async () => undefined,
@@ -28,7 +29,13 @@ trace.setGlobalTracerProvider(provider);
 propagation.setGlobalPropagator(new W3CTraceContextPropagator());
 
 const flush: Middleware = {
-  run: (_job, _ctx, next) => next().finally(() => provider.forceFlush()),
+  run: async (_job, _ctx, next) => {
+    try {
+      await next();
+    } finally {
+      await provider.forceFlush();
+    }
+  },
 };
 const tenant = new AsyncLocalStorage<unknown>();
 const tenants: Middleware = {
