@@ -138,6 +138,7 @@ export const CALM: Weather = {
   escalateAfter: new Map(),
   deadEntries: false,
   hasSteps: false,
+  hasKeyOptions: false,
 };
 
 /** Counts of what happened. Tests use them to see whether a run covered enough. */
