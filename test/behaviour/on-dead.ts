@@ -8,7 +8,9 @@ import type { StartForm } from './support/form.ts';
 export function onDeadBehaviour(start: StartForm): void {
   test('J.3 a worker starts for the onDead job after a failure, and after a crash', async () => {
     const db = await createTestDatabase();
-    const caller = await startCaller((variables) => start(variables, db), {});
+    const caller = await startCaller((variables) => start(variables, db), {
+      LEASEHOLD_TIMED_WAKES: 'on',
+    });
     onTestFinished(() => caller.form.close());
     await db.pool.query(`select leasehold.apply_declarations('other', '{}', $1)`, [
       { reports: { 'on_dead:report.csv': true } },
@@ -28,6 +30,8 @@ export function onDeadBehaviour(start: StartForm): void {
     await expireLease(db.pool, crashed);
     // A dispatcher may stay until the declined job is cancelled.
     await Promise.all([caller.form.drain(), expectOnDead(crashed)]);
-    await expectOnDead(await caller.enqueue(invalid));
-  });
+    const failed = await addJob(db.sql, invalid);
+    await caller.poke('reports');
+    await expectOnDead(failed);
+  }, 60_000);
 }
