@@ -64,7 +64,7 @@ const sum = defineJob({
 const log = new RecordingLog();
 const jobs = leasehold({
   jobs: [double, flaky, held, troubled, book, sum],
-  queues: { flaky: { backoff: { first: '200 ms', longest: '200 ms' } } },
+  queues: { flaky: { backoff: { initial: '200 ms', max: '200 ms' } } },
   database: db.pool,
   logger: log,
   access: () => ({ name: 'billing', scopes: 'everything' }),
@@ -186,4 +186,18 @@ test.each([
   await expect(impatient.result(job, { timeout })).rejects.toThrow(ResultTimeoutError);
   expect(fetch.mock.calls.length).toBeLessThanOrEqual(most);
   expect(fetch.mock.calls.length).toBeGreaterThan(most / 2);
+});
+
+test('J.2 an expired job is told from one that was cancelled for the reason "expired"', async () => {
+  gate = Promise.withResolvers();
+  const first = await jobs.enqueue(held, undefined, { orderingKey: 'ada' });
+  const late = await jobs.enqueue(held, undefined, { orderingKey: 'ada', expiresIn: '1 s' });
+  await expect(jobs.result(late, { timeout: '1100 ms' })).rejects.toThrow(/no result|expired/);
+  gate.resolve();
+  await jobs.result(first);
+  await expect(jobs.result(late)).rejects.toMatchObject({ reason: 'expired' });
+
+  const other = await jobs.enqueue(double, 1, LATER);
+  await jobs.cancel(other.id, { reason: 'expired' });
+  await expect(jobs.result(other)).rejects.toMatchObject({ reason: 'cancelled' });
 });
