@@ -16,10 +16,14 @@ beforeEach(async () => {
 
 const cron = (type: string, hour: number) =>
   defineJob({ type, cron: `0 ${hour} 29 2 *`, run: () => undefined });
+const mail = defineJob({ type: 'mail' });
 const VERSIONS = {
-  old: { jobs: [cron('changed', 1), cron('removed', 1)], queues: { mail: { concurrency: 10 } } },
+  old: {
+    jobs: [cron('changed', 1), cron('removed', 1), mail],
+    queues: { mail: { concurrency: 10 } },
+  },
   new: {
-    jobs: [cron('changed', 2), cron('added', 2)],
+    jobs: [cron('changed', 2), cron('added', 2), mail],
     queues: { mail: { concurrency: 2, timeout: '1 h' } },
   },
 } as const;

@@ -25,7 +25,7 @@ import type {
 } from '../../../shared/database/transaction.ts';
 import type { JobContext } from '../../../shared/jobs/context.ts';
 import type { Enqueue } from '../../../shared/jobs/enqueue.ts';
-import type { Publish } from '../../../shared/jobs/transaction.ts';
+import type { Publish } from '../../../shared/jobs/define-event.ts';
 import { createPrismaClient } from './prisma-client.ts';
 import { startWebSocketProxy } from './websocket-proxy.ts';
 

@@ -42,7 +42,13 @@ export async function createJobsHarness(
   };
   const ports = { deps: async (): Promise<HttpDeps> => createDeps() };
   const jobs = createJobs(ports);
-  const extend = extendContext({ ...ports, env: {}, enqueue: jobs.enqueue, log: app.log });
+  const extend = extendContext({
+    ...ports,
+    env: {},
+    enqueue: jobs.enqueue,
+    publish: jobs.publish,
+    log: app.log,
+  });
   const handlers = createRegistry(list, { extendContext: extend, onError });
   const record = async (): Promise<void> => void seen.push(countJobs());
   const createDeps = (overrides: Overrides = {}) =>
