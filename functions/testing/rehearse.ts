@@ -170,7 +170,7 @@ function compare(which: string, whole: Performance, other: Performance): void {
       // Parallel steps may add their jobs in any order. Headers, such as a trace, differ in each run.
       part === 'enqueued'
         ? `[${run.enqueued
-            .map((one) => encode({ ...one, headers: undefined })[0])
+            .map((one) => encode({ ...one, headers: undefined })[0] ?? '')
             .toSorted()
             .join()}]`
         : encode(run[part])[0],

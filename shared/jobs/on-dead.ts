@@ -5,7 +5,6 @@
  * of the type `<type>.onDead` to the same queue (`leasehold.add_on_dead_job`). The registry has a definition for that type, which
  * loads this file and calls `runOnDead`. In all else it is an ordinary job.
  */
-import type { JsonValue } from '../lib/json.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { AttemptError } from './attempt-error.ts';
 import type { HandlerJob, JobContext } from './context.ts';
@@ -64,7 +63,7 @@ export async function runOnDead(
     throw new PermanentError('invalid_payload', `Only the death of a job adds "${job.type}".`);
   const rawPayload = job.payload ?? null;
   // The handler must run also if the schema is what has killed the job. It gets a copy, because a schema may change its input.
-  const checked = await checkPayload(schema, structuredClone(rawPayload) as JsonValue).catch(
+  const checked = await checkPayload(schema, structuredClone(rawPayload)).catch(
     (thrown: unknown) => ({ ok: false as const, thrown }),
   );
   const dead: DeadJob<unknown> = {

@@ -64,6 +64,24 @@ export function behaviour(start: StartForm): void {
       }
     });
 
+    test('J.6 keeps the marks of its payload, and those of its result that fit', async () => {
+      const payload_types = { at: 'Date' };
+      const payload = { at: '2030-01-31T12:00:00.000Z' };
+      const id = await quiet.enqueue({ type: 'marked', payload, payload_types });
+      const claimed = await quiet.call('POST', '/v1/queues/marked/claims', { body: {} });
+      expect(claimed.body).toMatchObject({ jobs: [{ id, payload, payload_types }] });
+      const result = { ...payload, file: 'AP8B', name: '%' };
+      const result_types = { ...payload_types, file: 'Uint8Array' };
+      const body = {
+        fencing_token: '1',
+        result,
+        result_types: { ...result_types, name: 'Uint8Array' },
+      };
+      await quiet.call('POST', `/v1/leases/${id}/complete`, { body });
+      const job = await quiet.job(id);
+      expect([job['result'], job['result_types']]).toEqual([result, result_types]);
+    });
+
     test('H.3 that is short is claimed ahead, and runs once', async () => {
       const busy = await startCaller(start, {
         LEASEHOLD_INSERT_POKES: 'off',

@@ -64,6 +64,7 @@ withBrowser('actions on one job', () => {
       retry_budget_seconds: 600,
       schema_version: 2,
       headers: { tenant: 'acme' },
+      payload_types: { at: 'Date' },
     };
     const [id] = await addJobs(agent, 'copies', 1, { ...options, payload: { cents: 1 } });
     await openLive(page, `/jobs/${id}`);

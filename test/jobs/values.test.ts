@@ -5,7 +5,12 @@ import { afterAll, describe, expect, expectTypeOf, test } from 'vitest';
 import { z } from 'zod';
 
 import { createClient } from '../../functions/package/client.ts';
-import { defineJob, unchecked } from '../../functions/package/index.ts';
+import {
+  defineEvent,
+  defineJob,
+  PermanentError,
+  unchecked,
+} from '../../functions/package/index.ts';
 import type { Enqueued, Stored } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { rehearse, runOnce } from '../../functions/package/testing.ts';
@@ -83,10 +88,20 @@ const booking = defineJob({
   type: 'booking',
   run: (_job, ctx) => ctx.transaction('book', db.pool, async () => VALUE),
 });
+const happened = defineEvent({ type: 'happened', schema });
+const listener = defineJob({ type: 'listener', on: [happened], run: ({ payload }) => payload });
+const mourned: unknown[] = [];
+const dying = defineJob({
+  type: 'dying',
+  schema,
+  cron: { pattern: '0 3 1 1 *', payload: VALUE },
+  run: () => Promise.reject(new PermanentError('broken', 'It is broken.')),
+  onDead: ({ payload }) => void mourned.push(payload),
+});
 const FLOW = { step: VALUE, children: ['plain', VALUE], signal: VALUE };
 
 const jobs = leasehold({
-  jobs: [typed, echo, batch, finishing, dated, flow, booking],
+  jobs: [typed, echo, batch, finishing, dated, flow, booking, listener, dying],
   database: db.pool,
   logger: new RecordingLog(),
   access: () => ({ name: 'test', scopes: 'everything' }),
@@ -175,7 +190,7 @@ describe('J.6 types survive', () => {
     await call('PUT', '/schedules/yearly', { ...times, ...job });
     expect((await call('PATCH', '/schedules/yearly', { payload: { at: ISO } })).status).toBe(200);
     await db.pool.query(
-      `update leasehold.schedules set decided_until = now() - interval '400 days', next_slot_at = now()`,
+      `update leasehold.schedules set decided_until = now() - interval '400 days', next_slot_at = now() where type = 'dated'`,
     );
     await jobs.runDue();
     const id = (await call('GET', '/schedules/yearly')).body['last_job_id'];
@@ -190,6 +205,21 @@ describe('J.6 types survive', () => {
     expect((await jobs.schedules.upsert('from-code', typed, options)).payload).toEqual(VALUE);
     await jobs.enqueue(typed, VALUE, { tags: ['listed'] });
     expect((await jobs.list(typed, { tag: 'listed' })).jobs).toMatchObject([{ payload: VALUE }]);
+  });
+
+  test('from an event to its listener', async () => {
+    await jobs.publish(happened, VALUE);
+    const [job = {}] = (await jobs.list(listener)).jobs;
+    expect(await resultOf(job)).toEqual(VALUE);
+  });
+
+  test('from the payload of cron to onDead', async () => {
+    await jobs.runDue();
+    await db.pool.query(
+      `update leasehold.schedules set decided_until = now() - interval '400 days', next_slot_at = now() where type = 'dying'`,
+    );
+    await jobs.runDue();
+    expect(mourned).toEqual([VALUE]);
   });
 
   test('a repeat with the same id adds nothing, although its default is another date', async () => {

@@ -24,6 +24,7 @@ const SETTINGS: ScheduleSettings = {
   max_attempts: 3,
   max_unknown_attempts: 2,
   escalate_after: null,
+  payload_types: null,
   retry_budget_seconds: null,
   schema_version: 2,
   ordering_key: null,

@@ -19,7 +19,7 @@ test('D.1 every attempt gets the stored form of a result, and only later ones re
   const seen: unknown[] = [];
   await add(async (ctx) => {
     const value = await ctx.step('a/b', () => ({ z: new Date(seen.length), a: '\0' }));
-    expectTypeOf(value).toEqualTypeOf<{ z: string; a: string }>();
+    expectTypeOf(value).toEqualTypeOf<{ z: Date; a: string }>();
     seen.push([Object.entries(value), await ctx.step('nothing', (): unknown => undefined)]);
     throw AWAY;
   });

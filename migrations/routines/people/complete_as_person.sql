@@ -11,6 +11,7 @@ create or replace function leasehold.complete_as_person(
   p_result jsonb default null,
   p_result_problem text default null,
   p_run_ms int default null,
+  p_result_types jsonb default null,
   out outcome text,
   out keyed_queue text,
   out wakes_parent boolean

@@ -118,7 +118,7 @@ describe('a job whose result cannot be stored succeeds, and runs once', () => {
   test.each([
     ['a NUL', 'a\u0000b'],
     ['half a surrogate pair', { a: '\ud800' }],
-    ['a BigInt', 10n],
+    ['a BigInt of 1,001 digits', 10n ** 1000n],
     ['too much data', 'x'.repeat(300_000)],
   ])('%s', async (_name, result) => {
     let runs = 0;

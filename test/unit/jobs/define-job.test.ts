@@ -94,22 +94,22 @@ describe('the payload is checked as the worker will read it', () => {
     );
   });
 
-  test('so a schema that fits only before JSON is refused, and one that reads JSON is not', async () => {
+  test('so a schema that fits only before it is stored is refused, and one that reads the stored form is not', async () => {
     const at = new Date(Date.UTC(2030, 0, 1));
-    const withDate = defineJob({ type: 'remind', schema: z.object({ at: z.date() }) });
-    const { problems } = await errorOf(createNewJob(withDate, [{ at }]));
+    const withUrl = defineJob({ type: 'remind', schema: z.object({ at: z.instanceof(URL) }) });
+    const { problems } = await errorOf(createNewJob(withUrl, [{ at: new URL('https://a.test') }]));
     expect(problems).toMatchObject([{ path: 'payload.at' }]);
     const withText = defineJob({ type: 'remind', schema: z.object({ at: z.coerce.date() }) });
     expect(await createNewJob(withText, [{ at }])).toMatchObject({ payload: { at: at.toJSON() } });
   });
 
   test.each([
-    ['a BigInt', { copies: 1n }],
+    ['a BigInt of 1,001 digits', { copies: 10n ** 1000n }],
     ['a circle', circle],
   ])('%s cannot be stored', async (_name, payload) => {
     const any = defineJob({ type: 'any', schema: unchecked<unknown>() });
-    expect((await errorOf(createNewJob(any, [payload]))).message).toBe(
-      'The payload of "any" cannot be written as JSON.',
+    expect((await errorOf(createNewJob(any, [payload]))).message).toMatch(
+      /^The payload of "any" cannot be written as JSON: payload\.\w+ (?:has more than 1000 digits|contains itself)\.$/,
     );
   });
 
