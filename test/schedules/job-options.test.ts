@@ -29,6 +29,7 @@ const OPTIONS = {
   expires_in_seconds: 600,
   tags: ['night'],
   headers: { tenant: 'acme' },
+  payload_types: { at: 'Date' },
 } as const;
 /** These exclude a dedup key. */
 const DEBOUNCE = { debounce_key: 'k', debounce_seconds: 5, max_wait_seconds: 60 };
@@ -47,7 +48,7 @@ test('a schedule can set every job option', async () => {
   expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, failed: 0 });
   const { rows } = await world.database.pool.query(
     `select leasehold.lane_priority(home_lane) as priority, max_attempts, max_unknown_attempts, escalate_after,
-       retry_budget_seconds, schema_version, ordering_key, dedup_key, unique_key, expires_in_seconds, tags, headers
+       retry_budget_seconds, schema_version, ordering_key, dedup_key, unique_key, expires_in_seconds, tags, headers, payload_types
      from leasehold.jobs where queue = 'served'`,
   );
   const { on_duplicate: _, headers, ...columns } = OPTIONS;

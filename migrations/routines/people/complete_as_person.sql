@@ -27,15 +27,16 @@ as $$
 begin
   if (select s.lane from leasehold.job_state s where s.job_id = p_job_id) is distinct from leasehold.lane('with_person') then
     select c.outcome, c.keyed_queue, c.wakes_parent into outcome, keyed_queue, wakes_parent
-    from leasehold.complete(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, false, p_run_ms) c;
+    from leasehold.complete(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, false, p_run_ms, p_result_types) c;
     return;
   end if;
-  if leasehold.json_problem(p_result, 262144) is not null then
+  if coalesce(leasehold.json_problem(p_result, 262144), leasehold.types_problem(p_result_types, p_result, 262144)) is not null then
     p_result := null;
     p_result_problem := 'result_too_large';
   end if;
   select e.outcome, e.keyed_queue, e.wakes_parent into outcome, keyed_queue, wakes_parent
-  from leasehold.end_succeeded(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, false, leasehold.lane('with_person')) e;
+  from leasehold.end_succeeded(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, false, leasehold.lane('with_person'),
+    null, case when p_result is not null then p_result_types end) e;
 end
 $$;
 comment on function leasehold.complete_as_person is 'roles: operator; front: job';
