@@ -111,25 +111,17 @@ export function behaviour(start: StartForm): void {
     });
 
     test('J.4 J.5 with a unique key is added once, and a debounced one runs with the last payload', async () => {
-      const lively = await startCaller(start, {});
-      try {
-        const debounced = { ...REPORT, debounce_key: 'k', debounce_seconds: 3600 };
-        const first = await lively.enqueue({ ...debounced, unique_key: 'evt_1' });
-        const last = await lively.enqueue({
-          ...debounced,
-          debounce_seconds: 0.05,
-          payload: { rows: [{ city: 'Rome' }] },
-        });
-        expect(await lively.reaches(last, 'succeeded')).toMatchObject({
-          result: { csv: 'city\r\nRome\r\n' },
-        });
-        const again = await lively.call('POST', '/v1/jobs', {
-          body: { ...REPORT, unique_key: 'evt_1' },
-        });
-        expect(again.body).toMatchObject({ id: first, outcome: 'duplicate' });
-      } finally {
-        await lively.form.close();
-      }
+      const debounced = { ...REPORT, debounce_key: 'k', debounce_seconds: 3600 };
+      const first = await quiet.enqueue({ ...debounced, unique_key: 'evt_1' });
+      const payload = { rows: [{ city: 'Rome' }] };
+      const last = await quiet.enqueue({ ...debounced, debounce_seconds: 0.05, payload });
+      await expect
+        .poll(async () => (await quiet.poke('reports')).body['outcome'])
+        .toBe('succeeded');
+      expect(await quiet.job(last)).toMatchObject({ result: { csv: 'city\r\nRome\r\n' } });
+      const body = { ...REPORT, unique_key: 'evt_1' };
+      const again = await quiet.call('POST', '/v1/jobs', { body });
+      expect(again.body).toMatchObject({ id: first, outcome: 'duplicate' });
     });
 
     test('is retried with the same key after a temporary failure', async () => {
