@@ -8,6 +8,7 @@ import type { ReadJob } from '../jobs/result.ts';
 import type { JsonValue } from '../lib/json.ts';
 import { MAX_WAIT_SECONDS } from '../lib/limits.ts';
 import type { Duration } from '../lib/time.ts';
+import type { PayloadFields } from '../lib/values.ts';
 import type { SignalOutcome } from '../steps/steps.ts';
 import { connect, createApi, orOn } from './connection.ts';
 import type {
@@ -186,21 +187,19 @@ async function toRequest(
 }
 
 /** The code for dates and other types loads on first use, because plain JSON does not need it. */
-async function toPayloadFields(
-  payload: unknown,
-): Promise<{ readonly payload: JsonValue; readonly payload_types?: JsonValue | undefined }> {
-  if (isPlain(payload, 0)) return { payload: payload as JsonValue };
-  const [text = 'null', types] = (await import('../lib/values.ts')).encode(payload, 'payload');
-  return { payload: JSON.parse(text) as JsonValue, payload_types: types };
+async function toPayloadFields(payload: unknown): Promise<PayloadFields> {
+  return isPlain(payload, 0)
+    ? { payload: payload as JsonValue }
+    : (await import('../lib/values.ts')).encodeFields(payload);
 }
 
 /** The depth ends the search in a cycle. */
 function isPlain(value: unknown, depth: number): boolean {
-  if (typeof value !== 'object' || !value) return !/bigint|function/.test(typeof value);
+  if (Object(value) !== value) return typeof value !== 'bigint';
   return (
     depth < 64 &&
-    (value.constructor === Object || Array.isArray(value)) &&
-    Object.values(value).every((part) => isPlain(part, depth + 1))
+    ((value as object).constructor === Object || Array.isArray(value)) &&
+    Object.values(value as object).every((part) => isPlain(part, depth + 1))
   );
 }
 

@@ -73,6 +73,18 @@ export function encode(
   return [JSON.stringify(value, types === undefined ? undefined : toJson), types];
 }
 
+/** A payload in a request of the HTTP API. */
+export interface PayloadFields {
+  readonly payload: JsonValue;
+  readonly payload_types?: TypeMarks | undefined;
+}
+
+/** `encode` for the client, which loads it on first use. */
+export function encodeFields(payload: unknown): PayloadFields {
+  const [text = 'null', types] = encode(payload, 'payload');
+  return { payload: JSON.parse(text) as JsonValue, payload_types: types };
+}
+
 /** Says where `encode` has failed, for the end of a sentence. Other errors give no text, because they may quote the value. */
 export function explainUnstorable(error: unknown): string {
   return error instanceof Unstorable
