@@ -5,20 +5,22 @@ const UNITS = {
   s: 1000,
   second: 1000,
   seconds: 1000,
+  m: 60_000,
   min: 60_000,
   minute: 60_000,
   minutes: 60_000,
   h: 3_600_000,
   hour: 3_600_000,
   hours: 3_600_000,
+  d: 86_400_000,
   day: 86_400_000,
   days: 86_400_000,
   week: 604_800_000,
   weeks: 604_800_000,
 } as const;
 
-/** A number, a space and a unit: `'30 s'`, `'10 min'`, `'3 days'`. */
-export type Duration = `${number} ${keyof typeof UNITS}`;
+/** A number and a unit, with or without a space: `'30s'`, `'10 min'`, `'3 days'`. `m` means minutes. */
+export type Duration = `${number}${' ' | ''}${keyof typeof UNITS}`;
 
 /**
  * Converts a duration to milliseconds.
@@ -27,12 +29,12 @@ export type Duration = `${number} ${keyof typeof UNITS}`;
  */
 export function milliseconds(duration: Duration): number {
   // JavaScript writes a computed number below 0.000001 with an exponent.
-  const [, count, unit = ''] = /^(\d+(?:\.\d+)?(?:e-\d+)?) ([a-z]+)$/.exec(duration) ?? [];
+  const [, count, unit = ''] = /^(\d+(?:\.\d+)?(?:e-\d+)?) ?([a-z]+)$/.exec(duration) ?? [];
   const factor = Object.hasOwn(UNITS, unit) ? UNITS[unit as keyof typeof UNITS] : undefined;
   if (count === undefined || factor === undefined) {
     throw new LeaseholdError(
       'invalid_request',
-      `"${duration}" is not a duration. Write a number, a space and a unit, such as "30 s", "10 min" or "3 days".`,
+      `"${duration}" is not a duration. Write a number and a unit, such as "30 s" or "3 days".`,
     );
   }
   return Math.round(Number(count) * factor);
