@@ -37,7 +37,6 @@ import { createIsolateMetrics } from '../shared/stats/metrics.ts';
 import type { MetricsSource } from '../shared/stats/metrics.ts';
 import { choosePublisher } from './extension.ts';
 import type { Mount } from './http/mount.ts';
-import { failureResponse } from './http/problems.ts';
 import { createJobs, extendContext } from './jobs.ts';
 import type { Jobs } from './jobs.ts';
 import { createJsonLogger, guardLogger } from './logger.ts';
@@ -170,6 +169,7 @@ export function createCore<List extends readonly Job[]>(
         const { runtime, platform } = await getInvocation();
         return await runtime.serve(request, platform, mount);
       } catch (error) {
+        const { failureResponse } = await import('./http/problems.ts');
         return failureResponse(error, webIds.uuidv7(), log);
       }
     },

@@ -1,7 +1,7 @@
 /** What a launched invocation does. Here the worker of `shared/worker/` gets its database, its handlers and its wake-ups. */
-import type { Completed } from '../../shared/worker/store.ts';
 import { callSql, callValue, queryClaim } from '../database/call-sql.ts';
 import { ensureSchema, reportMismatch } from '../database/schema.ts';
+import type { JobDefinition } from '../jobs/define-job.ts';
 import { reportUnlisted } from '../jobs/registry.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { errorFields } from '../lib/errors.ts';
@@ -9,7 +9,7 @@ import { MAX_WAKE_QUEUES, PUBLISH_ATTEMPTS, RELAY_LEASE_SECONDS } from '../lib/l
 import type { RelayReport } from '../outbox/relay.ts';
 import type { QueueDocument } from '../queues/schemas.ts';
 import { guardedFetch } from '../worker/guarded-fetch.ts';
-import { createPushJob } from '../worker/push.ts';
+import type { Completed } from '../worker/store.ts';
 import type { PushTarget } from '../worker/push.ts';
 import type { RunOutcome } from '../worker/report.ts';
 import type {
@@ -136,23 +136,27 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
   const openPushed = (queue: string): ReturnType<WorkerOptions['openQueue']> => {
     const pushed = createStore(deps, `${PUSH_OWNER}${queue}`, options);
     let target: PushTarget;
-    const job = createPushJob({
-      ...deps,
-      keys: config.pushSecrets,
-      policy: config.pushTargets,
-      store: pushed,
-      getTarget: () => target,
-      recordPush: async (ok) => {
-        const resumeAt = (await callSql(sql, 'record_push', { queue, ok }))[0]?.record_push;
-        if (resumeAt) afterCommit(deps, { runAt: [resumeAt] });
-      },
-    });
+    let job: JobDefinition | undefined;
+    // Few apps push, so that code loads with the first claim of a pushed queue.
+    const loadJob = async () =>
+      (await import('../worker/push.ts')).createPushJob({
+        ...deps,
+        keys: config.pushSecrets,
+        policy: config.pushTargets,
+        store: pushed,
+        getTarget: () => target,
+        recordPush: async (ok) => {
+          const resumeAt = (await callSql(sql, 'record_push', { queue, ok }))[0]?.record_push;
+          if (resumeAt) afterCommit(deps, { runAt: [resumeAt] });
+        },
+      });
     // A person can change the target at any time, so each claim reads it.
     const claim: Store['claim'] = async (request, stop) => {
       const settings: QueueDocument | null =
         config.pushSecrets.length > 0 ? await callValue(sql, 'queue_document', { queue }) : null;
       if (settings?.delivery !== 'push' || !settings.target_url) return { jobs: [], sentAt: 0 };
       target = { url: settings.target_url, leaseSeconds: settings.lease_seconds };
+      job ??= await loadJob();
       // After a pause, one job finds out whether the target is back.
       return await pushed.claim(settings.push_resume_at ? { ...request, limit: 1 } : request, stop);
     };

@@ -15,7 +15,6 @@ import type { Logger, Sql } from '../../../shared/lib/ports.ts';
 import { configError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
 import { mountedRequest, parseMount } from '../../http/mount.ts';
-import { logInvalidSettings, problemResponse } from '../../http/problems.ts';
 import type { Jobs } from '../../jobs.ts';
 import { createCore, getWorkerName, lazy } from '../../leasehold.ts';
 import type { Runtime } from '../../leasehold.ts';
@@ -181,6 +180,7 @@ export function leasehold<const List extends readonly Job[]>(
     const request = toRequest(event);
     if (request !== undefined) return await core.serve(mountedRequest(request, path));
     const message = 'The method, the host or a header is not valid.';
+    const { problemResponse } = await import('../../http/problems.ts');
     return problemResponse(new LeaseholdError('invalid_request', message), webIds.uuidv7());
   };
   /** Errors are thrown, so that Lambda retries the event and finally keeps it for an operator. */
@@ -200,7 +200,7 @@ export function leasehold<const List extends readonly Job[]>(
       const leftMs = Math.max(0, deadline - webClock.now() - 3 * END_MARGIN_MS);
       await (task === 'wake' ? wake : tick)(deps, AbortSignal.timeout(leftMs));
     } catch (error) {
-      logInvalidSettings(error, log);
+      (await import('../../http/problems.ts')).logInvalidSettings(error, log);
       log.error('invocation_failed', {
         kind: event?.leasehold ?? 'unknown',
         ...errorFields(error),
