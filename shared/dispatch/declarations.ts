@@ -122,6 +122,10 @@ function getSchedules({ type, queue, '~options': options }: Job): Declarations['
   return [cron].flat().map((entry, index) => {
     const one: CronOptions<unknown> = typeof entry === 'string' ? { pattern: entry } : entry;
     const { name = index === 0 ? type : `${type}:${index + 1}` } = one;
+    const unknown = Object.keys(one).find(
+      (key) => !/^(?:pattern|payload|timeZone|name)$/.test(key),
+    );
+    if (unknown) throw invalid(`cron of "${name}"`, `has the unknown option "${unknown}"`);
     const [text, payloadTypes] = encodePayload(type, one.payload);
     const checked = schema?.['~standard'].validate(
       readPayload({ payload: JSON.parse(text) as JsonValue, payload_types: payloadTypes }),

@@ -40,7 +40,10 @@ export async function createPublication(
   jobs: readonly Listener[] | undefined,
 ): Promise<Publication> {
   const { type, outbox } = definition;
-  const { id = webIds.uuidv7(), headers, version, occurredAt } = options;
+  const { id = webIds.uuidv7(), headers, version, occurredAt, ...others } = options;
+  const [unknown] = Object.keys(others);
+  if (unknown !== undefined)
+    throw invalid(`"${unknown}" is no option of publish: use id, headers, version or occurredAt.`);
   if (jobs === undefined)
     throw invalid(`To find the listeners of "${type}", pass your jobs: { consumer, event, jobs }.`);
   if (!isValidName(type, MAX_TYPE_NAME_CHARS))

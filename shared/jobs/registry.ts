@@ -204,6 +204,10 @@ function findProblem(definition: JobDefinition, limit: TimeLimit | undefined): s
     (typeof definition.debounce.key !== 'function' || !definition.debounce.wait)
   )
     return `has an incomplete debounce: write { key: (payload) => payload.id, wait: '5 s' }`;
+  const other = Object.keys(definition.debounce ?? {}).find(
+    (name) => !/^(?:key|wait|maxWait)$/.test(name),
+  );
+  if (other) return `has the unknown option "debounce.${other}": use key, wait, maxWait`;
   if (!isValidName(queue, MAX_QUEUE_NAME_CHARS)) return `has a queue that ${QUEUE_NAME_RULE}`;
   if (!isValidName(type, MAX_TYPE_NAME_CHARS)) return `has a type that ${TYPE_NAME_RULE}`;
   for (const [option, least, most] of [

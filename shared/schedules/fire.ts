@@ -163,7 +163,9 @@ async function defaultsPerJob(sql: Sql, definition: Job | undefined, name: strin
   const checks = Array.from({ length: jobs }, () => applyDefinition(definition, job));
   return (await Promise.allSettled(checks)).map((check) => {
     if (check.status === 'rejected') return {};
-    const { defaults, options, payload_types } = check.value;
+    const { defaults, payload_types } = check.value;
+    // Each slot has the same payload. With the definition's unique key, only the first one would get a job.
+    const { unique_key: _uniqueKey, ...options } = check.value.options;
     // A default may be a date.
     return { defaults, options: { ...options, payload_types }, updated_at: stored.updated_at };
   });

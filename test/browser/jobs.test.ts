@@ -50,7 +50,6 @@ withBrowser('the page of a job', () => {
   async function expectText(text: string | RegExp): Promise<void> {
     await page.getByText(text).waitFor();
     expect(await axeFaults(page)).toEqual([]);
-    await page.screenshot({ path: `/tmp/apps-shots/${String(text).replace(/\W/g, '').slice(0, 20)}.png` }); // SHOT
   }
 
   test('J.5 says that a job was debounced, and links to the newer one', async () => {
@@ -83,7 +82,9 @@ withBrowser('the page of a job', () => {
     await expectText('onDead job: succeeded');
     await follow('onDead job');
     await expectText('The job that died');
-    expect(await page.getByRole('heading', { level: 1 }).innerText()).toContain('file.import.onDead');
+    expect(await page.getByRole('heading', { level: 1 }).innerText()).toContain(
+      'file.import.onDead',
+    );
     await follow('The job that died');
     await page.waitForURL(`**/jobs/${id}`);
   });
@@ -99,6 +100,5 @@ withBrowser('the page of a job', () => {
     await expect.poll(() => rows.count()).toBe(2);
     expect(await rows.filter({ hasText: 'crm.add' }).count()).toBe(1);
     expect(await axeFaults(page)).toEqual([]);
-    await page.screenshot({ path: `/tmp/apps-shots/list.png` }); // SHOT
   });
 });

@@ -29,6 +29,7 @@ const report = defineJob({
   type: 'report',
   schema,
   priority: 'low',
+  uniqueKey: ({ id }) => id,
   cron: [
     { pattern: YEARLY, payload: { id: 'eu' } },
     { pattern: YEARLY, payload: { id: 'us' }, timeZone: 'America/New_York' },
@@ -137,6 +138,14 @@ test('J.1 each entry of `cron` adds a job with its payload, which knows its sche
   expect(await api.getJob({ id: us })).toMatchObject({ result: 'us,-01-01T08:00:00.000Z' });
 });
 
+test('J.4 the unique key of a definition does not stop its schedules', async () => {
+  const first = await jobs.enqueue(report, { id: 'asia' });
+  await jobs.schedules.upsert('in code', report, { cron: YEARLY, payload: { id: 'asia' } });
+  const ids = [await fire('in code'), await schedule('asia', { type: 'report' })];
+  expect(new Set([first.id, ...ids]).size).toBe(3);
+  for (const id of ids) expect(await api.getJob({ id })).toMatchObject({ unique_key: null });
+});
+
 describe('J.1 the app does not start with', () => {
   const limited = (type: string, per: '1 min' | '60 s' | '1 s') =>
     defineJob({ type, queue: 'mail', rateLimit: { jobs: 1, per } });
@@ -161,6 +170,14 @@ describe('J.1 the app does not start with', () => {
     // @ts-expect-error -- this job needs a payload
     const missing = defineJob({ type: 'a', schema, run, cron: YEARLY });
     expect(() => leasehold({ jobs: [missing] })).toThrow('does not fit the schema');
+  });
+
+  test('a misspelt option of `cron` or `debounce`', async () => {
+    const cron = { pattern: YEARLY, timezone: 'Europe/Oslo' };
+    expect(() => leasehold({ jobs: [defineJob({ type: 'a', run, cron })] })).toThrow('"timezone"');
+    const debounce = { key: () => 'a', wait: '5 s', timeout: '1 min' } as const;
+    const app = leasehold({ jobs: [defineJob({ type: 'a', run, debounce })], database: pool });
+    await expect(app.runDue()).rejects.toThrow('unknown option "debounce.timeout"');
   });
 
   test('two schedules of one name', () => {

@@ -183,3 +183,9 @@ test('J.8 a listener takes the schema of its event, or has one that the event fi
   // @ts-expect-error -- the event has no `cents`
   defineJob({ type: 'more', schema: more, on: [paid] });
 });
+
+test('J.8 publish rejects an option that only jobs have', async () => {
+  // @ts-expect-error -- an event has no delay
+  const publishing = jobs.publish(signedUp, { user: 'late' }, { delay: '1 hour' });
+  await expect(publishing).rejects.toThrow('"delay" is no option of publish');
+});

@@ -29,7 +29,7 @@ await jobs.start();
 function signUp(id: string, timeZone: string) {
   return jobs.transaction(pool, async (tx, _enqueue, _publish, schedules) => {
     await tx.query('insert into customers (id) values ($1)', [id]);
-    return await schedules.upsert(`sync:${id}`, syncCustomer, {
+    await schedules.upsert(`sync:${id}`, syncCustomer, {
       cron: '0 6 * * *',
       timeZone,
       payload: { id },
@@ -40,7 +40,7 @@ function signUp(id: string, timeZone: string) {
 function leave(id: string) {
   return jobs.transaction(pool, async (tx, _enqueue, _publish, schedules) => {
     await tx.query('delete from customers where id = $1', [id]);
-    return await schedules.delete(`sync:${id}`);
+    await schedules.delete(`sync:${id}`);
   });
 }
 
@@ -49,8 +49,9 @@ createServer(async (request, response) => {
   const id = pathname.slice(1);
   try {
     if (request.method === 'PUT') {
-      const schedule = await signUp(id, searchParams.get('timeZone') ?? 'UTC');
-      response.end(schedule.nextRunAt?.toISOString());
+      await signUp(id, searchParams.get('timeZone') ?? 'UTC');
+      const schedule = await jobs.schedules.get(`sync:${id}`);
+      response.end(schedule?.nextRunAt?.toISOString());
     } else if (request.method === 'DELETE') {
       await leave(id);
       response.end();
