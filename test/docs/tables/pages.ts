@@ -34,6 +34,7 @@ export interface ReferencePage {
 export function referencePages(): readonly ReferencePage[] {
   return readdirSync(FOLDER)
     .filter((name) => name.endsWith('.md'))
+    .concat('../guides/manage-jobs-in-code.md') // the only guide with such tables
     .map((name) => join(FOLDER, name))
     .map((file) => ({ file, text: readFileSync(file, 'utf8') }));
 }
