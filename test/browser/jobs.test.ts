@@ -68,7 +68,9 @@ withBrowser('the page of a job', () => {
     const isLate = `select now() > $1::timestamptz as late`;
     const { expires_at } = await board.worker.job(id);
     await expect
-      .poll(async () => (await board.deployment.database.pool.query(isLate, [expires_at])).rows)
+      .poll(
+        async () => (await board.deployment.database.pool.query<object>(isLate, [expires_at])).rows,
+      )
       .toEqual([{ late: true }]);
     await jobs.runDue();
     await openLive(page, `/jobs/${id}`);

@@ -74,7 +74,8 @@ function toRequest(
         ? restoreBody(parsed, headers)
         : toStream(incoming);
     const { origin } = new URL(`${'encrypted' in socket ? 'https' : 'http'}://${String(host)}`);
-    return new Request(`${origin}${target}`, { method, headers, body, signal, duplex: 'half' });
+    const init = { method, headers, body, signal, duplex: 'half' } as const;
+    return new Request(`${origin}${target}`, init);
   } catch {
     return undefined;
   }

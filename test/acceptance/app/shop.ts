@@ -109,6 +109,14 @@ interface Jobs {
   readonly enqueue: Enqueue;
   enqueueAll(jobs: readonly JobRequest[]): Promise<Enqueued[]>;
   result(job: Enqueued): Promise<unknown>;
+  readonly schedules: {
+    upsert(
+      name: string,
+      job: Job<string, Work>,
+      options: { cron: string; payload: Work },
+    ): Promise<unknown>;
+    list(): Promise<{ readonly schedules: readonly { readonly name: string }[] }>;
+  };
 }
 
 const tenants = new AsyncLocalStorage<string | undefined>();
