@@ -25,6 +25,7 @@ export type {
   JobFilter,
   ListedJob,
   ListedSchedule,
+  Schedules,
   ScheduleStatus,
 } from '../../shared/jobs/manage.ts';
 export type { ScheduleOptions, ScheduleWriter } from '../../shared/schedules/write.ts';

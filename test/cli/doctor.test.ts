@@ -189,7 +189,7 @@ describe('doctor', () => {
     [
       'service.tick',
       'warn',
-      /its cron .* or its schedule/,
+      /cron or schedule/,
       `update leasehold.upkeep_runs set taken_at = now() - interval '3 hours' where name = 'tick'`,
       `update leasehold.upkeep_runs set taken_at = now() where name = 'tick'`,
     ],

@@ -54,11 +54,14 @@ test('a schedule can set every job option', async () => {
   const { on_duplicate: _, headers, ...columns } = OPTIONS;
   expect(rows[0]).toMatchObject({ ...columns, headers: { ...headers, schedule: 'full' } });
 
+  await world.reset();
   await world.put('debounced', DEBOUNCE);
   await world.ticksStoppedFor('debounced', 61);
   expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, failed: 0 });
   const debounced = await world.database.pool.query(
-    `select extract(epoch from debounce_until - created_at)::int as seconds from leasehold.jobs where debounce_until is not null`,
+    // Near the end of a minute, 61 s hold two slots.
+    `select extract(epoch from debounce_until - created_at)::int as seconds from leasehold.jobs
+     where debounce_until is not null order by created_at limit 1`,
   );
   expect(debounced.rows).toEqual([{ seconds: 60 }]);
 });

@@ -11,7 +11,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { AskPerson, defineJob, unchecked } from 'leasehold';
 import type { Duration, Enqueue, Enqueued, EnqueueOptions } from 'leasehold';
-import type { Job, JobContext, JobRequest } from 'leasehold';
+import type { Job, JobContext, JobRequest, Schedules } from 'leasehold';
 
 /** The variable `SHOP_SETTINGS`, as JSON. */
 export interface ShopSettings {
@@ -109,14 +109,7 @@ interface Jobs {
   readonly enqueue: Enqueue;
   enqueueAll(jobs: readonly JobRequest[]): Promise<Enqueued[]>;
   result(job: Enqueued): Promise<unknown>;
-  readonly schedules: {
-    upsert(
-      name: string,
-      job: Job<string, Work>,
-      options: { cron: string; payload: Work },
-    ): Promise<unknown>;
-    list(): Promise<{ readonly schedules: readonly { readonly name: string }[] }>;
-  };
+  readonly schedules: Schedules;
 }
 
 const tenants = new AsyncLocalStorage<string | undefined>();
