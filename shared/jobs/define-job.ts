@@ -182,7 +182,7 @@ export function defineJob<
 /** A job without a schema takes that of its events. With several, it could not tell which one a stored payload belongs to. */
 function withEventSchema(definition: JobDefinition): JobDefinition {
   const { type, on = [], schema } = definition;
-  const schemas = new Set(on.map((event) => event['~options'].schema));
+  const schemas = new Set(Array.from(on, (event) => event['~options'].schema));
   if (schema !== undefined || schemas.size === 0) return definition;
   if (schemas.size === 1) return { ...definition, ...defined({ schema: [...schemas][0] }) };
   const message = `The job "${type}" needs a schema, because its events have different ones.`;

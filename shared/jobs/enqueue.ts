@@ -64,7 +64,24 @@ interface AnyJob {
 
 /** Checks the arguments of `enqueue`, and returns the job for the database. */
 export async function createNewJob(job: AnyJob, args: readonly unknown[]): Promise<NewJob> {
+  const problem = findProblem(job, args[1] ?? {});
+  if (problem !== undefined) throw new LeaseholdError('invalid_request', problem);
   return await job.job(...(args as never))['~newJob']();
+}
+
+/** Mistakes in JavaScript that the database would never see, because JSON drops them. */
+function findProblem(job: AnyJob, options: EnqueueOptions): string | undefined {
+  if (typeof job?.job !== 'function')
+    return 'enqueue takes the result of defineJob. For an event, use publish.';
+  for (const [name, value] of Object.entries(options)) {
+    if (typeof value === 'function')
+      return `"${name}" is a function. Pass its value here, or move it to defineJob.`;
+  }
+  const { debounce } = options;
+  if (!debounce) return undefined;
+  const { key, wait, maxWait: _, ...others } = debounce;
+  if (typeof key === 'string' && wait && Object.keys(others).length === 0) return undefined;
+  return `Write "debounce" like this: { key: 'a text', wait: '5 s', maxWait: '1 min' }.`;
 }
 
 export function toEnqueued<J>({ job_id, outcome, run_at }: EnqueuedJob): Enqueued<J> {

@@ -187,12 +187,19 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   batchSize: true,
 };
 
+const FUNCTIONS = ['run', 'runBatch', 'onDead', 'orderingKey', 'dedupKey', 'uniqueKey'] as const;
+
 /** Returns what is wrong with a job, as the rest of a sentence that begins with its name. */
 function findProblem(definition: JobDefinition, limit: TimeLimit | undefined): string | undefined {
   const { type, queue = type, schemaVersions = [1], batchSize = 1 } = definition;
   const unknown = Object.keys(definition).find((name) => !(name in JOB_OPTIONS));
   if (unknown !== undefined)
     return `has the unknown option "${unknown}": use ${Object.keys(JOB_OPTIONS).join(', ')}`;
+  const wrong = FUNCTIONS.find(
+    (name) => definition[name] && typeof definition[name] !== 'function',
+  );
+  if (wrong !== undefined) return `has a "${wrong}" that is no function`;
+  if (!Array.isArray(definition.on ?? [])) return 'has an "on" that is no list: write on: [event]';
   if (definition.run !== undefined && definition.runBatch !== undefined)
     return 'has both run and runBatch: remove one of them';
   if (definition.fairShare !== undefined && definition.orderingKey !== undefined)

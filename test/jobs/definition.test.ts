@@ -180,6 +180,23 @@ describe('J.1 the app does not start with', () => {
     await expect(app.runDue()).rejects.toThrow('unknown option "debounce.timeout"');
   });
 
+  test.each([
+    [{ onDead: 'notify' }, '"onDead" that is no function'],
+    [{ on: { type: 'signed.up' } }, '"on" that is no list'],
+  ])('in JavaScript, a definition with %j', async (options, message) => {
+    const job = defineJob({ type: 'a', run, ...(options as object) });
+    await expect(leasehold({ jobs: [job], database: pool }).runDue()).rejects.toThrow(message);
+  });
+
+  test.each([
+    [{ uniqueKey: () => 'a' }, '"uniqueKey" is a function'],
+    [{ debounce: '5 s' }, 'Write "debounce" like this'],
+    [{ debounce: { key: 'a', wait: '5 s', maxwait: '9 s' } }, 'Write "debounce" like this'],
+  ])('in JavaScript, a call with %j', async (options, message) => {
+    const app = leasehold({ jobs: [sync], database: pool });
+    await expect(app.enqueue(sync, { id: 'a' }, options as object)).rejects.toThrow(message);
+  });
+
   test('two schedules of one name', () => {
     const twice = defineJob({ type: 'a', run, cron: [YEARLY, { pattern: '@daily', name: 'a' }] });
     expect(() => leasehold({ jobs: [twice] })).toThrow('is defined twice');
