@@ -1,5 +1,6 @@
 /**
- * Also covers leasehold.error_fingerprint, leasehold.constant_words, leasehold.matching_messages and leasehold.newest_error.
+ * Also covers leasehold.error_fingerprint, leasehold.root_cause, leasehold.message_kind, leasehold.constant_words,
+ * leasehold.matching_messages and leasehold.newest_error.
  */
 import { afterAll, expect, test } from 'vitest';
 
@@ -58,6 +59,22 @@ const KINDS = [
   ['order.total is not a function'],
   ['{"error":"card_declined","id":"ch_1"}', '{"error":"card_declined","id":"ch_2"}'],
   ['{"error":"rate_limited","id":"ch_1"}'],
+  ['Stripe: 401 {"id":"a"}', 'Stripe: 401 {"id":"b"}'],
+  ['Upload failed: 403'],
+  ['Upload failed: 503'],
+  // Prisma names the reason after an excerpt of the code.
+  [`${'await prisma.user.update()\n'.repeat(15)}Unique constraint failed`],
+  [`${'await prisma.user.update()\n'.repeat(15)}Record not found`],
+  ['Stripe: 402 {"id":"a"}'],
+  [
+    'Bank said {"code":"card_declined","name":"Ada"}',
+    'Bank said {"code":"card_declined","name":"Bo"}',
+  ],
+  ['Bank said {"code":"key_expired","name":"Ada"}'],
+  ['duplicate key value violates unique constraint "users_pkey"'],
+  ['duplicate key value violates unique constraint "users_email_key"'],
+  ['Invalid API Key provided: sk_live_****N08e', 'Invalid API Key provided: sk_live_****zwjs'],
+  ['Failed query: select $1\nparams: Ada', 'Failed query: select $1\nparams: Grace'],
   ['Карта 17 отклонена', 'Карта 18 отклонена'],
   ['Сервер 17 недоступен'],
 ];
@@ -80,6 +97,25 @@ test('O.7 the name of an error splits a group, and a code of its own joins one',
   expect(groups.map(({ dead }) => dead)).toEqual([2, 1, 1]);
   expect(groups[0]?.fingerprint).toBe('own');
   expect(groups.map(({ sample }) => sample.name)).toContain('TypeError');
+});
+
+test('O.7 the root cause splits a group, stands in its title, and can be searched', async () => {
+  const causes = [
+    'connect EHOSTDOWN 10.0.0.1:80',
+    'connect EHOSTDOWN 10.0.0.2:80',
+    'other side closed',
+  ];
+  for (const cause of causes)
+    await failJob(
+      'caused',
+      describeError(new TypeError('fetch failed', { cause: new Error(cause) })),
+    );
+  const { groups } = await api.listErrors({ queue: 'caused' });
+  expect(groups.map(({ dead, sample }) => [dead, sample.message])).toEqual([
+    [2, 'fetch failed: connect EHOSTDOWN 10.0.0.2:80'],
+    [1, 'fetch failed: other side closed'],
+  ]);
+  expect((await api.listJobs({ search: 'ehostdown' })).jobs).toHaveLength(2);
 });
 
 test('O.7 the command line names errors by their message, and retries exactly one kind', async () => {

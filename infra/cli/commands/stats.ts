@@ -215,7 +215,11 @@ function statsColumns(title: string): readonly Column<Stats['parts'][number]>[] 
 
 function errorColumns({ terminal, paint }: Cli): readonly Column<ErrorGroup>[] {
   return [
-    { title: 'ERROR', value: ({ sample }) => sample.message, canShrink: true },
+    {
+      title: 'ERROR',
+      value: ({ sample }) => sample.message.replaceAll(/\s*\n\s*/g, ' '),
+      canShrink: true,
+    },
     { title: 'ID', value: ({ fingerprint }) => fingerprint },
     { title: 'QUEUE', value: ({ queue }) => queue, canShrink: true },
     { title: 'TYPE', value: ({ type }) => type, canShrink: true },

@@ -248,8 +248,9 @@ begin
 end
 $$;
 
--- leasehold.matching_messages: the last errors that contain one of p_words in their first 500 characters, as {job id: message
--- in lower case}, or null. Looks at the unfinished jobs among p_ids, or else at the newest p_limit from p_low to p_high.
+-- leasehold.matching_messages: the last errors that contain one of p_words in their first 500 characters or their root cause, as
+-- {job id: message in lower case}, or null.
+-- Looks at the unfinished jobs among p_ids, or else at the newest p_limit from p_low to p_high.
 -- It stops after 5,000 jobs that have run. last_id is then the last one, and the search must stop there too. Internal.
 create or replace function leasehold.matching_messages(
   p_words text[], p_queue text, p_ids uuid[], p_low uuid, p_high uuid, p_limit int
@@ -259,7 +260,10 @@ language sql
 stable
 as $$
   with tried as materialized (
-    select s.job_id, lower(left(coalesce(s.error, (select e.error from leasehold.newest_error(s.job_id) e)) ->> 'message', 500)) as message
+    select s.job_id, (
+      select lower(concat_ws(': ', left(l.error ->> 'message', 500), left(leasehold.root_cause(l.error), 300)))
+      from coalesce(s.error, (select e.error from leasehold.newest_error(s.job_id) e)) l (error)
+    ) as message
     from (
       (
         select x.job_id, x.queue, x.fencing_token, x.error from leasehold.job_state x

@@ -1,20 +1,45 @@
 -- leasehold.error_fingerprint: what errors of one kind have in common, if they have no code of their own: 12 hex digits.
 -- Null for an error with its own code, which is then its fingerprint. Only a failure pays for this. Internal.
 --
--- It is a hash of the error's name, the words of its message, and an HTTP status in it. So leasehold.stats holds no text
--- of a message. The status counts because 401 needs a new key, and 503 only patience.
+-- It is a hash of the error's name, and of the kinds of its message and of its root cause. So leasehold.stats holds no text
+-- of a message.
 -- Example: select leasehold.error_fingerprint('{"code": "unknown", "message": "Gateway answered 401 for cus_4711"}');
 create or replace function leasehold.error_fingerprint(p_error jsonb) returns text
 language plpgsql
 stable
 as $$
-declare
-  v_message text collate "C" := p_error ->> 'message';
-  v_words text;
 begin
   if (p_error ->> 'code' in ('handler_error', 'unknown')) is not true then
     return null;
   end if;
+  return left(encode(sha256(convert_to(concat_ws(
+    e'\n', p_error ->> 'name', leasehold.message_kind(p_error ->> 'message'), leasehold.message_kind(leasehold.root_cause(p_error))
+  ), 'utf8')), 'hex'), 12);
+end
+$$;
+
+-- leasehold.root_cause: the message of the last cause of an error, or else of the first error in an AggregateError. Null if there
+-- is none, or if the error's own message repeats it. "fetch failed" says nothing without it. Internal.
+create or replace function leasehold.root_cause(p_error jsonb) returns text
+language sql
+immutable
+as $$
+  select case when strpos(p_error ->> 'message', coalesce(p_error #>> '{causes,-1,message}', p_error #>> '{errors,0,message}')) = 0
+    then coalesce(p_error #>> '{causes,-1,message}', p_error #>> '{errors,0,message}') end
+$$;
+
+-- leasehold.message_kind: the constant words of a message, the quoted parts that name what went wrong, and an HTTP status.
+-- The status counts because 401 needs a new key, and 503 only patience. Internal.
+create or replace function leasehold.message_kind(p_message text) returns text
+language plpgsql
+stable
+strict
+as $$
+declare
+  -- Drizzle lists the values of a failed query, without quotes.
+  v_message text collate "C" := split_part(p_message, e'\nparams: ', 1);
+  v_words text;
+begin
   -- An apostrophe within a word starts no quotation.
   v_words := leasehold.constant_words(
     regexp_replace(v_message, e'"(?:[^"\\\\]|\\\\.)*"|`[^`]*`|“[^”]*”|‘[^’]*’|(?:^|\\W)''(?:[^'']|''\\w)*''(?!\\w)', ' ', 'g')
@@ -23,15 +48,23 @@ begin
     -- All of it is quoted, as in a JSON response.
     v_words := leasehold.constant_words(translate(v_message, '"', ' '));
   end if;
-  return left(encode(sha256(convert_to(concat_ws(
-    e'\n', p_error ->> 'name', v_words,
+  return concat_ws(
+    e'\n', v_words,
+    -- Names in the errors of Postgres, and the reason in a JSON response.
+    (
+      select leasehold.constant_words(string_agg(m.found[1], ' ' order by m.place))
+      from regexp_matches(
+        v_message, e'(?:constraint |relation |column |"(?:code|error|type|reason|message|detail)": ?)"([^"''`\\\\]*)', 'g'
+      ) with ordinality m (found, place)
+    ),
     coalesce(
       substring(v_message from e'^([45][0-2][0-9]):? (?:[A-Z{]|status)'),
+      substring(v_message from e'[ (]([45][0-2][0-9])[ ):-]{1,3}[{<]'),
       substring(v_message from
-        e'(?i)(?:status|code|http(?:/[0-9.]+)?|error|answered|returned|responded|response|got|received|(?:failed|responded) with)'
+        e'(?i)(?:status|code|http(?:/[0-9.]+)?|error|answered|returned|responded|response|got|received|failed|api|(?:failed|responded) with)'
         || e'[ :=("]{1,3}([45][0-2][0-9])(?![.,-]?\\w)')
     )
-  ), 'utf8')), 'hex'), 12);
+  );
 end
 $$;
 
@@ -45,10 +78,10 @@ as $$
     -- Amounts with a currency or a unit, and the names in dates.
     e'\\S*[0-9]\\S* (?:[A-Z]{3}|ms|s|min|h|[kKMG]i?B)\\M|\\m(?:USD|EUR|GBP|CHF|JPY|CAD|AUD)\\M'
     || e'|\\m(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun|Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)\\M'
-    -- Whatever has a digit, mail addresses, URLs, hosts, paths, and values after "=".
-    || e'|\\S*(?:[0-9@]|://|::|\\.(?:com|net|org|io|dev|app|internal|local)\\M)\\S*|(?:^|\\s)/\\S+|=\\S+'
+    -- Whatever has a digit, masked keys, mail addresses, URLs, hosts, paths, and values after "=".
+    || e'|\\S*(?:[0-9@]|[*]{3}|://|::|\\.(?:com|net|org|io|dev|app|internal|local)\\M)\\S*|(?:^|\\s)/\\S+|=\\S+'
     -- Ids that happen to have no digit: cus_NffrFeUf, hex, and random letters.
     || e'|\\S*(?:[a-z]_[a-z]*[A-Z]|[a-f]{8}|(?:[a-z]{1,3}[A-Z]+){4})\\S*',
     ' ', 'g'
-  )), e'(?:[\\x01-\\x40\\x5b-\\x60\\x7b-\\x7f]|€|£|¥)+', ' ', 'g')), 300)
+  )), e'(?:[\\x01-\\x40\\x5b-\\x60\\x7b-\\x7f]|€|£|¥)+', ' ', 'g')), 1000)
 $$;

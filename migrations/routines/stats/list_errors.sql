@@ -70,7 +70,8 @@ as $$
     -- Messages can hold personal data. They are looked up, not copied, so that they are deleted with their job.
     (
       select jsonb_build_object(
-        'job_id', c.job_id, 'name', left(x.error ->> 'name', 100), 'message', left(coalesce(x.error ->> 'message', ''), 500)
+        'job_id', c.job_id, 'name', left(x.error ->> 'name', 100),
+        'message', left(concat_ws(': ', x.error ->> 'message', leasehold.root_cause(x.error)), 500)
       )
       from coalesce(
         (select d.error from leasehold.job_state d where d.job_id = c.job_id and c.dead > 0),

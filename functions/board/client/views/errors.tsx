@@ -92,7 +92,7 @@ function Groups(props: {
     );
   return (
     <div class="errors">
-      <Summary groups={groups} period={props.period} />
+      <Summary groups={groups} period={props.period} isCut={left_out > 0} />
       {shown.length > 0 && (
         <Fresh
           news={fresh > 0 && plural(fresh, 'new error')}
@@ -124,9 +124,12 @@ function Groups(props: {
 function Summary({
   groups,
   period,
+  isCut,
 }: {
   readonly groups: readonly ErrorGroup[];
   readonly period: string;
+  /** Whether smaller groups are left out. */
+  readonly isCut: boolean;
 }) {
   const sum = (name: 'dead' | 'retried'): number =>
     groups.reduce((all, group) => all + group[name], 0);
@@ -137,7 +140,7 @@ function Summary({
   if (worst === undefined) {
     const retried =
       groups.length > 0
-        ? `${plural(sum('retried'), 'attempt was', 'attempts were')}`
+        ? `${plural(sum('retried'), 'attempt was', 'attempts were', isCut)}`
         : 'Nothing was';
     return (
       <Answer>
@@ -145,10 +148,13 @@ function Summary({
       </Answer>
     );
   }
+  // Groups with dead jobs come first.
+  const hasMore = isCut && reasons.length === groups.length;
   return (
     <Answer>
       <strong>
-        {plural(sum('dead'), 'job is', 'jobs are')} dead for {plural(reasons.length, 'reason')}.
+        {plural(sum('dead'), 'job is', 'jobs are', hasMore)} dead for{' '}
+        {plural(reasons.length, 'reason', 'reasons', hasMore)}.
       </strong>{' '}
       {reasons.length > 1 &&
         `${wholeNumber(worst.dead)} of them failed with an error like ${quoted(getTitle(worst))}.`}
