@@ -14,7 +14,7 @@ import type { Attributes, Context, Span } from '@opentelemetry/api';
 
 import { describeError } from '../../shared/jobs/attempt-error.ts';
 import type { Middleware } from '../../shared/jobs/context.ts';
-import type { AddingJob } from '../../shared/jobs/enqueue-hooks.ts';
+import type { AddingJob } from '../../shared/jobs/middleware.ts';
 
 /** Baggage comes from outside. A longer value is left out, so that it cannot make a job's headers too large. */
 const MAX_HEADER_CHARS = 1024;

@@ -33,7 +33,7 @@ export type { JobResult, JobStatus, ResultOptions } from '../../shared/jobs/job-
 export { JobFailedError, ResultTimeoutError } from '../../shared/jobs/result-errors.ts';
 export type { DeadJob, DeadJobError, OnDead } from '../../shared/jobs/on-dead.ts';
 export type { OnError } from '../../shared/jobs/context.ts';
-export type { AddingJob } from '../../shared/jobs/enqueue-hooks.ts';
+export type { AddingJob } from '../../shared/jobs/middleware.ts';
 export { unchecked } from '../../shared/lib/standard-schema.ts';
 export type { StandardSchema } from '../../shared/lib/standard-schema.ts';
 export {

@@ -1,14 +1,19 @@
+/**
+ * The client. `createClient` here is that of `leasehold/client`, which has at most 5 KB and so knows only plain JSON.
+ * full-client.ts passes other `Parts` to the same `buildClient`, for `leasehold/worker`.
+ */
 import type { Job } from '../jobs/define-job.ts';
 import type { Enqueued, JobInput, PayloadArgs } from '../jobs/enqueue.ts';
-import type { CancelOutcome, JobResult, JobStatus, ResultOptions } from '../jobs/job-status.ts';
-import { addThrough, pickChain } from '../jobs/middleware.ts';
+import { toJsonStatus } from '../jobs/job-status.ts';
+import type { CancelOutcome, JobResult, JobStatus } from '../jobs/job-status.ts';
 import { toJobFields } from '../jobs/options.ts';
 import type { EnqueueOptions } from '../jobs/options.ts';
-import type { ReadJob } from '../jobs/result.ts';
 import type { JsonValue } from '../lib/json.ts';
 import { MAX_WAIT_SECONDS } from '../lib/limits.ts';
+import { isUuid } from '../lib/names.ts';
+import { toSeconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
-import type { PayloadFields } from '../lib/values.ts';
+import type { JsonForm, PayloadFields } from '../lib/values.ts';
 import type { SignalOutcome } from '../steps/steps.ts';
 import { connect, createApi, orOn } from './connection.ts';
 import type {
@@ -23,24 +28,26 @@ import type {
 /**
  * Adds jobs and follows them from another service, as `jobs` does within the app. Functions such as `work` and `followLog` take
  * the client as their first argument.
+ *
+ * @template Values `'json'`: payloads and results are plain JSON. `'stored'`: they may hold a `Date` and the like
  */
-export interface Client<App = AnyApp> extends Connected {
+export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends Connected {
   /**
    * Adds one job.
    *
    * @throws {LeaseholdApiError}
    * @example await client.enqueue('email.welcome', { to: 'ada@example.com' }, { delay: '10 min' });
    */
-  enqueue<Type extends JobType<App>>(
+  enqueue<Type extends JobType<App>, Payload = unknown>(
     type: Type,
-    ...args: EnqueueArgs<App, Type>
+    ...args: EnqueueArgs<App, Type, Values, Payload>
   ): Promise<Enqueued<Named<AppJob<App>, Type>>>;
   /**
    * Adds up to 1,000 jobs in one request: all of them or none. The result has the same order.
    *
    * @example await client.enqueueAll([{ type: 'email.welcome', payload: { to }, delay: '10 min' }]);
    */
-  enqueueAll(jobs: readonly ClientJobRequest<App>[]): Promise<Enqueued[]>;
+  enqueueAll(jobs: readonly ClientJobRequest<App, Values>[]): Promise<Enqueued[]>;
   /**
    * Reads a job with its state, attempts, progress and result. Undefined: there is no such job.
    *
@@ -49,25 +56,12 @@ export interface Client<App = AnyApp> extends Connected {
   get<J = unknown>(
     job: Enqueued<J> | string,
     options?: { readonly wait?: Duration },
-  ): Promise<JobStatus<JobResult<J>> | undefined>;
+  ): Promise<JobStatus<Received<JobResult<J>, Values>> | undefined>;
   get<Type extends JobType<App>>(
     type: Type,
     id: string,
     options?: { readonly wait?: Duration },
-  ): Promise<JobStatus<JobResult<Named<AppJob<App>, Type>>> | undefined>;
-  /**
-   * Waits for a job, and returns what its `run` has returned. The token needs the scope `read`.
-   *
-   * @param job what `enqueue` has returned, or an id. With a type before it, an id has a typed result too
-   * @throws {JobFailedError | ResultTimeoutError | LeaseholdError} as `jobs.result` does. Import them from `leasehold`
-   * @example const { url } = await client.result(await client.enqueue('report.build', { month }), { timeout: '20 s' });
-   */
-  result<J = unknown>(job: Enqueued<J> | string, options?: ResultOptions): Promise<JobResult<J>>;
-  result<Type extends JobType<App>>(
-    type: Type,
-    id: string,
-    options?: ResultOptions,
-  ): Promise<JobResult<Named<AppJob<App>, Type>>>;
+  ): Promise<JobStatus<Received<JobResult<Named<AppJob<App>, Type>>, Values>> | undefined>;
   /** Cancels a job. A running one is asked to stop. With `children`, the same happens to its open children. */
   cancel(
     id: string,
@@ -79,10 +73,10 @@ export interface Client<App = AnyApp> extends Connected {
    * @param options.id a UUID. If your code repeats the call with the same id, the job gets the signal only once
    * @example await client.sendSignal({ queue: 'orders', dedupKey: 'order-17' }, 'accepted', { by: 'ada' });
    */
-  sendSignal(
+  sendSignal<Payload>(
     job: string | { readonly queue: string; readonly dedupKey: string },
     name: string,
-    payload?: unknown,
+    payload?: Payload & Sendable<Payload, Values>,
     options?: { readonly id?: string },
   ): Promise<SignalOutcome>;
   /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
@@ -94,6 +88,9 @@ export interface Client<App = AnyApp> extends Connected {
 /**
  * Creates a client of an app that runs Leasehold. It knows the types of the app's jobs, and holds none of their code.
  *
+ * Payloads and results are plain JSON. For a `Date`, `BigInt`, `Map`, `Set` or bytes, and for `result` and middleware, import
+ * `createClient` from `leasehold/worker`.
+ *
  * When a request gets no response, the client repeats it after a random pause. This is safe for writes too: the service recognises
  * each repeat by a job id, a claim id, a fencing token or an `Idempotency-Key`.
  *
@@ -103,33 +100,57 @@ export interface Client<App = AnyApp> extends Connected {
  * await client.enqueue('email.welcome', { to: 'ada@example.com' });
  */
 export function createClient<App = AnyApp>(options: ClientOptions): Client<App> {
-  const connection = connect(options);
-  const { send } = connection;
-  const read: ReadJob = async (id, waitMs, signal) => {
-    const wait = Math.min(MAX_WAIT_SECONDS, Math.floor(waitMs / 1000)) || undefined;
-    return (await orOn('not_found', undefined, send('getJob', { id, wait }, { signal })))?.value;
+  return buildClient(connect(options), {
+    encode: encodeJson,
+    toStatus: toJsonStatus,
+    add: (jobs, store) => store(jobs),
+  });
+}
+
+/** What differs between the two clients. */
+interface Parts {
+  readonly encode: (payload: unknown) => PayloadFields;
+  readonly toStatus: (job: ApiResult<'getJob'>) => JobStatus;
+  /** Calls `store` once, with all jobs. */
+  readonly add: <Added>(
+    jobs: readonly NewJob[],
+    store: (jobs: readonly NewJob[]) => Promise<Added>,
+  ) => Promise<Added>;
+}
+
+export function buildClient<App, Values extends ValueKind>(
+  connection: Connection,
+  { encode, toStatus, add }: Parts,
+): Client<App, Values> {
+  const { send, ids } = connection;
+  /** The id is new for each job, so that a repeated request adds the job only once. */
+  const toNewJob = ({ type, payload, ...options }: Request): NewJob => {
+    const { id = ids.uuidv7(), delay_ms: delayMs, ...fields } = toJobFields(options);
+    const delay = { delay_seconds: delayMs && delayMs / 1000 };
+    return { ...fields, id, type, ...encode(payload ?? null), ...delay } as NewJob;
   };
-  const hooks = pickChain(options.use, 'enqueue');
   return {
-    enqueue: async (type, ...[payload, jobOptions]) => {
-      const request: Request = { ...jobOptions, type, payload };
-      const input = await toRequest(request, connection);
-      const { value: added } = await addThrough(hooks, [input], ([job]) =>
-        send('enqueueJob', job as ApiInput<'enqueueJob'>, { keyed: false }),
+    enqueue: async (type, ...[payload, options]) => {
+      const { value } = await add([toNewJob({ ...options, type, payload })], ([job]) =>
+        send('enqueueJob', job as NewJob, { keyed: false }),
       );
-      return toEnqueued(added, request.id);
+      return toEnqueued(value, options?.id);
     },
-    enqueueAll: async (requests) => {
+    enqueueAll: async (requests: readonly Request[]) => {
       if (requests.length === 0) return [];
-      const jobs = await Promise.all(requests.map((request) => toRequest(request, connection)));
-      const { value } = await addThrough(hooks, jobs, (all) =>
-        send('enqueueJobs', { jobs: [...all] }, { keyed: false }),
+      const { value } = await add(requests.map(toNewJob), (jobs) =>
+        send('enqueueJobs', { jobs: jobs as NewJob[] }, { keyed: false }),
       );
       return value.jobs.map((job, at) => toEnqueued(job, requests[at]?.id));
     },
-    get: async (...args: unknown[]) => (await (await loadResult()).getStatus(read, args)) as never,
-    result: async (...args: unknown[]) =>
-      (await (await loadResult()).waitForResult(connection, read, args)) as never,
+    get: async (job: Enqueued | string, second?: string | GetOptions, third?: GetOptions) => {
+      const isTyped = typeof second === 'string';
+      const id = isTyped ? second : typeof job === 'string' ? job : job.id;
+      const seconds = toSeconds((isTyped ? third : second)?.wait);
+      const found = isUuid(id) && (await readJob(connection, id, seconds));
+      // A job of another type counts as missing, because the type of its result would be wrong.
+      return (found && (!isTyped || found.type === job) ? toStatus(found) : undefined) as never;
+    },
     cancel: async (id, { reason, children } = {}) => {
       const known = orOn(
         'job_ended',
@@ -138,8 +159,8 @@ export function createClient<App = AnyApp>(options: ClientOptions): Client<App> 
       );
       return await orOn('not_found', 'not_found' as const, known);
     },
-    sendSignal: async (job, name, payload, { id = connection.ids.uuidv7() } = {}) => {
-      const signal = { name, ...(await toPayloadFields(payload)), signal_id: id };
+    sendSignal: async (job, name, payload, { id = ids.uuidv7() } = {}) => {
+      const signal = { name, ...(payload !== undefined && encode(payload)), signal_id: id };
       const call =
         typeof job === 'string'
           ? send('signalJob', { id: job, ...signal })
@@ -154,7 +175,16 @@ export function createClient<App = AnyApp>(options: ClientOptions): Client<App> 
   };
 }
 
-const loadResult = () => import('../jobs/result.ts');
+/** Reads a job. The server waits up to `seconds` for its end. */
+export async function readJob(
+  { send }: Connection,
+  id: string,
+  seconds = 0,
+  signal?: AbortSignal,
+): Promise<ApiResult<'getJob'> | undefined> {
+  const wait = Math.min(MAX_WAIT_SECONDS, seconds) || undefined;
+  return (await orOn('not_found', undefined, send('getJob', { id, wait }, { signal })))?.value;
+}
 
 /** One request cancels up to 1,000 children. */
 async function cancelAll(
@@ -167,40 +197,19 @@ async function cancelAll(
   }
 }
 
+type GetOptions = { readonly wait?: Duration };
+type NewJob = ApiInput<'enqueueJob'>;
 type AddedJob = ApiResult<'enqueueJob'>;
 type Request = UntypedOptions & { readonly type: string; readonly payload?: unknown };
 
-/** The id is new for each job, so that a repeated request adds the job only once. */
-async function toRequest(
-  { type, payload, ...options }: Request,
-  { ids }: Connection,
-): Promise<ApiInput<'enqueueJob'>> {
-  const { id = ids.uuidv7(), delay_ms: delayMs, tags, ...fields } = toJobFields(options);
-  return {
-    ...fields,
-    id,
-    type,
-    ...(await toPayloadFields(payload ?? null)),
-    delay_seconds: delayMs && delayMs / 1000,
-    tags: tags && [...tags],
-  };
-}
-
-/** The code for dates and other types loads on first use, because plain JSON does not need it. */
-async function toPayloadFields(payload: unknown): Promise<PayloadFields> {
-  return isPlain(payload, 0)
-    ? { payload: payload as JsonValue }
-    : (await import('../lib/values.ts')).encodeFields(payload);
-}
-
-/** The depth ends the search in a cycle. */
-function isPlain(value: unknown, depth: number): boolean {
-  if (Object(value) !== value) return typeof value !== 'bigint';
-  return (
-    depth < 64 &&
-    ((value as object).constructor === Object || Array.isArray(value)) &&
-    Object.values(value as object).every((part) => isPlain(part, depth + 1))
-  );
+/** JSON would silently empty a `Map` or a `Set`. These have a tag, as bytes and a `BigInt` do, and plain values have none. */
+function encodeJson(payload: unknown): PayloadFields {
+  JSON.stringify(payload, (_key, value?: { [Symbol.toStringTag]?: string } | null) => {
+    const tag = value?.[Symbol.toStringTag];
+    if (tag) throw new TypeError(`${tag} is not JSON: import createClient from leasehold/worker.`);
+    return value;
+  });
+  return { payload: payload as JsonValue };
 }
 
 /** Only this call knows an id that it created. If the job exists, an earlier attempt has created it, and its response was lost. */
@@ -223,7 +232,7 @@ export interface UntypedOptions extends EnqueueOptions {
   readonly queue?: string;
 }
 
-type AppJob<App> = App extends { readonly '~jobs'?: infer List }
+export type AppJob<App> = App extends { readonly '~jobs'?: infer List }
   ? Exclude<List, undefined> extends readonly (infer J extends Job)[]
     ? J
     : never
@@ -232,22 +241,43 @@ type AppJob<App> = App extends { readonly '~jobs'?: infer List }
 /** The types of an app's jobs, such as `'email.welcome'`. */
 export type JobType<App> = AppJob<App>['type'];
 
-type Named<J extends Job, Type> = J extends Job ? (Type extends J['type'] ? J : never) : never;
+export type Named<J extends Job, Type> = J extends Job
+  ? Type extends J['type']
+    ? J
+    : never
+  : never;
 type IsAny<Value> = 0 extends 1 & Value ? true : false;
 
-/** Payload and options of one job. Without definitions, any payload fits. */
-export type EnqueueArgs<App, Type> =
-  IsAny<JobInput<Named<AppJob<App>, Type>>> extends true
-    ? [payload?: unknown, options?: UntypedOptions]
-    : PayloadArgs<JobInput<Named<AppJob<App>, Type>>>;
+type ValueKind = 'json' | 'stored';
+type Received<Value, Values> = Values extends 'json' ? JsonForm<Value> : Value;
+type Sendable<Value, Values> = Values extends 'json' ? JsonOnly<Value> : Value;
 
-type RequestFor<J extends Job> = J extends Job
+/** Nothing fits where JSON has no form, and the compiler's message names the remedy. */
+type JsonOnly<Value> = Value extends JsonValue
+  ? Value
+  : Value extends Date | bigint | Uint8Array | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown>
+    ? { 'This is not JSON: import createClient from leasehold/worker': never }
+    : Value extends readonly (infer Item)[]
+      ? Item[] extends Value
+        ? readonly JsonOnly<Item>[]
+        : { [Key in keyof Value]: JsonOnly<Value[Key]> }
+      : Value extends object
+        ? { [Key in keyof Value]: JsonOnly<Value[Key]> }
+        : Value;
+
+/** Payload and options of one job. Without definitions, any payload fits that the client can send. */
+export type EnqueueArgs<App, Type, Values = 'json', Payload = unknown> =
+  IsAny<JobInput<Named<AppJob<App>, Type>>> extends true
+    ? [payload?: Payload & Sendable<Payload, Values>, options?: UntypedOptions]
+    : PayloadArgs<Sendable<JobInput<Named<AppJob<App>, Type>>, Values>>;
+
+type RequestFor<J extends Job, Values> = J extends Job
   ? { readonly type: J['type'] } & (IsAny<JobInput<J>> extends true
       ? { readonly payload?: unknown } & UntypedOptions
       : [JobInput<J>] extends [undefined]
         ? { readonly payload?: undefined } & EnqueueOptions
-        : { readonly payload: JobInput<J> } & EnqueueOptions)
+        : { readonly payload: Sendable<JobInput<J>, Values> } & EnqueueOptions)
   : never;
 
 /** One job for `enqueueAll`: its type, its payload and its options. */
-export type ClientJobRequest<App> = RequestFor<AppJob<App>>;
+export type ClientJobRequest<App, Values = 'json'> = RequestFor<AppJob<App>, Values>;

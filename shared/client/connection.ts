@@ -36,8 +36,6 @@ export interface ClientOptions {
   readonly token?: string | (() => string | Promise<string>) | undefined;
   /** Default: the global `fetch`. */
   readonly fetch?: (request: Request) => Promise<Response>;
-  /** Middleware, outermost first. `enqueue` hooks see `enqueue` and `enqueueAll`, and `run` hooks the jobs of `work`. */
-  readonly use?: readonly Middleware[];
   /** @internal Replaces the clock, timer, random numbers or ids in tests. */
   readonly ports?: Partial<ClientPorts>;
 }
@@ -56,7 +54,8 @@ export interface Connection extends ClientPorts {
   /** The header with the token. */
   readonly authorization: () => Promise<Readonly<Record<string, string>>>;
   readonly fetch: (request: Request) => Promise<Response>;
-  readonly use: readonly Middleware[] | undefined;
+  /** Only the client of `leasehold/worker` has middleware. */
+  readonly use?: readonly Middleware[] | undefined;
   readonly send: Send;
 }
 
@@ -67,7 +66,7 @@ export interface Connected {
 }
 
 export function connect(options: ClientOptions): Connection {
-  const { url, token, use, ports } = options;
+  const { url, token, ports } = options;
   const clock = ports?.clock ?? webClock;
   const connection: Connection = {
     clock,
@@ -81,7 +80,6 @@ export function connect(options: ClientOptions): Connection {
       return value === undefined ? {} : { authorization: `Bearer ${value}` };
     },
     fetch: options.fetch ?? ((request: Request) => fetch(request)),
-    use,
     send: (name, input, sendOptions) => send(connection, name, input, sendOptions),
   };
   return connection;

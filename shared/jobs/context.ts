@@ -13,8 +13,7 @@ import type { GuardedFetch } from '../worker/guarded-fetch.ts';
 import type { Lease } from '../worker/store.ts';
 import type { Publish } from './define-event.ts';
 import type { Enqueue } from './enqueue.ts';
-import type { EnqueueMiddleware } from './enqueue-hooks.ts';
-import type { Chain } from './middleware.ts';
+import type { Chain, EnqueueMiddleware } from './middleware.ts';
 import type { InTransaction } from './transaction.ts';
 
 /** The job, as its handler gets it. */

@@ -52,6 +52,11 @@ export type CancelOutcome = 'cancelled' | 'cancel_requested' | 'already_ended' |
 
 /** Picks from the document of a job what an app needs. */
 export function toJobStatus(job: Job): JobStatus {
+  return { ...toJsonStatus(job), result: decode(job.result, job.result_types) ?? undefined };
+}
+
+/** The same with the result as plain JSON, for `leasehold/client`. */
+export function toJsonStatus(job: Job): JobStatus {
   const { id, type, queue, state } = job;
   const error = job.attempts.at(-1)?.error as JobStatus['error'] | null;
   return {
@@ -60,7 +65,7 @@ export function toJobStatus(job: Job): JobStatus {
     queue,
     state,
     attempts: job.attempt,
-    result: decode(job.result, job.result_types) ?? undefined,
+    result: job.result ?? undefined,
     progress: job.lease?.progress ?? undefined,
     error: error ? { code: error.code, message: error.message } : undefined,
     createdAt: new Date(job.created_at),

@@ -1,5 +1,5 @@
 /**
- * `get` and `result`, for the app and for the client. Both load this file on first use, and say how they read a job.
+ * `get` and `result` of the app, and `result` of the client. Each says how it reads a job. The app loads this file on first use.
  *
  * Waiting is polling, and holds no connection between two reads. The app reads the database. The client sends requests that
  * wait on the server. The pauses grow, so a short job is seen soon, and a long wait fits into the 50 subrequests of a Worker.

@@ -48,6 +48,19 @@ type StoredItem<Item> = Item extends void | symbol | ((...args: never[]) => unkn
   ? null
   : Stored<Item>;
 
+/** The JSON of a `Stored` value, as a reader gets it who ignores the marks. */
+export type JsonForm<Value> = Value extends JsonValue
+  ? Value
+  : Value extends Date | bigint | Uint8Array
+    ? string
+    : Value extends ReadonlyMap<infer Key, infer Item>
+      ? [JsonForm<Key>, JsonForm<Item>][]
+      : Value extends ReadonlySet<infer Item> | readonly (infer Item)[]
+        ? JsonForm<Item>[]
+        : Value extends object
+          ? { [Key in keyof Value]: JsonForm<Value[Key]> }
+          : Value;
+
 type Fields = Record<string, unknown>;
 
 /** At most 1,000 digits, because the time to read a number grows faster than its length. */
@@ -79,7 +92,7 @@ export interface PayloadFields {
   readonly payload_types?: TypeMarks | undefined;
 }
 
-/** `encode` for the client, which loads it on first use. */
+/** `encode` for a request of the client. */
 export function encodeFields(payload: unknown): PayloadFields {
   const [text = 'null', types] = encode(payload, 'payload');
   return { payload: JSON.parse(text) as JsonValue, payload_types: types };

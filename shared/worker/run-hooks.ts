@@ -5,7 +5,7 @@
  * starts the handler, but waits for the attempt's `Ending`. The caller passes that to `close`, and reports what comes back.
  */
 import type { AttemptEnd, HandlerJob, Middleware, MiddlewareContext } from '../jobs/context.ts';
-import { missingNext } from '../jobs/enqueue-hooks.ts';
+import { missingNext } from '../jobs/middleware.ts';
 import { errorFields } from '../lib/errors.ts';
 import type { Clock } from '../lib/ports.ts';
 import { CANCELLED, thrownEnding } from './ending.ts';

@@ -2,7 +2,6 @@
 import { afterAll, describe, expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
-import { createClient } from '../../functions/package/client.ts';
 import {
   AskPerson,
   defineJob,
@@ -13,6 +12,7 @@ import {
 import type { Enqueued, ResultOptions } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { runOnce } from '../../functions/package/testing.ts';
+import { createClient } from '../../functions/package/worker.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 

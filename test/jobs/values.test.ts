@@ -4,7 +4,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, describe, expect, expectTypeOf, test } from 'vitest';
 import { z } from 'zod';
 
-import { createClient } from '../../functions/package/client.ts';
+import { createClient as createSmallClient } from '../../functions/package/client.ts';
 import {
   defineEvent,
   defineJob,
@@ -14,7 +14,7 @@ import {
 import type { Enqueued, Stored } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { rehearse, runOnce } from '../../functions/package/testing.ts';
-import { work } from '../../functions/package/worker.ts';
+import { createClient, work } from '../../functions/package/worker.ts';
 import { callSql } from '../../shared/database/call-sql.ts';
 import { decode, encode } from '../../shared/lib/values.ts';
 import { createTestDatabase } from '../support/database.ts';
@@ -129,6 +129,42 @@ async function addBySql(type: string, payload: string, types: string) {
   await db.pool.query(text, [id, type, payload, types]);
   return { id };
 }
+
+describe('J.6 leasehold/client has only JSON', () => {
+  const small = createSmallClient<typeof jobs>({ url: BASE, token: 'any', fetch: jobs.fetch });
+
+  test('a result is its JSON, also in its type', async () => {
+    const { id } = await jobs.enqueue(typed, VALUE);
+    await jobs.runDue();
+    const result = (await small.get('typed', id))?.result;
+    expect(result).toEqual(JSON_FORM);
+    expectTypeOf(result).toEqualTypeOf<
+      | {
+          at: string;
+          cents: string;
+          seen: [string, { days: string[] }][];
+          file: string;
+          text: string;
+        }
+      | undefined
+    >();
+    expect(await small.get('echo', id)).toBeUndefined();
+    expect(await small.get('no-id')).toBeUndefined();
+  });
+
+  test.for([
+    ['Map', new Map([[1, 2]])],
+    ['Set', new Set([1])],
+    ['BigInt', 1n],
+    ['Uint8Array', VALUE.file],
+  ] as const)('a payload with a %s throws, and names the other client', async ([name, value]) => {
+    const message = `${name} is not JSON: import createClient from leasehold/worker.`;
+    const payload: unknown = { list: [value] };
+    await expect(small.enqueue('echo', payload)).rejects.toThrow(message);
+    await expect(small.enqueueAll([{ type: 'echo', payload }])).rejects.toThrow(message);
+    await expect(small.sendSignal(uuidv7(), 'data', payload)).rejects.toThrow(message);
+  });
+});
 
 describe('J.6 types survive', () => {
   test.for(

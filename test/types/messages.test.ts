@@ -17,6 +17,7 @@ import { defineEvent, defineJob, unchecked } from 'leasehold';
 import { createClient } from 'leasehold/client';
 import { leasehold } from 'leasehold/node';
 import { runOnce } from 'leasehold/testing';
+import { createClient as createFullClient, work } from 'leasehold/worker';
 
 const welcome = defineJob({
   type: 'email.welcome',
@@ -40,11 +41,16 @@ const again = defineJob({ type: 'again', run: (_job, ctx) => ctx.enqueue(again) 
 const waiter = defineJob({ type: 'waiter', run: async () => await jobs.result(await jobs.enqueue(tips, { to })) });
 const booked = defineJob({ type: 'booked', run: (_job, ctx) => ctx.finish(pool, async () => ({ receipt: 1 })) });
 const maybe = defineJob({ type: 'maybe', run: (job) => (job.attempt > 1 ? 1 : null) });
-const jobs = leasehold({ jobs: [welcome, tips, bill, built, nightly, again, waiter, booked, maybe] });
+const dated = defineJob({ type: 'dated', schema: z.object({ at: z.date(), ids: z.set(z.number()).optional() }), run: (job) => job.payload });
+const jobs = leasehold({ jobs: [dated, welcome, tips, bill, built, nightly, again, waiter, booked, maybe] });
 declare const id: string;
 
 const client = createClient<typeof jobs>({ url: 'https://shop.example.com/leasehold', token: 'x' });
 const anyClient = createClient({ url: 'https://shop.example.com/leasehold' });
+const full = createFullClient<typeof jobs>({ url: '', use: [] });
+const anyFull = createFullClient({ url: '' });
+interface Tree { name: string; children: Tree[]; note?: string | undefined }
+declare const tree: Tree;
 const to = 'ada@example.com';
 
 const pool = new pg.Pool();
@@ -61,7 +67,14 @@ const RIGHT = [
   `jobs.get(built, id).then((job) => [job?.result?.url.length, job?.progress?.length])`,
   `jobs.enqueueAll([tips.job({ to }), booked.job()]).then(([, job]) => jobs.result(job)).then((one) => one.receipt)`,
   `jobs.enqueueAll([to].map((one) => tips.job({ to: one }))).then((all) => all.map(async (job) => (await jobs.result(job)).toFixed()))`,
-  `anyClient.result('resize', id)`,
+  `anyFull.result('resize', id)`,
+  `anyFull.enqueue('resize', { at: new Date() })`,
+  `full.enqueue('dated', { at: new Date() }).then((job) => full.result(job)).then((one) => one.at.getTime())`,
+  `full.sendSignal(id, 'paid', { cents: 1n })`,
+  `client.get('dated', id).then((job): string | undefined => job?.result?.at)`,
+  `anyClient.enqueue('plant', tree)`,
+  `client.sendSignal(id, 'planted', tree)`,
+  `[client, full].map((one) => work(one, 'report', () => 1, { signal: AbortSignal.abort() }))`,
   `jobs.enqueue(welcome, { to })`,
   `jobs.enqueue(tips, { to }, { delay: '3 days', dedupKey: to })`,
   `jobs.enqueue(bill, { to })`,
@@ -82,6 +95,8 @@ const RIGHT = [
   `jobs.transaction(kysely, async (tx) => await tx.selectFrom('orders').selectAll().execute())`,
   'jobs.transactionList(http, [http`select 1`, welcome.job({ to })]).then(([, added]) => added.outcome)',
 ];
+
+const NOT_JSON = 'This is not JSON: import createClient from leasehold/worker';
 
 /** The mark `‸` stands where the compiler must point. */
 const WRONG: readonly (readonly [code: string, message: string])[] = [
@@ -126,6 +141,12 @@ const WRONG: readonly (readonly [code: string, message: string])[] = [
   ],
   [`client.enqueueAll([{ type: 'report', payload: { ‸to } }])`, `'to' does not exist in type`],
   [`client.enqueueAll([‸{ type: 'report' }])`, `Property 'payload' is missing`],
+  [`client.enqueue('dated', { ‸at: new Date() })`, NOT_JSON],
+  [`client.enqueueAll([{ type: 'dated', payload: { ‸at: new Date() } }])`, NOT_JSON],
+  [`anyClient.enqueue('resize', { ‸ids: new Set([1]) })`, NOT_JSON],
+  [`client.sendSignal(id, 'paid', { ‸cents: 1n })`, NOT_JSON],
+  [`client.‸result(id)`, `Property 'result' does not exist`],
+  [`createClient({ url: '', ‸use: [] })`, `'use' does not exist`],
   [`jobs.transaction(‸http, async () => 1)`, 'use jobs.transactionList(sql, [...])'],
   [`jobs.transaction(‸overHttp(http), async () => 1)`, 'use jobs.transactionList(sql, [...])'],
   [
@@ -166,9 +187,9 @@ const WRONG_IN_ONE_LINE: typeof WRONG = [
   [`jobs.result(report, id).then((one) => ‸one.url)`, `'one' is of type 'unknown'`],
   [`jobs.result(id).then((one) => ‸one.url)`, `'one' is of type 'unknown'`],
   [`jobs.get(booked, id).then((job) => ‸job?.result.receipt)`, `is possibly 'undefined'`],
-  [`client.result('report', id).then((one) => one.‸uri)`, `Property 'uri' does not exist`],
+  [`full.result('report', id).then((one) => one.‸uri)`, `Property 'uri' does not exist`],
   [
-    `client.enqueue('booked').then(async (job) => (await client.result(job)).‸bill)`,
+    `full.enqueue('booked').then(async (job) => (await full.result(job)).‸bill)`,
     `on type '{ receipt: number; }'`,
   ],
   [`runOnce(booked).then((ran) => ran.result.‸bill)`, `on type '{ receipt: number; }'`],
@@ -185,7 +206,7 @@ let faults: readonly TypeFault[];
 beforeAll(async () => {
   const wrong = ALL_WRONG.map(([code]) => code.replace('‸', ''));
   const lines = [...APP, ...[...RIGHT, ...wrong].map(inFunction)];
-  faults = await compile(lines, ['client', 'node', 'testing']);
+  faults = await compile(lines, ['client', 'node', 'testing', 'worker']);
 }, 180_000);
 
 test('P.2 right uses compile, with schemas of zod, valibot and arktype', () => {

@@ -1,0 +1,58 @@
+/** The client of `leasehold/worker`: that of client.ts, with the parts that do not fit into its 5 KB. */
+import type { Middleware } from '../jobs/context.ts';
+import type { Enqueued } from '../jobs/enqueue.ts';
+import { toJobStatus } from '../jobs/job-status.ts';
+import type { JobResult, ResultOptions } from '../jobs/job-status.ts';
+import { addThrough, pickChain } from '../jobs/middleware.ts';
+import { waitForResult } from '../jobs/result.ts';
+import type { ReadJob } from '../jobs/result.ts';
+import { encodeFields } from '../lib/values.ts';
+import { buildClient, readJob } from './client.ts';
+import type { AnyApp, AppJob, Client, JobType, Named } from './client.ts';
+import { connect } from './connection.ts';
+import type { ClientOptions } from './connection.ts';
+
+export interface FullClientOptions extends ClientOptions {
+  /** Middleware, outermost first. `enqueue` hooks see `enqueue` and `enqueueAll`, and `run` hooks the jobs of `work`. */
+  readonly use?: readonly Middleware[];
+}
+
+/** A client that also waits for results. Its payloads and results may hold a `Date`, `BigInt`, `Map`, `Set` or `Uint8Array`. */
+export interface FullClient<App = AnyApp> extends Client<App, 'stored'> {
+  /**
+   * Waits for a job, and returns what its `run` has returned. The token needs the scope `read`.
+   *
+   * @param job what `enqueue` has returned, or an id. With a type before it, an id has a typed result too
+   * @throws {JobFailedError | ResultTimeoutError | LeaseholdError} as `jobs.result` does. Import them from `leasehold`
+   * @example const { url } = await client.result(await client.enqueue('report.build', { month }), { timeout: '20 s' });
+   */
+  result<J = unknown>(job: Enqueued<J> | string, options?: ResultOptions): Promise<JobResult<J>>;
+  result<Type extends JobType<App>>(
+    type: Type,
+    id: string,
+    options?: ResultOptions,
+  ): Promise<JobResult<Named<AppJob<App>, Type>>>;
+}
+
+/**
+ * Creates a client that does all that the one of `leasehold/client` does. It also keeps dates and other types, waits for results,
+ * and runs middleware.
+ *
+ * @example
+ * const client = createClient<typeof jobs>({ url: 'https://shop.example.com/leasehold', token, use: [tenants] });
+ * const { url } = await client.result(await client.enqueue('report.build', { since: new Date(0) }));
+ */
+export function createClient<App = AnyApp>(options: FullClientOptions): FullClient<App> {
+  const connection = { ...connect(options), use: options.use };
+  const hooks = pickChain(options.use, 'enqueue');
+  const read: ReadJob = (id, waitMs, signal) =>
+    readJob(connection, id, Math.floor(waitMs / 1000), signal);
+  return {
+    ...buildClient<App, 'stored'>(connection, {
+      encode: encodeFields,
+      toStatus: toJobStatus,
+      add: (jobs, store) => addThrough(hooks, jobs, store),
+    }),
+    result: (...args: unknown[]) => waitForResult(connection, read, args) as never,
+  };
+}
