@@ -12,8 +12,8 @@ export function nameRule(maxChars: number): string {
   );
 }
 
-export const QUEUE_NAME_RULE = nameRule(MAX_QUEUE_NAME_CHARS);
-export const TYPE_NAME_RULE = nameRule(MAX_TYPE_NAME_CHARS);
+export const QUEUE_NAME_RULE = /* @__PURE__ */ nameRule(MAX_QUEUE_NAME_CHARS);
+export const TYPE_NAME_RULE = /* @__PURE__ */ nameRule(MAX_TYPE_NAME_CHARS);
 
 /**
  * Checks a name against `nameRule`. Characters are Unicode code points, as in Postgres.

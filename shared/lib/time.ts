@@ -54,7 +54,7 @@ export function toSeconds(duration: Duration | undefined): number | undefined {
 
 /** Years have four digits in RFC 3339. A time in the past always means "now", so 1970 is early enough. */
 const EARLIEST_MS = 0;
-const LATEST_MS = Date.UTC(9999, 11, 31);
+const LATEST_MS = /* @__PURE__ */ Date.UTC(9999, 11, 31);
 
 /**
  * Converts an RFC 3339 time into a form that Postgres always accepts: UTC with milliseconds. RFC 3339 also allows the year

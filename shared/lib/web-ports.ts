@@ -11,7 +11,7 @@ export const webClock: Clock = { now: () => Date.now() };
 
 export const webRandom: Random = { next: () => Math.random() };
 
-export const webIds: Ids = createIds(webClock);
+export const webIds: Ids = /* @__PURE__ */ createIds(webClock);
 
 /** An id has 12 bits to count within its millisecond. */
 const IDS_PER_MS = 0x1000;
