@@ -118,10 +118,16 @@ export interface Job<Type extends string = string, Input = any, Output = any, Ha
   /** This job with a payload, for `enqueueAll`, `transactionList` and `spawn`. */
   job(...args: PayloadArgs<Input>): JobRequest<Job<Type, Input, Output, Handler>>;
   /** The same job with the code that runs it. */
-  implement<Own extends Run<Output> = Run<Output>>(
-    run: Own | { readonly runBatch: RunBatch<Output> },
+  implement<Own extends Run<Output>>(
+    run: Own,
     more?: Pick<JobOptions<Type, Input, Output>, 'onDead'>,
   ): Job<Type, Input, Output, Own>;
+  // Keep the two signatures apart. With one, the jobs of two copies of the package don't fit each other's types.
+  /** The same job with the code that runs many of them at once. */
+  implement(
+    run: { readonly runBatch: RunBatch<Output> },
+    more?: Pick<JobOptions<Type, Input, Output>, 'onDead'>,
+  ): Job<Type, Input, Output, Run<Output>>;
   /** @internal Only a type. */
   readonly '~input'?: Input;
   /** @internal Only a type. */
@@ -171,7 +177,7 @@ export function defineJob<
         return { type, queue, ...stored, ...version, ...fields, id: fields.id ?? webIds.uuidv7() };
       },
     }),
-    implement: (run, more) => {
+    implement: (run: Run<Output> | { readonly runBatch: RunBatch<Output> }, more?: object) => {
       const { run: _run, runBatch: _runBatch, ...rest } = definition;
       return defineJob({ ...rest, ...more, ...(typeof run === 'function' ? { run } : run) });
     },

@@ -58,7 +58,7 @@ export interface JobRequest<J = unknown> {
 }
 
 /** What `enqueue` needs of the result of `defineJob`. */
-interface AnyJob {
+export interface AnyJob {
   job(...args: never): JobRequest;
 }
 

@@ -49,7 +49,7 @@ export type Upsert<Result> = <J extends AnyJob>(
   options: ScheduleOptions<JobInput<J>>,
 ) => Result;
 
-interface AnyJob {
+export interface AnyJob {
   job(...args: never): JobRequest;
 }
 

@@ -38,4 +38,13 @@ withBrowser('workers on the board', () => {
     await page.goto('/board/history');
     await page.getByText('Version v42 ran its first job').waitFor();
   });
+
+  test('O.8 a misspelt type in a queue of its own is named as the cause', async () => {
+    const agent = await createAgent(board, 'shop');
+    const job = await agent.call('POST', '/v1/jobs', { type: 'image.reszie', payload: {} });
+    const { page } = await board.person();
+    await page.goto(`/board/jobs/${(job as { readonly id: string }).id}`);
+    const sentence = page.getByText('No handler in this app.');
+    expect(await sentence.innerText()).toContain('Did you mean "image.resize"?');
+  });
 });

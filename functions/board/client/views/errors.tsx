@@ -219,7 +219,7 @@ export function Group(props: {
           </small>
         </p>
         <div class="group-do">
-          {dead === 0 && <span class="small quiet">No action needed</span>}
+          {dead === 0 && retried > 0 && <span class="small quiet">No action needed</span>}
           {dead > 0 && board.may('operate') && (
             <Button onClick={() => void askResolveGroup(board, 'retry', group)}>
               <Icon name="retry" />

@@ -3,6 +3,7 @@ import { useRef } from 'preact/hooks';
 
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { NO_WORKER_ADVICE } from '../../../../../shared/jobs/wait-reason.ts';
+import { getTypeWarning } from '../../../../../shared/lib/suggest.ts';
 import { askAssign, askCancel } from '../../actions.ts';
 import {
   useBoard,
@@ -233,7 +234,11 @@ type Sentence = string | false | null | undefined;
 /** What has happened to the job, and why. */
 function JobAnswer({ job }: { readonly job: Job }) {
   const { queue, type, dead, last_error } = job;
-  const [first, ...rest] = toSentences(job, useBoard().clock.value).flatMap((text) =>
+  const known = useLoaded('listJobTypes', {}).value?.types ?? [];
+  // A worker declines an unknown type only in a queue that it serves. In any other, the database sees just that none comes.
+  const isLeftAlone = /^(?:no_)?worker$/.test(job.wait_reason?.cause ?? '');
+  const warning = isLeftAlone && getTypeWarning(type.replace(/\.onDead$/, ''), known);
+  const [first, ...rest] = [...toSentences(job, useBoard().clock.value), warning].flatMap((text) =>
     text ? text.replace(/[^.!?]$/, '$&.') : [],
   );
   const replacedBy = getReplacement(job);
