@@ -24,6 +24,8 @@ import type { LeaseName } from './leases.ts';
 const LONG_PAUSE_MS = 5000;
 /** The pause after a claim that waited and found no job. */
 const SHORT_PAUSE_MS = 250;
+/** How long a claim may take before a stop aborts it. */
+const CLAIM_GRACE_MS = 1000;
 /** However short `stopTimeout` is, reports and releases have this long. */
 const MIN_STOP_MS = 5000;
 const MAX_CONCURRENCY = 100;
@@ -165,27 +167,36 @@ function createStore(
   fullWaitMs: number,
   wakeAfter: (ms: number) => void,
 ): Store {
-  const { clock } = client['~connection'];
+  const { clock, timer } = client['~connection'];
   return {
     owner: 'the subject of the token', // The service reads it from the token.
-    claim: async (
-      { queue, claim_id, limit, lease_seconds, seconds_per_job, recovered },
-      signal,
-    ) => {
+    claim: async ({ queue, claim_id, limit, lease_seconds, seconds_per_job, recovered }, stop) => {
       const fields = { claim_id, limit, lease_seconds, seconds_per_job, recovered };
       const request = fields as { claim_id: string };
       // A claim that can't take all recovered jobs must not keep the next one waiting.
       const waitMs = recovered === 'any' ? fullWaitMs : Math.min(fullWaitMs, SHORT_PAUSE_MS);
+      // A claim that has just been sent could arrive after its repeat, and take jobs that nobody releases. So it may end first.
+      const aborted = new AbortController();
+      const { signal } = aborted;
+      const abort = (): void => aborted.abort(stop.reason);
+      const cancelGrace = timer.after(CLAIM_GRACE_MS, () =>
+        stop.aborted ? abort() : stop.addEventListener('abort', abort),
+      );
       const { jobs, sentAt } = await claimBatch(client, queue, {
         ...request,
         wait: waitMs / 1000,
         signal,
-      }).catch(async (error: unknown) => {
-        if (!signal.aborted) throw error;
-        // The aborted claim may have taken jobs. The same id returns them, so that the worker can release them.
-        const again = claimBatch(client, queue, { ...request, wait: 0 });
-        return await again.catch(() => ({ jobs: [], sentAt: 0 }));
-      });
+      })
+        .finally(() => {
+          cancelGrace();
+          stop.removeEventListener('abort', abort);
+        })
+        .catch(async (error: unknown) => {
+          if (!signal.aborted) throw error;
+          // The aborted claim may have taken jobs. The same id returns them, so that the worker can release them.
+          const again = claimBatch(client, queue, { ...request, wait: 0 });
+          return await again.catch(() => ({ jobs: [], sentAt: 0 }));
+        });
       // When too many claims wait, the service responds at once. The worker then pauses here, so that it does not spin.
       const wantedMs = Math.min(waitMs || LONG_PAUSE_MS, LONG_PAUSE_MS);
       if (jobs.length === 0) wakeAfter(Math.max(SHORT_PAUSE_MS, wantedMs - (clock.now() - sentAt)));

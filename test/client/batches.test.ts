@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, expect, test } from 'vitest';
 
 import { work } from '../../shared/client/work.ts';
@@ -44,6 +45,24 @@ test('H.3 work takes short jobs in batches, and gives back the rest when it stop
   expect(calls('/leases/complete')).toBeLessThanOrEqual(3);
   // A claim that was on its way may take a released job once more.
   expect(calls('/release')).toBeGreaterThanOrEqual(2);
+});
+
+test('a claim that is on its way when work stops leaves no job running', async () => {
+  const id = await addJob(app, 'slow way');
+  const stop = new AbortController();
+  let slow: Promise<Response> | undefined;
+  const client = harness.clientWith({
+    fetch: (request) => {
+      if (slow !== undefined) return harness.fetch(request);
+      // An abort does not call back a request that has been sent.
+      slow = sleep(400).then(() => harness.fetch(new Request(request, { signal: null })));
+      stop.abort();
+      return slow;
+    },
+  });
+  await work(client, 'slow way', () => 'ran', { signal: stop.signal });
+  await slow;
+  expect(await readJob(app, id)).toMatchObject({ state: 'pending', attempt: 0 });
 });
 
 test('H.3 work repeats the report of a batch after a lost answer', async () => {
