@@ -26,12 +26,12 @@ withBrowser('actions on one job', () => {
     await openLive(page, '/jobs?queue=hand');
     await page.getByRole('link', { name: 'New job' }).click();
     await page.getByLabel('Job type').fill('email.send');
-    await page.getByLabel('Payload').fill('{"order": 9007199254740993}');
+    await page.getByLabel('Payload', { exact: true }).fill('{"order": 9007199254740993}');
     await press(page, 'Add job');
     await page.getByText('9007199254740993 would be rounded').waitFor();
     expect(await axeFaults(page)).toEqual([]);
     expect(await listIds(agent, 'queue=hand')).toEqual([old]);
-    await page.getByLabel('Payload').fill('{"order": "9007199254740993"}');
+    await page.getByLabel('Payload', { exact: true }).fill('{"order": "9007199254740993"}');
     await press(page, 'In 10 min');
     await page.evaluate(() => {
       const send = globalThis.fetch.bind(globalThis);

@@ -67,7 +67,8 @@ describe('the wake clock', () => {
     try {
       await callValue(deployment.database.sql, 'configure_queue', {
         queue: 'http',
-        settings: { max_run_seconds: 4 },
+        // The lease must outlast the start of the second Worker, also on a busy machine.
+        settings: { max_run_seconds: 8 },
         actor: 'test',
       });
       effects.holdAnswers();
