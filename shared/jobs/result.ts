@@ -8,8 +8,7 @@ import { MAX_POLL_MS, pollUntil, waitAtMost } from '../lib/async.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { isUuid } from '../lib/names.ts';
 import type { Clock, Timer } from '../lib/ports.ts';
-import { milliseconds, toSeconds } from '../lib/time.ts';
-import type { Duration } from '../lib/time.ts';
+import { milliseconds } from '../lib/time.ts';
 import { toJobStatus } from './job-status.ts';
 import type { JobStatus, ResultOptions } from './job-status.ts';
 import { JobFailedError, ResultTimeoutError } from './result-errors.ts';
@@ -35,7 +34,7 @@ interface Target {
   readonly id: string;
   /** Undefined: any. */
   readonly type: string | undefined;
-  readonly options: ResultOptions & { readonly wait?: Duration };
+  readonly options: ResultOptions;
 }
 
 /** @param args those of `get` */
@@ -43,8 +42,7 @@ export async function getStatus(
   read: ReadJob,
   args: readonly unknown[],
 ): Promise<JobStatus | undefined> {
-  const target = parseTarget(args);
-  const job = await findJob(read, target, (toSeconds(target.options.wait) ?? 0) * 1000);
+  const job = await findJob(read, parseTarget(args), 0);
   return job && toJobStatus(job);
 }
 

@@ -10,7 +10,7 @@ import { scheduleName } from '../api/fields.ts';
 import type { Statement } from '../database/transaction.ts';
 import type { Changed } from '../dispatch/changed.ts';
 import { createNewJob } from '../jobs/enqueue.ts';
-import type { JobInput, JobRequest } from '../jobs/enqueue.ts';
+import type { AnyJob, JobInput } from '../jobs/enqueue.ts';
 import { toJobFields } from '../jobs/options.ts';
 import type { EnqueueOptions, NewJob } from '../jobs/options.ts';
 import { invalidRequest } from '../lib/errors.ts';
@@ -48,10 +48,6 @@ export type Upsert<Result> = <J extends AnyJob>(
   job: J,
   options: ScheduleOptions<JobInput<J>>,
 ) => Result;
-
-export interface AnyJob {
-  job(...args: never): JobRequest;
-}
 
 /** What a transaction and a handler can do with schedules. `jobs.schedules` describes both calls. */
 export interface ScheduleWriter {
