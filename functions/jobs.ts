@@ -230,7 +230,10 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
     });
   };
   const read = async (job_id: string): Promise<JobDocument | null> =>
-    await callValue<'get_job', JobDocument | null>((await ports.deps()).sql, 'get_job', { job_id });
+    await callValue<'get_job', JobDocument | null>((await ports.deps()).sql, 'get_job', {
+      job_id,
+      explain: false,
+    });
   return {
     ...createManagement(ports),
     enqueueAll: enqueueAll as Jobs['enqueueAll'],

@@ -94,7 +94,7 @@ function toListedJob(job: JobSummary): ListedJob {
 async function withPayloads({ deps }: App, { '~options': options }: Job, jobs: ListedJob[]) {
   const rows = await deps.sql.query<{ id: string; payload: JsonValue; payload_types: JsonValue }>(
     `select id, job -> 'payload' as payload, job -> 'payload_types' as payload_types
-     from jsonb_array_elements_text($1::jsonb) id, leasehold.get_job(id::uuid) job where job is not null`,
+     from jsonb_array_elements_text($1::jsonb) id, leasehold.get_job(id::uuid, false) job where job is not null`,
     [JSON.stringify(jobs.map(({ id }) => id))],
   );
   const payloads = new Map<string, unknown>();

@@ -37,7 +37,7 @@ export interface Routines {
   fail: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; error: unknown; class?: string | null | undefined; retry_after_ms?: string | number | null | undefined; run_ms?: number | null | undefined }; row: { outcome: string; run_at: Date; more_due: boolean } };
   fire_schedule: { args: { name: string | null; decided_until: string | null; slots: unknown; until: string | null; next_slot_at: string | null }; row: { fire_schedule: number } };
   free_keys: { args: { queue: string | null; limit: number | null; actor: string | null }; row: { freed: number; state: string } };
-  get_job: { args: { job_id: string | null }; row: { get_job: unknown } };
+  get_job: { args: { job_id: string | null; explain?: boolean | null | undefined }; row: { get_job: unknown } };
   get_outbox_event: { args: { event_id: string | null }; row: { get_outbox_event: unknown } };
   get_schedule: { args: { name: string | null }; row: { get_schedule: unknown } };
   has_due: { args: { queue: string | null }; row: { has_due: boolean } };
@@ -146,7 +146,7 @@ export const PARAMETERS = {
   fail: 'job_id owner fencing_token error* class retry_after_ms run_ms',
   fire_schedule: 'name decided_until slots* until next_slot_at',
   free_keys: 'queue limit actor',
-  get_job: 'job_id',
+  get_job: 'job_id explain',
   get_outbox_event: 'event_id',
   get_schedule: 'name',
   has_due: 'queue',

@@ -28,7 +28,8 @@ export abstract class ClassedError extends Error {
   abstract readonly failureClass: Exclude<FailureClass, 'unknown'>;
 
   constructor(code: string, message: string, options: HandlerErrorOptions = {}) {
-    super(message, options.cause === undefined ? undefined : { cause: options.cause });
+    // In JavaScript, people pass only a text, as to any other error.
+    super(message ?? code, options.cause === undefined ? undefined : { cause: options.cause });
     this.code = errorCode(code);
   }
 

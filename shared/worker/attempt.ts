@@ -349,7 +349,6 @@ export class Attempt {
       return (this.#abort ??= new AbortController()).signal;
     };
     const context: Omit<WorkerContext, 'signal'> & WithSignal = {
-      [GET_SIGNAL]: getSignal,
       progress: (marker) => progress.report(marker),
       idempotencyKey: jobId,
       fencingToken,
@@ -370,6 +369,8 @@ export class Attempt {
       spawn: (...args) => steps().spawn(...args),
       join: (...args) => steps().join(...args),
       loop: (...args) => steps().loop(...args),
+      // Keep it last: V8 adds each field after a computed one in a slow way.
+      [GET_SIGNAL]: getSignal,
     };
     return Object.defineProperty(context, 'signal', LAZY_SIGNAL) as WorkerContext & WithSignal;
   }

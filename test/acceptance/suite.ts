@@ -21,6 +21,8 @@ const LEASE_MS = 2000;
 const LATE_MS = 10_000;
 /** A launch that must not happen gives no signal. So the slots stay full until the dispatcher has looked again. */
 const ONE_PASS_MS = 1200;
+/** A worker claims shorter jobs ahead, in any order, because they would hold up no other job for long. */
+const NOT_SHORT_MS = 100;
 const UPKEEP = /schema_version|declarations|environment|stats|retain|begin_upkeep|quarantine/;
 
 /** Defines the tests for one host. With `deploy`, the host's file adds its own tests on the same installation. */
@@ -195,10 +197,10 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       const setWeight = `update leasehold.queues set weight = $1 where name = 'email'`;
       await shop.select(setWeight, 5);
       const options = { delay: '500 ms' } as const;
-      await shop.add(
-        ...many(18, { type: 'image.resize', name: 'light', options }),
-        ...many(18, { type: 'email.send', name: 'heavy', options }),
-      );
+      const light = many(18, { type: 'image.resize', name: 'light', options });
+      const heavy = many(18, { type: 'email.send', name: 'heavy', options });
+      // Jobs of one call fall due a microsecond apart. Mixed like this, no poll finds only the light queue.
+      await shop.add(...heavy.flatMap((job, at) => [job, light[at] as Order]));
       await fillSlots(shop);
       await refillSlots(shop);
       await refillSlots(shop);
@@ -428,7 +430,8 @@ function fillSlots({ observer }: Shop): Promise<void> {
 }
 
 /** Lets all running jobs end, and waits until others have their slots. */
-function refillSlots(shop: Shop): Promise<void> {
+async function refillSlots(shop: Shop): Promise<void> {
+  await sleep(NOT_SHORT_MS);
   for (const run of shop.observer.running()) run.release();
-  return fillSlots(shop);
+  await fillSlots(shop);
 }

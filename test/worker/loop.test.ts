@@ -199,6 +199,17 @@ test.each([1, 8])('W.3: with %i slots, two backlogs take turns by their weights'
   expect(started.slice(0, 80).filter((queue) => queue === 'a').length).toBeCloseTo(20, -1);
 });
 
+test('W.3: the weights also count for jobs that are so short that they are claimed ahead', async () => {
+  const started: string[] = [];
+  const run = ({ queue }: { queue: string }) => (started.push(queue), time.timer.sleep(2));
+  const { add, time } = setUp(6, { a: { run }, b: { run } });
+  add('a', 3000);
+  add('b', 3000, { weight: 3 });
+  while (started.length < 2000) await time.advance(10);
+  const share = started.slice(0, 2000).filter((queue) => queue === 'a').length / 2000;
+  expect(share).toBeCloseTo(0.25, 1);
+});
+
 describe('W.7: stop', () => {
   test('releases the jobs of a claim that was on its way', async () => {
     const { add, calls, time, worker } = setUp(2, { a: { run: () => expect.fail('It began.') } });

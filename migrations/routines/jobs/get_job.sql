@@ -3,14 +3,15 @@
 --
 --   attempts  the newest 100 that have ended, newest last. If there are more, "earlier_attempts" is the path of the
 --             full history, else null
---   wait_reason  why a pending job does not start: see leasehold.job_wait_reason
+--   wait_reason  why a pending job does not start: see leasehold.job_wait_reason. That reads much, so p_explain = false
+--             leaves it null
 --   steps     in the order in which they were first recorded, each with:
 --     state        as stored, but a begun step is "running" while its attempt runs, and "uncertain" afterwards
 --     result_json  the result or the error as JSON text. Results and options are included up to 1 MiB in total, newest first
 --     children     for a spawn or a question: the number of children per state
 --
 -- Example: select leasehold.get_job('…');
-create or replace function leasehold.get_job(p_job_id uuid) returns jsonb
+create or replace function leasehold.get_job(p_job_id uuid, p_explain boolean default true) returns jsonb
 language sql
 stable
 security definer
@@ -37,7 +38,7 @@ as $$
         select leasehold.iso(s.expires_at) from leasehold.job_state s
         where j.expires_in_seconds is not null and s.job_id = j.id and s.stop_reason is null and leasehold.is_late(s, 'infinity')
       ),
-      'wait_reason', leasehold.job_wait_reason(j.id),
+      'wait_reason', case when p_explain then leasehold.job_wait_reason(j.id) end,
       'result', f.result,
       'result_types', f.result_types,
       'result_problem', f.result_problem,

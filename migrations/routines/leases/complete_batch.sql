@@ -25,6 +25,8 @@ as $$
 declare
   v_ids uuid[];
   v_tokens bigint[];
+  -- Null for a report whose result breaks a rule. leasehold.complete takes that one.
+  v_plain_tokens bigint[];
   v_ended int[];
   v_locked uuid[];
 begin
@@ -37,12 +39,22 @@ begin
     raise exception using errcode = 'LH001', message = 'reports: give job_id and fencing_token in each report';
   end if;
 
+  v_plain_tokens := v_tokens;
+  if p_reports @? '$[*].result' then
+    select array_agg(case
+      when coalesce(leasehold.json_problem(r['result'], 262144), leasehold.types_problem(r['result_types'], r['result'], 262144)) is null
+        then v_tokens[i.ord]
+    end)
+    into v_plain_tokens
+    from jsonb_array_elements(p_reports) with ordinality i (r, ord);
+  end if;
+
   -- All plain jobs at once, with the conditions of leasehold.complete. The primary key locks them in the order of their ids.
   -- Jobs with a dedup key must wait for the lock of that key, because a producer may lock several of them in another order.
   with ended as (
     delete from leasehold.job_state s
     where s.job_id = any (v_ids)
-      and s.fencing_token = v_tokens[array_position(v_ids, s.job_id)]
+      and s.fencing_token = v_plain_tokens[array_position(v_ids, s.job_id)]
       and s.owner = p_owner
       and s.stop_reason is null
       and s.is_linked is null
@@ -50,18 +62,15 @@ begin
       and s.ordering_key is null
       and s.dedup_key is null
       and s.cancel_requested_by is null
-      and leasehold.json_problem(p_reports[array_position(v_ids, s.job_id) - 1]['result'], 262144) is null
-      and leasehold.types_problem(p_reports[array_position(v_ids, s.job_id) - 1]['result_types'],
-        p_reports[array_position(v_ids, s.job_id) - 1]['result'], 262144) is null
     returning s.job_id, s.started_at, s.fencing_token, s.attempt, array_position(v_ids, s.job_id) as ord
   ),
   logged as (
     insert into leasehold.job_events
       (job_id, since, fencing_token, attempt, type, actor, next_state, result, result_types, result_problem, run_ms)
     select e.job_id, e.started_at, e.fencing_token, e.attempt, 'completed', p_owner, 'succeeded',
-      p_reports[e.ord - 1]['result'], p_reports[e.ord - 1]['result_types'],
-      left(p_reports[e.ord - 1] ->> 'result_problem', 200), (p_reports[e.ord - 1] ->> 'run_ms')::int
-    from ended e
+      e.report['result'], case when e.report ? 'result' then e.report['result_types'] end,
+      left(e.report ->> 'result_problem', 200), (e.report ->> 'run_ms')::int
+    from (select x.*, p_reports[x.ord - 1] as report from ended x offset 0) e
   )
   select array_agg(e.ord) into v_ended from ended e;
   if cardinality(v_ended) = cardinality(v_ids) then
