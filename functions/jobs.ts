@@ -66,13 +66,15 @@ import type {
   Start,
   TransactionHooks,
 } from '../shared/jobs/transaction.ts';
+import { waitAtMost } from '../shared/lib/async.ts';
 import { errorFields } from '../shared/lib/errors.ts';
 import { safeText } from '../shared/lib/json.ts';
 import { MAX_CONCURRENCY, MAX_REASON_CHARS } from '../shared/lib/limits.ts';
 import { isUuid } from '../shared/lib/names.ts';
-import type { Logger } from '../shared/lib/ports.ts';
 import { checkCount } from '../shared/lib/settings.ts';
-import { logWith } from '../shared/lib/tracing.ts';
+import type { Duration } from '../shared/lib/time.ts';
+import { webTimer } from '../shared/lib/web-ports.ts';
+import type { WatchToken } from '../shared/output/tokens.ts';
 import { toEventError } from '../shared/outbox/events.ts';
 import { toStepResult } from '../shared/steps/journal.ts';
 import type { SignalOutcome } from '../shared/steps/steps.ts';
@@ -141,6 +143,16 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
    */
   result<J = unknown>(job: Enqueued<J> | string, options?: ResultOptions): Promise<JobResult<J>>;
   result<J extends Job>(definition: J, id: string, options?: ResultOptions): Promise<JobResult<J>>;
+  /**
+   * Lets a browser follow this job with `useJob` or `watch`: its state, progress, streams and result. Check first that the user
+   * may see it (docs/guides/show-progress-and-stream.md). It does not query the database.
+   *
+   * @param job what `enqueue` has returned, or an id
+   * @param expiresIn up to 1 day. Default: `'15 min'`
+   * @throws {LeaseholdError} `config_invalid` without `LEASEHOLD_AUTH_SECRET`
+   * @example return Response.json(await jobs.watchToken(await jobs.enqueue(assistant, { question })));
+   */
+  watchToken<J = unknown>(job: Enqueued<J> | string, expiresIn?: Duration): Promise<WatchToken<J>>;
   /** Cancels a job. A running one is asked to stop. */
   cancel(id: string, options?: { readonly reason?: string }): Promise<CancelOutcome>;
   /**
@@ -201,6 +213,7 @@ interface JobsPorts {
   readonly enqueueHooks?: Chain;
 }
 
+const loadTokens = () => import('../shared/output/tokens.ts');
 const loadResult = () => import('../shared/jobs/result.ts');
 
 /** Creates what `leasehold()` returns on every platform. */
@@ -269,6 +282,8 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
     get: async (...args: unknown[]) => (await (await loadResult()).getStatus(read, args)) as never,
     result: async (...args: unknown[]) =>
       (await (await loadResult()).waitForResult(await ports.deps(), read, args)) as never,
+    watchToken: async (...args) =>
+      await (await loadTokens()).createWatchToken(await ports.deps(), ...args),
     cancel: async (id, { reason } = {}) => {
       if (!isUuid(id)) return 'not_found';
       const deps = await ports.deps();
@@ -372,43 +387,52 @@ const LEASE_LOST = 'LH004';
 const ALREADY_COMPLETED = 'LH005';
 const CANCEL_REQUESTED = 'LH008';
 
+const FLUSH_BESIDE_MS = 2000;
+
 interface App extends JobsPorts {
   readonly env: Env;
   readonly enqueue: Enqueue;
   readonly publish: Publish;
-  /** Shows what jobs write to their log. */
-  readonly log: Logger;
+}
+
+/** Returns how the app takes part in the attempts of its jobs. */
+export function createJobHooks(app: App): Pick<Hooks, 'extendContext' | 'createSignalUrl'> {
+  return {
+    extendContext: extendContext(app),
+    createSignalUrl: async (...args) =>
+      await (await loadTokens()).createSignalUrl(await app.deps(), ...args),
+  };
 }
 
 /** Adds to the context of a job what comes from the app around it. */
-export function extendContext(app: App): NonNullable<Hooks['extendContext']> {
+function extendContext(app: App): NonNullable<Hooks['extendContext']> {
   const { schedules } = createManagement(app);
-  return (context, { queue, type }) => ({
+  return (context, flush) => ({
     env: app.env,
     schedules,
     enqueue: app.enqueue,
     publish: app.publish,
-    log: logWith(app.log, {
-      job_id: context.lease.jobId,
-      queue,
-      type,
-      attempt: context.attempt,
-    }),
     // Afterwards, `step` saves the result or the error as usual. The response tells it whether the transaction has committed.
     transaction: (name, db, run, options) =>
       context.step(
         name,
-        async (step) =>
-          await runTransaction(
+        async (step) => {
+          await flush();
+          return await runTransaction(
             db,
             run,
             createHooks(app, await app.deps()),
-            async (tx, result) => await tx.run(stepStatement(context.lease, step.name, result)),
-          ),
+            async (tx, result) => {
+              await flushBeside(flush());
+              return await tx.run(stepStatement(context.lease, step.name, result));
+            },
+          );
+        },
         options,
       ),
     transactionList: (name, sql, queries) =>
       context.step(name, async (step) => {
+        await flush();
         await runTransactionList(
           sql,
           queries,
@@ -419,22 +443,30 @@ export function extendContext(app: App): NonNullable<Hooks['extendContext']> {
     finish: async (db, run) => {
       const hooks = createHooks(app, await app.deps());
       let value: unknown;
+      await flush();
       await once(() =>
-        runTransaction(db, run, hooks, (tx, result) => {
+        runTransaction(db, run, hooks, async (tx, result) => {
           value = result;
-          return completeIn(tx, context.lease, result);
+          await flushBeside(flush());
+          await completeIn(tx, context.lease, result);
         }),
       );
       return value as never;
     },
     finishList: async (sql, queries, result) => {
       const hooks = createHooks(app, await app.deps());
+      await flush();
       await once(() =>
         runTransactionList(sql, queries, hooks, completeStatement(context.lease, result)),
       );
       return result as never;
     },
   });
+}
+
+/** Stores output while the app's transaction is open. That may hold the last connection of the pool, so the wait has a limit. */
+async function flushBeside(flushing: Promise<void> | undefined): Promise<void> {
+  if (flushing !== undefined) await waitAtMost(webTimer, FLUSH_BESIDE_MS, () => flushing);
 }
 
 /** Runs a transaction that ends the job, so its changes are never saved twice. */

@@ -18,7 +18,7 @@ import { createDeclared } from '../shared/dispatch/declarations.ts';
 import { createDispatchState } from '../shared/dispatch/dispatcher.ts';
 import type { Declared, DispatchDeps, Platform } from '../shared/dispatch/platform.ts';
 import type { LiveFeed } from '../shared/history/log.ts';
-import type { Env, OnError } from '../shared/jobs/context.ts';
+import type { Env, Hooks, OnError } from '../shared/jobs/context.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
 import { pickChain } from '../shared/jobs/middleware.ts';
 import { checkFormat, createRegistry, testJob } from '../shared/jobs/registry.ts';
@@ -37,7 +37,7 @@ import { createIsolateMetrics } from '../shared/stats/metrics.ts';
 import type { MetricsSource } from '../shared/stats/metrics.ts';
 import { choosePublisher } from './extension.ts';
 import type { Mount } from './http/mount.ts';
-import { createJobs, extendContext } from './jobs.ts';
+import { createJobHooks, createJobs } from './jobs.ts';
 import type { Jobs } from './jobs.ts';
 import { createJsonLogger, guardLogger } from './logger.ts';
 import { checkOptionNames, checkQueueNames } from './options.ts';
@@ -155,13 +155,15 @@ export function createCore<List extends readonly Job[]>(
         mount: host.mount,
         // Without a logger of the app, show only problems of Leasehold itself. What jobs write is shown in any case.
         log: options.logger === undefined ? { ...log, info: () => undefined } : log,
-        extend: extendContext({
-          ...jobsPorts,
-          env: given.env,
-          enqueue: jobs.enqueue,
-          publish: jobs.publish,
-          log,
-        }),
+        hooks: {
+          ...createJobHooks({
+            ...jobsPorts,
+            env: given.env,
+            enqueue: jobs.enqueue,
+            publish: jobs.publish,
+          }),
+          handlerLog: log,
+        },
       }),
     serve: async (request, mount) => {
       if (request === undefined) return new Response('Not found', { status: 404 });
@@ -181,11 +183,11 @@ interface CoreParts {
   readonly declared: Declared;
   readonly mount: Mount | undefined;
   readonly log: Logger;
-  readonly extend: ReturnType<typeof extendContext>;
+  readonly hooks: Hooks;
 }
 
 function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CoreParts): Runtime {
-  const { sql, log, declared, extend, timeLimit, outbound = webOutbound } = parts;
+  const { sql, log, declared, hooks, timeLimit, outbound = webOutbound } = parts;
   const { access, use = [] } = options;
   const variables: Variables = parts.env;
 
@@ -193,10 +195,7 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   checkTypes(jobs);
   const onError = options.onError ?? (isDevelopment(variables) ? logErrors(log) : undefined);
   const middleware = { enqueueHooks: pickChain(use, 'enqueue'), runHooks: pickChain(use, 'run') };
-  const handlers = createRegistry(
-    jobs,
-    defined({ timeLimit, onError, ...middleware, extendContext: extend }),
-  );
+  const handlers = createRegistry(jobs, defined({ timeLimit, onError, ...middleware, ...hooks }));
   const wanted = readConfig(options, variables);
   const config = parts.limitConfig?.(wanted) ?? wanted;
   const named = options.environment || config.environment || getHostEnvironment(variables);
@@ -206,7 +205,8 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   const publisher = choosePublisher(variables, { ...ports, config, outbound, use });
   const forDispatch = {
     ...ports,
-    ...defined({ publisher }),
+    ...defined({ publisher, devToken: getDevToken(variables) }),
+    mount: parts.mount,
     ids: webIds,
     config,
     handlers,
@@ -218,7 +218,7 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   };
   const identify = access && (async (request: Request) => await access(request, parts.env));
   const forHttp = {
-    ...defined({ identify, devToken: getDevToken(variables) }),
+    ...defined({ identify, watchOrigins: options.watchOrigins }),
     waits: new Waits(),
   };
   const ownMetrics = createIsolateMetrics(ports);

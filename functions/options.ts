@@ -48,6 +48,8 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
     request: Request,
     env: Env,
   ) => Visitor | undefined | null | Promise<Visitor | undefined | null>;
+  /** Other origins whose pages may use a watch token, such as `https://app.example.com`. Default: only the app's own. */
+  readonly watchOrigins?: readonly string[];
   /**
    * Called with everything that a job throws, also when the job will be tried again. For your error tracker. Without it,
    * `leasehold dev` shows the error in your terminal.
@@ -74,6 +76,7 @@ const NAMES: Readonly<Record<keyof LeaseholdOptions, true>> = {
   environment: true,
   path: true,
   access: true,
+  watchOrigins: true,
   onError: true,
   logger: true,
   use: true,
@@ -84,6 +87,11 @@ export function checkOptionNames(options: LeaseholdOptions, ofHost: readonly str
   // Other frameworks take a function, which would do nothing here.
   if (options.use?.some((part) => typeof part !== 'object' || part === null))
     throw configError([{ path: 'use', message: 'takes only objects, such as { enqueue, run }' }]);
+  const { watchOrigins: origins = [] } = options;
+  if (!Array.isArray(origins) || origins.some((one: string) => !/^\w+:\/\/[^/*A-Z]+$/.test(one)))
+    throw configError([
+      { path: 'watchOrigins', message: "takes a list such as ['https://app.example.com']" },
+    ]);
   const known = [...Object.keys(NAMES), ...ofHost];
   const path = Object.keys(options).find((name) => !known.includes(name));
   if (path === undefined) return;

@@ -11,7 +11,7 @@ import { GONE_AFTER_SECONDS } from '../shared/dispatch/declarations.ts';
 import { getPollInterval, wake } from '../shared/dispatch/dispatcher.ts';
 import type { DispatchDeps, Platform, Task } from '../shared/dispatch/platform.ts';
 import { createWorker, runTask } from '../shared/dispatch/tasks.ts';
-import { createFeedHub } from '../shared/history/feed.ts';
+import { createLazyFeed } from '../shared/history/log.ts';
 import { explainMissingTables } from '../shared/jobs/enqueue.ts';
 import { waitAtMost } from '../shared/lib/async.ts';
 import { errorFields, getErrorCode } from '../shared/lib/errors.ts';
@@ -172,7 +172,10 @@ export function createIdlePlatform(
     waitUntil: () => undefined,
     launch: async () => undefined,
     wakeAt: async () => undefined,
-    feed: createFeedHub(ports, { polls }),
+    feed: createLazyFeed(
+      async () => (await import('../shared/history/feed.ts')).createFeedHub(ports, { polls }),
+      polls,
+    ),
   };
 }
 

@@ -523,6 +523,8 @@ create table leasehold.signals (
   id uuid not null,
   position bigint generated always as identity,
   name text collate "C" not null,
+  -- Only the wait with this name can take it. Null: any wait for its name.
+  step text collate "C",
   payload json,
   payload_types jsonb,
   actor text not null,
@@ -560,6 +562,40 @@ create table leasehold.parents_to_wake (
   id bigint generated always as identity,
   primary key (parent_id, id)
 ) with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000);
+
+-- What a job has said while it ran: see routines/output/. Every write holds the lock of the job's state row.
+create table leasehold.outputs (
+  job_id uuid primary key,
+  -- The attempt that wrote last, the number of its last chunk, and when.
+  fencing_token bigint not null default 0,
+  at timestamptz,
+  seq int not null default 0,
+  -- That of the job's last chunk.
+  position int not null default 0,
+  -- How often chunks of streams were deleted. Each time, readers start over.
+  resets int not null default 0,
+  log_bytes int not null default 0,
+  stream_bytes int not null default 0,
+  -- {"fraction", "text"}
+  progress jsonb
+) with (fillfactor = 50);
+
+create table leasehold.output_chunks (
+  job_id uuid not null,
+  fencing_token bigint not null,
+  at timestamptz not null,
+  position int not null,
+  -- What it counts towards the limit of its kind.
+  bytes int not null,
+  -- log or stream.
+  kind text collate "C" not null,
+  step text collate "C",
+  -- The level of a log line, or the name of a stream.
+  name text not null,
+  -- Null: something was dropped here.
+  value jsonb,
+  primary key (job_id, kind, position)
+);
 
 -- The stored response per Idempotency-Key. A repeated request gets this response and does not run again.
 create table leasehold.idempotency_keys (

@@ -112,6 +112,8 @@ function buildApp(routes: readonly Route[]): HonoBase<AppEnv> {
 
   app.use(async (context, next) => requireHttps(context) ?? (await next()));
 
+  app.use('/v1/watch', allowWatchOrigins);
+
   for (const [path, pathRoutes] of groupByPath(routes)) {
     for (const route of pathRoutes) {
       app.on(route.method, path, async (context) => {
@@ -153,6 +155,21 @@ function buildApp(routes: readonly Route[]): HonoBase<AppEnv> {
   );
 
   return app;
+}
+
+/** Watching a job is the only call that pages of other origins may make (CORS). It takes no cookie. */
+async function allowWatchOrigins(context: RouteContext, next: () => Promise<void>): Promise<void> {
+  const origin = context.req.header('origin') ?? '';
+  const isAllowed = context.env.watchOrigins?.includes(origin) === true;
+  if (isAllowed && context.req.method === 'OPTIONS') {
+    const headers = {
+      'access-control-allow-headers': 'authorization, last-event-id',
+      'access-control-max-age': '7200',
+    };
+    context.res = new Response(null, { status: 204, headers });
+  } else await next();
+  context.res.headers.set('vary', 'origin');
+  if (isAllowed) context.res.headers.set('access-control-allow-origin', origin);
 }
 
 /** Puts fixed paths first, because a pattern such as `/v1/jobs/:id` also matches `/v1/jobs/batch`. */

@@ -23,6 +23,8 @@ export interface HttpDeps extends DispatchDeps, Pick<Call, 'keepPlan'> {
   readonly identify?: Identify;
   /** The token of `leasehold dev`, which has all scopes. Undefined: the app does not run under `leasehold dev`. */
   readonly devToken?: string;
+  /** The other origins whose pages may watch a job. */
+  readonly watchOrigins?: readonly string[];
   /** Where the app serves Leasehold. Undefined: it is a service of its own, which insists on https. */
   readonly mount?: Mount | undefined;
 }

@@ -159,6 +159,21 @@ const getJobHistory = tool({
   request: (input) => requestOfJob('getJobHistory', input),
 });
 
+const getJobLogs = tool({
+  name: 'get_job_logs',
+  title: 'Read the logs of a job',
+  description:
+    'Returns the lines that the handler of one job has logged, oldest first, each with its step and the fencing token of its attempt. ' +
+    'While `more` is true, call again with `position` as `after`.',
+  scope: 'read',
+  hints: READ_ONLY,
+  input: z.strictObject({
+    job_id: job,
+    after: z.int().min(0).optional().describe('`position` of the previous page.'),
+  }),
+  request: (input) => requestOfJob('getJobLogs', input),
+});
+
 const reason = DEAD_JOB_API.retryDeadJobs.body.shape.reason.describe(
   'Why, for people who read the log.',
 );
@@ -335,6 +350,7 @@ export const TOOLS: readonly Tool[] = [
   listErrors,
   getJob,
   getJobHistory,
+  getJobLogs,
   listEscalations,
   claimAsPerson,
   sendBack,

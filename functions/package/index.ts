@@ -51,7 +51,11 @@ export type {
   ReceivedSignal,
   StepContext,
   StepOptions,
+  Stream,
 } from '../../shared/steps/steps.ts';
+export type { SignalUrlOptions, WatchToken } from '../../shared/output/tokens.ts';
+export type { Jobs } from '../jobs.ts';
+export type { JobProgress } from '../../shared/worker/store.ts';
 export type { Stored } from '../../shared/lib/values.ts';
 export type { RunDueOptions, RunDueResult } from '../../shared/dispatch/run-due.ts';
 export { LeaseholdError } from '../../shared/lib/errors.ts';

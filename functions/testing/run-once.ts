@@ -242,6 +242,9 @@ export async function runInTest(
     timer: NO_DELAY,
     jobId: context.idempotencyKey,
     enqueueHooks: pickChain(overrides.use, 'enqueue'),
+    createSignalUrl: async ({ signal }: { signal: string }) =>
+      `https://leasehold.test/signal/${encodeURIComponent(signal)}`,
+    getOutput: () => ({ stream: context.stream, log: context.log }),
   };
   const callHandler = async (): Promise<Ending> => {
     try {
@@ -335,6 +338,7 @@ function createContext(id: string, signal: AbortSignal, overrides: TestContext):
   return {
     signal,
     progress: () => undefined,
+    stream: () => undefined,
     idempotencyKey: id,
     fencingToken,
     attempt: 1,

@@ -62,11 +62,18 @@ export async function dev(options: DevOptions): Promise<number> {
     // The token is stored, so that the browser stays signed in after a restart.
     const token = readDevToken(folder) ?? randomBytes(32).toString('base64url');
     writePrivateFile(state.authorization, `authorization: Bearer ${token}\n`);
-    print(`the board: http://localhost:${guessPort(options)}/leasehold/sign-in?token=${token}`);
+    const url = `http://localhost:${guessPort(options)}/leasehold`;
+    print(`the board: ${url}/sign-in?token=${token}`);
     print('if your app has another port or path, change them in this link');
     if (hidesBoard(folder)) print(SINGLE_PAGE_ADVICE);
     print(`starting ${command.join(' ')}`);
-    return { variables: { LEASEHOLD_DEV: '1', LEASEHOLD_DEV_TOKEN: token } };
+    return {
+      variables: {
+        LEASEHOLD_DEV: '1',
+        LEASEHOLD_DEV_TOKEN: token,
+        LEASEHOLD_URL: env['LEASEHOLD_URL'] || url,
+      },
+    };
   });
 }
 

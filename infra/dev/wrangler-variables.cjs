@@ -4,7 +4,7 @@ const Module = require('node:module');
 
 const { argv, env } = process;
 const WRANGLER = /wrangler-dist[\\/]cli\.js$/;
-const ours = ['DATABASE_URL', 'LEASEHOLD_DEV', 'LEASEHOLD_DEV_TOKEN']
+const ours = ['DATABASE_URL', 'LEASEHOLD_DEV', 'LEASEHOLD_DEV_TOKEN', 'LEASEHOLD_URL']
   .filter((name) => env[name])
   .map((name) => [name, env[name]]);
 

@@ -346,6 +346,7 @@ export const JOB: JsonObject = {
   debounce: null,
   expires_in_seconds: null,
   expires_at: null,
+  progress: null,
   result: null,
   result_types: null,
   result_problem: null,

@@ -4,6 +4,7 @@ import { JOB_API } from '../jobs/api.ts';
 import { LEASE_API } from '../leases/api.ts';
 import { CLAIM_API } from '../leases/claims.ts';
 import { OUTBOX_API } from '../outbox/api.ts';
+import { OUTPUT_API } from '../output/api.ts';
 import { DEAD_JOB_API, ESCALATION_API } from '../people/api.ts';
 import { QUEUE_API } from '../queues/api.ts';
 import { SCHEDULE_API } from '../schedules/api.ts';
@@ -15,6 +16,7 @@ import { STEP_API } from '../steps/api.ts';
 export const SUBJECTS = {
   Jobs: JOB_API,
   'Steps and signals': STEP_API,
+  'Logs, progress and streams': OUTPUT_API,
   'Claims and leases': { ...CLAIM_API, ...LEASE_API },
   Queues: QUEUE_API,
   'Charts and errors': STATS_API,

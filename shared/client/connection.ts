@@ -251,7 +251,6 @@ async function fetchOnce(
   const request = new Request(`${url}${path}${search.size === 0 ? '' : `?${search.toString()}`}`, {
     method,
     headers: {
-      accept: 'application/json, application/problem+json',
       ...(await authorization()),
       ...(body && { 'content-type': 'application/json' }),
       ...headers,

@@ -15,8 +15,8 @@ import { toHandlerJob } from '../worker/attempt.ts';
 import type { RunOutcome } from '../worker/report.ts';
 import type { ClaimedJob, Heartbeat, Reported, Store } from '../worker/store.ts';
 import { Worker } from '../worker/worker.ts';
-import { isRetryable, LeaseholdApiError } from './connection.ts';
-import type { Connected } from './connection.ts';
+import { isRetryable, LeaseholdApiError, orOn } from './connection.ts';
+import type { ApiInput, Connected } from './connection.ts';
 import { claimBatch, completeBatch, escalate, fail, heartbeat, release, snooze } from './leases.ts';
 import type { LeaseName } from './leases.ts';
 
@@ -167,7 +167,7 @@ function createStore(
   fullWaitMs: number,
   wakeAfter: (ms: number) => void,
 ): Store {
-  const { clock, timer } = client['~connection'];
+  const { clock, timer, send } = client['~connection'];
   return {
     owner: 'the subject of the token', // The service reads it from the token.
     claim: async ({ queue, claim_id, limit, lease_seconds, seconds_per_job, recovered }, stop) => {
@@ -207,6 +207,22 @@ function createStore(
       const lease = { id, fencing_token } as LeaseName;
       const sent = heartbeat(client, lease, beat as { step: number }, { ...ONCE, signal });
       return (await toRow(sent)) as Heartbeat;
+    },
+    output: {
+      append: async ({ job_id: id, fencing_token }, chunks) => {
+        const input = { id, fencing_token, chunks } as ApiInput<'appendOutput'>;
+        const sent = orOn(
+          'lease_lost',
+          undefined,
+          send('appendOutput', input, { ...ONCE, keyed: false }),
+        );
+        return (
+          (await sent.catch(markRejection))?.value ?? {
+            outcome: 'lease_lost',
+            cancel_requested: false,
+          }
+        );
+      },
     },
     complete: (successes) => {
       const reports = successes.map(({ job_id: id, ...report }) => ({ id, ...report }));

@@ -7,6 +7,7 @@ export interface Routines {
   add_launches: { args: { launches: unknown; seconds: number | null }; row: { add_launches: number } };
   aggregate_events: { args: { aggregate_type: string | null; aggregate_id: string | null; after_version: string | number | null; limit: number | null }; row: { event_id: string; version: string; type: string; schema_version: number; payload: unknown; headers: unknown; occurred_at: Date; created_at: Date; payload_dropped_at: Date; state: string } };
   append_event: { args: { id: string | null; aggregate_type: string | null; aggregate_id: string | null; type: string | null; payload?: unknown; version?: string | number | null | undefined; schema_version?: number | null | undefined; headers?: unknown; occurred_at?: string | null | undefined; actor?: string | null | undefined }; row: { outcome: string; event_id: string; version: string; created_at: Date } };
+  append_output: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; chunks: unknown }; row: { outcome: string; cancel_requested: boolean } };
   apply_declarations: { args: { app: string | null; schedules: unknown; queues: unknown }; row: { changed: boolean; not_applied: string[] } };
   begin_request: { args: { actor: string | null; key: string | null; fingerprint: string | null; seed: string | null }; row: { outcome: string; seed: string; created_at: Date; status: number; headers: unknown; body: string } };
   begin_upkeep: { args: { name: string | null; every_seconds: number | null }; row: { begin_upkeep: boolean } };
@@ -80,6 +81,7 @@ export interface Routines {
   quarantined_jobs: { args: { limit: number | null }; row: { job_id: string; queue: string; since: Date; retry_at: Date; failures: number; error_code: string; message: string } };
   queue_document: { args: { queue: string | null }; row: { queue_document: unknown } };
   queues_to_free: { args: Record<string, never>; row: { queues_to_free: unknown } };
+  read_logs: { args: { job_id: string | null; after?: number | null | undefined }; row: { read_logs: unknown } };
   read_stats: { args: { step_seconds: number | null; from: string | null; steps: number | null; queues: unknown; type: string | null; by_type: boolean | null }; row: { step: number; name: string; done: string; retried: string; dead: string; waits: string; runs: string } };
   reap: { args: { queue: string | null; limit: number | null; actor: string | null }; row: { reap: number } };
   record_push: { args: { queue: string | null; ok: boolean | null }; row: { record_push: Date } };
@@ -98,7 +100,7 @@ export interface Routines {
   send_back: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; note: string | null; from_step?: string | null | undefined }; row: { outcome: string; run_at: Date; clash: string } };
   set_queue_paused: { args: { queue: string | null; paused: boolean | null; actor: string | null; reason?: string | null | undefined }; row: { set_queue_paused: boolean } };
   set_schedule_paused: { args: { name: string | null; paused: boolean | null; actor?: string | null | undefined }; row: { set_schedule_paused: unknown } };
-  signal: { args: { job_id: string | null; name: string | null; payload?: string | null | undefined; signal_id?: string | null | undefined; actor?: string | null | undefined; payload_types?: unknown }; row: { outcome: string; job_id: string; queue: string } };
+  signal: { args: { job_id: string | null; name: string | null; payload?: string | null | undefined; signal_id?: string | null | undefined; actor?: string | null | undefined; payload_types?: unknown; step?: string | null | undefined }; row: { outcome: string; job_id: string; queue: string } };
   signal_by_key: { args: { queue: string | null; dedup_key: string | null; name: string | null; payload?: string | null | undefined; signal_id?: string | null | undefined; actor?: string | null | undefined; payload_types?: unknown }; row: { outcome: string; job_id: string; queue: string } };
   skip_events: { args: { event_ids: unknown; reason: string | null; actor: string | null }; row: { event_id: string; outcome: string } };
   snooze: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; delay_ms: string | number | null; reason?: string | null | undefined }; row: { outcome: string; run_at: Date } };
@@ -107,6 +109,7 @@ export interface Routines {
   suggest_name: { args: { kind: string | null; name: string | null; only?: unknown }; row: { suggest_name: string } };
   wait: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; kind: string | null; timeout_ms?: string | number | null | undefined; options?: unknown }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
   wake_parents: { args: Record<string, never>; row: { wake_parents: unknown } };
+  watch_job: { args: { job_id: string | null; resets?: number | null | undefined; after?: number | null | undefined }; row: { watch_job: unknown } };
 }
 
 /** The parameters of each routine, without `p_`. A star marks JSON. */
@@ -116,6 +119,7 @@ export const PARAMETERS = {
   add_launches: 'launches* seconds',
   aggregate_events: 'aggregate_type aggregate_id after_version limit',
   append_event: 'id aggregate_type aggregate_id type payload* version schema_version headers* occurred_at actor',
+  append_output: 'job_id owner fencing_token chunks*',
   apply_declarations: 'app schedules* queues*',
   begin_request: 'actor key fingerprint seed',
   begin_upkeep: 'name every_seconds',
@@ -189,6 +193,7 @@ export const PARAMETERS = {
   quarantined_jobs: 'limit',
   queue_document: 'queue',
   queues_to_free: '',
+  read_logs: 'job_id after',
   read_stats: 'step_seconds from steps queues* type by_type',
   reap: 'queue limit actor',
   record_push: 'queue ok',
@@ -207,7 +212,7 @@ export const PARAMETERS = {
   send_back: 'job_id owner fencing_token note from_step',
   set_queue_paused: 'queue paused actor reason',
   set_schedule_paused: 'name paused actor',
-  signal: 'job_id name payload signal_id actor payload_types*',
+  signal: 'job_id name payload signal_id actor payload_types* step',
   signal_by_key: 'queue dedup_key name payload signal_id actor payload_types*',
   skip_events: 'event_ids* reason actor',
   snooze: 'job_id owner fencing_token delay_ms reason',
@@ -216,4 +221,5 @@ export const PARAMETERS = {
   suggest_name: 'kind name only*',
   wait: 'job_id owner fencing_token name kind timeout_ms options*',
   wake_parents: '',
+  watch_job: 'job_id resets after',
 };

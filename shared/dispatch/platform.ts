@@ -5,6 +5,8 @@ import type { Config } from '../lib/config.ts';
 import type { EventFeed, Ids, Outbound, Random, Sql, WaitPorts } from '../lib/ports.ts';
 import type { Publisher } from '../outbox/publish.ts';
 import type { relayPass } from '../outbox/relay.ts';
+import type { WatchRequest } from '../output/reader.ts';
+import type { TokenDeps } from '../output/tokens.ts';
 import type { MetricsSource } from '../stats/metrics.ts';
 import type { RecoveredJobs, Worker } from '../worker/worker.ts';
 
@@ -67,6 +69,10 @@ export interface Platform {
   readonly declarer?: Declarer;
   /** How viewers of the board follow the event log. */
   readonly feed: LiveFeed;
+  /** Opens the stream of a watched job elsewhere, on a host whose requests cannot share a read. Undefined: there is no such job. */
+  readonly openWatch?: (request: WatchRequest) => Promise<ReadableStream<Uint8Array> | undefined>;
+  /** Whether the host sends a response only when it is complete. */
+  readonly buffersResponses?: boolean;
   /** Where all processes share the metrics, and the feed tells them of changes. Default: each process caches its own. */
   readonly metrics?: MetricsSource;
   /** Limits the requests per caller. Undefined: the host has no shared counter. */
@@ -74,7 +80,7 @@ export interface Platform {
 }
 
 /** What the dispatcher and its tasks need. */
-export interface DispatchDeps extends WaitPorts {
+export interface DispatchDeps extends WaitPorts, Pick<TokenDeps, 'devToken' | 'mount'> {
   readonly sql: Sql;
   readonly ids: Ids;
   readonly random: Random;

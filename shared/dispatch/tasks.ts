@@ -1,5 +1,5 @@
 /** What a launched invocation does. Here the worker of `shared/worker/` gets its database, its handlers and its wake-ups. */
-import { callSql, callValue, queryClaim } from '../database/call-sql.ts';
+import { callRow, callSql, callValue, queryClaim } from '../database/call-sql.ts';
 import { ensureSchema, reportMismatch } from '../database/schema.ts';
 import type { JobDefinition } from '../jobs/define-job.ts';
 import { reportUnlisted } from '../jobs/registry.ts';
@@ -160,7 +160,10 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
       // After a pause, one job finds out whether the target is back.
       return await pushed.claim(settings.push_resume_at ? { ...request, limit: 1 } : request, stop);
     };
-    return { jobs: { find: () => job, isPushed: true }, store: { ...pushed, claim } };
+    return {
+      jobs: { find: () => job, isPushed: true },
+      store: { ...pushed, claim, output: undefined },
+    };
   };
   return new Worker(
     { ...deps, fetch: guardedFetch(deps.outbound, config.fetchTargets) },
@@ -233,6 +236,11 @@ function createStore(deps: DispatchDeps, owner: string, options: SqlWorkerOption
     report: async (name, request) => {
       const rows = await callSql(sql, name, { ...request, owner } as never).finally(changed);
       return (rows[0] as Reported | undefined) ?? LEASE_LOST;
+    },
+    output: {
+      intervalMs: deps.config.outputIntervalMs,
+      append: ({ job_id, fencing_token }, chunks) =>
+        callRow(sql, 'append_output', { job_id, owner, fencing_token, chunks }),
     },
     steps: {
       load: async ({ job_id, fencing_token }) => {

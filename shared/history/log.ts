@@ -11,7 +11,7 @@
  * api.ts reads the log in pages: one job's history, all events, what people changed, and the board at a past time. feed.ts
  * follows the log live, and viewers.ts writes that to each open stream.
  *
- * The board imports this file, so it has only types and lists of words.
+ * The board imports this file, so it has only types, lists of words, and what a host needs before its first viewer.
  */
 import type { EventFeed } from '../lib/ports.ts';
 
@@ -97,6 +97,25 @@ export interface LiveFeed extends EventFeed {
    * @throws {LeaseholdError} `feed_full` when the feed has too many viewers
    */
   open(viewer: ViewerRequest): Promise<ReadableStream<Uint8Array>>;
+}
+
+/**
+ * Returns a feed whose code loads with its first viewer. Until then, nobody needs to hear of a change.
+ *
+ * @param polls whether changes can happen without a notice
+ */
+export function createLazyFeed(load: () => Promise<LiveFeed>, polls: () => boolean): LiveFeed {
+  let feed: LiveFeed | undefined;
+  return {
+    get polls() {
+      return polls();
+    },
+    changed: () => feed?.changed(),
+    open: async (viewer) => {
+      const loaded = feed ?? (await load());
+      return await (feed ??= loaded).open(viewer);
+    },
+  };
 }
 
 /** Returns a stream that proxies must not cache or buffer. */

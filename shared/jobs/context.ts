@@ -8,7 +8,7 @@ import type { JsonObject } from '../lib/json.ts';
 import type { Clock, Logger } from '../lib/ports.ts';
 import type { Stored } from '../lib/values.ts';
 import type { ScheduleWriter } from '../schedules/write.ts';
-import type { StepOptions, Steps } from '../steps/steps.ts';
+import type { SignalUrlPort, StepOptions, Steps, Stream } from '../steps/steps.ts';
 import type { GuardedFetch } from '../worker/guarded-fetch.ts';
 import type { Lease } from '../worker/store.ts';
 import type { Publish } from './define-event.ts';
@@ -44,10 +44,18 @@ export interface AttemptContext {
    */
   readonly signal: AbortSignal;
   /**
-   * Reports progress, such as `"page 7"`. A job with `progressEvery` must call it with a new value that often,
-   * or the attempt ends. Up to 200 characters are stored and shown to people, so don't include secrets.
+   * Says how far the job is: a fraction from 0 to 1, a text of up to 200 characters, or both. Any other number counts as a text.
+   * The board shows it, and so can the user who waits (docs/guides/show-progress-and-stream.md). Call it as often as you like.
+   * A job with `progressEvery` must call it with a new value that often, or the attempt ends.
+   *
+   * @example ctx.progress(done / total, `${done} of ${total} rows`);
    */
-  readonly progress: (marker: string | number) => void;
+  readonly progress: (fractionOrText: number | string, text?: string) => void;
+  /**
+   * Sends something to those who watch the job, such as the next word of an answer. In steps that run in parallel, use the
+   * `stream` of each step instead.
+   */
+  readonly stream: Stream;
   /** The id of the job, so it is the same in every attempt. Pass it to services that accept an idempotency key. */
   readonly idempotencyKey: string;
   /** Grows each time a worker takes the job. Pass it to your own storage, and let that reject a smaller number. */
@@ -67,7 +75,12 @@ export interface AttemptContext {
   readonly timeLeftMs: () => number;
   /** The clock of this process. Tests can control it. */
   readonly clock: Clock;
-  /** A log that adds the job's id, queue, type and attempt to each line. Do not log payloads. */
+  /**
+   * Each line goes to the job's page on the board, up to 1 MiB per job, and to your app's logger with the job's id, queue, type
+   * and attempt. Those who watch the job never see it. Do not log secrets.
+   *
+   * @example ctx.log.info('Imported the file', { rows: 120 });
+   */
   readonly log: Logger;
 }
 
@@ -197,17 +210,23 @@ export type AttemptEnd =
   /** The job was cancelled, its lease was lost, or the process stops. */
   | { readonly outcome: 'stopped' };
 
-/** What the app adds to the context of a job. It may also replace the log. */
-type AppContext = Omit<JobContext, keyof AttemptContext | keyof Steps<unknown>> &
-  Partial<Pick<JobContext, 'log'>>;
+/** What the app adds to the context of a job. */
+type AppContext = Omit<JobContext, keyof AttemptContext | keyof Steps<unknown>>;
 
 /** How the app takes part in each attempt. Pushed jobs have no app, and pull workers have only `runHooks`. */
 export interface Hooks {
-  /** Called before the handler, and before each round of a loop. */
+  /**
+   * Called before the handler, and before each round of a loop.
+   *
+   * @param flush stores the job's output. Call it before a step or the end of the job commits in another way
+   */
   readonly extendContext?: (
     context: AttemptContext & Pick<JobContext, 'step'>,
-    job: Pick<HandlerJob<unknown>, 'queue' | 'type'>,
+    flush: () => Promise<void> | undefined,
   ) => AppContext;
+  /** Gets what handlers write to their log. Default: the worker's own. */
+  readonly handlerLog?: Logger | undefined;
+  readonly createSignalUrl?: SignalUrlPort | undefined;
   readonly onError?: OnError | undefined;
   readonly runHooks?: readonly Middleware[] | undefined;
   /** For `spawn`. */

@@ -1,6 +1,7 @@
 import type { Duration } from '../lib/time.ts';
 import { decode } from '../lib/values.ts';
 import type { Stored } from '../lib/values.ts';
+import type { JobProgress } from '../worker/store.ts';
 import type { Returned } from './enqueue.ts';
 import type { Job, JobState } from './schemas.ts';
 
@@ -31,8 +32,8 @@ export interface JobStatus<Result = unknown> {
   readonly attempts: number;
   /** What `run` returned, as it is `Stored`. Undefined until the job has succeeded. */
   readonly result: Result | undefined;
-  /** The last value of `ctx.progress` that a heartbeat has saved. Undefined unless the job is running. */
-  readonly progress: string | undefined;
+  /** The last value of `ctx.progress`. */
+  readonly progress: JobProgress | undefined;
   /** Why the last attempt failed, or what it asked a person. Undefined after a success. */
   readonly error: { readonly code: string; readonly message: string } | undefined;
   readonly createdAt: Date;
@@ -66,7 +67,7 @@ export function toJsonStatus(job: Job): JobStatus {
     state,
     attempts: job.attempt,
     result: job.result ?? undefined,
-    progress: job.lease?.progress ?? undefined,
+    progress: job.progress ?? undefined,
     error: error ? { code: error.code, message: error.message } : undefined,
     createdAt: new Date(job.created_at),
     runAt: new Date(job.run_at),

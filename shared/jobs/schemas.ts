@@ -201,6 +201,12 @@ export const waitReason = named(
   }),
 );
 
+/** What a handler has last said with `ctx.progress`. `fraction` is from 0 to 1. */
+export const jobProgress = z.object({
+  fraction: z.number().nullable(),
+  text: z.string().nullable(),
+});
+
 /** Everything about one job. */
 export const job = named(
   'Job',
@@ -223,6 +229,7 @@ export const job = named(
     expires_in_seconds: z.number().nullable(),
     /** No attempt starts after this time; null when the job cannot expire any more. */
     expires_at: instantText.nullable(),
+    progress: jobProgress.nullable(),
     result: anyJson,
     result_types: anyJson,
     /** Why a job that succeeded has no result, or null. */

@@ -638,7 +638,7 @@ async function guardWorkersLease(call: Call, jobId: string): Promise<void> {
 }
 
 /** Throws `lease_lost`, an error code of its own: it tells the worker to stop, while other errors can be retried. */
-function requireLease<End extends { readonly outcome: string }>([end]: readonly End[]) {
+export function requireLease<End extends { readonly outcome: string }>([end]: readonly End[]) {
   if (end !== undefined && end.outcome !== 'lease_lost')
     return end as End & { readonly outcome: Exclude<End['outcome'], 'lease_lost'> };
   throw new LeaseholdError(

@@ -4,6 +4,10 @@ export const MAX_QUEUE_NAME_CHARS = 128;
 export const MAX_TYPE_NAME_CHARS = 128;
 export const MAX_OWNER_CHARS = 200;
 export const MAX_PROGRESS_CHARS = 200;
+/** What a job keeps of its logs and of its streams, in bytes. */
+export const MAX_LOG_BYTES = 1024 * 1024;
+export const MAX_STREAM_BYTES = 4 * 1024 * 1024;
+export const MAX_CHUNKS_PER_CALL = 500;
 
 /** Size of a request body before parsing, for callers with a valid token. */
 export const MAX_BODY_BYTES = 4 * 1024 * 1024;

@@ -32,6 +32,8 @@ interface JournalInput extends WaitPorts {
   readonly lease: LeaseArgs;
   readonly local: LocalLease;
   readonly onProgress: () => void;
+  /** Stores the job's output, if it has any. */
+  readonly flush?: () => Promise<void> | undefined;
   /** Local milliseconds at which the attempt began, and at which it must end. */
   readonly startedAt: number;
   readonly deadlineAt: number;
@@ -43,11 +45,16 @@ interface JournalInput extends WaitPorts {
 export class StepJournal {
   /** Whether this attempt has finished a step or a round. */
   hasProgress = false;
+  /** The steps whose work runs now. */
+  readonly running = new Set<string>();
   readonly budget: StepBudget;
   readonly #input: JournalInput;
   readonly #pauseAt: number;
   readonly #names = new Set<string>();
   #loaded: Promise<readonly LoadedStep[]> | undefined;
+  /** The records of earlier attempts that the handler has not reached. Undefined: they are not loaded yet. */
+  #ahead: Set<string> | undefined;
+  #hasRecords: Promise<boolean> | undefined;
 
   constructor(input: JournalInput) {
     this.#input = input;
@@ -60,10 +67,28 @@ export class StepJournal {
   async open(name: string, kind: LoadedStep['kind']): Promise<LoadedStep | undefined> {
     if (this.#names.has(name)) throw misuse('duplicate_step', name);
     this.#names.add(name);
-    this.#loaded ??= this.#load(name);
-    const step = (await this.#loaded).find((loaded) => loaded.name === name);
+    const step = (await this.#loadOnce(name)).find((loaded) => loaded.name === name);
+    this.#ahead?.delete(name);
     if (step !== undefined && step.kind !== kind) throw misuse('step_changed', name);
     return step;
+  }
+
+  /** Call this when the work of a step or a wait begins. From then on, the attempt does new things. */
+  begin(name: string): void {
+    this.budget.left -= 1;
+    this.running.add(name);
+    this.#ahead?.clear();
+  }
+
+  /** Whether the handler is before a step or a wait that is on record. Then an earlier attempt has come this way. Never rejects. */
+  isReplaying(): boolean | Promise<boolean> {
+    const { store, lease } = this.#input;
+    if (store === undefined || lease.fencing_token === '1') return false;
+    if (this.#ahead !== undefined) return this.#ahead.size > 0;
+    return (this.#hasRecords ??= this.#loadOnce('').then(
+      (steps) => steps.some(isRecord),
+      () => true,
+    ));
   }
 
   /** Whether earlier attempts have recorded a step. */
@@ -89,6 +114,8 @@ export class StepJournal {
   async write(write: StepWrite): Promise<StepRecord> {
     const { name } = write;
     const { clock, lease, local, onProgress } = this.#input;
+    const flushing = this.#input.flush?.();
+    if (flushing !== undefined) await flushing;
     const sentAt = clock.now();
     const response = await this.#send(name, (store) => store.write(lease, write));
     switch (response.outcome) {
@@ -114,6 +141,13 @@ export class StepJournal {
       case 'too_many_steps':
         throw misuse(response.outcome, name);
     }
+  }
+
+  #loadOnce(name: string): Promise<readonly LoadedStep[]> {
+    return (this.#loaded ??= this.#load(name).then((steps) => {
+      this.#ahead = new Set(steps.filter(isRecord).map((step) => step.name));
+      return steps;
+    }));
   }
 
   async #load(name: string): Promise<readonly LoadedStep[]> {
@@ -151,6 +185,11 @@ export class StepJournal {
     if (response.outcome !== 'unknown') return response as Result;
     throw new TransientError('database_unavailable', 'The database did not respond.');
   }
+}
+
+/** Whether a later attempt passes this step without running it. `leasehold.drop_unfinished_streams` has the same rule. */
+function isRecord({ state }: LoadedStep): boolean {
+  return state !== 'begun' && state !== 'retrying';
 }
 
 /** Converts the result of a step to the texts that are stored. Undefined becomes null. */

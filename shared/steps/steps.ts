@@ -27,10 +27,11 @@ import type { Chain } from '../jobs/middleware.ts';
 import { isKind, LeaseholdError } from '../lib/errors.ts';
 import { safeText } from '../lib/json.ts';
 import { MAX_NOTE_CHARS } from '../lib/limits.ts';
-import type { Clock, Timer } from '../lib/ports.ts';
+import type { Clock, Logger, Timer } from '../lib/ports.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Duration } from '../lib/time.ts';
 import type { Stored } from '../lib/values.ts';
+import type { SignalUrlOptions } from '../output/tokens.ts';
 import { thrownEnding } from '../worker/ending.ts';
 import type { LoadedStep, StepRecord, Wait } from '../worker/store.ts';
 import { errorDetails, isRecorded, misuse, recordedError, StepNotDone } from './errors.ts';
@@ -82,6 +83,18 @@ export interface Steps<Context> {
     },
   ) => Promise<ReceivedSignal<Name> | null>;
   /**
+   * Returns a URL that answers the `waitFor` with this name, for a mail or the callback of another service. A POST sends the
+   * signal, with its body of up to 64 KiB as the payload. A GET shows a button. Only the first answer to a wait counts.
+   *
+   * Whoever has the URL can answer, so keep it out of logs and results. It needs `LEASEHOLD_URL` and `LEASEHOLD_AUTH_SECRET`.
+   *
+   * @throws {LeaseholdError} `config_invalid` if one of them is missing
+   * @example
+   * await ctx.step('ask', async () => void (await mail(boss, await ctx.signalUrl('approved'))));
+   * const approval = await ctx.waitFor('approved', { timeout: '7 days' });
+   */
+  readonly signalUrl: (name: string, options?: SignalUrlOptions) => Promise<string>;
+  /**
    * Shows a question on the board, and waits for the answer. Returns null when `timeout` is over, or if the question is
    * cancelled.
    *
@@ -128,7 +141,29 @@ export interface StepContext {
   readonly idempotencyKey: string;
   /** The signal of the handler. */
   readonly signal: AbortSignal;
+  /** Like those of the handler. But they also know their step while others run in parallel. */
+  readonly stream: Stream;
+  readonly log: Logger;
 }
+
+/**
+ * Adds to a stream of the job, and returns at once. Readers join the texts that have no `name`. With a name, they get a list of
+ * its values: any JSON up to 256 KiB each. A job keeps 4 MiB; readers are told if more was dropped. If a step or an attempt runs
+ * again, readers drop what it has written before.
+ *
+ * @example
+ * ctx.stream('Hello ');
+ * ctx.stream({ title, url }, 'sources');
+ */
+export interface Stream {
+  (text: string): void;
+  (value: unknown, name: string): void;
+}
+
+export type SignalUrlPort = (
+  claims: { readonly job: string; readonly step: string; readonly signal: string },
+  expiresIn: Duration | undefined,
+) => Promise<string>;
 
 export interface StepOptions<Result, Output> {
   /**
@@ -192,6 +227,9 @@ export interface StepScope {
   readonly signal: AbortSignal;
   readonly jobId: string;
   readonly enqueueHooks?: Chain;
+  readonly createSignalUrl?: SignalUrlPort | undefined;
+  /** Returns what writes output in the name of a step. */
+  readonly getOutput: (step: string) => Pick<StepContext, 'stream' | 'log'>;
 }
 
 /**
@@ -211,7 +249,8 @@ export function createSteps<Context>(
   return {
     step: (shortName, run, options) => {
       const name = toFullName(shortName);
-      const step = { name, signal, idempotencyKey: `${jobId}/${encodeURIComponent(name)}` };
+      const idempotencyKey = `${jobId}/${encodeURIComponent(name)}`;
+      const step = { name, signal, idempotencyKey, ...scope.getOutput(name) };
       return once(scope, { name, kind: 'step', schema: options?.schema }, (before) =>
         runStep(scope, { ...options, step, before, run }),
       );
@@ -223,6 +262,11 @@ export function createSteps<Context>(
       const signals = options?.signals ?? [name];
       const wait = { name: toFullName(name), kind: 'signal', options: { signals } } as const;
       return runWait(scope, wait, options?.timeout);
+    },
+    signalUrl: async (name, { signal: sent = name, expiresIn } = {}) => {
+      const claims = { job: jobId, step: toFullName(name), signal: sent };
+      if (scope.createSignalUrl) return await scope.createSignalUrl(claims, expiresIn);
+      throw misuse('invalid_step', name, 'Pull workers have no waits.');
     },
     askPerson: async (name, question, { choices, timeout } = {}) => {
       const options = { question: safeText(question, MAX_NOTE_CHARS), choices };
@@ -284,8 +328,8 @@ function once<Result>(
     if (isWait) await timer.sleep(0);
     else journal.pauseIfDue();
     gate.throwIfEnded();
-    journal.budget.left -= 1;
-    return await read(step, await finish(before));
+    journal.begin(name);
+    return await read(step, await finish(before).finally(() => journal.running.delete(name)));
   };
   // A name always means the same work, so the stored result has the type that the caller expects.
   return gate.rejectRaces(name, gate.pass(name, work, isWait)) as Promise<Result>;

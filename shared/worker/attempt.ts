@@ -7,9 +7,9 @@
  *    this stage and the next (`run-hooks.ts`).
  * 4. `#stopHandler` runs only if the lease is lost, the time is up, the job is cancelled or the process stops. It fires the
  *    handler's signal. JavaScript cannot kill a function, so it then waits a moment for the handler to end.
- * 5. `run` reports the `Ending`, once (`report.ts`).
+ * 5. `run` stores the rest of the output (`shared/output/writer.ts`), and reports the `Ending`, once (`report.ts`).
  *
- * Most jobs are short and plain. So the signal, the steps and the heartbeats are created only when they are first needed.
+ * Most jobs are short and plain. So the signal, the steps, the output and the heartbeats are created only when they are first needed.
  */
 import type { AttemptContext, HandlerJob, JobContext, MiddlewareContext } from '../jobs/context.ts';
 import type { JobDefinition } from '../jobs/define-job.ts';
@@ -19,14 +19,15 @@ import type { QueueJobs } from '../jobs/registry.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { errorFields, isKind } from '../lib/errors.ts';
 import { ABORT_GRACE_MS, MIDDLEWARE_GRACE_MS, REPORT_MARGIN_MS } from '../lib/limits.ts';
-import type { Logger, WaitPorts } from '../lib/ports.ts';
+import type { LogFields, Logger, WaitPorts } from '../lib/ports.ts';
 import { toSeconds } from '../lib/time.ts';
 import { logWith } from '../lib/tracing.ts';
+import { OutputWriter } from '../output/writer.ts';
 import { StepGate } from '../steps/gate.ts';
 import { StepJournal } from '../steps/journal.ts';
 import type { StepBudget } from '../steps/journal.ts';
 import { createSteps } from '../steps/steps.ts';
-import type { Steps, StepScope } from '../steps/steps.ts';
+import type { StepContext, Steps, StepScope } from '../steps/steps.ts';
 import { createBatchCall } from './batch.ts';
 import type { BatchCall } from './batch.ts';
 import {
@@ -115,6 +116,11 @@ export class Attempt {
   #wasSignalRead = false;
   /** Created by the first step. */
   #scope: StepScope | undefined;
+  /** Creates the journal on first use. It is set when the handler starts. */
+  #getJournal: (() => StepJournal) | undefined;
+  /** Created by the first output. */
+  #output: OutputWriter | undefined;
+  #isOver = false;
   /** Ends the wait for the handler. It is set while `#runUnderLease` waits. */
   #stop: ((reason: StopReason) => void) | undefined;
   #stillRunning: Promise<unknown> | undefined;
@@ -146,9 +152,17 @@ export class Attempt {
     if (ending.kind === 'paused' && this.#deps.stopping.aborted) ending = SHUTTING_DOWN;
     batchCall?.leave(job.job_id);
     const hasLease = !['suspended', 'cancelled', 'lease_lost'].includes(ending.kind);
+    this.#isOver = true;
+    this.#output?.close();
+    if (this.#output !== undefined && hasLease) await this.#output.flush();
     await onHandled?.(this.#stillRunning, hasLease);
-    const until = Math.min(this.#lease.stopAt, this.#deps.deadline);
+    const until = this.#getUntil();
     return await report({ clock, timer, log, job, store, complete, until, runMs }, ending);
+  }
+
+  /** Local milliseconds after which no write is repeated. */
+  #getUntil(): number {
+    return Math.min(this.#lease.stopAt, this.#deps.deadline);
   }
 
   /** Fires the handler's signal, because the process is about to end. */
@@ -263,13 +277,9 @@ export class Attempt {
     const ended = new Promise<Ending>((resolve) => (end = resolve));
     let endingWithoutSteps: Ending | undefined;
 
-    const getScope = (): StepScope => {
-      if (this.#scope !== undefined) return this.#scope;
-      const { signal } = context;
-      const gate = new StepGate({ clock, signal, onError: (error) => void this.#onError(error) });
-      // A step that begins after its handler has ended must not run.
-      gate.ending = endingWithoutSteps;
-      const journal = new StepJournal({
+    let journal: StepJournal | undefined;
+    const getJournal = (this.#getJournal = () =>
+      (journal ??= new StepJournal({
         ...this.#ports,
         store: definition.runBatch === undefined ? this.#input.store.steps : undefined,
         lease: this.#job,
@@ -278,11 +288,27 @@ export class Attempt {
         deadlineAt: endsAt,
         stepBudget,
         onProgress: () => progress.move(),
-      });
+        flush: () => this.#output?.flush(),
+      })));
+    const getScope = (): StepScope => {
+      if (this.#scope !== undefined) return this.#scope;
+      const { signal } = context;
+      const gate = new StepGate({ clock, signal, onError: (error) => void this.#onError(error) });
+      // A step that begins after its handler has ended must not run.
+      gate.ending = endingWithoutSteps;
       // `handled` is set by now, because the handler starts after the payload's check.
       void gate.run(() => handled).then(end);
-      const ofJob = { jobId: this.#job.job_id, enqueueHooks: hooks?.enqueueHooks };
-      return (this.#scope = { gate, journal, clock, timer, signal, ...ofJob });
+      return (this.#scope = {
+        gate,
+        journal: getJournal(),
+        clock,
+        timer,
+        signal,
+        jobId: this.#job.job_id,
+        enqueueHooks: hooks?.enqueueHooks,
+        createSignalUrl: hooks?.createSignalUrl,
+        getOutput: (step) => this.#createOutput(step),
+      });
     };
     let steps: Steps<JobContext> | undefined;
     const context: WorkerContext = this.#createContext(progress, endsAt, () => {
@@ -348,8 +374,13 @@ export class Attempt {
       this.#wasSignalRead = true;
       return (this.#abort ??= new AbortController()).signal;
     };
+    const { stream, log } = this.#createOutput();
     const context: Omit<WorkerContext, 'signal'> & WithSignal = {
-      progress: (marker) => progress.report(marker),
+      progress: (value, text) => {
+        const reported = progress.report(value, text);
+        if (reported !== undefined) this.#getWriter()?.progress(this.#guessStep(), reported);
+      },
+      stream,
       idempotencyKey: jobId,
       fencingToken,
       attempt,
@@ -361,10 +392,11 @@ export class Attempt {
       },
       timeLeftMs: () => Math.max(0, endsAt - clock.now()),
       clock,
-      log: this.#ports.log,
+      log,
       step: (...args) => steps().step(...args),
       sleep: (...args) => steps().sleep(...args),
       waitFor: (...args) => steps().waitFor(...args),
+      signalUrl: (...args) => steps().signalUrl(...args),
       askPerson: (...args) => steps().askPerson(...args),
       spawn: (...args) => steps().spawn(...args),
       join: (...args) => steps().join(...args),
@@ -375,9 +407,46 @@ export class Attempt {
     return Object.defineProperty(context, 'signal', LAZY_SIGNAL) as WorkerContext & WithSignal;
   }
 
+  /** @param step undefined for those of the handler */
+  #createOutput(step?: string): Pick<StepContext, 'stream' | 'log'> {
+    const write = (level: keyof Logger, message: string, fields?: LogFields): void => {
+      const log = this.#input.queue.hooks?.handlerLog ?? this.#deps.log;
+      createJobLog(log, this.#job)[level](message, fields);
+      this.#getWriter()?.log(step ?? this.#guessStep(), level, message, fields);
+    };
+    return {
+      stream: (value: unknown, name?: string) =>
+        this.#getWriter()?.stream(step ?? this.#guessStep(), value, name),
+      log: {
+        info: (message, fields) => write('info', message, fields),
+        warn: (message, fields) => write('warn', message, fields),
+        error: (message, fields) => write('error', message, fields),
+      },
+    };
+  }
+
+  /** The step that is running. Of several, only their own `stream` and `log` know which one speaks. */
+  #guessStep(): string | undefined {
+    const [step] = this.#scope?.journal.running ?? [];
+    return step;
+  }
+
+  #getWriter(): OutputWriter | undefined {
+    const { output } = this.#input.store;
+    if (output === undefined || this.#isOver) return undefined;
+    return (this.#output ??= new OutputWriter({
+      ...this.#ports,
+      append: (chunks) => output.append(this.#job, chunks),
+      intervalMs: output.intervalMs,
+      getUntil: () => this.#getUntil(),
+      isReplaying: () => this.#getJournal?.().isReplaying() ?? false,
+      onCancel: () => this.#stop?.('cancelled'),
+    }));
+  }
+
   /** Adds the app's parts in place, because a copy would read the signal. Built-in jobs have no app, and use none of them. */
   #extend(context: WorkerContext): JobContext {
-    const parts = this.#input.queue.hooks?.extendContext?.(context, this.#job);
+    const parts = this.#input.queue.hooks?.extendContext?.(context, () => this.#output?.flush());
     return Object.assign(context, parts) as JobContext;
   }
 

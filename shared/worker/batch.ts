@@ -41,8 +41,8 @@ export function createBatchCall(jobIds: readonly string[], stopping?: AbortSigna
     for (const job of open.values())
       if (job.context.signal.aborted) job.fail(job.context.signal.reason);
     const jobs = jobIds.flatMap((id) => open.get(id) ?? []);
-    const progress: JobContext['progress'] = (marker) => {
-      for (const job of jobs) job.context.progress(marker);
+    const progress: JobContext['progress'] = (...args) => {
+      for (const job of jobs) job.context.progress(...args);
     };
     try {
       stopping?.throwIfAborted();

@@ -18,7 +18,7 @@ import {
 } from '../lib/limits.ts';
 import type { Clock, WaitPorts } from '../lib/ports.ts';
 import type { StopReason } from './ending.ts';
-import type { Heartbeat } from './store.ts';
+import type { Heartbeat, JobProgress } from './store.ts';
 
 /** Shortest pause between two heartbeats, even for a very short lease. */
 const MIN_BEAT_INTERVAL_MS = 200;
@@ -221,6 +221,7 @@ export class Progress {
   readonly #clock: Clock;
   readonly #everyMs: number;
   #marker: string | undefined;
+  #value: unknown;
   #movedAt: number;
   #moves = 0;
   #movesSent = 0;
@@ -231,12 +232,17 @@ export class Progress {
     this.#movedAt = clock.now();
   }
 
-  /** Reports progress. The same marker as last time does not count as progress. */
-  report(marker: string | number): void {
-    const text = safeText(String(marker), MAX_PROGRESS_CHARS);
-    if (text === this.#marker) return;
-    this.#marker = text;
+  /** Takes the arguments of `ctx.progress`. Returns undefined if they are the same as last time, which is no progress. */
+  report(value: string | number, label?: string): JobProgress | undefined {
+    const fraction = typeof value === 'number' && value >= 0 && value <= 1 ? value : null;
+    const given = label ?? (fraction === null ? String(value) : undefined);
+    const text = given === undefined ? null : safeText(given, MAX_PROGRESS_CHARS);
+    const marker = text ?? `${Math.floor(Number(fraction) * 100)} %`;
+    if (marker === this.#marker && value === this.#value) return undefined;
+    this.#marker = marker;
+    this.#value = value;
     this.move();
+    return { fraction, text };
   }
 
   /** Reports progress without a new marker, such as a finished step. */

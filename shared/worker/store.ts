@@ -72,6 +72,28 @@ export type Heartbeat = {
   readonly cancel_requested: boolean;
 };
 
+/** What a handler has said with `ctx.progress`. */
+export interface JobProgress {
+  /** From 0 to 1. */
+  readonly fraction: number | null;
+  readonly text: string | null;
+}
+
+/** A piece of a job's output. `leasehold.append_output` explains the fields. */
+export interface Chunk {
+  readonly seq: number;
+  readonly kind: 'log' | 'stream' | 'progress';
+  readonly name: string | undefined;
+  readonly value: JsonValue | undefined;
+  readonly step: string | undefined;
+  readonly age_ms?: number | undefined;
+}
+
+export type OutputStored = {
+  readonly outcome: 'stored' | 'lease_lost';
+  readonly cancel_requested: boolean;
+};
+
 /**
  * Where a worker claims jobs and reports on them: the SQL functions, or the HTTP API. Any call may reject with its outcome
  * unknown, and each is safe to repeat.
@@ -92,6 +114,14 @@ export interface Store {
   /** Reports 1 to 100 successes in one commit. Returns their outcomes in the same order. */
   complete(successes: readonly Success[], hasKeys: boolean): Promise<readonly Completed[]>;
   report<Name extends ReportName>(name: Name, request: Request<Name>): Promise<Reported>;
+  /** Undefined: the jobs have no handler of their own, so nothing is stored. */
+  readonly output?:
+    | {
+        readonly append: (lease: LeaseArgs, chunks: readonly Chunk[]) => Promise<OutputStored>;
+        /** The shortest pause between two calls of an attempt, if it is longer than usual. */
+        readonly intervalMs?: number | undefined;
+      }
+    | undefined;
   /** Undefined over HTTP, because the API has no calls for steps. */
   readonly steps?: StepStore;
 }

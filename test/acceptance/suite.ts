@@ -7,6 +7,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { watch, type WatchedJob, type WatchToken } from '../../functions/package/client.ts';
 import { defineJob, unchecked } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
@@ -128,6 +129,28 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
     test('J.9: a request creates a schedule and lists it, with code that loads on first use', async () => {
       const shop = await deploy(usual);
       expect(await addJobs(shop.host, [], { 'x-schedule': '1' })).toContain('digest');
+    });
+
+    test('V.3, V.5: a user watches a job that waits for a signal URL, and whose step runs again', async () => {
+      const shop = await deploy(usual);
+      const order = { type: 'chat.answer', name: 'chat', failures: 1 } as const;
+      const [token] = await addJobs(shop.host, [order], { 'x-watch': '1' });
+      const seen: WatchedJob[] = [];
+      const watching = (async () => {
+        const url = `${shop.host.url}/leasehold`;
+        for await (const job of watch(token as unknown as WatchToken, { url })) seen.push(job);
+      })();
+      const expectSeen = (fields: Partial<WatchedJob>) =>
+        expect.poll(() => seen.at(-1), PATIENCE).toMatchObject(fields);
+      await expectSeen({ text: 'May I? ', waitingFor: 'signal' });
+      const { pathname } = new URL(String(seen.at(-1)?.streams['links']?.[0]));
+      await fetch(shop.host.url + pathname, { method: 'POST', body: 'yes' });
+      await expectSeen({ text: 'May I? Attempt 1 ', progress: { fraction: 0.5, text: null } });
+      await shop.finish();
+      await watching;
+      expect(seen.at(-1)).toMatchObject({ state: 'succeeded', text: 'May I? Attempt 2 says yes.' });
+      const logs = `select value ->> 'message' from leasehold.output_chunks where kind = 'log'`;
+      expect(await shop.select(logs)).toEqual(['Answering']);
     });
 
     test('W.1: a burst fills maxConcurrency, and only its producer adds to that', async () => {

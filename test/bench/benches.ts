@@ -18,12 +18,14 @@ import { oldSnapshot } from './old-snapshot.ts';
 import { packageBench } from './package.ts';
 import { reclaimStorm } from './reclaim-storm.ts';
 import type { Bench } from './support/bench.ts';
+import { watchBench } from './watch.ts';
 import { workerCost } from './worker-cost.ts';
 
 /** All benchmarks, in the order of `--help`. */
 export const BENCHES: readonly Bench[] = [
   packageBench,
   burst,
+  watchBench,
   coldStart,
   jobCost,
   featureCost,

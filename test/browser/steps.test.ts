@@ -38,6 +38,39 @@ withBrowser('steps on the board', () => {
   }
   const stepsOf = async ({ id }: HeldJob): Promise<unknown> => (await board.worker.job(id)).steps;
 
+  test('V.6 logs and progress appear under their attempt and step, without a reload', async () => {
+    let job = await start('logs');
+    let seq = 0;
+    const write = (...chunks: object[]) =>
+      agent.call('POST', `/v1/leases/${job.id}/output`, {
+        fencing_token: job.fencingToken,
+        chunks: chunks.map((chunk) => ({ seq: (seq += 1), kind: 'log', name: 'info', ...chunk })),
+      });
+    await open(`jobs/${job.id}`);
+    await write(
+      { value: { message: '<img src=x> Starting', fields: { rows: 3 } } },
+      { kind: 'progress', value: { fraction: 0.4, text: 'Reading' } },
+    );
+    await row('Attempt 1').getByText('<img src=x> Starting rows=3').waitFor();
+    await page.getByText('40 % · Reading').waitFor();
+    await write(
+      ...Array.from({ length: 20 }, (_, at) => ({
+        step: 'charge',
+        value: { message: `Try ${at}.` },
+      })),
+    );
+    await job.step('charge');
+    await row('charge').getByText('Try 19.').waitFor();
+    await press('Show 8 earlier lines');
+    await row('charge').getByText('Try 0.').waitFor();
+    await job.wait('rest', 'sleep', {}, 1);
+    job = await agent.claim('logs');
+    await write({ name: 'error', value: { message: 'The last words' } });
+    await job.complete();
+    await row('Continued').getByText('error The last words').waitFor();
+    expect(await axeFaults(page)).toEqual([]);
+  });
+
   test('attempts, steps, waits and signals appear in their order, without a reload', async () => {
     const signals = { signals: ['accepted', 'declined'] };
     let job = await start('live');

@@ -4,7 +4,7 @@ import type { Writable } from 'node:stream';
 
 import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
-import { createPacedFeed, createSingleBatchFeed } from '../../../shared/history/feed.ts';
+import { createLazyFeed } from '../../../shared/history/log.ts';
 import type { Job } from '../../../shared/jobs/define-job.ts';
 import { createRegistry } from '../../../shared/jobs/registry.ts';
 import type { TimeLimit } from '../../../shared/jobs/registry.ts';
@@ -130,10 +130,21 @@ export function leasehold<const List extends readonly Job[]>(
       const { runtime, createLauncher, workerName } = await getContainer();
       // Lambda does not notice when a reader disconnects, and a stream costs money until it ends. So keep it short.
       const leftMs = Math.max(0, deadline - webClock.now() - 2 * END_MARGIN_MS);
-      const feed = streams
-        ? createPacedFeed(runtime.ports, { maxStreamMs: Math.min(leftMs, MAX_UNWATCHED_STREAM_MS) })
-        : createSingleBatchFeed(runtime.ports);
-      const platform = { ...createLauncher(event), workerName, feed, waitUntil };
+      const loadFeed = async () => {
+        const feeds = await import('../../../shared/history/feed.ts');
+        const maxStreamMs = Math.min(leftMs, MAX_UNWATCHED_STREAM_MS);
+        return streams
+          ? feeds.createPacedFeed(runtime.ports, { maxStreamMs })
+          : feeds.createSingleBatchFeed(runtime.ports);
+      };
+      const feed = createLazyFeed(loadFeed, () => true);
+      const platform = {
+        ...createLauncher(event),
+        workerName,
+        feed,
+        waitUntil,
+        buffersResponses: !streams,
+      };
       return { runtime, platform: { ...platform, deadline: () => deadline } };
     },
   });

@@ -4,14 +4,14 @@ import { AlarmClock } from '../../../shared/dispatch/alarm-clock.ts';
 import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { Task } from '../../../shared/dispatch/platform.ts';
 import { createStreamResponse } from '../../../shared/history/log.ts';
-import { createFeedHub } from '../../../shared/history/feed.ts';
 import type { FeedHub } from '../../../shared/history/feed.ts';
-import { LeaseholdError } from '../../../shared/lib/errors.ts';
+import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
+import type { WatchRequest } from '../../../shared/output/reader.ts';
 import { createStoredMetrics } from '../../../shared/stats/metrics.ts';
 import type { MetricsCache } from '../../../shared/stats/metrics.ts';
 import { createJsonLogger } from '../../logger.ts';
-import { callWorker, CLOCK, createPlatform, mounted, wakeSoon } from './platform.ts';
+import { callWorker, CLOCK, createPlatform, mounted, wakeSoon, WATCH_URL } from './platform.ts';
 import type { ClockStub, Isolate, Workers } from './platform.ts';
 import { FEED_FULL_STATUS, parseViewerUrl, toMetricsResult } from './remote.ts';
 import type { MetricsResult } from './remote.ts';
@@ -22,16 +22,19 @@ const DurableObject: typeof workers.DurableObject = workers.DurableObject ?? Obj
 const DECLARED = 'declared';
 /** Cloudflare ends an alarm after 15 minutes. */
 const RUNNER_MS = 15 * 60_000 - 10_000;
+/** The reads of one response fit into the free plan's 50 subrequests. Then the browser sends a new request. */
+const WATCH_READS = 40;
 
 /**
  * Wakes your Worker when a job is due. It stores only a few numbers, and your database can sleep meanwhile. If its storage is
  * deleted, it starts again from the database.
  *
- * Objects of this class have one of three roles:
+ * Objects of this class have one of four roles:
  * - `clock` keeps the time. Each alarm is one poll of the dispatcher. It usually rings to the millisecond, but up to a minute
  *   late when the object moves.
  * - `runner-0`, `runner-1` and so on hold calls of your Worker open while they run jobs. They store nothing.
  * - `feed` reads the event log for all viewers of the board. When it restarts, they reconnect with their last cursor.
+ * - `watch-<job id>` reads the output of one job for all who watch it. It stores nothing.
  *
  * @example export { LeaseholdClock } from 'leasehold/cloudflare';
  */
@@ -92,6 +95,8 @@ export class LeaseholdClock extends DurableObject implements ClockStub {
 
   /** Opens a stream for a viewer. Only the Worker can call this, after it has checked the viewer's access. */
   override async fetch(request: Request): Promise<Response> {
+    if (request.url.startsWith(WATCH_URL)) return await watchJob(new URL(request.url));
+    const { createFeedHub } = await import('../../../shared/history/feed.ts');
     this.#hub ??= createFeedHub(getIsolate().runtime.ports);
     try {
       return createStreamResponse(await this.#hub.open(parseViewerUrl(new URL(request.url))));
@@ -124,6 +129,20 @@ export class LeaseholdClock extends DurableObject implements ClockStub {
   #storedMetrics(): MetricsCache {
     this.#metrics ??= createStoredMetrics(getIsolate().runtime.ports, this.ctx.storage);
     return this.#metrics;
+  }
+}
+
+/** Responds without a body if there is no such job. */
+async function watchJob({ search }: URL): Promise<Response> {
+  const { ports } = getIsolate().runtime;
+  const watch = JSON.parse(decodeURIComponent(search.slice(1))) as WatchRequest;
+  const { openWatch } = await import('../../../shared/output/reader.ts');
+  try {
+    const stream = await openWatch(ports, { ...watch, maxReads: WATCH_READS });
+    return stream ? createStreamResponse(stream) : new Response(null, { status: 204 });
+  } catch (error) {
+    ports.log.warn('watch_failed', { job_id: watch.jobId, ...errorFields(error) });
+    return new Response(null, { status: 503 });
   }
 }
 

@@ -30,6 +30,7 @@ export const TIME_LIMIT = {
 };
 export const CLOCK = 'clock';
 const FEED = 'feed';
+export const WATCH_URL = 'https://leasehold.internal/watch';
 /** Shows that Leasehold has responded to a call, and not other code of the app. */
 export const TASK_HEADER = 'leasehold-task';
 
@@ -141,6 +142,14 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
       createBatchedEventFeed({ clock, timer, waitUntil, batch: hints, notify }),
       async (address) => await getObject(isolate, FEED).fetch(new Request(address)),
     ),
+    openWatch: async (watch) => {
+      const address = `${WATCH_URL}?${encodeURIComponent(JSON.stringify(watch))}`;
+      const { status, body } = await getObject(isolate, `watch-${watch.jobId}`).fetch(
+        new Request(address),
+      );
+      if (status !== 503) return body ?? undefined;
+      throw new LeaseholdError('database_unavailable', 'The job could not be read.');
+    },
     metrics: createRemoteMetrics((options) => getObject(isolate, FEED).metrics(options)),
     rateLimit: limit && {
       check: async ({ actor }) =>

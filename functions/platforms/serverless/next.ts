@@ -8,9 +8,12 @@ import type { ServerlessJobs, ServerlessOptions } from './leasehold.ts';
 export interface NextJobs<
   List extends readonly Job[] = readonly Job[],
 > extends ServerlessJobs<List> {
-  /** The exports of `app/leasehold/[[...path]]/route.ts`: the board, the HTTP API and `/leasehold/cron`. */
+  /** The exports of `app/leasehold/[[...path]]/route.ts`: the board, the HTTP API and `/leasehold/cron`. Only `watchOrigins` needs `OPTIONS`. */
   readonly route: Readonly<
-    Record<'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE', (request: Request) => Promise<Response>>
+    Record<
+      'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE' | 'OPTIONS',
+      (request: Request) => Promise<Response>
+    >
   >;
 }
 
@@ -28,7 +31,10 @@ export function leasehold<const List extends readonly Job[]>(
 ): NextJobs<List> {
   const jobs = createServerlessJobs(options, waitUntil);
   const { fetch } = jobs;
-  return { ...jobs, route: { GET: fetch, POST: fetch, PUT: fetch, PATCH: fetch, DELETE: fetch } };
+  return {
+    ...jobs,
+    route: { GET: fetch, POST: fetch, PUT: fetch, PATCH: fetch, DELETE: fetch, OPTIONS: fetch },
+  };
 }
 
 function waitUntil(task: Promise<unknown>): void {

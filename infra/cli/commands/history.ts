@@ -6,6 +6,7 @@ import { followLog } from '../../../shared/client/follow-log.ts';
 import type { Change, LogEvent } from '../../../shared/history/api.ts';
 import { LOG_EVENT_TYPES } from '../../../shared/history/log.ts';
 import { defined } from '../../../shared/lib/collections.ts';
+import type { LogLine } from '../../../shared/output/api.ts';
 import { printPages, readPages, rejectTypos, withPaging } from '../cli.ts';
 import type { Cli, CliCommand, PageOptions, Register } from '../cli.ts';
 import { notFound } from '../errors.ts';
@@ -114,6 +115,19 @@ Examples
       cli.rows({ events: items }, eventColumns(cli.paint), items, 'No events.');
     });
 
+  program
+    .command('logs')
+    .description('show what a job has logged')
+    .argument('<job>', 'its id')
+    .runs(async (cli, id: string) => {
+      const client = cli.client();
+      const { items } = await readPages<LogLine>({ all: true }, async (_limit, after) => {
+        const page = await client.api.getJobLogs({ id, after: Number(after ?? 0) });
+        return { items: page.lines, cursor: page.more ? String(page.position) : null };
+      });
+      cli.rows({ lines: items }, LOG_COLUMNS, items, 'No log lines.');
+    });
+
   withPaging(filtered(program.command('events')))
     .description('show the event log, the oldest event first')
     .option('--since <time>', SINCE_HELP)
@@ -199,6 +213,15 @@ function matches(event: LogEvent, { job, actor, type }: TailOptions): boolean {
 const TYPE_CHARS = 16;
 
 /** The columns for events of one job. */
+const LOG_COLUMNS: readonly Column<LogLine>[] = [
+  { title: 'AT', value: ({ at }) => at },
+  { title: 'TOKEN', value: ({ fencing_token }) => fencing_token },
+  { title: 'STEP', value: ({ step }) => step, canShrink: true },
+  { title: 'LEVEL', value: ({ level }) => level },
+  { title: 'MESSAGE', value: ({ message }) => message ?? '(later lines were dropped)' },
+  { title: 'FIELDS', value: ({ fields }) => detailsText(fields), canShrink: true },
+];
+
 function eventColumns(paint: Paint): readonly Column<LogEvent>[] {
   return [
     { title: 'AT', value: ({ at }) => at },

@@ -39,6 +39,10 @@ as $$
         where j.expires_in_seconds is not null and s.job_id = j.id and s.stop_reason is null and leasehold.is_late(s, 'infinity')
       ),
       'wait_reason', case when p_explain then leasehold.job_wait_reason(j.id) end,
+      'progress', leasehold.job_progress(
+        (select o.progress from leasehold.outputs o where o.job_id = j.id),
+        (select s.progress from leasehold.job_state s where s.job_id = j.id)
+      ),
       'result', f.result,
       'result_types', f.result_types,
       'result_problem', f.result_problem,

@@ -115,7 +115,8 @@ as $$
     lease_seconds = null,
     step = 0,
     progress = null
-  where job_id = p_job_id
+  where job_id = p_job_id;
+  select leasehold.drop_unfinished_streams(p_job_id)
 $$;
 
 -- leasehold.bury: moves a live job to the lane of dead or escalated jobs, as p_state says. The caller

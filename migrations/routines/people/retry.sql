@@ -174,6 +174,7 @@ begin
   if found then
     perform leasehold.drop_children(d.job_id);
   end if;
+  perform leasehold.drop_unfinished_streams(d.job_id);
 
   -- A parent whose join is not decided waits for this child again.
   update leasehold.children c set state = 'open', result = null, ended_by = null where c.child_id = d.job_id and c.state = 'dead';

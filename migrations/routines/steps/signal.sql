@@ -7,11 +7,12 @@
 --   p_signal_id  a new UUID for each signal. A repeat with the same id returns the first result, and changes nothing
 --   p_actor      who sends it, 1 to 200 characters. The wait returns it as "by"
 --   p_payload_types  which values of the payload are a Date or another type, such as {"at": "Date"}; up to 64 KiB
+--   p_step       the full name of the only wait that may take it. That wait gets one such signal
 --
 -- Returns the job, its queue and the outcome:
 --   woken      the job waited for this signal, and is due now
 --   buffered   a later wait of the job will find it. A wait whose time is over does not
---   ended      the job has succeeded or was cancelled
+--   ended      the job has succeeded or was cancelled. With p_step also: the wait is over, or has its signal already
 --   not_found
 -- Raises LH001, also if the job keeps 1,000 signals of this name already. Other names do not count.
 -- Example: select * from leasehold.signal('…', 'accepted', '{"plan": "pro"}');
@@ -22,6 +23,7 @@ create or replace function leasehold.signal(
   p_signal_id uuid default gen_random_uuid(),
   p_actor text default session_user,
   p_payload_types jsonb default null,
+  p_step text default null,
   out outcome text,
   out job_id uuid,
   out queue text
@@ -38,6 +40,7 @@ declare
     when octet_length(p_payload::text) > 65536 then 'payload: must be at most 65536 bytes'
     when leasehold.json_problem(p_payload_types, 65536) is not null
       then 'payload_types: ' || leasehold.json_problem(p_payload_types, 65536)
+    when char_length(p_step) not between 1 and 500 then 'step: give 1 to 500 characters'
     when p_signal_id is null then 'signal_id: give a new UUID for each signal'
     when p_actor is null or char_length(p_actor) not between 1 and 200 then 'actor: give 1 to 200 characters'
   end;
@@ -56,7 +59,17 @@ begin
   -- A wait locks this row too. So either the wait sees the signal, or the signal sees the wait.
   select s.* into r from leasehold.job_state s where s.job_id = p_job_id for no key update;
   select g.woke into v_woke from leasehold.signals g where g.job_id = p_job_id and g.id = p_signal_id;
-  if not found and r.job_id is not null then
+  if not found and p_step is not null and (
+    exists (select from leasehold.signals g where g.job_id = p_job_id and g.step = p_step and not g.taken)
+    or exists (
+      select from leasehold.steps t
+      where t.job_id = p_job_id and t.name = p_step and (t.state <> 'open' or t.until < clock_timestamp())
+    )
+    or leasehold.is_round_over(p_job_id, p_step)
+  ) then
+    outcome := 'ended';
+    return;
+  elsif not found and r.job_id is not null then
     if (select count(*) from leasehold.signals g where g.job_id = p_job_id and g.name = p_name and not g.taken) >= 1000 then
       raise exception using errcode = 'LH001',
         message = 'name: the job has 1000 signals of this name that it has not taken yet; try again later';
@@ -68,12 +81,12 @@ begin
     where s.job_id = p_job_id and r.lane between leasehold.lane('urgent') and leasehold.lane('low')
       and exists (
         select from leasehold.steps t
-        where t.job_id = p_job_id and t.name = r.waits_for and t.options -> 'signals' ? p_name
+        where t.job_id = p_job_id and t.name = r.waits_for and t.name = coalesce(p_step, t.name) and t.options -> 'signals' ? p_name
           and v_now <= coalesce(t.until, 'infinity')
       );
     v_woke := found;
-    insert into leasehold.signals (job_id, id, name, payload, payload_types, actor, at, woke)
-    values (p_job_id, p_signal_id, p_name, p_payload, p_payload_types, p_actor, v_now, v_woke);
+    insert into leasehold.signals (job_id, id, name, step, payload, payload_types, actor, at, woke)
+    values (p_job_id, p_signal_id, p_name, p_step, p_payload, p_payload_types, p_actor, v_now, v_woke);
     insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
     values (p_job_id, 'signalled', p_actor, r.fencing_token, jsonb_build_object('name', p_name, 'woke', v_woke));
   end if;

@@ -138,7 +138,7 @@ begin
     select x.* into g
     from leasehold.signals x
     where x.job_id = t.job_id and not x.taken and x.name = any (array(select jsonb_array_elements_text(t.options -> 'signals')))
-      and x.at <= coalesce(t.until, 'infinity')
+      and x.at <= coalesce(t.until, 'infinity') and t.name = coalesce(x.step, t.name)
     order by x.position
     limit 1;
     if found then

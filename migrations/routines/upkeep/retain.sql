@@ -170,7 +170,7 @@ comment on function leasehold.retain is 'roles: service; front: retained';
 --
 -- A sweep goes through the old jobs in the order of their ids, and leasehold.retention_cursor remembers where it stands. One call
 -- deletes at most p_page jobs. It reads at most ten times as many jobs, and deletes at most ten times as many rows of
--- history, where 2 kB of payload count as a row. A longer history takes several calls.
+-- history, where a chunk of output or 2 kB of payload count as a row. A longer history takes several calls.
 --
 -- A sweep passes the jobs that must stay, are locked or are quarantined. The next sweep begins an hour later for every 10,000
 -- of them, and after a day at the latest. Until then, calls read only the jobs that have become old since.
@@ -229,6 +229,7 @@ begin
     if r.expires_at <= p_now then
       select
         pg_column_size(j.payload) / 2000
+          + coalesce((select o.position from leasehold.outputs o where o.job_id = j.id), 0)
           + (select count(*) from (select from leasehold.job_events e where e.job_id = j.id limit v_budget + 1) history)
       into v_job_rows
       from leasehold.jobs j
@@ -326,7 +327,7 @@ as $$
   limit p_limit
 $$;
 
--- leasehold.remove_jobs: deletes jobs that have ended, with their tags, steps, signals and history. Returns how many.
+-- leasehold.remove_jobs: deletes jobs that have ended, with their tags, steps, signals, output and history. Returns how many.
 -- Internal: retain_jobs calls it, and deletes a very long history itself, in parts.
 create or replace function leasehold.remove_jobs(p_job_ids uuid[], p_with_history boolean default true)
 returns int
@@ -344,6 +345,10 @@ begin
   delete from leasehold.steps t where t.job_id = any (p_job_ids);
   delete from leasehold.signals g where g.job_id = any (p_job_ids);
   delete from leasehold.children c where c.parent_id = any (p_job_ids);
+  delete from leasehold.outputs o where o.job_id = any (p_job_ids);
+  if found then
+    delete from leasehold.output_chunks c where c.job_id = any (p_job_ids);
+  end if;
   delete from leasehold.jobs j where j.id = any (p_job_ids);
   get diagnostics v_removed = row_count;
   if p_with_history then

@@ -72,9 +72,10 @@ export type JobType =
   | 'order.fulfil'
   | 'page.crawl'
   | 'list.import'
-  | 'search.index';
+  | 'search.index'
+  | 'chat.answer';
 
-/** `POST /jobs` takes a list of up to 1,000 of these, and responds with their ids. The header `x-tenant` names the tenant. With `x-wait`, the response waits for their results. */
+/** `POST /jobs` takes a list of up to 1,000 of these, and responds with their ids. The header `x-tenant` names the tenant. With `x-wait`, the response waits for their results. With `x-watch`, it has their watch tokens. */
 export interface Order extends Work {
   readonly type: JobType;
   readonly options?: Omit<EnqueueOptions, 'at'>;
@@ -109,6 +110,7 @@ interface Jobs {
   readonly enqueue: Enqueue;
   enqueueAll(jobs: readonly JobRequest[]): Promise<Enqueued[]>;
   result(job: Enqueued): Promise<unknown>;
+  watchToken(job: Enqueued): Promise<unknown>;
   readonly schedules: Schedules;
 }
 
@@ -125,6 +127,7 @@ export function createShop(env: { readonly SHOP_SETTINGS?: string | undefined })
       jobs: all,
       queues: {
         email: { backoff: { initial: '500 ms', max: '500 ms' } },
+        'chat.answer': { backoff: { initial: '500 ms', max: '500 ms' } },
         'partner.call': { rateLimit: { jobs: 2, per: '1 s' } },
         ...(release && TRADE_QUEUES),
       } as const,
@@ -148,6 +151,8 @@ export function createShop(env: { readonly SHOP_SETTINGS?: string | undefined })
         const tenant = request.headers.get('x-tenant') ?? undefined;
         const added = await tenants.run(tenant, () => addJobs(orders, all, jobs));
         if (request.headers.has('x-wait')) for (const job of added) await jobs.result(job);
+        if (request.headers.has('x-watch'))
+          return Response.json(await Promise.all(added.map((job) => jobs.watchToken(job))));
         return Response.json(added.map(({ id }) => id));
       } catch (error) {
         return new Response(String(error), { status: 500 });
@@ -199,6 +204,24 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
           await ctx.join('images');
         }
         await ctx.step('ship', () => work(part('ship'), ctx));
+      },
+    }),
+    defineJob({
+      ...common,
+      type: 'chat.answer',
+      run: async ({ payload }, ctx) => {
+        ctx.log.info('Answering');
+        await ctx.step('ask', async () => {
+          ctx.stream('May I? ');
+          ctx.stream(await ctx.signalUrl('reply'), 'links');
+        });
+        const reply = await ctx.waitFor('reply');
+        await ctx.step('answer', async () => {
+          ctx.progress(0.5);
+          ctx.stream(`Attempt ${ctx.attempt} `);
+          await work(payload, ctx);
+          ctx.stream(`says ${String(reply?.payload)}.`);
+        });
       },
     }),
     defineJob({

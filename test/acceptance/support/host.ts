@@ -91,6 +91,8 @@ export function shopVariables(settings: Settings): Record<string, string> {
     OBSERVER_URL: observerUrl,
     SHOP_SETTINGS: JSON.stringify(shop),
     LEASEHOLD_AUTH_SECRET: AUTH_SECRET,
+    // The real address is known only after the start.
+    LEASEHOLD_URL: 'https://shop.test/leasehold',
     ...variables,
   };
 }

@@ -72,7 +72,7 @@ export const nodeHost: Host<NodeDeployment> = {
 };
 
 /** Runs the shop, and starts it again when it ends, unless it never listened. */
-function supervise(app: App, variables: Readonly<Record<string, string>>) {
+export function supervise(app: App, variables: Readonly<Record<string, string>>) {
   const all: Program[] = [];
   let isStopped = false;
   const start = (): Program => {

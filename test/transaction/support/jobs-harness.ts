@@ -1,5 +1,5 @@
 import type { HttpDeps } from '../../../functions/http/route.ts';
-import { createJobs, extendContext } from '../../../functions/jobs.ts';
+import { createJobHooks, createJobs } from '../../../functions/jobs.ts';
 import type { Jobs } from '../../../functions/jobs.ts';
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { JobContext, OnError } from '../../../shared/jobs/context.ts';
@@ -42,14 +42,13 @@ export async function createJobsHarness(
   };
   const ports = { deps: async (): Promise<HttpDeps> => createDeps() };
   const jobs = createJobs(ports);
-  const extend = extendContext({
+  const hooks = createJobHooks({
     ...ports,
     env: {},
     enqueue: jobs.enqueue,
     publish: jobs.publish,
-    log: app.log,
   });
-  const handlers = createRegistry(list, { extendContext: extend, onError });
+  const handlers = createRegistry(list, { ...hooks, handlerLog: app.log, onError });
   const record = async (): Promise<void> => void seen.push(countJobs());
   const createDeps = (overrides: Overrides = {}) =>
     app.deps({

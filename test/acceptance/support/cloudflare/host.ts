@@ -90,13 +90,14 @@ export const cloudflare: Host<CloudflareDeployment> = {
     const config = join(app.folder, 'wrangler.json');
     const build = await buildWorker(join(app.folder, 'dist'), undefined, config);
     return {
-      start: (settings) => deploy(build, settings, mkdtempSync(join(app.folder, 'storage-'))),
+      start: (settings) => deployWorker(build, settings, mkdtempSync(join(app.folder, 'storage-'))),
       remove: () => app.remove(),
     };
   },
 };
 
-async function deploy(
+/** Runs a built Worker within the limits of its plan. */
+export async function deployWorker(
   built: WorkerBuild,
   settings: Settings,
   storage: string,

@@ -281,7 +281,6 @@ function toSentences(job: Job, now: number): Sentence[] {
     const left = -secondsSince(lease.expires_at, now);
     return [
       `Attempt ${job.attempt}, running on ${lease.owner}`,
-      lease.progress,
       left > 0 ? `Must report back within ${span(left)}` : 'Its lease has expired',
       stop && `Asked to stop by ${stop.by}${stop.reason ? `: ${stop.reason}` : ''}`,
     ];

@@ -3,6 +3,7 @@ import { useEffect, useMemo, useState } from 'preact/hooks';
 import type { ApiResult } from '../../../../../shared/client/connection.ts';
 import type { LogEvent } from '../../../../../shared/history/api.ts';
 import type { Job, JobStep } from '../../../../../shared/jobs/schemas.ts';
+import type { LogLine } from '../../../../../shared/output/api.ts';
 import { useBoard, useLoaded, useResource } from '../../hooks.ts';
 import { answerText, duration, millis, plural, sentence, shortId } from '../../parts/format.ts';
 import { ErrorTrace, JsonTree } from '../../parts/json-tree.tsx';
@@ -11,6 +12,7 @@ import { getStateLook, State } from '../../parts/state.tsx';
 import { jobPath } from '../../router.ts';
 import { Answers, askResolveStep, askSendBack } from '../people/decisions.tsx';
 import { resolveAction } from './actions.ts';
+import { groupLines, JobProgress, LogLines, useLogs } from './logs.tsx';
 import { createAxis, toEntries, type Axis, type Entry } from './timeline-entries.ts';
 
 /** A narrower part of the ruler has no room for its duration. */
@@ -38,6 +40,8 @@ export function Timeline({ job }: { readonly job: Job }) {
   });
   const events = history.value?.events ?? [];
   const entries = toEntries(job, events, allEvents);
+  const logs = useLogs(job);
+  const lines = groupLines(logs.value?.lines ?? [], entries);
   const periods = entries
     .filter(({ state }) => state)
     .map((entry) => ({
@@ -81,6 +85,8 @@ export function Timeline({ job }: { readonly job: Job }) {
       {history.error === undefined ? null : (
         <Failure error={history.error} retry={history.reload} />
       )}
+      {logs.error === undefined ? null : <Failure error={logs.error} retry={logs.reload} />}
+      {job.finished_at === null && <JobProgress progress={logs.value?.progress ?? null} />}
       {job.earlier_attempts && (
         <p class="quiet">Only the last {job.attempts.length} attempts have a bar.</p>
       )}
@@ -106,7 +112,14 @@ export function Timeline({ job }: { readonly job: Job }) {
           <ol>
             {entries.map((entry) =>
               entry.state ? (
-                <BarRow key={entry.key} job={job} entry={entry} axis={axis} now={now} />
+                <BarRow
+                  key={entry.key}
+                  job={job}
+                  entry={entry}
+                  axis={axis}
+                  now={now}
+                  lines={lines.get(entry.key)}
+                />
               ) : (
                 <EventRow key={entry.key} entry={entry} />
               ),
@@ -139,14 +152,15 @@ const WORDS: Readonly<Record<string, string>> = {
 };
 const FAILED = new Set(['failed', 'lease_expired', 'retrying', 'uncertain']);
 
-/** An attempt, a step or a wait, with its bar. Its name opens the details. */
+/** An attempt, a step or a wait, with its bar and its log lines. Its name opens the details. */
 function BarRow(props: {
   readonly job: Job;
   readonly entry: Entry;
   readonly axis: Axis;
   readonly now: string;
+  readonly lines: readonly LogLine[] | undefined;
 }) {
-  const { job, entry, axis } = props;
+  const { job, entry, axis, lines } = props;
   const { started_at, waited_from, state = '', attempt, step } = entry;
   const ended_at = entry.ended_at ?? props.now;
   const [open, setOpen] = useState(false);
@@ -182,6 +196,7 @@ function BarRow(props: {
         <span>{outcome}</span>
       </span>
       {step && <StepNeeds job={job} step={step} />}
+      {lines && <LogLines lines={lines} step={step?.name} />}
       {open && (
         <div class="entry-open">
           <p class="quiet">

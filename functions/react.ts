@@ -1,0 +1,61 @@
+/** The React hook on `watch`. It also fits Preact with its `compat` layer. */
+import { useEffect, useRef, useState } from 'react';
+
+import { watch } from '../shared/client/watch.ts';
+import type { WatchedJob, WatchError, WatchOptions } from '../shared/client/watch.ts';
+import type { JobResult } from '../shared/jobs/job-status.ts';
+import type { WatchToken } from '../shared/output/tokens.ts';
+
+export interface UsedJob<Result = unknown> extends Omit<WatchedJob<Result>, 'state'> {
+  /** Undefined without a token, and until the first response. */
+  readonly state: WatchedJob['state'] | undefined;
+  /** Why the job cannot be watched any more. A lost connection is no error, and a failed job has the state `dead`. */
+  readonly error: WatchError | undefined;
+}
+
+const NOTHING: UsedJob<never> = {
+  state: undefined,
+  waitingFor: null,
+  progress: null,
+  text: '',
+  streams: {},
+  truncated: false,
+  result: undefined,
+  error: undefined,
+};
+
+/**
+ * Follows a job, and renders again with each change. It reconnects by itself, and after a reload it gets all that the job has said.
+ *
+ * @param token what `jobs.watchToken` has returned. Without one, it waits
+ * @example
+ * const { state, progress, text, result } = useJob<typeof assistant>(token, {
+ *   refresh: () => fetch(`/api/token?job=${token.jobId}`).then((response) => response.json()),
+ * });
+ */
+export function useJob<J = unknown>(
+  token: WatchToken<J> | null | undefined,
+  { url, refresh }: Omit<WatchOptions, 'signal'> = {},
+): UsedJob<JobResult<J>> {
+  const [[seenId, seen], show] = useState<readonly [string, UsedJob<JobResult<J>>]>(['', NOTHING]);
+  // Callers write `refresh` inline, and a new function must not open a new connection.
+  const newest = useRef(refresh);
+  useEffect(() => void (newest.current = refresh));
+  useEffect(() => {
+    if (!token) return undefined;
+    const { jobId } = token;
+    const stop = new AbortController();
+    const { signal } = stop;
+    const options = { url, signal, refresh: async () => (await newest.current?.()) ?? token };
+    const follow = async (): Promise<void> => {
+      for await (const job of watch(token, options))
+        if (!signal.aborted) show([jobId, { ...job, error: undefined }]);
+    };
+    follow().catch((error: WatchError) => {
+      if (!signal.aborted)
+        show(([id, job]) => [jobId, { ...(id === jobId ? job : NOTHING), error }]);
+    });
+    return () => stop.abort();
+  }, [token?.token, url]);
+  return seenId === token?.jobId ? seen : NOTHING;
+}

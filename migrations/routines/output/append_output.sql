@@ -1,0 +1,196 @@
+-- Output: what a job says while it runs. Logs are for operators. Progress and streams are for the user who waits for the job.
+--
+--   outputs        one row per job that has written something: its newest progress, and counters
+--   output_chunks  its log lines and the pieces of its streams, numbered in the order of their commits
+--
+--   append_output            the holder of the lease adds chunks. A worker calls it before it stores a step or ends the attempt
+--   drop_unfinished_streams  an attempt has ended, so what the next one will write again is deleted
+--   watch_job, read_logs     a reader gets the chunks after its position
+--
+-- A job that writes nothing has no row here. Retention deletes the rows with the job.
+
+-- leasehold.append_output: adds log lines, pieces of streams and progress to the output of a job.
+--
+--   p_job_id, p_owner, p_fencing_token  the lease, not expired
+--   p_chunks  a JSON array of 1 to 500 objects:
+--     seq     counts the chunks of this attempt, from 1. A chunk is ignored unless its seq is higher than all before it, so a
+--             call that comes again or late changes nothing
+--     kind    log, stream or progress
+--     name    log: info, warn or error. stream: its name, 1 to 100 characters; "text" is the one that readers join
+--     value   up to 256 KiB. log: {"message", "fields"}. stream: any JSON. progress: {"fraction", "text"}. Without a value, the
+--             chunk tells readers that something was dropped here
+--     step    the step that wrote it, if any
+--     age_ms  log: how long ago it was written
+--
+-- A job keeps 1 MiB of logs and 4 MiB of streams, where each chunk counts 100 bytes more. The first chunk beyond that is
+-- stored without its value, and later ones are dropped. That is no error.
+-- Returns the outcome stored or lease_lost, and whether the job was cancelled. It does not renew the lease. Raises LH001.
+-- Example: select * from leasehold.append_output('…', 'worker-7', 3, '[{"seq": 1, "kind": "stream", "name": "text", "value": "Hi"}]');
+create or replace function leasehold.append_output(
+  p_job_id uuid,
+  p_owner text,
+  p_fencing_token bigint,
+  p_chunks jsonb,
+  out outcome text,
+  out cancel_requested boolean
+)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+as $$
+declare
+  v_problem text;
+  v_expires_at timestamptz;
+  v_used int;
+  v_limit int;
+  v_bytes int;
+  c jsonb;
+  o leasehold.outputs;
+begin
+  if jsonb_typeof(p_chunks) is distinct from 'array' or jsonb_array_length(p_chunks) not between 1 and 500 then
+    raise exception using errcode = 'LH001', message = 'chunks: give an array of 1 to 500 chunks';
+  end if;
+  -- This lock orders the writers of a job. So positions grow with the commits, and a reader skips no chunk.
+  select s.run_at, s.cancel_requested_at is not null into v_expires_at, cancel_requested
+  from leasehold.job_state s
+  where s.job_id = p_job_id and s.fencing_token = p_fencing_token and s.owner = p_owner and s.stop_reason is null
+  for no key update;
+  if not found or v_expires_at <= clock_timestamp() then
+    outcome := 'lease_lost';
+    cancel_requested := false;
+    return;
+  end if;
+  outcome := 'stored';
+
+  select x.* into o from leasehold.outputs x where x.job_id = p_job_id;
+  if not found then
+    insert into leasehold.outputs (job_id) values (p_job_id) returning * into o;
+  end if;
+  if o.fencing_token <> p_fencing_token then
+    o.seq := 0;
+  end if;
+  o.at := clock_timestamp();
+
+  for c in select jsonb_array_elements(p_chunks) loop
+    v_problem := leasehold.chunk_problem(c);
+    if v_problem is not null then
+      raise exception using errcode = 'LH001', message = 'chunks: ' || v_problem;
+    end if;
+    continue when (c ->> 'seq')::int <= o.seq;
+    o.seq := c ->> 'seq';
+    if c ->> 'kind' = 'progress' then
+      o.progress := jsonb_build_object('fraction', c #> '{value,fraction}', 'text', c #> '{value,text}');
+      continue;
+    end if;
+    v_used := case c ->> 'kind' when 'log' then o.log_bytes else o.stream_bytes end;
+    v_limit := case c ->> 'kind' when 'log' then 1048576 else 4194304 end;
+    continue when v_used > v_limit;
+    v_bytes := 100 + coalesce(octet_length(c ->> 'step'), 0) + coalesce(octet_length((c -> 'value')::text), 0);
+    o.position := o.position + 1;
+    insert into leasehold.output_chunks (job_id, kind, position, fencing_token, at, bytes, step, name, value)
+    values (p_job_id, c ->> 'kind', o.position, p_fencing_token,
+      o.at - case c ->> 'kind' when 'log' then coalesce((c ->> 'age_ms')::int, 0) else 0 end * interval '1 millisecond',
+      v_bytes, c ->> 'step', c ->> 'name', case when v_used + v_bytes <= v_limit then c -> 'value' end);
+    if c ->> 'kind' = 'log' then
+      o.log_bytes := v_used + v_bytes;
+    else
+      o.stream_bytes := v_used + v_bytes;
+    end if;
+  end loop;
+
+  update leasehold.outputs x
+  set (fencing_token, seq, at, position, log_bytes, stream_bytes, progress)
+    = (p_fencing_token, o.seq, o.at, o.position, o.log_bytes, o.stream_bytes, o.progress)
+  where x.job_id = p_job_id;
+end
+$$;
+comment on function leasehold.append_output is 'roles: worker; front: job';
+
+-- leasehold.chunk_problem: the rule that a chunk breaks, or null. Internal.
+create or replace function leasehold.chunk_problem(c jsonb) returns text
+language plpgsql
+stable
+as $$
+begin
+  return case
+    when coalesce(c ->> 'seq', '') !~ '^[1-9][0-9]{0,8}$' then 'seq must be an integer from 1'
+    when c ->> 'age_ms' !~ '^[0-9]{1,9}$' then 'age_ms must be an integer from 0'
+    when char_length(c ->> 'step') not between 1 and 500 then 'step must have 1 to 500 characters'
+    when leasehold.json_problem(c -> 'value', 262144) is not null then 'value ' || leasehold.json_problem(c -> 'value', 262144)
+    when c ->> 'kind' = 'stream' then
+      case when char_length(coalesce(c ->> 'name', '')) not between 1 and 100 then 'name must have 1 to 100 characters' end
+    when c ->> 'kind' = 'log' then case
+      when coalesce(c ->> 'name', '') not in ('info', 'warn', 'error') then 'the name of a log line must be info, warn or error'
+      when c ? 'value' and jsonb_typeof(c #> '{value,message}') is distinct from 'string' then 'a log line needs a "message"'
+    end
+    when c ->> 'kind' = 'progress' then case
+      when c #> '{value,fraction}' <> 'null' and c #> '{value,fraction}' not between '0' and '1'
+        or char_length(c #>> '{value,fraction}') > 400 then 'fraction must be from 0 to 1'
+      when jsonb_typeof(c #> '{value,text}') not in ('string', 'null') or char_length(c #>> '{value,text}') > 200
+        then 'text must have at most 200 characters'
+    end
+    else 'kind must be log, stream or progress'
+  end;
+end
+$$;
+
+-- leasehold.drop_unfinished_streams: deletes the pieces of streams that the next attempt will write again, and makes readers
+-- start over. Logs stay. The caller has locked the job's row. Internal: requeue and revive call it.
+--
+-- The piece of a step stays if that step has ended, or its round of a loop has. A piece from outside of steps stays if a step or
+-- a wait was recorded after it: a worker writes no such pieces until it has passed all records again.
+create or replace function leasehold.drop_unfinished_streams(p_job_id uuid) returns void
+language plpgsql
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  v_recorded_at timestamptz;
+  v_unfinished text[];
+begin
+  perform from leasehold.outputs o where o.job_id = p_job_id and o.stream_bytes > 0;
+  if not found then
+    return;
+  end if;
+  select e.at into v_recorded_at
+  from leasehold.job_events e
+  where e.job_id = p_job_id and e.type = 'step' and e.details ->> 'state' not in ('begun', 'retrying')
+    and (select t.state not in ('begun', 'retrying') from leasehold.steps t where t.job_id = p_job_id and t.name = e.details ->> 'name')
+  order by e.id desc
+  limit 1;
+  v_unfinished := array(
+    select c.step from leasehold.output_chunks c where c.job_id = p_job_id and c.kind = 'stream' and c.step is not null
+    except
+    select t.name from leasehold.steps t where t.job_id = p_job_id and t.state in ('done', 'failed')
+  );
+  v_unfinished := array(select u.name from unnest(v_unfinished) u (name) where not leasehold.is_round_over(p_job_id, u.name));
+
+  delete from leasehold.output_chunks c
+  where c.job_id = p_job_id and c.kind = 'stream'
+    and case when c.step is null then c.at > coalesce(v_recorded_at, '-infinity') else c.step = any (v_unfinished) end;
+  if found then
+    update leasehold.outputs o
+    set resets = o.resets + 1,
+      stream_bytes = (select coalesce(sum(c.bytes), 0) from leasehold.output_chunks c where c.job_id = p_job_id and c.kind = 'stream')
+    where o.job_id = p_job_id;
+  end if;
+end
+$$;
+
+-- leasehold.is_round_over: whether the name of a step, such as "pages/7/read", belongs to a round that its loop has left. Internal.
+create or replace function leasehold.is_round_over(p_job_id uuid, p_name text) returns boolean
+language sql
+stable
+as $$
+  select exists (
+    select from string_to_array(p_name, '/') n (parts)
+    cross join generate_series(2, cardinality(n.parts) - 1, 2) i
+    where n.parts[i] <> (
+      select l.count::text from leasehold.steps l where l.job_id = p_job_id and l.name = array_to_string(n.parts[:i - 1], '/')
+    )
+  )
+$$;

@@ -1,0 +1,143 @@
+-- leasehold.watch_job: what the user who waits for a job may see: its state, progress, streams and result. Never its payload,
+-- logs or errors. Null when no job has this id.
+--
+--   p_resets, p_after  "resets" and "position" of the last call. Without them, it reads from the start
+--
+-- All comes from one snapshot. So when the job has ended and "more" is false, the reader has every chunk.
+--   reset     true: forget all chunks. These begin at the start, because a step runs again or the reader is new
+--   chunks    {"stream", "value"}, in their order. One without a value marks that something was dropped
+--   more      call again at once
+--   quiet_ms  for how long nothing has happened, and due_ms: when a pending job is due. They tell a reader when to call again
+-- Example: select leasehold.watch_job('…', 0, 17);
+create or replace function leasehold.watch_job(p_job_id uuid, p_resets int default null, p_after int default null)
+returns jsonb
+language plpgsql
+stable
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+as $$
+declare
+  v_now constant timestamptz := clock_timestamp();
+  v_is_reset boolean;
+  v_state text;
+  v_waiting_for text;
+  v_page record;
+  f leasehold.finished_jobs;
+  o leasehold.outputs;
+  s leasehold.job_state;
+begin
+  select x.* into s from leasehold.job_state x where x.job_id = p_job_id;
+  if not found then
+    select x.* into f from leasehold.job_end(p_job_id) x where exists (select from leasehold.jobs j where j.id = p_job_id);
+    if not found then
+      return null;
+    end if;
+  end if;
+  v_state := coalesce(leasehold.live_state(s), f.state);
+  if v_state = 'pending' then
+    select leasehold.job_document(j) ->> 'waiting_for' into v_waiting_for from leasehold.jobs j where j.id = p_job_id;
+  end if;
+  select x.* into o from leasehold.outputs x where x.job_id = p_job_id;
+  v_is_reset := (p_resets = coalesce(o.resets, 0) and p_after <= coalesce(o.position, 0)) is not true;
+
+  select
+    coalesce(jsonb_agg(
+      case when c.value is null then jsonb_build_object('stream', c.name) else jsonb_build_object('stream', c.name, 'value', c.value) end
+      order by c.position
+    ) filter (where c.is_in_page), '[]') as chunks,
+    max(c.position) filter (where c.is_in_page) as position,
+    bool_or(not c.is_in_page) is true as more
+  into v_page
+  from leasehold.output_page(p_job_id, 'stream', case when v_is_reset then 0 else p_after end) c;
+
+  return jsonb_build_object(
+    'state', v_state,
+    'waiting_for', v_waiting_for,
+    'progress', leasehold.job_progress(o.progress, s.progress),
+    'reset', v_is_reset,
+    'chunks', v_page.chunks,
+    'more', v_page.more,
+    'result', case when v_state = 'succeeded' and not v_page.more then f.result end,
+    'result_types', case when v_state = 'succeeded' and not v_page.more then f.result_types end,
+    'resets', coalesce(o.resets, 0),
+    'position', coalesce(v_page.position, case when v_is_reset then 0 else p_after end),
+    'due_ms', case when v_state = 'pending' and s.run_at > v_now and isfinite(s.run_at)
+      then ceil(extract(epoch from s.run_at - v_now) * 1000) end,
+    'quiet_ms', floor(1000 * extract(epoch from v_now - greatest(
+      o.at,
+      case when s.run_at <= v_now then s.run_at end,
+      (select e.at from leasehold.job_events e where e.job_id = p_job_id order by e.id desc limit 1)
+    )))
+  );
+end
+$$;
+comment on function leasehold.watch_job is 'roles: reader; front: job';
+
+-- leasehold.read_logs: the log lines of a job after a position, oldest first. Null when no job has this id.
+--
+--   p_after  "position" of the last call
+--
+-- Each line has the fencing token of its attempt, and its step or null. A line without a message marks that something was
+-- dropped. "more" means: call again at once.
+-- Example: select leasehold.read_logs('…', 0);
+create or replace function leasehold.read_logs(p_job_id uuid, p_after int default 0) returns jsonb
+language sql
+stable
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+  select (
+    select jsonb_build_object(
+      'lines', coalesce(jsonb_agg(jsonb_build_object(
+        'at', leasehold.iso(c.at),
+        'level', c.name,
+        'message', c.value -> 'message',
+        'fields', coalesce(c.value -> 'fields', '{}'),
+        'step', c.step,
+        'fencing_token', c.fencing_token::text
+      ) order by c.position) filter (where c.is_in_page), '[]'),
+      'position', coalesce(max(c.position) filter (where c.is_in_page), p_after),
+      'more', bool_or(not c.is_in_page) is true,
+      'progress', leasehold.job_progress(
+        (select o.progress from leasehold.outputs o where o.job_id = p_job_id),
+        (select s.progress from leasehold.job_state s where s.job_id = p_job_id)
+      )
+    )
+    from leasehold.output_page(p_job_id, 'log', p_after) c
+  )
+  from leasehold.jobs j
+  where j.id = p_job_id
+$$;
+comment on function leasehold.read_logs is 'roles: reader; front: job';
+
+-- leasehold.output_page: the next chunks of one kind. Up to 1,000 are in the page, and about 512 KiB. If there are more, at
+-- least one of them follows. Internal.
+create or replace function leasehold.output_page(p_job_id uuid, p_kind text, p_after int)
+returns table ("position" int, fencing_token bigint, at timestamptz, step text, name text, value jsonb, is_in_page boolean)
+language sql
+stable
+as $$
+  select c.position, c.fencing_token, c.at, c.step, c.name, c.value,
+    count(*) over earlier < 1000 and coalesce(sum(c.bytes) over earlier, 0) < 524288
+  from (
+    select x.* from leasehold.output_chunks x
+    where x.job_id = p_job_id and x.kind = p_kind and x.position > p_after
+    order by x.position
+    limit 1001
+  ) c
+  window earlier as (order by c.position rows between unbounded preceding and 1 preceding)
+$$;
+
+-- leasehold.job_progress: {"fraction", "text"} or null. A worker that writes no output can send a text with its heartbeats. Internal.
+create or replace function leasehold.job_progress(p_output jsonb, p_heartbeat text) returns jsonb
+language sql
+stable
+as $$
+  select coalesce(p_output, case when p_heartbeat is not null then jsonb_build_object('fraction', null, 'text', p_heartbeat) end)
+$$;

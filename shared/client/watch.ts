@@ -1,0 +1,164 @@
+/** Follows one job with a watch token, in a browser or anywhere else. shared/output/reader.ts is the other end. */
+import type { JobResult } from '../jobs/job-status.ts';
+import { decode } from '../lib/values.ts';
+import { webRandom, webTimer } from '../lib/web-ports.ts';
+import type { WatchUpdate } from '../output/api.ts';
+import type { WatchToken } from '../output/tokens.ts';
+import type { JobProgress } from '../worker/store.ts';
+
+/** All that is known of a job so far. Each one replaces the last, so show it as it is. */
+export interface WatchedJob<Result = unknown> {
+  /** `succeeded`, `cancelled` and `dead` are the last states that you get. */
+  readonly state: WatchUpdate['state'];
+  /** What a pending job waits for, such as `question`, `signal`, `sleep`, or `time` before a retry. */
+  readonly waitingFor: WatchUpdate['waiting_for'];
+  /** The last value of `ctx.progress`. */
+  readonly progress: JobProgress | null;
+  /** The texts of `ctx.stream(text)`, joined. It gets shorter if a step runs again. */
+  readonly text: string;
+  /** The values of `ctx.stream(value, name)`, by name, as JSON. */
+  readonly streams: Readonly<Partial<Record<string, readonly unknown[]>>>;
+  /** Whether something was dropped: the job has streamed more than 4 MiB, or a value that cannot be stored. */
+  readonly truncated: boolean;
+  /** What `run` has returned. Undefined until the job has succeeded. */
+  readonly result: Result | undefined;
+}
+
+export interface WatchOptions {
+  /**
+   * The address of Leasehold, such as `https://shop.example.com/leasehold`. Default: its path on the origin of this page. The
+   * app must name any other origin in `watchOrigins`.
+   */
+  readonly url?: string | undefined;
+  /** Asks your app for a new token of this job when this one has expired. Without it, that is an error. */
+  readonly refresh?: (() => Promise<WatchToken>) | undefined;
+  /** Ends the iteration, but not the job. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** Why a job cannot be watched. */
+export interface WatchError extends Error {
+  /** 401: the token is not valid, or has expired. 404: the job does not exist, or the address is wrong. */
+  readonly status: number;
+}
+
+/** A response lasts at most 25 s. After this silence, its connection counts as lost. */
+const SILENCE_MS = 40_000;
+
+/** See `watch` in functions/package/client.ts. */
+export async function* watch<J>(
+  { jobId, token, path }: WatchToken<J>,
+  { url = path, refresh, signal }: WatchOptions = {},
+): AsyncGenerator<WatchedJob<JobResult<J>>, void> {
+  const address = getAddress(url);
+  const stop = new AbortController();
+  let request = stop;
+  let wake: (() => void) | undefined;
+  const onReturn = (): void => wake?.();
+  signal?.addEventListener('abort', () => (request.abort(), onReturn()), stop);
+  // People come back to a tab when they expect news, so that ends a long pause.
+  for (const event of ['focus', 'online'])
+    (globalThis as Partial<EventTarget>).addEventListener?.(event, onReturn, stop);
+
+  let output = { text: '', streams: {} as Record<string, unknown[]>, truncated: false };
+  let cursor = '';
+  let shown = '';
+  let failures = 0;
+  let isNew = false;
+  let cancelTimer: (() => void) | undefined;
+  const restartTimer = (ring: () => void, ms: number): void => {
+    cancelTimer?.();
+    cancelTimer = webTimer.after(ms, ring);
+  };
+  try {
+    while (!signal?.aborted) {
+      let retryMs: number | undefined;
+      request = new AbortController();
+      try {
+        restartTimer(() => request.abort(), SILENCE_MS);
+        const headers = { authorization: `Bearer ${token}`, 'last-event-id': cursor };
+        const response = await fetch(address, { headers, signal: request.signal });
+        const { status, body } = response;
+        if (status === 401 && refresh && !isNew) {
+          const renewed = await refresh().catch(toFinal);
+          // The cursor would not fit another job. With the old token, the next request ends in an error.
+          if (renewed?.jobId === jobId) token = renewed.token;
+          isNew = true;
+          continue;
+        }
+        isNew = false;
+        if (status >= 500 || status === 429) throw new Error();
+        if (!body || !response.headers.get('content-type')?.includes('event-stream')) {
+          const problem = (await response.json().catch(() => ({}))) as { detail?: string };
+          const message = problem.detail ?? `Leasehold is not at ${url}. Pass its "url".`;
+          throw Object.assign(new Error(message), { status: response.ok ? 404 : status });
+        }
+        const reader = body.pipeThrough(new TextDecoderStream()).getReader();
+        for (let rest = '', part; !(part = await reader.read()).done;) {
+          restartTimer(() => request.abort(), SILENCE_MS);
+          const events = (rest + part.value).split('\n\n');
+          rest = events.pop() ?? '';
+          for (const event of events) {
+            const [, retry, id = '', data] =
+              /^(?:retry: (\d+)|id: (\w+)\ndata: (.*))/s.exec(event) ?? [];
+            if (retry) retryMs = Number(retry);
+            if (!data) continue;
+            const update = JSON.parse(data) as WatchUpdate;
+            const { state, waiting_for: waitingFor, progress } = update;
+            output = append(output, update);
+            cursor = id;
+            failures = 0;
+            const now = JSON.stringify([id, state, waitingFor, progress]);
+            if (update.more || now === shown) continue;
+            shown = now;
+            const result = (decode(update.result, update.result_types) ?? undefined) as never;
+            yield { state, waitingFor, progress, ...output, result };
+            if (/succeeded|cancelled|dead/.test(state)) return;
+          }
+        }
+      } catch (error) {
+        // A lost connection is no error. The next request continues at the cursor.
+        if ((error as Partial<WatchError>).status) throw error;
+      } finally {
+        request.abort();
+      }
+      retryMs ??= Math.min(250 * 2 ** failures++, 10_000) * (0.5 + webRandom.next() / 2);
+      if (!signal?.aborted) await new Promise<void>((end) => restartTimer((wake = end), retryMs));
+    }
+  } finally {
+    cancelTimer?.();
+    stop.abort();
+  }
+}
+
+/** Outside of a browser, a path alone would fail like a lost connection, and be tried for ever. */
+function getAddress(url: string): URL {
+  const page = (globalThis as { location?: { href: string } }).location?.href;
+  if (!page && !/^https?:/.test(url)) throw new TypeError('Outside of a browser, pass the "url".');
+  return new URL(`${url.replace(/\/$/, '')}/v1/watch`, page);
+}
+
+/** `fetch` throws a `TypeError` without a network, and then `refresh` is tried again. Its other errors end the watching. */
+function toFinal(cause: unknown): never {
+  if (cause instanceof TypeError) throw cause;
+  throw Object.assign(new Error('"refresh" has failed.', { cause }), { status: 401 });
+}
+
+type Output = Pick<WatchedJob, 'text' | 'truncated'> & { streams: Record<string, unknown[]> };
+
+/** Copies what changes, so that React notices. */
+function append(before: Output, { reset, chunks }: WatchUpdate): Output {
+  let { text, streams, truncated } = reset ? { text: '', streams: {}, truncated: false } : before;
+  for (const { stream, value } of chunks) {
+    if (value === undefined) truncated = true;
+    else if (stream === 'text' && typeof value === 'string') text += value;
+    else {
+      const earlier: unknown = (streams as Output['streams'])[stream];
+      streams = {
+        ...streams,
+        [stream]: Array.isArray(earlier) ? earlier.concat([value]) : [value],
+      };
+    }
+  }
+  return { text, streams, truncated };
+}

@@ -1,0 +1,203 @@
+/**
+ * Streams the output of a job to those who watch it, as server-sent events. See writer.ts for an overview.
+ *
+ * A reader polls: ten times per second while the job speaks, and less often the longer it is quiet. Nobody tells it of a change,
+ * so it works in the same way on every host. Readers at the same position of a job share each read, and then keep the same pace.
+ *
+ * A response is short, because some hosts never notice that a browser has gone. It ends with a `retry`, and the browser comes
+ * back with the id of its last event. So a job that waits holds no function, and soon lets the database sleep.
+ */
+import { callValue } from '../database/call-sql.ts';
+import { pause } from '../lib/async.ts';
+import { errorFields } from '../lib/errors.ts';
+import type { Sql, WaitPorts } from '../lib/ports.ts';
+import type { WatchUpdate } from './api.ts';
+
+const MIN_PAUSE_MS = 100;
+const MAX_RUNNING_PAUSE_MS = 1000;
+const MAX_PAUSE_MS = 15 * 60_000;
+/** The pause is the square of the quiet time, divided by this: 6 s after 2 minutes, and more than Neon's 5 minutes after 15. */
+const BACK_OFF_MS = 40 * 60_000;
+/** A response ends rather than pause for longer. */
+const MAX_OPEN_PAUSE_MS = 5000;
+const MAX_RESPONSE_MS = 25_000;
+/** A new reader gets no older page than this. */
+const MAX_SHARED_MS = 1000;
+/** Beyond this many open responses in one process, each has one read, and its reader comes back after `BUSY_RETRY_MS`. */
+const MAX_OPEN = 2000;
+const BUSY_RETRY_MS = 1000;
+
+export interface WatchRequest {
+  readonly jobId: string;
+  /** The id of the reader's last event. */
+  readonly cursor: string | undefined;
+  /** Local milliseconds at which the response must have ended. */
+  readonly endsAt: number;
+  /** For a host that limits the subrequests of a request. */
+  readonly maxReads?: number;
+  /** For a host that sends a response only when it is complete. Then it ends with the first news. */
+  readonly isBuffered?: boolean | undefined;
+}
+
+interface ReaderPorts extends WaitPorts {
+  readonly sql: Sql;
+}
+
+/** The result of `leasehold.watch_job`. */
+export type WatchPage = WatchUpdate & {
+  readonly resets: number;
+  readonly position: number;
+  readonly quiet_ms: number;
+  readonly due_ms: number | null;
+};
+
+interface Read {
+  readonly cursor: string;
+  readonly update: WatchUpdate;
+  readonly event: Uint8Array;
+  /** Local milliseconds of the next read. */
+  readonly nextAt: number;
+}
+
+/** What the readers of one database share in a process. */
+interface Shared {
+  /** By job and cursor. Undefined: there is no such job. */
+  readonly reads: Map<string, { readonly read: Promise<Read | undefined>; staleAt: number }>;
+  /** They count until their time is over, because a host may stop one without a word. */
+  readonly responses: Set<{ readonly endsAt: number }>;
+  sweptAt: number;
+}
+
+const SHARED = new WeakMap<Sql, Shared>();
+const ENCODER = new TextEncoder();
+
+/**
+ * Opens a stream of events. Undefined: there is no such job.
+ *
+ * @throws {LeaseholdError} if the first read fails
+ */
+export async function openWatch(
+  ports: ReaderPorts,
+  request: WatchRequest,
+): Promise<ReadableStream<Uint8Array> | undefined> {
+  const first = await readShared(ports, request.jobId, request.cursor);
+  if (first === undefined) return undefined;
+  const gone = new AbortController();
+  const events = follow(ports, request, first, gone.signal);
+  // The next read waits until the host has taken the last event, so a slow browser needs no memory here.
+  return new ReadableStream({
+    pull: async (controller) => {
+      const next = await events.next();
+      if (gone.signal.aborted) return;
+      if (next.done === true) controller.close();
+      else controller.enqueue(next.value);
+    },
+    cancel: () => {
+      gone.abort();
+      void events.return();
+    },
+  });
+}
+
+async function* follow(
+  ports: ReaderPorts,
+  { jobId, maxReads = Infinity, isBuffered, ...request }: WatchRequest,
+  first: Read,
+  gone: AbortSignal,
+): AsyncGenerator<Uint8Array, void> {
+  const { clock, timer, log } = ports;
+  const { responses } = getShared(ports);
+  const isBusy = responses.size >= MAX_OPEN;
+  const response = { endsAt: Math.min(request.endsAt, clock.now() + MAX_RESPONSE_MS) };
+  if (!isBusy) responses.add(response);
+  let retryMs = BUSY_RETRY_MS;
+  let status: string | undefined;
+  try {
+    let read: Read | undefined = first;
+    for (let reads = 1; read !== undefined; reads += 1) {
+      const { state, waiting_for, progress, chunks, reset, more }: WatchUpdate = read.update;
+      const before = status;
+      status = JSON.stringify([state, waiting_for, progress]);
+      const hasChunks = chunks.length > 0 || reset;
+      if (hasChunks || status !== before) yield read.event;
+      if (!more && ['succeeded', 'cancelled', 'dead'].includes(state)) return;
+      if (isBusy) break;
+      const pauseMs = Math.max(0, Math.ceil(read.nextAt - clock.now()));
+      const hasNews = hasChunks || (before !== undefined && status !== before);
+      const isOver = reads >= maxReads || read.nextAt >= response.endsAt;
+      if (isOver || pauseMs > MAX_OPEN_PAUSE_MS || (isBuffered === true && hasNews)) {
+        retryMs = pauseMs;
+        break;
+      }
+      if (!(await pause(timer, pauseMs, gone))) return;
+      read = await readShared(ports, jobId, read.cursor, read.nextAt);
+    }
+  } catch (error) {
+    log.warn('watch_failed', { job_id: jobId, ...errorFields(error) });
+  } finally {
+    responses.delete(response);
+  }
+  yield ENCODER.encode(`retry: ${retryMs}\n\n`);
+}
+
+/** @param plannedAt a timer can ring a moment early, and must not get the page again that it has slept on */
+function readShared(
+  ports: ReaderPorts,
+  jobId: string,
+  cursor: string | undefined,
+  plannedAt = 0,
+): Promise<Read | undefined> {
+  const { reads } = getShared(ports);
+  const key = `${jobId} ${cursor ?? ''}`;
+  const now = ports.clock.now();
+  const known = reads.get(key);
+  if (known !== undefined && Math.max(now, plannedAt) < known.staleAt) return known.read;
+  const entry = { read: readPage(ports, jobId, cursor), staleAt: now + MAX_SHARED_MS };
+  reads.set(key, entry);
+  entry.read.then(
+    (read) => (entry.staleAt = Math.min(entry.staleAt, read?.nextAt ?? 0)),
+    () => (entry.staleAt = 0),
+  );
+  return entry.read;
+}
+
+async function readPage(
+  { sql, clock }: ReaderPorts,
+  job_id: string,
+  after: string | undefined,
+): Promise<Read | undefined> {
+  const sentAt = clock.now();
+  // Any other id reads from the start.
+  const [, ...numbers] = /^(\d{1,9})_(\d{1,9})$/.exec(after ?? '') ?? [];
+  const args = { job_id, resets: Number(numbers[0] ?? -1), after: Number(numbers[1] ?? 0) };
+  const page: WatchPage | null = await callValue(sql, 'watch_job', args);
+  if (page === null) return undefined;
+  const { resets, position, quiet_ms: _quiet, due_ms: _due, ...update } = page;
+  const cursor = `${resets}_${position}`;
+  const event = ENCODER.encode(`id: ${cursor}\ndata: ${JSON.stringify(update)}\n\n`);
+  return { cursor, update, event, nextAt: sentAt + getPauseMs(page) };
+}
+
+/** The time from one read to the next, in milliseconds. */
+export function getPauseMs(
+  page: Pick<WatchPage, 'state' | 'more' | 'quiet_ms' | 'due_ms'>,
+): number {
+  if (page.more) return 0;
+  const { quiet_ms: quietMs } = page;
+  const longestMs = page.state === 'running' ? MAX_RUNNING_PAUSE_MS : MAX_PAUSE_MS;
+  const wantedMs = Math.max(quietMs / 20, quietMs ** 2 / BACK_OFF_MS);
+  return Math.max(MIN_PAUSE_MS, Math.min(wantedMs, longestMs, page.due_ms ?? Infinity));
+}
+
+/** Also forgets what is over, at most once per second. */
+function getShared({ sql, clock }: ReaderPorts): Shared {
+  const shared = SHARED.get(sql) ?? { reads: new Map(), responses: new Set(), sweptAt: 0 };
+  SHARED.set(sql, shared);
+  const { reads, responses, sweptAt }: Shared = shared;
+  const now = clock.now();
+  if (now < sweptAt + MAX_SHARED_MS) return shared;
+  shared.sweptAt = now;
+  for (const [key, { staleAt }] of reads) if (staleAt <= now) reads.delete(key);
+  for (const response of responses) if (response.endsAt <= now) responses.delete(response);
+  return shared;
+}

@@ -1,0 +1,192 @@
+/**
+ * Output is what a job says while it runs: log lines for operators, and progress and streams for the user who waits.
+ *
+ *     ctx.stream('Hello ')  ─▶  buffer  ─▶  append_output  ─▶  watch_job  ─▶  GET /v1/watch  ─▶  watch()  ─▶  useJob()
+ *                               this file   under the lease    reader.ts      api.ts             shared/client/
+ *
+ * Three rules make a reader end with exactly the right text:
+ * 1. Output is stored before its step or its job is. The journal and the attempt call `flush` first.
+ * 2. When an attempt ends, the database deletes what the next one will write again, and readers start over.
+ * 3. A later attempt runs the code between finished steps again. What that code says is on record, so it is skipped here.
+ *
+ * Output never fails a job. tokens.ts decides who may read it, and functions/ai.ts writes the answers of a model to it.
+ */
+import { errorFields } from '../lib/errors.ts';
+import { toStorableResult } from '../jobs/payload.ts';
+import { safeText } from '../lib/json.ts';
+import type { JsonValue } from '../lib/json.ts';
+import {
+  MAX_CHUNKS_PER_CALL,
+  MAX_LOG_BYTES,
+  MAX_STREAM_BYTES,
+  MAX_TAG_CHARS,
+} from '../lib/limits.ts';
+import type { WaitPorts } from '../lib/ports.ts';
+import { sendUntilKnown } from '../worker/lease.ts';
+import type { Chunk, JobProgress, OutputStored } from '../worker/store.ts';
+
+/** How long a chunk waits for others at least, in milliseconds. Streams wait only if they have just been sent. */
+const PAUSE_MS = { stream: 120, progress: 500, log: 1000 };
+const LIMITS = { stream: MAX_STREAM_BYTES, progress: Infinity, log: MAX_LOG_BYTES };
+const MAX_TEXT_CHARS = 32_000;
+const MAX_MESSAGE_CHARS = 8000;
+/** A call takes no further chunk beyond this many characters. */
+const CALL_CHARS = 256_000;
+/** What the database counts for a row besides its value. */
+const ROW_BYTES = 100;
+
+interface WriterInput extends WaitPorts {
+  readonly append: (chunks: readonly Chunk[]) => Promise<OutputStored>;
+  /** The shortest pause between two calls, if it is longer than usual. */
+  readonly intervalMs: number | undefined;
+  /** Local milliseconds after which a call is not repeated. */
+  readonly getUntil: () => number;
+  /** Whether code outside of steps runs now that an earlier attempt has run before a recorded step. */
+  readonly isReplaying: () => boolean | Promise<boolean>;
+  readonly onCancel: () => void;
+}
+
+interface Buffered extends Omit<Chunk, 'seq' | 'value'> {
+  seq?: number;
+  value: JsonValue | undefined;
+  chars: number;
+  readonly at: number;
+  readonly isReplayed: boolean | Promise<boolean>;
+}
+
+/** The output of one attempt. No method throws or rejects. */
+export class OutputWriter {
+  readonly #input: WriterInput;
+  /** What the database has not confirmed. A chunk with a `seq` has been sent, and must not change. */
+  #buffer: Buffered[] = [];
+  #seq = 0;
+  /** Counts no more than the database does, so that the buffer has a limit too. */
+  readonly #used = { log: 0, stream: 0, progress: 0 };
+  /** The first half of a surrogate pair, with which the last text has ended. */
+  #half = '';
+  #sending: Promise<void> = Promise.resolve();
+  #sentAt = -Infinity;
+  #dueAt = Infinity;
+  #cancelTimer: (() => void) | undefined;
+  #isClosed = false;
+
+  constructor(input: WriterInput) {
+    this.#input = input;
+  }
+
+  log(step: string | undefined, level: string, text: unknown, fields: unknown): void {
+    const message = safeText(text, MAX_MESSAGE_CHARS);
+    // In JavaScript, people pass errors too, of which JSON would keep nothing.
+    const entries = Object.entries(fields instanceof Error ? { error: fields } : (fields ?? {}));
+    const readable = entries.map(([name, value]) => [
+      name,
+      value instanceof Error ? String(value) : value,
+    ]);
+    const stored = toStorableResult({ message, fields: Object.fromEntries(readable) as unknown });
+    this.#add('log', step, level, stored.result ?? { message, fields: { left_out: true } });
+  }
+
+  progress(step: string | undefined, progress: JobProgress): void {
+    this.#add('progress', step, undefined, { ...progress });
+  }
+
+  stream(step: string | undefined, value: unknown, name: unknown = 'text'): void {
+    if (name !== 'text' || typeof value !== 'string') {
+      const stream = safeText(name, MAX_TAG_CHARS) || 'text';
+      return this.#add('stream', step, stream, toStorableResult(value ?? null).result);
+    }
+    // Postgres stores neither U+0000 nor half of a pair. The other half may come with the next call.
+    const text = this.#half + value;
+    this.#half = /[\ud800-\udbff]/.test(text.at(-1) ?? '') ? text.slice(-1) : '';
+    const whole = text.slice(0, text.length - this.#half.length).toWellFormed();
+    for (const [piece] of whole.replaceAll('\0', '\ufffd').matchAll(/.{1,8000}/gsu))
+      this.#add('stream', step, name, piece);
+  }
+
+  /** Resolves when the database has all that was written before this call, or will never get it. */
+  flush(): Promise<void> {
+    this.#cancelTimer?.();
+    this.#dueAt = Infinity;
+    return (this.#sending = this.#sending.then(() => this.#send()));
+  }
+
+  /** Ignores what a handler writes from now on. */
+  close(): void {
+    this.#isClosed = true;
+    this.#cancelTimer?.();
+  }
+
+  /** @param value undefined marks that something was dropped */
+  #add(
+    kind: Chunk['kind'],
+    step: string | undefined,
+    name: string | undefined,
+    value: JsonValue | undefined,
+  ): void {
+    const { clock, timer, intervalMs = 0, isReplaying } = this.#input;
+    const limit = LIMITS[kind];
+    if (this.#isClosed || this.#used[kind] > limit) return;
+    // A warning or an error may say why this attempt never gets as far as the last one.
+    const isReplayed = step === undefined && (kind !== 'log' || name === 'info') && isReplaying();
+    if (isReplayed === true) return;
+
+    const now = clock.now();
+    const chars = typeof value === 'string' ? value.length : JSON.stringify(value ?? 0).length;
+    const last = this.#buffer.findLast((chunk) => chunk.kind === kind);
+    const isOpen = last !== undefined && last.seq === undefined && last.isReplayed === isReplayed;
+    const joins =
+      isOpen &&
+      last.step === step &&
+      [last.name, name].every((one) => one === 'text') &&
+      [last.value, value].every((one) => typeof one === 'string') &&
+      last.chars + chars <= MAX_TEXT_CHARS;
+    this.#used[kind] += chars + (joins ? 0 : ROW_BYTES);
+    const chunk = { kind, step, name, value, chars, at: now, isReplayed };
+    if (this.#used[kind] > limit) this.#buffer.push({ ...chunk, value: undefined });
+    else if (isOpen && kind === 'progress') last.value = value;
+    else if (joins) {
+      last.value = `${last.value as string}${value as string}`;
+      last.chars += chars;
+    } else this.#buffer.push(chunk);
+
+    const dueAt = (kind === 'stream' ? this.#sentAt : now) + Math.max(PAUSE_MS[kind], intervalMs);
+    if (dueAt >= this.#dueAt) return;
+    this.#cancelTimer?.();
+    this.#dueAt = dueAt;
+    this.#cancelTimer = timer.after(Math.max(0, dueAt - now), () => void this.flush());
+  }
+
+  async #send(): Promise<void> {
+    const { clock, log, append, getUntil, onCancel } = this.#input;
+    this.#sentAt = clock.now();
+    // What comes meanwhile waits for its own time. Otherwise a steady stream would be sent as fast as the database responds.
+    const due = [...this.#buffer];
+    for (const chunk of due) chunk.seq ??= this.#seq += 1;
+    while (due.length > 0) {
+      let chars = 0;
+      const end = due.findIndex(
+        (chunk, at) =>
+          at === MAX_CHUNKS_PER_CALL || (chars += chunk.chars) - chunk.chars > CALL_CHARS,
+      );
+      const taken = due.splice(0, end < 0 ? due.length : end);
+      const chunks: Chunk[] = [];
+      for (const { seq = 0, kind, step, name, value, at, isReplayed } of taken) {
+        const age_ms = kind === 'log' ? Math.max(0, Math.round(clock.now() - at)) : undefined;
+        if (!(await isReplayed)) chunks.push({ seq, kind, step, name, value, age_ms });
+      }
+      try {
+        const stored =
+          chunks[0] && (await sendUntilKnown(this.#input, getUntil(), () => append(chunks)));
+        if (stored?.outcome === 'unknown') return;
+        if (stored?.cancel_requested === true) onCancel();
+        if (stored?.outcome === 'lease_lost') {
+          this.#buffer = [];
+          return this.close();
+        }
+      } catch (error) {
+        log.warn('output_rejected', errorFields(error));
+      }
+      this.#buffer.splice(0, taken.length);
+    }
+  }
+}

@@ -1,0 +1,231 @@
+/** The real AI SDK and its package for Anthropic, against a local server. The example's test kills the process. */
+import { createAnthropic } from '@ai-sdk/anthropic';
+import { generateText, isStepCount, streamText, tool } from 'ai';
+import { expect, onTestFinished, test } from 'vitest';
+import { z } from 'zod';
+
+import { durable } from '../../functions/package/ai.ts';
+import type { DurableToolOptions } from '../../functions/package/ai.ts';
+import { defineJob, unchecked } from '../../functions/package/index.ts';
+import type { JobContext } from '../../functions/package/index.ts';
+import { runOnce } from '../../functions/package/testing.ts';
+import { startModelServer } from './support/anthropic.ts';
+import type { Reply } from './support/anthropic.ts';
+import { QUICK_RETRY, startApp } from './support/app.ts';
+
+const scripts: ((ctx: JobContext) => unknown)[] = [];
+const agent = defineJob({
+  type: 'agent',
+  schema: unchecked<number>(),
+  ...QUICK_RETRY,
+  run: ({ payload }, ctx) => scripts[payload]?.(ctx),
+});
+const { jobs, client, follow, readAll, select } = await startApp([agent]);
+
+const FIND = { name: 'find', input: { order: 7 } };
+const REFUND = { name: 'refund', input: { cents: 900 } };
+
+/** @param replies what the model says to each request, in their order */
+async function setUp(
+  replies: Reply[],
+  options: DurableToolOptions<ReturnType<typeof createTools>> = {},
+  generates = false,
+) {
+  const server = await startModelServer(() => replies.shift() ?? { status: 400 });
+  onTestFinished(() => server.close());
+  const ran: string[] = [];
+  const model = createAnthropic({ apiKey: 'test', baseURL: server.url })('claude-sonnet-4-5');
+  const script = async (ctx: JobContext) => {
+    const ai = durable(ctx);
+    const call = {
+      model: ai.model(model),
+      tools: ai.tools(createTools(ran), options),
+      prompt: 'Refund my order.',
+      stopWhen: isStepCount(9),
+    };
+    return await (generates ? (await generateText(call)).text : streamText(call).text);
+  };
+  const payload = scripts.push(script) - 1;
+  const toldLast = () => JSON.stringify(server.requests.at(-1)?.messages.at(-1));
+  return { server, ran, payload, toldLast, start: () => jobs.enqueue(agent, payload) };
+}
+
+function createTools(ran: string[]) {
+  return {
+    find: tool({
+      inputSchema: z.object({ order: z.number() }),
+      execute: async ({ order }) => {
+        ran.push('find');
+        await new Promise((resolve) => setTimeout(resolve, 30));
+        if (order !== 7) throw new Error('No such order.');
+        return { paid: 900 };
+      },
+    }),
+    refund: tool({
+      inputSchema: z.object({ cents: z.number() }),
+      async *execute() {
+        ran.push('refund');
+        yield 'sending';
+        yield 'sent';
+      },
+    }),
+  };
+}
+
+async function answer(jobId: string, result: string): Promise<string> {
+  const text = `select c.child_id from leasehold.children c where c.parent_id = $1 and c.state = 'open'`;
+  await expect.poll(() => select(text, jobId)).toHaveLength(1);
+  const [job_id = ''] = await select<string>(text, jobId);
+  const [question] = (await client.api.claimFromQueues({ as_person: true, job_id })).jobs;
+  await client.api.completeLease({
+    id: job_id,
+    fencing_token: question?.fencing_token ?? '',
+    result,
+  });
+  return (question?.payload as { question: string }).question;
+}
+
+test.for([false, true])(
+  'V.4 an approval beside another tool repeats no call (generateText: %s)',
+  async (generates) => {
+    const replies = [
+      { text: 'One moment.', calls: [FIND, REFUND, FIND] },
+      { text: 'It is refunded.' },
+    ];
+    const { server, ran, toldLast, start } = await setUp(replies, { ask: ['refund'] }, generates);
+    const job = await start();
+    const reader = await follow(job);
+    await reader.until({ waitingFor: 'question' });
+    expect(ran).not.toContain('refund');
+    expect(await answer(job.id, 'yes')).toBe('Allow refund with {"cents":900}?');
+    expect(await reader.ended).toMatchObject({
+      result: 'It is refunded.',
+      text: generates ? '' : 'One moment.\n\nIt is refunded.',
+    });
+    expect([server.turns(), ran.toSorted()]).toEqual([
+      [1, 2],
+      ['find', 'find', 'refund'],
+    ]);
+    expect(toldLast()).toMatch(/paid.*"sent".*paid/);
+    expect(
+      await select(
+        `select 1 from leasehold.steps where job_id = $1 and result like '%Refund my order%'`,
+        job.id,
+      ),
+    ).toEqual([]);
+  },
+);
+
+test('V.4 the model is told if a person says no, if nobody answers, and if a tool throws', async () => {
+  const small = { name: 'refund', input: { cents: 5 } };
+  const ask = {
+    refund: ({ cents }: { cents: number }) => (cents > 100 ? `Pay ${cents}?` : undefined),
+  };
+  const declined = await setUp(
+    [{ calls: [REFUND, small, { name: 'find', input: { order: 8 } }] }, { text: 'Sorry.' }],
+    { ask },
+  );
+  const job = await declined.start();
+  expect(await answer(job.id, 'no')).toBe('Pay 900?');
+  expect(await jobs.result(job)).toBe('Sorry.');
+  expect(declined.toldLast()).toMatch(/declined.*"sent".*No such order/);
+  expect(declined.ran.toSorted()).toEqual(['find', 'refund']);
+
+  const ignored = await setUp([{ calls: [REFUND] }, { text: 'Sorry.' }], {
+    ask,
+    askTimeout: '1 ms',
+  });
+  await jobs.result(await ignored.start());
+  expect([ignored.ran, ignored.toldLast().includes('declined')]).toEqual([[], true]);
+});
+
+test.for<[string, Reply]>([
+  ['a 529', { status: 529 }],
+  ['a 429', { status: 429, headers: { 'retry-after': '0' } }],
+  [
+    'an error in the stream',
+    { text: 'Wrong words here', beforeWord: (at) => (at === 2 ? 'error' : undefined) },
+  ],
+  [
+    'a stream that breaks off',
+    { text: 'Wrong words here', beforeWord: (at) => (at === 2 ? 'close' : undefined) },
+  ],
+])('V.4 after %s, only that call is repeated', async ([, fault]) => {
+  const { server, ran, start } = await setUp([
+    { text: 'Looking.', calls: [FIND] },
+    fault,
+    { text: 'Found it.' },
+  ]);
+  const job = await start();
+  expect(await readAll(job)).toMatchObject({ text: 'Looking.\n\nFound it.', result: 'Found it.' });
+  expect([server.turns(), ran]).toEqual([[1, 2, 2], ['find']]);
+  expect(
+    await select(
+      'select error_code from leasehold.attempts where job_id = $1 and error is not null',
+      job.id,
+    ),
+  ).toEqual(['model_unavailable']);
+});
+
+test.for([false, true])(
+  'V.4 a rejected call makes the job dead, and a retry continues there (generateText: %s)',
+  async (generates) => {
+    const { server, start } = await setUp(
+      [{ text: 'Looking.', calls: [FIND] }, { status: 401 }, { text: 'Found it.' }],
+      {},
+      generates,
+    );
+    const job = await start();
+    await expect(jobs.result(job)).rejects.toMatchObject({
+      code: 'model_rejected',
+      message: expect.stringContaining('401') as string,
+    });
+    await jobs.retry(job.id);
+    expect(await jobs.result(job)).toBe('Found it.');
+    expect(server.turns()).toEqual([1, 2, 2]);
+  },
+);
+
+test('V.4 tool calls with the same id are different steps', async () => {
+  const call = { ...FIND, id: 'call_0' };
+  const { ran, start } = await setUp([{ calls: [call] }, { calls: [call] }, { text: 'Twice.' }]);
+  expect([await jobs.result(await start()), ran]).toEqual(['Twice.', ['find', 'find']]);
+});
+
+test('V.4 a cancelled job stops its call of the model', async () => {
+  const slowly = () => new Promise<void>((resolve) => setTimeout(resolve, 20));
+  const { start } = await setUp([{ text: 'word '.repeat(1000), beforeWord: slowly }]);
+  const job = await start();
+  const reader = await follow(job);
+  await reader.until({ text: expect.stringContaining('word') as string });
+  await jobs.cancel(job.id);
+  const { state, text } = await reader.ended;
+  expect([state, text.length < 5000]).toEqual(['cancelled', true]);
+});
+
+test('a misspelt name in "ask" is an error, so that no tool runs unasked', () => {
+  const ai = durable({} as JobContext);
+  expect(() => ai.tools(createTools([]), { ask: ['refnud' as 'refund'] })).toThrow(
+    'Did you mean "refund"?',
+  );
+});
+
+test('an agent runs in leasehold/testing', async () => {
+  const server = await startModelServer((turn) =>
+    turn === 1 ? { calls: [FIND] } : { text: 'Found it.' },
+  );
+  onTestFinished(() => server.close());
+  const script = (ctx: JobContext) => {
+    const ai = durable(ctx);
+    const model = ai.model(
+      createAnthropic({ apiKey: 'test', baseURL: server.url })('claude-sonnet-4-5'),
+    );
+    return streamText({
+      model,
+      tools: ai.tools(createTools([])),
+      prompt: 'Hi',
+      stopWhen: isStepCount(3),
+    }).text;
+  };
+  expect((await runOnce(agent, scripts.push(script) - 1)).result).toBe('Found it.');
+});

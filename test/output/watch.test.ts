@@ -1,0 +1,223 @@
+/** Who may watch a job, and what that costs. */
+import { gzipSync } from 'node:zlib';
+import { build } from 'esbuild';
+import pg from 'pg';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+
+import { watch } from '../../functions/package/client.ts';
+import type { WatchedJob, WatchOptions, WatchToken } from '../../functions/package/client.ts';
+import { defineJob, PermanentError, unchecked } from '../../functions/package/index.ts';
+import { leasehold } from '../../functions/package/node.ts';
+import { signJwt } from '../../shared/lib/jwt.ts';
+import { getPauseMs } from '../../shared/output/reader.ts';
+import { createGates, SECRET, startApp } from './support/app.ts';
+
+const gates = createGates();
+const talk = defineJob({
+  type: 'talk',
+  schema: unchecked<{ name: string; secret?: string; fails?: true }>(),
+  run: async ({ payload: { name, secret = '', fails } }, ctx) => {
+    ctx.log.info(`log-${secret}`);
+    await ctx.step(`step-${secret}`, () => (ctx.stream(`${name} 1 `), `step-result-${secret}`));
+    await gates.wait(name);
+    ctx.stream(`${name} 2`);
+    if (fails) throw new PermanentError('failed', `error-${secret}`);
+    return name;
+  },
+});
+const wait = defineJob({
+  type: 'wait',
+  run: async (_job, ctx) => (await ctx.waitFor('go'))?.signal,
+});
+const ORIGIN = 'https://app.example.com';
+const app = await startApp([talk, wait], { watchOrigins: [ORIGIN] });
+const { jobs, url, follow } = app;
+
+const get = (token: string, headers: object = {}, path = '/v1/watch') =>
+  fetch(url + path, { headers: { authorization: `Bearer ${token}`, ...headers } });
+const finished = async (name: string, more = {}) => {
+  gates.open(name);
+  const job = await jobs.enqueue(talk, { name, ...more });
+  await app.readAll(job);
+  return job;
+};
+async function last(
+  token: WatchToken,
+  options: WatchOptions = {},
+): Promise<WatchedJob | undefined> {
+  return (await Array.fromAsync(watch(token, { url, ...options }))).at(-1);
+}
+/** Counts the reads of watched jobs. */
+function countReads(): () => number {
+  const query = vi.spyOn(pg.Client.prototype, 'query');
+  return () =>
+    query.mock.calls.filter((call) => JSON.stringify(call[0]).includes('watch_job')).length;
+}
+
+describe('V.2 a watch token', () => {
+  test('opens no payload, log, step or error of its job', async () => {
+    const job = await finished('a', { secret: 'hidden', fails: true });
+    const body = await (await get((await jobs.watchToken(job)).token)).text();
+    expect(body).toContain('"state":"dead"');
+    expect(body).toContain('a 2');
+    expect(body).not.toContain('hidden');
+  });
+
+  test('opens nothing of another job, and no other call', async () => {
+    const [own, other] = await Promise.all([finished('own'), finished('other')]);
+    const watchToken = await jobs.watchToken(own);
+    const { token } = watchToken;
+    expect(await last({ ...watchToken, jobId: other.id })).toMatchObject({ result: 'own' });
+    expect(await (await get(token, {}, `/v1/watch?job=${other.id}`)).text()).not.toContain('other');
+    for (const path of [
+      `/v1/jobs/${own.id}`,
+      `/v1/jobs/${own.id}/logs`,
+      '/v1/jobs',
+      '/v1/me',
+      '/session',
+    ])
+      expect([path, (await get(token, {}, path)).status]).toEqual([path, 401]);
+    expect((await fetch(`${url}/signal/${token}`, { method: 'POST' })).status).toBe(404);
+  });
+
+  test('cannot be forged, or replaced by another kind of token', async () => {
+    const [own, other] = await Promise.all([finished('b'), finished('c')]);
+    const [head, , signature] = (await jobs.watchToken(own)).token.split('.');
+    const claims = { job: other.id, exp: 4_000_000_000 };
+    const encode = (part: object) => Buffer.from(JSON.stringify(part)).toString('base64url');
+    const forged = [
+      '',
+      app.token,
+      `${head}.${encode(claims)}.${signature}`,
+      `${encode({ alg: 'none' })}.${encode(claims)}.`,
+      await signJwt(claims, SECRET),
+      await signJwt(claims, 'leasehold watch undefined'),
+      await signJwt(claims, `leasehold signal ${SECRET}`),
+    ];
+    for (const token of forged) expect((await get(token)).status).toBe(401);
+  });
+
+  test('expires, also in an open stream, and then refresh continues', async () => {
+    const job = await jobs.enqueue(talk, { name: 'long' });
+    const token = await jobs.watchToken(job, '1 s');
+    const refresh = vi.fn(() => (gates.open('long'), jobs.watchToken(job)));
+    await expect(last(token)).rejects.toMatchObject({
+      status: 401,
+      message: expect.stringContaining('expired') as string,
+    });
+    await expect(last(token, { refresh: async () => token })).rejects.toMatchObject({
+      status: 401,
+    });
+    const ofOther = async () => jobs.watchToken(await finished('d'));
+    await expect(last(token, { refresh: ofOther })).rejects.toMatchObject({ status: 401 });
+    expect(await last(token, { refresh })).toMatchObject({ text: 'long 1 long 2' });
+    expect(refresh).toHaveBeenCalledOnce();
+  });
+
+  test('works from the origins that the app names, and from no other', async () => {
+    const { token } = await jobs.watchToken(await finished('e'));
+    const allowed = async (origin: string, method: string, path = '/v1/watch', bearer = token) => {
+      const response = await fetch(url + path, {
+        method,
+        headers: { origin, authorization: `Bearer ${bearer}` },
+      });
+      await response.body?.cancel();
+      return [response.status, response.headers.get('access-control-allow-origin')];
+    };
+    expect(await allowed(ORIGIN, 'OPTIONS')).toEqual([204, ORIGIN]);
+    expect(await allowed(ORIGIN, 'GET')).toEqual([200, ORIGIN]);
+    expect(await allowed(ORIGIN, 'GET', '/v1/watch', 'expired')).toEqual([401, ORIGIN]);
+    expect(await allowed('https://evil.test', 'OPTIONS')).toEqual([405, null]);
+    expect(await allowed('https://evil.test', 'GET')).toEqual([200, null]);
+    expect(await allowed(ORIGIN, 'OPTIONS', '/v1/jobs')).toEqual([405, null]);
+    expect(() => leasehold({ jobs: [], watchOrigins: [`${ORIGIN}/`] })).toThrow('watchOrigins');
+  });
+
+  test('says what is wrong', async () => {
+    const job = await finished('f');
+    await expect(jobs.watchToken(job, '2 days')).rejects.toThrow('at most 1 day');
+    await expect(jobs.watchToken(talk as never)).rejects.toThrow('what enqueue has returned');
+    await expect(last(await jobs.watchToken(crypto.randomUUID()))).rejects.toMatchObject({
+      status: 404,
+    });
+    await expect(last(await jobs.watchToken(job), { url: undefined })).rejects.toThrow('"url"');
+    await expect(last(await jobs.watchToken(job), { url: `${url}x` })).rejects.toThrow('is not at');
+    vi.stubEnv('LEASEHOLD_AUTH_SECRET', '');
+    onTestFinished(() => void vi.unstubAllEnvs());
+    const open = leasehold({ jobs: [talk], database: app.db.pool });
+    await expect(open.watchToken(job)).rejects.toThrow('LEASEHOLD_AUTH_SECRET');
+  });
+});
+
+describe('V.3 a reader', () => {
+  test('continues at its cursor after a lost connection', async () => {
+    const reader = await follow(await jobs.enqueue(talk, { name: 'cut' }));
+    await reader.until({ text: 'cut 1 ' });
+    const resumed = new Promise((resolve) =>
+      app.server.once('request', ({ headers }) => resolve(headers['last-event-id'])),
+    );
+    app.server.closeAllConnections();
+    expect(await resumed).toBe('0_2');
+    gates.open('cut');
+    expect((await reader.ended).text).toBe('cut 1 cut 2');
+  });
+
+  test('starts over with a cursor that means nothing', async () => {
+    const { token } = await jobs.watchToken(await finished('g'));
+    for (const cursor of ['x', '7_1', '0_999', '9'.repeat(50)])
+      expect(await (await get(token, { 'last-event-id': cursor })).text()).toMatch(
+        /"reset":true.*g 1|g 1.*"reset":true/,
+      );
+  });
+
+  test('stops with its signal', async () => {
+    const stop = new AbortController();
+    const reader = await follow(await jobs.enqueue(wait), { signal: stop.signal });
+    await reader.until({ state: 'pending', waitingFor: 'signal' });
+    stop.abort();
+    expect((await reader.ended).state).toBe('pending');
+  });
+
+  test('of a job that has waited for long is sent away, so that the database can sleep', async () => {
+    const job = await jobs.enqueue(wait, undefined, { delay: '1 day' });
+    await app.select(
+      `insert into leasehold.job_events (job_id, at, type, actor)
+      values ($1, now() - interval '15 min', 'noted', 'test')`,
+      job.id,
+    );
+    const reads = countReads();
+    const body = await (await get((await jobs.watchToken(job)).token)).text();
+    expect(Number(/retry: (\d+)/.exec(body)?.[1])).toBeGreaterThan(5 * 60_000);
+    expect(reads()).toBe(1);
+    // It is back when the job is due.
+    expect(getPauseMs({ state: 'pending', more: false, quiet_ms: 900_000, due_ms: 4000 })).toBe(
+      4000,
+    );
+  });
+
+  test('shares its reads with the other readers of the job', async () => {
+    const job = await jobs.enqueue(talk, { name: 'crowd' });
+    const readers = await Promise.all(Array.from({ length: 100 }, () => follow(job)));
+    for (const reader of readers) await reader.until({ text: 'crowd 1 ' });
+    const reads = countReads();
+    gates.open('crowd');
+    const texts = await Promise.all(readers.map(async ({ ended }) => (await ended).text));
+    expect(new Set(texts)).toEqual(new Set(['crowd 1 crowd 2']));
+    // Alone, each of them would read at least once.
+    expect(reads()).toBeGreaterThan(0);
+    expect(reads()).toBeLessThan(50);
+  });
+});
+
+test('V.3 leasehold/react with all of leasehold/client has at most 7 KB compressed', async () => {
+  const contents = `export * from './functions/package/react.ts'; export * from './functions/package/client.ts';`;
+  const { outputFiles } = await build({
+    stdin: { contents, resolveDir: '.' },
+    bundle: true,
+    minify: true,
+    format: 'esm',
+    external: ['react'],
+    write: false,
+  });
+  expect(gzipSync(outputFiles[0]?.contents ?? '').length).toBeLessThanOrEqual(7 * 1024);
+});
