@@ -44,6 +44,8 @@ export interface WatchError extends Error {
 
 /** A response lasts at most 25 s. After this silence, its connection counts as lost. */
 const SILENCE_MS = 40_000;
+/** The first event is sent at once. If it takes longer, a proxy holds responses back until they end, so we ask for short ones. */
+const FIRST_EVENT_MS = 5000;
 
 /** See `watch` in functions/package/client.ts. */
 export async function* watch<J>(
@@ -75,7 +77,11 @@ export async function* watch<J>(
       let retryMs: number | undefined;
       request = new AbortController();
       try {
-        restartTimer(() => request.abort(), SILENCE_MS);
+        const onSilence = (): void => {
+          if (!cursor) address.search = 'buffered=true';
+          request.abort();
+        };
+        restartTimer(onSilence, cursor || address.search ? SILENCE_MS : FIRST_EVENT_MS);
         const headers = { authorization: `Bearer ${token}`, 'last-event-id': cursor };
         const response = await fetch(address, { headers, signal: request.signal });
         const { status, body } = response;
@@ -95,7 +101,7 @@ export async function* watch<J>(
         }
         const reader = body.pipeThrough(new TextDecoderStream()).getReader();
         for (let rest = '', part; !(part = await reader.read()).done;) {
-          restartTimer(() => request.abort(), SILENCE_MS);
+          restartTimer(onSilence, SILENCE_MS);
           const events = (rest + part.value).split('\n\n');
           rest = events.pop() ?? '';
           for (const event of events) {

@@ -133,15 +133,16 @@ export const OUTPUT_API = {
       route: 'GET /v1/watch',
       summary: 'Watch one job',
       description:
-        'Send the `token` of `jobs.watchToken` as the bearer token; no other token opens this call. The data of each event is JSON with `state`, `waiting_for`, `progress`, `chunks` and `result`. Append each chunk, `{stream, value}`, to its stream; one without a value marks that something was dropped. With `reset`, forget all earlier chunks first. While `more` is true, you are catching up. The last event has the state `succeeded`, `cancelled` or `dead`, without `more`. If the response ends earlier, wait for its `retry`, and call again with `Last-Event-ID`.',
+        'Send the `token` of `jobs.watchToken` as the bearer token; no other token opens this call. The data of each event is JSON with `state`, `waiting_for`, `progress`, `chunks` and `result`. Append each chunk, `{stream, value}`, to its stream; one without a value marks that something was dropped. With `reset`, forget all earlier chunks first. While `more` is true, you are catching up. The last event has the state `succeeded`, `cancelled` or `dead`, without `more`. If the response ends earlier, wait for its `retry`, and call again with `Last-Event-ID`. With `buffered=true`, a response ends with the first news, for a proxy that does not stream.',
       access: 'public',
       queueCheck: 'none',
       database: false,
+      query: z.strictObject({ buffered: oneOf(['true']).optional() }),
       responses: { 200: { description: 'Server-sent events.', mediaType: 'text/event-stream' } },
       errors: ['unauthenticated', 'not_found', ...DATABASE_ERRORS],
     },
     async (
-      _input,
+      { buffered },
       call: Call & Pick<DispatchDeps, 'platform' | 'schema' | 'devToken' | 'mount'>,
     ) => {
       const { request, platform } = call;
@@ -159,7 +160,7 @@ export const OUTPUT_API = {
         jobId: token.job,
         cursor: request.headers.get('last-event-id')?.slice(0, 32),
         endsAt: Math.min(token.expiresAtMs, platform.deadline() - END_MARGIN_MS),
-        isBuffered: platform.buffersResponses,
+        isBuffered: buffered !== undefined || platform.buffersResponses,
       };
       const stream = await (platform.openWatch?.(watch) ?? openWatch(call, watch));
       if (stream === undefined) throw noSuchJob();

@@ -63,7 +63,8 @@ withBrowser('steps on the board', () => {
     await row('charge').getByText('Try 19.').waitFor();
     await press('Show 8 earlier lines');
     await row('charge').getByText('Try 0.').waitFor();
-    await job.wait('rest', 'sleep', {}, 1);
+    await job.wait('go', 'signal', { signals: ['go'] });
+    await agent.call('POST', `/v1/jobs/${job.id}/signals`, { name: 'go' });
     job = await agent.claim('logs');
     await write({ name: 'error', value: { message: 'The last words' } });
     await job.complete();

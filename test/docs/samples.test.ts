@@ -16,11 +16,13 @@ afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 test('the TypeScript samples have no type errors', { timeout: 120_000 }, async () => {
   const samples = pages().flatMap((page) =>
-    samplesOf(page, 'ts').map(({ line, text }) => ({
-      path: join(page.path, FILE_NAME.exec(text)?.[1] ?? `line-${line}.ts`),
-      // The lines have the same numbers as on the page. `export` keeps the names of a sample to itself.
-      text: `${'\n'.repeat(line - 1)}${text}export {};\n`,
-    })),
+    ['ts', 'tsx'].flatMap((kind) =>
+      samplesOf(page, kind).map(({ line, text }) => ({
+        path: join(page.path, FILE_NAME.exec(text)?.[1] ?? `line-${line}.${kind}`),
+        // The lines have the same numbers as on the page. `export` keeps the names of a sample to itself.
+        text: `${'\n'.repeat(line - 1)}${text}export {};\n`,
+      })),
+    ),
   );
   expect(samples.length).toBeGreaterThan(20);
   for (const { path, text } of samples) {
@@ -32,6 +34,7 @@ test('the TypeScript samples have no type errors', { timeout: 120_000 }, async (
     extends: join(SUPPORT, 'tsconfig.json'),
     include: [
       '**/*.ts',
+      '**/*.tsx',
       join(SUPPORT, '*.ts'),
       join(ROOT, 'functions/platforms/serverless/*.d.ts'),
     ],

@@ -128,7 +128,7 @@ withBrowser('the support agent', () => {
       await Promise.all([dev.exit, page.close(), board.close()]);
       await db.drop();
     });
-    await dev.until('Ready on', 120_000);
+    await dev.until('Ready on');
     await page.goto(url);
     await page.getByRole('button', { name: 'Ask' }).click();
     await expectStatus(page, 'Waiting for a colleague');
@@ -144,19 +144,9 @@ withBrowser('the support agent', () => {
         .locator('.logs');
     await logsOf('findOrder').getByText('Found the order').waitFor();
     await board.getByRole('button', { name: 'yes', exact: true }).click();
-    await board
-      .getByRole('dialog')
-      .getByRole('button', { name: /yes|Answer/ })
-      .last()
-      .click();
+    await board.getByRole('button', { name: 'Send the answer' }).click();
     await logsOf('refund').getByText('cents=3400').waitFor();
     await expectStatus(page, 'Answered.');
     expect(await read(page, '#answer')).toMatch(/^I am sorry.*refund it\.\n\nDone: .* back\.$/s);
-    if (process.env['SHOT']) {
-      await board.screenshot({ path: '/tmp/a.png', fullPage: true });
-      await page.screenshot({ path: '/tmp/b.png' });
-      await board.setViewportSize({ width: 390, height: 800 });
-      await board.screenshot({ path: '/tmp/c.png', fullPage: true });
-    }
   });
 });

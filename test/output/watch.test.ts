@@ -10,6 +10,7 @@ import { defineJob, PermanentError, unchecked } from '../../functions/package/in
 import { leasehold } from '../../functions/package/node.ts';
 import { signJwt } from '../../shared/lib/jwt.ts';
 import { getPauseMs } from '../../shared/output/reader.ts';
+import { startLoopbackServer } from '../support/loopback-server.ts';
 import { createGates, SECRET, startApp } from './support/app.ts';
 
 const gates = createGates();
@@ -45,7 +46,9 @@ async function last(
   token: WatchToken,
   options: WatchOptions = {},
 ): Promise<WatchedJob | undefined> {
-  return (await Array.fromAsync(watch(token, { url, ...options }))).at(-1);
+  let seen;
+  for await (seen of watch(token, { url, ...options }));
+  return seen;
 }
 /** Counts the reads of watched jobs. */
 function countReads(): () => number {
@@ -160,6 +163,26 @@ describe('V.3 a reader', () => {
     expect(await resumed).toBe('0_2');
     gates.open('cut');
     expect((await reader.ended).text).toBe('cut 1 cut 2');
+  });
+
+  test('falls back to short responses behind a proxy that does not stream', async () => {
+    const proxy = await startLoopbackServer();
+    onTestFinished(() => proxy.close());
+    proxy.serve((request, response) => {
+      const headers = request.headers as Record<string, string>;
+      void jobs
+        .fetch(new Request(`http://proxy${request.url}`, { headers }))
+        .then(async (whole) => [whole, await whole.text()] as const)
+        .then(([{ status, headers }, text]) =>
+          response.writeHead(status, [...headers].flat()).end(text),
+        );
+    });
+    const reader = await follow(await jobs.enqueue(talk, { name: 'held' }), {
+      url: proxy.url('/leasehold'),
+    });
+    await expect.poll(() => reader.seen.at(-1)?.text, { timeout: 20_000 }).toBe('held 1 ');
+    gates.open('held');
+    expect((await reader.ended).text).toBe('held 1 held 2');
   });
 
   test('starts over with a cursor that means nothing', async () => {

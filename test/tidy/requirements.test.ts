@@ -18,12 +18,13 @@ const GROUPS: readonly (readonly [group: string, count: number])[] = [
   ['W', 13],
   ['E', 8],
   ['J', 10],
+  ['V', 6],
 ];
 const IDS = GROUPS.flatMap(([group, count]) =>
   Array.from({ length: count }, (_, index) => `${group}.${index + 1}`),
 );
-const ID = /\b(?:S[1-4]|[BCDEHJOWX])\.\d+\b/g;
-const ROW = /^\|\s*((?:S[1-4]|[BCDEHJOWX])\.\d+)\s*\|([^|]+)\|([^|]+)\|\s*$/;
+const ID = /\b(?:S[1-4]|[BCDEHJOVWX])\.\d+\b/g;
+const ROW = /^\|\s*((?:S[1-4]|[BCDEHJOVWX])\.\d+)\s*\|([^|]+)\|([^|]+)\|\s*$/;
 
 interface Row {
   readonly id: string;

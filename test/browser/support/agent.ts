@@ -12,6 +12,7 @@ export interface Agent {
 
 export interface HeldJob {
   readonly id: string;
+  readonly fencingToken: string;
   readonly note: string | null;
   /** Reports progress, which renews the lease. */
   progress(marker: string): Promise<void>;
@@ -75,6 +76,7 @@ function heldJob(
   };
   return {
     id,
+    fencingToken: fencing_token,
     note,
     progress: (marker) => report('heartbeat', { step: (step += 1), progress: marker }),
     complete: (result = null) => report('complete', { result }),

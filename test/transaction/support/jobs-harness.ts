@@ -76,7 +76,8 @@ export async function createJobsHarness(
       ),
     holderOf: (held) => {
       const lease = toContextLease(held);
-      return extend({ lease, attempt: 1 } as unknown as JobContext, held);
+      const extend = hooks.extendContext as NonNullable<typeof hooks.extendContext>;
+      return extend({ lease, attempt: 1 } as unknown as JobContext, () => undefined);
     },
   };
 }

@@ -4,6 +4,7 @@ import { Buffer } from 'node:buffer';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import process from 'node:process';
+import { pipeline } from 'node:stream/promises';
 import { pathToFileURL } from 'node:url';
 
 type Handler = (request: Request) => Promise<Response>;
@@ -68,9 +69,8 @@ async function invoke(incoming: IncomingMessage, outgoing: ServerResponse): Prom
       return new Response(String(error), { status: 500 });
     }
   });
-  const bytes = Buffer.from(await response.arrayBuffer());
   outgoing.writeHead(response.status, [...response.headers].flat());
-  await new Promise((resolve) => outgoing.end(bytes, () => resolve(undefined)));
+  await pipeline(response.body ?? [], outgoing).catch(() => undefined); // The caller may leave.
   while (tasks.length > 0) await Promise.allSettled(tasks.splice(0));
   process.send?.({ ended: headers['x-invocation'] });
 }
