@@ -12,7 +12,7 @@ import type { JobContext } from '../shared/jobs/context.ts';
 import { PermanentError, RetryAfter, TransientError } from '../shared/jobs/errors.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
 import { parseRetryAfter } from '../shared/lib/http.ts';
-import { safeText } from '../shared/lib/json.ts';
+import { parseJsonString, safeText } from '../shared/lib/json.ts';
 import { MAX_NOTE_CHARS } from '../shared/lib/limits.ts';
 import { didYouMean } from '../shared/lib/suggest.ts';
 import type { Duration } from '../shared/lib/time.ts';
@@ -20,6 +20,7 @@ import type { StepContext } from '../shared/steps/steps.ts';
 
 type Model = ReturnType<typeof wrapLanguageModel>;
 type CallOptions = Parameters<Model['doStream']>[0];
+type Answer = Awaited<ReturnType<Model['doGenerate']>>;
 type StreamPart =
   Awaited<ReturnType<Model['doStream']>>['stream'] extends ReadableStream<infer Part>
     ? Part
@@ -27,7 +28,7 @@ type StreamPart =
 type Execute = (input: unknown, call: { toolCallId: string; abortSignal?: AbortSignal }) => unknown;
 
 export interface DurableModelOptions {
-  /** Begins the names of its steps, such as `model 1`. Default: `model`, and `model-2` for the second one of a job. */
+  /** Begins the names of its steps, such as `model 1`. Default: `model`. Each model of a job needs another name. */
   readonly name?: string;
   /** Whether those who watch the job see the words of `streamText`. Default: true. */
   readonly stream?: boolean;
@@ -57,15 +58,18 @@ type ToolInput<Tool> = Tool extends {
 
 export interface Durable {
   /**
-   * Returns a model whose calls are steps. Calls count in their order, so give each conversation that runs in parallel its own.
+   * Returns a model whose calls are steps. Calls count in their order, so give each conversation that runs in parallel its own,
+   * with a `name`.
    *
    * An error that a retry may mend, such as a 429 or a broken stream, ends the attempt, and the job's retry repeats only that
    * call. Any other, such as a wrong key, makes the job dead with the code `model_rejected`. Only `generateText` lets you catch it.
+   *
+   * @throws {LeaseholdError} `invalid_request` if another model has this name
    */
   model(model: LanguageModel, options?: DurableModelOptions): Model;
   /**
    * Returns tools whose calls are steps. Their results must be JSON, or have the types of `Stored`. A crash during a call runs it
-   * again, so pass its `toolCallId` on as an idempotency key. A tool cannot use steps itself.
+   * again, so pass `getStep(call).idempotencyKey` on. A tool must not use steps itself.
    *
    * @throws {LeaseholdError} `invalid_request` if `ask` names no tool
    */
@@ -89,20 +93,24 @@ export function durable(ctx: Context): Durable {
   const counts = new Map<string, number>();
   const count = (name: string): number =>
     counts.set(name, (counts.get(name) ?? 0) + 1).get(name) ?? 0;
-  /** Some providers use the same id for the tool calls of each answer. */
   const unique = (name: string): string => {
     const times = count(name);
     return times === 1 ? name : `${name}-${times}`;
   };
+  const callers = createCallers();
   let hasSpoken = false;
 
   const createMiddleware = (name: string, isShown: boolean): LanguageModelMiddleware => {
-    const call = <Value>(run: (step: StepContext) => Promise<Value>) => {
+    const call = async <Value extends StreamPart[] | Pick<Answer, 'content'>>(
+      run: (step: StepContext) => Promise<Value>,
+    ) => {
       const stepName = `${name} ${count(`${name} `)}`;
       const attempt = (step: StepContext) =>
         run(step).catch((error: unknown) => Promise.reject(toJobError(error, ctx.clock.now())));
       // The SDK's types have nothing that a step would change.
-      return turns.beside(() => ctx.step(stepName, attempt)) as Promise<Value>;
+      const answer = (await turns.beside(() => ctx.step(stepName, attempt))) as Value;
+      callers.add(stepName, Array.isArray(answer) ? answer : answer.content);
+      return answer;
     };
     return {
       specificationVersion: 'v4',
@@ -126,24 +134,33 @@ export function durable(ctx: Context): Durable {
             gap = '';
           });
         }).catch((error: unknown) => endJob(ctx, unique(`${name} failed`), error));
-        hasSpoken ||= isShown && parts.some(({ type }) => type === 'text-delta');
+        hasSpoken ||=
+          isShown && parts.some((part) => part.type === 'text-delta' && part.delta !== '');
         return { stream: toStream(parts) };
       },
     };
   };
 
   return {
-    model: (model, { name = 'model', stream = true } = {}) =>
-      wrapLanguageModel({
+    model: (model, { name = 'model', stream = true } = {}) => {
+      // Numbers would follow the order of these calls, which may differ in the next attempt.
+      if (count(name) > 1) {
+        const message = `Two models are named "${name}". Give each its own: ai.model(model, { name: 'reviewer' }).`;
+        throw new LeaseholdError('invalid_request', message);
+      }
+      return wrapLanguageModel({
         model: typeof model === 'string' ? findModel(model) : model,
-        middleware: createMiddleware(unique(name), stream),
-      }),
+        middleware: createMiddleware(name, stream),
+      });
+    },
     tools: (tools, { ask = [], askTimeout, attempts = 1 } = {}) => {
       const questions = toQuestions(ask, Object.keys(tools));
       const entries = Object.entries(tools).map(([toolName, tool]) => {
         const run = tool.execute as Execute | undefined;
         const execute: Execute = async (input, call) => {
-          const name = unique(safeText(`${toolName} ${call.toolCallId}`, 200));
+          const name = unique(
+            safeText(`${toolName} for ${callers.take(call.toolCallId, input)}`, 200),
+          );
           const question = questions.get(toolName)?.(input);
           if (question !== undefined) {
             const options = { choices: ['yes', 'no'], ...(askTimeout && { timeout: askTimeout }) };
@@ -155,7 +172,7 @@ export function durable(ctx: Context): Durable {
               throw new Error('A person has declined this call. Do not try it again.');
           }
           const work = (step: StepContext) =>
-            getLast(run?.call(tool, input, stoppable(call, step)));
+            getLast(run?.call(tool, input, Object.assign(stoppable(call, step), { step })));
           return await turns.beside(() => ctx.step(name, work, { attempts }));
         };
         return [toolName, run === undefined ? tool : { ...tool, execute }];
@@ -163,6 +180,52 @@ export function durable(ctx: Context): Durable {
       return Object.fromEntries(entries) as typeof tools;
     },
   };
+}
+
+/**
+ * Returns the step in which a tool runs. Tools run in parallel, so only its `stream` and `log` know which one speaks.
+ *
+ * @param call the second argument of the tool's `execute`
+ * @throws {LeaseholdError} `invalid_request` if the tool has not passed through `ai.tools`
+ * @example execute: ({ order }, call) => bank.refund(order, { idempotencyKey: getStep(call).idempotencyKey })
+ */
+export function getStep(call: { readonly toolCallId: string }): StepContext {
+  const { step } = call as { step?: StepContext };
+  if (step !== undefined) return step;
+  throw new LeaseholdError('invalid_request', 'This tool is no step. Pass it to ai.tools() first.');
+}
+
+/**
+ * Names a tool call after the answer that has asked for it. Its id is not enough: some providers use the same one in each answer,
+ * and conversations that run in parallel would then swap their results and approvals in the next attempt.
+ */
+function createCallers() {
+  const open: { readonly id: string; readonly input: string; readonly name: string }[] = [];
+  return {
+    add(stepName: string, parts: readonly (StreamPart | Answer['content'][number])[]): void {
+      const calls = parts.filter((part) => part.type === 'tool-call');
+      for (const [at, { toolCallId: id, input }] of calls.entries()) {
+        const parsed = parseJsonString(input);
+        const name = `${stepName}.${at + 1}`;
+        open.push({ id, input: parsed.ok ? toKey(parsed.value) : input, name });
+      }
+    },
+    /** The tool's schema may have changed the input. If the model is no step, only the id is known. */
+    take(id: string, input: unknown): string {
+      const candidates = open.filter((call) => call.id === id);
+      const key = candidates.length > 1 && toKey(input);
+      const call = candidates.find((one) => one.input === key) ?? candidates[0];
+      if (call !== undefined) open.splice(open.indexOf(call), 1);
+      return call?.name ?? id;
+    },
+  };
+}
+
+/** The same for the same value, in whatever order its keys are. */
+function toKey(value: unknown): string {
+  if (typeof value !== 'object' || value === null) return String(value);
+  const entries = Object.entries(value).map(([name, one]) => `${name}:${toKey(one)}`);
+  return `{${entries.sort().join()}}`;
 }
 
 /** The SDK runs the tools of an answer at the same time, but a wait must run alone. So it begins when the steps before it have ended. */

@@ -1,3 +1,3 @@
 /** `leasehold/ai`: makes the model calls and tool calls of the AI SDK steps of a job. */
-export { durable } from '../ai.ts';
+export { durable, getStep } from '../ai.ts';
 export type { Durable, DurableModelOptions, DurableToolOptions } from '../ai.ts';

@@ -2,7 +2,7 @@
 import type { JobResult } from '../jobs/job-status.ts';
 import { decode } from '../lib/values.ts';
 import { webRandom, webTimer } from '../lib/web-ports.ts';
-import type { WatchUpdate } from '../output/api.ts';
+import type { WatchUpdate } from '../output/reader.ts';
 import type { WatchToken } from '../output/tokens.ts';
 import type { JobProgress } from '../worker/store.ts';
 
@@ -47,9 +47,9 @@ const SILENCE_MS = 40_000;
 /** The first event is sent at once. If it takes longer, a proxy holds responses back until they end, so we ask for short ones. */
 const FIRST_EVENT_MS = 5000;
 
-/** See `watch` in functions/package/client.ts. */
+/** See `watch` in client.ts. */
 export async function* watch<J>(
-  { jobId, token, path }: WatchToken<J>,
+  { jobId, token: first, path }: WatchToken<J>,
   { url = path, refresh, signal }: WatchOptions = {},
 ): AsyncGenerator<WatchedJob<JobResult<J>>, void> {
   const address = getAddress(url);
@@ -63,6 +63,7 @@ export async function* watch<J>(
     (globalThis as Partial<EventTarget>).addEventListener?.(event, onReturn, stop);
 
   let output = { text: '', streams: {} as Record<string, unknown[]>, truncated: false };
+  let token = first;
   let cursor = '';
   let shown = '';
   let failures = 0;
@@ -155,16 +156,15 @@ type Output = Pick<WatchedJob, 'text' | 'truncated'> & { streams: Record<string,
 /** Copies what changes, so that React notices. */
 function append(before: Output, { reset, chunks }: WatchUpdate): Output {
   let { text, streams, truncated } = reset ? { text: '', streams: {}, truncated: false } : before;
+  const added = new Map<string, unknown[]>();
   for (const { stream, value } of chunks) {
     if (value === undefined) truncated = true;
     else if (stream === 'text' && typeof value === 'string') text += value;
-    else {
-      const earlier: unknown = (streams as Output['streams'])[stream];
-      streams = {
-        ...streams,
-        [stream]: Array.isArray(earlier) ? earlier.concat([value]) : [value],
-      };
-    }
+    else if (!added.get(stream)?.push(value)) added.set(stream, [value]);
+  }
+  for (const [name, values] of added) {
+    const earlier: unknown = (streams as Output['streams'])[name];
+    streams = { ...streams, [name]: Array.isArray(earlier) ? earlier.concat(values) : values };
   }
   return { text, streams, truncated };
 }

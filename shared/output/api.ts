@@ -25,7 +25,6 @@ import { ensureSchema } from '../database/schema.ts';
 import type { DispatchDeps } from '../dispatch/platform.ts';
 import { createStreamResponse } from '../history/log.ts';
 import { jobProgress } from '../jobs/schemas.ts';
-import type { Job } from '../jobs/schemas.ts';
 import { requireLease } from '../leases/api.ts';
 import { HttpError } from '../lib/errors.ts';
 import { MAX_CHUNKS_PER_CALL, MAX_RESULT_BYTES, MAX_TAG_CHARS } from '../lib/limits.ts';
@@ -92,18 +91,6 @@ const jobLogs = named(
     progress: jobProgress.nullable(),
   }),
 );
-
-/** The data of each event of `GET /v1/watch`. */
-export interface WatchUpdate {
-  readonly state: Job['state'];
-  readonly waiting_for: Job['waiting_for'];
-  readonly progress: Job['progress'];
-  readonly reset: boolean;
-  readonly chunks: readonly { readonly stream: string; readonly value?: unknown }[];
-  readonly more: boolean;
-  readonly result: unknown;
-  readonly result_types: unknown;
-}
 
 export type LogLine = z.infer<typeof logLine>;
 

@@ -8,10 +8,10 @@
  * back with the id of its last event. So a job that waits holds no function, and soon lets the database sleep.
  */
 import { callValue } from '../database/call-sql.ts';
+import type { Job } from '../jobs/schemas.ts';
 import { pause } from '../lib/async.ts';
 import { errorFields } from '../lib/errors.ts';
 import type { Sql, WaitPorts } from '../lib/ports.ts';
-import type { WatchUpdate } from './api.ts';
 
 const MIN_PAUSE_MS = 100;
 const MAX_RUNNING_PAUSE_MS = 1000;
@@ -41,6 +41,18 @@ export interface WatchRequest {
 
 interface ReaderPorts extends WaitPorts {
   readonly sql: Sql;
+}
+
+/** The data of each event of `GET /v1/watch`. */
+export interface WatchUpdate {
+  readonly state: Job['state'];
+  readonly waiting_for: Job['waiting_for'];
+  readonly progress: Job['progress'];
+  readonly reset: boolean;
+  readonly chunks: readonly { readonly stream: string; readonly value?: unknown }[];
+  readonly more: boolean;
+  readonly result: unknown;
+  readonly result_types: unknown;
 }
 
 /** The result of `leasehold.watch_job`. */

@@ -21,7 +21,7 @@ import {
   MAX_STREAM_BYTES,
   MAX_TAG_CHARS,
 } from '../lib/limits.ts';
-import type { WaitPorts } from '../lib/ports.ts';
+import type { LogFields, WaitPorts } from '../lib/ports.ts';
 import { sendUntilKnown } from '../worker/lease.ts';
 import type { Chunk, JobProgress, OutputStored } from '../worker/store.ts';
 
@@ -60,6 +60,7 @@ export class OutputWriter {
   /** What the database has not confirmed. A chunk with a `seq` has been sent, and must not change. */
   #buffer: Buffered[] = [];
   #seq = 0;
+  readonly #last: Partial<Record<Chunk['kind'], Buffered>> = {};
   /** Counts no more than the database does, so that the buffer has a limit too. */
   readonly #used = { log: 0, stream: 0, progress: 0 };
   /** The first half of a surrogate pair, with which the last text has ended. */
@@ -74,15 +75,9 @@ export class OutputWriter {
     this.#input = input;
   }
 
-  log(step: string | undefined, level: string, text: unknown, fields: unknown): void {
+  log(step: string | undefined, level: string, text: unknown, fields: LogFields): void {
     const message = safeText(text, MAX_MESSAGE_CHARS);
-    // In JavaScript, people pass errors too, of which JSON would keep nothing.
-    const entries = Object.entries(fields instanceof Error ? { error: fields } : (fields ?? {}));
-    const readable = entries.map(([name, value]) => [
-      name,
-      value instanceof Error ? String(value) : value,
-    ]);
-    const stored = toStorableResult({ message, fields: Object.fromEntries(readable) as unknown });
+    const stored = toStorableResult({ message, fields });
     this.#add('log', step, level, stored.result ?? { message, fields: { left_out: true } });
   }
 
@@ -132,7 +127,7 @@ export class OutputWriter {
 
     const now = clock.now();
     const chars = typeof value === 'string' ? value.length : JSON.stringify(value ?? 0).length;
-    const last = this.#buffer.findLast((chunk) => chunk.kind === kind);
+    const last = this.#last[kind];
     const isOpen = last !== undefined && last.seq === undefined && last.isReplayed === isReplayed;
     const joins =
       isOpen &&
@@ -142,12 +137,12 @@ export class OutputWriter {
       last.chars + chars <= MAX_TEXT_CHARS;
     this.#used[kind] += chars + (joins ? 0 : ROW_BYTES);
     const chunk = { kind, step, name, value, chars, at: now, isReplayed };
-    if (this.#used[kind] > limit) this.#buffer.push({ ...chunk, value: undefined });
+    if (this.#used[kind] > limit) this.#buffer.push({ ...chunk, value: undefined, chars: 0 });
     else if (isOpen && kind === 'progress') last.value = value;
     else if (joins) {
       last.value = `${last.value as string}${value as string}`;
       last.chars += chars;
-    } else this.#buffer.push(chunk);
+    } else this.#buffer.push((this.#last[kind] = chunk));
 
     const dueAt = (kind === 'stream' ? this.#sentAt : now) + Math.max(PAUSE_MS[kind], intervalMs);
     if (dueAt >= this.#dueAt) return;
@@ -188,5 +183,18 @@ export class OutputWriter {
       }
       this.#buffer.splice(0, taken.length);
     }
+  }
+}
+
+/** Returns a plain copy of the fields of a log line, even if a getter throws. */
+export function readFields(fields: unknown): LogFields {
+  try {
+    // In JavaScript, people pass errors too, of which JSON would keep nothing.
+    const entries = Object.entries(fields instanceof Error ? { error: fields } : (fields ?? {}));
+    return Object.fromEntries(
+      entries.map(([name, value]) => [name, value instanceof Error ? String(value) : value]),
+    ) as LogFields;
+  } catch {
+    return { left_out: true };
   }
 }

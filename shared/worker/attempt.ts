@@ -22,7 +22,7 @@ import { ABORT_GRACE_MS, MIDDLEWARE_GRACE_MS, REPORT_MARGIN_MS } from '../lib/li
 import type { LogFields, Logger, WaitPorts } from '../lib/ports.ts';
 import { toSeconds } from '../lib/time.ts';
 import { logWith } from '../lib/tracing.ts';
-import { OutputWriter } from '../output/writer.ts';
+import { OutputWriter, readFields } from '../output/writer.ts';
 import { StepGate } from '../steps/gate.ts';
 import { StepJournal } from '../steps/journal.ts';
 import type { StepBudget } from '../steps/journal.ts';
@@ -151,7 +151,7 @@ export class Attempt {
     // A pause would count against the job if it had finished no step.
     if (ending.kind === 'paused' && this.#deps.stopping.aborted) ending = SHUTTING_DOWN;
     batchCall?.leave(job.job_id);
-    const hasLease = !['suspended', 'cancelled', 'lease_lost'].includes(ending.kind);
+    const hasLease = keepsLease(ending);
     this.#isOver = true;
     this.#output?.close();
     if (this.#output !== undefined && hasLease) await this.#output.flush();
@@ -257,12 +257,15 @@ export class Attempt {
       this.#stop = resolve;
       void running.then(resolve);
     });
+    if (typeof first !== 'string') {
+      // A step has ended the attempt, and the handler hangs at its `await`. The signal stops what else it has started.
+      if (this.#scope?.gate.isInterrupted === true) this.#fireSignal(whyInterrupted(first));
+      // Storing much output may take longer than the lease, so the heartbeats go on meanwhile.
+      if (this.#output !== undefined && keepsLease(first)) await this.#output.flush();
+    }
     cancelTimer();
     heartbeats?.abort();
-    if (typeof first === 'string') return await this.#stopHandler(first, running);
-    // A step has ended the attempt, and the handler hangs at its `await`. The signal stops what else it has started.
-    if (this.#scope?.gate.isInterrupted === true) this.#fireSignal(whyInterrupted(first));
-    return first;
+    return typeof first === 'string' ? await this.#stopHandler(first, running) : first;
   }
 
   /**
@@ -409,7 +412,8 @@ export class Attempt {
 
   /** @param step undefined for those of the handler */
   #createOutput(step?: string): Pick<StepContext, 'stream' | 'log'> {
-    const write = (level: keyof Logger, message: string, fields?: LogFields): void => {
+    const write = (level: keyof Logger, message: string, given?: LogFields): void => {
+      const fields = readFields(given);
       const log = this.#input.queue.hooks?.handlerLog ?? this.#deps.log;
       createJobLog(log, this.#job)[level](message, fields);
       this.#getWriter()?.log(step ?? this.#guessStep(), level, message, fields);
@@ -552,6 +556,10 @@ function isFailure(error: unknown): boolean {
 
 export function createJobLog(log: Logger, { job_id, queue, type, attempt }: ClaimedJob): Logger {
   return logWith(log, { job_id, queue, type, attempt });
+}
+
+function keepsLease({ kind }: Ending): boolean {
+  return kind !== 'suspended' && kind !== 'cancelled' && kind !== 'lease_lost';
 }
 
 function whyInterrupted(ending: Ending): JobStopped['why'] {

@@ -235,7 +235,7 @@ export class Progress {
   /** Takes the arguments of `ctx.progress`. Returns undefined if they are the same as last time, which is no progress. */
   report(value: string | number, label?: string): JobProgress | undefined {
     const fraction = typeof value === 'number' && value >= 0 && value <= 1 ? value : null;
-    const given = label ?? (fraction === null ? String(value) : undefined);
+    const given = label ?? (fraction === null ? value : undefined);
     const text = given === undefined ? null : safeText(given, MAX_PROGRESS_CHARS);
     const marker = text ?? `${Math.floor(Number(fraction) * 100)} %`;
     if (marker === this.#marker && value === this.#value) return undefined;

@@ -110,6 +110,9 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await enqueue('leases');
     const { id, fencing_token } = await claim('leases');
     await post(`/v1/leases/${id}/heartbeat`, { fencing_token, step: 1, progress: 'half' });
+    const chunks = [{ seq: 1, kind: 'log', name: 'info', value: { message: 'Half way' } }];
+    await post(`/v1/leases/${id}/output`, { fencing_token, chunks });
+    await call('GET', `/v1/jobs/${id}/logs`);
     await call('GET', `/v1/jobs/${id}`);
     expect((await post(`/v1/jobs/${id}/cancel`, { reason: 'r' })).status).toBe(202);
     const done = await post(`/v1/leases/${id}/complete`, { fencing_token, result: [1] });
@@ -304,6 +307,6 @@ describe('S2.9 real answers match the OpenAPI document', () => {
       Object.keys(responses).map((status) => `${id} ${status}`),
     );
     const unseen = promised.filter((name) => !checker.seen.has(name));
-    expect(unseen).toEqual(['followEventLog 200', 'readMetrics 200']); // not JSON
+    expect(unseen).toEqual(['watchJob 200', 'followEventLog 200', 'readMetrics 200']); // not JSON
   });
 });

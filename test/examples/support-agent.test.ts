@@ -91,10 +91,8 @@ withBrowser('the support agent', () => {
         AUTH_SECRET,
       );
       const { api } = createClient({ url: `${deployed.url}/leasehold`, token });
-      const [{ id = '', fencing_token = '' } = {}] = (
-        await api.claimFromQueues({ as_person: true })
-      ).jobs;
-      await api.completeLease({ id, fencing_token, result: 'yes' });
+      for (const { id, fencing_token } of (await api.claimFromQueues({ as_person: true })).jobs)
+        await api.completeLease({ id, fencing_token, result: 'yes' });
       await expectText(page, `${before}\n\nThese words are `);
 
       await deployed.kill();

@@ -165,8 +165,9 @@ test('J.2 a parent reads the results of its children', async () => {
 test('J.2 get has the progress of a running job', async () => {
   gate = Promise.withResolvers();
   const job = await jobs.enqueue(held);
-  await expect.poll(() => jobs.get(job)).toMatchObject({ state: 'running', progress: 'page 7' });
-  expect((await client.get(job))?.progress).toBe('page 7');
+  const progress = { fraction: null, text: 'page 7' };
+  await expect.poll(() => jobs.get(job)).toMatchObject({ state: 'running', progress });
+  expect((await client.get(job))?.progress).toEqual(progress);
   gate.resolve();
   await jobs.result(job);
   expect((await jobs.get(job))?.progress).toBeUndefined();

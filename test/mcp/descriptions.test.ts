@@ -58,7 +58,7 @@ describe('B.5 descriptions of the tools', () => {
         ),
       ),
     );
-    const documents = new Set(['jobs', 'next_cursor', 'actor', 'asked_for_human']);
+    const documents = new Set(['jobs', 'next_cursor', 'more', 'actor', 'asked_for_human']);
     const unknown = TOOLS.flatMap(({ description }) => namedTools(description)).filter(
       (word) => !NAMES.has(word) && !fields.has(word) && !documents.has(word),
     );

@@ -4,14 +4,14 @@ import { generateText, isStepCount, streamText, tool } from 'ai';
 import { expect, onTestFinished, test } from 'vitest';
 import { z } from 'zod';
 
-import { durable } from '../../functions/package/ai.ts';
+import { durable, getStep } from '../../functions/package/ai.ts';
 import type { DurableToolOptions } from '../../functions/package/ai.ts';
 import { defineJob, unchecked } from '../../functions/package/index.ts';
 import type { JobContext } from '../../functions/package/index.ts';
 import { runOnce } from '../../functions/package/testing.ts';
 import { startModelServer } from './support/anthropic.ts';
 import type { Reply } from './support/anthropic.ts';
-import { QUICK_RETRY, startApp } from './support/app.ts';
+import { createGates, QUICK_RETRY, startApp } from './support/app.ts';
 
 const scripts: ((ctx: JobContext) => unknown)[] = [];
 const agent = defineJob({
@@ -82,7 +82,7 @@ async function answer(jobId: string, result: string): Promise<string> {
     fencing_token: question?.fencing_token ?? '',
     result,
   });
-  return (question?.payload as { question: string }).question;
+  return (question as { payload: unknown } as { payload: { question: string } }).payload.question;
 }
 
 test.for([false, true])(
@@ -190,6 +190,86 @@ test('V.4 tool calls with the same id are different steps', async () => {
   const call = { ...FIND, id: 'call_0' };
   const { ran, start } = await setUp([{ calls: [call] }, { calls: [call] }, { text: 'Twice.' }]);
   expect([await jobs.result(await start()), ran]).toEqual(['Twice.', ['find', 'find']]);
+});
+
+test('V.4 parallel conversations whose tool calls have the same id keep their own approvals', async () => {
+  const gates = createGates();
+  const server = await startModelServer((turn, request) => {
+    if (turn > 1) return { text: 'Done.' };
+    const cents = JSON.stringify(request.messages).includes('large') ? 5000 : 5;
+    const beforeWord = cents === 5000 ? () => gates.wait('small') : () => undefined;
+    return {
+      text: 'Wait.',
+      beforeWord,
+      calls: [{ name: 'refund', id: 'call_0', input: { cents } }],
+    };
+  });
+  onTestFinished(() => server.close());
+  const model = createAnthropic({ apiKey: 'test', baseURL: server.url })('claude-sonnet-4-5');
+  const paid: number[] = [];
+  const refund = tool({
+    inputSchema: z.object({ cents: z.number() }),
+    execute: ({ cents }) => paid.push(cents),
+  });
+  // The small refund comes first in this attempt, and last in the next one.
+  const ask = ({ cents }: { cents: number }) => (gates.open('small'), `Pay ${cents}?`);
+  const script = (ctx: JobContext) => {
+    const ai = durable(ctx);
+    const tools = ai.tools({ refund }, { ask: { refund: ask } });
+    const talk = (name: string) =>
+      streamText({
+        model: ai.model(model, { name }),
+        tools,
+        prompt: name,
+        stopWhen: isStepCount(3),
+      }).text;
+    return Promise.all([talk('large'), talk('small')]);
+  };
+  const job = await jobs.enqueue(agent, scripts.push(script) - 1);
+  expect(await answer(job.id, 'yes')).toBe('Pay 5?');
+  expect(await answer(job.id, 'no')).toBe('Pay 5000?');
+  await jobs.result(job);
+  expect(paid).toEqual([5]);
+});
+
+test('a second model needs a name, because the order of the two may change', () => {
+  const ai = durable({} as JobContext);
+  const model = createAnthropic({ apiKey: 'test' })('claude-sonnet-4-5');
+  ai.model(model);
+  expect(() => ai.model(model)).toThrow('Two models are named "model"');
+});
+
+test('V.4 what a tool streams stays once when the tool beside it is tried again', async () => {
+  const gates = createGates();
+  const calls = [
+    { name: 'slow', input: {} },
+    { name: 'fast', input: {} },
+  ];
+  const server = await startModelServer((turn) => (turn === 1 ? { calls } : { text: 'End' }));
+  onTestFinished(() => server.close());
+  const model = createAnthropic({ apiKey: 'test', baseURL: server.url })('claude-sonnet-4-5');
+  const script = (ctx: JobContext) => {
+    const ai = durable(ctx);
+    const slow = tool({
+      inputSchema: z.object({}),
+      execute: async (_input, call) => {
+        await gates.wait('fast');
+        if (ctx.attempt > 1) return getStep(call).name;
+        getStep(call).stream('[slow]');
+        throw new Error('The line is busy.');
+      },
+    });
+    const fast = tool({
+      inputSchema: z.object({}),
+      execute: (_input, call) => (getStep(call).stream('[fast]'), gates.open('fast'), 'ok'),
+    });
+    const tools = ai.tools({ slow, fast }, { attempts: 2 });
+    return streamText({ model: ai.model(model), tools, prompt: 'Hi', stopWhen: isStepCount(3) })
+      .text;
+  };
+  const job = await jobs.enqueue(agent, scripts.push(script) - 1);
+  expect((await readAll(job)).text).toBe('[fast]End');
+  expect(JSON.stringify(server.requests.at(-1))).toContain('slow for model 1.1');
 });
 
 test('V.4 a cancelled job stops its call of the model', async () => {

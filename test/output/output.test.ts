@@ -151,7 +151,8 @@ describe('V.3 the text ends exactly right', () => {
           round.stream(['A ', 'C '][at] ?? '');
           await round.step('write', () => round.stream(['B ', 'D'][at] ?? ''));
           if (at === 0) return 1;
-          return void (await round.step('check', fail));
+          await round.step('check', fail);
+          return undefined;
         });
     },
     'if one of two parallel steps runs again': () => {
@@ -365,4 +366,23 @@ test('leasehold/testing lets a test see the stream, also that of a step', async 
     stream: (value: unknown) => void said.push(value),
   });
   expect(said).toEqual(['a', 'b']);
+});
+
+test('V.1 a value that cannot be read or stored costs only itself', async () => {
+  const job = await run((ctx) => {
+    ctx.stream('A');
+    // Postgres writes each of these numbers with 300 digits.
+    ctx.stream(Array(1000).fill(1e-300), 'numbers');
+    ctx.log.info('Hostile', {
+      get field(): string {
+        throw new Error('No.');
+      },
+    });
+    ctx.progress(Object.create(null) as string);
+    ctx.stream('B');
+  });
+  expect(await readAll(job)).toMatchObject({ state: 'succeeded', text: 'AB', truncated: true });
+  expect(await readLogs(job.id)).toMatchObject([
+    { message: 'Hostile', fields: { left_out: true } },
+  ]);
 });

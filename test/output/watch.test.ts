@@ -103,7 +103,9 @@ describe('V.2 a watch token', () => {
   test('expires, also in an open stream, and then refresh continues', async () => {
     const job = await jobs.enqueue(talk, { name: 'long' });
     const token = await jobs.watchToken(job, '1 s');
-    const refresh = vi.fn(() => (gates.open('long'), jobs.watchToken(job)));
+    const refresh = vi.fn<() => Promise<WatchToken>>(
+      () => (gates.open('long'), jobs.watchToken(job)),
+    );
     await expect(last(token)).rejects.toMatchObject({
       status: 401,
       message: expect.stringContaining('expired') as string,

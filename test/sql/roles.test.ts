@@ -18,6 +18,7 @@ afterAll(() => db.drop());
 const PRODUCER = ['enqueue', 'enqueue_batch', 'new_job_id', 'append_event', 'spawn'];
 const SIGNALER = ['signal', 'signal_by_key'];
 const WORKER = [
+  'append_output',
   'claim',
   'complete_and_claim',
   'complete_batch',
@@ -72,7 +73,9 @@ const READER = [
   'outbox_next_due',
   'overview',
   'queue_document',
+  'read_logs',
   'read_stats',
+  'watch_job',
   'schema_version',
   'stats_gap',
   'suggest_name',

@@ -64,7 +64,7 @@ const RIGHT = [
   `jobs.enqueue(again).then((job) => jobs.result(job, { timeout: '20 s' })).then((next) => next.id.length)`,
   `jobs.result(waiter, id).then((length): number => length)`,
   `jobs.result(maybe, id).then((count): number | undefined => count)`,
-  `jobs.get(built, id).then((job) => [job?.result?.url.length, job?.progress?.length])`,
+  `jobs.get(built, id).then((job) => [job?.result?.url.length, job?.progress?.text?.length])`,
   `jobs.enqueueAll([tips.job({ to }), booked.job()]).then(([, job]) => jobs.result(job)).then((one) => one.receipt)`,
   `jobs.enqueueAll([to].map((one) => tips.job({ to: one }))).then((all) => all.map(async (job) => (await jobs.result(job)).toFixed()))`,
   `anyFull.result('resize', id)`,

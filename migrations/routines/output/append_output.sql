@@ -18,7 +18,7 @@
 --     kind    log, stream or progress
 --     name    log: info, warn or error. stream: its name, 1 to 100 characters; "text" is the one that readers join
 --     value   up to 256 KiB. log: {"message", "fields"}. stream: any JSON. progress: {"fraction", "text"}. Without a value, the
---             chunk tells readers that something was dropped here
+--             chunk tells readers that something was dropped here. So does one whose value is too large or too deep
 --     step    the step that wrote it, if any
 --     age_ms  log: how long ago it was written
 --
@@ -76,6 +76,9 @@ begin
   o.at := clock_timestamp();
 
   for c in select jsonb_array_elements(p_chunks) loop
+    if leasehold.json_problem(c -> 'value', 262144) is not null then
+      c := c - 'value';
+    end if;
     v_problem := leasehold.chunk_problem(c);
     if v_problem is not null then
       raise exception using errcode = 'LH001', message = 'chunks: ' || v_problem;
@@ -120,7 +123,6 @@ begin
     when coalesce(c ->> 'seq', '') !~ '^[1-9][0-9]{0,8}$' then 'seq must be an integer from 1'
     when c ->> 'age_ms' !~ '^[0-9]{1,9}$' then 'age_ms must be an integer from 0'
     when char_length(c ->> 'step') not between 1 and 500 then 'step must have 1 to 500 characters'
-    when leasehold.json_problem(c -> 'value', 262144) is not null then 'value ' || leasehold.json_problem(c -> 'value', 262144)
     when c ->> 'kind' = 'stream' then
       case when char_length(coalesce(c ->> 'name', '')) not between 1 and 100 then 'name must have 1 to 100 characters' end
     when c ->> 'kind' = 'log' then case

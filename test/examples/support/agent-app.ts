@@ -66,7 +66,10 @@ export async function installAgent() {
       return {
         ...server,
         url: `http://127.0.0.1:${port}`,
-        kill: async () => void (await server.kill(), await server.ready()),
+        kill: async () => {
+          await server.kill();
+          await server.ready();
+        },
         violations: async () => [],
       };
     },

@@ -34,9 +34,9 @@ function withToken(token: string): Promise<Answer> {
 }
 
 describe('S2.8 callers need a valid token', () => {
-  test("of the API's calls, only health needs no token", () => {
+  test("of the API's calls, only health needs no token, and watch has one of its own", () => {
     const open = OPERATIONS.filter(({ access }) => access === 'public');
-    expect(open.map(({ path }) => path)).toEqual(['/v1/health']);
+    expect(open.map(({ path }) => path)).toEqual(['/v1/watch', '/v1/health']);
   });
 
   test.each(CLOSED)('$method $path is 401 without a token', async ({ method, path }) => {

@@ -55,7 +55,10 @@ describe('S2.8 calling the API with a session cookie', () => {
 
   test('is refused for changes on every route, also /mcp and the routes of the board', async () => {
     const cookie = await session(SCOPES.join(' '));
-    const changing = ALL_ROUTES.filter(({ method }) => method !== 'GET');
+    // A signal URL is called from other sites by design. It ignores the cookie.
+    const changing = ALL_ROUTES.filter(
+      ({ method, path }) => method !== 'GET' && path !== '/board/signal/:token',
+    );
     expect(changing.map(({ path }) => path)).toEqual(
       expect.arrayContaining(['/mcp', '/v1/work', '/board/sign-out', '/v1/claims']),
     );

@@ -45,7 +45,8 @@ describe('the body of a caller without a token', () => {
   test.each(CHANGING)('$method $path reads at most 16 KiB', async (route) => {
     const { status, readBytes } = await sendEndless(route, OWN_PAGE);
     const isSignIn = route.path === '/board/sign-in';
-    expect(status).toBe(isSignIn ? 413 : route.path === '/board/sign-out' ? 303 : 401);
+    const others: Record<string, number> = { '/board/sign-out': 303, '/board/signal/x': 404 };
+    expect(status).toBe(isSignIn ? 413 : (others[route.path] ?? 401));
     expect(readBytes).toBeLessThanOrEqual(
       isSignIn ? MAX_OPEN_BODY_BYTES + READ_AHEAD_BYTES : READ_AHEAD_BYTES,
     );

@@ -26,6 +26,22 @@ describe('S1.5 a lease is renewed', () => {
     expect(await ended).toMatchObject({ code: 'run_deadline_exceeded' });
   });
 
+  test('while the last output of its job is stored', async () => {
+    const run = scriptedRun();
+    const append = async () => {
+      await new Promise<void>((resolve) => run.time.timer.after(2000, resolve));
+      return { outcome: 'stored', cancel_requested: false } as const;
+    };
+    // These are 20 calls, which take longer than the lease.
+    const write = ({ stream }: JobContext) => {
+      for (let value = 0; value < 10_000; value += 1) stream(value, 'values');
+    };
+    const ended = run.start(write, { output: { append } });
+    for (let second = 0; second < 45; second += 1) await run.time.advance(1000);
+    expect(await ended).toMatchObject({ outcome: 'succeeded' });
+    expect(run.calls.heartbeat.length).toBeGreaterThan(2);
+  });
+
   test('within the step time: after each third of the lease', async () => {
     const run = scriptedRun();
     const end = deferred();

@@ -6,7 +6,7 @@ import { createRegistry } from '../../../shared/jobs/registry.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import type { Duration } from '../../../shared/lib/time.ts';
 import type { RunOutcome } from '../../../shared/worker/report.ts';
-import type { StepStore } from '../../../shared/worker/store.ts';
+import type { StepStore, Store } from '../../../shared/worker/store.ts';
 import { ManualClock } from './manual-clock.ts';
 import { RecordingLog } from './recording-log.ts';
 import { runAttempt, scriptedStore } from './scripted-attempt.ts';
@@ -45,6 +45,7 @@ export interface ScriptedRun {
 }
 
 export interface RunOptions {
+  readonly output?: Store['output'];
   readonly job?: Partial<ClaimedJob>;
   readonly leaseSeconds?: number;
   readonly progressEverySeconds?: number;
@@ -127,7 +128,10 @@ export function scriptedRun(): ScriptedRun {
       ]) satisfies [string, Routines[string]][];
       return await runAttempt(
         { clock: time, timer: time.timer, log },
-        scriptedStore('worker-1', Object.fromEntries(recorded), options.steps),
+        {
+          ...scriptedStore('worker-1', Object.fromEntries(recorded), options.steps),
+          ...defined({ output: options.output }),
+        },
         createRegistry([handler], { onError: options.onError }).getQueue(job.queue),
         { job, claimSentAt, invocationEndsAt: claimSentAt + (options.invocationMs ?? 900_000) },
       );

@@ -1,7 +1,7 @@
 import { createAnthropic } from '@ai-sdk/anthropic';
 import { isStepCount, streamText, tool } from 'ai';
 import { defineJob } from 'leasehold';
-import { durable } from 'leasehold/ai';
+import { durable, getStep } from 'leasehold/ai';
 import { z } from 'zod';
 
 import { scriptedModel } from './scripted-model.ts';
@@ -25,9 +25,10 @@ export const assistant = defineJob({
       refund: tool({
         description: 'Pays money back. A colleague must agree first.',
         inputSchema: z.object({ order: z.string(), cents: z.int().positive() }),
-        execute: ({ order, cents }, { toolCallId }) => {
-          // Your payment service goes here. The id is its idempotency key, in case of a crash during the call.
-          ctx.log.info('Refunded', { order, cents, key: `${ctx.idempotencyKey}/${toolCallId}` });
+        execute: ({ order, cents }, call) => {
+          const { idempotencyKey, log } = getStep(call);
+          // Your payment service goes here. Give it the key, in case of a crash during the call.
+          log.info('Refunded', { order, cents, idempotencyKey });
           ctx.progress('Refunded');
           return { refunded: cents };
         },

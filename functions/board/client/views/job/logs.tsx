@@ -77,8 +77,8 @@ export function LogLines(props: {
 }
 
 function toFieldsText(fields: unknown): string {
-  const entries = typeof fields === 'object' ? Object.entries(fields ?? {}) : [['data', fields]];
-  const text = entries.map(([name, value]) => `${String(name)}=${JSON.stringify(value)}`).join(' ');
+  const entries = Object.entries(typeof fields === 'object' ? (fields ?? {}) : { data: fields });
+  const text = entries.map(([name, value]) => `${name}=${JSON.stringify(value)}`).join(' ');
   return text.length > 2000 ? `${text.slice(0, 2000)}…` : text;
 }
 
