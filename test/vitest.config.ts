@@ -12,6 +12,7 @@ const SLOW_WORKERD = [
 ];
 /** Installations, kills and storms. CI runs them for each change. */
 const SLOW = [
+  'test/accept/accept.test.ts',
   'test/acceptance/**/*.test.ts',
   'test/aws/**/*.test.ts',
   'test/examples/**/*.test.ts',
@@ -35,6 +36,7 @@ const RELEASE = [
   'test/sql/leases/claim-pages.test.ts',
   'test/sql/plans/*',
   'test/simulation/**/*.test.ts',
+  'test/accept/hosts.test.ts',
   'test/broker/**/*.test.ts',
   'test/recipes/{migration-tools,vite}.test.ts',
   'test/front/!(node|workerd).test.ts',

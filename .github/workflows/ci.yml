@@ -18,7 +18,7 @@ jobs:
     runs-on: ubuntu-latest
     # .ci/run installs PgBouncer, nats-server, Chromium and Prometheus from Debian.
     container: node:22-bookworm
-    timeout-minutes: 40
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
@@ -29,7 +29,7 @@ jobs:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
     runs-on: ubuntu-latest
     container: node:22-bookworm
-    timeout-minutes: 90
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
@@ -43,3 +43,26 @@ jobs:
         with: { persist-credentials: false }
       # Known vulnerabilities in the packages that users install.
       - run: npm audit --omit=dev --audit-level=high
+
+  # CONTRIBUTING.md says how to release.
+  publish:
+    if: github.event_name == 'push' && github.ref_type == 'tag'
+    needs: [test, release, audit]
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    permissions:
+      contents: read
+      id-token: write # signs the provenance
+    steps:
+      - uses: actions/checkout@v6
+        with: { persist-credentials: false }
+      - uses: actions/setup-node@v6
+        with: { node-version: 24, package-manager-cache: false }
+      - run: node infra/package/release.ts "$GITHUB_REF_NAME"
+      # It installs and builds without the token. What it has checked is what gets published.
+      - run: npm run package
+      - env:
+          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
+        run: |
+          echo "$(npm config get registry | cut -d: -f2-)"':_authToken=${NPM_TOKEN}' >>~/.npmrc
+          npm publish --provenance --access public ./dist/leasehold-*.tgz

@@ -10,7 +10,6 @@ import { startSqlEndpoint } from './sql-endpoint/endpoint.ts';
 import { startLog, writePrivateFile } from './state-folder.ts';
 import type { StateFolder } from './state-folder.ts';
 
-const DATABASE = 'leasehold';
 const NEON_DOMAIN = '.neon.tech';
 const DEFAULT_PORT = 5432;
 /** Values of `sslmode` that allow a connection without TLS. */
@@ -32,6 +31,8 @@ export interface OpenOptions {
   readonly state: StateFolder;
   /** The value of `DATABASE_URL`, if it is set. */
   readonly url: string | undefined;
+  /** The database in the built-in Postgres. Default: `leasehold`. */
+  readonly name?: string | undefined;
   /** The Postgres programs. Default: those that are installed here. */
   readonly programs?: PostgresPackage;
   /** Stops the database later, also if this function throws. */
@@ -45,9 +46,9 @@ export interface OpenOptions {
  * @throws with a message that never contains the connection string
  */
 export async function openLocalDatabase(options: OpenOptions): Promise<LocalDatabase> {
-  const { state, url, programs, running, print } = options;
+  const { state, url, running, print } = options;
   print(url === undefined ? 'starting Postgres' : 'using the database in DATABASE_URL');
-  const database = await (url === undefined ? startBuiltIn(state, programs) : useExisting(url));
+  const database = await (url === undefined ? startBuiltIn(options) : useExisting(url));
   running.add('database', () => database.stop());
   try {
     await migrate({ connectionString: database.url, log: print });
@@ -62,26 +63,27 @@ export async function openLocalDatabase(options: OpenOptions): Promise<LocalData
   return database;
 }
 
-async function startBuiltIn(
-  state: StateFolder,
-  programs: PostgresPackage | undefined,
-): Promise<LocalDatabase> {
+async function startBuiltIn({
+  state,
+  programs,
+  name = 'leasehold',
+}: OpenOptions): Promise<LocalDatabase> {
   const postgres = await startPostgres({
     dataDir: state.postgres,
     log: startLog(state.postgresLog),
     ...(programs === undefined ? {} : { programs }),
   });
   try {
-    await createDatabase(postgres);
+    await createDatabase(postgres, name);
     const endpoint = await startSqlEndpoint({ upstream: postgres });
     const { user, password } = postgres;
     writePrivateFile(
       state.databaseService,
-      `[${DATABASE}]\nhost=127.0.0.1\nport=${endpoint.port}\nuser=${user}\npassword=${password}\ndbname=${DATABASE}\n`,
+      `[leasehold]\nhost=127.0.0.1\nport=${endpoint.port}\nuser=${user}\npassword=${password}\ndbname=${name}\n`,
     );
     return {
-      url: `postgres://${user}:${password}@127.0.0.1:${endpoint.port}/${DATABASE}`,
-      description: `Postgres on port ${endpoint.port}; PGSERVICEFILE='${state.databaseService}' psql service=${DATABASE}`,
+      url: `postgres://${user}:${password}@127.0.0.1:${endpoint.port}/${name}`,
+      description: `Postgres on port ${endpoint.port}; PGSERVICEFILE='${state.databaseService}' psql service=leasehold`,
       dataFolder: postgres.cluster,
       ended: postgres.ended,
       stop: async () => {
@@ -95,12 +97,15 @@ async function startBuiltIn(
   }
 }
 
-async function createDatabase({ host, port, user, password }: Postgres): Promise<void> {
+async function createDatabase(
+  { host, port, user, password }: Postgres,
+  name: string,
+): Promise<void> {
   const client = new pg.Client({ host, port, user, password, database: 'postgres' });
   await client.connect();
   try {
-    const found = await client.query('select from pg_database where datname = $1', [DATABASE]);
-    if (found.rowCount === 0) await client.query(`create database ${DATABASE}`);
+    const found = await client.query('select from pg_database where datname = $1', [name]);
+    if (found.rowCount === 0) await client.query(`create database ${pg.escapeIdentifier(name)}`);
   } finally {
     await client.end();
   }

@@ -39,6 +39,8 @@ interface DevOptions {
   readonly isFresh?: boolean;
   /** Where `.leasehold/` is. Default: in the folder of the app. */
   readonly stateIn?: string;
+  /** The database in the built-in Postgres. Default: `leasehold`. */
+  readonly databaseName?: string;
 }
 
 /**
@@ -131,9 +133,9 @@ export async function runWithDatabase(
   options: DevOptions,
   prepare: (local: Local) => Launch,
 ): Promise<number> {
-  const { folder, env, print } = options;
-  const running = createShutdown((name, error) =>
-    print(`${name} did not stop cleanly: ${String(error)}`),
+  const { folder, env, print, databaseName: name } = options;
+  const running = createShutdown((part, error) =>
+    print(`${part} did not stop cleanly: ${String(error)}`),
   );
   // Until the command runs, a signal ends the program at once.
   const quit = (signal: NodeJS.Signals): void =>
@@ -145,7 +147,7 @@ export async function runWithDatabase(
     running.add('lock', () => lock.release());
     const url = env['DATABASE_URL'] || undefined;
     const programs = url === undefined && { programs: findOrInstallPostgres(folder, env, print) };
-    const database = await openLocalDatabase({ state, url, ...programs, running, print });
+    const database = await openLocalDatabase({ state, url, name, ...programs, running, print });
     const databaseGone = new AbortController();
     void database.ended.then(() => databaseGone.abort());
 

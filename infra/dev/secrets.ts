@@ -8,6 +8,8 @@ interface LocalSecrets {
   readonly pushSecret: string;
   /** Signs events of the outbox (Standard Webhooks). */
   readonly outboxSecret: string;
+  /** Is part of the link that signs the developer in. */
+  readonly devToken: string;
 }
 
 const SECRET_BYTES = 32;
@@ -21,6 +23,7 @@ export function localSecrets(file: string): LocalSecrets {
     authSecret: stored.authSecret ?? randomBytes(SECRET_BYTES).toString('base64url'),
     pushSecret: stored.pushSecret ?? signingKey(),
     outboxSecret: stored.outboxSecret ?? signingKey(),
+    devToken: stored.devToken ?? randomBytes(SECRET_BYTES).toString('base64url'),
   };
   const text = JSON.stringify(secrets, null, 2);
   if (text !== JSON.stringify(stored, null, 2)) writeFileSync(file, text, { mode: 0o600 });

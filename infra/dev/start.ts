@@ -1,18 +1,24 @@
-/** `npm start`: runs the service on this machine. It is `wrangler dev` under the launcher of `leasehold dev`, with secrets. */
-import { openSync, rmSync } from 'node:fs';
+/**
+ * `npm start`: runs the shop of infra/demo/ on this machine, or the service without it. It is `wrangler dev` under the launcher
+ * of `leasehold dev`, with secrets.
+ */
+import { cpSync, openSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 
+import { buildSync } from 'esbuild';
+
+import { createClient } from '../../shared/client/client.ts';
 import { parseConnectionString } from '../../shared/database/neon.ts';
+import { isLoopback } from '../../shared/lib/http.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
-import { webIds } from '../../shared/lib/web-ports.ts';
-import { runDemo } from './demo.ts';
 import { runWithDatabase, SIGNALS } from './dev.ts';
 import type { Launch, Local } from './dev.ts';
 import { commandLine, freePort } from './processes.ts';
 import { localSecrets, localToken } from './secrets.ts';
 import { openStateFolder, ROOT, writePrivateFile } from './state-folder.ts';
+import type { StateFolder } from './state-folder.ts';
 
 /** Used if it is free. Otherwise another port is chosen. */
 const DEFAULT_PORT = 8787;
@@ -20,31 +26,50 @@ const START_POLL_MS = 200;
 const CRON_MS = 60_000;
 const THIS_MACHINE = '127.0.0.1 localhost [::1]';
 
-const HELP = `Runs Leasehold on this machine: Postgres, a Neon-compatible /sql endpoint, the Worker and its cron.
+const HELP = `Runs a small shop with Leasehold on this machine: Postgres, a Cloudflare Worker and its cron.
 
 Usage: npm start [-- options]
 
 Options
-  --demo         add a few hundred jobs with real payloads, and show live counts until they are done
+  --empty        start only the board and the API, without the shop and its jobs
   --port <port>  port of the HTTP API (default: ${DEFAULT_PORT}, or another one if that is taken)
   --help         show this help
 
 Environment
-  DATABASE_URL   use this database instead of the built-in Postgres, and migrate its schema "leasehold". The service
-                 connects directly to *.neon.tech, and to any other Postgres without TLS, through the /sql endpoint.
+  DATABASE_URL   use this database instead of the built-in Postgres, and migrate its schema "leasehold". It implies
+                 --empty. The Worker connects to *.neon.tech, or to any other Postgres without TLS.
 
 Data and secrets are in .leasehold/. To start again from scratch, delete that folder.`;
 
-/** A first job to try: it turns rows into a CSV report. */
-const FIRST_JOB = {
-  queue: 'reports',
-  type: 'report.csv',
-  payload: {
-    columns: ['city', 'visits'],
-    rows: [
-      { city: 'Lisbon', visits: 12 },
-      { city: 'Oslo', visits: 7 },
-    ],
+/** What `npm start` runs. */
+interface App {
+  readonly databaseName: string;
+  /** Where Leasehold is mounted, and where its board is. */
+  readonly path: string;
+  readonly board: string;
+  /** For the `curl` command. */
+  readonly firstJob: object;
+}
+
+const SHOP: App = {
+  databaseName: 'shop',
+  path: '/leasehold',
+  board: '/leasehold',
+  firstJob: {
+    queue: 'orders',
+    type: 'order.fulfil',
+    payload: { customer: 'you', tea: 'oolong', cents: 1200 },
+  },
+};
+
+const SERVICE: App = {
+  databaseName: 'leasehold',
+  path: '',
+  board: '/board',
+  firstJob: {
+    queue: 'reports',
+    type: 'report.csv',
+    payload: { columns: ['city', 'visits'], rows: [{ city: 'Lisbon', visits: 12 }] },
   },
 };
 
@@ -57,9 +82,9 @@ for (const signal of SIGNALS) {
 }
 
 try {
-  const { help, demo, port } = parseArguments();
+  const { help, empty, port } = parseArguments();
   if (help) console.log(HELP);
-  else await start(await choosePort(port), demo);
+  else await start(await choosePort(port), empty || process.env['DATABASE_URL'] ? SERVICE : SHOP);
 } catch (error) {
   if (!isStopping) {
     console.error(error instanceof Error ? error.message : error);
@@ -70,7 +95,7 @@ try {
 function parseArguments() {
   const options = {
     help: { type: 'boolean', short: 'h', default: false },
-    demo: { type: 'boolean', default: false },
+    empty: { type: 'boolean', default: false },
     port: { type: 'string' },
   } as const;
   try {
@@ -93,11 +118,12 @@ async function choosePort(option: string | undefined): Promise<number> {
   });
 }
 
-async function start(port: number, demo: boolean): Promise<void> {
+async function start(port: number, app: App): Promise<void> {
   const { env } = process;
   // The Worker would reject it later, with less to read.
   if (env['DATABASE_URL']) parseConnectionString(env['DATABASE_URL']);
-  const { workerVariables, workerStorage, workerLog } = openStateFolder();
+  const state = openStateFolder();
+  const { workerVariables, workerStorage, workerLog } = state;
   const command = [
     join(ROOT, 'node_modules/.bin/wrangler'),
     'dev',
@@ -106,16 +132,21 @@ async function start(port: number, demo: boolean): Promise<void> {
     `--port=${port}`,
     `--env-file=${workerVariables}`,
     `--persist-to=${workerStorage}`,
+    ...(app === SHOP ? prepareShop(state) : []),
   ];
   const print = (line: string): void => console.log(`· ${line}`);
-  const code = await runWithDatabase({ command, folder: ROOT, env, print }, (local) => {
-    print('starting the Worker');
-    return prepareWorker(local, `http://127.0.0.1:${port}`, demo);
-  });
+  const code = await runWithDatabase(
+    { command, folder: ROOT, env, print, databaseName: app.databaseName },
+    (local) => {
+      print('starting the Worker');
+      return prepareWorker(local, `http://127.0.0.1:${port}`, app);
+    },
+  );
   if (code !== 0) throw new Error(`The Worker has stopped. See ${workerLog}`);
 }
 
-function prepareWorker(local: Local, url: string, demo: boolean): Launch {
+function prepareWorker(local: Local, origin: string, app: App): Launch {
+  const url = `${origin}${app.path}`;
   const { state, lock } = local;
   const secrets = localSecrets(state.secrets);
   const outboxTarget = process.env['LEASEHOLD_OUTBOX_TARGET_URL'];
@@ -137,6 +168,9 @@ function prepareWorker(local: Local, url: string, demo: boolean): Launch {
   return {
     // Wrangler stays offline, and keeps its own settings and logs in this checkout.
     variables: {
+      LEASEHOLD_DEV: '1',
+      LEASEHOLD_DEV_TOKEN: secrets.devToken,
+      LEASEHOLD_URL: url,
       CLOUDFLARE_CF_FETCH_ENABLED: 'false',
       WRANGLER_SEND_METRICS: 'false',
       XDG_CONFIG_HOME: join(state.path, 'config'),
@@ -149,10 +183,10 @@ function prepareWorker(local: Local, url: string, demo: boolean): Launch {
       await waitForWorker(url, token, signal);
       lock.note({ url, server: { pid, command: commandLine(pid) } });
       // `wrangler dev` does not run cron triggers by itself.
-      const runCron = () => fetch(`${url}/cdn-cgi/handler/scheduled`).catch(() => undefined);
+      const runCron = () => fetch(`${origin}/cdn-cgi/handler/scheduled`).catch(() => undefined);
       setInterval(() => void runCron(), CRON_MS).unref();
-      console.log(banner(url, token, local));
-      if (demo) await runDemo({ url, token, print: console.log, signal });
+      if (app === SHOP) await openShop(url, token);
+      console.log(banner(app, origin, secrets.devToken, local));
     },
   };
 }
@@ -169,31 +203,52 @@ async function waitForWorker(url: string, token: string, signal: AbortSignal): P
   }
 }
 
-/** The text that `npm start` prints when everything is ready. Each `curl` command can be pasted into a shell. */
-function banner(url: string, token: string, { state, database }: Local): string {
-  const id = webIds.uuidv7();
+/** The page of the agent is built into the state folder, so that the example stays clean. */
+function prepareShop({ path }: StateFolder): string[] {
+  const example = join(ROOT, 'docs/examples/support-agent');
+  const assets = join(path, 'shop');
+  const tsconfig = join(ROOT, 'infra/demo/tsconfig.json');
+  cpSync(join(example, 'public'), assets, { recursive: true });
+  buildSync({
+    entryPoints: [join(example, 'src/page.tsx')],
+    outdir: assets,
+    tsconfig,
+    bundle: true,
+    minify: true,
+    jsx: 'automatic',
+  });
+  return [
+    `--config=${join(ROOT, 'infra/demo/wrangler.jsonc')}`,
+    `--tsconfig=${tsconfig}`,
+    `--assets=${assets}`,
+  ];
+}
+
+/** The key lets the shop open once, however often it starts. */
+async function openShop(url: string, token: string): Promise<void> {
+  const client = createClient({ url, token });
+  await client.enqueue('shop.open', {}, { queue: 'shop', uniqueKey: 'open' });
+}
+
+/** The text that `npm start` prints when everything is ready. The `curl` command can be pasted into a shell. */
+function banner(app: App, origin: string, devToken: string, { state, database }: Local): string {
   // curl reads the token from a file, so that it does not appear in the shell history or the list of processes.
   const authorization = `-H @${quoted(state.authorization)}`;
-  const body = JSON.stringify({ id, ...FIRST_JOB });
+  // The link works only with a database on this machine.
+  const signIn = isLoopback(new URL(database.url).hostname)
+    ? `Open the board, signed in:\n\n  ${origin}${app.board}/sign-in?token=${devToken}`
+    : `Open ${origin}${app.board}, and sign in with the token in ${state.authorization}`;
   return `
-Leasehold is ready.
+${app === SHOP ? 'A tea shop is at work. A few of its jobs fail, and two wait for you.' : 'Leasehold is ready.'}
 
-  board     ${url}/board
-  API       ${url}
-  database  ${database.description}
-  logs      ${state.workerLog}
-
-Sign in to the board with this token. It has every scope and is valid for one day:
-
-  ${token}
+${signIn}
 
 Add a job:
 
-  curl -sS ${url}/v1/jobs ${authorization} -H 'content-type: application/json' -d '${body}'
-
-See the result:
-
-  curl -sS ${url}/v1/jobs/${id} ${authorization}
+  curl -sS ${origin}${app.path}/v1/jobs ${authorization} -H 'content-type: application/json' -d '${JSON.stringify(app.firstJob)}'
+${app === SHOP ? `\n  AI agent  ${origin}\n  code      infra/demo/shop.ts` : ''}
+  database  ${database.description}
+  logs      ${state.workerLog}
 
 Ctrl-C stops everything. Your data stays in ${database.dataFolder ?? 'your database'}
 `;

@@ -6,11 +6,11 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { installPackages } from '../../infra/dev/install-packages.ts';
 import { BENCHES } from './benches.ts';
 import type { Bench, Parameters } from './support/bench.ts';
 import { openBenchServer, type BenchServer } from './support/bench-database.ts';
 import { chartSvg } from './support/chart.ts';
-import { installPeers } from './support/install-peers.ts';
 import { optionNames, parseParameters } from './support/parse-parameters.ts';
 import { createProgress, type Progress } from './support/progress.ts';
 import { readArguments, type Arguments } from './support/read-arguments.ts';
@@ -47,7 +47,7 @@ function plan({ names, short, parameters }: Arguments): Planned[] {
 
 async function runAll(args: Arguments, planned: readonly Planned[]): Promise<void> {
   const progress = createProgress();
-  installPeers((line) => process.stderr.write(`${line}\n`));
+  installPackages('test/bench', (line) => process.stderr.write(`${line}\n`));
   const server = await openBenchServer(process.env['DATABASE_URL']);
   const stop = (): void => void server.stop().then(() => process.exit(130));
   process.once('SIGINT', stop);

@@ -1,5 +1,6 @@
 /** The pages in docs/reference/ say what the code says. */
 import { expect, test } from 'vitest';
+import { createLlmsText } from './tables/llms.ts';
 import { referencePages, TABLES, withTables } from './tables/pages.ts';
 import { readIfPresent, sourceFiles } from '../tidy/source-files.ts';
 
@@ -14,6 +15,16 @@ test('the tables are current: otherwise run "npm run reference"', async () => {
     pages.every(({ text }) => !text.includes(`<!-- ${name} -->`)),
   );
   expect(unused).toEqual([]);
+});
+
+test('llms.txt is current, and lists each page for users', () => {
+  const text = createLlmsText();
+  expect(readIfPresent('docs/llms.txt')).toBe(text);
+  const pages = ['guides', 'run', 'reference'].flatMap((name) =>
+    sourceFiles(`docs/${name}`, ['.md']),
+  );
+  const paths = pages.map(({ path }) => path.slice('docs/'.length));
+  expect(paths.filter((path) => !text.includes(`(${path})`))).toEqual([]);
 });
 
 test('settings.md lists the variables that the code reads', () => {

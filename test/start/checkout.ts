@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import { chmodSync, cpSync, mkdtempSync, realpathSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { delimiter, join, relative } from 'node:path';
+import { basename, delimiter, join } from 'node:path';
 import { ROOT } from '../tidy/source-files.ts';
 
 const NOT_COPIED = new Set(['node_modules', '.git', '.leasehold', '.wrangler', 'dist']);
@@ -17,7 +17,7 @@ export function copyCheckout(): Checkout {
   chmodSync(path, 0o755);
   cpSync(ROOT, path, {
     recursive: true,
-    filter: (source) => !NOT_COPIED.has(relative(ROOT, source)),
+    filter: (source) => !NOT_COPIED.has(basename(source)),
   });
   const packages = join(ROOT, 'node_modules');
   // Hard links need no extra space. If the copy is on another file system, use a symbolic link.

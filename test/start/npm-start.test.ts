@@ -1,5 +1,5 @@
 /**
- * What a new user does: run `npm start`, paste the two commands, press Ctrl-C. The path has a space, and Node is the
+ * What a new user does: run `npm start`, open the link, paste the command, press Ctrl-C. The path has a space, and Node is the
  * installed one.
  */
 import { execFileSync } from 'node:child_process';
@@ -15,7 +15,8 @@ import type { Checkout } from './checkout.ts';
 import { npmStart } from './npm-start.ts';
 
 const READY = 'Ctrl-C stops everything';
-const LONG_MS = 120_000;
+const LONG_MS = 180_000;
+const PATIENCE = { timeout: 60_000, interval: 250 };
 
 let checkout: Checkout;
 let running: Program | undefined;
@@ -33,25 +34,32 @@ afterEach(async () => {
 afterAll(() => checkout.remove());
 
 describe('npm start', { timeout: LONG_MS }, () => {
-  test('the printed commands work without a token in them, a second start is refused, Ctrl-C stops all', async () => {
+  test('the link shows a shop at work, the command adds a job, a second start is refused, Ctrl-C stops all', async () => {
     const run = start();
     await run.until(READY);
-    const [enqueue = '', show = ''] = curls(run);
-    expect(json(enqueue)).toMatchObject({ type: 'report.csv' });
-    await expect.poll(() => json(show)['state'], { timeout: 10_000 }).toBe('succeeded');
-    const board = /^ {2}board +(\S+)$/m.exec(run.output())?.[1] ?? '';
-    expect(await (await fetch(board)).text()).toContain('?asset=board.js');
-    expect((await fetch(`${board}/assets/board.js`)).status).toBe(200);
+    const { get, listTypes, origin } = await signIn(run);
+    expect(await (await get('/')).text()).toContain('?asset=board.js');
+    expect((await get('/assets/board.js')).status).toBe(200);
+    const { id } = json(findCurl(run));
+    const readState = async () =>
+      ((await (await get(`/v1/jobs/${String(id)}`)).json()) as { state: string }).state;
+    await expect.poll(readState, PATIENCE).toBe('succeeded');
+    await expect
+      .poll(() => listTypes('dead'), PATIENCE)
+      .toEqual(['mail.send', 'stock.sync', 'stock.sync']);
+    // The large order and the agent each have a question.
+    await expect.poll(() => listTypes('escalated'), PATIENCE).toHaveLength(2);
+    expect(await (await get('/v1/schedules')).text()).toContain('shop.take-orders');
+    expect(await (await fetch(`${origin}/page.js`)).text()).toContain('Tea shop support');
 
     expect(filesOthersCanRead(join(checkout.path, '.leasehold'))).toEqual(['.gitignore']);
-    const token = /^ {2}(ey\S+)$/m.exec(run.output())?.[1] ?? 'no token';
-    expect(`${enqueue} ${show}`).not.toContain(token);
-    expect(run.output().split(token)).toHaveLength(2);
+    const header = readFileSync(join(checkout.path, '.leasehold/authorization'), 'utf8');
+    expect(run.output()).not.toContain(header.trim().split(' ').at(-1));
 
     const second = npmStart(checkout.path);
     expect(await second.exit).not.toBe(0);
     expect(second.output()).toContain('already runs in this folder');
-    expect(json(show)).toMatchObject({ state: 'succeeded' });
+    expect(await readState()).toBe('succeeded');
 
     run.signal('SIGINT');
     await run.exit;
@@ -59,36 +67,41 @@ describe('npm start', { timeout: LONG_MS }, () => {
     expect(processesWith(checkout.path)).toEqual([]);
   });
 
-  test('it recovers from kill -9 and keeps its data and tokens', async () => {
-    const killed = start();
+  test('--empty has nothing of the shop, and keeps its data and its link through a kill -9', async () => {
+    const killed = start(['--empty']);
     await killed.until(READY);
-    const [enqueue = '', show = ''] = curls(killed);
-    json(enqueue);
-    await expect.poll(() => json(show)['state'], { timeout: 10_000 }).toBe('succeeded');
+    json(findCurl(killed));
+    const before = await signIn(killed);
+    await expect.poll(() => before.listTypes('succeeded'), PATIENCE).toEqual(['report.csv']);
     process.kill(holder().pid, 'SIGKILL');
     await killed.exit;
     expect(processesWith(checkout.path).length).toBeGreaterThan(0);
 
-    const run = start();
+    const run = start(['--empty']);
     await run.until(READY);
     expect(run.output()).toContain('of an earlier run that was killed');
-    const again = show.replace(/http:\/\/127\.0\.0\.1:\d+/, holder().url);
-    expect(json(again)).toMatchObject({ state: 'succeeded' });
+    const after = await signIn(run);
+    expect([after.cookie, await after.listTypes('succeeded')]).toEqual([
+      before.cookie,
+      ['report.csv'],
+    ]);
 
     run.signal('SIGTERM');
     await run.exit;
     expect(processesWith(checkout.path)).toEqual([]);
   });
 
-  test('it uses DATABASE_URL if that is set, and the demo runs to its end', async () => {
+  test('it uses DATABASE_URL if that is set, and puts no shop into it', async () => {
     const database = await createTestDatabase();
     try {
-      const run = start(['--demo'], { DATABASE_URL: database.pgUrl });
-      await run.until('Demo: done');
-      const { rows } = await database.pool.query<{ done: number }>(
-        'select count(*)::int as done from leasehold.finished_jobs',
-      );
-      expect(rows[0]?.done).toBeGreaterThan(300);
+      const run = start([], { DATABASE_URL: database.pgUrl });
+      await run.until(READY);
+      json(findCurl(run));
+      const select = async (text: string) => (await database.pool.query<object>(text)).rows;
+      await expect
+        .poll(() => select('select from leasehold.finished_jobs'), PATIENCE)
+        .toHaveLength(1);
+      expect(await select('select type from leasehold.jobs')).toEqual([{ type: 'report.csv' }]);
       expect(run.output()).not.toContain(new URL(database.pgUrl).password);
       run.signal('SIGINT');
       await run.exit;
@@ -100,7 +113,7 @@ describe('npm start', { timeout: LONG_MS }, () => {
   test('--help lists the options, and a wrong option is refused', async () => {
     const help = npmStart(checkout.path, ['--help']);
     expect(await help.exit).toBe(0);
-    expect(help.output()).toContain('--demo');
+    expect(help.output()).toContain('--empty');
     const wrong = npmStart(checkout.path, ['--port', 'x']);
     expect(await wrong.exit).not.toBe(0);
     expect(wrong.output()).toContain('--port must be a number');
@@ -112,12 +125,24 @@ function start(args: readonly string[] = [], env: Readonly<Record<string, string
   return running;
 }
 
-function curls(run: Program): string[] {
-  return run
-    .output()
-    .split('\n')
-    .map((line) => line.trim())
-    .filter((line) => line.startsWith('curl '));
+function findCurl(run: Program): string {
+  return /^ {2}(curl .*)$/m.exec(run.output())?.[1] ?? 'false';
+}
+
+/** Opens the printed link, and keeps its cookie. */
+async function signIn(run: Program) {
+  const link = new URL(/http\S+sign-in\S+/.exec(run.output())?.[0] ?? '');
+  const response = await fetch(link, { redirect: 'manual' });
+  const [cookie = ''] = response.headers.get('set-cookie')?.split(';') ?? [];
+  const get = (path: string) =>
+    fetch(`${holder().url}${path}`, { headers: { cookie, 'sec-fetch-site': 'same-origin' } });
+  const listTypes = async (state: string): Promise<string[]> => {
+    const { jobs } = (await (await get(`/v1/jobs?state=${state}`)).json()) as {
+      jobs: { type: string }[];
+    };
+    return jobs.map(({ type }) => type).toSorted();
+  };
+  return { origin: link.origin, cookie, get, listTypes };
 }
 
 /** Runs a command in a shell. */

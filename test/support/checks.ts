@@ -12,10 +12,12 @@ const TYPED_FOLDERS = [
   'functions/platforms/node',
   'functions/board/client',
   'infra',
+  'infra/demo',
   'test',
   'test/browser',
   'test/runtime/worker',
   'docs/examples',
+  'docs/site',
 ];
 
 interface Check {

@@ -15,6 +15,7 @@ interface Lock {
 const manifest = JSON.parse(readIfPresent('package.json') ?? '') as Manifest;
 const lock = JSON.parse(readIfPresent('package-lock.json') ?? '') as Lock;
 const bench = JSON.parse(readIfPresent('test/bench/package.json') ?? '') as Manifest;
+const site = JSON.parse(readIfPresent('docs/site/package.json') ?? '') as Manifest;
 const benchLock = readIfPresent('test/bench/package-lock.json') ?? '';
 const direct = { ...manifest.dependencies, ...manifest.devDependencies };
 
@@ -25,6 +26,7 @@ describe('dependencies', () => {
       ...manifest.devDependencies,
       ...manifest.overrides,
       ...bench.devDependencies,
+      ...site.devDependencies,
     }).filter(([, version]) => !/^(?:npm:[\w-]+@)?\d+\.\d+\.\d+(?:-[\w.]+)?$/.test(version));
     expect(loose).toEqual([]);
   });
@@ -59,9 +61,11 @@ describe('dependencies', () => {
 
   test('docs/dependencies.md lists each package', () => {
     const page = readIfPresent('docs/dependencies.md') ?? '';
-    const unnamed = Object.keys({ ...direct, ...bench.devDependencies }).filter(
-      (name) => !page.includes(`\`${name}\``),
-    );
+    const unnamed = Object.keys({
+      ...direct,
+      ...bench.devDependencies,
+      ...site.devDependencies,
+    }).filter((name) => !page.includes(`\`${name}\``));
     expect(unnamed).toEqual([]);
   });
 });

@@ -1,4 +1,4 @@
-/** The shop as a server. With `ROLE=worker` it also runs jobs, as docs/start-node.md shows. */
+/** The shop as a server. With `ROLE=worker` it also runs jobs, as docs/run/deploy-server.md shows. */
 import { createServer, type IncomingMessage } from 'node:http';
 import { buffer } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';

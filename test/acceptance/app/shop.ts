@@ -25,6 +25,8 @@ export interface ShopSettings {
   readonly cron?: string;
   /** Adds the jobs of the shop's daily trade, which the board's tests use. Release 2 has a new bug in its receipts. */
   readonly release?: 1 | 2;
+  /** For a real host: a POST must have `LEASEHOLD_AUTH_SECRET` in the header `x-secret`. */
+  readonly needsSecret?: boolean;
   /** More options of `leasehold()`, such as `wakeUrl` or `version`. */
   readonly options?: Readonly<Record<string, unknown>>;
 }
@@ -116,7 +118,9 @@ interface Jobs {
 
 const tenants = new AsyncLocalStorage<string | undefined>();
 
-export function createShop(env: { readonly SHOP_SETTINGS?: string | undefined }) {
+export function createShop(
+  env: Partial<Record<'SHOP_SETTINGS' | 'LEASEHOLD_AUTH_SECRET', string | undefined>>,
+) {
   const settings = JSON.parse(env.SHOP_SETTINGS ?? '{}') as ShopSettings;
   const { maxConcurrency, jobsPerInvocation, release } = settings;
   const all = [...defineJobs(settings), ...(release ? defineTradeJobs(release) : [])];
@@ -138,6 +142,10 @@ export function createShop(env: { readonly SHOP_SETTINGS?: string | undefined })
     /** Serves `POST /jobs`. Any other request gets a greeting, and does not touch Leasehold. */
     handle: async (request: Request, jobs: Jobs): Promise<Response> => {
       if (request.method !== 'POST') return new Response('Welcome to the shop.');
+      if (settings.needsSecret && request.headers.get('x-secret') !== env.LEASEHOLD_AUTH_SECRET)
+        return new Response('LEASEHOLD_AUTH_SECRET is not that of this deployment.', {
+          status: 403,
+        });
       if (request.headers.has('x-schedule')) {
         const job = all.find(({ type }) => type === 'email.digest') as Job<string, Work>;
         await jobs.schedules.upsert('digest', job, {
@@ -252,7 +260,7 @@ async function work(
 ): Promise<void> {
   const { attempt } = ctx;
   const url = (ctx.env as { readonly OBSERVER_URL?: string }).OBSERVER_URL;
-  if (url === undefined) {
+  if (!url) {
     await new Promise((resolve) => setTimeout(resolve, ms));
   } else {
     const seen = { timeLeftMs: ctx.timeLeftMs(), tenant: tenants.getStore(), process: processId() };

@@ -36,7 +36,7 @@ const WORK_TIMEOUT_MS = 300_000;
 /** What the schedule of the template sends. */
 const SCHEDULED = { source: 'aws.scheduler', 'detail-type': 'Scheduled Event' };
 
-const ENTRY = `
+export const ENTRY = `
 import { scheduler } from 'leasehold/aws-scheduler';
 import { leasehold } from 'leasehold/lambda';
 import { createShop } from './shop.ts';

@@ -3,7 +3,6 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { format, resolveConfig } from 'prettier';
 
-import { callTables } from './calls.ts';
 import { commandTables } from './commands.ts';
 import { errorTable } from './errors.ts';
 import { limitTables } from './limits.ts';
@@ -17,7 +16,6 @@ const PLACE = /(<!-- ([a-z-]+) -->\n)[^]*?(<!-- end of \2 -->)/g;
 
 /** What the code can say about itself, by the name of its place. */
 export const TABLES: Readonly<Record<string, () => string>> = {
-  calls: callTables,
   commands: commandTables,
   errors: errorTable,
   limits: limitTables,

@@ -10,7 +10,7 @@ export interface VercelDeployment extends Deployment {
 }
 
 const MAX_DURATION_SECONDS = 300;
-const PACKAGES = [
+export const PACKAGES = [
   'next@16.5.3',
   'react@19.3.1',
   'react-dom@19.3.1',
@@ -20,7 +20,7 @@ const PACKAGES = [
   '@types/react@19.3.4',
 ];
 
-const FILES = {
+export const FILES = {
   'jobs.js': `import { leasehold } from 'leasehold/next';
 import { vercelQueues } from 'leasehold/vercel-queues';
 import { createShop } from './shop.ts';

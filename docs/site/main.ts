@@ -1,0 +1,64 @@
+/** `npm run docs`: serves the documentation site. With `--build`, it writes the site to docs/site/dist/site instead. */
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdirSync, rmSync, watch, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { parseArgs } from 'node:util';
+
+import { installPackages } from '../../infra/dev/install-packages.ts';
+import { ROOT } from '../../infra/dev/state-folder.ts';
+import { collectSite } from './pages.ts';
+
+const SITE = join(ROOT, 'docs/site');
+const SOURCE = join(SITE, 'dist/pages');
+const WATCHED = ['.', 'guides', 'run', 'reference'];
+
+const { values } = parseArgs({
+  options: {
+    build: { type: 'boolean', default: false },
+    /** The path under which the site will be served, such as `/leasehold/`. */
+    base: { type: 'string', default: '/' },
+    port: { type: 'string', default: '5173' },
+  },
+});
+
+installPackages('docs/site', console.log);
+rmSync(SOURCE, { recursive: true, force: true });
+const { files, plainPages } = collectSite();
+write(SOURCE, files);
+if (values.build) {
+  await runVitePress(['build', `--base=${values.base}`]);
+  // The links of llms.txt lead to these.
+  write(join(SITE, 'dist/site'), plainPages);
+  console.log('The site is in docs/site/dist/site.');
+} else {
+  for (const folder of WATCHED) watch(join(ROOT, 'docs', folder), writeChanges).unref();
+  await runVitePress(['dev', '--host=127.0.0.1', `--port=${values.port}`]);
+}
+
+function writeChanges(): void {
+  try {
+    const changed = [...collectSite().files].filter(
+      ([path, content]) => typeof content === 'string' && content !== files.get(path),
+    );
+    for (const [path, content] of changed) files.set(path, content);
+    write(SOURCE, changed);
+  } catch (error) {
+    console.error((error as Error).message); // such as a link that is half written
+  }
+}
+
+function write(folder: string, entries: Iterable<readonly [string, string | Buffer]>): void {
+  for (const [path, content] of entries) {
+    mkdirSync(dirname(join(folder, path)), { recursive: true });
+    writeFileSync(join(folder, path), content);
+  }
+}
+
+async function runVitePress(args: readonly string[]): Promise<void> {
+  const program = join(SITE, 'node_modules/vitepress/bin/vitepress.js');
+  const child = spawn(process.execPath, [program, ...args], { cwd: SITE, stdio: 'inherit' });
+  for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => child.kill(signal));
+  const [code] = (await once(child, 'exit')) as [number | null];
+  if (code !== 0) process.exit(code ?? 1);
+}

@@ -1,0 +1,155 @@
+/**
+ * Turns the repository's pages into the sources of the site.
+ *
+ * The pages are written to be read in the repository and in the package, so their links lead to files and folders. We start at
+ * the README and follow each link. A source file or a folder becomes a page too, so the site needs no other host.
+ */
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { join, posix } from 'node:path';
+
+import { ROOT } from '../../infra/dev/state-folder.ts';
+import { createHttpReference } from './http-reference.ts';
+
+const OPENAPI = 'docs/openapi.json';
+/** A block of code, which stays as it is; or else the target of a link or of a picture. */
+const LINK = /^( *)```[^]*?^\1```$|(?<=\]\()[^()\s]+(?=\))|(?<=\bsrc(?:set)?=")[^"]+/gm;
+const PICTURE = /\.(?:png|svg)$/;
+const NOT_SHOWN = /^\.|^(?:node_modules|dist|package-lock\.json)$/;
+const LANGUAGES: Readonly<Record<string, string>> = { cjs: 'js', mjs: 'js', txt: '' };
+
+const HERO = `---
+layout: home
+title: Leasehold
+titleTemplate: Background jobs in your Postgres
+hero:
+  name: Leasehold
+  text: Background jobs for serverless apps
+  tagline: Jobs, durable steps and AI agents, in the Postgres you already have. No Redis, and no worker to keep alive.
+  actions:
+    - { theme: brand, text: Start in five minutes, link: /start }
+    - { theme: alt, text: 'Is it right for me?', link: /compare }
+---
+`;
+
+/** @throws if a link leads to no file */
+export function collectSite() {
+  const reference = createHttpReference(read(OPENAPI));
+  const files = new Map<string, string | Buffer>(reference.pages);
+  const plainPages = new Map<string, string>();
+  // The loop also reaches what `toLink` adds to the set.
+  const found = new Set(['README.md']);
+  const toLink = (from: string, path: string, anchor = ''): string => {
+    if (!existsSync(join(ROOT, path))) throw new Error(`${from} links to ${path}, which is gone.`);
+    const target = existsSync(join(ROOT, path, 'README.md')) ? `${path}/README.md` : path;
+    if (target !== OPENAPI) found.add(target);
+    return `./${posix.relative(posix.dirname(toSitePath(from)), toSitePath(target))}${anchor}`;
+  };
+
+  for (const path of found) {
+    if (PICTURE.test(path)) {
+      files.set(toSitePath(path), readFileSync(join(ROOT, path)));
+    } else if (path.endsWith('.md')) {
+      const folder = posix.dirname(path);
+      const text = read(path).replace(LINK, (link) => {
+        if (/^(?: *```|[a-z]+:|#)/.test(link)) return link;
+        const [file = '', anchor] = link.split(/(?=#)/);
+        return toLink(path, posix.join(folder, file).replace(/\/$/, ''), anchor);
+      });
+      const code = /^docs\/examples\/.*README/.test(path) ? showFiles(folder) : '';
+      files.set(toSitePath(path), path === 'README.md' ? toHome(text) : `${text}${code}`);
+      if (path.startsWith('docs/')) plainPages.set(path.slice('docs/'.length), read(path));
+    } else {
+      const link = (entry: string) => toLink(path, entry);
+      const body = isFolder(path) ? showFolder(path, link) : showCode(path);
+      files.set(toSitePath(path), `---\nsearch: false\n---\n\n# \`${path}\`\n\n${body}`);
+    }
+  }
+
+  const sidebar = readContents().map(({ title, pages }) => ({
+    text: title,
+    collapsed: title !== 'Start',
+    items: pages.map(({ title: text, path }) => ({ text, link: `/${path}` })),
+  }));
+  files.set('sidebar.json', JSON.stringify([...sidebar, reference.sidebar]));
+  files.set('public/logo.svg', read('docs/site/logo.svg'));
+  files.set('public/llms.txt', read('docs/llms.txt'));
+  files.set('public/openapi.json', read(OPENAPI));
+  return { files, plainPages };
+}
+
+/** The tables of docs/README.md. They are the sidebar, and `llms.txt`. Paths are relative to docs/. */
+export function readContents() {
+  return read('docs/README.md')
+    .split(/^## /m)
+    .map((section) => ({
+      title: section.slice(0, section.indexOf('\n')),
+      pages: [...section.matchAll(/^\| \[(.+?)\]\((.+?)\) +\| (.+?) +\|$/gm)].map(
+        ([, title = '', path = '', question = '']) => ({ title, path, question }),
+      ),
+    }))
+    .filter(({ pages }) => pages.length > 0);
+}
+
+function toSitePath(path: string): string {
+  if (path === 'README.md') return 'index.md';
+  if (path === 'docs/README.md') return 'contents.md';
+  if (path === OPENAPI) return 'http/index.md';
+  const inSite = path.startsWith('docs/') ? path.slice('docs/'.length) : `repository/${path}`;
+  if (PICTURE.test(path)) return inSite;
+  if (path.endsWith('.md')) return inSite.replace(/README\.md$/, 'index.md');
+  // VitePress would take `a.json` in a link for a file to download.
+  return isFolder(path) ? `${inSite}/index.md` : `${inSite.replaceAll('.', '-')}.md`;
+}
+
+/** The hero replaces the README's title and its first line. The theme's switch, not the system, chooses the picture. */
+function toHome(readme: string): string {
+  const body = readme
+    .replace(/^# .*\n\n.*\n/, '')
+    .replace(
+      /<picture>[^]*?srcset="(.+?)"[^]*?src="(.+?)" alt="(.+?)"[^]*?<\/picture>/,
+      '![$3]($1){.only-dark}\n![$3]($2){.only-light}',
+    );
+  return `${HERO}${body}`;
+}
+
+/** An example shows its files. Any other folder lists them. */
+function showFolder(folder: string, toLink: (path: string) => string): string {
+  if (folder.startsWith('docs/examples/')) return showFiles(folder);
+  return listFolder(folder)
+    .filter((path) => !path.endsWith('/tsconfig.json'))
+    .map((path) => {
+      const title = path.endsWith('.md') ? /^# (.+)/.exec(read(path))?.[1] : undefined;
+      return `- [${title ?? posix.basename(path)}](${toLink(path)})\n`;
+    })
+    .join('');
+}
+
+function showFiles(folder: string, top = folder): string {
+  return listFolder(folder)
+    .filter((path) => !path.endsWith('.md'))
+    .map((path) =>
+      isFolder(path)
+        ? showFiles(path, top)
+        : `\n## \`${posix.relative(top, path)}\`\n\n${showCode(path)}`,
+    )
+    .join('');
+}
+
+function showCode(path: string): string {
+  const extension = posix.extname(path).slice(1);
+  return `\`\`\`\`${LANGUAGES[extension] ?? extension}\n${read(path).trimEnd()}\n\`\`\`\`\n`;
+}
+
+function listFolder(folder: string): string[] {
+  return readdirSync(join(ROOT, folder))
+    .filter((name) => !NOT_SHOWN.test(name))
+    .map((name) => `${folder}/${name}`);
+}
+
+function isFolder(path: string): boolean {
+  return statSync(join(ROOT, path)).isDirectory();
+}
+
+function read(path: string): string {
+  return readFileSync(join(ROOT, path), 'utf8');
+}

@@ -1,0 +1,127 @@
+/** The jobs of the tea shop. They are real jobs; the bank, the mail server and the supplier are played by `work`. */
+import { defineJob, PermanentError, TransientError } from 'leasehold';
+import { z } from 'zod';
+
+import { assistant } from '../../docs/examples/support-agent/src/agent.ts';
+
+const CUSTOMERS = ['ada', 'grace', 'alan', 'edsger', 'barbara', 'donald', 'radia', 'leslie'];
+const TEAS = ['assam', 'sencha', 'oolong', 'rooibos', 'earl-grey', 'pu-erh'];
+/** A person must agree to larger orders. */
+const MAX_UNCHECKED_CENTS = 50_000;
+
+const sendMail = defineJob({
+  type: 'mail.send',
+  queue: 'mails',
+  schema: z.object({ to: z.string(), subject: z.string() }),
+  backoff: { initial: '5 s', max: '1 min' },
+  run: async ({ payload: { to }, attempt }, ctx) => {
+    await work(150);
+    if (to.endsWith('.invalid')) throw new PermanentError('no_mailbox', `No mailbox ${to}.`);
+    if (attempt === 1 && to.startsWith('alan'))
+      throw new TransientError('smtp_busy', 'The mail server is busy (421).');
+    ctx.log.info('Sent', { to });
+    return { messageId: ctx.idempotencyKey };
+  },
+});
+
+const syncStock = defineJob({
+  type: 'stock.sync',
+  queue: 'stock',
+  schema: z.object({ tea: z.string() }),
+  orderingKey: ({ tea }) => tea,
+  attempts: 2,
+  backoff: { initial: '2 s', max: '1 min' },
+  run: async ({ payload: { tea } }) => {
+    await work(400);
+    // The supplier sends no `stock` for a tea that it does not know. This is the shop's bug, for you to find on the board.
+    const response = JSON.stringify(TEAS.includes(tea) ? { stock: { grams: 1200 } } : {});
+    return { grams: (JSON.parse(response) as { stock: { grams: number } }).stock.grams };
+  },
+});
+
+const fulfilOrder = defineJob({
+  type: 'order.fulfil',
+  queue: 'orders',
+  schema: z.object({ customer: z.string(), tea: z.string(), cents: z.int().positive() }),
+  run: async ({ payload: { customer, tea, cents } }, ctx) => {
+    const charge = await ctx.step('charge', async ({ idempotencyKey }) => {
+      await work(300);
+      ctx.log.info('Charged the card', { cents });
+      return { id: idempotencyKey };
+    });
+    if (cents > MAX_UNCHECKED_CENTS) {
+      const question = `${customer} wants ${tea} for ${cents / 100} €. Ship it?`;
+      const verdict = await ctx.askPerson('approve', question, { choices: ['ship', 'refund'] });
+      if (verdict?.answer !== 'ship') {
+        await ctx.step('refund', () => work(300));
+        return { shipped: false };
+      }
+    }
+    await ctx.sleep('pack', '5 s');
+    await ctx.spawn('finish', [
+      sendMail.job({ to: `${customer}@example.com`, subject: `Your ${tea} is on its way` }),
+      syncStock.job({ tea }),
+    ]);
+    await ctx.join('finish');
+    return { shipped: true, charge: charge.id };
+  },
+});
+
+const exportSales = defineJob({
+  type: 'sales.export',
+  queue: 'reports',
+  timeout: '1 min',
+  cron: '*/5 * * * *',
+  run: async (_job, ctx) => {
+    for (const [index, tea] of TEAS.entries()) {
+      ctx.progress(index / TEAS.length, `Counting ${tea}`);
+      await work(2000);
+      ctx.log.info('Counted', { tea });
+    }
+    return { rows: TEAS.length };
+  },
+});
+
+/** Orders for the next minute, one every 4 seconds. */
+function nextOrders() {
+  return Array.from({ length: 15 }, (_, index) => {
+    const cents = 500 + 50 * Math.floor(Math.random() * 100);
+    const order = { customer: pick(CUSTOMERS), tea: pick(TEAS), cents };
+    return fulfilOrder.job(order, { delay: `${index * 4} s` });
+  });
+}
+
+const takeOrders = defineJob({
+  type: 'shop.take-orders',
+  queue: 'shop',
+  cron: '* * * * *',
+  run: (_job, ctx) => ctx.spawn('orders', nextOrders()),
+});
+
+/** `npm start` adds this job once. It makes sure that there is something to see at once. */
+const openShop = defineJob({
+  type: 'shop.open',
+  queue: 'shop',
+  run: (_job, ctx) =>
+    ctx.spawn('first jobs', [
+      fulfilOrder.job({ customer: 'grace', tea: 'pu-erh', cents: 98_000 }),
+      assistant.job({ customer: 'ada', question: 'The teapot of order 1042 arrived broken.' }),
+      exportSales.job(),
+      ...['matcha', 'chai'].map((tea) => syncStock.job({ tea })),
+      ...[...CUSTOMERS.map((name) => `${name}@example.com`), 'tom@old.invalid'].map((to) =>
+        sendMail.job({ to, subject: 'We are open' }),
+      ),
+      ...nextOrders(),
+    ]),
+});
+
+export const SHOP_JOBS = [openShop, takeOrders, fulfilOrder, sendMail, syncStock, exportSales];
+
+/** Takes about this long. */
+function work(ms: number): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, ms * (0.5 + Math.random())));
+}
+
+function pick(names: readonly string[]): string {
+  return names[Math.floor(Math.random() * names.length)] ?? '';
+}

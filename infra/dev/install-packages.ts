@@ -1,0 +1,37 @@
+import { spawnSync } from 'node:child_process';
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { ROOT } from './state-folder.ts';
+
+interface Lock {
+  readonly packages: Readonly<Record<string, { version?: string; optional?: boolean }>>;
+}
+
+/**
+ * Runs `npm ci` in a folder with packages of its own, unless the versions of its lock file are installed. Install scripts do
+ * not run.
+ *
+ * @param folder relative to the top of the repository
+ */
+export function installPackages(folder: string, print: (line: string) => void): void {
+  const cwd = join(ROOT, folder);
+  const installed = readPackages(join(cwd, 'node_modules', '.package-lock.json'));
+  const isMissing = Object.entries(readPackages(join(cwd, 'package-lock.json'))).some(
+    ([path, { version, optional }]) =>
+      path !== '' && !optional && installed[path]?.version !== version,
+  );
+  if (!isMissing) return;
+  print(`Installing packages: npm ci in ${folder}`);
+  const done = spawnSync('npm', ['ci', '--ignore-scripts', '--no-audit', '--no-fund'], {
+    cwd,
+    stdio: ['ignore', 'ignore', 'inherit'],
+    shell: process.platform === 'win32',
+  });
+  if (done.status !== 0) throw new Error(`npm ci failed in ${folder}.`);
+}
+
+function readPackages(lockFile: string): Lock['packages'] {
+  if (!existsSync(lockFile)) return {};
+  return (JSON.parse(readFileSync(lockFile, 'utf8')) as Lock).packages;
+}

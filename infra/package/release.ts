@@ -1,0 +1,33 @@
+/**
+ * `node infra/package/release.ts <tag>` prepares a checkout for `npm publish`, and publishes nothing. The workflow runs it for
+ * each tag.
+ */
+import { globSync, readFileSync, writeFileSync } from 'node:fs';
+
+/** The pages say this until the first release. In a published package, it would be false. */
+const UNPUBLISHED = /^> \*\*Not on npm yet\.\*\*.*\n\n/gm;
+
+const [tag] = process.argv.slice(2);
+const { GITHUB_SERVER_URL: server, GITHUB_REPOSITORY: repository } = process.env;
+const manifest = JSON.parse(readFileSync('package.json', 'utf8')) as { version: string };
+const { version } = manifest;
+
+if (tag !== `v${version}`)
+  stop(`package.json has version ${version}, so the tag must be v${version}.`);
+if (!readFileSync('CHANGELOG.md', 'utf8').includes(`\n## [${version}]`))
+  stop(`CHANGELOG.md has no section "## [${version}]".`);
+
+for (const page of globSync(['README.md', 'docs/*.md', 'docs/{guides,run,reference}/*.md']))
+  writeFileSync(page, readFileSync(page, 'utf8').replace(UNPUBLISHED, ''));
+
+// npm rejects provenance unless the package names the repository that has built it.
+if (server && repository) {
+  const source = { repository: { type: 'git', url: `git+${server}/${repository}.git` } };
+  writeFileSync('package.json', `${JSON.stringify({ ...manifest, ...source }, null, 2)}\n`);
+}
+console.log(`Ready to publish ${version}.`);
+
+function stop(message: string): never {
+  console.error(message);
+  process.exit(1);
+}

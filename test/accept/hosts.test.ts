@@ -1,0 +1,31 @@
+/** All checks of `npm run accept` hold on the stand-ins. */
+import { expect, onTestFinished, test } from 'vitest';
+
+import { cloudflare } from '../acceptance/support/cloudflare/host.ts';
+import { lambdaHost } from '../acceptance/support/lambda.ts';
+import { vercelHost } from '../acceptance/support/vercel/host.ts';
+import { accept, createSettings } from './support.ts';
+
+const STAND_INS = { cloudflare, lambda: lambdaHost(), vercel: vercelHost('queues') };
+
+test.for(['cloudflare', 'lambda', 'vercel'] as const)(
+  'on %s',
+  { timeout: 600_000 },
+  async (name) => {
+    const installation = await STAND_INS[name].install();
+    onTestFinished(() => installation.remove());
+    const host = await installation.start((await createSettings(name)).settings);
+    onTestFinished(() => host.stop());
+    // The stand-in for Scheduler does not ring by itself.
+    const ringIfDue = async (): Promise<void> => {
+      if (name === 'lambda' && Math.min(...(await host.wakeUps())) <= Date.now())
+        await host.ringClock();
+    };
+    const timer = setInterval(() => void ringIfDue(), 1000);
+    onTestFinished(() => clearInterval(timer));
+    const { code, output } = await accept([host.url]);
+    process.stdout.write(output);
+    expect(output).toContain(name === 'cloudflare' ? '8 hold, 0 fail' : '9 hold, 0 fail');
+    expect(code).toBe(0);
+  },
+);

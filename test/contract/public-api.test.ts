@@ -1,0 +1,58 @@
+/**
+ * The public names of the package and the public signatures in SQL. `docs/reference/versions.md` promises that they stay.
+ *
+ * After an addition, write the lists again: `npx vitest run -c test/vitest.config.ts test/contract/public-api.test.ts -u`.
+ * A line that changes or disappears needs a new major version.
+ */
+import { basename } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+
+import { errorTable } from '../docs/tables/errors.ts';
+import { OPTION_TABLES } from '../docs/tables/options.ts';
+import { sqlFunctionTables } from '../docs/tables/sql-functions.ts';
+import { createTestDatabase } from '../support/database.ts';
+import { sourceFiles } from '../tidy/source-files.ts';
+
+test('the package keeps its exports, options, functions and error codes', async () => {
+  const entries = ['functions/package', 'infra/package/entries']
+    .flatMap((folder) => sourceFiles(folder, ['.ts']))
+    .filter(({ path }) => !path.endsWith('-in-node.ts'));
+  const exported = entries.flatMap(({ path, text }) =>
+    [...text.matchAll(/^export (type )?\{([^}]+)\}/gm)].flatMap(([, kind = '', names = '']) =>
+      (names.match(/\w+(?=\s*(?:,|$))/g) ?? []).map(
+        (name) => `${basename(path, '.ts')}: ${kind}${name}`,
+      ),
+    ),
+  );
+  const members = Object.entries({ ...OPTION_TABLES, errors: errorTable }).flatMap(
+    ([table, write]) => listNames(write()).map((name) => `${table}: ${name}`),
+  );
+  await expect(toText([...exported, ...members])).toMatchFileSnapshot('public-package.txt');
+});
+
+test('the listed SQL functions keep their arguments and their results', async () => {
+  const db = await createTestDatabase();
+  onTestFinished(() => db.drop());
+  const { rows } = await db.pool.query<{ line: string }>(
+    `with f as (select p.* from pg_proc p where p.pronamespace = 'leasehold'::regnamespace and p.proname = any ($1))
+     select format('%s: needs %s, returns %s%s', proname, pronargs - pronargdefaults,
+       case when proretset then 'rows of ' end, prorettype::regtype) as line from f
+     union all
+     select format('%s: %s %s %s', proname, case when a.mode in ('o', 't') then 'column' else 'argument ' || a.at end, a.name, a.type::regtype)
+     from f, unnest(proargnames, coalesce(proallargtypes, proargtypes::oid[]), proargmodes) with ordinality a (name, type, mode, at)
+     union all
+     select format('%s: column %s %s', proname, c.attname, c.atttypid::regtype)
+     from f join pg_type t on t.oid = prorettype join pg_attribute c on c.attrelid = t.typrelid and c.attnum > 0`,
+    [listNames(sqlFunctionTables())],
+  );
+  await expect(toText(rows.map(({ line }) => line))).toMatchFileSnapshot('public-sql.txt');
+});
+
+/** The names in the first column of a table of the reference. */
+function listNames(table: string): string[] {
+  return [...table.matchAll(/^\|[^|`]*`([\w.]+)/gm)].map(([, name = '']) => name);
+}
+
+function toText(lines: readonly string[]): string {
+  return `${lines.toSorted().join('\n')}\n`;
+}

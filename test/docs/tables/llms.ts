@@ -1,0 +1,15 @@
+import { readContents } from '../../../docs/site/pages.ts';
+
+/** The text of docs/llms.txt (llmstxt.org). Its links work in the repository, in the package and on the site. */
+export function createLlmsText(): string {
+  const sections = readContents().map(({ title, pages }) => {
+    const lines = pages.map((page) => `- [${page.title}](${page.path}): ${page.question}\n`);
+    return `\n## ${title}\n\n${lines.join('')}`;
+  });
+  return `# Leasehold
+
+> A Postgres job queue for TypeScript apps on Cloudflare Workers, AWS Lambda, Vercel, Supabase or Node. Jobs are rows. It has durable steps, schedules, streams for AI agents, an outbox and a board.
+
+Read [the skill](skills/leasehold/SKILL.md) before you write a job. [The OpenAPI document](openapi.json) has each HTTP call.
+${sections.join('')}`;
+}
