@@ -1,5 +1,5 @@
 /**
- * `npm start`: runs the shop of infra/demo/ on this machine, or the service without it. It is `wrangler dev` under the launcher
+ * `npm start`: runs the shop of docs/examples/tea-shop/ on this machine, or the service without it. It is `wrangler dev` under the launcher
  * of `leasehold dev`, with secrets.
  */
 import { cpSync, openSync, rmSync } from 'node:fs';
@@ -207,7 +207,7 @@ async function waitForWorker(url: string, token: string, signal: AbortSignal): P
 function prepareShop({ path }: StateFolder): string[] {
   const example = join(ROOT, 'docs/examples/support-agent');
   const assets = join(path, 'shop');
-  const tsconfig = join(ROOT, 'infra/demo/tsconfig.json');
+  const tsconfig = join(ROOT, 'docs/examples/tea-shop/tsconfig.json');
   cpSync(join(example, 'public'), assets, { recursive: true });
   buildSync({
     entryPoints: [join(example, 'src/page.tsx')],
@@ -218,7 +218,7 @@ function prepareShop({ path }: StateFolder): string[] {
     jsx: 'automatic',
   });
   return [
-    `--config=${join(ROOT, 'infra/demo/wrangler.jsonc')}`,
+    `--config=${join(ROOT, 'docs/examples/tea-shop/wrangler.jsonc')}`,
     `--tsconfig=${tsconfig}`,
     `--assets=${assets}`,
   ];
@@ -246,7 +246,7 @@ ${signIn}
 Add a job:
 
   curl -sS ${origin}${app.path}/v1/jobs ${authorization} -H 'content-type: application/json' -d '${JSON.stringify(app.firstJob)}'
-${app === SHOP ? `\n  AI agent  ${origin}\n  code      infra/demo/shop.ts` : ''}
+${app === SHOP ? `\n  AI agent  ${origin}\n  code      docs/examples/tea-shop/shop.ts` : ''}
   database  ${database.description}
   logs      ${state.workerLog}
 

@@ -48,6 +48,7 @@ export async function connect(url: string, secret: string, isShort: boolean) {
   const waitForEnd = async (id = '') => {
     for (const until = Date.now() + PATIENCE_MS; ; await sleep(POLL_MS)) {
       const job = await api.getJob({ id });
+      if (job === undefined) throw new Error(`Job ${id} is lost.`);
       const runs = job.attempts.map(({ started_at, ended_at, version }) => {
         return { from: Date.parse(started_at), to: Date.parse(ended_at ?? ''), version };
       });

@@ -8,12 +8,12 @@ import { beforeAll, expect, onTestFinished, test } from 'vitest';
 import { ROOT } from '../tidy/source-files.ts';
 import { launchChromium, withBrowser } from './support/chromium.ts';
 
-const SITE = join(ROOT, 'docs/site/dist/site');
+const SITE = join(ROOT, 'infra/site/dist/site');
 /** Under a path, as on most hosts of static pages. */
 const HOME = 'https://docs.test/leasehold/';
 
 beforeAll(async () => {
-  const args = ['docs/site/main.ts', '--build', '--base=/leasehold/'];
+  const args = ['infra/site/main.ts', '--build', '--base=/leasehold/'];
   await promisify(execFile)(process.execPath, args, { cwd: ROOT });
 }, 600_000);
 

@@ -162,7 +162,7 @@ test('J.2 a parent reads the results of its children', async () => {
   expect(await jobs.result(await jobs.enqueue(sum))).toBe(6);
 });
 
-test('J.2 get has the progress of a running job', async () => {
+test('J.2 get has the progress of a job, also after its end', async () => {
   gate = Promise.withResolvers();
   const job = await jobs.enqueue(held);
   const progress = { fraction: null, text: 'page 7' };
@@ -170,7 +170,7 @@ test('J.2 get has the progress of a running job', async () => {
   expect((await client.get(job))?.progress).toEqual(progress);
   gate.resolve();
   await jobs.result(job);
-  expect((await jobs.get(job))?.progress).toBeUndefined();
+  expect((await jobs.get(job))?.progress).toEqual(progress);
 });
 
 test.each([

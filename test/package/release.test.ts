@@ -70,7 +70,7 @@ test('the package has each page of llms.txt and the skill, and no longer says th
   );
   expect(listed).toContain('docs/skills/leasehold/SKILL.md');
   expect(paths).toEqual(expect.arrayContaining(['docs/llms.txt', ...listed]));
-  expect(paths.filter((path) => /^(?:test|docs\/site|infra\/demo)\//.test(path))).toEqual([]);
+  expect(paths.filter((path) => /^(?:test|infra\/site)\//.test(path))).toEqual([]);
   const pages = paths.filter((path) => path.endsWith('.md'));
   expect(pages.filter((path) => /not on npm/i.test(read(path)))).toEqual([]);
 });

@@ -12,12 +12,11 @@ const TYPED_FOLDERS = [
   'functions/platforms/node',
   'functions/board/client',
   'infra',
-  'infra/demo',
   'test',
   'test/browser',
   'test/runtime/worker',
   'docs/examples',
-  'docs/site',
+  'docs/examples/tea-shop',
 ];
 
 interface Check {

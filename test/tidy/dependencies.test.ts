@@ -15,7 +15,7 @@ interface Lock {
 const manifest = JSON.parse(readIfPresent('package.json') ?? '') as Manifest;
 const lock = JSON.parse(readIfPresent('package-lock.json') ?? '') as Lock;
 const bench = JSON.parse(readIfPresent('test/bench/package.json') ?? '') as Manifest;
-const site = JSON.parse(readIfPresent('docs/site/package.json') ?? '') as Manifest;
+const site = JSON.parse(readIfPresent('infra/site/package.json') ?? '') as Manifest;
 const benchLock = readIfPresent('test/bench/package-lock.json') ?? '';
 const direct = { ...manifest.dependencies, ...manifest.devDependencies };
 

@@ -7,7 +7,7 @@
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join, posix } from 'node:path';
 
-import { ROOT } from '../../infra/dev/state-folder.ts';
+import { ROOT } from '../dev/state-folder.ts';
 import { createHttpReference } from './http-reference.ts';
 
 const OPENAPI = 'docs/openapi.json';
@@ -71,7 +71,7 @@ export function collectSite() {
     items: pages.map(({ title: text, path }) => ({ text, link: `/${path}` })),
   }));
   files.set('sidebar.json', JSON.stringify([...sidebar, reference.sidebar]));
-  files.set('public/logo.svg', read('docs/site/logo.svg'));
+  files.set('public/logo.svg', read('infra/site/logo.svg'));
   files.set('public/llms.txt', read('docs/llms.txt'));
   files.set('public/openapi.json', read(OPENAPI));
   return { files, plainPages };

@@ -4,8 +4,8 @@ import { leasehold } from 'leasehold/cloudflare';
 import { mcp } from 'leasehold/mcp';
 import { metrics } from 'leasehold/metrics';
 
-import { assistant } from '../../docs/examples/support-agent/src/agent.ts';
-import { createRoutes } from '../../docs/examples/support-agent/src/routes.ts';
+import { assistant } from '../support-agent/src/agent.ts';
+import { createRoutes } from '../support-agent/src/routes.ts';
 import { SHOP_JOBS } from './shop.ts';
 
 export { LeaseholdClock } from 'leasehold/cloudflare';

@@ -1,15 +1,15 @@
-/** `npm run docs`: serves the documentation site. With `--build`, it writes the site to docs/site/dist/site instead. */
+/** `npm run docs`: serves the documentation site. With `--build`, it writes the site to infra/site/dist/site instead. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, rmSync, watch, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { parseArgs } from 'node:util';
 
-import { installPackages } from '../../infra/dev/install-packages.ts';
-import { ROOT } from '../../infra/dev/state-folder.ts';
+import { installPackages } from '../dev/install-packages.ts';
+import { ROOT } from '../dev/state-folder.ts';
 import { collectSite } from './pages.ts';
 
-const SITE = join(ROOT, 'docs/site');
+const SITE = join(ROOT, 'infra/site');
 const SOURCE = join(SITE, 'dist/pages');
 const WATCHED = ['.', 'guides', 'run', 'reference'];
 
@@ -22,7 +22,7 @@ const { values } = parseArgs({
   },
 });
 
-installPackages('docs/site', console.log);
+installPackages('infra/site', console.log);
 rmSync(SOURCE, { recursive: true, force: true });
 const { files, plainPages } = collectSite();
 write(SOURCE, files);
@@ -30,7 +30,7 @@ if (values.build) {
   await runVitePress(['build', `--base=${values.base}`]);
   // The links of llms.txt lead to these.
   write(join(SITE, 'dist/site'), plainPages);
-  console.log('The site is in docs/site/dist/site.');
+  console.log('The site is in infra/site/dist/site.');
 } else {
   for (const folder of WATCHED) watch(join(ROOT, 'docs', folder), writeChanges).unref();
   await runVitePress(['dev', '--host=127.0.0.1', `--port=${values.port}`]);

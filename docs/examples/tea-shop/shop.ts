@@ -2,7 +2,7 @@
 import { defineJob, PermanentError, TransientError } from 'leasehold';
 import { z } from 'zod';
 
-import { assistant } from '../../docs/examples/support-agent/src/agent.ts';
+import { assistant } from '../support-agent/src/agent.ts';
 
 const CUSTOMERS = ['ada', 'grace', 'alan', 'edsger', 'barbara', 'donald', 'radia', 'leslie'];
 const TEAS = ['assam', 'sencha', 'oolong', 'rooibos', 'earl-grey', 'pu-erh'];
