@@ -12,6 +12,13 @@ export default {
   metaChunk: true,
   ignoreDeadLinks: 'localhostLinks',
   transformHead: ({ siteData }) => [['link', { rel: 'icon', href: `${siteData.base}logo.svg` }]],
+  // These pages need their width for tables.
+  transformPageData: ({ relativePath, frontmatter }) => {
+    if (/^(?:compare|reference\/hosts|benchmarks\/index)/.test(relativePath))
+      frontmatter.aside = false;
+  },
+  // The index of the search is large, and loads on first use.
+  vite: { build: { chunkSizeWarningLimit: 3000 } },
   markdown: {
     anchor: { slugify: toSlug },
     theme: { light: 'github-light-high-contrast', dark: 'github-dark-high-contrast' },

@@ -1,3 +1,4 @@
-import './style.css';
-
 export { default } from 'vitepress/theme-without-fonts';
+
+// It must come after the styles of the theme.
+import './style.css';
