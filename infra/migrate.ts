@@ -81,7 +81,9 @@ export async function migrate(options: MigrateOptions): Promise<MigrateResult> {
     );
     const routines = await withMigrateLock(client, log, () => applyRoutines(client));
     await dropRetired(client, log);
-    log(`applied ${applied.length} migration(s) and ${routines} routines`);
+    const tables =
+      applied.length === 0 ? 'the tables are up to date' : `applied ${applied.length} migration(s)`;
+    log(`${tables}; wrote ${routines} SQL functions`);
     await warnOfSettings(client, log);
     return { applied, routines };
   } finally {

@@ -17,7 +17,7 @@ if (tag !== `v${version}`)
 if (!readFileSync('CHANGELOG.md', 'utf8').includes(`\n## [${version}]`))
   stop(`CHANGELOG.md has no section "## [${version}]".`);
 
-for (const page of globSync(['README.md', 'docs/*.md', 'docs/{guides,run,reference}/*.md']))
+for (const page of globSync(['README.md', 'docs/{*,*/*,examples/*/*}.md']))
   writeFileSync(page, readFileSync(page, 'utf8').replace(UNPUBLISHED, ''));
 
 // npm rejects provenance unless the package names the repository that has built it.

@@ -129,7 +129,7 @@ describe('npm run migrate', () => {
     const before = await shape(url);
     const rerun = await runMigration('rerun');
     expect(rerun).toMatchObject({ exit: 0 });
-    expect(rerun.output).toContain('applied 0 migration(s)');
+    expect(rerun.output).toContain('the tables are up to date');
     expect(await shape(url)).toBe(before);
   }, 120_000);
 
