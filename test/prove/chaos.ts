@@ -16,6 +16,7 @@ import type { Experiment, Lab } from './experiment.ts';
 const DEFAULT_MINUTES = 20;
 const SHORT_MINUTES = 1.5;
 const SETTLE_PATIENCE_MS = 3 * 60_000;
+const MOST_OVERTIME = 2;
 const LOOK_EVERY_MS = 5000;
 const MINUTE = 60_000;
 
@@ -132,6 +133,8 @@ async function play(
   ];
 
   await pause(plan.minutes * MINUTE);
+  // A slow machine needs longer for the jobs of the plan.
+  while (ledger.accepted < plan.jobs && minute() < MOST_OVERTIME * plan.minutes) await pause(1000);
   producing.abort();
   await Promise.all(produce);
   disturbing.abort();

@@ -45,9 +45,13 @@ export class WorkerFleet {
     readonly env: Readonly<Record<string, string>>;
     readonly workers: number;
   }): Promise<WorkerFleet> {
-    process.env[FLAGS_VARIABLE] = V8_FLAGS;
     const fleet = new WorkerFleet(await buildWorker(options.folder), options.env, options.workers);
-    for (const slot of fleet.#slots.keys()) await fleet.#startIn(slot);
+    // The flags cost much time, and only the first Worker is measured.
+    process.env[FLAGS_VARIABLE] = V8_FLAGS;
+    for (const slot of fleet.#slots.keys()) {
+      await fleet.#startIn(slot);
+      delete process.env[FLAGS_VARIABLE];
+    }
     return fleet;
   }
 
@@ -112,7 +116,6 @@ export class WorkerFleet {
     this.#stopping = true;
     await this.#starting;
     for (const worker of this.#slots) await worker?.stop();
-    delete process.env[FLAGS_VARIABLE];
   }
 
   async #startIn(slot: number): Promise<void> {
