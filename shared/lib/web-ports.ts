@@ -39,7 +39,8 @@ export function createIds(clock: Clock): Ids {
 
 export const webTimer: Timer = {
   after: (milliseconds, ring) => {
-    const timeout = setTimeout(ring, Math.min(milliseconds, MAX_TIMEOUT_MS));
+    // Node prints a warning for a time in the past.
+    const timeout = setTimeout(ring, Math.min(Math.max(0, milliseconds), MAX_TIMEOUT_MS));
     return () => clearTimeout(timeout);
   },
   sleep: (milliseconds, signal) =>

@@ -139,7 +139,7 @@ async function measure(
   const model = await startModelServer(() => ({
     text: 'word '.repeat(words),
     beforeWord: async (at) => {
-      await sleep((sentAt[0] ?? 0) + (at * 1000) / WORDS_PER_SECOND - Date.now());
+      await sleep(Math.max(0, (sentAt[0] ?? 0) + (at * 1000) / WORDS_PER_SECOND - Date.now()));
       sentAt.push(Date.now());
       if (at === WARM_UP_WORDS || at === words - 1) counts.push(count());
     },
