@@ -162,6 +162,7 @@ describe('dev', { timeout: LONG_MS }, () => {
       'DATABASE_URL',
       'LEASEHOLD_DEV',
       'LEASEHOLD_DEV_TOKEN',
+      'LEASEHOLD_URL',
       'MAIL_KEY',
     ]);
     expect(run.output()).toContain(`the board: http://localhost:${new URL(url).port}/leasehold/`);

@@ -26,7 +26,7 @@ afterAll(() => app.remove());
 
 describe('the npm package', { timeout: LONG_MS }, () => {
   /** Without those that need a package that this app has not installed. */
-  const OPTIONAL = /^\.\/(?:aws-.*|lambda|mcp|nats|next|tracing|vercel-queues)$/;
+  const OPTIONAL = /^\.\/(?:ai|aws-.*|lambda|mcp|nats|next|react|tracing|vercel-queues)$/;
 
   test('each sub-path can be imported in Node, and has types', async () => {
     const names = readdirSync(join(app.folder, DIST))
