@@ -57,7 +57,6 @@ export const httpRequest = defineJob({
       ...(method === 'GET' || body === undefined ? {} : { body: JSON.stringify(body) }),
     });
     const { status } = response;
-    context.progress(`status ${status}`);
     const start = await readStart(response, MAX_RESPONSE_BYTES, {
       timer: webTimer,
       leftMs: context.timeLeftMs(),
