@@ -24,7 +24,6 @@ import type {
   Connected,
   Connection,
 } from './connection.ts';
-import type * as Watching from './watch.ts';
 
 /**
  * Adds jobs and follows them from another service, as `jobs` does within the app. Functions such as `work` and `followLog` take
@@ -282,15 +281,3 @@ type RequestFor<J extends Job, Values> = J extends Job
 
 /** One job for `enqueueAll`: its type, its payload and its options. */
 export type ClientJobRequest<App, Values = 'json'> = RequestFor<AppJob<App>, Values>;
-
-/**
- * Follows one job until it has succeeded, was cancelled or is dead. It yields all that is known so far, at first and after each
- * change. It reconnects by itself. Its code loads on first use, so a service that only adds jobs does not pay for it.
- *
- * @param token what `jobs.watchToken` has returned
- * @throws {WatchError} if the token has expired and there is no `refresh`, or the job does not exist
- * @example for await (const { progress, text } of watch(token)) show(progress, text);
- */
-export const watch: typeof Watching.watch = async function* (...args) {
-  yield* (await import('./watch.ts')).watch(...args);
-};

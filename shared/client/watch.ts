@@ -47,7 +47,7 @@ const SILENCE_MS = 40_000;
 /** The first event is sent at once. If it takes longer, a proxy holds responses back until they end, so we ask for short ones. */
 const FIRST_EVENT_MS = 5000;
 
-/** See `watch` in client.ts. */
+/** See `watch` in lazy-watch.ts. */
 export async function* watch<J>(
   { jobId, token: first, path }: WatchToken<J>,
   { url = path, refresh, signal }: WatchOptions = {},

@@ -1,0 +1,13 @@
+import type * as Watching from './watch.ts';
+
+/**
+ * Follows one job until it has succeeded, was cancelled or is dead. It yields all that is known so far, at first and after each
+ * change. It reconnects by itself. Its code loads on first use, so a service that only adds jobs does not pay for it.
+ *
+ * @param token what `jobs.watchToken` has returned
+ * @throws {WatchError} if the token has expired and there is no `refresh`, or the job does not exist
+ * @example for await (const { progress, text } of watch(token)) show(progress, text);
+ */
+export const watch: typeof Watching.watch = async function* (...args) {
+  yield* (await import('./watch.ts')).watch(...args);
+};
