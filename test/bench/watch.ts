@@ -162,6 +162,8 @@ async function measure(
     if (texts.some((text) => text !== 'word '.repeat(words)))
       throw new Error(`A viewer on ${host} has a wrong text.`);
     if (model.requests.length > 1) throw new Error(`${host} has called the model twice.`);
+    if (deployed.output().includes('watch_failed'))
+      throw new Error(`A read on ${host} has failed.`);
     const [violation] = await deployed.violations();
     if (violation !== undefined) throw new Error(`${host} has run into its limit of ${violation}.`);
 

@@ -74,6 +74,14 @@ export function enforce(workers: any, limits: Limits) {
     throw new Error('Subrequest depth limit exceeded.');
   };
 
+  // workerd calls `pull` outside of the asynchronous context that has created the stream. It still belongs to that request.
+  globalThis.ReadableStream = new Proxy(ReadableStream, {
+    construct: (Real, [source, ...rest], target) => {
+      const pull = source?.pull && AsyncLocalStorage.bind(source.pull.bind(source));
+      return Reflect.construct(Real, [pull ? { ...source, pull } : source, ...rest], target);
+    },
+  });
+
   const realFetch = globalThis.fetch;
   globalThis.fetch = async (...request) => {
     const { budget } = current();
