@@ -20,7 +20,7 @@ import type { StepContext } from '../shared/steps/steps.ts';
 
 type Model = ReturnType<typeof wrapLanguageModel>;
 type CallOptions = Parameters<Model['doStream']>[0];
-type Answer = Awaited<ReturnType<Model['doGenerate']>>;
+type GenerateResult = Awaited<ReturnType<Model['doGenerate']>>;
 type StreamPart =
   Awaited<ReturnType<Model['doStream']>>['stream'] extends ReadableStream<infer Part>
     ? Part
@@ -89,7 +89,7 @@ type Context = Pick<JobContext, 'step' | 'askPerson' | 'loop' | 'clock'>;
  * }
  */
 export function durable(ctx: Context): Durable {
-  const turns = createTurns();
+  const lock = createLock();
   const counts = new Map<string, number>();
   const count = (name: string): number =>
     counts.set(name, (counts.get(name) ?? 0) + 1).get(name) ?? 0;
@@ -97,19 +97,19 @@ export function durable(ctx: Context): Durable {
     const times = count(name);
     return times === 1 ? name : `${name}-${times}`;
   };
-  const callers = createCallers();
+  const toolCalls = createToolCallNames();
   let hasSpoken = false;
 
   const createMiddleware = (name: string, isShown: boolean): LanguageModelMiddleware => {
-    const call = async <Value extends StreamPart[] | Pick<Answer, 'content'>>(
+    const call = async <Value extends StreamPart[] | Pick<GenerateResult, 'content'>>(
       run: (step: StepContext) => Promise<Value>,
     ) => {
       const stepName = `${name} ${count(`${name} `)}`;
       const attempt = (step: StepContext) =>
         run(step).catch((error: unknown) => Promise.reject(toJobError(error, ctx.clock.now())));
       // The SDK's types have nothing that a step would change.
-      const answer = (await turns.beside(() => ctx.step(stepName, attempt))) as Value;
-      callers.add(stepName, Array.isArray(answer) ? answer : answer.content);
+      const answer = (await lock.shared(() => ctx.step(stepName, attempt))) as Value;
+      toolCalls.add(stepName, Array.isArray(answer) ? answer : answer.content);
       return answer;
     };
     return {
@@ -129,7 +129,7 @@ export function durable(ctx: Context): Durable {
         const parts = await call(async (step) => {
           let gap = hasSpoken ? '\n\n' : '';
           const { stream } = await model.doStream(stoppable(params, step));
-          return await readAnswer(stream, (words) => {
+          return await readParts(stream, (words) => {
             if (isShown) step.stream(gap + words);
             gap = '';
           });
@@ -159,12 +159,12 @@ export function durable(ctx: Context): Durable {
         const run = tool.execute as Execute | undefined;
         const execute: Execute = async (input, call) => {
           const name = unique(
-            safeText(`${toolName} for ${callers.take(call.toolCallId, input)}`, 200),
+            safeText(`${toolName} for ${toolCalls.take(call.toolCallId, input)}`, 200),
           );
           const question = questions.get(toolName)?.(input);
           if (question !== undefined) {
             const options = { choices: ['yes', 'no'], ...(askTimeout && { timeout: askTimeout }) };
-            const verdict = await turns.alone(() =>
+            const verdict = await lock.exclusive(() =>
               ctx.askPerson(`allow ${name}`, question, options),
             );
             // As an error, it passes the tool's `toModelOutput`, and fits any type of result.
@@ -173,7 +173,7 @@ export function durable(ctx: Context): Durable {
           }
           const work = (step: StepContext) =>
             getLast(run?.call(tool, input, Object.assign(stoppable(call, step), { step })));
-          return await turns.beside(() => ctx.step(name, work, { attempts }));
+          return await lock.shared(() => ctx.step(name, work, { attempts }));
         };
         return [toolName, run === undefined ? tool : { ...tool, execute }];
       });
@@ -199,10 +199,13 @@ export function getStep(call: { readonly toolCallId: string }): StepContext {
  * Names a tool call after the answer that has asked for it. Its id is not enough: some providers use the same one in each answer,
  * and conversations that run in parallel would then swap their results and approvals in the next attempt.
  */
-function createCallers() {
+function createToolCallNames() {
   const open: { readonly id: string; readonly input: string; readonly name: string }[] = [];
   return {
-    add(stepName: string, parts: readonly (StreamPart | Answer['content'][number])[]): void {
+    add(
+      stepName: string,
+      parts: readonly (StreamPart | GenerateResult['content'][number])[],
+    ): void {
       const calls = parts.filter((part) => part.type === 'tool-call');
       for (const [at, { toolCallId: id, input }] of calls.entries()) {
         const parsed = parseJsonString(input);
@@ -229,16 +232,16 @@ function toKey(value: unknown): string {
 }
 
 /** The SDK runs the tools of an answer at the same time, but a wait must run alone. So it begins when the steps before it have ended. */
-function createTurns() {
+function createLock() {
   let waits: Promise<unknown> = Promise.resolve();
   let all: Promise<unknown> = waits;
   return {
-    beside: <Value>(run: () => Promise<Value>): Promise<Value> => {
+    shared: <Value>(run: () => Promise<Value>): Promise<Value> => {
       const done = waits.then(run);
       all = Promise.allSettled([all, done]).then(() => undefined);
       return done;
     },
-    alone: <Value>(run: () => Promise<Value>): Promise<Value> => {
+    exclusive: <Value>(run: () => Promise<Value>): Promise<Value> => {
       const done = all.then(run);
       waits = all = done.catch(() => undefined);
       return done;
@@ -256,7 +259,7 @@ function stoppable<Options extends Pick<CallOptions, 'abortSignal'>>(
 }
 
 /** Reads a whole answer, and joins its pieces, so that the step stays small. A stream reports errors as parts, not by throwing. */
-async function readAnswer(
+async function readParts(
   stream: ReadableStream<StreamPart>,
   onWords: (words: string) => void,
 ): Promise<StreamPart[]> {

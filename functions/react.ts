@@ -1,4 +1,4 @@
-/** The React hook on `watch`. It also fits Preact with its `compat` layer. */
+/** The React hook on `watch`. */
 import { useEffect, useRef, useState } from 'react';
 
 import { watch } from '../shared/client/watch.ts';

@@ -8,7 +8,7 @@ import type { HttpDeps, Route, RouteContext } from '../http/route.ts';
 import { BOARD_FILES } from './built-files.ts';
 import { boardPage, countPathParts, toAssetAddress } from './page.ts';
 import { signIn, signInPage, signOut } from './sign-in.ts';
-import { answerWait, signalPage } from './signal-url.ts';
+import { sendSignal, signalPage } from './signal-url.ts';
 
 /**
  * The HTML page of the board. It contains no data, so it is public. It must be, because browsers send no session cookie with
@@ -121,7 +121,7 @@ export const BOARD_ROUTES: readonly Route[] = [
   signIn,
   signOut,
   signalPage,
-  answerWait,
+  sendSignal,
   boardHome,
   boardPath,
 ];

@@ -40,7 +40,7 @@ export const signalPage: Route = {
   },
 };
 
-export const answerWait: Route = {
+export const sendSignal: Route = {
   ...route,
   method: 'POST',
   idempotencyKey: 'ignored',

@@ -12,6 +12,7 @@ import { getCookie } from 'hono/cookie';
 
 import { CHALLENGE, requireScope } from '../../shared/api/access.ts';
 import { HttpError, LeaseholdError } from '../../shared/lib/errors.ts';
+import { parseBearerToken } from '../../shared/lib/http.ts';
 import { MAX_OWNER_CHARS } from '../../shared/lib/limits.ts';
 import { effectiveScopes, isValidName, SCOPES } from '../../shared/lib/names.ts';
 import type { Scope } from '../../shared/lib/names.ts';
@@ -62,10 +63,7 @@ async function authoriseCaller(
 ): Promise<Caller> {
   const header = context.req.header('authorization');
   // With an `Authorization` header, the cookie does not count, even if the header holds no bearer token.
-  const token =
-    header === undefined
-      ? readSessionToken(context)
-      : /^Bearer +([A-Za-z0-9._~+/-]+=*)$/i.exec(header)?.[1];
+  const token = header === undefined ? readSessionToken(context) : parseBearerToken(header);
   const verified = token === undefined ? undefined : await verifyToken(token, deps);
   if (verified?.ok === true) {
     const { subject, queues, expiresAtMs } = verified.token;

@@ -1,4 +1,5 @@
 /** The site's HTTP reference, written from the OpenAPI document: a list of all calls, a page per tag, and a page of objects. */
+import { markdownTable, toSlug } from './markdown.ts';
 
 interface Schema {
   readonly $ref?: string;
@@ -191,11 +192,7 @@ function showExample(title: string, example: unknown): string {
 
 /** Returns an empty text if there are no rows. */
 function toTable(head: readonly string[], rows: readonly (readonly string[])[]): string {
-  if (rows.length === 0) return '';
-  const toCell = (text: string) => text.replaceAll('|', '\\|').replaceAll('\n', ' ');
-  return [head, head.map(() => '---'), ...rows]
-    .map((row) => `| ${row.map(toCell).join(' | ')} |`)
-    .join('\n');
+  return rows.length === 0 ? '' : markdownTable(head, rows);
 }
 
 function resolve<T extends { $ref?: string }>(one: T, all: Readonly<Record<string, T>>): T {
@@ -204,12 +201,4 @@ function resolve<T extends { $ref?: string }>(one: T, all: Readonly<Record<strin
 
 function getName($ref: string): string {
   return $ref.slice($ref.lastIndexOf('/') + 1);
-}
-
-/** The anchor that GitHub makes from a heading. The site uses the same, so that links work in both. */
-export function toSlug(heading: string): string {
-  return heading
-    .toLowerCase()
-    .replace(/[^\p{L}\p{N}\s_-]/gu, '')
-    .replaceAll(' ', '-');
 }

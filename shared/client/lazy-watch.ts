@@ -1,3 +1,4 @@
+// Not in client.ts, because a bundler without code splitting would then count watch.ts as a part of the client.
 import type * as Watching from './watch.ts';
 
 /**

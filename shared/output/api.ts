@@ -27,6 +27,7 @@ import { createStreamResponse } from '../history/log.ts';
 import { jobProgress } from '../jobs/schemas.ts';
 import { requireLease } from '../leases/api.ts';
 import { HttpError } from '../lib/errors.ts';
+import { parseBearerToken } from '../lib/http.ts';
 import { MAX_CHUNKS_PER_CALL, MAX_RESULT_BYTES, MAX_TAG_CHARS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import type { OutputStored } from '../worker/store.ts';
@@ -133,7 +134,7 @@ export const OUTPUT_API = {
       call: Call & Pick<DispatchDeps, 'platform' | 'schema' | 'devToken' | 'mount'>,
     ) => {
       const { request, platform } = call;
-      const bearer = /^Bearer +(\S+)$/i.exec(request.headers.get('authorization') ?? '')?.[1];
+      const bearer = parseBearerToken(request.headers.get('authorization') ?? '');
       const token = await readToken(call, 'watch', bearer ?? '');
       if (token === undefined) {
         throw new HttpError(

@@ -2,6 +2,7 @@
 import { existsSync } from 'node:fs';
 import { join, posix } from 'node:path';
 import { expect, test } from 'vitest';
+import { toSlug } from '../../infra/site/markdown.ts';
 import { readIfPresent, ROOT, sourceFiles } from '../tidy/source-files.ts';
 import { pages } from './support/pages.ts';
 
@@ -45,10 +46,7 @@ function leadsSomewhere(from: string, link: string): boolean {
 /** The anchors that GitHub makes from headings, and those that the page sets itself. */
 function anchorsOf(text: string): Set<string> {
   const headings = [...withoutCode(text).matchAll(/^#+ (.+)$/gm)].map(([, heading = '']) =>
-    heading
-      .toLowerCase()
-      .replace(/[^\p{L}\p{N}\s_-]/gu, '')
-      .replaceAll(' ', '-'),
+    toSlug(heading),
   );
   const own = [...text.matchAll(/<a id="([^"]+)">/g)].map(([, id = '']) => id);
   return new Set([...headings, ...own]);

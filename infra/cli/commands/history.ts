@@ -212,7 +212,6 @@ function matches(event: LogEvent, { job, actor, type }: TailOptions): boolean {
 
 const TYPE_CHARS = 16;
 
-/** The columns for events of one job. */
 const LOG_COLUMNS: readonly Column<LogLine>[] = [
   { title: 'AT', value: ({ at }) => at },
   { title: 'TOKEN', value: ({ fencing_token }) => fencing_token },
@@ -222,6 +221,7 @@ const LOG_COLUMNS: readonly Column<LogLine>[] = [
   { title: 'FIELDS', value: ({ fields }) => detailsText(fields), canShrink: true },
 ];
 
+/** The columns for events of one job. */
 function eventColumns(paint: Paint): readonly Column<LogEvent>[] {
   return [
     { title: 'AT', value: ({ at }) => at },

@@ -1,6 +1,6 @@
 // ../main.ts writes the pages and the sidebar to dist/pages, and then starts VitePress.
 import sidebar from '../dist/pages/sidebar.json';
-import { toSlug } from '../http-reference.ts';
+import { toSlug } from '../markdown.ts';
 
 export default {
   title: 'Leasehold',

@@ -2,7 +2,8 @@ import type { Argument, Command } from 'commander';
 
 import { createProgram } from '../../../infra/cli/program.ts';
 import type { Terminal } from '../../../infra/cli/terminal.ts';
-import { markdownTable, sections, sentence } from './table.ts';
+import { markdownTable } from '../../../infra/site/markdown.ts';
+import { sections, sentence } from './table.ts';
 
 /** Nothing is printed, so nothing else of a terminal is needed. */
 const NO_TERMINAL = { out: () => undefined, err: () => undefined, env: {} } as unknown as Terminal;

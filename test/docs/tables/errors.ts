@@ -1,5 +1,5 @@
 import { PROBLEMS } from '../../../functions/http/problems.ts';
-import { markdownTable } from './table.ts';
+import { markdownTable } from '../../../infra/site/markdown.ts';
 
 export function errorTable(): string {
   return markdownTable(

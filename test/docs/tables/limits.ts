@@ -1,5 +1,6 @@
 import * as limits from '../../../shared/lib/limits.ts';
-import { markdownTable, sections } from './table.ts';
+import { markdownTable } from '../../../infra/site/markdown.ts';
+import { sections } from './table.ts';
 
 type Row = readonly [what: string, limit: string];
 

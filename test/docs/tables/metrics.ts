@@ -1,5 +1,5 @@
 import { MEASURES } from '../../../shared/stats/prometheus.ts';
-import { markdownTable } from './table.ts';
+import { markdownTable } from '../../../infra/site/markdown.ts';
 
 export function metricTable(): string {
   return markdownTable(

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 
-import { markdownTable } from './table.ts';
+import { markdownTable } from '../../../infra/site/markdown.ts';
 
 /** Interfaces whose members the pages list, by the name of their place. */
 const INTERFACES = {

@@ -1,5 +1,6 @@
 import { readPublicRoutines, readRoutines } from '../../../infra/routines.ts';
-import { markdownTable, sections, sentence } from './table.ts';
+import { markdownTable } from '../../../infra/site/markdown.ts';
+import { sections, sentence } from './table.ts';
 
 /** The roles whose functions an app may call. */
 const ROLES = [

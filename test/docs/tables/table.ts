@@ -1,13 +1,3 @@
-/** Writes a table in Markdown. Cells may contain Markdown. */
-export function markdownTable(
-  titles: readonly string[],
-  rows: readonly (readonly string[])[],
-): string {
-  return [titles, titles.map(() => '---'), ...rows]
-    .map((cells) => `| ${cells.map((cell) => cell.replaceAll('|', '\\|')).join(' | ')} |`)
-    .join('\n');
-}
-
 /** Writes sections with a heading each. */
 export function sections(list: readonly (readonly [title: string, text: string])[]): string {
   return list.map(([title, text]) => `### ${title}\n\n${text}`).join('\n\n');
