@@ -1,3 +1,4 @@
+import { errorsToText } from '../shared/lib/json.ts';
 import type { Clock, LogFields, Logger } from '../shared/lib/ports.ts';
 
 type LogLevel = 'info' | 'warn' | 'error';
@@ -11,13 +12,22 @@ type PrintLine = (level: LogLevel, line: string) => void;
 export function createJsonLogger(clock: Clock, print: PrintLine = toConsole): Logger {
   const write = (level: LogLevel, event: string, fields: LogFields = {}): void => {
     const time = new Date(clock.now()).toISOString();
-    print(level, JSON.stringify({ time, level, event, ...fields }));
+    print(level, toLine({ time, level, event }, fields));
   };
   return {
     info: (event, fields) => write('info', event, fields),
     warn: (event, fields) => write('warn', event, fields),
     error: (event, fields) => write('error', event, fields),
   };
+}
+
+/** A handler in JavaScript can pass any fields, such as a circular object. That must not fail its job. */
+function toLine(head: LogFields, fields: LogFields): string {
+  try {
+    return JSON.stringify({ ...head, ...errorsToText(fields) });
+  } catch {
+    return JSON.stringify({ ...head, left_out: true });
+  }
 }
 
 /** The only place that writes to the platform's console. */

@@ -74,7 +74,7 @@ const outputStored = named(
 const logLine = z.object({
   at: instantText,
   level: openEnum(['info', 'warn', 'error']),
-  /** Null: the job has reached its limit, and later lines were dropped. */
+  /** Null: lines were dropped here, because one was too large or the job has reached its limit. */
   message: z.string().nullable(),
   fields: anyJson,
   step: z.string().nullable(),
@@ -121,7 +121,7 @@ export const OUTPUT_API = {
       route: 'GET /v1/watch',
       summary: 'Watch one job',
       description:
-        'Send the `token` of `jobs.watchToken` as the bearer token; no other token opens this call. The data of each event is JSON with `state`, `waiting_for`, `progress`, `chunks` and `result`. Append each chunk, `{stream, value}`, to its stream; one without a value marks that something was dropped. With `reset`, forget all earlier chunks first. While `more` is true, you are catching up. The last event has the state `succeeded`, `cancelled` or `dead`, without `more`. If the response ends earlier, wait for its `retry`, and call again with `Last-Event-ID`. With `buffered=true`, a response ends with the first news, for a proxy that does not stream.',
+        'Send the `token` of `jobs.watchToken` as the bearer token; no other token opens this call. The data of each event is JSON with `state`, `waiting_for`, `progress`, `chunks` and `result`. Append each chunk, `{stream, value}`, to its stream; one without a value marks that something was dropped. With `reset`, forget all earlier chunks first. While `more` is true, you are catching up. The last event has the state `succeeded`, `cancelled` or `dead`, without `more`. If the response ends earlier, wait for its `retry`, and call again with `Last-Event-ID`. With `buffered=true`, a response ends after its first event, for a proxy that does not stream.',
       access: 'public',
       queueCheck: 'none',
       database: false,
@@ -148,7 +148,7 @@ export const OUTPUT_API = {
         jobId: token.job,
         cursor: request.headers.get('last-event-id')?.slice(0, 32),
         endsAt: Math.min(token.expiresAtMs, platform.deadline() - END_MARGIN_MS),
-        isBuffered: buffered !== undefined || platform.buffersResponses,
+        maxReads: buffered !== undefined || platform.buffersResponses ? 1 : undefined,
       };
       const stream = await (platform.openWatch?.(watch) ?? openWatch(call, watch));
       if (stream === undefined) throw noSuchJob();

@@ -33,10 +33,11 @@ export interface WatchRequest {
   readonly cursor: string | undefined;
   /** Local milliseconds at which the response must have ended. */
   readonly endsAt: number;
-  /** For a host that limits the subrequests of a request. */
-  readonly maxReads?: number;
-  /** For a host that sends a response only when it is complete. Then it ends with the first news. */
-  readonly isBuffered?: boolean | undefined;
+  /**
+   * For a host that limits the subrequests of a request. It is 1 where a response is sent only when it is complete: the cursor
+   * does not tell which state the reader knows, so any read may hold news.
+   */
+  readonly maxReads?: number | undefined;
 }
 
 interface ReaderPorts extends WaitPorts {
@@ -113,7 +114,7 @@ export async function openWatch(
 
 async function* follow(
   ports: ReaderPorts,
-  { jobId, maxReads = Infinity, isBuffered, ...request }: WatchRequest,
+  { jobId, maxReads = Infinity, ...request }: WatchRequest,
   first: Read,
   gone: AbortSignal,
 ): AsyncGenerator<Uint8Array, void> {
@@ -130,14 +131,12 @@ async function* follow(
       const { state, waiting_for, progress, chunks, reset, more }: WatchUpdate = read.update;
       const before = status;
       status = JSON.stringify([state, waiting_for, progress]);
-      const hasChunks = chunks.length > 0 || reset;
-      if (hasChunks || status !== before) yield read.event;
+      if (chunks.length > 0 || reset || status !== before) yield read.event;
       if (!more && ['succeeded', 'cancelled', 'dead'].includes(state)) return;
       if (isBusy) break;
       const pauseMs = Math.max(0, Math.ceil(read.nextAt - clock.now()));
-      const hasNews = hasChunks || (before !== undefined && status !== before);
       const isOver = reads >= maxReads || read.nextAt >= response.endsAt;
-      if (isOver || pauseMs > MAX_OPEN_PAUSE_MS || (isBuffered === true && hasNews)) {
+      if (isOver || pauseMs > MAX_OPEN_PAUSE_MS) {
         retryMs = pauseMs;
         break;
       }

@@ -13,7 +13,7 @@
  */
 import { errorFields } from '../lib/errors.ts';
 import { toStorableResult } from '../jobs/payload.ts';
-import { safeText } from '../lib/json.ts';
+import { errorsToText, safeText } from '../lib/json.ts';
 import type { JsonValue } from '../lib/json.ts';
 import {
   MAX_CHUNKS_PER_CALL,
@@ -77,7 +77,7 @@ export class OutputWriter {
 
   log(step: string | undefined, level: string, text: unknown, fields: LogFields): void {
     const message = safeText(text, MAX_MESSAGE_CHARS);
-    const stored = toStorableResult({ message, fields });
+    const stored = toStorableResult({ message, fields: errorsToText(fields) });
     this.#add('log', step, level, stored.result ?? { message, fields: { left_out: true } });
   }
 
@@ -189,11 +189,7 @@ export class OutputWriter {
 /** Returns a plain copy of the fields of a log line, even if a getter throws. */
 export function readFields(fields: unknown): LogFields {
   try {
-    // In JavaScript, people pass errors too, of which JSON would keep nothing.
-    const entries = Object.entries(fields instanceof Error ? { error: fields } : (fields ?? {}));
-    return Object.fromEntries(
-      entries.map(([name, value]) => [name, value instanceof Error ? String(value) : value]),
-    ) as LogFields;
+    return (fields instanceof Error ? { error: fields } : { ...(fields as object) }) as LogFields;
   } catch {
     return { left_out: true };
   }

@@ -49,6 +49,19 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
     expect(shop.observer.runs()).toHaveLength(120);
   });
 
+  test('V.1: with LEASEHOLD_OUTPUT_INTERVAL_MS, a job that streams all the time keeps its subrequests', async () => {
+    const variables = { LEASEHOLD_OUTPUT_INTERVAL_MS: '10000' };
+    const shop = await deploy({ ...settings, variables });
+    const [id] = await shop.add({ type: 'chat.answer', name: 'chat', ms: 0, count: 400 });
+    const waits = `select 1 from leasehold.steps where name = 'ask' and state = 'done'`;
+    await expect.poll(() => shop.select(waits), PATIENCE).toHaveLength(1);
+    await shop.select(`select leasehold.signal($1, 'reply', '"yes"')`, id);
+    await shop.host.fireCron();
+    await shop.finish();
+    const text = `select string_agg(value #>> '{}', '' order by position) from leasehold.output_chunks where name = 'text'`;
+    expect(await shop.select(text)).toEqual([`May I? Attempt 1 ${'.'.repeat(400)}says yes.`]);
+  });
+
   test('a chain of 40 jobs ends', async () => {
     const shop = await deploy(settings);
     await shop.add({ type: 'list.import', name: 'list', ms: 0, count: 39 });

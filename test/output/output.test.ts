@@ -270,6 +270,10 @@ describe('V.1 output never fails a job', () => {
       { left_out: true },
       { cause: 'Error: Why' },
     ]);
+    // The logger of the app gets the error itself, with its stack.
+    expect(log.lines.findLast(({ event }) => event === 'Failed')?.fields['cause']).toBeInstanceOf(
+      Error,
+    );
   });
 
   test('if the database rejects it', async () => {

@@ -187,6 +187,17 @@ describe('V.3 a reader', () => {
     expect((await reader.ended).text).toBe('held 1 held 2');
   });
 
+  test('behind such a proxy, learns at once of a state that has changed between two responses', async () => {
+    const job = await jobs.enqueue(wait, {});
+    const { token } = await jobs.watchToken(job);
+    const waits = `select leasehold.watch_job($1, 0, 0) ->> 'waiting_for'`;
+    await expect.poll(() => app.select(waits, job.id)).toEqual(['signal']);
+    const reads = countReads();
+    const response = await get(token, { 'last-event-id': '0_0' }, '/v1/watch?buffered=true');
+    expect(await response.text()).toMatch(/"waiting_for":"signal".*retry: \d+/s);
+    expect(reads()).toBe(1);
+  });
+
   test('starts over with a cursor that means nothing', async () => {
     const { token } = await jobs.watchToken(await finished('g'));
     for (const cursor of ['x', '7_1', '0_999', '9'.repeat(50)])

@@ -217,7 +217,10 @@ const LOG_COLUMNS: readonly Column<LogLine>[] = [
   { title: 'TOKEN', value: ({ fencing_token }) => fencing_token },
   { title: 'STEP', value: ({ step }) => step, canShrink: true },
   { title: 'LEVEL', value: ({ level }) => level },
-  { title: 'MESSAGE', value: ({ message }) => message ?? '(later lines were dropped)' },
+  {
+    title: 'MESSAGE',
+    value: ({ message }) => message ?? '(dropped: too large, or the log is full)',
+  },
   { title: 'FIELDS', value: ({ fields }) => detailsText(fields), canShrink: true },
 ];
 

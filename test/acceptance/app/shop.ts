@@ -43,7 +43,7 @@ export interface Work {
   readonly crash?: boolean;
   /** Goes on when `signal` fires. */
   readonly ignoreSignal?: boolean;
-  /** `order.fulfil`: its children. `page.crawl`: its parallel requests. `list.import`: the jobs that follow it. */
+  /** `order.fulfil`: its children. `page.crawl`: its parallel requests. `list.import`: the jobs that follow it. `chat.answer`: its dots, 50 per second. */
   readonly count?: number;
   /** `order.fulfil`: the pause after its first step. */
   readonly sleep?: Duration;
@@ -227,6 +227,10 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
         await ctx.step('answer', async () => {
           ctx.progress(0.5);
           ctx.stream(`Attempt ${ctx.attempt} `);
+          for (let dots = payload.count ?? 0; dots > 0; dots -= 1) {
+            ctx.stream('.');
+            await new Promise((resolve) => setTimeout(resolve, 20));
+          }
           await work(payload, ctx);
           ctx.stream(`says ${String(reply?.payload)}.`);
         });

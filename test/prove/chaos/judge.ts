@@ -149,4 +149,9 @@ function printSizes(lab: Lab, sizes: readonly Sizes[]): void {
       `  ${one.minute.toFixed(1).padStart(6)}${cells.map((cell) => String(cell).padStart(13)).join('')}`,
     );
   }
+  const halfway = sizes[Math.floor(sizes.length / 2)]?.tables ?? {};
+  const largest = Object.entries(sizes.at(-1)?.tables ?? {}).sort(([, a], [, b]) => b - a);
+  lab.print('  The largest tables in MiB, halfway and at the end:');
+  for (const [name, size] of largest.slice(0, SHOWN_SIZES))
+    lab.print(`  ${String(halfway[name]).padStart(8)}${String(size).padStart(8)}  ${name}`);
 }

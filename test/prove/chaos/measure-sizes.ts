@@ -6,6 +6,8 @@ import { median } from '../../bench/support/stats.ts';
 export interface Sizes {
   readonly minute: number;
   readonly database: number;
+  /** Each table with its indexes, by name. */
+  readonly tables: Readonly<Record<string, number>>;
   /** Dead rows in all tables, from the statistics of Postgres. */
   readonly deadRows: number;
   /** Memory of the Worker that is never killed. */
@@ -25,13 +27,15 @@ export async function measureSizes(
     readonly postgresPids: readonly number[];
   },
 ): Promise<Sizes> {
-  const { rows } = await pool.query<{ bytes: number; dead: number }>(
+  const { rows } = await pool.query<{ bytes: number; tables: Sizes['tables']; dead: number }>(
     `select pg_database_size(current_database())::float8 as bytes,
+       (select jsonb_object_agg(relname, round(pg_total_relation_size(relid) / 2.0 ^ 20, 1)) from pg_stat_user_tables) as tables,
        (select coalesce(sum(n_dead_tup), 0)::float8 from pg_stat_user_tables where schemaname = 'leasehold') as dead`,
   );
   return {
     minute: at.minute,
     database: mebi(rows[0]?.bytes ?? 0),
+    tables: rows[0]?.tables ?? {},
     deadRows: rows[0]?.dead ?? 0,
     worker: at.workerPid === undefined ? 0 : memoryOf(at.workerPid),
     liveHeap: at.liveHeap,

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 
 import { createCore } from '../../../functions/leasehold.ts';
 import type { Runtime } from '../../../functions/leasehold.ts';
-import { guardLogger } from '../../../functions/logger.ts';
+import { createJsonLogger, guardLogger } from '../../../functions/logger.ts';
 import type { LeaseholdOptions } from '../../../functions/options.ts';
 import { openNeon } from '../../../shared/database/neon.ts';
 import type { Env } from '../../../shared/jobs/context.ts';
@@ -67,4 +67,12 @@ test('a line that the logger of the app cannot write goes to ours', () => {
   log.warn('wake_failed', { queue: 'q' });
   expect(theirs.lines).toEqual([{ level: 'info', event: 'drained', fields: { queues: 1 } }]);
   expect(ours.lines).toEqual([{ level: 'warn', event: 'wake_failed', fields: { queue: 'q' } }]);
+});
+
+test('our logger writes an error as text, and leaves out fields that JSON cannot hold', () => {
+  const lines: unknown[] = [];
+  const log = createJsonLogger({ now: () => 0 }, (_, line) => lines.push(JSON.parse(line)));
+  log.warn('failed', { cause: new Error('Why') } as never);
+  log.info('counted', { rows: 1n } as never);
+  expect(lines).toMatchObject([{ cause: 'Error: Why' }, { event: 'counted', left_out: true }]);
 });

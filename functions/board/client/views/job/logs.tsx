@@ -67,7 +67,7 @@ export function LogLines(props: {
           <span>
             {line.level !== 'info' && <b>{line.level} </b>}
             {line.step !== null && line.step !== step && <i>{line.step}: </i>}
-            {line.message ?? 'The job has logged 1 MiB. Later lines were dropped.'}{' '}
+            {line.message ?? 'Dropped here. A line can have 256 KiB, and a job keeps 1 MiB.'}{' '}
             <i>{toFieldsText(line.fields)}</i>
           </span>
         </p>
