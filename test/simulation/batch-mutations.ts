@@ -13,7 +13,11 @@ export const BATCH_MUTATIONS: readonly Mutation[] = [
     rule: 'no_lost_reports',
     shownBy: 2,
     faults: [
-      { routine: 'complete_batch', from: 'and s.fencing_token = v_tokens', to: 'and 0 < v_tokens' },
+      {
+        routine: 'complete_batch',
+        from: 'and s.fencing_token = v_plain_tokens',
+        to: 'and 0 < v_plain_tokens',
+      },
     ],
   },
   {

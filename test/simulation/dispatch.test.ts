@@ -126,7 +126,8 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
     handling.set(invocation, jobs);
     const inQueue = (name: string) =>
       [...handling.values()].flat().filter(({ queue }) => queue === name);
-    // Producers send no pokes here, and no launch arrives twice. So the limit is exact.
+    // Producers send no pokes here, and no launch arrives twice. Decision 34 names one rare way beyond the limit, which other
+    // seeds can show: a poll between two jobs of one worker.
     if (handling.size > MAX_CONCURRENCY) broken.add('too many workers');
     if (inQueue('narrow').length > NARROW_LIMIT) broken.add('beyond the limit of a queue');
     if (inQueue('keyed').length > 1) broken.add('two jobs of one key');
@@ -228,12 +229,9 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
   const alarms = new Set<number>();
   let isRinging = false;
   const setAlarm = (time: number, run = wake): void => {
-    const at =
-      stayMs === undefined
-        ? Math.ceil(time / 50) * 50
-        : time <= now + stayMs
-          ? now
-          : Math.ceil(time / 60_000) * 60_000;
+    // Counted from the start, so that the seed decides the run, and not the time of day.
+    const roundUp = (ms: number): number => start + Math.ceil((time - start) / ms) * ms;
+    const at = stayMs === undefined ? roundUp(50) : time <= now + stayMs ? now : roundUp(60_000);
     if (alarms.has(at)) return;
     alarms.add(at);
     schedule(at - now + 5, () => {
