@@ -188,7 +188,7 @@ describe('V.3 a reader', () => {
   });
 
   test('behind such a proxy, learns at once of a state that has changed between two responses', async () => {
-    const job = await jobs.enqueue(wait, {});
+    const job = await jobs.enqueue(wait, undefined);
     const { token } = await jobs.watchToken(job);
     const waits = `select leasehold.watch_job($1, 0, 0) ->> 'waiting_for'`;
     await expect.poll(() => app.select(waits, job.id)).toEqual(['signal']);

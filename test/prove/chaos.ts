@@ -23,11 +23,15 @@ const MINUTE = 60_000;
 export const chaos: Experiment = {
   name: 'chaos',
   summary:
-    'Kills Workers, Postgres and PgBouncer at random and drops answers, while producers add jobs: no job is lost or ends twice; --minutes N (20), --seed S; --short: 1.5 minutes',
+    'Kills Workers, Postgres and PgBouncer at random and drops answers, while producers add jobs: no job is lost or ends twice; --minutes N (20), --seed S, --crashes off (spares Postgres); --short: 1.5 minutes',
   run: async (lab) => {
     const minutes = Number(lab.options['minutes'] ?? (lab.short ? SHORT_MINUTES : DEFAULT_MINUTES));
     if (!(minutes >= 1 && minutes <= 24 * 60)) return ['--minutes must be from 1 to 1440'];
-    const plan = planFor(minutes, Number(lab.options['seed'] ?? 1));
+    const plan = planFor(
+      minutes,
+      Number(lab.options['seed'] ?? 1),
+      lab.options['crashes'] !== 'off',
+    );
     const random = new SeededRandom(plan.seed);
     lab.print(`  ${minutes} minutes, seed ${plan.seed}`);
     const stage = await setStage(plan, random);
@@ -110,16 +114,19 @@ async function play(
     }),
   ];
   const chance = random.fork();
+  const crash = async (kill: () => Promise<void>): Promise<void> => {
+    if (plan.serverKills > 0) await turns.take(kill);
+  };
   const disturbances = [
     breakAnswers(endpoint, plan.faultEveryMs, { ...order, random: random.fork() }, answers),
     every(plan.killEveryMs, { ...order, random: random.fork() }, () =>
       fleet.kill((count) => chance.below(count)),
     ),
     every(plan.serverKillEveryMs, { ...order, random: random.fork() }, () =>
-      turns.take(() => postgres.kill()),
+      crash(() => postgres.kill()),
     ),
     every(plan.serverKillEveryMs / 2, { ...order, random: random.fork() }, () =>
-      turns.take(async () => {
+      crash(async () => {
         postgres.killBackend((count) => chance.below(count));
         course.backendKills += 1;
       }),

@@ -40,7 +40,7 @@ const EXPERIMENTS: readonly Experiment[] = [
 ];
 const CONNECTIONS = 24;
 /** Options with a value. Each experiment reads those that it knows. */
-const VALUE_OPTIONS = ['minutes', 'seed', 'seeds', 'from'];
+const VALUE_OPTIONS = ['minutes', 'seed', 'seeds', 'from', 'crashes'];
 
 const { short, help, names, options, unknown } = readArguments(process.argv.slice(2));
 

@@ -16,6 +16,7 @@ export interface Plan {
   /** Limit for all producers together. Without it, load and sizes would depend on the speed of the machine. */
   readonly jobsPerSecond: number;
   readonly kills: number;
+  /** 0: Postgres never crashes. That shows how much of the database's growth comes from its crashes. */
   readonly serverKills: number;
   readonly lostAnswers: number;
   /**
@@ -32,7 +33,7 @@ export interface Plan {
 const MINUTE = 60_000;
 
 /** Scales the numbers of a 20-minute run. */
-export function planFor(minutes: number, seed: number): Plan {
+export function planFor(minutes: number, seed: number, crashesPostgres: boolean): Plan {
   const share = minutes / 20;
   // A short run only shows that the experiment works. On a busy machine it gets far fewer jobs done.
   const wanted = minutes < 20 ? share / 5 : share;
@@ -43,7 +44,7 @@ export function planFor(minutes: number, seed: number): Plan {
     jobs: Math.round(100_000 * wanted),
     jobsPerSecond: 100,
     kills: Math.round(200 * wanted),
-    serverKills: Math.max(1, Math.floor(10 * share)),
+    serverKills: crashesPostgres ? Math.max(1, Math.floor(10 * share)) : 0,
     lostAnswers: Math.round(2000 * wanted),
     killEveryMs: 3200,
     serverKillEveryMs: Math.min(1.5 * MINUTE, (minutes * MINUTE) / 3),
