@@ -62,7 +62,10 @@ test.each([{}, { orderingKey: 'o' }])(
     for (;;) {
       const job = await read((await add()).id);
       if (String(job['created_at']) > latest) break;
-      expect(Date.parse(String(job['run_at']))).toBeLessThanOrEqual(Date.parse(latest) + 1);
+      // An add can begin before `latest` and end after it. Its job is then due from the moment at which its key lets it go.
+      const { rows } = await pool.query<{ now: Date }>('select clock_timestamp() as now');
+      const dueBy = Math.max(Date.parse(latest), Number(rows[0]?.now));
+      expect(Date.parse(String(job['run_at']))).toBeLessThanOrEqual(dueBy + 1);
     }
     const later = await jobs.enqueue(steady, 0);
     const last = await add();
