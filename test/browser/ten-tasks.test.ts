@@ -303,6 +303,8 @@ withBrowser('the daily tasks', () => {
       await headline.getByText('need you').waitFor();
       expect(await headline.innerText()).not.toContain('No job has started');
       await day.worker.stop();
+      // The worker has declined it, so it may be due only in a few seconds. Its queue would have the shortest silence.
+      await api.call('POST', `/v1/jobs/${day.jobs.misspelt}/cancel`, {});
       await api.call('POST', '/v1/jobs', { type: 'email.send', queue: 'email', payload: {} });
       await letTimePass(board, '10 minutes');
       await page.reload();

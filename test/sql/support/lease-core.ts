@@ -103,6 +103,17 @@ export async function makeDue(pool: pg.Pool, jobId: string): Promise<void> {
   if (rowCount !== 1) throw new Error('the job is not pending');
 }
 
+/**
+ * Makes each retry in this database wait its longest backoff. The real backoff is random, from zero: now and then a job
+ * that has just failed is due again at once. Call it once, if a test expects that such a job waits.
+ */
+export async function withoutJitter(pool: pg.Pool): Promise<void> {
+  await pool.query(`
+    alter function leasehold.retry_delay rename to retry_delay_with_jitter;
+    create function leasehold.retry_delay(int, bigint, bigint, double precision) returns interval
+    return leasehold.retry_delay_with_jitter($1, $2, $3, 1)`);
+}
+
 /** The types of the job's events, oldest first. */
 export async function eventTypes(pool: pg.Pool, jobId: string): Promise<string[]> {
   const { rows } = await pool.query<{ type: string }>(
