@@ -197,7 +197,7 @@ create table leasehold.jobs (
   max_unknown_attempts int,
   retry_budget_seconds int,
   escalate_after int
-);
+) with (autovacuum_vacuum_scale_factor = 0.05); -- as in leasehold.job_events
 -- With the queue in it, a caller learns nothing of other queues, and the key moves with its queue to another database.
 create unique index jobs_unique_key on leasehold.jobs (queue, type, unique_key) where unique_key is not null;
 -- One value per batch. Each job adds its index in the batch.
@@ -368,6 +368,10 @@ create table leasehold.job_events (
   -- Only for an error without a code of its own: see leasehold.error_fingerprint.
   fingerprint text,
   primary key (job_id, id)
+) with (
+  -- Postgres forgets its count of deleted rows in a crash, and Neon can whenever it sleeps. Then the default of 0.2 may never
+  -- be reached, and the space that retention has freed is not used again.
+  autovacuum_vacuum_scale_factor = 0.05
 );
 -- Readers page by (xact_id, id) below the oldest running transaction, so that a late commit is never skipped.
 -- Entries arrive almost in order. With less room than 5 %, those of concurrent transactions split pages in half.

@@ -27,11 +27,9 @@ export const chaos: Experiment = {
   run: async (lab) => {
     const minutes = Number(lab.options['minutes'] ?? (lab.short ? SHORT_MINUTES : DEFAULT_MINUTES));
     if (!(minutes >= 1 && minutes <= 24 * 60)) return ['--minutes must be from 1 to 1440'];
-    const plan = planFor(
-      minutes,
-      Number(lab.options['seed'] ?? 1),
-      lab.options['crashes'] !== 'off',
-    );
+    const crashes = lab.options['crashes'] ?? 'on';
+    if (crashes !== 'on' && crashes !== 'off') return ['--crashes must be on or off'];
+    const plan = planFor(minutes, Number(lab.options['seed'] ?? 1), crashes === 'on');
     const random = new SeededRandom(plan.seed);
     lab.print(`  ${minutes} minutes, seed ${plan.seed}`);
     const stage = await setStage(plan, random);

@@ -138,7 +138,7 @@ async function watchJob({ search }: URL): Promise<Response> {
   const watch = JSON.parse(decodeURIComponent(search.slice(1))) as WatchRequest;
   const { openWatch } = await import('../../../shared/output/reader.ts');
   try {
-    const stream = await openWatch(ports, { maxReads: WATCH_READS, ...watch });
+    const stream = await openWatch(ports, { ...watch, maxReads: watch.maxReads ?? WATCH_READS });
     return stream ? createStreamResponse(stream) : new Response(null, { status: 204 });
   } catch (error) {
     ports.log.warn('watch_failed', { job_id: watch.jobId, ...errorFields(error) });

@@ -10,6 +10,7 @@ import { RETENTION_MINUTES } from './plan.ts';
 const SCALED: Readonly<Record<string, readonly (readonly [text: string, instead: string])[]>> = {
   retain: [
     ['make_interval(days =>', 'make_interval(mins =>'],
+    ['make_interval(hours => least(', 'make_interval(secs => 2.5 * least('],
     ["interval '2 days'", "interval '2 minutes'"],
   ],
   old_jobs: [['make_interval(days =>', 'make_interval(mins =>']],
@@ -43,7 +44,7 @@ export async function retainOnce(pool: pg.Pool): Promise<void> {
   for (let more = true; more;) {
     const { rows } = await pool.query<{ more: boolean }>(
       `select jobs.more or events.more as more
-       from leasehold.retain(5000, 24) jobs, leasehold.retain_outbox(5000, 1, ${RETENTION_MINUTES}, ${RETENTION_MINUTES}) events`,
+       from leasehold.retain(5000, ${24 * RETENTION_MINUTES}) jobs, leasehold.retain_outbox(5000, 1, ${RETENTION_MINUTES}, ${RETENTION_MINUTES}) events`,
     );
     more = rows[0]?.more ?? false;
   }
