@@ -10,6 +10,7 @@ import { RETENTION_MINUTES } from './plan.ts';
 const SCALED: Readonly<Record<string, readonly (readonly [text: string, instead: string])[]>> = {
   retain: [
     ['make_interval(days =>', 'make_interval(mins =>'],
+    // If a day is a minute, an hour is 2.5 seconds.
     ['make_interval(hours => least(', 'make_interval(secs => 2.5 * least('],
     ["interval '2 days'", "interval '2 minutes'"],
   ],
