@@ -6,7 +6,7 @@ import { mcp } from '../package/mcp.ts';
 import { metrics } from '../package/metrics.ts';
 import { nats } from '../package/nats.ts';
 import { relay } from '../package/relay.ts';
-import { JOBS } from './jobs.ts';
+import { JOBS } from './all-jobs.ts';
 
 export { LeaseholdClock } from '../package/cloudflare.ts';
 

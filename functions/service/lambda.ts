@@ -10,7 +10,7 @@ import { metrics } from '../package/metrics.ts';
 import { nats } from '../package/nats.ts';
 import { neonOverHttp } from '../package/neon.ts';
 import { relay } from '../package/relay.ts';
-import { JOBS } from './jobs.ts';
+import { JOBS } from './all-jobs.ts';
 
 /** Leasehold as a service of its own, on AWS Lambda. `infra/aws/template.yaml` deploys it. */
 export const { api, stream, work } = leasehold({

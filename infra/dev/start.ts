@@ -48,29 +48,29 @@ interface App {
   readonly path: string;
   readonly board: string;
   /** For the `curl` command. */
-  readonly firstJob: object;
+  firstJob(origin: string): object;
 }
 
 const SHOP: App = {
   databaseName: 'shop',
   path: '/leasehold',
   board: '/leasehold',
-  firstJob: {
+  firstJob: () => ({
     queue: 'orders',
     type: 'order.fulfil',
     payload: { customer: 'you', tea: 'oolong', cents: 1200 },
-  },
+  }),
 };
 
 const SERVICE: App = {
   databaseName: 'leasehold',
   path: '',
   board: '/board',
-  firstJob: {
-    queue: 'reports',
-    type: 'report.csv',
-    payload: { columns: ['city', 'visits'], rows: [{ city: 'Lisbon', visits: 12 }] },
-  },
+  firstJob: (origin) => ({
+    queue: 'http',
+    type: 'http.request',
+    payload: { url: `${origin}/v1/health`, method: 'GET' },
+  }),
 };
 
 let isStopping = false;
@@ -245,7 +245,7 @@ ${signIn}
 
 Add a job:
 
-  curl -sS ${origin}${app.path}/v1/jobs ${authorization} -H 'content-type: application/json' -d '${JSON.stringify(app.firstJob)}'
+  curl -sS ${origin}${app.path}/v1/jobs ${authorization} -H 'content-type: application/json' -d '${JSON.stringify(app.firstJob(origin))}'
 ${app === SHOP ? `\n  AI agent  ${origin}\n  code      docs/examples/tea-shop/shop.ts` : ''}
   database  ${database.description}
   logs      ${state.workerLog}

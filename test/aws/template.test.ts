@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { checkTimeOut } from '../../functions/platforms/aws/leasehold.ts';
 import { parseWorkEvent } from '../../functions/platforms/aws/platform.ts';
 import { LAMBDA_SETTING_NAMES } from '../../functions/platforms/aws/settings.ts';
-import { JOBS } from '../../functions/service/jobs.ts';
+import { JOBS } from '../../functions/service/all-jobs.ts';
 import { CORE_SETTINGS } from '../../shared/lib/config.ts';
 import { sourceFiles } from '../tidy/source-files.ts';
 import { loadSpecification } from './support/specification.ts';

@@ -72,7 +72,7 @@ describe('npm start', { timeout: LONG_MS }, () => {
     await killed.until(READY);
     json(findCurl(killed));
     const before = await signIn(killed);
-    await expect.poll(() => before.listTypes('succeeded'), PATIENCE).toEqual(['report.csv']);
+    await expect.poll(() => before.listTypes('succeeded'), PATIENCE).toEqual(['http.request']);
     process.kill(holder().pid, 'SIGKILL');
     await killed.exit;
     expect(processesWith(checkout.path).length).toBeGreaterThan(0);
@@ -83,7 +83,7 @@ describe('npm start', { timeout: LONG_MS }, () => {
     const after = await signIn(run);
     expect([after.cookie, await after.listTypes('succeeded')]).toEqual([
       before.cookie,
-      ['report.csv'],
+      ['http.request'],
     ]);
 
     run.signal('SIGTERM');
@@ -101,7 +101,7 @@ describe('npm start', { timeout: LONG_MS }, () => {
       await expect
         .poll(() => select('select from leasehold.finished_jobs'), PATIENCE)
         .toHaveLength(1);
-      expect(await select('select type from leasehold.jobs')).toEqual([{ type: 'report.csv' }]);
+      expect(await select('select type from leasehold.jobs')).toEqual([{ type: 'http.request' }]);
       expect(run.output()).not.toContain(new URL(database.pgUrl).password);
       run.signal('SIGINT');
       await run.exit;

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 
 import { runOnce } from '../../functions/package/testing.ts';
-import { csvReport } from '../../functions/service/csv-report.ts';
+import { csvReport } from '../../docs/examples/csv-report/csv-report.ts';
 
 test('report.csv stops after the current part when it is aborted', async () => {
   const rows = Array.from({ length: 250 }, (_, n) => ({ n }));

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 
-import { csvHeader, csvLine, flattenRow } from '../../functions/service/csv-report.ts';
+import { csvHeader, csvLine, flattenRow } from '../../docs/examples/csv-report/csv-report.ts';
 import type { JsonObject } from '../../shared/lib/json.ts';
 
 test('quotes values as RFC 4180 says', () => {

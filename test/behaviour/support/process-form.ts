@@ -2,10 +2,10 @@ import { vi } from 'vitest';
 
 import { mcp } from '../../../functions/extensions/mcp.ts';
 import { createNodeJobs } from '../../../functions/platforms/node/leasehold.ts';
-import { JOBS } from '../../../functions/service/jobs.ts';
 import { tick } from '../../../shared/dispatch/dispatcher.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import { createTestDatabase } from '../../support/database.ts';
+import { JOBS } from '../../support/service-jobs.ts';
 import { RecordingLog } from '../../unit/support/recording-log.ts';
 import type { StartForm } from './form.ts';
 

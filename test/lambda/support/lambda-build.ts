@@ -2,7 +2,7 @@ import { mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { build } from 'esbuild';
-import type { Format } from 'esbuild';
+import type { Format, Plugin } from 'esbuild';
 import { isNode, readTemplate } from '../../aws/support/template.ts';
 import type { Node, Value } from '../../aws/support/template.ts';
 import { ROOT } from '../../tidy/source-files.ts';
@@ -13,6 +13,14 @@ export interface LambdaBuild {
   readonly bytes: number;
   readonly warnings: readonly string[];
 }
+
+const WITH_TEST_JOBS: Plugin = {
+  name: 'service-jobs',
+  setup: (bundler) =>
+    bundler.onResolve({ filter: /^\.\/all-jobs\.ts$/ }, () => ({
+      path: join(ROOT, 'test/support/service-jobs.ts'),
+    })),
+};
 
 /**
  * Bundles a function of the stack as `sam build` would, with the build properties of the template.
@@ -39,6 +47,7 @@ export async function buildLambda(
     mainFields: textOf(properties['MainFields']).split(','),
     minify: properties['Minify'] === true,
     sourcemap: properties['Sourcemap'] === true,
+    plugins: [WITH_TEST_JOBS],
     metafile: true,
     logLevel: 'silent',
   });

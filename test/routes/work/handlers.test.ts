@@ -3,7 +3,7 @@ import type { IncomingHttpHeaders, Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
-import { JOBS } from '../../../functions/service/jobs.ts';
+import { JOBS } from '../../support/service-jobs.ts';
 import { createAppHarness } from '../support/app-harness.ts';
 import type { Answer, AppHarness } from '../support/app-harness.ts';
 

@@ -1,22 +1,17 @@
 import * as z from 'zod';
 
-import { defineJob } from '../../shared/jobs/define-job.ts';
-import { PermanentError } from '../../shared/jobs/errors.ts';
-import { isJsonObject, utf8Bytes } from '../../shared/lib/json.ts';
-import type { JsonObject, JsonValue } from '../../shared/lib/json.ts';
-import { MAX_RESULT_BYTES } from '../../shared/lib/limits.ts';
+import { defineJob, PermanentError } from '../../../functions/package/index.ts';
+
+type JsonObject = Readonly<Record<string, unknown>>;
 
 const MAX_ROWS = 5000;
 const MAX_COLUMNS = 500;
 const ROWS_PER_CHUNK = 100;
-/** The result is stored as JSON, where each quote and line end takes two bytes. */
-const MAX_CSV_BYTES = MAX_RESULT_BYTES / 2;
+/** A result can have 256 KiB as JSON, where each quote and line end takes two bytes. */
+const MAX_CSV_BYTES = 128 * 1024;
 
 /** Rows pass through unchanged, because zod would drop a key named `__proto__` from a copied object. */
-const row = z.custom<JsonObject>(
-  (value) => typeof value === 'object' && value !== null && !Array.isArray(value),
-  'must be an object',
-);
+const row = z.custom<JsonObject>(isJsonObject, 'must be an object');
 
 const schema = z.strictObject({
   title: z.string().max(200).optional(),
@@ -55,7 +50,7 @@ export const csvReport = defineJob({
       // Give heartbeats and aborts a chance to run between chunks.
       await new Promise((resolve) => setTimeout(resolve, 0));
     }
-    const bytes = utf8Bytes(csv);
+    const bytes = new TextEncoder().encode(csv).length;
     if (bytes > MAX_CSV_BYTES) {
       throw new PermanentError(
         'report_too_large',
@@ -100,10 +95,14 @@ function addCells(cells: Map<string, string>, prefix: string, object: JsonObject
   }
 }
 
-function cellText(value: JsonValue): string {
+function isJsonObject(value: unknown): value is JsonObject {
+  return typeof value === 'object' && value !== null && !Array.isArray(value);
+}
+
+function cellText(value: unknown): string {
   if (value === null) return '';
   if (typeof value === 'string') return STARTS_A_FORMULA.test(value) ? `'${value}` : value;
-  return typeof value === 'object' ? JSON.stringify(value) : String(value);
+  return JSON.stringify(value);
 }
 
 /** Formats one line of CSV (RFC 4180), including its CRLF. */

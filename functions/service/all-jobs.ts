@@ -1,5 +1,4 @@
-import { csvReport } from './csv-report.ts';
 import { httpRequest } from './http-request.ts';
 
 /** The jobs of the service. Write each one in its own file in this folder, and add it here. */
-export const JOBS = [httpRequest, csvReport];
+export const JOBS = [httpRequest];
