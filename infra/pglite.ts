@@ -106,7 +106,7 @@ function createPGliteSql(database: PGliteDatabase): Sql {
 }
 
 /** Replaces the global `Date` by one that is ahead, and goes on ticking. Returns the function that undoes this. */
-function shiftDate(getMs: () => number): () => void {
+export function shiftDate(getMs: () => number): () => void {
   const real = Date;
   const now = (): number => real.now() + getMs();
   const shifted = new Proxy(real, {

@@ -58,6 +58,10 @@ const everywhere: TestUserConfig = {
   // A poll waits for a state, not for speed. The default of 1 s is too short on a busy machine.
   expect: { poll: { timeout: 10_000 } },
   restoreMocks: true,
+  // A worker runs many files, and imports the product once. Its next run reuses the compiled modules.
+  isolate: false,
+  fsModuleCache: true,
+  setupFiles: ['test/support/file-setup.ts'],
 };
 
 /** Builds the Worker and installs the shop, once per run and only when one of these tests runs. */

@@ -19,7 +19,7 @@ export async function accept(args: readonly string[], secret = AUTH_SECRET) {
 
 /** The settings of the prepared app, for a stand-in: a new database, and no observer. */
 export async function createSettings(host: HostName) {
-  const db = await createTestDatabase();
+  const db = await createTestDatabase({ clock: 'running' });
   onTestFinished(() => db.drop());
   return { db, settings: { ...getSettings(host), databaseUrl: db.pgUrl, observerUrl: '' } };
 }

@@ -7,7 +7,7 @@ import type { StartForm } from './support/form.ts';
 
 export function onDeadBehaviour(start: StartForm): void {
   test('J.3 a worker starts for the onDead job after a failure, and after a crash', async () => {
-    const db = await createTestDatabase();
+    const db = await createTestDatabase({ clock: 'running' });
     const caller = await startCaller((variables) => start(variables, db), {
       LEASEHOLD_TIMED_WAKES: 'on',
     });

@@ -35,7 +35,7 @@ withBroker('orders over NATS', () => {
   let shop: Shop;
   const children = new Set<ChildProcess>();
   beforeAll(async () => {
-    db = await createTestDatabase();
+    db = await createTestDatabase({ clock: 'running' });
     await createTables(db.pool);
     shop = { jobs: leasehold({ jobs: [], database: db.pool }), pool: db.pool };
     broker = await startBroker();

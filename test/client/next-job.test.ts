@@ -9,7 +9,6 @@ import { work } from '../../shared/client/work.ts';
 import type { PullHandler, WorkOptions } from '../../shared/client/work.ts';
 import type { LeasedJob } from '../../shared/leases/claims.ts';
 import { webClock } from '../../shared/lib/web-ports.ts';
-import { withoutJitter } from '../sql/support/lease-core.ts';
 import { ManualClock } from '../unit/support/manual-clock.ts';
 import { createClientHarness } from './support/client-harness.ts';
 import type { ClientHarness } from './support/client-harness.ts';
@@ -17,7 +16,6 @@ import type { ClientHarness } from './support/client-harness.ts';
 let harness: ClientHarness;
 beforeAll(async () => {
   harness = await createClientHarness();
-  await withoutJitter(harness.app.database.pool);
   // The first statement in a process checks the schema version. Do it before the tests count.
   await harness.client.api.listJobs({});
 });

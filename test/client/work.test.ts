@@ -5,7 +5,6 @@ import { work } from '../../shared/client/work.ts';
 import type { PullHandler, WorkOptions } from '../../shared/client/work.ts';
 import { PermanentError, TransientError } from '../../shared/jobs/errors.ts';
 import { JobStopped } from '../../shared/worker/ending.ts';
-import { withoutJitter } from '../sql/support/lease-core.ts';
 import { ManualClock } from '../unit/support/manual-clock.ts';
 import { createClientHarness } from './support/client-harness.ts';
 import type { ClientHarness } from './support/client-harness.ts';
@@ -13,7 +12,6 @@ import type { ClientHarness } from './support/client-harness.ts';
 let harness: ClientHarness;
 beforeAll(async () => {
   harness = await createClientHarness();
-  await withoutJitter(harness.app.database.pool);
 });
 afterAll(() => harness.close());
 beforeEach(() => {

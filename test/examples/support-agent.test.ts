@@ -70,7 +70,7 @@ withBrowser('the support agent', () => {
           beforeWord: (at) => (at === 3 ? new Promise(() => undefined) : undefined),
         };
       });
-      const db = await createTestDatabase();
+      const db = await createTestDatabase({ clock: 'running' });
       const deployed = await installed.start(host, { databaseUrl: db.pgUrl, modelUrl: model.url });
       onTestFinished(async () => {
         await deployed.stop();
@@ -117,7 +117,7 @@ withBrowser('the support agent', () => {
   test('V.6 `npm run dev` needs no key: a colleague agrees on the board, and sees the logs under their steps', async () => {
     const port = String(await freePort());
     const url = `http://localhost:${port}`;
-    const db = await createTestDatabase();
+    const db = await createTestDatabase({ clock: 'running' });
     const args = ['run', 'dev', '--', '--port', port, OWN_INSPECTOR_PORT];
     const dev = installed.app.start('npm', args, { DATABASE_URL: db.pgUrl });
     const [page, board] = await Promise.all([browser.newPage(), browser.newPage()]);

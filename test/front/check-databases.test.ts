@@ -4,8 +4,8 @@ import { addJob } from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { checkDatabases } from './support/check-databases.ts';
 
-const home = { ...(await createTestDatabase()), name: 'home' };
-const second = { ...(await createTestDatabase()), name: 'second' };
+const home = { ...(await createTestDatabase({ clock: 'running' })), name: 'home' };
+const second = { ...(await createTestDatabase({ clock: 'running' })), name: 'second' };
 afterAll(() => Promise.all([home.drop(), second.drop()]));
 
 test('X.1 the checker finds a lost job, a doubled job, a split queue and a fault in one database', async () => {

@@ -9,7 +9,7 @@ import type { TestDatabase } from '../support/database.ts';
 let db: TestDatabase;
 let client: pg.PoolClient;
 beforeAll(async () => {
-  db = await createTestDatabase();
+  db = await createTestDatabase({ clock: 'real' });
   client = await db.pool.connect();
 });
 afterAll(async () => {

@@ -10,7 +10,6 @@ import { leasehold } from '../../functions/package/node.ts';
 import { rehearse, runBatchOnce, runOnce } from '../../functions/package/testing.ts';
 import { createClient, work } from '../../functions/package/worker.ts';
 import type { JobOptions } from '../../shared/jobs/define-job.ts';
-import { withoutJitter } from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import { createHttpSql } from '../support/http-sql.ts';
@@ -21,7 +20,6 @@ let db: TestDatabase;
 let http: HttpSql;
 beforeAll(async () => {
   db = await createTestDatabase();
-  await withoutJitter(db.pool);
   http = await createHttpSql(db);
 });
 afterEach(() => db.pool.query('delete from leasehold.job_state'));

@@ -20,7 +20,7 @@ let shop: LambdaFunction;
 let worker: LambdaFunction;
 beforeAll(async () => {
   build = await buildLambda('WorkerFunction', ['test/lambda/support/shop.ts']);
-  database = await createTestDatabase();
+  database = await createTestDatabase({ clock: 'running' });
   await database.pool.query(
     'create table orders (id int primary key, has_receipt bool default false)',
   );

@@ -10,7 +10,7 @@ import { PermanentError } from '../../shared/jobs/errors.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
-const db = await createTestDatabase();
+const db = await createTestDatabase({ clock: 'running' });
 afterAll(() => db.drop());
 
 const app = { database: db.pool, logger: new RecordingLog() };

@@ -13,7 +13,7 @@ import { startLoopbackServer } from '../support/loopback-server.ts';
 const SECRET = 'only-for-this-test-0123456789abcdef0123';
 vi.stubEnv('LEASEHOLD_AUTH_SECRET', SECRET);
 const token = await localToken(SECRET, { subject: 'ada', scopes: ['enqueue', 'operate'], days: 1 });
-const db = await createTestDatabase();
+const db = await createTestDatabase({ clock: 'running' });
 const server = await startLoopbackServer();
 afterAll(() => server.close().then(() => db.drop()));
 const jobs = leasehold({ jobs: [], database: db.pool });

@@ -6,7 +6,7 @@ import { defineJob } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { createTestDatabase } from '../support/database.ts';
 
-const db = await createTestDatabase();
+const db = await createTestDatabase({ clock: 'running' });
 afterAll(() => db.drop());
 beforeEach(() => {
   vi.stubEnv('NODE_ENV', 'development');

@@ -15,7 +15,7 @@ import { RecordingLog } from '../unit/support/recording-log.ts';
 
 const POLL_MS = 100;
 const sendMail = defineJob({ type: 'mail.send', schema: z.null(), run: () => undefined });
-const db = await createTestDatabase();
+const db = await createTestDatabase({ clock: 'running' });
 afterAll(() => db.drop());
 
 function newProcess(): NodeJobs {

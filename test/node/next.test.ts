@@ -16,7 +16,7 @@ const file: string = '../../functions/platforms/serverless/next.ts';
 vi.mock('next/server', () => ({ after: () => undefined }));
 const next = (await import(file)) as Module;
 
-const db = await createTestDatabase();
+const db = await createTestDatabase({ clock: 'running' });
 afterAll(() => db.drop());
 afterEach(() => void vi.unstubAllEnvs());
 

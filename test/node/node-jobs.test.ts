@@ -24,7 +24,7 @@ const OFTEN = '50 ms';
 
 let db: TestDatabase;
 beforeAll(async () => {
-  db = await createTestDatabase();
+  db = await createTestDatabase({ clock: 'running' });
 });
 afterAll(() => db.drop());
 

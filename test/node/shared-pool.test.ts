@@ -9,7 +9,7 @@ import { freePort } from '../../infra/dev/processes.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
-const db = await createTestDatabase();
+const db = await createTestDatabase({ clock: 'running' });
 afterAll(() => db.drop());
 
 const PATIENCE = { timeout: 20_000 };

@@ -14,7 +14,7 @@ const PATIENCE = { timeout: 20_000 };
 const mail = defineJob({ type: 'mail' });
 const report = defineJob({ type: 'report' });
 
-const db = await createTestDatabase();
+const db = await createTestDatabase({ clock: 'running' });
 afterAll(() => db.drop());
 afterEach(() => vi.unstubAllEnvs());
 

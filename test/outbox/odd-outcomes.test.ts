@@ -2,7 +2,6 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { callValue } from '../../shared/database/call-sql.ts';
 import type { PublishOutcome } from '../../shared/outbox/publish.ts';
-import { withoutJitter } from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import { appendRounds, relay } from './support/outbox.ts';
@@ -11,7 +10,6 @@ import { scriptedPublisher } from './support/scripted-publisher.ts';
 let db: TestDatabase;
 beforeAll(async () => {
   db = await createTestDatabase();
-  await withoutJitter(db.pool);
 });
 afterAll(() => db.drop());
 

@@ -11,7 +11,7 @@ import { scriptedPublisher } from './support/scripted-publisher.ts';
 let db: TestDatabase;
 let client: pg.PoolClient;
 beforeAll(async () => {
-  db = await createTestDatabase();
+  db = await createTestDatabase({ clock: 'real' });
   client = await db.pool.connect();
 });
 afterAll(async () => {

@@ -5,7 +5,6 @@ import { callSql, callValue } from '../../shared/database/call-sql.ts';
 import type { OutboxEventPage, OutboxMetrics } from '../../shared/outbox/api.ts';
 import type { OutboxState } from '../../shared/outbox/events.ts';
 import { claimEvents } from '../../shared/outbox/relay.ts';
-import { withoutJitter } from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import {
@@ -21,7 +20,6 @@ import { scriptedPublisher } from './support/scripted-publisher.ts';
 let db: TestDatabase;
 beforeAll(async () => {
   db = await createTestDatabase();
-  await withoutJitter(db.pool);
 });
 beforeEach(() => clearOutbox(db.pool));
 afterAll(() => db.drop());

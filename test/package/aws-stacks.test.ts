@@ -30,7 +30,7 @@ test(
   async () => {
     const path = 'docs/examples/aws-lambda/template.yaml';
     const folder = await samBuild(path, await packedPackage());
-    const database = await createTestDatabase();
+    const database = await createTestDatabase({ clock: 'running' });
     onTestFinished(() => database.drop());
     await database.pool.query('create table users (email text)');
     const cloud = await startCloud({ retriesMs: [] });

@@ -28,7 +28,7 @@ beforeAll(async () => {
 afterAll(() => app.remove());
 
 async function createDatabase(): Promise<{ DATABASE_URL: string }> {
-  const db = await createTestDatabase();
+  const db = await createTestDatabase({ clock: 'running' });
   onTestFinished(() => db.drop());
   return { DATABASE_URL: db.pgUrl };
 }
@@ -225,7 +225,7 @@ describe('E.8 the installed command line', { timeout: LONG_MS }, () => {
   ] as const)(
     'board %j opens the board of a database, only for its link',
     async ([flags, status]) => {
-      const db = await createTestDatabase();
+      const db = await createTestDatabase({ clock: 'running' });
       await db.pool.query(
         `select leasehold.check_environment('production'), leasehold.enqueue(leasehold.new_job_id(), 'mail', 'mail', '{}')`,
       );

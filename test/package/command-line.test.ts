@@ -95,7 +95,7 @@ test('it prints its help', { timeout: LONG_MS }, async () => {
 });
 
 test('P.8 migrate creates the tables', { timeout: LONG_MS }, async () => {
-  const database = await createTestDatabase();
+  const database = await createTestDatabase({ clock: 'running' });
   try {
     await database.pool.query('drop schema leasehold cascade');
     const run = start(['migrate'], { DATABASE_URL: database.pgUrl });

@@ -91,7 +91,7 @@ describe.each([
   { version: process.versions.node, node: process.execPath },
 ])('on Node $version', { timeout: LONG_MS }, ({ version, node }) => {
   test('an app migrates, runs jobs with a step and a retry, and serves the board', async () => {
-    const database = await createTestDatabase();
+    const database = await createTestDatabase({ clock: 'running' });
     onTestFinished(() => database.drop());
     await database.pool.query('drop schema leasehold cascade');
     const env = { DATABASE_URL: database.pgUrl };

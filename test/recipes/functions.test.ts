@@ -38,7 +38,7 @@ test.for([
       'node_modules/@neon/functions/package.json': '{ "type": "module", "main": "index.js" }',
       'node_modules/@neon/functions/index.js': 'export const waitUntil = globalThis.neonWaitUntil;',
     });
-    const db = await createTestDatabase();
+    const db = await createTestDatabase({ clock: 'running' });
     const host = await startFunctions(name, app.folder, entry, {
       DATABASE_URL: db.pgUrl,
       LEASEHOLD_AUTH_SECRET: AUTH_SECRET,

@@ -45,7 +45,10 @@ model users {
 
 test.for(TOOLS)('E.5 $name installs the schema that migrate does', LONG, async (tool) => {
   const app = await installRecipe(tool.files, tool.packages);
-  const [migrated, db] = [await createTestDatabase(), await createTestDatabase()];
+  const [migrated, db] = [
+    await createTestDatabase({ clock: 'running' }),
+    await createTestDatabase({ clock: 'running' }),
+  ];
   onTestFinished(async () => void (await Promise.all([migrated.drop(), db.drop()])));
   await db.pool.query('drop schema leasehold cascade');
   const env = { DATABASE_URL: db.pgUrl, CHECKPOINT_DISABLE: '1' };

@@ -42,7 +42,7 @@ test(
         response.end('{}');
       });
     });
-    const db = await createTestDatabase();
+    const db = await createTestDatabase({ clock: 'running' });
     onTestFinished(() => db.drop());
     const { files } = readRecipe('guides/middleware.md', 'Report errors to Sentry');
     const app = await installRecipe({ ...files, 'main.js': MAIN }, ['@sentry/node@11.27.0', 'pg']);

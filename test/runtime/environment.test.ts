@@ -5,7 +5,7 @@ import { startWorkerdForm } from '../behaviour/support/workerd-form.ts';
 import { createTestDatabase } from '../support/database.ts';
 
 test('a Worker is production by default, and runs no job in a database of another environment', async () => {
-  const database = await createTestDatabase();
+  const database = await createTestDatabase({ clock: 'running' });
   await database.pool.query(`select leasehold.adopt('staging', false)`);
   const worker = await startCaller((variables) => startWorkerdForm(variables, database), {});
   onTestFinished(() => worker.form.close());

@@ -20,7 +20,7 @@ const NAME = 'over-hyperdrive';
 let db: TestDatabase;
 let worker: Miniflare;
 beforeAll(async () => {
-  db = await createTestDatabase();
+  db = await createTestDatabase({ clock: 'running' });
   worker = new Miniflare({
     host: '127.0.0.1',
     cf: false,

@@ -10,7 +10,7 @@ import type { TestDatabase } from '../support/database.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
-  db = await createTestDatabase();
+  db = await createTestDatabase({ clock: 'real' });
 });
 afterAll(() => db.drop());
 

@@ -7,7 +7,7 @@ import { steps } from './steps.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
-  db = await createTestDatabase();
+  db = await createTestDatabase({ clock: 'real' });
 });
 afterAll(() => db.drop());
 

@@ -92,7 +92,7 @@ describe('npm start', { timeout: LONG_MS }, () => {
   });
 
   test('it uses DATABASE_URL if that is set, and puts no shop into it', async () => {
-    const database = await createTestDatabase();
+    const database = await createTestDatabase({ clock: 'running' });
     try {
       const run = start([], { DATABASE_URL: database.pgUrl });
       await run.until(READY);

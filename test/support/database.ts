@@ -4,6 +4,7 @@ import { inject } from 'vitest';
 
 import { createPgSql } from '../../functions/platforms/node/pg.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
+import { pauseClock } from './clock.ts';
 import { NODE_PORTS } from './node-ports.ts';
 import { testServer } from './server.ts';
 
@@ -22,6 +23,15 @@ export interface TestDatabase {
   drop(): Promise<void>;
 }
 
+export interface TestDatabaseOptions {
+  /**
+   * - `paused`, the default: time passes only when the test moves the clock (see `clock.ts`). The jitter is fixed.
+   * - `running`: the same, but time also passes by itself. For hosts and workers that wait on real timers.
+   * - `real`: the clock and the chance of Postgres. For plans, costs and storms.
+   */
+  readonly clock?: 'paused' | 'running' | 'real';
+}
+
 /**
  * Creates a new database from the migrated template. Use one per test file, and drop it in `afterAll`.
  *
@@ -29,13 +39,17 @@ export interface TestDatabase {
  * const database = await createTestDatabase();
  * afterAll(() => database.drop());
  */
-export async function createTestDatabase(): Promise<TestDatabase> {
-  const { url: server, user, template } = testServer();
+export async function createTestDatabase({
+  clock = 'paused',
+}: TestDatabaseOptions = {}): Promise<TestDatabase> {
+  const { url: server, user } = testServer();
+  const template = clock === 'real' ? testServer().template : testServer().clockTemplate;
   const name = `test_${randomBytes(6).toString('hex')}`;
   await asAdmin(server, `create database ${name} template ${template}`);
   const pgUrl = `${server}/${name}`;
   const pool = new pg.Pool({ connectionString: pgUrl, max: 20 });
   pool.on('error', () => undefined); // a test may end a connection on purpose
+  if (clock === 'paused') await pauseClock(pool);
   const pooler = inject('pooled') ? testServer().pooler : undefined;
   const sqlUrl =
     pooler === undefined ? pgUrl : `postgres://${user}:-@${pooler.host}:${pooler.port}/${name}`;

@@ -70,7 +70,7 @@ export async function createDeployment(
   build: WorkerBuild = inject('worker'),
   given?: TestDatabase,
 ): Promise<Deployment> {
-  const database = given ?? (await createTestDatabase());
+  const database = given ?? (await createTestDatabase({ clock: 'running' }));
   const { endpoint, connectionString } = await createHttpSql(database);
   const authSecret = randomBytes(32).toString('base64url');
   const token = await localToken(authSecret, {

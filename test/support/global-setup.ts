@@ -11,10 +11,11 @@ import { isAlive } from '../../infra/dev/processes.ts';
 import { migrate } from '../../infra/migrate.ts';
 import { chromiumBinary, NO_CHROMIUM } from '../browser/support/chromium-binary.ts';
 import { NO_PLPROXY, runsFrontTests } from '../front/support/plproxy.ts';
+import { installTestClock } from './clock.ts';
 import { poolerBinary, startPooler } from './pooler.ts';
 import type { TestServer } from './server.ts';
 
-const TEMPLATE = 'leasehold_template';
+const TEMPLATES = { template: 'leasehold_template', clockTemplate: 'leasehold_clock_template' };
 /** Start of the folder name. The process id of the run follows, so that a later run can find what a killed run left. */
 const PREFIX = 'leasehold-test-';
 
@@ -72,8 +73,8 @@ async function startServer(cleanup: AsyncDisposableStack): Promise<TestServer> {
   });
   const { host, port, user, password } = postgres;
   const url = `postgres://${user}:${password}@${host}:${port}`;
-  await makeTemplate(url);
-  const server = { host, port, user, password, url, template: TEMPLATE };
+  await makeTemplates(url);
+  const server = { host, port, user, password, url, ...TEMPLATES };
   const binary = poolerBinary();
   if (binary === undefined) return { ...server, pooler: undefined };
   const pooler = await startPooler(binary, server);
@@ -81,12 +82,20 @@ async function startServer(cleanup: AsyncDisposableStack): Promise<TestServer> {
   return { ...server, pooler: { host, port: pooler.port } };
 }
 
-async function makeTemplate(url: string): Promise<void> {
-  const admin = new pg.Client({ connectionString: `${url}/postgres` });
-  await admin.connect();
-  await admin.query(`create database ${TEMPLATE}`);
-  await admin.end();
-  await migrate({ connectionString: `${url}/${TEMPLATE}`, log: () => undefined });
+async function makeTemplates(url: string): Promise<void> {
+  for (const name of Object.values(TEMPLATES)) {
+    await withConnection(`${url}/postgres`, (admin) => admin.query(`create database ${name}`));
+    if (name === TEMPLATES.clockTemplate) await withConnection(`${url}/${name}`, installTestClock);
+    await migrate({ connectionString: `${url}/${name}`, log: () => undefined });
+  }
+}
+
+async function withConnection(
+  url: string,
+  use: (pool: pg.Pool) => Promise<unknown>,
+): Promise<void> {
+  const pool = new pg.Pool({ connectionString: url });
+  await use(pool).finally(() => pool.end());
 }
 
 /** Stops the Postgres of killed runs, and deletes their files. */

@@ -18,6 +18,8 @@ export interface TestServer {
   readonly url: string;
   /** A migrated database without connections. Each test file copies it. */
   readonly template: string;
+  /** The same, with the test clock. */
+  readonly clockTemplate: string;
   /** PgBouncer in front of this server, if the machine has it. */
   readonly pooler: { readonly host: string; readonly port: number } | undefined;
 }

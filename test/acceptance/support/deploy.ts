@@ -70,7 +70,7 @@ async function startShop<D extends Deployment>(
   installation: Installation<D>,
   { databaseAway = false, ...settings }: DeploySettings,
 ): Promise<Shop<D>> {
-  const db = await createTestDatabase();
+  const db = await createTestDatabase({ clock: 'running' });
   const [observer, proxy] = await Promise.all([startObserver(), startDatabaseProxy(db.pgUrl)]);
   proxy.setAway(databaseAway);
   let host: D | undefined;

@@ -13,7 +13,7 @@ const ORIGIN = 'https://leasehold.test';
 
 /** The app in this Node process. It runs its tasks itself, one job each, and has no clock. */
 export const startProcessForm: StartForm = async (variables, given) => {
-  const database = given ?? (await createTestDatabase());
+  const database = given ?? (await createTestDatabase({ clock: 'running' }));
   const background = new Set<Promise<unknown>>();
   const waitUntil = (task: Promise<unknown>): void => {
     background.add(task);

@@ -30,7 +30,7 @@ export interface ShopProcess {
 export const VERSIONS = { 1: '1.4.0', 2: '1.5.0' } as const;
 
 export async function createShopDeployment(): Promise<ShopDeployment> {
-  const database = await createTestDatabase();
+  const database = await createTestDatabase({ clock: 'running' });
   const programs: Program[] = [];
   return {
     database,

@@ -67,7 +67,7 @@ afterAll(async () => {
 
 export async function createLambdaStack(options: StackOptions = {}): Promise<LambdaStack> {
   const build = options.build ?? (await (sharedBuild ??= buildLambda('WorkerFunction')));
-  const database = options.database ?? (await createTestDatabase());
+  const database = options.database ?? (await createTestDatabase({ clock: 'running' }));
   const cloud = await startCloud({ retriesMs: [50, 100], schedulerLateMs: 0, ...options.cloud });
   const authSecret = randomBytes(32).toString('base64url');
   cloud.secrets.set(

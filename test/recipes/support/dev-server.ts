@@ -9,7 +9,7 @@ export async function startDevServer(
   app: App,
   command = '',
 ): Promise<{ served: Served; db: TestDatabase; stop(): Promise<unknown> }> {
-  const db = await createTestDatabase();
+  const db = await createTestDatabase({ clock: 'running' });
   const port = String(await freePort());
   const flags = / vite /.test(command)
     ? ` --port ${port} --host 127.0.0.1`

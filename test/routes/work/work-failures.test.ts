@@ -4,14 +4,13 @@ import { z } from 'zod';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
 import type { Job } from '../../../shared/jobs/define-job.ts';
 import { createRegistry } from '../../../shared/jobs/registry.ts';
-import { addJob, makeDue, withoutJitter } from '../../sql/support/lease-core.ts';
+import { addJob, makeDue } from '../../sql/support/lease-core.ts';
 import { createScriptedWork } from '../support/scripted-work.ts';
 import type { ScriptedWork } from '../support/scripted-work.ts';
 
 let scripted: ScriptedWork;
 beforeAll(async () => {
   scripted = await createScriptedWork();
-  await withoutJitter(scripted.app.database.pool);
 });
 afterAll(() => scripted.app.close());
 beforeEach(() => scripted.reset());

@@ -15,7 +15,7 @@ export type Held = Awaited<ReturnType<Tenants['claim']>>[number];
 
 /** The real routines, or broken ones, with a clock that moves only when the test says so. */
 export async function createSimulatedDatabase(faults?: readonly Fault[]): Promise<TestDatabase> {
-  const db = await createTestDatabase();
+  const db = await createTestDatabase({ clock: 'real' });
   const client = await db.pool.connect();
   await installSimulatedClock(client, faults).finally(() => client.release());
   return db;

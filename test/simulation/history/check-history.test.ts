@@ -31,7 +31,7 @@ const options: HistoryOptions = {
 };
 
 beforeAll(async () => {
-  db = await createTestDatabase();
+  db = await createTestDatabase({ clock: 'real' });
   await db.pool.query(`
     create schema app;
     create table app.job_effects (job_id uuid, fencing_token bigint);

@@ -10,19 +10,11 @@ import type { Job } from '../../../shared/jobs/schemas.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import {
-  claimJob,
-  eventTypes,
-  makeDue,
-  newJob,
-  tryClaim,
-  withoutJitter,
-} from '../support/lease-core.ts';
+import { claimJob, eventTypes, makeDue, newJob, tryClaim } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
   db = await createTestDatabase();
-  await withoutJitter(db.pool);
 });
 afterAll(() => db.drop());
 

@@ -13,7 +13,7 @@ import { steadyPages } from '../support/steady-pages.ts';
 let db: TestDatabase;
 let client: pg.PoolClient;
 beforeAll(async () => {
-  db = await createTestDatabase();
+  db = await createTestDatabase({ clock: 'real' });
   await withoutAutovacuum(db.pool);
   client = await db.pool.connect();
   // So many rows that the indexes do not get another level during the tests.

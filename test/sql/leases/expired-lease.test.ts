@@ -15,13 +15,11 @@ import {
   expireLease,
   newJob,
   tryClaim,
-  withoutJitter,
 } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
   db = await createTestDatabase();
-  await withoutJitter(db.pool);
 });
 afterAll(() => db.drop());
 

@@ -4,7 +4,7 @@ import { createTestDatabase } from '../../support/database.ts';
 import { explain } from '../support/explained.ts';
 import { pagesOf } from '../support/plan-rules.ts';
 
-const db = await createTestDatabase();
+const db = await createTestDatabase({ clock: 'real' });
 afterAll(() => db.drop());
 
 test('W.1 leasehold.due_queues reads a bounded number of leases, and no expired launch', async () => {

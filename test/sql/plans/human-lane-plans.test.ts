@@ -11,7 +11,7 @@ const ROWS = 20_000;
 let db: TestDatabase;
 let client: pg.PoolClient;
 beforeAll(async () => {
-  db = await createTestDatabase();
+  db = await createTestDatabase({ clock: 'real' });
   const model = await addJob(db.sql, { queue: 'model' });
   // Half of the jobs are dead, and half need a person, in forty queues.
   await db.pool.query(

@@ -15,7 +15,7 @@ const BOUNDS: Readonly<Record<Stage, Omit<JobCost, 'roundTrips' | 'commits'>>> =
 let db: TestDatabase;
 let costs: Readonly<Record<Stage, JobCost>>;
 beforeAll(async () => {
-  db = await createTestDatabase();
+  db = await createTestDatabase({ clock: 'real' });
   await withoutAutovacuum(db.pool);
   costs = await measureJobCosts(db.pool);
 });

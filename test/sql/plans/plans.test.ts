@@ -20,7 +20,7 @@ const ROWS = 50_000;
 let db: TestDatabase;
 let client: pg.PoolClient;
 beforeAll(async () => {
-  db = await createTestDatabase();
+  db = await createTestDatabase({ clock: 'real' });
   // A running analyze keeps dead entries, which would cost pages.
   await db.pool.query('alter table leasehold.job_state set (autovacuum_enabled = off)');
   await fillQueue(db.pool, 'deep', ROWS);

@@ -6,7 +6,7 @@ import { nodes, runExplained } from '../support/explained.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
-  db = await createTestDatabase();
+  db = await createTestDatabase({ clock: 'real' });
 });
 afterAll(() => db.drop());
 

@@ -6,13 +6,12 @@ import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { fillQueue } from '../support/backlog.ts';
 import { explain, nodes } from '../support/explained.ts';
-import { addJob, claimJob, makeDue, rewriteHistory, withoutJitter } from '../support/lease-core.ts';
+import { addJob, claimJob, makeDue, rewriteHistory } from '../support/lease-core.ts';
 import { pagesOf } from '../support/plan-rules.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
   db = await createTestDatabase();
-  await withoutJitter(db.pool);
 });
 afterAll(() => db.drop());
 

@@ -6,20 +6,11 @@ import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import {
-  addJob,
-  claimJob,
-  expireLease,
-  makeDue,
-  newJob,
-  tryClaim,
-  withoutJitter,
-} from '../support/lease-core.ts';
+import { addJob, claimJob, expireLease, makeDue, newJob, tryClaim } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
   db = await createTestDatabase();
-  await withoutJitter(db.pool);
 });
 afterAll(() => db.drop());
 

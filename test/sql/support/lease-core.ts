@@ -8,6 +8,7 @@ import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { LeaseRow } from '../../../shared/leases/claims.ts';
 import type { Sql, SqlOptions } from '../../../shared/lib/ports.ts';
 import type { Lease as ContextLease } from '../../../shared/worker/store.ts';
+import { advanceClockTo } from '../../support/clock.ts';
 
 /** A row of `leasehold.claim`. */
 export type ClaimedJob = LeaseRow;
@@ -84,34 +85,23 @@ export function toContextLease({ job_id, owner, fencing_token }: Lease): Context
   return { jobId: job_id, owner, fencingToken: fencing_token };
 }
 
-/** Ends a lease at once, as if its time had passed. */
-export async function expireLease(pool: pg.Pool, jobId: string): Promise<void> {
-  const { rowCount } = await pool.query(
-    `update leasehold.job_state set run_at = clock_timestamp() - interval '1 millisecond'
-     where job_id = $1 and lane = 0`,
+/** Lets time pass until the job's lease has ended. That time passes for all other jobs too. */
+export function expireLease(pool: pg.Pool, jobId: string): Promise<void> {
+  return advanceClockTo(
+    pool,
+    `select run_at from leasehold.job_state where job_id = $1 and lane = leasehold.lane('leased')`,
     [jobId],
   );
-  if (rowCount !== 1) throw new Error('the job has no lease');
 }
 
-/** Makes a pending job due now. */
-export async function makeDue(pool: pg.Pool, jobId: string): Promise<void> {
-  const { rowCount } = await pool.query(
-    'update leasehold.job_state set run_at = clock_timestamp() where job_id = $1 and lane > 0 and stop_reason is null',
+/** Lets time pass until a pending job is due. That time passes for all other jobs too. */
+export function makeDue(pool: pg.Pool, jobId: string): Promise<void> {
+  return advanceClockTo(
+    pool,
+    `select run_at from leasehold.job_state
+     where job_id = $1 and lane <> leasehold.lane('leased') and stop_reason is null`,
     [jobId],
   );
-  if (rowCount !== 1) throw new Error('the job is not pending');
-}
-
-/**
- * Makes each retry in this database wait its longest backoff. The real backoff is random, from zero: now and then a job
- * that has just failed is due again at once. Call it once, if a test expects that such a job waits.
- */
-export async function withoutJitter(pool: pg.Pool): Promise<void> {
-  await pool.query(`
-    alter function leasehold.retry_delay rename to retry_delay_with_jitter;
-    create function leasehold.retry_delay(int, bigint, bigint, double precision) returns interval
-    return leasehold.retry_delay_with_jitter($1, $2, $3, 1)`);
 }
 
 /** The types of the job's events, oldest first. */

@@ -42,7 +42,7 @@ export async function onWorkerd(env: Variables): Promise<Platform> {
 
 export async function onLambda(env: Variables): Promise<Platform> {
   const { folder } = await buildLambda('WorkerFunction', ['test/steps/support/order-on-lambda.ts']);
-  const database = await createTestDatabase();
+  const database = await createTestDatabase({ clock: 'running' });
   const cloud = await startCloud({ retriesMs: [] });
   const worker = cloud.deploy({
     name: 'work',
@@ -71,7 +71,7 @@ export async function onLambda(env: Variables): Promise<Platform> {
 }
 
 export async function onNode(env: Variables): Promise<Platform> {
-  const database = await createTestDatabase();
+  const database = await createTestDatabase({ clock: 'running' });
   const start = () => {
     const child = fork(new URL('order-on-node.ts', import.meta.url), {
       env: { ...env, DATABASE_URL: database.pgUrl },

@@ -20,7 +20,11 @@ export interface TwoDatabases {
 
 /** Two guarded databases for one test. The front has only its tables, so this needs no PL/Proxy. */
 export async function createTwoDatabases(): Promise<TwoDatabases> {
-  const all = await Promise.all([createTestDatabase(), createTestDatabase(), createTestDatabase()]);
+  const all = await Promise.all([
+    createTestDatabase({ clock: 'running' }),
+    createTestDatabase({ clock: 'running' }),
+    createTestDatabase({ clock: 'running' }),
+  ]);
   onTestFinished(async () => void (await Promise.all(all.map((database) => database.drop()))));
   const [home, second, front] = all;
   await home.pool.query(guardSql('home'));

@@ -1,0 +1,167 @@
+/**
+ * Time and chance in a test database.
+ *
+ * The catalogue of functions belongs to one database. So a test database can have its own `clock_timestamp()`, `now()`,
+ * `statement_timestamp()` and `random()`, and the product's SQL runs unchanged. So does the SQL of a test.
+ *
+ * The clock is the real time, divided by a slowdown, plus an offset. Both are sequences, because a sequence has the same
+ * value in every snapshot. A paused clock still creeps, at a hundredth of the real speed, so that statements keep their order.
+ * A lease of 30 s then lasts 50 minutes, longer than any test file.
+ *
+ * Only the database has this clock, so compare its times with `readClock`, not with `Date.now()`. `advanceAllClocks` moves both.
+ */
+import type pg from 'pg';
+
+import { shiftDate } from '../../infra/pglite.ts';
+import { delayMilliseconds } from '../../shared/lib/time.ts';
+import type { Duration } from '../../shared/lib/time.ts';
+
+type Database = Pick<pg.Pool, 'query'>;
+
+const PAUSED_SLOWDOWN = 100;
+/** `test_clock.random` stores millionths. */
+const MILLION = 1_000_000;
+const REAL_RANDOM = -1;
+
+/** What `random()` returns, so each retry waits half of its longest backoff. */
+export const JITTER = 0.5;
+
+/**
+ * Gives a database the test clock, running, and the fixed jitter. Call it as a superuser, and before `migrate`, because the
+ * defaults of columns keep the function that they were created with.
+ */
+export async function installTestClock(database: Database): Promise<void> {
+  const origin = new Date().toISOString();
+  await database.query(`
+    create schema test_clock;
+    create sequence test_clock.offset_us minvalue -9000000000000000000;
+    create sequence test_clock.slowdown;
+    create sequence test_clock.random minvalue ${REAL_RANDOM};
+    select setval('test_clock.offset_us', 0), setval('test_clock.slowdown', 1),
+      setval('test_clock.random', ${JITTER * MILLION});
+    grant select on all sequences in schema test_clock to public;
+
+    alter function pg_catalog.clock_timestamp rename to real_clock_timestamp;
+    alter function pg_catalog.statement_timestamp rename to real_statement_timestamp;
+    alter function pg_catalog.transaction_timestamp rename to real_transaction_timestamp;
+    alter function pg_catalog.now rename to real_now;
+    alter function pg_catalog.random() rename to real_random;
+
+    -- Declared stable, so that now() stays stable, and the planner can use it in an index scan.
+    create function test_clock.read(regclass) returns bigint language internal stable strict as 'pg_sequence_last_value';
+    create function test_clock.show(p_real timestamptz, p_offset_us bigint) returns timestamptz stable
+      return timestamptz '${origin}'
+        + make_interval(secs => date_part('epoch', p_real - '${origin}') / test_clock.read('test_clock.slowdown'))
+        + make_interval(secs => p_offset_us / 1e6::float8);
+
+    create function pg_catalog.clock_timestamp() returns timestamptz volatile
+      return test_clock.show(real_clock_timestamp(), test_clock.read('test_clock.offset_us'));
+    create function pg_catalog.statement_timestamp() returns timestamptz stable
+      return test_clock.show(real_statement_timestamp(), test_clock.read('test_clock.offset_us'));
+    create function pg_catalog.transaction_timestamp() returns timestamptz stable
+      return test_clock.show(real_transaction_timestamp(), coalesce(
+        nullif(current_setting('test_clock.offset_us', true), '')::bigint, test_clock.read('test_clock.offset_us')));
+    create function pg_catalog.now() returns timestamptz stable return transaction_timestamp();
+    create function pg_catalog.random() returns float8 volatile
+      return coalesce(nullif(test_clock.read('test_clock.random'), ${REAL_RANDOM}) / ${MILLION}::float8, real_random());
+
+    create function test_clock.advance(p_by interval) returns bigint volatile
+      return setval('test_clock.offset_us', test_clock.read('test_clock.offset_us') + (extract(epoch from p_by) * 1e6)::bigint);
+    -- Goes a millisecond beyond the time, because JavaScript and our JSON cut off microseconds.
+    create function test_clock.advance_to(p_at timestamptz) returns bigint volatile strict
+      return test_clock.advance(greatest(p_at + interval '1 millisecond' - clock_timestamp(), interval '0'));
+  `);
+}
+
+/** Stops the clock at the time that it shows. Call it while no statement runs. */
+export function pauseClock(database: Database): Promise<void> {
+  return setSlowdown(database, PAUSED_SLOWDOWN);
+}
+
+/** Lets the clock go on at the real speed, from the time that it shows. Call it while no statement runs. */
+export function resumeClock(database: Database): Promise<void> {
+  return setSlowdown(database, 1);
+}
+
+async function setSlowdown(database: Database, slowdown: number): Promise<void> {
+  await database.query(`
+    do $$
+    declare
+      v_shown constant timestamptz := clock_timestamp();
+    begin
+      perform setval('test_clock.slowdown', ${slowdown});
+      perform test_clock.advance(v_shown - clock_timestamp());
+    end $$`);
+}
+
+/**
+ * Lets time pass in the database. A number is milliseconds, and a negative one moves the clock back.
+ *
+ * @example await advanceClock(db.pool, '31 s');
+ */
+export async function advanceClock(database: Database, time: Duration | number): Promise<void> {
+  await database.query(`select test_clock.advance($1 * interval '1 millisecond')`, [toMs(time)]);
+}
+
+let shiftedMs = 0;
+let unshiftDate: (() => void) | undefined;
+
+/**
+ * Lets time pass in the database, and for `Date` in this process until the test file ends. It fires no timer. Use it for long
+ * times, because the database rejects an id whose time is a day away from its clock.
+ */
+export async function advanceAllClocks(database: Database, time: Duration | number): Promise<void> {
+  await advanceClock(database, time);
+  shiftedMs += toMs(time);
+  unshiftDate ??= shiftDate(() => shiftedMs);
+}
+
+/** Gives `Date` the real time again. `file-setup.ts` calls it after each test file. */
+export function resetDate(): void {
+  unshiftDate?.();
+  unshiftDate = undefined;
+  shiftedMs = 0;
+}
+
+function toMs(time: Duration | number): number {
+  return typeof time === 'number' ? time : delayMilliseconds(time);
+}
+
+/**
+ * Lets time pass until the latest time that a query returns has just gone by. It never moves the clock back.
+ *
+ * @throws if the query returns no time
+ * @example await advanceClockTo(db.pool, 'select retry_until from leasehold.job_state where job_id = $1', [jobId]);
+ */
+export async function advanceClockTo(
+  database: Database,
+  query: string,
+  values: readonly unknown[] = [],
+): Promise<void> {
+  const { rows } = await database.query<{ offset_us: string | null }>(
+    `select test_clock.advance_to(max(t.at)) as offset_us from (${query}) t (at)`,
+    [...values],
+  );
+  if (rows[0]?.offset_us === null) throw new Error(`This query returned no time: ${query}`);
+}
+
+/** The time in the database, in milliseconds since 1970. */
+export async function readClock(database: Database): Promise<number> {
+  const { rows } = await database.query<{ now: Date }>('select clock_timestamp() as now');
+  return Number(rows[0]?.now);
+}
+
+/** Begins a transaction whose `now()` stays when the clock moves, as it does in Postgres. It takes its snapshot at once. */
+export async function beginAtClock(client: pg.PoolClient, isolation: string): Promise<void> {
+  await client.query(`begin isolation level ${isolation}`);
+  await client.query(
+    `select set_config('test_clock.offset_us', test_clock.read('test_clock.offset_us')::text, true)`,
+  );
+}
+
+/** Sets what `random()` returns, from 0 to below 1. With `'real'` it is random, for a test of a distribution. */
+export async function setRandom(database: Database, value: number | 'real'): Promise<void> {
+  await database.query(`select setval('test_clock.random', $1)`, [
+    value === 'real' ? REAL_RANDOM : Math.round(value * MILLION),
+  ]);
+}
