@@ -72,7 +72,7 @@ interface Host {
 interface RuntimeOptions {
   readonly env: Env;
   readonly sql: Sql;
-  /** Sends pushed jobs, and the requests of handlers. Default: `fetch`. */
+  /** Sends the requests of handlers and of the relay. Default: `fetch`. */
   readonly outbound?: Outbound;
   readonly timeLimit?: TimeLimit | undefined;
   /** The environment if no option or variable names one. Default: `production`. */

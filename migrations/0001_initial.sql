@@ -94,13 +94,7 @@ create table leasehold.queues (
   retry_budget_seconds int not null default 604800
     constraint retry_budget_seconds_range check (retry_budget_seconds between 1 and 31622400),
   delivery text not null default 'handler'
-    constraint delivery_is_known check (delivery in ('handler', 'push', 'pull')),
-  target_url text
-    constraint target_url_length check (char_length(target_url) between 1 and 2000),
-  -- Failed pushes in a row. After several of them, claims of the queue wait until push_resume_at: see
-  -- leasehold.record_push.
-  push_failures int not null default 0,
-  push_resume_at timestamptz,
+    constraint delivery_is_known check (delivery in ('handler', 'pull')),
   retention_days int not null default 7
     constraint retention_days_range check (retention_days between 1 and 3650),
   -- Whether a job without attempts left is dead or needs a person.
@@ -118,8 +112,7 @@ create table leasehold.queues (
   -- A transaction had locked one of the keys, so leasehold.free_keys must go through all keys again.
   free_keys_again boolean not null default false,
   -- Whether claims read leasehold.claim_floors. A wrong value makes them slower, never wrong.
-  has_floors boolean not null default false,
-  constraint push_needs_a_target check (delivery <> 'push' or target_url is not null)
+  has_floors boolean not null default false
 );
 create index queues_with_floors on leasehold.queues (name) where has_floors;
 create index queues_to_free on leasehold.queues (name) where free_keys_after is not null;

@@ -21,7 +21,6 @@ const SLOW = [
   'test/migrations/{exchange,oldest-postgres}.test.ts',
   'test/outbox/{late-commits,racing-relays}.test.ts',
   'test/package/**/*.test.ts',
-  'test/push/dead-endpoint.test.ts',
   'test/races/racing-claimers.test.ts',
   'test/recipes/**/*.test.ts',
   'test/routes/{fuzz,rotation}.test.ts',

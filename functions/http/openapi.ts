@@ -474,7 +474,7 @@ export const FIELD_NOTES: Readonly<Record<string, string>> = {
   cursor: 'A position in the list. Send the `next_cursor` of the previous page to continue there.',
   limit: 'The maximum number of results.',
   more_due: 'Whether the queue probably has more jobs that are due.',
-  jobs_run: 'How many jobs were run or pushed. The other fields describe the last one.',
+  jobs_run: 'How many jobs were run. The other fields describe the last one.',
   jobs_buried:
     'How many jobs had no handler in this deployment. Each is dead, or went back to its queue for another deployment.',
   request_id: 'Identifies the request in the log.',

@@ -64,13 +64,6 @@ groups:
           description: >-
             Other workers may have done the same jobs again. Either the leases are too short for the work, or heartbeats do not
             reach the service.
-      - alert: LeaseholdCircuitOpen
-        expr: leasehold_queue_circuit_open == 1
-        for: 30m
-        labels: { severity: critical }
-        annotations:
-          summary: 'Queue {{ $labels.queue }}: its push target has failed for half an hour.'
-          description: Pushes of this queue are paused. Check the target, and the errors of the jobs.
       - alert: LeaseholdClaimQuerySlow
         expr: leasehold_claim_query_seconds > 0.05
         for: 10m

@@ -22,8 +22,7 @@ Parameters:
     Default: ''
     AllowedPattern: '(arn:[^:]+:secretsmanager:\S+)?'
     Description: >-
-      ARN of a secret in Secrets Manager. Its value is a JSON object with DATABASE_URL, LEASEHOLD_AUTH_SECRET and, if you push
-      jobs, LEASEHOLD_PUSH_SECRETS.
+      ARN of a secret in Secrets Manager. Its value is a JSON object with DATABASE_URL and LEASEHOLD_AUTH_SECRET.
   SsmPath:
     Type: String
     Default: ''
@@ -83,10 +82,6 @@ Parameters:
     AllowedValues: [ENABLED, DISABLED]
     Description: With DISABLED, jobs whose wake-up got lost wait until another job wakes the worker.
 
-  PushAllowedHosts:
-    Type: String
-    Default: ''
-    Description: The only hosts to which jobs are pushed, separated by spaces. Empty allows every public host.
   FetchAllowedHosts:
     Type: String
     Default: ''
@@ -143,7 +138,6 @@ Globals:
         LEASEHOLD_WAKE_SCHEDULE_GROUP: !Ref Schedules
         LEASEHOLD_WAKE_ROLE_ARN: !GetAtt SchedulerRole.Arn
         LEASEHOLD_WAKE_DEAD_LETTER_ARN: !GetAtt DeadLetters.Arn
-        LEASEHOLD_PUSH_ALLOWED_HOSTS: !Ref PushAllowedHosts
         LEASEHOLD_FETCH_ALLOWED_HOSTS: !Ref FetchAllowedHosts
 
 Resources:

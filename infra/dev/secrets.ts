@@ -4,8 +4,6 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 interface LocalSecrets {
   /** Signs bearer tokens (HS256). */
   readonly authSecret: string;
-  /** Signs pushed jobs (Standard Webhooks). */
-  readonly pushSecret: string;
   /** Signs events of the outbox (Standard Webhooks). */
   readonly outboxSecret: string;
   /** Is part of the link that signs the developer in. */
@@ -21,7 +19,6 @@ export function localSecrets(file: string): LocalSecrets {
     : {};
   const secrets: LocalSecrets = {
     authSecret: stored.authSecret ?? randomBytes(SECRET_BYTES).toString('base64url'),
-    pushSecret: stored.pushSecret ?? signingKey(),
     outboxSecret: stored.outboxSecret ?? signingKey(),
     devToken: stored.devToken ?? randomBytes(SECRET_BYTES).toString('base64url'),
   };

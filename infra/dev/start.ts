@@ -152,10 +152,8 @@ function prepareWorker(local: Local, origin: string, app: App): Launch {
   const outboxTarget = process.env['LEASEHOLD_OUTBOX_TARGET_URL'];
   const settings = Object.entries({
     LEASEHOLD_AUTH_SECRET: secrets.authSecret,
-    LEASEHOLD_PUSH_SECRETS: secrets.pushSecret,
     // Allow only receivers on this machine.
     LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
-    LEASEHOLD_PUSH_ALLOWED_HOSTS: THIS_MACHINE,
     LEASEHOLD_FETCH_ALLOWED_HOSTS: THIS_MACHINE,
     LEASEHOLD_OUTBOX_SECRETS: secrets.outboxSecret,
     ...(outboxTarget ? { LEASEHOLD_OUTBOX_TARGET_URL: outboxTarget } : {}),

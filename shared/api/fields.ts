@@ -60,7 +60,7 @@ export function oneOf<const Word extends string>(words: readonly Word[]) {
  * Text that must be stored as it is. Its length is counted in characters, as in Postgres. Tabs and line breaks are allowed; other control
  * characters are rejected, because they are invisible.
  *
- * @example target_url: text(1, 2000)
+ * @example note: text(1, 2000)
  */
 export function text(min: number, max: number): z.ZodType<string, string> {
   const rule = `must be a text of ${min} to ${max} characters`;

@@ -124,7 +124,8 @@ export async function work(
     },
     {
       concurrency,
-      openQueue: () => ({ store, jobs }),
+      store,
+      getQueue: () => jobs,
       onEnd: (job, outcome) => {
         try {
           options.onEnd?.(toHandlerJob(job, readPayload(job)), outcome);

@@ -27,7 +27,7 @@ export interface Routines {
   delete_queue: { args: { queue: string | null; actor: string | null }; row: { delete_queue: string } };
   delete_schedule: { args: { name: string | null; actor?: string | null | undefined }; row: { delete_schedule: boolean } };
   discard: { args: { job_ids: unknown; reason: string | null; actor: string | null; request_id?: string | null | undefined }; row: { job_id: string; outcome: string } };
-  due_queues: { args: { limit: number | null; per_queue: number | null; served?: unknown }; row: { queue: string; due: number; expired: number; oldest_due_at: Date; weight: number; delivery: string; target_url: string; startable: number; workers: number; launching: number; is_limited: boolean } };
+  due_queues: { args: { limit: number | null; per_queue: number | null; served?: unknown }; row: { queue: string; due: number; expired: number; oldest_due_at: Date; weight: number; delivery: string; startable: number; workers: number; launching: number; is_limited: boolean } };
   due_schedules: { args: { limit: number | null }; row: { schedule: unknown; now: Date } };
   edit_job: { args: { job_id: string | null; run_at: string | null; priority: string | null; actor: string | null }; row: { edit_job: string } };
   end_request: { args: { actor: string | null; key: string | null; status: number | null; headers?: unknown; body?: string | null | undefined }; row: { end_request: unknown } };
@@ -84,7 +84,6 @@ export interface Routines {
   read_logs: { args: { job_id: string | null; after?: number | null | undefined }; row: { read_logs: unknown } };
   read_stats: { args: { step_seconds: number | null; from: string | null; steps: number | null; queues: unknown; type: string | null; by_type: boolean | null }; row: { step: number; name: string; done: string; retried: string; dead: string; waits: string; runs: string } };
   reap: { args: { queue: string | null; limit: number | null; actor: string | null }; row: { reap: number } };
-  record_push: { args: { queue: string | null; ok: boolean | null }; row: { record_push: Date } };
   release: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; reason?: string | null | undefined }; row: { outcome: string; run_at: Date } };
   renew_shard: { args: { shard: number | null; owner: string | null; fencing_token: string | number | null; lease_seconds?: number | null | undefined }; row: { outcome: string; leased_until: Date } };
   replay_events: { args: { event_ids: unknown; reason: string | null; actor: string | null }; row: { event_id: string; outcome: string } };
@@ -196,7 +195,6 @@ export const PARAMETERS = {
   read_logs: 'job_id after',
   read_stats: 'step_seconds from steps queues* type by_type',
   reap: 'queue limit actor',
-  record_push: 'queue ok',
   release: 'job_id owner fencing_token reason',
   renew_shard: 'shard owner fencing_token lease_seconds',
   replay_events: 'event_ids* reason actor',

@@ -19,7 +19,6 @@ import { defined } from '../lib/collections.ts';
 import { ERROR_CODES, errorFields, LeaseholdError } from '../lib/errors.ts';
 import { MAX_DELAY_SECONDS, MAX_WAKE_QUEUES, REPORT_MARGIN_MS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import type { QueueDocument } from '../queues/schemas.ts';
 import type { DispatchDeps } from './platform.ts';
 import { runRelay, runWork } from './tasks.ts';
 
@@ -64,7 +63,6 @@ const workOutcome = named(
       'no_handler',
       'no_publisher',
       'relayed',
-      'push_not_configured',
       'empty',
       'no_time',
       'woken',
@@ -76,7 +74,6 @@ const workOutcome = named(
       'suspended',
       'released',
       'cancelled',
-      'handed_over',
       'lease_lost',
       'unknown',
     ]),
@@ -223,7 +220,7 @@ export const SERVICE_API = {
       route: 'POST /v1/work',
       summary: 'Run a job of a queue now',
       description:
-        'Takes a due job, runs or pushes it, and then responds. A deployment can be configured to run several jobs per call. A Node process that runs jobs only wakes its worker, and says `woken`. With `relay`, the call publishes events of the outbox instead. You rarely need this call: after a job was added, the service starts it by itself. A repeated request does no harm.',
+        'Takes a due job, runs it, and then responds. A deployment can be configured to run several jobs per call. A Node process that runs jobs only wakes its worker, and says `woken`. With `relay`, the call publishes events of the outbox instead. You rarely need this call: after a job was added, the service starts it by itself. A repeated request does no harm.',
       access: 'work',
       queueCheck: 'handler',
       body: workRequest,
@@ -253,7 +250,7 @@ export const SERVICE_API = {
       const last = ended.at(-1);
       if (last === undefined)
         return {
-          body: { outcome: await explainIdle(call, queue), queue },
+          body: { outcome: explainIdle(call, queue), queue },
           changed: { dispatch: true },
         };
       const { job, outcome, code, runAt, resultProblem } = last;
@@ -310,17 +307,10 @@ const READY_TIMEOUT_MS = 8000;
 const READY_RETRY_SECONDS = 5;
 
 /** Says why a worker has taken no job. */
-async function explainIdle(
-  { sql, clock, config, handlers, platform }: DispatchDeps,
-  queue: string,
-) {
+function explainIdle({ clock, handlers, platform }: DispatchDeps, queue: string) {
   const served = handlers.getQueue(queue);
-  if (served === undefined) {
-    const found: QueueDocument | null = await callValue(sql, 'queue_document', { queue });
-    if (found?.delivery !== 'push') return 'no_handler';
-    if (config.pushSecrets.length === 0) return 'push_not_configured';
-  }
-  const neededMs = (served?.timeoutSeconds ?? 0) * 1000 + REPORT_MARGIN_MS;
+  if (served === undefined) return 'no_handler';
+  const neededMs = (served.timeoutSeconds ?? 0) * 1000 + REPORT_MARGIN_MS;
   return platform.deadline() - clock.now() <= neededMs ? 'no_time' : 'empty';
 }
 

@@ -13,6 +13,3 @@ export interface Changed {
   /** The outbox has new events for the relay. */
   readonly relay?: boolean;
 }
-
-/** The owner of the leases of pushed jobs is this and the queue. A receiver that goes on with a job reports under that name. */
-export const PUSH_OWNER = 'push/';

@@ -76,9 +76,8 @@ export type WakeDeps = Pick<
 export function afterCommit(deps: WakeDeps, changed: Changed): void {
   const { clock, config, handlers, log, platform, dispatcher } = deps;
   const now = clock.now();
-  // This deployment knows its handlers, but only the database knows which queues are pushed.
   const isOurs = (queue: string): boolean =>
-    handlers.serves(queue) || config.pushSecrets.length > 0 || platform.forward !== undefined;
+    handlers.serves(queue) || platform.forward !== undefined;
   const added = (changed.added ?? []).filter(({ queue }) => isOurs(queue));
   // The time by the database's clock. Take the latest, because a job that existed already may be older.
   const addedAt = Math.max(...added.map(({ created_at }) => created_at.getTime()));
@@ -96,13 +95,8 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
 
   const wanted: Task[] = changed.relay === true && deps.publisher ? [{ task: 'relay' }] : [];
   for (const [queue, jobs] of groupBy(due.filter(isOurs), (name) => name)) {
-    const served = handlers.getQueue(queue);
-    if (served === undefined) times.push(now);
-    else if (platform.worker) wanted.push({ task: 'work', queue });
-    else
-      wanted.push(
-        ...repeat(jobs.length / (served.jobsPerCall ?? 1), { task: 'work', queue } as const),
-      );
+    const calls = platform.worker ? 1 : jobs.length / (handlers.getQueue(queue)?.jobsPerCall ?? 1);
+    wanted.push(...repeat(calls, { task: 'work', queue } as const));
   }
   dispatcher.pokes = dispatcher.pokes.filter((at) => at > now - 1000);
   const allowed = Math.min(MAX_POKES_PER_COMMIT, MAX_POKES_PER_SECOND - dispatcher.pokes.length);
@@ -244,7 +238,7 @@ export async function dispatch(
 }
 
 interface Poll extends DueWork {
-  /** The queues whose jobs this deployment runs or pushes. */
+  /** The queues whose jobs this deployment runs. */
   readonly ours: readonly DueQueue[];
   readonly isRelayDue: boolean;
   /** Whether there is something to do now. */
@@ -254,7 +248,7 @@ interface Poll extends DueWork {
 }
 
 async function readPoll(deps: DispatchDeps): Promise<Poll> {
-  const { sql, handlers, config, clock, log, dispatcher } = deps;
+  const { sql, handlers, clock, log, dispatcher } = deps;
   const sentAt = clock.now();
   const work = await dueQueues(sql, {
     limit: MAX_QUEUES,
@@ -266,17 +260,15 @@ async function readPoll(deps: DispatchDeps): Promise<Poll> {
   });
   if (deps.platform.worker) dispatcher.pollMs = clock.now() - sentAt;
   for (const task of work.failedTasks) log.error('poll_query_failed', { ...task });
-  const ours = work.queues.filter(({ queue, delivery }) => {
-    if (delivery !== 'push') return delivery === 'handler' && handlers.serves(queue);
-    if (config.pushSecrets.length === 0) log.error('push_not_configured', { queue });
-    return config.pushSecrets.length > 0;
-  });
+  const ours = work.queues.filter(
+    ({ queue, delivery }) => delivery === 'handler' && handlers.serves(queue),
+  );
   // Add one, because the times were cut to whole milliseconds.
   const toLocal = (time: Date | null | undefined): number =>
     time ? clock.now() + time.getTime() - work.now.getTime() + 1 : Infinity;
   const isRelayDue = Boolean(work.outbox_at && work.outbox_at <= work.now);
   const isBusy =
-    work.queues.some((queue) => (ours.includes(queue) ? queue.due > 0 : isToReap(queue))) ||
+    work.queues.some(({ due }) => due > 0) ||
     isRelayDue ||
     // A task that has failed may hide due work.
     work.failedTasks.length > 0 ||
@@ -288,11 +280,6 @@ async function readPoll(deps: DispatchDeps): Promise<Poll> {
   dispatcher.wasBusy = isBusy;
   const nextAt = Math.min(toLocal(work.next_at), isRelayDue ? Infinity : toLocal(work.outbox_at));
   return { ...work, ours, isRelayDue, isBusy, nextAt };
-}
-
-/** No worker here claims from such a queue, so nothing else would end its expired leases, or the jobs of a deleted queue. */
-function isToReap({ due, expired, delivery }: DueQueue): boolean {
-  return expired > 0 || (due > 0 && delivery !== 'push');
 }
 
 function getMaxConcurrency({
@@ -333,7 +320,8 @@ async function act(
   if (tasks.length > 0) await platform.launch(tasks).catch(logLaunch);
 
   const request = { limit: MAX_CHORE_ROWS, actor: ACTOR };
-  const toReap = poll.queues.filter((queue) => !poll.ours.includes(queue) && isToReap(queue));
+  // No worker here claims from these queues, so nothing else would end their expired leases, or the jobs of a deleted queue.
+  const toReap = poll.queues.filter((queue) => queue.due > 0 && !poll.ours.includes(queue));
   const fire = async () => (await fireSchedules(deps, signal)).decided;
   const free = async (queue: string) =>
     (await callSql(sql, 'free_keys', { queue, ...request }))[0]?.freed;

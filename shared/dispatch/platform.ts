@@ -90,7 +90,7 @@ export interface DispatchDeps extends WaitPorts, Pick<TokenDeps, 'devToken' | 'm
   readonly dispatcher: DispatchState;
   readonly schema: SchemaGate;
   readonly feed: EventFeed;
-  /** Sends pushed jobs. */
+  /** Sends the requests of handlers. */
   readonly outbound: Outbound;
   readonly declared?: Declared;
   /** The database must belong to this environment, or to none. Undefined: it is not checked. */

@@ -1,16 +1,13 @@
 /** What a launched invocation does. Here the worker of `shared/worker/` gets its database, its handlers and its wake-ups. */
-import { callRow, callSql, callValue, queryClaim } from '../database/call-sql.ts';
+import { callRow, callSql, queryClaim } from '../database/call-sql.ts';
 import { ensureSchema, reportMismatch } from '../database/schema.ts';
-import type { JobDefinition } from '../jobs/define-job.ts';
 import { reportUnlisted } from '../jobs/registry.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { errorFields } from '../lib/errors.ts';
 import { MAX_WAKE_QUEUES, PUBLISH_ATTEMPTS, RELAY_LEASE_SECONDS } from '../lib/limits.ts';
 import type { RelayReport } from '../outbox/relay.ts';
-import type { QueueDocument } from '../queues/schemas.ts';
 import { guardedFetch } from '../worker/guarded-fetch.ts';
 import type { Completed } from '../worker/store.ts';
-import type { PushTarget } from '../worker/push.ts';
 import type { RunOutcome } from '../worker/report.ts';
 import type {
   ClaimedJob,
@@ -22,7 +19,6 @@ import type {
 } from '../worker/store.ts';
 import { Worker } from '../worker/worker.ts';
 import type { WorkerOptions } from '../worker/worker.ts';
-import { PUSH_OWNER } from './changed.ts';
 import { afterCommit, setClock } from './dispatcher.ts';
 import type { DispatchDeps, Task } from './platform.ts';
 import { runUpkeep } from './upkeep.ts';
@@ -119,7 +115,10 @@ export async function runWork(
   return ended;
 }
 
-interface SqlWorkerOptions extends Omit<WorkerOptions, 'openQueue' | 'onEnd' | 'onClaimError'> {
+interface SqlWorkerOptions extends Omit<
+  WorkerOptions,
+  'store' | 'getQueue' | 'onEnd' | 'onClaimError'
+> {
   readonly owner?: string;
   /** Its first claim says that this launch has arrived. */
   readonly launch_id?: string | undefined;
@@ -129,42 +128,9 @@ interface SqlWorkerOptions extends Omit<WorkerOptions, 'openQueue' | 'onEnd' | '
   readonly onClaimError?: WorkerOptions['onClaimError'];
 }
 
-/** Creates a worker on the app's database. If the app has handlers for a queue, they run its jobs. Other queues may be pushed. */
+/** Creates a worker on the app's database, for the queues that the app has handlers for. */
 export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Worker {
-  const { sql, config, platform } = deps;
-  const store = createStore(deps, options.owner ?? platform.workerName, options);
-  const openPushed = (queue: string): ReturnType<WorkerOptions['openQueue']> => {
-    const pushed = createStore(deps, `${PUSH_OWNER}${queue}`, options);
-    let target: PushTarget;
-    let job: JobDefinition | undefined;
-    // Few apps push, so that code loads with the first claim of a pushed queue.
-    const loadJob = async () =>
-      (await import('../worker/push.ts')).createPushJob({
-        ...deps,
-        keys: config.pushSecrets,
-        policy: config.pushTargets,
-        store: pushed,
-        getTarget: () => target,
-        recordPush: async (ok) => {
-          const resumeAt = (await callSql(sql, 'record_push', { queue, ok }))[0]?.record_push;
-          if (resumeAt) afterCommit(deps, { runAt: [resumeAt] });
-        },
-      });
-    // A person can change the target at any time, so each claim reads it.
-    const claim: Store['claim'] = async (request, stop) => {
-      const settings: QueueDocument | null =
-        config.pushSecrets.length > 0 ? await callValue(sql, 'queue_document', { queue }) : null;
-      if (settings?.delivery !== 'push' || !settings.target_url) return { jobs: [], sentAt: 0 };
-      target = { url: settings.target_url, leaseSeconds: settings.lease_seconds };
-      job ??= await loadJob();
-      // After a pause, one job finds out whether the target is back.
-      return await pushed.claim(settings.push_resume_at ? { ...request, limit: 1 } : request, stop);
-    };
-    return {
-      jobs: { find: () => job, isPushed: true },
-      store: { ...pushed, claim, output: undefined },
-    };
-  };
+  const { config, handlers, platform } = deps;
   return new Worker(
     { ...deps, fetch: guardedFetch(deps.outbound, config.fetchTargets) },
     {
@@ -173,10 +139,8 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
       onClaimError: (error, queue) =>
         platform.waitUntil(onFailure(deps, { task: 'work', queue }, error)),
       ...options,
-      openQueue: (queue) => {
-        const jobs = deps.handlers.getQueue(queue);
-        return jobs === undefined ? openPushed(queue) : { jobs, store };
-      },
+      store: createStore(deps, options),
+      getQueue: (queue) => handlers.getQueue(queue),
       onEnd: (job, outcome) => {
         const { runAt, moreDue } = outcome;
         // The next job of its ordering key, or its parent, may start now or later.
@@ -190,8 +154,9 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
 }
 
 /** The SQL functions as a worker's store. After each call, the live feed learns that something has changed. */
-function createStore(deps: DispatchDeps, owner: string, options: SqlWorkerOptions): Store {
+function createStore(deps: DispatchDeps, options: SqlWorkerOptions): Store {
   const { sql, clock, environment } = deps;
+  const owner = options.owner ?? deps.platform.workerName;
   const changed = (): void => deps.feed.changed();
   let launchId = options.launch_id;
   return {

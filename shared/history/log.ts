@@ -64,7 +64,6 @@ export const LOG_EVENT_TYPES = [
   'step_resolved',
   'suspended',
   'signalled',
-  'push_rested',
   ...SETTING_EVENT_TYPES,
 ] as const;
 

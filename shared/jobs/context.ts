@@ -213,7 +213,7 @@ export type AttemptEnd =
 /** What the app adds to the context of a job. */
 type AppContext = Omit<JobContext, keyof AttemptContext | keyof Steps<unknown>>;
 
-/** How the app takes part in each attempt. Pushed jobs have no app, and pull workers have only `runHooks`. */
+/** How the app takes part in each attempt. Pull workers have only `runHooks`. */
 export interface Hooks {
   /**
    * Called before the handler, and before each round of a loop.

@@ -49,8 +49,6 @@ export interface QueueJobs {
   readonly timeoutSeconds?: number | undefined;
   /** The most jobs of one claim. Default: 100. */
   readonly batchSize?: number | undefined;
-  /** Whether the worker sends its jobs to a URL (`shared/worker/push.ts`). */
-  readonly isPushed?: boolean | undefined;
   /** Only with `runBatch`: how many jobs to claim for one slot. Workers lower it while such claims don't fit into one call. */
   jobsPerCall?: number | undefined;
 }
@@ -238,7 +236,7 @@ function findProblem(definition: JobDefinition, limit: TimeLimit | undefined): s
   if (limit === undefined || timeout <= limit.maxTimeoutSeconds) return undefined;
   return (
     `has a timeout of ${timeout} s, but ${limit.name} stops a job after ${limit.maxTimeoutSeconds} s: split the work into ` +
-    'shorter jobs, or set the delivery of the queue to "push" or "pull" to run it elsewhere'
+    'shorter jobs, or set the delivery of the queue to "pull" to run it elsewhere'
   );
 }
 

@@ -175,7 +175,6 @@ export const waitReason = named(
   z.object({
     cause: openEnum([
       'pause',
-      'circuit_open',
       'concurrency_limit',
       'rate_limit',
       'key_rate_limit',
@@ -194,7 +193,7 @@ export const waitReason = named(
       .meta({ description: 'is since when a job could have started, but none has' }),
     until: instantText
       .optional()
-      .meta({ description: 'is when the rate limit or the open circuit lets the next job start' }),
+      .meta({ description: 'is when the rate limit lets the next job start' }),
     limit: count.optional().meta({ description: 'is the limit that is reached' }),
     job_id: uuidText.optional().meta({ description: 'is the earlier job of the ordering key' }),
     job_state: openEnum(JOB_STATES).optional(),

@@ -26,8 +26,6 @@ export function describeWait(
   switch (cause) {
     case 'pause':
       return is('paused');
-    case 'circuit_open':
-      return `The target of the pushes keeps failing; ${next}`;
     case 'concurrency_limit':
       return is(`at its limit of ${jobs} at once`);
     case 'rate_limit':

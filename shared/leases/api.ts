@@ -42,7 +42,6 @@ import {
 import { operation } from '../api/operation.ts';
 import type { Call } from '../api/operation.ts';
 import { callSql, callValue, queryClaim } from '../database/call-sql.ts';
-import { PUSH_OWNER } from '../dispatch/changed.ts';
 import { attemptError } from '../jobs/attempt-error.ts';
 import { FAILURE_CLASSES } from '../jobs/errors.ts';
 import { toStorableResult } from '../jobs/payload.ts';
@@ -403,7 +402,7 @@ export const LEASE_API = {
       return {
         body: { outcome: end.outcome, next: next ? toLeasedJob(next) : null },
         changed: {
-          ...wakeNext(call, [end], next && claim.queue),
+          ...wakeNext(call, [end]),
           runAt: next ? [next.lease_expires_at] : [],
         },
       };
@@ -649,20 +648,13 @@ export function requireLease<End extends { readonly outcome: string }>([end]: re
 
 /**
  * After an attempt, another job may start. Workers that claim over HTTP ask for it themselves. The dispatcher starts parents,
- * the jobs of pushed queues, and those of ordering keys whose handlers run in this deployment.
- *
- * @param refilled the queue from which the caller has taken its next job
+ * and the jobs of ordering keys whose handlers run in this deployment.
  */
-function wakeNext(
-  { actor, handlers }: Call,
-  ends: readonly Omit<Completed, 'outcome'>[],
-  refilled = '',
-) {
-  const isAwaited = ends.some(
-    (end) => end.wakes_parent === true || handlers.serves(end.keyed_queue ?? ''),
-  );
+function wakeNext({ handlers }: Call, ends: readonly Omit<Completed, 'outcome'>[]) {
   return {
-    dispatch: isAwaited || (actor.startsWith(PUSH_OWNER) && actor !== PUSH_OWNER + refilled),
+    dispatch: ends.some(
+      (end) => end.wakes_parent === true || handlers.serves(end.keyed_queue ?? ''),
+    ),
   };
 }
 

@@ -19,7 +19,6 @@ import {
   integerSetting,
   parseSettings,
   secretSetting,
-  signingKeysSetting,
   splitWords,
   textSetting,
 } from './settings.ts';
@@ -59,10 +58,7 @@ export const CORE_SETTINGS = {
   ],
   /** The option of `leasehold()` with this name wins. Undefined: the default of the host. */
   maxConcurrency: ['LEASEHOLD_MAX_CONCURRENCY', integerSetting(1, MAX_CONCURRENCY).optional()],
-  /** Sign pushed jobs. With two, a receiver can change its key without downtime. Without one, no jobs are pushed. */
-  pushSecrets: ['LEASEHOLD_PUSH_SECRETS', signingKeysSetting().default([])],
   allowHttp: ['LEASEHOLD_PUSH_ALLOW_HTTP', onOff(false)],
-  pushHosts: ['LEASEHOLD_PUSH_ALLOWED_HOSTS', hosts()],
   fetchHosts: ['LEASEHOLD_FETCH_ALLOWED_HOSTS', hosts()],
   payloadDays: ['LEASEHOLD_OUTBOX_PAYLOAD_DAYS', days(1, DEFAULT_PAYLOAD_DAYS)],
   eventDays: ['LEASEHOLD_OUTBOX_EVENT_DAYS', days(2, DEFAULT_EVENT_DAYS)],
@@ -79,13 +75,15 @@ export type Config = ReturnType<typeof parseConfig>;
  * @example parseConfig({ LEASEHOLD_MAX_CONCURRENCY: '20' }).maxConcurrency // 20
  */
 export function parseConfig(variables: Variables) {
-  const { allowHttp, pushHosts, fetchHosts, payloadDays, eventDays, inboxDays, ...others } =
-    parseSettings(variables, CORE_SETTINGS);
+  const { allowHttp, fetchHosts, payloadDays, eventDays, inboxDays, ...others } = parseSettings(
+    variables,
+    CORE_SETTINGS,
+  );
   if (eventDays < payloadDays) {
     const message = `must not be less than ${CORE_SETTINGS.payloadDays[0]}`;
     throw configError([{ path: CORE_SETTINGS.eventDays[0], message }]);
   }
-  const pushTargets: PushTargetPolicy = { allowHttp, ...defined({ allowedHosts: pushHosts }) };
+  const pushTargets: PushTargetPolicy = { allowHttp };
   const fetchTargets: PushTargetPolicy = {
     allowHttp,
     listedIn: CORE_SETTINGS.fetchHosts[0],

@@ -153,11 +153,9 @@ export const MAX_RELEASES = 1000;
 /** With a shorter snooze, a job could run again and again without spending an attempt. */
 export const MIN_SNOOZE_SECONDS = 1;
 
-/** Longest wait for the response to a push. The end of the lease or of the invocation may shorten it. */
-export const PUSH_TIMEOUT_MS = 20_000;
 /** Longest wait for the body after the status has arrived. Only the status decides the outcome. */
 export const RESPONSE_BODY_MS = 2000;
-/** How much is stored of the response to a failed push or request. */
+/** How much is stored of the response to a failed request of the relay. */
 export const MAX_FAILED_RESPONSE_CHARS = 1000;
 
 /** A scheduled time counts as missed if it is older than this. Ticks come once a minute, or a little later. */

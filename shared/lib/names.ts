@@ -50,7 +50,7 @@ export function isUuid(id: unknown): boolean {
 export const SCOPES = ['enqueue', 'work', 'operate', 'read', 'human', 'signal'] as const;
 export type Scope = (typeof SCOPES)[number];
 
-/** Adds `read` to `operate`: changes return what they have changed, and an operator can push any queue to their own URL. */
+/** Adds `read` to `operate`: changes return what they have changed. */
 export function effectiveScopes(granted: readonly string[]): ReadonlySet<string> {
   return new Set(granted.includes('operate') ? [...granted, 'read'] : granted);
 }

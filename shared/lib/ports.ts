@@ -79,7 +79,7 @@ export interface EventFeed {
   changed(): void;
 }
 
-/** Sends requests to receivers of pushed jobs, and requests of handlers. */
+/** Sends the requests of handlers and of the relay. */
 export interface Outbound {
   /** @param options.addresses connect to one of these and don't resolve the name again; only used if there is a `lookup` */
   fetch(request: Request, options?: { readonly addresses?: readonly string[] }): Promise<Response>;

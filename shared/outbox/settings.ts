@@ -6,7 +6,6 @@
  */
 import type { Config } from '../lib/config.ts';
 import { plainUrl } from '../lib/http.ts';
-import type { Secret } from '../lib/secret.ts';
 import {
   configError,
   parseSettings,
@@ -15,13 +14,12 @@ import {
   textSetting,
 } from '../lib/settings.ts';
 import type { Variables } from '../lib/settings.ts';
-import { decodeWebhookKey } from '../lib/webhook.ts';
 
 const MAX_TOKEN_CHARS = 1000;
 const MAX_CREDENTIALS_CHARS = 10_000;
 
 /** Each event goes to a URL, as a signed request. The operator sets that URL, so it may be a private address. */
-export function parseHttpTarget(variables: Variables, { pushTargets, pushSecrets }: Config) {
+export function parseHttpTarget(variables: Variables, { pushTargets }: Config) {
   const isTarget = (text: string): boolean =>
     (pushTargets.allowHttp ? /^https?:$/ : /^https:$/).test(plainUrl(text)?.protocol ?? '');
   const target = parseSettings(variables, {
@@ -41,18 +39,7 @@ export function parseHttpTarget(variables: Variables, { pushTargets, pushSecrets
     ],
     source: sourceSetting(),
   });
-  // With a shared key, a receiver of pushes could pass one on as an event, and it would be valid.
-  const pushKeys = new Set(pushSecrets.map(toKeyBytes));
-  if (target.keys.some((key) => pushKeys.has(toKeyBytes(key)))) {
-    const message = 'must not contain a key from LEASEHOLD_PUSH_SECRETS: create a new key';
-    throw configError([{ path: 'LEASEHOLD_OUTBOX_SECRETS', message }]);
-  }
   return target;
-}
-
-/** Base64 can write the same key in several ways, so compare the bytes. */
-function toKeyBytes(key: Secret): string {
-  return String(decodeWebhookKey(key.reveal()));
 }
 
 export type NatsTarget = ReturnType<typeof parseNatsTarget>;

@@ -8,9 +8,8 @@
  * A paused queue starts no jobs. Its running jobs continue, and new jobs can still be added. A queue can be deleted only when it
  * has no schedules and no unfinished jobs.
  *
- * The routines in `migrations/routines/queues/` check the ranges and write the log. The handlers here add two checks that need
- * this deployment: `delivery` must agree with its handlers, and `target_url` must be allowed by its configuration. After a
- * change that may let jobs start, they wake the queue.
+ * The routines in `migrations/routines/queues/` check the ranges and write the log. The handlers here add a check that needs
+ * this deployment: `delivery` must agree with its handlers. After a change that may let jobs start, they wake the queue.
  *
  * `schemas.ts` has the settings with their ranges and defaults, and the counts of the overview.
  */
@@ -23,7 +22,6 @@ import type { Call } from '../api/operation.ts';
 import { callSql, callValue } from '../database/call-sql.ts';
 import { invalidRequest, LeaseholdError } from '../lib/errors.ts';
 import { MAX_KEY_CHARS } from '../lib/limits.ts';
-import { checkPushTarget } from '../lib/targets.ts';
 import {
   blockedKeyPage,
   overview,
@@ -96,7 +94,7 @@ export const QUEUE_API = {
       route: 'PUT /v1/queues/:queue',
       summary: 'Create or change a queue',
       description:
-        'Creates the queue if it does not exist. Settings that you leave out keep their value; null removes a limit or the target. New values of `max_attempts` and `max_unknown_attempts` apply to jobs that are added later.',
+        'Creates the queue if it does not exist. Settings that you leave out keep their value; null removes a limit. New values of `max_attempts` and `max_unknown_attempts` apply to jobs that are added later.',
       access: 'operate',
       queueCheck: 'path',
       params,
@@ -106,7 +104,6 @@ export const QUEUE_API = {
     },
     async ({ queue, ...settings }, call) => {
       checkDelivery(call, queue, settings);
-      await checkTarget(call, queue, settings);
       const args = { queue, settings, actor: call.actor };
       const body: QueueDocument = await callValue(call.sql, 'configure_queue', args);
       return { body, changed: wakeQueue(queue) };
@@ -209,18 +206,4 @@ function checkDelivery(call: Call, queue: string, { delivery }: QueueSettings): 
       message: 'must be "handler", because this deployment has handlers for the queue',
     },
   ]);
-}
-
-/**
- * Checks the push URL with the same rules as before each push. When a queue starts to push without a new URL, this checks the
- * stored one.
- */
-async function checkTarget(call: Call, queue: string, settings: QueueSettings): Promise<void> {
-  const usesStoredUrl = settings.delivery === 'push' && settings.target_url === undefined;
-  const target = usesStoredUrl
-    ? ((await callValue(call.sql, 'queue_document', { queue })) as QueueDocument | null)?.target_url
-    : settings.target_url;
-  if (target === undefined || target === null) return;
-  const checked = checkPushTarget(target, call.config.pushTargets);
-  if (!checked.ok) throw invalidRequest([{ path: 'target_url', message: checked.problem }]);
 }

@@ -11,7 +11,6 @@ import {
   nextCursor,
   oneOf,
   openEnum,
-  text,
   textForPeople,
   uuidText,
 } from '../api/fields.ts';
@@ -28,17 +27,16 @@ import {
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 
-/** How jobs reach their code: a handler in this deployment, a push to a URL, or workers that pull them. */
-export const DELIVERIES = ['handler', 'push', 'pull'] as const;
+/** How jobs reach their code: a handler in this deployment, or workers that pull them. */
+export const DELIVERIES = ['handler', 'pull'] as const;
 export type Delivery = (typeof DELIVERIES)[number];
 
 const MAX_RETENTION_DAYS = 3650;
-const MAX_URL_CHARS = 2000;
 
 const KEY_AFTER_DEATH_RULE = 'must be "block" or "continue"';
 const ON_EXHAUSTED_RULE = 'must be "dead" or "escalate"';
 
-/** Settings that are left out keep their value. Null removes a limit or the target. */
+/** Settings that are left out keep their value. Null removes a limit. */
 export const queueSettings = named(
   'QueueSettings',
   z.strictObject(
@@ -70,7 +68,6 @@ export const queueSettings = named(
       escalate_after: integer(1, MAX_ATTEMPTS).optional(),
       max_snoozes: integer(1, MAX_SNOOZES).optional(),
       delivery: oneOf(DELIVERIES).optional(),
-      target_url: text(1, MAX_URL_CHARS).nullable().optional(),
       retention_days: integer(1, MAX_RETENTION_DAYS).optional(),
     },
     stating('must be an object of settings'),
@@ -121,13 +118,9 @@ const queueFields = {
   max_snoozes: count,
   /** How the jobs reach their code; default `handler`. */
   delivery: openEnum(DELIVERIES),
-  /** The URL to which a queue with delivery `push` sends its jobs. */
-  target_url: z.string().nullable(),
   /** How long finished jobs are kept, 1 to 3,650 days; default 30. */
   retention_days: count,
   paused,
-  /** Nothing is pushed before this time, because the target failed too often; else null. */
-  push_resume_at: instantText.nullable(),
   created_at: instantText,
 };
 
@@ -182,8 +175,6 @@ const queueOverview = z.object({
   created_at: instantText.nullable(),
   paused,
   delivery: openEnum(DELIVERIES),
-  /** Nothing is pushed before this time, because the target failed too often; else null. */
-  push_resume_at: instantText.nullable(),
   concurrency_limit: count.nullable(),
   /** Jobs that can start now. */
   due: cappedCount,

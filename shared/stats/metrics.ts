@@ -176,8 +176,6 @@ export interface QueueMetrics {
   readonly name: string;
   readonly paused: boolean;
   readonly delivery: Delivery;
-  /** Nothing is pushed for now, because the target failed too often. */
-  readonly circuit_open: boolean;
   readonly concurrency_limit: number | null;
   /** When the first pending job is or was due. */
   readonly first_run_at: string | null;

@@ -67,10 +67,6 @@ export const MEASURES = {
     labels: queue,
   },
   leasehold_queue_paused: { help: '1 while the queue is paused.', labels: queue },
-  leasehold_queue_circuit_open: {
-    help: '1 while pushes of the queue pause because its target fails.',
-    labels: queue,
-  },
   leasehold_queue_saturation_ratio: {
     help: 'Running jobs divided by the concurrency limit, for queues with such a limit.',
     labels: queue,
@@ -219,7 +215,6 @@ function queueSamples(queue: QueueMetrics, nowMs: number): Sample[] {
     ...STATES.map((state) => one('leasehold_jobs', queue[state], { state })),
     one('leasehold_leases_close_to_expiry', queue.close_to_expiry),
     one('leasehold_queue_paused', Number(queue.paused)),
-    one('leasehold_queue_circuit_open', Number(queue.circuit_open)),
     ...(queue.concurrency_limit === null
       ? []
       : [one('leasehold_queue_saturation_ratio', leased / queue.concurrency_limit)]),

@@ -66,7 +66,7 @@ export interface AttemptInput {
   readonly job: ClaimedJob;
   /** Undefined: this deployment does not know the job's type. */
   readonly definition: JobDefinition | undefined;
-  readonly queue: Pick<QueueJobs, 'hooks' | 'isPushed'>;
+  readonly queue: Pick<QueueJobs, 'hooks'>;
   readonly store: Store;
   readonly complete: Completer;
   /** Local milliseconds when the claim was sent. */
@@ -204,10 +204,8 @@ export class Attempt {
   /** Renews the lease before the work begins. Returns how the attempt ends if it must not begin. */
   async #confirm(until: number): Promise<Ending | undefined> {
     const { clock } = this.#deps;
-    const { isPushed } = this.#input.queue;
     let isCancelled = false;
-    // The receiver of a pushed job may take it over, and then numbers its heartbeats from 1.
-    const evidence = isPushed === true ? { step: 0, progress: 'sending' } : { step: ++this.#beats };
+    const evidence = { step: ++this.#beats };
     const renew = async (signal: AbortSignal): Promise<number | undefined> => {
       const sentAt = clock.now();
       const beat = await this.#heartbeat(evidence, signal);
@@ -237,10 +235,6 @@ export class Attempt {
     const { clock, timer } = this.#deps;
     const local = this.#lease;
     const progress = new Progress(clock, toSeconds(definition.progressEvery));
-    // A push sends no heartbeats. It stops waiting by itself, while its lease lasts.
-    if (this.#input.queue.isPushed === true)
-      return await this.#start(definition, progress, Math.min(endsAt, local.stopAt));
-
     const running = this.#start(definition, progress, endsAt);
     // Most jobs end before their first heartbeat is due, and so cost only this timer.
     let heartbeats: AbortController | undefined;
@@ -448,7 +442,7 @@ export class Attempt {
     }));
   }
 
-  /** Adds the app's parts in place, because a copy would read the signal. Built-in jobs have no app, and use none of them. */
+  /** Adds the app's parts in place, because a copy would read the signal. A pull worker has no app. */
   #extend(context: WorkerContext): JobContext {
     const parts = this.#input.queue.hooks?.extendContext?.(context, () => this.#output?.flush());
     return Object.assign(context, parts) as JobContext;

@@ -36,8 +36,6 @@ export type Ending =
   | { readonly kind: 'snoozed'; readonly delayMs: number; readonly reason: string | undefined }
   /** The job goes back to its queue, and no attempt is spent. */
   | { readonly kind: 'released'; readonly reason: string }
-  /** The receiver of a pushed job has taken over its lease, and reports the result itself. */
-  | { readonly kind: 'handed_over' }
   /** The job needs a person. */
   | { readonly kind: 'asked'; readonly question: string }
   /**

@@ -36,7 +36,6 @@ export interface RunOutcome {
   /**
    * - `retrying`, `dead`, `escalated`: the attempt failed. An escalated job needs a person.
    * - `snoozed`, `suspended`, `released`: the job continues at `runAt`, and no attempt was spent. A suspended job waits at a step.
-   * - `handed_over`: the receiver of a pushed job has its lease now.
    * - `unknown`: the report got no response. If it was not stored, another worker takes the job when the lease ends.
    */
   readonly outcome:
@@ -48,7 +47,6 @@ export interface RunOutcome {
     | 'snoozed'
     | 'suspended'
     | 'released'
-    | 'handed_over'
     | 'lease_lost'
     | 'unknown';
   /** The code of the error. */
@@ -116,7 +114,6 @@ export async function report(input: ReportInput, ending: Ending): Promise<RunOut
       // The database knows these already, or they are no longer ours to report.
       case 'suspended':
         return toOutcome(log, { outcome: 'pending', run_at: ending.runAt }, 'suspended');
-      case 'handed_over':
       case 'cancelled':
       case 'lease_lost':
         return toOutcome(log, { outcome: ending.kind }, ending.kind);

@@ -1,5 +1,5 @@
 /**
- * The worker claims jobs, runs them and reports them. It is the one loop for every platform, for pushed jobs, and for the HTTP
+ * The worker claims jobs, runs them and reports them. It is the one loop for every platform, and for the HTTP
  * client's `work`. It never polls: its owner calls `wake` when a queue may have due jobs.
  *
  * The way of one job:
@@ -71,11 +71,9 @@ export type RecoveredJobs = Record<'last' | 'others', number>;
 export interface WorkerOptions {
   /** How many handlers run at the same time. */
   readonly concurrency: number;
-  /** Called once for each queue. */
-  readonly openQueue: (queue: string) => {
-    readonly jobs: QueueJobs;
-    readonly store: Store;
-  };
+  readonly store: Store;
+  /** Undefined: the worker has no handler for the queue, and never claims from it. */
+  readonly getQueue: (queue: string) => QueueJobs | undefined;
   /** Local milliseconds at which the platform ends this invocation. Default: never. */
   readonly deadline?: number;
   /** Local milliseconds from which it claims nothing. Default: never. */
@@ -107,8 +105,6 @@ interface QueueHints {
 interface Queue {
   readonly name: string;
   readonly jobs: QueueJobs;
-  readonly store: Store;
-  readonly complete: Completer;
   hints: QueueHints;
   /** Counts wake-ups, so that a short claim does not hide one that came while it was on its way. */
   wakes: number;
@@ -137,7 +133,7 @@ interface Call {
 
 /**
  * @example
- * const worker = new Worker(ports, { concurrency: 10, openQueue, onEnd, onClaimError });
+ * const worker = new Worker(ports, { concurrency: 10, store, getQueue, onEnd, onClaimError });
  * worker.wake('emails');
  * await worker.idle();
  */
@@ -148,7 +144,7 @@ export class Worker {
   readonly #defer: (run: () => void) => void;
   readonly #stopping = new AbortController();
   readonly #queues = new Map<string, Queue>();
-  readonly #completers = new Map<Store, Completer>();
+  readonly #complete: Completer;
   /** The queues that may have due jobs. */
   readonly #due = new Set<Queue>();
   readonly #claims = new Set<Promise<void>>();
@@ -183,6 +179,7 @@ export class Worker {
     this.#ids = ids;
     this.#deps = { clock, timer, log, fetch, ...shared };
     this.#defer = options.defer ?? ((run) => void Promise.resolve().then(run));
+    this.#complete = createCompleter(options.store, timer, this.#defer);
     this.#budget = budget;
     this.#claimsUntil = options.claimsUntil ?? Infinity;
     this.#recovered = options.recovered ?? { last: 0, others: 0 };
@@ -191,6 +188,7 @@ export class Worker {
   /** Says that a queue may have due jobs. */
   wake(name: string, hints?: QueueHints): void {
     const queue = this.#queues.get(name) ?? this.#open(name);
+    if (queue === undefined) return;
     if (hints !== undefined) queue.hints = hints;
     // A queue that was empty has not saved up claims.
     if (!this.#due.has(queue)) queue.virtualTime = Math.max(queue.virtualTime, this.#virtualTime);
@@ -221,15 +219,13 @@ export class Worker {
     await waitAtMost(timer, noticeMs, () => this.idle());
   }
 
-  #open(name: string): Queue {
-    const { jobs, store } = this.#options.openQueue(name);
-    const complete =
-      this.#completers.get(store) ?? createCompleter(store, this.#deps.timer, this.#defer);
+  #open(name: string): Queue | undefined {
+    const jobs = this.#options.getQueue(name);
+    if (jobs === undefined) return undefined;
     const hints = { weight: 1, is_limited: true };
     const counts = { wakes: 0, claimsInFlight: 0, calls: 0, virtualTime: 0, callMs: 0, samples: 0 };
     const flags = { hadLastAttempt: false, mayHaveRecovered: false };
-    const queue = { name, jobs, store, complete, hints, ...flags, ...counts };
-    this.#completers.set(store, complete);
+    const queue = { name, jobs, hints, ...flags, ...counts };
     this.#queues.set(name, queue);
     return queue;
   }
@@ -347,7 +343,7 @@ export class Worker {
       seconds_per_job: MIN_SECONDS_PER_JOB,
       recovered,
     };
-    const claimed = await queue.store.claim(request, stopping).catch((error: unknown) => {
+    const claimed = await this.#options.store.claim(request, stopping).catch((error: unknown) => {
       this.#due.delete(queue);
       this.#options.onClaimError(error, queue.name);
     });
@@ -417,7 +413,7 @@ export class Worker {
   /** Takes a slot, and starts an attempt for each job of the call. */
   #start(call: Call): void {
     const { queue, definition, jobs, claimSentAt } = call;
-    const { store, complete } = queue;
+    const { store } = this.#options;
     const { detach } = this.#options;
     const batchCall = definition?.runBatch && createBatchCall(jobs.map(getId), this.#deps.stopping);
     const onHandled = this.#takeSlot(call, batchCall);
@@ -427,7 +423,7 @@ export class Worker {
         definition,
         queue: queue.jobs,
         store,
-        complete,
+        complete: this.#complete,
         claimSentAt,
         batchCall,
         onHandled,
@@ -511,8 +507,16 @@ export class Worker {
     });
     const released = inParallel(jobs, RELEASES_AT_ONCE, async ({ job, queue }) => {
       const { clock, timer, log } = this.#deps;
-      const { store, complete } = queue;
-      const input = { clock, timer, log: createJobLog(log, job), job, store, complete, until: 0 };
+      const { store } = this.#options;
+      const input = {
+        clock,
+        timer,
+        log: createJobLog(log, job),
+        job,
+        store,
+        complete: this.#complete,
+        until: 0,
+      };
       this.#end(queue, job, await report(input, { kind: 'released', reason }));
       this.wake(queue.name);
     });
@@ -539,8 +543,7 @@ function goesFirst(one: Queue, other: Queue): boolean {
 
 /** How many calls of the queue may wait for a slot. */
 function countAhead({ samples, callMs, jobs }: Queue, concurrency: number): number {
-  // Pushed jobs are never claimed ahead, because a target that is down fails fastest.
-  if (samples === 0 || jobs.batchSize === 1 || jobs.isPushed) return 0;
+  if (samples === 0 || jobs.batchSize === 1) return 0;
   // How many calls the slots finish in that time, beyond those that they run now.
   const soon = Math.floor((concurrency * AHEAD_MS) / callMs) - concurrency;
   return Math.max(0, Math.min(soon, MAX_CLAIMS_IN_FLIGHT * MAX_CLAIM_BATCH));

@@ -4,9 +4,6 @@
  */
 import { randomUUID } from 'node:crypto';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from 'vitest';
-import { startReceiver } from '../push/support/receiver.ts';
-import type { Receiver } from '../push/support/receiver.ts';
-import { PUSH_KEY } from '../push/support/scripted-push.ts';
 import { startCaller } from './support/caller.ts';
 import type { Caller } from './support/caller.ts';
 import type { StartForm } from './support/form.ts';
@@ -18,24 +15,19 @@ const REPORT = { queue: 'reports', type: 'report.csv', payload: { rows: [{ city:
 /** Declares the cases. Each platform calls this inside its own group. */
 export function behaviour(start: StartForm): void {
   let target: Target;
-  let receiver: Receiver;
   /** Runs the jobs that it is poked for, and sends no pokes itself. */
   let quiet: Caller;
 
   beforeAll(async () => {
-    receiver = await startReceiver([PUSH_KEY]);
     quiet = await startCaller(start, {
       LEASEHOLD_INSERT_POKES: 'off',
       LEASEHOLD_TIMED_WAKES: 'off',
-      LEASEHOLD_PUSH_SECRETS: PUSH_KEY,
       LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
-      LEASEHOLD_PUSH_ALLOWED_HOSTS: `127.0.0.1:${receiver.port}`,
       LEASEHOLD_FETCH_ALLOWED_HOSTS: '127.0.0.1',
     });
   });
   afterAll(async () => {
     await quiet.form.close();
-    await receiver.close();
   });
   beforeEach(async () => {
     target = await startTarget();
@@ -249,18 +241,6 @@ export function behaviour(start: StartForm): void {
         outcome: 'succeeded',
       });
       expect(await quiet.job(id)).toMatchObject({ state: 'succeeded', result: 1 });
-    });
-
-    test('can push its jobs, signed', async () => {
-      await quiet.call('PUT', '/v1/queues/hooks', {
-        body: { delivery: 'push', target_url: receiver.url('/in') },
-      });
-      await receiver.answer({ status: 200, body: 'thanks' });
-      const id = await quiet.enqueue({ queue: 'hooks', type: 'paid', payload: { text: '😀 ü' } });
-      expect((await quiet.poke('hooks')).body).toMatchObject({ outcome: 'succeeded', job_id: id });
-      expect(receiver.received).toMatchObject([
-        { path: '/in', verdicts: ['verified'], headers: { 'webhook-id': id } },
-      ]);
     });
 
     test('is emptied by the scheduled trigger alone', async () => {

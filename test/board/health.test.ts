@@ -36,7 +36,6 @@ describe('the health of a queue', () => {
     ['stalled', queue(120, { dead: count(1), wait_reason: { cause: 'no_worker' } })],
     ['well', queue(120, { wait_reason: { cause: 'busy' } })],
     ['person', queue(1, { escalated: count(1) })],
-    ['circuit_open', queue(1, { push_resume_at: '2030-05-17T12:01:00Z' })],
     ['late', queue(LATE_SECONDS)],
     ['paused', queue(LATE_SECONDS, { paused: { since: '', by: '', reason: null } })],
   ])('%s', (health, seen) => {

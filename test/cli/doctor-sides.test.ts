@@ -115,7 +115,7 @@ describe('the service and its variables', () => {
       status: 'fail',
       todo: 'Set LEASEHOLD_OUTBOX_SECRETS.',
     });
-    const names = ['LEASEHOLD_AUTH_SECRET', 'LEASEHOLD_PUSH_SECRETS'];
+    const names = ['LEASEHOLD_AUTH_SECRET', 'LEASEHOLD_SAFETY_SWEEP_MINUTES'];
     writeFileSync(join(folder, 'vars'), names.map((name) => `${name}=too-short-secret\n`).join(''));
     const { code, out } = await cli.run(args, { folder, env });
     expect(code).toBe(1);

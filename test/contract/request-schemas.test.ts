@@ -15,7 +15,7 @@ const judge = createSchemaJudge(GENERATED);
 /** Values at the limits of the fields, and just beyond them. */
 const VALUE = fc.oneof(
   fc.constantFrom(null, true, false, 0, -1, 1, 0.5, 20, 21, 100, 101, 3600, 3601, 1e9, 1e15),
-  fc.constantFrom('', 'a', '.', ' a', 'normal', 'low', 'permanent', 'done', '7', '007', 'push'),
+  fc.constantFrom('', 'a', '.', ' a', 'normal', 'low', 'permanent', 'done', '7', '007', 'pull'),
   fc.constantFrom('2030-01-31T12:00:00Z', '2030-01-31T12:00:00+01:00', '2030-01-31', 'soon'),
   fc.constantFrom('0193a1b2-c3d4-7e5f-8a6b-0123456789ab', '0193A1B2-C3D4-7E5F-8A6B-0123456789AB'),
   fc.constantFrom(

@@ -5,7 +5,6 @@ import { callValue } from '../../shared/database/call-sql.ts';
 import { tick } from '../../shared/dispatch/dispatcher.ts';
 import type { JobPage } from '../../shared/jobs/schemas.ts';
 import { MIN_POLL_MS } from '../../shared/lib/limits.ts';
-import { Secret } from '../../shared/lib/secret.ts';
 import type { Metrics } from '../../shared/stats/metrics.ts';
 import { claimJob } from '../sql/support/lease-core.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
@@ -181,18 +180,6 @@ describe('queues whose jobs no handler here runs', () => {
     expect(await count('lane = 0')).toBe(1);
     await poll();
     expect(await count('lane = 0')).toBe(0);
-  });
-
-  test('a pushed queue gets launches if this deployment can sign, and none while its circuit is open', async () => {
-    await configure('pushed', { delivery: 'push', target_url: 'https://example.com/hook' });
-    await add('pushed', 2);
-    expect(await poll()).toEqual({ launches: {}, inMs: Infinity });
-    expect(app.log.events).toEqual(['push_not_configured']);
-    const config = { ...lab.deps().config, pushSecrets: [new Secret('a key')] };
-    expect((await poll({ config })).launches).toEqual({ pushed: 2 });
-    await add('pushed');
-    await pool.query(`update leasehold.queues set push_resume_at = now() + interval '1 hour'`);
-    expect(await poll({ config })).toEqual({ launches: {}, inMs: almost(HOUR_MS) });
   });
 
   test('leasehold.known_queues: the due jobs of a deleted queue are measured, and then made dead', async () => {

@@ -13,7 +13,6 @@ import { startLoopbackServer } from '../support/loopback-server.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
 const PATIENTLY = { timeout: 20_000 };
-const KEY = `whsec_${Buffer.alloc(32, 7).toString('base64')}`;
 
 const cli = await createCliHarness();
 const receiver = await startLoopbackServer();
@@ -25,14 +24,13 @@ receiver.serve((request, response) => {
   effects.push(String(request.url));
   response.end();
 });
-const ALL_EFFECTS = ['/events', '/pushed', 'mail', 'report'];
+const ALL_EFFECTS = ['/events', 'mail', 'report'];
 
 beforeAll(async () => {
   await original.pool.query(`
     select leasehold.check_environment('production');
-    select leasehold.configure_queue('hooks', '{"delivery": "push", "target_url": "${receiver.url('/pushed')}"}', 'ada');
     select leasehold.enqueue(leasehold.new_job_id(), q, t, 'null')
-    from (values ('default', 'mail'), ('hooks', 'hook'), ('pulled', 'a'), ('pulled', 'b')) j (q, t);
+    from (values ('default', 'mail'), ('pulled', 'c'), ('pulled', 'a'), ('pulled', 'b')) j (q, t);
     select leasehold.append_event(leasehold.new_job_id(), 'order', '42', 'order.placed', '{}');
     select leasehold.put_schedule('{"name": "by-hand", "cron": "0 0 1 1 *", "time_zone": "UTC", "queue": "default", "type": "report"}', now(), 'ada');
     update leasehold.schedules set decided_until = now() - interval '2 years'`);
@@ -43,7 +41,7 @@ afterEach(() => {
 });
 afterAll(() => Promise.all([cli.close(), receiver.close(), original.drop()]));
 
-test('a copy runs, pushes, schedules and publishes nothing until it is adopted', async () => {
+test('a copy runs, schedules and publishes nothing until it is adopted', async () => {
   const copy = await createCopy();
   const { log } = await startApp(copy, 'preview');
   await expect.poll(copy.statements, PATIENTLY).toBeGreaterThan(10);
@@ -79,7 +77,6 @@ test('no claim over HTTP gets a job of a copy, and no wake-up publishes its even
       { fencing_token: String(held.fencing_token), claim_next: { queue: 'pulled' } },
     ],
     ['work', { queue: 'default' }],
-    ['work', { queue: 'hooks' }],
     ['work', { queue: 'outbox', relay: true }],
   ] as const) {
     const response = await jobs.fetch(
@@ -110,13 +107,13 @@ test('discarding ends all inherited work, and only the first time', async () => 
     select leasehold.escalate(c.job_id, 'w', c.fencing_token, 'Why?') from leasehold.claim('keyed', 'w', gen_random_uuid()) c;
     select from leasehold.claim('pulled', 'w', gen_random_uuid(), 600)`);
   expect((await adopt(copy, 'preview', '--discard')).out).toBe(
-    'The database belongs to "preview" now. Discarded: jobs 214, events 1, schedules 1, push targets 1.\n',
+    'The database belongs to "preview" now. Discarded: jobs 214, events 1, schedules 1.\n',
   );
   expect(
     await copy.value(`select array[
       (select count(*) from leasehold.finished_jobs where state = 'cancelled'), (select count(*) from leasehold.job_state),
-      (select count(*) from leasehold.outbox_pending), (select count(target_url) from leasehold.queues)]::int[]`),
-  ).toEqual([214, 0, 0, 0]);
+      (select count(*) from leasehold.outbox_pending)]::int[]`),
+  ).toEqual([214, 0, 0]);
 
   await createApp(copy, 'preview').enqueue(mail, undefined);
   expect((await adopt(copy, 'preview', '--discard')).out).toContain('already');
@@ -238,9 +235,7 @@ async function createCopy() {
 }
 
 function createApp({ pool }: Copy, environment: string, log = new RecordingLog()) {
-  vi.stubEnv('LEASEHOLD_PUSH_SECRETS', KEY);
   vi.stubEnv('LEASEHOLD_PUSH_ALLOW_HTTP', 'on');
-  vi.stubEnv('LEASEHOLD_PUSH_ALLOWED_HOSTS', '127.0.0.1');
   vi.stubEnv('LEASEHOLD_OUTBOX_TARGET_URL', receiver.url('/events'));
   vi.stubEnv('LEASEHOLD_OUTBOX_SECRETS', `whsec_${Buffer.alloc(32, 8).toString('base64')}`);
   return leasehold({

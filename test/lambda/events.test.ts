@@ -116,7 +116,6 @@ describe('C.1 settings of a container', () => {
       env: {
         LEASEHOLD_WAKE_ROLE_ARN: 'role',
         LEASEHOLD_ACCOUNT_CONCURRENCY: 'many',
-        LEASEHOLD_PUSH_SECRETS: 'nope',
       },
     });
     const response = await stack.request('/v1/health');

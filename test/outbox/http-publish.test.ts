@@ -6,8 +6,8 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import { Secret } from '../../shared/lib/secret.ts';
 import { createHttpPublisher } from '../../shared/outbox/publish.ts';
 import type { HttpFormat, Publisher } from '../../shared/outbox/publish.ts';
-import { startReceiver } from '../push/support/receiver.ts';
-import type { Received, Receiver } from '../push/support/receiver.ts';
+import { startReceiver } from '../support/receiver.ts';
+import type { Received, Receiver } from '../support/receiver.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import { NODE_PORTS } from '../support/node-ports.ts';

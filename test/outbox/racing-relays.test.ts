@@ -5,9 +5,8 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { RELAY_BATCH_EVENTS } from '../../shared/lib/limits.ts';
-import { startReceiver } from '../push/support/receiver.ts';
-import type { Receiver } from '../push/support/receiver.ts';
-import { PUSH_KEY } from '../push/support/scripted-push.ts';
+import { SIGNING_KEY, startReceiver } from '../support/receiver.ts';
+import type { Receiver } from '../support/receiver.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import { createHttpSql } from '../support/http-sql.ts';
@@ -21,7 +20,7 @@ let receiver: Receiver;
 beforeAll(async () => {
   db = await createTestDatabase();
   http = await createHttpSql(db);
-  receiver = await startReceiver([PUSH_KEY]);
+  receiver = await startReceiver([SIGNING_KEY]);
 });
 beforeEach(async () => {
   await clearOutbox(db.pool);
@@ -40,7 +39,7 @@ describe('relays that run at the same time', () => {
       pool: db.pool,
       connectionString: http.connectionString,
       receiver,
-      key: PUSH_KEY,
+      key: SIGNING_KEY,
       relays: 2,
       aggregates: 20,
       eventsPerAggregate: 30,
@@ -59,7 +58,7 @@ describe('relays that run at the same time', () => {
       pool: db.pool,
       connectionString: http.connectionString,
       receiver,
-      key: PUSH_KEY,
+      key: SIGNING_KEY,
       relays: 4,
       aggregates: 60,
       eventsPerAggregate: 25,

@@ -4,7 +4,6 @@ import { afterAll, describe, expect, test } from 'vitest';
 
 import { defineJob, unchecked } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
-import { createPushApp } from '../push/support/push-app.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import { addJob, claimJob, report } from '../routes/support/pull.ts';
 import { toPublishArgs } from '../outbox/support/outbox.ts';
@@ -126,19 +125,6 @@ describe('the largest payloads', () => {
     expect(claimed.map(({ payload }, at) => payload === payloads[at])).toEqual([true, true, true]);
     const { body } = await app.call('GET', `/v1/jobs/${claimed[0]?.id}`);
     expect(body['payload'] === payloads[0]).toBe(true);
-  });
-
-  test('can be pushed', async () => {
-    const push = await createPushApp();
-    try {
-      await push.configure('pushed', '/in');
-      await push.enqueue('pushed', JSON.stringify(quotes(MIB)));
-      expect(await push.work('pushed')).toMatchObject({ outcome: 'succeeded' });
-      const bytes = () => Buffer.byteLength(push.receiver.received[0]?.body ?? '', 'base64');
-      await expect.poll(bytes, { timeout: 30_000 }).toBe(MIB);
-    } finally {
-      await push.close();
-    }
   });
 });
 

@@ -5,8 +5,7 @@ import { appendMany, clearOutbox, pendingCount, relay } from '../outbox/support/
 import { batchCost, fillPublished } from '../outbox/support/relay-cost.ts';
 import { relayRace } from '../outbox/support/relay-race.ts';
 import { scriptedPublisher } from '../outbox/support/scripted-publisher.ts';
-import { startReceiver } from '../push/support/receiver.ts';
-import { PUSH_KEY } from '../push/support/scripted-push.ts';
+import { SIGNING_KEY, startReceiver } from '../support/receiver.ts';
 import { createHttpSql } from '../support/http-sql.ts';
 import type { Experiment, Lab } from './experiment.ts';
 
@@ -104,14 +103,14 @@ async function lateCommit({ pool, sql, short, print, progress }: Lab): Promise<s
 /** a slow receiver, and two relays that are killed after sending. */
 async function slowReceiver({ pool, short, print, progress }: Lab): Promise<string[]> {
   const http = await createHttpSql({ sqlUrl: pool.options.connectionString ?? '' });
-  const receiver = await startReceiver([PUSH_KEY]);
+  const receiver = await startReceiver([SIGNING_KEY]);
   try {
     await receiver.answer({ status: 200, delayMs: 20 });
     const report = await relayRace({
       pool,
       connectionString: http.connectionString,
       receiver,
-      key: PUSH_KEY,
+      key: SIGNING_KEY,
       relays: 2,
       aggregates: 300,
       eventsPerAggregate: short ? 10 : 100,

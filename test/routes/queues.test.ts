@@ -39,7 +39,6 @@ describe('a queue', () => {
     [{ lease_seconds: null }, 'lease_seconds'],
     [{ weights: 1 }, 'weights'],
     [{ delivery: 'carrier pigeon' }, 'delivery'],
-    [{ delivery: 'push' }, 'target_url'],
   ])('%j is 400, and names the field', async (body, path) => {
     const refused = await app.call('PUT', '/v1/queues/refused', { body });
     expect(refused.status).toBe(400);
@@ -99,48 +98,6 @@ describe('a queue', () => {
     }
     expect(seen).toEqual(expect.arrayContaining(['page a', 'page b', 'page c']));
     expect(seen).toEqual([...new Set(seen)].toSorted());
-  });
-});
-
-describe('the URL of a push queue is always checked', () => {
-  const BAD = [
-    'http://example.com/hook',
-    'https://127.0.0.1/hook',
-    'https://0x7f.1/hook',
-    'https://[::1]/',
-    'https://169.254.169.254/latest/meta-data',
-    'https://10.0.0.8/',
-    'https://localhost/',
-    'https://user:pass@example.com/',
-    'ftp://example.com/',
-    'no url at all',
-  ];
-
-  test.each(BAD)('%s is refused for a new queue', async (target) => {
-    const refused = await app.call('PUT', '/v1/queues/new-push', {
-      body: { delivery: 'push', target_url: target },
-    });
-    expect(refused.status).toBe(400);
-    expect(pathsOf(refused.body)).toEqual(['target_url']);
-    expect(JSON.stringify(refused.body)).not.toContain('pass@');
-    expect((await app.call('GET', '/v1/queues/new-push')).status).toBe(404);
-  });
-
-  test.each(BAD)('%s is refused as a change', async (target) => {
-    const good = { delivery: 'push', target_url: 'https://hooks.example.com/a' };
-    expect((await app.call('PUT', '/v1/queues/push', { body: good })).status).toBe(200);
-    const refused = await app.call('PUT', '/v1/queues/push', { body: { target_url: target } });
-    expect(refused.status).toBe(400);
-    expect((await app.call('GET', '/v1/queues/push')).body).toMatchObject(good);
-  });
-
-  test('a stored URL is checked when the queue starts to push', async () => {
-    await app.database.pool.query(
-      `insert into leasehold.queues (name, target_url) values ('old', 'https://10.0.0.8/')`,
-    );
-    const refused = await app.call('PUT', '/v1/queues/old', { body: { delivery: 'push' } });
-    expect(refused.status).toBe(400);
-    expect(pathsOf(refused.body)).toEqual(['target_url']);
   });
 });
 

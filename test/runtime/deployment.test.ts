@@ -67,7 +67,6 @@ describe.each([undefined, 'staging'])('C.6 environment %s', (env) => {
 
 test('wrangler.toml lists the names of all secrets that the Worker needs, without values', () => {
   const text = readFileSync(FILE, 'utf8');
-  for (const name of [...Object.keys(SECRETS), 'LEASEHOLD_PUSH_SECRETS'])
-    expect(text).toContain(name);
+  for (const name of Object.keys(SECRETS)) expect(text).toContain(name);
   expect(text).not.toMatch(/whsec_\w{8}|postgres:\/\/\w+:/);
 });

@@ -4,8 +4,7 @@
  */
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 import { appendRounds, clearOutbox, expireShards, publishedIds } from '../outbox/support/outbox.ts';
-import { PUSH_KEY } from '../push/support/scripted-push.ts';
-import { startReceiver, type Receiver } from '../push/support/receiver.ts';
+import { SIGNING_KEY, startReceiver, type Receiver } from '../support/receiver.ts';
 import { createDeployment, type DeployedWorker, type Deployment } from '../support/deployment.ts';
 
 /** Longer than any test. The statement waits until the process that sent it is dead. */
@@ -16,7 +15,7 @@ let receiver: Receiver;
 
 beforeAll(async () => {
   deployment = await createDeployment();
-  receiver = await startReceiver([PUSH_KEY]);
+  receiver = await startReceiver([SIGNING_KEY]);
 });
 beforeEach(async () => {
   await clearOutbox(deployment.database.pool);
@@ -32,7 +31,7 @@ afterAll(async () => {
 const start = (): Promise<DeployedWorker> =>
   deployment.start({
     LEASEHOLD_OUTBOX_TARGET_URL: receiver.url('/events'),
-    LEASEHOLD_OUTBOX_SECRETS: PUSH_KEY,
+    LEASEHOLD_OUTBOX_SECRETS: SIGNING_KEY,
     LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
   });
 

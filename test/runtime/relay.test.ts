@@ -1,8 +1,7 @@
 /** The relay in the real runtime. After an append over HTTP, a poke through the service binding publishes the event. */
 import { HTTP } from 'cloudevents';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { PUSH_KEY } from '../push/support/scripted-push.ts';
-import { startReceiver, type Receiver } from '../push/support/receiver.ts';
+import { SIGNING_KEY, startReceiver, type Receiver } from '../support/receiver.ts';
 import { createDeployment, type DeployedWorker, type Deployment } from '../support/deployment.ts';
 
 let deployment: Deployment;
@@ -10,11 +9,11 @@ let receiver: Receiver;
 let worker: DeployedWorker;
 
 beforeAll(async () => {
-  receiver = await startReceiver([PUSH_KEY]);
+  receiver = await startReceiver([SIGNING_KEY]);
   deployment = await createDeployment();
   worker = await deployment.start({
     LEASEHOLD_OUTBOX_TARGET_URL: receiver.url('/events'),
-    LEASEHOLD_OUTBOX_SECRETS: PUSH_KEY,
+    LEASEHOLD_OUTBOX_SECRETS: SIGNING_KEY,
     LEASEHOLD_OUTBOX_FORMAT: 'binary',
     LEASEHOLD_OUTBOX_SOURCE: '/shop',
     LEASEHOLD_PUSH_ALLOW_HTTP: 'on',

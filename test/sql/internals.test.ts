@@ -73,8 +73,7 @@ describe('leasehold.name_problem, tags_problem, and the rules of settings', () =
     ['{"escalate_after": 0}', /^escalate_after: must be a whole number between 1 and 100$/],
     ['{"max_snoozes": 0}', /^max_snoozes: must be a whole number between 1 and 100000$/],
     ['{"escalate_after": null}', /^escalate_after: cannot be null$/],
-    ['{"delivery": 1}', /^delivery: must be handler, push or pull$/],
-    ['{"target_url": ""}', /^target_url: give 1 to 2000 characters$/],
+    ['{"delivery": 1}', /^delivery: must be handler or pull$/],
     ['{"paused_at": null}', /^paused_at: /],
     ['{"name": "other"}', /^name: is not a queue setting$/],
     ['[]', /^settings: give an object$/],
@@ -277,7 +276,6 @@ describe('leasehold.live_queues and is_served', () => {
   });
 
   test.each([
-    ['push', '["other"]', true],
     ['pull', null, false],
     ['handler', null, true],
     ['handler', '["other"]', false],

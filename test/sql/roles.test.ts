@@ -118,7 +118,6 @@ const SERVICE = [
   'plan_request',
   'fire_schedule',
   'roll_up_stats',
-  'record_push',
   'add_launches',
   'hold_dispatcher',
   'renew_shard',
@@ -291,7 +290,7 @@ describe('leasehold.apply_grants', () => {
       for (const text of [
         `select leasehold.resolve_step('${jobId}', 'charge', false, null, 'maria')`,
         `select leasehold.claim_as_person('maria', gen_random_uuid())`,
-        `select leasehold.record_push('charges', false)`,
+        `select leasehold.add_launches('[]', 10)`,
       ]) {
         await expect(query(text)).rejects.toMatchObject({ code: '42501' });
       }

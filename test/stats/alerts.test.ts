@@ -146,7 +146,6 @@ const WORLDS: readonly [alert: string, worse: readonly Sample[], better: readonl
     worldOf({ close_to_expiry: 0, running: 9 }),
   ],
   ['LeaseholdWorkDoneTwice', worldOf({}, lost('complete')), worldOf({}, lost('heartbeat'))],
-  ['LeaseholdCircuitOpen', worldOf({ circuit_open: true }), worldOf({ circuit_open: false })],
   ['LeaseholdClaimQuerySlow', worldOf({ peek_ms: 51 }), worldOf({ peek_ms: 50 })],
   ['LeaseholdQueuesLeftOut', worldOf({}, { left_out: 1 }), worldOf({}, { left_out: 0 })],
   [

@@ -61,10 +61,8 @@ function setUp(
     { clock: time, timer: time.timer, log, ids: webIds, fetch },
     {
       concurrency,
-      openQueue: (queue) => ({
-        store,
-        jobs: registry.getQueue(queue) ?? { find: () => undefined },
-      }),
+      store,
+      getQueue: (queue) => registry.getQueue(queue) ?? { find: () => undefined },
       onEnd: () => undefined,
       onClaimError: (error) => expect.fail(String(error)),
     },

@@ -111,7 +111,6 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   paused: ['Queue paused', 'warn'],
   resumed: ['Queue resumed', 'good'],
   configured: ['Queue settings changed', 'plain'],
-  push_rested: ['Pushes paused after failures', 'warn'],
   deleted: ['Queue deleted', 'warn'],
   schedule_created: ['Schedule created', 'plain'],
   schedule_edited: ['Schedule edited', 'plain'],

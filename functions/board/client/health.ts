@@ -6,7 +6,7 @@ import type { Stats } from '../../../shared/stats/api.ts';
 import { secondsSince } from './parts/format.ts';
 
 /** In the order of how much a queue needs a person. */
-const HEALTHS = ['stalled', 'dead', 'circuit_open', 'late', 'person', 'paused', 'well'] as const;
+const HEALTHS = ['stalled', 'dead', 'late', 'person', 'paused', 'well'] as const;
 
 /** If a job has been due for this long, the queue is `late`. */
 export const LATE_SECONDS = 5 * 60;
@@ -14,11 +14,10 @@ export const LATE_SECONDS = 5 * 60;
 export const BUSY_SECONDS = 5 * 60;
 
 export function getHealth(queue: QueueOverview, nowMs: number): (typeof HEALTHS)[number] {
-  const { push_resume_at, oldest_due_at } = queue;
+  const { oldest_due_at } = queue;
   if (queue.paused === null && queue.wait_reason?.cause === 'no_worker') return 'stalled';
   if (queue.dead.count > 0) return 'dead';
   if (queue.paused !== null) return 'paused';
-  if (push_resume_at && secondsSince(push_resume_at, nowMs) < 0) return 'circuit_open';
   if (oldest_due_at && secondsSince(oldest_due_at, nowMs) >= LATE_SECONDS) return 'late';
   return queue.escalated.count > 0 ? 'person' : 'well';
 }

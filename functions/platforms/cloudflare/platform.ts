@@ -107,7 +107,6 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
   const send = async (time: number, keep?: boolean): Promise<void> =>
     await getObject(isolate, CLOCK).wakeAt(time, keep);
   const notify = async (): Promise<void> => await getObject(isolate, FEED).changed();
-  /** A pushed job has no handler here. It is one `fetch`, which ends with its lease. */
   const getSeconds = (task: Task): number =>
     task.task === 'work' ? (handlers.getQueue(task.queue)?.timeoutSeconds ?? 0) : Infinity;
   return {

@@ -43,7 +43,7 @@ The settings have the same names as in PUT /v1/queues/{queue}.
 
 Examples
   leasehold queues set emails max_attempts=8 concurrency_limit=20
-  leasehold queues set hooks --create delivery=push target_url=https://example.com/hook`,
+  leasehold queues set reviews --create delivery=pull`,
     )
     .runs(
       async (
@@ -118,8 +118,7 @@ function queueColumns({ terminal, paint }: Cli): readonly Column<QueueDocument>[
     { title: 'QUEUE', value: ({ name }) => name },
     {
       title: 'STATE',
-      value: ({ paused, push_resume_at }) =>
-        paused === null ? (push_resume_at === null ? 'active' : 'circuit open') : 'paused',
+      value: ({ paused }) => (paused === null ? 'active' : 'paused'),
       paint: (cell, { paused }) => (paused === null ? cell : paint(cell, 'yellow')),
     },
     { title: 'DELIVERY', value: ({ delivery }) => delivery },
@@ -128,10 +127,8 @@ function queueColumns({ terminal, paint }: Cli): readonly Column<QueueDocument>[
     { title: 'LIMIT', value: ({ concurrency_limit }) => concurrency_limit },
     {
       title: 'SINCE',
-      value: ({ paused, push_resume_at }) =>
-        paused === null
-          ? push_resume_at && `until ${relativeText(push_resume_at, terminal.now())}`
-          : `${relativeText(paused.since, terminal.now())} by ${paused.by}`,
+      value: ({ paused }) =>
+        paused === null ? null : `${relativeText(paused.since, terminal.now())} by ${paused.by}`,
     },
     { title: 'WHY', value: ({ paused }) => paused?.reason, canShrink: true },
   ];

@@ -187,7 +187,6 @@ interface Adoption {
   readonly jobs: number;
   readonly events: number;
   readonly schedules: number;
-  readonly push_targets: number;
 }
 
 export const adoptCommand: Register = (program) => {
@@ -195,10 +194,7 @@ export const adoptCommand: Register = (program) => {
     .command('adopt')
     .description('give a copy of your database to another environment, such as a preview')
     .argument('<environment>', 'name of the environment whose app uses this database')
-    .option(
-      '--discard',
-      'cancel unfinished jobs, skip unsent events, delete schedules and push targets',
-    )
+    .option('--discard', 'cancel unfinished jobs, skip unsent events and delete schedules')
     .option('--keep', 'keep them; the app then does this work')
     .option('--force', 'also if the database is not a copy')
     .option('--env-file <file>', 'file that sets DATABASE_URL, such as .env')
@@ -229,7 +225,7 @@ Example
       cli.print({ environment, ...done }, () => {
         if (done.outcome === 'unchanged')
           return `The database belongs to "${environment}" already.\n`;
-        const discarded = `Discarded: jobs ${done.jobs}, events ${done.events}, schedules ${done.schedules}, push targets ${done.push_targets}.`;
+        const discarded = `Discarded: jobs ${done.jobs}, events ${done.events}, schedules ${done.schedules}.`;
         return `The database belongs to "${environment}" now. ${options.discard ? discarded : 'Its work was kept.'}\n`;
       });
     });

@@ -57,8 +57,7 @@ function columns({ terminal, paint }: Cli, { parts }: Stats): readonly Column<Qu
     { title: 'QUEUE', value: ({ name }) => name, canShrink: true },
     {
       title: 'STATE',
-      value: ({ paused, push_resume_at }) =>
-        paused === null ? (push_resume_at === null ? 'active' : 'circuit open') : 'paused',
+      value: ({ paused }) => (paused === null ? 'active' : 'paused'),
       paint: (cell, { paused }) => (paused === null ? cell : paint(cell, 'yellow')),
     },
     {

@@ -227,7 +227,7 @@ function checkDueWork(check: string, { at, queues }: Overview, hasTicked: boolea
       return [skipped(check, found, todo)];
     }
     if (reason.cause === 'worker' || reason.cause === 'no_worker')
-      return [warn(check, `${found}, and no worker takes them`, remedyFor(name, delivery))];
+      return [warn(check, `${found}, and no worker takes them`, remedyFor(delivery))];
     const todo = `Add workers, or raise its limits: leasehold queues get '${name}'`;
     return waitedMs > LONG_WAIT_MS ? [warn(check, `${found}. ${why}`, todo)] : [];
   });
@@ -259,10 +259,7 @@ async function checkSchedules(query: Query): Promise<readonly Finding[]> {
   );
 }
 
-function remedyFor(queue: string, delivery: string): string {
-  if (delivery === 'push') {
-    return `Check whether its target responds. To see the target: leasehold queues get '${queue}'`;
-  }
+function remedyFor(delivery: string): string {
   if (delivery === 'pull') return 'Check that its workers run.';
   return 'Check that your app runs jobs (in Node: jobs.start()), and that its list of jobs has this one.';
 }

@@ -1,7 +1,7 @@
 -- leasehold.adopt: gives the database to an environment. Only for the owner of the tables.
 --
 --   p_environment  its new name
---   p_discard      true: cancel unfinished jobs, skip unsent events, delete schedules and remove push targets
+--   p_discard      true: cancel unfinished jobs, skip unsent events and delete schedules
 --   p_force        true: also if an app has worked on this very database, which is then no copy
 --
 -- Returns outcome, previous (the old name), and how much this call has discarded. The outcome is one of:
@@ -19,8 +19,7 @@ create or replace function leasehold.adopt(
   out previous text,
   out jobs int,
   out events int,
-  out schedules int,
-  out push_targets int
+  out schedules int
 )
 language plpgsql
 set search_path = pg_catalog, pg_temp
@@ -37,7 +36,7 @@ begin
     raise exception using errcode = 'LH001', message = v_problem;
   end if;
   select * into e from leasehold.environment for update;
-  select e.name, 0, 0, 0, 0 into previous, jobs, events, schedules, push_targets;
+  select e.name, 0, 0, 0 into previous, jobs, events, schedules;
   outcome := case
     when e.name = p_environment then 'unchanged'
     when e.used_on = leasehold.database_instance() and (e.name is not null or p_discard) and not p_force then 'in_use'
@@ -73,12 +72,6 @@ begin
     delete from leasehold.outbox_holds;
     perform leasehold.delete_schedule(s.name, v_actor) from leasehold.schedules s;
     get diagnostics schedules = row_count;
-    perform leasehold.configure_queue(
-      q.name, jsonb_build_object('target_url', null, 'delivery', replace(q.delivery, 'push', 'handler')), v_actor
-    )
-    from leasehold.queues q
-    where q.target_url is not null;
-    get diagnostics push_targets = row_count;
   end if;
   -- The processes of the original don't run here.
   update leasehold.code_versions v set processes = '{}' where v.processes <> '{}';

@@ -1,4 +1,4 @@
--- A copy of a database inherits its jobs, schedules, unsent events and push targets. So the database remembers its
+-- A copy of a database inherits its jobs, schedules and unsent events. So the database remembers its
 -- environment, and an app names its own in each claim and at the start of each scheduled pass.
 -- A database without a name lets every app work. Only "production" names it without a person: otherwise the first laptop
 -- or preview that connects would lock production out. leasehold.adopt gives it any other name.

@@ -15,20 +15,20 @@
 --   p_per_queue  count at most this many due jobs per queue and lane, and this many workers
 --   p_served     a JSON array with the queues that the caller has handlers for; null: all
 --
--- Queues that the caller serves or pushes come first. Other queues are included only if they have expired leases.
+-- Queues that the caller serves come first. Other queues are included only if they have expired leases.
 -- Otherwise a thousand queues that wait for other workers could fill the response and hide the caller's own. Queues whose
 -- settings were deleted are always included, because leasehold.reap must move their jobs to the dead ones.
 --
 -- Walks the claim index from queue to queue, so the cost grows with the number of queues that have live jobs, not with
 -- the number of jobs. Returns for each queue with due jobs or with workers:
 --   due            jobs that are due, capped. Only those count that the rate limit allows now, and none while the queue is
---                  paused or waits after failed pushes
+--                  paused
 --   expired        leases among them, capped
---   startable      those of them that the concurrency limit allows now. After a pause of pushes, one job probes the target
+--   startable      those of them that the concurrency limit allows now
 --   workers        claims whose jobs still run, capped. Claims whose ids end in the same four bytes are of one worker
 --   launching      workers that are on their way
 --   is_limited     whether the queue has a concurrency limit
---   oldest_due_at, weight, delivery and target_url
+--   oldest_due_at, weight and delivery
 -- With p_served, the caller is a dispatcher, and also refreshes the floors of queues from which no worker claims at the moment.
 -- That takes locks, so it must not happen in a long transaction.
 -- Example: select * from leasehold.due_queues(100, 10, '["emails"]');
@@ -40,7 +40,6 @@ returns table (
   oldest_due_at timestamptz,
   weight int,
   delivery text,
-  target_url text,
   startable int,
   workers int,
   launching int,
@@ -69,8 +68,8 @@ begin
   )
   select
     live.queue, allowed.due, least(heads.expired, allowed.due), heads.oldest_due_at, coalesce(q.weight, 1),
-    coalesce(q.delivery, 'handler'), q.target_url,
-    greatest(0, least(allowed.due, case when q.push_failures >= 5 then 1 else q.concurrency_limit end - running.jobs)),
+    coalesce(q.delivery, 'handler'),
+    greatest(0, least(allowed.due, q.concurrency_limit - running.jobs)),
     running.workers, coalesce(launching.workers, 0), q.concurrency_limit is not null
   from leasehold.live_queues() live (queue)
   left join leasehold.queues q on q.name = live.queue
@@ -103,7 +102,7 @@ begin
   ) running (jobs, workers)
   cross join lateral (
     select case
-      when q.paused_at is not null or q.push_resume_at > v_now then 0
+      when q.paused_at is not null then 0
       when q.rate_limit is null or not ours.served then heads.due
       else least(heads.due, q.rate_limit - (
         select count(*)::int
@@ -152,8 +151,8 @@ as $$
   select live.queue from live where live.queue <> ''
 $$;
 
--- leasehold.is_served: whether this caller runs the jobs of a queue. push: always. pull: never, because pull workers
--- claim their jobs themselves. handler: if the caller has handlers for the queue.
+-- leasehold.is_served: whether this caller runs the jobs of a queue. pull: never, because pull workers claim their
+-- jobs themselves. handler: if the caller has handlers for the queue.
 --
 --   p_queue     the name of the queue
 --   p_delivery  its delivery; null, for a queue without settings, means handler
@@ -163,8 +162,4 @@ create or replace function leasehold.is_served(p_queue text, p_delivery text, p_
 language sql
 immutable
 parallel safe
-return case coalesce(p_delivery, 'handler')
-  when 'push' then true
-  when 'pull' then false
-  else p_served is null or p_served ? p_queue
-end;
+return p_delivery is distinct from 'pull' and (p_served is null or p_served ? p_queue);

@@ -4,10 +4,9 @@
 --   p_served  a JSON array with the queues that the caller has handlers for; null: all
 --
 -- The earliest of these times counts:
---   - when a job of a served or pushed queue becomes due. Jobs behind an ordering key count too, because nothing else
+--   - when a job of a served queue becomes due. Jobs behind an ordering key count too, because nothing else
 --     sets a timer for them
 --   - when a lease ends, in any queue
---   - when a queue may push again after failed pushes
 --   - when a queue that has reached its rate limit may start its due jobs
 --   - in a moment, if a child has ended and leasehold.wake_parents has not checked its parent yet
 --   - when a child expires, and then at growing intervals until it has ended. The claim that ends it wakes nobody
@@ -39,10 +38,7 @@ begin
       where c.state = 'open' and c.expires_at <= v_now
     ),
     (
-      select min(
-        case when q.push_resume_at > v_now then q.push_resume_at
-          else least(waiting.run_at, leased.until, starts.again_at, f.at + interval '1 minute') end
-      )
+      select min(least(waiting.run_at, leased.until, starts.again_at, f.at + interval '1 minute'))
       from leasehold.live_queues() live (queue)
       left join leasehold.queues q on q.name = live.queue
       cross join lateral (select leasehold.is_served(live.queue, q.delivery, p_served)) ours (served)

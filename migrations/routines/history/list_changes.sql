@@ -47,8 +47,7 @@ begin
     select
       x.*,
       row_number() over (order by x.at desc, x.id desc) as seen,
-      x.type <> 'push_rested'
-        and (v_queue is null or x.queue = v_queue)
+      (v_queue is null or x.queue = v_queue)
         and (v_queues is null or v_queues ? x.queue)
         and (v_actor is null or x.actor = v_actor) as matches
     from leasehold.queue_events x

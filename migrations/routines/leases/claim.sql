@@ -34,7 +34,7 @@
 -- job on its last attempt must not share a process with another recovered job. One claim never returns such a pair. A worker
 -- that claims while it has jobs passes none while it has a recovered job on its last attempt, and not_last while it has others.
 --
--- Returns the jobs, or no row: nothing is due, the queue is paused or waits after failed pushes, or a limit is reached. note
+-- Returns the jobs, or no row: nothing is due, the queue is paused, or a limit is reached. note
 -- comes from a person who sent the job back. Raises LH001. An error of class 22, 23, 54, P0 or XX comes from the data of one
 -- job: call leasehold.quarantine_broken, then claim again.
 -- It reads, locks with skip locked, and writes. Locking and writing are two statements, because a single one could evaluate
@@ -114,7 +114,7 @@ begin
     x.max_run_seconds,
     x.has_floors,
     case
-      when num_nonnulls(x.paused_at, x.push_resume_at, x.concurrency_limit, x.rate_limit, x.key_rate_limit) > 0 then null
+      when num_nonnulls(x.paused_at, x.concurrency_limit, x.rate_limit, x.key_rate_limit) > 0 then null
       when x.has_floors then leasehold.plain_floor(p_queue, v_now)
       when not exists (
         -- With "lane = any (…)", Postgres 15 may read the whole queue.
@@ -340,7 +340,7 @@ declare
   r leasehold.job_state;
 begin
   select * into q from leasehold.queues where name = p_queue;
-  if not found or q.paused_at is not null or q.push_resume_at > v_now then
+  if not found or q.paused_at is not null then
     return;
   elsif q.concurrency_limit is not null or q.rate_limit is not null then
     p_limit := least(p_limit, leasehold.starts_left(q));

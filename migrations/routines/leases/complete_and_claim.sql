@@ -81,7 +81,7 @@ begin
     more_due := v_outcome <> 'lease_lost' and exists (
       select from leasehold.queues q
       where q.name = p_queue
-        and case when num_nonnulls(q.paused_at, q.push_resume_at, q.concurrency_limit, q.rate_limit, q.key_rate_limit) > 0
+        and case when num_nonnulls(q.paused_at, q.concurrency_limit, q.rate_limit, q.key_rate_limit) > 0
           then leasehold.has_due(p_queue) end
     );
     return next;

@@ -5,7 +5,6 @@
 --
 --   configure_queue, delete_queue  change the row, and write the change to queue_events
 --   set_queue_paused               stops claims. Running jobs continue
---   record_push                    stops claims for a while, after failed pushes
 --   queue_document, list_queues    read the settings
 --
 -- Jobs with the same ordering key run one after another. The later ones wait in the lane "parked", and each job that ends
@@ -13,7 +12,7 @@
 -- free_keys releases them in bounded steps.
 
 -- leasehold.configure_queue: creates a queue or changes its settings. Settings that are left out stay as they are. A
--- null removes a limit or the target_url.
+-- null removes a limit.
 --
 --   p_queue     1 to 128 characters
 --   p_settings  a JSON object with any of (defaults in brackets):
@@ -31,7 +30,7 @@
 --     on_exhausted dead or escalate (dead): whether a job without attempts left is dead or needs a person
 --     escalate_after 1 to 100 (3): with on_exhausted = escalate, a job needs a person after this many failed attempts
 --     max_snoozes 1 to 100000 (1000): how often one job may be snoozed
---     delivery handler, push or pull (handler); target_url for push
+--     delivery handler or pull (handler)
 --     retention_days 1 to 3650 (7), at most max_retention_days of leasehold.deployment_limits (365)
 --   p_actor     who changes it, 1 to 200 characters
 --
@@ -51,7 +50,7 @@ declare
     "key_concurrency": [1, 100], "key_rate_limit": [1, 10000], "key_rate_interval_ms": [100, 86400000],
     "retention_days": [1, 3650], "escalate_after": [1, 100], "max_snoozes": [1, 100000]
   }';
-  v_removable constant text[] := array['max_unknown_attempts', 'concurrency_limit', 'rate_limit', 'key_rate_limit', 'target_url'];
+  v_removable constant text[] := array['max_unknown_attempts', 'concurrency_limit', 'rate_limit', 'key_rate_limit'];
   v_name text;
   v_value jsonb;
   v_problem text := leasehold.name_problem('queue', p_queue);
@@ -73,10 +72,7 @@ begin
       end
       when v_name = 'key_after_death' then case when v_value #>> '{}' not in ('block', 'continue') then 'must be block or continue' end
       when v_name = 'on_exhausted' then case when v_value #>> '{}' not in ('dead', 'escalate') then 'must be dead or escalate' end
-      when v_name = 'delivery' then case when v_value #>> '{}' not in ('handler', 'push', 'pull') then 'must be handler, push or pull' end
-      when v_name = 'target_url' then case
-        when jsonb_typeof(v_value) <> 'string' or char_length(v_value #>> '{}') not between 1 and 2000 then 'give 1 to 2000 characters'
-      end
+      when v_name = 'delivery' then case when v_value #>> '{}' not in ('handler', 'pull') then 'must be handler or pull' end
       else 'is not a queue setting'
     end;
     exit when v_problem is not null;
@@ -99,9 +95,6 @@ begin
   if not v_is_new and q is not distinct from v_before then
     return leasehold.queue_document(p_queue);
   end if;
-  if q.delivery = 'push' and q.target_url is null then
-    raise exception using errcode = 'LH001', message = 'target_url: is required when delivery is push';
-  end if;
   update leasehold.queues
   set lease_seconds = q.lease_seconds,
     max_run_seconds = q.max_run_seconds,
@@ -122,18 +115,12 @@ begin
     escalate_after = q.escalate_after,
     max_snoozes = q.max_snoozes,
     delivery = q.delivery,
-    target_url = q.target_url,
     retention_days = q.retention_days,
     -- Jobs that wait behind an ordering key may be allowed to start now. leasehold.free_keys releases them in steps.
     free_keys_after = case
       when q.key_concurrency > queues.key_concurrency or q.key_after_death = 'continue' and queues.key_after_death = 'block' then ''
       else queues.free_keys_after
-    end,
-    -- With a new target or delivery, earlier failed pushes no longer count.
-    push_failures = case when (queues.delivery, queues.target_url) is distinct from (q.delivery, q.target_url)
-      then 0 else queues.push_failures end,
-    push_resume_at = case when (queues.delivery, queues.target_url) is distinct from (q.delivery, q.target_url)
-      then null else queues.push_resume_at end
+    end
   where name = p_queue;
   insert into leasehold.queue_events (queue, type, actor, details)
   values (p_queue, 'configured', p_actor, jsonb_build_object('fields', leasehold.changed_fields(to_jsonb(v_before), to_jsonb(q))));

@@ -27,13 +27,11 @@ as $$
     'escalate_after', q.escalate_after,
     'max_snoozes', q.max_snoozes,
     'delivery', q.delivery,
-    'target_url', q.target_url,
     'retention_days', q.retention_days,
     'paused', case
       when q.paused_at is not null then
         jsonb_build_object('since', leasehold.iso(q.paused_at), 'by', q.paused_by, 'reason', q.pause_reason)
     end,
-    'push_resume_at', leasehold.iso(q.push_resume_at),
     'created_at', leasehold.iso(q.created_at)
   )
   from leasehold.queues q

@@ -6,8 +6,7 @@
 --   p_actor   who changes it, 1 to 200 characters
 --   p_reason  for people, up to 1,000 characters
 --
--- Returns whether anything changed. If the queue waits after failed pushes, resuming also ends that wait. Raises LH007
--- when there is no such queue.
+-- Returns whether anything changed. Raises LH007 when there is no such queue.
 -- Example: select leasehold.set_queue_paused('emails', true, 'maria', 'provider is down');
 create or replace function leasehold.set_queue_paused(
   p_queue text,
@@ -42,11 +41,8 @@ begin
   update leasehold.queues
   set paused_at = case when p_paused then clock_timestamp() end,
     paused_by = case when p_paused then p_actor end,
-    pause_reason = case when p_paused then left(p_reason, 1000) end,
-    push_failures = case when p_paused then push_failures else 0 end,
-    push_resume_at = case when p_paused then push_resume_at end
-  where name = p_queue
-    and ((paused_at is not null) <> p_paused or (not p_paused and push_resume_at is not null));
+    pause_reason = case when p_paused then left(p_reason, 1000) end
+  where name = p_queue and (paused_at is not null) <> p_paused;
   if not found then
     return false;
   end if;

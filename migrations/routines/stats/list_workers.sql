@@ -76,7 +76,7 @@ return p_since is not null and p_type <> 'lease_expired' and p_details ->> 'lane
 create or replace function leasehold.worker_version(p_worker text) returns text
 language sql
 immutable
-return coalesce(substring(p_worker from '^(?!push/)[^@]*/[^@]*@(.+)$'), '');
+return coalesce(substring(p_worker from '^[^@]*/[^@]*@(.+)$'), '');
 
 -- leasehold.running_workers: who holds leases now, per queue. Counts at most 10,000 leases. Internal.
 create or replace function leasehold.running_workers(p_queues jsonb)

@@ -4,7 +4,7 @@
 --             that workers claimed from in the last hour, then those with the oldest work (leasehold.chosen_queues)
 --
 -- Returns {"at", "queues": [...], "left_out": number of queues that are not shown}. Per queue:
---   name, paused, delivery, push_resume_at, concurrency_limit
+--   name, paused, delivery, concurrency_limit
 --   counts {"count", "capped"} that stop at 1,000: due, delayed, parked, running, leases_close_to_expiry, expired,
 --     dead, escalated
 --   wait_reason: why its jobs do not start (leasehold.wait_reasons), or null
@@ -81,7 +81,6 @@ begin
           jsonb_build_object('since', leasehold.iso(q.paused_at), 'by', q.paused_by, 'reason', q.pause_reason)
       end,
       'delivery', q.delivery,
-      'push_resume_at', case when q.push_resume_at > v_now then leasehold.iso(q.push_resume_at) end,
       'concurrency_limit', q.concurrency_limit,
       'wait_reason', (select r.by_queue -> q.name from reasons r),
       'due', leasehold.capped(c.due, v_cap),

@@ -2,7 +2,6 @@
 -- a worker has declined. Internal: overview and get_job call it. `reason` has the first `cause` that applies:
 --
 --   pause
---   circuit_open       with until
 --   concurrency_limit  with limit
 --   rate_limit         with limit and until
 --   no_handler         nothing is due, because workers have declined the next job
@@ -79,7 +78,6 @@ begin
     ) end;
     reason := case
       when q.paused_at is not null then '{"cause": "pause"}'
-      when q.push_resume_at > v_now then jsonb_build_object('cause', 'circuit_open', 'until', leasehold.iso(q.push_resume_at))
       when v_leases.jobs >= q.concurrency_limit then jsonb_build_object('cause', 'concurrency_limit', 'limit', q.concurrency_limit)
       when v_rate_at > v_now then jsonb_build_object('cause', 'rate_limit', 'limit', q.rate_limit, 'until', leasehold.iso(v_rate_at))
       when v_leases.started_at > v_now - v_lately then '{"cause": "backlog"}'
@@ -94,7 +92,7 @@ begin
         (select max(w.last_at) from leasehold.worker_stats w where w.queue = q.name and w.worker = ''),
         (select max(w.value::timestamptz) from jsonb_each_text(v_recent.seen -> q.name) w)
       );
-      v_since := greatest(v_due_at, v_seen_at, v_recent.known_from, v_rate_at, q.push_resume_at, (
+      v_since := greatest(v_due_at, v_seen_at, v_recent.known_from, v_rate_at, (
         select max(e.at)
         from (select x.at, x.type from leasehold.queue_events x where x.queue = q.name and x.xact_id is not null order by x.id desc limit 20) e
         where e.type in ('resumed', 'configured')

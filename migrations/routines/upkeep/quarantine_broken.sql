@@ -36,7 +36,6 @@ begin
   q.name := 'trial ' || gen_random_uuid();
   q.paused_at := null;
   q.has_floors := false;
-  q.push_resume_at := null;
   foreach v_lane in array leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low') loop
     v_sound := 0;
     while v_sound < least(greatest(p_limit, 1), 100) and cardinality(v_seen) < 1000 loop

@@ -54,7 +54,6 @@ function running(): readonly Row[] {
     ['lease of a person', time(limits.MAX_PERSON_LEASE_SECONDS)],
     ['how often a queue can let a job snooze; the default is 1,000', count(limits.MAX_SNOOZES)],
     ['releases of a job; at the next one, it needs a person', count(limits.MAX_RELEASES)],
-    ['answer to a pushed job', time(limits.PUSH_TIMEOUT_MS / 1000)],
   ];
 }
 

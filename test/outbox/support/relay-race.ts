@@ -4,7 +4,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import type pg from 'pg';
 
-import type { Receiver } from '../../push/support/receiver.ts';
+import type { Receiver } from '../../support/receiver.ts';
 import { appendMany, pendingCount } from './outbox.ts';
 import type { RelayProcessOptions } from './relay-process.ts';
 

@@ -3,7 +3,6 @@ export const RETENTION_MINUTES = 3;
 /** Length of a lease in every queue of the run. */
 export const LEASE_SECONDS = 4;
 export const HANDLER_QUEUE = 'http';
-export const PUSH_QUEUE = 'pushed';
 export const PULL_QUEUE = 'pulled';
 export const CONSUMER = 'ledger';
 

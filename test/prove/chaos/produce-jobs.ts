@@ -6,7 +6,7 @@ import { appendIn, enqueueIn } from '../../../shared/jobs/transaction.ts';
 import type { SeededRandom } from '../../simulation/world/random.ts';
 import { pgTransaction } from '../../support/pg-transaction.ts';
 import type { JobLedger } from './job-ledger.ts';
-import { HANDLER_QUEUE, PULL_QUEUE, PUSH_QUEUE } from './plan.ts';
+import { HANDLER_QUEUE, PULL_QUEUE } from './plan.ts';
 
 /** Maximum number of accepted jobs that have not ended. Producers then wait for the workers. */
 const MOST_OPEN = 1500;
@@ -30,7 +30,7 @@ function newJob(
   random: SeededRandom,
   effectsUrl: string,
 ): Record<string, unknown> & { id: string } {
-  const queue = random.weighted({ [HANDLER_QUEUE]: 80, [PUSH_QUEUE]: 8, [PULL_QUEUE]: 12 });
+  const queue = random.weighted({ [HANDLER_QUEUE]: 88, [PULL_QUEUE]: 12 });
   return {
     id: uuidv7(),
     queue,

@@ -16,7 +16,7 @@ import type { Pooler } from '../../support/pooler.ts';
 import { startSqlEndpoint } from '../../support/sql-endpoint.ts';
 import type { SqlEndpoint } from '../../support/sql-endpoint.ts';
 import { KilledPostgres } from './killed-postgres.ts';
-import { HANDLER_QUEUE, LEASE_SECONDS, PULL_QUEUE, PUSH_QUEUE } from './plan.ts';
+import { HANDLER_QUEUE, LEASE_SECONDS, PULL_QUEUE } from './plan.ts';
 import type { Plan } from './plan.ts';
 import { EffectReceiver } from './receiver.ts';
 import { scaleRetention } from './scaled-retention.ts';
@@ -79,7 +79,7 @@ export async function setStage(plan: Plan, random: SeededRandom): Promise<Stage>
 
   const eventKey = signingKey();
   const receiver = await EffectReceiver.start({ pool, random: random.fork(), keys: [eventKey] });
-  await configureQueues(pool, receiver);
+  await configureQueues(pool);
   const authSecret = randomBytes(32).toString('base64url');
   const fleet = await WorkerFleet.start({
     folder: join(folder, 'worker'),
@@ -87,9 +87,7 @@ export async function setStage(plan: Plan, random: SeededRandom): Promise<Stage>
     env: {
       DATABASE_URL: `postgres://${user}:-@127.0.0.1:${endpoint.port}/${DATABASE}`,
       LEASEHOLD_AUTH_SECRET: authSecret,
-      LEASEHOLD_PUSH_SECRETS: signingKey(),
       LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
-      LEASEHOLD_PUSH_ALLOWED_HOSTS: `127.0.0.1:${receiver.port}`,
       LEASEHOLD_FETCH_ALLOWED_HOSTS: '127.0.0.1',
       LEASEHOLD_OUTBOX_TARGET_URL: receiver.url('/events'),
       LEASEHOLD_OUTBOX_SECRETS: eventKey,
@@ -140,7 +138,7 @@ function quietPool(connectionString: string, max: number): pg.Pool {
   return pool;
 }
 
-async function configureQueues(pool: pg.Pool, receiver: EffectReceiver): Promise<void> {
+async function configureQueues(pool: pg.Pool): Promise<void> {
   const settings = {
     lease_seconds: LEASE_SECONDS,
     max_run_seconds: LEASE_SECONDS,
@@ -153,7 +151,6 @@ async function configureQueues(pool: pg.Pool, receiver: EffectReceiver): Promise
   };
   const delivery = {
     [HANDLER_QUEUE]: {},
-    [PUSH_QUEUE]: { delivery: 'push', target_url: receiver.url('/effects') },
     [PULL_QUEUE]: { delivery: 'pull' },
   } as const;
   for (const [queue, ownSettings] of Object.entries(delivery)) {

@@ -9,13 +9,12 @@ import type { Ledger } from './ledger.ts';
 import type { Library } from './previous-release.ts';
 
 export const HANDLER_QUEUE = 'http';
-export const PUSH_QUEUE = 'pushed';
 export const PULL_QUEUE = 'pulled';
 /** No worker can do the jobs of this queue. */
 export const HARD_QUEUE = 'hard';
 /** Only plain SQL takes the jobs of this queue. */
 export const SQL_QUEUE = 'by-sql';
-const QUEUES = [HANDLER_QUEUE, HANDLER_QUEUE, HANDLER_QUEUE, PUSH_QUEUE, PULL_QUEUE, PULL_QUEUE];
+const QUEUES = [HANDLER_QUEUE, HANDLER_QUEUE, HANDLER_QUEUE, HANDLER_QUEUE, PULL_QUEUE, PULL_QUEUE];
 const PRIORITIES = ['urgent', 'high', 'normal', 'low'] as const;
 const BATCH = 10;
 const AGGREGATES = 40;

@@ -16,7 +16,7 @@ import { Fleet } from './fleet.ts';
 import { packCheckout } from './pack-checkout.ts';
 import { unpackPreviousRelease } from './previous-release.ts';
 import type { PreviousRelease } from './previous-release.ts';
-import { HANDLER_QUEUE, HARD_QUEUE, PULL_QUEUE, PUSH_QUEUE, SQL_QUEUE } from './produce.ts';
+import { HANDLER_QUEUE, HARD_QUEUE, PULL_QUEUE, SQL_QUEUE } from './produce.ts';
 import { Receiver } from './receiver.ts';
 import { ServerErrors } from './server-errors.ts';
 
@@ -66,13 +66,11 @@ export async function setStage(): Promise<Stage> {
 
   const eventKey = signingKey();
   const receiver = await Receiver.start({ pool, keys: [eventKey], library: release.library });
-  await configureQueues(pool, receiver);
+  await configureQueues(pool);
   const authSecret = randomBytes(32).toString('base64url');
   const env = {
     LEASEHOLD_AUTH_SECRET: authSecret,
-    LEASEHOLD_PUSH_SECRETS: signingKey(),
     LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
-    LEASEHOLD_PUSH_ALLOWED_HOSTS: `127.0.0.1:${receiver.port}`,
     LEASEHOLD_FETCH_ALLOWED_HOSTS: '127.0.0.1',
     LEASEHOLD_OUTBOX_TARGET_URL: receiver.url('/events'),
     LEASEHOLD_OUTBOX_SECRETS: eventKey,
@@ -118,11 +116,10 @@ export async function setStage(): Promise<Stage> {
   };
 }
 
-async function configureQueues(pool: pg.Pool, receiver: Receiver): Promise<void> {
+async function configureQueues(pool: pg.Pool): Promise<void> {
   const settings = { lease_seconds: 30, backoff_base_ms: 100, backoff_cap_ms: 1000 };
   const delivery = {
     [HANDLER_QUEUE]: {},
-    [PUSH_QUEUE]: { delivery: 'push', target_url: receiver.url('/effects') },
     [PULL_QUEUE]: { delivery: 'pull' },
     [HARD_QUEUE]: { delivery: 'pull', on_exhausted: 'escalate', escalate_after: 3 },
     [SQL_QUEUE]: { delivery: 'pull' },

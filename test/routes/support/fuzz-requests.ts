@@ -64,7 +64,7 @@ const TEMPLATES: readonly Template[] = [
     body: { weight: 2 },
     optional:
       'lease_seconds max_attempts max_unknown_attempts retry_budget_seconds weight concurrency_limit rate_limit ' +
-      'backoff_base_ms delivery target_url key_after_death on_exhausted escalate_after max_snoozes',
+      'backoff_base_ms delivery key_after_death on_exhausted escalate_after max_snoozes',
   },
   { path: '/pause', body: {}, optional: 'reason' },
   {

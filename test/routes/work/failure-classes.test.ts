@@ -111,16 +111,12 @@ test.each([
   expect(await scripted.job(id)).toMatchObject({ attempts: [{ attempt: 1 }] });
 });
 
-test('a queue with a handler cannot be changed to push or pull', async () => {
-  for (const delivery of ['push', 'pull']) {
-    const body = { delivery, target_url: 'https://hooks.example.com/' };
-    const answer = await scripted.app.call('PUT', '/v1/queues/scripted', {
-      body,
-      scope: 'operate',
-    });
-    expect(answer.status).toBe(400);
-    expect(answer.body).toMatchObject({ problems: [{ path: 'delivery' }] });
-  }
+test('a queue with a handler cannot be changed to pull', async () => {
+  const rejected = await scripted.app.call('PUT', '/v1/queues/scripted', {
+    body: { delivery: 'pull' },
+    scope: 'operate',
+  });
+  expect(rejected).toMatchObject({ status: 400, body: { problems: [{ path: 'delivery' }] } });
   const answer = await scripted.app.call('PUT', '/v1/queues/scripted', {
     body: { delivery: 'handler' },
     scope: 'operate',

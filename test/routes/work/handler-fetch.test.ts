@@ -7,7 +7,7 @@ import { defineJob } from '../../../shared/jobs/define-job.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import type { Outbound } from '../../../shared/lib/ports.ts';
 import { webOutbound } from '../../../shared/lib/web-ports.ts';
-import { HOSTILE_HOSTS } from '../../push/support/hostile-hosts.ts';
+import { HOSTILE_HOSTS } from '../../http-request/support/hostile-hosts.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 import type { LoopbackServer } from '../../support/loopback-server.ts';
 import { createAppHarness, LEASEHOLD_AUTH_SECRET } from '../support/app-harness.ts';
@@ -139,11 +139,5 @@ describe('the built-in handler http.request', () => {
     const urls = [inner.url('/hook')];
     expect(await send('http.request', urls, settings)).toEqual({ requests: urls, dead: [] });
     expect(calls).toBe(1);
-  });
-
-  test('does not use the list of hosts for push queues', async () => {
-    const settings = { LEASEHOLD_PUSH_ALLOWED_HOSTS: `127.0.0.1:${inner.port}` };
-    const sent = await send('http.request', [inner.url('/hook')], settings);
-    expect(sent).toMatchObject({ requests: [], dead: [{ code: 'target_rejected' }] });
   });
 });

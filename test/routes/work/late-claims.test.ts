@@ -2,8 +2,6 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import type { Sql } from '../../../shared/lib/ports.ts';
-import { createPushApp } from '../../push/support/push-app.ts';
-import type { PushApp } from '../../push/support/push-app.ts';
 import { claimJob, expireLease } from '../../sql/support/lease-core.ts';
 import { ManualClock } from '../../unit/support/manual-clock.ts';
 import type { AppHarness } from '../support/app-harness.ts';
@@ -12,17 +10,14 @@ import { createScriptedWork } from '../support/scripted-work.ts';
 import type { ScriptedWork } from '../support/scripted-work.ts';
 
 let scripted: ScriptedWork;
-let push: PushApp;
 beforeAll(async () => {
   scripted = await createScriptedWork({
     config: { LEASEHOLD_JOBS_PER_INVOCATION: '4' },
     leaseSeconds: 30,
   });
-  push = await createPushApp();
 });
 afterAll(async () => {
   await scripted.app.close();
-  await push.close();
 });
 beforeEach(() => scripted.reset());
 
@@ -53,19 +48,6 @@ describe('after a slow answer, a job that another worker has taken is not starte
     expect(lost?.fields).toMatchObject({ job_id: ids[at] });
     expect(runs).toBe(0);
     expect(await scripted.job(ids[at] ?? '')).toMatchObject({ lease: { owner: 'another worker' } });
-  });
-
-  test('by a push', async () => {
-    await push.configure('late', '/in');
-    const jobId = await push.enqueue('late', '{}');
-    const time = new ManualClock(Date.now());
-    const sql = afterStatement(push, 'claim', async () => {
-      time.jump(25_000);
-      await takeOver(push.app, 'late', jobId);
-    });
-    const body = await push.work('late', { clock: time, sql, invocationMs: 60_000 });
-    expect(body).toMatchObject({ outcome: 'lease_lost', job_id: jobId });
-    expect(push.receiver.received).toEqual([]);
   });
 });
 

@@ -44,8 +44,7 @@ describe('C.2 POST /v1/work takes one job and runs it', () => {
       body: { queue: 'elsewhere' },
     });
     expect(body).toEqual({ outcome: 'no_handler', queue: 'elsewhere' });
-    // One query, to see if the queue is a push queue.
-    expect(scripted.app.http.endpoint.requests).toBe(before + 1);
+    expect(scripted.app.http.endpoint.requests).toBe(before);
     expect(await scripted.job(id)).toMatchObject({ state: 'pending', attempt: 0 });
   });
 

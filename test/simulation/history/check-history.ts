@@ -139,7 +139,7 @@ async function checkDrained(
     select s.job_id, s.lane::int, s.queue from leasehold.job_state s
     left join leasehold.queues q on q.name = s.queue
     cross join (select ${clock} as now) c
-    where s.lane <= 4 and s.run_at <= c.now and q.paused_at is null and coalesce(q.push_resume_at, '-infinity') <= c.now
+    where s.lane <= 4 and s.run_at <= c.now and q.paused_at is null
       -- Jobs that wait for a limit are not left behind.
       and coalesce(q.concurrency_limit, q.rate_limit, q.key_rate_limit) is null`;
   type Row = { job_id: string; lane: number; queue: string };

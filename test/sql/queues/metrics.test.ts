@@ -47,7 +47,6 @@ describe('S1.19 leasehold.metrics', () => {
       name: queue,
       paused: false,
       delivery: 'handler',
-      circuit_open: false,
       concurrency_limit: 7,
       first_run_at: expect.stringMatching(/Z$/) as string,
       first_lease_end_at: lease.lease_expires_at.toISOString(),

@@ -77,17 +77,6 @@ describe('B.1 leasehold.next_wake', () => {
     expect(await nextIn()).toBeNull();
   });
 
-  test('for push queues, always; after failed pushes, when the queue may try again', async () => {
-    await configure('hook', { delivery: 'push', target_url: 'https://example.com/hook' });
-    await addJob(db.sql, { queue: 'hook', delay_ms: 20_000 });
-    await addJob(db.sql, { queue: 'hook' });
-    expect(await nextIn()).toBe(20);
-    await db.pool.query(
-      "update leasehold.queues set push_resume_at = clock_timestamp() + interval '45 seconds'",
-    );
-    expect(await nextIn()).toBe(45);
-  });
-
   test('for a queue at its rate limit, when it may start the next job', async () => {
     await configure('mine', { rate_limit: 2, rate_interval_ms: 60_000 });
     for (let job = 0; job < 3; job += 1) await addJob(db.sql, { queue: 'mine' });

@@ -81,7 +81,6 @@ describe('S1.19 leasehold.overview', () => {
       created_at: expect.stringMatching(/Z$/) as string,
       paused: null,
       delivery: 'handler',
-      push_resume_at: null,
       concurrency_limit: null,
       due: some(1),
       delayed: some(1),

@@ -11,7 +11,6 @@ export function someQueue(overrides: Partial<QueueMetrics> = {}): QueueMetrics {
     name: 'emails',
     paused: false,
     delivery: 'handler',
-    circuit_open: false,
     concurrency_limit: null,
     first_run_at: null,
     first_lease_end_at: null,

@@ -126,7 +126,6 @@ const EDGES: readonly Row[] = [
   [queueSettingsRequest, {}, 'backoff_cap_ms', 2_592_000_000, 2_592_000_001],
   [queueSettingsRequest, {}, 'rate_interval_ms', 100, 99],
   [queueSettingsRequest, {}, 'retention_days', 3650, 3651],
-  [queueSettingsRequest, {}, 'target_url', 'u'.repeat(2000), 'u'.repeat(2001)],
   [queueSettingsRequest, {}, 'weight', 100, 101],
   [queueSettingsRequest, {}, 'key_concurrency', 100, 101],
   [waitQuery, {}, 'wait', '20', '21'],

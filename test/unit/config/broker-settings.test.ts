@@ -146,30 +146,3 @@ describe('the target for events', () => {
     expect(JSON.stringify(found)).not.toContain('hush');
   });
 });
-
-describe('each signing key has one purpose', () => {
-  const key = (name: string): string => `whsec_${btoa(`${name}: a key of thirty-two bytes`)}`;
-  const apart = {
-    ...HTTP,
-    LEASEHOLD_PUSH_SECRETS: `${key('push')} ${key('old push')}`,
-    LEASEHOLD_OUTBOX_SECRETS: `${key('events')} ${key('old events')}`,
-  };
-
-  test('the same key cannot be in two settings', () => {
-    expect(choose(apart)).toBeDefined();
-    for (const shared of [key('push'), key('old push')]) {
-      const secrets = { LEASEHOLD_OUTBOX_SECRETS: `${key('new')} ${shared}` };
-      const found = problems(() => choose({ ...apart, ...secrets }));
-      expect(found.map(({ path }) => path)).toEqual(['LEASEHOLD_OUTBOX_SECRETS']);
-      expect(JSON.stringify(found)).not.toContain(shared);
-    }
-  });
-
-  test('not even if its base64 text differs', () => {
-    const bytes = 'a key that is twenty-five';
-    const [one, two] = [`whsec_${btoa(bytes)}`, `whsec_${btoa(bytes).replace('Q==', 'R==')}`];
-    expect(one).not.toBe(two);
-    const both = { ...apart, LEASEHOLD_PUSH_SECRETS: one, LEASEHOLD_OUTBOX_SECRETS: two };
-    expect(problems(() => choose(both))).toMatchObject([{ path: 'LEASEHOLD_OUTBOX_SECRETS' }]);
-  });
-});

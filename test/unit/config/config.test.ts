@@ -44,10 +44,7 @@ test('reports all invalid settings at once', () => {
 });
 
 describe('secrets are never shown', () => {
-  test.each([
-    ['LEASEHOLD_AUTH_SECRET', 'hunter2'],
-    ['LEASEHOLD_PUSH_SECRETS', 'whsec_hunter2'],
-  ])('in the error about %s (%s)', (name, value) => {
+  test.each([['LEASEHOLD_AUTH_SECRET', 'hunter2']])('in the error about %s (%s)', (name, value) => {
     const error = faults({ ...GOOD, [name]: value });
     expect(inspect(error, { depth: 10, showHidden: true })).not.toContain('hunter2');
   });
@@ -57,49 +54,6 @@ describe('secrets are never shown', () => {
     const shown = inspect(config, { depth: 10, showHidden: true }) + JSON.stringify(config);
     for (const secret of Object.values(GOOD)) expect(shown).not.toContain(secret);
     expect(String(config.authSecret)).toBe('[redacted]');
-  });
-});
-
-describe('settings of push queues', () => {
-  const second = `whsec_${btoa('another key of thirty-two bytes!')}`;
-
-  test('without a key there are no pushes, and only public https URLs are allowed', () => {
-    const config = parseConfig(GOOD);
-    expect(config.pushSecrets).toEqual([]);
-    expect(config.pushTargets).toEqual({ allowHttp: false });
-  });
-
-  test('keeps one or two keys in their order', () => {
-    const first = `whsec_${btoa('a key of pushes, thirty-two bytes')}`;
-    const config = parseConfig({ ...GOOD, LEASEHOLD_PUSH_SECRETS: `${first} ${second}` });
-    expect(config.pushSecrets.map((key) => key.reveal())).toEqual([first, second]);
-    expect(JSON.stringify(config)).not.toContain(second);
-  });
-
-  test('stores hosts in the form of a URL', () => {
-    const config = parseConfig({
-      ...GOOD,
-      LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
-      LEASEHOLD_PUSH_ALLOWED_HOSTS: ' Hooks.Example.com  127.0.0.1:8080 0x7f.1 [0:0::1] [::1]:80 ',
-    });
-    expect(config.pushTargets).toEqual({
-      allowHttp: true,
-      allowedHosts: ['hooks.example.com', '127.0.0.1:8080', '127.0.0.1', '[::1]', '[::1]:80'],
-    });
-  });
-
-  test.each([
-    ['LEASEHOLD_PUSH_SECRETS', 'hunter2'],
-    ['LEASEHOLD_PUSH_SECRETS', `${second} ${second} ${second}`],
-    ['LEASEHOLD_PUSH_ALLOW_HTTP', 'yes'],
-    ['LEASEHOLD_PUSH_ALLOWED_HOSTS', 'https://example.com'],
-    ['LEASEHOLD_PUSH_ALLOWED_HOSTS', 'example.com/path'],
-    ['LEASEHOLD_PUSH_ALLOWED_HOSTS', 'user@example.com'],
-    ['LEASEHOLD_PUSH_ALLOWED_HOSTS', 'example.com:port'],
-    ['LEASEHOLD_PUSH_ALLOWED_HOSTS', 'a b[ c'],
-  ])('%s must not be %s', (name, value) => {
-    const { problems } = faults({ ...GOOD, [name]: value });
-    expect(problems.map(({ path }) => path)).toEqual([name]);
   });
 });
 

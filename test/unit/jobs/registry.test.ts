@@ -59,7 +59,7 @@ test('C.1 refuses at start a handler that may run longer than its host allows', 
   const longer = job({ timeout: `${seconds + 1} s` });
   expect(() => createRegistry([longer], { timeLimit })).toThrow(
     `has a timeout of ${seconds + 1} s, but The host stops a job after ${seconds} s: split the work into ` +
-      'shorter jobs, or set the delivery of the queue to "push" or "pull"',
+      'shorter jobs, or set the delivery of the queue to "pull"',
   );
 });
 

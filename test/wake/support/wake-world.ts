@@ -147,8 +147,6 @@ async function age(app: AppHarness, alarm: FakeAlarm, milliseconds: number): Pro
     `with s as (update leasehold.job_state set run_at = run_at - $1::interval),
        c as (update leasehold.schedules
          set next_slot_at = next_slot_at - $1::interval, decided_until = decided_until - $1::interval),
-       q as (update leasehold.queues set push_resume_at = push_resume_at - $1::interval
-         where push_resume_at is not null),
        w as (update leasehold.steps set until = until - $1::interval where state = 'open'),
        l as (update leasehold.launches set expires_at = expires_at - $1::interval),
        t as (update leasehold.upkeep_runs set taken_at = taken_at - $1::interval)

@@ -99,8 +99,7 @@ function Dashboard({ seen, range }: { readonly seen: Overview; readonly range: R
 function Summary({ queues }: { readonly queues: readonly QueueOverview[] }) {
   const now = useBoard().clock.value;
   const needy = queues.filter(
-    (queue) =>
-      queue.dead.count > 0 || ['stalled', 'circuit_open', 'late'].includes(getHealth(queue, now)),
+    (queue) => queue.dead.count > 0 || ['stalled', 'late'].includes(getHealth(queue, now)),
   ).length;
   const paused = queues.filter((queue) => queue.paused !== null).length;
   const { count, capped } = total(queues, (queue) => queue.escalated);

@@ -73,8 +73,7 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
     required: true,
   },
   max_snoozes: { label: 'Snoozes per job', kind: 'number', required: true },
-  delivery: { label: 'Delivery', options: { handler: 'handler', pull: 'pull', push: 'push' } },
-  target_url: { label: 'URL for push', none: 'none' },
+  delivery: { label: 'Delivery', options: { handler: 'handler', pull: 'pull' } },
 };
 
 /** The others are behind "More settings". */
@@ -170,7 +169,7 @@ function Row(props: {
     );
   const shared = {
     id: name,
-    class: name === 'target_url' ? 'input wide' : 'input',
+    class: 'input',
     value: text,
     'aria-invalid': form.changes.some((change) => change.name === name && change.problem),
     onInput: (event: Event) => form.set(name, (event.target as HTMLInputElement).value),

@@ -6,7 +6,7 @@ import type { Board } from '../../board-state.ts';
 import { getHealth, LATE_SECONDS } from '../../health.ts';
 import { useBoard } from '../../hooks.ts';
 import { getTitle } from '../../parts/charts.tsx';
-import { plural, quoted, relative, secondsSince, span } from '../../parts/format.ts';
+import { plural, quoted, secondsSince, span } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Button } from '../../parts/parts.tsx';
 import type { Look } from '../../parts/state.tsx';
@@ -59,12 +59,6 @@ export function getStatus(
         detail: commonErrors(groups, name),
         to: pathTo('errors', { queue: name }),
         action: 'Open errors',
-      };
-    case 'circuit_open':
-      return {
-        look: 'late',
-        title: 'The target keeps failing',
-        detail: `Next push ${relative(queue.push_resume_at ?? '', nowMs)}`,
       };
     case 'late':
       return {

@@ -1,5 +1,5 @@
 /**
- * A receiver of pushes in its own process, which shares no code with the sender. It keeps the raw bytes of each request
+ * A receiver of signed requests in its own process, which shares no code with the sender. It keeps the raw bytes of each request
  * and checks them with the `standardwebhooks` package. Its parent sets the responses over IPC.
  */
 import { createServer } from 'node:http';
