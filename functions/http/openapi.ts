@@ -439,8 +439,6 @@ export const FIELD_NOTES: Readonly<Record<string, string>> = {
   payload_types:
     'Which values of the payload a JavaScript handler gets as another type than JSON has, such as `{"at": "Date"}`. Null or left out for plain JSON.',
   headers: 'Short texts beside the payload, such as the trace context.',
-  claim_next: 'Takes your next job in the same call.',
-  next: 'The job that `claim_next` took, or null when none was due.',
   claim_id:
     'Identifies this call. If you get no response, repeat the call with the same id: you get the same jobs.',
   lease_seconds:

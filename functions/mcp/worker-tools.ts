@@ -153,8 +153,7 @@ const complete = tool({
   title: 'Report success',
   description:
     'Ends the job as done and stores `result`. Call it only when the work is really done. If you could not do the job, use ' +
-    '`fail` or `ask_a_human`. You can safely repeat the call if you lost its response. With `claim_next`, the result also has the next ' +
-    'job of that queue in `next`, under a lease as from `claim`; `next` is null when nothing is due. ' +
+    '`fail` or `ask_a_human`. You can safely repeat the call if you lost its response. ' +
     `The outcome \`cancelled\` means that someone had cancelled the job; there is nothing left to do. ${LOST}`,
   scope: ['work', 'human'],
   hints: REPEATABLE,
@@ -164,14 +163,8 @@ const complete = tool({
       result: `The result for the people who asked, as any JSON, at most ${MAX_RESULT_BYTES} bytes. For a question: the person's answer.`,
       result_problem: 'Instead of `result`: why you cannot send it.',
     }),
-    claim_next: z
-      .strictObject({ queue: queueName, lease_seconds: leaseSeconds })
-      .optional()
-      .describe('Take the next job of this queue in the same call.'),
   }),
-  output: leaseOutput(completeLease.responses[200].body, ['succeeded', 'cancelled']).extend({
-    next: heldJob.nullable().optional(),
-  }),
+  output: leaseOutput(completeLease.responses[200].body, ['succeeded', 'cancelled']),
   request: (input) => requestOfJob('completeLease', input),
 });
 

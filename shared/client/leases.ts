@@ -61,19 +61,14 @@ export async function heartbeat(
   return await report(client, 'heartbeatLease', lease, beat, options);
 }
 
-/**
- * Reports success. With `claim_next`, the same call takes your next job; `next` is null when none is due. After a lost lease, no
- * job is taken.
- */
+/** Reports success. */
 export async function complete(
   client: Connected,
   lease: LeaseName,
   end: Completion = {},
   options?: SendOptions,
-): Promise<(ApiResult<'completeLease'> & Sent) | LeaseLost> {
-  const { claim_next: next } = end;
-  const claimNext = next && { claim_id: client['~connection'].ids.uuidv7(), ...next };
-  return await report(client, 'completeLease', lease, { ...end, claim_next: claimNext }, options);
+): Promise<ApiResult<'completeLease'> | LeaseLost> {
+  return await report(client, 'completeLease', lease, end, options);
 }
 
 /** Reports the success of up to 100 jobs. Returns one outcome per report, in the same order. */

@@ -7,7 +7,7 @@
  *
  * The holder renews the lease with `heartbeat`, and ends it with one report:
  *
- *   complete    the job has succeeded; the same call can claim the next job
+ *   complete    the job has succeeded
  *   fail        the job is retried after a backoff, is dead, or needs a person
  *   release     another worker can take the job at once
  *   snooze      the job is due again after a delay
@@ -19,20 +19,17 @@
  */
 import * as z from 'zod';
 
-import { allowedJobs, requireQueue, requireScope } from '../api/access.ts';
+import { allowedJobs } from '../api/access.ts';
 import {
   anyJson,
-  CLAIM_ID,
   fencingToken,
   instantText,
   integer,
   JOB_ID,
   jobId,
   named,
-  NEXT_JOB,
   oneOf,
   openEnum,
-  queueName,
   reportedText,
   seconds,
   stepName,
@@ -41,7 +38,7 @@ import {
 } from '../api/fields.ts';
 import { operation } from '../api/operation.ts';
 import type { Call } from '../api/operation.ts';
-import { callSql, callValue, queryClaim } from '../database/call-sql.ts';
+import { callSql, callValue } from '../database/call-sql.ts';
 import { attemptError } from '../jobs/attempt-error.ts';
 import { FAILURE_CLASSES } from '../jobs/errors.ts';
 import { toStorableResult } from '../jobs/payload.ts';
@@ -66,8 +63,6 @@ import {
 import { stating } from '../lib/parse.ts';
 import { decode } from '../lib/values.ts';
 import type { Heartbeat } from '../worker/store.ts';
-import { claimFields, leasedJob, toLeasedJob } from './claims.ts';
-import type { LeaseRow } from './claims.ts';
 
 /** Renews a lease. The worker proves progress with a higher `step` or a new `progress`. */
 const heartbeatRequest = named(
@@ -231,33 +226,18 @@ const successFields = {
   run_ms: runMs,
 };
 
-/** Takes one more job in the same call. The request names the queue, which saves a query. */
-const claimNextRequest = z.strictObject(
-  { queue: queueName, claim_id: claimFields.claim_id, lease_seconds: claimFields.lease_seconds },
-  stating('must be an object with "queue"'),
-);
-
-/**
- * Reports success. `result_problem` says why the worker could not send a result. `claim_next` takes the next job in the same
- * round trip.
- */
+/** Reports success. `result_problem` says why the worker could not send a result. */
 const completeRequest = named(
   'CompleteRequest',
   withResultOrProblem(
-    z.strictObject(
-      { ...successFields, claim_next: claimNextRequest.optional() },
-      stating('must be an object with "fencing_token"'),
-    ),
+    z.strictObject(successFields, stating('must be an object with "fencing_token"')),
   ),
 );
 
-/** The job has ended; `cancelled` if it was cancelled while it ran. `next` is the job that `claim_next` took, or null. */
+/** The job has ended; `cancelled` if it was cancelled while it ran. */
 const completeOutcome = named(
   'CompleteOutcome',
-  z.object({
-    outcome: z.enum(['succeeded', 'cancelled']),
-    next: leasedJob.nullable().optional(),
-  }),
+  z.object({ outcome: z.enum(['succeeded', 'cancelled']) }),
 );
 
 const REPORTS_RULE = `must be an array of 1 to ${MAX_CLAIM_BATCH} reports`;
@@ -364,48 +344,23 @@ export const LEASE_API = {
       ...leaseOfAnyone,
       summary: 'Report success',
       description:
-        'Ends the job. For a question, `result` is the answer. With `claim_next`, which is only for workers, the response contains your next job, so a busy worker needs only one call per job. If you get no response, repeat the call: you get the same response and, with the same `claim_id`, the same next job. After `lease_lost` you get no next job.',
+        'Ends the job. For a question, `result` is the answer. If you get no response, repeat the call: you get the same response.',
       body: completeRequest,
-      example: example({
-        result: { sent: true },
-        claim_next: { queue: 'emails', claim_id: CLAIM_ID },
-      }),
+      example: example({ result: { sent: true } }),
       responses: {
         200: {
           description: 'The job has ended.',
           body: completeOutcome,
-          example: { outcome: 'succeeded', next: NEXT_JOB },
+          example: { outcome: 'succeeded' },
         },
       },
     },
-    async ({ claim_next: claim, ...success }, call) => {
-      const { sql, environment } = call;
+    async (success, call) => {
       const report = toReport(success, call);
-      if (claim === undefined) {
-        await guardWorkersLease(call, success.id);
-        const routine = call.scopes.has('human') ? 'complete_as_person' : 'complete';
-        const end = requireLease<Completed>(await callSql(sql, routine, report));
-        return { body: { outcome: end.outcome }, changed: wakeNext(call, [end]) };
-      }
-      requireScope(call, 'work');
-      requireQueue(call, claim.queue);
-      const args = {
-        ...report,
-        ...claim,
-        claim_id: claim.claim_id ?? call.ids.uuidv7(),
-        environment,
-      };
-      const end = requireLease<Completed & (LeaseRow | { job_id: null })>(
-        await queryClaim(sql, claim.queue, () => callSql(sql, 'complete_and_claim', args)),
-      );
-      const next = end.job_id === null ? undefined : end;
-      return {
-        body: { outcome: end.outcome, next: next ? toLeasedJob(next) : null },
-        changed: {
-          ...wakeNext(call, [end]),
-          runAt: next ? [next.lease_expires_at] : [],
-        },
-      };
+      await guardWorkersLease(call, success.id);
+      const routine = call.scopes.has('human') ? 'complete_as_person' : 'complete';
+      const end = requireLease<Completed>(await callSql(call.sql, routine, report));
+      return { body: { outcome: end.outcome }, changed: wakeNext(call, [end]) };
     },
   ),
   completeLeases: operation(

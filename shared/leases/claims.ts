@@ -270,7 +270,7 @@ export type LeaseRow = ClaimedJob & {
 };
 
 /** A job and its lease, as the API returns them. */
-export function toLeasedJob(job: LeaseRow) {
+function toLeasedJob(job: LeaseRow) {
   return {
     id: job.job_id,
     queue: job.queue,

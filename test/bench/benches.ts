@@ -1,6 +1,5 @@
 import { blockedKey } from './blocked-key.ts';
 import { board } from './board.ts';
-import { burnDown } from './burn-down.ts';
 import { burst } from './burst.ts';
 import { claimCost } from './claim-cost.ts';
 import { claimers } from './claimers.ts';
@@ -11,7 +10,6 @@ import { delayedBacklog } from './delayed-backlog.ts';
 import { enqueue } from './enqueue.ts';
 import { featureCost } from './feature-cost.ts';
 import { frontCost } from './front-cost.ts';
-import { httpRoundTrips } from './http-round-trips.ts';
 import { jobCost } from './job-cost.ts';
 import { manyQueues } from './many-queues.ts';
 import { oldSnapshot } from './old-snapshot.ts';
@@ -30,7 +28,6 @@ export const BENCHES: readonly Bench[] = [
   jobCost,
   featureCost,
   frontCost,
-  burnDown,
   claimCost,
   delayedBacklog,
   blockedKey,
@@ -39,7 +36,6 @@ export const BENCHES: readonly Bench[] = [
   enqueue,
   oldSnapshot,
   reclaimStorm,
-  httpRoundTrips,
   workerCost,
   board,
   crashRecovery,

@@ -1,14 +1,7 @@
 import type pg from 'pg';
 import { migrate } from '../../infra/migrate.ts';
 import { BASELINE_COMMIT, baselineCalls, installBaseline } from './job-cost/baseline.ts';
-import {
-  BATCHES,
-  createServerLoop,
-  ONE_CALL,
-  OWNER,
-  TWO_CALLS,
-  type Loop,
-} from './job-cost/loops.ts';
+import { BATCHES, createServerLoop, OWNER, TWO_CALLS, type Loop } from './job-cost/loops.ts';
 import { openMeter, type Cost } from './job-cost/meter.ts';
 import type { BenchDatabase } from './support/bench-database.ts';
 import type { Bench, BenchResult } from './support/bench.ts';
@@ -27,8 +20,8 @@ interface Schema<C> {
   calls(client: pg.Client, owner: string): C;
 }
 
-const OLD = { name: BASELINE_COMMIT, loops: [TWO_CALLS, ONE_CALL], calls: baselineCalls };
-const NEW = { name: CURRENT, loops: [TWO_CALLS, ONE_CALL, BATCHES], calls: leaseholdCalls };
+const OLD = { name: BASELINE_COMMIT, loops: [TWO_CALLS], calls: baselineCalls };
+const NEW = { name: CURRENT, loops: [TWO_CALLS, BATCHES], calls: leaseholdCalls };
 
 export const jobCost: Bench<{ jobs: number; repeats: number }> = {
   name: 'job-cost',

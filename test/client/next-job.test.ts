@@ -1,14 +1,9 @@
-/**
- * Counts the calls and statements that a pull worker saves when it reports one job and takes the next in the same
- * call.
- */
+/** How a pull worker goes from one job to the next. */
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
-import { claim, complete, heartbeat } from '../../shared/client/leases.ts';
+import { heartbeat } from '../../shared/client/leases.ts';
 import { work } from '../../shared/client/work.ts';
 import type { PullHandler, WorkOptions } from '../../shared/client/work.ts';
-import type { LeasedJob } from '../../shared/leases/claims.ts';
-import { webClock } from '../../shared/lib/web-ports.ts';
 import { ManualClock } from '../unit/support/manual-clock.ts';
 import { createClientHarness } from './support/client-harness.ts';
 import type { ClientHarness } from './support/client-harness.ts';
@@ -16,8 +11,6 @@ import type { ClientHarness } from './support/client-harness.ts';
 let harness: ClientHarness;
 beforeAll(async () => {
   harness = await createClientHarness();
-  // The first statement in a process checks the schema version. Do it before the tests count.
-  await harness.client.api.listJobs({});
 });
 afterAll(() => harness.close());
 beforeEach(() => {
@@ -31,29 +24,14 @@ async function addJobs(queue: string, count: number): Promise<void> {
   harness.sent.length = 0;
 }
 
-async function leaseJob(queue: string): Promise<LeasedJob> {
-  const job = await claim(harness.client, queue);
-  if (job === undefined) throw new Error(`nothing in ${queue}`);
-  harness.sent.length = 0;
-  return job;
-}
-
-interface WorkSummary {
-  readonly outcomes: readonly string[];
-  /** Statements that reached the database endpoint. */
-  readonly roundTrips: number;
-}
-
-/** Works until this number of jobs has ended. */
+/** Works until this number of jobs has ended, and returns their outcomes. */
 async function workOff(
   queue: string,
   jobs: number,
   handler: PullHandler,
   options: Partial<WorkOptions> = {},
   client = harness.client,
-): Promise<WorkSummary> {
-  const { endpoint } = harness.app.http;
-  const before = endpoint.requests;
+): Promise<string[]> {
   const stop = new AbortController();
   const outcomes: string[] = [];
   await work(client, queue, handler, {
@@ -65,7 +43,7 @@ async function workOff(
       if (outcomes.length === jobs) stop.abort();
     },
   });
-  return { outcomes, roundTrips: endpoint.requests - before };
+  return outcomes;
 }
 
 function verbs(): (string | undefined)[] {
@@ -74,35 +52,7 @@ function verbs(): (string | undefined)[] {
 
 const succeeded = (count: number): string[] => Array.from({ length: count }, () => 'succeeded');
 
-describe('B.6 completing a job and taking the next in one call', () => {
-  test('returns the next job and when the call was sent, or null when none is due', async () => {
-    await addJobs('one-by-one', 2);
-    const first = await leaseJob('one-by-one');
-    const before = webClock.now();
-    const end = await complete(harness.client, first, { claim_next: { queue: 'one-by-one' } });
-    if (end.outcome === 'lease_lost') throw new Error('lost');
-    expect(end).toMatchObject({ outcome: 'succeeded', next: { queue: 'one-by-one', attempt: 1 } });
-    expect(end.sentAt).toBeGreaterThanOrEqual(before);
-    const next = end.next ?? first;
-    expect(next.id).not.toBe(first.id);
-    const last = await complete(harness.client, next, { claim_next: { queue: 'one-by-one' } });
-    expect(last).toMatchObject({ outcome: 'succeeded', next: null });
-  });
-
-  test('B.3 a lost answer is repeated and returns the same lease, not a second one', async () => {
-    await addJobs('lost', 3);
-    const job = await leaseJob('lost');
-    harness.befall('/complete', 'lost', 'lost');
-    const end = await complete(harness.client, job, { claim_next: { queue: 'lost' } });
-    expect(end).toMatchObject({ outcome: 'succeeded', next: { attempt: 1 } });
-    expect(harness.sent).toHaveLength(3);
-    expect(new Set(harness.sent.map(({ body }) => body)).size).toBe(1);
-    const { jobs } = await harness.client.api.listJobs({ queue: 'lost', state: 'running' });
-    expect(jobs).toHaveLength(1);
-  });
-});
-
-describe('B.6 a pull worker', () => {
+describe('a pull worker', () => {
   test('takes each job with the configured lease time', async () => {
     await addJobs('times', 2);
     const seconds: number[] = [];
@@ -120,7 +70,7 @@ describe('B.6 a pull worker', () => {
     const running = new Set<string>();
     const seen: string[] = [];
     let most = 0;
-    const { outcomes } = await workOff(
+    const outcomes = await workOff(
       'bounded',
       12,
       async (job, { fencingToken }) => {
@@ -140,7 +90,7 @@ describe('B.6 a pull worker', () => {
   test('reports a failure in its own call, and then takes the next job', async () => {
     await addJobs('faulty', 3);
     let runs = 0;
-    const { outcomes } = await workOff('faulty', 3, () => {
+    const outcomes = await workOff('faulty', 3, () => {
       runs += 1;
       if (runs === 2) throw new Error('boom');
     });
@@ -151,7 +101,7 @@ describe('B.6 a pull worker', () => {
     await addJobs('shaky', 3);
     harness.befall('/complete', 'lost');
     const attempts: number[] = [];
-    const { outcomes } = await workOff('shaky', 3, (job) => attempts.push(job.attempt));
+    const outcomes = await workOff('shaky', 3, (job) => attempts.push(job.attempt));
     expect(outcomes).toEqual(succeeded(3));
     expect(attempts).toEqual([1, 1, 1]);
   });
@@ -167,7 +117,7 @@ describe('B.6 a pull worker', () => {
         return response;
       },
     });
-    const { outcomes } = await workOff('slow', 1, () => 'done', { lease: '30 s' }, slow);
+    const outcomes = await workOff('slow', 1, () => 'done', { lease: '30 s' }, slow);
     expect(outcomes).toEqual(succeeded(1));
     expect(verbs().slice(0, 2)).toEqual(['claims', 'heartbeat']);
   });

@@ -65,17 +65,10 @@ test('a copy runs, schedules and publishes nothing until it is adopted', async (
 test('no claim over HTTP gets a job of a copy, and no wake-up publishes its events', async () => {
   const copy = await createCopy();
   const jobs = createApp(copy, 'preview');
-  const held = await copy.value<{ job_id: string; fencing_token: number }>(
-    `select to_jsonb(c) from leasehold.claim('pulled', 'ada', gen_random_uuid()) c`,
-  );
   for (const [path, body] of [
     ['queues/pulled/claims', {}],
     ['claims', { queues: [{ name: 'pulled' }] }],
     ['claims', { as_person: true }],
-    [
-      `leases/${held.job_id}/complete`,
-      { fencing_token: String(held.fencing_token), claim_next: { queue: 'pulled' } },
-    ],
     ['work', { queue: 'default' }],
     ['work', { queue: 'outbox', relay: true }],
   ] as const) {

@@ -139,16 +139,6 @@ describe('B.5 an agent that uses the Model Context Protocol', () => {
     expect(await agent.done('release', Agent.lease(job))).toMatchObject({ outcome: 'cancelled' });
   });
 
-  test('can report a job and take the next one in one call', async () => {
-    const first = await held('in-a-row', 1);
-    await agent.done('enqueue', { queue: 'in-a-row', type: 'write', payload: 2 });
-    const end = await agent.done('complete', {
-      ...Agent.lease(first),
-      claim_next: { queue: 'in-a-row' },
-    });
-    expect(end).toMatchObject({ outcome: 'succeeded', next: { payload: 2, attempt: 1 } });
-  });
-
   test('can repeat calls after lost answers', async () => {
     const add = { queue: 'repeated', type: 'write', payload: 1, idempotency_key: 'note:1' };
     const { id } = await agent.done('enqueue', add);

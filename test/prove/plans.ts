@@ -68,7 +68,7 @@ async function printJobCosts({ pool, print }: Lab): Promise<void> {
   row('claim, then complete', sum(costs.claim, costs.complete));
   const { 'enqueue, one per call': one, 'enqueue, 1,000 per call': many } = costs;
   row('whole job, one call per step', sum(one, sum(costs.claim, costs.complete)));
-  row('whole job, batched and fused', sum(many, costs['complete and claim']));
+  row('whole job, added in a batch', sum(many, sum(costs.claim, costs.complete)));
   print('  WAL includes commit records, but no full-page images; payload of 49 bytes, no keys');
 }
 

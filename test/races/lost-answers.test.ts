@@ -111,32 +111,6 @@ describe.each(FAULTS)('B.3 a repeat after a lost answer ($kind)', (fault) => {
     expect(await snapshot(db.pool, jobId)).toBe(after);
   });
 
-  test('complete and claim: the job succeeds once, and one next job is taken', async () => {
-    const own = `${queue} fused`;
-    const ids = [];
-    for (let i = 0; i < 3; i += 1) ids.push(await addJob(db.sql, { queue: own }));
-    const job = await claimJob(db.sql, own);
-    const answerLost = loseAnswerOf('complete_and_claim');
-    const end = await callRow(http.sql, 'complete_and_claim', {
-      ...job,
-      queue: own,
-      claim_id: uuidv7(),
-    });
-    await answerLost;
-    expect(end).toMatchObject({
-      outcome: 'succeeded',
-      job_id: ids[1],
-      attempt: 1,
-      fencing_token: '1',
-    });
-    const types = await Promise.all(ids.map((id) => eventTypes(db.pool, id)));
-    expect(types).toEqual([
-      ['created', 'claimed', 'completed'],
-      ['created', 'claimed'],
-      ['created'],
-    ]);
-  });
-
   test.each([true, false])(
     'fail (retryable: %s): one recorded failure, and the same answer each time',
     async (retryable) => {

@@ -42,27 +42,14 @@ describe('many workers at one queue', () => {
     expect(race.completions).toHaveLength(5000);
   }, 120_000);
 
-  test('B.6 each completion takes the next job, 16 workers and 2,000 jobs: none taken twice, none lost', async () => {
-    const race = await raceThrough({
-      sql: db.sql,
-      queue: 'fused',
-      jobs: 2000,
-      claimers: 16,
-      fused: true,
-    });
-    expect(new Set(race.claims).size).toBe(race.claims.length);
-    expect(new Set(race.completions)).toEqual(race.added);
-    expect(race.completions).toHaveLength(2000);
-  }, 120_000);
-
-  test('B.6 the same with ordering keys and a concurrency limit: no deadlock, none lost', async () => {
-    const queue = 'fused and limited';
+  test('with ordering keys and a concurrency limit: no deadlock, none lost', async () => {
+    const queue = 'limited';
     await callValue(db.sql, 'configure_queue', {
       queue,
       settings: { concurrency_limit: 4 },
       actor: 'test',
     });
-    const input = { sql: db.sql, queue, jobs: 400, keys: 16, fused: true };
+    const input = { sql: db.sql, queue, jobs: 400, keys: 16 };
     const first = await raceThrough({ ...input, claimers: 8 });
     // Workers that met the limit have stopped. One more worker takes the rest.
     const rest = await raceThrough({ ...input, jobs: 0, claimers: 1 });

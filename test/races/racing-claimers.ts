@@ -3,8 +3,7 @@ import { uuidv7 } from 'uuidv7';
 import { callRow } from '../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../shared/jobs/enqueue.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { getNextJob, tryClaim } from '../sql/support/lease-core.ts';
-import type { ClaimedJob, Lease } from '../sql/support/lease-core.ts';
+import { tryClaim } from '../sql/support/lease-core.ts';
 
 const BATCH = 1000;
 
@@ -13,8 +12,6 @@ export interface RaceInput {
   readonly queue: string;
   readonly jobs: number;
   readonly claimers: number;
-  /** Complete each job and take the next in the same call. */
-  readonly fused?: boolean;
   /** Number of ordering keys, given to the jobs in turn. 0: none. */
   readonly keys?: number;
   readonly onProgress?: (done: number) => void;
@@ -31,7 +28,7 @@ export interface RaceResult {
 
 /** Adds jobs, then lets several workers take and complete them all at once. */
 export async function raceThrough(input: RaceInput): Promise<RaceResult> {
-  const { sql, queue, jobs, claimers, fused = false, keys = 0 } = input;
+  const { sql, queue, jobs, claimers, keys = 0 } = input;
   const added = new Set<string>();
   for (let first = 0; first < jobs; first += BATCH) {
     const batch = Array.from({ length: Math.min(BATCH, jobs - first) }, (_, i) => ({
@@ -46,26 +43,16 @@ export async function raceThrough(input: RaceInput): Promise<RaceResult> {
   }
   const claims: string[] = [];
   const completions: string[] = [];
-  const take = async (owner: string): Promise<ClaimedJob | undefined> => {
-    const taken = await tryClaim(sql, { queue, owner, claim_id: uuidv7() });
-    return taken;
-  };
-  const finish = async (lease: Lease): Promise<{ outcome: string | null; next?: ClaimedJob }> => {
-    if (!fused) return { outcome: (await callRow(sql, 'complete', lease)).outcome };
-    const end = await callRow(sql, 'complete_and_claim', { ...lease, queue, claim_id: uuidv7() });
-    const next = getNextJob(end);
-    return { outcome: end.outcome, ...(next !== undefined && { next }) };
-  };
   const claimer = async (owner: string): Promise<void> => {
-    let job = await take(owner);
-    while (job !== undefined) {
+    for (;;) {
+      const job = await tryClaim(sql, { queue, owner, claim_id: uuidv7() });
+      if (job === undefined) return;
       const { job_id: jobId, fencing_token: fencingToken } = job;
       claims.push(`${jobId} / ${fencingToken}`);
       const lease = { job_id: jobId, owner, fencing_token: fencingToken };
-      const { outcome, next } = await finish(lease);
+      const { outcome } = await callRow(sql, 'complete', lease);
       if (outcome === 'succeeded') completions.push(jobId);
       input.onProgress?.(completions.length);
-      job = next ?? (await take(owner));
     }
   };
   await Promise.all(Array.from({ length: claimers }, (_, i) => claimer(`claimer-${i}`)));

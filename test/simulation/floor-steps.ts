@@ -12,7 +12,6 @@ export interface StepJob {
 export interface StepOnJob {
   readonly do:
     | 'complete'
-    | 'complete and claim'
     | 'fail'
     | 'fail for good'
     | 'snooze'
@@ -92,7 +91,7 @@ const one = fc.oneof(
     arbitrary: fc.record({
       do: fc.constantFrom(
         'complete' as const,
-        'complete and claim' as const,
+        'complete' as const,
         'fail' as const,
         'fail for good' as const,
         'fail for good' as const,

@@ -110,7 +110,6 @@ export class FloorWorld {
       case 'discard':
         return await this.#resolveDead(step);
       case 'complete':
-      case 'complete and claim':
       case 'fail':
       case 'fail for good':
       case 'snooze':
@@ -144,10 +143,11 @@ export class FloorWorld {
   async #report(step: StepOnJob): Promise<void> {
     const lease = this.#leases.at(-1 - (step.pick % Math.max(1, this.#leases.length)));
     if (lease === undefined) return;
-    const next = step.do === 'complete and claim' ? [this.queue, uuidv7()] : [];
-    const values = [lease.job_id, lease.owner, lease.token, ...next];
-    const rows = await this.transactions.run(step.slot, CALLS[step.do], values);
-    if (rows !== undefined && next.length > 0) this.#keep(rows, lease.owner);
+    await this.transactions.run(step.slot, CALLS[step.do], [
+      lease.job_id,
+      lease.owner,
+      lease.token,
+    ]);
   }
 
   async #resolveDead(step: StepOnJob): Promise<void> {
@@ -205,7 +205,6 @@ export class FloorWorld {
 const ENQUEUE = `select * from leasehold.enqueue_batch($1, 'test')`;
 const CALLS: Readonly<Record<StepOnJob['do'], string>> = {
   complete: 'select * from leasehold.complete($1, $2, $3)',
-  'complete and claim': 'select * from leasehold.complete_and_claim($1, $2, $3, $4, $5)',
   fail: `select * from leasehold.fail($1, $2, $3, '{"code": "x"}', 'transient')`,
   'fail for good': `select * from leasehold.fail($1, $2, $3, '{"code": "x"}', 'permanent')`,
   snooze: 'select * from leasehold.snooze($1, $2, $3, 40)',

@@ -4,12 +4,10 @@ import { uuidv7 } from 'uuidv7';
 import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
 import { enqueue } from '../../shared/jobs/enqueue.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { getNextJob, tryClaim } from '../sql/support/lease-core.ts';
-import type { ClaimedJob } from '../sql/support/lease-core.ts';
+import { tryClaim } from '../sql/support/lease-core.ts';
 import { checkAgainst } from './check-against.ts';
 import { actAsPerson } from './human-steps.ts';
 import { MAX_UNKNOWN, Model } from './model.ts';
-import type { ModelJob } from './model.ts';
 import { equal, pickJob } from './step-parts.ts';
 import type { HumanStep, Step } from './steps.ts';
 
@@ -143,7 +141,6 @@ async function take(world: World, step: Step): Promise<void> {
       return;
     }
     case 'complete':
-    case 'complete and claim':
     case 'fail':
     case 'snooze':
     case 'release':
@@ -185,26 +182,11 @@ async function add(world: World, step: Extract<Step, { do: 'enqueue' }>): Promis
   model.add(job.id, { key, dedup, maxAttempts: step.maxAttempts, delayed: step.delayed });
 }
 
-async function claimOne(world: World): Promise<void> {
-  const { sql, queue, model } = world;
+/** Claims, and checks that the claim took a job that it may take. */
+async function claimOne({ sql, pool, queue, model }: World): Promise<void> {
   const owner = `owner ${uuidv7()}`;
   const expired = model.live.filter((job) => job.state === 'expired');
   const taken = await tryClaim(sql, { queue, owner, claim_id: uuidv7() });
-  await checkClaim(world, owner, expired, taken);
-}
-
-/**
- * Checks that a claim took a job that it may take.
- *
- * @param expired expired leases that the claim may have met
- */
-async function checkClaim(
-  world: World,
-  owner: string,
-  expired: readonly ModelJob[],
-  taken: ClaimedJob | undefined,
-): Promise<void> {
-  const { pool, model } = world;
   // A claim may reap expired leases. The database chooses which ones; the model knows the result.
   for (const job of model.paused ? [] : expired) {
     if (model.settlementOf(job) === 'claim') continue;
@@ -238,7 +220,7 @@ async function report(
   world: World,
   step: Exclude<Extract<Step, { stale: boolean }>, HumanStep>,
 ): Promise<void> {
-  const { sql, queue, model } = world;
+  const { sql, model } = world;
   const holders = [...model.jobs.values()].filter((job) => job.token > 0);
   const job = pickJob(
     step.stale ? holders : holders.filter(({ state }) => state === 'running'),
@@ -258,14 +240,6 @@ async function report(
         lost ? 'lease_lost' : model.complete(job),
       );
       return;
-    case 'complete and claim': {
-      const expired = model.live.filter((one) => one.state === 'expired');
-      const end = await callRow(sql, 'complete_and_claim', { ...lease, queue, claim_id: uuidv7() });
-      equal(end.outcome, lost ? 'lease_lost' : model.complete(job));
-      if (end.outcome !== 'lease_lost')
-        await checkClaim(world, lease.owner, expired, getNextJob(end));
-      return;
-    }
     case 'fail': {
       const { class: failureClass } = step;
       const outcome = await callRow(sql, 'fail', {

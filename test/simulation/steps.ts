@@ -21,7 +21,7 @@ export type Step =
       readonly stale: boolean;
     }
   | {
-      readonly do: 'complete' | 'complete and claim' | 'snooze' | 'release' | 'heartbeat' | 'ask';
+      readonly do: 'complete' | 'snooze' | 'release' | 'heartbeat' | 'ask';
       readonly pick: number;
       /** Uses the token of an earlier claim, so nothing may change. */
       readonly stale: boolean;
@@ -60,7 +60,7 @@ export const steps: fc.Arbitrary<Step[]> = fc.array(
         delayed: fc.boolean(),
       }),
     },
-    { weight: 10, arbitrary: fc.record({ do: fc.constant('claim' as const) }) },
+    { weight: 12, arbitrary: fc.record({ do: fc.constant('claim' as const) }) },
     {
       weight: 4,
       arbitrary: fc.record({
@@ -78,8 +78,8 @@ export const steps: fc.Arbitrary<Step[]> = fc.array(
       arbitrary: fc.record({
         do: fc.constantFrom(
           'complete' as const,
-          'complete and claim' as const,
-          'complete and claim' as const,
+          'complete' as const,
+          'complete' as const,
           'snooze' as const,
           'release' as const,
           'heartbeat' as const,

@@ -20,7 +20,6 @@ const SIGNALER = ['signal', 'signal_by_key'];
 const WORKER = [
   'append_output',
   'claim',
-  'complete_and_claim',
   'complete_batch',
   'has_due',
   'complete',

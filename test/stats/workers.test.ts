@@ -222,12 +222,7 @@ test('O.10 each report has its own run time, but never more than the database sa
   ];
   await callSql(sql, 'complete_batch', { owner: plain.owner, reports });
   await callRow(sql, 'complete', { ...alone, run_ms: 4 });
-  await callRow(sql, 'complete_and_claim', {
-    ...next,
-    run_ms: 5,
-    queue: 'timed',
-    claim_id: crypto.randomUUID(),
-  });
+  await callRow(sql, 'complete', { ...next, run_ms: 5 });
   await callRow(sql, 'fail', {
     ...failed,
     run_ms: 6,

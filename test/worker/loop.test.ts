@@ -18,6 +18,7 @@ const ROUND_TRIP_MS = 2;
 function setUp(
   concurrency: number,
   queues: Record<string, Partial<JobOptions<string, undefined, undefined>>>,
+  budget = Infinity,
 ) {
   const time = new ManualClock();
   const log = new RecordingLog();
@@ -61,6 +62,7 @@ function setUp(
     { clock: time, timer: time.timer, log, ids: webIds, fetch },
     {
       concurrency,
+      budget,
       store,
       getQueue: (queue) => registry.getQueue(queue) ?? { find: () => undefined },
       onEnd: () => undefined,
@@ -110,6 +112,25 @@ describe('claims and reports', () => {
     expect(calls.claims[0]).toBe(20);
     expect(calls.completes.flat()).toHaveLength(20);
     expect(calls.completes.length).toBeLessThanOrEqual(2);
+  });
+
+  test.each([
+    ['a process', Infinity],
+    ['an invocation', 10],
+  ])('B.6 in %s, one round trip lies between a job and the next', async (_, budget) => {
+    // Such a job is too slow to be claimed ahead, so each one needs a claim and a report of its own.
+    const jobMs = 50;
+    const starts: number[] = [];
+    const run = () => {
+      starts.push(time.now());
+      return time.timer.sleep(jobMs);
+    };
+    const { add, calls, finish, time } = setUp(1, { a: { run } }, budget);
+    add('a', 5);
+    await finish();
+    expect(calls.completes).toEqual([['a0'], ['a1'], ['a2'], ['a3'], ['a4']]);
+    const waits = starts.slice(1).map((start, last) => start - (starts[last] ?? 0) - jobMs);
+    expect(waits).toEqual(Array(4).fill(ROUND_TRIP_MS));
   });
 
   test('a report holds no more bytes than one result may have', async () => {

@@ -8,7 +8,7 @@
 --
 --   claim                            gives out leases. A repeat with the same claim id returns the same ones
 --   heartbeat                        renews a lease, if the worker has made progress
---   complete, complete_batch         the job has succeeded. complete_and_claim also claims the next one
+--   complete, complete_batch         the job has succeeded
 --   fail                             the job is retried with backoff, is dead, or needs a person
 --   release, snooze, decline         the job is pending again, and the attempt does not count
 --   escalate                         the worker asks for a person (people/)

@@ -36,25 +36,6 @@ export const TWO_CALLS: Loop<SingleCalls> = {
   },
 };
 
-export const ONE_CALL: Loop<SingleCalls> = {
-  name: 'complete_and_claim',
-  jobsPerClaim: 1,
-  inServer: `
-    select job_id, fencing_token into strict v_job, v_token from leasehold.claim('${QUEUE}', '${OWNER}', p_ids[1]);
-    commit;
-    foreach v_id in array p_ids[2:] loop
-      select job_id, fencing_token into strict v_job, v_token
-      from leasehold.complete_and_claim(v_job, '${OWNER}', v_token, '${QUEUE}', v_id);
-      commit;
-    end loop;
-    perform from leasehold.complete(v_job, '${OWNER}', v_token);`,
-  inClient: async (calls, claims) => {
-    let job = expectJob(await calls.claim());
-    for (let done = 1; done < claims; done += 1) job = expectJob(await calls.completeAndClaim(job));
-    await calls.complete(job);
-  },
-};
-
 export const BATCHES: Loop<Calls> = {
   name: `batches of ${BATCH_SIZE}`,
   jobsPerClaim: BATCH_SIZE,

@@ -6,7 +6,6 @@ import type { QueueSystem } from './systems/queue-system.ts';
 
 /** Names of the systems in the results. */
 export const OURS = 'Leasehold, two-call';
-export const OURS_ONE_CALL = 'Leasehold, one-call';
 export const OURS_BATCHED = 'Leasehold, batched';
 export const GRAPHILE = 'graphile-worker, unbatched';
 export const GRAPHILE_BATCHED = 'graphile-worker, batched';
@@ -16,7 +15,6 @@ export const PG_BOSS = 'pg-boss';
 export async function openAll(server: BenchServer): Promise<QueueSystem[]> {
   return [
     await openLeasehold(server, 'two-call'),
-    await openLeasehold(server, 'one-call'),
     await openLeasehold(server, 'batched'),
     await openLeasehold(server, 'unprepared'),
     await openGraphile(server, 'unbatched'),

@@ -36,17 +36,6 @@ withFront('X.1 jobs in two databases', () => {
     });
   });
 
-  test('X.1 a worker completes a job and takes the next one from another database', async () => {
-    const first = await running('in-home');
-    const next = await addJob(cluster.front.sql, { queue: 'in-second', payload: { n: 1 } });
-    const claimId = randomUUID();
-    const report = (token: number) =>
-      call(cluster.front, 'complete_and_claim', first, 'w', token, 'in-second', claimId);
-    expect(await report(7)).toMatchObject([{ outcome: 'lease_lost', job_id: null }]);
-    const taken = [{ outcome: 'succeeded', job_id: next, payload: { n: 1 }, attempt: 1 }];
-    expect([await report(1), await report(1)]).toMatchObject([taken, taken]);
-  });
-
   test('X.1 a batch of reports keeps its order, also when the front has forgotten the jobs', async () => {
     const ids = [await running('in-second'), randomUUID(), await running('in-home')];
     await cluster.front.pool.query('truncate leasehold_front.claimed_jobs');

@@ -42,7 +42,6 @@ async function wakes(parent: { readonly id: string }, call: () => Promise<unknow
 type Leased = Awaited<ReturnType<typeof claimJob>>;
 const SUCCESSES = Object.entries({
   complete: (job: Leased) => report(app, job, 'complete'),
-  'claim-next': (job: Leased) => report(app, job, 'complete', { claim_next: { queue: 'none' } }),
   batch: ({ id, fencing_token }: Leased) =>
     post('leases/complete', { reports: [{ id, fencing_token }] }),
 });

@@ -30,9 +30,6 @@ test('D.15 a worker neither gets nor answers a question, even with the fencing t
   const answer = { ...lease, result: 'yes' };
   const path = `leases/${id}/complete`;
   expect((await post(path, answer, WORKER)).status).toBe(409);
-  expect((await post(path, { ...answer, claim_next: { queue: 'asking' } }, WORKER)).status).toBe(
-    409,
-  );
   expect(
     (await post('leases/complete', { reports: [{ id, ...answer }] }, WORKER)).body['jobs'],
   ).toEqual([{ id, outcome: 'lease_lost' }]);
@@ -44,12 +41,9 @@ test('D.15 a worker neither gets nor answers a question, even with the fencing t
 });
 
 test('S2.8 a person cannot claim, report or cancel the jobs of workers', async () => {
-  const question = await (await startJob(app, 'mixed')).ask();
   const id = await addJob(app, 'mixed');
   expect((await post('claims', { queues: ['mixed'] }, PERSON)).status).toBe(403);
   expect(await take(id)).toEqual({});
-  const next = { ...(await take(question)), result: 'yes', claim_next: { queue: 'mixed' } };
-  expect((await post(`leases/${question}/complete`, next, PERSON)).status).toBe(403);
   const job = await claimJob(app, 'mixed');
   expect(await take(id)).toEqual({});
   for (const [verb, body] of Object.entries({

@@ -87,7 +87,6 @@ const FIELDS: Readonly<Record<string, fc.Arbitrary<unknown>>> = {
   signal_id: uuid,
   as_person: fc.boolean(),
   children: fc.boolean(),
-  claim_next: fc.constantFrom({ queue: 'fuzz' }, { queue: 'other', lease_seconds: 1 }, {}),
   lease_seconds: fc.integer({ min: 1, max: 3600 }),
   limit: fc.integer({ min: 1, max: 100 }),
   seconds_per_job: fc.integer({ min: 1, max: 3600 }),

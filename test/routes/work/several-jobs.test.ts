@@ -33,8 +33,8 @@ beforeEach(async () => {
 /** The clock of the worker stands still, so that a busy machine does not use up its time for claims. */
 const work = () => workOnce(scripted, { clock: new ManualClock(Date.now()) });
 
-describe('B.6 a function that may take several jobs', () => {
-  test('needs at most one query per short job, and stops at the configured number', async () => {
+describe('a function that may take several jobs', () => {
+  test('B.6 needs at most one query per short job, and stops at the configured number', async () => {
     const ids = await addJobs(scripted, fine(LEASEHOLD_JOBS_PER_INVOCATION + 1));
     const { body, roundTrips } = await work();
     expect(body).toMatchObject({ jobs_run: LEASEHOLD_JOBS_PER_INVOCATION, more_due: true });

@@ -3,9 +3,7 @@ import pg from 'pg';
 import { callRow, callSql } from '../../../shared/database/call-sql.ts';
 import { FAILURE_CLASSES } from '../../../shared/jobs/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
-import { getNextJob } from '../../sql/support/lease-core.ts';
 import type { Actor, Steps } from './actor.ts';
-import { toHeldLease } from './held-lease.ts';
 import type { HeldLease } from './held-lease.ts';
 import { short } from './producer.ts';
 import { runSteps } from './run-steps.ts';
@@ -18,13 +16,11 @@ const MOST_BEATS = 4;
  * Runs a job under its lease: steps, heartbeats and a report. Each report contains the fencing token of its sender,
  * so that the history shows a report accepted under the wrong lease. The job may take longer than the lease, with or
  * without the holder noticing.
- *
- * @returns the next lease, if the report also claimed a job
  */
-export async function* runJob(actor: Actor, lease: HeldLease): Steps<HeldLease | undefined> {
+export async function* runJob(actor: Actor, lease: HeldLease): Steps {
   const { random, world } = actor;
   if (lease.type === 'plain' && lease.fencing_token !== '1') yield* reportLate(actor, lease);
-  if (!(yield* runSteps(actor, lease))) return undefined;
+  if (!(yield* runSteps(actor, lease))) return;
   const stubborn = random.chance(STUBBORN);
   const beats = random.below(MOST_BEATS);
   let until = lease.until;
@@ -33,7 +29,7 @@ export async function* runJob(actor: Actor, lease: HeldLease): Steps<HeldLease |
     yield* actor.pause(random.below(6));
     if (actor.localNow > until && !stubborn) {
       actor.note(`stops ${name(lease)}: its lease has run out`);
-      return undefined;
+      return;
     }
     const progress = `token ${lease.fencing_token} step ${step}`;
     const beat = yield* ask(actor, lease, `beat ${name(lease)}`, async (sql) => {
@@ -51,15 +47,15 @@ export async function* runJob(actor: Actor, lease: HeldLease): Steps<HeldLease |
     });
     if (beat === undefined) {
       world.tally.leasesLost += 1;
-      if (!stubborn) return undefined;
+      if (!stubborn) return;
     } else {
       until = actor.localNow + beat.remainingMs;
       calledOff = beat.calledOff;
     }
   }
   yield* actor.pause(random.chance(0.25) ? random.between(15, 60) : random.below(6));
-  if (actor.localNow > until && !stubborn) return undefined;
-  return yield* report(actor, lease, calledOff);
+  if (actor.localNow > until && !stubborn) return;
+  yield* report(actor, lease, calledOff);
 }
 
 /** The report of the previous attempt arrives late, under the same owner name. Only its token shows that it is old. */
@@ -97,11 +93,7 @@ export async function* completeTogether(
   world.tally.leasesLost += outcomes.filter((outcome) => outcome === 'lease_lost').length;
 }
 
-async function* report(
-  actor: Actor,
-  lease: HeldLease,
-  calledOff: boolean,
-): Steps<HeldLease | undefined> {
+async function* report(actor: Actor, lease: HeldLease, calledOff: boolean): Steps {
   const { random, world } = actor;
   const reason = `token ${lease.fencing_token} gives it back`;
   const end = random.weighted({
@@ -116,7 +108,7 @@ async function* report(
   switch (end) {
     case 'vanish':
       actor.note(`says nothing of ${name(lease)}`);
-      return undefined;
+      return;
     case 'fail': {
       const failureClass = random.pick(FAILURE_CLASSES) ?? 'unknown';
       const error = { code: 'simulated', message: 'M.', fencing_token: lease.fencing_token };
@@ -161,9 +153,8 @@ async function* report(
     case 'succeed': {
       if (lease.type === 'plain' && random.chance(0.3)) {
         yield* completeTogether(actor, lease.owner, [lease]);
-        return undefined;
+        return;
       }
-      if (lease.type !== 'in_transaction' && random.chance(0.5)) return yield* goOn(actor, lease);
       outcome = yield* lease.type === 'in_transaction'
         ? succeedInTransaction(actor, lease)
         : ask(
@@ -176,23 +167,6 @@ async function* report(
     }
   }
   if (outcome === 'lease_lost') world.tally.leasesLost += 1;
-  return undefined;
-}
-
-/** Completes the job and claims the next one in the same call. */
-async function* goOn(actor: Actor, lease: HeldLease): Steps<HeldLease | undefined> {
-  const { owner, queue } = lease;
-  const claimId = actor.uuid();
-  const input = { ...lease, queue, claim_id: claimId, result: resultOf(lease) };
-  const end = yield* ask(actor, lease, `complete ${name(lease)} and claim`, async (sql) => {
-    const answer = await callRow(sql, 'complete_and_claim', input);
-    if (answer.outcome === 'lease_lost') return { outcome: answer.outcome, next: undefined };
-    const job = getNextJob(answer);
-    const next = job && toHeldLease(actor, owner, job);
-    return { outcome: answer.outcome, next };
-  });
-  if (end.outcome === 'lease_lost') actor.world.tally.leasesLost += 1;
-  return end.next;
 }
 
 /** Writes the handler's own rows and completes the job in one transaction, as shared/transaction does. */

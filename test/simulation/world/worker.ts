@@ -1,7 +1,6 @@
 import { claimJobs, tryClaim } from '../../sql/support/lease-core.ts';
 import type { Actor, Steps } from './actor.ts';
 import { toHeldLease } from './held-lease.ts';
-import type { HeldLease } from './held-lease.ts';
 import { completeTogether, runJob } from './run-job.ts';
 import type { QueueName } from './world.ts';
 
@@ -20,15 +19,15 @@ export async function* serve(actor: Actor): Steps {
       yield* serveMany(actor, queue, owner);
       continue;
     }
-    const input = { queue, owner, claim_id: actor.uuid() };
-    let lease = yield* actor.ask(`claim from ${queue} as ${owner}`, async (sql) => {
-      const answer = await tryClaim(sql, input);
-      return answer !== undefined ? toHeldLease(actor, owner, answer) : undefined;
-    });
-    while (lease !== undefined) {
-      const next: HeldLease | undefined = yield* runJob(actor, lease);
-      lease = next;
-    }
+    do {
+      const input = { queue, owner, claim_id: actor.uuid() };
+      const lease = yield* actor.ask(`claim from ${queue} as ${owner}`, async (sql) => {
+        const answer = await tryClaim(sql, input);
+        return answer !== undefined ? toHeldLease(actor, owner, answer) : undefined;
+      });
+      if (lease === undefined) break;
+      yield* runJob(actor, lease);
+    } while (random.chance(0.2));
     if (random.chance(0.5)) world.hint(queue, random);
   }
 }

@@ -80,11 +80,6 @@ describe('query plans of the most frequent calls', () => {
     ['snooze', 50, 'select * from leasehold.snooze($1, $2, $3, 1000)'],
     ['release', 50, 'select * from leasehold.release($1, $2, $3)'],
     ['complete', 50, 'select * from leasehold.complete($1, $2, $3)'],
-    [
-      'complete_and_claim',
-      90,
-      `select * from leasehold.complete_and_claim($1, $2, $3, 'deep', gen_random_uuid())`,
-    ],
   ])('%s finds its job by key and reads fewer than %i pages', async (_, bound, call) => {
     // The first call of a session reads the catalogs, so it is not measured. The limits leave room
     // for index pages that are split during the call.

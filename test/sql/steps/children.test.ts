@@ -1,4 +1,3 @@
-import { uuidv7 } from 'uuidv7';
 import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
@@ -57,8 +56,6 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
     completes: (child) => callRow(db.sql, 'complete', child),
     'completes in a batch': (child) =>
       callSql(db.sql, 'complete_batch', { ...child, reports: [child] }),
-    'completes with a claim': (child) =>
-      callRow(db.sql, 'complete_and_claim', { ...child, claim_id: uuidv7() }),
     fails: (child) => lab.kill(child),
     'is cancelled': async (child) => {
       await callValue(db.sql, 'cancel', { job_id: child.job_id, actor: 'tom' });

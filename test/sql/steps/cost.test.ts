@@ -1,4 +1,3 @@
-import { uuidv7 } from 'uuidv7';
 import { expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
@@ -18,7 +17,7 @@ test('D.10 a plain job touches none of the tables of steps', async () => {
   await lab.configure({ backoff_base_ms: 0 });
   const locked = await lab.inTransaction(async (sql) => {
     const take = () => claimJob(sql, queue);
-    for (let i = 0; i < 5; i += 1) await addJob(sql, { queue });
+    for (let i = 0; i < 4; i += 1) await addJob(sql, { queue });
     const job = await take();
     await callRow(sql, 'heartbeat', { ...job, step: 1 });
     await callRow(sql, 'release', job);
@@ -30,7 +29,6 @@ test('D.10 a plain job touches none of the tables of steps', async () => {
     await lab.kill(await take(), sql);
     await callRow(sql, 'complete', await take());
     await callSql(sql, 'complete_batch', { owner: job.owner, reports: [await take()] });
-    await callRow(sql, 'complete_and_claim', { ...(await take()), claim_id: uuidv7() });
     await callValue(sql, 'cancel', { job_id: await addJob(sql, { queue }), actor: 'tom' });
     // A transaction keeps a lock on each table that it has read or written.
     return await sql.query<{ relname: string }>(

@@ -4,7 +4,7 @@ import { uuidv7 } from 'uuidv7';
 import { callRow } from '../../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import { median } from '../../bench/support/stats.ts';
-import { getNextJob, tryClaim } from './lease-core.ts';
+import { tryClaim } from './lease-core.ts';
 import type { ClaimedJob } from './lease-core.ts';
 import { createMeteredSql } from './metered-sql.ts';
 import type { MeteredSql } from './metered-sql.ts';
@@ -26,7 +26,6 @@ export const STAGES = [
   'enqueue, 1,000 per call',
   'claim',
   'complete',
-  'complete and claim',
 ] as const;
 export type Stage = (typeof STAGES)[number];
 
@@ -130,8 +129,7 @@ async function runStage(stage: Stage | 'warm-up', metered: MeteredSql): Promise<
       await addOneByOne(metered, 3 * WARM_UP);
       await addBatch(metered);
       const leases = await claimAll(metered, 2 * WARM_UP);
-      for (const lease of leases.slice(WARM_UP)) await callRow(sql, 'complete', lease);
-      await completeChain(metered, leases[0], WARM_UP);
+      for (const lease of leases) await callRow(sql, 'complete', lease);
       return { jobIds: [], calls, event: '' };
     }
     case 'enqueue, one per call':
@@ -147,11 +145,6 @@ async function runStage(stage: Stage | 'warm-up', metered: MeteredSql): Promise<
       start();
       for (const lease of leases) await callRow(sql, 'complete', lease);
       return { jobIds: leases.map(({ job_id: jobId }) => jobId), calls, event: 'completed' };
-    }
-    case 'complete and claim': {
-      const [first] = await claimAll(metered, 1);
-      start();
-      return { jobIds: await completeChain(metered, first, JOBS), calls, event: 'completed' };
     }
   }
 }
@@ -187,28 +180,6 @@ async function claimAll({ sql }: MeteredSql, count: number): Promise<HeldJob[]> 
     leases.push({ ...taken, owner: OWNER });
   }
   return leases;
-}
-
-/** Completes jobs one after another. Each call also takes the next job. Returns the ids of the completed jobs. */
-async function completeChain(
-  { sql }: MeteredSql,
-  first: HeldJob | undefined,
-  count: number,
-): Promise<string[]> {
-  const ended: string[] = [];
-  let job: ClaimedJob | undefined = first;
-  while (job !== undefined && ended.length < count) {
-    ended.push(job.job_id);
-    const lease = { job_id: job.job_id, owner: OWNER, fencing_token: job.fencing_token };
-    const end = await callRow(sql, 'complete_and_claim', {
-      ...lease,
-      queue: QUEUE,
-      claim_id: uuidv7(),
-    });
-    job = end.outcome === 'succeeded' ? getNextJob(end) : undefined;
-  }
-  if (ended.length < count) throw new Error('the queue ran dry');
-  return ended;
 }
 
 /** Postgres 15 refuses to read log that is not flushed yet, such as that of other tests. */

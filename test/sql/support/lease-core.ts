@@ -2,7 +2,7 @@ import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 
 import { callSql, queryClaim } from '../../../shared/database/call-sql.ts';
-import type { Args, Columns } from '../../../shared/database/call-sql.ts';
+import type { Args } from '../../../shared/database/call-sql.ts';
 import { enqueue } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { LeaseRow } from '../../../shared/leases/claims.ts';
@@ -73,11 +73,6 @@ export async function tryClaimAsPerson(
 ): Promise<ClaimedJob | undefined> {
   const jobs: ClaimedJob[] = await callSql(sql, 'claim_as_person', args);
   return jobs[0];
-}
-
-/** The next job in a row of `leasehold.complete_and_claim`, if it took one. */
-export function getNextJob(end: Columns<'complete_and_claim'>): ClaimedJob | undefined {
-  return end.job_id === null ? undefined : (end as ClaimedJob);
 }
 
 /** The lease as `ctx.lease` shows it to a handler. */

@@ -6,7 +6,7 @@ import { sendPrepared } from '../../../../functions/platforms/node/pg.ts';
 import { callRow, callSql } from '../../../../shared/database/call-sql.ts';
 import { createTypeParsers } from '../../../../shared/database/driver.ts';
 import type { Sql, SqlRow, SqlValue } from '../../../../shared/lib/ports.ts';
-import { claimJobs, getNextJob, tryClaim } from '../../../sql/support/lease-core.ts';
+import { claimJobs, tryClaim } from '../../../sql/support/lease-core.ts';
 import type { Lease } from '../../../sql/support/lease-core.ts';
 
 export const QUEUE = 'bench';
@@ -21,7 +21,6 @@ export type HeldJob = Pick<Lease, 'job_id' | 'fencing_token'>;
 export interface SingleCalls {
   claim(): Promise<HeldJob | undefined>;
   complete(job: HeldJob): Promise<void>;
-  completeAndClaim(job: HeldJob): Promise<HeldJob | undefined>;
 }
 
 export interface Calls extends SingleCalls {
@@ -39,16 +38,6 @@ export function leaseholdCalls(
     claim: () => tryClaim(sql, { queue: QUEUE, owner, claim_id: uuidv7() }),
     complete: async (job) => {
       expectSuccess(await callRow(sql, 'complete', { ...job, owner }));
-    },
-    completeAndClaim: async (job) => {
-      const end = await callRow(sql, 'complete_and_claim', {
-        ...job,
-        owner,
-        queue: QUEUE,
-        claim_id: uuidv7(),
-      });
-      expectSuccess(end);
-      return getNextJob(end);
     },
     claimBatch: (limit) =>
       claimJobs(sql, {

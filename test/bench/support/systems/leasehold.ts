@@ -7,7 +7,7 @@ import type { NewJob } from '../../../../shared/jobs/options.ts';
 import type { BenchDatabase, BenchServer } from '../bench-database.ts';
 import { fillDue, fillParked, finishDue } from '../fill-leasehold.ts';
 import { BATCH_SIZE, directSql, leaseholdCalls, plainSql, QUEUE } from './leasehold-calls.ts';
-import type { Calls, HeldJob } from './leasehold-calls.ts';
+import type { Calls } from './leasehold-calls.ts';
 import type { ManyClaimed, OpenOptions, QueueSystem, WorkOptions } from './queue-system.ts';
 
 const BLOCKED_KEY = 'blocked';
@@ -16,13 +16,12 @@ const EMPTY_REST_MS = 5;
 
 const CLIENTS = {
   'two-call': twoCallClient,
-  'one-call': oneCallClient,
   batched: batchClient,
   unprepared: twoCallClient,
 };
 
 /**
- * `two-call`: claim and complete in two calls. `one-call`: complete and claim the next job in one call. `batched`: claim
+ * `two-call`: claim and complete in two calls. `batched`: claim
  * many jobs in one call, and complete them in another. `unprepared`: two calls as they are sent through a pooler or over HTTP.
  */
 export type LeaseholdForm = keyof typeof CLIENTS;
@@ -128,22 +127,6 @@ async function twoCallClient(calls: Calls, { signal, onJob, onEmpty }: WorkOptio
     await calls.complete(job);
     onJob({ claimMs, totalMs: performance.now() - begun });
   }
-}
-
-async function oneCallClient(calls: Calls, { signal, onJob, onEmpty }: WorkOptions): Promise<void> {
-  let held: HeldJob | undefined;
-  while (!signal.aborted) {
-    const begun = performance.now();
-    const next = await (held === undefined ? calls.claim() : calls.completeAndClaim(held));
-    const took = performance.now() - begun;
-    if (held !== undefined) onJob({ totalMs: took });
-    held = next;
-    if (held === undefined) {
-      onEmpty?.(took);
-      await rest(signal);
-    }
-  }
-  if (held !== undefined) await calls.complete(held);
 }
 
 async function batchClient(calls: Calls, { signal, onJob, onEmpty }: WorkOptions): Promise<void> {
