@@ -6,18 +6,15 @@ const root = fileURLToPath(new URL('..', import.meta.url));
 
 /** Tests that need the built Worker. CI runs them for each change. */
 const SLOW_WORKERD = [
-  'test/runtime/**/*.test.ts',
+  'test/acceptance/cloudflare/{service,wrangler}.test.ts',
   'test/browser/**/*.test.ts',
-  'test/behaviour/workerd.test.ts',
 ];
 /** Installations, kills and storms. CI runs them for each change. */
 const SLOW = [
   'test/accept/accept.test.ts',
   'test/acceptance/**/*.test.ts',
-  'test/aws/**/*.test.ts',
   'test/examples/**/*.test.ts',
   'test/front/node.test.ts',
-  'test/lambda/{events,kills,limits,lost-wakes}.test.ts',
   'test/migrations/{exchange,oldest-postgres}.test.ts',
   'test/outbox/{late-commits,racing-relays}.test.ts',
   'test/package/**/*.test.ts',
@@ -79,7 +76,7 @@ export default defineConfig({
     teardownTimeout: 30_000,
     projects: [
       project('quick', ['test/**/*.test.ts'], { exclude: [...NOT_QUICK, '**/node_modules/**'] }),
-      project('slow', SLOW, { exclude: [...RELEASE, ...RELEASE_WORKERD] }),
+      project('slow', SLOW, { exclude: [...SLOW_WORKERD, ...RELEASE, ...RELEASE_WORKERD] }),
       project('slow-workerd', SLOW_WORKERD, { exclude: RELEASE_WORKERD, ...builds }),
       project('release', RELEASE),
       project('release-workerd', RELEASE_WORKERD, builds),

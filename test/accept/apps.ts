@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 
 import type { ShopSettings } from '../acceptance/app/shop.ts';
-import { ENTRY } from '../acceptance/support/lambda.ts';
+import { ENTRY } from '../acceptance/support/lambda/host.ts';
 import { FILES, PACKAGES } from '../acceptance/support/vercel/host.ts';
 
 export const HOSTS = ['cloudflare', 'lambda', 'vercel'] as const;

@@ -2,7 +2,7 @@
 import { expect, onTestFinished, test } from 'vitest';
 
 import { cloudflare } from '../acceptance/support/cloudflare/host.ts';
-import { lambdaHost } from '../acceptance/support/lambda.ts';
+import { lambdaHost } from '../acceptance/support/lambda/host.ts';
 import { vercelHost } from '../acceptance/support/vercel/host.ts';
 import { accept, createSettings } from './support.ts';
 

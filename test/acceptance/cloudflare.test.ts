@@ -114,6 +114,42 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
   });
 });
 
+describe('S3.3 workerd is killed around the report of a job', { timeout: 60_000 }, () => {
+  test.for([
+    { point: 'before it is sent', isCommitted: false, outcomes: ['lease_expired', 'succeeded'] },
+    { point: 'after its commit', isCommitted: true, outcomes: ['succeeded'] },
+  ])('$point, each run has the same key', async ({ isCommitted, outcomes }) => {
+    const shop = await deploy({ lease: '2 s' });
+    const { faults } = shop.host.endpoint;
+    const match = /leasehold\.complete/;
+    if (isCommitted) faults.next({ kind: 'drop_after_commit' }, { match });
+    const held = faults.next({ kind: 'delay', ms: 60_000 }, { match });
+    const [id = ''] = await shop.add({ type: 'email.send', name: 'mail', ms: 0 });
+    await held.fired;
+    await shop.host.kill();
+
+    await shop.finish();
+    expect(await shop.api.job(id)).toMatchObject({
+      attempts: outcomes.map((outcome) => ({ outcome })),
+    });
+    expect(shop.observer.runs().map((run) => run.idempotencyKey)).toEqual(outcomes.map(() => id));
+  });
+});
+
+test('B.1 with a delayed job, an hour of crons sends the database nothing', async () => {
+  const shop = await deploy({ variables: { LEASEHOLD_SAFETY_SWEEP_MINUTES: 'off' } });
+  await shop.add({ type: 'email.send', name: 'later', options: { delay: '2 h' } });
+  const nextWakeUpIn = async () => Number((await shop.host.wakeUps())[0]) - Date.now();
+  await expect.poll(nextWakeUpIn, PATIENCE).toBeGreaterThan(3_600_000);
+  await expect
+    .poll(() => shop.select(`select leasehold.last_upkeep('tick')`), PATIENCE)
+    .not.toEqual([null]);
+
+  const before = shop.host.endpoint.requests;
+  for (let minute = 0; minute < 60; minute += 1) await shop.host.fireCron();
+  expect(shop.host.endpoint.requests).toBe(before);
+}, 60_000);
+
 async function addOneByOne(shop: Shop, path: string, count: number, job: object): Promise<void> {
   const body = JSON.stringify(Array.from({ length: count }, () => job));
   const response = await fetch(`${shop.host.url}/${path}`, { method: 'POST', body });

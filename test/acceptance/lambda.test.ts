@@ -1,7 +1,8 @@
 import { describe, expect, test } from 'vitest';
+import { advanceClock } from '../support/clock.ts';
 import { acceptanceSuite, many } from './suite.ts';
 import { PATIENCE, type DeploySettings } from './support/deploy.ts';
-import { lambdaHost, type LambdaOptions } from './support/lambda.ts';
+import { lambdaHost, type LambdaOptions } from './support/lambda/host.ts';
 
 const { deploy } = acceptanceSuite(lambdaHost());
 const deployOn = (settings: DeploySettings & LambdaOptions) => deploy(settings);
@@ -49,5 +50,44 @@ describe('the limits of an account', { timeout: 60_000 }, () => {
     await expect.poll(isOver, { ...PATIENCE, timeout: 50_000 }).toBe(true);
     await shop.finish();
     expect(cloud.deepest).toBeGreaterThanOrEqual(13);
+  });
+});
+
+describe('the invocations of an app', { timeout: 60_000 }, () => {
+  test.for([
+    { settings: {}, isShared: false },
+    { settings: { jobsPerInvocation: 100 }, isShared: true },
+  ])(
+    'C.2 with $settings, twelve jobs share invocations: $isShared',
+    async ({ settings, isShared }) => {
+      const shop = await deployOn({ maxConcurrency: 2, ...settings });
+      await shop.add(
+        ...many(12, { type: 'email.send', name: 'mail', ms: 0, options: { delay: '1 ms' } }),
+      );
+      await shop.finish();
+      const workers = shop.host.cloud.invocations.filter(
+        ({ event }) => 'queue' in (event as object),
+      );
+      expect(workers.length < 12).toBe(isShared);
+    },
+  );
+
+  test('S1.16 if each wake-up arrives three times, each job still runs once', async () => {
+    const shop = await deployOn({ copies: 3, maxConcurrency: 1 });
+    const job = { type: 'email.send', name: 'mail', ms: 0 } as const;
+    await shop.add(job, ...many(3, { ...job, options: { delay: '500 ms' } }));
+    await shop.finish();
+    expect([shop.observer.runs().length, shop.host.cloud.deadLetters]).toEqual([4, []]);
+  });
+
+  test('C.1 without Scheduler, the rule of each minute starts a later job', async () => {
+    const shop = await deployOn({ withoutScheduler: true });
+    const { cloud } = shop.host;
+    await shop.add({ type: 'email.send', name: 'later', ms: 0, options: { delay: '10 min' } });
+    expect([cloud.invocations, cloud.scheduler.calls]).toEqual([[], []]);
+
+    await advanceClock(shop.db.pool, '10 min');
+    await shop.host.fireCron();
+    await shop.finish();
   });
 });

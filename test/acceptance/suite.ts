@@ -1,5 +1,5 @@
 /**
- * The promises about starting jobs, checked on every host with the same app. Limits are small and jobs wait for the test, so
+ * The promises of a host, checked on every host with the same app. Limits are small and jobs wait for the test, so
  * the tests assert order, counts and the times that were asked of the clock. `npm run bench -- burst` measures the seconds.
  *
  * Each test also fails if the app runs into a limit of its host. No test fires the cron to help a job along, unless it says so.
@@ -12,6 +12,7 @@ import { defineJob, unchecked } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 import type { Order, Work } from './app/shop.ts';
+import { httpSuite } from './http-suite.ts';
 import { PATIENCE, useHost, type DeploySettings, type Shop } from './support/deploy.ts';
 import { addJobs, AUTH_SECRET, type Deployment, type Host } from './support/host.ts';
 
@@ -116,6 +117,8 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       expect(Math.max(...batches)).toBeGreaterThan(1);
       expect(shop.observer.runs().filter(({ attempt }) => attempt > 1)).toEqual([]);
     });
+
+    httpSuite(() => deploy(usual));
 
     test('J.2: a request waits for the result of the job that it has added', async () => {
       const shop = await deploy(usual);
@@ -323,16 +326,48 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       },
     );
 
-    test('W.5: after a crash, the job runs again when its lease ends', async () => {
+    test('W.5 S3.3: after a crash, the job goes on when its lease ends, with the same key and without its finished step', async () => {
       const shop = await deploy(shortLeases);
-      await shop.add({ type: 'email.send', name: 'crashed' });
-      await shop.observer.started('crashed');
+      const { observer } = shop;
+      observer.release('crashed/charge');
+      const [id] = await shop.add({ type: 'order.fulfil', name: 'crashed' });
+      await observer.started('crashed/ship');
       await shop.host.kill();
+
       await expectSecondAttempt(shop, 'crashed');
-      expect(shop.observer.runs().map(({ state }) => state)).toEqual(['cut', 'done']);
+      expect(
+        observer.runs().map(({ name, state, idempotencyKey }) => [name, state, idempotencyKey]),
+      ).toEqual([
+        ['crashed/charge', 'done', id],
+        ['crashed/ship', 'cut', id],
+        ['crashed/ship', 'done', id],
+      ]);
     });
 
-    test('W.5: the same holds if the worker dies before it hears of its claim', async () => {
+    // test/jobs/on-dead.test.ts covers the hosts without a clock.
+    test.runIf(promises.letsDatabaseSleep)(
+      'J.3: onDead starts by itself, after a failure and after a crash',
+      async () => {
+        const shop = await deploy(shortLeases);
+        const { observer } = shop;
+        const job = { type: 'email.digest', options: { attempts: 1 } } as const;
+        const dead = await shop.add({ ...job, name: 'failed', ms: 0, failures: 1 });
+        await observer.started('dead/failed');
+        await expect
+          .poll(() => shop.select('select 1 from leasehold.job_state'), PATIENCE)
+          .toEqual([1]);
+
+        dead.push(...(await shop.add({ ...job, name: 'crashed' })));
+        await observer.started('crashed');
+        await shop.host.kill();
+        const countRuns = () => ringIfDue(shop).then(() => observer.runs('dead/crashed').length);
+        await expect.poll(countRuns, { ...PATIENCE, interval: 250 }).toBe(1);
+        await shop.api.call('POST', '/v1/dead-jobs/discard', { job_ids: dead, reason: 'seen' });
+        await shop.finish();
+      },
+    );
+
+    test('W.5 S3.3: the job also runs again if the worker dies before it hears of its claim', async () => {
       const shop = await deploy(shortLeases);
       const claimed = shop.proxy.holdResponse('unheard');
       // Where the producer waits for its workers, it dies with them.

@@ -3,7 +3,7 @@ import { migrate } from '../../infra/migrate.ts';
 import { cloudflare } from '../acceptance/support/cloudflare/host.ts';
 import { addJobs } from '../acceptance/support/host.ts';
 import type { Deployment, Host, Installation } from '../acceptance/support/host.ts';
-import { COLD_START_MS, lambdaHost } from '../acceptance/support/lambda.ts';
+import { COLD_START_MS, lambdaHost } from '../acceptance/support/lambda/host.ts';
 import { nodeHost } from '../acceptance/support/node.ts';
 import { startObserver, type Observer, type Run } from '../acceptance/support/observer.ts';
 import { vercelHost } from '../acceptance/support/vercel/host.ts';

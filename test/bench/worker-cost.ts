@@ -25,7 +25,7 @@ interface Subject {
 const SUBJECTS: readonly Subject[] = [
   {
     name: 'fetch',
-    entry: 'test/runtime/worker/fetch-only.ts',
+    entry: 'test/acceptance/cloudflare/workers/fetch-only.ts',
     calls: {
       [EMPTY]: { path: '/empty' },
       'fetch only: add': { path: '/add' },
@@ -34,7 +34,7 @@ const SUBJECTS: readonly Subject[] = [
   },
   {
     name: 'driver',
-    entry: 'test/runtime/worker/driver-only.ts',
+    entry: 'test/acceptance/cloudflare/workers/driver-only.ts',
     calls: {
       'driver only: add': { path: '/add' },
       'driver only: add and run': { path: '/run', runsJob: true },
@@ -42,7 +42,7 @@ const SUBJECTS: readonly Subject[] = [
   },
   {
     name: 'app',
-    entry: 'test/runtime/worker/small-app.ts',
+    entry: 'test/acceptance/cloudflare/workers/small-app.ts',
     calls: {
       'jobs.enqueue: add': { path: '/add', targetMs: ADD_TARGET_MS },
       'jobs.enqueue: add and run': { path: '/run', runsJob: true, targetMs: RUN_TARGET_MS },

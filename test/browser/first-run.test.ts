@@ -41,7 +41,7 @@ withBrowser('an empty board', () => {
     const client = new URL('../../shared/client/client.ts', import.meta.url).href;
     const script = (await snippet('From TypeScript')).replace('leasehold/client', client);
     await run(process.execPath, ['--input-type=module', '-e', script], options);
-    await board.worker.runCron(); // Nothing has announced the job of the transaction.
+    await board.service.runCron(); // Nothing has announced the job of the transaction.
     await expect
       .poll(() => agent.call('GET', '/v1/jobs?state=succeeded'), { timeout: 30_000 })
       .toHaveProperty('jobs.length', 4);

@@ -1,8 +1,41 @@
-import { behaviour } from '../behaviour/behaviour.ts';
-import { startWorkerdForm } from '../behaviour/support/workerd-form.ts';
-import { throughFront } from './support/front-form.ts';
+/** The service in workerd, with a front as its database. */
+import { afterAll, beforeAll, expect, inject } from 'vitest';
+import { setUpFront } from '../../infra/front/set-up-front.ts';
+import { serviceSuite, useReceiver } from '../acceptance/service-suite.ts';
+import { createApi, type Api } from '../acceptance/support/api.ts';
+import { serviceOnCloudflare } from '../acceptance/support/cloudflare/host.ts';
+import { checkDatabases } from './support/check-databases.ts';
+import { startCluster, type Cluster } from './support/cluster.ts';
 import { withFront } from './support/with-front.ts';
 
+const receiver = await useReceiver();
+
 withFront('X.1 through a front, in workerd', () => {
-  behaviour(throughFront(startWorkerdForm, ['reports', 'hooks']));
+  const cleanup = new AsyncDisposableStack();
+  let cluster: Cluster;
+  let api: Api;
+  beforeAll(async () => {
+    cluster = cleanup.adopt(await startCluster(), (started) => started.close());
+    const place = { operated: 'second', 'leasehold.test': 'second' };
+    await setUpFront({ ...cluster.addresses, place });
+    const service = await serviceOnCloudflare(inject('worker')).install();
+    cleanup.defer(() => service.remove());
+    const { variables } = receiver;
+    const host = await service.start({
+      databaseUrl: cluster.front.pgUrl,
+      observerUrl: '',
+      variables,
+    });
+    cleanup.defer(() => host.stop());
+    api = createApi(host);
+  });
+  afterAll(async () => {
+    const checking = checkDatabases([cluster.home, cluster.second]);
+    const { faults, reports } = await checking.finally(() => cleanup.disposeAsync());
+    expect(faults).toEqual([]);
+    expect(reports['home']?.succeeded).toBeGreaterThan(0);
+    expect(reports['second']?.succeeded).toBeGreaterThan(0);
+  });
+
+  serviceSuite(async () => ({ api }), receiver);
 });

@@ -14,7 +14,7 @@ const TYPED_FOLDERS = [
   'infra',
   'test',
   'test/browser',
-  'test/runtime/worker',
+  'test/acceptance/cloudflare/workers',
   'docs/examples',
   'docs/examples/tea-shop',
 ];

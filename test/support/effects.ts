@@ -15,12 +15,6 @@ export interface Effects {
   close(): Promise<void>;
 }
 
-/** Settings that allow `http.request` jobs to call this service. */
-export const CALLS_EFFECTS = {
-  LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
-  LEASEHOLD_FETCH_ALLOWED_HOSTS: '127.0.0.1',
-};
-
 export async function startEffects(): Promise<Effects> {
   const keys: string[] = [];
   let waiting: (() => void)[] = [];

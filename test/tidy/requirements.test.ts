@@ -38,7 +38,7 @@ interface Row {
 const rows: Row[] = (readIfPresent('docs/requirements.md') ?? '').split('\n').flatMap((line) => {
   const [, id, sentence, proof] = ROW.exec(line) ?? [];
   if (id === undefined || sentence === undefined || proof === undefined) return [];
-  const files = proof.match(/test\/[\w/.-]+\.test\.ts/g) ?? [];
+  const files = proof.match(/test\/[\w/.-]+(?:\.test|suite)\.ts/g) ?? [];
   return [
     {
       id,
@@ -51,7 +51,7 @@ const rows: Row[] = (readIfPresent('docs/requirements.md') ?? '').split('\n').fl
 });
 
 const idsByFile = new Map(
-  sourceFiles('test', ['.test.ts']).map((file) => [
+  sourceFiles('test', ['.test.ts', 'suite.ts']).map((file) => [
     file.path,
     new Set(titlesOf(file).flatMap((title) => title.match(ID) ?? [])),
   ]),

@@ -58,6 +58,7 @@ export interface Visit {
   /** The size of the batch, in `search.index`. */
   readonly batch?: number;
   readonly attempt: number;
+  readonly idempotencyKey: string;
   readonly timeLeftMs: number;
   /** The tenant of a request, if the handler can see one. */
   readonly tenant?: string | undefined;
@@ -186,7 +187,13 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
     resize,
     importList,
     defineJob({ ...common, type: 'email.send', queue: 'email', run }),
-    defineJob({ ...common, type: 'email.digest', queue: 'email', run }),
+    defineJob({
+      ...common,
+      type: 'email.digest',
+      queue: 'email',
+      run,
+      onDead: ({ payload }, _error, ctx) => work({ name: `dead/${payload.name}`, ms: 0 }, ctx),
+    }),
     defineJob({ ...common, type: 'partner.call', run }),
     defineJob({
       ...common,
@@ -259,16 +266,16 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
 
 async function work(
   { name, ms, failures = 0, crash, ignoreSignal }: Work,
-  ctx: Pick<JobContext, 'env' | 'attempt' | 'signal' | 'timeLeftMs'>,
+  ctx: Pick<JobContext, 'env' | 'attempt' | 'idempotencyKey' | 'signal' | 'timeLeftMs'>,
   more: Pick<Visit, 'slowHeaders' | 'batch'> = {},
 ): Promise<void> {
-  const { attempt } = ctx;
+  const { attempt, idempotencyKey } = ctx;
   const url = (ctx.env as { readonly OBSERVER_URL?: string }).OBSERVER_URL;
   if (!url) {
     await new Promise((resolve) => setTimeout(resolve, ms));
   } else {
     const seen = { timeLeftMs: ctx.timeLeftMs(), tenant: tenants.getStore(), process: processId() };
-    const visit: Visit = { name, ms, attempt, ...seen, ...more };
+    const visit: Visit = { name, ms, attempt, idempotencyKey, ...seen, ...more };
     const signal = ignoreSignal === true ? null : ctx.signal;
     const response = await fetch(url, { method: 'POST', body: JSON.stringify(visit), signal });
     await response.text();

@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, expect, onTestFinished } from 'vitest';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import type { Order } from '../app/shop.ts';
+import { createApi, type Api } from './api.ts';
 import { startDatabaseProxy, type DatabaseProxy } from './database-proxy.ts';
 import { addJobs, type Deployment, type Host, type Installation, type Settings } from './host.ts';
 import { startObserver, type Observer } from './observer.ts';
@@ -8,17 +9,18 @@ import { startObserver, type Observer } from './observer.ts';
 /** Only a failing test waits this long. */
 export const PATIENCE = { timeout: 25_000, interval: 50 };
 
-/** The shop on a host, with a database of its own. */
+/** The shop or the service on a host, with a database of its own. */
 export interface Shop<D extends Deployment = Deployment> {
   readonly host: D;
+  readonly api: Api;
   readonly observer: Observer;
   readonly proxy: DatabaseProxy;
   readonly db: TestDatabase;
   add(...orders: readonly Order[]): Promise<string[]>;
   /** Asks the database directly, and returns the first column. */
-  select<Value>(text: string, ...values: unknown[]): Promise<Value[]>;
+  readonly select: <Value>(text: string, ...values: unknown[]) => Promise<Value[]>;
   /** Releases all work, and waits until each job has succeeded. */
-  finish(): Promise<void>;
+  readonly finish: () => Promise<void>;
 }
 
 export interface DeploySettings extends Partial<Settings> {
@@ -31,7 +33,7 @@ export interface DeploySettings extends Partial<Settings> {
  * test gets the same deployment if it has the same settings, and if no job is left.
  */
 export function useHost<D extends Deployment>(
-  host: Host<D>,
+  host: Pick<Host<D>, 'install'>,
 ): (settings?: DeploySettings) => Promise<Shop<D>> {
   let installation: Installation<D>;
   let cached: { readonly key: string; readonly shop: Shop<D> } | undefined;
@@ -91,6 +93,7 @@ async function startShop<D extends Deployment>(
   };
   return {
     host,
+    api: createApi(host),
     observer,
     proxy,
     db,

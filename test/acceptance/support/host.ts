@@ -51,6 +51,8 @@ export interface Settings extends ShopSettings {
 export interface Deployment {
   /** `http://127.0.0.1:port`. The board and the API are under `/leasehold`. All other paths go to `shop.handle`. */
   readonly url: string;
+  /** The service has its API at `url`, and its board under `/board`. */
+  readonly isService?: boolean;
   /** Where the jobs run, if `url` only adds them. */
   readonly workerUrl?: string;
   /** Runs the host's scheduled trigger once, and resolves when that has responded. In Node it does nothing. */

@@ -1,18 +1,23 @@
 import type { Browser, BrowserContext, BrowserContextOptions, Page } from 'playwright-core';
+import { inject } from 'vitest';
 
+import { localToken } from '../../../infra/dev/secrets.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
-import { createDeployment } from '../../support/deployment.ts';
-import type { DeployedWorker, Deployment, TokenOf } from '../../support/deployment.ts';
+import { AUTH_SECRET } from '../../acceptance/support/host.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import { createHttpSql } from '../../support/http-sql.ts';
+import { startWorker, type LocalWorker } from '../../support/start-worker.ts';
 import { createAgent } from './agent.ts';
 import { launchChromium } from './chromium.ts';
-import { createShopDeployment, type ProcessSettings, type ShopDeployment } from './shop.ts';
+import { createShopDeployment } from './shop.ts';
+import type { Deployment, ProcessSettings, ShopDeployment, TokenOf } from './shop.ts';
 
 /** A deployment, and people who use its board in their own browsers. */
 export interface BoardHarness {
-  readonly deployment: Pick<Deployment, 'database' | 'token' | 'close'>;
+  readonly deployment: Deployment;
   /** The server of the board. */
-  readonly worker: Pick<DeployedWorker, 'url' | 'job'>;
+  readonly worker: { readonly url: string; job(id: string): Promise<Job> };
   /** The address before `/v1`. */
   readonly api: string;
   readonly browser: Browser;
@@ -28,7 +33,7 @@ export interface ShopHarness extends BoardHarness {
 }
 
 export interface ServiceHarness extends BoardHarness {
-  readonly worker: DeployedWorker;
+  readonly service: LocalWorker;
 }
 
 export interface Person {
@@ -56,17 +61,29 @@ export async function createBoardHarness(settings: ProcessSettings = {}): Promis
   return { ...(await openBoard(shop, url, `${url}/board`)), shop };
 }
 
-/**
- * Deploys Leasehold as a service of its own, in workerd.
- *
- * @param env settings of the Worker on top of the usual ones
- */
-export async function createServiceHarness(
-  env: Readonly<Record<string, string>> = {},
-): Promise<ServiceHarness> {
-  const deployment = await createDeployment();
-  const worker = await deployment.start(env);
-  return { ...(await openBoard(deployment, worker.url, worker.url)), worker };
+/** Deploys Leasehold as a service of its own, in workerd. Only `service.runCron` runs its dispatcher. */
+export async function createServiceHarness(): Promise<ServiceHarness> {
+  const database = await createTestDatabase({ clock: 'running' });
+  const { endpoint, connectionString } = await createHttpSql(database);
+  const service = await startWorker({
+    build: inject('worker'),
+    env: {
+      DATABASE_URL: connectionString,
+      LEASEHOLD_AUTH_SECRET: AUTH_SECRET,
+      LEASEHOLD_TIMED_WAKES: 'off',
+    },
+    log: () => undefined,
+  });
+  const deployment: Deployment = {
+    database,
+    token: (of) => localToken(AUTH_SECRET, { ...of, days: 1 }),
+    close: async () => {
+      await service.stop();
+      await endpoint.close();
+      await database.drop();
+    },
+  };
+  return { ...(await openBoard(deployment, service.url, service.url)), service };
 }
 
 async function openBoard(

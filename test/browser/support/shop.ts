@@ -1,15 +1,24 @@
 import { inject } from 'vitest';
 
 import { freePort } from '../../../infra/dev/processes.ts';
-import { localToken } from '../../../infra/dev/secrets.ts';
+import { localToken, type TokenClaims } from '../../../infra/dev/secrets.ts';
 import type { ShopSettings } from '../../acceptance/app/shop.ts';
 import { AUTH_SECRET } from '../../acceptance/support/host.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { Deployment } from '../../support/deployment.ts';
+import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import { startProgram, type Program } from '../../support/program.ts';
 
+/** The subject of a token, its scopes and its queues. */
+export type TokenOf = Pick<TokenClaims, 'subject' | 'scopes' | 'queues'>;
+
+export interface Deployment {
+  readonly database: TestDatabase;
+  token(of: TokenOf): Promise<string>;
+  /** Stops all that runs, and drops the database. */
+  close(): Promise<void>;
+}
+
 /** A database, and any number of processes of the shop that use it. */
-export interface ShopDeployment extends Pick<Deployment, 'database' | 'token' | 'close'> {
+export interface ShopDeployment extends Deployment {
   start(settings?: ProcessSettings): Promise<ShopProcess>;
 }
 

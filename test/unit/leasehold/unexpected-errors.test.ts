@@ -2,7 +2,7 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { leasehold as onLambda } from '../../../functions/package/lambda.ts';
 import { leasehold as onNode } from '../../../functions/package/node.ts';
-import { bufferedResponse, functionUrlEvent } from '../../lambda/support/http-events.ts';
+import { bufferedResponse, functionUrlEvent } from '../../acceptance/support/lambda/http-events.ts';
 
 interface Options {
   readonly jobs: [];

@@ -1,9 +1,10 @@
 /** The shop on Cloudflare: built by wrangler, run by workerd, and held to the limits of a plan by `limits.ts`. */
-import { mkdtempSync, readFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { transformSync } from 'esbuild';
 
-import { startSqlEndpoint } from '../../../support/sql-endpoint.ts';
+import { startSqlEndpoint, type SqlEndpoint } from '../../../support/sql-endpoint.ts';
 import { buildWorker } from '../../../support/build-worker.ts';
 import type { WorkerBuild } from '../../../support/build-worker.ts';
 import { startWorker } from '../../../support/start-worker.ts';
@@ -68,6 +69,8 @@ const FILES = {
 };
 
 export interface CloudflareDeployment extends Deployment {
+  /** Stands between the Worker and its database. */
+  readonly endpoint: SqlEndpoint;
   /** The names of the runners that hold calls now. */
   runners(): Promise<string[]>;
   /** Restarts them, as a deployment does. */
@@ -96,6 +99,27 @@ export const cloudflare: Host<CloudflareDeployment> = {
   },
 };
 
+/** A Worker of this repository, on the same stand-in. */
+export function workerOnCloudflare(
+  build: WorkerBuild,
+  isService = false,
+): Pick<Host<CloudflareDeployment>, 'install'> {
+  return {
+    install: async () => {
+      const folder = mkdtempSync(join(tmpdir(), 'leasehold-storage-'));
+      return {
+        start: async (settings) => ({
+          ...(await deployWorker(build, settings, mkdtempSync(join(folder, 'storage-')))),
+          isService,
+        }),
+        remove: () => rmSync(folder, { recursive: true, force: true }),
+      };
+    },
+  };
+}
+
+export const serviceOnCloudflare = (build: WorkerBuild) => workerOnCloudflare(build, true);
+
 /** Runs a built Worker within the limits of its plan. */
 export async function deployWorker(
   built: WorkerBuild,
@@ -122,6 +146,7 @@ export async function deployWorker(
     (await (await fetch(`${url}/stand-in/${path}`, { method })).json()) as Value[];
   return {
     url,
+    endpoint,
     fireCron: () => worker.runCron(),
     ringClock: () => Promise.resolve(),
     wakeUps: async () => (settings.withoutClock === true ? [] : await control('GET', 'alarm')),

@@ -1,0 +1,72 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
+
+import { defineJob } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/serverless.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import { RecordingLog } from '../../unit/support/recording-log.ts';
+
+const db = await createTestDatabase({ clock: 'running' });
+afterAll(() => db.drop());
+
+test.for([
+  [{ waitUntil: () => undefined }, 'maxDuration is required with waitUntil'],
+  [{ maxDuration: 3 }, 'maxDuration is too short'],
+  [{ url: 'example.com' }, 'url must be a URL'],
+] as const)('a wrong option is rejected at once: %o', ([options, message]) => {
+  expect(() => leasehold({ jobs: [], ...options })).toThrow(message);
+});
+
+test('if waitUntil throws, the job still runs, and the log says so once', async () => {
+  const job = defineJob({ type: 'mail', run: () => undefined });
+  const logger = new RecordingLog();
+  const waitUntil = (): never => {
+    throw new Error('There is no request.');
+  };
+  const jobs = leasehold({
+    jobs: [job],
+    database: db.pool,
+    logger,
+    waitUntil,
+    maxDuration: 60,
+    url: false,
+  });
+  const { id } = await jobs.enqueue(job);
+  await expect.poll(() => jobs.get(id), { timeout: 20_000 }).toMatchObject({ state: 'succeeded' });
+  expect(logger.events.filter((event) => /fail/.test(event))).toEqual(['wait_until_failed']);
+});
+
+test('a request that inherits the context of a finished one uses its own waitUntil', async () => {
+  vi.stubEnv('CRON_SECRET', 'secret');
+  onTestFinished(() => void vi.unstubAllEnvs());
+  const requests = new AsyncLocalStorage<Promise<unknown>[]>();
+  let inOldContext: ReturnType<typeof AsyncLocalStorage.snapshot> | undefined;
+  const job = defineJob({
+    type: 'leak',
+    run: () => void (inOldContext ??= AsyncLocalStorage.snapshot()),
+  });
+  const waitUntil = (task: Promise<unknown>): void => void requests.getStore()?.push(task);
+  const jobs = leasehold({
+    jobs: [job],
+    database: db.pool,
+    waitUntil,
+    maxDuration: 60,
+    url: false,
+  });
+  /** Returns how many tasks the request had. */
+  const invoke = async (handle: () => Promise<unknown>): Promise<number> => {
+    const tasks: Promise<unknown>[] = [];
+    await requests.run(tasks, handle);
+    for (const task of tasks) await task;
+    return tasks.length;
+  };
+  await db.pool.query(`select leasehold.enqueue(leasehold.new_job_id(), 'leak', 'leak', 'null')`);
+  await invoke(() =>
+    jobs.fetch(
+      new Request('https://app.test/leasehold/cron', {
+        headers: { authorization: 'Bearer secret' },
+      }),
+    ),
+  );
+  expect(await inOldContext?.(() => invoke(() => jobs.enqueue(job)))).toBeGreaterThan(0);
+});
