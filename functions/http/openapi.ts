@@ -3,15 +3,16 @@ import * as z from 'zod';
 
 import { NAMED_SCHEMAS } from '../../shared/api/fields.ts';
 import { DATABASE_ERRORS } from '../../shared/api/operation.ts';
-import type { Method, Operation, OperationResponse } from '../../shared/api/operation.ts';
-import { CONTRACT_VERSION, SUBJECTS } from '../../shared/api/subjects.ts';
+import type { OperationResponse } from '../../shared/api/operation.ts';
+import { OPERATIONS } from '../../shared/api/operations.ts';
+import type { DescribedCall } from '../../shared/api/operations.ts';
+import { CONTRACT_VERSION } from '../../shared/api/subjects.ts';
 import { groupBy } from '../../shared/lib/collections.ts';
 import { ERROR_CODES } from '../../shared/lib/errors.ts';
 import type { ErrorCode } from '../../shared/lib/errors.ts';
 import { isJsonObject } from '../../shared/lib/json.ts';
 import type { JsonObject, JsonValue } from '../../shared/lib/json.ts';
 import { MAX_IDEMPOTENCY_KEY_CHARS } from '../../shared/lib/limits.ts';
-import { METRICS_API } from '../../shared/stats/prometheus.ts';
 import { IDEMPOTENCY_KEY_RULE } from './idempotency.ts';
 import { PROBLEMS } from './problems.ts';
 
@@ -192,26 +193,6 @@ function schemaRef(schema: z.ZodType): JsonObject {
   if (name === undefined) throw new TypeError('A message of the API has no public name.');
   return { $ref: `#/components/schemas/${name}` };
 }
-
-/** A call with everything that the document says about it. */
-export interface DescribedCall extends Operation {
-  readonly id: string;
-  readonly method: Method;
-  /** OpenAPI path, `/v1/jobs/{id}`. */
-  readonly path: string;
-  readonly tag: string;
-}
-
-/** Every call of the API, in the order of the document. */
-export const OPERATIONS: readonly DescribedCall[] = Object.entries({
-  ...SUBJECTS,
-  Metrics: METRICS_API,
-}).flatMap(([tag, api]) =>
-  Object.entries<Operation>(api).map(([id, operation]) => {
-    const [method, path] = operation.route.split(' ') as [Method, string];
-    return { ...operation, id, method, path: path.replaceAll(/:(\w+)/g, '{$1}'), tag };
-  }),
-);
 
 /** Whether the call accepts an `Idempotency-Key`. */
 export function heedsIdempotencyKey({

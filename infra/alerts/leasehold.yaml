@@ -81,7 +81,7 @@ groups:
         annotations:
           summary: '{{ $value }} queues have no metrics, so no other alert covers them.'
           description: >-
-            GET /metrics shows at most 1,000 queues. Look for a producer that invents queue names (leasehold queues list).
+            GET /metrics shows at most 1,000 queues. Look for a producer that invents queue names (leasehold api list-queues).
             Delete empty queues, and lower max_queues in leasehold.deployment_limits.
       - alert: LeaseholdLockWaits
         expr: leasehold_lock_waits > 10

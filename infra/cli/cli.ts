@@ -8,9 +8,8 @@ import { LeaseholdApiError } from '../../shared/client/connection.ts';
 import { DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE } from '../../shared/lib/limits.ts';
 import { findConnection } from './connection.ts';
 import type { Connection, ConnectionOptions } from './connection.ts';
-import { didYouMean, getTypeWarning } from '../../shared/lib/suggest.ts';
+import { didYouMean } from '../../shared/lib/suggest.ts';
 import { CliError, EXIT, notFound, rejected, usageError } from './errors.ts';
-import { wholeNumber } from './options.ts';
 import { painter, printable, printableJson, table } from './terminal.ts';
 import type { Column, Paint, Terminal } from './terminal.ts';
 
@@ -39,8 +38,6 @@ export interface Cli {
   ) => void;
   /** Prints a line on standard error, but not with `--json`. */
   readonly note: (text: string) => void;
-  /** Says on standard error that there are more rows, if there is a cursor. */
-  readonly more: (cursor: string | null) => void;
   /** Says once on standard error, also with `--json`, that a response does not cover all databases. */
   readonly noteCoverage: (page: Coverage) => void;
   /** Sets the exit code of a command that throws no error. */
@@ -81,9 +78,6 @@ export function openCli(
       else if (rows.length === 0) terminal.err(`${none}\n`);
       else terminal.out(table(columns, rows, terminal.columns));
     },
-    more: (cursor) => {
-      if (cursor !== null) note(`There are more: use --all, or --cursor ${cursor}`);
-    },
     endWith,
   };
 }
@@ -113,19 +107,6 @@ export class CliCommand extends Command {
     return new CliCommand(name, this.#open);
   }
 
-  /** Adds the subcommand `list`, which also runs if no subcommand is named. */
-  listCommand(): CliCommand {
-    // Commander would pass a misspelt subcommand to `list`, and report "too many arguments".
-    this.hook('preSubcommand', () => {
-      const [name = 'list'] = this.args;
-      const names = this.commands.map((command) => command.name());
-      if (name.startsWith('-') || names.includes(name)) return;
-      const remedy = didYouMean(name, names) || ' See: leasehold --help';
-      throw usageError(`Unknown command "${this.name()} ${name}".${remedy}`);
-    });
-    return this.command('list', { isDefault: true });
-  }
-
   /**
    * Sets the action of the command. It gets the arguments of the command, and then its options. If the first argument is named
    * `job`, a short id arrives as the whole id.
@@ -149,55 +130,10 @@ export interface PageOptions {
   readonly maxRequests?: number;
 }
 
-export interface Page<Item> {
+interface Page<Item> {
   readonly items: readonly Item[];
   /** Where the next page starts; null: this was the last page. */
   readonly cursor: string | null;
-}
-
-type ApiPage<Field extends string, Item> = Readonly<Record<Field, readonly Item[]>> & {
-  readonly next_cursor: string | null;
-};
-
-const MAX_LIMIT = 100_000;
-
-export function withPaging(command: CliCommand): CliCommand {
-  return command
-    .option(
-      '--limit <n>',
-      `show at most this many (default: ${DEFAULT_PAGE_SIZE})`,
-      wholeNumber(1, MAX_LIMIT),
-    )
-    .option('--cursor <cursor>', 'continue an earlier list: its next_cursor')
-    .option('--all', 'show everything');
-}
-
-/**
- * Prints a list of the API, with the options of `withPaging`.
- *
- * @param field the field of the response that has the items
- * @param none the message if there are no items
- * @param read reads one page
- */
-export async function printPages<Field extends string, Item>(
-  cli: Cli,
-  options: PageOptions & NamedFilter,
-  field: Field,
-  columns: readonly Column<Item>[],
-  none: string,
-  read: (page: {
-    readonly limit: number;
-    readonly cursor: string | undefined;
-  }) => Promise<ApiPage<Field, NoInfer<Item>> & Coverage>,
-): Promise<void> {
-  const { items, cursor } = await readPages<Item>(options, async (limit, at) => {
-    const page = await read({ limit, cursor: at });
-    cli.noteCoverage(page);
-    return { items: page[field], cursor: page.next_cursor };
-  });
-  if (items.length === 0) await rejectTypos(cli, options);
-  cli.rows({ [field]: items, next_cursor: cursor }, columns, items, none);
-  cli.more(cursor);
 }
 
 /** Reads pages until it has as many items as requested. A short page is not always the last one. */
@@ -275,36 +211,6 @@ interface NamedFilter {
   readonly error?: string;
 }
 
-/** The error for a queue or a schedule that does not exist, with the most similar name. */
-export async function unknownName(
-  cli: Cli,
-  kind: 'queue' | 'schedule',
-  text: string,
-  remedy = '',
-): Promise<CliError> {
-  const { api } = cli.client();
-  const page = { limit: MAX_PAGE_SIZE };
-  const known =
-    kind === 'queue'
-      ? (await api.listQueues(page)).queues
-      : (await api.listSchedules(page)).schedules;
-  const names = known.map(({ name }) => name);
-  const message = `There is no ${kind} "${text}".${didYouMean(text, names)} ${remedy}`;
-  return new CliError(message.trimEnd(), EXIT.notFound, 'not_found');
-}
-
-/** Warns on standard error if the app does not define a job type. A token that may not read gets no warning. */
-export async function warnOfUnknownType(cli: Cli, type: string): Promise<void> {
-  if (cli.json) return;
-  // The job or schedule is stored by now, so the command must not fail.
-  const known = await cli
-    .client()
-    .api.listJobTypes({})
-    .catch(() => undefined);
-  const warning = getTypeWarning(type, known?.types ?? []);
-  if (warning !== undefined) cli.note(printable(`${type}: ${warning}`));
-}
-
 /**
  * Checks a filter that matched nothing. Otherwise a typo would look like good news.
  *
@@ -314,7 +220,9 @@ export async function rejectTypos(cli: Cli, { queue, error }: NamedFilter): Prom
   const { api } = cli.client();
   // A token without the scope "read" cannot check names.
   if (queue !== undefined && (await api.getQueue({ queue }).catch(() => null)) === undefined) {
-    throw await unknownName(cli, 'queue', queue);
+    const names = (await api.listQueues({ limit: MAX_PAGE_SIZE })).queues.map(({ name }) => name);
+    const message = `There is no queue "${queue}".${didYouMean(queue, names)}`;
+    throw new CliError(message, EXIT.notFound, 'not_found');
   }
   if (error === undefined) return;
   const known = await api.listErrors({ queue, range: '7d' }).catch(() => undefined);
@@ -324,7 +232,8 @@ export async function rejectTypos(cli: Cli, { queue, error }: NamedFilter): Prom
   throw new CliError(`No job has the error "${error}".${suggestion}`, EXIT.notFound, 'not_found');
 }
 
-export const ERROR_HELP = 'its code or id from leasehold errors, or several words of its message';
+export const ERROR_HELP =
+  'its fingerprint from "leasehold api list-errors", or several words of its message';
 
 /**
  * Returns the fingerprint that `--error` names. A single word is never taken for a part of a message: a script that
@@ -338,7 +247,7 @@ export async function findFingerprint(
 ): Promise<string | undefined> {
   if (error === 'handler_error') {
     throw usageError(
-      'All errors without a code have "handler_error". Choose one from: leasehold errors',
+      'All errors without a code have "handler_error". Choose one from: leasehold api list-errors',
     );
   }
   if (!error?.includes(' ')) return error;
@@ -350,9 +259,11 @@ export async function findFingerprint(
       .map(({ fingerprint, sample }) => [fingerprint, sample.message]),
   );
   if (fitting.size === 1) return [...fitting.keys()][0];
-  if (fitting.size === 0) throw notFound(`error with "${error}" in leasehold errors`);
+  if (fitting.size === 0) throw notFound(`error with "${error}"`, 'See: leasehold api list-errors');
   const choices = [...fitting]
     .slice(0, 5)
     .map(([id, message]) => `${id} (${message.slice(0, 80)})`);
-  throw usageError(`"${error}" fits ${fitting.size} errors. Use one id: ${choices.join(', ')}`);
+  throw usageError(
+    `"${error}" fits ${fitting.size} errors. Use one fingerprint: ${choices.join(', ')}`,
+  );
 }

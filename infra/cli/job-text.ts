@@ -1,17 +1,17 @@
-/** Jobs as text: the page of one job, and the columns of lists. */
+/** Jobs as text: the page of one job, the columns of lists and logs, and the words for states. */
 import { readError } from '../../shared/jobs/read-error.ts';
 import type { Job, JobAttempt, JobStep, JobSummary } from '../../shared/jobs/schemas.ts';
 import { describeWait, NO_WORKER_ADVICE } from '../../shared/jobs/wait-reason.ts';
+import { isJsonObject } from '../../shared/lib/json.ts';
+import type { LogLine } from '../../shared/output/api.ts';
 import type { Cli } from './cli.ts';
 import {
   durationText,
   facts,
-  inWords,
   paintState,
   printable,
   printableJson,
   relativeText,
-  stateText,
   table,
 } from './terminal.ts';
 import type { Column } from './terminal.ts';
@@ -183,44 +183,8 @@ export function jobColumns({ terminal, paint }: Cli): readonly Column<JobSummary
   ];
 }
 
-/** The columns for lists of jobs that are dead or need a person. */
-export function quarantineColumns(
-  { terminal, paint }: Cli,
-  state: 'dead' | 'escalated',
-): readonly Column<JobSummary>[] {
-  return [
-    { title: 'ID', value: ({ id }) => id },
-    {
-      title: 'SINCE',
-      value: (job) => sinceText(job[state]?.since, terminal.now()),
-    },
-    { title: 'QUEUE', value: ({ queue }) => queue, canShrink: true },
-    { title: 'TYPE', value: ({ type }) => type, canShrink: true },
-    {
-      title: 'REASON',
-      value: (job) => inWords(job[state]?.reason ?? ''),
-      paint: (cell) => paintState(paint, state, cell),
-    },
-    { title: 'OWNER', value: (job) => job[state]?.owner, canShrink: true },
-    ...(state === 'dead'
-      ? []
-      : [
-          {
-            title: 'TAKEN BY',
-            value: ({ lease }: JobSummary) => lease?.owner,
-            canShrink: true,
-          },
-        ]),
-    { title: 'ERROR', value: (job) => errorText(job[state]?.error), canShrink: true },
-  ];
-}
-
-function sinceText(since: string | undefined, now: number): string | null {
-  return since === undefined ? null : relativeText(since, now);
-}
-
 /** The message of a stored error, or a question with its choices. If it has none, the whole error as JSON. */
-export function errorText(error: unknown): string | null {
+function errorText(error: unknown): string | null {
   if (error === null || error === undefined) return null;
   if (typeof error === 'object' && 'message' in error && typeof error.message === 'string') {
     return 'choices' in error && Array.isArray(error.choices)
@@ -249,4 +213,44 @@ function moreText(job: JobSummary): string | null {
     return error.code === error.fingerprint ? `${error.code}: ${error.message}` : error.message;
   }
   return reason ?? finished_by;
+}
+
+export const LOG_COLUMNS: readonly Column<LogLine>[] = [
+  { title: 'AT', value: ({ at }) => at },
+  { title: 'TOKEN', value: ({ fencing_token }) => fencing_token },
+  { title: 'STEP', value: ({ step }) => step, canShrink: true },
+  { title: 'LEVEL', value: ({ level }) => level },
+  {
+    title: 'MESSAGE',
+    value: ({ message }) => message ?? '(dropped: too large, or the log is full)',
+  },
+  { title: 'FIELDS', value: ({ fields }) => fieldsText(fields), canShrink: true },
+];
+
+/** Writes the fields of a log line as `order=17 step=charge`. */
+function fieldsText(fields: LogLine['fields']): string {
+  if (!isJsonObject(fields)) return fields === null ? '' : JSON.stringify(fields);
+  return Object.entries(fields)
+    .map(([name, value]) => `${name}=${typeof value === 'string' ? value : JSON.stringify(value)}`)
+    .join(' ');
+}
+
+/** The board's words for the values of the API. With `--json`, the values stay as they are. */
+const WORDS: Readonly<Record<string, string>> = {
+  pending: 'waiting',
+  succeeded: 'done',
+  escalated: 'needs a person',
+  attempts_used_up: 'out of attempts',
+  failures_used_up: 'out of attempts',
+  unknown_failures_used_up: 'out of attempts (unclassified error)',
+};
+
+/** Words for a state, an outcome or a reason. */
+function inWords(value: string): string {
+  return WORDS[value] ?? value.replaceAll('_', ' ');
+}
+
+function stateText({ state, waiting_for: cause, last_error }: JobSummary): string {
+  if (cause === 'time') return last_error === null ? 'scheduled' : 'retrying';
+  return cause === null ? inWords(state) : `${inWords(state)} (${inWords(cause)})`;
 }

@@ -76,7 +76,8 @@ export function jsonValue(text: string): JsonValue {
   return parsed.value;
 }
 
-export const SINCE_HELP = 'from this time on: 2h, 3d, today, yesterday, or 2030-01-31T12:00Z';
+export const TIME_HELP = '2h, 3d, today, yesterday, or 2030-01-31T12:00Z';
+export const SINCE_HELP = `from this time on: ${TIME_HELP}`;
 
 /**
  * Converts a duration ago, `today`, `yesterday`, a date or a time to an instant. Days start at local midnight.
@@ -85,8 +86,10 @@ export const SINCE_HELP = 'from this time on: 2h, 3d, today, yesterday, or 2030-
  */
 export function pastTime(text: string | undefined, nowMs: number): string | undefined {
   if (text === undefined) return undefined;
+  // A `Date` would drop the microseconds of a time that the API has returned.
+  if (/\.\d{4,}Z$/.test(text)) return text;
   let time = new Date(Number.NaN);
-  // The unit is required. Otherwise `discard --until 2026` would mean 2,026 seconds ago.
+  // The unit is required. Otherwise `retry --until 2026` would mean 2,026 seconds ago.
   if (DURATION.test(text) && /\D$/.test(text)) time = new Date(nowMs - seconds(text) * 1000);
   else if (z.iso.date().safeParse(text.slice(0, 10)).success)
     time = new Date(text.includes(':') ? text : `${text}T00:00`);
@@ -95,7 +98,7 @@ export function pastTime(text: string | undefined, nowMs: number): string | unde
     time.setHours(text === 'today' ? 0 : -24, 0, 0, 0);
   }
   if (!Number.isNaN(time.getTime())) return time.toISOString();
-  throw usageError(`"${text}" is not a time. Use 2h, 3d, today, yesterday, or 2030-01-31T12:00Z.`);
+  throw usageError(`"${text}" is not a time. Use ${TIME_HELP}.`);
 }
 
 /**
@@ -117,7 +120,7 @@ export async function readJsonInput(
 }
 
 /** Reads the bytes of an argument: the text itself, `@file`, or `-` for standard input. */
-export async function readInput(terminal: Terminal, argument: string): Promise<Uint8Array> {
+async function readInput(terminal: Terminal, argument: string): Promise<Uint8Array> {
   if (argument === '-') return await terminal.readStdin();
   if (!argument.startsWith('@')) return new TextEncoder().encode(argument);
   const path = resolve(terminal.folder, argument.slice(1));

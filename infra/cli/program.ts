@@ -2,8 +2,9 @@
  * The command line: `npx leasehold <command>`.
  *
  * main.ts describes the process as a `Terminal`, and calls `runCommandLine`. Tests call it with a terminal of their own.
- * 1. `createProgram` registers the commands. Each file in commands/ has those of one subject.
- * 2. Commander parses the arguments (options.ts). The options of a job derive from the API's schemas (api-options.ts).
+ * 1. `createProgram` registers the commands. Only daily work and the set-up are written by hand, in commands/.
+ *    `leasehold api <call>` reaches everything else, and derives from the API's `operation()`s (commands/api.ts).
+ * 2. Commander parses the arguments (options.ts).
  * 3. The command's action gets a `Cli` (cli.ts): a client for the HTTP API (connection.ts), and functions that print text or JSON.
  * 4. An action throws to fail. `reportError` prints the error and chooses the exit code (errors.ts).
  *
@@ -21,13 +22,10 @@ import { readManifest } from '../dev/state-folder.ts';
 import { frontCommands } from '../front/command.ts';
 import { CliCommand, usesColour, openCli } from './cli.ts';
 import type { GlobalOptions, Register } from './cli.ts';
-import { deadCommands } from './commands/dead.ts';
-import { enqueueCommands } from './commands/enqueue.ts';
-import { changesCommand, eventCommands } from './commands/history.ts';
-import { jobCommands, stepCommands, wakeCommand } from './commands/jobs.ts';
-import { personCommands } from './commands/people.ts';
+import { enqueueCommand } from './commands/enqueue.ts';
+import { jobCommands } from './commands/jobs.ts';
 import { queueCommands } from './commands/queues.ts';
-import { scheduleCommands } from './commands/schedules.ts';
+import { retryCommand } from './commands/retry.ts';
 import {
   adoptCommand,
   boardCommand,
@@ -37,20 +35,15 @@ import {
   supabaseCommand,
   tokenCommand,
 } from './commands/setup.ts';
-import { statsCommands, statusCommand, workersCommand } from './commands/stats.ts';
 import { CliError, EXIT, usageError } from './errors.ts';
 import type { ExitCode } from './errors.ts';
 import { painter, printable, printableJson } from './terminal.ts';
 import type { Terminal } from './terminal.ts';
 
 const GROUPS: readonly (readonly [heading: string, commands: readonly Register[]])[] = [
-  ['Jobs:', [enqueueCommands, jobCommands, stepCommands, wakeCommand]],
-  [
-    'Status, errors and history:',
-    [statusCommand, statsCommands, workersCommand, changesCommand, eventCommands],
-  ],
-  ['Dead jobs, and jobs that need a person:', [deadCommands, personCommands]],
-  ['Queues and schedules:', [queueCommands, scheduleCommands]],
+  ['Jobs:', [enqueueCommand, jobCommands, retryCommand]],
+  ['Queues:', [queueCommands]],
+  ['Everything else:', [apiCommand]],
   [
     'Your app:',
     [
@@ -81,7 +74,7 @@ Examples
   leasehold enqueue email.welcome '{"to":"ada@example.com"}' --wait 30
   leasehold list cus_4711 --state dead
   leasehold retry --error gateway_auth --reason 'The key is renewed.'
-  leasehold changes --since yesterday`;
+  leasehold api put-queue emails --concurrency-limit 5`;
 
 /** Widest line of the help. Longer lines are hard to read. */
 const HELP_COLUMNS = 100;
@@ -100,6 +93,10 @@ export async function runCommandLine(args: readonly string[], terminal: Terminal
   const program = createProgram(terminal, json, (ended) => {
     code = ended;
   });
+  // Commander takes the program's options from anywhere in the line, and `version` is also a field of the API.
+  if (!own.includes('api')) {
+    program.version(readManifest().version, '--version', 'print the version of the package');
+  }
   try {
     await program.parseAsync([...args], { from: 'user' });
     return code;
@@ -126,7 +123,6 @@ export function createProgram(
   const program = new CliCommand('leasehold', (options) => openCli(terminal, options, endWith))
     .description('Background jobs in your Postgres: their jobs, queues and schedules.')
     .usage('<command> [options]')
-    .version(readManifest().version, '--version', 'print the version of the package')
     .option('--json', 'print the result as JSON')
     .option('--url <url>', 'instead of LEASEHOLD_URL')
     .option('--token-file <file>', 'instead of LEASEHOLD_TOKEN: a file that contains the token')
@@ -151,6 +147,21 @@ export function createProgram(
     for (const register of commands) register(program);
   }
   return program;
+}
+
+/** Adds `api`. Its calls load on use, because they bring the whole API with them. */
+function apiCommand(program: CliCommand): void {
+  const api = program
+    .command('api')
+    .description('make any call of the HTTP API; without a call, list them')
+    .argument('[call]');
+  program.hook('preSubcommand', async (_, command) => {
+    if (command !== api) return;
+    const { addCalls, listCalls } = await import('./commands/api.ts');
+    addCalls(api);
+    // With an action, commander would report a misspelt call as one argument too many, and suggest nothing.
+    if (program.args.length === 1) api.runs(async (cli) => listCalls(cli, api));
+  });
 }
 
 /** Prints an error and returns the exit code for it. */

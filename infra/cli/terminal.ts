@@ -1,7 +1,5 @@
-/** Output for a terminal: colours, safe text, tables, times, and the words for states. */
+/** Output for a terminal: colours, safe text, tables and times. */
 import { styleText } from 'node:util';
-
-import type { JobSummary } from '../../shared/jobs/schemas.ts';
 
 /** What the command line needs from its process. */
 export interface Terminal {
@@ -34,8 +32,7 @@ export function painter(colours: boolean): Paint {
   return (text, colour) => styleText(colour, text, { validateStream: false });
 }
 
-/** Colours a state. */
-export const paintState = createWordPainter({
+const STATE_COLOURS: Readonly<Record<string, Colour>> = {
   running: 'cyan',
   succeeded: 'green',
   dead: 'red',
@@ -45,25 +42,12 @@ export const paintState = createWordPainter({
   warn: 'yellow',
   fail: 'red',
   skipped: 'gray',
-});
+};
 
-/** Colours the type of an event. */
-export const paintEvent = createWordPainter({
-  claimed: 'cyan',
-  completed: 'green',
-  failed: 'yellow',
-  lease_expired: 'yellow',
-  dead: 'red',
-  escalated: 'yellow',
-  paused: 'yellow',
-});
-
-/** Creates a function that colours a text by a word. With an unknown word, the text stays plain. */
-function createWordPainter(colours: Readonly<Record<string, Colour>>) {
-  return (paint: Paint, word: string, text: string): string => {
-    const colour = colours[word];
-    return colour === undefined ? text : paint(text, colour);
-  };
+/** Colours a text by the state of a job or of a finding. With any other state, the text stays plain. */
+export function paintState(paint: Paint, state: string, text: string): string {
+  const colour = STATE_COLOURS[state];
+  return colour === undefined ? text : paint(text, colour);
 }
 
 /**
@@ -240,45 +224,4 @@ export function relativeText(instant: string, nowMs: number): string {
   if (Number.isNaN(ms)) return instant;
   if (Math.abs(ms) < 1000) return 'now';
   return ms > 0 ? `in ${durationText(ms)}` : `${durationText(ms)} ago`;
-}
-
-/** The board's words for the values of the API. With `--json`, the values stay as they are. */
-/** The values of `--state`, and their filters. */
-export const STATE_FILTERS = {
-  waiting: { state: 'pending', due: 'now' },
-  scheduled: { state: 'pending', due: 'later' },
-  pending: { state: 'pending' },
-  running: { state: 'running' },
-  'needs-a-person': { state: 'escalated' },
-  dead: { state: 'dead' },
-  done: { state: 'succeeded' },
-  cancelled: { state: 'cancelled' },
-} as const;
-
-const WORDS: Readonly<Record<string, string>> = {
-  pending: 'waiting',
-  succeeded: 'done',
-  escalated: 'needs a person',
-  attempts_used_up: 'out of attempts',
-  failures_used_up: 'out of attempts',
-  unknown_failures_used_up: 'out of attempts (unclassified error)',
-};
-
-/** Words for a state, an outcome, a reason or a kind of change. */
-export function inWords(value: string): string {
-  return WORDS[value] ?? value.replaceAll('_', ' ');
-}
-
-export function stateText({ state, waiting_for: cause, last_error }: JobSummary): string {
-  if (cause === 'time') return last_error === null ? 'scheduled' : 'retrying';
-  return cause === null ? inWords(state) : `${inWords(state)} (${inWords(cause)})`;
-}
-
-/** The name of an event, in lists and for `--type`. */
-export function eventName(type: string): string {
-  return type === 'escalated' ? 'needs_a_person' : type;
-}
-
-export function jobsText(count: number): string {
-  return count === 1 ? '1 job' : `${count} jobs`;
 }

@@ -4,13 +4,14 @@ import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import type { Command } from 'commander';
 import { jwtVerify } from 'jose';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { EXIT } from '../../infra/cli/errors.ts';
-import { createProgram } from '../../infra/cli/program.ts';
+import { createSilentProgram } from '../docs/tables/commands.ts';
 import { readIfPresent, ROOT } from '../tidy/source-files.ts';
 import { createCliHarness } from './support/cli-harness.ts';
 import type { CliHarness } from './support/cli-harness.ts';
@@ -33,13 +34,7 @@ afterAll(async () => {
 describe('the process', () => {
   const env = { PATH: process.env['PATH'], LEASEHOLD_URL: NOWHERE, LEASEHOLD_TOKEN: 'x' };
 
-  test('prints its help on standard output, from any folder', () => {
-    const done = spawnSync(BIN, ['--help'], { cwd: folder, env, encoding: 'utf8' });
-    expect([done.status, done.stderr]).toEqual([0, '']);
-    expect(done.stdout).toMatch(/^Usage: leasehold <command>/);
-  });
-
-  test('reports wrong usage on standard error and exits with 2', () => {
+  test('reports wrong usage on standard error and exits with 2, from any folder', () => {
     const done = spawnSync(BIN, ['lst'], { cwd: folder, env, encoding: 'utf8' });
     expect([done.status, done.stdout]).toEqual([2, '']);
     expect(done.stderr).toContain('Did you mean list?');
@@ -53,27 +48,22 @@ describe('the process', () => {
     expect(await text(running.stderr)).toBe('');
     expect((await ended)[0]).toBe(0);
   });
-});
 
-describe('a command that keeps running', () => {
-  test('ends on Ctrl-C', async () => {
-    const env = { PATH: process.env['PATH'], LEASEHOLD_URL: cli.url, LEASEHOLD_TOKEN: cli.token };
-    // Start at the first event, so that there is one to show.
-    const { id } = await cli.client.enqueue('try', 1, { queue: 'first' });
-    const { events } = await cli.client.api.readEventLog({ limit: 1 });
-    await cli.client.cancel(id);
-    const since = events[0]?.cursor ?? '';
-    const running = spawn(BIN, ['tail', '--cursor', since], { cwd: folder, env });
+  test('prints each message of a stream as it comes, and ends on Ctrl-C', async () => {
+    const running = spawn(BIN, ['api', 'follow-event-log'], {
+      cwd: folder,
+      env: { ...env, LEASEHOLD_URL: cli.url, LEASEHOLD_TOKEN: cli.token },
+    });
     const ended = once(running, 'exit');
-    const seen = once(running.stdout, 'data');
-    await seen;
+    const [line] = (await once(createInterface(running.stdout), 'line')) as [string];
     running.kill('SIGINT');
     expect(await ended).toEqual([null, 'SIGINT']);
+    expect(JSON.parse(line)).toMatchObject({ event: 'change', data: { events: [] } });
   });
 });
 
 describe('every command', () => {
-  /** `dead list`, `get`, … */
+  /** `front move`, `get`, … */
   function commandNames(command: Command, prefix: string): string[] {
     return command.commands.flatMap((inner) => {
       const name = `${prefix}${inner.name()}`;
@@ -81,12 +71,14 @@ describe('every command', () => {
     });
   }
 
+  const names = commandNames(createSilentProgram(), '');
+
+  test('is one of at most 25: "api" reaches all other calls', () => {
+    expect(names).toEqual(expect.arrayContaining(['api', 'get', 'front move']));
+    expect(names.length).toBeLessThanOrEqual(25);
+  });
+
   test('has help', async () => {
-    const names = commandNames(
-      createProgram(cli.terminal(), false, () => undefined),
-      '',
-    );
-    expect(names.length).toBeGreaterThan(20);
     for (const name of names) {
       const { code, out } = await cli.run([...name.split(' '), '--help']);
       expect([name, code]).toEqual([name, 0]);
@@ -99,6 +91,11 @@ describe('every command', () => {
     const listed = [...page.matchAll(/^\| (\d+) +\|/gm)].map(([, code]) => Number(code));
     expect(listed).toEqual(Object.values(EXIT));
   });
+});
+
+test('--version prints the version of the package', async () => {
+  const { version } = JSON.parse(readIfPresent('package.json') ?? '') as { version: string };
+  expect(await cli.run(['--version'])).toEqual({ code: 0, out: `${version}\n`, err: '' });
 });
 
 describe('the URL and the token', () => {

@@ -6,14 +6,16 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import type { ApiResult } from '../../shared/client/connection.ts';
 import { claim, claimBatch, complete, fail } from '../../shared/client/leases.ts';
+import { defineJob } from '../../shared/jobs/define-job.ts';
 import type { Job, JobPage } from '../../shared/jobs/schemas.ts';
+import { startJob } from '../routes/support/steps.ts';
 import { createCliHarness } from './support/cli-harness.ts';
 import type { CliHarness } from './support/cli-harness.ts';
 
 let cli: CliHarness;
 let folder: string;
 beforeAll(async () => {
-  cli = await createCliHarness();
+  cli = await createCliHarness({ jobs: [defineJob({ type: 'email.welcome', run: () => null })] });
   folder = mkdtempSync(join(tmpdir(), 'leasehold-cli-'));
 });
 afterAll(async () => {
@@ -89,7 +91,6 @@ describe('enqueue', () => {
     [['enqueue', 't', '1', '--header', 'x'], /name=value/],
     [['enqueue'], /missing required argument 'type'/],
     [['enqueue', 't', '1', '2'], /too many arguments/],
-    [['enqueue-batch', '-'], /The input contains no jobs/],
   ])('%j is wrong usage, and no request is sent', async (args, reason) => {
     const before = cli.requests.length;
     const result = await cli.run(args);
@@ -119,19 +120,14 @@ describe('enqueue', () => {
     expect(await running).toMatchObject({ code: 0 });
   });
 
-  test('a batch has one job per line, and adds all of them or none', async () => {
-    const stdin =
-      '{"queue":"lines","type":"a","payload":1}\n\n{"queue":"lines","type":"b","payload":2}\n';
-    expect(await cli.run(['enqueue-batch', '-'], { stdin })).toEqual({
+  test('a misspelt job type is stored with a warning', async () => {
+    expect(await cli.run(['enqueue', 'email.welcme'])).toMatchObject({
       code: 0,
-      out: '2 created, 0 existed already\n',
-      err: '',
+      err: 'email.welcme: No handler in this app. Did you mean "email.welcome"?\n',
     });
-    const wrong = await cli.run(['enqueue-batch', '-'], { stdin: `${stdin}{"queue":"lines"}` });
-    expect(wrong.code).toBe(1);
-    expect(wrong.err).toContain('jobs[2].type: is required');
-    const { jobs } = await cli.json<JobPage>(['list', '--queue', 'lines']);
-    expect(jobs.map(({ type }) => type).sort()).toEqual(['a', 'b']);
+    // This token may not read the types.
+    const blind = await cli.run(['enqueue', 'email.welcme'], { scope: 'enqueue' });
+    expect(blind).toMatchObject({ code: 0, err: '' });
   });
 });
 
@@ -159,6 +155,21 @@ describe('get', () => {
     expect(out).toMatch(/Attempts\n#.*\n1 +failed +cli-tests .*No route to host/);
   });
 
+  test('shows steps, and their results only with --payload', async () => {
+    const job = await startJob(cli.app, 'asking');
+    await job.save('load', 'secret');
+    const id = await job.ask();
+    const { out } = await cli.run(['get', job.id]);
+    expect(out).toMatch(
+      new RegExp(`load +step +done.*\ndiscount +question +open .* question ${id}`),
+    );
+    expect(out).not.toContain('secret');
+    expect((await cli.run(['get', job.id, '--payload'])).out).toContain('"secret"');
+    expect((await cli.run(['list', '--state', 'needs-a-person'])).out).toContain(
+      '10 %? (yes | no)',
+    );
+  });
+
   test('exits with 3 for an unknown job, and with 5 when the wait is over', async () => {
     const none = await cli.run(['get', uuidv7()]);
     expect(none).toMatchObject({ code: 3, out: '' });
@@ -171,7 +182,7 @@ describe('get', () => {
 
   test('text from a job cannot send control characters to the terminal', async () => {
     const evil = '\u001b[2J\u009b31m\u202erm -rf';
-    const id = await add('evil', JSON.stringify({ evil }));
+    const id = await add('evil', JSON.stringify({ [evil]: evil }));
     const claimed = await claim(cli.client, 'evil');
     if (claimed === undefined) throw new Error('nothing to claim');
     // Stored by SQL, because the API would clean the text.
@@ -185,23 +196,25 @@ describe('get', () => {
       ['get', id, '--payload'],
       ['get', id, '--json'],
       ['list', '--queue', 'evil'],
-      ['dead'],
-      ['dead', '--json'],
+      ['api', 'get-job', id],
+      ['api', 'list-dead-jobs'],
     ]) {
       const { out } = await cli.run(args);
       expect(out).toContain('u202erm -rf');
       expect(out.replaceAll('\n', '')).not.toMatch(/[\p{Cc}\u202e]/u);
     }
-    expect((await cli.json<Job>(['get', id])).payload).toEqual({ evil });
+    expect((await cli.json<Job>(['get', id])).payload).toEqual({ [evil]: evil });
   });
 });
 
 describe('list', () => {
   test('reads further pages until it has --limit jobs', async () => {
-    const stdin = Array.from({ length: 230 }, (_, i) =>
-      JSON.stringify({ queue: 'many', type: 'x', payload: i }),
-    ).join('\n');
-    await cli.run(['enqueue-batch', '-'], { stdin });
+    const jobs = Array.from({ length: 230 }, (_, payload) => ({
+      queue: 'many',
+      type: 'x',
+      payload,
+    }));
+    await cli.client.api.enqueueJobs({ jobs });
     const first = await cli.run(['list', '--queue', 'many', '--limit', '10']);
     expect(first.out.trimEnd().split('\n')).toHaveLength(11);
     expect(first.err).toMatch(/^There are more: use --all, or --cursor [0-9a-f-]{36}\n$/);
@@ -241,6 +254,15 @@ describe('list', () => {
     });
   });
 
+  test('O.2 passes its words to the search, and --since to the filter', async () => {
+    const id = await add('searched', '{"customer_id":"cus_4711"}');
+    await add('searched', '{"customer_id":"cus_1"}');
+    const args = ['list', 'try', 'customer_id:cus_4711', '--since', 'yesterday'];
+    expect((await cli.json<JobPage>(args)).jobs).toMatchObject([{ id }]);
+    const later = { now: () => Date.now() + 3 * 86_400_000 };
+    expect((await cli.json<JobPage>(args, later)).jobs).toEqual([]);
+  });
+
   test('fits the width of the terminal, and uses colours only there', async () => {
     const long = 'a-queue-with-a-name-that-is-rather-long-for-a-terminal-of-few-columns';
     await add(long, '1', '--delay', '1h');
@@ -265,7 +287,18 @@ describe('list', () => {
   });
 });
 
-describe('cancel and edit', () => {
+test('logs shows what a job has logged, with its fields', async () => {
+  const id = await add('logged', '1');
+  const { fencing_token = '' } = (await claim(cli.client, 'logged')) ?? {};
+  const value = { message: 'Card declined', fields: { order: 17, by: 'bank' } };
+  const chunks = [{ seq: 1, kind: 'log' as const, name: 'warn' as const, value }];
+  await cli.client.api.appendOutput({ id, fencing_token, chunks });
+  expect((await cli.run(['logs', id])).out).toMatch(
+    /warn +Card declined +(order=17 ?|by=bank ?){2}\n/,
+  );
+});
+
+describe('cancel', () => {
   test('cancels a job, and reports one that has ended already', async () => {
     const id = await add('called-off', '1');
     expect(await cli.run(['cancel', id, '--reason', 'no more'])).toMatchObject({
@@ -285,13 +318,10 @@ describe('cancel and edit', () => {
     expect(await cli.run(['cancel', uuidv7()])).toMatchObject({ code: 3 });
   });
 
-  test('changes when a job is due', async () => {
-    const id = await add('edited', '1', '--delay', '1d');
-    const job = await cli.json<Job>(['edit', id, '--delay', '0', '--priority', 'urgent']);
-    expect(job.priority).toBe('urgent');
-    expect(Date.parse(job.run_at)).toBeLessThan(Date.now() + 60_000);
-    expect(await cli.run(['edit', id])).toMatchObject({ code: 2 });
-    const both = ['edit', id, '--delay', '1', '--run-at', '2030-01-01T00:00:00Z'];
-    expect(await cli.run(both)).toMatchObject({ code: 2 });
+  test('--children also cancels the children', async () => {
+    const job = await startJob(cli.app, 'parent');
+    const [id = ''] = await job.spawn('mails', ['mails']);
+    await cli.run(['cancel', job.id, '--children']);
+    expect(await cli.client.api.getJob({ id })).toMatchObject({ state: 'cancelled' });
   });
 });

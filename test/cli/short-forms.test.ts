@@ -44,6 +44,10 @@ test.each([
   expect(pastTime(text, Date.parse('2030-03-01T12:30'))).toBe(new Date(time).toISOString());
 });
 
+test('a time from the API keeps its microseconds', () => {
+  expect(pastTime('2030-01-31T12:00:00.123456Z', 0)).toBe('2030-01-31T12:00:00.123456Z');
+});
+
 test.each(['monday 1', '2026', '2030-02-30'])('--since refuses %s', async (text) => {
-  expect(await cli.run(['events', '--since', text])).toMatchObject({ code: 2 });
+  expect(await cli.run(['list', '--since', text])).toMatchObject({ code: 2 });
 });

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { OPERATIONS } from '../../functions/http/openapi.ts';
+import { OPERATIONS } from '../../shared/api/operations.ts';
 import { runRelay } from '../../shared/dispatch/tasks.ts';
 import { webIds } from '../../shared/lib/web-ports.ts';
 import type { PublishOutcome } from '../../shared/outbox/publish.ts';

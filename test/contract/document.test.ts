@@ -2,7 +2,8 @@ import { readFileSync } from 'node:fs';
 import { Validator } from '@seriousme/openapi-schema-validator';
 import { describe, expect, test } from 'vitest';
 
-import { MESSAGES, OPERATIONS } from '../../functions/http/openapi.ts';
+import { MESSAGES } from '../../functions/http/openapi.ts';
+import { OPERATIONS } from '../../shared/api/operations.ts';
 import { isJsonObject } from '../../shared/lib/json.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
 import { createSchemaJudge } from './support/answer-checker.ts';

@@ -5,7 +5,8 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 
-import { MESSAGES, OPERATIONS } from '../../functions/http/openapi.ts';
+import { MESSAGES } from '../../functions/http/openapi.ts';
+import { OPERATIONS } from '../../shared/api/operations.ts';
 import type { JsonObject } from '../../shared/lib/json.ts';
 import { createSchemaJudge } from './support/answer-checker.ts';
 import { GENERATED } from './support/documents.ts';

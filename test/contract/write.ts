@@ -5,7 +5,7 @@
  */
 import { existsSync, writeFileSync } from 'node:fs';
 
-import { OPERATIONS } from '../../functions/http/openapi.ts';
+import { OPERATIONS } from '../../shared/api/operations.ts';
 import type { JsonObject } from '../../shared/lib/json.ts';
 import { breakingChanges } from './support/breaking-changes.ts';
 import {

@@ -48,9 +48,6 @@ withFront('X.1 the HTTP API on two databases', () => {
     }
     expect(await get('events?queue=in-second')).toMatchObject({ covers_database: 'second' });
     expect(await get('overview')).toMatchObject({ live_database: 'home' });
-    const note = 'This covers only the database "home".\n';
-    expect((await cli.run(['events'])).err).toBe(note);
-    expect((await cli.run(['tail', '--for', '2s'])).err).toBe(note);
   });
 
   test('X.1 a repeated claim from several queues takes no second job in another database', async () => {
@@ -105,7 +102,7 @@ withFront('X.1 the HTTP API on two databases', () => {
       }
       const metrics = await app.deps().metrics.read({ fresh: true });
       expect(metrics).toMatchObject({ databases_left_out: [down], queues: [{ name: working }] });
-      for (const command of ['status', 'list', 'queues']) {
+      for (const command of ['status', 'list']) {
         const { out, err } = await cli.run([command]);
         expect(out).toContain(working);
         expect(err).toContain(`Database "${down}" is down and left out.`);

@@ -148,7 +148,9 @@ describe('dev', { timeout: LONG_MS }, () => {
     const signedIn = await fetch(link.replace('localhost', '127.0.0.1'), { redirect: 'manual' });
     const [cookie = ''] = signedIn.headers.get('set-cookie')?.split(';') ?? [];
     expect((await fetch(`${LEASEHOLD_URL}/v1/queues`, { headers: { cookie } })).status).toBe(200);
-    expect(await app.start('npx', ['leasehold', 'queues', 'list'], { LEASEHOLD_URL }).exit).toBe(0);
+    expect(
+      await app.start('npx', ['leasehold', 'api', 'list-queues'], { LEASEHOLD_URL }).exit,
+    ).toBe(0);
     run.signal('SIGTERM');
     await run.exit;
   });

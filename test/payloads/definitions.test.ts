@@ -148,9 +148,8 @@ describe('a payload that does not fit the schema is rejected', () => {
     expect(await save('PATCH', { payload: null })).toMatchObject(problem('payload'));
   });
 
-  test('in an edited copy of a job', async () => {
-    const { id } = await jobs.enqueue(stored, { cents: 1 });
-    const { code, err } = await cli.run(['clone', id, '--set', 'cents=one']);
+  test('on the command line', async () => {
+    const { code, err } = await cli.run(['enqueue', 'stored', '{"cents":"one"}']);
     expect(code).not.toBe(0);
     expect(err).toContain('payload.cents');
   });

@@ -126,9 +126,13 @@ test('O.7 the command line names errors by their message, and retries exactly on
   await rollUpAll(cli.app.database);
   const run = async (...args: string[]) => await cli.run([...args, '--queue', 'pay']);
 
-  expect((await run('errors')).out).toMatch(
-    /\nThe bank answered 401 for cus_3 +[0-9a-f]{12} +pay +\S+ +3 +1 .* new\n/,
-  );
+  expect((await api.listErrors({ queue: 'pay' })).groups[0]).toMatchObject({
+    sample: { message: 'The bank answered 401 for cus_3' },
+    fingerprint: expect.stringMatching(/^[0-9a-f]{12}$/) as string,
+    dead: 3,
+    retried: 1,
+    is_new: true,
+  });
   expect((await run('retry', '--dry-run')).out).toContain(
     '5 would be retried.\n  3 × The bank answered 401 for cus_3\n  2 × The bank declined $2.50\n',
   );

@@ -186,8 +186,17 @@ test('O.9 workers and versions count once, and a caller sees only those of its q
   expect(await readWorkers('', limited)).toEqual({ ...before, at: expect.any(String) as string });
   expect((await app.call('GET', '/v1/workers?queue=payroll', limited)).status).toBe(403);
   expect((await readJob(failed.job_id)).attempts).toMatchObject([{ version: 'v1' }]);
-  expect(await print('workers')).toMatch(/web\/1@v1 +0 +2 +1 .*payroll, shop/);
-  expect(await print('workers', '--versions', '--queue', 'payroll')).toMatch(/v3 .*\nv1 /);
+  expect((await readWorkers('')).workers).toContainEqual(
+    expect.objectContaining({
+      name: 'web/1@v1',
+      running: 0,
+      done: 2,
+      failed: 1,
+      queues: ['payroll', 'shop'],
+    }),
+  );
+  const { versions } = await readWorkers('queue=payroll');
+  expect(versions.map(({ version }) => version).sort()).toEqual(['v1', 'v3']);
 
   // A worker is forgotten after a day. Its version stays, as the mark of a deployment.
   await pool.query(

@@ -1,17 +1,25 @@
-import type { ApiInput, ApiResult } from '../../../shared/client/connection.ts';
-import type { Job } from '../../../shared/jobs/schemas.ts';
+/** The command `enqueue`. The options of the job derive from the API's schemas, so a new job option needs no edit here. */
+import { Option } from 'commander';
+import * as z from 'zod';
+
+import * as fields from '../../../shared/api/fields.ts';
+import type { ApiResult } from '../../../shared/client/connection.ts';
+import { createOptionSchemas } from '../../../shared/jobs/options.ts';
 import { defined } from '../../../shared/lib/collections.ts';
-import { parseJsonBytes } from '../../../shared/lib/json.ts';
-import type { JsonObject, JsonValue } from '../../../shared/lib/json.ts';
-import { MAX_BATCH_JOBS } from '../../../shared/lib/limits.ts';
-import { copyJobFields, toJobFields, withJobOptions } from '../api-options.ts';
-import { warnOfUnknownType } from '../cli.ts';
-import type { Cli, CliCommand, Register } from '../cli.ts';
-import { notFound, usageError } from '../errors.ts';
+import { getTypeWarning } from '../../../shared/lib/suggest.ts';
+import type { Cli, Register } from '../cli.ts';
 import { jobText } from '../job-text.ts';
-import { namedValues, readInput, readJsonInput, seconds, secondsWithin } from '../options.ts';
+import {
+  jsonValue,
+  namedValues,
+  readJsonInput,
+  seconds,
+  secondsWithin,
+  several,
+  wholeNumber,
+} from '../options.ts';
 import { printable, relativeText } from '../terminal.ts';
-import { exitCodeAfterWait, waitForEnd } from './jobs.ts';
+import { exitCodeAfterWait, MAX_WAIT, waitForEnd } from './jobs.ts';
 
 interface EnqueueOptions {
   readonly queue?: string;
@@ -21,95 +29,77 @@ interface EnqueueOptions {
   readonly wait?: number;
 }
 
-type CloneOptions = EnqueueOptions & { readonly set?: Readonly<Record<string, string>> };
-type NewJob = ApiInput<'enqueueJob'>;
-
-const MAX_WAIT = 24 * 60 * 60;
-
 const EXAMPLES = `
 Examples
   leasehold enqueue email.welcome '{"to":"ada@example.com"}'
   leasehold enqueue report.csv @orders.json --delay 15m --tag nightly
   leasehold enqueue report.csv - --wait 60 --json < orders.json
-  leasehold enqueue-batch @jobs.jsonl
 
 Without --id, every call adds a new job. With --id, repeating the command does not add a second one, so a script can run again
 safely. The id must be a UUID version 7 that was created today.`;
 
-const CLONE_HELP = `
-The new job keeps the queue, tags, keys, headers and options of the old one, unless you pass others. With --set, a field that
-holds a text stays a text. Other values are read as JSON if possible.
+const SCHEMAS = createOptionSchemas(z.array, fields).request;
 
-Example
-  leasehold clone 456789ab --set amount=1200 --set customer.email=ada@example.com`;
+/** The options of a job, with the field names of the API. */
+type JobFields = { [Name in keyof typeof SCHEMAS]?: z.input<(typeof SCHEMAS)[Name]> };
 
-export const enqueueCommands: Register = (program) => {
-  withNewJobOptions(program.command('enqueue'), 'the queue of the type')
+/** The name of each value and a description, for the help. A field without an entry gets a general text. */
+const HELP: Readonly<Record<string, readonly [value: string, description: string]>> = {
+  priority: ['class', 'which jobs start first'],
+  max_attempts: ['n', "instead of the queue's setting"],
+  max_unknown_attempts: ['n', 'attempts after unclassified errors'],
+  escalate_after: ['n', 'failures until the job needs a person, if the queue allows that'],
+  retry_budget_seconds: ['duration', 'start no retry later than this after the first due time'],
+  schema_version: ['n', 'schema version of the payload'],
+  ordering_key: ['key', 'jobs with the same key run one after another'],
+  dedup_key: ['key', 'allow only one unfinished job with this key'],
+  on_duplicate: ['what', 'what to do if there is a job with the same --dedup-key'],
+  unique_key: ['key', 'add the job only once per type and key'],
+  debounce_key: ['key', 'replace the waiting job of this type with this key'],
+  debounce_seconds: ['duration', 'with --debounce-key: wait until it is quiet for this long'],
+  max_wait_seconds: ['duration', 'with --debounce-key: wait at most this long in all'],
+  expires_in_seconds: ['duration', 'cancel the job if it starts later than this after it is due'],
+  tags: ['tag', 'a tag to find the job by; repeat it for more'],
+  headers: ['name=value', 'a header of the job; repeat it for more'],
+  payload_types: ['json', 'values of the payload that are no plain JSON, such as {"at":"Date"}'],
+} satisfies { [Name in keyof JobFields]: readonly [string, string] };
+
+const OPTIONS = Object.entries(SCHEMAS).map(
+  ([name, schema]) => [name, createOption(name, schema)] as const,
+);
+
+export const enqueueCommand: Register = (program) => {
+  const command = program
+    .command('enqueue')
     .description('add a job')
     .argument('<type>')
     .argument('[payload]', 'JSON, @file, or - for standard input', 'null')
-    .addHelpText('after', EXAMPLES)
-    .runs(async (cli, type: string, input: string, options: EnqueueOptions) => {
-      const payload = await readJsonInput(cli.terminal, 'The payload', input);
-      await addJob(cli, { type, payload }, options);
-    });
-
-  withNewJobOptions(program.command('clone'), 'the same queue')
-    .description('run a job again as a new job, with the same or an edited payload')
-    .argument('<job>', 'its id')
-    .argument('[payload]', 'a new payload: JSON, @file, or - for standard input')
-    .option(
-      '--set <field=value>',
-      'change one field of the payload; repeat it for more',
-      namedValues,
-    )
-    .addHelpText('after', CLONE_HELP)
-    .runs(async (cli, id: string, input: string | undefined, options: CloneOptions) => {
-      const job = await cli.client().api.getJob({ id });
-      if (job === undefined) throw notFound(`job ${id}`);
-      const base =
-        input === undefined ? job.payload : await readJsonInput(cli.terminal, 'The payload', input);
-      await addJob(cli, { ...toClone(job), payload: withFields(base, options.set ?? {}) }, options);
-    });
-
-  program
-    .command('enqueue-batch')
-    .description(`add up to ${MAX_BATCH_JOBS} jobs, all or none, from one JSON object per line`)
-    .argument('<lines>', '@file, or - for standard input')
-    .addHelpText(
-      'after',
-      `
-Each line has the fields of POST /v1/jobs:
-  {"type":"email.welcome","payload":{"to":"ada@example.com"}}`,
-    )
-    .runs(async (cli, input: string) => {
-      const jobs = await readJobLines(cli, input);
-      const stored = await cli.client().api.enqueueJobs({ jobs });
-      const created = stored.jobs.filter(({ outcome }) => outcome === 'created').length;
-      const others = stored.jobs.length - created;
-      cli.print(stored, () => `${created} created, ${others} existed already\n`);
-    });
-};
-
-function withNewJobOptions(command: CliCommand, defaultQueue: string): CliCommand {
-  command
-    .option('--queue <queue>', `default: ${defaultQueue}`)
+    .option('--queue <queue>', 'default: the queue of the type')
     .option('--id <uuid>', 'the id of the new job, to make repeats safe')
     .option('--delay <duration>', 'start after this time, such as 90s, 15m or 2h', seconds)
     .option('--run-at <time>', 'start at this time, such as 2030-01-31T12:00:00Z')
-    .option('--wait <duration>', 'wait this long for the job to end', secondsWithin(1, MAX_WAIT));
-  return withJobOptions(command);
-}
+    .option('--wait <duration>', 'wait this long for the job to end', secondsWithin(1, MAX_WAIT))
+    .addHelpText('after', EXAMPLES)
+    .runs(enqueue);
+  for (const [, option] of OPTIONS) command.addOption(option);
+};
 
-async function addJob(cli: Cli, job: NewJob, options: EnqueueOptions): Promise<void> {
+async function enqueue(
+  cli: Cli,
+  type: string,
+  input: string,
+  options: EnqueueOptions,
+): Promise<void> {
+  const payload = await readJsonInput(cli.terminal, 'The payload', input);
   const client = cli.client();
   const { queue, id, delay, runAt } = options;
   const stored = await client.api.enqueueJob({
-    ...job,
+    type,
+    payload,
     ...defined({ queue, id, delay_seconds: delay, run_at: runAt }),
     ...toJobFields(options),
   });
-  await warnOfUnknownType(cli, job.type);
+  await warnOfUnknownType(cli, type);
   if (options.wait === undefined) {
     cli.print(stored, () => storedText(cli, stored));
     return;
@@ -117,6 +107,25 @@ async function addJob(cli: Cli, job: NewJob, options: EnqueueOptions): Promise<v
   const ended = await waitForEnd(client, cli.terminal, stored.id, options.wait);
   cli.print(ended, () => jobText(cli, ended));
   cli.endWith(exitCodeAfterWait(ended));
+}
+
+/** Picks the options of a job from the values of the command. */
+function toJobFields(options: object): JobFields {
+  const values = new Map<string, unknown>(Object.entries(options));
+  const entries = OPTIONS.map(([name, option]) => [name, values.get(option.attributeName())]);
+  return Object.fromEntries(entries.filter(([, value]) => value != null)) as JobFields;
+}
+
+/** Warns on standard error if the app does not define a job type. A token that may not read gets no warning. */
+async function warnOfUnknownType(cli: Cli, type: string): Promise<void> {
+  if (cli.json) return;
+  // The job is stored by now, so the command must not fail.
+  const known = await cli
+    .client()
+    .api.listJobTypes({})
+    .catch(() => undefined);
+  const warning = getTypeWarning(type, known?.types ?? []);
+  if (warning !== undefined) cli.note(printable(`${type}: ${warning}`));
 }
 
 function storedText({ terminal }: Cli, job: ApiResult<'enqueueJob'>): string {
@@ -128,54 +137,24 @@ function storedText({ terminal }: Cli, job: ApiResult<'enqueueJob'>): string {
   return `${job.id}  ${what}; ${printable(job.queue)}, due ${relativeText(job.run_at, terminal.now())}\n`;
 }
 
-async function readJobLines({ terminal }: Cli, input: string): Promise<NewJob[]> {
-  const lines = new TextDecoder().decode(await readInput(terminal, input)).split('\n');
-  const jobs: NewJob[] = [];
-  for (const [index, line] of lines.entries()) {
-    if (line.trim() === '') continue;
-    const job = await readJsonInput(terminal, `Line ${index + 1}`, line);
-    // The service checks the fields, and names each invalid one.
-    jobs.push(job as unknown as NewJob);
-  }
-  if (jobs.length === 0) throw usageError('The input contains no jobs.');
-  return jobs;
-}
-
-/** These headers say where the old job came from. */
-const ORIGIN_HEADERS = new Set(['traceparent', 'tracestate', 'parent_id']);
-
-/** The fields that a clone takes over, apart from the payload. */
-function toClone(job: Job) {
-  const headers = Object.entries(job.headers).filter(([name]) => !ORIGIN_HEADERS.has(name));
-  return {
-    ...copyJobFields(job),
-    queue: job.queue,
-    type: job.type,
-    headers: Object.fromEntries(headers) as Record<string, string>,
-  };
-}
-
 /**
- * Changes fields of a payload.
+ * Creates the option for a field. The service checks what the option cannot check.
  *
- * @example withFields({ a: { b: 1 } }, { 'a.b': '2' }) // { a: { b: 2 } }
+ * `max_attempts` becomes `--max-attempts`. `retry_budget_seconds` becomes `--retry-budget`, and takes a duration. A list or an
+ * object becomes a singular that can be repeated: `--tag`, `--header`.
  */
-function withFields(payload: JsonValue, fields: Readonly<Record<string, string>>): JsonValue {
-  return Object.entries(fields).reduce(
-    (value, [path, text]) => withField(value, path.split('.'), text),
-    payload,
-  );
-}
-
-function withField(old: JsonValue, [name, ...rest]: readonly string[], text: string): JsonValue {
-  if (name === undefined) {
-    const parsed = parseJsonBytes(new TextEncoder().encode(text));
-    // A text of digits, such as a postcode, must not become a number.
-    return parsed.ok && typeof old !== 'string' ? parsed.value : text;
-  }
-  if (typeof old !== 'object' || Array.isArray(old)) {
-    throw usageError(`Cannot set "${name}": it is not in an object. Pass a whole payload instead.`);
-  }
-  const fields = (old ?? {}) as JsonObject;
-  return { ...fields, [name]: withField(fields[name] ?? null, rest, text) };
+function createOption(name: string, schema: z.ZodType): Option {
+  const rules = z.toJSONSchema(schema, { io: 'input', unrepresentable: 'any' });
+  const { type, minimum = 0, maximum = Number.MAX_SAFE_INTEGER } = rules;
+  const isRepeated = type === 'array' || type === 'object';
+  const flag = name.replace(isRepeated ? /s$/ : /_seconds$/, '').replaceAll('_', '-');
+  const [value, description] = HELP[name] ?? ['value', `the field "${name}" of POST /v1/jobs`];
+  const option = new Option(type === 'boolean' ? `--${flag}` : `--${flag} <${value}>`, description);
+  if (name === 'payload_types') return option.argParser(jsonValue);
+  if (rules.enum !== undefined) return option.choices(rules.enum.map(String));
+  if (type === 'array') return option.argParser(several);
+  if (type === 'object') return option.argParser(namedValues);
+  if (name.endsWith('_seconds')) return option.argParser(secondsWithin(minimum, maximum));
+  if (type === 'integer') return option.argParser(wholeNumber(minimum, maximum));
+  return type === 'number' ? option.argParser(Number) : option;
 }

@@ -1,28 +1,29 @@
-/** The commands that find, show and change jobs and their steps, and `wake`. */
-import { Argument, Option } from 'commander';
+/** The commands that find, show and cancel jobs: `get`, `list`, `logs` and `cancel`. */
+import { Option } from 'commander';
 
 import type { Client } from '../../../shared/client/client.ts';
-import { PRIORITIES } from '../../../shared/jobs/options.ts';
-import type { Priority } from '../../../shared/jobs/options.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
-import { defined } from '../../../shared/lib/collections.ts';
-import { MAX_WAIT_SECONDS, MAX_WAKE_QUEUES } from '../../../shared/lib/limits.ts';
-import type { JobChild } from '../../../shared/steps/api.ts';
-import {
-  ERROR_HELP,
-  findFingerprint,
-  readPages,
-  rejectTypos,
-  wholeId,
-  withPaging,
-} from '../cli.ts';
+import { DEFAULT_PAGE_SIZE, MAX_WAIT_SECONDS } from '../../../shared/lib/limits.ts';
+import type { LogLine } from '../../../shared/output/api.ts';
+import { ERROR_HELP, findFingerprint, readPages, rejectTypos } from '../cli.ts';
 import type { Cli, PageOptions, Register } from '../cli.ts';
-import { EXIT, notFound, rejected, usageError } from '../errors.ts';
+import { EXIT, notFound, rejected } from '../errors.ts';
 import type { ExitCode } from '../errors.ts';
-import { jobColumns, jobText } from '../job-text.ts';
-import { pastTime, readJsonInput, seconds, secondsWithin, SINCE_HELP } from '../options.ts';
-import { inWords, STATE_FILTERS, table } from '../terminal.ts';
+import { jobColumns, jobText, LOG_COLUMNS } from '../job-text.ts';
+import { pastTime, secondsWithin, SINCE_HELP, wholeNumber } from '../options.ts';
 import type { Terminal } from '../terminal.ts';
+
+/** The values of `--state`, and their filters. */
+const STATE_FILTERS = {
+  waiting: { state: 'pending', due: 'now' },
+  scheduled: { state: 'pending', due: 'later' },
+  pending: { state: 'pending' },
+  running: { state: 'running' },
+  'needs-a-person': { state: 'escalated' },
+  dead: { state: 'dead' },
+  done: { state: 'succeeded' },
+  cancelled: { state: 'cancelled' },
+} as const;
 
 interface ListOptions extends PageOptions {
   readonly queue?: string;
@@ -36,7 +37,9 @@ interface ListOptions extends PageOptions {
   readonly until?: string;
 }
 
-const MAX_WAIT = 24 * 60 * 60;
+/** The longest `--wait`, in seconds. */
+export const MAX_WAIT = 24 * 60 * 60;
+const MAX_LIMIT = 100_000;
 /** A search for a rare word would otherwise read all jobs. */
 const MAX_SEARCH_REQUESTS = 5;
 
@@ -76,7 +79,7 @@ Example
       },
     );
 
-  const list = program
+  program
     .command('list')
     .description('list or search jobs, the newest first')
     .argument(
@@ -92,8 +95,28 @@ Example
     .option('--dedup-key <key>')
     .option('--since <time>', `jobs created ${SINCE_HELP}`)
     .option('--until <time>', 'jobs created before this time')
-    .addHelpText('after', LIST_EXAMPLES);
-  withPaging(list).runs(listJobs);
+    .option(
+      '--limit <n>',
+      `show at most this many (default: ${DEFAULT_PAGE_SIZE})`,
+      wholeNumber(1, MAX_LIMIT),
+    )
+    .option('--cursor <cursor>', 'continue an earlier list: its next_cursor')
+    .option('--all', 'show everything')
+    .addHelpText('after', LIST_EXAMPLES)
+    .runs(listJobs);
+
+  program
+    .command('logs')
+    .description('show what a job has logged')
+    .argument('<job>', 'its id')
+    .runs(async (cli, id: string) => {
+      const client = cli.client();
+      const { items } = await readPages<LogLine>({ all: true }, async (_limit, after) => {
+        const page = await client.api.getJobLogs({ id, after: Number(after ?? 0) });
+        return { items: page.lines, cursor: page.more ? String(page.position) : null };
+      });
+      cli.rows({ lines: items }, LOG_COLUMNS, items, 'No log lines.');
+    });
 
   program
     .command('cancel')
@@ -115,39 +138,6 @@ Example
           cancel_requested: 'The job is running. It stops at its next heartbeat.',
         }[outcome];
         cli.print({ id, outcome }, () => `${text}\n`);
-      },
-    );
-
-  program
-    .command('edit')
-    .description('reschedule a waiting job, or change its priority')
-    .argument('<job>', 'its id')
-    .option('--run-at <time>', 'start at this time, such as 2030-01-31T12:00:00Z')
-    .option('--delay <duration>', 'start after this time, such as 15m; 0 means now', seconds)
-    .addOption(new Option('--priority <class>').choices([...PRIORITIES]))
-    .runs(
-      async (
-        cli,
-        id: string,
-        options: {
-          readonly runAt?: string;
-          readonly delay?: number;
-          readonly priority?: Priority;
-        },
-      ) => {
-        if (options.runAt !== undefined && options.delay !== undefined) {
-          throw usageError('Use --run-at or --delay, not both.');
-        }
-        const runAt =
-          options.delay === undefined
-            ? options.runAt
-            : new Date(cli.terminal.now() + options.delay * 1000).toISOString();
-        const edit = defined({ run_at: runAt, priority: options.priority });
-        if (Object.keys(edit).length === 0) {
-          throw usageError('Use --run-at, --delay or --priority.');
-        }
-        const job = await cli.client().api.editJob({ id, ...edit });
-        cli.print(job, () => jobText(cli, job));
       },
     );
 };
@@ -179,9 +169,9 @@ async function listJobs(cli: Cli, words: readonly string[], options: ListOptions
   if (items.length === 0) await rejectTypos(cli, options);
   const page = { jobs: items, next_cursor: cursor, searched_back_to: backTo };
   cli.rows(page, jobColumns(cli), items, 'No jobs match.');
-  if (isSearch && cursor !== null) {
-    cli.note(`Searched back to ${backTo}. For older jobs, use --all, or --cursor ${cursor}`);
-  } else cli.more(cursor);
+  if (cursor === null) return;
+  const start = isSearch ? `Searched back to ${backTo}. For older jobs,` : 'There are more:';
+  cli.note(`${start} use --all, or --cursor ${cursor}`);
 }
 
 /** Wait only for jobs in these states. A job that needs a person may take days, so don't wait for it. */
@@ -209,111 +199,3 @@ export function exitCodeAfterWait({ state }: Job): ExitCode {
   if (state === 'succeeded') return EXIT.done;
   return UNENDED.includes(state) ? EXIT.timeUp : EXIT.failed;
 }
-
-const SIGNAL_HELP = `
-The exit code is ${EXIT.failed} if the job has ended.
-
-Examples
-  leasehold signal 0193a1b2-c3d4-7e5f-8a6b-0123456789ab accepted '{"by":"ada"}'
-  leasehold signal order-17 accepted --queue orders`;
-
-const SIGNAL_TEXTS = {
-  woken: 'Sent. The job continues now.',
-  buffered: 'Sent. The job keeps the signal until it waits for it.',
-  ended: 'Not sent. The job has ended.',
-};
-
-const CHILD_COLUMNS = (['id', 'state', 'queue', 'type'] as const).map((field) => ({
-  title: field.toUpperCase(),
-  value: (child: JobChild) => (field === 'state' ? inWords(child.state) : child[field]),
-}));
-
-export const stepCommands: Register = (program) => {
-  program
-    .command('signal')
-    .description('send a signal to a job')
-    .argument('<job-or-key>', 'its id; with --queue, its dedup key')
-    .argument('<name>', 'the name of the signal')
-    .argument('[payload]', 'JSON, @file, or - for standard input')
-    .option('--queue <queue>', 'find the job by its dedup key in this queue')
-    .option('--id <uuid>', 'id of the signal; a repeat with the same id changes nothing')
-    .addHelpText('after', SIGNAL_HELP)
-    .runs(
-      async (
-        cli,
-        job: string,
-        name: string,
-        input: string | undefined,
-        { queue, id }: { readonly queue?: string; readonly id?: string },
-      ) => {
-        const { api } = cli.client();
-        const payload =
-          input === undefined ? undefined : await readJsonInput(cli.terminal, 'payload', input);
-        const signal = { name, payload, signal_id: id };
-        const sent = await (queue === undefined
-          ? api.signalJob({ id: await wholeId(cli, job), ...signal })
-          : api.signalByKey({ queue, dedup_key: job, ...signal }));
-        cli.print(sent, () => `${SIGNAL_TEXTS[sent.outcome]}\n`);
-        if (sent.outcome === 'ended') cli.endWith(EXIT.failed);
-      },
-    );
-
-  program
-    .command('children')
-    .description('list the jobs that a step has added')
-    .argument('<job>', 'the id of the parent')
-    .argument('<step>', 'the name of the step')
-    .runs(async (cli, id: string, step: string) => {
-      const found = await cli.client().api.listChildren({ id, step });
-      cli.print(found, () =>
-        found.children.length === 0
-          ? 'No children.\n'
-          : table(CHILD_COLUMNS, found.children, cli.terminal.columns),
-      );
-    });
-
-  program
-    .command('resolve-step')
-    .description('say whether an uncertain step has happened')
-    .argument('<job>', 'its id')
-    .argument('<step>', 'the name of the step')
-    .addArgument(new Argument('<outcome>').choices(['happened', 'not-happened']))
-    .option('--result <json>', 'the result of the step: JSON, @file, or - for standard input')
-    .runs(
-      async (
-        cli,
-        id: string,
-        name: string,
-        outcome: string,
-        { result: input }: { readonly result?: string },
-      ) => {
-        const result =
-          input === undefined ? undefined : await readJsonInput(cli.terminal, '--result', input);
-        const happened = outcome === 'happened';
-        const resolved = await cli.client().api.resolveStep({ id, name, happened, result });
-        cli.print(resolved, () => 'Recorded. To continue, retry the job or send it back.\n');
-      },
-    );
-};
-
-export const wakeCommand: Register = (program) => {
-  program
-    .command('wake')
-    .description('start jobs that you added by SQL')
-    .argument('[queues...]', 'the queues of these jobs; default: check all queues')
-    .addHelpText(
-      'after',
-      `
-The service does not notice jobs that were added by SQL. Without this command, it may find them only an hour later.
-
-Example
-  psql -c "select leasehold.enqueue(leasehold.new_job_id(), 'emails', 'email.send', '{}')" && leasehold wake emails`,
-    )
-    .runs(async (cli, queues: string[]) => {
-      if (queues.length > MAX_WAKE_QUEUES) {
-        throw usageError(`Pass at most ${MAX_WAKE_QUEUES} queues, or none to check all of them.`);
-      }
-      await cli.client().api.wake({ queues });
-      cli.print({ outcome: 'woken' }, () => 'The service is now checking for due jobs.\n');
-    });
-};

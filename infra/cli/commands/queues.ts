@@ -1,96 +1,48 @@
-import type { JsonObject, JsonValue } from '../../../shared/lib/json.ts';
-import type { BlockedKeys, QueueDocument, SwitchedQueue } from '../../../shared/queues/schemas.ts';
-import { printPages, unknownName, withPaging } from '../cli.ts';
-import type { Cli, PageOptions, Register } from '../cli.ts';
-import { usageError } from '../errors.ts';
-import { facts, printable, relativeText } from '../terminal.ts';
+/** The commands for queues: `status`, `pause` and `resume`. */
+import type { CappedCount } from '../../../shared/api/fields.ts';
+import { describeWait } from '../../../shared/jobs/wait-reason.ts';
+import type { QueueOverview, SwitchedQueue } from '../../../shared/queues/schemas.ts';
+import type { Stats } from '../../../shared/stats/api.ts';
+import type { Cli, Register } from '../cli.ts';
+import { durationText, printable } from '../terminal.ts';
 import type { Column } from '../terminal.ts';
+
+/** Work that has been due for longer than this is shown in red. */
+const LONG_WAIT_MS = 10 * 60 * 1000;
 
 interface SwitchOptions {
   readonly reason?: string;
 }
 
 export const queueCommands: Register = (program) => {
-  const queues = program.command('queues').description('list, show and configure queues');
-
-  withPaging(queues.listCommand().description('list queues by name')).runs(
-    async (cli, options: PageOptions) => {
-      const { listQueues } = cli.client().api;
-      await printPages(cli, options, 'queues', queueColumns(cli), 'No queues.', listQueues);
-    },
-  );
-
-  queues
-    .command('get')
-    .description('show the settings of a queue')
-    .argument('<queue>')
-    .runs(async (cli, name: string) => {
-      const queue = await cli.client().api.getQueue({ queue: name });
-      if (queue === undefined) throw await unknownName(cli, 'queue', name);
-      cli.print(queue, () => queueText(queue));
-    });
-
-  queues
-    .command('set')
-    .description('change settings of a queue; the others stay as they are')
-    .argument('<queue>')
-    .argument('[settings...]', 'name=value; the value null removes a limit or the target')
-    .option('--create', 'create the queue if it does not exist')
+  program
+    .command('status')
+    .description('show the health of all queues, longest wait first')
     .addHelpText(
       'after',
       `
-The settings have the same names as in PUT /v1/queues/{queue}.
+A + means that there are more jobs than were counted. BLOCKED jobs wait for an earlier job with the same ordering key.
+OK 1H and FAILED 1H count the attempts of the last hour.
 
-Examples
-  leasehold queues set emails max_attempts=8 concurrency_limit=20
-  leasehold queues set reviews --create delivery=pull`,
+Example
+  leasehold status --json | jq '.queues[] | select(.dead.count > 0) | .name'`,
     )
-    .runs(
-      async (
-        cli,
-        name: string,
-        settings: readonly string[],
-        { create = false }: { readonly create?: boolean },
-      ) => {
-        const client = cli.client();
-        const wanted = parseSettings(settings);
-        if (!create && (await client.api.getQueue({ queue: name })) === undefined) {
-          throw await unknownName(cli, 'queue', name, 'Use --create to create it.');
-        }
-        const queue = await client.api.putQueue({ ...wanted, queue: name });
-        cli.print(queue, () => queueText(queue));
-      },
-    );
-
-  queues
-    .command('delete')
-    .description('delete a queue that has neither jobs nor schedules')
-    .argument('<queue>')
-    .runs(async (cli, name: string) => {
-      const client = cli.client();
-      if ((await client.api.getQueue({ queue: name })) === undefined)
-        throw await unknownName(cli, 'queue', name);
-      await client.api.deleteQueue({ queue: name });
-      cli.print({ name, outcome: 'deleted' }, () => `Deleted the queue ${printable(name)}.\n`);
+    .runs(async (cli) => {
+      const { api } = cli.client();
+      const [overview, hour] = await Promise.all([
+        api.readOverview({}),
+        api.readStats({ range: '1h' }),
+      ]);
+      cli.rows(overview, columns(cli, hour), overview.queues, 'No queues.');
+      for (const { name, wait_reason: reason } of overview.queues) {
+        if (reason === null || ['pause', 'backlog', 'worker'].includes(reason.cause)) continue;
+        cli.note(`${printable(name)}: ${describeWait(reason, Date.parse(overview.at))}.`);
+      }
+      if (overview.left_out > 0) cli.note(`${overview.left_out} more queues are not shown.`);
+      cli.noteCoverage(overview);
+      const { complete_until: until } = hour;
+      if (until !== null) cli.note(`Counted up to ${until}. Run the command again to count more.`);
     });
-
-  withPaging(
-    queues
-      .command('keys')
-      .description('show ordering keys with waiting jobs, and the job that they wait for')
-      .argument('<queue>'),
-  ).runs(async (cli, queue: string, options: PageOptions) => {
-    const { api } = cli.client();
-    const columns: readonly Column<BlockedKeys['keys'][number]>[] = [
-      { title: 'ORDERING KEY', value: ({ ordering_key }) => ordering_key },
-      { title: 'WAITING', value: ({ waiting }) => waiting },
-      { title: 'BLOCKED BY', value: ({ blocked_by }) => blocked_by },
-      { title: 'ITS STATE', value: ({ blocked_by_state }) => blocked_by_state },
-    ];
-    await printPages(cli, options, 'keys', columns, 'No ordering key has waiting jobs.', (page) =>
-      api.listBlockedKeys({ queue, ...page }),
-    );
-  });
 
   program
     .command('pause')
@@ -113,51 +65,46 @@ Examples
     });
 };
 
-function queueColumns({ terminal, paint }: Cli): readonly Column<QueueDocument>[] {
+function columns({ terminal, paint }: Cli, { parts }: Stats): readonly Column<QueueOverview>[] {
+  const getLastHour = ({ name }: QueueOverview) =>
+    parts.find((part) => part.name === name)?.total ?? { done: 0, retried: 0, dead: 0 };
+  const ageMs = ({ oldest_due_at: at }: QueueOverview): number =>
+    at === null ? 0 : Math.max(0, terminal.now() - Date.parse(at));
   return [
-    { title: 'QUEUE', value: ({ name }) => name },
+    { title: 'QUEUE', value: ({ name }) => name, canShrink: true },
     {
       title: 'STATE',
       value: ({ paused }) => (paused === null ? 'active' : 'paused'),
       paint: (cell, { paused }) => (paused === null ? cell : paint(cell, 'yellow')),
     },
-    { title: 'DELIVERY', value: ({ delivery }) => delivery },
-    { title: 'ATTEMPTS', value: ({ max_attempts }) => max_attempts },
-    { title: 'LEASE', value: ({ lease_seconds }) => `${lease_seconds} s` },
-    { title: 'LIMIT', value: ({ concurrency_limit }) => concurrency_limit },
     {
-      title: 'SINCE',
-      value: ({ paused }) =>
-        paused === null ? null : `${relativeText(paused.since, terminal.now())} by ${paused.by}`,
+      title: 'LONGEST WAIT',
+      value: (queue) => (queue.oldest_due_at === null ? null : durationText(ageMs(queue))),
+      paint: (cell, queue) => (ageMs(queue) > LONG_WAIT_MS ? paint(cell, 'red') : cell),
     },
-    { title: 'WHY', value: ({ paused }) => paused?.reason, canShrink: true },
+    { title: 'WAITING', value: ({ due }) => countText(due) },
+    { title: 'RUNNING', value: ({ running }) => countText(running) },
+    { title: 'SCHEDULED', value: ({ delayed }) => countText(delayed) },
+    { title: 'BLOCKED', value: ({ parked }) => countText(parked) },
+    {
+      title: 'DEAD',
+      value: ({ dead }) => countText(dead),
+      paint: (cell, { dead }) => (dead.count > 0 ? paint(cell, 'red') : cell),
+    },
+    {
+      title: 'NEEDS A PERSON',
+      value: ({ escalated }) => countText(escalated),
+      paint: (cell, { escalated }) => (escalated.count > 0 ? paint(cell, 'yellow') : cell),
+    },
+    { title: 'OK 1H', value: (queue) => getLastHour(queue).done },
+    { title: 'FAILED 1H', value: (queue) => getLastHour(queue).retried + getLastHour(queue).dead },
   ];
 }
 
-function queueText({ paused, ...queue }: QueueDocument): string {
-  const switched =
-    paused === null
-      ? 'no'
-      : `since ${paused.since} by ${paused.by}: ${paused.reason ?? 'no reason given'}`;
-  return facts([...Object.entries(queue), ['paused', switched]]);
+function countText({ count, capped }: CappedCount): string {
+  return capped ? `${count}+` : String(count);
 }
 
 function switchText({ name, changed }: SwitchedQueue, state: string): string {
   return `${printable(name)} ${changed ? 'is' : 'was already'} ${state}.\n`;
-}
-
-/** Reads `name=value` settings. The service checks the names and values. */
-function parseSettings(settings: readonly string[]): JsonObject {
-  return Object.fromEntries(
-    settings.map((setting) => {
-      const at = setting.indexOf('=');
-      if (at < 1) throw usageError(`"${setting}" is not name=value.`);
-      return [setting.slice(0, at), settingValue(setting.slice(at + 1))];
-    }),
-  );
-}
-
-function settingValue(text: string): JsonValue {
-  if (text === 'null' || text === '') return null;
-  return /^-?\d+$/.test(text) ? Number(text) : text;
 }

@@ -228,7 +228,7 @@ function checkDueWork(check: string, { at, queues }: Overview, hasTicked: boolea
     }
     if (reason.cause === 'worker' || reason.cause === 'no_worker')
       return [warn(check, `${found}, and no worker takes them`, remedyFor(delivery))];
-    const todo = `Add workers, or raise its limits: leasehold queues get '${name}'`;
+    const todo = `Add workers, or raise its limits: leasehold api get-queue '${name}'`;
     return waitedMs > LONG_WAIT_MS ? [warn(check, `${found}. ${why}`, todo)] : [];
   });
   if (findings.length > 0) return findings.slice(0, MAX_QUEUES);
@@ -254,7 +254,7 @@ async function checkSchedules(query: Query): Promise<readonly Finding[]> {
     warn(
       check,
       `schedule ${name} fails: ${failure?.message ?? ''}`,
-      `Show it with "leasehold schedules get '${name}'", and correct it with "leasehold schedules edit".`,
+      `Show it with "leasehold api get-schedule '${name}'", and correct it with "leasehold api edit-schedule".`,
     ),
   );
 }

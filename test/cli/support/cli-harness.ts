@@ -33,10 +33,7 @@ export interface RunOptions {
   readonly columns?: number;
   readonly colours?: boolean;
   readonly folder?: string;
-  readonly signal?: AbortSignal;
   readonly now?: () => number;
-  /** Called with each piece of output as it comes. */
-  readonly onOut?: (text: string) => void;
 }
 
 /** The command line against the real app behind a real socket. */
@@ -49,13 +46,9 @@ export interface CliHarness {
   readonly requests: string[];
   /** Questions that the commands asked. */
   readonly questions: string[];
-  /** A terminal that discards its output. */
-  terminal(): Terminal;
   run(args: readonly string[], options?: RunOptions): Promise<CommandResult>;
   /** Runs the command with `--json` and parses its output. */
   json<Value>(args: readonly string[], options?: RunOptions): Promise<Value>;
-  /** Breaks every open connection, as a network fault does. */
-  cut(): void;
   close(): Promise<void>;
 }
 
@@ -79,10 +72,7 @@ export async function createCliHarness(appOptions?: HarnessOptions): Promise<Cli
   ): Terminal => {
     const { answer, stdin = '', columns, colours = false, folder = '.' } = options;
     return {
-      out: (text) => {
-        pieces.out.push(text);
-        options.onOut?.(text);
-      },
+      out: (text) => void pieces.out.push(text),
       err: (text) => void pieces.err.push(text),
       env: { LEASEHOLD_URL: url, LEASEHOLD_TOKEN: ownToken, ...options.env },
       columns,
@@ -97,7 +87,7 @@ export async function createCliHarness(appOptions?: HarnessOptions): Promise<Cli
             },
       folder,
       now: options.now ?? (() => Date.now()),
-      signal: options.signal ?? new AbortController().signal,
+      signal: new AbortController().signal,
     };
   };
   const run: CliHarness['run'] = async (args, options = {}) => {
@@ -116,14 +106,12 @@ export async function createCliHarness(appOptions?: HarnessOptions): Promise<Cli
     client: createClient({ url, token }),
     requests,
     questions,
-    terminal: () => terminalOf({ out: [], err: [] }, token, {}),
     run,
     json: async <Value>(args: readonly string[], options?: RunOptions) => {
       const { out, err } = await run([...args, '--json'], options);
       if (out === '') throw new Error(err);
       return JSON.parse(out) as Value;
     },
-    cut: () => server.closeAllConnections(),
     close: async () => {
       server.closeAllConnections();
       server.close();

@@ -8,10 +8,14 @@ import { sections, sentence } from './table.ts';
 /** Nothing is printed, so nothing else of a terminal is needed. */
 const NO_TERMINAL = { out: () => undefined, err: () => undefined, env: {} } as unknown as Terminal;
 
+/** The program, to look at its commands. */
+export function createSilentProgram(): Command {
+  return createProgram(NO_TERMINAL, false, () => undefined);
+}
+
 /** The commands of the command line, in the groups of its help. */
 export function commandTables(): string {
-  const program = createProgram(NO_TERMINAL, false, () => undefined);
-  const groups = Map.groupBy(program.commands, (command) => command.helpGroup());
+  const groups = Map.groupBy(createSilentProgram().commands, (command) => command.helpGroup());
   return sections(
     [...groups].map(([heading, commands]) => [
       heading.replace(/:$/, ''),

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { OPERATIONS } from '../../../functions/http/openapi.ts';
+import { OPERATIONS } from '../../../shared/api/operations.ts';
 import type { Route } from '../../../functions/http/route.ts';
 import { MAX_OWNER_CHARS } from '../../../shared/lib/limits.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';

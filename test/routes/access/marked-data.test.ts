@@ -6,8 +6,8 @@ import { afterAll, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { createApp } from '../../../functions/http/app.ts';
-import { OPERATIONS } from '../../../functions/http/openapi.ts';
-import type { DescribedCall } from '../../../functions/http/openapi.ts';
+import { OPERATIONS } from '../../../shared/api/operations.ts';
+import type { DescribedCall } from '../../../shared/api/operations.ts';
 import { TOOLS } from '../../../functions/mcp/tools.ts';
 import { toCallRequest } from '../../../shared/api/calls.ts';
 import type { CallName } from '../../../shared/api/calls.ts';

@@ -1,88 +1,28 @@
+/** The command `retry`. */
 import { resolveMatching } from '../../../shared/client/resolve-matching.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { MAX_MATCHING_JOBS, MAX_RETRIES_PER_SECOND } from '../../../shared/lib/limits.ts';
 import type { DryRun, Resolved } from '../../../shared/people/api.ts';
-import {
-  ERROR_HELP,
-  findFingerprint,
-  printPages,
-  rejectTypos,
-  wholeId,
-  withPaging,
-} from '../cli.ts';
-import type { Cli, CliCommand, PageOptions, Register } from '../cli.ts';
-import { EXIT, notFound, rejected, usageError } from '../errors.ts';
-import { jobText, quarantineColumns } from '../job-text.ts';
+import { ERROR_HELP, findFingerprint, rejectTypos, wholeId } from '../cli.ts';
+import type { Cli, Register } from '../cli.ts';
+import { EXIT, rejected, usageError } from '../errors.ts';
 import { pastTime, SINCE_HELP, wholeNumber } from '../options.ts';
-import { jobsText, printable, table } from '../terminal.ts';
+import { printable, table } from '../terminal.ts';
 import type { Column } from '../terminal.ts';
 
-const RESOLVE_HELP = `
+const HELP = `
 Pass the ids of the jobs, or a filter. With a filter, nothing changes unless the number of matching jobs is exactly the one
 that you give with --expect or confirm when asked. --yes accepts the current number without asking.
 
 Examples
-  leasehold VERB 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --reason 'the mail server is back'
-  leasehold VERB --error 'Gateway answered 401' --dry-run
-  leasehold VERB --queue emails --expect 42 --reason 'the mail server is back'`;
+  leasehold retry 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --reason 'the mail server is back'
+  leasehold retry --error 'Gateway answered 401' --dry-run
+  leasehold retry --queue emails --expect 42 --reason 'the mail server is back'`;
 
-export const deadCommands: Register = (program) => {
-  const dead = program.command('dead').description('list and show dead jobs, and add notes');
-
-  const list = dead
-    .listCommand()
-    .description('list dead jobs, the oldest first')
-    .option('--queue <queue>');
-  withPaging(list).runs(async (cli, options: PageOptions & { readonly queue?: string }) => {
-    const { api } = cli.client();
-    await printPages(
-      cli,
-      options,
-      'jobs',
-      quarantineColumns(cli, 'dead'),
-      'No dead jobs.',
-      (page) => api.listDeadJobs({ queue: options.queue, ...page }),
-    );
-  });
-
-  dead
-    .command('get')
-    .description('show a dead job with its attempts and steps')
-    .argument('<job>', 'its id')
-    .option('--payload', 'also show payload, headers and result')
-    .runs(async (cli, id: string, options: { readonly payload?: boolean }) => {
-      const job = await cli.client().api.getDeadJob({ id });
-      if (job === undefined) throw notFound(`dead job ${id}`);
-      cli.print(job, () => jobText(cli, job, options.payload));
-    });
-
-  dead
-    .command('note')
-    .description('note who takes care of a job that is dead or needs a person, and what is known')
-    .argument('<job>', 'its id')
-    .option('--owner <name>', 'who takes care of it')
-    .option('--note <text>', 'what is known')
-    .runs(async (cli, id: string, options: { readonly owner?: string; readonly note?: string }) => {
-      if (Object.keys(options).length === 0) throw usageError('Use --owner or --note.');
-      const job = await cli.client().api.noteDeadJob({ id, ...options });
-      cli.print(job, () => jobText(cli, job));
-    });
-
-  resolveCommand(program, 'retry')
+export const retryCommand: Register = (program) => {
+  program
+    .command('retry')
     .description('retry dead jobs, with a full set of attempts')
-    .option('--from-step <name>', 'with ids: run this step and all later ones again')
-    .option(
-      '--per-second <n>',
-      'start at most this many jobs per second',
-      wholeNumber(1, MAX_RETRIES_PER_SECOND),
-    );
-
-  resolveCommand(program, 'discard').description('discard dead jobs: they never run again');
-};
-
-function resolveCommand(program: CliCommand, verb: 'retry' | 'discard'): CliCommand {
-  return program
-    .command(verb)
     .argument('[jobs...]', 'their ids')
     .option('--reason <text>', 'the reason, for the log; required except with --dry-run')
     .option('--queue <queue>', 'filter: jobs of this queue')
@@ -97,13 +37,17 @@ function resolveCommand(program: CliCommand, verb: 'retry' | 'discard'): CliComm
     )
     .option('--dry-run', 'with a filter: only show which jobs match')
     .option('--yes', 'with a filter: do not ask for confirmation')
-    .addHelpText('after', RESOLVE_HELP.replaceAll('VERB', verb))
-    .runs((cli, ids: readonly string[], options: ResolveOptions) =>
-      resolveDead(cli, verb, ids, options),
-    );
-}
+    .option('--from-step <name>', 'with ids: run this step and all later ones again')
+    .option(
+      '--per-second <n>',
+      'start at most this many jobs per second',
+      wholeNumber(1, MAX_RETRIES_PER_SECOND),
+    )
+    .addHelpText('after', HELP)
+    .runs(retry);
+};
 
-interface ResolveOptions {
+interface RetryOptions {
   readonly reason?: string;
   readonly perSecond?: number;
   readonly fromStep?: string;
@@ -117,24 +61,12 @@ interface ResolveOptions {
   readonly yes?: boolean;
 }
 
-type Verb = 'retry' | 'discard';
-
-const WORDS = {
-  retry: { done: 'Retried', would: 'would be retried', ask: 'Retry' },
-  discard: { done: 'Discarded', would: 'would be discarded', ask: 'Permanently discard' },
-} as const;
-
 /**
- * Retries or discards dead jobs: those with the given ids, or those that match a filter.
+ * Retries dead jobs: those with the given ids, or those that match a filter.
  *
  * @throws {CliError} if it is unclear which jobs are meant, or how many
  */
-export async function resolveDead(
-  cli: Cli,
-  verb: Verb,
-  ids: readonly string[],
-  options: ResolveOptions,
-): Promise<void> {
+async function retry(cli: Cli, ids: readonly string[], options: RetryOptions): Promise<void> {
   const { queue, type, expect, dryRun, yes } = options;
   const from = pastTime(options.since, cli.terminal.now());
   const until = pastTime(options.until, cli.terminal.now());
@@ -144,50 +76,46 @@ export async function resolveDead(
   if (filtered === ids.length > 0)
     throw usageError('Pass either job ids or a filter such as --error or --queue.');
   const { api } = cli.client();
-  const pace =
-    verb === 'retry' ? { per_second: options.perSecond, from_step: options.fromStep } : {};
+  const pace = { per_second: options.perSecond };
   if (!filtered) {
     if ([expect, dryRun, yes].some((option) => option !== undefined)) {
       throw usageError('--expect, --dry-run and --yes need a filter.');
     }
-    const resolveByIds = verb === 'retry' ? api.retryDeadJobs : api.discardDeadJobs;
     const reason = requireReason(options);
     const job_ids: string[] = [];
     for (const id of ids) job_ids.push(await wholeId(cli, id));
-    report(cli, verb, await resolveByIds({ job_ids, reason, ...pace }));
+    report(cli, await api.retryDeadJobs({ job_ids, reason, from_step: options.fromStep, ...pace }));
     return;
   }
   if (options.fromStep !== undefined) throw usageError('--from-step needs job ids.');
-  const matching = verb === 'retry' ? api.retryMatching : api.discardMatching;
   const countMatching = async (): Promise<DryRun> => {
-    const seen = await matching({ filter, dry_run: true });
+    const seen = await api.retryMatching({ filter, dry_run: true });
     if (!('dry_run' in seen)) throw new Error('The service changed jobs in a dry run.');
     if (seen.count === 0) await rejectTypos(cli, options);
     return seen;
   };
   if (dryRun === true) {
-    reportDryRun(cli, verb, await countMatching());
+    reportDryRun(cli, await countMatching());
     return;
   }
   const reason = requireReason(options);
-  const expected_count = expect ?? (await agreedCount(cli, verb, yes, filter, countMatching));
+  const expected_count = expect ?? (await agreedCount(cli, yes, filter, countMatching));
   const request = { filter, expected_count, reason, ...pace };
   const total: Resolved = { resolved: 0, jobs: [] };
   await resolveMatching(
     total,
-    (cursor) => matching({ ...request, cursor }),
+    (cursor) => api.retryMatching({ ...request, cursor }),
     () => {
       cli.note(`${jobsText(total.resolved)} so far…`);
       return true;
     },
   );
-  report(cli, verb, total);
+  report(cli, total);
 }
 
 /** The number of matching jobs, confirmed by the person or by `--yes`. */
 async function agreedCount(
   cli: Cli,
-  verb: Verb,
   yes: boolean | undefined,
   filter: Readonly<Record<string, string>>,
   countMatching: () => Promise<DryRun>,
@@ -205,27 +133,25 @@ async function agreedCount(
   if (yes === true || seen.count === 0) return seen.count;
   const conditions = Object.entries(filter).map(([name, value]) => `${name} ${printable(value)}`);
   cli.terminal.err(errorsText(seen));
-  const answer = await ask?.(
-    `${WORDS[verb].ask} ${jobsText(seen.count)} (${conditions.join(', ')})? [y/N] `,
-  );
+  const answer = await ask?.(`Retry ${jobsText(seen.count)} (${conditions.join(', ')})? [y/N] `);
   if (!/^y(es)?$/i.test(answer?.trim() ?? '')) {
     throw rejected('not_confirmed', 'Nothing was changed.');
   }
   return seen.count;
 }
 
-function requireReason({ reason }: ResolveOptions): string {
+function requireReason({ reason }: RetryOptions): string {
   if (reason === undefined)
     throw usageError('Use --reason to say why. The reason goes into the log.');
   return reason;
 }
 
-function reportDryRun(cli: Cli, verb: Verb, seen: DryRun): void {
+function reportDryRun(cli: Cli, seen: DryRun): void {
   cli.print(seen, () => {
     const count = seen.more ? `More than ${seen.count}` : String(seen.count);
     const sample = seen.sample.map((id) => `  ${printable(id)}\n`).join('');
     const rest = seen.count > seen.sample.length && seen.sample.length > 0 ? '  …\n' : '';
-    return `${count} ${WORDS[verb].would}.\n${errorsText(seen)}${sample}${rest}`;
+    return `${count} would be retried.\n${errorsText(seen)}${sample}${rest}`;
   });
 }
 
@@ -240,11 +166,10 @@ function errorsText({ count, errors }: DryRun): string {
 }
 
 /** If some of the jobs could not be changed, the exit code says so, because a script has to notice it. */
-function report(cli: Cli, verb: Verb, result: Resolved): void {
-  const wanted = verb === 'retry' ? 'retried' : 'discarded';
-  const others = result.jobs.filter(({ outcome }) => outcome !== wanted);
+function report(cli: Cli, result: Resolved): void {
+  const others = result.jobs.filter(({ outcome }) => outcome !== 'retried');
   cli.print(result, () => {
-    const head = `${WORDS[verb].done} ${jobsText(result.resolved)}.\n`;
+    const head = `Retried ${jobsText(result.resolved)}.\n`;
     if (others.length === 0) return head;
     const columns: readonly Column<(typeof others)[number]>[] = [
       { title: 'NOT CHANGED', value: ({ id }) => id },
@@ -254,4 +179,8 @@ function report(cli: Cli, verb: Verb, result: Resolved): void {
     return `${head}${table(columns, others, undefined)}`;
   });
   if (others.length > 0) cli.endWith(EXIT.failed);
+}
+
+function jobsText(count: number): string {
+  return count === 1 ? '1 job' : `${count} jobs`;
 }

@@ -2,8 +2,8 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { claim, fail } from '../../shared/client/leases.ts';
-import type { Job, JobPage } from '../../shared/jobs/schemas.ts';
 import { MAX_RESOLVED_JOBS } from '../../shared/lib/limits.ts';
+import { waitForStableLog } from '../support/stable-log.ts';
 import { createCliHarness } from './support/cli-harness.ts';
 import type { CliHarness } from './support/cli-harness.ts';
 
@@ -31,38 +31,15 @@ const stateOf = async (id: string): Promise<string | undefined> =>
   (await cli.client.api.getJob({ id }))?.state;
 const withReason = ['--reason', 'the user is back'];
 
-describe('dead', () => {
-  test('lists dead jobs with reason and error, oldest first', async () => {
-    const ids = await addDeadJobs('listed', 2);
-    const { code, out } = await cli.run(['dead', '--queue', 'listed']);
-    expect(code).toBe(0);
-    const [title, ...lines] = out.trimEnd().split('\n');
-    expect(title).toMatch(/^ID +SINCE +QUEUE +TYPE +REASON +OWNER +ERROR$/);
-    expect(lines.map((line) => line.split(' ')[0])).toEqual(ids);
-    expect(lines[0]).toMatch(/permanent failure +- +No user 0$/);
-    const page = await cli.json<JobPage>(['dead', 'list', '--queue', 'listed']);
-    expect(page.jobs.map(({ id }) => id)).toEqual(ids);
-  });
-
-  test('gives a dead job an owner and a note', async () => {
-    const [id = ''] = await addDeadJobs('noted', 1);
-    const job = await cli.json<Job>(['dead', 'note', id, '--owner', 'maria', '--note', 'asked']);
-    expect(job.dead).toMatchObject({ owner: 'maria', note: 'asked' });
-    expect((await cli.run(['dead', 'get', id])).out).toMatch(/\nowner +maria\nnote +asked\n/);
-    expect(await cli.run(['dead', 'note', id])).toMatchObject({ code: 2 });
-    expect(await cli.run(['dead', 'get', uuidv7()])).toMatchObject({ code: 3 });
-  });
-
-  test('retries and discards jobs by id', async () => {
-    const [back = '', gone = ''] = await addDeadJobs('chosen', 2);
-    expect(await cli.run(['retry', back, ...withReason])).toEqual({
+describe('retry', () => {
+  test('retries a job by its short id', async () => {
+    const [back = ''] = await addDeadJobs('chosen', 1);
+    expect(await cli.run(['retry', back.slice(-8), ...withReason])).toEqual({
       code: 0,
       out: 'Retried 1 job.\n',
       err: '',
     });
     expect(await stateOf(back)).toBe('pending');
-    expect((await cli.run(['discard', gone, ...withReason])).out).toBe('Discarded 1 job.\n');
-    expect(await stateOf(gone)).toBe('cancelled');
   });
 
   test('exits with 1 when some jobs could not be changed, and names them', async () => {
@@ -108,19 +85,16 @@ describe('dead', () => {
 
   test('asks for confirmation, and changes nothing after a no', async () => {
     const [id = ''] = await addDeadJobs('asked', 1);
-    const discardAsked = ['discard', '--queue', 'asked', ...withReason];
-    const withoutTerminal = await cli.run(discardAsked);
+    const retryAsked = ['retry', '--queue', 'asked', ...withReason];
+    const withoutTerminal = await cli.run(retryAsked);
     expect(withoutTerminal).toMatchObject({ code: 2, out: '' });
     expect(withoutTerminal.err).toContain('--expect');
-    const no = await cli.run(discardAsked, { answer: '' });
+    const no = await cli.run(retryAsked, { answer: '' });
     expect(no).toMatchObject({ code: 1, out: '' });
-    expect(cli.questions).toEqual(['Permanently discard 1 job (queue asked)? [y/N] ']);
+    expect(cli.questions).toEqual(['Retry 1 job (queue asked)? [y/N] ']);
     expect(await stateOf(id)).toBe('dead');
-    expect(await cli.run(discardAsked, { answer: 'y' })).toMatchObject({ code: 0 });
-    expect(await stateOf(id)).toBe('cancelled');
-    const [second = ''] = await addDeadJobs('asked', 1);
-    expect(await cli.run([...discardAsked, '--yes'])).toMatchObject({ code: 0 });
-    expect(await stateOf(second)).toBe('cancelled');
+    expect(await cli.run(retryAsked, { answer: 'y' })).toMatchObject({ code: 0 });
+    expect(await stateOf(id)).toBe('pending');
   });
 
   test.each([
@@ -128,7 +102,7 @@ describe('dead', () => {
     [['retry', uuidv7(), '--queue', 'q', ...withReason], /Pass either/],
     [['retry', uuidv7()], /--reason/],
     [['retry', uuidv7(), '--yes', ...withReason], /need a filter/],
-    [['discard', '--queue', 'q', '--per-second', '1', ...withReason], /unknown option/],
+    [['retry', '--queue', 'q', '--from-step', 's', ...withReason], /needs job ids/],
   ])('%j is wrong usage, and no request is sent', async (args, reason) => {
     const before = cli.requests.length;
     const result = await cli.run(args);
@@ -137,11 +111,18 @@ describe('dead', () => {
     expect(cli.requests.length).toBe(before);
   });
 
-  test('a token with the scope read alone cannot retry jobs', async () => {
-    const [id = ''] = await addDeadJobs('looked', 1);
-    const result = await cli.run(['retry', id, ...withReason], { scope: 'read' });
-    expect(result).toMatchObject({ code: 1, out: '' });
-    expect(result.err).toContain('code forbidden');
-    expect(await stateOf(id)).toBe('dead');
+  test('passes --from-step on', async () => {
+    const [id = ''] = await addDeadJobs('stepped', 1);
+    const { err } = await cli.run(['retry', id, '--from-step', 'label', ...withReason]);
+    expect(err).toContain('no step');
+  });
+
+  test('a misspelt error code fails with a suggestion, although no job matches', async () => {
+    await addDeadJobs('misspelt', 1);
+    await waitForStableLog(cli.app.deps().sql);
+    for (const command of [['list'], ['retry', '--yes', ...withReason]]) {
+      const { code, err } = await cli.run([...command, '--error', 'no_such_usr']);
+      expect([code, err]).toEqual([3, expect.stringContaining('Did you mean "no_such_user"?')]);
+    }
   });
 });

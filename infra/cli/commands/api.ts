@@ -1,0 +1,304 @@
+/**
+ * `leasehold api <call>`: each call of the HTTP API as a command. Nothing here names a call, so a new `operation()` needs no edit.
+ *
+ * - The name of the call is the command: `putQueue` becomes `put-queue`.
+ * - The parts of its path are the arguments: `put-queue <queue>`.
+ * - Each field of its query or body is an option: `max_attempts` becomes `--max-attempts`. `--body` takes all fields as JSON.
+ *
+ * The command converts texts to the types of the fields, and rejects unknown and missing fields. The service checks the values.
+ */
+import { InvalidArgumentError, Option } from 'commander';
+import type { Command } from 'commander';
+import * as z from 'zod';
+
+import { OPERATIONS } from '../../../shared/api/operations.ts';
+import type { DescribedCall } from '../../../shared/api/operations.ts';
+import { toCallRequest } from '../../../shared/api/calls.ts';
+import type { CallName } from '../../../shared/api/calls.ts';
+import { connect, LeaseholdApiError, toApiError } from '../../../shared/client/connection.ts';
+import { EventStreamParser } from '../../../shared/lib/event-stream.ts';
+import { isJsonObject, parseJsonString } from '../../../shared/lib/json.ts';
+import type { JsonObject, JsonValue } from '../../../shared/lib/json.ts';
+import { didYouMean } from '../../../shared/lib/suggest.ts';
+import type { Cli, CliCommand } from '../cli.ts';
+import { usageError } from '../errors.ts';
+import { pastTime, readJsonInput, several, TIME_HELP } from '../options.ts';
+import { facts, printable, printableJson, table } from '../terminal.ts';
+import type { Terminal } from '../terminal.ts';
+
+const HELP = `
+"leasehold api <call> --help" shows the fields of a call. Pass them as options, or as JSON with --body. An option wins over the
+same field in --body.
+
+Examples
+  leasehold api list-errors --queue payments
+  leasehold api put-queue emails --max-attempts 8 --concurrency-limit null
+  leasehold api enqueue-jobs --body @jobs.json --json`;
+
+const JSON_HELP = 'JSON, @file, or - for standard input';
+
+const CALLS = OPERATIONS.map((call) => ({ call, fields: readFields(call) }));
+
+/** Adds one subcommand for each call, under the headings of the OpenAPI document. */
+export function addCalls(api: CliCommand): void {
+  api.usage('<call> [arguments] [options]').addHelpText('after', HELP);
+  api.configureHelp({ showGlobalOptions: true, subcommandTerm: callTerm });
+  for (const { call, fields } of CALLS) addCall(api.commandsGroup(`${call.tag}:`), call, fields);
+}
+
+/** Prints the calls: as the help of `api`, or with `--json` as a list. */
+export function listCalls(cli: Cli, api: CliCommand): void {
+  const calls = OPERATIONS.map(({ id, route, summary }) => ({ name: dashed(id), route, summary }));
+  cli.print({ calls }, () => `${api.helpInformation()}${HELP}\n`);
+}
+
+function addCall(api: CliCommand, call: DescribedCall, fields: readonly Field[]): void {
+  const command = api.command(dashed(call.id)).summary(call.summary);
+  command.description(`${call.summary}. ${call.description}`);
+  const params = Object.keys(call.params ?? {});
+  // An argument named `job` also takes a short id.
+  for (const name of params) {
+    const isJob = name === 'id' && /^\/v1\/(jobs|dead-jobs|leases)\//.test(call.path);
+    command.argument(`<${isJob ? 'job' : dashed(name)}>`);
+  }
+  for (const { name, option } of fields) {
+    command.addOption(option);
+    if (option.isBoolean()) command.addOption(new Option(`--no-${dashed(name)}`).hideHelp());
+  }
+  if (call.body !== undefined) command.option('--body <json>', `all fields at once: ${JSON_HELP}`);
+  command.addHelpText('after', helpText(call, command));
+  command.runs(async (cli, ...args: unknown[]) => {
+    const path = Object.fromEntries(params.map((name, at) => [name, args[at]]));
+    const input = { ...(await readInput(cli.terminal, fields, command.opts())), ...path };
+    checkPath(call, path);
+    const isJson = Object.values(call.responses).every(({ mediaType }) => mediaType === undefined);
+    await (isJson ? sendJson : sendRaw)(cli, call.id as CallName, input);
+  });
+}
+
+function dashed(name: string): string {
+  return name.replaceAll(/_|(?=[A-Z])/g, '-').toLowerCase();
+}
+
+/** Such as `put-queue <queue>`. */
+function callTerm(command: Command): string {
+  const args = command.registeredArguments.map((argument) => `<${argument.name()}>`);
+  return [command.name(), ...args].join(' ');
+}
+
+function helpText({ route, access, example }: DescribedCall, command: CliCommand): string {
+  const isOpen = access === 'public' || access === 'any_token';
+  const scope = isOpen ? '' : ` The token needs the scope ${[access].flat().join(' or ')}.`;
+  const text = `\nThis is ${route}.${scope}`;
+  if (example === undefined) return text;
+  return `${text}\n\nExample\n  leasehold api ${callTerm(command)} --body '${JSON.stringify(example)}'`;
+}
+
+type Schema = z.core.JSONSchema.JSONSchema;
+
+/** A field of the query or the body. */
+interface Field {
+  readonly name: string;
+  readonly option: Option;
+  readonly isRequired: boolean;
+  readonly kind: Kind;
+  readonly isNullable: boolean;
+}
+
+/** How a value is written: `texts` is a repeated option, and `time` may also be `2h` or `yesterday`. */
+type Kind = 'text' | 'texts' | 'number' | 'boolean' | 'time' | 'json';
+
+function readFields({ query, body }: DescribedCall): Field[] {
+  const input = query ?? body;
+  if (input === undefined) return [];
+  const rules = z.toJSONSchema(input, { io: 'input', unrepresentable: 'any' });
+  return Object.entries(rules.properties ?? {}).map(([name, schema]) => {
+    const forms = toForms(schema);
+    const [form = {}, ...others] = forms.filter(({ type }) => type !== 'null');
+    const kind = others.length > 0 ? 'json' : toKind(form, query !== undefined);
+    const isNullable = forms.some(({ type }) => type === 'null');
+    const isRequired = rules.required?.includes(name) === true;
+    const help = [
+      isRequired && 'required',
+      describe(name, kind, form),
+      isNullable && 'or null',
+      form.default != null && `default: ${JSON.stringify(form.default)}`,
+    ];
+    const value = kind === 'boolean' ? '' : ` <${kind === 'texts' ? 'text' : kind}>`;
+    const option = new Option(`--${dashed(name)}${value}`, help.filter(Boolean).join('; '));
+    if (kind === 'texts') option.argParser(several);
+    if (kind === 'number') option.argParser((text) => checkNumber(text, isNullable));
+    return { name, option, isRequired, kind, isNullable };
+  });
+}
+
+/** The alternatives of a schema, each with one type. */
+function toForms(schema: Schema | boolean | undefined): Schema[] {
+  if (typeof schema !== 'object') return [];
+  const { anyOf, ...shared } = schema;
+  if (anyOf !== undefined) return anyOf.flatMap((form) => toForms({ ...shared, ...form }));
+  return [schema.type].flat().map((type) => ({ ...schema, type }) as Schema);
+}
+
+function toKind({ type, format, items }: Schema, isQuery: boolean): Kind {
+  if (type === 'integer' || type === 'number') return 'number';
+  if (type === 'boolean') return 'boolean';
+  // A query asks about the past. In a body, `--run-at 2h` must not mean two hours ago.
+  if (type === 'string') return format === 'date-time' && isQuery ? 'time' : 'text';
+  const takesTexts = !Array.isArray(items) && toForms(items).some((one) => one.type === 'string');
+  return takesTexts ? 'texts' : 'json';
+}
+
+/** What the help says about the value of a field. */
+function describe(name: string, kind: Kind, form: Schema): string | undefined {
+  if (kind === 'boolean') return `true; for false, use --no-${dashed(name)}`;
+  if (kind === 'texts') return 'repeat it for more';
+  if (kind === 'time') return TIME_HELP;
+  if (kind === 'json') {
+    const names = Object.keys(form.properties ?? {});
+    return names.length === 0 ? JSON_HELP : `${JSON_HELP}; an object with ${names.join(', ')}`;
+  }
+  if (form.enum !== undefined) return `one of ${form.enum.join(', ')}`;
+  if (form.maximum !== undefined) return `${form.minimum ?? 0} to ${form.maximum}`;
+  return form.description ?? form.format;
+}
+
+function checkNumber(text: string, isNullable: boolean): string {
+  if (/^-?\d+(\.\d+)?$/.test(text) || (isNullable && text === 'null')) return text;
+  throw new InvalidArgumentError(`It must be a number${isNullable ? ', or null' : ''}.`);
+}
+
+/**
+ * Joins `--body` and the options to the fields of a call.
+ *
+ * @throws {CliError} for an unknown or a missing field
+ */
+async function readInput(
+  terminal: Terminal,
+  fields: readonly Field[],
+  options: Readonly<Record<string, string | string[] | boolean | undefined>>,
+): Promise<JsonObject> {
+  const { body: text } = options;
+  const body = typeof text === 'string' ? await readJsonInput(terminal, '--body', text) : {};
+  if (!isJsonObject(body)) throw usageError('--body must be a JSON object.');
+  const names = fields.map(({ name }) => name);
+  const unknown = Object.keys(body).find((name) => !names.includes(name));
+  if (unknown !== undefined) {
+    const remedy = didYouMean(unknown, names) || ` Its fields are: ${names.join(', ')}.`;
+    throw usageError(`--body has "${unknown}", which this call does not know.${remedy}`);
+  }
+  const input = { ...body };
+  for (const field of fields) {
+    const { name, option, isRequired } = field;
+    const value = options[option.attributeName()];
+    if (value !== undefined) input[name] = await toValue(terminal, field, value);
+    else if (isRequired && !(name in input)) throw usageError(`This call needs ${option.flags}.`);
+  }
+  return input;
+}
+
+async function toValue(
+  terminal: Terminal,
+  { name, kind, isNullable }: Field,
+  value: string | string[] | boolean,
+): Promise<JsonValue> {
+  if (isNullable && String(value) === 'null') return null;
+  if (typeof value !== 'string') return value;
+  if (kind === 'json') return await readJsonInput(terminal, `--${dashed(name)}`, value);
+  if (kind === 'time') return pastTime(value, terminal.now()) ?? null;
+  return kind === 'number' ? Number(value) : value;
+}
+
+/** The service cannot check these: with an empty part or `..`, the request would go to another path. */
+function checkPath({ params = {} }: DescribedCall, path: Readonly<Record<string, unknown>>): void {
+  for (const [name, schema] of Object.entries(params)) {
+    const problem = schema.safeParse(path[name]).error?.issues[0];
+    if (problem !== undefined) throw usageError(`The ${name} ${problem.message}.`);
+  }
+}
+
+/** Sends a call with the client's repeats and idempotency key, and prints its response. */
+async function sendJson(cli: Cli, name: CallName, input: object): Promise<void> {
+  const { signal, columns } = cli.terminal;
+  const { value } = await connect(cli.connection()).send(name, input as never, { signal });
+  const response = (value ?? {}) as JsonObject;
+  cli.print(response, () => responseText(response, columns) || 'Done.\n');
+}
+
+/** Sends a GET whose response is not JSON. It prints a text as it is, and each message of a stream as one line of JSON. */
+async function sendRaw(cli: Cli, name: CallName, input: object): Promise<void> {
+  const { signal, out } = cli.terminal;
+  const { url, authorization } = connect(cli.connection());
+  const { path, query = {} } = toCallRequest(name, input);
+  const target = new URL(`${url}${path}`);
+  for (const [key, value] of Object.entries(query)) target.searchParams.set(key, String(value));
+  const init = { headers: await authorization(), redirect: 'manual', signal } as const;
+  const response = await fetch(target, init).catch(failConnection);
+  const { ok, status, headers, body } = response;
+  if (!ok || body === null || !headers.get('content-type')?.startsWith('text/event-stream')) {
+    const text = await response.text().catch(failConnection);
+    if (!ok) throw toApiError(status, headers, text);
+    cli.print({ text }, () => text.split('\n').map(printable).join('\n'));
+    return;
+  }
+  const parser = new EventStreamParser();
+  try {
+    for await (const chunk of body.pipeThrough(new TextDecoderStream())) {
+      for (const { data, ...message } of parser.push(chunk)) {
+        const parsed = parseJsonString(data);
+        out(`${printableJson({ ...message, data: parsed.ok ? parsed.value : data }, 0)}\n`);
+      }
+    }
+  } catch (error) {
+    failConnection(error);
+  }
+}
+
+function failConnection(cause: unknown): never {
+  const details = { status: 0, code: 'no_response', cause };
+  throw new LeaseholdApiError('The connection failed.', details);
+}
+
+/** The width for tables if the output is no terminal. */
+const DEFAULT_COLUMNS = 160;
+
+/** Writes any response for people: each list of objects under its name, and then the other fields, one per line. */
+function responseText(response: JsonObject, width = DEFAULT_COLUMNS): string {
+  const lists: string[] = [];
+  const rest: Record<string, JsonValue> = {};
+  for (const [name, value] of Object.entries(response)) {
+    const items = Array.isArray(value) ? value.filter(isJsonObject) : [];
+    if (items.length === 0) rest[name] = value;
+    else lists.push(`${printable(name)}:\n${listText(items, width)}`);
+  }
+  return [...lists, facts(flatten(rest))].filter(Boolean).join('\n');
+}
+
+/** A table if it fits, and otherwise one paragraph for each item. Both leave out fields without a value. */
+function listText(items: readonly JsonObject[], width: number): string {
+  const rows = items.map((item) => new Map(flatten(item).filter(([, text]) => text !== '')));
+  const titles = new Set(rows.flatMap((row) => [...row.keys()]));
+  const columns = [...titles].map((title) => ({
+    title,
+    value: (row: ReadonlyMap<string, string>) => row.get(title),
+  }));
+  const text = table(columns, rows, undefined);
+  if (text.split('\n').every((line) => line.length <= width)) return text;
+  return rows.map((row) => facts([...row])).join('\n');
+}
+
+/**
+ * Lists the fields of an object with their values as text. The keys of a payload come from strangers, so names are escaped.
+ *
+ * @example flatten({ dead: { count: 2 }, tags: ['a', 'b'] }) // [['dead.count', '2'], ['tags', 'a, b']]
+ */
+function flatten(object: JsonObject, prefix = ''): [name: string, text: string][] {
+  return Object.entries(object).flatMap(([key, value]) => {
+    const name = prefix + printable(key);
+    if (isJsonObject(value)) return flatten(value, `${name}.`);
+    const texts = [value ?? []]
+      .flat()
+      .map((one) => (typeof one === 'string' ? one : JSON.stringify(one)));
+    return [[name, texts.join(', ')]];
+  });
+}
