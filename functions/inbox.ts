@@ -1,4 +1,4 @@
-import { createOpener, toQuery } from '../shared/database/transaction.ts';
+import { createOpener, isList, toQuery } from '../shared/database/transaction.ts';
 import type { NeonHttp, Transactional, TransactionClient } from '../shared/database/transaction.ts';
 import {
   processListOnce,
@@ -18,7 +18,12 @@ import { explainMissingTables } from '../shared/jobs/enqueue.ts';
 import type { Publish } from '../shared/jobs/define-event.ts';
 import type { Enqueue } from '../shared/jobs/enqueue.ts';
 import { runTransactionList, runTransaction } from '../shared/jobs/transaction.ts';
-import type { ListResults, InTransaction, TransactionHooks } from '../shared/jobs/transaction.ts';
+import type {
+  ListResults,
+  InTransaction,
+  TransactionHooks,
+  Work,
+} from '../shared/jobs/transaction.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
 import { MAX_BODY_BYTES } from '../shared/lib/limits.ts';
 import { webClock } from '../shared/lib/web-ports.ts';
@@ -36,6 +41,18 @@ async function getHooks({ jobs }: WithJobs): Promise<TransactionHooks> {
 }
 
 /**
+ * Applies an event once, with Neon over HTTP. If the event is not new, your queries are rolled back.
+ *
+ * @param sql the function that `neon()` returns, or Drizzle on it
+ * @param queries as for `jobs.transaction`
+ * @example await processOnce(sql, { consumer: 'stock', event }, [sql`update stock set …`, sendMail.job({ to })]);
+ */
+export function processOnce<const Queries extends readonly unknown[]>(
+  sql: NeonHttp,
+  receipt: Receipt & WithJobs,
+  queries: Queries,
+): Promise<ProcessOutcome<ListResults<Queries>>>;
+/**
  * Applies an event once, in your own transaction. `run` is called only if the event is new. Its changes and the record of the
  * event are committed together or not at all. So acknowledge the event after this, not before.
  *
@@ -48,41 +65,32 @@ async function getHooks({ jobs }: WithJobs): Promise<TransactionHooks> {
  *   await tx.update(stock).set({ reserved: event.payload.quantity });
  * });
  */
-export async function processOnce<Db, Value>(
+export function processOnce<Db, Value>(
   db: Db & Transactional<Db>,
   receipt: Receipt & WithJobs,
   run: InTransaction<Db, Value>,
-): Promise<ProcessOutcome<Value>> {
-  return await runTransaction<Db, ProcessOutcome<Value>>(
+): Promise<ProcessOutcome<Value>>;
+export async function processOnce(
+  db: unknown,
+  receipt: Receipt & WithJobs,
+  work: Work,
+): Promise<ProcessOutcome<unknown>> {
+  const hooks = await getHooks(receipt);
+  if (isList(work)) {
+    const sql = db as NeonHttp;
+    return await processListOnce(receipt, async (accept) => {
+      const [, ...results] = await runTransactionList(sql, [toQuery(sql, accept), ...work], hooks);
+      return results;
+    });
+  }
+  return await runTransaction(
     db,
     async (tx, enqueue, publish, schedules, adapter) =>
       await explainMissingTables(
-        processOnceIn(adapter, receipt, () => run(tx, enqueue, publish, schedules)),
+        processOnceIn(adapter, receipt, () => work(tx, enqueue, publish, schedules)),
       ),
-    await getHooks(receipt),
+    hooks,
   );
-}
-
-/**
- * The same for Neon over HTTP. If the event is not new, your queries are rolled back.
- *
- * @param sql the function that `neon()` returns, or Drizzle on it
- * @param queries as for `jobs.transactionList`
- * @example await processOnceInList(sql, { consumer: 'stock', event }, [sql`update stock set …`, sendMail.job({ to })]);
- */
-export async function processOnceInList<const Queries extends readonly unknown[]>(
-  sql: NeonHttp,
-  receipt: Receipt & WithJobs,
-  queries: Queries,
-): Promise<ProcessOutcome<ListResults<Queries>>> {
-  return await processListOnce(receipt, async (accept) => {
-    const [, ...answers] = await runTransactionList(
-      sql,
-      [toQuery(sql, accept), ...queries],
-      await getHooks(receipt),
-    );
-    return answers as ListResults<Queries>;
-  });
 }
 
 /**

@@ -6,7 +6,7 @@
  * `extendContext` gives a running job the same abilities: `ctx.enqueue`, `ctx.publish`, `ctx.transaction` and `ctx.finish`.
  */
 import { AUTOCOMMIT, callRow, callValue } from '../shared/database/call-sql.ts';
-import { errorWithState } from '../shared/database/transaction.ts';
+import { errorWithState, isList } from '../shared/database/transaction.ts';
 import type {
   NeonHttp,
   Statement,
@@ -65,6 +65,7 @@ import type {
   ListResults,
   Start,
   TransactionHooks,
+  Work,
 } from '../shared/jobs/transaction.ts';
 import { waitAtMost } from '../shared/lib/async.ts';
 import { errorFields } from '../shared/lib/errors.ts';
@@ -77,7 +78,7 @@ import { webTimer } from '../shared/lib/web-ports.ts';
 import type { WatchToken } from '../shared/output/tokens.ts';
 import { toEventError } from '../shared/outbox/events.ts';
 import { toStepResult } from '../shared/steps/journal.ts';
-import type { SignalOutcome } from '../shared/steps/steps.ts';
+import type { SignalOutcome, StepOptions } from '../shared/steps/steps.ts';
 import { JobStopped, LeaseLost } from '../shared/worker/ending.ts';
 import type { Lease } from '../shared/worker/store.ts';
 import type * as Manage from './manage.ts';
@@ -106,8 +107,19 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
   /** @internal For the transactions of `leasehold/inbox`. */
   readonly '~hooks': () => Promise<TransactionHooks>;
   /**
+   * Runs your queries and adds jobs in one transaction, for Neon over HTTP. You get one result per entry.
+   *
+   * @param sql the function that `neon()` returns, or Drizzle on it
+   * @example
+   * const [rows, job] = await jobs.transaction(sql, [sql`insert into …`, sendWelcome.job({ to })]);
+   */
+  transaction<const Queries extends readonly unknown[]>(
+    sql: NeonHttp,
+    queries: Queries,
+  ): Promise<ListResults<Queries>>;
+  /**
    * Runs your transaction. Jobs that you add with `enqueue` exist only if it commits, and start by themselves. The same holds
-   * for events that you `publish`.
+   * for events that you `publish`. With Neon over HTTP, pass a list of queries and jobs in place of the callback.
    *
    * @param db a `pg` Pool, or the client of postgres, Drizzle, Kysely or Prisma
    * @throws what `run` throws, or a {LeaseholdError} `database_error` if the transaction has failed or ended while `run` went on
@@ -118,17 +130,6 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
    * });
    */
   transaction<Db, Value>(db: Db & Transactional<Db>, run: InTransaction<Db, Value>): Promise<Value>;
-  /**
-   * Runs your queries and adds jobs in one transaction, for Neon over HTTP.
-   *
-   * @param sql the function that `neon()` returns, or Drizzle on it
-   * @example
-   * const [rows, job] = await jobs.transactionList(sql, [sql`insert into …`, sendWelcome.job({ to })]);
-   */
-  transactionList<const Queries extends readonly unknown[]>(
-    sql: NeonHttp,
-    queries: Queries,
-  ): Promise<ListResults<Queries>>;
   /** Reads a job with its state, attempts, progress and result. Undefined: there is no such job. */
   get<J = unknown>(job: Enqueued<J> | string): Promise<JobStatus<JobResult<J>> | undefined>;
   get<J extends Job>(definition: J, id: string): Promise<JobStatus<JobResult<J>> | undefined>;
@@ -259,10 +260,12 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
         return toEnqueued(added);
       });
     },
-    transaction: async (db, run) =>
-      await runTransaction(db, run, createHooks(ports, await ports.deps())),
-    transactionList: async (sql, queries) =>
-      await runTransactionList(sql, queries, createHooks(ports, await ports.deps())),
+    transaction: async (db: unknown, work: Work) => {
+      const hooks = createHooks(ports, await ports.deps());
+      return (await (isList(work)
+        ? runTransactionList(db as NeonHttp, work, hooks)
+        : runTransaction(db, work, hooks))) as never;
+    },
     publish: async (event, ...args) => {
       const deps = await depsToEnqueue();
       const hooks = createHooks(ports, deps);
@@ -413,53 +416,37 @@ function extendContext(app: App): NonNullable<Hooks['extendContext']> {
     enqueue: app.enqueue,
     publish: app.publish,
     // Afterwards, `step` saves the result or the error as usual. The response tells it whether the transaction has committed.
-    transaction: (name, db, run, options) =>
+    transaction: (name: string, db: unknown, work: Work, options?: StepOptions<unknown, never>) =>
       context.step(
         name,
         async (step) => {
           await flush();
-          return await runTransaction(
-            db,
-            run,
-            createHooks(app, await app.deps()),
-            async (tx, result) => {
-              await flushBeside(flush());
-              return await tx.run(stepStatement(context.lease, step.name, result));
-            },
-          );
+          const hooks = createHooks(app, await app.deps());
+          if (isList(work)) {
+            const last = stepStatement(context.lease, step.name);
+            return void (await runTransactionList(db as NeonHttp, work, hooks, last));
+          }
+          return await runTransaction(db, work, hooks, async (tx, result) => {
+            await flushBeside(flush());
+            return await tx.run(stepStatement(context.lease, step.name, result));
+          });
         },
         options,
       ),
-    transactionList: (name, sql, queries) =>
-      context.step(name, async (step) => {
-        await flush();
-        await runTransactionList(
-          sql,
-          queries,
-          createHooks(app, await app.deps()),
-          stepStatement(context.lease, step.name),
-        );
-      }),
-    finish: async (db, run) => {
+    finish: async (db: unknown, work: Work, resultOfList?: unknown) => {
       const hooks = createHooks(app, await app.deps());
-      let value: unknown;
+      let value = resultOfList;
       await flush();
       await once(() =>
-        runTransaction(db, run, hooks, async (tx, result) => {
-          value = result;
-          await flushBeside(flush());
-          await completeIn(tx, context.lease, result);
-        }),
+        isList(work)
+          ? runTransactionList(db as NeonHttp, work, hooks, completeStatement(context.lease, value))
+          : runTransaction(db, work, hooks, async (tx, result) => {
+              value = result;
+              await flushBeside(flush());
+              await completeIn(tx, context.lease, result);
+            }),
       );
       return value as never;
-    },
-    finishList: async (sql, queries, result) => {
-      const hooks = createHooks(app, await app.deps());
-      await flush();
-      await once(() =>
-        runTransactionList(sql, queries, hooks, completeStatement(context.lease, result)),
-      );
-      return result as never;
     },
   });
 }

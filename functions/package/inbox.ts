@@ -1,7 +1,6 @@
 /** `leasehold/inbox`: applies the events of other services once. */
-export { processInOrder, processOnce, processOnceInList, receiveSignedEvent } from '../inbox.ts';
+export { processInOrder, processOnce, receiveSignedEvent } from '../inbox.ts';
 export type { ReceivedOutcome } from '../inbox.ts';
-export { effectKey } from '../../shared/inbox/inbox.ts';
 export type { OrderedOutcome } from '../../shared/inbox/inbox.ts';
 export type { ProcessOutcome } from '../../shared/inbox/inbox.ts';
 export { isOrdered, readCloudEvent } from '../../shared/inbox/receive.ts';

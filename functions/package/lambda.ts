@@ -1,4 +1,4 @@
 /** `leasehold/lambda`: jobs in AWS Lambda. */
-export { lambdaLogger, leasehold } from '../platforms/aws/leasehold.ts';
+export { leasehold } from '../platforms/aws/leasehold.ts';
 export type { LambdaJobs, LambdaOptions } from '../platforms/aws/leasehold.ts';
 export type { Visitor } from '../http/route.ts';

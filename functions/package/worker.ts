@@ -1,13 +1,11 @@
 /** `leasehold/worker`: takes jobs over HTTP and runs them anywhere. Its client also has dates, `result` and middleware. */
 export { followLog } from '../../shared/client/follow-log.ts';
 export type { Followed, FollowOptions } from '../../shared/client/follow-log.ts';
-export { createClient } from '../../shared/client/full-client.ts';
+export { createFullClient } from '../../shared/client/full-client.ts';
 export type { FullClient, FullClientOptions } from '../../shared/client/full-client.ts';
 export {
   claim,
-  claimBatch,
   complete,
-  completeBatch,
   escalate,
   fail,
   heartbeat,

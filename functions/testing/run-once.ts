@@ -4,7 +4,8 @@
  * The handler gets the real steps, gate and journal of `shared/steps/`. Only their store is in memory, where each wait ends at
  * once. Two checks are stricter than in production, so that a test finds the mistake: `StrictGate` and `watchErrors`.
  */
-import { checkOpen, createOpener, sendList } from '../../shared/database/transaction.ts';
+import { checkOpen, createOpener, isList, sendList } from '../../shared/database/transaction.ts';
+import type { NeonHttp } from '../../shared/database/transaction.ts';
 import type {
   AttemptContext,
   Env,
@@ -21,7 +22,7 @@ import { addThrough, pickChain } from '../../shared/jobs/middleware.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
 import { checkPayload, readPayload } from '../../shared/jobs/payload.ts';
 import { deleteQuery, upsertQuery } from '../../shared/jobs/transaction.ts';
-import type { InTransaction } from '../../shared/jobs/transaction.ts';
+import type { Work } from '../../shared/jobs/transaction.ts';
 import { createPublication } from '../../shared/jobs/publish.ts';
 import { defined } from '../../shared/lib/collections.ts';
 import { isKind, LeaseholdError } from '../../shared/lib/errors.ts';
@@ -31,7 +32,7 @@ import { misuse, StepNotDone } from '../../shared/steps/errors.ts';
 import { StepGate } from '../../shared/steps/gate.ts';
 import { StepJournal, toStepResult } from '../../shared/steps/journal.ts';
 import { createSteps } from '../../shared/steps/steps.ts';
-import type { EndedChild, StepContext, Steps } from '../../shared/steps/steps.ts';
+import type { EndedChild, StepContext, StepOptions, Steps } from '../../shared/steps/steps.ts';
 import { callRun, toMiddlewareContext } from '../../shared/worker/attempt.ts';
 import { createBatchCall } from '../../shared/worker/batch.ts';
 import type { BatchCall } from '../../shared/worker/batch.ts';
@@ -132,6 +133,8 @@ export async function runBatchOnce<J extends Job>(
 export type TestContext = Partial<Omit<JobContext, 'env' | 'loop'>> &
   Replies &
   Pick<HandlerJob<unknown>, 'scheduledAt' | 'event'> & {
+    /** The `attempt` of the job. Default: 1. */
+    readonly attempt?: number;
     readonly env?: Partial<Env>;
     /** The app's middleware. It sees how the job is added, its attempt, and the jobs that it adds. */
     readonly use?: readonly Middleware[];
@@ -225,7 +228,7 @@ export async function runInTest(
     payload: checked.value,
     headers: toStoredHeaders(added.headers),
     schemaVersion,
-    attempt: context.attempt,
+    attempt: overrides.attempt ?? 1,
     maxAttempts: 1,
     createdAt,
     ...defined({ scheduledAt: overrides.scheduledAt, event: overrides.event }),
@@ -341,7 +344,6 @@ function createContext(id: string, signal: AbortSignal, overrides: TestContext):
     stream: () => undefined,
     idempotencyKey: id,
     fencingToken,
-    attempt: 1,
     note: null,
     lease: { jobId: id, owner: 'test', fencingToken },
     fetch: (url, init) => fetch(url, init),
@@ -374,28 +376,27 @@ function extendInTest(
     return { id, jobs: [] };
   };
   // The test's own database: there, your changes are committed, and no table of Leasehold is needed.
-  const commit = <Db, Value>(db: Db, run: InTransaction<Db, Value>): Promise<Value> =>
-    createOpener(db)(async (tx, adapter) => {
-      const value = await run(tx, enqueue, publish, schedules);
+  const commit = async (db: unknown, work: Work, resultOfList?: unknown): Promise<unknown> => {
+    if (isList(work)) {
+      await sendList(db as NeonHttp, work);
+      return resultOfList;
+    }
+    return await createOpener(db)(async (tx, adapter) => {
+      const value = await work(tx, enqueue, publish, schedules);
       await checkOpen(adapter);
       return value;
     });
+  };
   return (context) => ({
     ...context,
     env: env as Env,
     schedules,
     enqueue,
     publish,
-    transaction: (name, db, run, options) => context.step(name, () => commit(db, run), options),
-    transactionList: (name, sql, queries) =>
-      context.step(name, async () => void (await sendList(sql, queries))),
-    finish: async (db, run) => {
-      const result = await commit(db, run);
-      onFinish(result);
-      return result;
-    },
-    finishList: async (sql, queries, result) => {
-      await sendList(sql, queries);
+    transaction: (name: string, db: unknown, work: Work, options?: StepOptions<unknown, never>) =>
+      context.step(name, () => commit(db, work), options),
+    finish: async (db: unknown, work: Work, resultOfList?: unknown) => {
+      const result = await commit(db, work, resultOfList);
       onFinish(result);
       return result as never;
     },

@@ -15,22 +15,9 @@ export function commandLine(pid: number): string {
   return ps(['-o', 'command=', '-p', String(pid)]).trim();
 }
 
-/** Whether a process with this id is running. A zombie has no command line and does not count. */
-export function isAlive(pid: number): boolean {
-  return commandLine(pid) !== '';
-}
-
-/** Ids of the running child processes whose command line contains `text`. */
-export function findChildren(parent: number, text = ''): number[] {
-  return parents()
-    .filter(([pid, itsParent]) => itsParent === parent && isAlive(pid))
-    .map(([pid]) => pid)
-    .filter((pid) => commandLine(pid).includes(text));
-}
-
 /** Sends a signal to a process, and first to those that it has started, directly or through others. */
 export function signalTree(ancestor: number, signal: NodeJS.Signals): void {
-  const all = parents();
+  const all = listProcesses();
   const found = [ancestor];
   for (const one of found) {
     found.push(...all.filter(([, itsParent]) => itsParent === one).map(([pid]) => pid));
@@ -45,7 +32,7 @@ export function signalTree(ancestor: number, signal: NodeJS.Signals): void {
 }
 
 /** The id and the parent's id of every process. */
-function parents(): [pid: number, parent: number][] {
+export function listProcesses(): [pid: number, parent: number][] {
   if (existsSync('/proc/self/stat')) {
     return readdirSync('/proc')
       .filter((name) => /^\d+$/.test(name))
@@ -70,13 +57,6 @@ function readParent(pid: string): number {
 
 function ps(args: readonly string[]): string {
   return spawnSync('ps', args, { encoding: 'utf8' }).stdout ?? '';
-}
-
-/** Ids of all other running processes whose command line contains `text`. */
-export function processesWith(text: string): number[] {
-  return parents()
-    .map(([pid]) => pid)
-    .filter((pid) => pid !== process.pid && commandLine(pid).includes(text));
 }
 
 /**

@@ -89,7 +89,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
  * Creates a client of an app that runs Leasehold. It knows the types of the app's jobs, and holds none of their code.
  *
  * Payloads and results are plain JSON. For a `Date`, `BigInt`, `Map`, `Set` or bytes, and for `result` and middleware, import
- * `createClient` from `leasehold/worker`.
+ * `createFullClient` from `leasehold/worker`.
  *
  * When a request gets no response, the client repeats it after a random pause. This is safe for writes too: the service recognises
  * each repeat by a job id, a claim id, a fencing token or an `Idempotency-Key`.
@@ -206,7 +206,7 @@ type Request = UntypedOptions & { readonly type: string; readonly payload?: unkn
 function encodeJson(payload: unknown): PayloadFields {
   JSON.stringify(payload, (_key, value?: { [Symbol.toStringTag]?: string } | null) => {
     const tag = value?.[Symbol.toStringTag];
-    if (tag) throw new TypeError(`${tag} is not JSON: import createClient from leasehold/worker.`);
+    if (tag) throw new TypeError(`${tag} is not JSON: use createFullClient of leasehold/worker.`);
     return value;
   });
   return { payload: payload as JsonValue };
@@ -256,7 +256,7 @@ type Sendable<Value, Values> = Values extends 'json' ? JsonOnly<Value> : Value;
 type JsonOnly<Value> = Value extends JsonValue
   ? Value
   : Value extends Date | bigint | Uint8Array | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown>
-    ? { 'This is not JSON: import createClient from leasehold/worker': never }
+    ? { 'This is not JSON: use createFullClient of leasehold/worker': never }
     : Value extends readonly (infer Item)[]
       ? Item[] extends Value
         ? readonly JsonOnly<Item>[]

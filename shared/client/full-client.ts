@@ -39,10 +39,10 @@ export interface FullClient<App = AnyApp> extends Client<App, 'stored'> {
  * and runs middleware.
  *
  * @example
- * const client = createClient<typeof jobs>({ url: 'https://shop.example.com/leasehold', token, use: [tenants] });
+ * const client = createFullClient<typeof jobs>({ url: 'https://shop.example.com/leasehold', token, use: [tenants] });
  * const { url } = await client.result(await client.enqueue('report.build', { since: new Date(0) }));
  */
-export function createClient<App = AnyApp>(options: FullClientOptions): FullClient<App> {
+export function createFullClient<App = AnyApp>(options: FullClientOptions): FullClient<App> {
   const connection = { ...connect(options), use: options.use };
   const hooks = pickChain(options.use, 'enqueue');
   const read: ReadJob = (id, waitMs, signal) =>

@@ -72,7 +72,7 @@ type AlreadyOpen =
 export type Transactional<Db> = Db extends AlreadyOpen
   ? 'This is an open transaction: pass the client itself, and hand `enqueue` on as you hand on `tx`'
   : Db extends OnlyLists
-    ? 'Neon over HTTP has no open transactions: use jobs.transactionList(sql, [...])'
+    ? 'Neon over HTTP has no open transactions: pass a list of queries in place of the callback'
     : [TransactionClient<Db>] extends [never]
       ? 'Pass a pg Pool, or the client of postgres, Drizzle, Kysely or Prisma'
       : unknown;
@@ -284,7 +284,7 @@ function detectLibrary(db: unknown): Library {
   }
   throw new LeaseholdError(
     'invalid_request',
-    'jobs.transaction needs a pg Pool, or the client of postgres, Drizzle, Kysely or Prisma. For Neon over HTTP, use jobs.transactionList.',
+    'A transaction with a callback needs a pg Pool, or the client of postgres, Drizzle, Kysely or Prisma. With Neon over HTTP, pass a list of queries in place of the callback.',
   );
 }
 
@@ -341,16 +341,33 @@ function rolledBack(): LeaseholdError {
   );
 }
 
+/** Tells a list of queries from a callback. */
+export function isList(work: unknown): work is readonly unknown[] {
+  return Array.isArray(work);
+}
+
 /** Turns a statement of ours into a query of the caller's library, for `sendList`. */
 export function toQuery(sql: NeonHttp, statement: Statement): unknown {
-  return 'batch' in sql
+  return isDrizzleOverHttp(sql)
     ? sql.execute(drizzleQuery(statement))
     : sql.query(statement.text, [...statement.values]);
 }
 
 /** Sends the queries as one transaction, and returns their results. */
 export async function sendList(sql: NeonHttp, list: readonly unknown[]): Promise<unknown[]> {
-  return (await ('batch' in sql ? sql.batch(list) : sql.transaction([...list]))) as unknown[];
+  return (await (isDrizzleOverHttp(sql)
+    ? sql.batch(list)
+    : sql.transaction([...list]))) as unknown[];
+}
+
+/** @throws {LeaseholdError} `invalid_request` if it is no client of Neon over HTTP at all */
+function isDrizzleOverHttp(sql: NeonHttp): sql is Extract<NeonHttp, { batch: unknown }> {
+  if (hasMethods(sql, 'execute', 'batch')) return true;
+  if (hasMethods(sql, 'query', 'transaction')) return false;
+  throw new LeaseholdError(
+    'invalid_request',
+    'A list of queries needs the function that neon() returns, or Drizzle on it. With other clients, pass a callback in place of the list.',
+  );
 }
 
 /** Drizzle asks a query for its text through `getSQL().toQuery()`, so no copy of drizzle-orm is needed. */

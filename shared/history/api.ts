@@ -148,7 +148,6 @@ export type LogEvent = z.infer<typeof logEvent>;
 export type LogEventPage = z.infer<typeof logEventPage>;
 export type JobHistory = z.infer<typeof historyPage>;
 export type LogChanges = z.infer<typeof logChanges>;
-export type PastJob = z.infer<typeof pastJob>;
 export type PastBoard = z.infer<typeof pastBoard>;
 
 /** One action on a queue, a schedule or jobs. */

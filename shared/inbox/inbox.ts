@@ -9,7 +9,7 @@
  *   Postgres rolls back the rest.
  * - `processInOrder`: applies the versions of an aggregate in order. An event that comes too early waits in `inbox_parked`.
  *
- * A transaction cannot undo effects outside the database, such as an email. `effectKey` gives those an idempotency key.
+ * A transaction cannot undo effects outside the database, such as an email. The consumer adds a job for those.
  *
  * receive.ts reads an event from a request. functions/inbox.ts wraps both files for the drivers that apps use.
  */
@@ -332,24 +332,4 @@ async function nextParkedIn(
   });
   const [row] = resultRows(result, ['event']);
   return row === undefined ? undefined : (JSON.parse(row.text('event')) as JsonObject);
-}
-
-/**
- * Creates an idempotency key for something that a consumer does outside its database. The key is the same for every delivery of
- * an event, and different for every consumer, sender and event.
- *
- * @param effect a name for the effect, if one event has several
- * @returns 43 characters of base64url
- * @example fetch(url, { headers: { 'idempotency-key': await effectKey({ consumer: 'mails', event }) } })
- */
-export async function effectKey(
-  { consumer, sender = '', event }: Pick<Receipt, 'consumer' | 'sender' | 'event'>,
-  effect = '',
-): Promise<string> {
-  const hashInput = new TextEncoder().encode(JSON.stringify([consumer, sender, event.id, effect]));
-  const bytes = new Uint8Array(await crypto.subtle.digest('SHA-256', hashInput));
-  return btoa(String.fromCharCode(...bytes))
-    .replaceAll('+', '-')
-    .replaceAll('/', '_')
-    .replaceAll('=', '');
 }

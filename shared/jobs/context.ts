@@ -60,8 +60,6 @@ export interface AttemptContext {
   readonly idempotencyKey: string;
   /** Grows each time a worker takes the job. Pass it to your own storage, and let that reject a smaller number. */
   readonly fencingToken: string;
-  /** Number of this attempt, from 1. */
-  readonly attempt: number;
   /** The note of the person who sent the job back to its queue (docs/guides/ask-a-person.md); null if there is none. */
   readonly note: string | null;
   /** The lease, for your own SQL. To save changes and the end of the job together, use `finish`. */
@@ -107,7 +105,14 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
   /** Creates, changes and deletes schedules, as `jobs.schedules` does. */
   readonly schedules: ScheduleWriter;
   /**
-   * A step that commits together with your changes, so they are saved exactly once. The job continues afterwards.
+   * A step that commits together with your queries, for Neon over HTTP. It has no result.
+   *
+   * @example await ctx.transaction('book', sql, [sql`insert into bookings (order_id) values (${orderId})`]);
+   */
+  transaction(name: string, sql: NeonHttp, queries: readonly unknown[]): Promise<void>;
+  /**
+   * A step that commits together with your changes, so they are saved exactly once. The job continues afterwards. With Neon over
+   * HTTP, pass a list of queries in place of the callback.
    *
    * @param db a `pg` Pool, or the client of postgres, Drizzle, Kysely or Prisma
    * @example await ctx.transaction('book', db, async (tx) => void (await tx.insert(bookings).values({ orderId })));
@@ -119,36 +124,31 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
     options?: Omit<StepOptions<Result, Output>, 'check'>,
   ): Promise<NoInfer<Output>>;
   /**
-   * The same as `transaction`, for Neon over HTTP. It has no result.
+   * Saves your queries and the end of the job together, for Neon over HTTP. Do it last.
    *
-   * @example await ctx.transactionList('book', sql, [sql`insert into bookings (order_id) values (${orderId})`]);
+   * @param result the result of the job
+   * @example await finish(sql, [sql`insert into receipts (order_id) values (${orderId})`]);
    */
-  transactionList(name: string, sql: NeonHttp, queries: readonly unknown[]): Promise<void>;
+  finish<Result = void>(
+    sql: NeonHttp,
+    queries: readonly unknown[],
+    result?: Result,
+  ): Promise<Result>;
   /**
    * Saves your changes and the end of the job together, so no change is ever saved twice. Do it last: afterwards the job is done,
    * and its result is what your callback returned. Return that from `run`, so that the result has its type. If the job belongs to another worker by now, your changes are rolled back.
+   * With Neon over HTTP, pass a list of queries in place of the callback, and then the result.
    *
    * @param db a `pg` Pool, or the client of postgres, Drizzle, Kysely or Prisma
    * @example return await finish(db, async (tx) => await tx.insert(receipts).values({ orderId }).returning());
    */
   finish<Db, Result>(db: Db & Transactional<Db>, run: InTransaction<Db, Result>): Promise<Result>;
-  /**
-   * The same for Neon over HTTP.
-   *
-   * @param result the result of the job
-   * @example await finishList(sql, [sql`insert into receipts (order_id) values (${orderId})`]);
-   */
-  finishList<Result = void>(
-    sql: NeonHttp,
-    queries: readonly unknown[],
-    result?: Result,
-  ): Promise<Result>;
 }
 
 /** One job, as `runBatch` gets it. Its first outcome counts, and is saved at once. */
 export interface BatchJob<Payload> extends HandlerJob<Payload> {
   /** What `run` would get for this job, such as its own `signal`, `log` and `finish`. It has no steps, because one job would stop all others. */
-  readonly context: Omit<JobContext, keyof Steps<unknown> | 'transaction' | 'transactionList'>;
+  readonly context: Omit<JobContext, keyof Steps<unknown> | 'transaction'>;
   /** This job succeeds with this result, even if `runBatch` throws later. */
   succeed(result?: unknown): void;
   /** This job ends as if its `run` had thrown the error. `PermanentError`, `Snooze` and the others work too. */

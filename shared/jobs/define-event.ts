@@ -6,7 +6,6 @@
  * event has no row of its own: its jobs name it in their headers, and share a tag.
  */
 import type { StandardSchema } from '../lib/standard-schema.ts';
-import type { AppendedEvent } from '../outbox/events.ts';
 import type { Enqueued } from './enqueue.ts';
 
 export interface EventOptions<Type extends string, Input, Output> {
@@ -41,7 +40,7 @@ export interface PublishOptions {
 // oxlint-disable-next-line typescript/no-explicit-any -- a list may hold events with any data
 export interface EventDefinition<Type extends string = string, Input = any, Output = any> {
   readonly type: Type;
-  /** This event with its data, for `transactionList`. */
+  /** This event with its data, for the list of a `transaction`. */
   event(...args: DataArgs<Input>): EventRequest;
   /** @internal Only a type. */
   readonly '~data'?: { readonly input: Input; readonly output: Output };
@@ -79,7 +78,7 @@ export interface Published {
   /** One per listener, in the order of `jobs` in `leasehold()`. */
   readonly jobs: readonly (Enqueued & { readonly type: string })[];
   /** Only for an event with `outbox`. */
-  readonly outbox?: Pick<AppendedEvent, 'outcome' | 'version'>;
+  readonly outbox?: { readonly outcome: 'appended' | 'exists'; readonly version: number };
 }
 
 /**

@@ -115,7 +115,7 @@ export type JobDefinition = JobOptions<string, any, any>;
 export interface Job<Type extends string = string, Input = any, Output = any, Handler = unknown> {
   readonly type: Type;
   readonly queue: string;
-  /** This job with a payload, for `enqueueAll`, `transactionList` and `spawn`. */
+  /** This job with a payload, for `enqueueAll`, the list of a `transaction` and `spawn`. */
   job(...args: PayloadArgs<Input>): JobRequest<Job<Type, Input, Output, Handler>>;
   /** The same job with the code that runs it. */
   implement<Own extends Run<Output>>(

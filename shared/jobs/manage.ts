@@ -163,8 +163,8 @@ export interface Schedules {
   resume(name: string): Promise<ScheduleStatus>;
   /** Deletes a schedule. Jobs that it has added stay. False: there was none with this name. */
   readonly delete: (name: string) => Promise<boolean>;
-  /** `upsert` as a query for `transactionList`. Alone, it does nothing. */
+  /** `upsert` as a query for the list of a `transaction`. Alone, it does nothing. */
   readonly upsertQuery: Upsert<ScheduleQuery>;
-  /** `delete` as a query for `transactionList`. Alone, it does nothing. */
+  /** `delete` as a query for the list of a `transaction`. Alone, it does nothing. */
   deleteQuery(name: string): ScheduleQuery;
 }

@@ -233,7 +233,7 @@ export const job = named(
     result_types: anyJson,
     /** Why a job that succeeded has no result, or null. */
     result_problem: z.string().nullable(),
-    /** The last `MAX_SHOWN_ATTEMPTS` attempts that have ended, oldest first. */
+    /** The last 100 attempts that have ended, oldest first. */
     attempts: z.array(jobAttempt),
     /** Path of the job's history, which has the earlier attempts; null when there are none. */
     earlier_attempts: z.string().nullable(),

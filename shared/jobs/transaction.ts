@@ -1,12 +1,11 @@
 /**
  * Adds jobs and events in the app's own transaction, so that Postgres saves them with the app's changes, or not at all.
  *
- * - `runTransaction` opens the transaction, and gives the callback `enqueue`, `publish` and `schedules`. It is behind
- *   `jobs.transaction`.
- * - `runTransactionList` does the same for Neon over HTTP, which sends one list of queries. It is behind `jobs.transactionList`.
+ * - `runTransaction` opens the transaction, and gives the callback `enqueue`, `publish` and `schedules`.
+ * - `runTransactionList` does the same for Neon over HTTP, which sends one list of queries.
  *
- * Both can end with one more statement of ours. `ctx.transaction` saves its step with it, and `ctx.finish` the end of the job. If
- * that statement fails, everything rolls back.
+ * `jobs.transaction` takes either. Both can end with one more statement of ours. `ctx.transaction` saves its step with it, and
+ * `ctx.finish` the end of the job. If that statement fails, everything rolls back.
  *
  * Workers see a job only after the commit, so `start` runs then. It also runs when the response to the commit is lost, because
  * the jobs may exist.
@@ -30,7 +29,7 @@ import type {
 import type { Changed } from '../dispatch/changed.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { newEventValues } from '../outbox/events.ts';
-import type { AppendedEvent, NewEvent } from '../outbox/events.ts';
+import type { NewEvent } from '../outbox/events.ts';
 import type { ScheduleWrite, ScheduleWriter, Upsert } from '../schedules/write.ts';
 import {
   createNewJob,
@@ -57,6 +56,9 @@ export type InTransaction<Db, Value> = (
   publish: Publish,
   schedules: ScheduleWriter,
 ) => Promise<Value>;
+
+/** What the caller passes for a transaction: a callback, or a list of queries for Neon over HTTP. */
+export type Work = InTransaction<unknown, unknown> | readonly unknown[];
 
 /** Starts what a commit has added. It never throws. */
 export type Start = (changed: Changed) => Promise<void>;
@@ -403,49 +405,13 @@ function oneOf<Word extends string>(row: ResultRow, column: string, words: reado
 }
 
 /**
- * Appends one event to the outbox in your transaction. Postgres saves the event and your changes together, or neither. A relay
- * publishes the event after the commit.
- *
- * Other producers of the same aggregate wait until you commit, so that its events stay in order. So append the event after your
- * other changes, and commit soon.
- *
- * @param producer.actor who adds the event, for its log; 1 to 200 characters
- * @throws the error of the driver; the transaction is then aborted. The SQLSTATE is LH001 when the event breaks a rule or its
- * version is not the next one, and LH002 when its id belongs to another event
+ * Creates the statement that appends one event to the outbox. Other producers of the same aggregate wait until the commit, so
+ * that its events stay in order.
  */
-export async function appendIn(
-  transaction: Transaction,
-  event: NewEvent,
-  producer: { readonly actor: string },
-): Promise<AppendedEvent> {
-  return readAppended(await transaction.run(appendStatement(event, producer)));
-}
-
-/** Creates only the statement of `appendIn`, for a list of queries. Pass the result to `readAppended`. */
 export function appendStatement(event: NewEvent, producer: { readonly actor: string }): Statement {
   return {
     text: `select ${selectList(COLUMNS)} from leasehold.append_event($1::text::uuid, $2::text, $3::text, $4::text, $5::text::jsonb, $6::text::bigint, $7::text::int, $8::text::jsonb, $9::text::timestamptz, $10::text)`,
     values: newEventValues(event, producer.actor),
-  };
-}
-
-/**
- * Reads the result of `appendStatement`.
- *
- * @param result the rows from the driver, or its object with `rows`
- * @throws {LeaseholdError} `database_error` when it is the result of another statement
- */
-export function readAppended(result: unknown): AppendedEvent {
-  const [row] = resultRows(result, COLUMNS);
-  const outcome = row?.text('outcome');
-  if (row === undefined || (outcome !== 'appended' && outcome !== 'exists')) {
-    throw new LeaseholdError('database_error', 'The database returned no outcome for the event.');
-  }
-  return {
-    outcome,
-    eventId: row.text('event_id'),
-    version: row.integer('version'),
-    createdAt: row.time('created_at'),
   };
 }
 

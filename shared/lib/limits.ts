@@ -143,13 +143,9 @@ export const MAX_TOKEN_CHARS = 8192;
 export const MAX_SESSION_TOKEN_CHARS = 3800;
 /** A browser session ends after this time, even if its token is valid for longer. */
 export const MAX_SESSION_SECONDS = 7 * 24 * 60 * 60;
-/** What the board adds to the code of a deployment, compressed. */
-export const MAX_BOARD_BYTES = 150_000;
 
 /** Highest number of snoozes per job that a queue can allow. */
 export const MAX_SNOOZES = 100_000;
-/** Releases of one job by workers. At the next one, the job needs a person (`leasehold.release`). */
-export const MAX_RELEASES = 1000;
 /** With a shorter snooze, a job could run again and again without spending an attempt. */
 export const MIN_SNOOZE_SECONDS = 1;
 
@@ -163,8 +159,6 @@ export const ON_TIME_SECONDS = 90;
 
 /** Missed times that one schedule can catch up on. */
 export const MAX_MISSED_SLOTS = 100;
-/** Latest attempts in a response about a job. The event log has all of them. */
-export const MAX_SHOWN_ATTEMPTS = 100;
 /** Up to this size, a tool's result for an AI agent is also sent as text. */
 export const MAX_AGENT_TEXT_BYTES = 512 * 1024;
 /** Rows per table that one retention call deletes, and calls per pass. */

@@ -46,15 +46,6 @@ export interface NewEvent {
   readonly occurredAt?: string;
 }
 
-/** The result of appending one event. */
-export interface AppendedEvent {
-  /** `exists`: the same event was appended before, and nothing has changed. */
-  readonly outcome: 'appended' | 'exists';
-  readonly eventId: string;
-  readonly version: number;
-  readonly createdAt: Date;
-}
-
 /** One event of the outbox, as a publisher gets it from the relay. */
 export interface PublishedEvent {
   /** The same in every attempt and after a replay, so that receivers can recognise a repeat. */
@@ -87,7 +78,6 @@ export interface PublishedEvent {
  * - `skipped`: a person has decided that the event is never published.
  */
 export const OUTBOX_STATES = ['pending', 'held', 'quarantined', 'published', 'skipped'] as const;
-export type OutboxState = (typeof OUTBOX_STATES)[number];
 
 /** The arguments of `leasehold.append_event`, in order. Each is text or null. */
 export function newEventValues(event: NewEvent, actor: string): (string | null)[] {

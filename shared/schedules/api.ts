@@ -112,12 +112,6 @@ const schedulePage = named(
 );
 
 export type ScheduleRequest = z.infer<typeof scheduleRequest>;
-/** The settings of a schedule. */
-export type ScheduleSettings = Omit<ScheduleRequest, 'queue' | 'tags'> & {
-  readonly name: string;
-  readonly queue: string;
-  readonly tags: readonly string[] | null;
-};
 export type ScheduleSummary = z.infer<typeof scheduleSummary>;
 export type ScheduleAnswer = z.infer<typeof schedule>;
 /** A schedule as the database stores it. */

@@ -366,7 +366,7 @@ export class Attempt {
     steps: () => Steps<JobContext>,
   ): WorkerContext {
     const { clock, fetch } = this.#deps;
-    const { job_id: jobId, fencing_token: fencingToken, attempt, note } = this.#job;
+    const { job_id: jobId, fencing_token: fencingToken, note } = this.#job;
     const getSignal = (): AbortSignal => {
       this.#wasSignalRead = true;
       return (this.#abort ??= new AbortController()).signal;
@@ -380,7 +380,6 @@ export class Attempt {
       stream,
       idempotencyKey: jobId,
       fencingToken,
-      attempt,
       note,
       lease: { jobId, owner: this.#input.store.owner, fencingToken },
       fetch: (url, init = {}) => {

@@ -7,6 +7,7 @@
 import { basename } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 
+import { pages } from '../docs/support/pages.ts';
 import { errorTable } from '../docs/tables/errors.ts';
 import { OPTION_TABLES } from '../docs/tables/options.ts';
 import { sqlFunctionTables } from '../docs/tables/sql-functions.ts';
@@ -14,20 +15,19 @@ import { createTestDatabase } from '../support/database.ts';
 import { sourceFiles } from '../tidy/source-files.ts';
 
 test('the package keeps its exports, options, functions and error codes', async () => {
-  const entries = ['functions/package', 'infra/package/entries']
-    .flatMap((folder) => sourceFiles(folder, ['.ts']))
-    .filter(({ path }) => !path.endsWith('-in-node.ts'));
-  const exported = entries.flatMap(({ path, text }) =>
-    [...text.matchAll(/^export (type )?\{([^}]+)\}/gm)].flatMap(([, kind = '', names = '']) =>
-      (names.match(/\w+(?=\s*(?:,|$))/g) ?? []).map(
-        (name) => `${basename(path, '.ts')}: ${kind}${name}`,
-      ),
-    ),
-  );
   const members = Object.entries({ ...OPTION_TABLES, errors: errorTable }).flatMap(
     ([table, write]) => listNames(write()).map((name) => `${table}: ${name}`),
   );
-  await expect(toText([...exported, ...members])).toMatchFileSnapshot('public-package.txt');
+  await expect(toText([...listExports(), ...members])).toMatchFileSnapshot('public-package.txt');
+});
+
+test('a page for users names each function and class that the package exports', () => {
+  const code = pages()
+    .filter(({ path }) => /^docs\/(?:guides\/|run\/|reference\/|start)/.test(path))
+    .flatMap(({ text }) => text.match(/```[^]*?```|`[^`]+`/g) ?? []);
+  const named = new Set(code.join(' ').match(/\w+/g));
+  const values = listExports().filter((line) => !line.includes(': type '));
+  expect(values.filter((line) => !named.has(line.replace(/.*: /, '')))).toEqual([]);
 });
 
 test('the listed SQL functions keep their arguments and their results', async () => {
@@ -47,6 +47,20 @@ test('the listed SQL functions keep their arguments and their results', async ()
   );
   await expect(toText(rows.map(({ line }) => line))).toMatchFileSnapshot('public-sql.txt');
 });
+
+/** Lines such as `node: leasehold` and `node: type NodeJobs`. */
+function listExports(): string[] {
+  const entries = ['functions/package', 'infra/package/entries']
+    .flatMap((folder) => sourceFiles(folder, ['.ts']))
+    .filter(({ path }) => !path.endsWith('-in-node.ts'));
+  return entries.flatMap(({ path, text }) =>
+    [...text.matchAll(/^export (type )?\{([^}]+)\}/gm)].flatMap(([, kind = '', names = '']) =>
+      (names.match(/\w+(?=\s*(?:,|$))/g) ?? []).map(
+        (name) => `${basename(path, '.ts')}: ${kind}${name}`,
+      ),
+    ),
+  );
+}
 
 /** The names in the first column of a table of the reference. */
 function listNames(table: string): string[] {

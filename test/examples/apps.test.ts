@@ -76,7 +76,7 @@ describe('P.1 P.5 a user and a job commit together, and the job runs', { timeout
       source.replace(
         /^export const jobs = .*/m,
         `export const version = '${version}';
-export const remind = defineJob({ type: 'remind', run: (_, { attempt }) => {
+export const remind = defineJob({ type: 'remind', run: ({ attempt }) => {
   if (attempt === 1) throw new Error('The mail server is busy.');
   console.log('Reminded by the', version, 'code');
 } });

@@ -3,7 +3,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
-import type { PastBoard, PastJob } from '../../shared/history/api.ts';
+import type { PastBoard } from '../../shared/history/api.ts';
 import type { FailureClass } from '../../shared/jobs/errors.ts';
 import type { JobSearchPage, JobSummary } from '../../shared/jobs/schemas.ts';
 import { fillQueue } from '../sql/support/backlog.ts';
@@ -11,6 +11,8 @@ import { addJob, claimJob, makeDue, tryClaimAsPerson } from '../sql/support/leas
 import type { ClaimedJob, Lease } from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
+
+type PastJob = PastBoard['jobs'][number];
 
 let db: TestDatabase;
 beforeAll(async () => {

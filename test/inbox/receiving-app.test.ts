@@ -4,12 +4,7 @@ import { neon } from '@neondatabase/serverless';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
-import {
-  processInOrder,
-  processOnce,
-  processOnceInList,
-  receiveSignedEvent,
-} from '../../functions/package/inbox.ts';
+import { processInOrder, processOnce, receiveSignedEvent } from '../../functions/package/inbox.ts';
 import type { OrderedEvent } from '../../functions/package/inbox.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
 import { MAX_BODY_BYTES } from '../../shared/lib/limits.ts';
@@ -60,7 +55,7 @@ describe('S4.5 an event that comes twice', () => {
     const sql = neon(app.http.connectionString);
     const event = newEvent();
     const apply = async () =>
-      await processOnceInList(sql, { consumer: 'stock', event }, [
+      await processOnce(sql, { consumer: 'stock', event }, [
         sql`insert into notes (note) values ('reserved') returning note`,
         ship.job({ order: event.aggregateId }),
       ]);

@@ -205,13 +205,11 @@ test('J.9 the same holds in a list of queries for Neon over HTTP', async () => {
   const sql = neon(harness.app.http.connectionString);
   const { schedules } = harness.jobs;
   const create = schedules.upsertQuery('sync:1', sync, { ...DAILY, payload: { customer: '1' } });
-  await expect(harness.jobs.transactionList(sql, [create, sql`select 1 / 0`])).rejects.toThrow(
-    'zero',
-  );
+  await expect(harness.jobs.transaction(sql, [create, sql`select 1 / 0`])).rejects.toThrow('zero');
   expect([await names(), await harness.wakeUps()]).toEqual([[], []]);
-  await harness.jobs.transactionList(sql, [create]);
+  await harness.jobs.transaction(sql, [create]);
   expect([await names(), await harness.wakeUps()]).toEqual([['sync:1'], [0]]);
-  await harness.jobs.transactionList(sql, [schedules.deleteQuery('sync:1')]);
+  await harness.jobs.transaction(sql, [schedules.deleteQuery('sync:1')]);
   expect(await names()).toEqual([]);
 });
 

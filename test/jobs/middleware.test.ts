@@ -8,7 +8,7 @@ import { defineJob, PermanentError, Snooze } from '../../functions/package/index
 import type { Job, Middleware } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { rehearse, runBatchOnce, runOnce } from '../../functions/package/testing.ts';
-import { createClient, work } from '../../functions/package/worker.ts';
+import { createFullClient, work } from '../../functions/package/worker.ts';
 import type { JobOptions } from '../../shared/jobs/define-job.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
@@ -88,30 +88,30 @@ describe('adding', () => {
         await ctx.transaction('a', db.pool, async (_tx, add) => {
           await add(note, 'ctx.transaction');
         });
-        await ctx.transactionList('b', sql, [note.job('ctx.transactionList')]);
+        await ctx.transaction('b', sql, [note.job('ctx.transaction with a list')]);
         await ctx.finish(db.pool, (_tx, add) => add(note, 'finish'));
       },
     });
     const last = defineJob({
       type: 'last',
-      run: (_job, ctx) => ctx.finishList(sql, [note.job('finishList')]),
+      run: (_job, ctx) => ctx.finish(sql, [note.job('finish with a list')]),
     });
     const web = createApp([note, parent, last], [tenants]);
     const request = async (): Promise<void> => {
       await web.enqueue(note, 'enqueue');
       await web.enqueueAll([note.job('enqueueAll'), parent.job(), last.job()]);
       await web.transaction(db.pool, (_tx, add) => add(note, 'transaction'));
-      await web.transactionList(sql, [sql`select 1`, note.job('transactionList')]);
+      await web.transaction(sql, [sql`select 1`, note.job('transaction with a list')]);
     };
     await Promise.all([tenant.run('acme', request), tenant.run('globex', request)]);
     await web.enqueue(note, 'alone');
 
     await tenant.run('worker', () => createApp([note, parent, last], [tenants]).runDue());
-    const ways = ['enqueue', 'transaction', 'transactionList'].flatMap((way) => [
+    const ways = ['enqueue', 'transaction', 'transaction with a list'].flatMap((way) => [
       way,
       `ctx.${way}`,
     ]);
-    ways.push('enqueueAll', 'spawn', 'finish', 'finishList');
+    ways.push('enqueueAll', 'spawn', 'finish', 'finish with a list');
     const expected = ways.flatMap((way) => [`${way} acme`, `${way} globex`]);
     expect(seen.toSorted()).toEqual([...expected, 'alone undefined'].toSorted());
   });
@@ -266,7 +266,7 @@ describe('running', () => {
 test('J.7 the client and a pull worker carry a tenant over HTTP', async () => {
   const app = createApp([], []);
   const url = 'https://shop.test/leasehold';
-  const client = createClient({ url, fetch: (request) => app.fetch(request), use: [tenants] });
+  const client = createFullClient({ url, fetch: (request) => app.fetch(request), use: [tenants] });
   await tenant.run('acme', () => client.enqueue('pulled'));
   await tenant.run('globex', () => client.enqueueAll([{ type: 'pulled' }]));
   const seen: unknown[] = [];

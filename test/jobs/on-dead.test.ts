@@ -219,12 +219,14 @@ describe('J.3 onDead is added once per death', () => {
 
 test('J.3 onDead is a job with its own attempts and steps, and has no onDead', async () => {
   const ran: string[] = [];
+  let attempts = 0;
   const { job } = dying('steps', {
     attempts: 1,
     onDead: async (_job, _error, ctx) => {
       await ctx.step('mark', () => ran.push('step'));
-      ran.push(`attempt ${ctx.attempt}`);
-      if (ctx.attempt === 1) throw new Error('Down.');
+      attempts += 1;
+      ran.push(`attempt ${attempts}`);
+      if (attempts === 1) throw new Error('Down.');
       broken();
     },
   });

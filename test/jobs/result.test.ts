@@ -12,7 +12,7 @@ import {
 import type { Enqueued, ResultOptions } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { runOnce } from '../../functions/package/testing.ts';
-import { createClient } from '../../functions/package/worker.ts';
+import { createFullClient } from '../../functions/package/worker.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
@@ -69,7 +69,7 @@ const jobs = leasehold({
   logger: log,
   access: () => ({ name: 'billing', scopes: 'everything' }),
 });
-const client = createClient<typeof jobs>({
+const client = createFullClient<typeof jobs>({
   url: 'https://shop.test/leasehold',
   token: 'any',
   fetch: (request) => jobs.fetch(request),
@@ -183,7 +183,7 @@ test.each([
   const fetch = vi.fn<() => Promise<Response>>(async () => Response.json(document));
   const timer = { sleep: async (ms: number) => void (now += ms), after: () => () => undefined };
   const ports = { clock: { now: () => now }, timer };
-  const impatient = createClient({ url: 'https://shop.test', fetch, ports });
+  const impatient = createFullClient({ url: 'https://shop.test', fetch, ports });
   await expect(impatient.result(job, { timeout })).rejects.toThrow(ResultTimeoutError);
   expect(fetch.mock.calls.length).toBeLessThanOrEqual(most);
   expect(fetch.mock.calls.length).toBeGreaterThan(most / 2);

@@ -14,7 +14,7 @@ import {
 import type { Enqueued, Stored } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { rehearse, runOnce } from '../../functions/package/testing.ts';
-import { createClient, work } from '../../functions/package/worker.ts';
+import { createFullClient, work } from '../../functions/package/worker.ts';
 import { callSql } from '../../shared/database/call-sql.ts';
 import { decode, encode } from '../../shared/lib/values.ts';
 import { createTestDatabase } from '../support/database.ts';
@@ -107,7 +107,7 @@ const jobs = leasehold({
   access: () => ({ name: 'test', scopes: 'everything' }),
 });
 const BASE = 'https://shop.test/leasehold';
-const client = createClient({ url: BASE, token: 'any', fetch: jobs.fetch });
+const client = createFullClient({ url: BASE, token: 'any', fetch: jobs.fetch });
 
 async function call(method: string, path: string, body?: unknown) {
   const headers = { authorization: 'Bearer any', 'content-type': 'application/json' };
@@ -158,7 +158,7 @@ describe('J.6 leasehold/client has only JSON', () => {
     ['BigInt', 1n],
     ['Uint8Array', VALUE.file],
   ] as const)('a payload with a %s throws, and names the other client', async ([name, value]) => {
-    const message = `${name} is not JSON: import createClient from leasehold/worker.`;
+    const message = `${name} is not JSON: use createFullClient of leasehold/worker.`;
     const payload: unknown = { list: [value] };
     await expect(small.enqueue('echo', payload)).rejects.toThrow(message);
     await expect(small.enqueueAll([{ type: 'echo', payload }])).rejects.toThrow(message);

@@ -2,7 +2,7 @@ import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { appendIn } from '../../shared/jobs/transaction.ts';
+import { appendIn } from './support/append-in.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import { createHttpSql } from '../support/http-sql.ts';

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 
 import { callSql, callValue } from '../../shared/database/call-sql.ts';
 import type { OutboxEventPage, OutboxMetrics } from '../../shared/outbox/api.ts';
-import type { OutboxState } from '../../shared/outbox/events.ts';
+import type { OUTBOX_STATES } from '../../shared/outbox/events.ts';
 import { claimEvents } from '../../shared/outbox/relay.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
@@ -16,6 +16,8 @@ import {
   relay,
 } from './support/outbox.ts';
 import { scriptedPublisher } from './support/scripted-publisher.ts';
+
+type OutboxState = (typeof OUTBOX_STATES)[number];
 
 let db: TestDatabase;
 beforeAll(async () => {

@@ -13,12 +13,12 @@ import { startModelServer } from './support/anthropic.ts';
 import type { Reply } from './support/anthropic.ts';
 import { createGates, QUICK_RETRY, startApp } from './support/app.ts';
 
-const scripts: ((ctx: JobContext) => unknown)[] = [];
+const scripts: ((ctx: JobContext, attempt: number) => unknown)[] = [];
 const agent = defineJob({
   type: 'agent',
   schema: unchecked<number>(),
   ...QUICK_RETRY,
-  run: ({ payload }, ctx) => scripts[payload]?.(ctx),
+  run: ({ payload, attempt }, ctx) => scripts[payload]?.(ctx, attempt),
 });
 const { jobs, client, follow, readAll, select } = await startApp([agent]);
 
@@ -248,13 +248,13 @@ test('V.4 what a tool streams stays once when the tool beside it is tried again'
   const server = await startModelServer((turn) => (turn === 1 ? { calls } : { text: 'End' }));
   onTestFinished(() => server.close());
   const model = createAnthropic({ apiKey: 'test', baseURL: server.url })('claude-sonnet-4-5');
-  const script = (ctx: JobContext) => {
+  const script = (ctx: JobContext, attempt: number) => {
     const ai = durable(ctx);
     const slow = tool({
       inputSchema: z.object({}),
       execute: async (_input, call) => {
         await gates.wait('fast');
-        if (ctx.attempt > 1) return getStep(call).name;
+        if (attempt > 1) return getStep(call).name;
         getStep(call).stream('[slow]');
         throw new Error('The line is busy.');
       },

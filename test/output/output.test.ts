@@ -7,13 +7,13 @@ import { runOnce } from '../../functions/package/testing.ts';
 import { work } from '../../functions/package/worker.ts';
 import { createGates, QUICK_RETRY, startApp } from './support/app.ts';
 
-type Script = (ctx: JobContext) => unknown;
+type Script = (ctx: JobContext, attempt: number) => unknown;
 const scripts: Script[] = [];
 const scripted = defineJob({
   type: 'scripted',
   schema: unchecked<number>(),
   ...QUICK_RETRY,
-  run: ({ payload }, ctx) => scripts[payload]?.(ctx),
+  run: ({ payload, attempt }, ctx) => scripts[payload]?.(ctx, attempt),
 });
 const remote = defineJob({ type: 'remote' });
 const { jobs, db, client, log, follow, readAll, select } = await startApp([scripted, remote]);
@@ -179,10 +179,10 @@ describe('V.3 the text ends exactly right', () => {
   });
 
   test('for a reader who has seen the words of the failed attempt', async () => {
-    const job = await run(async (ctx) => {
+    const job = await run(async (ctx, attempt) => {
       await ctx.step('one', () => ctx.stream('Kept. '));
       await ctx.step('two', async () => {
-        if (ctx.attempt > 1) return ctx.stream('Right.');
+        if (attempt > 1) return ctx.stream('Right.');
         ctx.stream('Wrong');
         ctx.stream(1, 'wrong');
         await gates.wait('seen');

@@ -3,7 +3,8 @@ import { symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 
-import { freePort, processesWith } from '../../infra/dev/processes.ts';
+import { freePort } from '../../infra/dev/processes.ts';
+import { processesWith } from '../support/processes.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { Program } from '../support/program.ts';
 import { ROOT } from '../tidy/source-files.ts';

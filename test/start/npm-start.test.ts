@@ -7,7 +7,7 @@ import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 
-import { processesWith } from '../../infra/dev/processes.ts';
+import { processesWith } from '../support/processes.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { Program } from '../support/program.ts';
 import { copyCheckout, plainEnvironment } from './checkout.ts';

@@ -6,7 +6,7 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 
 import { startPostgres } from '../../infra/dev/postgres.ts';
 import type { Postgres } from '../../infra/dev/postgres.ts';
-import { isAlive } from '../../infra/dev/processes.ts';
+import { isAlive } from '../support/processes.ts';
 
 describe('the built-in Postgres', { timeout: 60_000 }, () => {
   let folder: string;

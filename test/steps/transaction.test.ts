@@ -50,7 +50,7 @@ test('D.14 over HTTP, each round of a loop commits once, although an answer is l
   const sql = neon(app.http.connectionString);
   await add((ctx) =>
     ctx.loop('rows', 1, async (at, round) => {
-      await round.transactionList('book', sql, [sql.query(INSERT, [at])]);
+      await round.transaction('book', sql, [sql.query(INSERT, [at])]);
       return at < 2 ? at + 1 : undefined;
     }),
   );
@@ -69,9 +69,12 @@ test.each<[string, Script]>([
     'transaction',
     (ctx) => ctx.transaction('book', pool, async (tx) => void (await tx.query(INSERT, ['late']))),
   ],
-  ['transactionList', (ctx) => ctx.transactionList('book', http, [http.query(INSERT, ['late'])])],
+  [
+    'transaction with a list',
+    (ctx) => ctx.transaction('book', http, [http.query(INSERT, ['late'])]),
+  ],
   ['finish', (ctx) => ctx.finish(pool, async (tx) => void (await tx.query(INSERT, ['late'])))],
-  ['finishList', (ctx) => ctx.finishList(http, [http.query(INSERT, ['late'])])],
+  ['finish with a list', (ctx) => ctx.finish(http, [http.query(INSERT, ['late'])])],
 ])('%s commits no rows after a cancel is on record, and the job ends at once', async (_, write) => {
   const id = await add(async (ctx) => {
     await jobs.cancel(ctx.lease.jobId);

@@ -7,7 +7,7 @@ import type { TestProject } from 'vitest/node';
 import { writeBoard } from '../../infra/build-board.ts';
 import { natsServerBinary, NO_NATS_SERVER } from '../../infra/dev/nats-server.ts';
 import { startPostgres, stopLeftoverPostgres } from '../../infra/dev/postgres.ts';
-import { isAlive } from '../../infra/dev/processes.ts';
+import { isAlive } from './processes.ts';
 import { migrate } from '../../infra/migrate.ts';
 import { chromiumBinary, NO_CHROMIUM } from '../browser/support/chromium-binary.ts';
 import { NO_PLPROXY, runsFrontTests } from '../front/support/plproxy.ts';

@@ -5,7 +5,7 @@
 import { Miniflare } from 'miniflare';
 import type { MiniflareOptions } from 'miniflare';
 
-import { findChildren } from '../../infra/dev/processes.ts';
+import { findChildren } from './processes.ts';
 import type { WorkerBuild } from './build-worker.ts';
 
 export interface WorkerOptions {

@@ -15,7 +15,7 @@ import { defineJob } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import type { NodeJobs } from '../../functions/package/node.ts';
 import { tracing } from '../../functions/package/tracing.ts';
-import { createClient, work } from '../../functions/package/worker.ts';
+import { createFullClient, work } from '../../functions/package/worker.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
@@ -117,7 +117,7 @@ test('J.7 the span of a job that sleeps ends without an error', async () => {
 });
 
 test('J.7 a client and a pull worker continue the trace', async () => {
-  const client = createClient({ url: URL, fetch: send, use: [tracing] });
+  const client = createFullClient({ url: URL, fetch: send, use: [tracing] });
   await inSpan('request', () => client.enqueue('pulled'));
   const stop = new AbortController();
   const run = (): void => {
@@ -131,7 +131,7 @@ test('J.7 a client and a pull worker continue the trace', async () => {
 
 test("J.7 the traceparent of an HTTP call is the parent of the job's attempt", async () => {
   const [traceId, spanId] = ['0af7651916cd43dd8448eb211c80319c', 'b7ad6b7169203331'];
-  const { api } = createClient({ url: URL, fetch: send });
+  const { api } = createFullClient({ url: URL, fetch: send });
   const options = { trace: { traceparent: `00-${traceId}-${spanId}-01` } };
   await api.enqueueJob({ type: 'pay', payload: 1 }, options);
   await jobs.runDue();

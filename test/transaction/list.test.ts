@@ -47,11 +47,11 @@ afterAll(() => harness.app.close());
 
 const allNotes = (): Promise<string[]> => notes(harness.app.database.pool);
 
-describe('jobs.transactionList', () => {
+describe('jobs.transaction with a list', () => {
   test('S4.1 saves rows, jobs and events together, and answers in their order', async () => {
     const { app, jobs } = harness;
     const event = { id: uuidv7() };
-    const [rows, job, published] = await jobs.transactionList(sql, [
+    const [rows, job, published] = await jobs.transaction(sql, [
       sql`insert into notes (note) values ('order') returning note`,
       send.job(ADA, { delay: '1 s' }),
       placed.event({ order: uuidv7() }, event),
@@ -72,7 +72,7 @@ describe('jobs.transactionList', () => {
 
   test('works with Drizzle on the same driver', async () => {
     const db = drizzle(sql);
-    const [, job] = await harness.jobs.transactionList(db, [
+    const [, job] = await harness.jobs.transaction(db, [
       db.execute(drizzleTag`insert into notes (note) values ('order')`),
       send.job(ADA),
     ]);
@@ -83,7 +83,7 @@ describe('jobs.transactionList', () => {
   test('S4.1 saves nothing if one part fails', async () => {
     const { app, jobs } = harness;
     const [id, event] = [uuidv7(), { id: uuidv7() }];
-    const failing = jobs.transactionList(sql, [
+    const failing = jobs.transaction(sql, [
       send.job(ADA, { id }),
       placed.event({ order: uuidv7() }, event),
       sql`insert into notes (note) values (null)`,
@@ -93,12 +93,12 @@ describe('jobs.transactionList', () => {
     expect(
       await callValue(app.database.sql, 'get_outbox_event', { event_id: event.id }),
     ).toBeNull();
-    const refused = jobs.transactionList(sql, [
+    const refused = jobs.transaction(sql, [
       sql`insert into notes (note) values ('order')`,
       send.job(ADA, { orderingKey: '' }),
     ]);
     await expect(refused).rejects.toMatchObject({ code: 'invalid_request' });
-    const wrong = jobs.transactionList(sql, [
+    const wrong = jobs.transaction(sql, [
       sql`insert into notes (note) values ('order')`,
       send.job({ to: 'ada' } as unknown as typeof ADA),
     ]);
@@ -111,31 +111,36 @@ describe('jobs.transactionList', () => {
     const url = harness.app.http.connectionString;
     const [id, at] = [uuidv7(), new Date(Date.now() + 60_000)];
     const added = await Promise.all([
-      harness.jobs.transactionList(neon(url, { arrayMode: true }), [
+      harness.jobs.transaction(neon(url, { arrayMode: true }), [send.job(ADA, { id, runAt: at })]),
+      harness.jobs.transaction(neon(url, { fullResults: true }), [
         send.job(ADA, { id, runAt: at }),
       ]),
-      harness.jobs.transactionList(neon(url, { fullResults: true }), [
-        send.job(ADA, { id, runAt: at }),
-      ]),
-      harness.jobs.transactionList(neon(url, { arrayMode: true, fullResults: true }), [
+      harness.jobs.transaction(neon(url, { arrayMode: true, fullResults: true }), [
         send.job(ADA, { id, runAt: at }),
       ]),
     ]);
     expect(added.map(([job]) => [job.id, job.runAt])).toEqual([1, 2, 3].map(() => [id, at]));
   });
 
+  test('rejects a client that takes callbacks, and says what to pass', async () => {
+    const { pool } = harness.app.database;
+    await expect(harness.jobs.transaction(pool as never, [send.job(ADA)])).rejects.toThrow(
+      'pass a callback in place of the list',
+    );
+  });
+
   test('a job starts although the answer was lost', async () => {
     const id = uuidv7();
     harness.app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /enqueue/ });
-    await expect(harness.jobs.transactionList(sql, [send.job(ADA, { id })])).rejects.toThrow(/./);
+    await expect(harness.jobs.transaction(sql, [send.job(ADA, { id })])).rejects.toThrow(/./);
     expect(await harness.stored(id)).toMatchObject({ state: 'pending' });
     expect(await harness.wakeUps()).toEqual([0]);
   });
 });
 
-describe('finishList', () => {
+describe('finish with a list', () => {
   const finish = (context: JobContext, note: string): Promise<unknown> =>
-    context.finishList(sql, [sql`insert into notes (note) values (${note})`], { note });
+    context.finish(sql, [sql`insert into notes (note) values (${note})`], { note });
 
   test('finishes the job with its changes', async () => {
     const { id } = await harness.jobs.enqueue(ship);

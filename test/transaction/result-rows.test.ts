@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 
-import { enqueueStatement, readAppended, readEnqueued } from '../../shared/jobs/transaction.ts';
+import { enqueueStatement, readEnqueued } from '../../shared/jobs/transaction.ts';
 
 const ID = '0193a1b2-c3d4-7e5f-8a6b-0123456789ab';
 const JOB = {
@@ -64,11 +64,6 @@ describe('the answer of a driver', () => {
   ])('%s is refused', (message, result) => {
     expect(() => readEnqueued(result)).toThrow(message);
   });
-});
-
-test('the answer of another statement is refused', () => {
-  expect(() => readAppended([{ outcome: 'created' }])).toThrow('no outcome for the event');
-  expect(() => readAppended([])).toThrow('no outcome for the event');
 });
 
 test('the statement has its values as text, each used once and in order', () => {

@@ -79,8 +79,8 @@ describe("a job that ends with its own changes uses the test's database", () => 
 
   test('or in one batch over HTTP', async () => {
     const { sql, close } = await officialDriver(db);
-    const job = welcome(async ({ payload }, { finishList }) => {
-      await finishList(sql, [sql`insert into notes (note) values (${payload.to})`], 'sent');
+    const job = welcome(async ({ payload }, { finish }) => {
+      await finish(sql, [sql`insert into notes (note) values (${payload.to})`], 'sent');
     });
     expect(await runOnce(job, TO)).toMatchObject({ result: 'sent' });
     expect(await notes(db.pool)).toContain(TO.to);

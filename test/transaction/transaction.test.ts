@@ -131,7 +131,7 @@ describe('a client without transactions is refused, with a message that says wha
   test('Neon over HTTP, also under Drizzle', async () => {
     const sql = neon(harness.app.http.connectionString);
     for (const client of [sql, drizzleOverHttp(sql)]) {
-      await expect(transaction(client)).rejects.toThrow('use jobs.transactionList');
+      await expect(transaction(client)).rejects.toThrow('pass a list of queries');
     }
   });
 

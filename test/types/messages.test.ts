@@ -17,7 +17,7 @@ import { defineEvent, defineJob, unchecked } from 'leasehold';
 import { createClient } from 'leasehold/client';
 import { leasehold } from 'leasehold/node';
 import { runOnce } from 'leasehold/testing';
-import { createClient as createFullClient, work } from 'leasehold/worker';
+import { createFullClient, work } from 'leasehold/worker';
 
 const welcome = defineJob({
   type: 'email.welcome',
@@ -93,10 +93,10 @@ const RIGHT = [
   `jobs.transaction(drizzle, async (tx, enqueue) => { tx.select(); await enqueue(welcome, { to }); })`,
   `jobs.transaction(overPostgres(sql), async (tx) => tx.select())`,
   `jobs.transaction(kysely, async (tx) => await tx.selectFrom('orders').selectAll().execute())`,
-  'jobs.transactionList(http, [http`select 1`, welcome.job({ to })]).then(([, added]) => added.outcome)',
+  'jobs.transaction(http, [http`select 1`, welcome.job({ to })]).then(([, added]) => added.outcome)',
 ];
 
-const NOT_JSON = 'This is not JSON: import createClient from leasehold/worker';
+const NOT_JSON = 'This is not JSON: use createFullClient of leasehold/worker';
 
 /** The mark `‸` stands where the compiler must point. */
 const WRONG: readonly (readonly [code: string, message: string])[] = [
@@ -147,8 +147,12 @@ const WRONG: readonly (readonly [code: string, message: string])[] = [
   [`client.sendSignal(id, 'paid', { ‸cents: 1n })`, NOT_JSON],
   [`client.‸result(id)`, `Property 'result' does not exist`],
   [`createClient({ url: '', ‸use: [] })`, `'use' does not exist`],
-  [`jobs.transaction(‸http, async () => 1)`, 'use jobs.transactionList(sql, [...])'],
-  [`jobs.transaction(‸overHttp(http), async () => 1)`, 'use jobs.transactionList(sql, [...])'],
+  [`jobs.transaction(‸http, async () => 1)`, 'pass a list of queries'],
+  [`jobs.transaction(‸overHttp(http), async () => 1)`, 'pass a list of queries'],
+  [
+    `jobs.transaction(pool, ‸[welcome.job({ to })])`,
+    `not assignable to parameter of type 'InTransaction<`,
+  ],
   [
     `jobs.transaction(‸new pg.Client(), async () => 1)`,
     'Pass a pg Pool, or the client of postgres',
@@ -166,7 +170,7 @@ const WRONG: readonly (readonly [code: string, message: string])[] = [
     'This is an open transaction: pass the client itself',
   ],
   [
-    `jobs.transactionList(http, [welcome.job({ ‸too: to })])`,
+    `jobs.transaction(http, [welcome.job({ ‸too: to })])`,
     `'too' does not exist in type '{ to: string;`,
   ],
 ];

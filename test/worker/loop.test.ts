@@ -204,7 +204,7 @@ describe('claims and reports', () => {
     add('a', 1);
     await finish();
     expect(copy.signal).toBeInstanceOf(AbortSignal);
-    expect([typeof copy.step, copy.attempt]).toEqual(['function', 1]);
+    expect([typeof copy.step, copy.idempotencyKey]).toEqual(['function', 'a0']);
   });
 });
 

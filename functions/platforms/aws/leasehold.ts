@@ -89,8 +89,6 @@ interface Invocation {
 /**
  * Writes one line of JSON per event. It does not use the console, because the runtime would put time, request id and level in
  * front. Metric filters only read lines that are JSON from the first character.
- *
- * @example leasehold({ jobs, logger: lambdaLogger }) // logs every event, not only problems
  */
 export const lambdaLogger = createJsonLogger(webClock, (_level, line) => {
   process.stdout.write(`${line}\n`);

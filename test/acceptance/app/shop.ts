@@ -11,7 +11,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { AskPerson, defineJob, unchecked } from 'leasehold';
 import type { Duration, Enqueue, Enqueued, EnqueueOptions } from 'leasehold';
-import type { Job, JobContext, JobRequest, Schedules } from 'leasehold';
+import type { HandlerJob, Job, JobContext, JobRequest, Schedules } from 'leasehold';
 
 /** The variable `SHOP_SETTINGS`, as JSON. */
 export interface ShopSettings {
@@ -172,14 +172,15 @@ export function createShop(
 
 function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): Job[] {
   const common = { schema: unchecked<Work>(), ...(lease && { lease }) };
-  const run = ({ payload }: { readonly payload: Work }, ctx: JobContext) => work(payload, ctx);
+  const run = ({ payload, attempt }: HandlerJob<Work>, ctx: JobContext) =>
+    work(payload, attempt, ctx);
   const resize = defineJob({ ...common, type: 'image.resize', run });
   const importList: Job<string, Work> = defineJob({
     ...common,
     type: 'list.import',
-    run: async ({ payload }, ctx) => {
+    run: async ({ payload, attempt }, ctx) => {
       const { name, count = 0 } = payload;
-      await work({ ...payload, name: `${name}/${count}` }, ctx);
+      await work({ ...payload, name: `${name}/${count}` }, attempt, ctx);
       if (count > 0) await ctx.enqueue(importList, { ...payload, count: count - 1 });
     },
   });
@@ -192,7 +193,7 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
       type: 'email.digest',
       queue: 'email',
       run,
-      onDead: ({ payload }, _error, ctx) => work({ name: `dead/${payload.name}`, ms: 0 }, ctx),
+      onDead: ({ payload }, _error, ctx) => work({ name: `dead/${payload.name}`, ms: 0 }, 1, ctx),
     }),
     defineJob({ ...common, type: 'partner.call', run }),
     defineJob({
@@ -204,27 +205,27 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
     defineJob({
       type: 'report.yearly',
       cron,
-      run: (_, ctx) => work({ name: 'report', ms: 0 }, ctx),
+      run: ({ attempt }, ctx) => work({ name: 'report', ms: 0 }, attempt, ctx),
     }),
     defineJob({
       ...common,
       type: 'order.fulfil',
-      run: async ({ payload: { count = 0, sleep, ...payload } }, ctx) => {
+      run: async ({ payload: { count = 0, sleep, ...payload }, attempt }, ctx) => {
         const part = (name: string | number) => ({ ...payload, name: `${payload.name}/${name}` });
-        await ctx.step('charge', () => work(part('charge'), ctx));
+        await ctx.step('charge', () => work(part('charge'), attempt, ctx));
         if (sleep !== undefined) await ctx.sleep('cool off', sleep);
         if (count > 0) {
           const images = Array.from({ length: count }, (_, at) => resize.job(part(`image/${at}`)));
           await ctx.spawn('images', images);
           await ctx.join('images');
         }
-        await ctx.step('ship', () => work(part('ship'), ctx));
+        await ctx.step('ship', () => work(part('ship'), attempt, ctx));
       },
     }),
     defineJob({
       ...common,
       type: 'chat.answer',
-      run: async ({ payload }, ctx) => {
+      run: async ({ payload, attempt }, ctx) => {
         ctx.log.info('Answering');
         await ctx.step('ask', async () => {
           ctx.stream('May I? ');
@@ -233,12 +234,12 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
         const reply = await ctx.waitFor('reply');
         await ctx.step('answer', async () => {
           ctx.progress(0.5);
-          ctx.stream(`Attempt ${ctx.attempt} `);
+          ctx.stream(`Attempt ${attempt} `);
           for (let dots = payload.count ?? 0; dots > 0; dots -= 1) {
             ctx.stream('.');
             await new Promise((resolve) => setTimeout(resolve, 20));
           }
-          await work(payload, ctx);
+          await work(payload, attempt, ctx);
           ctx.stream(`says ${String(reply?.payload)}.`);
         });
       },
@@ -246,9 +247,9 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
     defineJob({
       ...common,
       type: 'page.crawl',
-      run: async ({ payload: { count = 1, ...payload } }, ctx) => {
+      run: async ({ payload: { count = 1, ...payload }, attempt }, ctx) => {
         const fetchPage = (_: unknown, at: number) =>
-          work({ ...payload, name: `${payload.name}/${at}` }, ctx, { slowHeaders: true });
+          work({ ...payload, name: `${payload.name}/${at}` }, attempt, ctx, { slowHeaders: true });
         await Promise.all(Array.from({ length: count }, fetchPage));
       },
     }),
@@ -258,7 +259,8 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
       batchSize: 10,
       runBatch: async (batch) => {
         const [first] = batch;
-        if (first !== undefined) await work(first.payload, first.context, { batch: batch.length });
+        if (first !== undefined)
+          await work(first.payload, first.attempt, first.context, { batch: batch.length });
       },
     }),
   ];
@@ -266,10 +268,11 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
 
 async function work(
   { name, ms, failures = 0, crash, ignoreSignal }: Work,
-  ctx: Pick<JobContext, 'env' | 'attempt' | 'idempotencyKey' | 'signal' | 'timeLeftMs'>,
+  attempt: number,
+  ctx: Pick<JobContext, 'env' | 'idempotencyKey' | 'signal' | 'timeLeftMs'>,
   more: Pick<Visit, 'slowHeaders' | 'batch'> = {},
 ): Promise<void> {
-  const { attempt, idempotencyKey } = ctx;
+  const { idempotencyKey } = ctx;
   const url = (ctx.env as { readonly OBSERVER_URL?: string }).OBSERVER_URL;
   if (!url) {
     await new Promise((resolve) => setTimeout(resolve, ms));
@@ -304,7 +307,7 @@ function defineTradeJobs(release: 1 | 2): Job[] {
     ...common,
     type: 'email.receipt',
     queue: 'email',
-    run: async ({ payload: { email, cents, locale } }, { attempt }) => {
+    run: async ({ payload: { email, cents, locale }, attempt }) => {
       const total = release === 1 ? formatEuros(cents) : (cents / 100).toLocaleString(locale);
       await callService(40);
       if (attempt === 1 && email.endsWith('.net')) throw new Error('The mail server is busy.');
@@ -334,11 +337,11 @@ function defineTradeJobs(release: 1 | 2): Job[] {
     defineJob({
       ...common,
       type: 'order.return',
-      run: async ({ payload }, ctx) => {
+      run: async ({ payload, attempt }, ctx) => {
         await ctx.step('find-order', () => callService(50, { paid: formatEuros(payload.cents) }));
         await ctx.step('print-label', async () => {
           await callService(120);
-          if (ctx.attempt === 1) throw new Error('The carrier closed the connection.');
+          if (attempt === 1) throw new Error('The carrier closed the connection.');
           return { parcel: 'JD0146' };
         });
         await ctx.waitFor('warehouse', { signals: ['received'], timeout: '14 days' });

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 import { stopLeftoverPostgres } from '../../../infra/dev/postgres.ts';
-import { isAlive } from '../../../infra/dev/processes.ts';
+import { isAlive } from '../../support/processes.ts';
 
 const PREFIX = 'leasehold-bench-';
 

@@ -53,7 +53,7 @@ function running(): readonly Row[] {
     ],
     ['lease of a person', time(limits.MAX_PERSON_LEASE_SECONDS)],
     ['how often a queue can let a job snooze; the default is 1,000', count(limits.MAX_SNOOZES)],
-    ['releases of a job; at the next one, it needs a person', count(limits.MAX_RELEASES)],
+    ['releases of a job; at the next one, it needs a person', count(1000)],
   ];
 }
 

@@ -57,9 +57,12 @@ function membersOf(source: string, name: string): string[][] {
   const [, body] =
     new RegExp(`^export interface ${name}\\b[^]*?\\{\\n([^]*?)^\\}`, 'm').exec(source) ?? [];
   if (body === undefined) throw new Error(`The interface ${name} has moved.`);
-  // The first overload has the comment.
-  const members = [...body.matchAll(MEMBER)].filter((one, at, all) => one[2] !== all[at - 1]?.[2]);
-  return members.map(([, comment = '', member = '']) => {
+  // Of several overloads, the last one with a comment counts.
+  const comments = new Map<string, string>();
+  for (const [, comment, member = ''] of body.matchAll(MEMBER)) {
+    comments.set(member, comment ?? comments.get(member) ?? '');
+  }
+  return [...comments].map(([member, comment]) => {
     const text = textOf(comment);
     const [, whenLeftOut = ''] = /Default: (.*?)\.(?= |$)/.exec(text) ?? [];
     return [`\`${member}\``, text.replace(/ ?Default: .*?\.(?= |$)/, ''), whenLeftOut];

@@ -6,7 +6,7 @@ import { vi } from 'vitest';
 
 import { createPgSql } from '../../../functions/platforms/node/pg.ts';
 import { startPostgres } from '../../../infra/dev/postgres.ts';
-import { findChildren } from '../../../infra/dev/processes.ts';
+import { findChildren } from '../../support/processes.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 

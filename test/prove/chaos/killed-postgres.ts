@@ -2,7 +2,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 
 import { startPostgres } from '../../../infra/dev/postgres.ts';
 import type { Postgres } from '../../../infra/dev/postgres.ts';
-import { findChildren, isAlive } from '../../../infra/dev/processes.ts';
+import { findChildren, isAlive } from '../../support/processes.ts';
 
 const POLL_MS = 10;
 const MOST_STARTS = 100;

@@ -1,6 +1,6 @@
 import { setTimeout as pause } from 'node:timers/promises';
 
-import { isAlive } from '../../../infra/dev/processes.ts';
+import { isAlive } from '../../support/processes.ts';
 import { buildWorker } from '../../support/build-worker.ts';
 import type { WorkerBuild } from '../../support/build-worker.ts';
 import { startWorker } from '../../support/start-worker.ts';

@@ -10,7 +10,7 @@ import type { Answer, AppHarness, Overrides } from './app-harness.ts';
 export interface ScriptedWork {
   readonly app: AppHarness;
   /** What the handler can do. The payload of a job names the entry. */
-  readonly behaviours: Map<string, (context: JobContext) => unknown>;
+  readonly behaviours: Map<string, (context: JobContext, attempt: number) => unknown>;
   /** Adds a job with this behaviour and returns its id. */
   enqueue(behaviour: unknown, fields?: Readonly<Record<string, unknown>>): Promise<string>;
   /** Calls `POST /v1/work`. */
@@ -36,7 +36,7 @@ export async function createScriptedWork({
     type: 'run',
     schema: z.strictObject({ behaviour: z.string() }),
     lease: `${leaseSeconds} s`,
-    run: (job, context) => behaviours.get(job.payload.behaviour)?.(context),
+    run: (job, context) => behaviours.get(job.payload.behaviour)?.(context, job.attempt),
   });
   const app = await createAppHarness({ jobs: [handler], config });
   return {

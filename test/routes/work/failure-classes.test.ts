@@ -52,7 +52,7 @@ describe('S1.8 the class of an error decides how often a job is tried', () => {
 
   test('a snooze does not count as an attempt', async () => {
     let runs = 0;
-    scripted.behaviours.set('waits', ({ attempt }) => {
+    scripted.behaviours.set('waits', (_context, attempt) => {
       runs += 1;
       if (runs < 10) throw new Snooze('60 s', 'The shop is closed.');
       return { attempt };

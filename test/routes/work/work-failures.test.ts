@@ -18,7 +18,7 @@ beforeEach(() => scripted.reset());
 describe('S1.10 an attempt counts from the moment the job is taken', () => {
   test('the handler sees the number, and a failure does not change it', async () => {
     const seen: number[] = [];
-    scripted.behaviours.set('fails', ({ attempt }) => {
+    scripted.behaviours.set('fails', (_context, attempt) => {
       seen.push(attempt);
       throw new Error('boom');
     });

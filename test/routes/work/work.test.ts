@@ -101,7 +101,7 @@ test.each([
 });
 
 test('C.2 a lost answer to a claim wastes no attempt', async () => {
-  scripted.behaviours.set('fine', ({ attempt }) => ({ attempt }));
+  scripted.behaviours.set('fine', (_context, attempt) => ({ attempt }));
   const id = await scripted.enqueue('fine');
   scripted.app.http.endpoint.faults.next(
     { kind: 'drop_after_commit' },

@@ -5,7 +5,7 @@ import { callValue } from '../../../shared/database/call-sql.ts';
 import { createDispatchState, tick } from '../../../shared/dispatch/dispatcher.ts';
 import type { Task } from '../../../shared/dispatch/platform.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
-import type { Schedule, ScheduleSettings } from '../../../shared/schedules/api.ts';
+import type { Schedule, ScheduleRequest } from '../../../shared/schedules/api.ts';
 import { slotTimes } from '../../../shared/schedules/slots.ts';
 import { createAppHarness } from '../../routes/support/app-harness.ts';
 import type { Overrides } from '../../routes/support/app-harness.ts';
@@ -13,6 +13,12 @@ import type { TestDatabase } from '../../support/database.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
 import type { HttpSql } from '../../support/http-sql.ts';
 import type { RecordingLog } from '../../unit/support/recording-log.ts';
+
+export type ScheduleSettings = Omit<ScheduleRequest, 'queue' | 'tags'> & {
+  readonly name: string;
+  readonly queue: string;
+  readonly tags: readonly string[] | null;
+};
 
 /** The queue for which this deployment has a handler. */
 export const SERVED = 'served';

@@ -5,10 +5,12 @@ import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { readSchemaVersion, SCHEMA_VERSION } from '../../../shared/database/schema.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { Job, JobSearchPage } from '../../../shared/jobs/schemas.ts';
-import { MAX_SHOWN_ATTEMPTS } from '../../../shared/lib/limits.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, expireLease, newJob } from '../support/lease-core.ts';
+
+/** `get_job` shows this many of the latest attempts. */
+const MAX_SHOWN_ATTEMPTS = 100;
 
 let db: TestDatabase;
 beforeAll(async () => {

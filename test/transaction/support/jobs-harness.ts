@@ -25,7 +25,7 @@ export interface JobsHarness {
   /** Runs the next job of a queue, as the service does. */
   work(queue: string, overrides?: Overrides): Promise<Answer>;
   /** What a job with this lease gets to finish itself. */
-  holderOf(lease: HeldLease): Pick<JobContext, 'finish' | 'finishList'>;
+  holderOf(lease: HeldLease): Pick<JobContext, 'finish'>;
 }
 
 export async function createJobsHarness(

@@ -17,7 +17,7 @@ app.post('/signup', async (c) => {
   const { email } = await c.req.json<{ email: string }>();
   const sql = neon(c.env.DATABASE_URL);
   const addUser = sql`insert into users (email) values (${email})`;
-  await jobs.transactionList(sql, [addUser, sendWelcome.job({ to: email })]); // both or neither
+  await jobs.transaction(sql, [addUser, sendWelcome.job({ to: email })]); // both or neither
   return c.text('Check your inbox.');
 });
 
