@@ -1,20 +1,12 @@
-import { blockedKey } from './blocked-key.ts';
 import { board } from './board.ts';
 import { burst } from './burst.ts';
 import { claimCost } from './claim-cost.ts';
-import { claimers } from './claimers.ts';
 import { coldStart } from './cold-start.ts';
-import { controls } from './controls.ts';
-import { crashRecovery } from './crash-recovery.ts';
-import { delayedBacklog } from './delayed-backlog.ts';
-import { enqueue } from './enqueue.ts';
 import { featureCost } from './feature-cost.ts';
 import { frontCost } from './front-cost.ts';
 import { jobCost } from './job-cost.ts';
-import { manyQueues } from './many-queues.ts';
 import { oldSnapshot } from './old-snapshot.ts';
 import { packageBench } from './package.ts';
-import { reclaimStorm } from './reclaim-storm.ts';
 import type { Bench } from './support/bench.ts';
 import { watchBench } from './watch.ts';
 import { workerCost } from './worker-cost.ts';
@@ -29,15 +21,7 @@ export const BENCHES: readonly Bench[] = [
   featureCost,
   frontCost,
   claimCost,
-  delayedBacklog,
-  blockedKey,
-  manyQueues,
-  claimers,
-  enqueue,
   oldSnapshot,
-  reclaimStorm,
   workerCost,
   board,
-  crashRecovery,
-  controls,
 ];

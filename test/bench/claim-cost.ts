@@ -1,15 +1,14 @@
 import { uuidv7 } from 'uuidv7';
 import { buffers, explain } from '../sql/support/explained.ts';
-import { closeAll, GRAPHILE, OURS, PG_BOSS } from './support/all-systems.ts';
 import type { Bench, BenchResult } from './support/bench.ts';
 import type { BenchDatabase } from './support/bench-database.ts';
 import { claimTimes, fillTo, topUp } from './support/measure-work.ts';
 import type { Progress } from './support/progress.ts';
 import { interleave } from './support/rounds.ts';
 import { median, percentile, ratio, spreadText } from './support/stats.ts';
-import { openGraphile } from './support/systems/graphile-worker.ts';
-import { openLeasehold } from './support/systems/leasehold.ts';
-import { openPgBoss } from './support/systems/pg-boss.ts';
+import { GRAPHILE, openGraphile } from './support/systems/graphile-worker.ts';
+import { openLeasehold, OURS } from './support/systems/leasehold.ts';
+import { openPgBoss, PG_BOSS } from './support/systems/pg-boss.ts';
 import type { QueueSystem } from './support/systems/queue-system.ts';
 
 const MANY = 20;
@@ -56,8 +55,8 @@ export const claimCost: Bench<{
   short: { depths: [1_000, 30_000], finished: 20_000, seconds: 0.6, repeats: 2 },
   run: async ({ server, progress }, { depths, finished, seconds, repeats }) => {
     const systems = [
-      await openLeasehold(server, 'two-call'),
-      await openGraphile(server, 'unbatched'),
+      await openLeasehold(server),
+      await openGraphile(server),
       await openPgBoss(server),
     ];
     const measured = new Map<Depth, ReadonlyMap<string, Costs>>();
@@ -71,12 +70,12 @@ export const claimCost: Bench<{
       const depth = { label, pending, finished };
       for (const system of systems) {
         progress.show(`${system.name}: finishing ${finished} jobs`);
-        await system.finish?.(finished);
+        await system.finish(finished);
       }
       measured.set(depth, await costsAt(systems, depth, { seconds, repeats, progress }));
       return report(measured);
     } finally {
-      await closeAll(systems);
+      for (const system of systems) await system.close().catch(() => undefined);
     }
   },
 };

@@ -1,12 +1,11 @@
-import { noFloors } from './controls/no-floors.ts';
-import { openControl } from './controls/control-system.ts';
 import type { Bench, BenchContext, BenchResult, Target } from './support/bench.ts';
 import { offer } from './support/offered-load.ts';
 import { holdSnapshot } from './support/old-snapshot-holder.ts';
 import { sampleWork, type WorkSample } from './support/sample-work.ts';
 import { percentile, ratio } from './support/stats.ts';
 import { openGraphile } from './support/systems/graphile-worker.ts';
-import { leaseholdOn, openLeasehold } from './support/systems/leasehold.ts';
+import { openLeasehold } from './support/systems/leasehold.ts';
+import { openWithoutFloors } from './support/systems/no-floors.ts';
 import { openPgBoss } from './support/systems/pg-boss.ts';
 import type { QueueSystem } from './support/systems/queue-system.ts';
 
@@ -27,13 +26,9 @@ interface PhaseSamples {
 }
 
 const OPENERS: readonly ((server: BenchContext['server']) => Promise<QueueSystem>)[] = [
-  (server) => openLeasehold(server, 'two-call'),
-  async (server) => {
-    // The same client as above, so that only the floors differ.
-    const { name, database } = await openControl(server, noFloors);
-    return { ...leaseholdOn(database, 'two-call'), name };
-  },
-  (server) => openGraphile(server, 'unbatched'),
+  openLeasehold,
+  openWithoutFloors,
+  openGraphile,
   openPgBoss,
 ];
 const OURS = 0;

@@ -5,86 +5,35 @@ import type { BenchDatabase } from './bench-database.ts';
 
 /** Rows per statement, to keep the transactions short. */
 const ROWS_PER_STATEMENT = 100_000;
-/** Without these rows, later events would all go to the end of their index, which is cheaper than in real use. */
-const CREATED_EVENTS = `logged as (insert into leasehold.job_events (job_id, type, actor) select id, 'created', 'bench' from ids)`;
 
-export interface DueFill {
-  readonly queue: string;
-  readonly count: number;
-  readonly delaySeconds?: number;
-  readonly payload?: object;
-}
-
-/** Adds jobs without keys. They are due one microsecond apart, starting now or after `delaySeconds`. */
+/** Adds jobs without keys. They are due one microsecond apart, starting now. */
 export async function fillDue(
   database: BenchDatabase,
-  { queue, count, delaySeconds = 0, payload = {} }: DueFill,
+  queue: string,
+  count: number,
 ): Promise<void> {
-  await addQueues(database, [queue]);
+  await database.pool.query(
+    'insert into leasehold.queues (name) values ($1) on conflict do nothing',
+    [queue],
+  );
   for (let left = count; left > 0; left -= ROWS_PER_STATEMENT) {
     await database.pool.query(
-      `with start as materialized (select clock_timestamp() + make_interval(secs => $3::float8) as at),
+      `with start as materialized (select clock_timestamp() as at),
        ids as materialized (
          select leasehold.new_job_id() as id, start.at + i * interval '1 microsecond' as run_at
          from start, generate_series(1, $2::int) i
        ),
        added as (
          insert into leasehold.jobs (id, queue, type, payload, home_lane, max_attempts, run_at, created_at, created_by)
-         select id, $1, 'bench', $4::jsonb, 3, 5, run_at, clock_timestamp(), 'bench' from ids
+         select id, $1, 'bench', '{}', 3, 5, run_at, clock_timestamp(), 'bench' from ids
        ),
-       ${CREATED_EVENTS}
+       -- Without these rows, later events would all go to the end of their index, which is cheaper than in real use.
+       logged as (insert into leasehold.job_events (job_id, type, actor) select id, 'created', 'bench' from ids)
        insert into leasehold.job_state (job_id, run_at, max_attempts, lane, home_lane, queue)
        select id, run_at, 5, 3, 3, $1 from ids`,
-      [queue, Math.min(left, ROWS_PER_STATEMENT), delaySeconds, JSON.stringify(payload)],
+      [queue, Math.min(left, ROWS_PER_STATEMENT)],
     );
   }
-}
-
-/** Adds jobs that wait for their ordering key. The caller must make sure that another job holds the key. */
-export async function fillParked(
-  database: BenchDatabase,
-  { queue, key, count }: { readonly queue: string; readonly key: string; readonly count: number },
-): Promise<void> {
-  for (let left = count; left > 0; left -= ROWS_PER_STATEMENT) {
-    await database.pool.query(
-      `with ids as materialized (
-         select leasehold.new_job_id() as id, clock_timestamp() as run_at, nextval('leasehold.ordering_key_seq') as key_seq
-         from generate_series(1, $2::int)
-       ),
-       added as (
-         insert into leasehold.jobs
-           (id, queue, type, payload, home_lane, max_attempts, run_at, created_at, created_by, ordering_key, key_seq)
-         select id, $1, 'bench', '{}', 3, 5, run_at, run_at, 'bench', $3, key_seq from ids
-       ),
-       ${CREATED_EVENTS}
-       insert into leasehold.job_state (job_id, run_at, max_attempts, lane, home_lane, queue, ordering_key, key_seq)
-       select id, run_at, 5, 9, 3, $1, $3, key_seq from ids`,
-      [queue, Math.min(left, ROWS_PER_STATEMENT), key],
-    );
-  }
-}
-
-/** Adds `each` due jobs to every queue in the list. */
-export async function fillQueues(
-  database: BenchDatabase,
-  queues: readonly string[],
-  each: number,
-): Promise<void> {
-  await addQueues(database, queues);
-  await database.pool.query(
-    `with ids as materialized (
-       select leasehold.new_job_id() as id, q.name as queue, clock_timestamp() as run_at
-       from generate_series(1, $2::int), unnest($1::text[]) q (name)
-     ),
-     added as (
-       insert into leasehold.jobs (id, queue, type, payload, home_lane, max_attempts, run_at, created_at, created_by)
-       select id, queue, 'bench', '{}', 3, 5, run_at, run_at, 'bench' from ids
-     ),
-     ${CREATED_EVENTS}
-     insert into leasehold.job_state (job_id, run_at, max_attempts, lane, home_lane, queue)
-     select id, run_at, 5, 3, 3, queue from ids`,
-    [queues, each],
-  );
 }
 
 /** Marks due jobs as completed. Leaves the same rows as a claim and a completion. */
@@ -108,12 +57,4 @@ export async function finishDue(
       [queue, Math.min(left, ROWS_PER_STATEMENT)],
     );
   }
-}
-
-async function addQueues(database: BenchDatabase, queues: readonly string[]): Promise<void> {
-  await database.pool.query('update leasehold.deployment_limits set max_queues = 100000');
-  await database.pool.query(
-    'insert into leasehold.queues (name) select unnest($1::text[]) on conflict do nothing',
-    [queues],
-  );
 }

@@ -37,9 +37,9 @@ export function sampleWork(
   const working = system.work({
     clients,
     signal: stopping.signal,
-    onJob: (times) => {
+    onJob: (ms) => {
       completed += 1;
-      if (times.claimMs !== undefined) claimMs.push(times.claimMs);
+      claimMs.push(ms);
     },
   });
   working.catch(() => undefined); // stop() reports the error

@@ -41,11 +41,6 @@ export function ratio(left: number, right: number): number {
   return right === 0 ? Number.NaN : left / right;
 }
 
-/** Whether two ranges do not overlap. Only then do we report a difference. */
-export function doNotOverlap(left: Spread, right: Spread): boolean {
-  return left.max < right.min || right.max < left.min;
-}
-
 function ascending(samples: readonly number[]): number[] {
   return [...samples].sort((left, right) => left - right);
 }

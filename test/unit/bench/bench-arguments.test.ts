@@ -2,17 +2,17 @@ import { describe, expect, test } from 'vitest';
 import { optionNames, parseParameters } from '../../bench/support/parse-parameters.ts';
 import { readArguments } from '../../bench/support/read-arguments.ts';
 
-const KNOWN = ['burn-down', 'claimers'];
+const KNOWN = ['package', 'burst'];
 const DEFAULTS = { clients: [1, 8] as readonly number[], cleanSeconds: 10 };
 
 describe('the command line of a benchmark', () => {
   test('separates names, flags and parameters', () => {
     const given = readArguments(
-      ['claimers', '--short', '--json', 'out.json', '--clients', '4'],
+      ['burst', '--short', '--json', 'out.json', '--clients', '4'],
       KNOWN,
     );
     expect(given).toEqual({
-      names: ['claimers'],
+      names: ['burst'],
       short: true,
       write: false,
       help: false,
@@ -23,9 +23,9 @@ describe('the command line of a benchmark', () => {
 
   test.each([
     [['nothing'], 'Unknown benchmark: nothing'],
-    [['claimers', '--json'], '--json needs a value'],
-    [['claimers', 'burn-down', '--json', 'out.json'], '--json works with one benchmark only'],
-    [['claimers', '--short', '--write'], '--write does not work with --short'],
+    [['burst', '--json'], '--json needs a value'],
+    [['burst', 'package', '--json', 'out.json'], '--json works with one benchmark only'],
+    [['burst', '--short', '--write'], '--write does not work with --short'],
   ])('%j is refused', (given, message) => {
     expect(() => readArguments(given, KNOWN)).toThrow(message);
   });

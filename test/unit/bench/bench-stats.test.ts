@@ -1,12 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import {
-  doNotOverlap,
-  median,
-  percentile,
-  ratio,
-  spread,
-  spreadText,
-} from '../../bench/support/stats.ts';
+import { median, percentile, ratio, spread, spreadText } from '../../bench/support/stats.ts';
 
 describe('the statistics of a benchmark', () => {
   test('the median is the middle value, or the mean of the middle two', () => {
@@ -28,12 +21,6 @@ describe('the statistics of a benchmark', () => {
     const samples = [3, 1, 2];
     expect(spread(samples)).toEqual({ median: 2, min: 1, max: 3, samples: 3 });
     expect(samples).toEqual([3, 1, 2]);
-  });
-
-  test('two spreads differ only if they do not overlap', () => {
-    expect(doNotOverlap(spread([1, 2, 3]), spread([4, 5]))).toBe(true);
-    expect(doNotOverlap(spread([4, 5]), spread([1, 2, 3]))).toBe(true);
-    expect(doNotOverlap(spread([1, 4]), spread([3, 9]))).toBe(false);
   });
 
   test('a ratio to zero is not a number', () => {

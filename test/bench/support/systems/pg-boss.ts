@@ -1,7 +1,8 @@
 import type { BenchServer } from '../bench-database.ts';
 import { importPeer } from '../peer-module.ts';
-import type { OpenOptions, QueueSystem, WorkOptions } from './queue-system.ts';
+import type { QueueSystem, WorkOptions } from './queue-system.ts';
 
+export const PG_BOSS = 'pg-boss';
 const QUEUE = 'bench';
 const FILL_AT_ONCE = 10_000;
 const EMPTY_REST_MS = 5;
@@ -20,7 +21,6 @@ interface Boss {
 
 interface BossJobInsert {
   readonly data: object;
-  readonly startAfter?: number;
 }
 
 interface BossJob {
@@ -40,12 +40,9 @@ interface BossModule {
  * Runs pg-boss with `fetch` and `complete`, one job per call. Its maintenance and cron are off, because they would
  * only slow it down.
  */
-export async function openPgBoss(
-  server: BenchServer,
-  options: OpenOptions = {},
-): Promise<QueueSystem> {
+export async function openPgBoss(server: BenchServer): Promise<QueueSystem> {
   const { PgBoss } = await importPeer<BossModule>('pg-boss');
-  const database = await server.database(`pg_boss_${options.database ?? ''}`);
+  const database = await server.database('pg_boss');
   const boss = new PgBoss({
     connectionString: database.url,
     max: MAX_CONNECTIONS,
@@ -57,12 +54,14 @@ export async function openPgBoss(
   await boss.start();
   await boss.createQueue(QUEUE);
   return {
-    name: 'pg-boss',
+    name: PG_BOSS,
     database,
-    fill: async (count, { delaySeconds } = {}) => {
-      const job = { data: {}, ...(delaySeconds === undefined ? {} : { startAfter: delaySeconds }) };
+    fill: async (count) => {
       for (let left = count; left > 0; left -= FILL_AT_ONCE) {
-        await boss.insert(QUEUE, Array<BossJobInsert>(Math.min(left, FILL_AT_ONCE)).fill(job));
+        await boss.insert(
+          QUEUE,
+          Array<BossJobInsert>(Math.min(left, FILL_AT_ONCE)).fill({ data: {} }),
+        );
       }
     },
     pending: async () => {
@@ -101,17 +100,16 @@ export async function openPgBoss(
   };
 }
 
-async function oneClient(boss: Boss, { signal, onJob, onEmpty }: WorkOptions): Promise<void> {
+async function oneClient(boss: Boss, { signal, onJob }: WorkOptions): Promise<void> {
   while (!signal.aborted) {
     const begun = performance.now();
     const [job] = await boss.fetch(QUEUE);
     const claimed = performance.now();
     if (job === undefined) {
-      onEmpty?.(claimed - begun);
       await new Promise((resolve) => setTimeout(resolve, EMPTY_REST_MS));
       continue;
     }
     await boss.complete(QUEUE, job.id);
-    onJob({ claimMs: claimed - begun, totalMs: performance.now() - begun });
+    onJob(claimed - begun);
   }
 }

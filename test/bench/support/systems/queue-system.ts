@@ -1,27 +1,13 @@
 /** The common interface for Leasehold and the peers. Each adapter uses the public interface of its system. */
 import type { BenchDatabase } from '../bench-database.ts';
 
-export interface JobTimes {
-  /** Time of the claim. Missing if the system claims many jobs at once, or claims together with a completion. */
-  readonly claimMs?: number;
-  /** Time of claim and completion. Missing if the system does not wait for the completion. */
-  readonly totalMs?: number;
-}
-
 export interface WorkOptions {
   /** Number of jobs that run at the same time, each on its own connection. */
   readonly clients: number;
   /** Ends the work: no more claims, and running jobs are finished. */
   readonly signal: AbortSignal;
-  /** Called after each completion. */
-  readonly onJob: (times: JobTimes) => void;
-  /** Called after a claim that found no job. */
-  readonly onEmpty?: (claimMs: number) => void;
-}
-
-export interface FillOptions {
-  /** Seconds until they are due; default: due now. */
-  readonly delaySeconds?: number;
+  /** Called after each completion, with the time of the job's claim. */
+  readonly onJob: (claimMs: number) => void;
 }
 
 export interface ManyClaimed {
@@ -35,10 +21,10 @@ export interface QueueSystem {
   /** The database of this system only. */
   readonly database: BenchDatabase;
   /** Adds jobs before a measurement, in the fastest way. */
-  fill(count: number, options?: FillOptions): Promise<void>;
+  fill(count: number): Promise<void>;
   /** Number of due jobs that are not claimed. */
   pending(): Promise<number>;
-  /** Claims and completes jobs that do nothing, one per call, unless the system batches. */
+  /** Claims and completes jobs that do nothing, one per call. */
   work(options: WorkOptions): Promise<void>;
   /**
    * Claims up to `count` jobs in one call, measures its time, and completes the jobs. Missing if the system has no
@@ -51,17 +37,9 @@ export interface QueueSystem {
    * Completes `count` pending jobs at once, as the history of a queue in use. Leaves the same rows as normal
    * completions.
    */
-  finish?(count: number): Promise<void>;
-  /** Adds `count` jobs that cannot run, because another job of their key is held until `close`. */
-  blockKey?(count: number): Promise<void>;
+  finish(count: number): Promise<void>;
   /** `vacuum (analyze)`. */
   settle(): Promise<void>;
   /** Closes its connections and drops its database. */
   close(): Promise<void>;
-}
-
-/** Options to open a second database of the same system, to compare it with itself. */
-export interface OpenOptions {
-  /** Part of the database's name. */
-  readonly database?: string;
 }
