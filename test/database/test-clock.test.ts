@@ -20,7 +20,7 @@ async function select<Value>(expression: string): Promise<Value | undefined> {
   return (await db.pool.query<{ value: Value }>(`select ${expression} as value`)).rows[0]?.value;
 }
 
-test('F.133 a lease outlasts its length in real time, and ends when the test moves the clock', async () => {
+test('a lease outlasts its length in real time, and ends when the test moves the clock', async () => {
   await addJob(db.sql);
   await callSql(db.sql, 'configure_queue', {
     queue: 'emails',

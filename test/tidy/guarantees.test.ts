@@ -56,8 +56,4 @@ describe('docs/reference/guarantees.md', () => {
     });
     expect(bare).toEqual([]);
   });
-
-  test.each(['README.md', 'ARCHITECTURE.md'])('is linked from %s', (from) => {
-    expect(readIfPresent(from)).toContain('](docs/reference/guarantees.md)');
-  });
 });

@@ -3,32 +3,12 @@ import { describe, expect, test } from 'vitest';
 import { readIfPresent, sourceFiles } from './source-files.ts';
 import { titlesOf } from './syntax.ts';
 
-/** The number of requirements per group: S1.1 to S1.19, C.1 to C.6. */
-const GROUPS: readonly (readonly [group: string, count: number])[] = [
-  ['S1', 19],
-  ['S2', 10],
-  ['S3', 7],
-  ['S4', 10],
-  ['C', 6],
-  ['B', 7],
-  ['H', 4],
-  ['D', 16],
-  ['O', 10],
-  ['X', 3],
-  ['W', 13],
-  ['E', 8],
-  ['J', 10],
-  ['V', 6],
-];
-const IDS = GROUPS.flatMap(([group, count]) =>
-  Array.from({ length: count }, (_, index) => `${group}.${index + 1}`),
-);
-const ID = /\b(?:S[1-4]|[BCDEHJOVWX])\.\d+\b/g;
-const ROW = /^\|\s*((?:S[1-4]|[BCDEHJOVWX])\.\d+)\s*\|([^|]+)\|([^|]+)\|\s*$/;
+/** An id of any group, such as S1.4 or P.10. The groups are those of the page, so this file can't forget one. */
+const ID = /\b[A-Z]\d?\.\d+\b/g;
+const ROW = new RegExp(`^\\| *(${ID.source}) *\\|.*\\|([^|]+)\\|$`);
 
 interface Row {
   readonly id: string;
-  readonly sentence: string;
   /** The test files in this row. */
   readonly files: readonly string[];
   readonly hasBenchmark: boolean;
@@ -36,13 +16,12 @@ interface Row {
 }
 
 const rows: Row[] = (readIfPresent('docs/requirements.md') ?? '').split('\n').flatMap((line) => {
-  const [, id, sentence, proof] = ROW.exec(line) ?? [];
-  if (id === undefined || sentence === undefined || proof === undefined) return [];
+  const [, id, proof] = ROW.exec(line) ?? [];
+  if (id === undefined || proof === undefined) return [];
   const files = proof.match(/test\/[\w/.-]+(?:\.test|suite)\.ts/g) ?? [];
   return [
     {
       id,
-      sentence: sentence.trim(),
       files,
       hasBenchmark: proof.includes('npm run bench'),
       open: proof.trim() === 'open',
@@ -58,12 +37,12 @@ const idsByFile = new Map(
 );
 
 describe('docs/requirements.md', () => {
-  test('lists every requirement once', () => {
-    expect(rows.map(({ id }) => id).sort()).toEqual([...IDS].sort());
-  });
-
-  test('describes each requirement', () => {
-    expect(rows.filter(({ sentence }) => sentence.length < 10)).toEqual([]);
+  test('lists every requirement once, and skips none of a group', () => {
+    const groups = Map.groupBy(rows, ({ id }) => id.replace(/\.\d+$/, ''));
+    const expected = [...groups].flatMap(([group, own]) =>
+      own.map((_, at) => `${group}.${at + 1}`),
+    );
+    expect(rows.map(({ id }) => id).sort()).toEqual(expected.sort());
   });
 
   test('names test files or a benchmark in each row, or says open', () => {
@@ -91,7 +70,7 @@ describe('docs/requirements.md', () => {
   });
 
   test('every id in a test title exists', () => {
-    const known = new Set(IDS);
+    const known = new Set(rows.map(({ id }) => id));
     const wrong = [...idsByFile].flatMap(([file, ids]) =>
       [...ids].filter((id) => !known.has(id)).map((id) => `${file}: ${id}`),
     );

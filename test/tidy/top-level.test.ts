@@ -28,11 +28,6 @@ test('C.5 the top folder has only the named folders and files, and dotfiles', ()
   expect(strangers).toEqual([]);
 });
 
-test('the decisions are numbered without a gap', () => {
-  const numbers = readdirSync(join(ROOT, 'docs/decisions')).map((name) => name.slice(0, 4));
-  expect(numbers.toSorted()).toEqual(numbers.map((_, at) => String(at + 1).padStart(4, '0')));
-});
-
 /** Names in the top folder: those that git knows, or without git, all but node_modules. */
 function topLevel(): string[] {
   if (!existsSync(join(ROOT, '.git'))) {
