@@ -1,9 +1,6 @@
-import type { Middleware } from '../shared/jobs/context.ts';
-import type { Config } from '../shared/lib/config.ts';
-import type { LeaseholdError } from '../shared/lib/errors.ts';
+import type { Env, Middleware } from '../shared/jobs/context.ts';
+import type { Switches } from '../shared/lib/config.ts';
 import type { Clock, Outbound, Timer } from '../shared/lib/ports.ts';
-import { configError, findOnlyVariable } from '../shared/lib/settings.ts';
-import type { Variables } from '../shared/lib/settings.ts';
 import type { Publisher } from '../shared/outbox/publish.ts';
 import type { relayPass } from '../shared/outbox/relay.ts';
 import type { Route } from './http/route.ts';
@@ -19,12 +16,12 @@ export interface Extension extends Middleware {
   readonly routes?: readonly Route[];
   /** @internal Each extension with a publisher brings the relay, so that apps without events don't load it. */
   readonly relayPass?: typeof relayPass;
-  /** @internal By the variable that names the target. Each reads its own settings, and may throw `config_invalid`. */
-  readonly publishers?: Partial<
-    Record<TargetVariable, (variables: Variables, ports: PublisherPorts) => Publisher>
-  >;
+  /** @internal Only a target for events has it. It may throw `config_invalid`. Undefined: events wait in the outbox. */
+  readonly createPublisher?: (env: Env, ports: PublisherPorts) => Publisher | undefined;
   /** @internal Starts invocations, now or at a time. */
   readonly messageQueue?: MessageQueue;
+  /** @internal */
+  readonly switches?: Switches;
 }
 
 /** A queue of the host, which delivers each message at least once, as a request to the app. */
@@ -46,45 +43,29 @@ export interface QueueMessage {
   readonly key?: string;
 }
 
-/** The error for a variable that only works with an extension, which is exported as `name` from `leasehold/<subPath>`. */
-export function missingExtension(variable: string, name: string, subPath: string): LeaseholdError {
-  const message = `needs this option of leasehold(): use: [${name}], with ${name} from 'leasehold/${subPath}'`;
-  return configError([{ path: variable, message }]);
-}
-
 export interface PublisherPorts {
-  readonly config: Config;
   readonly clock: Clock;
   readonly timer: Timer;
   readonly outbound: Pick<Outbound, 'fetch'>;
 }
 
-/** The variables that name a target for events, with the name and the sub-path of its extension. This is all that the core knows. */
-const TARGETS = {
-  LEASEHOLD_OUTBOX_TARGET_URL: ['relay', 'relay'],
-  LEASEHOLD_OUTBOX_NATS_URL: ['nats', 'nats'],
-  LEASEHOLD_OUTBOX_EVENTBRIDGE_BUS: ['eventBridge', 'aws-eventbridge'],
-  LEASEHOLD_OUTBOX_SNS_TOPIC_ARN: ['sns', 'aws-sns'],
-  LEASEHOLD_OUTBOX_CDC: ['relay', 'relay'],
-} as const;
-
-type TargetVariable = keyof typeof TARGETS;
-
 /**
- * Creates the publisher that the variables name. Returns undefined when they name none: events then wait in the outbox.
- *
- * @throws {LeaseholdError} `config_invalid` if the target's extension is missing, or its settings are invalid
+ * The options of a part, or a function that makes them from the app's variables. Leasehold calls the function on first use, so
+ * a build needs no variables. If it returns undefined, the part is off in this deployment.
  */
-export function choosePublisher(
-  variables: Variables,
-  { use, ...ports }: PublisherPorts & { readonly use: readonly Extension[] },
-): Publisher | undefined {
-  const target = findOnlyVariable(variables, TARGETS);
-  if (target === undefined) return undefined;
-  for (const { publishers } of use) {
-    const publisher = publishers?.[target]?.(variables, ports);
-    if (publisher !== undefined) return publisher;
+export type PartOptions<Options> = Options | ((env: Env) => Options | undefined);
+
+/** Returns the function that gives a part its settings. It checks an object at once, so that a mistake shows at the import. */
+export function readOptions<Options extends object, Settings>(
+  options: PartOptions<Options>,
+  parse: (options: Options) => Settings,
+): (env: Env) => Settings | undefined {
+  if (typeof options !== 'function') {
+    const settings = parse(options);
+    return () => settings;
   }
-  const [name, subPath] = TARGETS[target];
-  throw missingExtension(target, name, subPath);
+  return (env) => {
+    const given = options(env);
+    return given === undefined ? undefined : parse(given);
+  };
 }

@@ -24,18 +24,16 @@ import { pickChain } from '../shared/jobs/middleware.ts';
 import { checkFormat, createRegistry, testJob } from '../shared/jobs/registry.ts';
 import type { JobRegistry, TimeLimit } from '../shared/jobs/registry.ts';
 import { defined } from '../shared/lib/collections.ts';
-import { parseConfig } from '../shared/lib/config.ts';
+import { parseConfig, parseOptions } from '../shared/lib/config.ts';
 import type { Config } from '../shared/lib/config.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
 import { isLoopback } from '../shared/lib/http.ts';
-import { MAX_CONCURRENCY, MAX_JOBS_PER_INVOCATION, MAX_OWNER_CHARS } from '../shared/lib/limits.ts';
+import { MAX_OWNER_CHARS } from '../shared/lib/limits.ts';
 import type { Logger, Outbound, Sql } from '../shared/lib/ports.ts';
-import { checkCount } from '../shared/lib/settings.ts';
 import type { Variables } from '../shared/lib/settings.ts';
 import { webClock, webIds, webOutbound, webRandom, webTimer } from '../shared/lib/web-ports.ts';
 import { createIsolateMetrics } from '../shared/stats/metrics.ts';
 import type { MetricsSource } from '../shared/stats/metrics.ts';
-import { choosePublisher } from './extension.ts';
 import type { Mount } from './http/mount.ts';
 import { createJobHooks, createJobs } from './jobs.ts';
 import type { Jobs } from './jobs.ts';
@@ -120,7 +118,7 @@ interface Core<List extends readonly Job[]> {
 /**
  * Creates the part of `leasehold()` that is the same on every platform. It reads no variable and opens no connection.
  *
- * @throws {LeaseholdError} `config_invalid` for an unknown option, or a wrong schedule or limit
+ * @throws {LeaseholdError} `config_invalid` for an unknown or wrong option, or a wrong schedule or limit
  */
 export function createCore<List extends readonly Job[]>(
   options: LeaseholdOptions<List>,
@@ -130,6 +128,7 @@ export function createCore<List extends readonly Job[]>(
   checkOptionNames(options, host.options);
   for (const job of options.jobs) checkFormat(job);
   checkQueueNames(options);
+  parseOptions(options);
   const declared = createDeclared(options);
   let replaced: Invocation | undefined;
   const getInvocation = async (): Promise<Invocation> => replaced ?? (await host.getInvocation());
@@ -196,13 +195,17 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   const onError = options.onError ?? (isDevelopment(variables) ? logErrors(log) : undefined);
   const middleware = { enqueueHooks: pickChain(use, 'enqueue'), runHooks: pickChain(use, 'run') };
   const handlers = createRegistry(jobs, defined({ timeLimit, onError, ...middleware, ...hooks }));
-  const wanted = readConfig(options, variables);
+  const wanted = parseConfig(variables, {
+    ...options,
+    ...use.find((part) => part.switches)?.switches,
+  });
   const config = parts.limitConfig?.(wanted) ?? wanted;
   const named = options.environment || config.environment || getHostEnvironment(variables);
 
   const schema = { verified: false };
   const ports = { sql, schema, clock: webClock, timer: webTimer, random: webRandom, log };
-  const publisher = choosePublisher(variables, { ...ports, config, outbound, use });
+  const target = use.find((part) => part.createPublisher);
+  const publisher = target?.createPublisher?.(parts.env, { ...ports, outbound });
   const forDispatch = {
     ...ports,
     ...defined({ publisher, devToken: getDevToken(variables) }),
@@ -254,17 +257,6 @@ export function connectFeed({ feed, metrics }: Platform, ownMetrics: MetricsSour
       feed.changed();
     },
   };
-}
-
-/** An option wins over its variable. */
-function readConfig(options: LeaseholdOptions, variables: Variables): Config {
-  const { maxConcurrency, jobsPerInvocation } = options;
-  checkCount('maxConcurrency', maxConcurrency, MAX_CONCURRENCY);
-  checkCount('jobsPerInvocation', jobsPerInvocation, MAX_JOBS_PER_INVOCATION);
-  return Object.freeze({
-    ...parseConfig(variables),
-    ...defined({ maxConcurrency, jobsPerInvocation }),
-  });
 }
 
 /** Where hosts and npm put the version of an app. */

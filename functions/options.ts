@@ -2,6 +2,7 @@ import { configError } from '../shared/lib/settings.ts';
 import type { QueueLimits } from '../shared/dispatch/declarations.ts';
 import type { Env, OnError } from '../shared/jobs/context.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
+import type { EventRetention } from '../shared/lib/config.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
 import type { Logger } from '../shared/lib/ports.ts';
 import { didYouMean } from '../shared/lib/suggest.ts';
@@ -16,14 +17,19 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
   readonly queues?: Readonly<Record<string, QueueLimits>>;
   /**
    * How many workers the dispatcher keeps running at the same time, 1 to 10,000. A process that adds jobs starts a few more:
-   * up to 5 per commit, and 10 per second. Only the `concurrency` of a queue is exact. Default: `LEASEHOLD_MAX_CONCURRENCY`, or 100.
+   * up to 5 per commit, and 10 per second. Only the `concurrency` of a queue is exact. Default: 100.
    */
   readonly maxConcurrency?: number;
   /**
    * How many jobs one invocation runs one after another, 1 to 100. It takes none after its first second, so that other queues
-   * get a slot too. Default: `LEASEHOLD_JOBS_PER_INVOCATION`, or 1 on Cloudflare and Lambda.
+   * get a slot too. Default: 1 on Cloudflare and Lambda.
    */
   readonly jobsPerInvocation?: number;
+  /**
+   * How many days the outbox keeps the payload of a published event and the event itself, and the inbox its id. Give all apps
+   * of one database the same numbers. Default: `{ payloadDays: 30, eventDays: 90, inboxDays: 90 }`.
+   */
+  readonly eventRetention?: EventRetention;
   /** Names this app in the database. With a name, schedules and limits that leave the code are removed. Without one, they stay. */
   readonly name?: string;
   /**
@@ -71,6 +77,7 @@ const NAMES: Readonly<Record<keyof LeaseholdOptions, true>> = {
   queues: true,
   maxConcurrency: true,
   jobsPerInvocation: true,
+  eventRetention: true,
   name: true,
   version: true,
   environment: true,
@@ -86,7 +93,20 @@ const NAMES: Readonly<Record<keyof LeaseholdOptions, true>> = {
 export function checkOptionNames(options: LeaseholdOptions, ofHost: readonly string[]): void {
   // Other frameworks take a function, which would do nothing here.
   if (options.use?.some((part) => typeof part !== 'object' || part === null))
-    throw configError([{ path: 'use', message: 'takes only objects, such as { enqueue, run }' }]);
+    throw configError([
+      {
+        path: 'use',
+        message: 'takes only objects, such as { enqueue, run } or relay({ url, secrets })',
+      },
+    ]);
+  if ((options.use ?? []).filter((part) => part.createPublisher).length > 1)
+    throw configError([
+      {
+        path: 'use',
+        message:
+          'has more than one target for events: keep only one of relay, nats, sns, eventBridge and changeDataCapture',
+      },
+    ]);
   const { watchOrigins: origins = [] } = options;
   if (!Array.isArray(origins) || origins.some((one: string) => !/^\w+:\/\/[^/*A-Z]+$/.test(one)))
     throw configError([

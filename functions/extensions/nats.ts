@@ -2,34 +2,85 @@ import { jetstream, JetStreamApiError } from '@nats-io/jetstream';
 import { credsAuthenticator, errors, headers as natsHeaders, wsconnect } from '@nats-io/nats-core';
 import type { NatsConnection } from '@nats-io/nats-core';
 
+import { plainUrl } from '../../shared/lib/http.ts';
 import { safeText } from '../../shared/lib/json.ts';
+import {
+  booleanSetting,
+  configError,
+  parseArguments,
+  secretSetting,
+  textSetting,
+} from '../../shared/lib/settings.ts';
 import { cloudEventAttributes, cloudEventHeaders } from '../../shared/outbox/cloud-events.ts';
 import type { PublishedEvent } from '../../shared/outbox/events.ts';
 import type { Publisher, PublishOutcome } from '../../shared/outbox/publish.ts';
-import { relayPass } from '../../shared/outbox/relay.ts';
-import { parseNatsTarget } from '../../shared/outbox/settings.ts';
-import type { NatsTarget } from '../../shared/outbox/settings.ts';
-import type { Extension } from '../extension.ts';
+import type { Extension, PartOptions } from '../extension.ts';
+import { defineTarget, SOURCE } from './event-target.ts';
+import type { TargetOptions } from './event-target.ts';
 
 /** Time-out for connecting to NATS, and for its acknowledgement of an event. */
 const NATS_TIMEOUT_MS = 5000;
+const MAX_TOKEN_CHARS = 1000;
+const MAX_CREDENTIALS_CHARS = 10_000;
+
+export interface NatsOptions extends TargetOptions {
+  /** The server, as `wss://…`. It is a WebSocket, because every platform can open one. */
+  readonly url: string | undefined;
+  /** The first part of each subject. Your stream must accept `<prefix>.>`. Default: `events`. */
+  readonly prefix?: string | undefined;
+  /** Signs in to the server. */
+  readonly token?: string | undefined;
+  /** The text of a `.creds` file, instead of `token`. */
+  readonly credentials?: string | undefined;
+  /** Allows a `url` with `ws://`, such as one on your own machine. Default: `false`. */
+  readonly allowHttp?: boolean | undefined;
+}
 
 /**
- * Publishes events of the outbox to NATS JetStream, if `LEASEHOLD_OUTBOX_NATS_URL` is set.
+ * Publishes events of the outbox to NATS JetStream. Install `@nats-io/jetstream` and `@nats-io/nats-core`.
  *
- * @example leasehold({ jobs, use: [nats] });
+ * @throws {LeaseholdError} `config_invalid` for a wrong option: at once for an object, on first use for a function
+ * @example leasehold({ jobs, use: [nats((env) => ({ url: 'wss://nats.example.com', token: env.NATS_TOKEN }))] });
  */
-export const nats: Extension = {
-  relayPass,
-  publishers: {
-    LEASEHOLD_OUTBOX_NATS_URL: (variables, { config }) => {
-      const target = parseNatsTarget(variables, config);
-      return createNatsPublisher({ ...target, connect: () => overWebSocket(target) });
-    },
-  },
-};
+export function nats(options: PartOptions<NatsOptions>): Extension {
+  return defineTarget(options, parseOptions, (target) =>
+    createNatsPublisher({ ...target, connect: () => overWebSocket(target) }),
+  );
+}
 
-function overWebSocket({ url, token, credentials }: NatsTarget): Promise<NatsConnection> {
+function parseOptions(options: NatsOptions) {
+  const target = parseArguments('nats', options, {
+    url: textSetting((text) => {
+      const url = plainUrl(text);
+      return url?.search === '' && /^wss?:$/.test(url.protocol);
+    }, 'must be a wss:// URL without user, query and fragment').transform((text) => new URL(text)),
+    prefix: textSetting(
+      /^(?=.{1,100}$)[\w-]+(?:\.[\w-]+)*$/,
+      'must be 1 to 100 letters, digits, "-" and "_", with single dots between them, such as "shop.events"',
+    ).default('events'),
+    token: secretSetting(
+      (text) => text.length <= MAX_TOKEN_CHARS,
+      `must be at most ${MAX_TOKEN_CHARS} characters`,
+    ).optional(),
+    credentials: secretSetting(
+      (text) => text.length <= MAX_CREDENTIALS_CHARS && text.includes('BEGIN NATS USER JWT'),
+      'must be the text of a .creds file',
+    ).optional(),
+    source: SOURCE,
+    allowHttp: booleanSetting().default(false),
+  });
+  if (target.url.protocol === 'ws:' && !target.allowHttp) {
+    throw configError([{ path: 'nats.url', message: 'must be wss://, or set allowHttp: true' }]);
+  }
+  if (target.token !== undefined && target.credentials !== undefined) {
+    const message = 'cannot be set together with nats.token: remove one of them';
+    throw configError([{ path: 'nats.credentials', message }]);
+  }
+  return target;
+}
+
+function overWebSocket(target: ReturnType<typeof parseOptions>): Promise<NatsConnection> {
+  const { url, token, credentials } = target;
   return wsconnect({
     servers: url.href,
     reconnect: false,

@@ -1,26 +1,71 @@
+import { plainUrl } from '../../shared/lib/http.ts';
+import {
+  booleanSetting,
+  configError,
+  parseArguments,
+  signingKeyListSetting,
+  textSetting,
+} from '../../shared/lib/settings.ts';
 import { createHttpPublisher } from '../../shared/outbox/publish.ts';
-import type { Publisher } from '../../shared/outbox/publish.ts';
+import type { HttpFormat } from '../../shared/outbox/publish.ts';
 import { relayPass } from '../../shared/outbox/relay.ts';
-import { parseCdcTarget, parseHttpTarget } from '../../shared/outbox/settings.ts';
-import type { Extension } from '../extension.ts';
+import type { Extension, PartOptions } from '../extension.ts';
+import { defineTarget, SOURCE } from './event-target.ts';
+import type { TargetOptions } from './event-target.ts';
+
+export interface RelayOptions extends TargetOptions {
+  /** Gets each event as a POST request. You choose it, so it may be a private address. */
+  readonly url: string | undefined;
+  /**
+   * One or two `whsec_…` keys. With two, both sign, so that the receiver can change its key without downtime. Sign nothing else
+   * with them, or whoever gets those requests could pass them on as events.
+   */
+  readonly secrets: readonly (string | undefined)[];
+  /** With `binary`, the body is only the payload, and the rest is in headers, which are not signed. Default: `structured`. */
+  readonly format?: HttpFormat | undefined;
+  /** Allows a `url` with `http://`, such as one on your own machine. Default: `false`. */
+  readonly allowHttp?: boolean | undefined;
+}
 
 /**
- * Publishes events of the outbox over HTTP, or marks them as published where change data capture reads them. The extensions for
- * brokers, such as `nats`, need no `relay` beside them.
+ * Publishes events of the outbox to a URL, as CloudEvents that are signed by Standard Webhooks. The parts for brokers, such as
+ * `nats`, need no `relay` beside them.
  *
- * @example leasehold({ jobs, use: [relay] });
+ * @throws {LeaseholdError} `config_invalid` for a wrong option: at once for an object, on first use for a function
+ * @example leasehold({ jobs, use: [relay((env) => ({ url: env.EVENTS_URL, secrets: [env.EVENTS_KEY] }))] });
  */
-export const relay: Extension = {
-  relayPass,
-  publishers: {
-    LEASEHOLD_OUTBOX_TARGET_URL: (variables, { config, ...ports }) =>
-      createHttpPublisher({ ...ports, ...parseHttpTarget(variables, config) }),
-    LEASEHOLD_OUTBOX_CDC: (variables) => {
-      parseCdcTarget(variables);
-      return CDC_PUBLISHER;
-    },
-  },
-};
+export function relay(options: PartOptions<RelayOptions>): Extension {
+  return defineTarget(options, parseOptions, ({ secrets, ...target }, ports) =>
+    createHttpPublisher({ ...ports, ...target, keys: secrets }),
+  );
+}
 
-/** Publishes nothing: change data capture reads the events from the database's log. The relay only marks them as published. */
-const CDC_PUBLISHER: Publisher = { publish: () => Promise.resolve({ outcome: 'published' }) };
+function parseOptions(options: RelayOptions) {
+  const target = parseArguments('relay', options, {
+    url: textSetting(
+      (text) => /^https?:$/.test(plainUrl(text)?.protocol ?? ''),
+      'must be an https:// URL without user and fragment',
+    ).transform((text) => new URL(text)),
+    secrets: signingKeyListSetting(),
+    format: textSetting(/^(?:structured|binary)$/, 'must be "structured" or "binary"')
+      .transform((text) => text as HttpFormat)
+      .default('structured'),
+    source: SOURCE,
+    allowHttp: booleanSetting().default(false),
+  });
+  if (target.url.protocol === 'http:' && !target.allowHttp) {
+    throw configError([{ path: 'relay.url', message: 'must be https://, or set allowHttp: true' }]);
+  }
+  return target;
+}
+
+/**
+ * The target for an app whose events another program reads from the database's log. It sends nothing, and only marks events as
+ * published, so that old ones are deleted.
+ *
+ * @example leasehold({ jobs, use: [changeDataCapture] });
+ */
+export const changeDataCapture: Extension = {
+  relayPass,
+  createPublisher: () => ({ publish: () => Promise.resolve({ outcome: 'published' }) }),
+};

@@ -1,2 +1,2 @@
 /** `leasehold/relay`: publishes events over HTTP, or for change data capture. */
-export { relay } from '../extensions/relay.ts';
+export { changeDataCapture, relay } from '../extensions/relay.ts';

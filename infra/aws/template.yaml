@@ -14,7 +14,7 @@ Parameters:
     Type: String
     Default: leasehold
     AllowedPattern: '[a-z][a-z0-9-]{0,39}'
-    Description: Name of the functions, log groups and schedules. It must be unique per account and region.
+    Description: Name of the functions, log groups, schedules and queue. It must be unique per account and region.
 
   # Where the secrets are. Set exactly one of the two. This template never contains a secret.
   SecretArn:
@@ -44,12 +44,6 @@ Parameters:
     MinValue: 60
     MaxValue: 900
     Description: Maximum seconds per invocation. No job can run longer.
-  MaxConcurrency:
-    Type: Number
-    Default: 100
-    MinValue: 1
-    MaxValue: 10000
-    Description: How many workers the dispatcher keeps running at a time. Set it to what your database can handle.
   AccountConcurrency:
     Type: Number
     Default: 10
@@ -60,8 +54,8 @@ Parameters:
     Default: 0
     MinValue: 0
     Description: >-
-      A hard limit for the worker function (reserved concurrency). Choose 20 more than MaxConcurrency, because dispatchers count
-      too. 0 means that only the limit of the account applies.
+      A hard limit for the worker function (reserved concurrency). Choose 20 more than the option maxConcurrency (100), because
+      dispatchers count too. 0 means that only the limit of the account applies.
   MemoryMegabytes:
     Type: Number
     Default: 512
@@ -132,12 +126,9 @@ Globals:
           !If [HasSecretArn, !Sub 'secretsmanager:${SecretArn}', !Sub 'ssm:${SsmPath}']
         SECRETS_VERSION: !Ref SecretsVersion
         LEASEHOLD_WORKER_FUNCTION: !Sub '${Name}-worker'
-        LEASEHOLD_MAX_CONCURRENCY: !Ref MaxConcurrency
         LEASEHOLD_ACCOUNT_CONCURRENCY: !Ref AccountConcurrency
         LEASEHOLD_RECURSIVE_LOOP: Allow # the same as RecursiveLoop of the worker
-        LEASEHOLD_WAKE_SCHEDULE_GROUP: !Ref Schedules
-        LEASEHOLD_WAKE_ROLE_ARN: !GetAtt SchedulerRole.Arn
-        LEASEHOLD_WAKE_DEAD_LETTER_ARN: !GetAtt DeadLetters.Arn
+        WAKE_ROLE_ARN: !GetAtt SchedulerRole.Arn
         LEASEHOLD_FETCH_ALLOWED_HOSTS: !Ref FetchAllowedHosts
 
 Resources:
@@ -327,7 +318,7 @@ Resources:
   Schedules:
     Type: AWS::Scheduler::ScheduleGroup
     Properties:
-      Name: !Ref Name
+      Name: !Ref Name # functions/service/lambda-options.ts relies on this name
 
   SafetySweepSchedule:
     Type: AWS::Scheduler::Schedule
@@ -375,6 +366,7 @@ Resources:
   DeadLetters:
     Type: AWS::SQS::Queue
     Properties:
+      QueueName: !Sub '${Name}-dead-letters' # functions/service/lambda-options.ts relies on this name
       MessageRetentionPeriod: 1209600
       SqsManagedSseEnabled: true
 

@@ -4,8 +4,6 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 interface LocalSecrets {
   /** Signs bearer tokens (HS256). */
   readonly authSecret: string;
-  /** Signs events of the outbox (Standard Webhooks). */
-  readonly outboxSecret: string;
   /** Is part of the link that signs the developer in. */
   readonly devToken: string;
 }
@@ -19,7 +17,6 @@ export function localSecrets(file: string): LocalSecrets {
     : {};
   const secrets: LocalSecrets = {
     authSecret: stored.authSecret ?? randomBytes(SECRET_BYTES).toString('base64url'),
-    outboxSecret: stored.outboxSecret ?? signingKey(),
     devToken: stored.devToken ?? randomBytes(SECRET_BYTES).toString('base64url'),
   };
   const text = JSON.stringify(secrets, null, 2);

@@ -149,14 +149,11 @@ function prepareWorker(local: Local, origin: string, app: App): Launch {
   const url = `${origin}${app.path}`;
   const { state, lock } = local;
   const secrets = localSecrets(state.secrets);
-  const outboxTarget = process.env['LEASEHOLD_OUTBOX_TARGET_URL'];
   const settings = Object.entries({
     LEASEHOLD_AUTH_SECRET: secrets.authSecret,
     // Allow only receivers on this machine.
     LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
     LEASEHOLD_FETCH_ALLOWED_HOSTS: THIS_MACHINE,
-    LEASEHOLD_OUTBOX_SECRETS: secrets.outboxSecret,
-    ...(outboxTarget ? { LEASEHOLD_OUTBOX_TARGET_URL: outboxTarget } : {}),
   });
   const lines = settings.map(([name, value]) => `${name}='${value}'\n`);
   writePrivateFile(state.workerVariables, lines.join(''));

@@ -64,7 +64,7 @@ export async function retainHourly({
   const begin = (seconds: number) =>
     callValue(sql, 'begin_upkeep', { name: 'retention', every_seconds: seconds });
   if (!(await begin(RETENTION_EVERY_SECONDS))) return { ran: false, removed: 0, finished: true };
-  const { payloadDays, eventDays, inboxDays } = config.outbox;
+  const { payloadDays, eventDays, inboxDays } = config.eventRetention;
   const limit = MAX_RETENTION_ROWS;
   const kinds = [
     () => callRow(sql, 'retain', { limit, key_hours: IDEMPOTENCY_KEY_HOURS }),

@@ -15,8 +15,10 @@ import {
   MIN_AUTH_SECRET_BYTES,
 } from './limits.ts';
 import {
+  checkCount,
   configError,
   integerSetting,
+  parseArguments,
   parseSettings,
   secretSetting,
   splitWords,
@@ -40,10 +42,6 @@ export const CORE_SETTINGS = {
   url: ['LEASEHOLD_URL', textSetting(() => true, 'must be text').optional()],
   /** The shortest pause between two writes of a job's output. Undefined: that of each kind of output. */
   outputIntervalMs: ['LEASEHOLD_OUTPUT_INTERVAL_MS', integerSetting(100, 60_000).optional()],
-  /** Only tests turn it off. Then a new job starts no worker itself, and waits for the clock. */
-  insertPokes: ['LEASEHOLD_INSERT_POKES', onOff(true)],
-  /** Only tests turn it off. Then there is no clock, and only a tick runs the dispatcher. */
-  timedWakes: ['LEASEHOLD_TIMED_WAKES', onOff(true)],
   /** The clock queries an idle database this often. Undefined: only when a job is due. */
   safetySweepMs: [
     'LEASEHOLD_SAFETY_SWEEP_MINUTES',
@@ -51,19 +49,34 @@ export const CORE_SETTINGS = {
       .default(String(DEFAULT_SAFETY_SWEEP_MINUTES))
       .transform((text) => (text === 'off' ? undefined : Number(text) * 60_000)),
   ],
-  /** The option of `leasehold()` with this name wins. Undefined: the default of the host. */
-  jobsPerInvocation: [
-    'LEASEHOLD_JOBS_PER_INVOCATION',
-    integerSetting(1, MAX_JOBS_PER_INVOCATION).optional(),
-  ],
-  /** The option of `leasehold()` with this name wins. Undefined: the default of the host. */
-  maxConcurrency: ['LEASEHOLD_MAX_CONCURRENCY', integerSetting(1, MAX_CONCURRENCY).optional()],
   allowHttp: ['LEASEHOLD_PUSH_ALLOW_HTTP', onOff(false)],
   fetchHosts: ['LEASEHOLD_FETCH_ALLOWED_HOSTS', hosts()],
-  payloadDays: ['LEASEHOLD_OUTBOX_PAYLOAD_DAYS', days(1, DEFAULT_PAYLOAD_DAYS)],
-  eventDays: ['LEASEHOLD_OUTBOX_EVENT_DAYS', days(2, DEFAULT_EVENT_DAYS)],
-  inboxDays: ['LEASEHOLD_INBOX_DAYS', days(1, DEFAULT_INBOX_DAYS)],
 } as const;
+
+/** How long events are stored, in whole days up to 36,500. */
+export interface EventRetention {
+  /** The payload of a published event. Default: 30. */
+  readonly payloadDays?: number;
+  /** The published event itself. At least 2, and at least `payloadDays`. Default: 90. */
+  readonly eventDays?: number;
+  /** How long a receiver remembers the id of an event. Default: 90. */
+  readonly inboxDays?: number;
+}
+
+/** Only tests turn these off. */
+export interface Switches {
+  /** Off: a new job starts no worker itself, and waits for the clock. */
+  readonly insertPokes?: boolean;
+  /** Off: there is no clock, and only a tick runs the dispatcher. */
+  readonly timedWakes?: boolean;
+}
+
+/** What an app sets in its code. */
+export interface ConfigOptions extends Switches {
+  readonly maxConcurrency?: number;
+  readonly jobsPerInvocation?: number;
+  readonly eventRetention?: EventRetention;
+}
 
 /** The core's settings, checked and frozen. Secrets are never printed. */
 export type Config = ReturnType<typeof parseConfig>;
@@ -71,19 +84,11 @@ export type Config = ReturnType<typeof parseConfig>;
 /**
  * Reads the core's settings, once per cold start.
  *
- * @throws {LeaseholdError} `config_invalid` with all problems at once, by variable; it never contains their values
- * @example parseConfig({ LEASEHOLD_MAX_CONCURRENCY: '20' }).maxConcurrency // 20
+ * @throws {LeaseholdError} `config_invalid` with all problems at once, by name; it never contains their values
+ * @example parseConfig({ LEASEHOLD_SAFETY_SWEEP_MINUTES: '5' }).safetySweepMs // 300_000
  */
-export function parseConfig(variables: Variables) {
-  const { allowHttp, fetchHosts, payloadDays, eventDays, inboxDays, ...others } = parseSettings(
-    variables,
-    CORE_SETTINGS,
-  );
-  if (eventDays < payloadDays) {
-    const message = `must not be less than ${CORE_SETTINGS.payloadDays[0]}`;
-    throw configError([{ path: CORE_SETTINGS.eventDays[0], message }]);
-  }
-  const pushTargets: PushTargetPolicy = { allowHttp };
+export function parseConfig(variables: Variables, options: ConfigOptions = {}) {
+  const { allowHttp, fetchHosts, ...others } = parseSettings(variables, CORE_SETTINGS);
   const fetchTargets: PushTargetPolicy = {
     allowHttp,
     listedIn: CORE_SETTINGS.fetchHosts[0],
@@ -91,13 +96,33 @@ export function parseConfig(variables: Variables) {
   };
   return Object.freeze({
     ...others,
-    /** The hosts that jobs may be pushed to. */
-    pushTargets,
+    ...parseOptions(options),
     /** The hosts that handlers may call with `context.fetch`. */
     fetchTargets,
-    /** How long events are stored. */
-    outbox: { payloadDays, eventDays, inboxDays },
   });
+}
+
+/** @throws {LeaseholdError} `config_invalid`, by option */
+export function parseOptions(options: ConfigOptions) {
+  const { maxConcurrency, jobsPerInvocation, insertPokes = true, timedWakes = true } = options;
+  const eventRetention = parseArguments('eventRetention', options.eventRetention ?? {}, {
+    payloadDays: days(1, DEFAULT_PAYLOAD_DAYS),
+    eventDays: days(2, DEFAULT_EVENT_DAYS),
+    inboxDays: days(1, DEFAULT_INBOX_DAYS),
+  });
+  if (eventRetention.eventDays < eventRetention.payloadDays) {
+    const message = 'must not be less than eventRetention.payloadDays';
+    throw configError([{ path: 'eventRetention.eventDays', message }]);
+  }
+  return {
+    /** Undefined: the default of the host. */
+    maxConcurrency: checkCount('maxConcurrency', maxConcurrency, MAX_CONCURRENCY),
+    /** Undefined: the default of the host. */
+    jobsPerInvocation: checkCount('jobsPerInvocation', jobsPerInvocation, MAX_JOBS_PER_INVOCATION),
+    eventRetention,
+    insertPokes,
+    timedWakes,
+  };
 }
 
 function onOff(unset: boolean) {

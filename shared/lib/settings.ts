@@ -1,6 +1,6 @@
 /**
- * Reads settings from the platform's variables. Each part has one table, which names each of its variables once, with its rule
- * and its default. The type of the settings derives from that table. The core's table is in config.ts.
+ * Reads settings: the platform's variables, and the arguments of parts such as `relay`. A table names each setting once, with its
+ * rule and its default. The type of the settings derives from that table. The core's tables are in config.ts.
  *
  * Each cold start reads them, so this file does without zod, whose import costs more than all of our code.
  */
@@ -17,7 +17,7 @@ type Settings<Fields extends Table> = {
   [Field in keyof Fields]: Fields[Field][1] extends Setting<infer Value> ? Value : never;
 };
 
-/** The rule for one variable. */
+/** The rule for one variable or argument. */
 export interface Setting<Value> {
   parse(value: unknown): { readonly value: Value } | { readonly problem: string };
   optional(): Setting<Value | undefined>;
@@ -46,7 +46,32 @@ export function parseSettings<const Fields extends Table>(
   return settings as Settings<Fields>;
 }
 
-/** Names all problems at once, by variable. It never contains their values. */
+/**
+ * Reads the arguments that a table names, and rejects all others. An empty text counts as missing, as it does in a variable.
+ *
+ * @param owner stands before each field in the error
+ * @throws {LeaseholdError} `config_invalid`, see `configError`
+ * @example parseArguments('server', { port: 0 }, { port: integerSetting(1, 80) }) // throws "server.port must be an integer…"
+ */
+export function parseArguments<const Fields extends Readonly<Record<string, Setting<unknown>>>>(
+  owner: string,
+  given: unknown,
+  table: Fields,
+): Settings<{ [Field in keyof Fields]: [string, Fields[Field]] }> {
+  const known = Object.keys(table).join(', ');
+  if (typeof given !== 'object' || given === null || Array.isArray(given)) {
+    throw configError([{ path: owner, message: `takes an object with ${known}` }]);
+  }
+  const other = Object.keys(given).find((field) => !Object.hasOwn(table, field));
+  if (other !== undefined) {
+    throw configError([{ path: `${owner}.${other}`, message: `is not known: use ${known}` }]);
+  }
+  const values = Object.entries(given).map(([field, value]) => [`${owner}.${field}`, value]);
+  const rules = Object.entries(table).map(([field, rule]) => [field, [`${owner}.${field}`, rule]]);
+  return parseSettings(Object.fromEntries(values), Object.fromEntries(rules)) as never;
+}
+
+/** Names all problems at once, by variable or field. It never contains their values. */
 export function configError(problems: readonly FieldProblem[]): LeaseholdError {
   const listed = problems.map(({ path, message }) => `${path} ${message}`).join('; ');
   return new LeaseholdError('config_invalid', `The configuration is invalid: ${listed}.`, {
@@ -71,10 +96,14 @@ export function textSetting(check: RegExp | ((text: string) => boolean), rule: s
 }
 
 /** Most platforms give variables as text, some as numbers. Both are accepted. */
-export function numberSetting(isValid: (text: string) => boolean, rule: string) {
+function numberSetting(isValid: (text: string) => boolean, rule: string) {
   const isNumber = (value: unknown): value is string | number =>
     (typeof value === 'string' || typeof value === 'number') && isValid(String(value));
   return checked(isNumber, rule).transform(Number);
+}
+
+export function booleanSetting() {
+  return checked((value) => typeof value === 'boolean', 'must be true or false');
 }
 
 function checked<Value>(isValid: (value: unknown) => value is Value, rule: string): Setting<Value> {
@@ -114,31 +143,16 @@ export function integerSetting(min: number, max: number) {
   );
 }
 
-/** One or two `whsec_…` keys, with a space between them. */
-export function signingKeysSetting() {
-  return textSetting((text) => {
-    const keys = splitWords(text);
-    return [1, 2].includes(keys.length) && keys.every((key) => decodeWebhookKey(key) !== undefined);
-  }, 'must be one or two keys "whsec_" + base64 of 24 to 64 bytes, separated by a space').transform(
-    (text): readonly Secret[] => splitWords(text).map((key) => new Secret(key)),
-  );
+/** A list of one or two `whsec_…` keys. */
+export function signingKeyListSetting() {
+  const isKey = (key: unknown) => typeof key === 'string' && decodeWebhookKey(key) !== undefined;
+  return checked(
+    (keys): keys is string[] =>
+      Array.isArray(keys) && [1, 2].includes(keys.length) && keys.every(isKey),
+    'must be a list of one or two keys, each "whsec_" + base64 of 24 to 64 bytes. Create one with: echo "whsec_$(openssl rand -base64 32)"',
+  ).transform((keys): readonly Secret[] => keys.map((key) => new Secret(key)));
 }
 
 export function splitWords(text: string): string[] {
   return text.split(' ').filter((word) => word !== '');
-}
-
-/**
- * Finds which of the keys of `choices` is set as a variable.
- *
- * @throws {LeaseholdError} `config_invalid` if several are set
- */
-export function findOnlyVariable<Name extends string>(
-  variables: Variables,
-  choices: Readonly<Record<Name, unknown>>,
-): Name | undefined {
-  const names = Object.keys(choices) as Name[];
-  const [first, second] = names.filter((name) => (variables[name] ?? '') !== '');
-  if (second === undefined) return first;
-  throw configError([{ path: second, message: `cannot be set together with ${first}` }]);
 }

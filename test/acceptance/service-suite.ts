@@ -17,7 +17,7 @@ export const TEST_JOB = { type: 'leasehold.test', payload: {} };
 /** The other side of the service's requests. */
 export interface Receiver {
   readonly url: string;
-  /** With these, the service may call the receiver, and publishes its events there. */
+  /** With these, the service publishes its events to the receiver. */
   readonly variables: Readonly<Record<string, string>>;
   /** The requests of this test that had a valid signature. */
   readonly received: { readonly id: string; readonly body: unknown }[];
@@ -31,9 +31,8 @@ export async function useReceiver(): Promise<Receiver> {
   const url = server.url('/');
   const respond = (response: ServerResponse): void => void response.end();
   const variables = {
-    LEASEHOLD_OUTBOX_TARGET_URL: url,
-    LEASEHOLD_OUTBOX_SECRETS: SIGNING_KEY,
-    LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
+    EVENTS_URL: url,
+    EVENTS_SECRETS: SIGNING_KEY,
   };
   const receiver: Receiver = { url, variables, received: [], respond };
   beforeEach(() => void Object.assign(receiver, { received: [], respond }));

@@ -1,9 +1,7 @@
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
 
-import { choosePublisher } from '../../functions/extension.ts';
 import { eventBridge } from '../../functions/package/aws-eventbridge.ts';
 import { sns } from '../../functions/package/aws-sns.ts';
-import { parseConfig } from '../../shared/lib/config.ts';
 import { webOutbound } from '../../shared/lib/web-ports.ts';
 import { NODE_PORTS } from '../support/node-ports.ts';
 import { startAwsService } from './support/aws-service.ts';
@@ -18,22 +16,24 @@ beforeAll(async () => {
   vi.stubEnv('AWS_ACCESS_KEY_ID', 'key');
   vi.stubEnv('AWS_SECRET_ACCESS_KEY', 'secret');
 });
-afterAll(() => service.close());
+afterAll(async () => {
+  vi.unstubAllEnvs();
+  await service.close();
+});
 
 test.each([
-  [{ LEASEHOLD_OUTBOX_EVENTBRIDGE_BUS: 'orders' }, '"EventBusName":"orders"'],
-  [
-    { LEASEHOLD_OUTBOX_SNS_TOPIC_ARN: 'arn:aws:sns:eu-central-1:123456789012:orders' },
-    'Action=Publish',
-  ],
-])('%j is called once per attempt, because the relay does the retries', async (variables, sent) => {
-  const ports = { ...NODE_PORTS, config: parseConfig({}), outbound: webOutbound };
-  const publisher = choosePublisher(variables, { ...ports, use: [sns, eventBridge] });
-  const before = service.requests.length;
-  const { signal } = new AbortController();
-  expect(await publisher?.publish(publishedEvent(), { signal })).toMatchObject({
-    outcome: 'failed',
-  });
-  expect(service.requests).toHaveLength(before + 1);
-  expect(service.requests.at(-1)?.body).toContain(sent);
-});
+  ['EventBridge', eventBridge({ bus: 'orders' }), '"EventBusName":"orders"'],
+  ['SNS', sns({ topic: 'arn:aws:sns:eu-central-1:123456789012:orders' }), 'Action=Publish'],
+])(
+  '%s is called once per attempt, because the relay does the retries',
+  async (_name, part, sent) => {
+    const publisher = part.createPublisher?.({}, { ...NODE_PORTS, outbound: webOutbound });
+    const before = service.requests.length;
+    const { signal } = new AbortController();
+    expect(await publisher?.publish(publishedEvent(), { signal })).toMatchObject({
+      outcome: 'failed',
+    });
+    expect(service.requests).toHaveLength(before + 1);
+    expect(service.requests.at(-1)?.body).toContain(sent);
+  },
+);

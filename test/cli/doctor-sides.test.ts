@@ -106,15 +106,6 @@ describe('the service and its variables', () => {
     const env = { DATABASE_URL: cli.app.database.pgUrl };
     const good = JSON.parse((await cli.run(args, { folder, env })).out) as Report;
     expect(good.findings[0]).toMatchObject({ check: 'config', status: 'ok' });
-    writeFileSync(
-      join(folder, 'vars'),
-      `${line}LEASEHOLD_OUTBOX_TARGET_URL=https://events.example`,
-    );
-    const open = JSON.parse((await cli.run(args, { folder, env })).out) as Report;
-    expect(open.findings[0]).toMatchObject({
-      status: 'fail',
-      todo: 'Set LEASEHOLD_OUTBOX_SECRETS.',
-    });
     const names = ['LEASEHOLD_AUTH_SECRET', 'LEASEHOLD_SAFETY_SWEEP_MINUTES'];
     writeFileSync(join(folder, 'vars'), names.map((name) => `${name}=too-short-secret\n`).join(''));
     const { code, out } = await cli.run(args, { folder, env });

@@ -16,7 +16,7 @@ const jobs = [
   ...['a', 'b'].map((type) => defineJob({ type, run: () => undefined })),
   defineJob({ type: 'batched', batchSize: 10, runBatch: () => undefined }),
 ];
-const app = await createAppHarness({ jobs, config: { LEASEHOLD_MAX_CONCURRENCY: String(SLOTS) } });
+const app = await createAppHarness({ jobs, maxConcurrency: SLOTS });
 const { pool, sql } = app.database;
 afterAll(() => app.close());
 beforeEach(async () => {

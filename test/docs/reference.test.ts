@@ -4,9 +4,13 @@ import { createLlmsText } from './tables/llms.ts';
 import { referencePages, TABLES, withTables } from './tables/pages.ts';
 import { readIfPresent, sourceFiles } from '../tidy/source-files.ts';
 
-const VARIABLE = /\bLEASEHOLD_[A-Z_]*[A-Z]\b/g;
-/** Only `leasehold dev` and tests set these. */
-const NOT_SETTINGS = /^LEASEHOLD_(?:DEV|DEV_TOKEN|INSERT_POKES|TIMED_WAKES)$/;
+/** Each name with our prefix, and each other one that is read as `env.NAME` or `env['NAME']`. */
+const VARIABLE =
+  /\bLEASEHOLD_[A-Z_]*[A-Z]\b|(?<=\b(?:env|variables|settings)(?:\.|\['))[A-Z][A-Z_]+\b/g;
+/** Hosts, shells and tools set these. */
+const NOT_OURS =
+  /^(?:(?:AWS|NODE|SUPABASE|VERCEL|XDG)_\w+|INIT_CWD|IS_PULL_REQUEST|NO_COLOR|PATH|PORT)$/;
+const COMMENT = /^\s*(?:\/?\*|\/\/|#).*$/gm;
 
 test('the tables are current: otherwise run "npm run reference"', async () => {
   const pages = referencePages();
@@ -27,15 +31,14 @@ test('llms.txt is current, and lists each page for users', () => {
   expect(paths.filter((path) => !text.includes(`(${path})`))).toEqual([]);
 });
 
-test('settings.md lists the variables that the code reads', () => {
-  const code = ['functions', 'shared', 'infra/cli'].flatMap((folder) =>
-    sourceFiles(folder, ['.ts']),
-  );
-  const read = code
-    .flatMap(({ text }) => text.match(VARIABLE) ?? [])
-    .filter((name) => !NOT_SETTINGS.test(name));
+test('settings.md lists the variables that the product reads, and they are few', () => {
+  const read = ['functions', 'shared', 'infra']
+    .flatMap((folder) => sourceFiles(folder, ['.ts', '.tsx', '.cjs', '.mjs', '.yaml']))
+    .map(({ text }) => text)
+    .concat(readIfPresent('wrangler.toml') ?? '')
+    .flatMap((text) => text.replaceAll(COMMENT, '').match(VARIABLE) ?? [])
+    .filter((name) => !NOT_OURS.test(name));
   const page = readIfPresent('docs/reference/settings.md') ?? '';
   const listed = [...page.matchAll(/^\| `(\w+)`/gm)].map(([, name = '']) => name);
-  const others = ['DATABASE_URL', 'CRON_SECRET'];
-  expect(new Set(listed)).toEqual(new Set([...read, ...others]));
+  expect(listed.toSorted()).toEqual([...new Set(read)].toSorted());
 });

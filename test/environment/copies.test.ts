@@ -6,6 +6,7 @@ import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from
 import { defineJob } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { relay } from '../../functions/package/relay.ts';
+import { signingKey } from '../../infra/dev/secrets.ts';
 import { askDoctor } from '../cli/support/ask-doctor.ts';
 import { createCliHarness } from '../cli/support/cli-harness.ts';
 import { createTestDatabase } from '../support/database.ts';
@@ -228,12 +229,9 @@ async function createCopy() {
 }
 
 function createApp({ pool }: Copy, environment: string, log = new RecordingLog()) {
-  vi.stubEnv('LEASEHOLD_PUSH_ALLOW_HTTP', 'on');
-  vi.stubEnv('LEASEHOLD_OUTBOX_TARGET_URL', receiver.url('/events'));
-  vi.stubEnv('LEASEHOLD_OUTBOX_SECRETS', `whsec_${Buffer.alloc(32, 8).toString('base64')}`);
   return leasehold({
     jobs: [mail, report],
-    use: [relay],
+    use: [relay({ url: receiver.url('/events'), secrets: [signingKey()], allowHttp: true })],
     database: pool,
     environment,
     logger: { info: () => undefined, warn: log.warn.bind(log), error: log.error.bind(log) },

@@ -187,7 +187,6 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
       );
     }
     const jobs = defineJobs((...list) => work(invocation, list));
-    const variables = { LEASEHOLD_MAX_CONCURRENCY: MAX_CONCURRENCY, LEASEHOLD_INSERT_POKES: 'off' };
     const deadline = now + 60_000;
     const platform: Platform = {
       workerName: `function/${random.below(1e9)}`,
@@ -209,7 +208,7 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
       timer,
       platform,
       feed: platform.feed,
-      config: parseConfig(variables),
+      config: parseConfig({}, { maxConcurrency: MAX_CONCURRENCY, insertPokes: false }),
       handlers: createRegistry(Object.values(jobs)),
       clock: { now: () => now },
       schema: { verified: true },

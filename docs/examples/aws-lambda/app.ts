@@ -10,7 +10,8 @@ const sendWelcome = defineJob({
   schema: z.object({ to: z.email() }),
   run: (job) => console.log(`Welcome, ${job.payload.to}!`), // your mail service goes here
 });
-const jobs = leasehold({ jobs: [sendWelcome], use: [scheduler] });
+const wakeUps = scheduler((env) => ({ group: env['WAKE_GROUP'], roleArn: env['WAKE_ROLE_ARN'] }));
+const jobs = leasehold({ jobs: [sendWelcome], use: [wakeUps] });
 export const { api, work } = jobs; // the board and the HTTP API, and the function that runs jobs
 
 const pool = new Pool({ connectionString: process.env['DATABASE_URL'], max: 1 });

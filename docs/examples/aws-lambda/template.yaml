@@ -20,8 +20,8 @@ Globals:
         LEASEHOLD_WORKER_FUNCTION: !Sub '${AWS::StackName}-work'
         LEASEHOLD_ACCOUNT_CONCURRENCY: !Ref AccountConcurrency
         LEASEHOLD_RECURSIVE_LOOP: Allow # the same as RecursiveLoop of Work
-        LEASEHOLD_WAKE_SCHEDULE_GROUP: !Ref WakeUps
-        LEASEHOLD_WAKE_ROLE_ARN: !GetAtt WakeRole.Arn
+        WAKE_GROUP: !Ref WakeUps
+        WAKE_ROLE_ARN: !GetAtt WakeRole.Arn
 
 Resources:
   Signup:

@@ -70,8 +70,7 @@ async function run(): Promise<boolean> {
 
   const env = {
     DATABASE_URL: url,
-    LEASEHOLD_OUTBOX_NATS_URL: broker.webSocketUrl,
-    LEASEHOLD_PUSH_ALLOW_HTTP: 'on', // NATS has no certificate here
+    NATS_URL: broker.webSocketUrl,
     NATS_ADDRESS: broker.address,
     NATS_STREAM: STREAM,
     EXAMPLE_ORDERS: String(orders),

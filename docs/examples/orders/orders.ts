@@ -1,6 +1,6 @@
 /**
  * The orders service. It places orders and changes every second one. After a restart it continues where it was. It also sends
- * the events to NATS, because `LEASEHOLD_OUTBOX_NATS_URL` is set.
+ * the events to NATS.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
@@ -18,7 +18,7 @@ pool.on('error', () => undefined); // the database was killed: the next query re
 const jobs = leasehold({
   jobs: [],
   database: pool,
-  use: [nats],
+  use: [nats({ url: variable('NATS_URL'), allowHttp: true })], // NATS has no certificate here
   logger: { info: () => undefined, warn: say, error: say },
 });
 await retryUntilDone(async () => Boolean(await jobs.start()));

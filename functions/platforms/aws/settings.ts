@@ -3,10 +3,11 @@ import process from 'node:process';
 
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { configError, parseSettings, textSetting } from '../../../shared/lib/settings.ts';
-import { missingExtension } from '../../extension.ts';
 import type { Extension } from '../../extension.ts';
 
 export type Variables = Readonly<Record<string, string | undefined>>;
+
+type Schedule = (time: number) => Promise<void>;
 
 export interface LambdaSettings {
   /** The function whose handler is `work`. */
@@ -16,17 +17,17 @@ export interface LambdaSettings {
   /** How many functions the account may run at once. Infinity: it is not known. */
   readonly quota: number;
   /** Asks Scheduler for a wake-up at a whole second. Undefined: only the regular schedule wakes the function. */
-  readonly schedule: ((time: number) => Promise<void>) | undefined;
+  readonly schedule: Schedule | undefined;
   /** All variables of the function, with the secrets. */
   readonly env: Variables;
 }
 
-/** An optional part that serves one of these settings. Each needs its own client of AWS, so each has its own sub-path. */
+/** An optional part for Lambda. Each needs its own client of AWS, so each has its own sub-path. */
 export interface LambdaExtension extends Extension {
   /** @internal Reads names and values like those of environment variables. Undefined: it is for another store. */
   readonly secrets?: (ref: SecretsRef) => Promise<Variables> | undefined;
-  /** @internal */
-  readonly createSchedule?: (target: WakeTarget, time: number) => Promise<void>;
+  /** @internal It may throw `config_invalid`. */
+  readonly createScheduler?: (env: Variables, workerFunction: string) => Schedule | undefined;
 }
 
 /** Where the secrets of a deployment are stored. */
@@ -36,17 +37,7 @@ type SecretsRef =
   /** Parameters in Systems Manager, directly under a path. Each one is named after its variable. */
   | { readonly store: 'ssm'; readonly path: string };
 
-export interface WakeTarget {
-  readonly group: string;
-  readonly functionArn: string;
-  /** The role with which Scheduler invokes the function. */
-  readonly roleArn: string;
-  /** A standard queue for wake-ups that could not be delivered. */
-  readonly deadLetterArn: string | undefined;
-}
-
 const matching = (pattern: RegExp, rule: string) => textSetting(pattern, rule).optional();
-const arn = matching(/^arn:[^:]+:[a-z0-9-]+:/, 'must be an ARN');
 
 const SETTINGS = {
   secrets: [
@@ -68,12 +59,6 @@ const SETTINGS = {
     'LEASEHOLD_RECURSIVE_LOOP',
     matching(/^(?:Allow|Terminate)$/, 'must be "Allow" or "Terminate"'),
   ],
-  group: [
-    'LEASEHOLD_WAKE_SCHEDULE_GROUP',
-    matching(/^[\w.-]{1,64}$/, 'must be the name of a schedule group'),
-  ],
-  roleArn: ['LEASEHOLD_WAKE_ROLE_ARN', arn],
-  deadLetterArn: ['LEASEHOLD_WAKE_DEAD_LETTER_ARN', arn],
 } as const;
 
 export const LAMBDA_SETTING_NAMES = Object.values(SETTINGS).map(([name]) => name);
@@ -92,26 +77,15 @@ export async function readSettings(
     const message = 'is not set. Set it to the name of the function whose handler is `work`';
     throw configError([{ path: 'LEASEHOLD_WORKER_FUNCTION', message }]);
   }
-  const { secrets, group, roleArn, deadLetterArn } = values;
-  const createSchedule = use.find((part) => part.createSchedule)?.createSchedule;
-  // A clock that lacks a part fails only when it is needed. So the app can still save jobs.
-  const schedule = async (time: number): Promise<void> => {
-    const path = `LEASEHOLD_WAKE_${group === undefined ? 'SCHEDULE_GROUP' : 'ROLE_ARN'}`;
-    if (group === undefined || roleArn === undefined) {
-      throw configError([{ path, message: 'is not set, but EventBridge Scheduler needs it' }]);
-    }
-    if (createSchedule === undefined) throw missingExtension(path, 'scheduler', 'aws-scheduler');
-    const [, partition, , , account] = roleArn.split(':');
-    const prefix = `arn:${partition}:lambda:${variables['AWS_REGION']}:${account}:function:`;
-    const functionArn = (workerFunction.startsWith('arn:') ? '' : prefix) + workerFunction;
-    await createSchedule({ group, functionArn, roleArn, deadLetterArn }, time);
-  };
+  const secrets = values.secrets === undefined ? {} : await readSecrets(values.secrets, use);
+  const withSecrets = { ...secrets, ...variables };
+  const createScheduler = use.find((part) => part.createScheduler)?.createScheduler;
   return {
     workerFunction,
     allowsLoops: values.recursiveLoop === 'Allow',
     quota: Number(values.quota ?? Infinity),
-    schedule: (group ?? roleArn ?? createSchedule) === undefined ? undefined : schedule,
-    env: { ...(secrets === undefined ? {} : await readSecrets(secrets, use)), ...variables },
+    schedule: createScheduler?.(withSecrets, workerFunction),
+    env: withSecrets,
   };
 }
 
@@ -132,7 +106,8 @@ async function readSecrets(text: string, use: readonly LambdaExtension[]): Promi
     const reason = error instanceof Error ? error.name : 'unknown';
     throw configError([{ path, message: `cannot be read: ${reason}` }]);
   }
-  throw ref.store === 'ssm'
-    ? missingExtension(path, 'ssm', 'aws-ssm')
-    : missingExtension(path, 'secretsManager', 'aws-secrets-manager');
+  const [part, subPath] =
+    ref.store === 'ssm' ? ['ssm', 'aws-ssm'] : ['secretsManager', 'aws-secrets-manager'];
+  const message = `needs this option of leasehold(): use: [${part}], with ${part} from 'leasehold/${subPath}'`;
+  throw configError([{ path, message }]);
 }

@@ -2,14 +2,6 @@
 import { DatabaseFailure, getRemedy } from '../../../shared/database/errors.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
-import { findOnlyVariable } from '../../../shared/lib/settings.ts';
-import {
-  parseCdcTarget,
-  parseEventBridgeTarget,
-  parseHttpTarget,
-  parseNatsTarget,
-  parseSnsTarget,
-} from '../../../shared/outbox/settings.ts';
 import { checkFrontDatabases } from '../../front/status.ts';
 import { IS_FRONT } from '../../migrate.ts';
 import type { Cli } from '../cli.ts';
@@ -148,15 +140,7 @@ function errorMessage(error: unknown): string {
 
 const CONFIG_CHECK = 'config';
 
-const TARGET_PARSERS = {
-  LEASEHOLD_OUTBOX_TARGET_URL: parseHttpTarget,
-  LEASEHOLD_OUTBOX_NATS_URL: parseNatsTarget,
-  LEASEHOLD_OUTBOX_EVENTBRIDGE_BUS: parseEventBridgeTarget,
-  LEASEHOLD_OUTBOX_SNS_TOPIC_ARN: parseSnsTarget,
-  LEASEHOLD_OUTBOX_CDC: parseCdcTarget,
-};
-
-/** Checks whether the functions would start with these variables. */
+/** Checks the variables that Leasehold itself reads. The app checks the options in its code when it starts. */
 function checkConfig(settings: Settings): readonly Finding[] {
   // Without the secret, these are not the variables of a deployment.
   if (!settings['LEASEHOLD_AUTH_SECRET']) {
@@ -169,10 +153,8 @@ function checkConfig(settings: Settings): readonly Finding[] {
     ];
   }
   try {
-    const config = parseConfig(settings);
-    const target = findOnlyVariable(settings, TARGET_PARSERS);
-    if (target !== undefined) TARGET_PARSERS[target](settings, config);
-    return [ok(CONFIG_CHECK, 'the functions would start with these variables')];
+    parseConfig(settings);
+    return [ok(CONFIG_CHECK, 'the variables of Leasehold are valid')];
   } catch (error) {
     if (!(error instanceof LeaseholdError)) throw error;
     return error.problems.map(({ path, message }) =>

@@ -8,11 +8,12 @@ import { relay } from 'leasehold/relay';
 import { createShop } from './shop.ts';
 
 const { ROLE, PORT, WAKE_URL, START_OPTIONS = '{}', STOP_TIMEOUT = '10 s' } = process.env;
+const { EVENTS_URL, EVENTS_KEY } = process.env;
 const shop = createShop(process.env);
 const jobs = leasehold({
   ...shop.options,
   ...(WAKE_URL && { wakeUrl: WAKE_URL }),
-  ...(process.env['LEASEHOLD_OUTBOX_TARGET_URL'] && { use: [relay] }),
+  ...(EVENTS_URL && { use: [relay({ url: EVENTS_URL, secrets: [EVENTS_KEY], allowHttp: true })] }),
 });
 const { path = '/leasehold' } = shop.options as { readonly path?: string };
 

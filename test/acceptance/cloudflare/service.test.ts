@@ -14,10 +14,11 @@ import { PATIENCE, useHost } from '../support/deploy.ts';
 /** Longer than any test. The statement waits until its sender is gone. */
 const HELD = { kind: 'delay', ms: 60_000 } as const;
 const PULLED_JOB = { queue: 'pulled', type: 'write', payload: null };
-const CRON_ONLY = { LEASEHOLD_INSERT_POKES: 'off', LEASEHOLD_TIMED_WAKES: 'off' };
+const CRON_ONLY = { TUNING: JSON.stringify({ insertPokes: false, timedWakes: false }) };
 
 const receiver = await useReceiver();
 const deploy = useHost(serviceOnCloudflare(inject('worker')));
+const deployTuned = useHost(serviceOnCloudflare(inject('tunedWorker')));
 
 describe('C.1 C.6 the service on Cloudflare', { timeout: 60_000 }, () => {
   const usual = { variables: receiver.variables };
@@ -76,7 +77,7 @@ describe('C.1 C.6 the service on Cloudflare', { timeout: 60_000 }, () => {
 });
 
 describe('without pokes and without a clock', { timeout: 60_000 }, () => {
-  const deployQuiet = () => deploy({ variables: { ...receiver.variables, ...CRON_ONLY } });
+  const deployQuiet = () => deployTuned({ variables: { ...receiver.variables, ...CRON_ONLY } });
 
   test('S1.16 the cron alone starts every job, once', async () => {
     const { api, host, select, finish } = await deployQuiet();
@@ -188,13 +189,14 @@ withBroker('the outbox of a Worker', () => {
     onTestFinished(() => broker.close());
     const manager = await broker.manage();
     await manager.streams.add({ name: 'SHOP', subjects: ['shop.>'] });
-    const { api, host, db } = await deploy({
-      variables: {
-        LEASEHOLD_OUTBOX_NATS_URL: broker.server.webSocketUrl,
-        LEASEHOLD_OUTBOX_NATS_TOKEN: 'hush',
-        LEASEHOLD_OUTBOX_NATS_PREFIX: 'shop',
-        LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
-      },
+    const target = {
+      url: broker.server.webSocketUrl,
+      token: 'hush',
+      prefix: 'shop',
+      allowHttp: true,
+    };
+    const { api, host, db } = await deployTuned({
+      variables: { TUNING: JSON.stringify({ broker: target }) },
     });
     const event = { aggregate_type: 'order', aggregate_id: '1', type: 'placed' };
 

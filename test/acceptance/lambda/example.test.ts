@@ -35,8 +35,8 @@ test(
         env: {
           DATABASE_URL: `${database.pgUrl}?application_name=${name}`,
           LEASEHOLD_WORKER_FUNCTION: 'app-work',
-          LEASEHOLD_WAKE_SCHEDULE_GROUP: 'leasehold',
-          LEASEHOLD_WAKE_ROLE_ARN: 'arn:aws:iam::123456789012:role/app-WakeRole',
+          WAKE_GROUP: 'leasehold',
+          WAKE_ROLE_ARN: 'arn:aws:iam::123456789012:role/app-WakeRole',
         },
       });
       onTestFinished(() => deployed.close());

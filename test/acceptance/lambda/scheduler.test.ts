@@ -13,9 +13,11 @@ const NOON = Date.parse('2099-12-01T12:00:00Z');
 const VARIABLES = {
   AWS_REGION: 'eu-west-1',
   LEASEHOLD_WORKER_FUNCTION: 'work',
-  LEASEHOLD_WAKE_SCHEDULE_GROUP: 'leasehold',
-  LEASEHOLD_WAKE_ROLE_ARN: 'arn:aws:iam::123456789012:role/leasehold-SchedulerRole-1A2B',
-  LEASEHOLD_WAKE_DEAD_LETTER_ARN: 'arn:aws:sqs:eu-west-1:123456789012:leasehold-DeadLetters-3C4D',
+};
+const WAKE = {
+  group: 'leasehold',
+  roleArn: 'arn:aws:iam::123456789012:role/leasehold-SchedulerRole-1A2B',
+  deadLetterArn: 'arn:aws:sqs:eu-west-1:123456789012:leasehold-DeadLetters-3C4D',
 };
 
 // This account accepts events, and delivers none.
@@ -42,7 +44,7 @@ beforeEach(() => {
 
 /** Each container has its own memory. Returns the launcher of an invocation, by its event. */
 async function startContainer(variables: Readonly<Record<string, string>> = {}) {
-  const settings = await readSettings([scheduler], { ...VARIABLES, ...variables });
+  const settings = await readSettings([scheduler(WAKE)], { ...VARIABLES, ...variables });
   const create = createLaunchers(settings, {
     clock,
     config: parseConfig({}),
@@ -55,6 +57,13 @@ const invoked = (): unknown[] => cloud.invocations.slice(invokedBefore).map(({ e
 /** In seconds after noon. */
 const scheduled = (): number[] =>
   [...service.schedules.values()].map(({ at }) => (at - NOON) / 1000).toSorted((a, b) => a - b);
+
+test('Scheduler can wake a function that is named by its ARN', async () => {
+  const functionArn = 'arn:aws:lambda:us-east-1:210987654321:function:work';
+  const producer = (await startContainer({ LEASEHOLD_WORKER_FUNCTION: functionArn }))();
+  await producer.wakeAt(NOON + 60_000);
+  expect(JSON.stringify([...service.schedules.values()])).toContain(`"${functionArn}"`);
+});
 
 describe('B.1 the time of a wake-up', () => {
   test.each([
@@ -108,9 +117,9 @@ describe('C.3 the request to EventBridge Scheduler', () => {
           ActionAfterCompletion: 'DELETE',
           Target: {
             Arn: 'arn:aws:lambda:eu-west-1:123456789012:function:work',
-            RoleArn: VARIABLES.LEASEHOLD_WAKE_ROLE_ARN,
+            RoleArn: WAKE.roleArn,
             Input: '{"leasehold":"wake"}',
-            DeadLetterConfig: { Arn: VARIABLES.LEASEHOLD_WAKE_DEAD_LETTER_ARN },
+            DeadLetterConfig: { Arn: WAKE.deadLetterArn },
             RetryPolicy: { MaximumEventAgeInSeconds: 3600, MaximumRetryAttempts: 8 },
           },
         },

@@ -5,6 +5,7 @@ import { checkTimeOut } from '../../../functions/platforms/aws/leasehold.ts';
 import { parseWorkEvent } from '../../../functions/platforms/aws/platform.ts';
 import { LAMBDA_SETTING_NAMES } from '../../../functions/platforms/aws/settings.ts';
 import { JOBS } from '../../../functions/service/all-jobs.ts';
+import { getWakeUps } from '../../../functions/service/lambda-options.ts';
 import { CORE_SETTINGS } from '../../../shared/lib/config.ts';
 import { sourceFiles } from '../../tidy/source-files.ts';
 import { loadSpecification } from '../support/lambda/specification.ts';
@@ -114,6 +115,7 @@ describe('C.6 the SAM template and the code', () => {
     const read = new Set([
       ...LAMBDA_SETTING_NAMES,
       ...Object.values(CORE_SETTINGS).map(([name]) => name),
+      'WAKE_ROLE_ARN', // the service passes it to `scheduler`
       'SECRETS_VERSION', // only a change of its value matters
     ]);
     expect(variables.filter((name) => !read.has(name))).toEqual([]);
@@ -121,6 +123,28 @@ describe('C.6 the SAM template and the code', () => {
 
   test('the template sets every setting of the Lambda entry', () => {
     expect(LAMBDA_SETTING_NAMES.filter((name) => !variables.includes(name))).toEqual([]);
+  });
+
+  test('the service finds the schedule group and the queue by the names that the template gives them', () => {
+    const { Schedules: group, DeadLetters: queue } = template.Resources;
+    const named = (value: Value | undefined): string => {
+      const text =
+        isNode(value) && value['Ref'] === 'Name' ? '${Name}' : (value as Node)['Fn::Sub'];
+      return textOf(text).replace('${Name}', 'shop-worker');
+    };
+    const { Variables: set } = template.Globals.Function['Environment'] as { Variables: Node };
+    const roleArn = 'arn:aws-cn:iam::123456789012:role/any';
+    const env = {
+      AWS_REGION: 'cn-north-1',
+      LEASEHOLD_WORKER_FUNCTION: named(set['LEASEHOLD_WORKER_FUNCTION']),
+      WAKE_ROLE_ARN: roleArn,
+    };
+    expect(set).toHaveProperty('WAKE_ROLE_ARN');
+    expect(getWakeUps(env)).toEqual({
+      group: named(group?.Properties['Name']),
+      roleArn,
+      deadLetterArn: `arn:aws-cn:sqs:cn-north-1:123456789012:${named(queue?.Properties['QueueName'])}`,
+    });
   });
 
   test('no secret is in the template, neither as a variable nor as a parameter', () => {

@@ -66,11 +66,11 @@ export async function createServiceHarness(): Promise<ServiceHarness> {
   const database = await createTestDatabase({ clock: 'running' });
   const { endpoint, connectionString } = await createHttpSql(database);
   const service = await startWorker({
-    build: inject('worker'),
+    build: inject('tunedWorker'),
     env: {
       DATABASE_URL: connectionString,
       LEASEHOLD_AUTH_SECRET: AUTH_SECRET,
-      LEASEHOLD_TIMED_WAKES: 'off',
+      TUNING: JSON.stringify({ timedWakes: false }),
     },
     log: () => undefined,
   });

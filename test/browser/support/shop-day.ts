@@ -177,9 +177,8 @@ async function startReceiver() {
     });
   });
   const variables = {
-    LEASEHOLD_OUTBOX_TARGET_URL: server.url('/events'),
-    LEASEHOLD_OUTBOX_SECRETS: signingKey(),
-    LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
+    EVENTS_URL: server.url('/events'),
+    EVENTS_KEY: signingKey(),
   };
   return { variables, close: () => server.close() };
 }

@@ -23,7 +23,7 @@ export async function createLab() {
   const ran: unknown[] = [];
   const job = { type: 't', schema: z.unknown() };
   const app = await createAppHarness({
-    config: { LEASEHOLD_MAX_CONCURRENCY: String(MAX_CONCURRENCY) },
+    maxConcurrency: MAX_CONCURRENCY,
     jobs: [
       ...['a', 'b', 'c'].map((queue) =>
         defineJob({ ...job, queue, run: ({ payload }) => void ran.push(payload) }),

@@ -26,6 +26,7 @@ declare global {
   namespace Cloudflare {
     interface Env {
       HYPERDRIVE: { connectionString: string };
+      EVENTS_KEY: string;
       MAIL_KEY: string;
     }
   }

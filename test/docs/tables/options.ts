@@ -3,6 +3,8 @@ import { fileURLToPath } from 'node:url';
 
 import { markdownTable } from '../../../infra/site/markdown.ts';
 
+const TARGET = ['functions/extensions/event-target.ts', 'TargetOptions'] as const;
+
 /** Interfaces whose members the pages list, by the name of their place. */
 const INTERFACES = {
   'job-options': [
@@ -16,6 +18,8 @@ const INTERFACES = {
   'publish-options': ['shared/jobs/define-event.ts', 'PublishOptions'],
   'enqueue-options': ['shared/jobs/options.ts', 'EnqueueOptions'],
   'app-options': ['functions/options.ts', 'LeaseholdOptions'],
+  'relay-options': ['functions/extensions/relay.ts', 'RelayOptions', ...TARGET],
+  'nats-options': ['functions/extensions/nats.ts', 'NatsOptions', ...TARGET],
   'start-options': ['functions/resident.ts', 'StartOptions'],
   'serverless-options': ['functions/platforms/serverless/leasehold.ts', 'ServerlessOptions'],
   context: ['shared/jobs/context.ts', 'JobContext', 'shared/jobs/context.ts', 'AttemptContext'],

@@ -89,10 +89,9 @@ export async function setStage(plan: Plan, random: SeededRandom): Promise<Stage>
       LEASEHOLD_AUTH_SECRET: authSecret,
       LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
       LEASEHOLD_FETCH_ALLOWED_HOSTS: '127.0.0.1',
-      LEASEHOLD_OUTBOX_TARGET_URL: receiver.url('/events'),
-      LEASEHOLD_OUTBOX_SECRETS: eventKey,
-      LEASEHOLD_TIMED_WAKES: 'off',
-      LEASEHOLD_JOBS_PER_INVOCATION: '50',
+      EVENTS_URL: receiver.url('/events'),
+      EVENTS_SECRETS: eventKey,
+      TUNING: JSON.stringify({ timedWakes: false, jobsPerInvocation: 50 }),
     },
   });
   const token = await localToken(authSecret, { subject: 'chaos', scopes: SCOPES, days: 1 });

@@ -1,7 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 
 import { isAlive } from '../../support/processes.ts';
-import { buildWorker } from '../../support/build-worker.ts';
+import { buildWorker, TUNED_SERVICE } from '../../support/build-worker.ts';
 import type { WorkerBuild } from '../../support/build-worker.ts';
 import { startWorker } from '../../support/start-worker.ts';
 import type { LocalWorker } from '../../support/start-worker.ts';
@@ -45,7 +45,11 @@ export class WorkerFleet {
     readonly env: Readonly<Record<string, string>>;
     readonly workers: number;
   }): Promise<WorkerFleet> {
-    const fleet = new WorkerFleet(await buildWorker(options.folder), options.env, options.workers);
+    const fleet = new WorkerFleet(
+      await buildWorker(options.folder, TUNED_SERVICE),
+      options.env,
+      options.workers,
+    );
     // The flags cost much time, and only the first Worker is measured.
     process.env[FLAGS_VARIABLE] = V8_FLAGS;
     for (const slot of fleet.#slots.keys()) {

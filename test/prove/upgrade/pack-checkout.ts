@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { build } from 'esbuild';
 
 import { ROOT } from '../../../infra/dev/state-folder.ts';
-import { buildWorker } from '../../support/build-worker.ts';
+import { buildWorker, TUNED_SERVICE } from '../../support/build-worker.ts';
 import type { WorkerBuild } from '../../support/build-worker.ts';
 
 export const LIBRARY_FILE = 'library.mjs';
@@ -25,7 +25,7 @@ export async function packCheckout(): Promise<PackedRelease> {
   const files = Object.fromEntries([...readSqlFiles(), [LIBRARY_FILE, await buildLibrary()]]);
   const folder = mkdtempSync(join(tmpdir(), 'leasehold-upgrade-build-'));
   try {
-    return { version, files, worker: await buildWorker(folder) };
+    return { version, files, worker: await buildWorker(folder, TUNED_SERVICE) };
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }

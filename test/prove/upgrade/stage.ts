@@ -72,10 +72,9 @@ export async function setStage(): Promise<Stage> {
     LEASEHOLD_AUTH_SECRET: authSecret,
     LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
     LEASEHOLD_FETCH_ALLOWED_HOSTS: '127.0.0.1',
-    LEASEHOLD_OUTBOX_TARGET_URL: receiver.url('/events'),
-    LEASEHOLD_OUTBOX_SECRETS: eventKey,
-    LEASEHOLD_TIMED_WAKES: 'off',
-    LEASEHOLD_JOBS_PER_INVOCATION: '10',
+    EVENTS_URL: receiver.url('/events'),
+    EVENTS_SECRETS: eventKey,
+    TUNING: JSON.stringify({ timedWakes: false, jobsPerInvocation: 10 }),
   };
   const fleets: Fleet[] = [];
   return {

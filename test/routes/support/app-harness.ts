@@ -6,7 +6,6 @@ import { metrics } from '../../../functions/extensions/metrics.ts';
 import { createApp, ROUTES } from '../../../functions/http/app.ts';
 import type { HttpDeps, Route } from '../../../functions/http/route.ts';
 import { connectFeed } from '../../../functions/leasehold.ts';
-import { relay } from '../../../functions/package/relay.ts';
 import { Waits } from '../../../shared/api/operation.ts';
 import { createDispatchState } from '../../../shared/dispatch/dispatcher.ts';
 import type { Platform, Task } from '../../../shared/dispatch/platform.ts';
@@ -15,6 +14,7 @@ import type { Job } from '../../../shared/jobs/define-job.ts';
 import { createRegistry } from '../../../shared/jobs/registry.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
+import type { ConfigOptions } from '../../../shared/lib/config.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
 import {
   webClock,
@@ -23,6 +23,7 @@ import {
   webRandom,
   webTimer,
 } from '../../../shared/lib/web-ports.ts';
+import { relayPass } from '../../../shared/outbox/relay.ts';
 import { createIsolateMetrics } from '../../../shared/stats/metrics.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
@@ -82,7 +83,7 @@ export interface AppHarness {
   close(): Promise<void>;
 }
 
-export interface HarnessOptions {
+export interface HarnessOptions extends ConfigOptions {
   /** Default: a new one. `close` drops it. */
   readonly database?: TestDatabase;
   /** The jobs that the app runs. */
@@ -99,11 +100,14 @@ export async function createAppHarness(options: HarnessOptions = {}): Promise<Ap
   const background: Promise<unknown>[] = [];
   const schema = { verified: false };
   const isolate: Omit<HttpDeps, 'platform' | 'feed'> = {
-    config: parseConfig({
-      DATABASE_URL: http.connectionString,
-      LEASEHOLD_AUTH_SECRET,
-      ...options.config,
-    }),
+    config: parseConfig(
+      {
+        DATABASE_URL: http.connectionString,
+        LEASEHOLD_AUTH_SECRET,
+        ...options.config,
+      },
+      options,
+    ),
     sql: http.sql,
     clock: webClock,
     timer: webTimer,
@@ -116,7 +120,7 @@ export async function createAppHarness(options: HarnessOptions = {}): Promise<Ap
     metrics: createIsolateMetrics({ sql: http.sql, clock: webClock, schema }),
     waits: new Waits(),
     outbound: webOutbound,
-    use: [apiDocs, mcp, metrics, relay],
+    use: [apiDocs, mcp, metrics, { relayPass }],
   };
   const feed = createFeedHub(isolate);
   const createInvocation = (given: Overrides = {}): HttpDeps => {

@@ -21,13 +21,13 @@ export interface ScriptedWork {
 }
 
 export interface ScriptedWorkOptions {
-  readonly config?: Readonly<Record<string, string>>;
+  readonly jobsPerInvocation?: number;
   /** Lease time of each claim and heartbeat. Default: 3. */
   readonly leaseSeconds?: number;
 }
 
 export async function createScriptedWork({
-  config = {},
+  jobsPerInvocation = 1,
   leaseSeconds = 3,
 }: ScriptedWorkOptions = {}): Promise<ScriptedWork> {
   const behaviours: ScriptedWork['behaviours'] = new Map();
@@ -38,7 +38,7 @@ export async function createScriptedWork({
     lease: `${leaseSeconds} s`,
     run: (job, context) => behaviours.get(job.payload.behaviour)?.(context, job.attempt),
   });
-  const app = await createAppHarness({ jobs: [handler], config });
+  const app = await createAppHarness({ jobs: [handler], jobsPerInvocation });
   return {
     app,
     behaviours,

@@ -58,13 +58,15 @@ async function send(
   });
   const requests: string[] = [];
   const deps = app.deps({
-    config: parseConfig({
-      DATABASE_URL: app.http.connectionString,
-      LEASEHOLD_AUTH_SECRET,
-      LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
-      LEASEHOLD_JOBS_PER_INVOCATION: '100',
-      ...settings,
-    }),
+    config: parseConfig(
+      {
+        DATABASE_URL: app.http.connectionString,
+        LEASEHOLD_AUTH_SECRET,
+        LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
+        ...settings,
+      },
+      { jobsPerInvocation: 100 },
+    ),
     outbound: {
       ...outbound,
       fetch: async (request, options) => {

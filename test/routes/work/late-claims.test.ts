@@ -12,7 +12,7 @@ import type { ScriptedWork } from '../support/scripted-work.ts';
 let scripted: ScriptedWork;
 beforeAll(async () => {
   scripted = await createScriptedWork({
-    config: { LEASEHOLD_JOBS_PER_INVOCATION: '4' },
+    jobsPerInvocation: 4,
     leaseSeconds: 30,
   });
 });

@@ -8,14 +8,14 @@ import { addJobs, countRunning, fine, workOnce } from '../support/counted-work.t
 import { createScriptedWork } from '../support/scripted-work.ts';
 import type { ScriptedWork } from '../support/scripted-work.ts';
 
-const LEASEHOLD_JOBS_PER_INVOCATION = 4;
+const JOBS_PER_INVOCATION = 4;
 /** Long enough to avoid heartbeats, which would be counted. */
 const LEASE_SECONDS = 60;
 
 let scripted: ScriptedWork;
 beforeAll(async () => {
   scripted = await createScriptedWork({
-    config: { LEASEHOLD_JOBS_PER_INVOCATION: String(LEASEHOLD_JOBS_PER_INVOCATION) },
+    jobsPerInvocation: JOBS_PER_INVOCATION,
     leaseSeconds: LEASE_SECONDS,
   });
   // The first statement in a process checks the schema version. Do it before the tests count.
@@ -35,11 +35,11 @@ const work = () => workOnce(scripted, { clock: new ManualClock(Date.now()) });
 
 describe('a function that may take several jobs', () => {
   test('B.6 needs at most one query per short job, and stops at the configured number', async () => {
-    const ids = await addJobs(scripted, fine(LEASEHOLD_JOBS_PER_INVOCATION + 1));
+    const ids = await addJobs(scripted, fine(JOBS_PER_INVOCATION + 1));
     const { body, roundTrips } = await work();
-    expect(body).toMatchObject({ jobs_run: LEASEHOLD_JOBS_PER_INVOCATION, more_due: true });
+    expect(body).toMatchObject({ jobs_run: JOBS_PER_INVOCATION, more_due: true });
     // One more finds out whether jobs are left.
-    expect(roundTrips).toBeLessThanOrEqual(LEASEHOLD_JOBS_PER_INVOCATION + 1);
+    expect(roundTrips).toBeLessThanOrEqual(JOBS_PER_INVOCATION + 1);
     expect(await countRunning(scripted)).toBe(0);
     expect(await scripted.job(ids.at(-1) ?? '')).toMatchObject({ attempts: [] });
   });

@@ -11,7 +11,7 @@ import { expireLease } from '../../sql/support/lease-core.ts';
 import { createAppHarness } from '../support/app-harness.ts';
 import { createBatchWork } from '../support/batch-work.ts';
 
-const app = await createAppHarness({ config: { LEASEHOLD_JOBS_PER_INVOCATION: '40' } });
+const app = await createAppHarness({ jobsPerInvocation: 40 });
 afterAll(() => app.close());
 
 /** The first job runs alone, because the worker has not timed one yet. It claims the others ahead. */

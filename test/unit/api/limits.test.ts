@@ -94,31 +94,13 @@ const VARIABLES = {
 };
 
 test('C.2 the jobs per invocation are those of the host by default, and have a limit', () => {
-  const load = (jobs: unknown) =>
-    parseConfig({ ...VARIABLES, LEASEHOLD_JOBS_PER_INVOCATION: jobs });
+  const load = (jobs: unknown) => parseConfig(VARIABLES, { jobsPerInvocation: jobs as number });
   expect(parseConfig(VARIABLES).jobsPerInvocation).toBeUndefined();
-  expect(load('').jobsPerInvocation).toBeUndefined();
   for (const jobs of [1, 7, MAX_JOBS_PER_INVOCATION]) {
-    expect([load(String(jobs)), load(jobs)]).toMatchObject([
-      { jobsPerInvocation: jobs },
-      { jobsPerInvocation: jobs },
-    ]);
+    expect(load(jobs)).toMatchObject({ jobsPerInvocation: jobs });
   }
-  for (const jobs of [
-    '0',
-    '-1',
-    '1.5',
-    '1e1',
-    '01',
-    ' 1',
-    'on',
-    String(MAX_JOBS_PER_INVOCATION + 1),
-    0,
-    1.5,
-    1e9,
-    true,
-  ]) {
-    expect(() => load(jobs)).toThrow('LEASEHOLD_JOBS_PER_INVOCATION');
+  for (const jobs of [0, -1, 1.5, MAX_JOBS_PER_INVOCATION + 1, 1e9, '7', true]) {
+    expect(() => load(jobs)).toThrow('jobsPerInvocation must be an integer from 1 to 100');
   }
 });
 

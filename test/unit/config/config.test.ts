@@ -23,9 +23,9 @@ test('has defaults, and ignores other variables', () => {
     ...GOOD,
     BUCKET: { get: () => undefined },
     PATH: '/bin',
-    LEASEHOLD_INSERT_POKES: '',
+    LEASEHOLD_SAFETY_SWEEP_MINUTES: '',
   });
-  expect(config).toMatchObject({ insertPokes: true });
+  expect(config).toMatchObject({ insertPokes: true, safetySweepMs: 3_600_000 });
   expect(Object.isFrozen(config)).toBe(true);
 });
 
@@ -36,7 +36,7 @@ test('needs no settings, because an app can pass its own database and sign-in', 
 test('reports all invalid settings at once', () => {
   const wrong = {
     LEASEHOLD_AUTH_SECRET: 'short',
-    LEASEHOLD_INSERT_POKES: 'yes',
+    LEASEHOLD_SAFETY_SWEEP_MINUTES: 'yes',
   };
   const { code, problems } = faults(wrong);
   expect(code).toBe('config_invalid');
@@ -60,7 +60,6 @@ describe('secrets are never shown', () => {
 describe('B.1 settings of the wake clock', () => {
   test('is on by default, and checks the database once per hour', () => {
     expect(parseConfig(GOOD)).toMatchObject({ timedWakes: true, safetySweepMs: 3_600_000 });
-    expect(parseConfig({ ...GOOD, LEASEHOLD_TIMED_WAKES: 'off' }).timedWakes).toBe(false);
   });
 
   test.each([
@@ -80,25 +79,4 @@ describe('B.1 settings of the wake clock', () => {
       ]);
     },
   );
-});
-
-describe('how long events are stored', () => {
-  test('has defaults, and takes numbers also as text, up to their limits', () => {
-    expect(parseConfig({}).outbox).toEqual({ payloadDays: 30, eventDays: 90, inboxDays: 90 });
-    const { outbox } = parseConfig({
-      LEASEHOLD_OUTBOX_PAYLOAD_DAYS: 1,
-      LEASEHOLD_OUTBOX_EVENT_DAYS: '36500',
-      LEASEHOLD_INBOX_DAYS: '1',
-    });
-    expect(outbox).toEqual({ payloadDays: 1, eventDays: 36_500, inboxDays: 1 });
-  });
-
-  test.each([
-    ['LEASEHOLD_OUTBOX_PAYLOAD_DAYS', '0'],
-    ['LEASEHOLD_OUTBOX_EVENT_DAYS', '1'],
-    ['LEASEHOLD_OUTBOX_EVENT_DAYS', '20'],
-    ['LEASEHOLD_INBOX_DAYS', '36501'],
-  ])('%s must not be %s', (name, value) => {
-    expect(faults({ [name]: value }).problems.map(({ path }) => path)).toEqual([name]);
-  });
 });

@@ -1,29 +1,38 @@
 import { EventBridgeClient, PutEventsCommand } from '@aws-sdk/client-eventbridge';
 
+import { parseArguments, textSetting } from '../../../../shared/lib/settings.ts';
 import { cloudEventAttributes, cloudEventJson } from '../../../../shared/outbox/cloud-events.ts';
 import type { Publisher } from '../../../../shared/outbox/publish.ts';
-import { relayPass } from '../../../../shared/outbox/relay.ts';
-import { parseEventBridgeTarget } from '../../../../shared/outbox/settings.ts';
-import type { Extension } from '../../../extension.ts';
+import type { Extension, PartOptions } from '../../../extension.ts';
+import { defineTarget, SOURCE } from '../../../extensions/event-target.ts';
+import type { TargetOptions } from '../../../extensions/event-target.ts';
 import { awsFailure, toAwsFailure } from '../sdk.ts';
 
+export interface EventBridgeOptions extends TargetOptions {
+  /** The name or the ARN of the bus. */
+  readonly bus: string | undefined;
+}
+
 /**
- * Publishes events of the outbox to an EventBridge bus, if `LEASEHOLD_OUTBOX_EVENTBRIDGE_BUS` is set. It uses the region and the
- * credentials of the function. Install `@aws-sdk/client-eventbridge`.
+ * Publishes events of the outbox to an EventBridge bus. It uses the region and the credentials of the function. Install
+ * `@aws-sdk/client-eventbridge`.
  *
- * @example leasehold({ jobs, use: [eventBridge] });
+ * @throws {LeaseholdError} `config_invalid` for a wrong option: at once for an object, on first use for a function
+ * @example leasehold({ jobs, use: [eventBridge({ bus: 'orders' })] });
  */
-export const eventBridge: Extension = {
-  relayPass,
-  publishers: {
-    // The client makes only one attempt, because the relay retries events itself.
-    LEASEHOLD_OUTBOX_EVENTBRIDGE_BUS: (variables) =>
-      createEventBridgePublisher({
-        ...parseEventBridgeTarget(variables),
-        client: new EventBridgeClient({ maxAttempts: 1 }),
-      }),
-  },
-};
+export function eventBridge(options: PartOptions<EventBridgeOptions>): Extension {
+  // The client makes only one attempt, because the relay retries events itself.
+  return defineTarget(options, parseOptions, (target) =>
+    createEventBridgePublisher({ ...target, client: new EventBridgeClient({ maxAttempts: 1 }) }),
+  );
+}
+
+function parseOptions(options: EventBridgeOptions) {
+  return parseArguments('eventBridge', options, {
+    bus: textSetting(/^[\w./:-]{1,1600}$/, 'must be the name or the ARN of an event bus'),
+    source: SOURCE,
+  });
+}
 
 interface EventBridgePublisherOptions {
   readonly client: Pick<EventBridgeClient, 'send'>;

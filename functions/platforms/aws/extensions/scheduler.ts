@@ -6,19 +6,55 @@ import {
   SchedulerClient,
 } from '@aws-sdk/client-scheduler';
 
+import { parseArguments, textSetting } from '../../../../shared/lib/settings.ts';
+import { readOptions } from '../../../extension.ts';
+import type { PartOptions } from '../../../extension.ts';
 import { CLIENT_OPTIONS } from '../sdk.ts';
-import type { LambdaExtension, WakeTarget } from '../settings.ts';
+import type { LambdaExtension } from '../settings.ts';
 
 /** Scheduler retries a wake-up for this long. After that, the hourly tick has found the work. */
 const RETRIES = { MaximumEventAgeInSeconds: 3600, MaximumRetryAttempts: 8 };
 
+export interface SchedulerOptions {
+  /** The name of the schedule group for the wake-ups. */
+  readonly group: string | undefined;
+  /** The role with which Scheduler invokes the function that runs jobs. */
+  readonly roleArn: string | undefined;
+  /** A standard queue of SQS for wake-ups that Scheduler could not deliver. */
+  readonly deadLetterArn?: string | undefined;
+}
+
 /**
- * Wakes the function that runs jobs for delays, retries and crons, so that the database can sleep in between. Set
- * `LEASEHOLD_WAKE_SCHEDULE_GROUP` and `LEASEHOLD_WAKE_ROLE_ARN`, and install `@aws-sdk/client-scheduler`.
+ * Wakes the function that runs jobs for delays, retries and crons, so that the database can sleep in between. Install
+ * `@aws-sdk/client-scheduler`.
  *
- * @example leasehold({ jobs, use: [scheduler] });
+ * @throws {LeaseholdError} `config_invalid` for a wrong option: at once for an object, on first use for a function
+ * @example leasehold({ jobs, use: [scheduler((env) => ({ group: env.WAKE_GROUP, roleArn: env.WAKE_ROLE_ARN }))] });
  */
-export const scheduler: LambdaExtension = { createSchedule };
+export function scheduler(options: PartOptions<SchedulerOptions>): LambdaExtension {
+  const getSettings = readOptions(options, parseOptions);
+  return {
+    createScheduler: (env, workerFunction) => {
+      const settings = getSettings(env);
+      if (settings === undefined) return undefined;
+      const [, partition, , , account] = settings.roleArn.split(':');
+      const prefix = `arn:${partition}:lambda:${env['AWS_REGION']}:${account}:function:`;
+      const functionArn = (workerFunction.startsWith('arn:') ? '' : prefix) + workerFunction;
+      return (time) => createSchedule({ ...settings, functionArn }, time);
+    },
+  };
+}
+
+function parseOptions(options: SchedulerOptions) {
+  const arn = textSetting(/^arn:[^:]+:[a-z0-9-]+:/, 'must be an ARN');
+  return parseArguments('scheduler', options, {
+    group: textSetting(/^[\w.-]{1,64}$/, 'must be the name of a schedule group'),
+    roleArn: arn,
+    deadLetterArn: arn.optional(),
+  });
+}
+
+type WakeTarget = ReturnType<typeof parseOptions> & { readonly functionArn: string };
 
 let client: SchedulerClient | undefined;
 

@@ -1,33 +1,45 @@
 import { PublishCommand, SNSClient } from '@aws-sdk/client-sns';
 
+import { parseArguments, textSetting } from '../../../../shared/lib/settings.ts';
 import {
   cloudEventAttributes,
   cloudEventJson,
   getSubject,
 } from '../../../../shared/outbox/cloud-events.ts';
 import type { Publisher } from '../../../../shared/outbox/publish.ts';
-import { relayPass } from '../../../../shared/outbox/relay.ts';
-import { parseSnsTarget } from '../../../../shared/outbox/settings.ts';
-import type { Extension } from '../../../extension.ts';
+import type { Extension, PartOptions } from '../../../extension.ts';
+import { defineTarget, SOURCE } from '../../../extensions/event-target.ts';
+import type { TargetOptions } from '../../../extensions/event-target.ts';
 import { awsFailure } from '../sdk.ts';
 
+export interface SnsOptions extends TargetOptions {
+  /** The ARN of the topic. One that ends in `.fifo` keeps the order of each aggregate. */
+  readonly topic: string | undefined;
+}
+
 /**
- * Publishes events of the outbox to an SNS topic, if `LEASEHOLD_OUTBOX_SNS_TOPIC_ARN` is set. It uses the region and the
- * credentials of the function. Install `@aws-sdk/client-sns`.
+ * Publishes events of the outbox to an SNS topic. It uses the region and the credentials of the function. Install
+ * `@aws-sdk/client-sns`.
  *
- * @example leasehold({ jobs, use: [sns] });
+ * @throws {LeaseholdError} `config_invalid` for a wrong option: at once for an object, on first use for a function
+ * @example leasehold({ jobs, use: [sns({ topic: 'arn:aws:sns:eu-west-1:123456789012:orders.fifo' })] });
  */
-export const sns: Extension = {
-  relayPass,
-  publishers: {
-    // The client makes only one attempt, because the relay retries events itself.
-    LEASEHOLD_OUTBOX_SNS_TOPIC_ARN: (variables) =>
-      createSnsPublisher({
-        ...parseSnsTarget(variables),
-        client: new SNSClient({ maxAttempts: 1 }),
-      }),
-  },
-};
+export function sns(options: PartOptions<SnsOptions>): Extension {
+  // The client makes only one attempt, because the relay retries events itself.
+  return defineTarget(options, parseOptions, ({ topic, source }) =>
+    createSnsPublisher({ topicArn: topic, source, client: new SNSClient({ maxAttempts: 1 }) }),
+  );
+}
+
+function parseOptions(options: SnsOptions) {
+  return parseArguments('sns', options, {
+    topic: textSetting(
+      /^arn:[\w-]+:sns:[\w-]+:\d{12}:[\w-]{1,256}(?:\.fifo)?$/,
+      'must be the ARN of an SNS topic',
+    ),
+    source: SOURCE,
+  });
+}
 
 interface SnsPublisherOptions {
   readonly client: Pick<SNSClient, 'send'>;

@@ -47,7 +47,8 @@ import { leasehold } from 'leasehold/lambda';
 import { createShop } from './shop.ts';
 
 const shop = createShop(process.env);
-const jobs = leasehold({ ...shop.options, use: process.env.LEASEHOLD_WAKE_ROLE_ARN ? [scheduler] : [] });
+const wakeUps = scheduler((env) => env.WAKE_GROUP && { group: env.WAKE_GROUP, roleArn: env.WAKE_ROLE_ARN });
+const jobs = leasehold({ ...shop.options, use: [wakeUps] });
 export const { work } = jobs;
 
 export async function web(event, context) {
@@ -113,8 +114,8 @@ async function deploy(folder: string, all: Settings & LambdaOptions): Promise<La
       LEASEHOLD_WORKER_FUNCTION: 'shop-work',
       ...(withoutScheduler !== true && {
         // Without its group, Scheduler rejects each schedule.
-        LEASEHOLD_WAKE_SCHEDULE_GROUP: settings.withoutClock === true ? 'forgotten' : 'leasehold',
-        LEASEHOLD_WAKE_ROLE_ARN: 'arn:aws:iam::123456789012:role/shop-scheduler',
+        WAKE_GROUP: settings.withoutClock === true ? 'forgotten' : 'leasehold',
+        WAKE_ROLE_ARN: 'arn:aws:iam::123456789012:role/shop-scheduler',
       }),
       LEASEHOLD_ACCOUNT_CONCURRENCY: String(quota),
       LEASEHOLD_RECURSIVE_LOOP: recursiveLoop,

@@ -28,10 +28,8 @@ const PARAMETERS = '/leasehold/live';
 /** What the template sets. */
 const STACK_VARIABLES = {
   LEASEHOLD_WORKER_FUNCTION: WORKER,
-  LEASEHOLD_WAKE_SCHEDULE_GROUP: 'leasehold',
   LEASEHOLD_RECURSIVE_LOOP: 'Allow',
-  LEASEHOLD_WAKE_ROLE_ARN: 'arn:aws:iam::123456789012:role/leasehold-SchedulerRole-1A2B',
-  LEASEHOLD_WAKE_DEAD_LETTER_ARN: 'arn:aws:sqs:eu-west-1:123456789012:leasehold-DeadLetters-3C4D',
+  WAKE_ROLE_ARN: 'arn:aws:iam::123456789012:role/leasehold-SchedulerRole-1A2B',
 };
 
 export const serviceOnLambda: Pick<Host<ServiceDeployment>, 'install'> = {

@@ -1,0 +1,37 @@
+/** What the targets for events share: `relay`, `nats`, `sns` and `eventBridge`. */
+import { textSetting } from '../../shared/lib/settings.ts';
+import type { Publisher } from '../../shared/outbox/publish.ts';
+import { relayPass } from '../../shared/outbox/relay.ts';
+import { readOptions } from '../extension.ts';
+import type { Extension, PartOptions, PublisherPorts } from '../extension.ts';
+
+export interface TargetOptions {
+  /** The `source` of each CloudEvent: a URI of at most 200 characters, such as `/orders`. Default: `/leasehold`. */
+  readonly source?: string | undefined;
+}
+
+export const SOURCE = textSetting(
+  (text) => /^[\x21-\x7e]{1,200}$/.test(text) && URL.canParse(text, 'https://any.example'),
+  'must be an absolute or relative URI of at most 200 characters, such as "/orders"',
+).default('/leasehold');
+
+/**
+ * Creates the part for one target.
+ *
+ * @param parse throws `config_invalid` for wrong options
+ * @param create runs once per process, on first use
+ */
+export function defineTarget<Options extends object, Settings>(
+  options: PartOptions<Options>,
+  parse: (options: Options) => Settings,
+  create: (settings: Settings, ports: PublisherPorts) => Publisher,
+): Extension {
+  const getSettings = readOptions(options, parse);
+  return {
+    relayPass,
+    createPublisher: (env, ports) => {
+      const settings = getSettings(env);
+      return settings === undefined ? undefined : create(settings, ports);
+    },
+  };
+}
