@@ -76,12 +76,10 @@ Parameters:
     AllowedValues: [ENABLED, DISABLED]
     Description: With DISABLED, jobs whose wake-up got lost wait until another job wakes the worker.
 
-  FetchAllowedHosts:
+  WebhookHosts:
     Type: String
     Default: ''
-    Description: >-
-      The only hosts that handlers can call with context.fetch, separated by spaces. Empty allows every public host, and turns
-      http.request off.
+    Description: The only hosts that the job http.request calls, separated by spaces. It also needs the secret WEBHOOK_SECRETS.
 
   OldestDueAlarmSeconds:
     Type: Number
@@ -129,7 +127,7 @@ Globals:
         LEASEHOLD_ACCOUNT_CONCURRENCY: !Ref AccountConcurrency
         LEASEHOLD_RECURSIVE_LOOP: Allow # the same as RecursiveLoop of the worker
         WAKE_ROLE_ARN: !GetAtt SchedulerRole.Arn
-        LEASEHOLD_FETCH_ALLOWED_HOSTS: !Ref FetchAllowedHosts
+        WEBHOOK_HOSTS: !Ref WebhookHosts
 
 Resources:
   # ---- the API -----------------------------------------------------------------------------------------------------

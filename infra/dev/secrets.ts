@@ -4,6 +4,8 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 interface LocalSecrets {
   /** Signs bearer tokens (HS256). */
   readonly authSecret: string;
+  /** Signs the requests of the job `http.request` (Standard Webhooks). */
+  readonly webhookSecret: string;
   /** Is part of the link that signs the developer in. */
   readonly devToken: string;
 }
@@ -17,6 +19,7 @@ export function localSecrets(file: string): LocalSecrets {
     : {};
   const secrets: LocalSecrets = {
     authSecret: stored.authSecret ?? randomBytes(SECRET_BYTES).toString('base64url'),
+    webhookSecret: stored.webhookSecret ?? signingKey(),
     devToken: stored.devToken ?? randomBytes(SECRET_BYTES).toString('base64url'),
   };
   const text = JSON.stringify(secrets, null, 2);

@@ -151,9 +151,9 @@ function prepareWorker(local: Local, origin: string, app: App): Launch {
   const secrets = localSecrets(state.secrets);
   const settings = Object.entries({
     LEASEHOLD_AUTH_SECRET: secrets.authSecret,
+    WEBHOOK_SECRETS: secrets.webhookSecret,
     // Allow only receivers on this machine.
-    LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
-    LEASEHOLD_FETCH_ALLOWED_HOSTS: THIS_MACHINE,
+    WEBHOOK_HOSTS: THIS_MACHINE,
   });
   const lines = settings.map(([name, value]) => `${name}='${value}'\n`);
   writePrivateFile(state.workerVariables, lines.join(''));

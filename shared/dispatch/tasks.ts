@@ -130,9 +130,9 @@ interface SqlWorkerOptions extends Omit<
 
 /** Creates a worker on the app's database, for the queues that the app has handlers for. */
 export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Worker {
-  const { config, handlers, platform } = deps;
+  const { handlers, platform } = deps;
   return new Worker(
-    { ...deps, fetch: guardedFetch(deps.outbound, config.fetchTargets) },
+    { ...deps, fetch: guardedFetch(deps.outbound) },
     {
       detach: platform.detach,
       recovered: platform.recovered,

@@ -66,7 +66,9 @@ export interface AttemptContext {
   readonly lease: Lease;
   /**
    * Like the global `fetch`, but safe for URLs from outside, such as one in the payload. It never reaches private networks,
-   * follows no redirects, and stops when `signal` fires.
+   * follows no redirects, and stops when `signal` fires. A third argument allows other hosts than public ones, or `http://`.
+   *
+   * @example await ctx.fetch(job.payload.url, { method: 'POST' }, { allowedHosts: ['hooks.example.com'] });
    */
   readonly fetch: GuardedFetch;
   /** Milliseconds until `signal` fires because the time of the attempt is up. */

@@ -2,7 +2,6 @@
  * The settings that every deployment reads. Extensions and platforms read their own. The database is not a setting: apps can pass
  * their own, and then `DATABASE_URL` may belong to something else.
  */
-import { defined } from './collections.ts';
 import {
   DEFAULT_EVENT_DAYS,
   DEFAULT_INBOX_DAYS,
@@ -21,11 +20,9 @@ import {
   parseArguments,
   parseSettings,
   secretSetting,
-  splitWords,
   textSetting,
 } from './settings.ts';
 import type { Variables } from './settings.ts';
-import type { PushTargetPolicy } from './targets.ts';
 
 export const CORE_SETTINGS = {
   /** Names this deployment, such as `staging`. Undefined: the host's variables do. */
@@ -49,8 +46,6 @@ export const CORE_SETTINGS = {
       .default(String(DEFAULT_SAFETY_SWEEP_MINUTES))
       .transform((text) => (text === 'off' ? undefined : Number(text) * 60_000)),
   ],
-  allowHttp: ['LEASEHOLD_PUSH_ALLOW_HTTP', onOff(false)],
-  fetchHosts: ['LEASEHOLD_FETCH_ALLOWED_HOSTS', hosts()],
 } as const;
 
 /** How long events are stored, in whole days up to 36,500. */
@@ -88,18 +83,7 @@ export type Config = ReturnType<typeof parseConfig>;
  * @example parseConfig({ LEASEHOLD_SAFETY_SWEEP_MINUTES: '5' }).safetySweepMs // 300_000
  */
 export function parseConfig(variables: Variables, options: ConfigOptions = {}) {
-  const { allowHttp, fetchHosts, ...others } = parseSettings(variables, CORE_SETTINGS);
-  const fetchTargets: PushTargetPolicy = {
-    allowHttp,
-    listedIn: CORE_SETTINGS.fetchHosts[0],
-    ...defined({ allowedHosts: fetchHosts }),
-  };
-  return Object.freeze({
-    ...others,
-    ...parseOptions(options),
-    /** The hosts that handlers may call with `context.fetch`. */
-    fetchTargets,
-  });
+  return Object.freeze({ ...parseSettings(variables, CORE_SETTINGS), ...parseOptions(options) });
 }
 
 /** @throws {LeaseholdError} `config_invalid`, by option */
@@ -125,31 +109,9 @@ export function parseOptions(options: ConfigOptions) {
   };
 }
 
-function onOff(unset: boolean) {
-  return textSetting(/^(?:on|off)$/, 'must be "on" or "off"')
-    .transform((text) => text === 'on')
-    .default(unset);
-}
-
 function isSweep(text: string): boolean {
   if (text === 'off') return true;
   return /^[1-9]\d{0,4}$/.test(text) && Number(text) <= MAX_SAFETY_SWEEP_MINUTES;
-}
-
-function hosts() {
-  return textSetting(
-    (text) => splitWords(text).every((host) => plainHost(host) !== undefined),
-    'must be host names, with or without a port, separated by spaces',
-  )
-    .transform((text) => splitWords(text).flatMap((host) => plainHost(host) ?? []))
-    .optional();
-}
-
-/** Normalises `host` or `host:port` as the URL parser does; undefined if the text is neither. */
-function plainHost(text: string): string | undefined {
-  const [, host, port = ''] = /^(\[[0-9a-f:.]+\]|[^:/?#@[\]\\]+)(:\d{1,5})?$/i.exec(text) ?? [];
-  const url = host === undefined ? null : URL.parse(`http://${host}/`);
-  return url === null ? undefined : `${url.hostname}${port}`;
 }
 
 function days(min: number, unset: number) {

@@ -106,7 +106,11 @@ export function booleanSetting() {
   return checked((value) => typeof value === 'boolean', 'must be true or false');
 }
 
-function checked<Value>(isValid: (value: unknown) => value is Value, rule: string): Setting<Value> {
+/** A rule for a value of any type. */
+export function checked<Value>(
+  isValid: (value: unknown) => value is Value,
+  rule: string,
+): Setting<Value> {
   return createSetting<Value>((value) =>
     isValid(value)
       ? { value }
@@ -151,8 +155,4 @@ export function signingKeyListSetting() {
       Array.isArray(keys) && [1, 2].includes(keys.length) && keys.every(isKey),
     'must be a list of one or two keys, each "whsec_" + base64 of 24 to 64 bytes. Create one with: echo "whsec_$(openssl rand -base64 32)"',
   ).transform((keys): readonly Secret[] => keys.map((key) => new Secret(key)));
-}
-
-export function splitWords(text: string): string[] {
-  return text.split(' ').filter((word) => word !== '');
 }

@@ -1,17 +1,15 @@
-/** Which URLs a deployment allows for pushes and for `context.fetch` of handlers. */
-export interface PushTargetPolicy {
-  /** Whether plain http:// is allowed. Meant for use within one machine. */
-  readonly allowHttp: boolean;
-  /**
-   * If set, only these hosts are allowed: `host` or `host:port`, in lower case. A listed host may be private, because the
-   * operator has chosen it.
-   */
-  readonly allowedHosts?: readonly string[];
-  /** Name of the variable with the list, for error messages. Default: `LEASEHOLD_PUSH_ALLOWED_HOSTS`. */
-  readonly listedIn?: string;
+/** The guard for URLs from outside: it decides where `context.fetch` may send a request. */
+import { isSecureUrl } from './http.ts';
+
+/** Which URLs a request may go to. Default: public hosts, over https. */
+export interface TargetPolicy {
+  /** The only hosts that are allowed, each as `host` or `host:port`. A listed host may be private, because you have chosen it. */
+  readonly allowedHosts?: readonly string[] | undefined;
+  /** Allows URLs with `http://`. A listed host on this machine doesn't need it. */
+  readonly allowHttp?: boolean | undefined;
 }
 
-export type PushTargetCheck =
+type TargetCheck =
   /** `listed`: the host is in `allowedHosts`, so its addresses need no check. */
   | { readonly ok: true; readonly url: URL; readonly listed: boolean }
   /** `problem` completes a sentence such as "The URL must be https". It never contains the URL, which may hold a secret. */
@@ -34,27 +32,30 @@ const INNER_NAMES = ['localhost', 'local', 'internal', 'localdomain', 'home.arpa
 
 /**
  * Decides whether we may send a request to a URL from outside. It protects private networks against such requests (SSRF).
- * It runs when a queue is configured and again before every request, because the policy may have changed since.
  *
  * An address may be written in decimal, octal, hexadecimal or full-width characters. The URL parser has already turned it
  * into its plain form, so this function checks the real address. Names that resolve to a private address are found later,
  * by `targetAddressesProblem`.
  *
- * @example checkPushTarget('https://0x7f.1/', { allowHttp: false }).ok // false
+ * @example checkTarget('https://0x7f.1/', {}).ok // false
  */
-export function checkPushTarget(text: string, policy: PushTargetPolicy): PushTargetCheck {
+export function checkTarget(text: string, policy: TargetPolicy): TargetCheck {
   if (text.length > MAX_URL_CHARS || !URL.canParse(text)) {
     return reject(`must be a URL of at most ${MAX_URL_CHARS} characters`);
   }
   const url = new URL(text);
-  if (url.protocol !== 'https:' && !(url.protocol === 'http:' && policy.allowHttp)) {
-    return reject(policy.allowHttp ? 'must be an http:// or https:// URL' : 'must be https');
+  if (!isSecureUrl(url) && !(url.protocol === 'http:' && policy.allowHttp)) {
+    return reject(
+      policy.allowHttp
+        ? 'must be an http:// or https:// URL'
+        : 'must be https, unless allowHttp is true',
+    );
   }
   if (url.username !== '' || url.password !== '') return reject('must not hold a user or password');
   if (url.hash !== '') return reject('must not hold a fragment');
   const host = url.hostname.replace(/\.+$/, '');
   const port = url.port === '' ? (url.protocol === 'https:' ? '443' : '80') : url.port;
-  const { allowedHosts, listedIn = 'LEASEHOLD_PUSH_ALLOWED_HOSTS' } = policy;
+  const allowedHosts = policy.allowedHosts?.map(plainHost);
   const isListed = allowedHosts?.includes(`${host}:${port}`) === true;
   if (!isListed && !['80', '443'].includes(port) && Number(port) < FIRST_FREE_PORT) {
     return reject(`must have port 80, 443, or one from ${FIRST_FREE_PORT}`);
@@ -65,7 +66,7 @@ export function checkPushTarget(text: string, policy: PushTargetPolicy): PushTar
   if (allowedHosts !== undefined) {
     return allowedHosts.includes(host)
       ? { ok: true, url, listed: true }
-      : reject(`must have a host that ${listedIn} lists`);
+      : reject('must have a host that allowedHosts lists');
   }
   if (host.startsWith('[') || isIpv4(host)) {
     return isPublicAddress(host.replace(/^\[|\]$/g, ''))
@@ -87,6 +88,21 @@ export function targetAddressesProblem(addresses: readonly string[]): string | u
   return addresses.every(isPublicAddress) ? undefined : 'resolves to a private or reserved address';
 }
 
+/** Whether a value can be `allowedHosts`. */
+export function isHostList(value: unknown): value is readonly string[] {
+  return (
+    Array.isArray(value) &&
+    value.every((host) => typeof host === 'string' && plainHost(host) !== undefined)
+  );
+}
+
+/** Normalises `host` or `host:port` as the URL parser does; undefined if the text is neither. */
+function plainHost(text: string): string | undefined {
+  const [, host, port = ''] = /^(\[[0-9a-f:.]+\]|[^:/?#@[\]\\]+)(:\d{1,5})?$/i.exec(text) ?? [];
+  const url = host === undefined ? null : URL.parse(`http://${host}/`);
+  return url === null ? undefined : `${url.hostname}${port}`;
+}
+
 /** A name without a dot is resolved within the local network, so it counts as an inner name too. */
 function isInnerName(host: string): boolean {
   return (
@@ -94,7 +110,7 @@ function isInnerName(host: string): boolean {
   );
 }
 
-function reject(problem: string): PushTargetCheck {
+function reject(problem: string): TargetCheck {
   return { ok: false, problem };
 }
 

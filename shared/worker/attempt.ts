@@ -382,9 +382,9 @@ export class Attempt {
       fencingToken,
       note,
       lease: { jobId, owner: this.#input.store.owner, fencingToken },
-      fetch: (url, init = {}) => {
+      fetch: (url, init = {}, policy) => {
         const signal = init.signal ? AbortSignal.any([getSignal(), init.signal]) : getSignal();
-        return fetch(url, { ...init, signal });
+        return fetch(url, { ...init, signal }, policy);
       },
       timeLeftMs: () => Math.max(0, endsAt - clock.now()),
       clock,

@@ -1,4 +1,4 @@
-/** Requests from Node to the receivers of pushes. They may only go to the address that was checked. */
+/** Requests from Node to other services. They may only go to the address that was checked. */
 import { createServer } from 'node:http';
 import type { IncomingMessage, Server } from 'node:http';
 import { text } from 'node:stream/consumers';
@@ -65,7 +65,7 @@ function post(path: string, init: RequestInit = {}): Request {
 }
 const HERE = { addresses: ['127.0.0.1'] };
 
-describe('the address of a push', () => {
+describe('the address of a request', () => {
   test('is the one that was checked, with the host name of the URL', async () => {
     const response = await nodeOutbound.fetch(post('/in?x=1'), HERE);
     expect([response.status, await response.text()]).toEqual([202, 'täken']);
@@ -85,7 +85,7 @@ describe('the address of a push', () => {
     ]);
   });
 
-  test('is looked up when none is given, as for a host that the deployment lists', async () => {
+  test('is looked up when none is given, as for a host that allowedHosts lists', async () => {
     const request = new Request(`http://127.0.0.1:${port}/in`, { method: 'POST', body: 'x' });
     expect((await nodeOutbound.fetch(request)).status).toBe(202);
     await expect(nodeOutbound.fetch(post('/in'))).rejects.toMatchObject({

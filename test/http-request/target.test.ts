@@ -1,16 +1,12 @@
 import { describe, expect, test } from 'vitest';
 
-import {
-  checkPushTarget,
-  isPublicAddress,
-  targetAddressesProblem,
-} from '../../shared/lib/targets.ts';
+import { checkTarget, isPublicAddress, targetAddressesProblem } from '../../shared/lib/targets.ts';
 import { HOSTILE_HOSTS } from './support/hostile-hosts.ts';
 
 const STRICT = { allowHttp: false };
 const HTTP = { allowHttp: true };
 
-describe('pushes cannot reach private networks', () => {
+describe('requests cannot reach private networks', () => {
   test.each([
     'https://example.com/hook',
     'https://example.com:8443/hook?tenant=7',
@@ -22,12 +18,12 @@ describe('pushes cannot reach private networks', () => {
     'https://172.32.0.1/',
     'https://100.128.0.1/',
   ])('%s is allowed', (url) => {
-    expect(checkPushTarget(url, STRICT)).toMatchObject({ ok: true, listed: false });
+    expect(checkTarget(url, STRICT)).toMatchObject({ ok: true, listed: false });
   });
 
   test.each(HOSTILE_HOSTS)('%s is refused', (_name, host) => {
-    expect(checkPushTarget(`https://${host}/`, STRICT).ok).toBe(false);
-    expect(checkPushTarget(`http://${host}/`, HTTP).ok).toBe(false);
+    expect(checkTarget(`https://${host}/`, STRICT).ok).toBe(false);
+    expect(checkTarget(`http://${host}/`, HTTP).ok).toBe(false);
   });
 
   test.each([
@@ -43,7 +39,7 @@ describe('pushes cannot reach private networks', () => {
     '',
     `https://example.com/${'x'.repeat(2000)}`,
   ])('%s is refused too', (url) => {
-    expect(checkPushTarget(url, STRICT).ok).toBe(false);
+    expect(checkTarget(url, STRICT).ok).toBe(false);
   });
 
   test.each([25, 2049, 6000, 6666, 10_080])(
@@ -51,7 +47,7 @@ describe('pushes cannot reach private networks', () => {
     async (port) => {
       const url = `http://127.0.0.1:${port}/`;
       await expect(fetch(url)).rejects.toMatchObject({ cause: { message: 'bad port' } });
-      expect(checkPushTarget(url, { ...HTTP, allowedHosts: [`127.0.0.1:${port}`] })).toEqual({
+      expect(checkTarget(url, { ...HTTP, allowedHosts: [`127.0.0.1:${port}`] })).toEqual({
         ok: false,
         problem: `must not have port ${port}, which fetch blocks`,
       });
@@ -62,30 +58,30 @@ describe('pushes cannot reach private networks', () => {
     'port %i belongs to another service and is refused',
     (port) => {
       const url = `http://hooks.example.com:${port}/`;
-      expect(checkPushTarget(url, HTTP)).toMatchObject({
+      expect(checkTarget(url, HTTP)).toMatchObject({
         ok: false,
         problem: expect.stringContaining('port 80, 443') as string,
       });
       const listed = { ...HTTP, allowedHosts: ['hooks.example.com'] };
-      expect(checkPushTarget(url, listed).ok).toBe(false);
+      expect(checkTarget(url, listed).ok).toBe(false);
       const named = { ...HTTP, allowedHosts: [`hooks.example.com:${port}`] };
       // Of these ports, fetch connects only to the last.
-      expect(checkPushTarget(url, named).ok).toBe(port === 1023);
+      expect(checkTarget(url, named).ok).toBe(port === 1023);
     },
   );
 
   test.each([80, 443, 1024, 8080, 65_535])('port %i is allowed', (port) => {
-    expect(checkPushTarget(`http://hooks.example.com:${port}/`, HTTP).ok).toBe(true);
-    expect(checkPushTarget(`https://hooks.example.com:${port}/`, STRICT).ok).toBe(true);
+    expect(checkTarget(`http://hooks.example.com:${port}/`, HTTP).ok).toBe(true);
+    expect(checkTarget(`https://hooks.example.com:${port}/`, STRICT).ok).toBe(true);
   });
 
-  test('plain http needs a setting of the deployment', () => {
-    expect(checkPushTarget('http://example.com/', HTTP).ok).toBe(true);
-    expect(checkPushTarget('ftp://example.com/', HTTP).ok).toBe(false);
+  test('plain http needs allowHttp', () => {
+    expect(checkTarget('http://example.com/', HTTP).ok).toBe(true);
+    expect(checkTarget('ftp://example.com/', HTTP).ok).toBe(false);
   });
 
   test('the error never contains the URL', () => {
-    const check = checkPushTarget('https://secret-user:secret-word@10.0.0.1/secret-path', STRICT);
+    const check = checkTarget('https://secret-user:secret-word@10.0.0.1/secret-path', STRICT);
     expect(JSON.stringify(check)).not.toContain('secret');
   });
 });
@@ -105,7 +101,7 @@ describe('a list of allowed hosts', () => {
     'http://[::1]:1234/',
     'http://[0:0::1]/',
   ])('allows %s', (url) => {
-    expect(checkPushTarget(url, LISTED)).toMatchObject({ ok: true, listed: true });
+    expect(checkTarget(url, LISTED)).toMatchObject({ ok: true, listed: true });
   });
 
   test.each([
@@ -116,19 +112,31 @@ describe('a list of allowed hosts', () => {
     'http://127.0.0.1:8081/',
     'http://127.0.0.2:8080/',
   ])('refuses %s', (url) => {
-    expect(checkPushTarget(url, LISTED).ok).toBe(false);
+    expect(checkTarget(url, LISTED).ok).toBe(false);
   });
 
   test('does not turn off the rule for https', () => {
-    expect(checkPushTarget('http://hooks.example.com/', { ...LISTED, allowHttp: false }).ok).toBe(
+    expect(checkTarget('http://hooks.example.com/', { ...LISTED, allowHttp: false }).ok).toBe(
       false,
     );
   });
 
+  test('allows plain http to a listed host on this machine, and to no other private one', () => {
+    const policy = { allowedHosts: ['localhost', '10.0.0.5'] };
+    expect(checkTarget('http://localhost:4000/', policy).ok).toBe(true);
+    expect(checkTarget('http://10.0.0.5/', policy).ok).toBe(false);
+  });
+
+  test('may spell its hosts in any way that a URL may', () => {
+    const policy = { allowedHosts: ['Hooks.Example.com', '0x7f.1:8080', '[0:0::1]'] };
+    for (const host of ['hooks.example.com', '127.0.0.1:8080', '[::1]'])
+      expect(checkTarget(`https://${host}/`, policy).ok).toBe(true);
+  });
+
   test('treats the default port of a protocol as that port', () => {
     const policy = { allowHttp: true, allowedHosts: ['a.example:443'] };
-    expect(checkPushTarget('https://a.example/', policy).ok).toBe(true);
-    expect(checkPushTarget('http://a.example/', policy).ok).toBe(false);
+    expect(checkTarget('https://a.example/', policy).ok).toBe(true);
+    expect(checkTarget('http://a.example/', policy).ok).toBe(false);
   });
 });
 

@@ -28,6 +28,7 @@ declare global {
       HYPERDRIVE: { connectionString: string };
       EVENTS_KEY: string;
       MAIL_KEY: string;
+      WEBHOOK_KEY: string;
     }
   }
 
@@ -46,7 +47,7 @@ declare global {
   // The app
   const app: honoApp.Hono<{ Bindings: { DATABASE_URL: string } }>;
   const db: ReturnType<typeof connect>;
-  const env: Record<'DATABASE_URL' | 'EVENTS_KEY' | 'PUSH_KEY', string>;
+  const env: Record<'DATABASE_URL' | 'EVENTS_KEY' | 'WEBHOOK_KEY', string>;
   const jobs: leaseholdInNode.NodeJobs;
   const { orders, invoices }: typeof tables;
   const order: Order;

@@ -87,8 +87,8 @@ export async function setStage(plan: Plan, random: SeededRandom): Promise<Stage>
     env: {
       DATABASE_URL: `postgres://${user}:-@127.0.0.1:${endpoint.port}/${DATABASE}`,
       LEASEHOLD_AUTH_SECRET: authSecret,
-      LEASEHOLD_PUSH_ALLOW_HTTP: 'on',
-      LEASEHOLD_FETCH_ALLOWED_HOSTS: '127.0.0.1',
+      WEBHOOK_SECRETS: signingKey(),
+      WEBHOOK_HOSTS: '127.0.0.1',
       EVENTS_URL: receiver.url('/events'),
       EVENTS_SECRETS: eventKey,
       TUNING: JSON.stringify({ timedWakes: false, jobsPerInvocation: 50 }),

@@ -1,0 +1,184 @@
+/**
+ * The ready-made job that sends a signed request. It is an ordinary job: it uses only what every handler gets, so the claim, the
+ * worker and the dispatcher know nothing of it.
+ */
+import * as z from 'zod';
+
+import type { HandlerJob, JobContext } from '../shared/jobs/context.ts';
+import { defineJob } from '../shared/jobs/define-job.ts';
+import type { Job, JobOptions } from '../shared/jobs/define-job.ts';
+import { ClassedError, PermanentError, RetryAfter, TransientError } from '../shared/jobs/errors.ts';
+import { isKind } from '../shared/lib/errors.ts';
+import {
+  isRedirectStatus,
+  isSuccessStatus,
+  isTransientStatus,
+  networkReason,
+  parseRetryAfter,
+  readStart,
+  statusCode,
+} from '../shared/lib/http.ts';
+import { safeText } from '../shared/lib/json.ts';
+import {
+  booleanSetting,
+  checked,
+  configError,
+  parseArguments,
+  signingKeyListSetting,
+} from '../shared/lib/settings.ts';
+import { isHostList } from '../shared/lib/targets.ts';
+import { traceHeaders } from '../shared/lib/tracing.ts';
+import { webTimer } from '../shared/lib/web-ports.ts';
+import { signWebhookWithAll } from '../shared/lib/webhook.ts';
+import { readOptions } from './extension.ts';
+import type { PartOptions } from './extension.ts';
+
+export interface HttpRequestOptions {
+  /**
+   * One or two `whsec_…` keys. With two, both sign, so that the receiver can change its key without downtime. Sign nothing else
+   * with them, because whoever can add this job chooses what they sign.
+   */
+  readonly secrets: readonly (string | undefined)[];
+  /**
+   * The only hosts that get requests, such as `hooks.example.com` or `10.0.0.5:8080`. They may be private. `'public'` allows every
+   * host of the public internet instead.
+   */
+  readonly allowedHosts: readonly string[] | 'public';
+  /** Allows URLs with `http://`. A listed host on this machine doesn't need it. Default: `false`. */
+  readonly allowHttp?: boolean | undefined;
+}
+
+/** The payload of the job. It is stored and shown on the board, so put no secret into it. */
+export interface HttpRequest {
+  readonly url: string;
+  /** Default: `POST`. */
+  readonly method?: (typeof METHODS)[number] | undefined;
+  /** They cannot replace the signature, the idempotency key or the fencing token. */
+  readonly headers?: Readonly<Record<string, string>> | undefined;
+  /** Any JSON value. It is sent as JSON, except with `GET`. */
+  readonly body?: unknown;
+}
+
+const MAX_RESPONSE_BYTES = 4000;
+const METHODS = ['POST', 'PUT', 'PATCH', 'DELETE', 'GET'] as const;
+
+/** Payloads must not set these headers: the platform does. */
+const RESERVED_HEADERS = new Set(['host', 'content-length', 'transfer-encoding', 'connection']);
+
+const schema = z.strictObject({
+  url: z.url({ protocol: /^https?$/ }),
+  method: z.enum(METHODS).optional(),
+  headers: z
+    .record(z.string().regex(/^[A-Za-z0-9-]+$/), z.string().regex(/^[\x20-\x7e]*$/))
+    .optional(),
+  body: z.unknown().optional(),
+});
+
+type Send = (
+  job: HandlerJob<HttpRequest>,
+  context: JobContext,
+) => Promise<{ status: number; body: string }>;
+
+/**
+ * Defines a job that sends its payload's `body` to its `url`, signed by Standard Webhooks (https://www.standardwebhooks.com).
+ * `webhook-id` and `Idempotency-Key` are the same in every attempt, and `Leasehold-Fencing-Token` grows.
+ *
+ * A 2xx status is a success, and the result is `{ status, body }` with the first 4,000 bytes of the response. A 408, 425, 429, 5xx
+ * or a failed connection is retried, and `Retry-After` is respected. Any other status is final, also a redirect.
+ *
+ * @param definition options of `defineJob`. Defaults: the type `http.request`, and a `timeout` of 25 s
+ * @throws {LeaseholdError} `config_invalid` for a wrong option: at once for an object. With a function, the attempt fails
+ * @example
+ * const sendWebhook = httpRequest((env) => ({ secrets: [env.WEBHOOK_KEY], allowedHosts: ['hooks.example.com'] }));
+ * await jobs.enqueue(sendWebhook, { url: 'https://hooks.example.com/in', body: { order: 7 } });
+ */
+export function httpRequest<const Type extends string = 'http.request'>(
+  options: PartOptions<HttpRequestOptions>,
+  definition: Partial<
+    Omit<JobOptions<Type, HttpRequest, HttpRequest>, 'schema' | 'run' | 'runBatch' | 'on'>
+  > = {},
+): Job<NoInfer<Type>, HttpRequest, HttpRequest, Send> {
+  const getSettings = readOptions(options, parseOptions);
+  const run: Send = async (job, context) => {
+    const settings = getSettings(context.env);
+    if (settings === undefined)
+      throw configError([{ path: 'httpRequest', message: 'has no options in this deployment' }]);
+    const response = await send(job, context, settings);
+    const start = await readStart(response, MAX_RESPONSE_BYTES, {
+      timer: webTimer,
+      leftMs: context.timeLeftMs(),
+    });
+    const text = safeText(start.text, MAX_RESPONSE_BYTES);
+    if (isSuccessStatus(response.status)) return { status: response.status, body: text };
+    throw toFailure(response, text, context.clock.now());
+  };
+  return defineJob<Type, never, HttpRequest, HttpRequest, Send>({
+    type: 'http.request' as Type,
+    timeout: '25 s',
+    ...definition,
+    schema,
+    run,
+  });
+}
+
+function parseOptions(options: HttpRequestOptions) {
+  return parseArguments('httpRequest', options, {
+    secrets: signingKeyListSetting(),
+    allowedHosts: checked(
+      (hosts) => hosts === 'public' || isHostList(hosts),
+      `must be 'public', or a list of hosts such as ['hooks.example.com', '10.0.0.5:8080']`,
+    ).transform((hosts) => (hosts === 'public' ? undefined : hosts)),
+    allowHttp: booleanSetting().default(false),
+  });
+}
+
+async function send(
+  job: HandlerJob<HttpRequest>,
+  context: JobContext,
+  { secrets, ...policy }: ReturnType<typeof parseOptions>,
+): Promise<Response> {
+  const { url, method = 'POST', body: value } = job.payload;
+  const body = method === 'GET' || value === undefined ? '' : JSON.stringify(value);
+  const keys = secrets.map((key) => key.reveal());
+  const id = context.idempotencyKey;
+  const headers = toHeaders(job.payload.headers ?? {}, {
+    ...traceHeaders(job.headers),
+    ...(await signWebhookWithAll(keys, { id, body, nowMs: context.clock.now() })),
+    'idempotency-key': id,
+    'leasehold-fencing-token': context.fencingToken,
+    'leasehold-attempt': String(job.attempt),
+  });
+  try {
+    return await context.fetch(url, { method, headers, ...(body !== '' && { body }) }, policy);
+  } catch (cause) {
+    // The guard has rejected the URL.
+    if (isKind(cause, ClassedError)) throw cause;
+    const message = `The receiver did not respond${networkReason(cause)}.`;
+    throw new TransientError('http_unreachable', message, { cause });
+  }
+}
+
+/** Our own headers come last, so that they replace those of the payload. */
+function toHeaders(
+  requested: Readonly<Record<string, string>>,
+  own: Readonly<Record<string, string>>,
+): Headers {
+  const headers = new Headers({ 'content-type': 'application/json', 'user-agent': 'Leasehold' });
+  for (const [name, value] of [...Object.entries(requested), ...Object.entries(own)]) {
+    if (!RESERVED_HEADERS.has(name.toLowerCase())) headers.set(name, value);
+  }
+  return headers;
+}
+
+function toFailure(response: Response, text: string, nowMs: number): Error {
+  const { status, headers } = response;
+  const code = statusCode(status);
+  if (isRedirectStatus(status))
+    return new PermanentError(code, 'The receiver sent a redirect, which is not followed.');
+  const message = `The receiver responded with ${status}${text === '' ? '' : `: ${text}`}`;
+  if (!isTransientStatus(status)) return new PermanentError(code, message);
+  const seconds = parseRetryAfter(headers.get('retry-after'), nowMs);
+  return seconds === undefined
+    ? new TransientError(code, message)
+    : new RetryAfter(`${seconds} s`, message, { code });
+}
