@@ -67,11 +67,12 @@ export async function createTestQueue(
 
   let resetDate: (() => void) | undefined;
   let skippedMs = 0;
+  const realNow = Date.now;
   return {
     runDue: () => jobs.runDue({ concurrency: 1 }),
     skip: (time) => {
       skippedMs += delayMilliseconds(time);
-      resetDate ??= shiftDate(() => skippedMs);
+      resetDate ??= replaceDate(() => realNow() + skippedMs);
     },
     list: async () => {
       const rows = await sql.query<{ id: string; payload: unknown }>(
@@ -105,10 +106,9 @@ function createPGliteSql(database: PGliteDatabase): Sql {
   );
 }
 
-/** Replaces the global `Date` by one that is ahead, and goes on ticking. Returns the function that undoes this. */
-export function shiftDate(getMs: () => number): () => void {
+/** Replaces the global `Date` by one that reads the time from `now`. Returns the function that undoes this. */
+export function replaceDate(now: () => number): () => void {
   const real = Date;
-  const now = (): number => real.now() + getMs();
   const shifted = new Proxy(real, {
     construct: (_, args, target) =>
       Reflect.construct(real, args.length === 0 ? [now()] : args, target) as Date,

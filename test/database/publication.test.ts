@@ -5,6 +5,7 @@ import { z } from 'zod';
 import { defineJob } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { guardSql } from '../../infra/front/guard.ts';
+import { advanceClock } from '../support/clock.ts';
 import { createTestDatabase, type TestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
@@ -21,7 +22,7 @@ const parent = defineJob({
 
 let db: TestDatabase;
 beforeEach(async () => {
-  db = await createTestDatabase();
+  db = await createTestDatabase({ clock: 'running' });
   return () => db.drop();
 });
 
@@ -54,8 +55,8 @@ test('joins, delayed jobs, rate limits and retention work while all tables are p
   } finally {
     await running.stop();
   }
-  const aged = await db.pool.query(`update leasehold.rate_starts set at = at - interval '3 days'`);
-  expect(aged.rowCount).toBe(2);
+  expect((await db.pool.query('select from leasehold.rate_starts')).rowCount).toBe(2);
+  await advanceClock(db.pool, '3 days');
   await db.pool.query('select leasehold.retain(100, 24)');
   expect((await db.pool.query('select from leasehold.rate_starts')).rowCount).toBe(0);
 });

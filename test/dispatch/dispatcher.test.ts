@@ -6,10 +6,12 @@ import { defineJob } from '../../functions/package/index.ts';
 import { describeRoutines, ROUTINES_FILE } from '../../infra/write-routines.ts';
 import { callSql } from '../../shared/database/call-sql.ts';
 import { afterCommit, dispatch } from '../../shared/dispatch/dispatcher.ts';
+import type { Task } from '../../shared/dispatch/platform.ts';
 import { runTask } from '../../shared/dispatch/tasks.ts';
 import { MAX_POKES_PER_COMMIT, MAX_POKES_PER_SECOND } from '../../shared/lib/limits.ts';
-import { webIds } from '../../shared/lib/web-ports.ts';
+import { webIds, webTimer } from '../../shared/lib/web-ports.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
+import { advanceClock, advanceClockTo, shareClock } from '../support/clock.ts';
 
 const SLOTS = 8;
 const jobs = [
@@ -18,6 +20,7 @@ const jobs = [
 ];
 const app = await createAppHarness({ jobs, maxConcurrency: SLOTS });
 const { pool, sql } = app.database;
+await shareClock(pool);
 afterAll(() => app.close());
 beforeEach(async () => {
   await app.backgroundDone();
@@ -70,7 +73,7 @@ describe('W.1: the dispatcher', () => {
   test('S1.16 repeats a launch that has not arrived in time', async () => {
     await add('a', 2);
     expect(await poll()).toBe('aa');
-    await pool.query('update leasehold.launches set expires_at = now()');
+    await advanceClockTo(pool, 'select expires_at from leasehold.launches');
     expect(await poll()).toBe('aa');
   });
 
@@ -135,10 +138,11 @@ describe('where the clock is coarse', () => {
 
   test('a dispatcher stays for a near time, and gives up its lease when it leaves', async () => {
     await add('a', 1, {}, { delay_ms: 300 });
-    const launch = async (tasks: Parameters<typeof runTask>[1][]) => {
+    const launch = async (tasks: readonly Task[]) => {
       for (const task of tasks) await runTask(app.deps(), task);
     };
-    await dispatch(app.deps({ platform: { stayMs: 5000, launch: (tasks) => launch([...tasks]) } }));
+    const timer = { ...webTimer, sleep: (ms: number) => advanceClock(pool, ms) };
+    await dispatch(app.deps({ timer, platform: { stayMs: 5000, launch } }));
     expect((await pool.query('select from leasehold.job_state')).rowCount).toBe(0);
     expect(await hold(webIds.uuidv7(), 60)).toBe(true);
   });

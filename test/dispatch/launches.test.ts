@@ -7,6 +7,7 @@ import type { JobPage } from '../../shared/jobs/schemas.ts';
 import { MIN_POLL_MS } from '../../shared/lib/limits.ts';
 import type { Metrics } from '../../shared/stats/metrics.ts';
 import { claimJob } from '../sql/support/lease-core.ts';
+import { advanceClock, advanceClockTo } from '../support/clock.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
 import { BATCH_SIZE, createLab, MAX_CONCURRENCY } from './support/lab.ts';
 
@@ -15,11 +16,11 @@ const { app, pool, add, configure, poll } = lab;
 
 const HOUR_MS = 3_600_000;
 const launched = async () => (await poll()).launches;
-/** The database's clock goes on while the test runs. */
+/** The database's clock creeps while the test runs. */
 const almost = (ms: number): unknown =>
-  expect.toSatisfy((value: number) => value > ms - 30_000 && value <= ms + 1);
+  expect.toSatisfy((value: number) => value > ms - 1000 && value <= ms + 1);
 const expireLeases = () =>
-  pool.query('update leasehold.job_state set run_at = now() where lane = 0');
+  advanceClockTo(pool, 'select run_at from leasehold.job_state where lane = 0');
 const count = async (condition: string) =>
   (await pool.query(`select from leasehold.job_state where ${condition}`)).rowCount;
 
@@ -128,7 +129,7 @@ describe('W.4 the limits of a queue', () => {
 
   test('no launch and no poll while it is paused', async () => {
     await add('a');
-    await pool.query('update leasehold.queues set paused_at = now()');
+    await callValue(lab.sql, 'set_queue_paused', { queue: 'a', paused: true, actor: 'test' });
     expect(await poll()).toEqual({ launches: {}, inMs: Infinity });
   });
 });
@@ -253,11 +254,10 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
     await add('elsewhere');
     await claimJob(lab.sql, 'elsewhere');
     await expireLeases();
-    await lab.addDueSchedule('yearly');
-    await pool.query(`update leasehold.schedules set next_slot_at = now() + interval '1 day'`);
+    await lab.addDueSchedule('yearly', '1 day');
     lab.breakRoutine('reap');
     expect(await pauseAfter(HOUR_MS)).toBe(HOUR_MS / 10);
-    await pool.query('update leasehold.schedules set next_slot_at = now()');
+    await advanceClock(pool, '1 day');
     expect((await poll()).inMs).toBe(MIN_POLL_MS);
   });
 

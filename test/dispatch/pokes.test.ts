@@ -103,7 +103,7 @@ describe('a poked worker', () => {
     await runTask(lab.deps(), POKE);
     expect(isDispatchAsked()).toBe(false);
     await add('a');
-    await pool.query(`update leasehold.jobs set created_at = now() - interval '1 minute'`);
+    await lab.pass(60_000);
     await runTask(lab.deps(), POKE);
     expect(isDispatchAsked()).toBe(true);
   });

@@ -5,6 +5,7 @@ import { dispatch } from '../../shared/dispatch/dispatcher.ts';
 import type { Timer } from '../../shared/lib/ports.ts';
 import { webTimer } from '../../shared/lib/web-ports.ts';
 import type { Overrides } from '../routes/support/app-harness.ts';
+import { advanceClock } from '../support/clock.ts';
 import { createLab } from './support/lab.ts';
 
 const lab = await createLab();
@@ -24,7 +25,7 @@ async function stay(duringPause: () => Promise<unknown>, overrides?: Overrides):
     sleep: async (milliseconds, signal) => {
       if (milliseconds > 1000) return await webTimer.sleep(milliseconds, signal);
       pauses.push(milliseconds);
-      clock.jump(milliseconds);
+      await lab.pass(milliseconds);
       await duringPause().catch((error: unknown) => failures.push(error));
     },
   };
@@ -59,10 +60,7 @@ describe('W.4 a dispatcher on a coarse clock', () => {
 
   test('stays for a job that is due in a few seconds', async () => {
     await add('a', 1, { delay_ms: STAY_MS - 1 });
-    await stay(async () => {
-      await pool.query('update leasehold.job_state set run_at = now()');
-      await lab.work();
-    });
+    await stay(lab.work);
     expect(lab.ran).toHaveLength(1);
   });
 
@@ -74,8 +72,6 @@ describe('W.4 a dispatcher on a coarse clock', () => {
       if (!isFirst) return;
       isFirst = false;
       await add('b');
-      // A busy machine must not end the lease.
-      await pool.query(`update leasehold.dispatchers set expires_at = now() + interval '1 hour'`);
       expect([await stay(lab.work), app.launched]).toEqual([[], []]);
     });
     expect(lab.ran).toHaveLength(2);
@@ -92,7 +88,7 @@ describe('W.4 a dispatcher on a coarse clock', () => {
     ]);
     await stay(lab.work);
     expect([lab.ran, asked()]).toEqual([[], [2 * STAY_MS, 2 * STAY_MS]]);
-    await pool.query('update leasehold.dispatchers set expires_at = now()');
+    await lab.pass(3_600_000);
     await stay(lab.work);
     expect(lab.ran).toHaveLength(1);
   });
@@ -101,7 +97,6 @@ describe('W.4 a dispatcher on a coarse clock', () => {
     await add('a');
     const other = beforeLeaving(async () => {
       await add('b');
-      await pool.query(`update leasehold.dispatchers set expires_at = now() + interval '1 hour'`);
       await stay(lab.work);
     });
     await stay(lab.work, other);
@@ -120,11 +115,13 @@ describe('W.4 a dispatcher on a coarse clock', () => {
 
   test('stops launching when another one has taken its lease', async () => {
     await add('a');
-    const pauses = await stay(() =>
-      pool.query(
-        `update leasehold.dispatchers set holder = gen_random_uuid(), expires_at = now() + interval '1 hour'`,
-      ),
-    );
+    const pauses = await stay(async () => {
+      // The dispatcher stalls until its lease has ended.
+      await advanceClock(pool, 2 * STAY_MS);
+      await pool.query('select leasehold.hold_dispatcher($1, gen_random_uuid(), 3600)', [
+        JSON.stringify(lab.deps().handlers.queues),
+      ]);
+    });
     expect(pauses.reduce((sum, ms) => sum + ms)).toBeLessThan(2500);
     expect(await isHeld()).toBe(true);
   });

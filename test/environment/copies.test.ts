@@ -18,7 +18,7 @@ const PATIENTLY = { timeout: 20_000 };
 const cli = await createCliHarness();
 const receiver = await startLoopbackServer();
 /** Production's database with work of every kind. The tests use copies of it. */
-const original = await createTestDatabase();
+const original = await createTestDatabase({ clock: 'running' });
 /** What has reached the world outside. */
 let effects: string[] = [];
 receiver.serve((request, response) => {
@@ -33,8 +33,9 @@ beforeAll(async () => {
     select leasehold.enqueue(leasehold.new_job_id(), q, t, 'null')
     from (values ('default', 'mail'), ('pulled', 'c'), ('pulled', 'a'), ('pulled', 'b')) j (q, t);
     select leasehold.append_event(leasehold.new_job_id(), 'order', '42', 'order.placed', '{}');
+    select test_clock.advance('-730 days');
     select leasehold.put_schedule('{"name": "by-hand", "cron": "0 0 1 1 *", "time_zone": "UTC", "queue": "default", "type": "report"}', now(), 'ada');
-    update leasehold.schedules set decided_until = now() - interval '2 years'`);
+    select test_clock.advance('730 days')`);
 });
 afterEach(() => {
   vi.unstubAllEnvs();

@@ -9,6 +9,7 @@ import type { JobSearchPage, JobSummary } from '../../shared/jobs/schemas.ts';
 import { fillQueue } from '../sql/support/backlog.ts';
 import { addJob, claimJob, makeDue, tryClaimAsPerson } from '../sql/support/lease-core.ts';
 import type { ClaimedJob, Lease } from '../sql/support/lease-core.ts';
+import { advanceClock, advanceClockTo } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 
@@ -210,7 +211,7 @@ describe('leasehold.board_at', () => {
        where job_id = $1 and type = 'heartbeat'`,
       [id],
     );
-    await db.pool.query('select pg_sleep_until($1::timestamptz)', [rows[0]?.expires]);
+    await advanceClockTo(db.pool, 'select $1::timestamptz', [rows[0]?.expires]);
     expect(await at()).toMatchObject({ state: 'pending', owner: null, since: rows[0]?.expires });
   });
 
@@ -220,7 +221,7 @@ describe('leasehold.board_at', () => {
       const { rows } = await db.pool.query<{ at: Date }>('select clock_timestamp() as at');
       // The API has times in milliseconds.
       instants.push(new Date((rows[0]?.at.getTime() ?? 0) + 1).toISOString());
-      await db.pool.query('select pg_sleep(0.003)');
+      await advanceClock(db.pool, 3);
     };
     const pause = async (paused: boolean, reason: string): Promise<void> => {
       await callValue(db.sql, 'set_queue_paused', { queue: 'held', paused, actor: PERSON, reason });
@@ -300,8 +301,8 @@ describe('leasehold.board_at', () => {
 test('the first page of a past board skips the jobs that were added later', async () => {
   const id = await addJob(db.sql, { queue: 'earlier' });
   const { rows } = await db.pool.query<{ at: string }>('select to_json(now()) as at');
+  await advanceClock(db.pool, '2 min');
   await fillQueue(db.pool, 'later', 2100);
-  await db.pool.query(`update leasehold.jobs set created_at = now() where queue = 'later'`);
   const page: PastBoard = await callValue(db.sql, 'board_at', {
     at: rows[0]?.at ?? '',
     limit: 5,

@@ -15,6 +15,7 @@ import { createRegistry } from '../../shared/jobs/registry.ts';
 import { FEED_PACE_MS } from '../../shared/lib/limits.ts';
 import { createAppHarness, signToken } from '../routes/support/app-harness.ts';
 import type { AppHarness, CallOptions } from '../routes/support/app-harness.ts';
+import { advanceClock, readClock } from '../support/clock.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
 import { ManualClock } from '../unit/support/manual-clock.ts';
 import { view } from './support/viewer.ts';
@@ -121,7 +122,7 @@ describe('GET /v1/events/stream', () => {
     const log = await app.call('GET', '/v1/events?limit=200', asked);
     const { events } = log.body as { events: { queue: string }[] };
     expect(new Set(events.map(({ queue }) => queue))).toEqual(new Set(['mine']));
-    const at = new Date().toISOString();
+    const at = new Date(await readClock(app.database.pool)).toISOString();
     const board = await app.call('GET', `/v1/board?at=${at}`, asked);
     expect(JSON.stringify(board.body)).not.toContain('theirs');
     const theirs = await enqueue('theirs');
@@ -193,9 +194,7 @@ describe('notifications', () => {
     await allSettled();
     await dispatch(app.deps());
     expect(await hintsOf((feed) => dispatch(app.deps({ feed })))).toBe(0);
-    await app.database.pool.query(
-      `update leasehold.job_state set run_at = clock_timestamp() where queue = 'pulled' and lane = 0`,
-    );
+    await advanceClock(app.database.pool, '31 s');
     expect(await hintsOf((feed) => dispatch(app.deps({ feed })))).toBe(1);
   });
 });

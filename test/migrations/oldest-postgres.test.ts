@@ -16,6 +16,7 @@ import type { Sql } from '../../shared/lib/ports.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
 import { append, pendingCount, relay } from '../outbox/support/outbox.ts';
 import { addJob, claimJob } from '../sql/support/lease-core.ts';
+import { advanceClock, installTestClock } from '../support/clock.ts';
 import { NODE_PORTS } from '../support/node-ports.ts';
 
 /** Where Debian installs it. */
@@ -34,8 +35,9 @@ describe.runIf(found)(`Postgres ${OLDEST_POSTGRES}${reason}`, () => {
     postgres = await startPostgres({ dataDir: folder, binaries: BINARIES });
     const { host, port, user, password } = postgres;
     const connectionString = `postgres://${user}:${password}@${host}:${port}/postgres`;
-    await migrate({ connectionString });
     pool = new pg.Pool({ connectionString });
+    await installTestClock(pool);
+    await migrate({ connectionString });
     sql = createPgSql(pool, NODE_PORTS);
   });
   afterAll(async () => {
@@ -88,9 +90,7 @@ describe.runIf(found)(`Postgres ${OLDEST_POSTGRES}${reason}`, () => {
       next_slot_at: new Date(Date.now() + 60_000).toISOString(),
       actor: 'test',
     });
-    await pool.query(
-      `update leasehold.schedules set decided_until = now() - interval '2 minutes', next_slot_at = now() - interval '1 minute'`,
-    );
+    await advanceClock(pool, '2 min');
     const fired = await fireSchedules({
       sql,
       ...NODE_PORTS,

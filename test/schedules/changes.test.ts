@@ -32,9 +32,8 @@ async function undecidedSlots(): Promise<string[]> {
   return rows.map(({ slot }) => slot);
 }
 
-/** The minute may change before the tick, which then finds one more slot. */
-async function firstFiredSlots(name: string, count: number): Promise<string[]> {
-  return (await world.fired(name)).slice(0, count).map(({ slot }) => slot);
+async function firedSlots(name: string): Promise<string[]> {
+  return (await world.fired(name)).map(({ slot }) => slot);
 }
 
 async function countFired(name: string): Promise<number> {
@@ -44,7 +43,7 @@ async function countFired(name: string): Promise<number> {
 describe('a schedule that is changed', () => {
   test('uses the new times from now on; old times no longer fire, even if they were overdue', async () => {
     await world.put('edited');
-    await world.ticksStoppedFor('edited', 61);
+    await world.pass(61);
     await world.put('edited', { cron: dailyAt(-60) });
     expect(await fireSchedules(world.deps())).toMatchObject({ decided: 0 });
     expect(await world.fired('edited')).toEqual([]);
@@ -54,7 +53,7 @@ describe('a schedule that is changed', () => {
 
   test('does not fire for a tick that read the old times', async () => {
     await world.put('edited');
-    await world.ticksStoppedFor('edited', 61);
+    await world.pass(61);
     const { sql } = world.deps();
     const report = await fireSchedules(
       world.deps({
@@ -72,7 +71,7 @@ describe('a schedule that is changed', () => {
 
   test('starts afresh when it is deleted and created again with the same name', async () => {
     await world.put('again', { missed: 'all' });
-    await world.ticksStoppedFor('again', 300);
+    await world.pass(300);
     await fireSchedules(world.deps());
     const before = await world.fired('again');
     await callValue(world.http.sql, 'delete_schedule', { name: 'again', actor: 'maria' });
@@ -84,7 +83,7 @@ describe('a schedule that is changed', () => {
 
   test('still sees its running job when it is created again, so overlap "skip" works', async () => {
     await world.put('again', { overlap: 'skip' });
-    await world.ticksStoppedFor('again', 61);
+    await world.pass(61);
     await fireSchedules(world.deps());
     const [{ jobId } = { jobId: null }] = (await world.fired('again')).toReversed();
     await callValue(world.http.sql, 'delete_schedule', { name: 'again', actor: 'maria' });
@@ -92,8 +91,8 @@ describe('a schedule that is changed', () => {
   });
 
   test('still fires an overdue slot when it is saved again with the same times', async () => {
-    await world.put('same');
-    const stopped = await world.ticksStoppedFor('same', 61);
+    const stopped = await world.put('same');
+    await world.pass(61);
     const put = await world.put('same', { payload: 'new' });
     expect(put).toMatchObject({ decided_until: stopped.decided_until, payload: 'new' });
     await fireSchedules(world.deps());
@@ -102,18 +101,15 @@ describe('a schedule that is changed', () => {
 
   test('fires slots from before the pause when it is resumed, and logs the slots of the pause', async () => {
     await world.put('paused', { missed: 'all' });
-    await world.ticksStoppedFor('paused', 600);
+    await world.pass(300);
     await pause('paused', true);
     expect(await fireSchedules(world.deps())).toMatchObject({ decided: 0 });
-    await world.database.pool.query(
-      `update leasehold.schedules set paused_at = paused_at - interval '5 minutes'`,
-    );
+    await world.pass(300);
     await pause('paused', false);
     const wanted = await undecidedSlots();
-    expect(wanted.length).toBeGreaterThanOrEqual(4);
-    expect(wanted.length).toBeLessThanOrEqual(6);
+    expect(wanted).toHaveLength(5);
     await fireSchedules(world.deps());
-    expect(await firstFiredSlots('paused', wanted.length)).toEqual(wanted);
+    expect(await firedSlots('paused')).toEqual(wanted);
     expect(world.log.lines).toContainEqual({
       level: 'warn',
       event: 'schedule_slots_missed',
@@ -123,26 +119,14 @@ describe('a schedule that is changed', () => {
 
   test('loses no slot between two pauses that both end before the next tick', async () => {
     await world.put('twice', { missed: 'all', missed_limit: 50 });
-    await world.ticksStoppedFor('twice', 1200);
-    for (const minutesAgo of [15, 5]) {
-      await pause('twice', true);
-      await world.database.pool.query(
-        `update leasehold.schedules set paused_at = paused_at - $1 * interval '1 minute'`,
-        [minutesAgo],
-      );
-      await pause('twice', false);
-      if (minutesAgo === 15) {
-        await world.database.pool.query(
-          `update leasehold.schedules
-           set pauses = pauses - tstzmultirange(tstzrange(clock_timestamp() - interval '10 minutes', null))`,
-        );
-      }
+    for (const paused of [true, false, true, false]) {
+      await world.pass(300);
+      await pause('twice', paused);
     }
     const wanted = await undecidedSlots();
-    expect(wanted.length).toBeGreaterThanOrEqual(9);
-    expect(wanted.length).toBeLessThanOrEqual(11);
+    expect(wanted).toHaveLength(10);
     await fireSchedules(world.deps());
-    expect(await firstFiredSlots('twice', wanted.length)).toEqual(wanted);
+    expect(await firedSlots('twice')).toEqual(wanted);
   });
 
   test('records nothing for a pause without a slot', async () => {
@@ -163,8 +147,8 @@ describe('a schedule that is changed', () => {
   });
 
   test('ignores a resume when it is not paused', async () => {
-    await world.put('running');
-    const stopped = await world.ticksStoppedFor('running', 61);
+    const stopped = await world.put('running');
+    await world.pass(61);
     expect(await pause('running', false)).toMatchObject({
       decided_until: stopped.decided_until,
       next_slot_at: stopped.next_slot_at,
@@ -176,11 +160,8 @@ describe('the time zone rules change between two ticks', () => {
   test('a time that exists only under the old rules does not fire', async () => {
     await world.put('moved', { cron: dailyAt(-60) });
     // The old rules gave this time for the next slot. Under today's rules it is no slot.
-    await world.database.pool.query(
-      `update leasehold.schedules
-       set decided_until = clock_timestamp() - interval '30 minutes',
-         next_slot_at = clock_timestamp() - interval '1 minute'`,
-    );
+    await storeNextSlot(29);
+    await world.pass(30 * 60);
     expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, jobs: 0 });
     const [next] = await nextSlot('moved');
     expect(next).toMatch(/:00\.000Z$/);
@@ -188,15 +169,20 @@ describe('the time zone rules change between two ticks', () => {
   });
 
   test('a slot that is earlier under the new rules still fires', async () => {
-    await world.put('earlier', { cron: dailyAt(-60) });
-    await world.database.pool.query(
-      `update leasehold.schedules
-       set decided_until = clock_timestamp() - interval '2 hours',
-         next_slot_at = clock_timestamp() - interval '1 second'`,
-    );
+    await world.put('earlier', { cron: dailyAt(60) });
+    await storeNextSlot(119);
+    await world.pass(120 * 60);
     expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, jobs: 1 });
   });
 });
+
+/** Stores the next slot as a runtime with other rules has computed it. */
+async function storeNextSlot(inMinutes: number): Promise<void> {
+  await world.database.pool.query(
+    'update leasehold.schedules set next_slot_at = now() + make_interval(mins => $1)',
+    [inMinutes],
+  );
+}
 
 async function nextSlot(name: string): Promise<(string | null | undefined)[]> {
   return [

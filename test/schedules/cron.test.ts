@@ -10,16 +10,16 @@ import {
 } from '../../shared/schedules/slots.ts';
 
 const NOW = Date.UTC(2026, 10, 30);
-/** Much longer than any search takes, and much shorter than a tick could afford. */
+/** Processor time. Much longer than any search takes, and much shorter than a tick could afford. */
 const SEARCH_BOUND_MS = 1000;
 
 describe('invalid cron expressions are refused when the schedule is created', () => {
   test.each(['0 0 30 2 *', '0 0 31 4 *', '0 0 31 2,4,6,9,11 *', '0 0 30 FEB *', '* * 31W 4 *'])(
     '%s never fires',
     (expression) => {
-      const started = performance.now();
+      const started = cpuMs();
       expect(cronProblem(expression)).toBe('must match at least one date: no year has such a day');
-      expect(performance.now() - started).toBeLessThan(SEARCH_BOUND_MS);
+      expect(cpuMs() - started).toBeLessThan(SEARCH_BOUND_MS);
     },
   );
 
@@ -119,10 +119,10 @@ test('no expression takes long to check, and every accepted expression fires', (
   let slowestMs = 0;
   fc.assert(
     fc.property(fields(), fc.constantFrom('UTC', 'America/New_York'), (expression, zone) => {
-      const before = performance.now();
+      const before = cpuMs();
       const accepted = cronProblem(expression) === undefined;
       const next = accepted ? slotTimes(expression, zone).nextAfter(NOW) : NOW + 60_000;
-      slowestMs = Math.max(slowestMs, performance.now() - before);
+      slowestMs = Math.max(slowestMs, cpuMs() - before);
       return next !== null && next > NOW && next % 60_000 === 0;
     }),
     { numRuns: 300 },
@@ -144,16 +144,22 @@ describe('slots between two times', () => {
   });
 
   test('only the newest are kept, and a search over three years is as fast as one over an hour', () => {
-    const started = performance.now();
+    const started = cpuMs();
     const newest = slotTimes('* * * * *', 'Europe/Oslo').between(
       NOW - 3 * 366 * 24 * 3600_000,
       NOW,
       3,
     );
     expect(newest).toEqual([NOW - 120_000, NOW - 60_000, NOW]);
-    expect(performance.now() - started).toBeLessThan(SEARCH_BOUND_MS);
+    expect(cpuMs() - started).toBeLessThan(SEARCH_BOUND_MS);
   });
 });
+
+/** The processor time of this thread. A busy machine does not add to it. */
+function cpuMs(): number {
+  const { user, system } = process.threadCpuUsage();
+  return (user + system) / 1000;
+}
 
 function at(expression: string, zone: string, after: number): string | undefined {
   return iso([slotTimes(expression, zone).nextAfter(after) ?? 0])[0];

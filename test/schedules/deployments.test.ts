@@ -6,7 +6,7 @@ import { leasehold } from '../../functions/package/node.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
-const db = await createTestDatabase();
+const db = await createTestDatabase({ clock: 'running' });
 afterAll(() => db.drop());
 beforeEach(async () => {
   await db.pool.query(

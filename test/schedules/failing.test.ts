@@ -19,7 +19,7 @@ beforeEach(async () => {
 
 async function breakZone(name: string): Promise<void> {
   await world.put(name);
-  await world.ticksStoppedFor(name, 61);
+  await world.pass(61);
   await world.database.pool.query(
     "update leasehold.schedules set time_zone = 'Mars/Base' where name = $1",
     [name],
@@ -35,7 +35,7 @@ async function quarantine(): Promise<readonly { readonly id: string }[]> {
 
 test('a hundred schedules that fail do not stop a healthy one', async () => {
   await world.put('healthy');
-  await world.ticksStoppedFor('healthy', 61);
+  await world.pass(61);
   await world.database.pool.query(
     `select leasehold.put_schedule(
        jsonb_build_object('name', 'broken ' || i, 'cron', '* * * * *', 'time_zone', 'Mars/Base', 'queue', 'q', 'type', 't'),
@@ -59,7 +59,7 @@ test('a schedule that fails shows the error and the time of the next attempt', a
     failures: 1,
   });
   const waitMs = Date.parse(schedule?.failure?.retry_at ?? '') - Date.now();
-  expect(waitMs).toBeGreaterThan(30_000);
+  expect(waitMs).toBeGreaterThan(59_000);
   expect(waitMs).toBeLessThanOrEqual(60_000);
 });
 
@@ -92,10 +92,8 @@ test('a correction, a resume or a deletion removes the error', async () => {
 test('a schedule that is corrected outside the API fires at its next attempt, and the error is removed', async () => {
   await breakZone('broken');
   await fireSchedules(world.deps());
-  await world.database.pool.query(
-    `update leasehold.schedules set time_zone = 'UTC';
-     update leasehold.quarantine set retry_at = clock_timestamp()`,
-  );
+  await world.database.pool.query(`update leasehold.schedules set time_zone = 'UTC'`);
+  await world.pass(60);
   expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, failed: 0 });
   expect(await callValue(world.http.sql, 'get_schedule', { name: 'broken' })).toMatchObject({
     failure: null,
@@ -107,7 +105,7 @@ test.each([
   ['a missing privilege', { kind: 'sql_error', code: '42501' }],
 ] as const)('%s is not the fault of the schedule', async (_, fault) => {
   await world.put('any');
-  await world.ticksStoppedFor('any', 61);
+  await world.pass(61);
   world.http.endpoint.faults.next(fault, { match: /fire_schedule/, times: 1000 });
   expect(await fireSchedules(world.deps())).toMatchObject({ decided: 0, failed: 1 });
   expect(await quarantine()).toEqual([]);
@@ -116,7 +114,8 @@ test.each([
 test('an error is not recorded when another tick has already handled the schedule', async () => {
   const { decided_until: decidedUntil } = await world.put('raced');
   const failure = { name: 'raced', sqlstate: 'XX000', message: 'too late' };
-  await world.ticksStoppedFor('raced', 61);
+  await world.pass(61);
+  await fireSchedules(world.deps());
   expect(
     await callValue(world.http.sql, 'quarantine_schedule', {
       ...failure,
@@ -128,7 +127,7 @@ test('an error is not recorded when another tick has already handled the schedul
 
 test('a slot does not create a deleted queue again', async () => {
   await world.put('orphan', { queue: 'deleted' });
-  await world.ticksStoppedFor('orphan', 61);
+  await world.pass(61);
   await world.database.pool.query("delete from leasehold.queues where name = 'deleted'");
   expect(await fireSchedules(world.deps())).toMatchObject({ decided: 0, failed: 1 });
   const { rows } = await world.database.pool.query(

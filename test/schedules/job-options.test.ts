@@ -44,7 +44,7 @@ async function enqueueBySql(job: object): Promise<unknown> {
 test('a schedule can set every job option', async () => {
   expect(Object.keys({ ...OPTIONS, ...DEBOUNCE }).sort()).toEqual(Object.keys(jobOptions).sort());
   await world.put('full', OPTIONS);
-  await world.ticksStoppedFor('full', 61);
+  await world.pass(61);
   expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, failed: 0 });
   const { rows } = await world.database.pool.query(
     `select leasehold.lane_priority(home_lane) as priority, max_attempts, max_unknown_attempts, escalate_after,
@@ -56,10 +56,9 @@ test('a schedule can set every job option', async () => {
 
   await world.reset();
   await world.put('debounced', DEBOUNCE);
-  await world.ticksStoppedFor('debounced', 61);
+  await world.pass(61);
   expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, failed: 0 });
   const debounced = await world.database.pool.query(
-    // Near the end of a minute, 61 s hold two slots.
     `select extract(epoch from debounce_until - created_at)::int as seconds from leasehold.jobs
      where debounce_until is not null order by created_at limit 1`,
   );
@@ -69,7 +68,7 @@ test('a schedule can set every job option', async () => {
 test('if a live job has the same dedup key, a slot uses that job', async () => {
   await world.reset();
   await world.put('keyed', { dedup_key: 'only one', missed: 'all' });
-  await world.ticksStoppedFor('keyed', 300);
+  await world.pass(300);
   expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, jobs: 1 });
   const fired = await world.fired('keyed');
   expect(fired.length).toBeGreaterThan(3);

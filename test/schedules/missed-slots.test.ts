@@ -24,8 +24,8 @@ describe('a schedule that fires every minute, when ticks stop', () => {
   test('loses no slot in 30 or 61 seconds', async () => {
     for (const seconds of [30, 61]) {
       const name = `stopped ${seconds}`;
-      await world.put(name);
-      const stopped = await world.ticksStoppedFor(name, seconds);
+      const stopped = await world.put(name);
+      await world.pass(seconds);
       await fireSchedules(world.deps());
       const now = Date.parse(
         (await callValue<'get_schedule', Schedule | null>(world.http.sql, 'get_schedule', { name }))
@@ -37,19 +37,17 @@ describe('a schedule that fires every minute, when ticks stop', () => {
   });
 
   test.each([
-    ['skip', 10 * 60, 1, 2],
-    ['latest', 10 * 60, 1, 2],
-    ['all', 10 * 60, 9, 11],
-    ['skip', 3 * DAY_SECONDS, 1, 2],
-    ['latest', 3 * DAY_SECONDS, 1, 2],
-    ['all', 3 * DAY_SECONDS, 11, 12],
-  ] as const)('missed %s, for %d s: %d to %d jobs', async (missed, seconds, least, most) => {
+    ['skip', 10 * 60, 1],
+    ['latest', 10 * 60, 1],
+    ['all', 10 * 60, 10],
+    ['skip', 3 * DAY_SECONDS, 1],
+    ['latest', 3 * DAY_SECONDS, 1],
+    ['all', 3 * DAY_SECONDS, 11],
+  ] as const)('missed %s, for %d s: %d jobs', async (missed, seconds, jobs) => {
     await world.put('stopped', { missed });
-    await world.ticksStoppedFor('stopped', seconds);
+    await world.pass(seconds);
     await fireSchedules(world.deps());
-    const jobs = await countFired('stopped');
-    expect(jobs).toBeGreaterThanOrEqual(least);
-    expect(jobs).toBeLessThanOrEqual(most);
+    expect(await countFired('stopped')).toBe(jobs);
     expect(await fireSchedules(world.deps())).toMatchObject({ jobs: 0 });
     expect(world.log.events.includes('schedule_slots_missed')).toBe(jobs < seconds / 60 - 1);
   });
@@ -60,14 +58,14 @@ describe('a schedule that fires every minute, when ticks stop', () => {
     ['all', 3],
   ] as const)('a daily slot missed for 3 days, %s: %d', async (missed, jobs) => {
     await world.put('daily', { cron: dailyAt(-120), missed });
-    await world.ticksStoppedFor('daily', 3 * DAY_SECONDS);
+    await world.pass(3 * DAY_SECONDS);
     await fireSchedules(world.deps());
     expect(await countFired('daily')).toBe(jobs);
   });
 
   test('still creates the job of a slot that is older than a day', async () => {
     await world.put('daily', { cron: dailyAt(-120), missed: 'all' });
-    await world.ticksStoppedFor('daily', 3 * DAY_SECONDS);
+    await world.pass(3 * DAY_SECONDS);
     await fireSchedules(world.deps());
     const [oldest] = await world.fired('daily');
     expect(Date.parse(oldest?.slot ?? '')).toBeLessThan(Date.now() - 2 * DAY_SECONDS * 1000);

@@ -20,10 +20,18 @@ async function countFired(name: string): Promise<number> {
   return (await world.fired(name)).length;
 }
 
+/** Damages all schedules, so that they offer the slots of the last seconds again. */
+async function forgetDecisions(seconds: number): Promise<void> {
+  await world.database.pool.query(
+    `update leasehold.schedules set decided_until = decided_until - make_interval(secs => $1), next_slot_at = now()`,
+    [seconds],
+  );
+}
+
 describe('each scheduled time creates exactly one job', () => {
   test('with two ticks at once, where one waits for a row that the other has locked', async () => {
     await world.put('shared');
-    await world.ticksStoppedFor('shared', 61);
+    await world.pass(61);
     const [due] = await callSql<'due_schedules', DueSchedule>(world.http.sql, 'due_schedules', {
       limit: 1,
     });
@@ -60,13 +68,13 @@ describe('each scheduled time creates exactly one job', () => {
     const names = Array.from({ length: 30 }, (_, at) => `many ${at}`);
     for (const name of names) {
       await world.put(name, { missed: 'all' });
-      await world.ticksStoppedFor(name, 300);
     }
+    await world.pass(300);
     const reports = await Promise.all(Array.from({ length: 4 }, () => fireSchedules(world.deps())));
     expect(sum(reports.map(({ decided }) => decided))).toBe(names.length);
     for (const name of names) {
       const slots = (await world.fired(name)).map(({ slot }) => Date.parse(slot) / MINUTE_MS);
-      expect(slots.length).toBeGreaterThanOrEqual(4);
+      expect(slots.length).toBe(5);
       expect(slots).toEqual(slots.map((_, at) => (slots[0] ?? 0) + at));
     }
   });
@@ -77,8 +85,8 @@ describe('each scheduled time creates exactly one job', () => {
       const names = ['killed 1', 'killed 2', 'killed 3'];
       for (const name of names) {
         await world.put(name, { missed: 'all' });
-        await world.ticksStoppedFor(name, 300);
       }
+      await world.pass(300);
       // Every attempt of the second firing fails, and the tick fails with it.
       const killed = new AbortController();
       const { sql } = world.deps();
@@ -101,7 +109,7 @@ describe('each scheduled time creates exactly one job', () => {
       await fireSchedules(world.deps());
       for (const name of names) {
         const slots = (await world.fired(name)).map(({ slot }) => Date.parse(slot) / MINUTE_MS);
-        expect(slots.length).toBeGreaterThanOrEqual(4);
+        expect(slots.length).toBe(5);
         expect(slots).toEqual(slots.map((_, at) => (slots[0] ?? 0) + at));
       }
     },
@@ -109,7 +117,7 @@ describe('each scheduled time creates exactly one job', () => {
 
   test('when an answer was lost', async () => {
     await world.put('lost');
-    await world.ticksStoppedFor('lost', 61);
+    await world.pass(61);
     const { fired } = world.http.endpoint.faults.next(
       { kind: 'drop_after_commit' },
       { match: /fire_schedule/ },
@@ -124,10 +132,10 @@ describe('each scheduled time creates exactly one job', () => {
 
   test('when the slot has already fired, whatever the schedule has stored', async () => {
     await world.put('again', { missed: 'all' });
-    await world.ticksStoppedFor('again', 300);
+    await world.pass(300);
     await fireSchedules(world.deps());
     const before = await world.fired('again');
-    await world.ticksStoppedFor('again', 300);
+    await forgetDecisions(300);
     await fireSchedules(world.deps());
     expect((await world.fired('again')).slice(0, before.length)).toEqual(before);
     const { rows } = await world.database.pool.query<{ jobs: number }>(
@@ -138,19 +146,19 @@ describe('each scheduled time creates exactly one job', () => {
 
   test('when the job of the slot was deleted, or is too old to get the same id again', async () => {
     await world.put('daily', { cron: dailyAt(-120), missed: 'all' });
-    await world.ticksStoppedFor('daily', 4 * 24 * 60 * 60);
+    await world.pass(4 * 24 * 60 * 60);
     expect(await fireSchedules(world.deps())).toMatchObject({ jobs: 4 });
     // This is the state long after retention has run.
     await world.database.pool.query('delete from leasehold.job_state; delete from leasehold.jobs');
-    await world.ticksStoppedFor('daily', 4 * 24 * 60 * 60);
+    await forgetDecisions(4 * 24 * 60 * 60);
     expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, jobs: 0 });
     const { rows } = await world.database.pool.query('select 1 from leasehold.jobs');
     expect(rows).toEqual([]);
   });
 
   test('an unrelated job with the id of a slot does not stop the schedule', async () => {
-    await world.put('taken', { missed: 'latest', cron: dailyAt(-10) });
-    await world.ticksStoppedFor('taken', 20 * 60);
+    await world.put('taken', { missed: 'latest', cron: dailyAt(10) });
+    await world.pass(20 * 60);
     const [due] = await callSql<'due_schedules', DueSchedule>(world.http.sql, 'due_schedules', {
       limit: 1,
     });
@@ -175,8 +183,7 @@ describe('one schedule does not stop the others', () => {
       "update leasehold.schedules set time_zone = 'Mars/Base' where name = 'broken'",
     );
     await world.put('whole');
-    await world.ticksStoppedFor('broken', 61);
-    await world.ticksStoppedFor('whole', 61);
+    await world.pass(61);
     expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, failed: 1 });
     expect(world.log.lines).toContainEqual({
       level: 'error',

@@ -5,7 +5,7 @@ import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
 import type { Job } from '../../shared/jobs/schemas.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
-import { tryClaim } from '../sql/support/lease-core.ts';
+import { makeDue, tryClaim } from '../sql/support/lease-core.ts';
 import type { ClaimedJob } from '../sql/support/lease-core.ts';
 import { createTickWorld } from './support/tick-world.ts';
 import type { TickWorld } from './support/tick-world.ts';
@@ -43,7 +43,7 @@ describe('the payload of a schedule never changes', () => {
       await world.put(name, { queue, payload, max_attempts: 2 });
       // Save the schedule again, as each deployment does. The payload must not be encoded twice.
       await world.put(name, { queue, payload, max_attempts: 2 });
-      await world.ticksStoppedFor(name, 61);
+      await world.pass(61);
       await fireSchedules(world.deps());
       const [first] = await world.fired(name);
       const jobId = first?.jobId ?? '';
@@ -89,10 +89,7 @@ describe('the payload of a schedule never changes', () => {
 });
 
 async function claimNow(queue: string, jobId: string): Promise<ClaimedJob> {
-  await world.database.pool.query(
-    'update leasehold.job_state set run_at = clock_timestamp() where job_id = $1',
-    [jobId],
-  );
+  await makeDue(world.database.pool, jobId);
   const claimed = await tryClaim(world.http.sql, { queue, owner: 'worker', claim_id: uuidv7() });
   if (claimed === undefined) throw new Error('nothing to claim');
   return claimed;

@@ -2,6 +2,7 @@ import { callRow } from '../../shared/database/call-sql.ts';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { retainHourly } from '../../shared/dispatch/upkeep.ts';
+import { advanceClockTo } from '../support/clock.ts';
 import { addOldJob } from './support/old-job.ts';
 import type { OldJobOptions } from './support/old-job.ts';
 import { createTickWorld } from './support/tick-world.ts';
@@ -68,7 +69,7 @@ describe('a job that cannot be deleted does not stop leasehold.remove_jobs', () 
     } finally {
       await pool.query('drop table invoices');
     }
-    await pool.query('update leasehold.quarantine set retry_at = clock_timestamp()');
+    await advanceClockTo(pool, 'select retry_at from leasehold.quarantine');
     await callRow(world.http.sql, 'retain', { limit: 1, key_hours: 24 });
     expect(await left([kept])).toEqual([false]);
     expect((await pool.query('select 1 from leasehold.quarantine')).rows).toEqual([]);

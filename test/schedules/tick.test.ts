@@ -35,7 +35,7 @@ function failAlways(routine: string): void {
 describe('a tick', () => {
   test('fires schedules, and the next poll launches workers for their jobs', async () => {
     await world.put('first');
-    await world.ticksStoppedFor('first', 61);
+    await world.pass(61);
     await world.tick();
     expect(world.wakes.at(-1)).toBeLessThan(Date.now() + 1000);
     await dispatch(world.deps());
@@ -47,7 +47,7 @@ describe('a tick', () => {
     ['retain', 'maintenance_failed', 'schedules_fired'],
   ])('continues when %s fails, and is not recorded', async (routine, event, other) => {
     await world.put('any');
-    await world.ticksStoppedFor('any', 61);
+    await world.pass(61);
     failAlways(routine);
     await world.tick();
     expect(world.log.lines).toContainEqual({
@@ -68,7 +68,7 @@ describe('a tick', () => {
 
   test('continues when the schedules in the code are rejected, then throws, and is not recorded', async () => {
     await world.put('any');
-    await world.ticksStoppedFor('any', 61);
+    await world.pass(61);
     const declared = { apply: () => Promise.reject(new Error('rejected')) } as unknown as Declared;
     await expect(world.tick({ declared })).rejects.toThrow('rejected');
     expect(world.log.events).toEqual(
@@ -109,7 +109,7 @@ describe('the first tick after an idle time fails', () => {
     ['the connection drops', { kind: 'drop_before' }],
   ] as const)('%s: the next one covers everything', async (_, fault) => {
     await world.put('idle', { missed: 'all' });
-    await world.ticksStoppedFor('idle', 300);
+    await world.pass(300);
     world.http.endpoint.faults.next(fault, { times: 1000 });
     const cold = { schema: { verified: false } };
     await expect(world.tick(cold)).rejects.toMatchObject({ code: 'database_unavailable' });
@@ -124,7 +124,7 @@ describe('the first tick after an idle time fails', () => {
 
   test('one lost request does not make the tick fail', async () => {
     await world.put('idle');
-    await world.ticksStoppedFor('idle', 61);
+    await world.pass(61);
     world.http.endpoint.faults.next({ kind: 'drop_before' });
     await world.tick({ schema: { verified: false } });
     expect((await minutes('idle')).length).toBeGreaterThan(0);
@@ -150,8 +150,8 @@ describe('a tick takes long, and its caller disconnects and calls again', () => 
   beforeEach(async () => {
     for (const name of NAMES) {
       await world.put(name, { missed: 'all' });
-      await world.ticksStoppedFor(name, 300);
     }
+    await world.pass(300);
   });
 
   /** Each firing takes long. The tick is aborted while some firings are running. */

@@ -1,6 +1,7 @@
 import { callValue } from '../../shared/database/call-sql.ts';
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest';
 
+import { advanceClock } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 
@@ -13,21 +14,16 @@ beforeEach(() => database.pool.query('delete from leasehold.upkeep_runs'));
 
 const turn = { name: 'retention', every_seconds: 3600 } as const;
 
-async function age(seconds: number): Promise<void> {
-  await database.pool.query(
-    'update leasehold.upkeep_runs set taken_at = taken_at - make_interval(secs => $1)',
-    [seconds],
-  );
-}
+const pass = (seconds: number) => advanceClock(database.pool, seconds * 1000);
 
 test('when several callers ask, one gets the turn; the next turn comes after the interval', async () => {
   const { sql } = database;
   expect(await callValue(sql, 'begin_upkeep', turn)).toBe(true);
   expect(await callValue(sql, 'begin_upkeep', turn)).toBe(false);
   expect(await callValue(sql, 'begin_upkeep', { ...turn, name: 'tick' })).toBe(true);
-  await age(3590);
+  await pass(3590);
   expect(await callValue(sql, 'begin_upkeep', turn)).toBe(false);
-  await age(11);
+  await pass(11);
   expect(await callValue(sql, 'begin_upkeep', turn)).toBe(true);
 });
 
@@ -38,7 +34,7 @@ test.each([
   const { pool, sql } = database;
   if (aged > 0) {
     await callValue(sql, 'begin_upkeep', turn);
-    await age(aged);
+    await pass(aged);
   }
   const [first, second] = [await pool.connect(), await pool.connect()];
   try {

@@ -9,12 +9,14 @@ import { describeError } from '../../shared/jobs/attempt-error.ts';
 import { invalidPayload } from '../../shared/worker/ending.ts';
 import { createCliHarness } from '../cli/support/cli-harness.ts';
 import { addJob, claimJob } from '../sql/support/lease-core.ts';
+import { advanceClock, shareClock } from '../support/clock.ts';
 import { rollUpAll } from './support/history.ts';
 
 const cli = await createCliHarness();
 afterAll(() => cli.close());
 const { api } = cli.client;
 const { sql, pool } = cli.app.database;
+await shareClock(pool);
 
 /** Adds a job that fails with this error. It is dead, or else waits an hour for its retry. */
 async function failJob(queue: string, error: unknown, failureClass = 'permanent'): Promise<string> {
@@ -153,9 +155,7 @@ test('O.7 an error is new only if it has not come before, even if those jobs are
   await api.discardDeadJobs({ job_ids: [id], reason: 'r' });
   await rollUpAll(cli.app.database);
   expect((await api.listErrors({ queue: 'aged' })).groups).toEqual([]);
-  await pool.query(
-    `update leasehold.stats set at = at - interval '3 days', first_at = first_at - interval '3 days' where queue = 'aged'`,
-  );
+  await advanceClock(pool, '3 days');
   for (const message of ['Known', 'Fresh']) await failJob('aged', message);
   const { groups } = await api.listErrors({ queue: 'aged' });
   expect(Object.fromEntries(groups.map((group) => [group.sample.message, group.is_new]))).toEqual({

@@ -3,6 +3,7 @@ import { afterAll, expect, test } from 'vitest';
 import type { StatsRange } from '../../shared/stats/api.ts';
 import { listErrors, readStats, rollUpStats } from '../../shared/stats/stats.ts';
 import { addJob } from '../sql/support/lease-core.ts';
+import { advanceClock, shareClock } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
 import { addCompletions, rollUpAll } from './support/history.ts';
@@ -128,7 +129,8 @@ test('O.3 steps that no chart shows are deleted', async () => {
   const job = await addJob(db.sql, { queue: 'old' });
   await addCompletions(db.pool, job, 1);
   await rollUpAll(db);
-  await rows(`update leasehold.stats set at = at - interval '3 days' where queue = 'old'`);
+  await shareClock(db.pool);
+  await advanceClock(db.pool, '3 days');
   await addJob(db.sql);
   await rollUpAll(db);
   expect(await rows(`select step_seconds from leasehold.stats where queue = 'old'`)).toEqual([

@@ -8,12 +8,14 @@ import { MAX_ROLL_UP_CALLS_PER_PASS, MAX_ROLL_UP_EVENTS } from '../../shared/sta
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import type { CallOptions } from '../routes/support/app-harness.ts';
 import { addJob, claimJob, expireLease, makeDue } from '../sql/support/lease-core.ts';
+import { advanceClock, shareClock } from '../support/clock.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
 import { addCompletions, rollUpAll } from './support/history.ts';
 
 const app = await createAppHarness();
 afterAll(() => app.close());
 const { sql, pool } = app.database;
+await shareClock(pool);
 
 const stats = async (query: string, options?: CallOptions) =>
   STATS_API.readStats.responses[200].body.parse(
@@ -58,15 +60,12 @@ async function buryAll(queue: string): Promise<void> {
 }
 
 test('O.3 successes, retries, deaths and times are counted per queue and type', async () => {
-  await failWith('mail', 'digest', ['busy', 'busy', 'busy']);
   const id = await addJob(sql, { queue: 'mail', type: 'receipt' });
-  await pool.query(
-    `update leasehold.job_state set run_at = now() - interval '1 hour' where job_id = $1`,
-    [id],
-  );
+  await advanceClock(pool, '1 h');
   await claimJob(sql, 'mail');
   await expireLease(pool, id);
   await callRow(sql, 'complete', await claimJob(sql, 'mail'));
+  await failWith('mail', 'digest', ['busy', 'busy', 'busy']);
 
   const all = await stats('');
   expect(all.parts).toMatchObject([{ name: 'mail', total: { done: 1, retried: 3, dead: 1 } }]);
@@ -79,9 +78,9 @@ test('O.3 successes, retries, deaths and times are counted per queue and type', 
 });
 
 test('O.1 errors are grouped by queue, type and code, and one group can be retried', async () => {
-  const old = await failWith('pay', 'refund', ['auth']);
-  const longAgo = '2020-01-01T00:00:00.000Z';
-  await pool.query('update leasehold.job_state set run_at = $2 where job_id = $1', [old, longAgo]);
+  await failWith('pay', 'refund', ['auth']);
+  const longAgo = (await errors('queue=pay')).groups[0]?.first_at;
+  await advanceClock(pool, '10 min');
   const newest = await failWith('pay', 'refund', ['busy', 'auth', 'auth']);
   await rollUpAll(app.database);
   const declined = await failWith('pay', 'refund', ['busy', 'declined']);

@@ -8,13 +8,15 @@ import { STATS_API } from '../../shared/stats/api.ts';
 import { askDoctor } from '../cli/support/ask-doctor.ts';
 import { createCliHarness } from '../cli/support/cli-harness.ts';
 import type { CallOptions } from '../routes/support/app-harness.ts';
-import { addJob, expireLease, rewriteHistory } from '../sql/support/lease-core.ts';
+import { addJob, expireLease } from '../sql/support/lease-core.ts';
+import { advanceClock, shareClock } from '../support/clock.ts';
 import { rollUpAll } from './support/history.ts';
 
 const cli = await createCliHarness();
 afterAll(() => cli.close());
 const { app } = cli;
 const { sql, pool } = app.database;
+await shareClock(pool);
 
 const read = async (path: string, options?: CallOptions) =>
   (await app.call('GET', `/v1/${path}`, options)).body;
@@ -31,40 +33,27 @@ const print = async (...args: string[]) => {
 const set = (queue: string, change: string) =>
   pool.query(`update leasehold.queues set ${change} where name = $1`, [queue]);
 
-async function claim(queue: string, owner = `host/${queue}`) {
+async function claim(queue: string, owner = `host/${queue}`, leaseSeconds = 600) {
   const { job_id, fencing_token } = await callRow(sql, 'claim', {
     queue,
     owner,
     claim_id: crypto.randomUUID(),
+    lease_seconds: leaseSeconds,
   });
   if (job_id === null) throw new Error(`No job is due in ${queue}.`);
   return { job_id, fencing_token, owner };
 }
 
-/** As if three minutes had passed in the queue, and its workers had renewed their leases. */
-async function age(queue: string): Promise<void> {
-  const ago = `- interval '3 minutes'`;
-  await pool.query(
-    `update leasehold.job_state set started_at = started_at ${ago},
-       run_at = case when lane = 0 and run_at > now() then run_at else run_at ${ago} end where queue = $1`,
-    [queue],
-  );
-  await rewriteHistory(
-    pool,
-    `update leasehold.job_events set at = at ${ago}, since = since ${ago}
-     where job_id in (select id from leasehold.jobs where queue = $1)`,
-    [queue],
-  );
-}
+const threeMinutesPass = () => advanceClock(pool, '3 min');
 
 test('O.8 after two minutes without a start, the job, the status and the doctor say so', async () => {
   const id = await addJob(sql, { queue: 'alone' });
   await addJob(sql, { queue: 'alone' });
   expect(await causeOf('alone')).toBe('worker');
   // The only worker dies with its job.
-  await expireLease(pool, (await claim('alone')).job_id);
+  await expireLease(pool, (await claim('alone', 'host/alone', 30)).job_id);
   expect(await causeOf('alone')).toBe('backlog');
-  await age('alone');
+  await threeMinutesPass();
   expect(await print('get', id)).toContain('No job of its queue has started for 3 min');
   expect(await print('status')).toContain('alone: No job has started for 3 min.');
   const { findings } = await askDoctor(cli, { env: { DATABASE_URL: '' } });
@@ -82,7 +71,7 @@ test('O.8 after two minutes without a start, the job, the status and the doctor 
 
 test('O.8 a pause raises no alarm, and neither does its end', async () => {
   const id = await addJob(sql, { queue: 'held' });
-  await age('held');
+  await threeMinutesPass();
   await app.call('POST', '/v1/queues/held/pause', { body: {} });
   expect(await print('get', id)).toContain('Its queue is paused.');
   await app.call('POST', '/v1/queues/held/resume', { body: {} });
@@ -94,13 +83,13 @@ test('O.8 long jobs raise no alarm: at the limit, in the queue, or in another qu
   const id = await addJob(sql, { queue: 'long' });
   await set('long', 'concurrency_limit = 1');
   const lease = await claim('long');
-  await age('long');
+  await threeMinutesPass();
   expect(await print('get', id)).toContain('Its queue is at its limit of 1 job at once.');
   await set('long', 'concurrency_limit = null');
   expect(await print('get', id)).toContain('The workers are busy with other jobs.');
   await callRow(sql, 'complete', lease);
   expect(await causeOf('long')).toBe('backlog');
-  await age('long');
+  await threeMinutesPass();
   expect(await causeOf('long')).toBe('no_worker');
   await addJob(sql, { queue: 'beside' });
   await claim('beside', lease.owner);
@@ -112,10 +101,10 @@ test('O.8 a rate limit says when the next job can start, and the alarm counts fr
   const id = await addJob(sql, { queue: 'rated' });
   await set('rated', 'rate_limit = 1, rate_interval_ms = 3600000');
   await callRow(sql, 'complete', await claim('rated'));
-  await age('rated');
-  expect(await print('get', id)).toMatch(/rate limit of 1 job; the next can start in (59|60) min/);
-  await set('rated', 'rate_interval_ms = 100');
-  await expect.poll(() => causeOf('rated')).toBe('worker');
+  await threeMinutesPass();
+  expect(await print('get', id)).toMatch(/rate limit of 1 job; the next can start in 57 min/);
+  await advanceClock(pool, '58 min');
+  expect(await causeOf('rated')).toBe('worker');
 });
 
 test('O.8 a job names the earlier job of its key, and says if that one is dead', async () => {
@@ -199,9 +188,7 @@ test('O.9 workers and versions count once, and a caller sees only those of its q
   expect(versions.map(({ version }) => version).sort()).toEqual(['v1', 'v3']);
 
   // A worker is forgotten after a day. Its version stays, as the mark of a deployment.
-  await pool.query(
-    `update leasehold.worker_stats set last_at = now() - interval '26 hours' where version = 'v3'`,
-  );
+  await advanceClock(pool, '26 h');
   await run('shop', 'web/2@v2');
   await rollUpAll(app.database);
   const { rows } = await pool.query(
@@ -223,7 +210,7 @@ test('O.10 each report has its own run time, but never more than the database sa
     await start(),
     await start(),
   ] as const;
-  await age('timed');
+  await threeMinutesPass();
   const [plain, keyed, alone, next, failed, boasting] = leases;
   const reports = [
     { ...plain, run_ms: 2 },

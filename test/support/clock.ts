@@ -12,7 +12,7 @@
  */
 import type pg from 'pg';
 
-import { shiftDate } from '../../infra/pglite.ts';
+import { replaceDate } from '../../infra/pglite.ts';
 import { delayMilliseconds } from '../../shared/lib/time.ts';
 import type { Duration } from '../../shared/lib/time.ts';
 
@@ -92,6 +92,7 @@ async function setSlowdown(database: Database, slowdown: number): Promise<void> 
       perform setval('test_clock.slowdown', ${slowdown});
       perform test_clock.advance(v_shown - clock_timestamp());
     end $$`);
+  await copyToDate(database);
 }
 
 /**
@@ -101,6 +102,7 @@ async function setSlowdown(database: Database, slowdown: number): Promise<void> 
  */
 export async function advanceClock(database: Database, time: Duration | number): Promise<void> {
   await database.query(`select test_clock.advance($1 * interval '1 millisecond')`, [toMs(time)]);
+  await copyToDate(database);
 }
 
 let shiftedMs = 0;
@@ -113,7 +115,30 @@ let unshiftDate: (() => void) | undefined;
 export async function advanceAllClocks(database: Database, time: Duration | number): Promise<void> {
   await advanceClock(database, time);
   shiftedMs += toMs(time);
-  unshiftDate ??= shiftDate(() => shiftedMs);
+  unshiftDate ??= replaceDate(() => realNow() + shiftedMs);
+}
+
+const realNow = Date.now;
+let shared: Database | undefined;
+
+/**
+ * Makes `Date` in this process show the clock of this database, paused or running, until the test file ends. It fires no timer.
+ * Use it where the product compares both clocks, or the test does.
+ */
+export async function shareClock(database: Database): Promise<void> {
+  shared = database;
+  await copyToDate(database);
+}
+
+async function copyToDate(database: Database): Promise<void> {
+  if (database !== shared) return;
+  const { rows } = await database.query<{ real: number; shown: number; slowdown: number }>(
+    `select date_part('epoch', real_statement_timestamp()) * 1000 as real, date_part('epoch', statement_timestamp()) * 1000 as shown,
+       test_clock.read('test_clock.slowdown')::int as slowdown`,
+  );
+  const { real = 0, shown = 0, slowdown = 1 } = rows[0] ?? {};
+  unshiftDate?.();
+  unshiftDate = replaceDate(() => Math.floor(shown + (realNow() - real) / slowdown));
 }
 
 /** Gives `Date` the real time again. `file-setup.ts` calls it after each test file. */
@@ -121,6 +146,7 @@ export function resetDate(): void {
   unshiftDate?.();
   unshiftDate = undefined;
   shiftedMs = 0;
+  shared = undefined;
 }
 
 function toMs(time: Duration | number): number {
@@ -143,6 +169,7 @@ export async function advanceClockTo(
     [...values],
   );
   if (rows[0]?.offset_us === null) throw new Error(`This query returned no time: ${query}`);
+  await copyToDate(database);
 }
 
 /** The time in the database, in milliseconds since 1970. */

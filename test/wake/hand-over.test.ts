@@ -8,10 +8,11 @@ import { Snooze, TransientError } from '../../shared/jobs/errors.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import type { AppHarness } from '../routes/support/app-harness.ts';
 import { addJob, claimJob, report } from '../routes/support/pull.ts';
+import { shareClock } from '../support/clock.ts';
 
 const MINE = 'mine';
 const LEASE_SECONDS = 30;
-const SLACK_SECONDS = 5;
+const SLACK_SECONDS = 3;
 
 let app: AppHarness;
 /** What the handler does next. */
@@ -24,6 +25,7 @@ beforeAll(async () => {
     run: () => run(),
   });
   app = await createAppHarness({ jobs: [handler] });
+  await shareClock(app.database.pool);
 });
 afterAll(() => app.close());
 beforeEach(async () => {

@@ -10,6 +10,7 @@ import type { NewJob } from '../../../shared/jobs/options.ts';
 import { createAppHarness } from '../../routes/support/app-harness.ts';
 import type { Overrides } from '../../routes/support/app-harness.ts';
 import { newJob } from '../../sql/support/lease-core.ts';
+import { advanceClock, shareClock } from '../../support/clock.ts';
 import { ManualClock } from '../../unit/support/manual-clock.ts';
 
 export const MAX_CONCURRENCY = 6;
@@ -37,6 +38,7 @@ export async function createLab() {
     ],
   });
   const { pool, sql } = app.database;
+  await shareClock(pool);
   const clock = new ManualClock();
   const deps = (overrides?: Overrides): HttpDeps => app.deps({ clock, ...overrides });
   afterAll(() => app.close());
@@ -58,6 +60,11 @@ export async function createLab() {
     deps,
     /** The payloads of the jobs that ran. For `runBatch`, the number of jobs of each call. */
     ran,
+    /** Lets time pass for the app and the database. */
+    pass: async (milliseconds: number) => {
+      clock.jump(milliseconds);
+      await advanceClock(pool, milliseconds);
+    },
     /** Adds jobs without any wake-up. */
     add: async (queue: string, count = 1, fields: Partial<NewJob> = {}) => {
       const jobs = Array.from({ length: count }, () => newJob({ queue, type: 't', ...fields }));
@@ -98,11 +105,12 @@ export async function createLab() {
          from (select * from leasehold.job_state where lane = 0 order by started_at limit $1) running`,
         [count],
       ),
-    /** Adds a schedule of the queue `a` whose slot has come. */
-    addDueSchedule: (name: string) =>
+    /** Adds a schedule of the queue `a` that was made two years ago. Its next slot is due after `delay`. */
+    addDueSchedule: (name: string, delay = '0 s') =>
       pool.query(
-        `select leasehold.put_schedule('{"name": "${name}", "cron": "0 0 1 1 *", "time_zone": "UTC", "queue": "a", "type": "t"}', now(), 'test');
-         update leasehold.schedules set decided_until = now() - interval '2 years' where name = '${name}'`,
+        `select test_clock.advance('-730 days');
+         select leasehold.put_schedule('{"name": "${name}", "cron": "0 0 1 1 *", "time_zone": "UTC", "queue": "a", "type": "t"}', now() + '730 days' + '${delay}', 'test');
+         select test_clock.advance('730 days')`,
       ),
     /** Makes each statement fail that calls this routine. */
     breakRoutine: (routine: string) =>

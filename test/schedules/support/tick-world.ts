@@ -9,6 +9,7 @@ import type { Schedule, ScheduleRequest } from '../../../shared/schedules/api.ts
 import { slotTimes } from '../../../shared/schedules/slots.ts';
 import { createAppHarness } from '../../routes/support/app-harness.ts';
 import type { Overrides } from '../../routes/support/app-harness.ts';
+import { advanceClock, advanceClockTo, shareClock } from '../../support/clock.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
 import type { HttpSql } from '../../support/http-sql.ts';
@@ -41,8 +42,8 @@ export interface TickWorld {
   tick(overrides?: Overrides, signal?: AbortSignal): Promise<void>;
   /** Creates a schedule. By default it fires every minute. */
   put(name: string, settings?: Partial<ScheduleSettings>): Promise<Schedule>;
-  /** Makes it look as if the last decision was `seconds` ago and no tick has run since. */
-  ticksStoppedFor(name: string, seconds: number): Promise<Schedule>;
+  /** Lets time pass without a tick. Each test begins in the middle of a minute. */
+  pass(seconds: number): Promise<void>;
   /** Slots with their stored jobs, oldest first. */
   fired(name: string): Promise<FiredSlot[]>;
   /** Removes all schedules, slots, jobs, turns, launches, faults and log lines. */
@@ -64,6 +65,7 @@ export async function createTickWorld(): Promise<TickWorld> {
   // Use the shortest jitter, so that retries do not wait.
   const http = await createHttpSql(database, { ports: { random: { next: () => 0 } } });
   const { pool, sql } = database;
+  await shareClock(pool);
   const deps = (overrides?: Overrides): HttpDeps => app.deps({ sql: http.sql, ...overrides });
   return {
     database,
@@ -94,26 +96,14 @@ export async function createTickWorld(): Promise<TickWorld> {
         overlap: 'allow',
         ...settings,
       };
-      const next = slotTimes(schedule.cron, schedule.time_zone).nextAfter(await databaseNow());
+      const next = slotTimes(schedule.cron, schedule.time_zone).nextAfter(Date.now());
       return await callValue(sql, 'put_schedule', {
         schedule,
         next_slot_at: next === null ? null : new Date(next).toISOString(),
         actor: 'test',
       });
     },
-    ticksStoppedFor: async (name, seconds) => {
-      const { rows } = await pool.query<{ schedule: Schedule }>(
-        `update leasehold.schedules s
-         set decided_until = clock_timestamp() - make_interval(secs => $2),
-           next_slot_at = clock_timestamp() - make_interval(secs => $2) + interval '1 millisecond'
-         where name = $1
-         returning leasehold.schedule_document(s) as schedule`,
-        [name, seconds],
-      );
-      const [row] = rows;
-      if (row === undefined) throw new Error('no such schedule');
-      return row.schedule;
-    },
+    pass: (seconds) => advanceClock(pool, seconds * 1000),
     fired: async (name) => {
       const { rows } = await pool.query<FiredSlot>(
         `select l.schedule, leasehold.iso(l.slot_at) as slot, l.job_id as "jobId"
@@ -132,6 +122,7 @@ export async function createTickWorld(): Promise<TickWorld> {
          delete from leasehold.job_state; delete from leasehold.jobs; delete from leasehold.launches;
          update leasehold.retention_cursor set settings = null; delete from leasehold.upkeep_timeouts`,
       );
+      await advanceClockTo(pool, `select date_trunc('minute', now()) + interval '90 s'`);
       Object.assign(deps().dispatcher, createDispatchState());
       launched.length = 0;
       wakes.length = 0;
@@ -152,11 +143,6 @@ export async function createTickWorld(): Promise<TickWorld> {
       await app.close();
     },
   };
-
-  async function databaseNow(): Promise<number> {
-    const { rows } = await pool.query<{ now: Date }>('select clock_timestamp() as now');
-    return rows[0]?.now.getTime() ?? 0;
-  }
 }
 
 /** A daily expression in UTC for a minute at this distance from now. */

@@ -77,11 +77,4 @@ export class FakeAlarm implements AlarmStorage {
   lose(): void {
     this.#alarm = null;
   }
-
-  /** Moves every stored time back, as if this many milliseconds had passed. */
-  age(milliseconds: number): void {
-    if (this.#alarm !== null) this.#alarm -= milliseconds;
-    const lookedAt = this.#values.get('looked_at');
-    if (typeof lookedAt === 'number') this.#values.set('looked_at', lookedAt - milliseconds);
-  }
 }

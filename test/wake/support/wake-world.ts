@@ -7,6 +7,7 @@ import type { Job } from '../../../shared/jobs/define-job.ts';
 import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
 import { createAppHarness } from '../../routes/support/app-harness.ts';
 import type { Answer, AppHarness, CallOptions } from '../../routes/support/app-harness.ts';
+import { advanceClock, shareClock } from '../../support/clock.ts';
 import { FakeAlarm } from './fake-alarm.ts';
 
 const MINUTE_MS = 60_000;
@@ -25,7 +26,7 @@ export interface WakeWorldOptions {
 
 /**
  * A function host in one process, with a real database: the app that launches its own tasks, an exact clock with its alarm,
- * and a cron. Time passes only when the test says so: stored times are then moved closer, also in the database.
+ * and a cron. Time passes only when the test says so, for the database and for `Date`.
  */
 export interface WakeWorld {
   readonly app: AppHarness;
@@ -56,6 +57,8 @@ export async function createWakeWorld(options: WakeWorldOptions): Promise<WakeWo
     jobs: options.jobs,
     ...(options.config === undefined ? {} : { config: options.config }),
   });
+  const { pool } = app.database;
+  await shareClock(pool);
   const counts = { ticks: 0, launches: 0 };
   const sweepMs = options.sweepMs === undefined ? 60 * MINUTE_MS : (options.sweepMs ?? undefined);
   const alarm = new FakeAlarm({ now: webClock.now, ring: () => clock.ring() });
@@ -86,6 +89,8 @@ export async function createWakeWorld(options: WakeWorldOptions): Promise<WakeWo
       },
     });
   let clock = newClock();
+  // A real alarm rings a little late, and the database counts in microseconds.
+  const untilAlarm = (): number => (alarm.alarm ?? Infinity) + 1 - webClock.now();
 
   const world: WakeWorld = {
     app,
@@ -105,9 +110,8 @@ export async function createWakeWorld(options: WakeWorldOptions): Promise<WakeWo
       let untilCron = MINUTE_MS;
       for (;;) {
         while (await alarm.ringIfDue()) await app.backgroundDone();
-        const untilAlarm = alarm.alarm === null ? Infinity : alarm.alarm - webClock.now();
-        const step = Math.min(left, Math.max(0, untilAlarm), cron ? untilCron : Infinity);
-        await age(app, alarm, step);
+        const step = Math.min(left, Math.max(0, untilAlarm()), cron ? untilCron : Infinity);
+        await advanceClock(pool, step);
         left -= step;
         untilCron -= step;
         if (cron && untilCron <= 0) {
@@ -121,7 +125,7 @@ export async function createWakeWorld(options: WakeWorldOptions): Promise<WakeWo
     settle: async () => {
       await app.backgroundDone();
       while (alarm.alarm !== null && alarm.alarm <= webClock.now() + 1000) {
-        await age(app, alarm, Math.max(0, alarm.alarm - webClock.now()));
+        await advanceClock(pool, Math.max(0, untilAlarm()));
         await alarm.ringIfDue();
         await app.backgroundDone();
       }
@@ -134,23 +138,4 @@ export async function createWakeWorld(options: WakeWorldOptions): Promise<WakeWo
     close: () => app.close(),
   };
   return world;
-}
-
-/** Moves every time that is waited for closer to now, in the clock, the dispatcher and the database. */
-async function age(app: AppHarness, alarm: FakeAlarm, milliseconds: number): Promise<void> {
-  if (milliseconds <= 0) return;
-  alarm.age(milliseconds);
-  const { dispatcher } = app.deps();
-  for (const time of ['tickAt', 'changedAt', 'relayedAt'] as const)
-    dispatcher[time] -= milliseconds;
-  await app.database.pool.query(
-    `with s as (update leasehold.job_state set run_at = run_at - $1::interval),
-       c as (update leasehold.schedules
-         set next_slot_at = next_slot_at - $1::interval, decided_until = decided_until - $1::interval),
-       w as (update leasehold.steps set until = until - $1::interval where state = 'open'),
-       l as (update leasehold.launches set expires_at = expires_at - $1::interval),
-       t as (update leasehold.upkeep_runs set taken_at = taken_at - $1::interval)
-     update leasehold.rate_starts set at = at - $1::interval`,
-    [`${milliseconds} milliseconds`],
-  );
 }
