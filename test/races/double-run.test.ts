@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { callValue } from '../../shared/database/call-sql.ts';
@@ -8,8 +8,10 @@ import { defineJob } from '../../shared/jobs/define-job.ts';
 import { createRegistry } from '../../shared/jobs/registry.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import { addJob, tryClaim } from '../sql/support/lease-core.ts';
+import { createTestDatabase } from '../support/database.ts';
 
-const app = await createAppHarness();
+// The worker's timer races against the lease, so both run in real time.
+const app = await createAppHarness({ database: await createTestDatabase({ clock: 'running' }) });
 const { database: db, http } = app;
 afterAll(() => app.close());
 
@@ -54,14 +56,11 @@ describe('crash test (e): heartbeats are lost while a job runs', () => {
     await started.promise;
 
     // Worker B asks again and again, and gets the job as soon as the database allows it.
-    let attempt = 0;
-    while (attempt === 0) {
-      const next = await tryClaim(db.sql, { queue, owner: 'b', claim_id: uuidv7() });
-      if (next !== undefined) {
-        order.push('b starts');
-        attempt = next.attempt;
-      }
-    }
+    const { attempt } = await vi.waitUntil(
+      () => tryClaim(db.sql, { queue, owner: 'b', claim_id: uuidv7() }),
+      { interval: 10, timeout: 50_000 },
+    );
+    order.push('b starts');
     expect((await a)[0]?.outcome).toMatch(/unknown|lease_lost/);
     http.endpoint.faults.clear();
 

@@ -18,7 +18,12 @@ async function createFamily() {
   const [child, dead] = [await lab.claim(), await lab.claim()];
   await lab.kill(dead);
   await lab.ask(first);
-  return { child, dead, question: await lab.claimAsPerson(), parent: await lab.timeOut(first) };
+  return {
+    child,
+    dead,
+    question: await lab.claimAsPerson(),
+    parent: await lab.resumeAfterTimeout(first),
+  };
 }
 
 type Family = Awaited<ReturnType<typeof createFamily>>;

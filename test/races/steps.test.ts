@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 import { completeStatement, stepStatement } from '../../functions/jobs.ts';
 import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { addJob, expireLease, makeDue, toContextLease } from '../sql/support/lease-core.ts';
+import { addJob, expireLease, toContextLease } from '../sql/support/lease-core.ts';
 import { callStep } from '../sql/support/step-calls.ts';
 import { createStepLab } from '../sql/support/step-lab.ts';
 
@@ -19,15 +19,11 @@ test('D.1 of two results for one step, both callers get the first', async () => 
 });
 
 test('D.2 a lease that ends while its call waits for the job starts no child', async () => {
-  await lab.configure({ lease_seconds: 1 });
   const job = await lab.start();
   const answer = await lab.overlap(
     (sql) => lab.signal(job, { sql }),
     (sql) => lab.spawn(job, [{}], sql),
-    (sql) =>
-      sql.query('select pg_sleep_until(run_at) from leasehold.job_state where job_id = $1', [
-        job.job_id,
-      ]),
+    () => expireLease(db.pool, job.job_id),
   );
   expect(answer.outcome).toBe('lease_lost');
 });
@@ -64,13 +60,12 @@ test.each(['signal', 'timeout'])(
   async (winner) => {
     const first = await lab.start();
     await lab.waitFor(first);
-    await makeDue(db.pool, first.job_id);
-    const job = await lab.claim();
-    if (winner === 'timeout') await endWaits(job);
+    const job = await lab.resumeEarly(first);
+    if (winner === 'timeout') await lab.passTimeout(job);
     // The signal that wins is sent in time, but commits after the timeout.
     const send = async (sql: Sql) => {
       await lab.signal(job, { sql });
-      if (winner === 'signal') await endWaits(job);
+      if (winner === 'signal') await lab.passTimeout(job);
     };
     const decide = (sql: Sql) => lab.waitFor(job, { sql });
     await (winner === 'signal' ? lab.overlap(send, decide) : lab.overlap(decide, send));
@@ -179,15 +174,14 @@ test('D.15 a question that is locked when its job ends is withdrawn by the next 
 test('an answer that commits during the timeout is not lost', async () => {
   const parent = await lab.start();
   await lab.ask(parent);
-  await makeDue(db.pool, parent.job_id);
-  const job = await lab.claim();
+  const job = await lab.resumeEarly(parent);
   await lab.overlap(
     async (sql) => {
       await callRow(sql, 'complete_as_person', {
         ...(await lab.claimAsPerson(sql)),
         result: 'yes',
       });
-      await endWaits(job);
+      await lab.passTimeout(job);
     },
     (sql) => lab.ask(job, sql),
   );
@@ -205,8 +199,3 @@ test('leasehold.require_job: a transaction in the wrong database fails with the 
     await expect(db.pool.query(text, [...values])).rejects.toThrow(remedy);
   }
 });
-
-/** Lets the timeout of the job's wait pass now. */
-async function endWaits({ job_id: jobId }: { readonly job_id: string }): Promise<void> {
-  await db.pool.query('update leasehold.steps set until = now() where job_id = $1', [jobId]);
-}

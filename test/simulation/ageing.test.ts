@@ -2,19 +2,19 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow } from '../../shared/database/call-sql.ts';
-import { enqueueBatch } from '../../shared/jobs/enqueue.ts';
 import type { Priority } from '../../shared/jobs/options.ts';
-import { newJob, tryClaim } from '../sql/support/lease-core.ts';
+import { addBatch, newJob, tryClaim } from '../sql/support/lease-core.ts';
+import { advanceClock } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
-  db = await createTestDatabase({ clock: 'real' });
+  db = await createTestDatabase();
 });
 afterAll(() => db.drop());
 
-/** Simulated time per step: each step moves the due times of waiting jobs back by this much. */
+/** The time that passes in each step. */
 const STEP_SECONDS = 10;
 const STEPS = 180;
 /** Ten jobs of high priority per job of low priority, and 20 % more than the worker can do. */
@@ -33,16 +33,13 @@ describe('priorities under a flood', () => {
 
     for (let step = 0; step < STEPS; step += 1) {
       clock += STEP_SECONDS;
-      await db.pool.query(
-        `update leasehold.job_state set run_at = run_at - make_interval(secs => $2) where queue = $1`,
-        [queue, STEP_SECONDS],
-      );
+      await advanceClock(db.pool, STEP_SECONDS * 1000);
       const jobs = Array.from({ length: ARRIVALS }, () => {
         sinceLow = (sinceLow + 1) % 11;
         const priority: Priority = sinceLow === 0 ? 'low' : 'high';
         return newJob({ queue, priority, id: uuidv7() });
       });
-      await enqueueBatch(db.sql, { jobs, actor: 'test' });
+      await addBatch(db.sql, jobs);
       for (const job of jobs) arrivedAt.set(job.id, clock);
       for (let i = 0; i < SERVED; i += 1) {
         const taken = await tryClaim(db.sql, { queue, owner: 'w', claim_id: uuidv7() });

@@ -1,7 +1,6 @@
 import type pg from 'pg';
 import type { FloorStep } from './floor-steps.ts';
 import { FloorWorld } from './floor-world.ts';
-import type { VirtualClock } from './virtual-clock.ts';
 
 /**
  * How often the sequences reached situations in which floors matter. Without such situations, the test proves
@@ -39,11 +38,10 @@ export const noCoverage = (): Coverage => ({
  */
 export async function checkFloors(
   pool: pg.Pool,
-  clock: VirtualClock,
   sequence: readonly FloorStep[],
-  coverage: Coverage,
+  coverage = noCoverage(),
 ): Promise<void> {
-  const world = await FloorWorld.create(pool, clock);
+  const world = await FloorWorld.create(pool);
   const check = new FloorCheck(world, coverage);
   let at = 0;
   try {
@@ -139,15 +137,15 @@ class FloorCheck {
       floored: boolean;
       future: boolean;
     }>(
-      `select virtual.clock()::text as now,
+      `select clock_timestamp()::text as now,
          q.paused_at is null and (
            -- One call settles eight expired leases at most.
            select count(*) < 4 from leasehold.job_state s
-           where s.queue = q.name and s.lane = 0 and s.run_at <= virtual.clock()
+           where s.queue = q.name and s.lane = 0 and s.run_at <= clock_timestamp()
          ) as claimable,
-         exists (select 1 from leasehold.usable_floors(q.name, virtual.clock()) u where u.floors is not null) as floored,
+         exists (select 1 from leasehold.usable_floors(q.name, clock_timestamp()) u where u.floors is not null) as floored,
          (
-           select f.at > virtual.clock() and f.floors is not null
+           select f.at > clock_timestamp() and f.floors is not null
            from leasehold.claim_floors f where f.queue = q.name order by f.id desc limit 1
          ) is true as future
        from leasehold.queues q where q.name = $1`,
@@ -185,8 +183,8 @@ class FloorCheck {
 const BELOW = `
   select
     n.id::int,
-    n.at between virtual.clock() - interval '1 minute' and virtual.clock() and n.floors is not null as in_force,
-    n.at > virtual.clock() as future,
+    n.at between clock_timestamp() - interval '1 minute' and clock_timestamp() and n.floors is not null as in_force,
+    n.at > clock_timestamp() as future,
     n.full_at is null as fresh,
     n.full_at::text,
     (

@@ -20,7 +20,7 @@ import type { Sql, Timer } from '../../shared/lib/ports.ts';
 import { webOutbound } from '../../shared/lib/web-ports.ts';
 import { testServer } from '../support/server.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
-import type { Fault } from './virtual-clock.ts';
+import type { Fault } from './routine-faults.ts';
 import { prepareGround } from './world/ground.ts';
 import type { Ground } from './world/ground.ts';
 import { SeededRandom } from './world/random.ts';

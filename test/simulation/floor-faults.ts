@@ -1,5 +1,5 @@
 import type { FloorStep, StepJob } from './floor-steps.ts';
-import type { Fault } from './virtual-clock.ts';
+import type { Fault } from './routine-faults.ts';
 
 /** A fault in the claim floors that hides a committed job from claims, with steps that show it. */
 export interface FloorFault {

@@ -1,10 +1,14 @@
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 
+import { advanceClock } from '../support/clock.ts';
+import { createTestDatabase } from '../support/database.ts';
+import type { TestDatabase } from '../support/database.ts';
 import type { FloorStep, StepJob, StepOnJob } from './floor-steps.ts';
 import { OpenTransactions } from './open-transactions.ts';
 import type { Row } from './open-transactions.ts';
-import type { VirtualClock } from './virtual-clock.ts';
+import { installFaults } from './routine-faults.ts';
+import type { Fault } from './routine-faults.ts';
 
 interface HeldLease {
   readonly job_id: string;
@@ -15,24 +19,34 @@ interface HeldLease {
 /** Dead rows that an old snapshot keeps: more than a claim reads before it uses floors. */
 const DEAD_ENTRIES = 260;
 
+/** Creates a database in which many worlds can run, one after the other. */
+export async function createFloorDatabase(faults: readonly Fault[] = []): Promise<TestDatabase> {
+  const db = await createTestDatabase();
+  // The steps decide when dead rows are removed, not autovacuum.
+  await db.pool.query('alter table leasehold.job_state set (autovacuum_enabled = off)');
+  // Each world has a queue of its own.
+  await db.pool.query('update leasehold.deployment_limits set max_queues = 100000');
+  const client = await db.pool.connect();
+  await installFaults(client, faults).finally(() => client.release());
+  return db;
+}
+
 /** One queue, some open transactions and an old snapshot. `take` runs one step. */
 export class FloorWorld {
   readonly queue = `floors ${uuidv7()}`;
   readonly pool: pg.Pool;
   readonly transactions: OpenTransactions;
-  readonly #clock: VirtualClock;
   readonly #leases: HeldLease[] = [];
   readonly #jobs: string[] = [];
   #reader: pg.PoolClient | undefined;
 
-  private constructor(pool: pg.Pool, clock: VirtualClock, transactions: OpenTransactions) {
+  private constructor(pool: pg.Pool, transactions: OpenTransactions) {
     this.pool = pool;
-    this.#clock = clock;
     this.transactions = transactions;
   }
 
-  static async create(pool: pg.Pool, clock: VirtualClock): Promise<FloorWorld> {
-    const world = new FloorWorld(pool, clock, await OpenTransactions.create(pool));
+  static async create(pool: pg.Pool): Promise<FloorWorld> {
+    const world = new FloorWorld(pool, await OpenTransactions.create(pool));
     await pool.query('select leasehold.configure_queue($1, $2)', [
       world.queue,
       { backoff_base_ms: 0, lease_seconds: 5, max_run_seconds: 60, max_attempts: 50 },
@@ -50,11 +64,11 @@ export class FloorWorld {
     const { transactions, queue } = this;
     switch (step.do) {
       case 'time passes':
-        return await this.#clock.move(step.ms);
+        return await advanceClock(this.pool, step.ms);
       case 'the clock steps back':
         // Not while an open transaction has claimed: it could later commit floors from before the step back. That is
         // the documented exception, and check-floors.ts could not recognise it.
-        return transactions.someoneClaimed ? undefined : await this.#clock.move(-step.ms);
+        return transactions.someoneClaimed ? undefined : await advanceClock(this.pool, -step.ms);
       case 'hold a snapshot':
         return await this.#holdSnapshot();
       case 'let the old snapshot go':
@@ -185,7 +199,7 @@ export class FloorWorld {
     await this.#reader.query('begin isolation level repeatable read; select 1 from pg_class');
     await this.pool.query(
       `insert into leasehold.job_state (job_id, run_at, max_attempts, lane, home_lane, queue)
-       select gen_random_uuid(), virtual.clock() - interval '1 hour', 1, 1 + i % 4, 1, $1
+       select gen_random_uuid(), clock_timestamp() - interval '1 hour', 1, 1 + i % 4, 1, $1
        from generate_series(1, ${DEAD_ENTRIES}) i`,
       [this.queue],
     );

@@ -3,7 +3,7 @@ import { HUMAN_MUTATIONS } from './human-mutations.ts';
 import { ON_DEAD_MUTATIONS } from './on-dead-mutations.ts';
 import { KEY_MUTATIONS } from './key-mutations.ts';
 import { STEP_MUTATIONS } from './step-mutations.ts';
-import type { Fault } from './virtual-clock.ts';
+import type { Fault } from './routine-faults.ts';
 import type { SeedFault } from './world/run-seed.ts';
 
 /** A fault in a routine that the history of a simulated run has to show. */

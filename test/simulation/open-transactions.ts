@@ -1,5 +1,5 @@
 import pg from 'pg';
-import { begin } from './virtual-clock.ts';
+import { beginAtClock } from '../support/clock.ts';
 
 export type Row = Record<string, string | null>;
 
@@ -56,7 +56,7 @@ export class OpenTransactions {
     if (slot.open) return false;
     slot.open = true;
     slot.repeatable = isolation === 'repeatable read';
-    await begin(slot.client, isolation);
+    await beginAtClock(slot.client, isolation);
     return true;
   }
 

@@ -1,5 +1,6 @@
 import { afterAll, beforeEach, describe, expect, test } from 'vitest';
 
+import { advanceClock } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { explain } from './support/explained.ts';
 import { withoutAutovacuum } from './support/old-snapshot.ts';
@@ -131,8 +132,8 @@ describe('after a time-out, upkeep goes on with smaller pages', () => {
     await timeOutAbove(30, 'delete', 'jobs');
     await repeat(RETAIN, 2);
     expect(await count('jobs')).toBe(75);
-    await db.pool.query(`drop function cancel_large_write cascade;
-      update leasehold.upkeep_timeouts set at = at - interval '2 minutes'`);
+    await db.pool.query('drop function cancel_large_write cascade');
+    await advanceClock(db.pool, '2 min');
     await db.pool.query(RETAIN);
     expect(await count('jobs')).toBe(0);
   });

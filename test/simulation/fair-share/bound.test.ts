@@ -1,6 +1,6 @@
 /** The bound of docs/guides/fair-share.md. FAIR_SHARE_SEEDS=200 runs more seeds. */
 import { expect, onTestFinished, test } from 'vitest';
-import type { Fault } from '../virtual-clock.ts';
+import type { Fault } from '../routine-faults.ts';
 import { runTenants } from './run-tenants.ts';
 import { createSimulatedDatabase } from './tenants.ts';
 

@@ -4,7 +4,7 @@ import { plainSql } from '../../bench/support/systems/leasehold-calls.ts';
 import { claimJobs } from '../../sql/support/lease-core.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import type { Fault } from '../virtual-clock.ts';
+import type { Fault } from '../routine-faults.ts';
 import { SeededRandom } from '../world/random.ts';
 import { installSimulatedClock, moveCall } from '../world/simulated-clock.ts';
 

@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import pg from 'pg';
-import type { Fault } from '../virtual-clock.ts';
+import type { Fault } from '../routine-faults.ts';
 import { Connections } from './connections.ts';
 import { installSimulatedClock } from './simulated-clock.ts';
 

@@ -1,11 +1,11 @@
 import type pg from 'pg';
-import { installRoutines, type Fault } from '../virtual-clock.ts';
+import { installFaults, type Fault } from '../routine-faults.ts';
 import type { Control } from './control.ts';
 
 /**
  * Makes the routines and column defaults of a database read a clock that stands still. Each reading moves it by a
  * microsecond, and `virtual.move` by any time. So the results do not depend on the speed of the machine.
- * The clock of virtual-clock.ts is another one: it goes on by itself and can move back.
+ * The test clock (test/support/clock.ts) would not do: it creeps with the real time, so a seed would not repeat its run.
  *
  * @param faults changes to the routines
  */
@@ -29,7 +29,11 @@ export async function installSimulatedClock(
       $$ select setval('virtual.now_us', (select last_value from virtual.now_us) + p_us + 1) $$;
     create function virtual.started() returns timestamptz language sql volatile as
       $$ select coalesce(nullif(current_setting('virtual.started', true), '')::timestamptz, virtual.clock()) $$`);
-  await installRoutines(client, [SEEDED_IDS, ...faults]);
+  await installFaults(client, [SEEDED_IDS, ...faults], (text) =>
+    text
+      .replaceAll(/\b(?:clock|statement)_timestamp\(\)/g, 'virtual.clock()')
+      .replaceAll('transaction_timestamp()', 'virtual.started()'),
+  );
   await client.query(DEFAULTS);
 }
 

@@ -7,6 +7,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
+import { advanceClock, advanceClockTo } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addEscalatedJob, createEscalatingQueue } from '../support/escalated.ts';
@@ -41,16 +42,9 @@ async function quarantinedJobs(): Promise<Quarantine[]> {
   return rows;
 }
 
-/** Makes a job that was set aside due for its next try. */
-async function retryNow(jobId: string): Promise<void> {
-  await db.pool.query(
-    `with due as (
-       update leasehold.quarantine set retry_at = clock_timestamp() where id = $1::uuid::text returning retry_at
-     )
-     update leasehold.job_state s set run_at = due.retry_at from due where s.job_id = $1::uuid`,
-    [jobId],
-  );
-}
+/** Lets time pass until a job that was set aside is due for its next try. */
+const passQuarantine = (jobId: string) =>
+  advanceClockTo(db.pool, 'select retry_at from leasehold.quarantine where id = $1', [jobId]);
 
 /** A job that has succeeded, but has a live row with an expired lease again, as after restoring a table. */
 async function addRestoredJob(queue: string): Promise<string> {
@@ -94,8 +88,6 @@ describe('an expired lease that cannot be ended because of an error', () => {
     for (let i = 0; i < 5; i += 1) others.push(await addJob(db.sql, { queue: 'left' }));
     await claimJobs(db.sql, { queue: 'left', owner: 'dies', claim_id: uuidv7(), limit: 5 });
     for (const jobId of others) await expireLease(db.pool, jobId);
-    // Taking the batch may have set the broken job aside already.
-    await retryNow(broken);
     expect(await callValue(db.sql, 'reap', { queue: 'left', limit: 100, actor: 'drain' })).toBe(6);
     for (const jobId of others) expect(await attemptsOf(db.pool, jobId)).toHaveLength(1);
     expect(await quarantinedJobs()).toContainEqual({
@@ -127,7 +119,7 @@ describe('an expired lease that cannot be ended because of an error', () => {
     expect(await callRow(db.sql, 'heartbeat', { ...late, step: 1 })).toMatchObject({
       outcome: 'lease_lost',
     });
-    await retryNow(broken);
+    await passQuarantine(broken);
     expect((await claimJob(db.sql, 'repaired')).job_id).toBe(broken);
     expect(await attemptsOf(db.pool, broken)).toMatchObject([
       { owner: 'worker-a', outcome: 'lease_expired' },
@@ -207,11 +199,11 @@ describe.each(Object.entries(FAULTS))('a due job with %s', (fault, breakJob) => 
     const found = await broken(queue);
     const sound = [];
     for (let i = 0; i < 4; i += 1) sound.push(await addJob(db.sql, { queue }));
-    const first = await claimJob(db.sql, queue);
+    const first = await claimJob(db.sql, queue, 'w', 600);
     expect(first.job_id).toBe(sound[0]);
     expect(await quarantinedJobs()).toContainEqual(found);
 
-    await retryNow(found.job_id);
+    await passQuarantine(found.job_id);
     const batch = await claimJobs(db.sql, { queue, owner: 'w', claim_id: uuidv7(), limit: 10 });
     expect(batch.map(({ job_id: jobId }) => jobId)).toEqual(sound.slice(1));
     expect(await quarantinedJobs()).toContainEqual(found);
@@ -237,10 +229,8 @@ describe.each(Object.entries(FAULTS))('a due job with %s', (fault, breakJob) => 
 
 test('retention looks for broken jobs in queues whose first job has been due for ten minutes', async () => {
   const jobId = await addJob(db.sql, { queue: 'by SQL alone' });
-  await db.pool.query(
-    `update leasehold.job_state set attempt = 2147483647, run_at = run_at - interval '11 minutes' where job_id = $1`,
-    [jobId],
-  );
+  await FAULTS['a counter at its maximum'](jobId);
+  await advanceClock(db.pool, '11 min');
   await callRow(db.sql, 'retain', { limit: 100, key_hours: 24 });
   expect((await quarantinedJobs()).map((one) => one.job_id)).toContain(jobId);
 });
@@ -251,10 +241,7 @@ test('an expired lease that cannot be ended does not stop a person from taking t
   const second = await addEscalatedJob(db, { queue: 'people' });
   const held = await tryClaimAsPerson(db.sql, { owner: 'maria', claim_id: uuidv7() });
   expect(held).toMatchObject({ job_id: first });
-  await db.pool.query(
-    `update leasehold.job_state set run_at = clock_timestamp() where job_id = $1`,
-    [first],
-  );
+  await expireLease(db.pool, first);
   await db.pool.query(
     `alter table leasehold.job_events add check (job_id <> '${first}') not valid`,
   );

@@ -8,6 +8,7 @@ import type { EnqueuedJob } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { defined } from '../../../shared/lib/collections.ts';
+import { readClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { claimJob, eventTypes, makeDue, newJob, tryClaim } from '../support/lease-core.ts';
@@ -156,7 +157,7 @@ describe('a dedup key', () => {
 
   test('the answer for a duplicate shows the present state of the live job', async () => {
     const { job_id: jobId } = await add('edited', { delay_ms: 60_000 });
-    const runAt = new Date(Date.now() + 3_600_000);
+    const runAt = new Date((await readClock(db.pool)) + 3_600_000);
     const edit = { run_at: runAt.toISOString(), priority: 'high', actor: 'test' } as const;
     await callValue(db.sql, 'edit_job', { job_id: jobId, ...edit });
     expect(await add('edited')).toMatchObject({

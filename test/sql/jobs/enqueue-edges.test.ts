@@ -5,6 +5,7 @@ import { callValue } from '../../../shared/database/call-sql.ts';
 import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
 import { enqueue, enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import { MAX_DELAY_SECONDS } from '../../../shared/lib/limits.ts';
+import { readClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, newJob } from '../support/lease-core.ts';
@@ -16,8 +17,7 @@ beforeAll(async () => {
 afterAll(() => db.drop());
 
 const DAY_MS = 24 * 60 * 60 * 1000;
-/** Enough for a slow machine, but much less than a day. */
-const SLACK_MS = 60_000;
+const SLACK_MS = 1000;
 
 /** A version 7 id with this time. */
 function idAt(ms: number): string {
@@ -30,7 +30,7 @@ describe('leasehold.enqueue_batch at its limits', () => {
     ['a day old', -DAY_MS + SLACK_MS, -DAY_MS - SLACK_MS],
     ['a day ahead', DAY_MS - SLACK_MS, DAY_MS + SLACK_MS],
   ])('an id can be up to %s', async (_name, within, beyond) => {
-    const now = Date.now();
+    const now = await readClock(db.pool);
     const actor = 'test';
     const job = newJob({ id: idAt(now + within) });
     expect(await enqueue(db.sql, { job, actor })).toMatchObject({ outcome: 'created' });
@@ -43,7 +43,7 @@ describe('leasehold.enqueue_batch at its limits', () => {
   });
 
   test('a due time can be up to 366 days ahead', async () => {
-    const limit = Date.now() + MAX_DELAY_SECONDS * 1000;
+    const limit = (await readClock(db.pool)) + MAX_DELAY_SECONDS * 1000;
     const at = (ms: number): string => new Date(ms).toISOString();
     await addJob(db.sql, { run_at: at(limit - SLACK_MS) });
     await expect(addJob(db.sql, { run_at: at(limit + SLACK_MS) })).rejects.toThrow(/run_at/);

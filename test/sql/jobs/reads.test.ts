@@ -5,6 +5,7 @@ import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { readSchemaVersion, SCHEMA_VERSION } from '../../../shared/database/schema.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { Job, JobSearchPage } from '../../../shared/jobs/schemas.ts';
+import { readClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, expireLease, newJob } from '../support/lease-core.ts';
@@ -67,7 +68,9 @@ describe('leasehold.get_job and leasehold.job_document', () => {
   });
 
   test('times are the same in every session time zone', async () => {
-    const nextWeek = new Date(Date.now() + 7 * 86_400_000).toISOString().slice(0, 10);
+    const nextWeek = new Date((await readClock(db.pool)) + 7 * 86_400_000)
+      .toISOString()
+      .slice(0, 10);
     const jobId = await addJob(db.sql, { queue: 'zones', run_at: `${nextWeek}T18:30:00+02:00` });
     const seen = [];
     for (const zone of ['UTC', 'Asia/Kolkata', 'America/New_York']) {

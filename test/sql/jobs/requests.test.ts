@@ -1,6 +1,7 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { callRow } from '../../../shared/database/call-sql.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 
 let db: TestDatabase;
@@ -39,9 +40,9 @@ describe('leasehold.begin_request and leasehold.end_request', () => {
   test('others are in flight while the first call runs; if it never ends, one of them takes over', async () => {
     const first = await begin('c');
     expect(await begin('c')).toMatchObject({ outcome: 'in_flight' });
-    await db.pool.query(
-      `update leasehold.idempotency_keys set claimed_until = clock_timestamp() where key = 'c'`,
-    );
+    await advanceClock(db.pool, '59 s');
+    expect(await begin('c')).toMatchObject({ outcome: 'in_flight' });
+    await advanceClock(db.pool, '2 s');
     expect(await begin('c')).toEqual(first);
     expect(await begin('c')).toMatchObject({ outcome: 'in_flight' });
   });

@@ -1,8 +1,9 @@
 /** Also covers leasehold.candidate_jobs, leasehold.matches_word, leasehold.payload_path, leasehold.last_error and leasehold.live_state. */
-import { afterAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { JobSearchPage } from '../../../shared/jobs/schemas.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { addJob, claimJob } from '../support/lease-core.ts';
 
@@ -86,6 +87,9 @@ test('O.4 a job shows its own options and the start of its last error', async ()
 });
 
 describe('behind many newer jobs', () => {
+  // These ids have the time of the database, and must be newer than those from `Date`.
+  beforeAll(() => advanceClock(db.pool, '10 min'));
+
   async function addRows(count: number, numbers: number): Promise<void> {
     await db.pool.query(
       `with first as (
@@ -100,8 +104,17 @@ describe('behind many newer jobs', () => {
   }
 
   test('O.2 a search through large payloads stops early, and continues by cursor', async () => {
-    await addRows(300, 10_000);
-    const found = await pages({ search: 'id:cus_4711' });
+    await addRows(3, 10_000);
+    // The search waits for the table, and its time runs out meanwhile.
+    const gate = await db.pool.connect();
+    await gate.query('begin; lock leasehold.jobs');
+    const searching = pages({ search: 'id:cus_4711' });
+    const waiting = `select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
+    await expect.poll(async () => (await db.pool.query(waiting)).rowCount).toBe(1);
+    await advanceClock(db.pool, '101 ms');
+    await gate.query('commit');
+    gate.release();
+    const found = await searching;
     expect(found[0]).toEqual([]);
     expect(found.flat()).toEqual([refund]);
   });

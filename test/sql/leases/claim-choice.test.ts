@@ -1,9 +1,10 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { PRIORITIES } from '../../../shared/jobs/options.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
+import { advanceClock, JITTER, setRandom } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, expireLease, tryClaim } from '../support/lease-core.ts';
@@ -13,13 +14,7 @@ beforeAll(async () => {
   db = await createTestDatabase();
 });
 afterAll(() => db.drop());
-
-async function makeOlder(jobId: string, minutes: number): Promise<void> {
-  await db.pool.query(
-    `update leasehold.job_state set run_at = run_at - make_interval(mins => $2) where job_id = $1`,
-    [jobId, minutes],
-  );
-}
+afterEach(() => setRandom(db.pool, JITTER));
 
 describe('leasehold.claim: which job it takes', () => {
   test('a claim id belongs to one owner, and returns no job of another queue', async () => {
@@ -36,22 +31,23 @@ describe('leasehold.claim: which job it takes', () => {
     });
   });
 
-  test('B.3 a claim id that is used again after its lease gets one new lease, however often it is repeated', async () => {
-    // The second claim takes the expired or a new job at random. In 20 rounds both happen.
-    for (let round = 0; round < 20; round += 1) {
-      const queue = `repeats ${round}`;
+  test.each([
+    ['the expired job', 0, 2],
+    ['a new job', 0.5, 1],
+  ])(
+    'B.3 a claim id that is used again after its lease gets one new lease, however often it is repeated: on %s',
+    async (queue, random, attempt) => {
+      await setRandom(db.pool, random);
       const crashed = await addJob(db.sql, { queue });
       for (let at = 0; at < 2; at += 1) await addJob(db.sql, { queue });
       const ask = { queue, owner: 'w', claim_id: uuidv7() };
       await tryClaim(db.sql, ask);
       await expireLease(db.pool, crashed);
       const next = await tryClaim(db.sql, ask);
-      const repeat = await tryClaim(db.sql, ask);
-      const idOf = (taken: typeof next): string | undefined =>
-        taken !== undefined ? taken.job_id : undefined;
-      expect(idOf(repeat)).toBe(idOf(next));
-    }
-  });
+      expect(next).toMatchObject({ attempt });
+      expect(await tryClaim(db.sql, ask)).toMatchObject({ job_id: next?.job_id, attempt });
+    },
+  );
 
   test.each([
     ['urgent', 'high'],
@@ -65,8 +61,9 @@ describe('leasehold.claim: which job it takes', () => {
         [6, lower],
       ] as const) {
         const queue = `${upper} or ${lower}, ${minutes}`;
+        await addJob(db.sql, { queue, priority: lower });
+        await advanceClock(db.pool, minutes * 60_000);
         await addJob(db.sql, { queue, priority: upper });
-        await makeOlder(await addJob(db.sql, { queue, priority: lower }), minutes);
         expect((await claimJob(db.sql, queue)).priority).toBe(wins);
       }
     },
@@ -117,7 +114,7 @@ describe('leasehold.has_due', () => {
   test.each(PRIORITIES)('is true while a job of another priority is due: %s', async (priority) => {
     const queue = `beside ${priority}`;
     const taken = await addJob(db.sql, { queue, priority: priority === 'low' ? 'normal' : 'low' });
-    await makeOlder(taken, 60);
+    await advanceClock(db.pool, '1 h');
     await addJob(db.sql, { queue, priority });
     const job = await claimJob(db.sql, queue);
     expect(job).toMatchObject({ job_id: taken });

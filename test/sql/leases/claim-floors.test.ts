@@ -1,6 +1,6 @@
 /**
  * A floor tells a claim where the live index entries start, so that it can skip dead ones.
- * test/simulation/floors.test.ts checks that floors never hide a job. leasehold.switch_floors turns them on and off, and
+ * floor-scripts.test.ts checks that floors never hide a job. leasehold.switch_floors turns them on and off, and
  * plain claims read them with leasehold.plain_floor.
  */
 import type pg from 'pg';
@@ -8,16 +8,14 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
-import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { Metrics } from '../../../shared/stats/metrics.ts';
 import { median } from '../../bench/support/stats.ts';
-import { installVirtualClock } from '../../simulation/virtual-clock.ts';
+import { advanceClock, beginAtClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { fillQueue } from '../support/backlog.ts';
 import { buffers, explain } from '../support/explained.ts';
-import { addJob, claimJob, newJob, tryClaim } from '../support/lease-core.ts';
+import { addBatch, addJob, claimJob, newJob, tryClaim } from '../support/lease-core.ts';
 import {
-  ageFloors,
   holdSnapshot,
   leaveDeadEntries,
   removeDeadEntries,
@@ -70,7 +68,7 @@ async function entriesOf(
 async function writeFloors(queue: string): Promise<void> {
   for (let i = 0; i < 2; i += 1) {
     await tryClaim(db.sql, { queue, owner: 'w', claim_id: uuidv7() });
-    await ageFloors(db.pool, queue);
+    await advanceClock(db.pool, '1 s');
   }
 }
 
@@ -80,7 +78,7 @@ describe('claim floors', () => {
   test('a healthy database needs none during 100 claims', async () => {
     const queue = 'healthy';
     const jobs = Array.from({ length: 100 }, () => newJob({ queue }));
-    await enqueueBatch(db.sql, { jobs, actor: 'test' });
+    await addBatch(db.sql, jobs);
     for (let i = 0; i < jobs.length; i += 1) {
       await callRow(db.sql, 'complete', await claimJob(db.sql, queue));
       if (i % 100 === 99) await removeDeadEntries(db.pool);
@@ -104,7 +102,7 @@ describe('claim floors', () => {
     try {
       await leaveDeadEntries(db.pool, 'held', DEAD, 1_000);
       expect(await entriesOf(client, 'held')).toBeGreaterThan(2 * DEAD);
-      await ageFloors(db.pool, 'held');
+      await advanceClock(db.pool, '1 s');
       await pagesOf(client, 'held');
       expect(await rowsOf('held')).toHaveLength(2);
       const pages: number[] = [];
@@ -156,7 +154,7 @@ describe('claim floors', () => {
     await old.release();
     expect((await rowsOf(queue)).at(-1)?.floors).toBeInstanceOf(Array);
     await removeDeadEntries(db.pool);
-    await ageFloors(db.pool, queue, 11); // until the next read without floors
+    await advanceClock(db.pool, '11 s'); // until the next read without floors
     await claimJob(db.sql, queue);
     const rows = await rowsOf(queue);
     expect(rows.at(-1)?.floors).toBeNull();
@@ -165,7 +163,7 @@ describe('claim floors', () => {
     ]);
     expect(flag.rows).toEqual([{ has_floors: false }]);
     for (let i = 0; i < 5; i += 1) {
-      await ageFloors(db.pool, queue, 11);
+      await advanceClock(db.pool, '11 s');
       await claimJob(db.sql, queue);
     }
     expect(await rowsOf(queue)).toHaveLength(rows.length);
@@ -189,28 +187,20 @@ describe('claim floors', () => {
   );
 
   test('a long transaction writes none, because they would be old before others can read them', async () => {
-    const virtual = await createTestDatabase();
-    await installVirtualClock(virtual.pool);
-    const old = await holdSnapshot(virtual.pool);
-    const counts: (number | undefined)[] = [];
-    // The start of the transaction is moved by a minute, so that a pause of this machine does not matter.
-    for (const seconds of [60, -60]) {
-      const queue = `began ${seconds} s from now`;
-      await leaveDeadEntries(virtual.pool, queue, 300, 5);
-      const client = await virtual.pool.connect();
-      await client.query('begin');
-      await client.query(`select set_config('virtual.offset', $1, true)`, [seconds * 1_000_000]);
+    const old = await holdSnapshot(db.pool);
+    const counts: number[] = [];
+    for (const age of ['0 s', '2 s'] as const) {
+      const queue = `began ${age} ago`;
+      await leaveDeadEntries(db.pool, queue, 300, 5);
+      const client = await db.pool.connect();
+      await beginAtClock(client, 'read committed');
+      await advanceClock(db.pool, age);
       await client.query(CLAIM, [queue, 'w', uuidv7()]);
       await client.query('commit');
       client.release();
-      const { rows } = await virtual.pool.query<{ n: number }>(
-        'select count(*)::int as n from leasehold.claim_floors where queue = $1',
-        [queue],
-      );
-      counts.push(rows[0]?.n);
+      counts.push((await rowsOf(queue)).length);
     }
     await old.release();
-    await virtual.drop();
     expect(counts).toEqual([1, 0]);
   });
 
@@ -284,10 +274,12 @@ describe('claim floors', () => {
   });
 
   test('retention deletes them after ten minutes', async () => {
-    await db.pool.query(
-      `insert into leasehold.claim_floors (queue, at, floors, next_xid)
-       select 'kept', now() - age, null, '3' from unnest('{11 minutes, 9 minutes}'::interval[]) age`,
-    );
+    for (const time of ['2 min', '9 min'] as const) {
+      await db.pool.query(
+        `insert into leasehold.claim_floors (queue, at, next_xid) values ('kept', now(), '3')`,
+      );
+      await advanceClock(db.pool, time);
+    }
     await callRow(db.sql, 'retain', { limit: 1_000, key_hours: 24 });
     const { rows } = await db.pool.query(
       `select at < now() - interval '10 minutes' as old from leasehold.claim_floors where queue = 'kept'`,

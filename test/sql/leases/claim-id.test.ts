@@ -2,6 +2,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { enqueue } from '../../../shared/jobs/enqueue.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { claimJobs, tryClaim } from '../support/lease-core.ts';
@@ -33,8 +34,6 @@ test('when its lease has expired, the claim id can be used for any queue', async
   await add('third');
   await add('fourth');
   await tryClaim(db.sql, { ...ask, queue: 'third' });
-  await db.pool.query(
-    `update leasehold.job_state set run_at = clock_timestamp() where queue = 'third'`,
-  );
+  await advanceClock(db.pool, '31 s');
   expect(await tryClaim(db.sql, { ...ask, queue: 'fourth' })).toBeDefined();
 });

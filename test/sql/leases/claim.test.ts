@@ -3,6 +3,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import {
@@ -51,6 +52,7 @@ describe('leasehold.claim', () => {
       actor: 'test',
     });
     const jobId = await addJob(db.sql, { queue: 'clock' });
+    await advanceClock(db.pool, '1 h');
     const job = await claimJob(db.sql, 'clock');
     const { rows } = await db.pool.query(
       `select extract(epoch from run_at - started_at)::int as lease,
@@ -191,12 +193,9 @@ describe('leasehold.claim', () => {
 
   test('takes urgent jobs first, but prefers jobs that have waited long', async () => {
     const low = await addJob(db.sql, { queue: 'ages', priority: 'low' });
+    await advanceClock(db.pool, '16 min');
     const urgent = await addJob(db.sql, { queue: 'ages', priority: 'urgent' });
     const high = await addJob(db.sql, { queue: 'ages', priority: 'high' });
-    await db.pool.query(
-      `update leasehold.job_state set run_at = run_at - interval '16 minutes' where job_id = $1`,
-      [low],
-    );
     const order = [];
     for (let i = 0; i < 3; i += 1) order.push((await claimJob(db.sql, 'ages')).job_id);
     expect(order).toEqual([low, urgent, high]);

@@ -2,10 +2,11 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, describe, expect, test } from 'vitest';
 
 import { callSql, callValue } from '../../../shared/database/call-sql.ts';
-import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import {
+  addBatch,
   addJob,
   claimJob,
   claimJobs,
@@ -29,7 +30,7 @@ describe('leasehold.complete_batch', () => {
     const queue = 'fifty';
     // The order of the ids is not the order of the batch.
     const jobs = Array.from({ length: 50 }, () => newJob({ queue })).toReversed();
-    await enqueueBatch(db.sql, { jobs, actor: 'test' });
+    await addBatch(db.sql, jobs);
     const claim = { queue, owner, claim_id: uuidv7(), limit: 50, seconds_per_job: 0.1 };
     const taken = await claimJobs(db.sql, claim);
     expect(taken.map(({ job_id: jobId }) => jobId)).toEqual(jobs.map(({ id }) => id));
@@ -52,9 +53,9 @@ describe('leasehold.complete_batch', () => {
   });
 
   test('H.3 each job has its own outcome, and a repeat returns the same', async () => {
-    const plain = await addAndClaim('plain');
     const expired = await addAndClaim('expired');
     await expireLease(db.pool, expired.job_id);
+    const plain = await addAndClaim('plain');
     const stale = { ...(await addAndClaim('stale')), fencing_token: '0' };
     await addJob(db.sql, { queue: 'foreign' });
     const foreign = await claimJob(db.sql, 'foreign', 'worker-b');
@@ -139,11 +140,10 @@ test('leasehold.lock_by_lane and leasehold.choose_lane: a batch has the order of
     ['high', 15],
     ['normal', 1],
   ] as const;
-  for (const [priority, minutes] of turns.toReversed()) {
-    await db.pool.query(
-      'update leasehold.job_state set run_at = now() - make_interval(mins => $2) where job_id = $1',
-      [await addJob(db.sql, { queue, priority, payload: minutes }), minutes],
-    );
+  for (let minutesLeft = 30; minutesLeft > 0; minutesLeft -= 1) {
+    const [priority] = turns.find(([, minutes]) => minutes === minutesLeft) ?? [];
+    if (priority !== undefined) await addJob(db.sql, { queue, priority, payload: minutesLeft });
+    await advanceClock(db.pool, '1 min');
   }
   const taken = await claimJobs(db.sql, { queue, owner, claim_id: uuidv7(), limit: 10 });
   expect(taken.map(({ priority, payload }) => [priority, payload])).toEqual(turns);

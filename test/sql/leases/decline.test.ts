@@ -2,16 +2,10 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { Columns } from '../../../shared/database/call-sql.ts';
+import { advanceAllClocks } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import {
-  addJob,
-  attemptsOf,
-  claimJob,
-  makeDue,
-  rewriteHistory,
-  tryClaim,
-} from '../support/lease-core.ts';
+import { addJob, attemptsOf, claimJob, makeDue, tryClaim } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -28,15 +22,7 @@ async function claimAndDecline(queue: string): Promise<Columns<'fail'>> {
   return await callRow(db.sql, 'decline', { ...(await claimJob(db.sql, queue)), error });
 }
 
-/** Moves the attempts of a job into the past, and makes it due. */
-async function moveBack(jobId: string, minutes: number): Promise<void> {
-  await rewriteHistory(
-    db.pool,
-    `update leasehold.attempts set started_at = started_at - make_interval(secs => $2) where job_id = $1`,
-    [jobId, minutes * 60],
-  );
-  await makeDue(db.pool, jobId);
-}
+const passMinutes = (minutes: number) => advanceAllClocks(db.pool, minutes * 60_000);
 
 /** Seconds until the job is due. */
 async function secondsUntilDue(jobId: string): Promise<number> {
@@ -57,17 +43,15 @@ describe('leasehold.decline', () => {
       [600, 3600],
       [9300, 3600],
     ] as const) {
-      await moveBack(jobId, minutes);
+      await passMinutes(minutes);
       expect(await claimAndDecline('new')).toMatchObject({ outcome: 'pending', more_due: false });
-      const left = await secondsUntilDue(jobId);
-      expect(left).toBeGreaterThan(seconds - 3);
-      expect(left).toBeLessThanOrEqual(seconds + 3);
+      expect(await secondsUntilDue(jobId)).toBeCloseTo(seconds, 0);
       expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
         state: 'pending',
         attempt: 0,
       });
     }
-    await moveBack(jobId, 180);
+    await passMinutes(180);
     expect(await claimAndDecline('new')).toMatchObject({ outcome: 'dead', more_due: false });
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
       state: 'dead',
@@ -91,7 +75,7 @@ describe('leasehold.decline', () => {
       );
     await claimAndDecline('seen');
     expect(await listed()).toEqual([]);
-    await moveBack(jobId, 10);
+    await passMinutes(10);
     await claimAndDecline('seen');
     expect(await listed()).toEqual([
       { job_id: jobId, queue: 'seen', error_code: 'unknown_type', failures: 2 },
@@ -102,13 +86,13 @@ describe('leasehold.decline', () => {
   });
 
   test('the time starts again after a person retries the job, and after a worker that knows it', async () => {
-    const jobId = await addJob(db.sql, { queue: 'again' });
+    const jobId = await addJob(db.sql, { queue: 'again', retry_budget_seconds: 30 * 86_400 });
     await claimAndDecline('again');
-    await moveBack(jobId, WEEK_MINUTES);
+    await passMinutes(WEEK_MINUTES);
     expect(await claimAndDecline('again')).toMatchObject({ outcome: 'dead' });
     await callSql(db.sql, 'retry', { job_ids: [jobId], reason: 'deployed', actor: 'maria' });
     expect(await claimAndDecline('again')).toMatchObject({ outcome: 'pending' });
-    await moveBack(jobId, WEEK_MINUTES);
+    await passMinutes(WEEK_MINUTES);
     await callRow(db.sql, 'fail', {
       ...(await claimJob(db.sql, 'again')),
       error,
@@ -127,7 +111,7 @@ describe('leasehold.decline', () => {
       const attempts = await attemptsOf(db.pool, jobId);
       expect(await callRow(db.sql, 'decline', { ...lease, error })).toEqual(first);
       expect(await attemptsOf(db.pool, jobId)).toEqual(attempts);
-      if (outcome === 'pending') await moveBack(jobId, WEEK_MINUTES);
+      if (outcome === 'pending') await passMinutes(WEEK_MINUTES);
     }
     const lease = { job_id: jobId, owner: 'worker-a', fencing_token: '9' };
     expect(await callRow(db.sql, 'decline', { ...lease, error })).toMatchObject({

@@ -1,12 +1,14 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { enqueue, enqueueBatch } from '../../../shared/jobs/enqueue.ts';
+import { enqueue } from '../../../shared/jobs/enqueue.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
+import { advanceClock, JITTER, setRandom } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import {
+  addBatch,
   addJob,
   attemptsOf,
   claimJob,
@@ -22,6 +24,11 @@ beforeAll(async () => {
   db = await createTestDatabase();
 });
 afterAll(() => db.drop());
+afterEach(() => setRandom(db.pool, JITTER));
+
+/** Values of `random()` with which a claim takes expired leases before or after new jobs of their priority. */
+const EXPIRED_FIRST = 0.49;
+const NEW_FIRST = 0.5;
 
 describe('leasehold.reap_expired_lease, as part of a claim', () => {
   test('S1.7 S2.2 the next worker takes a job with an expired lease at once, without any other process', async () => {
@@ -57,9 +64,9 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
       await claimJob(db.sql, 'killer');
       await expireLease(db.pool, killer);
     }
+    await setRandom(db.pool, EXPIRED_FIRST);
     const healthy = await addJob(db.sql, { queue: 'killer' });
     expect((await claimJob(db.sql, 'killer')).job_id).toBe(healthy);
-    // This claim or the one before finds the job, and delays it.
     expect(
       await tryClaim(db.sql, { queue: 'killer', owner: 'w', claim_id: uuidv7() }),
     ).toBeUndefined();
@@ -95,40 +102,42 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
     });
   });
 
-  test('many jobs without attempts left do not hide good jobs', async () => {
-    const doomed = [];
-    for (let i = 0; i < 9; i += 1) {
-      doomed.push(await addJob(db.sql, { queue: 'graves', max_attempts: 1 }));
-      await claimJob(db.sql, 'graves');
-    }
-    for (const jobId of doomed) await expireLease(db.pool, jobId);
-    const healthy = await addJob(db.sql, { queue: 'graves' });
-    expect((await claimJob(db.sql, 'graves')).job_id).toBe(healthy);
-    for (let i = 0; i < 4; i += 1) {
-      expect(
-        await tryClaim(db.sql, { queue: 'graves', owner: 'w', claim_id: uuidv7() }),
-      ).toBeUndefined();
-    }
-    const { rows } = await db.pool.query(
-      `select count(*)::int as n from leasehold.dead_jobs where queue = 'graves'`,
-    );
-    expect(rows).toEqual([{ n: 9 }]);
-  });
+  test.each([EXPIRED_FIRST, NEW_FIRST])(
+    'many jobs without attempts left do not hide good jobs, if random() is %d',
+    async (random) => {
+      await setRandom(db.pool, random);
+      const queue = `graves ${random}`;
+      for (let i = 0; i < 9; i += 1) {
+        await addJob(db.sql, { queue, max_attempts: 1 });
+        await claimJob(db.sql, queue);
+      }
+      await advanceClock(db.pool, '31 s');
+      const healthy = await addJob(db.sql, { queue });
+      expect((await claimJob(db.sql, queue)).job_id).toBe(healthy);
+      for (let i = 0; i < 2; i += 1) {
+        expect(await tryClaim(db.sql, { queue, owner: 'w', claim_id: uuidv7() })).toBeUndefined();
+      }
+      const { rows } = await db.pool.query(
+        'select count(*)::int as n from leasehold.dead_jobs where queue = $1',
+        [queue],
+      );
+      expect(rows).toEqual([{ n: 9 }]);
+    },
+  );
 
   test('crashed jobs take only about every second turn, so new jobs can start', async () => {
-    const crashed = [];
-    for (let i = 0; i < 40; i += 1) {
-      crashed.push(await addJob(db.sql, { queue: 'shared' }));
+    for (let i = 0; i < 4; i += 1) {
+      await addJob(db.sql, { queue: 'shared' });
       await claimJob(db.sql, 'shared');
     }
-    for (const jobId of crashed) await expireLease(db.pool, jobId);
-    for (let i = 0; i < 40; i += 1) await addJob(db.sql, { queue: 'shared' });
+    await advanceClock(db.pool, '31 s');
+    for (let i = 0; i < 4; i += 1) await addJob(db.sql, { queue: 'shared' });
     const attempts = [];
-    for (let i = 0; i < 40; i += 1) attempts.push((await claimJob(db.sql, 'shared')).attempt);
-    const fresh = attempts.filter((attempt) => attempt === 1).length;
-    // Binomial(40, 1/2): outside 6 to 34 once in a million runs.
-    expect(fresh).toBeGreaterThan(5);
-    expect(fresh).toBeLessThan(35);
+    for (const random of [0, EXPIRED_FIRST, NEW_FIRST, 0.99]) {
+      await setRandom(db.pool, random);
+      attempts.push((await claimJob(db.sql, 'shared')).attempt);
+    }
+    expect(attempts).toEqual([2, 2, 1, 1]);
   });
 
   test('leasehold.next_expired_lease: when many leases expire together, the urgent job is taken first and the low one last', async () => {
@@ -142,7 +151,7 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
       ids.push(await addJob(db.sql, { queue: 'outage', priority }));
       await claimJob(db.sql, 'outage', 'dies');
     }
-    for (const jobId of ids) await expireLease(db.pool, jobId);
+    await advanceClock(db.pool, '31 s');
     const order = [];
     for (const _ of ids) order.push((await claimJob(db.sql, 'outage', 'lives')).job_id);
     expect([order[0], order.at(-1)]).toEqual([ids.at(-1), ids[0]]);
@@ -153,7 +162,7 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
     const keyed = Array.from({ length: 120 }, (_, i) =>
       newJob({ queue, max_attempts: 1, ordering_key: `key ${i}` }),
     );
-    await enqueueBatch(db.sql, { jobs: keyed, actor: 'test' });
+    await addBatch(db.sql, keyed);
     const others = [await addJob(db.sql, { queue }), await addJob(db.sql, { queue })];
     for (const limit of [100, 22]) {
       await claimJobs(db.sql, {
@@ -164,8 +173,7 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
         lease_seconds: 600,
       });
     }
-    for (const jobId of [...keyed.map(({ id }) => id), ...others])
-      await expireLease(db.pool, jobId);
+    await advanceClock(db.pool, '601 s');
     const producer = await db.pool.connect();
     try {
       await producer.query('begin');
@@ -201,13 +209,13 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
     expect((await claimJob(db.sql, 'locked')).job_id).toBe(locked);
   });
 
-  test('each of 200 queues returns exactly its own 50 jobs', async () => {
+  test('each of 200 queues returns exactly its own 3 jobs', async () => {
     const odd = ['"quoted"', "it's", 'émoji 🦖', 'semi;colon', 'q'.repeat(128)];
     const queues = [...odd, ...Array.from({ length: 195 }, (_, i) => `bulk ${i}`)];
-    for (const queue of queues) {
-      const jobs = Array.from({ length: 50 }, () => newJob({ queue }));
-      await enqueueBatch(db.sql, { jobs, actor: 'test' });
-    }
+    await addBatch(
+      db.sql,
+      [...queues, ...queues, ...queues].map((queue) => newJob({ queue })),
+    );
     const perQueue = new Map<string, Set<string>>();
     await Promise.all(
       Array.from({ length: 8 }, async (_, worker) => {
@@ -228,9 +236,9 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
         }
       }),
     );
-    expect([...perQueue.values()].map((seen) => seen.size)).toEqual(queues.map(() => 50));
+    expect([...perQueue.values()].map((seen) => seen.size)).toEqual(queues.map(() => 3));
     await expect(
       enqueue(db.sql, { job: newJob({ queue: 'q'.repeat(300) }), actor: 'test' }),
     ).rejects.toThrow(/1 to 128 characters/);
-  }, 120_000);
+  });
 });

@@ -4,9 +4,11 @@ import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { FailureClass } from '../../../shared/jobs/errors.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import type { QueueSettings } from '../../../shared/queues/schemas.ts';
+import { advanceClock, JITTER } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, makeDue } from '../support/lease-core.ts';
+import { withSeededRandom } from '../support/seeded-random.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -50,14 +52,16 @@ describe('the number of attempts', () => {
 
   test('survives an outage of an hour by default', async () => {
     await updateQueue('outage', {});
-    const { rows } = await db.pool.query<{ dead: number }>(
-      `select count(*)::int as dead from (
+    const { rows } = await withSeededRandom(db, ({ pool }) =>
+      pool.query<{ dead: number }>(
+        `select count(*)::int as dead from (
          select from generate_series(1, 10000) job
          join leasehold.queues q on q.name = 'outage'
          cross join lateral generate_series(1, q.max_attempts - 1) failed
          group by job
          having sum(leasehold.retry_delay(failed, q.backoff_base_ms, q.backoff_cap_ms, random())) < interval '1 hour'
        ) jobs`,
+      ),
     );
     // On average 0.08 of 10,000 jobs. With three attempts less, 39.
     expect(rows[0]?.dead).toBeLessThan(5);
@@ -115,10 +119,7 @@ describe('the number of attempts', () => {
         })
       ).outcome,
     ).toBe('pending');
-    await db.pool.query(
-      `update leasehold.job_state set retry_until = clock_timestamp(), run_at = clock_timestamp() where job_id = $1`,
-      [jobId],
-    );
+    await advanceClock(db.pool, '61 s');
     expect(await failUntilDead('budget', jobId, twentyTimes('transient'))).toBe(1);
     expect(
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.dead?.reason,
@@ -147,10 +148,7 @@ describe('the number of attempts', () => {
     expect(await wait(86_400_000)).toBe(600);
     expect(await wait(-5)).toBe(0);
     await updateQueue('after', { backoff_base_ms: 600_000 });
-    const waits = [];
-    for (let i = 0; i < 20; i += 1) waits.push(await wait(1));
-    // With full jitter over 600 seconds, twenty waits below one minute happen once in 10²⁰ runs.
-    expect(Math.max(...waits)).toBeGreaterThan(60);
+    expect(await wait(1)).toBe(600 * JITTER);
   });
 
   test('a dead job shows its last error, and the errors of all attempts', async () => {

@@ -2,6 +2,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
+import { advanceClock, JITTER, readClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import {
@@ -9,6 +10,7 @@ import {
   attemptsOf,
   claimJob,
   eventTypes,
+  expireLease,
   makeDue,
   snapshot,
 } from '../support/lease-core.ts';
@@ -30,9 +32,8 @@ describe('leasehold.heartbeat', () => {
     });
     const jobId = await addJob(db.sql, { queue: 'beats' });
     const job = await claimJob(db.sql, 'beats');
-    const shorten = `update leasehold.job_state set run_at = clock_timestamp() + interval '5 seconds' where job_id = $1`;
 
-    await db.pool.query(shorten, [jobId]);
+    await advanceClock(db.pool, '95 s');
     expect(
       await callRow(db.sql, 'heartbeat', { ...job, lease_seconds: 100, step: 0 }),
     ).toMatchObject({
@@ -46,7 +47,7 @@ describe('leasehold.heartbeat', () => {
       90_000,
     );
 
-    await db.pool.query(shorten, [jobId]);
+    await advanceClock(db.pool, '95 s');
     const moved = await callRow(db.sql, 'heartbeat', {
       ...job,
       lease_seconds: 100,
@@ -54,7 +55,7 @@ describe('leasehold.heartbeat', () => {
       progress: '10 of 20',
     });
     expect(moved.outcome === 'held' && Number(moved.lease_remaining_ms)).toBeGreaterThan(90_000);
-    await db.pool.query(shorten, [jobId]);
+    await advanceClock(db.pool, '95 s');
     const same = await callRow(db.sql, 'heartbeat', {
       ...job,
       lease_seconds: 100,
@@ -80,12 +81,7 @@ describe('leasehold.heartbeat', () => {
     const job = await claimJob(db.sql, 'deadline');
     const beat = await callRow(db.sql, 'heartbeat', { ...job, step: 1, lease_seconds: 3600 });
     expect(beat).toMatchObject({ outcome: 'held', lease_expires_at: job.run_deadline_at });
-    await db.pool.query(
-      `update leasehold.job_state
-       set run_at = clock_timestamp() - interval '1 ms', run_deadline_at = clock_timestamp() - interval '1 ms'
-       where job_id = $1`,
-      [jobId],
-    );
+    await expireLease(db.pool, jobId);
     expect(await callRow(db.sql, 'heartbeat', { ...job, step: 2 })).toMatchObject({
       outcome: 'lease_lost',
     });
@@ -184,8 +180,7 @@ describe('leasehold.fail', () => {
     const first = await claimJob(db.sql, 'fails');
     const retry = await callRow(db.sql, 'fail', { ...first, error, class: 'transient' });
     expect(retry.outcome).toBe('pending');
-    const delay = Number(retry.run_at) - Date.now();
-    expect(delay).toBeLessThanOrEqual(60_000);
+    expect((Number(retry.run_at) - (await readClock(db.pool))) / 1000).toBeCloseTo(60 * JITTER, 0);
     await makeDue(db.pool, jobId);
     const second = await claimJob(db.sql, 'fails');
     expect(second.priority).toBe('low');

@@ -2,6 +2,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob } from '../support/lease-core.ts';
@@ -12,20 +13,13 @@ beforeAll(async () => {
 });
 afterAll(() => db.drop());
 
-async function shorten(jobId: string): Promise<void> {
-  await db.pool.query(
-    `update leasehold.job_state set run_at = clock_timestamp() + interval '5 seconds' where job_id = $1`,
-    [jobId],
-  );
-}
-
 describe('leasehold.heartbeat', () => {
   test('S1.5 the same step renews the lease only once, even after a lower step', async () => {
-    const jobId = await addJob(db.sql, { queue: 'steps' });
+    await addJob(db.sql, { queue: 'steps' });
     const job = await claimJob(db.sql, 'steps');
     await callRow(db.sql, 'heartbeat', { ...job, step: 5 });
     await callRow(db.sql, 'heartbeat', { ...job, step: 1, progress: 'moved' });
-    await shorten(jobId);
+    await advanceClock(db.pool, '25 s');
     const stale = await callRow(db.sql, 'heartbeat', { ...job, step: 5 });
     expect(stale.outcome === 'held' && Number(stale.lease_remaining_ms)).toBeLessThan(6_000);
   });
@@ -38,7 +32,7 @@ describe('leasehold.heartbeat', () => {
     });
     const jobId = await addJob(db.sql, { queue: 'long' });
     const { owner, fencing_token: fencingToken } = await claimJob(db.sql, 'long');
-    await shorten(jobId);
+    await advanceClock(db.pool, '295 s');
     const beat = await callRow(db.sql, 'heartbeat', {
       job_id: jobId,
       owner,

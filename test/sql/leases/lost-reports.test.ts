@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow } from '../../../shared/database/call-sql.ts';
+import { advanceAllClocks, advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, expireLease } from '../support/lease-core.ts';
@@ -77,11 +78,8 @@ describe('leasehold.note_lost_report', () => {
     await expireLease(db.pool, jobId);
     const lease = { job_id: jobId, owner, fencing_token: fencingToken };
     await callRow(db.sql, 'complete', lease);
+    await advanceAllClocks(db.pool, '2 days');
     await callRow(db.sql, 'heartbeat', { ...lease, step: 1 });
-    await db.pool.query(
-      `update leasehold.lost_reports set at = at - interval '2 days' where job_id = $1 and kind = 'complete'`,
-      [jobId],
-    );
     await callRow(db.sql, 'retain', { limit: 100, key_hours: 24 });
     expect(await kindsOf(jobId)).toEqual(['heartbeat']);
   });
@@ -90,15 +88,12 @@ describe('leasehold.note_lost_report', () => {
 describe('the event of a claim', () => {
   test('S1.19 says how long the job had been due', async () => {
     const jobId = await addJob(db.sql, { queue: 'waited' });
-    await db.pool.query(
-      `update leasehold.job_state set run_at = clock_timestamp() - interval '90 seconds' where job_id = $1`,
-      [jobId],
-    );
+    await advanceClock(db.pool, '90 s');
     await claimJob(db.sql, 'waited');
     const { rows } = await db.pool.query<{ waited: string }>(
       `select leasehold.event_details(e) ->> 'waited_ms' as waited from leasehold.job_events e where job_id = $1 and type = 'claimed'`,
       [jobId],
     );
-    expect(rows[0]?.waited).toMatch(/^9\d{4}$/);
+    expect(rows[0]?.waited).toMatch(/^90\d{3}$/);
   });
 });

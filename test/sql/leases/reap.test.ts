@@ -1,7 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callValue } from '../../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, attemptsOf, claimJob, eventTypes, expireLease } from '../support/lease-core.ts';
@@ -17,9 +18,8 @@ describe('leasehold.reap', () => {
     const again = await addJob(db.sql, { queue: 'nobody' });
     const last = await addJob(db.sql, { queue: 'nobody', max_attempts: 1 });
     const live = await addJob(db.sql, { queue: 'nobody' });
-    for (let i = 0; i < 3; i += 1) await claimJob(db.sql, 'nobody');
-    await expireLease(db.pool, again);
-    await expireLease(db.pool, last);
+    for (const seconds of [30, 30, 60]) await claimJob(db.sql, 'nobody', 'w', seconds);
+    await advanceClock(db.pool, '31 s');
     expect(await callValue(db.sql, 'reap', { queue: 'nobody', limit: 10, actor: 'drain' })).toBe(2);
     expect(await callValue(db.sql, 'get_job', { job_id: again })).toMatchObject({
       state: 'pending',
@@ -51,9 +51,7 @@ describe('leasehold.reap', () => {
         jobId,
       ]);
     }
-    await db.pool.query(
-      `update leasehold.job_state set run_at = clock_timestamp() where queue = 'many' and lane = 0`,
-    );
+    await advanceClock(db.pool, '31 s');
     const reaped = [];
     for (let i = 0; i < 3; i += 1) {
       reaped.push(await callValue(db.sql, 'reap', { queue: 'many', limit: 2, actor: 'drain' }));
@@ -89,10 +87,7 @@ describe('leasehold.reap', () => {
             job.owner,
             job.fencing_token,
           ]);
-          await owner.query(
-            'update leasehold.job_state set run_at = clock_timestamp() where job_id = $1',
-            [jobId],
-          );
+          await advanceClock(db.pool, '31 s');
           await owner.query(`select leasehold.claim($1, 'next', gen_random_uuid())`, [queue]);
         }
         const during = callValue(db.sql, 'reap', { queue, limit: 10, actor: 'drain' });
@@ -135,12 +130,9 @@ describe('leasehold.reap', () => {
 describe('leasehold.due_queues', () => {
   test('returns queues with due jobs, longest waiting first, counted up to a limit', async () => {
     await db.pool.query('delete from leasehold.job_state');
+    await addJob(db.sql, { queue: 'old', priority: 'low' });
+    await advanceClock(db.pool, '1 h');
     for (let i = 0; i < 4; i += 1) await addJob(db.sql, { queue: 'busy' });
-    const old = await addJob(db.sql, { queue: 'old', priority: 'low' });
-    await db.pool.query(
-      `update leasehold.job_state set run_at = run_at - interval '1 hour' where job_id = $1`,
-      [old],
-    );
     await addJob(db.sql, { queue: 'later', delay_ms: 60_000 });
     const expired = await addJob(db.sql, { queue: 'crashed' });
     await claimJob(db.sql, 'crashed');
@@ -164,7 +156,7 @@ describe('leasehold.has_due', () => {
   test('is true for due jobs of every priority, but not for running or later jobs', async () => {
     const hasDue = async (queue: string): Promise<unknown> =>
       (await db.pool.query('select leasehold.has_due($1) as due', [queue])).rows[0];
-    await addJob(db.sql, { queue: 'hint', delay_ms: 60_000 });
+    await addJob(db.sql, { queue: 'hint', delay_ms: 3_600_000 });
     expect(await hasDue('hint')).toEqual({ due: false });
     for (const priority of ['urgent', 'high', 'normal', 'low'] as const) {
       const jobId = await addJob(db.sql, { queue: 'hint', priority });
@@ -173,7 +165,7 @@ describe('leasehold.has_due', () => {
       expect(await hasDue('hint')).toEqual({ due: false });
       await expireLease(db.pool, jobId);
       expect(await hasDue('hint')).toEqual({ due: true });
-      await claimJob(db.sql, 'hint');
+      await callRow(db.sql, 'complete', await claimJob(db.sql, 'hint'));
     }
   });
 });

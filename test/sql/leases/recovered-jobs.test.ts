@@ -1,16 +1,21 @@
 /** A job is recovered if a lease of it has expired. It waits in lane 0, or in its own lane once the lease was reaped. */
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, describe, expect, test } from 'vitest';
+import { afterAll, afterEach, describe, expect, test } from 'vitest';
+
+import type { Priority } from '../../../shared/jobs/options.ts';
+import { advanceClock, JITTER, setRandom } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
+import { addBatch } from '../support/lease-core.ts';
 
 const db = await createTestDatabase();
 afterAll(() => db.drop());
+afterEach(() => setRandom(db.pool, JITTER));
 
 interface Job {
   readonly type: string;
   readonly max_attempts?: number;
-  readonly priority?: string;
+  readonly priority?: Priority;
 }
 
 const LAST: Job = { type: 'last', max_attempts: 2 };
@@ -21,7 +26,7 @@ const times = <T>(count: number, item: T): T[] => Array.from({ length: count }, 
 
 async function add(queue: string, jobs: readonly Job[]): Promise<void> {
   const batch = jobs.map((job) => ({ id: uuidv7(), queue, payload: {}, ...job }));
-  await db.pool.query(`select leasehold.enqueue_batch($1, 'test')`, [JSON.stringify(batch)]);
+  await addBatch(db.sql, batch);
 }
 
 /** Returns the types of the claimed jobs. A star marks those that the claim calls recovered. */
@@ -42,19 +47,23 @@ async function claim(
 /** A new queue with jobs whose worker has died. Their leases have expired in the order of the jobs. */
 async function crash(jobs: readonly Job[]): Promise<string> {
   const queue = uuidv7();
-  await add(queue, jobs);
-  while ((await claim(queue, 100)).length > 0);
-  await db.pool.query(
-    `update leasehold.job_state s set run_at = j.run_at from leasehold.jobs j where j.id = s.job_id and j.queue = $1`,
-    [queue],
-  );
+  let first = 0;
+  for (const [at, job] of jobs.entries()) {
+    // Equal jobs in a row are claimed together.
+    if (job === jobs[at + 1]) continue;
+    await add(queue, jobs.slice(first, at + 1));
+    while ((await claim(queue, 100)).length > 0);
+    first = at + 1;
+  }
+  await advanceClock(db.pool, '601 s');
   return queue;
 }
 
 const reap = (queue: string) => db.pool.query(`select leasehold.reap($1, 100, 'test')`, [queue]);
 
 describe.each([
-  ['whose leases have expired', async () => {}],
+  ['whose leases have expired, and that go before fresh jobs', () => setRandom(db.pool, 0)],
+  ['whose leases have expired, and that go after fresh jobs', () => setRandom(db.pool, 0.5)],
   ['that are back in their lane', reap],
   [
     'of a queue with a limit',
@@ -121,17 +130,20 @@ describe('W.6: recovered jobs', () => {
     await expect(claim('any queue', 1, 'all')).rejects.toThrow('recovered: must be none, not_last');
   });
 
-  const withPriority = (priority: string, count = 1) => times(count, { type: priority, priority });
+  const withPriority = (priority: Priority, count = 1) =>
+    times(count, { type: priority, priority });
 
   test('they keep their priority, however many have expired before them', async () => {
-    const order = ['urgent', 'high', 'normal', 'low'];
+    const order = ['urgent', 'high', 'normal', 'low'] as const;
     const queue = await crash(order.toReversed().flatMap((name) => withPriority(name, 100)));
     for (const name of order) expect(await claim(queue, 100)).toEqual(times(100, `${name}*`));
   });
 
   test('they keep their priority beside fresh jobs, and overtake after five minutes per class', async () => {
     const queue = await crash([...withPriority('low', 10), ...withPriority('high', 10)]);
-    await add(queue, withPriority('normal', 20));
+    await add(queue, withPriority('normal', 10));
+    await advanceClock(db.pool, '6 min');
+    await add(queue, withPriority('normal', 10));
     const claimTen = async () => {
       const taken = [];
       for (let i = 0; i < 10; i += 1) taken.push(...(await claim(queue, 1)));
@@ -139,14 +151,10 @@ describe('W.6: recovered jobs', () => {
     };
     expect(await claimTen()).toEqual(times(10, 'high*'));
     expect(await claimTen()).toEqual(times(10, 'normal'));
-    await db.pool.query(
-      `update leasehold.job_state set run_at = run_at - interval '6 minutes' where queue = $1 and home_lane = 4`,
-      [queue],
-    );
     expect(await claimTen()).toEqual(times(10, 'low*'));
   });
 
-  test.each(['urgent', 'normal'])(
+  test.each(['urgent', 'normal'] as const)(
     'a claim reads few index entries, however many %s leases have expired',
     async (priority) => {
       const queue = await crash(withPriority(priority, 500));

@@ -1,9 +1,10 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
+import { advanceAllClocks, readClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import { addJob, claimJob, expireLease, makeDue } from '../support/lease-core.ts';
+import { addJob, claimJob, expireLease } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -20,30 +21,22 @@ async function claimAndFail(queue: string): Promise<string | null> {
   return (await callRow(db.sql, 'fail', { ...lease, error, class: 'transient' })).outcome;
 }
 
-/** Makes the job this many days older. */
-const makeOlder = (jobId: string, days: number): Promise<unknown> =>
-  db.pool.query(
-    `update leasehold.job_state set retry_until = retry_until - make_interval(days => $2) where job_id = $1`,
-    [jobId, days],
-  );
-
 test('S1.9 a job that is older than its time limit for retries is not retried', async () => {
-  const jobId = await addJob(db.sql, { queue: 'old', retry_budget_seconds: 3 * 86_400 });
-  await makeOlder(jobId, 4);
+  await addJob(db.sql, { queue: 'old', retry_budget_seconds: 3 * 86_400 });
+  await advanceAllClocks(db.pool, '4 days');
   expect(await claimAndFail('old')).toBe('dead');
 });
 
 test('S1.9 a snooze does not count towards this time', async () => {
-  const jobId = await addJob(db.sql, { queue: 'snoozed', retry_budget_seconds: 3 * 86_400 });
+  await addJob(db.sql, { queue: 'snoozed', retry_budget_seconds: 3 * 86_400 });
   await callRow(db.sql, 'snooze', { ...(await claimJob(db.sql, 'snoozed')), delay_ms: 4 * DAY_MS });
-  await makeOlder(jobId, 4);
-  await makeDue(db.pool, jobId);
+  await advanceAllClocks(db.pool, '4 days');
   expect(await claimAndFail('snoozed')).toBe('pending');
 });
 
 test('S1.9 a later due time does not count either', async () => {
   const jobId = await addJob(db.sql, { queue: 'later', retry_budget_seconds: 3 * 86_400 });
-  const runAt = new Date(Date.now() + 4 * DAY_MS).toISOString();
+  const runAt = new Date((await readClock(db.pool)) + 4 * DAY_MS).toISOString();
   expect(
     await callValue(db.sql, 'edit_job', {
       job_id: jobId,
@@ -52,8 +45,7 @@ test('S1.9 a later due time does not count either', async () => {
       actor: 'maria',
     }),
   ).toBe('edited');
-  await makeOlder(jobId, 4);
-  await makeDue(db.pool, jobId);
+  await advanceAllClocks(db.pool, '4 days');
   expect(await claimAndFail('later')).toBe('pending');
 });
 
@@ -61,7 +53,7 @@ test('S1.9 the time limit also applies to a job whose function crashed', async (
   const thirtyDays = 30 * DAY_MS;
   const settings = { backoff_base_ms: thirtyDays, backoff_cap_ms: thirtyDays };
   await callValue(db.sql, 'configure_queue', { queue: 'killed', settings, actor: 'test' });
-  const jobId = await addJob(db.sql, { queue: 'killed', retry_budget_seconds: 60 });
+  const jobId = await addJob(db.sql, { queue: 'killed', retry_budget_seconds: 3600 });
   for (const state of ['pending', 'dead']) {
     await claimJob(db.sql, 'killed');
     await expireLease(db.pool, jobId);

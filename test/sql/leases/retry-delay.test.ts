@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { withSeededRandom } from '../support/seeded-random.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -50,10 +51,12 @@ describe('leasehold.retry_delay', () => {
   });
 
   test('full jitter covers the whole range evenly', async () => {
-    const { rows } = await db.pool.query(
-      `select width_bucket(extract(epoch from leasehold.retry_delay(10, 1000, 100000, random())), 0, 100, 10) as tenth,
+    const { rows } = await withSeededRandom(db, ({ pool }) =>
+      pool.query(
+        `select width_bucket(extract(epoch from leasehold.retry_delay(10, 1000, 100000, random())), 0, 100, 10) as tenth,
          count(*)::int as n
        from generate_series(1, 10000) group by 1 order by 1`,
+      ),
     );
     expect(rows).toHaveLength(10);
     for (const { n } of rows as { n: number }[]) {

@@ -3,12 +3,13 @@ import { MAX_PEAK_SHARE, peakShare, retryStorm } from '../../prove/retry-storm.t
 import type { Storm } from '../../prove/retry-storm.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
+import { withSeededRandom } from '../support/seeded-random.ts';
 
 let database: TestDatabase;
 let storm: Storm;
 beforeAll(async () => {
   database = await createTestDatabase();
-  storm = await retryStorm(database);
+  storm = await withSeededRandom(database, retryStorm);
 });
 afterAll(() => database.drop());
 

@@ -2,14 +2,18 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import {
+  addBatch,
   addJob,
   attemptsOf,
   claimJob,
+  claimJobs,
   expireLease,
   makeDue,
+  newJob,
   tryClaim,
 } from '../support/lease-core.ts';
 
@@ -22,22 +26,6 @@ afterAll(() => db.drop());
 const settleTen = (queue: string) =>
   callValue(db.sql, 'reap', { queue, limit: 10, actor: 'drain' });
 
-/** Lets the lease expire in one second. */
-async function expireSoon(jobId: string): Promise<void> {
-  await db.pool.query(
-    `update leasehold.job_state set run_at = clock_timestamp() + interval '1 second' where job_id = $1`,
-    [jobId],
-  );
-}
-
-async function leaseIsOver(jobId: string): Promise<boolean> {
-  const { rows } = await db.pool.query<{ over: boolean }>(
-    'select run_at <= clock_timestamp() as over from leasehold.job_state where job_id = $1',
-    [jobId],
-  );
-  return rows[0]?.over === true;
-}
-
 describe('leasehold.reap', () => {
   test.each([
     ['completes', 'select leasehold.complete($1, $2, $3)'],
@@ -49,12 +37,12 @@ describe('leasehold.reap', () => {
       const queue = `late commit: ${what}`;
       const jobId = await addJob(db.sql, { queue });
       const job = await claimJob(db.sql, queue);
-      await expireSoon(jobId);
+      await advanceClock(db.pool, '29 s');
       const owner = await db.pool.connect();
       try {
         await owner.query('begin');
         await owner.query(report, [jobId, job.owner, job.fencing_token]);
-        await expect.poll(() => leaseIsOver(jobId), { timeout: 10_000 }).toBe(true);
+        await expireLease(db.pool, jobId);
         expect(await settleTen(queue)).toBe(0);
         await owner.query('commit');
       } finally {
@@ -80,23 +68,13 @@ describe('leasehold.reap', () => {
       expect(await settleTen(queue)).toBe(1);
       await makeDue(db.pool, low);
       const normal = await addJob(db.sql, { queue, priority: 'normal' });
-      expect((await claimJob(db.sql, queue)).job_id).toBe(normal);
+      expect((await claimJob(db.sql, queue, 'w', 600)).job_id).toBe(normal);
     }
   });
 
   test('a job whose lease expires again and again waits with backoff', async () => {
     const queue = 'killer';
-    await callValue(db.sql, 'configure_queue', {
-      queue,
-      settings: { backoff_base_ms: 2_592_000_000, backoff_cap_ms: 2_592_000_000 },
-      actor: 'test',
-    });
-    // Longer than any backoff. Otherwise the job would be dead instead of waiting.
-    const jobId = await addJob(db.sql, {
-      queue,
-      max_attempts: 9,
-      retry_budget_seconds: 31_622_400,
-    });
+    const jobId = await addJob(db.sql, { queue });
     await claimJob(db.sql, queue);
     await expireLease(db.pool, jobId);
     await settleTen(queue);
@@ -120,14 +98,13 @@ describe('leasehold.reap', () => {
 
   test('one call ends at most 100 leases, whatever the given limit', async () => {
     const queue = 'crowd';
-    for (let at = 0; at < 101; at += 1) {
-      await addJob(db.sql, { queue, max_attempts: 1 });
-      await claimJob(db.sql, queue);
-    }
-    await db.pool.query(
-      'update leasehold.job_state set run_at = clock_timestamp() where queue = $1 and lane = 0',
-      [queue],
+    await addBatch(
+      db.sql,
+      Array.from({ length: 101 }, () => newJob({ queue, max_attempts: 1 })),
     );
+    for (const limit of [100, 1])
+      await claimJobs(db.sql, { queue, owner: 'w', claim_id: uuidv7(), limit, lease_seconds: 100 });
+    await advanceClock(db.pool, '101 s');
     expect(await callValue(db.sql, 'reap', { queue, limit: 1000, actor: 'drain' })).toBe(100);
     expect(await callValue(db.sql, 'reap', { queue, limit: -1, actor: 'drain' })).toBe(0);
     expect(await callValue(db.sql, 'reap', { queue, limit: 1000, actor: 'drain' })).toBe(1);

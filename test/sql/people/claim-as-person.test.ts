@@ -5,14 +5,8 @@ import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job, JobPage } from '../../../shared/jobs/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import {
-  addEscalatedJob,
-  createEscalatingQueue,
-  eventsOf,
-  expireHold,
-  holdJob,
-} from '../support/escalated.ts';
-import { snapshot, tryClaimAsPerson } from '../support/lease-core.ts';
+import { addEscalatedJob, createEscalatingQueue, eventsOf, holdJob } from '../support/escalated.ts';
+import { expireLease, snapshot, tryClaimAsPerson } from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -146,7 +140,7 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.c
     await createEscalatingQueue(db, 'expired');
     const jobId = await addEscalatedJob(db, { queue: 'expired' });
     const lost = await holdJob(db, jobId, 'maria');
-    await expireHold(db, jobId);
+    await expireLease(db.pool, jobId);
     expect(
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.lease,
     ).toBeNull();
@@ -182,7 +176,7 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.c
     const jobId = await addEscalatedJob(db, { queue: 'again' });
     const input = { owner: 'maria', claim_id: uuidv7(), queues: ['again'] };
     await tryClaimAsPerson(db.sql, input);
-    await expireHold(db, jobId);
+    await expireLease(db.pool, jobId);
     expect(await tryClaimAsPerson(db.sql, input)).toMatchObject({
       job_id: jobId,
       fencing_token: '3',

@@ -7,7 +7,14 @@ import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { Job, JobPage } from '../../../shared/jobs/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import { addJob, claimJob, eventTypes, expireLease, snapshot } from '../support/lease-core.ts';
+import {
+  addJob,
+  claimJob,
+  eventTypes,
+  expireLease,
+  makeDue,
+  snapshot,
+} from '../support/lease-core.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -88,12 +95,7 @@ describe('leasehold.retry and leasehold.lock_job_keys', () => {
         if (attempt === 2) await expireLease(db.pool, jobId);
         else {
           await callRow(db.sql, 'fail', { ...job, error, class: 'transient' });
-          if (attempt < 3) {
-            await db.pool.query(
-              'update leasehold.job_state set run_at = clock_timestamp() where job_id = $1',
-              [jobId],
-            );
-          }
+          if (attempt < 3) await makeDue(db.pool, jobId);
         }
       }
       expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({

@@ -85,7 +85,11 @@ describe('leasehold.escalates_after: a job needs a person', () => {
   });
 
   test('S2.10 after the number of failures that the queue or the job sets, from 1 to 100', async () => {
-    await createEscalatingQueue(db, 'by-queue', { escalate_after: 1, max_attempts: 100 });
+    await createEscalatingQueue(db, 'by-queue', {
+      escalate_after: 1,
+      max_attempts: 100,
+      backoff_base_ms: 0,
+    });
     const first = await addJob(db.sql, { queue: 'by-queue' });
     expect(await failUntilOut(db, 'by-queue', first)).toEqual([1, 'escalated']);
     const own = await addJob(db.sql, { queue: 'by-queue', escalate_after: 4 });
@@ -126,11 +130,6 @@ describe('leasehold.escalates_after: a job needs a person', () => {
     expect(await reasonOf(attempts)).toBe('attempts_used_up');
 
     const late = await addJob(db.sql, { queue: 'budgets', retry_budget_seconds: 1 });
-    // End the time limit for retries now. Otherwise a short random backoff could still be in time.
-    await db.pool.query(
-      'update leasehold.job_state set retry_until = clock_timestamp() where job_id = $1',
-      [late],
-    );
     expect(await failUntilOut(db, 'budgets', late)).toEqual([1, 'escalated']);
     expect(await reasonOf(late)).toBe('retry_budget_used_up');
 

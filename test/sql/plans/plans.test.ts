@@ -1,16 +1,12 @@
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import { fillQueue } from '../support/backlog.ts';
 import { buffers, explain, nodes, type ExplainedStatement } from '../support/explained.ts';
 import { newJob } from '../support/lease-core.ts';
-import {
-  ageFloors,
-  holdSnapshot,
-  leaveDeadEntries,
-  removeDeadEntries,
-} from '../support/old-snapshot.ts';
+import { holdSnapshot, leaveDeadEntries, removeDeadEntries } from '../support/old-snapshot.ts';
 import { claimFaults, MAX_CLAIM_BUFFERS, pagesOf, planFaults } from '../support/plan-rules.ts';
 import { steadyPages } from '../support/steady-pages.ts';
 
@@ -139,15 +135,19 @@ describe('query plans of the most frequent calls', () => {
   );
 
   test('refresh_claim_floors reads the claim index, and the listed leases by their key', async () => {
-    const old = await holdSnapshot(db.pool);
+    // Floors are only refreshed after some time. The test clock changes no plan here, and this test counts no pages.
+    const paused = await createTestDatabase();
+    await fillQueue(paused.pool, 'deep', 10_000);
+    const session = await paused.pool.connect();
+    const old = await holdSnapshot(paused.pool);
     try {
-      await leaveDeadEntries(db.pool, 'held', 500, 50);
+      await leaveDeadEntries(paused.pool, 'held', 500, 50);
       const call = `select leasehold.refresh_claim_floors('held', true)`;
       for (let i = 0; i < 3; i += 1) {
-        await client.query(call);
-        await ageFloors(db.pool, 'held');
+        await session.query(call);
+        await advanceClock(paused.pool, '1 s');
       }
-      const statements = await explain(client, call, []);
+      const statements = await explain(session, call, []);
       expect(planFaults(statements)).toEqual([]);
       const read = statements
         .flatMap(({ plan }) => nodes(plan))
@@ -159,7 +159,9 @@ describe('query plans of the most frequent calls', () => {
       ]);
     } finally {
       await old.release();
-      await removeDeadEntries(db.pool);
+      session.release();
+      await paused.drop();
+      await removeDeadEntries(paused.pool);
     }
   });
 

@@ -1,7 +1,7 @@
 /** While an old snapshot is open, each job leaves dead entries in the claim index. No reader may step over all of them. */
 import { uuidv7 } from 'uuidv7';
 import { afterAll, afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { installVirtualClock } from '../../simulation/virtual-clock.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { holdSnapshot, withoutAutovacuum, type OldSnapshot } from '../support/old-snapshot.ts';
 
@@ -9,7 +9,6 @@ const JOBS = 1_000;
 
 const db = await createTestDatabase();
 await withoutAutovacuum(db.pool);
-const clock = await installVirtualClock(db.pool);
 const session = await db.pool.connect();
 afterAll(async () => {
   session.release();
@@ -56,11 +55,12 @@ const claim = (seconds: number) =>
   `select count(*)::int from leasehold.claim($queue, 'w', gen_random_uuid(), ${seconds})`;
 const dueQueues = (columns: string) =>
   `select array[${columns}] from leasehold.due_queues(10, 10, jsonb_build_array($queue)) where queue = $queue`;
-const SECONDS_TO_WAKE = `select extract(epoch from leasehold.next_wake() - virtual.clock())::float`;
+const SECONDS_TO_WAKE = `select extract(epoch from leasehold.next_wake() - clock_timestamp())::float`;
 
 /** Runs many jobs. Their leases would have ended in ten minutes. Then the dispatcher polls for a while. */
 async function runJobs(key?: string): Promise<void> {
   await value(add(JOBS, key));
+  await advanceClock(db.pool, '1 ms'); // until the last job of the batch is due
   for (let done = 0; done < JOBS; done += 100) {
     await value(`
       select count(*) from leasehold.complete_batch('w', (
@@ -72,7 +72,7 @@ async function runJobs(key?: string): Promise<void> {
 
 async function poll(times: number, everyMs = 6_000): Promise<void> {
   for (let i = 0; i < times; i += 1) {
-    await clock.move(everyMs);
+    await advanceClock(db.pool, everyMs);
     await value(dueQueues('due'));
   }
 }
@@ -151,11 +151,11 @@ describe('behind an open transaction', () => {
 
   test('the dispatcher finds a job that a step of the clock has put below the floors', async () => {
     await runJobs();
-    await clock.move(-30_000);
+    await advanceClock(db.pool, -30_000);
     await value(add(1));
-    await clock.move(30_000);
+    await advanceClock(db.pool, 30_000);
     expect(await value(dueQueues('due'))).toBeUndefined();
-    await clock.move(1_000 * Math.ceil(Number(await value(SECONDS_TO_WAKE))));
+    await advanceClock(db.pool, 1_000 * Math.ceil(Number(await value(SECONDS_TO_WAKE))));
     expect(await value(dueQueues('due'))).toEqual([1]);
   });
 

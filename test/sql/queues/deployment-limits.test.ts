@@ -4,6 +4,7 @@ import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { Overview } from '../../../shared/queues/schemas.ts';
 import type { Metrics } from '../../../shared/stats/metrics.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, newJob } from '../support/lease-core.ts';
@@ -115,14 +116,12 @@ describe('leasehold.chosen_queues', () => {
       actor: 'test',
     });
     await addJob(db.sql, { queue: 'z served' });
-    await claimJob(db.sql, 'z served');
-    await addJob(db.sql, { queue: 'z waits' });
+    await claimJob(db.sql, 'z served', 'w', 600);
+    await addJob(db.sql, { queue: 'z waits', delay_ms: 60_000 });
     const jobs = Array.from({ length: 1000 }, (_, at) => newJob({ queue: `!${at}` }));
     await enqueueBatch(db.sql, { jobs, actor: 'test' });
     // These jobs have waited longest.
-    await db.pool.query(
-      `update leasehold.job_state set run_at = run_at - interval '1 day' where queue like '!%'`,
-    );
+    await advanceClock(db.pool, '61 s');
     const metrics: Metrics = await callValue(db.sql, 'metrics', {});
     expect(metrics.left_out).toBeGreaterThan(0);
     expect(metrics.queues).toHaveLength(1000);

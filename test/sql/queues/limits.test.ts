@@ -3,11 +3,12 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
-import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { QueueSettings } from '../../../shared/queues/schemas.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import {
+  addBatch,
   addJob,
   claimJob,
   claimJobs,
@@ -28,10 +29,10 @@ const takeBatch = (queue: string, limit: number, more = {}) =>
 const updateQueue = (queue: string, settings: QueueSettings) =>
   callValue(db.sql, 'configure_queue', { queue, settings, actor: 'test' });
 const addJobs = (queue: string, count: number, more = {}) =>
-  enqueueBatch(db.sql, {
-    jobs: Array.from({ length: count }, (_, i) => newJob({ queue, payload: i, ...more })),
-    actor: 'test',
-  });
+  addBatch(
+    db.sql,
+    Array.from({ length: count }, (_, i) => newJob({ queue, payload: i, ...more })),
+  );
 
 describe('a concurrency limit', () => {
   test('S1.15 holds for many workers at the same time, and a completed job makes room for another', async () => {
@@ -69,15 +70,14 @@ describe('a concurrency limit', () => {
 
 describe('a rate limit', () => {
   test('limits the starts per interval for all workers together', async () => {
-    await updateQueue('rate', { rate_limit: 5, rate_interval_ms: 60_000 });
+    await updateQueue('rate', { rate_limit: 7, rate_interval_ms: 60_000, lease_seconds: 600 });
     await addJobs('rate', 20);
+    expect(await takeBatch('rate', 2)).toHaveLength(2);
+    await advanceClock(db.pool, '30 s');
     const answers = await Promise.all(Array.from({ length: 9 }, () => claimOne('rate')));
     expect(answers.filter((answer) => answer !== undefined)).toHaveLength(5);
-    // Move two of the starts out of the interval.
-    await db.pool.query(
-      `update leasehold.rate_starts set at = at - interval '61 seconds'
-       where ctid in (select ctid from leasehold.rate_starts where queue = 'rate' limit 2)`,
-    );
+    // The first two starts leave the interval.
+    await advanceClock(db.pool, '31 s');
     expect(await takeBatch('rate', 10)).toHaveLength(2);
     expect(await claimOne('rate')).toBeUndefined();
   });

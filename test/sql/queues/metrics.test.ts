@@ -2,11 +2,12 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Metrics, QueueMetrics } from '../../../shared/stats/metrics.ts';
+import { advanceClock, pauseClock, resumeClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { fillQueue } from '../support/backlog.ts';
 import { explain, nodes } from '../support/explained.ts';
-import { addJob, claimJob, makeDue, rewriteHistory } from '../support/lease-core.ts';
+import { addJob, claimJob, makeDue } from '../support/lease-core.ts';
 import { pagesOf } from '../support/plan-rules.ts';
 
 let db: TestDatabase;
@@ -42,7 +43,10 @@ describe('S1.19 leasehold.metrics', () => {
     await addJob(db.sql, { queue });
     const lease = await claimJob(db.sql, queue);
     await addJob(db.sql, { queue });
+    // The routine measures itself with the clock.
+    await resumeClock(db.pool);
     const metrics = await read();
+    await pauseClock(db.pool);
     expect(queueIn(metrics, queue)).toEqual({
       name: queue,
       paused: false,
@@ -71,44 +75,23 @@ describe('S1.19 leasehold.metrics', () => {
 
   test('leasehold.recent_transitions and leasehold.quantiles: the time until a job is taken, and until it is completed', async () => {
     const queue = 'latencies';
-    for (let i = 0; i < 3; i += 1) {
+    for (const seconds of [1, 2, 3]) {
       await addJob(db.sql, { queue });
-      await callRow(db.sql, 'complete', await claimJob(db.sql, queue));
+      await advanceClock(db.pool, seconds * 20_000);
+      const lease = await claimJob(db.sql, queue);
+      await advanceClock(db.pool, seconds * 5_000);
+      await callRow(db.sql, 'complete', lease);
     }
-    // The jobs waited for 1 s, 2 s and 3 s and ran for 100 ms, 200 ms and 300 ms. Each ended ten seconds after it was
-    // added.
-    await rewriteHistory(
-      db.pool,
-      `update leasehold.job_events e
-       set since = e.at - n.n * interval '1 second'
-       from (
-         select e.id, row_number() over (order by e.id) as n
-         from leasehold.job_events e join leasehold.jobs j on j.id = e.job_id
-         where j.queue = $1 and e.type = 'claimed'
-       ) n
-       where e.id = n.id`,
-      [queue],
-    );
-    await rewriteHistory(
-      db.pool,
-      `with numbered as (
-         select a.job_id, a.ended_at, row_number() over (order by a.ended_at) as n
-         from leasehold.attempts a join leasehold.jobs j on j.id = a.job_id
-         where j.queue = $1
-       ),
-       moved as (
-         update leasehold.jobs j set created_at = n.ended_at - interval '10 seconds'
-         from numbered n where j.id = n.job_id
-       )
-       update leasehold.attempts a set started_at = n.ended_at - n.n * interval '100 milliseconds'
-       from numbered n where a.job_id = n.job_id`,
-      [queue],
-    );
+    // To a twentieth of a second, because a paused clock creeps.
+    const quantiles = (...values: number[]) => {
+      const [p50, p95, p99] = values.map((ms): unknown => expect.closeTo(ms, -2));
+      return { count: 3, p50, p95, p99 };
+    };
     expect((await read()).recent.queues[queue]).toEqual({
       transitions: { created: 3, claimed: 3, completed: 3 },
-      claim_ms: { count: 3, p50: 2000, p95: 2900, p99: 2980 },
-      run_ms: { count: 3, p50: 200, p95: 290, p99: 298 },
-      total_ms: { count: 3, p50: 10_000, p95: 10_000, p99: 10_000 },
+      claim_ms: quantiles(40_000, 58_000, 59_600),
+      run_ms: quantiles(10_000, 14_500, 14_900),
+      total_ms: quantiles(50_000, 72_500, 74_500),
       retries: [],
     });
   });

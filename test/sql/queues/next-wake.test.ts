@@ -2,6 +2,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 
 import { callValue } from '../../../shared/database/call-sql.ts';
 import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
+import { advanceClock, readClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { buffers, explain } from '../support/explained.ts';
@@ -83,15 +84,15 @@ describe('B.1 leasehold.next_wake', () => {
     await claimJob(db.sql, 'mine');
     await claimJob(db.sql, 'mine');
     await db.pool.query('delete from leasehold.job_state where lane = 0');
-    await db.pool.query("update leasehold.rate_starts set at = at - interval '20 seconds'");
+    await advanceClock(db.pool, '20 s');
     expect(await nextIn()).toBe(40);
-    await db.pool.query("update leasehold.rate_starts set at = at - interval '50 seconds'");
+    await advanceClock(db.pool, '50 s');
     expect(await nextIn()).toBeNull();
   });
 
   test('the next time of a schedule, unless it is paused', async () => {
     const name = 'nightly';
-    const at = new Date(Date.now() + 3_600_000).toISOString();
+    const at = new Date((await readClock(db.pool)) + 3_600_000).toISOString();
     const schedule = {
       name,
       cron: '0 3 * * *',

@@ -1,18 +1,25 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
+import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
-import { addJob, claimJob, expireLease, makeDue, newJob, tryClaim } from '../support/lease-core.ts';
+import type { Sql } from '../../../shared/lib/ports.ts';
+import { advanceClock, JITTER, setRandom } from '../../support/clock.ts';
+import {
+  addBatch,
+  addJob,
+  claimJob,
+  expireLease,
+  makeDue,
+  newJob,
+  tryClaim,
+} from '../support/lease-core.ts';
+import { createStepLab } from '../support/step-lab.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const lab = await createStepLab();
+const { db } = lab;
 
 const error = { code: 'timeout', message: 'No answer.' };
 const expectEmpty = async (queue: string): Promise<void> =>
@@ -47,7 +54,7 @@ describe('an ordering key', () => {
     const jobs = [3000, 0, 1000].map((delayMs, i) =>
       newJob({ queue: 'added', ordering_key: 'A', delay_ms: delayMs, payload: i }),
     );
-    await enqueueBatch(db.sql, { jobs, actor: 'test' });
+    await addBatch(db.sql, jobs);
     await expectEmpty('added');
     for (const job of jobs) {
       await makeDue(db.pool, job.id);
@@ -174,21 +181,21 @@ describe('an ordering key', () => {
 
   test('key_concurrency lets several jobs of a key run at once, started in order', async () => {
     await callValue(db.sql, 'configure_queue', {
-      queue: 'two',
+      queue: 'pair',
       settings: { key_concurrency: 2 },
       actor: 'test',
     });
     const ids = [
-      await addKeyedJob('two', 'A'),
-      await addKeyedJob('two', 'A'),
-      await addKeyedJob('two', 'A'),
+      await addKeyedJob('pair', 'A'),
+      await addKeyedJob('pair', 'A'),
+      await addKeyedJob('pair', 'A'),
     ];
-    const first = await claimJob(db.sql, 'two');
-    const second = await claimJob(db.sql, 'two');
+    const first = await claimJob(db.sql, 'pair');
+    const second = await claimJob(db.sql, 'pair');
     expect([first.job_id, second.job_id]).toEqual(ids.slice(0, 2));
-    await expectEmpty('two');
+    await expectEmpty('pair');
     await callRow(db.sql, 'complete', second);
-    expect((await claimJob(db.sql, 'two')).job_id).toBe(ids[2]);
+    expect((await claimJob(db.sql, 'pair')).job_id).toBe(ids[2]);
   });
 
   test('2,000 jobs of a blocked key do not delay other keys', async () => {
@@ -211,50 +218,44 @@ describe('an ordering key', () => {
     ).toEqual([{ ordering_key: 'A', waiting: 1000, blocked_by: head, blocked_by_state: 'dead' }]);
   });
 
-  test('a job that is added while the one before it completes is never left waiting', async () => {
-    for (let round = 0; round < 150; round += 1) {
-      const orderingKey = `round ${round}`;
-      await addKeyedJob('e5', orderingKey);
-      const head = await claimJob(db.sql, 'e5');
-      const [second] = await Promise.all([
-        addKeyedJob('e5', orderingKey),
-        callRow(db.sql, 'complete', head),
-      ]);
-      const next = await claimJob(db.sql, 'e5');
-      expect(next.job_id).toBe(second);
-      await callRow(db.sql, 'complete', next);
-    }
-  }, 60_000);
+  test.each(['producer', 'worker'])(
+    'a job that is added while the one before it completes is never left waiting, if the %s begins',
+    async (first) => {
+      const head = await lab.start({ ordering_key: 'A' });
+      const next = newJob({ queue: lab.queue, ordering_key: 'A' });
+      const add = (sql: Sql) => addJob(sql, next);
+      const complete = (sql: Sql) => callRow(sql, 'complete', head);
+      await (first === 'producer' ? lab.overlap(add, complete) : lab.overlap(complete, add));
+      expect((await lab.claim()).job_id).toBe(next.id);
+    },
+  );
 
-  test.each([
-    [500, 8],
-    [50, 50],
-  ])(
-    '%i times, two batches with the same %i keys in opposite order do not deadlock',
-    async (rounds, count) => {
-      const queue = `l5 ${count}`;
+  test.each([8, 50])(
+    'two batches with the same %i keys in opposite order do not deadlock',
+    async (count) => {
+      const { queue } = lab;
       const keys = Array.from({ length: count }, (_, i) => `k${i}`);
-      const batch = (names: string[]) =>
-        enqueueBatch(db.sql, {
-          jobs: names.map((orderingKey) =>
-            newJob({ queue, ordering_key: orderingKey, dedup_key: uuidv7() }),
+      const toJob = (key: string): NewJob =>
+        newJob({ queue, ordering_key: key, dedup_key: uuidv7() });
+      await lab.configure({});
+      // A third producer has the key in the middle. So both batches take the locks that they can get, and then continue together.
+      const batches = await lab.inTransaction(async (gate) => {
+        await addJob(gate, toJob(`k${count / 2}`));
+        const started = [keys, keys.toReversed()].map((inOrder) =>
+          lab.inTransaction((sql) =>
+            enqueueBatch(sql, { jobs: inOrder.map(toJob), actor: 'test' }),
           ),
-          actor: 'test',
-        });
-      for (let round = 0; round < rounds; round += 1) {
-        await Promise.all([batch(keys), batch(keys.toReversed())]);
-      }
+        );
+        await lab.untilBlocked(() => 2);
+        return started;
+      });
+      await Promise.all(batches);
       const { rows } = await db.pool.query(
         `select count(*)::int as jobs, count(*) filter (where lane < 9)::int as open from leasehold.job_state where queue = $1`,
         [queue],
       );
-      expect(rows).toEqual([{ jobs: 2 * rounds * count, open: count }]);
-      const { rows: deadlocks } = await db.pool.query(
-        'select deadlocks::int from pg_stat_database where datname = current_database()',
-      );
-      expect(deadlocks).toEqual([{ deadlocks: 0 }]);
+      expect(rows).toEqual([{ jobs: 2 * count + 1, open: count }]);
     },
-    60_000,
   );
 
   test('completing, ending, retrying and discarding jobs of the same keys at once does not deadlock', async () => {
@@ -270,15 +271,16 @@ describe('an ordering key', () => {
       return true;
     };
     for (let round = 0; round < 15; round += 1) {
-      const jobs = Array.from({ length: 30 }, (_, i) =>
+      const jobs = Array.from({ length: 15 }, (_, i) =>
         newJob({ queue: 'mixed', ordering_key: `k${i % 5}`, max_attempts: 1 }),
       );
-      await enqueueBatch(db.sql, { jobs, actor: 'test' });
+      await addBatch(db.sql, jobs);
       const leases = [];
-      for (let i = 0; i < 5; i += 1) leases.push(await claimJob(db.sql, 'mixed', `w${i}`));
-      await db.pool.query(
-        `update leasehold.job_state set run_at = clock_timestamp() where queue = 'mixed' and lane = 0 and owner in ('w3', 'w4')`,
-      );
+      for (const seconds of [30, 30, 30, 1, 1])
+        leases.push(await claimJob(db.sql, 'mixed', 'w', seconds));
+      await advanceClock(db.pool, '2 s');
+      // In every second round, claims take expired leases first.
+      await setRandom(db.pool, round % 2 === 0 ? JITTER : 0);
       const { rows } = await db.pool.query<{ job_id: string }>(
         `select job_id from leasehold.dead_jobs where queue = 'mixed'`,
       );

@@ -1,22 +1,19 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Overview, QueueOverview } from '../../../shared/queues/schemas.ts';
+import { advanceClock, readClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
 import { fillQueue } from '../support/backlog.ts';
 import { explain, nodes } from '../support/explained.ts';
-import { addJob, claimJob, expireLease } from '../support/lease-core.ts';
+import { addJob, claimJob } from '../support/lease-core.ts';
 import { pagesOf } from '../support/plan-rules.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
+const db = await createTestDatabase();
 afterAll(() => db.drop());
 
 const ERROR = { code: 'declined', message: 'no' };
-const LATER = new Date(Date.now() + 30 * 86_400_000).toISOString();
+const LATER = new Date((await readClock(db.pool)) + 30 * 86_400_000).toISOString();
 const NONE = { count: 0, capped: false };
 const some = (count: number): object => ({ count, capped: false });
 
@@ -35,11 +32,6 @@ async function addDeadJob(queue: string): Promise<string> {
 describe('S1.19 leasehold.overview', () => {
   test('counts jobs by state, and returns since when the oldest ones wait', async () => {
     const queue = 'kinds';
-    await callValue(db.sql, 'configure_queue', {
-      queue,
-      settings: { lease_seconds: 60 },
-      actor: 'test',
-    });
     const firstDead = await addDeadJob(queue);
     await addDeadJob(queue);
     await db.pool.query(
@@ -47,17 +39,14 @@ describe('S1.19 leasehold.overview', () => {
        select leasehold.new_job_id(), $1, 'asked_for_human', 1, 1, '2030-01-01', 7`,
       [queue],
     );
+    // Then the first lease has less than a third left, and the second has ended.
+    for (const seconds of [60, 30]) {
+      await addJob(db.sql, { queue });
+      await claimJob(db.sql, queue, 'w', seconds);
+    }
+    await advanceClock(db.pool, '41 s');
     await addJob(db.sql, { queue });
     await claimJob(db.sql, queue);
-    await addJob(db.sql, { queue });
-    const late = await claimJob(db.sql, queue);
-    await db.pool.query(
-      `update leasehold.job_state set run_at = clock_timestamp() + interval '19 seconds' where job_id = $1`,
-      [late.job_id],
-    );
-    const gone = await addJob(db.sql, { queue });
-    await claimJob(db.sql, queue);
-    await expireLease(db.pool, gone);
     await addJob(db.sql, { queue, run_at: LATER });
     await addJob(db.sql, { queue, ordering_key: 'k' });
     await addJob(db.sql, { queue, ordering_key: 'k' });
@@ -124,11 +113,9 @@ describe('S1.19 leasehold.overview', () => {
 
   test('returns the queue with the oldest due job first, and the number of queues left out', async () => {
     await addJob(db.sql, { queue: 'a quiet one', run_at: LATER });
-    await addJob(db.sql, { queue: 'b waits' });
     await addJob(db.sql, { queue: 'c waits longer' });
-    await db.pool.query(
-      `update leasehold.job_state set run_at = run_at - interval '1 minute' where queue = 'c waits longer'`,
-    );
+    await advanceClock(db.pool, '1 min');
+    await addJob(db.sql, { queue: 'b waits' });
     const queues = ['a quiet one', 'b waits', 'c waits longer', 'no such queue'];
     const all: Overview = await callValue(db.sql, 'overview', { queues });
     expect(all.queues.map(({ name }) => name)).toEqual([

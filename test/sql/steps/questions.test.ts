@@ -1,28 +1,26 @@
 import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
-import { addJob } from '../support/lease-core.ts';
+import { addJob, expireLease } from '../support/lease-core.ts';
 import { createStepLab } from '../support/step-lab.ts';
 
 const lab = await createStepLab();
 const { db } = lab;
 
-async function askAndClaim() {
+async function askAndClaim({ forever = false } = {}) {
   const parent = await lab.start({ dedup_key: 'k' });
-  await lab.ask(parent);
+  await lab.ask(parent, db.sql, { forever });
   return { parent, question: await lab.claimAsPerson() };
 }
 
 describe('a question', () => {
   test('D.15 no worker gets a question, whatever its person does', async () => {
-    const { question } = await askAndClaim();
+    const { question } = await askAndClaim({ forever: true });
     await expect(callRow(db.sql, 'send_back', { ...question, note: 'You.' })).rejects.toThrow(
       /a question cannot go to a worker/,
     );
     expect((await lab.kill(question)).outcome).toBe('lease_lost');
-    await db.pool.query('update leasehold.job_state set run_at = now() where job_id = $1', [
-      question.job_id,
-    ]);
+    await expireLease(db.pool, question.job_id);
     await expect(lab.claim()).rejects.toThrow(/nothing was due/);
     await callRow(db.sql, 'release', await lab.claimAsPerson());
     expect(await lab.retry(question)).toEqual([{ outcome: 'not_dead' }]);
@@ -44,7 +42,7 @@ describe('a question', () => {
 
   test('after its timeout, the job waits for the person who has the question', async () => {
     const { parent, question } = await askAndClaim();
-    expect((await lab.ask(await lab.timeOut(parent))).outcome).toBe('suspended');
+    expect((await lab.ask(await lab.resumeAfterTimeout(parent))).outcome).toBe('suspended');
     await callRow(db.sql, 'complete_as_person', { ...question, result: 'yes' });
     await lab.wakes();
     expect((await lab.ask(await lab.claim())).result).toContain('yes');
@@ -53,13 +51,13 @@ describe('a question', () => {
   test('after its timeout, nobody can take the question, although the job has not resumed yet', async () => {
     const parent = await lab.start();
     await lab.ask(parent);
-    await lab.timeOut(parent);
+    await lab.resumeAfterTimeout(parent);
     await expect(lab.claimAsPerson()).rejects.toThrow('no job needs a person');
   });
 
   test('after its timeout, the job stops waiting when the person releases the question', async () => {
     const { parent, question } = await askAndClaim();
-    await lab.ask(await lab.timeOut(parent));
+    await lab.ask(await lab.resumeAfterTimeout(parent));
     await callRow(db.sql, 'release', question);
     expect(await lab.wakes()).toBe(true);
     expect(await lab.ask(await lab.claim())).toMatchObject({ state: 'done', result: null });
@@ -73,11 +71,11 @@ describe('leasehold.withdraw_question and leasehold.drop_children', () => {
         callValue(db.sql, 'cancel', { job_id: parent.job_id, actor: 'tom' }),
       'is replaced': () =>
         addJob(db.sql, { queue: lab.queue, dedup_key: 'k', on_duplicate: 'replace' }),
-      'stops waiting': async (parent) => await lab.ask(await lab.timeOut(parent)),
+      'stops waiting': async (parent) => await lab.ask(await lab.resumeAfterTimeout(parent)),
       'succeeds without asking again': async (parent) =>
-        await callRow(db.sql, 'complete', await lab.timeOut(parent)),
+        await callRow(db.sql, 'complete', await lab.resumeAfterTimeout(parent)),
       'is retried from the question': async (parent) => {
-        await lab.kill(await lab.timeOut(parent));
+        await lab.kill(await lab.resumeAfterTimeout(parent));
         await lab.retry(parent, 'approve');
       },
     };

@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { eventTypes, expireLease } from '../support/lease-core.ts';
 import { callStep, pause } from '../support/step-calls.ts';
 import { createStepLab } from '../support/step-lab.ts';
@@ -37,7 +38,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
       const old = await lab.start();
       if (how === 'is from before a sleep') {
         await callStep(db.sql, old, 'wait', 'nap', 'sleep', 60_000);
-        await lab.timeOut(old);
+        await lab.resumeAfterTimeout(old);
       } else {
         await expireLease(db.pool, old.job_id);
         if (how === 'was taken over') await lab.claim();
@@ -85,12 +86,10 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
   ])(
     'only progress gives back the attempts and leasehold.retry_budget: after %s, the job is %s',
     async (state, outcome) => {
-      const { job_id: jobId } = await lab.start({ max_attempts: 2 });
+      const { job_id: jobId } = await lab.start({ max_attempts: 2, retry_budget_seconds: 40 });
       await expireLease(db.pool, jobId);
       const last = await lab.claim();
-      await db.pool.query('update leasehold.job_state set retry_until = now() where job_id = $1', [
-        jobId,
-      ]);
+      await advanceClock(db.pool, '11 s');
       await lab.save(last, 'a', state);
       const error = { code: 'busy', message: 'M.' };
       expect(await callRow(db.sql, 'fail', { ...last, error, class: 'transient' })).toMatchObject({

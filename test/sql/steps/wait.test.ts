@@ -3,7 +3,6 @@ import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
-import { makeDue } from '../support/lease-core.ts';
 import { callStep, pause } from '../support/step-calls.ts';
 import { createStepLab } from '../support/step-lab.ts';
 
@@ -14,7 +13,7 @@ describe('leasehold.wait and leasehold.suspend', () => {
   test('D.5 a waiting job has no lease, no place in a limit, and spends no attempt', async () => {
     await lab.configure({ concurrency_limit: 1 });
     const job = await lab.start({ max_attempts: 1 });
-    await lab.waitFor(job);
+    await lab.waitFor(job, { forever: true });
     expect(await callValue(db.sql, 'get_job', { job_id: job.job_id })).toMatchObject({
       state: 'pending',
       lease: null,
@@ -42,7 +41,7 @@ describe('leasehold.wait and leasehold.suspend', () => {
       let job = await lab.start({ ordering_key: 'a' });
       for (const name of 'abc') {
         await lab.waitFor(job, { name });
-        job = await lab.timeOut(job);
+        job = await lab.resumeAfterTimeout(job);
       }
       await callRow(db.sql, 'complete', job);
       await callRow(db.sql, 'complete', await lab.start({ ordering_key: 'a' }));
@@ -56,8 +55,7 @@ describe('leasehold.wait and leasehold.suspend', () => {
     const before = await callValue<'get_job', Job | null>(db.sql, 'get_job', {
       job_id: job.job_id,
     });
-    await makeDue(db.pool, job.job_id);
-    await callStep(db.sql, await lab.claim(), 'wait', 'nap', 'sleep', 0);
+    await callStep(db.sql, await lab.resumeEarly(job), 'wait', 'nap', 'sleep', 0);
     expect(await callValue(db.sql, 'get_job', { job_id: job.job_id })).toMatchObject({
       state: 'pending',
       run_at: before?.run_at,
@@ -109,8 +107,7 @@ describe('signals, and leasehold.decide_wait', () => {
   test('D.4 a signal that is sent after the timeout loses, and is kept for a later wait', async () => {
     const job = await lab.start();
     await lab.waitFor(job);
-    await db.pool.query('update leasehold.steps set until = now() where job_id = $1', [job.job_id]);
-    await makeDue(db.pool, job.job_id);
+    await lab.passTimeout(job);
     expect(await lab.signal(job)).toBe('buffered');
     const resumed = await lab.claim();
     expect(await lab.waitFor(resumed)).toMatchObject({ state: 'done', result: null });
@@ -121,7 +118,7 @@ describe('signals, and leasehold.decide_wait', () => {
     const job = await lab.start();
     await lab.waitFor(job);
     await lab.signal(job);
-    expect((await lab.waitFor(await lab.timeOut(job))).result).toContain('go');
+    expect((await lab.waitFor(await lab.resumeAfterTimeout(job))).result).toContain('go');
   });
 
   test('D.3 1,000 other signals do not keep out one that comes before its wait', async () => {
@@ -169,7 +166,7 @@ describe('signals, and leasehold.decide_wait', () => {
   test('a signal shortens neither a lease nor a backoff', async () => {
     const first = await lab.start();
     await lab.waitFor(first);
-    const job = await lab.timeOut(first);
+    const job = await lab.resumeAfterTimeout(first);
     expect(await lab.signal(job)).toBe('buffered');
     const error = { code: 'busy', message: 'M.' };
     expect((await callRow(db.sql, 'fail', { ...job, error, class: 'transient' })).outcome).toBe(

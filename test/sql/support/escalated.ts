@@ -69,16 +69,6 @@ export async function holdJob(
   return { ...job, owner };
 }
 
-/** Ends the lease of a person at once, as if its time had passed. */
-export async function expireHold(db: TestDatabase, jobId: string): Promise<void> {
-  const { rowCount } = await db.pool.query(
-    `update leasehold.job_state set run_at = clock_timestamp() - interval '1 millisecond'
-     where job_id = $1 and lane = 6`,
-    [jobId],
-  );
-  if (rowCount !== 1) throw new Error('no person has the job');
-}
-
 /** The events of a job, oldest first. */
 export async function eventsOf(
   db: TestDatabase,

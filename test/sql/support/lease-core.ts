@@ -3,7 +3,7 @@ import { uuidv7 } from 'uuidv7';
 
 import { callSql, queryClaim } from '../../../shared/database/call-sql.ts';
 import type { Args } from '../../../shared/database/call-sql.ts';
-import { enqueue } from '../../../shared/jobs/enqueue.ts';
+import { enqueue, enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { LeaseRow } from '../../../shared/leases/claims.ts';
 import type { Sql, SqlOptions } from '../../../shared/lib/ports.ts';
@@ -36,13 +36,28 @@ export async function addJob(sql: Sql, overrides: Partial<NewJob> = {}): Promise
   return jobId;
 }
 
-/** Takes one job. Throws when none is due. */
+/**
+ * Adds jobs in one call, and lets a millisecond pass. Each job of a batch is due a microsecond after the one before it, so a
+ * paused clock would reach the last ones late.
+ */
+export async function addBatch(sql: Sql, jobs: readonly NewJob[]): Promise<void> {
+  await enqueueBatch(sql, { jobs, actor: 'test' });
+  await sql.query(`select test_clock.advance('1 ms')`, []);
+}
+
+/** Takes one job. Throws when none is due. Without `leaseSeconds`, the lease is that of the queue. */
 export async function claimJob(
   sql: Sql,
   queue = 'emails',
   owner = 'worker-a',
+  leaseSeconds?: number,
 ): Promise<ClaimedJob & Lease> {
-  const taken = await tryClaim(sql, { queue, owner, claim_id: uuidv7() });
+  const taken = await tryClaim(sql, {
+    queue,
+    owner,
+    claim_id: uuidv7(),
+    lease_seconds: leaseSeconds,
+  });
   if (taken === undefined) throw new Error(`nothing was due in ${queue}`);
   return { ...taken, owner };
 }
@@ -80,11 +95,11 @@ export function toContextLease({ job_id, owner, fencing_token }: Lease): Context
   return { jobId: job_id, owner, fencingToken: fencing_token };
 }
 
-/** Lets time pass until the job's lease has ended. That time passes for all other jobs too. */
+/** Lets time pass until the lease of a worker or a person has ended. That time passes for all other jobs too. */
 export function expireLease(pool: pg.Pool, jobId: string): Promise<void> {
   return advanceClockTo(
     pool,
-    `select run_at from leasehold.job_state where job_id = $1 and lane = leasehold.lane('leased')`,
+    `select run_at from leasehold.job_state where job_id = $1 and lane = any (leasehold.lanes('leased', 'with_person'))`,
     [jobId],
   );
 }

@@ -46,21 +46,11 @@ export async function leaveDeadEntries(
   dead: number,
   live: number,
 ): Promise<void> {
-  await fillQueue(pool, queue, dead);
+  await fillQueue(pool, queue, dead, '2 minutes');
   await pool.query(
     `update leasehold.job_state set lane = 0, owner = 'w', run_at = run_at + interval '1 second' where queue = $1`,
     [queue],
   );
   await pool.query('delete from leasehold.job_state where queue = $1', [queue]);
   await fillQueue(pool, queue, live);
-}
-
-/** Makes the floors of a queue older, so that the next claims may write new ones. */
-export async function ageFloors(pool: pg.Pool, queue: string, seconds = 1): Promise<void> {
-  await pool.query(
-    `update leasehold.claim_floors
-     set at = at - make_interval(secs => $2), full_at = full_at - make_interval(secs => $2)
-     where queue = $1`,
-    [queue, seconds],
-  );
 }

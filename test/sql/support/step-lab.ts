@@ -5,11 +5,15 @@ import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { Sql, SqlRow } from '../../../shared/lib/ports.ts';
 import type { QueueSettings } from '../../../shared/queues/schemas.ts';
+import { advanceClockTo } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob, claimJob, snapshot, tryClaimAsPerson } from './lease-core.ts';
 import type { Lease } from './lease-core.ts';
 import { callStep, sendSignal } from './step-calls.ts';
+
+/** How long signals and questions are waited for. It is shorter than a lease, so other jobs keep theirs. */
+const TIMEOUT_MS = 5_000;
 
 /** Creates a database for one test file, with a new queue for each test. */
 export async function createStepLab(): Promise<StepLab> {
@@ -59,8 +63,10 @@ class StepLab {
     return callStep(this.db.sql, lease, 'save_step', name, state, result, failures);
   }
 
-  waitFor(lease: Lease, { name = 'reply', sql = this.db.sql } = {}) {
-    return callStep(sql, lease, 'wait', name, 'signal', null, { signals: ['go'] });
+  waitFor(lease: Lease, { name = 'reply', sql = this.db.sql, forever = false } = {}) {
+    return callStep(sql, lease, 'wait', name, 'signal', forever ? null : TIMEOUT_MS, {
+      signals: ['go'],
+    });
   }
 
   signal({ job_id: jobId }: Lease, { name = 'go', id = uuidv7(), sql = this.db.sql } = {}) {
@@ -91,8 +97,8 @@ class StepLab {
     });
   }
 
-  ask(lease: Lease, sql = this.db.sql) {
-    return callStep(sql, lease, 'wait', 'approve', 'question', null, {
+  ask(lease: Lease, sql = this.db.sql, { forever = false } = {}) {
+    return callStep(sql, lease, 'wait', 'approve', 'question', forever ? null : TIMEOUT_MS, {
       question: 'Approve?',
       choices: ['yes', 'no'],
     });
@@ -119,13 +125,24 @@ class StepLab {
     return await this.value('leasehold.has_due($1)', this.queue);
   }
 
-  /** Ends the time of the job's open wait, and claims the job. */
-  async timeOut({ job_id: jobId }: Lease) {
-    await this.db.pool.query(
-      `with over as (update leasehold.steps set until = now() where job_id = $1 and state = 'open')
-       update leasehold.job_state set run_at = now() where job_id = $1`,
+  /** Lets time pass until the job's open wait has timed out. */
+  passTimeout({ job_id: jobId }: Lease) {
+    return advanceClockTo(
+      this.db.pool,
+      `select until from leasehold.steps where job_id = $1 and state = 'open'`,
       [jobId],
     );
+  }
+
+  /** Does the same, and claims the job. */
+  async resumeAfterTimeout(lease: Lease) {
+    await this.passTimeout(lease);
+    return await this.claim();
+  }
+
+  /** Claims a waiting job before its timeout, after an operator has made it due. */
+  async resumeEarly({ job_id: jobId }: Lease) {
+    await this.value(`leasehold.edit_job($1, now(), null, 'maria')`, jobId);
     return await this.claim();
   }
 

@@ -1,0 +1,25 @@
+import pg from 'pg';
+
+import { createPgSql } from '../../../functions/platforms/node/pg.ts';
+import { JITTER, setRandom } from '../../support/clock.ts';
+import type { TestDatabase } from '../../support/database.ts';
+import { NODE_PORTS } from '../../support/node-ports.ts';
+
+/**
+ * Runs a test of a distribution on one connection, whose `random()` is that of Postgres with a fixed seed. So each run gets
+ * the same numbers, and cannot fail by bad luck.
+ */
+export async function withSeededRandom<Result>(
+  db: TestDatabase,
+  run: (session: Pick<TestDatabase, 'pool' | 'sql'>) => Promise<Result>,
+): Promise<Result> {
+  const pool = new pg.Pool({ connectionString: db.pgUrl, max: 1, idleTimeoutMillis: 0 });
+  try {
+    await setRandom(db.pool, 'real');
+    await pool.query('select setseed(0.5)');
+    return await run({ pool, sql: createPgSql(pool, NODE_PORTS) });
+  } finally {
+    await pool.end();
+    await setRandom(db.pool, JITTER);
+  }
+}
