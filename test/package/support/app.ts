@@ -1,6 +1,11 @@
-import { chmodSync, mkdirSync, mkdtempSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
+import { execFile } from 'node:child_process';
+import { createHash } from 'node:crypto';
+import { chmodSync, existsSync, mkdirSync, mkdtempSync, readFileSync, realpathSync } from 'node:fs';
+import { rmSync, writeFileSync } from 'node:fs';
+import { rename } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { delimiter, dirname, join } from 'node:path';
+import { promisify } from 'node:util';
 import { plainEnvironment } from '../../start/checkout.ts';
 import { startProgram, type Program } from '../../support/program.ts';
 import { packedPackage } from './packed-package.ts';
@@ -43,7 +48,6 @@ export async function createApp(
   files: Readonly<Record<string, string>> = {},
   packages: readonly string[] = [],
 ): Promise<App> {
-  const tarball = await packedPackage();
   const folder = mkdtempSync(join(realpathSync(tmpdir()), 'leasehold-app-'));
   chmodSync(folder, 0o755); // Postgres may run as another user
   const app: App = {
@@ -65,16 +69,49 @@ export async function createApp(
     remove: () => rmSync(folder, { recursive: true, force: true }),
   };
   app.write({ 'package.json': '{ "name": "app", "private": true, "type": "module" }', ...files });
-  await app.run('npm', [
-    'install',
-    '--prefer-offline',
-    '--no-audit',
-    '--no-fund',
-    '--loglevel=error',
-    tarball,
-    ...packages,
-  ]);
+  await install(app, packages);
   return app;
+}
+
+/**
+ * The first app with these packages runs `npm install`. Later ones get hard links to its files, until the package is packed
+ * again. So a test may add files to `node_modules`, but must not change one.
+ */
+async function install(app: App, packages: readonly string[]): Promise<void> {
+  const tarball = await packedPackage();
+  const key = createHash('sha256')
+    .update([PUBLISHED_BEFORE, ...packages].join())
+    .digest('hex');
+  const cached = join(dirname(tarball), `installed-${key.slice(0, 16)}`);
+  const readManifest = (folder: string) =>
+    JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as { dependencies?: object };
+
+  if (existsSync(cached) && (await linkModules(cached, app.folder))) {
+    const { dependencies } = readManifest(cached);
+    app.write({ 'package.json': JSON.stringify({ ...readManifest(app.folder), dependencies }) });
+    return;
+  }
+
+  const flags = ['--prefer-offline', '--no-audit', '--no-fund', '--loglevel=error'];
+  await app.run('npm', ['install', ...flags, tarball, ...packages]);
+  if (process.env['TEST_PACKAGE']) return;
+  const draft = mkdtempSync(`${cached}-`);
+  writeFileSync(join(draft, 'package.json'), JSON.stringify(readManifest(app.folder)));
+  // If another test file was faster, its copy stays.
+  if (await linkModules(app.folder, draft)) await rename(draft, cached).catch(() => undefined);
+  rmSync(draft, { recursive: true, force: true });
+}
+
+/** Returns false if hard links are not possible, as between two file systems. */
+async function linkModules(from: string, to: string): Promise<boolean> {
+  const target = join(to, 'node_modules');
+  try {
+    await promisify(execFile)('cp', ['-al', join(from, 'node_modules'), target]);
+    return true;
+  } catch {
+    rmSync(target, { recursive: true, force: true });
+    return false;
+  }
 }
 
 /** The environment of a user's shell, with the version of Node that runs this test. */

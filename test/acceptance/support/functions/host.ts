@@ -129,7 +129,7 @@ export function functionHost(name: 'netlify' | 'supabase'): Host {
       const manifest = JSON.stringify({ type: 'module', allowScripts: { deno: true } });
       const app = await installShop(
         { 'package.json': manifest, 'main.js': SHOP },
-        name === 'supabase' ? [DENO] : [],
+        name === 'supabase' ? ['zod', DENO] : [],
       );
       return {
         remove: () => app.remove(),
