@@ -92,7 +92,7 @@ export function serviceSuite(
     expect(await claim()).toEqual([]);
     await api.call('POST', '/v1/queues/operated/resume', { reason });
     expect(await claim()).toMatchObject([{ id }]);
-    const marked = { result: '2030-01-31T12:00:00.000Z', result_types: { '': 'Date' } };
+    const marked = { result: { at: '2030-01-31T12:00:00.000Z' }, result_types: { at: 'Date' } };
     await api.call('POST', `/v1/leases/${id}/complete`, { fencing_token: '2', ...marked });
     expect(await api.job(id)).toMatchObject({ state: 'succeeded', ...marked });
 

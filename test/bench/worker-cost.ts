@@ -14,7 +14,7 @@ import type { Call, Cost, MeasuredWorker } from './worker-cost/measured-worker.t
 const EMPTY = 'empty Worker';
 const ADD_TARGET_MS = 1;
 const RUN_TARGET_MS = 3;
-const REPORT = { type: 'report.csv', payload: { rows: [{ id: 1 }] } };
+const TEST_JOB = { type: 'leasehold.test', payload: {} };
 
 interface Subject {
   readonly name: string;
@@ -54,12 +54,12 @@ const SUBJECTS: readonly Subject[] = [
     calls: {
       'HTTP API: add': {
         path: '/v1/jobs',
-        body: { ...REPORT, queue: 'elsewhere' },
+        body: { ...TEST_JOB, queue: 'elsewhere' },
         targetMs: ADD_TARGET_MS,
       },
       'HTTP API: add and run': {
         path: '/v1/jobs',
-        body: { ...REPORT, queue: 'reports' },
+        body: TEST_JOB,
         runsJob: true,
         targetMs: RUN_TARGET_MS,
       },

@@ -1,5 +1,5 @@
 /** The service in workerd, with a front as its database. */
-import { afterAll, beforeAll, expect, inject } from 'vitest';
+import { afterAll, beforeAll, expect, inject, test } from 'vitest';
 import { setUpFront } from '../../infra/front/set-up-front.ts';
 import { serviceSuite, useReceiver } from '../acceptance/service-suite.ts';
 import { createApi, type Api } from '../acceptance/support/api.ts';
@@ -29,13 +29,14 @@ withFront('X.1 through a front, in workerd', () => {
     cleanup.defer(() => host.stop());
     api = createApi(host);
   });
-  afterAll(async () => {
-    const checking = checkDatabases([cluster.home, cluster.second]);
-    const { faults, reports } = await checking.finally(() => cleanup.disposeAsync());
+  afterAll(() => cleanup.disposeAsync());
+
+  serviceSuite(async () => ({ api }), receiver);
+
+  test('X.1 those jobs have run in both databases, without a fault', async () => {
+    const { faults, reports } = await checkDatabases([cluster.home, cluster.second]);
     expect(faults).toEqual([]);
     expect(reports['home']?.succeeded).toBeGreaterThan(0);
     expect(reports['second']?.succeeded).toBeGreaterThan(0);
   });
-
-  serviceSuite(async () => ({ api }), receiver);
 });

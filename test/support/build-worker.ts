@@ -28,8 +28,7 @@ export interface WorkerBuild {
 }
 
 /**
- * Builds the Worker with wrangler and reads its settings from wrangler.toml. It needs no network. The service gets the jobs of
- * `service-jobs.ts`.
+ * Builds the Worker with wrangler and reads its settings from wrangler.toml. It needs no network.
  *
  * @param outdir folder for the bundle
  * @param entry source file to build instead of `main` in wrangler.toml, relative to the top of the checkout
@@ -52,7 +51,6 @@ export async function buildWorker(
     '--dry-run',
     `--config=${file}`,
     '--env=', // the settings at the top of the file
-    `--alias=./all-jobs.ts:${join(ROOT, 'test/support/service-jobs.ts')}`,
     '--outdir',
     outdir,
   ]);

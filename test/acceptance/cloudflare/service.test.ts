@@ -1,5 +1,5 @@
 /** The service as `wrangler deploy` uploads it, in workerd. */
-import { expect, describe, inject, onTestFinished, test } from 'vitest';
+import { describe, expect, inject, onTestFinished, test } from 'vitest';
 import { METRICS_CACHE_MS } from '../../../shared/lib/limits.ts';
 import { startBroker, stored } from '../../broker/support/broker.ts';
 import { withBroker } from '../../broker/support/with-broker.ts';
@@ -46,7 +46,7 @@ describe('C.1 C.6 the service on Cloudflare', { timeout: 60_000 }, () => {
 
   test('a Worker is production by default, and runs no job in a database of another environment', async () => {
     const { api, host, select } = await deploy(usual);
-    await select(`select leasehold.adopt('staging', false)`);
+    await select(`select leasehold.adopt('staging', p_discard => false, p_force => true)`);
     await host.kill();
     const id = await api.enqueue(TEST_JOB);
     const poked = await api.send('POST', '/v1/work', { queue: TEST_JOB.type });
@@ -101,23 +101,25 @@ describe('without pokes and without a clock', { timeout: 60_000 }, () => {
       const { faults } = host.endpoint;
       const { respond } = receiver;
       if (unheard) faults.next({ kind: 'drop_after_commit' }, { match: unheard });
-      const reached = held
-        ? faults.next(HELD, { match: held }).fired
-        : new Promise((resolve) => (receiver.respond = resolve));
+      let isReached = false;
+      const reach = (): void => void (isReached = true);
+      if (held) void faults.next(HELD, { match: held }).fired.then(reach);
+      else receiver.respond = reach;
       const ids = (await appendRounds(db.sql, ['42'], 3)).get('42') ?? [];
-      const countAfterCron = () => host.fireCron().then(() => pendingCount(db.pool));
+      // The cron launches the relay at most once a second.
+      const afterCron = (read: () => unknown) =>
+        expect.poll(() => host.fireCron().then(read), { ...PATIENCE, interval: 250 });
 
-      await host.fireCron();
-      await reached;
+      await afterCron(() => isReached).toBe(true);
       await host.kill();
       receiver.respond = respond;
       await expireShards(db.pool);
-      await expect.poll(countAfterCron, { ...PATIENCE, interval: 250 }).toBe(0);
+      await afterCron(() => pendingCount(db.pool)).toBe(0);
       expect(receiver.received.map(({ id }) => ids.indexOf(id))).toEqual(sent);
     },
   );
 
-  test('S2.7 B.1 one durable object reads the log: 200 viewers cause as many reads as one, and an idle one none', async () => {
+  test('S2.7 one durable object reads the log: 200 viewers cause as many reads as one, and it stops after the last', async () => {
     const { api, host, select } = await deployQuiet();
     const countReads = async (during: () => Promise<unknown>): Promise<number> => {
       const before = host.endpoint.requests;
