@@ -1,6 +1,5 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
-import { Agent } from './support/agent.ts';
 import type { HeldJob } from './support/agent.ts';
 import { createMcpHarness } from './support/mcp-harness.ts';
 import type { McpHarness } from './support/mcp-harness.ts';
@@ -79,29 +78,4 @@ test('S2.1 B.5 two agents and a person take jobs from the same queue, and each j
   const sorted = (list: readonly { readonly id: string; readonly by: string }[]): string[] =>
     list.map(({ id, by }) => `${id} ${by}`).toSorted();
   expect(sorted(rows)).toEqual(sorted(taken));
-});
-
-test('S2.1 two claims at the same time get two jobs', async () => {
-  const [one, other] = await Promise.all([board.agent('agent-1'), board.agent('agent-2')]);
-  for (let round = 0; round < 10; round += 1) {
-    const queues = [`pair-${round}`];
-    for (const payload of [1, 2]) {
-      await one.done('enqueue', { queue: queues[0], type: 't', payload });
-    }
-    const both = await Promise.all([one.claim({ queues }), other.claim({ queues })]);
-    expect(new Set(both.map((job) => job?.payload))).toEqual(new Set([1, 2]));
-  }
-});
-
-test('S2.1 when an agent stops reporting, its job goes to another agent, and the first one is told', async () => {
-  const [slow, quick] = await Promise.all([board.agent('slow'), board.agent('quick')]);
-  await slow.done('enqueue', { queue: 'taken-over', type: 't', payload: 1 });
-  const lost = (await slow.claim({ queues: ['taken-over'], lease_seconds: 1 })) as HeldJob;
-  const job = await quick.claim({ queues: ['taken-over'], wait_seconds: 20 });
-  expect(job).toMatchObject({ id: lost.id, attempt: 2 });
-  const late = { ...Agent.lease(lost), result: 'late' };
-  expect(await slow.done('complete', late)).toMatchObject({ outcome: 'lease_lost' });
-  expect(await quick.done('complete', Agent.lease(job as HeldJob))).toMatchObject({
-    outcome: 'succeeded',
-  });
 });

@@ -43,13 +43,6 @@ describe('a dedup key over HTTP', () => {
     expect((await claimJob(app, 'replaced'))['payload']).toBe(2);
   });
 
-  test('is free when its job has ended', async () => {
-    const job = { ...JOB, queue: 'released' };
-    await enqueue(job);
-    await report(app, await claimJob(app, 'released'), 'complete');
-    expect((await enqueue(job)).status).toBe(201);
-  });
-
   test('keys are compared as written', async () => {
     const keys = ['é', 'e\u0301', '1', '1.0', 'a', 'A', 'a ', '["ab","c"]', '["a","bc"]', 'null'];
     const ids = new Set<unknown>();

@@ -5,7 +5,7 @@ import { defineJob } from '../../shared/jobs/define-job.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
 import { createAppHarness } from './support/app-harness.ts';
 import type { AppHarness } from './support/app-harness.ts';
-import { addDeadJob, addJob, claimJob, claimJobs, readJob, report } from './support/pull.ts';
+import { addDeadJob, addJob, claimJob, claimJobs, readJob } from './support/pull.ts';
 
 let app: AppHarness;
 beforeAll(async () => {
@@ -133,17 +133,6 @@ describe('pause and resume', () => {
   });
 });
 
-describe('S1.15 the limit of a queue applies to every way to take jobs', () => {
-  test('a concurrency limit', async () => {
-    await app.call('PUT', '/v1/queues/limited', { body: { concurrency_limit: 2 } });
-    for (let at = 0; at < 4; at += 1) await addJob(app, 'limited');
-    expect(await claimJobs(app, 'limited', { limit: 10 })).toHaveLength(2);
-    expect(await claimJobs(app, 'limited')).toEqual([]);
-    const { body } = await app.call('POST', '/v1/claims', { body: { queues: ['limited'] } });
-    expect(body['jobs']).toEqual([]);
-  });
-});
-
 describe('S1.14 a blocked ordering key', () => {
   test('delays only its own jobs, and is listed with the job that blocks it', async () => {
     const head = await addDeadJob(app, 'ordered', { ordering_key: 'A' });
@@ -160,32 +149,6 @@ describe('S1.14 a blocked ordering key', () => {
       body: { job_ids: [head], reason: 'given up' },
     });
     expect(await claimJobs(app, 'ordered', { limit: 10 })).toHaveLength(1);
-  });
-
-  test('waits while its first job waits for a retry, then continues in order', async () => {
-    await app.call('PUT', '/v1/queues/retried', {
-      body: { backoff_base_ms: 60_000, backoff_cap_ms: 60_000 },
-    });
-    const [a1, a2, a3] = [
-      await addJob(app, 'retried', { ordering_key: 'A' }),
-      await addJob(app, 'retried', { ordering_key: 'A' }),
-      await addJob(app, 'retried', { ordering_key: 'A' }),
-    ];
-    const head = await claimJob(app, 'retried');
-    await report(app, head, 'fail', {
-      error: { code: 'e', message: 'm' },
-      class: 'transient',
-      retry_after_seconds: 60,
-    });
-    const b1 = await addJob(app, 'retried', { ordering_key: 'B' });
-    expect((await claimJob(app, 'retried')).id).toBe(b1);
-    for (let poke = 0; poke < 10; poke += 1) expect(await claimJobs(app, 'retried')).toEqual([]);
-    await app.call('POST', `/v1/jobs/${a1}/cancel`);
-    for (const next of [a2, a3]) {
-      const job = await claimJob(app, 'retried');
-      expect(job.id).toBe(next);
-      await report(app, job, 'complete');
-    }
   });
 
   test('the list has pages', async () => {

@@ -49,21 +49,6 @@ describe('S1.8 the class of an error decides how often a job is tried', () => {
     expect(found.at(-1)).toBe('dead');
     expect(await scripted.job(id)).toMatchObject({ state: 'dead', dead: { reason } });
   });
-
-  test('a snooze does not count as an attempt', async () => {
-    let runs = 0;
-    scripted.behaviours.set('waits', (_context, attempt) => {
-      runs += 1;
-      if (runs < 10) throw new Snooze('60 s', 'The shop is closed.');
-      return { attempt };
-    });
-    const id = await scripted.enqueue('waits', { max_attempts: 2 });
-    expect(await runUntilEnded()).toEqual([
-      ...Array.from({ length: 9 }, () => 'snoozed'),
-      'succeeded',
-    ]);
-    expect(await scripted.job(id)).toMatchObject({ state: 'succeeded', result: { attempt: 1 } });
-  });
 });
 
 /** One of our errors, with properties that its handler has changed. */

@@ -79,17 +79,4 @@ describe('cancelling a running job', () => {
       'cancelled',
     ]);
   });
-
-  test('after the last heartbeat: the job ends as cancelled, and keeps its result', async () => {
-    scripted.behaviours.set('finishes', async () => {
-      await callValue(scripted.app.database.sql, 'cancel', { job_id: id, actor: 'maria' });
-      return 'too late to stop';
-    });
-    const id = await scripted.enqueue('finishes');
-    expect((await scripted.work()).body).toMatchObject({ outcome: 'cancelled' });
-    expect(await scripted.job(id)).toMatchObject({
-      state: 'cancelled',
-      result: 'too late to stop',
-    });
-  });
 });

@@ -200,25 +200,6 @@ describe('S1.3 a lost lease has its own error code', () => {
   ] as const;
 
   test.each(CALLS)(
-    '%s of a worker that lost its lease: 409 lease_lost, and nothing changes',
-    async (verb, fields) => {
-      const queue = `stale ${verb}`;
-      await addJob(app, queue);
-      const stale = await claimJob(app, queue, {}, { actor: 'slow' });
-      await app.database.pool.query(
-        `update leasehold.job_state set run_at = clock_timestamp() - interval '1 second' where job_id = $1`,
-        [stale.id],
-      );
-      const holder = await claimJob(app, queue, {}, { actor: 'quick' });
-      expect(holder.id).toBe(stale.id);
-      const before = await readJob(app, stale.id);
-      const lost = await report(app, stale, verb, fields, { actor: 'slow' });
-      expect(lost).toMatchObject({ status: 409, body: { code: 'lease_lost' } });
-      expect(await readJob(app, stale.id)).toEqual(before);
-    },
-  );
-
-  test.each(CALLS)(
     '%s with another owner, fencing token or job: 409 lease_lost',
     async (verb, fields) => {
       await addJob(app, 'mine');

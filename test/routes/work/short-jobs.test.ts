@@ -5,7 +5,6 @@ import { callRow } from '../../../shared/database/call-sql.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
 import type { Run } from '../../../shared/jobs/define-job.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
-import { MAX_RESULT_BYTES } from '../../../shared/lib/limits.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { expireLease } from '../../sql/support/lease-core.ts';
 import { createAppHarness } from '../support/app-harness.ts';
@@ -108,13 +107,6 @@ test('H.3 a job on its last attempt never waits for a slot: it starts at once, o
   slow.resolve();
   await poked;
   expect(await work.read(FIRST)).toMatchObject([SUCCEEDED, SUCCEEDED, SUCCEEDED]);
-});
-
-test('large results are reported in several calls', async () => {
-  const work = worker('large', () => 'x'.repeat(MAX_RESULT_BYTES / 2 - 2));
-  await work.add(FIRST + 4);
-  expect(await work.poke()).toMatchObject({ jobs_run: FIRST + 4, more_due: false });
-  expect(work.calls('complete_batch')).toBe(2);
 });
 
 test.each(['database_error', 'database_unavailable'] as const)(

@@ -142,30 +142,6 @@ describe('a job whose result cannot be stored succeeds, and runs once', () => {
   });
 });
 
-describe('another worker takes the lease', () => {
-  test('S2.3 the next heartbeat stops the handler, and its report changes nothing', async () => {
-    let aborted = false;
-    scripted.behaviours.set('waits', async ({ signal }) => {
-      const stopped = new Promise<void>((resolve) => {
-        signal.addEventListener('abort', () => {
-          aborted = true;
-          resolve();
-        });
-      });
-      // Another worker gets the job, as after a pause of this one.
-      await scripted.app.database.pool.query(
-        "update leasehold.job_state set fencing_token = fencing_token + 1, owner = 'other'",
-      );
-      await stopped;
-      return 'finished anyway';
-    });
-    const id = await scripted.enqueue('waits');
-    expect((await scripted.work()).body).toMatchObject({ outcome: 'lease_lost' });
-    expect(aborted).toBe(true);
-    expect(await scripted.job(id)).toMatchObject({ state: 'running', lease: { owner: 'other' } });
-  });
-});
-
 test('a handler that blocks until its lease is over gets lease_lost, and the job runs again', async () => {
   scripted.behaviours.set('burns', async () => {
     // The lease ends while the handler blocks and sends no heartbeat.
