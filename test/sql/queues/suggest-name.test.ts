@@ -32,13 +32,27 @@ describe('leasehold.nearest_name', () => {
     expect(rows).toEqual([{ nearest }]);
   });
 
-  test('stays fast with long names that are nearly the same', async () => {
-    const { rows } = await db.pool.query<{ nearest: string }>(
-      `select leasehold.nearest_name(repeat('a', 128),
-         (select array_agg(repeat('a', 123) || lpad(i::text, 5, 'a')) from generate_series(1000, 1499) i)) as nearest`,
-    );
-    expect(rows).toEqual([{ nearest: null }]);
-  }, 10_000);
+  test('a letter of a long name that is nearly the same costs as much as one of a short name', async () => {
+    const client = await db.pool.connect();
+    // Postgres reports the processor time of each statement, which other processes do not change.
+    const seconds: number[] = [];
+    await client.query('set client_min_messages = log; set log_statement_stats = on');
+    client.on('notice', ({ detail }) => {
+      const [, user] = /([\d.]+) s user/.exec(detail ?? '') ?? [];
+      if (user !== undefined) seconds.push(Number(user));
+    });
+    for (const length of [16, 128]) {
+      const { rows } = await client.query(
+        `select leasehold.nearest_name(repeat('a', ${length}), array_agg(lpad((1000 + i)::text, ${length}, 'a'))) as nearest
+         from generate_series(1, ${25_600 / length}) i`,
+      );
+      expect(rows).toEqual([{ nearest: null }]);
+    }
+    client.release(true);
+    // Comparing each letter with each other one would cost eight times as much.
+    const [short = NaN, long = NaN] = seconds;
+    expect(long).toBeLessThan(3 * short);
+  });
 });
 
 describe('leasehold.suggest_name', () => {
