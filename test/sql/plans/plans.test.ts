@@ -161,7 +161,6 @@ describe('query plans of the most frequent calls', () => {
       await old.release();
       session.release();
       await paused.drop();
-      await removeDeadEntries(paused.pool);
     }
   });
 
