@@ -1,11 +1,11 @@
 import { configError } from '../shared/lib/settings.ts';
-import type { QueueLimits } from '../shared/dispatch/declarations.ts';
 import type { Env, OnError } from '../shared/jobs/context.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
 import type { EventRetention } from '../shared/lib/config.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
 import type { Logger } from '../shared/lib/ports.ts';
 import { didYouMean } from '../shared/lib/suggest.ts';
+import type { QueueOptions } from '../shared/queues/settings.ts';
 import type { Visitor } from './http/route.ts';
 import type { Extension } from './extension.ts';
 
@@ -13,8 +13,8 @@ import type { Extension } from './extension.ts';
 export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> {
   /** All jobs that this app adds or runs. */
   readonly jobs: List;
-  /** Limits of the queues of these jobs, by name. They win over the limits in a definition. What you leave out keeps its value. */
-  readonly queues?: Readonly<Record<string, QueueLimits>>;
+  /** The settings of the queues of these jobs, by name. What you leave out keeps its value. */
+  readonly queues?: Readonly<Record<string, QueueOptions>>;
   /**
    * How many workers the dispatcher keeps running at the same time, 1 to 10,000. A process that adds jobs starts a few more:
    * up to 5 per commit, and 10 per second. Only the `concurrency` of a queue is exact. Default: 100.

@@ -53,16 +53,16 @@ create table leasehold.queues (
     ),
   lease_seconds int not null default 30
     constraint lease_seconds_range check (lease_seconds between 1 and 3600),
-  max_run_seconds int not null default 900
-    constraint max_run_seconds_range check (max_run_seconds between 1 and 86400),
+  timeout_seconds int not null default 900
+    constraint timeout_seconds_range check (timeout_seconds between 1 and 86400),
   -- With 15 attempts, a job survives an outage of an hour. The pauses between them are random (leasehold.retry_delay), and
   -- last four hours in all on average. In such an outage, one job in 100,000 uses up its attempts. With 10, it would be one in 8.
   max_attempts int not null default 15
     constraint max_attempts_range check (max_attempts between 1 and 100),
-  backoff_base_ms bigint not null default 30000
-    constraint backoff_base_ms_range check (backoff_base_ms between 0 and 2592000000),
-  backoff_cap_ms bigint not null default 3600000
-    constraint backoff_cap_ms_range check (backoff_cap_ms between 0 and 2592000000),
+  backoff_initial_ms bigint not null default 30000
+    constraint backoff_initial_ms_range check (backoff_initial_ms between 0 and 2592000000),
+  backoff_max_ms bigint not null default 3600000
+    constraint backoff_max_ms_range check (backoff_max_ms between 0 and 2592000000),
   created_at timestamptz not null default clock_timestamp(),
   weight int not null default 1
     constraint weight_range check (weight between 1 and 100),
@@ -70,20 +70,20 @@ create table leasehold.queues (
   paused_by text,
   pause_reason text,
   -- How many jobs of the queue may run at the same time; null: no limit.
-  concurrency_limit int
-    constraint concurrency_limit_range check (concurrency_limit between 1 and 10000),
-  -- How many jobs may start within any rate_interval_ms; null: no limit.
-  rate_limit int
-    constraint rate_limit_range check (rate_limit between 1 and 10000),
-  rate_interval_ms bigint not null default 60000
-    constraint rate_interval_ms_range check (rate_interval_ms between 100 and 86400000),
+  concurrency int
+    constraint concurrency_range check (concurrency between 1 and 10000),
+  -- How many jobs may start within any rate_limit_per_ms; null: no limit.
+  rate_limit_jobs int
+    constraint rate_limit_jobs_range check (rate_limit_jobs between 1 and 10000),
+  rate_limit_per_ms bigint not null default 60000
+    constraint rate_limit_per_ms_range check (rate_limit_per_ms between 100 and 86400000),
   -- How many jobs of one ordering key may be in progress at the same time; 1 means strict order.
   key_concurrency int not null default 1
     constraint key_concurrency_range check (key_concurrency between 1 and 100),
-  key_rate_limit int
-    constraint key_rate_limit_range check (key_rate_limit between 1 and 10000),
-  key_rate_interval_ms bigint not null default 60000
-    constraint key_rate_interval_ms_range check (key_rate_interval_ms between 100 and 86400000),
+  key_rate_limit_jobs int
+    constraint key_rate_limit_jobs_range check (key_rate_limit_jobs between 1 and 10000),
+  key_rate_limit_per_ms bigint not null default 60000
+    constraint key_rate_limit_per_ms_range check (key_rate_limit_per_ms between 100 and 86400000),
   -- Whether a dead job blocks the later jobs of its ordering key until a person resolves it.
   key_after_death text not null default 'block'
     constraint key_after_death_is_known check (key_after_death in ('block', 'continue')),

@@ -47,7 +47,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'Queue {{ $labels.queue }}: due jobs wait because the concurrency limit is reached.'
-          description: Raise concurrency_limit, or make the jobs shorter.
+          description: Raise concurrency, or make the jobs shorter.
       - alert: LeaseholdHeartbeatsMissing
         expr: leasehold_leases_close_to_expiry > 0
         for: 10m

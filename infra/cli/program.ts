@@ -74,7 +74,7 @@ Examples
   leasehold enqueue email.welcome '{"to":"ada@example.com"}' --wait 30
   leasehold list cus_4711 --state dead
   leasehold retry --error gateway_auth --reason 'The key is renewed.'
-  leasehold api put-queue emails --concurrency-limit 5`;
+  leasehold api put-queue emails --concurrency 5`;
 
 /** Widest line of the help. Longer lines are hard to read. */
 const HELP_COLUMNS = 100;

@@ -1,20 +1,19 @@
 /**
- * The schedules and the limits of queues that stand in an app's code. `createDeclared` collects them from the options of
+ * The schedules and the settings of queues that stand in an app's code. `createDeclared` collects them from the options of
  * `leasehold()`, and each tick calls its `apply`. The database merges what all running versions of the code declare
  * (`resolve_declarations`), and writes only what has changed (`apply_declarations`).
  */
 import { isDatabaseDown } from '../database/errors.ts';
-import type { Backoff, CronOptions, Job, RateLimit } from '../jobs/define-job.ts';
+import type { CronOptions, Job } from '../jobs/define-job.ts';
 import { encodePayload, newestVersion, readPayload } from '../jobs/payload.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { JsonValue } from '../lib/json.ts';
-import { QUEUE_RANGES } from '../lib/limits.ts';
 import { toFieldProblems } from '../lib/parse.ts';
 import type { Sql, SqlOptions } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
-import type { Duration } from '../lib/time.ts';
-import type { QueueSettings } from '../queues/schemas.ts';
+import { toQueueSettings } from '../queues/settings.ts';
+import type { QueueOptions, QueueSettings } from '../queues/settings.ts';
 import { cronProblem, zoneProblem } from '../schedules/slots.ts';
 import type { Declared, Declarer } from './platform.ts';
 
@@ -103,7 +102,7 @@ function withDefinedLimits(queues: Declarations['queues'], jobs: readonly Job[])
     for (const name of ['concurrency', 'rateLimit', 'backoff'] as const) {
       if (options[name] === undefined) continue;
       const limit = { [name]: options[name] };
-      const settings = JSON.stringify(toQueueSettings(queue, limit));
+      const settings = JSON.stringify(toSettings(queue, limit));
       const other = first.get(`${name} ${queue}`) ?? { type, settings };
       if (other.settings !== settings) {
         const rule = `differs between the jobs "${other.type}" and "${type}": make it the same, or give each its own queue`;
@@ -117,7 +116,7 @@ function withDefinedLimits(queues: Declarations['queues'], jobs: readonly Job[])
 }
 
 function getSchedules({ type, queue, '~options': options }: Job): Declarations['schedules'] {
-  const { cron = [], schema, attempts, run, runBatch } = options;
+  const { cron = [], schema, maxAttempts, run, runBatch } = options;
   if ((run ?? runBatch) === undefined) return [];
   return [cron].flat().map((entry, index) => {
     const one: CronOptions<unknown> = typeof entry === 'string' ? { pattern: entry } : entry;
@@ -148,36 +147,9 @@ function getSchedules({ type, queue, '~options': options }: Job): Declarations['
       queue,
       type,
       payload: JSON.parse(text) as JsonValue,
-      ...defined({ payloadTypes, attempts, schemaVersion: newestVersion(options) }),
+      ...defined({ payloadTypes, maxAttempts, schemaVersion: newestVersion(options) }),
     };
   });
-}
-
-/**
- * Limits of a queue. What you leave out keeps its value; `null` removes a limit. If you delete a line, the limit returns to
- * its default, but only in an app with a `name`. A limit that a person has changed on a running system stays so until its line
- * in the code changes.
- */
-export interface QueueLimits {
-  /** How many jobs may run at the same time, 1 to 10,000. Default: no limit. (`concurrency_limit` in the API) */
-  readonly concurrency?: number | null;
-  /** How many jobs may start within a time. Default: no limit. (`rate_limit`, `rate_interval_ms`) */
-  readonly rateLimit?: RateLimit | null;
-  /** How many jobs of one ordering key may run at the same time, 1 to 100. Default: 1, in strict order; 10 with `fairShare`. (`key_concurrency`) */
-  readonly keyConcurrency?: number;
-  /** Whether a dead job holds up the next jobs of its ordering key. Default: `'block'`; `'continue'` with `fairShare`. (`key_after_death`) */
-  readonly keyAfterDeath?: 'block' | 'continue';
-  /** How many jobs of one ordering key may start within a time. Default: no limit. (`key_rate_limit`, `key_rate_interval_ms`) */
-  readonly keyRateLimit?: RateLimit | null;
-  /** The longest time of one attempt. A longer `timeout` of a job raises it. Default: 15 minutes. (`max_run_seconds`) */
-  readonly timeout?: Duration;
-  /** A smaller number of attempts for errors that are often bugs: those without a class. Default: none. (`max_unknown_attempts`) */
-  readonly unknownAttempts?: number | null;
-  /**
-   * The pause before a retry is random. Its upper limit begins with `initial` and doubles up to `max`. Default: 30 s and 1 hour.
-   * (`backoff_base_ms`, `backoff_cap_ms`)
-   */
-  readonly backoff?: Backoff;
 }
 
 /** A cron line of a job. */
@@ -193,7 +165,7 @@ export interface DeclaredSchedule {
   /** The marks of its dates and other types. */
   readonly payloadTypes?: JsonValue;
   /** Default: the setting of the queue. */
-  readonly attempts?: number;
+  readonly maxAttempts?: number;
   /** Default: 1. */
   readonly schemaVersion?: number;
 }
@@ -204,7 +176,7 @@ export interface Declarations {
   readonly app?: string;
   readonly schedules: readonly DeclaredSchedule[];
   /** By the name of the queue. */
-  readonly queues: Readonly<Record<string, QueueLimits>>;
+  readonly queues: Readonly<Record<string, QueueOptions>>;
   /** The types that have an `onDead`, or say that they have none. They are stored, merged and removed like limits. */
   readonly onDead?: readonly { queue: string; type: string; isSet: boolean }[];
 }
@@ -290,7 +262,7 @@ export function hashDeclarations(declarations: Declarations): string {
 
 function toStoredForm({ app, schedules, queues, onDead = [] }: Declarations) {
   const settings = new Map<string, object>(
-    Object.entries(queues).map(([queue, limits]) => [queue, toQueueSettings(queue, limits)]),
+    Object.entries(queues).map(([queue, limits]) => [queue, toSettings(queue, limits)]),
   );
   for (const { queue, type, isSet } of onDead)
     settings.set(queue, { ...settings.get(queue), [`on_dead:${type}`]: isSet });
@@ -311,7 +283,7 @@ function toStoredSchedule({
   type,
   payload = null,
   payloadTypes = null,
-  attempts,
+  maxAttempts,
   schemaVersion,
 }: DeclaredSchedule) {
   const wrongCron = cronProblem(cron);
@@ -325,39 +297,13 @@ function toStoredSchedule({
     type,
     payload,
     payload_types: payloadTypes,
-    max_attempts: attempts ?? null,
+    max_attempts: maxAttempts ?? null,
     schema_version: schemaVersion ?? null,
   };
 }
 
-function toQueueSettings(queue: string, limits: QueueLimits): QueueSettings {
-  const { concurrency, rateLimit, timeout, unknownAttempts, backoff, ...perKey } = limits;
-  const { keyConcurrency, keyRateLimit, keyAfterDeath, ...rest } = perKey;
-  const [unknown] = Object.keys(rest);
-  if (unknown !== undefined)
-    throw invalid(`${unknown} of queue "${queue}"`, 'is not a known limit');
-  const settings = defined({
-    concurrency_limit: concurrency,
-    rate_limit: rateLimit && rateLimit.jobs,
-    rate_interval_ms: rateLimit ? milliseconds(rateLimit.per) : undefined,
-    key_concurrency: keyConcurrency,
-    key_after_death: keyAfterDeath,
-    key_rate_limit: keyRateLimit && keyRateLimit.jobs,
-    key_rate_interval_ms: keyRateLimit ? milliseconds(keyRateLimit.per) : undefined,
-    max_run_seconds: timeout && Math.ceil(milliseconds(timeout) / 1000),
-    max_unknown_attempts: unknownAttempts,
-    backoff_base_ms: backoff && milliseconds(backoff.initial),
-    backoff_cap_ms: backoff && milliseconds(backoff.max),
-  });
-  for (const [name, [least, most]] of Object.entries(QUEUE_RANGES)) {
-    const value = settings[name as keyof typeof QUEUE_RANGES];
-    if (value === undefined || (value === null && /limit|attempts/.test(name))) continue;
-    if (value === null || !Number.isInteger(value) || value < least || value > most)
-      throw invalid(`${name} of queue "${queue}"`, `must be an integer from ${least} to ${most}`);
-  }
-  if (![undefined, 'block', 'continue'].includes(keyAfterDeath))
-    throw invalid(`key_after_death of queue "${queue}"`, 'must be "block" or "continue"');
-  return settings;
+function toSettings(queue: string, options: QueueOptions): QueueSettings {
+  return toQueueSettings(options, (option, rule) => invalid(`${option} of queue "${queue}"`, rule));
 }
 
 function invalid(what: string, rule: string): LeaseholdError {

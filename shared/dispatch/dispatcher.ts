@@ -34,7 +34,7 @@ import {
   WAKE_TIMEOUT_MS,
 } from '../lib/limits.ts';
 import type { Logger, Sql } from '../lib/ports.ts';
-import type { Delivery } from '../queues/schemas.ts';
+import type { Delivery } from '../queues/settings.ts';
 import { fireSchedules } from '../schedules/fire.ts';
 import type { Changed } from './changed.ts';
 import type { DispatchDeps, DispatchState, Platform, Task } from './platform.ts';

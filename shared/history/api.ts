@@ -205,7 +205,7 @@ const CHANGE = {
   job_id: null,
   job_type: null,
   reason: null,
-  fields: [{ name: 'concurrency_limit', old: 8, new: 12 }],
+  fields: [{ name: 'concurrency', old: 8, new: 12 }],
 };
 
 export const LOG_API = {

@@ -16,7 +16,7 @@ export interface DefinedOptions<Payload> {
   /** Jobs with a higher priority usually start first. Default: `'normal'`. */
   readonly priority?: Priority;
   /** Attempts before the job is dead, 1 to 100. Default: the setting of the queue. */
-  readonly attempts?: number;
+  readonly maxAttempts?: number;
   /** Returns a key of 1 to 200 characters. Jobs with the same key run one after another, in the order in which you add them. */
   readonly orderingKey?: KeyFunction<Payload>;
   /** Returns a key of 1 to 200 characters. Only one job with this key can wait or run. If you add another one, you get the first. */
@@ -70,7 +70,7 @@ export function withDefinedOptions(
   return defined({
     ...call,
     priority: call.priority ?? definition.priority,
-    max_attempts: call.max_attempts ?? definition.attempts,
+    max_attempts: call.max_attempts ?? definition.maxAttempts,
     ordering_key:
       call.ordering_key ??
       key('fairShare', definition.fairShare) ??

@@ -52,8 +52,8 @@ export interface EnqueueOptions {
   readonly expiresIn?: Duration;
   /** Jobs with the same key run one after another, in the order in which you add them. 1 to 200 characters. */
   readonly orderingKey?: string;
-  /** Attempts before the job is dead, 1 to 100. Default: `attempts` of the job's definition. */
-  readonly attempts?: number;
+  /** Attempts before the job is dead, 1 to 100. Default: `maxAttempts` of the job's definition. */
+  readonly maxAttempts?: number;
   /** Up to 20 words to find the job by. */
   readonly tags?: readonly string[];
   /** Short texts that are stored beside the payload, such as `traceparent`. */
@@ -80,7 +80,7 @@ export function toJobFields(options: EnqueueOptions) {
   const {
     delay,
     runAt,
-    attempts,
+    maxAttempts,
     orderingKey,
     dedupKey,
     onDuplicate,
@@ -93,7 +93,7 @@ export function toJobFields(options: EnqueueOptions) {
     ...same,
     delay_ms: delay === undefined ? undefined : delayMilliseconds(delay),
     run_at: runAt?.toISOString(),
-    max_attempts: attempts,
+    max_attempts: maxAttempts,
     ordering_key: orderingKey,
     dedup_key: dedupKey,
     on_duplicate: onDuplicate,

@@ -193,7 +193,7 @@ export async function applyDefinition(
     const always = defined({
       type: '',
       priority: rules?.priority,
-      attempts: rules?.attempts,
+      maxAttempts: rules?.maxAttempts,
       expiresIn: rules?.expiresIn,
     });
     return {

@@ -168,7 +168,7 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   debounce: true,
   expiresIn: true,
   fairShare: true,
-  attempts: true,
+  maxAttempts: true,
   timeout: true,
   progressEvery: true,
   lease: true,

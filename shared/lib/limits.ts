@@ -217,21 +217,6 @@ export const FEED_HINT_TIMEOUT_MS = 5000;
 /** Pages of changes per response on platforms that cannot stream. Further changes come with the next response. */
 export const MAX_SINGLE_BATCH_PAGES = 5;
 
-/** The lowest and highest values of those settings of a queue that can also stand in the code. */
-export const QUEUE_RANGES = {
-  max_run_seconds: [1, MAX_RUN_SECONDS],
-  max_unknown_attempts: [1, MAX_ATTEMPTS],
-  // 30 days
-  backoff_base_ms: [0, 2_592_000_000],
-  backoff_cap_ms: [0, 2_592_000_000],
-  concurrency_limit: [1, 10_000],
-  rate_limit: [1, 10_000],
-  rate_interval_ms: [100, 86_400_000],
-  key_concurrency: [1, 100],
-  key_rate_limit: [1, 10_000],
-  key_rate_interval_ms: [100, 86_400_000],
-} as const;
-
 /** What an invocation needs besides its job: for its start, the claim, the report and the wake-ups. */
 export const OVERHEAD_SECONDS = 5;
 

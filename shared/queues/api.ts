@@ -31,7 +31,8 @@ import {
   queueSettings,
   switchedQueue,
 } from './schemas.ts';
-import type { BlockedKeys, Overview, QueueDocument, QueueSettings } from './schemas.ts';
+import type { BlockedKeys, Overview, QueueDocument } from './schemas.ts';
+import type { QueueSettings } from './settings.ts';
 
 const params = { queue: queueName };
 const pauseOrResume = {
@@ -99,7 +100,7 @@ export const QUEUE_API = {
       queueCheck: 'path',
       params,
       body: queueSettings,
-      example: { lease_seconds: 60, max_attempts: 8, concurrency_limit: 20 },
+      example: { lease_seconds: 60, max_attempts: 8, concurrency: 20 },
       responses: { 200: { description: 'The queue as it is now.', body: queueDocument } },
     },
     async ({ queue, ...settings }, call) => {

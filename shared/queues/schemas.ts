@@ -15,64 +15,30 @@ import {
   uuidText,
 } from '../api/fields.ts';
 import { waitReason } from '../jobs/schemas.ts';
-import {
-  MAX_ATTEMPTS,
-  MAX_DELAY_SECONDS,
-  MAX_LEASE_SECONDS,
-  MAX_REASON_CHARS,
-  MAX_SNOOZES,
-  MAX_WEIGHT,
-  MIN_LEASE_SECONDS,
-  QUEUE_RANGES,
-} from '../lib/limits.ts';
+import { MAX_REASON_CHARS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-
-/** How jobs reach their code: a handler in this deployment, or workers that pull them. */
-export const DELIVERIES = ['handler', 'pull'] as const;
-export type Delivery = (typeof DELIVERIES)[number];
-
-const MAX_RETENTION_DAYS = 3650;
-
-const KEY_AFTER_DEATH_RULE = 'must be "block" or "continue"';
-const ON_EXHAUSTED_RULE = 'must be "dead" or "escalate"';
+import { DELIVERIES, listSettings } from './settings.ts';
+import type { QueueSettings, SettingRule } from './settings.ts';
 
 /** Settings that are left out keep their value. Null removes a limit. */
 export const queueSettings = named(
   'QueueSettings',
   z.strictObject(
-    {
-      lease_seconds: integer(MIN_LEASE_SECONDS, MAX_LEASE_SECONDS).optional(),
-      max_run_seconds: integer(...QUEUE_RANGES.max_run_seconds).optional(),
-      max_attempts: integer(1, MAX_ATTEMPTS).optional(),
-      max_unknown_attempts: integer(...QUEUE_RANGES.max_unknown_attempts)
-        .nullable()
-        .optional(),
-      backoff_base_ms: integer(...QUEUE_RANGES.backoff_base_ms).optional(),
-      backoff_cap_ms: integer(...QUEUE_RANGES.backoff_cap_ms).optional(),
-      retry_budget_seconds: integer(1, MAX_DELAY_SECONDS).optional(),
-      weight: integer(1, MAX_WEIGHT).optional(),
-      concurrency_limit: integer(...QUEUE_RANGES.concurrency_limit)
-        .nullable()
-        .optional(),
-      rate_limit: integer(...QUEUE_RANGES.rate_limit)
-        .nullable()
-        .optional(),
-      rate_interval_ms: integer(...QUEUE_RANGES.rate_interval_ms).optional(),
-      key_concurrency: integer(...QUEUE_RANGES.key_concurrency).optional(),
-      key_rate_limit: integer(...QUEUE_RANGES.key_rate_limit)
-        .nullable()
-        .optional(),
-      key_rate_interval_ms: integer(...QUEUE_RANGES.key_rate_interval_ms).optional(),
-      key_after_death: z.enum(['block', 'continue'], stating(KEY_AFTER_DEATH_RULE)).optional(),
-      on_exhausted: z.enum(['dead', 'escalate'], stating(ON_EXHAUSTED_RULE)).optional(),
-      escalate_after: integer(1, MAX_ATTEMPTS).optional(),
-      max_snoozes: integer(1, MAX_SNOOZES).optional(),
-      delivery: oneOf(DELIVERIES).optional(),
-      retention_days: integer(1, MAX_RETENTION_DAYS).optional(),
+    Object.fromEntries(
+      listSettings().map(({ name, rule }) => [name, toField(rule).optional()]),
+    ) as {
+      [Name in keyof QueueSettings]-?: z.ZodOptional<
+        z.ZodType<QueueSettings[Name], QueueSettings[Name]>
+      >;
     },
     stating('must be an object of settings'),
   ),
 );
+
+function toField(rule: SettingRule): z.ZodType {
+  const field = 'words' in rule ? oneOf(rule.words) : integer(...rule.range);
+  return rule.nullable ? field.nullable() : field;
+}
 
 const paused = z
   .object({ since: instantText, by: z.string(), reason: z.string().nullable() })
@@ -83,31 +49,31 @@ const queueFields = {
   /** 1 to 3,600; default 30. */
   lease_seconds: count,
   /** 1 to 86,400; default 900. An attempt cannot run longer, even if it sends heartbeats. */
-  max_run_seconds: count,
+  timeout_seconds: count,
   /** 1 to 100 attempts, whatever the error; default 15. A change applies to jobs that are added later. */
   max_attempts: count,
   /** The same as `max_attempts`, unless the queue has a smaller number for failures of the class `unknown`. */
   max_unknown_attempts: count,
   /** 0 to 30 days; default 30,000. Then at most 6 % of a thousand jobs that fail together are retried in the same second. */
-  backoff_base_ms: count,
+  backoff_initial_ms: count,
   /** 0 to 30 days; default 3,600,000. */
-  backoff_cap_ms: count,
+  backoff_max_ms: count,
   /** 1 s to 366 days; default 7 days. No retry starts later than this after the first due time. */
   retry_budget_seconds: count,
   /** 1 to 100; default 1. A queue with a higher weight is served more often. */
   weight: count,
   /** 1 to 10,000 jobs that run at the same time, or null for no limit. */
-  concurrency_limit: count.nullable(),
+  concurrency: count.nullable(),
   /** 1 to 10,000 jobs that start per interval, or null for no limit. */
-  rate_limit: count.nullable(),
+  rate_limit_jobs: count.nullable(),
   /** 100 ms to 1 day; default 1 minute. */
-  rate_interval_ms: count,
+  rate_limit_per_ms: count,
   /** 1 to 100 jobs per ordering key that may be started and unfinished; 1, the default, keeps strict order. */
   key_concurrency: count,
   /** 1 to 10,000 jobs per ordering key that start per interval, or null for no limit. */
-  key_rate_limit: count.nullable(),
+  key_rate_limit_jobs: count.nullable(),
   /** 100 ms to 1 day; default 1 minute. */
-  key_rate_interval_ms: count,
+  key_rate_limit_per_ms: count,
   /** Whether a dead job blocks the later jobs of its ordering key; default `block`. */
   key_after_death: openEnum(['block', 'continue']),
   /** What happens to a job without attempts left: it is `dead` (default), or it needs a person. */
@@ -118,7 +84,7 @@ const queueFields = {
   max_snoozes: count,
   /** How the jobs reach their code; default `handler`. */
   delivery: openEnum(DELIVERIES),
-  /** How long finished jobs are kept, 1 to 3,650 days; default 30. */
+  /** How long finished jobs are kept, 1 to 3,650 days; default 7. */
   retention_days: count,
   paused,
   created_at: instantText,
@@ -164,8 +130,6 @@ export const blockedKeyPage = named(
 );
 
 export type QueueDocument = z.infer<typeof queueDocument>;
-/** Settings to change. Those that are left out keep their value; null removes a limit. */
-export type QueueSettings = z.infer<typeof queueSettings>;
 export type SwitchedQueue = z.infer<typeof switchedQueue>;
 export type BlockedKeys = z.infer<typeof blockedKeyPage>;
 
@@ -175,7 +139,7 @@ const queueOverview = z.object({
   created_at: instantText.nullable(),
   paused,
   delivery: openEnum(DELIVERIES),
-  concurrency_limit: count.nullable(),
+  concurrency: count.nullable(),
   /** Jobs that can start now. */
   due: cappedCount,
   delayed: cappedCount,

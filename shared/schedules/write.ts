@@ -38,7 +38,7 @@ export interface ScheduleTimes {
 export type ScheduleOptions<Input> = ScheduleTimes &
   Pick<
     EnqueueOptions,
-    'priority' | 'attempts' | 'orderingKey' | 'dedupKey' | 'onDuplicate' | 'tags' | 'headers'
+    'priority' | 'maxAttempts' | 'orderingKey' | 'dedupKey' | 'onDuplicate' | 'tags' | 'headers'
   > &
   ([Input] extends [undefined] ? { readonly payload?: Input } : { readonly payload: Input });
 
@@ -140,7 +140,7 @@ const FROM_DEFINITION = ['type', 'queue', 'priority', 'schema_version', 'payload
 
 const JOB_OPTIONS = [
   'priority',
-  'attempts',
+  'maxAttempts',
   'orderingKey',
   'dedupKey',
   'onDuplicate',

@@ -6,7 +6,7 @@ import { ensureSchema } from '../database/schema.ts';
 import type { SchemaGate } from '../database/schema.ts';
 import { MAX_METRICS_CACHE_MS, METRICS_CACHE_MS } from '../lib/limits.ts';
 import type { Clock, Sql } from '../lib/ports.ts';
-import type { Delivery } from '../queues/schemas.ts';
+import type { Delivery } from '../queues/settings.ts';
 
 /** Provides the metrics. */
 export interface MetricsSource {
@@ -176,7 +176,7 @@ export interface QueueMetrics {
   readonly name: string;
   readonly paused: boolean;
   readonly delivery: Delivery;
-  readonly concurrency_limit: number | null;
+  readonly concurrency: number | null;
   /** When the first pending job is or was due. */
   readonly first_run_at: string | null;
   readonly first_lease_end_at: string | null;

@@ -215,9 +215,9 @@ function queueSamples(queue: QueueMetrics, nowMs: number): Sample[] {
     ...STATES.map((state) => one('leasehold_jobs', queue[state], { state })),
     one('leasehold_leases_close_to_expiry', queue.close_to_expiry),
     one('leasehold_queue_paused', Number(queue.paused)),
-    ...(queue.concurrency_limit === null
+    ...(queue.concurrency === null
       ? []
-      : [one('leasehold_queue_saturation_ratio', leased / queue.concurrency_limit)]),
+      : [one('leasehold_queue_saturation_ratio', leased / queue.concurrency)]),
     ...(queue.peek_ms === null ? [] : [one('leasehold_claim_query_seconds', queue.peek_ms / 1000)]),
   ];
 }

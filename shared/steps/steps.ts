@@ -6,7 +6,7 @@
  *     await ctx.sleep('cool off', '1 day'); // attempt 1 ends here and frees its lease; attempt 2 passes through
  *     await ctx.step('ship', () => ship(paid)); // attempt 2 runs it
  *
- * Here, an attempt is one run of the handler. A wait spends none of the job's `attempts`.
+ * Here, an attempt is one run of the handler. A wait spends none of the job's `maxAttempts`.
  *
  * The table `steps` has one row for each name of a job. There are four kinds of work, each with its SQL routine:
  * - A step runs a function (`runStep`, `save_step`). A crash before its result is stored runs it again, unless it has a `check`.

@@ -38,7 +38,7 @@ test('it reports what holds, and what does not', { timeout: 300_000 }, async () 
 
   // As on a host that runs fewer functions at once than we have asked for.
   await db.pool.query(
-    `select leasehold.configure_queue('image.resize', '{"concurrency_limit": 7}', 'test')`,
+    `select leasehold.configure_queue('image.resize', '{"concurrency": 7}', 'test')`,
   );
   const { code, output } = await accept([host.url, '--short']);
   expect(output).toMatch(/Bursts fan out +FAILS: 20 jobs in 20 attempts, 7 at once/);

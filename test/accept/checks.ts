@@ -196,7 +196,7 @@ async function checkWatching({ url, add }: Shop): Promise<Finding> {
 async function checkCrash({ run, host }: Shop): Promise<Finding> {
   if (host === 'cloudflare') return { holds: undefined, seen: 'a Worker cannot kill itself' };
   const order = { type: 'email.send', name: 'crash', ms: 0, crash: true } as const;
-  const { state, runs } = await run({ ...order, options: { attempts: 2 } });
+  const { state, runs } = await run({ ...order, options: { maxAttempts: 2 } });
   const afterMs = (runs[1]?.from ?? NaN) - (runs[0]?.from ?? NaN);
   return {
     holds: state === 'dead' && afterMs < 30_000 + getAllowedLateMs(host),

@@ -38,7 +38,7 @@ describe('a worker process', { timeout: 60_000 }, () => {
   test('W.7: after stop(), no job or step begins, and no attempt is spent', async () => {
     const shop = await deploy(settings);
     const { observer, host } = shop;
-    const options = { attempts: 1 };
+    const options = { maxAttempts: 1 };
     await shop.add(
       { type: 'order.fulfil', name: 'order', options },
       { type: 'email.send', name: 'slow', options },

@@ -12,7 +12,7 @@ test(
   async () => {
     const shop = await onSupabase.deploy({ maxConcurrency: 2, variables: { MAX_DURATION: '16' } });
     await shop.add(
-      ...many(40, { type: 'image.resize', name: 'image', ms: 1000, options: { attempts: 1 } }),
+      ...many(40, { type: 'image.resize', name: 'image', ms: 1000, options: { maxAttempts: 1 } }),
     );
     // As the database does there.
     const countLeft = async (): Promise<number> => {

@@ -350,7 +350,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       async () => {
         const shop = await deploy(shortLeases);
         const { observer } = shop;
-        const job = { type: 'email.digest', options: { attempts: 1 } } as const;
+        const job = { type: 'email.digest', options: { maxAttempts: 1 } } as const;
         const dead = await shop.add({ ...job, name: 'failed', ms: 0, failures: 1 });
         await observer.started('dead/failed');
         await expect
@@ -397,7 +397,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       async () => {
         const shop = await deploy({ ...shortLeases, jobsPerInvocation: 10 });
         const { observer } = shop;
-        const options = { attempts: 2 };
+        const options = { maxAttempts: 2 };
         await shop.add(
           { type: 'image.resize', name: 'poison', crash: true, options },
           ...many(3, { type: 'image.resize', name: 'image', options }),

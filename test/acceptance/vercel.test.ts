@@ -51,12 +51,12 @@ describe('with only a cron', { timeout: 90_000 }, () => {
     const variables = { MAX_DURATION: '10' };
     const shop = await withCron.deploy({ maxConcurrency: 2, variables });
     const { observer, host } = shop;
-    await shop.add({ type: 'email.send', name: 'endless', options: { attempts: 1 } });
+    await shop.add({ type: 'email.send', name: 'endless', options: { maxAttempts: 1 } });
     const job = {
       type: 'image.resize',
       name: 'image',
       ms: 1000,
-      options: { attempts: 1 },
+      options: { maxAttempts: 1 },
     } as const;
     await shop.add(...many(60, job));
     await expect.poll(() => host.vercel.counts.loops, { timeout: 45_000 }).toBeGreaterThan(0);

@@ -19,7 +19,7 @@ withBrowser('one board, two people and an agent', () => {
   beforeAll(async () => {
     board = await createServiceHarness();
     agent = await createAgent(board, 'agent-7');
-    const quick = { backoff_base_ms: 0, backoff_cap_ms: 0, delivery: 'pull' };
+    const quick = { backoff_initial_ms: 0, backoff_max_ms: 0, delivery: 'pull' };
     await agent.call('PUT', '/v1/queues/refunds', { ...quick, on_exhausted: 'escalate' });
     await agent.call('PUT', '/v1/queues/parcels', { ...quick, max_unknown_attempts: 1 });
     anna = await board.person({ subject: 'anna' });

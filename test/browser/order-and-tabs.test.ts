@@ -117,7 +117,7 @@ withBrowser('a board that is not alone', () => {
       form: '/queues/shared',
       path: '/v1/queues/shared',
       method: 'PUT',
-      mine: ['Jobs at once', 'concurrency_limit'],
+      mine: ['Jobs at once', 'concurrency'],
       create: { delivery: 'pull' },
     },
     {

@@ -13,7 +13,7 @@ withBrowser('the charts and settings of queues', () => {
     board = await createBoardHarness();
     agent = await createAgent(board, 'agent-7');
     for (const queue of ['emails', 'images'])
-      await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', concurrency_limit: 8 });
+      await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', concurrency: 8 });
     for (const type of ['email.welcome', 'email.welcome', 'email.receipt'])
       await run('emails', type);
     await run('images', 'image.resize');
@@ -81,7 +81,7 @@ withBrowser('the charts and settings of queues', () => {
     await page.getByText('Lease 30 s → 90 s').waitFor();
     const request = page.waitForRequest((each) => each.method() === 'PUT');
     await page.getByRole('button', { name: 'Save 2 changes' }).click();
-    const changed = { concurrency_limit: 12, lease_seconds: 90 };
+    const changed = { concurrency: 12, lease_seconds: 90 };
     expect((await request).postDataJSON()).toEqual(changed);
     await page.getByText('emails saved.').waitFor();
     expect(await agent.call('GET', '/v1/queues/emails')).toMatchObject(changed);
@@ -105,7 +105,7 @@ withBrowser('the charts and settings of queues', () => {
     await limit.fill('');
     await limit.press('Enter');
     await page.getByText('images saved.').waitFor();
-    expect(await agent.call('GET', '/v1/queues/images')).toMatchObject({ concurrency_limit: null });
+    expect(await agent.call('GET', '/v1/queues/images')).toMatchObject({ concurrency: null });
   });
 
   test('S2.6 Pause shows at once on a failing queue, and only on hover on a healthy one', async () => {

@@ -44,7 +44,7 @@ withBrowser('schedules and history', () => {
   beforeAll(async () => {
     board = await createBoardHarness();
     sam = await createAgent(board, 'sam');
-    await sam.call('PUT', '/v1/queues/cards', { delivery: 'pull', concurrency_limit: 8 });
+    await sam.call('PUT', '/v1/queues/cards', { delivery: 'pull', concurrency: 8 });
     ({ page } = await board.person({ subject: 'anna' }));
   });
   afterAll(() => board.close());
@@ -112,8 +112,7 @@ withBrowser('schedules and history', () => {
   });
 
   test('O.5 the history marks the last visit, holds new changes back, and only sets back a current value', async () => {
-    const setLimit = (limit: number) =>
-      sam.call('PUT', '/v1/queues/cards', { concurrency_limit: limit });
+    const setLimit = (limit: number) => sam.call('PUT', '/v1/queues/cards', { concurrency: limit });
     await open('history');
     await see('sam changed cards');
     await open('outbox');

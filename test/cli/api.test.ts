@@ -104,9 +104,9 @@ test('options become numbers, lists, JSON and null', async () => {
     max_attempts: 7,
     tags: ['2', 'a'],
   });
-  await api.putQueue({ queue: 'limited', concurrency_limit: 5 });
-  await run('put-queue limited --concurrency-limit null');
-  expect(await api.getQueue({ queue: 'limited' })).toMatchObject({ concurrency_limit: null });
+  await api.putQueue({ queue: 'limited', concurrency: 5 });
+  await run('put-queue limited --concurrency null');
+  expect(await api.getQueue({ queue: 'limited' })).toMatchObject({ concurrency: null });
 });
 
 test('--body takes all fields, and an option wins over it', async () => {

@@ -12,7 +12,7 @@ import type { ClientHarness } from './support/client-harness.ts';
 const welcome = defineJob({
   type: 'email.welcome',
   queue: 'emails',
-  attempts: 7,
+  maxAttempts: 7,
   schema: z.object({ to: z.string() }),
 });
 const nightly = defineJob({ type: 'nightly', run: () => undefined });
@@ -29,7 +29,7 @@ test('a job gets the queue and the attempts of its definition, even if this depl
   const { id } = await client.enqueue('email.welcome', { to: 'ada' });
   expect(await client.api.getJob({ id })).toMatchObject({ queue: 'emails', max_attempts: 7 });
   const [one, two] = await client.enqueueAll([
-    { type: 'email.welcome', payload: { to: 'ada' }, attempts: 2 },
+    { type: 'email.welcome', payload: { to: 'ada' }, maxAttempts: 2 },
     { type: 'nightly' },
   ]);
   expect(await client.api.getJob({ id: one?.id ?? '' })).toMatchObject({
@@ -71,7 +71,7 @@ test('every option arrives', async () => {
   const options = {
     runAt: at,
     priority: 'high',
-    attempts: 3,
+    maxAttempts: 3,
     orderingKey: 'o',
     dedupKey: 'd',
     onDuplicate: 'replace',

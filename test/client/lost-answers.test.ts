@@ -168,7 +168,9 @@ describe('which answers the client retries', () => {
   });
 
   test('does not retry a refused request, and throws all its details', async () => {
-    const error = await harness.add('refused', { attempts: 0 }).catch((thrown: unknown) => thrown);
+    const error = await harness
+      .add('refused', { maxAttempts: 0 })
+      .catch((thrown: unknown) => thrown);
     expect(error).toBeInstanceOf(LeaseholdApiError);
     expect(error).toMatchObject({
       code: 'invalid_request',

@@ -135,7 +135,7 @@ describe('S2.9 real answers match the OpenAPI document', () => {
   });
 
   test('queues', async () => {
-    await call('PUT', '/v1/queues/q', { body: { weight: 3, concurrency_limit: null } });
+    await call('PUT', '/v1/queues/q', { body: { weight: 3, concurrency: null } });
     await post('/v1/queues/q/pause', { reason: 'r' });
     await call('GET', '/v1/queues/q');
     expect((await call('GET', '/v1/overview')).body['queues']).not.toEqual([]);

@@ -116,8 +116,9 @@ const BREAKING: readonly (readonly [name: string, bend: Bend, expected: string])
   ],
   [
     'null that is no longer allowed',
-    (d) => set(at(schema(d, 'QueueSettings'), 'properties'), 'rate_limit', { type: 'integer' }),
-    'PUT /v1/queues/{queue}: body.rate_limit: type "null" → "integer"',
+    (d) =>
+      set(at(schema(d, 'QueueSettings'), 'properties'), 'rate_limit_jobs', { type: 'integer' }),
+    'PUT /v1/queues/{queue}: body.rate_limit_jobs: type "null" → "integer"',
   ],
   [
     'fields that must go together',

@@ -142,7 +142,7 @@ describe('names the cause and the remedy', () => {
 
   test('for a claim by SQL that could exceed a limit, because its snapshot is old', async () => {
     await db.pool.query(
-      `select leasehold.configure_queue('one', '{"concurrency_limit": 1}');
+      `select leasehold.configure_queue('one', '{"concurrency": 1}');
        select leasehold.enqueue(leasehold.new_job_id(), 'one', 't', '{}')`,
     );
     const { pool } = appAt(urlWithSettings('default_transaction_isolation=repeatable\\ read'));

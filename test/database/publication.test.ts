@@ -47,7 +47,9 @@ test('every table has a primary key', async () => {
 
 test('joins, delayed jobs, rate limits and retention work while all tables are published', async () => {
   await db.pool.query('create publication everything for all tables');
-  await db.pool.query(`select leasehold.configure_queue('child', '{"rate_limit": 100}', 'test')`);
+  await db.pool.query(
+    `select leasehold.configure_queue('child', '{"rate_limit_jobs": 100}', 'test')`,
+  );
   const { jobs, running, succeeds } = await startApp();
   try {
     await succeeds((await jobs.enqueue(parent, null)).id);

@@ -25,7 +25,7 @@ afterAll(() => app.close());
 beforeEach(async () => {
   await app.backgroundDone();
   await pool.query(`delete from leasehold.job_state; delete from leasehold.launches; delete from leasehold.dispatchers;
-    delete from leasehold.rate_starts; update leasehold.queues set weight = 1, concurrency_limit = null, rate_limit = null`);
+    delete from leasehold.rate_starts; update leasehold.queues set weight = 1, concurrency = null, rate_limit_jobs = null`);
   app.launched.length = 0;
   app.wakes.length = 0;
 });
@@ -91,13 +91,13 @@ describe('W.1: the dispatcher', () => {
 
   test('launches one worker per batch, and none beyond the limit of a queue', async () => {
     await add('batched', 25);
-    await add('a', 30, { concurrency_limit: 3 });
+    await add('a', 30, { concurrency: 3 });
     await claim('a');
     expect(await poll()).toBe('aabbb');
   });
 
   test('W.4: asks for the time at which a rate allows the next job, and does not poll until then', async () => {
-    await add('a', 30, { rate_limit: 2, rate_interval_ms: 20_000 });
+    await add('a', 30, { rate_limit_jobs: 2, rate_limit_per_ms: 20_000 });
     expect(await poll()).toBe('aa');
     for (const task of app.launched) await runTask(app.deps(), task);
     expect(await poll()).toBe('');

@@ -112,7 +112,7 @@ describe('W.3 S1.15 no queue starves', () => {
 
 describe('W.4 the limits of a queue', () => {
   test('no launch beyond its concurrency, and polls until a slot is free', async () => {
-    await configure('a', { concurrency_limit: 2 });
+    await configure('a', { concurrency: 2 });
     await add('a', 5);
     expect(await launched()).toEqual({ a: 2 });
     await lab.arrive(1);

@@ -109,7 +109,7 @@ describe('a poked worker', () => {
   });
 
   test('S1.16 asks for the dispatcher after a batch, because a limit may have held back some of its jobs', async () => {
-    await lab.configure('batches', { concurrency_limit: 2 });
+    await lab.configure('batches', { concurrency: 2 });
     await post('batches', 3);
     await lab.work();
     expect([lab.ran, isDispatchAsked()]).toEqual([[2], true]);

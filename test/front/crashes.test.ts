@@ -18,7 +18,7 @@ withFront('X.1 crashes behind the HTTP API', () => {
     cluster = await startWithTwoQueues();
     app = await createAppHarness(frontOf(cluster));
     for (const queue of QUEUES) {
-      await app.call('PUT', `/v1/queues/${queue}`, { body: { backoff_base_ms: 0 } });
+      await app.call('PUT', `/v1/queues/${queue}`, { body: { backoff_initial_ms: 0 } });
     }
   });
   afterAll(() => app.close());

@@ -68,7 +68,7 @@ beforeEach(async () => {
 });
 
 const limitAttempts = (seconds: number) =>
-  app.call('PUT', '/v1/queues/http', { body: { max_run_seconds: seconds } });
+  app.call('PUT', '/v1/queues/http', { body: { timeout_seconds: seconds } });
 
 async function add(payload: unknown, fields: object = {}): Promise<string> {
   const body = { queue: 'http', type: 'http.request', payload, ...fields };

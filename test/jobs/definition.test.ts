@@ -13,7 +13,7 @@ const sync = defineJob({
   type: 'sync',
   schema,
   priority: 'high',
-  attempts: 7,
+  maxAttempts: 7,
   orderingKey: ({ id }) => `order-${id}`,
   dedupKey: ({ id }) => `dedup-${id}`,
   concurrency: 3,
@@ -120,11 +120,11 @@ test('J.1 the limits of a definition are those of its queue, and `queues` wins',
   );
   expect(rows.map(({ queue }) => queue)).toMatchObject([
     {
-      concurrency_limit: 4,
-      rate_limit: 100,
-      rate_interval_ms: 60_000,
-      backoff_base_ms: 2000,
-      backoff_cap_ms: 600_000,
+      concurrency: 4,
+      rate_limit_jobs: 100,
+      rate_limit_per_ms: 60_000,
+      backoff_initial_ms: 2000,
+      backoff_max_ms: 600_000,
     },
   ]);
 });

@@ -14,7 +14,7 @@ const synced: { customer: string; run: string }[] = [];
 const sync = defineJob({
   type: 'customer.sync',
   schema: z.object({ customer: z.string(), run: z.string().default(() => crypto.randomUUID()) }),
-  attempts: 4,
+  maxAttempts: 4,
   dedupKey: ({ run }) => run,
   run: ({ payload }) => void synced.push(payload),
 });

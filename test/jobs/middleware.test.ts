@@ -149,7 +149,7 @@ describe('adding', () => {
     await expect(add('throw')).rejects.toThrow('No tenant.');
     await expect(add('forget')).rejects.toThrow('"enqueue" hook of a middleware ended without');
     // The hook swallows the database's error, and the caller still gets it.
-    await expect(app.enqueue(whoAmI, undefined, { attempts: 0 })).rejects.toMatchObject({
+    await expect(app.enqueue(whoAmI, undefined, { maxAttempts: 0 })).rejects.toMatchObject({
       code: 'invalid_request',
     });
     expect(await countJobs()).toBe(0);
@@ -182,7 +182,7 @@ describe('running', () => {
   ])('J.7 a hook sees a job that %s, and cannot hide a failure', async ([name, run, end, job]) => {
     const [outer, inner] = [[], []];
     const timeout = name === 'hangs' ? '1 s' : '1 min';
-    const options = { run: run ?? fail, attempts: 1, timeout } as const;
+    const options = { run: run ?? fail, maxAttempts: 1, timeout } as const;
     expect(await runWith([watch(outer), watch(inner)], options)).toMatchObject(job);
     expect([outer, inner]).toEqual([[end], [end]]);
   });
@@ -202,7 +202,7 @@ describe('running', () => {
     let runs = 0;
     let late: (() => Promise<unknown>) | undefined;
     const forgetful: Middleware = { run: (_job, _context, next) => void (late = next) };
-    const job = await runWith([forgetful], { attempts: 1, run: () => (runs += 1) });
+    const job = await runWith([forgetful], { maxAttempts: 1, run: () => (runs += 1) });
     expect(job?.state).toBe('dead');
     expect(JSON.stringify(job)).toContain('ended without calling next()');
     await expect(late?.()).rejects.toThrow('without calling next()');
@@ -220,7 +220,7 @@ describe('running', () => {
   test('J.7 what a hook throws counts as the error of the handler, unless the job waits already', async () => {
     const seen: unknown[] = [];
     const later: Middleware = { run: () => Promise.reject(new Snooze('1 h')) };
-    expect((await runWith([watch(seen), later], { run: fail, attempts: 1 }))?.state).toBe(
+    expect((await runWith([watch(seen), later], { run: fail, maxAttempts: 1 }))?.state).toBe(
       'pending',
     );
     expect(seen).toEqual([{ outcome: 'waiting' }]);

@@ -42,7 +42,7 @@ async function deploy(job: Job, more: { name?: string } = {}) {
   const jobs = leasehold({ ...app, ...more, jobs: [job] });
   await callValue(db.sql, 'configure_queue', {
     queue: job.queue,
-    settings: { backoff_base_ms: 0 },
+    settings: { backoff_initial_ms: 0 },
   });
   await jobs.runDue();
   return jobs;
@@ -71,10 +71,10 @@ describe('J.3 onDead gets the job and its error', () => {
 
   test.for([
     ['permanent', {}, 'permanent_failure', 'broken', 1],
-    ['attempts', { run: flaky, attempts: 2 }, 'attempts_used_up', 'handler_error', 2],
+    ['attempts', { run: flaky, maxAttempts: 2 }, 'attempts_used_up', 'handler_error', 2],
     [
       'timeout',
-      { run: hang, attempts: 1, timeout: '1 s' },
+      { run: hang, maxAttempts: 1, timeout: '1 s' },
       'attempts_used_up',
       'run_deadline_exceeded',
       1,
@@ -221,7 +221,7 @@ test('J.3 onDead is a job with its own attempts and steps, and has no onDead', a
   const ran: string[] = [];
   let attempts = 0;
   const { job } = dying('steps', {
-    attempts: 1,
+    maxAttempts: 1,
     onDead: async (_job, _error, ctx) => {
       await ctx.step('mark', () => ran.push('step'));
       attempts += 1;

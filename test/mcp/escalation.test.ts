@@ -81,7 +81,7 @@ describe('S2.4 B.5 an agent asks a person for help', () => {
 
   test('after the third failure, a job needs a person', async () => {
     const { status } = await board.app.call('PUT', '/v1/queues/thrice', {
-      body: { on_exhausted: 'escalate', backoff_base_ms: 0, max_attempts: 10 },
+      body: { on_exhausted: 'escalate', backoff_initial_ms: 0, max_attempts: 10 },
     });
     expect(status).toBe(200);
     let job = await held('thrice');

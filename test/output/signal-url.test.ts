@@ -10,7 +10,7 @@ const runs: { script: Script; urls: string[] }[] = [];
 const scripted = defineJob({
   type: 'scripted',
   schema: unchecked<number>(),
-  attempts: 1,
+  maxAttempts: 1,
   run: ({ payload }, ctx) => runs[payload]?.script(ctx, runs[payload].urls),
 });
 const { jobs, url, log, select } = await startApp([scripted]);

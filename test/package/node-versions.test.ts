@@ -45,7 +45,7 @@ const get = (path, init) => jobs.fetch(new Request('http://localhost/leasehold' 
 const configured = await get('/v1/queues/' + placeOrder.queue, {
   method: 'PUT',
   headers: { 'content-type': 'application/json', origin: 'http://localhost', 'sec-fetch-site': 'same-origin' },
-  body: JSON.stringify({ backoff_base_ms: 1000 }), // by default, the retry waits up to 30 s
+  body: JSON.stringify({ backoff_initial_ms: 1000 }), // by default, the retry waits up to 30 s
 });
 if (!configured.ok) throw new Error(await configured.text());
 const running = await jobs.start();

@@ -51,7 +51,7 @@ export function peakShare(counts: Histogram): number {
 /** Seconds from the failure of each job to its next due time. */
 async function failTogether({ pool, sql }: Database, baseMs: number): Promise<number[]> {
   const queue = `storm ${baseMs}`;
-  const settings = { backoff_base_ms: baseMs, backoff_cap_ms: 3_600_000, lease_seconds: 600 };
+  const settings = { backoff_initial_ms: baseMs, backoff_max_ms: 3_600_000, lease_seconds: 600 };
   await callValue(sql, 'configure_queue', { queue, settings, actor: 'prove' });
   await enqueueBatch(sql, {
     jobs: Array.from({ length: STORM_JOBS }, (_, at) => ({

@@ -46,7 +46,7 @@ describe('many workers at one queue', () => {
     const queue = 'limited';
     await callValue(db.sql, 'configure_queue', {
       queue,
-      settings: { concurrency_limit: 4 },
+      settings: { concurrency: 4 },
       actor: 'test',
     });
     const input = { sql: db.sql, queue, jobs: 400, keys: 16 };

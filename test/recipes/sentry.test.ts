@@ -13,7 +13,7 @@ import { defineJob } from 'leasehold';
 import { leasehold } from 'leasehold/node';
 import { sentry } from './src/sentry.js';
 
-const charge = defineJob({ type: 'charge', attempts: 1, run: (job, ctx) => ctx.step('pay', () => {
+const charge = defineJob({ type: 'charge', maxAttempts: 1, run: (job, ctx) => ctx.step('pay', () => {
   throw new Error('The bank is closed.');
 }) });
 const nap = defineJob({ type: 'nap', run: (job, ctx) => ctx.sleep('nap', '1 h') });

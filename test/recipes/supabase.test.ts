@@ -103,7 +103,7 @@ test.runIf(existsSync(`${POSTGRES}/lib/pg_cron.so`))(
     );
     await db.query(`begin; ${add('gone@example.com')} rollback`);
     expect(await deliver()).toEqual([]);
-    await db.query(`update leasehold.queues set backoff_base_ms = 200`);
+    await db.query(`update leasehold.queues set backoff_initial_ms = 200`);
     await db.query(
       `begin; ${add('ada@example.com')} ${add('busy@example.com')} ${add('late@example.com', 1000)} commit`,
     );

@@ -25,7 +25,7 @@ const scrape = async (path = '/metrics'): Promise<readonly ParsedSample[]> => {
 
 describe('S1.19 GET /metrics', () => {
   test('returns every metric of a deployment in use', async () => {
-    await app.call('PUT', '/v1/queues/q', { body: { concurrency_limit: 5 } });
+    await app.call('PUT', '/v1/queues/q', { body: { concurrency: 5 } });
     const job = { queue: 'q', type: 't', payload: null };
     expect(await app.call('POST', '/v1/jobs', { body: job })).toMatchObject({ status: 201 });
     const samples = await scrape();

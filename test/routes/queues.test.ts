@@ -21,16 +21,16 @@ function pathsOf(body: Readonly<Record<string, unknown>>): string[] {
 describe('a queue', () => {
   test('is created by the first PUT, and the next PUT changes only the given settings', async () => {
     const made = await app.call('PUT', '/v1/queues/settings', {
-      body: { lease_seconds: 60, concurrency_limit: 3 },
+      body: { lease_seconds: 60, concurrency: 3 },
     });
     expect(made).toMatchObject({
       status: 200,
-      body: { name: 'settings', lease_seconds: 60, concurrency_limit: 3, delivery: 'handler' },
+      body: { name: 'settings', lease_seconds: 60, concurrency: 3, delivery: 'handler' },
     });
     const changed = await app.call('PUT', '/v1/queues/settings', {
-      body: { concurrency_limit: null, weight: 5 },
+      body: { concurrency: null, weight: 5 },
     });
-    expect(changed.body).toMatchObject({ lease_seconds: 60, concurrency_limit: null, weight: 5 });
+    expect(changed.body).toMatchObject({ lease_seconds: 60, concurrency: null, weight: 5 });
     expect((await app.call('GET', '/v1/queues/settings')).body).toEqual(changed.body);
   });
 

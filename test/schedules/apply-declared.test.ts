@@ -3,7 +3,9 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import { callValue } from '../../shared/database/call-sql.ts';
 import { applyDeclared, hashDeclarations } from '../../shared/dispatch/declarations.ts';
 import type { Declarations, DeclaredSchedule } from '../../shared/dispatch/declarations.ts';
+import { queueSettings } from '../../shared/queues/schemas.ts';
 import type { QueueDocument } from '../../shared/queues/schemas.ts';
+import type { QueueOptions } from '../../shared/queues/settings.ts';
 import type { Schedule } from '../../shared/schedules/api.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
 import { createTickWorld } from './support/tick-world.ts';
@@ -67,9 +69,9 @@ describe('schedules and limits in the code', () => {
       created_by: 'code:shop',
     });
     expect(await queue()).toMatchObject({
-      concurrency_limit: 5,
-      rate_limit: 100,
-      rate_interval_ms: 60_000,
+      concurrency: 5,
+      rate_limit_jobs: 100,
+      rate_limit_per_ms: 60_000,
     });
     const before = await rows();
     expect(await apply()).toEqual({ changed: false, notApplied: [] });
@@ -83,7 +85,7 @@ describe('schedules and limits in the code', () => {
     await first.query('select * from leasehold.apply_declarations($1, $2, $3)', [
       'shop',
       {},
-      { emails: { concurrency_limit: 5 } },
+      { emails: { concurrency: 5 } },
     ]);
     const second = applyDeclared(sql, {
       app: 'shop',
@@ -107,13 +109,26 @@ describe('schedules and limits in the code', () => {
         'The cron of "nightly" has a wrong minute',
       ],
       [{ schedules: [{ ...NIGHTLY, timeZone: 'Oslo' }] }, 'The timeZone of "nightly" must be'],
-      [
-        { queues: { emails: { concurrency: 0 } } },
-        'The concurrency_limit of queue "emails" must be',
-      ],
+      [{ queues: { emails: { concurrency: 0 } } }, 'The concurrency of queue "emails" must be'],
       [
         { queues: { emails: { speed: 1 } as object } },
-        'The speed of queue "emails" is not a known limit',
+        'The speed of queue "emails" is no setting: use lease, timeout,',
+      ],
+      [
+        { queues: { emails: { retention: 30 } as object } },
+        'The retention of queue "emails" must be a duration from "1 days" to "3650 days"',
+      ],
+      [
+        { queues: { emails: { rateLimit: { jobs: 1 } } as object } },
+        'The rateLimit.per of queue "emails" must be a duration',
+      ],
+      [
+        { queues: { emails: { backoff: null } as object } },
+        'The backoff.initial of queue "emails" must be',
+      ],
+      [
+        { queues: { emails: { delivery: 'mail' } as object } },
+        'The delivery of queue "emails" must be "handler" or "pull"',
       ],
     ] as const) {
       await expect(apply(changes)).rejects.toThrow(message);
@@ -187,13 +202,13 @@ describe('a limit in the code', () => {
     await apply();
     await callValue(sql, 'configure_queue', {
       queue: 'emails',
-      settings: { concurrency_limit: 1 },
+      settings: { concurrency: 1 },
       actor: 'maria',
     });
     await apply({ queues: { emails: { concurrency: 5, rateLimit: null } } });
-    expect(await queue()).toMatchObject({ concurrency_limit: 1, rate_limit: null, weight: 7 });
+    expect(await queue()).toMatchObject({ concurrency: 1, rate_limit_jobs: null, weight: 7 });
     await apply({ queues: { emails: { concurrency: 6 } } });
-    expect(await queue()).toMatchObject({ concurrency_limit: 6, weight: 7 });
+    expect(await queue()).toMatchObject({ concurrency: 6, weight: 7 });
   });
 
   test('stays changed when another app declares other limits of the same queue', async () => {
@@ -202,12 +217,12 @@ describe('a limit in the code', () => {
     await apply({ app: 'blog', queues: { emails: { timeout: '1 h' } } });
     await callValue(sql, 'configure_queue', {
       queue: 'emails',
-      settings: { concurrency_limit: 1 },
+      settings: { concurrency: 1 },
       actor: 'maria',
     });
     await apply({ queues: { emails: { concurrency: 5 } } });
     await apply({ app: 'blog', queues: { emails: { timeout: '1 h' } } });
-    expect(await queue()).toMatchObject({ concurrency_limit: 1, max_run_seconds: 3600 });
+    expect(await queue()).toMatchObject({ concurrency: 1, timeout_seconds: 3600 });
   });
 
   test('applies again after its queue was deleted', async () => {
@@ -216,30 +231,66 @@ describe('a limit in the code', () => {
       await callValue(world.database.sql, 'delete_queue', { queue: 'emails', actor: 'maria' }),
     ).toBeDefined();
     await apply();
-    expect(await queue()).toMatchObject({ concurrency_limit: 5 });
+    expect(await queue()).toMatchObject({ concurrency: 5 });
   });
 
-  test('has a name and a unit for each setting', async () => {
-    const all = {
-      concurrency: null,
-      rateLimit: null,
+  test('can have every setting of the API and of the database, by the same words', async () => {
+    const all: Required<QueueOptions> = {
+      concurrency: 6,
+      rateLimit: { jobs: 7, per: '1 hour' },
+      weight: 8,
       keyConcurrency: 2,
       keyRateLimit: { jobs: 3, per: '2 s' },
+      keyAfterDeath: 'continue',
       timeout: '1 hour',
-      unknownAttempts: 4,
+      lease: '1500 ms',
+      maxAttempts: 9,
+      maxUnknownAttempts: 4,
       backoff: { initial: '1 s', max: '5 min' },
-    } as const;
-    await apply({ queues: { all } });
-    expect(await queue('all')).toMatchObject({
-      concurrency_limit: null,
-      rate_limit: null,
+      retryBudget: '1 day',
+      onExhausted: 'escalate',
+      escalateAfter: 5,
+      maxSnoozes: 10,
+      delivery: 'pull',
+      retention: '2 weeks',
+    };
+    const stored = {
+      concurrency: 6,
+      rate_limit_jobs: 7,
+      rate_limit_per_ms: 3_600_000,
+      weight: 8,
       key_concurrency: 2,
-      key_rate_limit: 3,
-      key_rate_interval_ms: 2000,
-      max_run_seconds: 3600,
+      key_rate_limit_jobs: 3,
+      key_rate_limit_per_ms: 2000,
+      key_after_death: 'continue',
+      timeout_seconds: 3600,
+      lease_seconds: 2,
+      max_attempts: 9,
       max_unknown_attempts: 4,
-      backoff_base_ms: 1000,
-      backoff_cap_ms: 300_000,
+      backoff_initial_ms: 1000,
+      backoff_max_ms: 300_000,
+      retry_budget_seconds: 86_400,
+      on_exhausted: 'escalate',
+      escalate_after: 5,
+      max_snoozes: 10,
+      delivery: 'pull',
+      retention_days: 14,
+    };
+    await apply({ queues: { all } });
+    const {
+      name: _name,
+      paused: _paused,
+      created_at: _at,
+      ...settings
+    } = (await queue('all')) ?? {};
+    expect(settings).toEqual(stored);
+    expect(Object.keys(queueSettings.shape).toSorted()).toEqual(Object.keys(stored).toSorted());
+
+    await apply({ queues: { all: { concurrency: null, rateLimit: null, keyRateLimit: null } } });
+    expect(await queue('all')).toMatchObject({
+      concurrency: null,
+      rate_limit_jobs: null,
+      key_rate_limit_jobs: null,
     });
   });
 });

@@ -100,9 +100,9 @@ test('apps that do not disagree ask for no extra pass, so the database can sleep
       )
     ).rows[0]?.recheck_ms;
   for (const app of ['shop', 'shop', 'office', null])
-    expect(await recheck(app, { mail: { concurrency_limit: 1 } })).toBeNull();
-  expect(await recheck(null, { pdf: { concurrency_limit: 1 } })).toBeNull();
-  expect(await recheck(null, { mail: { concurrency_limit: 1 } })).toBeNull();
+    expect(await recheck(app, { mail: { concurrency: 1 } })).toBeNull();
+  expect(await recheck(null, { pdf: { concurrency: 1 } })).toBeNull();
+  expect(await recheck(null, { mail: { concurrency: 1 } })).toBeNull();
 });
 
 async function start(version: keyof typeof VERSIONS, app: { name?: string } = { name: 'shop' }) {
@@ -121,7 +121,7 @@ async function start(version: keyof typeof VERSIONS, app: { name?: string } = { 
 async function stored(): Promise<unknown> {
   const { rows } = await db.pool.query(
     `select (select jsonb_object_agg(name, split_part(cron, ' ', 2)::int) from leasehold.schedules) as schedules,
-       concurrency_limit as concurrency, max_run_seconds as seconds
+       concurrency, timeout_seconds as seconds
      from leasehold.queues where name = 'mail'`,
   );
   return rows[0];

@@ -83,7 +83,7 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
   await client.query(`select setseed(0.5)`);
   await client.query(
     `select leasehold.configure_queue(name, settings::jsonb, 'simulation') from (
-    select name, jsonb_build_object('backoff_base_ms', 200, 'backoff_cap_ms', 2000, 'concurrency_limit', case name when 'narrow' then ${NARROW_LIMIT} end)
+    select name, jsonb_build_object('backoff_initial_ms', 200, 'backoff_max_ms', 2000, 'concurrency', case name when 'narrow' then ${NARROW_LIMIT} end)
     from unnest($1::text[]) name) q (name, settings)`,
     [QUEUES],
   );
@@ -272,7 +272,7 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
 }
 
 function defineJobs(work: (...jobs: HandlerJob<number>[]) => Promise<void>) {
-  const options = { schema: unchecked<number>(), attempts: 50, lease: '5 s' } as const;
+  const options = { schema: unchecked<number>(), maxAttempts: 50, lease: '5 s' } as const;
   const plain = (type: string) => defineJob({ ...options, type, run: (job) => work(job) });
   return {
     plain: plain('plain'),

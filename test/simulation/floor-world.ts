@@ -49,7 +49,7 @@ export class FloorWorld {
     const world = new FloorWorld(pool, await OpenTransactions.create(pool));
     await pool.query('select leasehold.configure_queue($1, $2)', [
       world.queue,
-      { backoff_base_ms: 0, lease_seconds: 5, max_run_seconds: 60, max_attempts: 50 },
+      { backoff_initial_ms: 0, lease_seconds: 5, timeout_seconds: 60, max_attempts: 50 },
     ]);
     await world.#holdSnapshot();
     return world;

@@ -24,10 +24,10 @@ export async function runSequence(
 ): Promise<void> {
   const queue = `model ${uuidv7()}`;
   const settings = {
-    backoff_base_ms: 0,
+    backoff_initial_ms: 0,
     max_unknown_attempts: MAX_UNKNOWN,
     lease_seconds: 3600,
-    max_run_seconds: 86_400,
+    timeout_seconds: 86_400,
     ...(escalateAfter !== null && {
       on_exhausted: 'escalate' as const,
       escalate_after: escalateAfter,

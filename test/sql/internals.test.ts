@@ -189,7 +189,7 @@ describe('leasehold.starts_left and leasehold.key_start_at', () => {
     expect(await startsLeft('left')).toBeNull();
     await callValue(db.sql, 'configure_queue', {
       queue: 'left',
-      settings: { concurrency_limit: 4, rate_limit: 3 },
+      settings: { concurrency: 4, rate_limit_jobs: 3 },
       actor: 'test',
     });
     expect(await startsLeft('left')).toBe(3);
@@ -198,7 +198,7 @@ describe('leasehold.starts_left and leasehold.key_start_at', () => {
     expect(await startsLeft('left')).toBe(2);
     await callValue(db.sql, 'configure_queue', {
       queue: 'left',
-      settings: { concurrency_limit: 1 },
+      settings: { concurrency: 1 },
       actor: 'test',
     });
     expect(await startsLeft('left')).toBe(0);
@@ -207,7 +207,7 @@ describe('leasehold.starts_left and leasehold.key_start_at', () => {
   test('delays the starts of a key until the interval has room', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'start',
-      settings: { key_rate_limit: 2, key_rate_interval_ms: 60_000 },
+      settings: { key_rate_limit_jobs: 2, key_rate_limit_per_ms: 60_000 },
       actor: 'test',
     });
     const starts = [];

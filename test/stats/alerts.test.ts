@@ -137,8 +137,8 @@ const WORLDS: readonly [alert: string, worse: readonly Sample[], better: readonl
   ],
   [
     'LeaseholdQueueSaturated',
-    worldOf({ concurrency_limit: 2, running: 2, first_run_at: ago(61) }),
-    worldOf({ concurrency_limit: 2, running: 2, first_run_at: ago(60) }),
+    worldOf({ concurrency: 2, running: 2, first_run_at: ago(61) }),
+    worldOf({ concurrency: 2, running: 2, first_run_at: ago(60) }),
   ],
   [
     'LeaseholdHeartbeatsMissing',

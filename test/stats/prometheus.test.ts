@@ -20,7 +20,7 @@ const BUSY: Metrics = someMetrics({
       oldest_dead_at: secondsBefore(3600),
       running: 3,
       expired: 1,
-      concurrency_limit: 8,
+      concurrency: 8,
     }),
   ],
   recent: {

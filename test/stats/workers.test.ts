@@ -81,11 +81,11 @@ test('O.8 a pause raises no alarm, and neither does its end', async () => {
 test('O.8 long jobs raise no alarm: at the limit, in the queue, or in another queue of the worker', async () => {
   await addJob(sql, { queue: 'long' });
   const id = await addJob(sql, { queue: 'long' });
-  await set('long', 'concurrency_limit = 1');
+  await set('long', 'concurrency = 1');
   const lease = await claim('long');
   await threeMinutesPass();
   expect(await print('get', id)).toContain('Its queue is at its limit of 1 job at once.');
-  await set('long', 'concurrency_limit = null');
+  await set('long', 'concurrency = null');
   expect(await print('get', id)).toContain('The workers are busy with other jobs.');
   await callRow(sql, 'complete', lease);
   expect(await causeOf('long')).toBe('backlog');
@@ -99,7 +99,7 @@ test('O.8 long jobs raise no alarm: at the limit, in the queue, or in another qu
 test('O.8 a rate limit says when the next job can start, and the alarm counts from then', async () => {
   await addJob(sql, { queue: 'rated' });
   const id = await addJob(sql, { queue: 'rated' });
-  await set('rated', 'rate_limit = 1, rate_interval_ms = 3600000');
+  await set('rated', 'rate_limit_jobs = 1, rate_limit_per_ms = 3600000');
   await callRow(sql, 'complete', await claim('rated'));
   await threeMinutesPass();
   expect(await print('get', id)).toMatch(/rate limit of 1 job; the next can start in 57 min/);
@@ -127,7 +127,7 @@ test('O.8 a job names the earlier job of its key, and says if that one is dead',
 test('O.8 a job that waits for the rate limit of its key says so', async () => {
   await addJob(sql, { queue: 'key-rate', ordering_key: 'acc_8' });
   const id = await addJob(sql, { queue: 'key-rate', ordering_key: 'acc_8' });
-  await set('key-rate', 'key_rate_limit = 1');
+  await set('key-rate', 'key_rate_limit_jobs = 1');
   await callRow(sql, 'complete', await claim('key-rate'));
   expect(await print('get', id)).toContain('Its key acc_8 is at its rate limit of 1 job');
 });

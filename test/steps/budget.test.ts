@@ -16,7 +16,7 @@ async function addJobs(jobs: number, steps: number): Promise<string[]> {
             ctx.step(name, (step) => ran.push(step.idempotencyKey), { check: 'person' }),
           ),
         ),
-      { attempts: 1 },
+      { maxAttempts: 1 },
     );
   }
   return ran;

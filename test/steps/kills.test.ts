@@ -31,7 +31,7 @@ test('S1.12 a killed order has every effect once, and no job is stuck', async ()
   }, 60_000);
   const { sql, pool } = app.database;
   for (const { queue } of [fulfilOrder, notify]) {
-    const settings = { lease_seconds: 3, max_attempts: 20, backoff_base_ms: 1 };
+    const settings = { lease_seconds: 3, max_attempts: 20, backoff_initial_ms: 1 };
     await callValue(sql, 'configure_queue', { queue, settings, actor: 'test' });
   }
   const job = await createNewJob(fulfilOrder, [{ orderId: 'A', cents: 500 }]);

@@ -15,7 +15,7 @@ test('D.5 a sleep stops the handler for good and spends no attempt, even if its 
       ctx.signal.addEventListener('abort', () => void seen.push('abort'));
       await ctx.sleep('rest', '3 days').finally(() => seen.push('finally'));
     },
-    { attempts: 1 },
+    { maxAttempts: 1 },
   );
   app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /leasehold\.wait/ });
   expect(await run()).toMatchObject({ outcome: 'suspended' });
@@ -125,7 +125,7 @@ test('a job that was cancelled while it ran ends at its next wait', async () => 
 test('D.5 a job pauses when its subrequests run out', async () => {
   const step = vi.fn<(value: unknown) => void>();
   await add((ctx) => Promise.all(['a', 'b', 'c'].map((name) => ctx.step(name, step))), {
-    attempts: 1,
+    maxAttempts: 1,
   });
   expect(await run({ platform: { maxSteps: 2 } })).toMatchObject({ outcome: 'suspended' });
   expect(step).toHaveBeenCalledTimes(2);

@@ -98,7 +98,7 @@ test('J.7 one trace covers the request, adding the job, its attempt and the call
 });
 
 test('J.7 a failed attempt is a span with its error code, without its text or payload', async () => {
-  await jobs.enqueue(pay, -8_180_339_887, { attempts: 1 });
+  await jobs.enqueue(pay, -8_180_339_887, { maxAttempts: 1 });
   await jobs.runDue();
   const { status, attributes, events } = only('process pay');
   expect(status.code).toBe(SpanStatusCode.ERROR);

@@ -67,7 +67,7 @@ describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
     const { app, jobs } = harness;
     const added = await driver.save(jobs, async ({ enqueue, write }) => {
       await write('order');
-      const job = await enqueue(send, { to: 'ada' }, { attempts: 7, tags: ['a', 'b'] });
+      const job = await enqueue(send, { to: 'ada' }, { maxAttempts: 7, tags: ['a', 'b'] });
       expect(await harness.stored(job.id)).toBeNull();
       await app.backgroundDone();
       expect(app.launched).toEqual([]);
@@ -188,7 +188,7 @@ describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
     });
 
     test.each(['finish', 'step'] as const)('`%s` records no success', async (call) => {
-      const { id } = await harness.jobs.enqueue(ship, undefined, { attempts: 1 });
+      const { id } = await harness.jobs.enqueue(ship, undefined, { maxAttempts: 1 });
       handle = (context) => driver[call](context, run);
       await harness.work('ship');
       expect(await harness.stored(id)).toMatchObject({ state: 'dead' });

@@ -120,7 +120,7 @@ const WRONG: readonly (readonly [code: string, message: string])[] = [
     `defineJob({ type: 'a', schema: z.object({ id: z.number() }), ‸orderingKey: (payload) => payload.id })`,
     `Type 'number' is not assignable to type 'string`,
   ],
-  [`defineJob({ type: 'a', ‸attemps: 3 })`, `Did you mean to write 'attempts'?`],
+  [`defineJob({ type: 'a', ‸maxAttemps: 3 })`, `Did you mean to write 'maxAttempts'?`],
   [
     `defineJob({ type: 'a', ‸cron: '0 2 * * *', schema: z.object({ to: z.email() }) })`,
     `Type 'string' is not assignable to type 'PatternAndPayload<`,

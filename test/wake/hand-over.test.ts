@@ -102,7 +102,7 @@ describe('B.1 S1.16 attempts', () => {
 
   test('a retry and a snooze set it to the time when the job is due again', async () => {
     await app.call('PUT', `/v1/queues/${MINE}`, {
-      body: { backoff_base_ms: 0, backoff_cap_ms: 50_000_000 },
+      body: { backoff_initial_ms: 0, backoff_max_ms: 50_000_000 },
     });
     run = () => {
       throw new Snooze('500 s', 'Not now.');
@@ -158,7 +158,7 @@ describe('B.1 S1.16 changes by people', () => {
     await app.call('POST', `/v1/queues/${MINE}/resume`, { body: {} });
     expect(await wakes()).toEqual([near(0)]);
     await forget();
-    await app.call('PUT', `/v1/queues/${MINE}`, { body: { concurrency_limit: 9 } });
+    await app.call('PUT', `/v1/queues/${MINE}`, { body: { concurrency: 9 } });
     expect(await wakes()).toEqual([near(0)]);
     expect(app.launched).toHaveLength(1);
   });

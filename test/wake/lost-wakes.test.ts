@@ -33,7 +33,7 @@ async function start(options: Partial<WakeWorldOptions> = {}): Promise<void> {
   world = await createWakeWorld({ jobs: [job], ...options });
   await callValue(world.app.database.sql, 'configure_queue', {
     queue: QUEUE,
-    settings: { backoff_base_ms: MINUTE_MS, backoff_cap_ms: MINUTE_MS },
+    settings: { backoff_initial_ms: MINUTE_MS, backoff_max_ms: MINUTE_MS },
     actor: 'test',
   });
 }

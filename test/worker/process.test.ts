@@ -219,7 +219,13 @@ describe('a process that runs jobs', () => {
   });
 
   test('W.10: gives no second slot to POST /v1/work, nor that of a handler that ignores its signal', async () => {
-    const deaf = defineJob({ type: 'deaf', schema: z.string(), timeout: '1 s', attempts: 1, run });
+    const deaf = defineJob({
+      type: 'deaf',
+      schema: z.string(),
+      timeout: '1 s',
+      maxAttempts: 1,
+      run,
+    });
     const access = () => ({ name: 'ada', scopes: 'everything' }) as const;
     const log = new RecordingLog();
     const jobs = leasehold({ jobs: [deaf, sendMail], database: db.pool, logger: log, access });

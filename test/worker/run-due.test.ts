@@ -43,7 +43,7 @@ test('E.1 runs a backlog, children, their parent and the jobs of a key, and tell
   const jobs = createJobs([child, parent]);
   await jobs.enqueueAll([
     parent.job(),
-    child.job('bad', { attempts: 1 }),
+    child.job('bad', { maxAttempts: 1 }),
     ...Array.from({ length: 250 }, () => child.job('c')),
   ]);
   const { runAt } = await jobs.enqueue(child, 'later', { delay: '1 h' });
@@ -65,7 +65,7 @@ test('runs a cron that is due', async () => {
 test('after stopAfter it begins no job, and lets those that run finish', async () => {
   // It takes longer than the call may begin jobs.
   const run = (_: unknown, { signal }: JobContext) => setTimeout(3100, undefined, { signal });
-  const long = defineJob({ type: 'long', timeout: '1 min', attempts: 1, run });
+  const long = defineJob({ type: 'long', timeout: '1 min', maxAttempts: 1, run });
   const jobs = createJobs([long]);
   await jobs.enqueueAll([long.job(), long.job(), long.job()]);
   const result = await jobs.runDue({ stopAfter: '3 s', concurrency: 2 });

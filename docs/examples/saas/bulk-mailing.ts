@@ -9,7 +9,7 @@ await pool.query('create table if not exists bounces (address text, code text)')
 const sendMail = defineJob({
   type: 'mailing.mail',
   schema: z.object({ to: z.string() }),
-  attempts: 3,
+  maxAttempts: 3,
   backoff: { initial: '100 ms', max: '1 s' },
   run: ({ payload: { to } }) => {
     // Your mail service goes here.

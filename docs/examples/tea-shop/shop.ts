@@ -29,7 +29,7 @@ const syncStock = defineJob({
   queue: 'stock',
   schema: z.object({ tea: z.string() }),
   orderingKey: ({ tea }) => tea,
-  attempts: 2,
+  maxAttempts: 2,
   backoff: { initial: '2 s', max: '1 min' },
   run: async ({ payload: { tea } }) => {
     await work(400);

@@ -32,7 +32,7 @@ same field in --body.
 
 Examples
   leasehold api list-errors --queue payments
-  leasehold api put-queue emails --max-attempts 8 --concurrency-limit null
+  leasehold api put-queue emails --max-attempts 8 --concurrency null
   leasehold api enqueue-jobs --body @jobs.json --json`;
 
 const JSON_HELP = 'JSON, @file, or - for standard input';

@@ -11,7 +11,7 @@
 -- stays paused. A schedule that is no longer in the code of any app is deleted, but not while it is paused. Its jobs stay.
 -- Returns changed, and not_applied: names of schedules that a person has created. They are left alone.
 -- A new or changed schedule is due at once. The next scheduled pass then stores its next slot, and creates no job.
--- Raises LH001. Example: select * from leasehold.apply_declarations('shop', '{}', '{"emails": {"concurrency_limit": 5}}');
+-- Raises LH001. Example: select * from leasehold.apply_declarations('shop', '{}', '{"emails": {"concurrency": 5}}');
 create or replace function leasehold.apply_declarations(p_app text, p_schedules jsonb, p_queues jsonb)
 returns table (changed boolean, not_applied text[])
 language plpgsql

@@ -69,8 +69,8 @@ begin
   select
     live.queue, allowed.due, least(heads.expired, allowed.due), heads.oldest_due_at, coalesce(q.weight, 1),
     coalesce(q.delivery, 'handler'),
-    greatest(0, least(allowed.due, q.concurrency_limit - running.jobs)),
-    running.workers, coalesce(launching.workers, 0), q.concurrency_limit is not null
+    greatest(0, least(allowed.due, q.concurrency - running.jobs)),
+    running.workers, coalesce(launching.workers, 0), q.concurrency is not null
   from leasehold.live_queues() live (queue)
   left join leasehold.queues q on q.name = live.queue
   left join launching on launching.queue = live.queue
@@ -97,20 +97,20 @@ begin
       select s.claim_id
       from leasehold.running_leases(live.queue, v_now, f) s
       where ours.served and s.claim_id is not null -- without one, the job was quarantined and does not run
-      limit greatest(p_per_queue, q.concurrency_limit)
+      limit greatest(p_per_queue, q.concurrency)
     ) lease
   ) running (jobs, workers)
   cross join lateral (
     select case
       when q.paused_at is not null then 0
-      when q.rate_limit is null or not ours.served then heads.due
-      else least(heads.due, q.rate_limit - (
+      when q.rate_limit_jobs is null or not ours.served then heads.due
+      else least(heads.due, q.rate_limit_jobs - (
         select count(*)::int
         from (
           select from leasehold.rate_starts r
           where r.queue = live.queue and r.key = ''
-            and r.at > v_now - make_interval(secs => q.rate_interval_ms / 1000.0)
-          limit q.rate_limit
+            and r.at > v_now - make_interval(secs => q.rate_limit_per_ms / 1000.0)
+          limit q.rate_limit_jobs
         ) recent
       ))
     end

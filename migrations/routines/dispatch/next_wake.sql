@@ -57,17 +57,17 @@ begin
         where ours.served
       ) waiting (run_at)
       left join lateral (
-        -- The oldest of the last rate_limit starts. When it leaves the interval, the next job may start.
-        select r.at + make_interval(secs => q.rate_interval_ms / 1000.0)
+        -- The oldest of the last rate_limit_jobs starts. When it leaves the interval, the next job may start.
+        select r.at + make_interval(secs => q.rate_limit_per_ms / 1000.0)
         from leasehold.rate_starts r
-        where q.rate_limit is not null
+        where q.rate_limit_jobs is not null
           and ours.served
           and r.queue = live.queue
           and r.key = ''
-          and r.at > v_now - make_interval(secs => q.rate_interval_ms / 1000.0)
+          and r.at > v_now - make_interval(secs => q.rate_limit_per_ms / 1000.0)
           and leasehold.has_due(live.queue)
         order by r.at desc
-        offset q.rate_limit - 1
+        offset q.rate_limit_jobs - 1
         limit 1
       ) starts (again_at) on true
       where q.paused_at is null

@@ -110,11 +110,11 @@ begin
 
   -- 1. Read.
   select
-    least(coalesce(p_lease_seconds, x.lease_seconds), x.max_run_seconds, p_lease_at_most) as lease_seconds,
-    x.max_run_seconds,
+    least(coalesce(p_lease_seconds, x.lease_seconds), x.timeout_seconds, p_lease_at_most) as lease_seconds,
+    x.timeout_seconds,
     x.has_floors,
     case
-      when num_nonnulls(x.paused_at, x.concurrency_limit, x.rate_limit, x.key_rate_limit) > 0 then null
+      when num_nonnulls(x.paused_at, x.concurrency, x.rate_limit_jobs, x.key_rate_limit_jobs) > 0 then null
       when x.has_floors then leasehold.plain_floor(p_queue, v_now)
       when not exists (
         -- With "lane = any (…)", Postgres 15 may read the whole queue.
@@ -160,7 +160,7 @@ begin
       v_needs_care := true;
     elsif found then
       v_until := v_now + q.lease_seconds * interval '1 second';
-      v_deadline := v_now + q.max_run_seconds * interval '1 second';
+      v_deadline := v_now + q.timeout_seconds * interval '1 second';
       update leasehold.job_state s
       set lane = leasehold.lane('leased'), run_at = v_until, fencing_token = r.token, attempt = r.attempt, owner = p_owner,
         claim_id = p_claim_id, started_at = v_now, run_deadline_at = v_deadline, lease_seconds = q.lease_seconds
@@ -169,7 +169,7 @@ begin
       values (r.job_id, v_now, r.run_at, v_until, r.token, r.attempt, 'claimed', p_owner);
       return query
       select j.id, j.queue, j.type, j.payload, j.payload_types, j.headers, j.schema_version, 'normal', r.token, r.attempt, j.max_attempts,
-        q.lease_seconds, v_until, q.lease_seconds * 1000::bigint, v_deadline, q.max_run_seconds * 1000::bigint, j.created_at,
+        q.lease_seconds, v_until, q.lease_seconds * 1000::bigint, v_deadline, q.timeout_seconds * 1000::bigint, j.created_at,
         j.ordering_key, r.manual_retries, r.note, r.lease_expiries > 0
       from leasehold.jobs j
       where j.id = r.job_id;
@@ -201,7 +201,7 @@ begin
   if v_ctids is not null then
     return query
     select * from leasehold.start_leases(
-      v_ctids, v_run_ats, leasehold.lane('leased'), p_owner, p_claim_id, q.lease_seconds, q.max_run_seconds
+      v_ctids, v_run_ats, leasehold.lane('leased'), p_owner, p_claim_id, q.lease_seconds, q.timeout_seconds
     );
     if q.plain_from is distinct from '-infinity' or q.has_floors then
       -- If the new leases end before the lease floor, copy the newest row with a lower one: see leasehold.running_leases.
@@ -342,7 +342,7 @@ begin
   select * into q from leasehold.queues where name = p_queue;
   if not found or q.paused_at is not null then
     return;
-  elsif q.concurrency_limit is not null or q.rate_limit is not null then
+  elsif q.concurrency is not null or q.rate_limit_jobs is not null then
     p_limit := least(p_limit, leasehold.starts_left(q));
     v_now := clock_timestamp(); -- claims of a limited queue wait for each other
   end if;
@@ -421,7 +421,7 @@ begin
       continue;
     end if;
     v_seen := v_seen || r.job_id;
-    if q.key_rate_limit is not null and r.waits_for is null and not leasehold.take_key_start(q, r, clock_timestamp()) then
+    if q.key_rate_limit_jobs is not null and r.waits_for is null and not leasehold.take_key_start(q, r, clock_timestamp()) then
       v_rejected := v_rejected + 1;
       continue;
     end if;
@@ -446,7 +446,7 @@ begin
     from unnest(ctids, run_ats, v_taken) l (tid, run_at, id)
     where not (select leasehold.is_late(s, clock_timestamp()) from leasehold.job_state s where s.job_id = l.id);
   end if;
-  if q.rate_limit is not null then
+  if q.rate_limit_jobs is not null then
     insert into leasehold.rate_starts (queue, at) select p_queue, clock_timestamp() from generate_series(1, v_starts);
   end if;
 end
@@ -466,7 +466,7 @@ declare
   v_left int;
   v_floors leasehold.claim_floors;
 begin
-  if q.concurrency_limit is null and q.rate_limit is null then
+  if q.concurrency is null and q.rate_limit_jobs is null then
     return null;
   end if;
   if current_setting('transaction_isolation') <> 'read committed' then
@@ -474,27 +474,27 @@ begin
   end if;
   perform pg_advisory_xact_lock(leasehold.key_lock_id('limits', q.name, ''));
   v_now := clock_timestamp();
-  if q.concurrency_limit is not null then
+  if q.concurrency is not null then
     if q.has_floors then
       select f.* into v_floors from leasehold.usable_floors(q.name, v_now) f;
     end if;
-    select q.concurrency_limit - count(*)
+    select q.concurrency - count(*)
     into v_left
     from (
       select 1
       from leasehold.running_leases(q.name, v_now, v_floors) s
       where s.claim_id is not null -- without one, the job was quarantined and does not run
-      limit q.concurrency_limit
+      limit q.concurrency
     ) live;
   end if;
-  if q.rate_limit is not null then
-    select least(v_left, q.rate_limit - count(*))
+  if q.rate_limit_jobs is not null then
+    select least(v_left, q.rate_limit_jobs - count(*))
     into v_left
     from (
       select 1
       from leasehold.rate_starts s
-      where s.queue = q.name and s.key = '' and s.at > v_now - make_interval(secs => q.rate_interval_ms / 1000.0)
-      limit q.rate_limit
+      where s.queue = q.name and s.key = '' and s.at > v_now - make_interval(secs => q.rate_limit_per_ms / 1000.0)
+      limit q.rate_limit_jobs
     ) recent;
   end if;
   return v_left;
@@ -645,7 +645,7 @@ declare
   v_start timestamptz := p_now;
   v_free boolean;
 begin
-  if q.key_rate_limit is null or r.ordering_key is null then
+  if q.key_rate_limit_jobs is null or r.ordering_key is null then
     return true;
   end if;
   -- Try the lock instead of waiting for it: a claim of many jobs may already have the locks of other keys, and could

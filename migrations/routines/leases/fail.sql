@@ -6,7 +6,7 @@
 --   p_class           permanent: a retry cannot help, so the job is dead at once. transient (for example a time-out,
 --                     429 or 5xx) and unknown (default): the job is retried, up to max_attempts. If max_unknown_attempts
 --                     is set, the job is dead after this many unknown failures
---   p_retry_after_ms  the delay that the other service asked for. It can make the backoff longer, up to backoff_cap_ms,
+--   p_retry_after_ms  the delay that the other service asked for. It can make the backoff longer, up to backoff_max_ms,
 --                     but never shorter
 --   p_run_ms          as for leasehold.complete
 --
@@ -72,8 +72,8 @@ begin
   if q.name is not null then
     v_retry_at := greatest(
       v_now + greatest(
-        leasehold.retry_delay(r.attempt, q.backoff_base_ms, q.backoff_cap_ms, random()),
-        make_interval(secs => least(greatest(p_retry_after_ms, 0), q.backoff_cap_ms) / 1000.0)
+        leasehold.retry_delay(r.attempt, q.backoff_initial_ms, q.backoff_max_ms, random()),
+        make_interval(secs => least(greatest(p_retry_after_ms, 0), q.backoff_max_ms) / 1000.0)
       ),
       clock_timestamp()
     );
@@ -211,20 +211,20 @@ end
 $$;
 
 -- leasehold.retry_delay: how long to wait before the next attempt.
--- Exponential with full jitter: uniform in [0, min(cap, base * 2^(attempt - 1))). Depends only on its arguments.
+-- Exponential with full jitter: uniform in [0, min(max, initial * 2^(attempt - 1))). Depends only on its arguments.
 --
---   p_attempt  the attempt that just ended, from 1
---   p_base_ms  backoff base in milliseconds, 0 and up
---   p_cap_ms   longest delay in milliseconds, 0 and up
---   p_jitter   a random number in [0, 1)
+--   p_attempt     the attempt that just ended, from 1
+--   p_initial_ms  longest first delay in milliseconds, 0 and up
+--   p_max_ms      longest delay in milliseconds, 0 and up
+--   p_jitter      a random number in [0, 1)
 --
--- Returns an interval that is never negative and never above the cap. High attempt numbers cannot overflow.
+-- Returns an interval that is never negative and never above p_max_ms. High attempt numbers cannot overflow.
 -- Example: select leasehold.retry_delay(3, 2000, 3600000, random());
 -- Source: "Exponential Backoff And Jitter", AWS Architecture Blog, 2015.
 create or replace function leasehold.retry_delay(
   p_attempt int,
-  p_base_ms bigint,
-  p_cap_ms bigint,
+  p_initial_ms bigint,
+  p_max_ms bigint,
   p_jitter double precision
 ) returns interval
 language sql
@@ -234,8 +234,8 @@ return make_interval(
   -- A tiny jitter would make the product underflow.
   secs => greatest(p_jitter, 1e-12)
     * least(
-      p_cap_ms::double precision,
-      p_base_ms::double precision * power(2::double precision, least(greatest(p_attempt, 1) - 1, 40))
+      p_max_ms::double precision,
+      p_initial_ms::double precision * power(2::double precision, least(greatest(p_attempt, 1) - 1, 40))
     )
     / 1000
 );

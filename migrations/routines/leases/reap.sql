@@ -129,7 +129,7 @@ begin
   else
     v_next := 'pending';
     v_retry_at := greatest(
-      p_now + leasehold.retry_delay(r.attempt, q.backoff_base_ms, q.backoff_cap_ms, random()), clock_timestamp()
+      p_now + leasehold.retry_delay(r.attempt, q.backoff_initial_ms, q.backoff_max_ms, random()), clock_timestamp()
     );
     if v_retry_at > r.retry_until then
       v_next := 'dead';
@@ -139,7 +139,7 @@ begin
   if v_next = 'dead' and v_escalates_after is not null then
     v_next := 'escalated';
   end if;
-  if r.ordering_key is not null and (v_next in ('cancelled', 'dead', 'escalated') or q.key_rate_limit is not null)
+  if r.ordering_key is not null and (v_next in ('cancelled', 'dead', 'escalated') or q.key_rate_limit_jobs is not null)
     and not pg_try_advisory_xact_lock(leasehold.key_lock_id('ordering', r.queue, r.ordering_key))
   then
     return 'busy';

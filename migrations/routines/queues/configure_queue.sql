@@ -16,16 +16,16 @@
 --
 --   p_queue     1 to 128 characters
 --   p_settings  a JSON object with any of (defaults in brackets):
---     lease_seconds 1 to 3600 (30); max_run_seconds 1 to 86400 (900): the longest run of one attempt, even with
+--     lease_seconds 1 to 3600 (30); timeout_seconds 1 to 86400 (900): the longest run of one attempt, even with
 --       heartbeats
 --     max_attempts 1 to 100 (15); max_unknown_attempts 1 to 100 or null: a smaller number for errors without a class.
 --       Both apply to jobs that are added later
---     backoff_base_ms, backoff_cap_ms 0 to 30 days (30000, 3600000); retry_budget_seconds 1 to 366 days (7 days)
+--     backoff_initial_ms, backoff_max_ms 0 to 30 days (30000, 3600000); retry_budget_seconds 1 to 366 days (7 days)
 --     weight 1 to 100 (1): the queue's share when several queues have due jobs
---     concurrency_limit 1 to 10000 or null: how many jobs may run at the same time
---     rate_limit 1 to 10000 or null: how many jobs may start within any rate_interval_ms, 100 to 86400000 (60000)
+--     concurrency 1 to 10000 or null: how many jobs may run at the same time
+--     rate_limit_jobs 1 to 10000 or null: how many jobs may start within any rate_limit_per_ms, 100 to 86400000 (60000)
 --     key_concurrency 1 to 100 (1): how many jobs of one ordering key may be in progress; 1 is strict order
---     key_rate_limit, key_rate_interval_ms: the same as rate_limit, per ordering key
+--     key_rate_limit_jobs, key_rate_limit_per_ms: the same as rate_limit_jobs, per ordering key
 --     key_after_death block or continue (block): whether a dead job blocks the later jobs of its ordering key
 --     on_exhausted dead or escalate (dead): whether a job without attempts left is dead or needs a person
 --     escalate_after 1 to 100 (3): with on_exhausted = escalate, a job needs a person after this many failed attempts
@@ -34,6 +34,7 @@
 --     retention_days 1 to 3650 (7), at most max_retention_days of leasehold.deployment_limits (365)
 --   p_actor     who changes it, 1 to 200 characters
 --
+-- shared/queues/settings.ts lists the same settings for the API and for an app's code.
 -- Returns the current settings. If nothing changes, nothing is written or logged. Raises LH001 with the field and its rule.
 -- Example: select leasehold.configure_queue('emails', '{"lease_seconds": 60}', 'maria');
 create or replace function leasehold.configure_queue(p_queue text, p_settings jsonb, p_actor text default session_user)
@@ -44,13 +45,13 @@ set search_path = pg_catalog, pg_temp
 as $$
 declare
   v_ranges constant jsonb := '{
-    "lease_seconds": [1, 3600], "max_run_seconds": [1, 86400], "max_attempts": [1, 100], "max_unknown_attempts": [1, 100],
-    "backoff_base_ms": [0, 2592000000], "backoff_cap_ms": [0, 2592000000], "retry_budget_seconds": [1, 31622400],
-    "weight": [1, 100], "concurrency_limit": [1, 10000], "rate_limit": [1, 10000], "rate_interval_ms": [100, 86400000],
-    "key_concurrency": [1, 100], "key_rate_limit": [1, 10000], "key_rate_interval_ms": [100, 86400000],
+    "lease_seconds": [1, 3600], "timeout_seconds": [1, 86400], "max_attempts": [1, 100], "max_unknown_attempts": [1, 100],
+    "backoff_initial_ms": [0, 2592000000], "backoff_max_ms": [0, 2592000000], "retry_budget_seconds": [1, 31622400],
+    "weight": [1, 100], "concurrency": [1, 10000], "rate_limit_jobs": [1, 10000], "rate_limit_per_ms": [100, 86400000],
+    "key_concurrency": [1, 100], "key_rate_limit_jobs": [1, 10000], "key_rate_limit_per_ms": [100, 86400000],
     "retention_days": [1, 3650], "escalate_after": [1, 100], "max_snoozes": [1, 100000]
   }';
-  v_removable constant text[] := array['max_unknown_attempts', 'concurrency_limit', 'rate_limit', 'key_rate_limit'];
+  v_removable constant text[] := array['max_unknown_attempts', 'concurrency', 'rate_limit_jobs', 'key_rate_limit_jobs'];
   v_name text;
   v_value jsonb;
   v_problem text := leasehold.name_problem('queue', p_queue);
@@ -97,19 +98,19 @@ begin
   end if;
   update leasehold.queues
   set lease_seconds = q.lease_seconds,
-    max_run_seconds = q.max_run_seconds,
+    timeout_seconds = q.timeout_seconds,
     max_attempts = q.max_attempts,
     max_unknown_attempts = q.max_unknown_attempts,
-    backoff_base_ms = q.backoff_base_ms,
-    backoff_cap_ms = q.backoff_cap_ms,
+    backoff_initial_ms = q.backoff_initial_ms,
+    backoff_max_ms = q.backoff_max_ms,
     retry_budget_seconds = q.retry_budget_seconds,
     weight = q.weight,
-    concurrency_limit = q.concurrency_limit,
-    rate_limit = q.rate_limit,
-    rate_interval_ms = q.rate_interval_ms,
+    concurrency = q.concurrency,
+    rate_limit_jobs = q.rate_limit_jobs,
+    rate_limit_per_ms = q.rate_limit_per_ms,
     key_concurrency = q.key_concurrency,
-    key_rate_limit = q.key_rate_limit,
-    key_rate_interval_ms = q.key_rate_interval_ms,
+    key_rate_limit_jobs = q.key_rate_limit_jobs,
+    key_rate_limit_per_ms = q.key_rate_limit_per_ms,
     key_after_death = q.key_after_death,
     on_exhausted = q.on_exhausted,
     escalate_after = q.escalate_after,

@@ -65,18 +65,18 @@ as $$
 declare
   v_limiting timestamptz;
 begin
-  if q.key_rate_limit is null then
+  if q.key_rate_limit_jobs is null then
     return p_earliest;
   end if;
-  -- The oldest of the last key_rate_limit starts. When it leaves the interval, the next job may start.
+  -- The oldest of the last key_rate_limit_jobs starts. When it leaves the interval, the next job may start.
   select s.at
   into v_limiting
   from leasehold.rate_starts s
   where s.queue = q.name and s.key = p_key
   order by s.at desc
-  offset q.key_rate_limit - 1
+  offset q.key_rate_limit_jobs - 1
   limit 1;
-  return greatest(p_earliest, v_limiting + make_interval(secs => q.key_rate_interval_ms / 1000.0));
+  return greatest(p_earliest, v_limiting + make_interval(secs => q.key_rate_limit_per_ms / 1000.0));
 end
 $$;
 

@@ -2,7 +2,7 @@
 -- be cached. {
 --   "at", "read_ms": how long this call took,
 --   "counted_up_to": counts of jobs stop here: at 1,000, or earlier if there are over a hundred queues,
---   "queues": up to 1,000 (leasehold.chosen_queues), by name: name, paused, delivery, concurrency_limit,
+--   "queues": up to 1,000 (leasehold.chosen_queues), by name: name, paused, delivery, concurrency,
 --     first_run_at, first_lease_end_at, oldest_dead_at, oldest_escalated_at, the counts of leasehold.queue_counts, and
 --     leasehold.peek_ms, or null if nothing was claimed in the last five minutes,
 --   "left_out": how many more queues there are,
@@ -57,7 +57,7 @@ begin
         'name', q.name,
         'paused', q.paused_at is not null,
         'delivery', q.delivery,
-        'concurrency_limit', q.concurrency_limit,
+        'concurrency', q.concurrency,
         'first_run_at', leasehold.iso(v_heads.first_run_at),
         'first_lease_end_at', leasehold.iso(v_heads.first_lease_end_at),
         'oldest_dead_at', leasehold.iso(v_heads.oldest_dead_at),

@@ -4,7 +4,7 @@
 --             that workers claimed from in the last hour, then those with the oldest work (leasehold.chosen_queues)
 --
 -- Returns {"at", "queues": [...], "left_out": number of queues that are not shown}. Per queue:
---   name, paused, delivery, concurrency_limit
+--   name, paused, delivery, concurrency
 --   counts {"count", "capped"} that stop at 1,000: due, delayed, parked, running, leases_close_to_expiry, expired,
 --     dead, escalated
 --   wait_reason: why its jobs do not start (leasehold.wait_reasons), or null
@@ -81,7 +81,7 @@ begin
           jsonb_build_object('since', leasehold.iso(q.paused_at), 'by', q.paused_by, 'reason', q.pause_reason)
       end,
       'delivery', q.delivery,
-      'concurrency_limit', q.concurrency_limit,
+      'concurrency', q.concurrency,
       'wait_reason', (select r.by_queue -> q.name from reasons r),
       'due', leasehold.capped(c.due, v_cap),
       'delayed', leasehold.capped(c.delayed, v_cap),

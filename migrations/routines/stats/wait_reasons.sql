@@ -68,18 +68,18 @@ begin
     from leasehold.running_leases(q.name, v_now, f) l
     cross join lateral (select x.started_at from leasehold.job_state x where x.job_id = l.job_id offset 0) s
     where l.claim_id is not null; -- without one, the job was quarantined and does not run
-    v_rate_at := case when q.rate_limit is not null then (
-      select r.at + make_interval(secs => q.rate_interval_ms / 1000.0)
+    v_rate_at := case when q.rate_limit_jobs is not null then (
+      select r.at + make_interval(secs => q.rate_limit_per_ms / 1000.0)
       from leasehold.rate_starts r
       where r.queue = q.name and r.key = ''
       order by r.at desc
-      offset q.rate_limit - 1
+      offset q.rate_limit_jobs - 1
       limit 1
     ) end;
     reason := case
       when q.paused_at is not null then '{"cause": "pause"}'
-      when v_leases.jobs >= q.concurrency_limit then jsonb_build_object('cause', 'concurrency_limit', 'limit', q.concurrency_limit)
-      when v_rate_at > v_now then jsonb_build_object('cause', 'rate_limit', 'limit', q.rate_limit, 'until', leasehold.iso(v_rate_at))
+      when v_leases.jobs >= q.concurrency then jsonb_build_object('cause', 'concurrency_limit', 'limit', q.concurrency)
+      when v_rate_at > v_now then jsonb_build_object('cause', 'rate_limit', 'limit', q.rate_limit_jobs, 'until', leasehold.iso(v_rate_at))
       when v_leases.started_at > v_now - v_lately then '{"cause": "backlog"}'
     end;
 
@@ -183,7 +183,7 @@ begin
   elsif s.run_at <= v_now then
     v_reason := (select r.reason from leasehold.wait_reasons(array[s.queue]) r);
   elsif s.ordering_key is not null and leasehold.key_start_at(q, s.ordering_key, v_now) >= greatest(s.run_at, v_now + interval '1 ms') then
-    return jsonb_build_object('cause', 'key_rate_limit', 'limit', q.key_rate_limit, 'until', leasehold.iso(s.run_at));
+    return jsonb_build_object('cause', 'key_rate_limit', 'limit', q.key_rate_limit_jobs, 'until', leasehold.iso(s.run_at));
   end if;
   if coalesce(v_reason ->> 'cause' in ('backlog', 'busy', 'worker'), true) and leasehold.is_declined(p_job_id) then
     return '{"cause": "no_handler"}';

@@ -302,7 +302,7 @@ const TRADE_QUEUES = {
 
 /** No error here has a code or a class of Leasehold. They are what SDKs throw, and what bugs cause. */
 function defineTradeJobs(release: 1 | 2): Job[] {
-  const common = { schema: unchecked<Sale>(), attempts: 3 };
+  const common = { schema: unchecked<Sale>(), maxAttempts: 3 };
   const receipt = defineJob({
     ...common,
     type: 'email.receipt',

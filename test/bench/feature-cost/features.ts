@@ -50,9 +50,13 @@ export const FEATURES: readonly Feature[] = [
   },
   { name: 'dedup key', run: jobs({ options: () => ({ dedup_key: uuidv7() }) }) },
   { name: 'three tags', run: jobs({ options: () => ({ tags: ['shop', 'europe', text(12)] }) }) },
-  { name: 'concurrency limit', settings: { concurrency_limit: 100 }, run: jobs({}) },
-  { name: 'rate limit', settings: { rate_limit: 10_000, rate_interval_ms: 1000 }, run: jobs({}) },
-  { name: 'one retry', settings: { backoff_base_ms: 0 }, run: jobs({ failsOnce: true }) },
+  { name: 'concurrency limit', settings: { concurrency: 100 }, run: jobs({}) },
+  {
+    name: 'rate limit',
+    settings: { rate_limit_jobs: 10_000, rate_limit_per_ms: 1000 },
+    run: jobs({}),
+  },
+  { name: 'one retry', settings: { backoff_initial_ms: 0 }, run: jobs({ failsOnce: true }) },
   {
     name: 'one heartbeat',
     run: jobs({ work: (sql, lease) => callRow(sql, 'heartbeat', { ...lease, step: 1 }) }),

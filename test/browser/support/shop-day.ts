@@ -151,7 +151,7 @@ async function makeChanges(board: ShopHarness, timeZone: string): Promise<void> 
     const job = { queue, type, payload: { name } };
     await jonas.call('PUT', `/v1/schedules/${name}`, { cron, time_zone: timeZone, ...job });
   }
-  await jonas.call('PUT', '/v1/queues/video.export', { concurrency_limit: 8 });
+  await jonas.call('PUT', '/v1/queues/video.export', { concurrency: 8 });
   await letPass('2 days');
   await sam.call('POST', '/v1/queues/email/pause', { reason: 'The mail provider is down' });
   await letPass('4 minutes');
@@ -163,7 +163,7 @@ async function makeChanges(board: ShopHarness, timeZone: string): Promise<void> 
   await letPass('43 minutes');
   await sam.call('POST', '/v1/queues/report.export/pause', { reason: 'Warehouse upgrade' });
   await letPass('73 minutes');
-  await jonas.call('PUT', '/v1/queues/video.export', { concurrency_limit: 2 });
+  await jonas.call('PUT', '/v1/queues/video.export', { concurrency: 2 });
   await letPass('24 minutes');
 }
 

@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 
 import { markdownTable } from '../../../infra/site/markdown.ts';
+import { listSettings } from '../../../shared/queues/settings.ts';
 
 const TARGET = ['functions/extensions/event-target.ts', 'TargetOptions'] as const;
 
@@ -25,7 +26,6 @@ const INTERFACES = {
   context: ['shared/jobs/context.ts', 'JobContext', 'shared/jobs/context.ts', 'AttemptContext'],
   steps: ['shared/steps/steps.ts', 'Steps'],
   'step-options': ['shared/steps/steps.ts', 'StepOptions'],
-  'queue-limits': ['shared/dispatch/declarations.ts', 'QueueLimits'],
   'schedule-options': ['shared/schedules/write.ts', 'ScheduleTimes'],
   'schedule-functions': ['shared/jobs/manage.ts', 'Schedules'],
   'job-filter': ['shared/jobs/manage.ts', 'JobFilter', 'shared/jobs/manage.ts', 'PageOptions'],
@@ -33,9 +33,22 @@ const INTERFACES = {
 } as const;
 
 /** One table per interface. Each row is the comment of a member, so the editor and the page say the same. */
-export const OPTION_TABLES: Readonly<Record<string, () => string>> = Object.fromEntries(
-  Object.entries(INTERFACES).map(([place, sources]) => [place, () => memberTable(sources)]),
-);
+export const OPTION_TABLES: Readonly<Record<string, () => string>> = {
+  ...Object.fromEntries(
+    Object.entries(INTERFACES).map(([place, sources]) => [place, () => memberTable(sources)]),
+  ),
+  'queue-settings': queueTable,
+};
+
+function queueTable(): string {
+  const rows = membersOf(read('shared/queues/settings.ts'), 'QueueOptions').map(
+    ([cell = '', ...rest]) => {
+      const settings = listSettings().filter(({ option }) => cell === `\`${option}\``);
+      return [cell, settings.map(({ name }) => `\`${name}\``).join(', '), ...rest];
+    },
+  );
+  return markdownTable(['in `queues`', 'in SQL and HTTP', 'what it does', 'default'], rows);
+}
 
 /** @param sources files, each followed by the name of an interface in it */
 function memberTable(sources: readonly string[]): string {

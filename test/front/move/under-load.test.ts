@@ -22,7 +22,7 @@ withFront('X.2 moving a queue behind the front', () => {
     const { front, home, second, addresses } = cluster;
     await valueOf(
       front,
-      `leasehold.configure_queue('emails', '{"lease_seconds": 600, "backoff_base_ms": 0}')`,
+      `leasehold.configure_queue('emails', '{"lease_seconds": 600, "backoff_initial_ms": 0}')`,
     );
     const load = new Load(front.pool);
     while (load.accepted.length < 10_000) await load.add(1000);

@@ -115,7 +115,7 @@ withFront('X.1 schedules in two databases', () => {
   test('X.1 declarations go to the database of their queue, and keep what a person has changed', async () => {
     const declare = (schedules: Row) =>
       call(cluster.front, 'apply_declarations', 'shop', schedules, {
-        'in-second': { concurrency_limit: 3 },
+        'in-second': { concurrency: 3 },
       });
     await put('by-hand', 'in-second');
     const atHome = { ...DAILY, queue: 'in-home' };
@@ -124,7 +124,7 @@ withFront('X.1 schedules in two databases', () => {
     ]);
     expect([await placesOf('coded'), await placesOf('by-hand')]).toEqual([['home'], ['second']]);
     expect(JSON.stringify(await call(cluster.second, 'queue_document', 'in-second'))).toContain(
-      '"concurrency_limit":3',
+      '"concurrency":3',
     );
 
     const moved = { coded: { ...DAILY, queue: 'in-second' } };

@@ -140,11 +140,11 @@ function quietPool(connectionString: string, max: number): pg.Pool {
 async function configureQueues(pool: pg.Pool): Promise<void> {
   const settings = {
     lease_seconds: LEASE_SECONDS,
-    max_run_seconds: LEASE_SECONDS,
+    timeout_seconds: LEASE_SECONDS,
     max_attempts: 100,
     max_unknown_attempts: 100,
-    backoff_base_ms: 100,
-    backoff_cap_ms: 2000,
+    backoff_initial_ms: 100,
+    backoff_max_ms: 2000,
     // Minutes, not days; see scaled-retention.ts.
     retention_days: 3,
   };

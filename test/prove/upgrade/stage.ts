@@ -116,7 +116,7 @@ export async function setStage(): Promise<Stage> {
 }
 
 async function configureQueues(pool: pg.Pool): Promise<void> {
-  const settings = { lease_seconds: 30, backoff_base_ms: 100, backoff_cap_ms: 1000 };
+  const settings = { lease_seconds: 30, backoff_initial_ms: 100, backoff_max_ms: 1000 };
   const delivery = {
     [HANDLER_QUEUE]: {},
     [PULL_QUEUE]: { delivery: 'pull' },

@@ -97,7 +97,7 @@ export async function expectWorkingApp(
   const backoff = await post(
     served,
     '/leasehold/v1/queues/email.welcome',
-    { backoff_base_ms: 200 },
+    { backoff_initial_ms: 200 },
     'PUT',
   );
   expect(backoff.status).toBe(200);

@@ -37,12 +37,12 @@ async function addDead(queue: string): Promise<string> {
 }
 
 test('settings are listed with old and new values, and pauses with their reason', async () => {
-  await act('PUT', 'queues/set', { concurrency_limit: 8, weight: 2 });
-  await act('PUT', 'queues/set', { concurrency_limit: 12, weight: 2 });
+  await act('PUT', 'queues/set', { concurrency: 8, weight: 2 });
+  await act('PUT', 'queues/set', { concurrency: 12, weight: 2 });
   await act('POST', 'queues/set/pause', { reason: 'outage' });
   expect(await changes('queue=set')).toMatchObject([
     { type: 'configured', actor: 'maria' },
-    { fields: [{ name: 'concurrency_limit', old: 8, new: 12 }] },
+    { fields: [{ name: 'concurrency', old: 8, new: 12 }] },
     { type: 'paused', reason: 'outage' },
   ]);
   expect(await changes('actor=tom')).toEqual([]);

@@ -33,7 +33,9 @@ describe('S1.11 reading dead jobs', () => {
   });
 
   test('shows the reason, the last error and every attempt', async () => {
-    await app.call('PUT', '/v1/queues/thrice', { body: { backoff_base_ms: 0, max_attempts: 3 } });
+    await app.call('PUT', '/v1/queues/thrice', {
+      body: { backoff_initial_ms: 0, max_attempts: 3 },
+    });
     const id = await addJob(app, 'thrice');
     for (const message of ['first', 'second', 'third']) {
       const job = await claimJob(app, 'thrice');
@@ -67,7 +69,7 @@ describe('S1.11 reading dead jobs', () => {
 
 describe('S1.11 retrying dead jobs by id', () => {
   test('the job keeps its fields, each time it is retried', async () => {
-    await app.call('PUT', '/v1/queues/twice', { body: { backoff_base_ms: 0, max_attempts: 1 } });
+    await app.call('PUT', '/v1/queues/twice', { body: { backoff_initial_ms: 0, max_attempts: 1 } });
     const id = await addJob(app, 'twice', {
       payload: { keep: true },
       priority: 'high',

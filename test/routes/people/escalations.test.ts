@@ -29,7 +29,7 @@ const FAILED = { error: { code: 'no_answer', message: 'The shop did not answer.'
 
 const configureQueue = (queue: string, settings: object = {}): Promise<Answer> =>
   app.call('PUT', `/v1/queues/${queue}`, {
-    body: { on_exhausted: 'escalate', backoff_base_ms: 0, ...settings },
+    body: { on_exhausted: 'escalate', backoff_initial_ms: 0, ...settings },
   });
 
 interface Lease {

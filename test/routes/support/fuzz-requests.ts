@@ -63,8 +63,8 @@ const TEMPLATES: readonly Template[] = [
     path: '/queues/:queue',
     body: { weight: 2 },
     optional:
-      'lease_seconds max_attempts max_unknown_attempts retry_budget_seconds weight concurrency_limit rate_limit ' +
-      'backoff_base_ms delivery key_after_death on_exhausted escalate_after max_snoozes',
+      'lease_seconds max_attempts max_unknown_attempts retry_budget_seconds weight concurrency rate_limit_jobs ' +
+      'backoff_initial_ms delivery key_after_death on_exhausted escalate_after max_snoozes',
   },
   { path: '/pause', body: {}, optional: 'reason' },
   {

@@ -121,7 +121,7 @@ test('H.3 cancelling stops one job, and the batch only when no job is left', asy
 
 test('a batch keeps the concurrency limit of its queue', async () => {
   const batches: number[][] = [];
-  await app.call('PUT', '/v1/queues/limited', { body: { concurrency_limit: 2 } });
+  await app.call('PUT', '/v1/queues/limited', { body: { concurrency: 2 } });
   const work = createBatchWork(app, recording('limited', batches));
   await work.add(3);
   expect(await work.poke()).toMatchObject({ more_due: true });

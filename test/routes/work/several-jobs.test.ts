@@ -78,9 +78,9 @@ describe('a function that may take several jobs', () => {
   test('S1.16 stops at the rate limit, and the dispatcher finds the next possible start', async () => {
     const time = new ManualClock(Date.now());
     const [, , left] = await addJobs(scripted, fine(3));
-    await updateQueue('rate_limit = 2, rate_interval_ms = 600000');
+    await updateQueue('rate_limit_jobs = 2, rate_limit_per_ms = 600000');
     const { body } = await workOnce(scripted, { clock: time });
-    await updateQueue('rate_limit = null');
+    await updateQueue('rate_limit_jobs = null');
     expect(body).toMatchObject({ jobs_run: 2 });
     expect(await scripted.job(left ?? '')).toMatchObject({ state: 'pending', attempt: 0 });
     expect(scripted.app.wakes).toContain(time.now());

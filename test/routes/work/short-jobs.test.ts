@@ -61,7 +61,7 @@ test('H.3 each job of a batch has its own outcome', async () => {
   await work.add(FIRST + 5);
   // The backoff is random, from zero. With the default of 30 s, the retry would now and then fall into this invocation.
   await app.database.pool.query(
-    `update leasehold.queues set backoff_base_ms = $1, backoff_cap_ms = $1 where name = 'outcomes'`,
+    `update leasehold.queues set backoff_initial_ms = $1, backoff_max_ms = $1 where name = 'outcomes'`,
     [86_400_000],
   );
   await work.poke();

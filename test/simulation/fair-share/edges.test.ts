@@ -42,7 +42,7 @@ test('X.3 a burst of delayed jobs takes turns too', async () => {
 test('X.3 a tenant at its rate limit does not hold up the others', async () => {
   await db.pool.query('select leasehold.configure_queue($1, $2)', [
     tenants.queue,
-    { key_rate_limit: 1, key_rate_interval_ms: MINUTE },
+    { key_rate_limit_jobs: 1, key_rate_limit_per_ms: MINUTE },
   ]);
   await tenants.add('a', 100);
   await tenants.add('b', 100);

@@ -9,8 +9,8 @@ import type { Held, Tenants } from './tenants.ts';
 const ACTIONS = 250;
 const LIMITS = [
   {},
-  { concurrency_limit: 3 },
-  { rate_limit: 4, rate_interval_ms: 2000 },
+  { concurrency: 3 },
+  { rate_limit_jobs: 4, rate_limit_per_ms: 2000 },
   { on_exhausted: 'escalate' },
 ];
 const ERROR = `'{"code": "broken", "message": "Broken."}'`;
@@ -41,7 +41,7 @@ export async function runTenants(db: TestDatabase, seed: number): Promise<Turns>
   const tenants = await openTenants(db, seed, {
     key_concurrency: places,
     max_attempts: 3,
-    backoff_base_ms: random.pick([0, 1000]),
+    backoff_initial_ms: random.pick([0, 1000]),
     ...LIMITS[seed % LIMITS.length],
   });
   const large = random.between(1, 4);

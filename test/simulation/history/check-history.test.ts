@@ -131,7 +131,7 @@ async function withoutTriggers(statements: string): Promise<void> {
 
 async function makeHistory(): Promise<void> {
   const { sql } = db;
-  const settings = { backoff_base_ms: 0, lease_seconds: 60 };
+  const settings = { backoff_initial_ms: 0, lease_seconds: 60 };
   await callValue(sql, 'configure_queue', { queue: QUEUE, settings, actor: 'op' });
   const add = async (name: string, job: Partial<NewJob> = {}): Promise<void> => {
     ids[name] = uuidv7();

@@ -6,7 +6,7 @@ export const QUEUES = {
   plain: { lease_seconds: 1 },
   keyed: { lease_seconds: 1 },
   loose: { lease_seconds: 2, key_after_death: 'continue', key_concurrency: 2 },
-  narrow: { lease_seconds: 1, concurrency_limit: 2, rate_limit: 20, rate_interval_ms: 1000 },
+  narrow: { lease_seconds: 1, concurrency: 2, rate_limit_jobs: 20, rate_limit_per_ms: 1000 },
 } as const;
 export const QUEUE_NAMES = ['plain', 'keyed', 'loose', 'narrow'] as const;
 export type QueueName = (typeof QUEUE_NAMES)[number];
@@ -14,9 +14,9 @@ export type QueueName = (typeof QUEUE_NAMES)[number];
 export const COMMON = {
   max_attempts: 4,
   max_unknown_attempts: 2,
-  backoff_base_ms: 100,
-  backoff_cap_ms: 1000,
-  max_run_seconds: 8,
+  backoff_initial_ms: 100,
+  backoff_max_ms: 1000,
+  timeout_seconds: 8,
 };
 
 const JOBS = 40;

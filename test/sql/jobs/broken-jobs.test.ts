@@ -101,7 +101,7 @@ describe('an expired lease that cannot be ended because of an error', () => {
     const broken = await addRestoredJob('limited');
     await callValue(db.sql, 'configure_queue', {
       queue: 'limited',
-      settings: { concurrency_limit: 1 },
+      settings: { concurrency: 1 },
       actor: 'test',
     });
     await callValue(db.sql, 'reap', { queue: 'limited', limit: 100, actor: 'drain' });

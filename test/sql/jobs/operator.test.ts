@@ -236,7 +236,7 @@ describe('leasehold.snooze, leasehold.release, leasehold.release_lease and lease
   test('a job that fails without backoff does not block the ten jobs behind it', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'r8',
-      settings: { backoff_base_ms: 0 },
+      settings: { backoff_initial_ms: 0 },
       actor: 'test',
     });
     await addJob(db.sql, { queue: 'r8', max_attempts: 100, payload: 'fails' });

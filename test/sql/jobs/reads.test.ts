@@ -212,21 +212,21 @@ describe('leasehold.configure_queue', () => {
     });
     await callValue(db.sql, 'configure_queue', {
       queue: 'settings',
-      settings: { max_attempts: 9, backoff_base_ms: 0, backoff_cap_ms: 1 },
+      settings: { max_attempts: 9, backoff_initial_ms: 0, backoff_max_ms: 1 },
       actor: 'test',
     });
     const { rows } = await db.pool.query(`select * from leasehold.queues where name = 'settings'`);
     expect(rows[0]).toMatchObject({
       lease_seconds: 77,
       max_attempts: 9,
-      max_run_seconds: 900,
-      backoff_cap_ms: '1',
+      timeout_seconds: 900,
+      backoff_max_ms: '1',
     });
     for (const bad of [
       { lease_seconds: 0 },
       { lease_seconds: 3601 },
       { max_attempts: 0 },
-      { max_run_seconds: 86_401 },
+      { timeout_seconds: 86_401 },
     ]) {
       const [field] = Object.keys(bad);
       await expect(

@@ -58,7 +58,7 @@ describe('leasehold.fail', () => {
       const queue = `more due, ${failureClass}`;
       await callValue(db.sql, 'configure_queue', {
         queue,
-        settings: { backoff_base_ms: 60_000 },
+        settings: { backoff_initial_ms: 60_000 },
         actor: 'test',
       });
       await addJob(db.sql, { queue });
@@ -90,7 +90,7 @@ describe('leasehold.fail', () => {
     const queue = 'spoke up';
     await callValue(db.sql, 'configure_queue', {
       queue,
-      settings: { backoff_base_ms: 3_600_000, backoff_cap_ms: 3_600_000 },
+      settings: { backoff_initial_ms: 3_600_000, backoff_max_ms: 3_600_000 },
       actor: 'test',
     });
     const jobId = await addJob(db.sql, { queue, max_attempts: 9 });

@@ -48,7 +48,7 @@ describe('leasehold.claim', () => {
   test('S1.6 the lease uses the clock of the database, not of the worker', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'clock',
-      settings: { lease_seconds: 40, max_run_seconds: 100 },
+      settings: { lease_seconds: 40, timeout_seconds: 100 },
       actor: 'test',
     });
     const jobId = await addJob(db.sql, { queue: 'clock' });
@@ -72,7 +72,7 @@ describe('leasehold.claim', () => {
   test('limits the requested lease to the run deadline, and refuses an invalid one', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'bounded',
-      settings: { max_run_seconds: 10 },
+      settings: { timeout_seconds: 10 },
       actor: 'test',
     });
     await addJob(db.sql, { queue: 'bounded' });

@@ -56,7 +56,7 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
   test('a job that crashes its function again and again waits with backoff, and lets others pass', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'killer',
-      settings: { backoff_base_ms: 3_600_000, backoff_cap_ms: 86_400_000 },
+      settings: { backoff_initial_ms: 3_600_000, backoff_max_ms: 86_400_000 },
       actor: 'test',
     });
     const killer = await addJob(db.sql, { queue: 'killer' });
@@ -77,7 +77,7 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
   test('S1.10 a job that never reports is dead after its last attempt, with the reason', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'hangs',
-      settings: { backoff_base_ms: 0 },
+      settings: { backoff_initial_ms: 0 },
       actor: 'test',
     });
     const jobId = await addJob(db.sql, { queue: 'hangs', max_attempts: 3 });

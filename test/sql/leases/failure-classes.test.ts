@@ -59,7 +59,7 @@ describe('the number of attempts', () => {
          join leasehold.queues q on q.name = 'outage'
          cross join lateral generate_series(1, q.max_attempts - 1) failed
          group by job
-         having sum(leasehold.retry_delay(failed, q.backoff_base_ms, q.backoff_cap_ms, random())) < interval '1 hour'
+         having sum(leasehold.retry_delay(failed, q.backoff_initial_ms, q.backoff_max_ms, random())) < interval '1 hour'
        ) jobs`,
       ),
     );
@@ -108,7 +108,7 @@ describe('the number of attempts', () => {
   });
 
   test('S1.9 no retry starts after the time limit for retries, even with attempts left', async () => {
-    await updateQueue('budget', { max_attempts: 100, backoff_base_ms: 0 });
+    await updateQueue('budget', { max_attempts: 100, backoff_initial_ms: 0 });
     const jobId = await addJob(db.sql, { queue: 'budget', retry_budget_seconds: 60 });
     expect(
       (
@@ -127,7 +127,11 @@ describe('the number of attempts', () => {
   });
 
   test('S1.9 Retry-After can delay a retry up to the longest backoff, but never shorten it', async () => {
-    await updateQueue('after', { backoff_base_ms: 0, backoff_cap_ms: 600_000, max_attempts: 100 });
+    await updateQueue('after', {
+      backoff_initial_ms: 0,
+      backoff_max_ms: 600_000,
+      max_attempts: 100,
+    });
     const wait = async (retryAfterMs: number): Promise<number> => {
       const jobId = await addJob(db.sql, { queue: 'after' });
       const job = await claimJob(db.sql, 'after');
@@ -147,7 +151,7 @@ describe('the number of attempts', () => {
     expect(await wait(120_000)).toBe(120);
     expect(await wait(86_400_000)).toBe(600);
     expect(await wait(-5)).toBe(0);
-    await updateQueue('after', { backoff_base_ms: 600_000 });
+    await updateQueue('after', { backoff_initial_ms: 600_000 });
     expect(await wait(1)).toBe(600 * JITTER);
   });
 

@@ -74,7 +74,7 @@ describe('leasehold.heartbeat', () => {
   test('S1.5 cannot renew a lease beyond the run deadline', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'deadline',
-      settings: { lease_seconds: 30, max_run_seconds: 60 },
+      settings: { lease_seconds: 30, timeout_seconds: 60 },
       actor: 'test',
     });
     const jobId = await addJob(db.sql, { queue: 'deadline' });
@@ -173,7 +173,7 @@ describe('leasehold.fail', () => {
   test('retries a failed job after its backoff, until no attempts are left', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'fails',
-      settings: { backoff_base_ms: 60_000, backoff_cap_ms: 600_000 },
+      settings: { backoff_initial_ms: 60_000, backoff_max_ms: 600_000 },
       actor: 'test',
     });
     const jobId = await addJob(db.sql, { queue: 'fails', max_attempts: 2, priority: 'low' });

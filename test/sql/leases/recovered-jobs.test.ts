@@ -69,9 +69,7 @@ describe.each([
     'of a queue with a limit',
     async (queue: string) => {
       await reap(queue);
-      await db.pool.query(`select leasehold.configure_queue($1, '{"concurrency_limit": 50}')`, [
-        queue,
-      ]);
+      await db.pool.query(`select leasehold.configure_queue($1, '{"concurrency": 50}')`, [queue]);
     },
   ],
 ])('W.6: recovered jobs %s', (_, prepare) => {

@@ -51,7 +51,7 @@ test('S1.9 a later due time does not count either', async () => {
 
 test('S1.9 the time limit also applies to a job whose function crashed', async () => {
   const thirtyDays = 30 * DAY_MS;
-  const settings = { backoff_base_ms: thirtyDays, backoff_cap_ms: thirtyDays };
+  const settings = { backoff_initial_ms: thirtyDays, backoff_max_ms: thirtyDays };
   await callValue(db.sql, 'configure_queue', { queue: 'killed', settings, actor: 'test' });
   const jobId = await addJob(db.sql, { queue: 'killed', retry_budget_seconds: 3600 });
   for (const state of ['pending', 'dead']) {

@@ -58,7 +58,7 @@ describe('leasehold.reap', () => {
     const queue = 'lanes';
     await callValue(db.sql, 'configure_queue', {
       queue,
-      settings: { backoff_base_ms: 0 },
+      settings: { backoff_initial_ms: 0 },
       actor: 'test',
     });
     const low = await addJob(db.sql, { queue, priority: 'low' });

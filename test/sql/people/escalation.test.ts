@@ -88,7 +88,7 @@ describe('leasehold.escalates_after: a job needs a person', () => {
     await createEscalatingQueue(db, 'by-queue', {
       escalate_after: 1,
       max_attempts: 100,
-      backoff_base_ms: 0,
+      backoff_initial_ms: 0,
     });
     const first = await addJob(db.sql, { queue: 'by-queue' });
     expect(await failUntilOut(db, 'by-queue', first)).toEqual([1, 'escalated']);

@@ -79,7 +79,7 @@ async function poll(times: number, everyMs = 6_000): Promise<void> {
 
 describe('behind an open transaction', () => {
   test(`no reader of the claim index steps over the entries of ${JOBS} finished jobs`, async () => {
-    await value(`select leasehold.configure_queue($queue, '{"concurrency_limit": 200}')`);
+    await value(`select leasehold.configure_queue($queue, '{"concurrency": 200}')`);
     // A slow job runs all the time. Jobs with a key also leave an entry among the parked jobs.
     await value(add(1));
     await value(claim(600));
@@ -119,9 +119,9 @@ describe('behind an open transaction', () => {
   });
 
   test('a lease that is shorter than those before it counts at once, also for the limit', async () => {
-    await value(`select leasehold.configure_queue($queue, '{"concurrency_limit": 100}')`);
+    await value(`select leasehold.configure_queue($queue, '{"concurrency": 100}')`);
     await runJobs();
-    await value(`select leasehold.configure_queue($queue, '{"concurrency_limit": 2}')`);
+    await value(`select leasehold.configure_queue($queue, '{"concurrency": 2}')`);
     await value(add(3));
     expect([await value(claim(600)), await value(claim(300)), await value(claim(300))]).toEqual([
       1, 1, 0,

@@ -179,7 +179,7 @@ describe('leasehold.lock_keys', () => {
 });
 
 describe('leasehold.take_key_start: the rate limit of an ordering key', () => {
-  const hour = { key_rate_limit: 1, key_rate_interval_ms: 3_600_000, backoff_base_ms: 0 };
+  const hour = { key_rate_limit_jobs: 1, key_rate_limit_per_ms: 3_600_000, backoff_initial_ms: 0 };
   const waits = async (jobId: string): Promise<unknown> =>
     (
       await db.pool.query(
@@ -208,7 +208,7 @@ describe('leasehold.take_key_start: the rate limit of an ordering key', () => {
   test('a crashed attempt ends once, even while another claim locks the starts of its key', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'crashed',
-      settings: { ...hour, key_rate_limit: 5 },
+      settings: { ...hour, key_rate_limit_jobs: 5 },
       actor: 'test',
     });
     const id = await addKeyedJob('crashed', 'A');

@@ -62,11 +62,11 @@ test('W.1 leasehold.due_queues counts one worker per claim, and the jobs that th
   await claim({ limit: 2, lease_seconds: 600 });
   const { job_id: jobId } = await claimJob(sql, 'q');
   expect(await readQueue()).toMatchObject({ due: 3, startable: 3, workers: 2, is_limited: false });
-  await pool.query('update leasehold.queues set concurrency_limit = 4');
+  await pool.query('update leasehold.queues set concurrency = 4');
   expect(await readQueue()).toMatchObject({ due: 3, startable: 1, workers: 2, is_limited: true });
   await expireLease(pool, jobId);
   expect(await readQueue()).toMatchObject({ due: 4, expired: 1, startable: 2, workers: 1 });
-  await pool.query('update leasehold.queues set concurrency_limit = 1');
+  await pool.query('update leasehold.queues set concurrency = 1');
   expect(await readQueue()).toMatchObject({ startable: 0 });
   await pool.query('update leasehold.queues set paused_at = now()');
   expect(await readQueue()).toMatchObject({ due: 0, startable: 0, workers: 1 });

@@ -36,7 +36,7 @@ const addJobs = (queue: string, count: number, more = {}) =>
 
 describe('a concurrency limit', () => {
   test('S1.15 holds for many workers at the same time, and a completed job makes room for another', async () => {
-    await updateQueue('three', { concurrency_limit: 3 });
+    await updateQueue('three', { concurrency: 3 });
     await addJobs('three', 20);
     const answers = await Promise.all(Array.from({ length: 12 }, () => claimOne('three')));
     const taken = answers.flatMap((answer) => (answer !== undefined ? [answer] : []));
@@ -49,7 +49,7 @@ describe('a concurrency limit', () => {
   });
 
   test('does not count expired leases, and counts such a job when it is taken again', async () => {
-    await updateQueue('expired', { concurrency_limit: 1 });
+    await updateQueue('expired', { concurrency: 1 });
     const jobId = await addJob(db.sql, { queue: 'expired' });
     await addJob(db.sql, { queue: 'expired' });
     await claimJob(db.sql, 'expired');
@@ -60,17 +60,21 @@ describe('a concurrency limit', () => {
   });
 
   test('limits a batch, and null removes the limit', async () => {
-    await updateQueue('batch', { concurrency_limit: 4 });
+    await updateQueue('batch', { concurrency: 4 });
     await addJobs('batch', 10);
     expect(await takeBatch('batch', 10)).toHaveLength(4);
-    await updateQueue('batch', { concurrency_limit: null });
+    await updateQueue('batch', { concurrency: null });
     expect(await takeBatch('batch', 10)).toHaveLength(6);
   });
 });
 
 describe('a rate limit', () => {
   test('limits the starts per interval for all workers together', async () => {
-    await updateQueue('rate', { rate_limit: 7, rate_interval_ms: 60_000, lease_seconds: 600 });
+    await updateQueue('rate', {
+      rate_limit_jobs: 7,
+      rate_limit_per_ms: 60_000,
+      lease_seconds: 600,
+    });
     await addJobs('rate', 20);
     expect(await takeBatch('rate', 2)).toHaveLength(2);
     await advanceClock(db.pool, '30 s');
@@ -83,7 +87,7 @@ describe('a rate limit', () => {
   });
 
   test('per key applies to each key alone', async () => {
-    await updateQueue('key-rate', { key_rate_limit: 2, key_rate_interval_ms: 3_600_000 });
+    await updateQueue('key-rate', { key_rate_limit_jobs: 2, key_rate_limit_per_ms: 3_600_000 });
     await addJobs('key-rate', 4, { ordering_key: 'A' });
     const other = await addJob(db.sql, { queue: 'key-rate', ordering_key: 'B' });
     const starts = [];

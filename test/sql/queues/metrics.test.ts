@@ -37,7 +37,7 @@ describe('S1.19 leasehold.metrics', () => {
     const queue = 'measured';
     await callValue(db.sql, 'configure_queue', {
       queue,
-      settings: { concurrency_limit: 7 },
+      settings: { concurrency: 7 },
       actor: 'test',
     });
     await addJob(db.sql, { queue });
@@ -51,7 +51,7 @@ describe('S1.19 leasehold.metrics', () => {
       name: queue,
       paused: false,
       delivery: 'handler',
-      concurrency_limit: 7,
+      concurrency: 7,
       first_run_at: expect.stringMatching(/Z$/) as string,
       first_lease_end_at: lease.lease_expires_at.toISOString(),
       oldest_dead_at: null,

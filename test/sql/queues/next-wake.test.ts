@@ -79,7 +79,7 @@ describe('B.1 leasehold.next_wake', () => {
   });
 
   test('for a queue at its rate limit, when it may start the next job', async () => {
-    await configure('mine', { rate_limit: 2, rate_interval_ms: 60_000 });
+    await configure('mine', { rate_limit_jobs: 2, rate_limit_per_ms: 60_000 });
     for (let job = 0; job < 3; job += 1) await addJob(db.sql, { queue: 'mine' });
     await claimJob(db.sql, 'mine');
     await claimJob(db.sql, 'mine');

@@ -70,7 +70,7 @@ describe('an ordering key', () => {
     await addKeyedJob('retry', 'A');
     await callValue(db.sql, 'configure_queue', {
       queue: 'retry',
-      settings: { backoff_base_ms: 3_600_000 },
+      settings: { backoff_initial_ms: 3_600_000 },
       actor: 'test',
     });
     await callRow(db.sql, 'fail', {
@@ -261,7 +261,7 @@ describe('an ordering key', () => {
   test('completing, ending, retrying and discarding jobs of the same keys at once does not deadlock', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'mixed',
-      settings: { key_after_death: 'continue', backoff_base_ms: 0 },
+      settings: { key_after_death: 'continue', backoff_initial_ms: 0 },
       actor: 'test',
     });
     const work = async (owner: string): Promise<boolean> => {

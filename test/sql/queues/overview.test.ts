@@ -70,7 +70,7 @@ describe('S1.19 leasehold.overview', () => {
       created_at: expect.stringMatching(/Z$/) as string,
       paused: null,
       delivery: 'handler',
-      concurrency_limit: null,
+      concurrency: null,
       due: some(1),
       delayed: some(1),
       parked: some(1),

@@ -14,7 +14,7 @@ const TABLES = ['steps', 'signals', 'children', 'parents_to_wake'];
 
 test('D.10 a plain job touches none of the tables of steps', async () => {
   const { queue } = lab;
-  await lab.configure({ backoff_base_ms: 0 });
+  await lab.configure({ backoff_initial_ms: 0 });
   const locked = await lab.inTransaction(async (sql) => {
     const take = () => claimJob(sql, queue);
     for (let i = 0; i < 4; i += 1) await addJob(sql, { queue });

@@ -11,7 +11,7 @@ const { db } = lab;
 
 describe('leasehold.wait and leasehold.suspend', () => {
   test('D.5 a waiting job has no lease, no place in a limit, and spends no attempt', async () => {
-    await lab.configure({ concurrency_limit: 1 });
+    await lab.configure({ concurrency: 1 });
     const job = await lab.start({ max_attempts: 1 });
     await lab.waitFor(job, { forever: true });
     expect(await callValue(db.sql, 'get_job', { job_id: job.job_id })).toMatchObject({
@@ -34,7 +34,7 @@ describe('leasehold.wait and leasehold.suspend', () => {
     expect((await pause(db.sql, second)).outcome).toBe('dead');
   });
 
-  test.each([{ rate_limit: 2 }, { key_rate_limit: 2 }])(
+  test.each([{ rate_limit_jobs: 2 }, { key_rate_limit_jobs: 2 }])(
     'D.5 only the first claim counts towards %j',
     async (limit) => {
       await lab.configure(limit);

@@ -11,7 +11,7 @@ export function someQueue(overrides: Partial<QueueMetrics> = {}): QueueMetrics {
     name: 'emails',
     paused: false,
     delivery: 'handler',
-    concurrency_limit: null,
+    concurrency: null,
     first_run_at: null,
     first_lease_end_at: null,
     oldest_dead_at: null,

@@ -19,7 +19,7 @@ export const double = defineJob({
 /** An app over a real database, with one job whose handler the test writes. The test starts each attempt. */
 export async function createStepsHarness() {
   let script: Script;
-  const flow = defineJob({ type: 'flow', attempts: 50, run: (_job, ctx) => script(ctx) });
+  const flow = defineJob({ type: 'flow', maxAttempts: 50, run: (_job, ctx) => script(ctx) });
   /** What `onError` got. */
   const errors: unknown[] = [];
   const harness = await createJobsHarness([flow, double], (error) => void errors.push(error));

@@ -13,7 +13,7 @@ import type { StandardSchema } from '../../../shared/lib/standard-schema.ts';
 const sendWelcome = defineJob({
   type: 'email.welcome',
   schema: z.object({ to: z.email(), copies: z.number().optional() }),
-  attempts: 5,
+  maxAttempts: 5,
 });
 const TO = { to: 'ada@example.com' };
 const circle: unknown[] = [];
@@ -37,7 +37,7 @@ describe('a job that is added', () => {
   });
 
   test('keeps the attempts of its definition if the given ones are undefined', async () => {
-    const options = { attempts: undefined } as unknown as EnqueueOptions;
+    const options = { maxAttempts: undefined } as unknown as EnqueueOptions;
     expect(await createNewJob(sendWelcome, [TO, options])).toMatchObject({ max_attempts: 5 });
   });
 
@@ -52,7 +52,7 @@ describe('a job that is added', () => {
     const keys = { dedupKey: 'ada', onDuplicate: 'replace', orderingKey: 'customer-7' };
     const added = await createNewJob(sendWelcome, [
       TO,
-      { ...same, ...keys, attempts: 2, delay: '10 min' },
+      { ...same, ...keys, maxAttempts: 2, delay: '10 min' },
     ]);
     expect(added).toMatchObject({
       ...same,

@@ -9,7 +9,7 @@ export async function fillQueue({ pool }: TestDatabase): Promise<void> {
       parent leasehold.claimed_job;
       j leasehold.claimed_job;
     begin
-      perform leasehold.configure_queue('emails', '{"rate_limit": 1000, "rate_interval_ms": 3600000, "lease_seconds": 600}', 'maria');
+      perform leasehold.configure_queue('emails', '{"rate_limit_jobs": 1000, "rate_limit_per_ms": 3600000, "lease_seconds": 600}', 'maria');
       perform leasehold.enqueue_batch(jsonb_build_array(jsonb_build_object('id', leasehold.new_job_id()) || '{
         "queue": "emails", "type": "parent", "tags": ["a", "b,\"c"], "ordering_key": "k", "dedup_key": "d",
         "payload": {"big": 12345678901234567890.10, "text": "\\ \" ( , \n 😀"}}'), 'shop');

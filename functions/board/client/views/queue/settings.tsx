@@ -1,4 +1,5 @@
-import type { QueueDocument, QueueSettings } from '../../../../../shared/queues/schemas.ts';
+import type { QueueDocument } from '../../../../../shared/queues/schemas.ts';
+import type { QueueSettings } from '../../../../../shared/queues/settings.ts';
 import { useBoard } from '../../hooks.ts';
 import {
   describeValue,
@@ -14,21 +15,21 @@ import { Button } from '../../parts/parts.tsx';
 
 /** The settings that people change most often come first. */
 export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
-  concurrency_limit: {
+  concurrency: {
     label: 'Jobs at once',
     hint: 'All workers together',
     none: 'no limit',
     kind: 'number',
   },
-  rate_limit: { label: 'Starts per interval', none: 'no limit', kind: 'number' },
-  rate_interval_ms: { label: 'Interval', unitMs: 1, required: true },
+  rate_limit_jobs: { label: 'Starts per interval', none: 'no limit', kind: 'number' },
+  rate_limit_per_ms: { label: 'Interval', unitMs: 1, required: true },
   max_attempts: {
     label: 'Attempts',
     hint: 'For jobs that are added from now on',
     kind: 'number',
     required: true,
   },
-  backoff_base_ms: {
+  backoff_initial_ms: {
     label: 'First retry within',
     hint: 'Then longer each time',
     unitMs: 1,
@@ -41,13 +42,13 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
     required: true,
   },
   retention_days: { label: 'Keep finished jobs for', unitMs: UNITS.d, required: true },
-  max_run_seconds: { label: 'Longest attempt', unitMs: UNITS.s, required: true },
+  timeout_seconds: { label: 'Longest attempt', unitMs: UNITS.s, required: true },
   max_unknown_attempts: {
     label: 'Attempts for unclassified errors',
     none: 'the same',
     kind: 'number',
   },
-  backoff_cap_ms: { label: 'Longest wait for a retry', unitMs: 1, required: true },
+  backoff_max_ms: { label: 'Longest wait for a retry', unitMs: 1, required: true },
   retry_budget_seconds: { label: 'Stop retrying after', unitMs: UNITS.s, required: true },
   on_exhausted: {
     label: 'A job that keeps failing',
@@ -60,8 +61,8 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
     kind: 'number',
     required: true,
   },
-  key_rate_limit: { label: 'Starts per key and interval', none: 'no limit', kind: 'number' },
-  key_rate_interval_ms: { label: 'Interval per key', unitMs: 1, required: true },
+  key_rate_limit_jobs: { label: 'Starts per key and interval', none: 'no limit', kind: 'number' },
+  key_rate_limit_per_ms: { label: 'Interval per key', unitMs: 1, required: true },
   key_after_death: {
     label: 'After a dead job, the key’s next job',
     options: { block: 'waits', continue: 'runs' },
@@ -108,7 +109,7 @@ export function Settings({
   const problem = wrong
     ? `${wrong.spec.label}: ${wrong.problem}`
     : changes.reduce(
-        (text, { name, spec }) => text.replace(name, labelWithUnit(spec)),
+        (text, { name, spec }) => text.replace(new RegExp(`\\b${name}\\b`), labelWithUnit(spec)),
         form.problem,
       );
   const rows = (Object.keys(SETTINGS) as (keyof QueueSettings)[]).map((name) => (

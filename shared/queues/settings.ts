@@ -1,0 +1,191 @@
+/**
+ * The settings of a queue. Each has the same words everywhere. SQL and HTTP write `retry_budget_seconds` and `backoff_max_ms`,
+ * and an app's code writes `retryBudget` and `backoff: { max }`, with durations such as `'1 hour'`.
+ *
+ * `QUEUE_SETTINGS` lists them with their units and ranges. The schema of the API derives from it (schemas.ts), and so does
+ * `toQueueSettings`, the only conversion. This file imports no zod, because each function loads it at a cold start.
+ */
+import type { Backoff, RateLimit } from '../jobs/define-job.ts';
+import {
+  MAX_ATTEMPTS,
+  MAX_DELAY_SECONDS,
+  MAX_LEASE_SECONDS,
+  MAX_RUN_SECONDS,
+  MAX_SNOOZES,
+  MAX_WEIGHT,
+  MIN_LEASE_SECONDS,
+} from '../lib/limits.ts';
+import { milliseconds } from '../lib/time.ts';
+import type { Duration } from '../lib/time.ts';
+
+/**
+ * The settings of one queue in `leasehold({ queues })`. What you leave out keeps its value, and `null` removes a limit. A duration
+ * is rounded up to the unit in which it is stored. A wrong value makes `leasehold()` throw `config_invalid`.
+ *
+ * @example queues: { 'image.resize': { concurrency: 5, retention: '30 days' } }
+ */
+export interface QueueOptions {
+  /** How many jobs may run at the same time, 1 to 10,000. Default: no limit. */
+  readonly concurrency?: number | null;
+  /** How many jobs may start within a time: `{ jobs: 100, per: '1 min' }`. Default: no limit. */
+  readonly rateLimit?: RateLimit | null;
+  /** The queue's share when several queues have due jobs, 1 to 100. Default: 1. */
+  readonly weight?: number;
+  /** How many jobs of one ordering key may run at the same time, 1 to 100. Default: 1, in strict order; 10 with `fairShare`. */
+  readonly keyConcurrency?: number;
+  /** How many jobs of one ordering key may start within a time. Default: no limit. */
+  readonly keyRateLimit?: RateLimit | null;
+  /** Whether the next jobs of an ordering key wait for a dead job (`'block'`), or run (`'continue'`). Default: `'block'`; `'continue'` with `fairShare`. */
+  readonly keyAfterDeath?: 'block' | 'continue';
+  /** The longest time of one attempt, up to 1 day. Default: 15 minutes. */
+  readonly timeout?: Duration;
+  /** How long a job stays taken when its function dies, up to 1 hour. Default: 30 s. */
+  readonly lease?: Duration;
+  /** Attempts before a job is dead, 1 to 100. A change applies to jobs that are added later. Default: 15. */
+  readonly maxAttempts?: number;
+  /** A smaller number of attempts for errors that are often bugs: all except `TransientError` and `RetryAfter`. Default: none. */
+  readonly maxUnknownAttempts?: number | null;
+  /** The pause before a retry is random. Its upper limit begins with `initial` and doubles up to `max`. Default: 30 s and 1 hour. */
+  readonly backoff?: Backoff;
+  /** No retry starts later than this after the job was first due. Default: 7 days. */
+  readonly retryBudget?: Duration;
+  /** Whether a job that keeps failing is `'dead'`, or goes to a person: `'escalate'` (docs/guides/ask-a-person.md). Default: `'dead'`. */
+  readonly onExhausted?: 'dead' | 'escalate';
+  /** With `'escalate'`, a job goes to a person after this many failed attempts, 1 to 100. Default: 3. */
+  readonly escalateAfter?: number;
+  /** How often one job may be snoozed, 1 to 100,000. Default: 1,000. */
+  readonly maxSnoozes?: number;
+  /** Who runs the jobs: your app (`'handler'`), or workers of your own: `'pull'` (docs/guides/use-another-language.md). Default: `'handler'`. */
+  readonly delivery?: Delivery;
+  /** How long finished jobs are kept. More than 365 days need a higher limit of the deployment (docs/reference/limits.md). Default: 7 days. */
+  readonly retention?: Duration;
+}
+
+/** How jobs reach their code: a handler in this deployment, or workers that pull them. */
+export const DELIVERIES = ['handler', 'pull'] as const;
+export type Delivery = (typeof DELIVERIES)[number];
+
+const UNIT_MS = { ms: 1, seconds: 1000, days: 86_400_000 } as const;
+
+/** What one setting accepts: one of some words, or an integer. */
+export type SettingRule = {
+  /** Makes it a duration. Its name ends with the unit. */
+  readonly unit?: keyof typeof UNIT_MS;
+  /** Its name begins with this. In code, the settings of a group share one object. */
+  readonly group?: string;
+  /** Null removes the limit. */
+  readonly nullable?: true;
+} & ({ readonly words: readonly string[] } | { readonly range: readonly [number, number] });
+
+const JOBS = [1, 10_000] as const;
+const INTERVAL_MS = [100, UNIT_MS.days] as const;
+const BACKOFF_MS = [0, 30 * UNIT_MS.days] as const;
+
+/** All settings, by their names in SQL and HTTP. `leasehold.configure_queue` checks the same ranges. */
+export const QUEUE_SETTINGS = {
+  lease_seconds: { range: [MIN_LEASE_SECONDS, MAX_LEASE_SECONDS], unit: 'seconds' },
+  timeout_seconds: { range: [1, MAX_RUN_SECONDS], unit: 'seconds' },
+  max_attempts: { range: [1, MAX_ATTEMPTS] },
+  max_unknown_attempts: { range: [1, MAX_ATTEMPTS], nullable: true },
+  backoff_initial_ms: { group: 'backoff', range: BACKOFF_MS, unit: 'ms' },
+  backoff_max_ms: { group: 'backoff', range: BACKOFF_MS, unit: 'ms' },
+  retry_budget_seconds: { range: [1, MAX_DELAY_SECONDS], unit: 'seconds' },
+  weight: { range: [1, MAX_WEIGHT] },
+  concurrency: { range: JOBS, nullable: true },
+  rate_limit_jobs: { group: 'rate_limit', range: JOBS, nullable: true },
+  rate_limit_per_ms: { group: 'rate_limit', range: INTERVAL_MS, unit: 'ms' },
+  key_concurrency: { range: [1, 100] },
+  key_rate_limit_jobs: { group: 'key_rate_limit', range: JOBS, nullable: true },
+  key_rate_limit_per_ms: { group: 'key_rate_limit', range: INTERVAL_MS, unit: 'ms' },
+  key_after_death: { words: ['block', 'continue'] },
+  on_exhausted: { words: ['dead', 'escalate'] },
+  escalate_after: { range: [1, MAX_ATTEMPTS] },
+  max_snoozes: { range: [1, MAX_SNOOZES] },
+  delivery: { words: DELIVERIES },
+  retention_days: { range: [1, 3650], unit: 'days' },
+} as const satisfies Record<string, SettingRule>;
+
+/** Settings to change, as SQL and HTTP take them. Those that are left out keep their value; null removes a limit. */
+export type QueueSettings = {
+  -readonly [Name in keyof typeof QUEUE_SETTINGS]?:
+    ValueOf<(typeof QUEUE_SETTINGS)[Name]> | undefined;
+};
+
+type ValueOf<Rule> =
+  | (Rule extends { readonly words: readonly (infer Word)[] } ? Word : number)
+  | (Rule extends { readonly nullable: true } ? null : never);
+
+/** Each setting with its place in `QueueOptions`: `backoff_max_ms` has the `option` `backoff`, and the `member` `max`. */
+export function listSettings() {
+  return Object.entries<SettingRule>(QUEUE_SETTINGS).map(([name, rule]) => {
+    const { unit, group } = rule;
+    const words = unit === undefined ? name : name.slice(0, -`_${unit}`.length);
+    const member = group === undefined ? undefined : toCamelCase(words.slice(group.length + 1));
+    return { name, rule, option: toCamelCase(group ?? words), member };
+  });
+}
+
+function toCamelCase(name: string): string {
+  return name.replaceAll(/_(.)/g, (_, letter: string) => letter.toUpperCase());
+}
+
+/**
+ * Converts the settings in an app's code.
+ *
+ * @param reject creates the error for an option, such as `backoff.max`, and the rule that it breaks
+ */
+export function toQueueSettings(
+  options: QueueOptions,
+  reject: (option: string, rule: string) => Error,
+): QueueSettings {
+  const all = listSettings();
+  const known = new Set(all.map(({ option }) => option));
+  const unknown = Object.keys(options).find((option) => !known.has(option));
+  if (unknown !== undefined) throw reject(unknown, `is no setting: use ${[...known].join(', ')}`);
+  const settings: Record<string, unknown> = {};
+  for (const { name, rule, option, member } of all) {
+    const whole: unknown = options[option as keyof QueueOptions];
+    if (whole === undefined) continue;
+    // `rateLimit: null` removes the limit, and leaves its interval as it is.
+    const isRemoved =
+      whole === null && all.some((one) => one.option === option && one.rule.nullable);
+    if (isRemoved) {
+      if (rule.nullable) settings[name] = null;
+      continue;
+    }
+    const value =
+      member === undefined ? whole : (whole as Record<string, unknown> | null)?.[member];
+    settings[name] = toValue(value, rule);
+    if (settings[name] === undefined)
+      throw reject(member === undefined ? option : `${option}.${member}`, describeRule(rule));
+  }
+  return settings;
+}
+
+/** Undefined: the value breaks the rule. */
+function toValue(value: unknown, rule: SettingRule): string | number | undefined {
+  if ('words' in rule) return rule.words.find((word) => word === value);
+  const [least, most] = rule.range;
+  const number = rule.unit === undefined ? value : toUnit(value, rule.unit);
+  if (typeof number !== 'number' || !Number.isInteger(number)) return undefined;
+  return number >= least && number <= most ? number : undefined;
+}
+
+function toUnit(duration: unknown, unit: keyof typeof UNIT_MS): number | undefined {
+  try {
+    return Math.ceil(milliseconds(duration as Duration) / UNIT_MS[unit]);
+  } catch {
+    return undefined; // The caller's error names the setting too.
+  }
+}
+
+function describeRule(rule: SettingRule): string {
+  if ('words' in rule) return `must be ${rule.words.map((word) => `"${word}"`).join(' or ')}`;
+  const {
+    range: [least, most],
+    unit,
+  } = rule;
+  return unit === undefined
+    ? `must be an integer from ${least} to ${most}`
+    : `must be a duration from "${least} ${unit}" to "${most} ${unit}"`;
+}
