@@ -7,6 +7,7 @@ import type { PublishOutcome } from '../../shared/outbox/publish.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import type { Answer, AppHarness, CallOptions } from '../routes/support/app-harness.ts';
 import { startJob } from '../routes/support/steps.ts';
+import { readClock } from '../support/clock.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
 import { createAnswerChecker } from './support/answer-checker.ts';
 import { GENERATED } from './support/documents.ts';
@@ -282,7 +283,7 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await call('GET', `/v1/jobs/${id}/events`);
     await waitForStableLog(app.deps().sql);
     expect((await call('GET', '/v1/events?queue=logged')).body['events']).toHaveLength(1);
-    await call('GET', `/v1/board?at=${new Date().toISOString()}&queue=logged`);
+    await call('GET', `/v1/board?at=${new Date(await readClock(app.database.pool)).toISOString()}&queue=logged`);
   });
 
   test('the service', async () => {

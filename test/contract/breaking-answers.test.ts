@@ -23,8 +23,8 @@ const BREAKING: readonly (readonly [name: string, bend: Bend, expected: string])
   ],
   [
     'a removed optional field of an answer',
-    (d) => delete at(schema(d, 'CompleteOutcome'), 'properties')['next'],
-    'POST /v1/leases/{id}/complete: answer 200: body.next: is gone',
+    (d) => delete at(schema(d, 'CancelOutcome'), 'properties')['children'],
+    'POST /v1/jobs/{id}/cancel: answer 200: body.children: is gone',
   ],
   [
     'a field of an answer that may be missing',

@@ -71,15 +71,16 @@ test.each(['wake_parents', 'queues_to_free', 'log_end', 'quarantined_jobs', 'fre
        alter function leasehold.${task} rename to away`,
     );
     const { jobs, log, running, succeeds } = await startApp();
+    const failures = () =>
+      log.lines
+        .filter(({ level }) => level === 'error')
+        .map(({ fields }) => [fields['task'] ?? fields['part'], fields['sql_state']]);
     try {
       await succeeds((await jobs.enqueue(child, null, { delay: '100 ms' })).id);
+      await expect.poll(failures, PATIENCE).toContainEqual([task, '42883']);
     } finally {
       await running.stop();
     }
-    const errors = log.lines.filter(({ level }) => level === 'error');
-    expect(
-      errors.map(({ fields }) => [fields['task'] ?? fields['part'], fields['sql_state']]),
-    ).toContainEqual([task, '42883']);
   },
 );
 

@@ -196,6 +196,8 @@ describe('leasehold.board_at', () => {
     const lease = await claimJob(db.sql, 'expired', AGENT);
     await callRow(db.sql, 'heartbeat', { ...lease, step: 1 });
     const at = async (): Promise<PastJob | undefined> => {
+      // The API has times in milliseconds.
+      await advanceClock(db.pool, 1);
       const { rows } = await db.pool.query<{ at: Date }>('select clock_timestamp() as at');
       const { jobs }: PastBoard = await callValue(db.sql, 'board_at', {
         at: rows[0]?.at.toISOString() ?? '',
@@ -300,6 +302,7 @@ describe('leasehold.board_at', () => {
 
 test('the first page of a past board skips the jobs that were added later', async () => {
   const id = await addJob(db.sql, { queue: 'earlier' });
+  await advanceClock(db.pool, 1);
   const { rows } = await db.pool.query<{ at: string }>('select to_json(now()) as at');
   await advanceClock(db.pool, '2 min');
   await fillQueue(db.pool, 'later', 2100);
@@ -316,7 +319,10 @@ test('jobs that are not on the page count with their state at that time', async 
   const queue = 'counted';
   for (let i = 0; i < 3; i += 1) await addJob(db.sql, { queue });
   await callRow(db.sql, 'complete', await claimJob(db.sql, queue));
+  // The API has times in milliseconds.
+  await advanceClock(db.pool, 1);
   const { rows } = await db.pool.query<{ at: string }>('select to_json(now()) as at');
+  await advanceClock(db.pool, 1);
   await callRow(db.sql, 'complete', await claimJob(db.sql, queue));
   const { counts }: PastBoard = await callValue(db.sql, 'board_at', {
     at: rows[0]?.at ?? '',

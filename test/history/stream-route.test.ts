@@ -190,11 +190,11 @@ describe('notifications', () => {
   test('come when the dispatcher ends an expired lease in a queue of external workers', async () => {
     await app.call('PUT', '/v1/queues/pulled', { body: { delivery: 'pull' } });
     await enqueue('pulled');
-    await app.call('POST', '/v1/queues/pulled/claims', { body: {} });
+    await app.call('POST', '/v1/queues/pulled/claims', { body: { lease_seconds: 5 } });
     await allSettled();
     await dispatch(app.deps());
     expect(await hintsOf((feed) => dispatch(app.deps({ feed })))).toBe(0);
-    await advanceClock(app.database.pool, '31 s');
+    await advanceClock(app.database.pool, '5 s');
     expect(await hintsOf((feed) => dispatch(app.deps({ feed })))).toBe(1);
   });
 });

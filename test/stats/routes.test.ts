@@ -80,7 +80,7 @@ test('O.3 successes, retries, deaths and times are counted per queue and type', 
 test('O.1 errors are grouped by queue, type and code, and one group can be retried', async () => {
   await failWith('pay', 'refund', ['auth']);
   const longAgo = (await errors('queue=pay')).groups[0]?.first_at;
-  await advanceClock(pool, '10 min');
+  await advanceClock(pool, '2 days');
   const newest = await failWith('pay', 'refund', ['busy', 'auth', 'auth']);
   await rollUpAll(app.database);
   const declined = await failWith('pay', 'refund', ['busy', 'declined']);

@@ -51,7 +51,7 @@ test('O.8 after two minutes without a start, the job, the status and the doctor 
   await addJob(sql, { queue: 'alone' });
   expect(await causeOf('alone')).toBe('worker');
   // The only worker dies with its job.
-  await expireLease(pool, (await claim('alone', 'host/alone', 30)).job_id);
+  await expireLease(pool, (await claim('alone', 'host/alone', 1)).job_id);
   expect(await causeOf('alone')).toBe('backlog');
   await threeMinutesPass();
   expect(await print('get', id)).toContain('No job of its queue has started for 3 min');
