@@ -2,7 +2,7 @@
 import { afterAll, expect, test } from 'vitest';
 
 import { callSql } from '../../shared/database/call-sql.ts';
-import { addJob, claimJob } from '../sql/support/lease-core.ts';
+import { addBatch, addJob, claimJob, newJob } from '../sql/support/lease-core.ts';
 import {
   advanceAllClocks,
   advanceClock,
@@ -32,6 +32,16 @@ test('a lease outlasts its length in real time, and ends when the test moves the
   expect(await callSql(db.sql, 'heartbeat', lease)).toMatchObject([{ outcome: 'held' }]);
   await advanceClock(db.pool, '1 s');
   expect(await callSql(db.sql, 'heartbeat', lease)).toMatchObject([{ outcome: 'lease_lost' }]);
+});
+
+test('all jobs of a large batch are due at once', async () => {
+  await addBatch(
+    db.sql,
+    Array.from({ length: 1000 }, () => newJob({ queue: 'batch' })),
+  );
+  expect(
+    await select(`(select max(run_at) <= now() from leasehold.job_state where queue = 'batch')`),
+  ).toBe(true);
 });
 
 test('each clock of Postgres, and the default of a column, shows the moved time', async () => {

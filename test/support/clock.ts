@@ -8,7 +8,7 @@
  * value in every snapshot. A paused clock still creeps, at a hundredth of the real speed, so that statements keep their order.
  * A lease of 30 s then lasts 50 minutes, longer than any test file.
  *
- * Only the database has this clock, so compare its times with `readClock`, not with `Date.now()`. `advanceAllClocks` moves both.
+ * Only the database has this clock, so compare its times with `readClock`, not with `Date.now()`. Or use `shareClock`.
  */
 import type pg from 'pg';
 
@@ -35,9 +35,10 @@ export async function installTestClock(database: Database): Promise<void> {
   await database.query(`
     create schema test_clock;
     create sequence test_clock.offset_us minvalue -9000000000000000000;
+    create sequence test_clock.added_jobs;
     create sequence test_clock.slowdown;
     create sequence test_clock.random minvalue ${REAL_RANDOM};
-    select setval('test_clock.offset_us', 0), setval('test_clock.slowdown', 1),
+    select setval('test_clock.offset_us', 0), setval('test_clock.added_jobs', 1), setval('test_clock.slowdown', 1),
       setval('test_clock.random', ${JITTER * MILLION});
     grant select on all sequences in schema test_clock to public;
 
@@ -49,21 +50,26 @@ export async function installTestClock(database: Database): Promise<void> {
 
     -- Declared stable, so that now() stays stable, and the planner can use it in an index scan.
     create function test_clock.read(regclass) returns bigint language internal stable strict as 'pg_sequence_last_value';
+    create function test_clock.ahead_us() returns bigint stable
+      return test_clock.read('test_clock.offset_us') + test_clock.read('test_clock.added_jobs');
     create function test_clock.show(p_real timestamptz, p_offset_us bigint) returns timestamptz stable
       return timestamptz '${origin}'
         + make_interval(secs => date_part('epoch', p_real - '${origin}') / test_clock.read('test_clock.slowdown'))
         + make_interval(secs => p_offset_us / 1e6::float8);
 
     create function pg_catalog.clock_timestamp() returns timestamptz volatile
-      return test_clock.show(real_clock_timestamp(), test_clock.read('test_clock.offset_us'));
+      return test_clock.show(real_clock_timestamp(), test_clock.ahead_us());
     create function pg_catalog.statement_timestamp() returns timestamptz stable
-      return test_clock.show(real_statement_timestamp(), test_clock.read('test_clock.offset_us'));
+      return test_clock.show(real_statement_timestamp(), test_clock.ahead_us());
     create function pg_catalog.transaction_timestamp() returns timestamptz stable
       return test_clock.show(real_transaction_timestamp(), coalesce(
-        nullif(current_setting('test_clock.offset_us', true), '')::bigint, test_clock.read('test_clock.offset_us')));
+        nullif(current_setting('test_clock.offset_us', true), '')::bigint, test_clock.ahead_us()));
     create function pg_catalog.now() returns timestamptz stable return transaction_timestamp();
     create function pg_catalog.random() returns float8 volatile
       return coalesce(nullif(test_clock.read('test_clock.random'), ${REAL_RANDOM}) / ${MILLION}::float8, real_random());
+
+    create function test_clock.count_job() returns trigger language plpgsql security definer
+      as $$ begin perform nextval('test_clock.added_jobs'); return null; end $$;
 
     create function test_clock.advance(p_by interval) returns bigint volatile
       return setval('test_clock.offset_us', test_clock.read('test_clock.offset_us') + (extract(epoch from p_by) * 1e6)::bigint);
@@ -73,9 +79,17 @@ export async function installTestClock(database: Database): Promise<void> {
   `);
 }
 
-/** Stops the clock at the time that it shows. Call it while no statement runs. */
-export function pauseClock(database: Database): Promise<void> {
-  return setSlowdown(database, PAUSED_SLOWDOWN);
+/**
+ * Stops the clock of a migrated database at the time that it shows. Call it while no statement runs.
+ *
+ * From now on, adding a job takes a microsecond. Each job of a batch is due that much after the one before it, so without this
+ * the last ones would not be due yet.
+ */
+export async function pauseClock(database: Database): Promise<void> {
+  await database.query(
+    'create or replace trigger count_job after insert on leasehold.jobs for each row execute function test_clock.count_job()',
+  );
+  await setSlowdown(database, PAUSED_SLOWDOWN);
 }
 
 /** Lets the clock go on at the real speed, from the time that it shows. Call it while no statement runs. */
@@ -182,7 +196,7 @@ export async function readClock(database: Database): Promise<number> {
 export async function beginAtClock(client: pg.PoolClient, isolation: string): Promise<void> {
   await client.query(`begin isolation level ${isolation}`);
   await client.query(
-    `select set_config('test_clock.offset_us', test_clock.read('test_clock.offset_us')::text, true)`,
+    `select set_config('test_clock.offset_us', test_clock.ahead_us()::text, true)`,
   );
 }
 

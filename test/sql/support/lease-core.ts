@@ -36,13 +36,9 @@ export async function addJob(sql: Sql, overrides: Partial<NewJob> = {}): Promise
   return jobId;
 }
 
-/**
- * Adds jobs in one call, and lets a millisecond pass. Each job of a batch is due a microsecond after the one before it, so a
- * paused clock would reach the last ones late.
- */
+/** Adds jobs in one call. */
 export async function addBatch(sql: Sql, jobs: readonly NewJob[]): Promise<void> {
   await enqueueBatch(sql, { jobs, actor: 'test' });
-  await sql.query(`select test_clock.advance('1 ms')`, []);
 }
 
 /** Takes one job. Throws when none is due. Without `leaseSeconds`, the lease is that of the queue. */
