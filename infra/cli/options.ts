@@ -115,7 +115,10 @@ export async function readJsonInput(
   const parsed = parseJsonBytes(await readInput(terminal, argument));
   if (parsed.ok) return parsed.value;
   const [first] = parsed.problems;
-  const message = `${name} cannot be sent as JSON: ${first?.path} ${first?.message}`;
+  const message =
+    first?.path === '$'
+      ? `${name} cannot be sent as JSON. A text needs double quotes, such as '"yes"'.`
+      : `${name} cannot be sent as JSON: ${first?.path} ${first?.message}`;
   throw new CliError(message, EXIT.usage, 'invalid_json', parsed.problems);
 }
 

@@ -137,6 +137,7 @@ test.each([
   ['put-queue q --body {"max_atempts":3}', 'Did you mean "max_attempts"?'],
   ['put-queue q --body [1]', '--body must be a JSON object.'],
   ['put-queue q --weight heavy', 'It must be a number.'],
+  ['signal-by-key q --dedup-key k --name n --payload yes', 'A text needs double quotes'],
   ['put-queue', "missing required argument 'queue'"],
   ['delete-queue ..', 'The queue must be 1 to 128 characters'],
   ['signal-by-key q --name paid', 'This call needs --dedup-key <text>.'],
@@ -158,6 +159,8 @@ test('the exit code tells a rejected call from a thing that does not exist', asy
 test('a response is shown field by field, and with --json as it is', async () => {
   await api.putQueue({ queue: 'shown', max_attempts: 8 });
   const { out } = await run('pause-queue shown --reason outage');
+  // The order of the schema, not that of Postgres.
+  expect(out).toMatch(/^name +shown\nlease_seconds /);
   expect(out).toMatch(/^max_attempts +8$/m);
   expect(out).toMatch(/^paused\.reason +outage$/m);
   expect(await cli.json(['api', 'get-queue', 'shown'])).toEqual(

@@ -72,7 +72,7 @@ function addCall(api: CliCommand, call: DescribedCall, fields: readonly Field[])
     const input = { ...(await readInput(cli.terminal, fields, command.opts())), ...path };
     checkPath(call, path);
     const isJson = Object.values(call.responses).every(({ mediaType }) => mediaType === undefined);
-    await (isJson ? sendJson : sendRaw)(cli, call.id as CallName, input);
+    await (isJson ? sendJson : sendRaw)(cli, call, input);
   });
 }
 
@@ -218,18 +218,24 @@ function checkPath({ params = {} }: DescribedCall, path: Readonly<Record<string,
 }
 
 /** Sends a call with the client's repeats and idempotency key, and prints its response. */
-async function sendJson(cli: Cli, name: CallName, input: object): Promise<void> {
+async function sendJson(cli: Cli, call: DescribedCall, input: object): Promise<void> {
   const { signal, columns } = cli.terminal;
-  const { value } = await connect(cli.connection()).send(name, input as never, { signal });
+  const { value } = await connect(cli.connection()).send(call.id as CallName, input as never, {
+    signal,
+  });
   const response = (value ?? {}) as JsonObject;
-  cli.print(response, () => responseText(response, columns) || 'Done.\n');
+  cli.print(response, () => {
+    const parsed: unknown = Object.values(call.responses)[0]?.body?.safeParse(response).data;
+    const sorted = sortLike(parsed as JsonValue, response) as JsonObject;
+    return responseText(sorted, columns) || 'Done.\n';
+  });
 }
 
 /** Sends a GET whose response is not JSON. It prints a text as it is, and each message of a stream as one line of JSON. */
-async function sendRaw(cli: Cli, name: CallName, input: object): Promise<void> {
+async function sendRaw(cli: Cli, call: DescribedCall, input: object): Promise<void> {
   const { signal, out } = cli.terminal;
   const { url, authorization } = connect(cli.connection());
-  const { path, query = {} } = toCallRequest(name, input);
+  const { path, query = {} } = toCallRequest(call.id as CallName, input);
   const target = new URL(`${url}${path}`);
   for (const [key, value] of Object.entries(query)) target.searchParams.set(key, String(value));
   const init = { headers: await authorization(), redirect: 'manual', signal } as const;
@@ -257,6 +263,21 @@ async function sendRaw(cli: Cli, name: CallName, input: object): Promise<void> {
 function failConnection(cause: unknown): never {
   const details = { status: 0, code: 'no_response', cause };
   throw new LeaseholdApiError('The connection failed.', details);
+}
+
+/**
+ * Sorts the fields of a value like those of `model`, with any others last. Postgres sorts fields by their length, but a schema
+ * begins with the important ones, such as the name.
+ */
+function sortLike(model: JsonValue | undefined, value: JsonValue): JsonValue {
+  if (Array.isArray(model) && Array.isArray(value)) {
+    return value.map((item: JsonValue, at) => sortLike(model[at] as JsonValue, item));
+  }
+  if (model === undefined || !isJsonObject(model) || !isJsonObject(value)) return value;
+  const names = Object.keys({ ...model, ...value });
+  return Object.fromEntries(
+    names.map((name) => [name, sortLike(model[name], value[name] ?? null)]),
+  );
 }
 
 /** The width for tables if the output is no terminal. */
