@@ -1,6 +1,7 @@
 /** The doctor on databases as they are in real life: small, published, restored, or without a worker. */
 import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
 
+import { advanceClock } from '../support/clock.ts';
 import { askDoctor } from './support/ask-doctor.ts';
 import { createCliHarness } from './support/cli-harness.ts';
 
@@ -49,7 +50,7 @@ test('due work is fine only if a worker takes jobs of its queue', async () => {
   // Passes run, so a worker may still come.
   await pool.query(`select leasehold.begin_upkeep('tick', 1)`);
   expect(await findingsOf('database.due_work')).toMatchObject([{ status: 'skipped' }]);
-  await pool.query(`update leasehold.job_state set run_at = now() - interval '2 minutes'`);
+  await advanceClock(pool, '2 min');
   expect(await findingsOf('database.due_work')).toMatchObject([
     { status: 'warn', found: noWorker },
   ]);

@@ -4,14 +4,16 @@ import { openDatabase } from '../../infra/cli/doctor/database.ts';
 import type { Finding } from '../../infra/cli/doctor/finding.ts';
 import { checkVacuum } from '../../infra/cli/doctor/tables.ts';
 import { SCHEMA_VERSION } from '../../shared/database/schema.ts';
-import { addOldJob } from '../schedules/support/old-job.ts';
-import { askDoctor } from './support/ask-doctor.ts';
-import { createCliHarness } from './support/cli-harness.ts';
+import { advanceClock } from '../support/clock.ts';
+import { askDoctor, createDoctorHarness } from './support/ask-doctor.ts';
 import type { CliHarness } from './support/cli-harness.ts';
+
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
 
 let cli: CliHarness;
 beforeAll(async () => {
-  cli = await createCliHarness();
+  cli = await createDoctorHarness();
 });
 afterAll(() => cli.close());
 
@@ -69,15 +71,21 @@ describe('doctor', () => {
 
   test('warns when expired data has waited for days, and says for how long', async () => {
     const { pool } = cli.app.database;
-    await addOldJob(pool, 'finished', 40);
-    const findings = await findingsWhile(
-      `select leasehold.retain_outbox(1, 30, 90, 60);
-       insert into leasehold.inbox_events (consumer, sender, event_id, at) values ('c', '', 'e', now() - interval '70 days')`,
-      'select leasehold.retain(100, 24), leasehold.retain_outbox(100, 30, 90, 60)',
-      'database.retention',
+    await pool.query('select leasehold.retain_outbox(1, 30, 90, 60)');
+    await advanceClock(pool, -70 * DAY_MS);
+    await pool.query(
+      `insert into leasehold.inbox_events (consumer, sender, event_id, at) values ('c', '', 'e', now())`,
+    );
+    await advanceClock(pool, 30 * DAY_MS);
+    await pool.query(`select leasehold.enqueue(leasehold.new_job_id(), 'old', 't', '{}')`);
+    await pool.query(`select leasehold.cancel(id, 'test') from leasehold.jobs where queue = 'old'`);
+    await advanceClock(pool, 40 * DAY_MS);
+    const findings = (await askDoctor(cli)).findings.filter(
+      ({ check }) => check === 'database.retention',
     );
     expect(findings).toMatchObject([{ status: 'warn' }]);
     expect(findings[0]?.found).toMatch(/jobs for 33 d.*, inbox records for 10 d/);
+    await pool.query('select leasehold.retain(100, 24), leasehold.retain_outbox(100, 30, 90, 60)');
     expect((await pool.query('select * from leasehold.retention_backlog()')).rows).toEqual([]);
   });
 
@@ -186,13 +194,6 @@ describe('doctor', () => {
       'alter table leasehold.job_state set (autovacuum_enabled = off)',
       'alter table leasehold.job_state reset (autovacuum_enabled)',
     ],
-    [
-      'service.tick',
-      'warn',
-      /cron or schedule/,
-      `update leasehold.upkeep_runs set taken_at = now() - interval '3 hours' where name = 'tick'`,
-      `update leasehold.upkeep_runs set taken_at = now() where name = 'tick'`,
-    ],
   ])('reports %s as %s, with the remedy %s', async (check, status, todo, change, undo) => {
     const [finding, ...more] = await findingsWhile(change, undo, check);
     expect(finding).toMatchObject({ check, status });
@@ -200,13 +201,21 @@ describe('doctor', () => {
     expect(more).toEqual([]);
   });
 
+  test('warns when the last scheduled pass was hours ago', async () => {
+    const { findings } = await askDoctor(cli, { now: () => Date.now() + 3 * HOUR_MS });
+    expect(findings.filter(({ check }) => check === 'service.tick')).toMatchObject([
+      { status: 'warn', todo: expect.stringContaining('cron or schedule') as string },
+    ]);
+  });
+
   test('names queues whose due jobs are not taken', async () => {
-    await cli.client.enqueue('try', 1, { queue: 'left alone' });
+    const { id } = await cli.client.enqueue('try', 1, { queue: 'left alone' });
     const [finding] = await findingsWhile(
-      `update leasehold.job_state set run_at = now() - interval '3 hours' where queue = 'left alone'`,
-      `update leasehold.job_state set run_at = now() + interval '3 hours' where queue = 'left alone'`,
+      `select test_clock.advance('3 hours')`,
+      `select test_clock.advance('-3 hours')`,
       'database.due_work',
     );
+    await cli.client.cancel(id);
     expect(finding).toMatchObject({ status: 'warn' });
     expect(finding?.found).toMatch(/queue left alone: 1 due, the oldest for 3 h/);
   });
