@@ -8,9 +8,12 @@ import { sourceFiles } from '../tidy/source-files.ts';
 import { pages } from './support/pages.ts';
 import { createSilentProgram } from './tables/commands.ts';
 
-/** A command in a shell line, in the examples of a help, after a colon, or in quotes or brackets, up to where it ends. */
+/**
+ * A command in a shell line, in the examples of a help, after a colon, or in quotes or brackets, up to where it ends. Tables leave
+ * out the name of the program before `api`.
+ */
 const SAMPLE =
-  /(?:npx |^ +|: |["`(])leasehold ([a-z](?:'[^'\n]*'|<[\w-]+>|\$\{[^}]*\}|[^'"`|#<>&;,()\n])*)/gm;
+  /(?:(?:npx |^ +|: |["`(])leasehold |`(?=api ))([a-z](?:'[^'\n]*'|<[\w-]+>|\$\{[^}]*\}|[^'"`|#<>&;,()\n])*)/gm;
 
 const program = createSilentProgram();
 addCalls(program.commands.find((command) => command.name() === 'api') as CliCommand);
