@@ -15,6 +15,7 @@ const SLOW = [
   'test/acceptance/**/*.test.ts',
   'test/examples/**/*.test.ts',
   'test/front/node.test.ts',
+  'test/mcp/fuzz.test.ts',
   'test/migrations/{exchange,oldest-postgres}.test.ts',
   'test/outbox/{late-commits,racing-relays}.test.ts',
   'test/package/**/*.test.ts',
@@ -24,6 +25,7 @@ const SLOW = [
   'test/start/**/*.test.ts',
   'test/steps/{idle,kills}.test.ts',
   'test/wake/{chains,lost-wakes}.test.ts',
+  'test/worker/kills.test.ts',
 ];
 /** These run on demand, and before a release. */
 const RELEASE = [

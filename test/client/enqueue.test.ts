@@ -6,6 +6,7 @@ import type { Client } from '../../shared/client/client.ts';
 import { claimBatch } from '../../shared/client/leases.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
 import { signToken } from '../routes/support/app-harness.ts';
+import { readClock } from '../support/clock.ts';
 import { createClientHarness } from './support/client-harness.ts';
 import type { ClientHarness } from './support/client-harness.ts';
 
@@ -67,7 +68,8 @@ test('a token for another queue is refused, although the request names no queue'
 
 test('every option arrives', async () => {
   const { client } = harness;
-  const at = new Date(Date.now() + 3_600_000);
+  const { pool } = harness.app.database;
+  const at = new Date((await readClock(pool)) + 3_600_000);
   const options = {
     runAt: at,
     priority: 'high',
@@ -89,10 +91,10 @@ test('every option arrives', async () => {
     tags: ['a', 'b'],
     headers: { source: 'test' },
   });
-  const before = Date.now();
+  const before = await readClock(pool);
   const later = await client.enqueue('options', 1, { delay: '10 min' });
-  expect(later.runAt.getTime() - before).toBeGreaterThan(590_000);
-  expect(later.runAt.getTime() - before).toBeLessThan(660_000);
+  expect(later.runAt.getTime() - before).toBeGreaterThanOrEqual(600_000);
+  expect(later.runAt.getTime() - (await readClock(pool))).toBeLessThanOrEqual(600_000);
 });
 
 test('the ids of a batch have its order, and so have its jobs', async () => {

@@ -1,10 +1,11 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from 'vitest';
 
 import { complete } from '../../shared/client/leases.ts';
 import { work } from '../../shared/client/work.ts';
 import type { PullHandler, WorkOptions } from '../../shared/client/work.ts';
 import { PermanentError, TransientError } from '../../shared/jobs/errors.ts';
 import { JobStopped } from '../../shared/worker/ending.ts';
+import { advanceClock } from '../support/clock.ts';
 import { ManualClock } from '../unit/support/manual-clock.ts';
 import { createClientHarness } from './support/client-harness.ts';
 import type { ClientHarness } from './support/client-harness.ts';
@@ -41,6 +42,28 @@ async function workOff(
     },
   });
   return outcomes;
+}
+
+/** A client whose time passes only when the test moves it. A lease of 30 s needs a heartbeat every 10 s. */
+function createPausedClient() {
+  const time = new ManualClock(Date.now());
+  let beats = 0;
+  const client = harness.clientWith({
+    ports: { clock: time, timer: time.timer },
+    fetch: async (request) => {
+      const response = await harness.fetch(request);
+      if (request.url.endsWith('/heartbeat')) beats += 1;
+      return response;
+    },
+  });
+  /** Lets 10 s pass for the client and the database, and waits for the response to the heartbeat. */
+  const passHeartbeat = async (): Promise<void> => {
+    const before = beats;
+    await advanceClock(harness.app.database.pool, '10 s');
+    await time.advance(10_000);
+    await vi.waitUntil(() => beats > before, { timeout: 10_000, interval: 5 });
+  };
+  return { client, passHeartbeat };
 }
 
 function untilAborted(signal: AbortSignal): Promise<never> {
@@ -91,19 +114,21 @@ describe('S3.7 a pull worker', () => {
   });
 
   test('renews its lease during long work, and reports progress', async () => {
+    const { client, passHeartbeat } = createPausedClient();
     const beats: unknown[] = [];
     const outcomes = await workOff(
       'long',
       1,
-      async (job, { progress, clock }) => {
+      async (job, { progress }) => {
         progress('begun');
-        const until = clock.now() + 3000 * 1.5;
-        while (clock.now() < until) {
-          const seen = await harness.client.api.getJob({ id: job.id, wait: 1 });
+        for (let seconds = 0; seconds < 50; seconds += 10) {
+          await passHeartbeat();
+          const seen = await harness.client.api.getJob({ id: job.id });
           beats.push(seen?.lease?.progress);
         }
       },
-      { lease: '3 s' },
+      { lease: '30 s' },
+      client,
     );
     expect(outcomes).toEqual(['succeeded']);
     expect(beats).toContain('begun');
@@ -122,6 +147,7 @@ describe('S3.7 a pull worker', () => {
   });
 
   test('stops when its lease is lost, and sends no report', async () => {
+    const { client, passHeartbeat } = createPausedClient();
     let reason: unknown;
     const outcomes = await workOff(
       'stolen',
@@ -130,11 +156,13 @@ describe('S3.7 a pull worker', () => {
         // End the attempt from outside. The next heartbeat then returns lease_lost.
         await complete(harness.client, { id, fencing_token: fencingToken });
         harness.sent.length = 0;
-        await untilAborted(signal).catch((thrown: unknown) => {
+        const stopped = untilAborted(signal).catch((thrown: unknown) => {
           reason = thrown;
         });
+        await Promise.all([stopped, passHeartbeat()]);
       },
-      { lease: '3 s' },
+      { lease: '30 s' },
+      client,
     );
     expect(outcomes).toEqual(['lease_lost']);
     expect(reason).toBeInstanceOf(JobStopped);
@@ -144,14 +172,16 @@ describe('S3.7 a pull worker', () => {
   });
 
   test('stops a job that was cancelled', async () => {
+    const { client, passHeartbeat } = createPausedClient();
     const outcomes = await workOff(
       'called-off',
       1,
       async (job, { signal }) => {
         await harness.client.cancel(job.id);
-        await untilAborted(signal);
+        await Promise.all([untilAborted(signal), passHeartbeat()]);
       },
-      { lease: '3 s' },
+      { lease: '30 s' },
+      client,
     );
     expect(outcomes).toEqual(['cancelled']);
   });

@@ -7,6 +7,7 @@ import { callRow } from '../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../shared/jobs/enqueue.ts';
 import { addJob, claimJob, makeDue, newJob } from '../sql/support/lease-core.ts';
 import { callStep } from '../sql/support/step-calls.ts';
+import { advanceClock } from '../support/clock.ts';
 import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
 
 const schema = z.object({ id: z.string(), n: z.number() });
@@ -55,18 +56,15 @@ test('J.5 the last payload wins, from code, HTTP or SQL, and the longest wait co
 test.each([{}, { orderingKey: 'o' }])(
   'J.5 under steady input, a job is due by maxWait and keeps its position in a busy queue: %o',
   async (options) => {
-    const debounce = { key: 'k', wait: '300 ms', maxWait: '400 ms' } as const;
+    const debounce = { key: 'k', wait: '30 s', maxWait: '40 s' } as const;
     let n = 0;
     const add = () => jobs.enqueue(steady, ++n, { ...options, debounce });
     const latest = await latestOf((await add()).id);
-    for (;;) {
-      const job = await read((await add()).id);
-      if (String(job['created_at']) > latest) break;
-      // An add can begin before `latest` and end after it. Its job is then due from the moment at which its key lets it go.
-      const { rows } = await pool.query<{ now: Date }>('select clock_timestamp() as now');
-      const dueBy = Math.max(Date.parse(latest), Number(rows[0]?.now));
-      expect(Date.parse(String(job['run_at']))).toBeLessThanOrEqual(dueBy + 1);
+    for (let seconds = 12; seconds < 40; seconds += 12) {
+      await advanceClock(pool, '12 s');
+      expect(await read((await add()).id)).toMatchObject({ run_at: latest });
     }
+    await advanceClock(pool, '12 s');
     const later = await jobs.enqueue(steady, 0);
     const last = await add();
     const running = await claimJob(sql, 'steady');

@@ -5,6 +5,7 @@ import { z } from 'zod';
 import { defineJob } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { createCliHarness } from '../cli/support/cli-harness.ts';
+import { advanceAllClocksTo } from '../support/clock.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
 const YEARLY = '0 3 1 1 *';
@@ -50,12 +51,11 @@ const jobs = leasehold({
 await jobs.runDue();
 afterAll(() => cli.close());
 
-/** Lets the schedule add its job now. */
+/** Lets time pass until the schedule has added its next job. */
 async function fire(name: string): Promise<string> {
-  await pool.query(
-    `update leasehold.schedules set decided_until = now() - interval '400 days', next_slot_at = now() where name = $1`,
-    [name],
-  );
+  await advanceAllClocksTo(pool, 'select next_slot_at from leasehold.schedules where name = $1', [
+    name,
+  ]);
   await jobs.runDue();
   return String((await api.getSchedule({ name }))?.last_job_id);
 }
@@ -63,7 +63,7 @@ async function fire(name: string): Promise<string> {
 async function schedule(id: string, options = {}): Promise<string> {
   await api.putSchedule({
     name: id,
-    cron: YEARLY,
+    cron: '@hourly',
     time_zone: 'UTC',
     type: 'sync',
     payload: { id },
@@ -140,7 +140,7 @@ test('J.1 each entry of `cron` adds a job with its payload, which knows its sche
 
 test('J.4 the unique key of a definition does not stop its schedules', async () => {
   const first = await jobs.enqueue(report, { id: 'asia' });
-  await jobs.schedules.upsert('in code', report, { cron: YEARLY, payload: { id: 'asia' } });
+  await jobs.schedules.upsert('in code', report, { cron: '@hourly', payload: { id: 'asia' } });
   const ids = [await fire('in code'), await schedule('asia', { type: 'report' })];
   expect(new Set([first.id, ...ids]).size).toBe(3);
   for (const id of ids) expect(await api.getJob({ id })).toMatchObject({ unique_key: null });

@@ -6,9 +6,10 @@ import { defineJob } from '../../functions/package/index.ts';
 import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
 import { addJob, claimJob, claimJobs, expireLease, makeDue } from '../sql/support/lease-core.ts';
 import { wakeParents } from '../sql/support/step-calls.ts';
+import { advanceAllClocks, advanceClock } from '../support/clock.ts';
 import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
 
-const code = defineJob({ type: 'code', expiresIn: '1 ms', run: () => 'sent' });
+const code = defineJob({ type: 'code', expiresIn: '1 h', run: () => 'sent' });
 const sleeper = defineJob({
   type: 'sleeper',
   expiresIn: '1 h',
@@ -31,18 +32,11 @@ const HOUR = { expires_in_seconds: 3600 };
 const read = async (id: string) => (await app.call('GET', `/v1/jobs/${id}`)).body;
 const claim = async (queue: string, limit = 1) =>
   (await claimJobs(sql, { queue, owner: 'w', claim_id: uuidv7(), limit })).map((job) => job.job_id);
-/** As if the hour had passed. */
-const makeLate = (id: string) =>
-  pool.query(
-    `update leasehold.job_state set expires_at = expires_at - interval '1 hour' where job_id = $1`,
-    [id],
-  );
+const passTheHour = () => advanceAllClocks(pool, '1 h');
 
 test('J.5 a late job never starts, and the time counts from when it is due', async () => {
   const { id } = await jobs.enqueue(code);
-  await pool.query('select pg_sleep_until(expires_at) from leasehold.job_state where job_id = $1', [
-    id,
-  ]);
+  await passTheHour();
   await work('code');
   expect(await read(id)).toMatchObject({ ...EXPIRED, attempts: [] });
 
@@ -72,8 +66,8 @@ test.each([
   async (queue, limit, options) => {
     const late = [];
     for (let i = 0; i < 3; i += 1) late.push(await addJob(sql, { queue, ...HOUR, ...options }));
-    const inTime = await addJob(sql, { queue, ...HOUR, ...options });
-    for (const id of late) await makeLate(id);
+    const inTime = await addJob(sql, { queue, expires_in_seconds: 3660, ...options });
+    await passTheHour();
     expect(await claim(queue, limit)).toEqual([inTime]);
     for (const id of late) expect(await read(id)).toMatchObject(EXPIRED);
   },
@@ -83,7 +77,7 @@ test('J.5 a job that becomes late in a paused queue does not start after the pau
   const queue = 'paused';
   const id = await addJob(sql, { queue, ...HOUR });
   await callValue(sql, 'set_queue_paused', { queue, paused: true, actor: 'ada' });
-  await makeLate(id);
+  await passTheHour();
   await callValue(sql, 'set_queue_paused', { queue, paused: false, actor: 'ada' });
   expect(await claim(queue)).toEqual([]);
   expect(await read(id)).toMatchObject(EXPIRED);
@@ -93,7 +87,7 @@ test('J.5 a late job gives its dedup key to a new one, but keeps its unique key'
   const job = { queue: 'keys', dedup_key: 'd', ...HOUR };
   const old = await addJob(sql, { ...job, unique_key: 'u' });
   expect(await addJob(sql, job)).toBe(old);
-  await makeLate(old);
+  await passTheHour();
   const fresh = await addJob(sql, job);
   expect(await read(old)).toMatchObject(EXPIRED);
   expect(await claim('keys')).toEqual([fresh]);
@@ -102,17 +96,17 @@ test('J.5 a late job gives its dedup key to a new one, but keeps its unique key'
 
 test('J.5 a running attempt may finish, but no retry starts late, after a failure or a crash', async () => {
   const queue = 'retries';
-  const start = async () => {
-    await addJob(sql, { queue, ...HOUR });
+  const start = async (seconds: number) => {
+    await addJob(sql, { queue, expires_in_seconds: seconds });
     return await claimJob(sql, queue);
   };
   const [done, early, failed, crashed] = [
-    await start(),
-    await start(),
-    await start(),
-    await start(),
+    await start(10),
+    await start(3600),
+    await start(10),
+    await start(10),
   ];
-  for (const { job_id } of [done, failed, crashed]) await makeLate(job_id);
+  await advanceClock(pool, '10 s');
   const error = { code: 'timeout', message: 'No answer.' };
   expect(await callRow(sql, 'complete', done)).toMatchObject({ outcome: 'succeeded' });
   expect(await callRow(sql, 'fail', { ...early, error })).toMatchObject({ outcome: 'pending' });
@@ -125,13 +119,12 @@ test('J.5 a running attempt may finish, but no retry starts late, after a failur
 test('J.5 a job that a person retries, or that sleeps between steps, no longer expires', async () => {
   const dead = await addJob(sql, { queue: 'dead', ...HOUR });
   await callRow(sql, 'fail', { ...(await claimJob(sql, 'dead')), error: {}, class: 'permanent' });
-  await makeLate(dead);
+  await passTheHour();
   await callSql(sql, 'retry', { job_ids: [dead], reason: 'fixed', actor: 'ada' });
   expect(await claim('dead')).toEqual([dead]);
 
   const { id } = await jobs.enqueue(sleeper);
   await work('sleeper');
-  await makeLate(id);
   await makeDue(pool, id);
   expect(await read(id)).toMatchObject({ expires_at: null });
   expect(await claim('sleeper')).toEqual([id]);
@@ -141,12 +134,11 @@ test('J.5 a child that expires in the claim of a pull worker wakes its parent', 
   await pool.query('delete from leasehold.job_state');
   const { id } = await jobs.enqueue(parent);
   await work('parent');
-  const { rows } = await pool.query<{ child_id: string; wakes_then: boolean }>(
-    'select child_id, leasehold.next_wake() = expires_at as wakes_then from leasehold.children',
+  const { rows } = await pool.query(
+    'select leasehold.next_wake() = expires_at as wakes_then from leasehold.children',
   );
   expect(rows).toMatchObject([{ wakes_then: true }]);
-  await makeLate(rows[0]?.child_id ?? '');
-  await pool.query('update leasehold.children set expires_at = now()');
+  await passTheHour();
   const soon = await pool.query(
     `select leasehold.next_wake() < now() + interval '1 min' as is_soon`,
   );

@@ -7,6 +7,7 @@ import { defineJob, PermanentError } from '../../functions/package/index.ts';
 import type { Job } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { runOnce } from '../../functions/package/testing.ts';
+import { advanceAllClocks } from '../support/clock.ts';
 import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
@@ -62,10 +63,6 @@ beforeEach(async () => {
 });
 
 const names = async () => (await jobs.schedules.list()).schedules.map(({ name }) => name);
-/** As if the schedules had been there for a day. */
-const passADay = () =>
-  pool.query(`update leasehold.schedules
-    set decided_until = decided_until - interval '1 day', next_slot_at = next_slot_at - interval '1 day'`);
 
 test('J.9 a bulk mailing lists its failed rows in pages, and retries or discards them', async () => {
   const rows = ['bad-1', 'ada', 'bad-2', 'bad-3'];
@@ -106,7 +103,8 @@ test('J.9 the app moves a pending job, and pauses a queue even before its first 
   expect(await jobs.pauseQueue('unused')).toBe(false);
   await expect(jobs.pauseQueue('unusde')).rejects.toThrow('Did you mean "unused"?');
   const { id } = await jobs.enqueue(unused, undefined, { delay: '1 day' });
-  expect(await jobs.reschedule(id, { delay: '0 s', priority: 'high' })).toBe('rescheduled');
+  expect(await jobs.reschedule(id, { delay: '1 min', priority: 'high' })).toBe('rescheduled');
+  await advanceAllClocks(pool, '1 h');
   expect(await jobs.runDue()).toMatchObject({ succeeded: 0 });
   expect(await jobs.resumeQueue(unused)).toBe(true);
   expect(await jobs.runDue()).toMatchObject({ succeeded: 1 });
@@ -122,7 +120,7 @@ test('J.9 a schedule runs in its time zone with its payload, and can be changed,
   expect(made).toMatchObject({ ...DAILY, type: sync.type, paused: false, fromCode: false });
   expect(made.nextRunAt?.getUTCHours()).toBe(21);
   expect(made.payload).toEqual({ customer: '1' });
-  await passADay();
+  await advanceAllClocks(pool, '1 day');
   await jobs.runDue();
   expect(synced).toEqual([{ customer: '1', run: expect.any(String) as unknown }]);
   const { lastJobId = '' } = (await jobs.schedules.get('sync:1')) ?? {};
@@ -156,7 +154,7 @@ test('J.9 a date in the payload of a schedule stays a date, also in its jobs', a
   const payload = { since: new Date(0) };
   await app.schedules.upsert('dated', dated, { ...DAILY, payload });
   expect((await app.schedules.get('dated'))?.payload).toEqual(payload);
-  await passADay();
+  await advanceAllClocks(pool, '1 day');
   await app.runDue();
   expect((await app.list(dated)).jobs).toMatchObject([{ state: 'succeeded', payload }]);
 });
@@ -235,7 +233,8 @@ test('J.9 a deployment deletes the schedules of its cron lines, and none that th
   await jobs.schedules.upsert('taken', unused, DAILY);
   await jobs.schedules.upsert('own', unused, DAILY);
   expect(await names()).toEqual(['dropped', 'own', 'taken']);
-  await pool.query(`update leasehold.code_versions set processes = '{}'`);
+  // By then, the old version no longer counts as running.
+  await advanceAllClocks(pool, '1 day');
   await deploy().runDue();
   expect(await names()).toEqual(['own', 'taken']);
 });
@@ -249,7 +248,7 @@ test(
       for (let at = 0; at < customers; at += 1)
         await schedules.upsert(`sync:${at}`, sync, { ...DAILY, payload: { customer: String(at) } });
     });
-    await passADay();
+    await advanceAllClocks(pool, '1 day');
     await jobs.runDue();
     expect(synced).toHaveLength(customers);
     expect(new Set(synced.map(({ customer }) => customer)).size).toBe(customers);

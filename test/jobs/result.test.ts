@@ -13,10 +13,11 @@ import type { Enqueued, ResultOptions } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { runOnce } from '../../functions/package/testing.ts';
 import { createFullClient } from '../../functions/package/worker.ts';
+import { advanceClock } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
-const db = await createTestDatabase();
+const db = await createTestDatabase({ clock: 'running' });
 let gate = Promise.withResolvers<void>();
 
 const double = defineJob({
@@ -33,7 +34,7 @@ const flaky = defineJob({
 });
 const held = defineJob({
   type: 'held',
-  lease: '3 s',
+  lease: '10 min',
   run: async (_job, { progress }) => {
     progress('page 7');
     await gate.promise;
@@ -144,7 +145,7 @@ test('J.2 waits through a failed attempt', async () => {
 test('J.2 a definition or a type with an id finds only jobs of that type', async () => {
   const job = await client.enqueue('double', 21);
   expect((await client.result(job)).twice).toBe(42);
-  expect(await client.result('double', job.id, { timeout: '1 s' })).toEqual({ twice: 42 });
+  expect(await client.result('double', job.id, { timeout: '1 min' })).toEqual({ twice: 42 });
   expect(await jobs.result(double, job.id)).toEqual({ twice: 42 });
   expect((await jobs.get(double, job.id))?.result?.twice).toBe(42);
 
@@ -192,8 +193,8 @@ test.each([
 test('J.2 an expired job is told from one that was cancelled for the reason "expired"', async () => {
   gate = Promise.withResolvers();
   const first = await jobs.enqueue(held, undefined, { orderingKey: 'ada' });
-  const late = await jobs.enqueue(held, undefined, { orderingKey: 'ada', expiresIn: '1 s' });
-  await expect(jobs.result(late, { timeout: '1100 ms' })).rejects.toThrow(/no result|expired/);
+  const late = await jobs.enqueue(held, undefined, { orderingKey: 'ada', expiresIn: '1 min' });
+  await advanceClock(db.pool, '1 min');
   gate.resolve();
   await jobs.result(first);
   await expect(jobs.result(late)).rejects.toMatchObject({ reason: 'expired' });

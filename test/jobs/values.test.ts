@@ -17,6 +17,7 @@ import { rehearse, runOnce } from '../../functions/package/testing.ts';
 import { createFullClient, work } from '../../functions/package/worker.ts';
 import { callSql } from '../../shared/database/call-sql.ts';
 import { decode, encode } from '../../shared/lib/values.ts';
+import { advanceAllClocksTo } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
@@ -98,6 +99,7 @@ const dying = defineJob({
   run: () => Promise.reject(new PermanentError('broken', 'It is broken.')),
   onDead: ({ payload }) => void mourned.push(payload),
 });
+const NEXT_SLOT = 'select next_slot_at from leasehold.schedules where type = $1';
 const FLOW = { step: VALUE, children: ['plain', VALUE], signal: VALUE };
 
 const jobs = leasehold({
@@ -221,15 +223,13 @@ describe('J.6 types survive', () => {
   });
 
   test('in a schedule, with a date as default, also after an edit of its payload', async () => {
-    const times = { cron: '0 3 1 1 *', time_zone: 'UTC', type: 'dated' };
+    const times = { cron: '@daily', time_zone: 'UTC', type: 'dated' };
     const job = { payload: { at: new Date(0) }, payload_types: { at: 'Date' } };
-    await call('PUT', '/schedules/yearly', { ...times, ...job });
-    expect((await call('PATCH', '/schedules/yearly', { payload: { at: ISO } })).status).toBe(200);
-    await db.pool.query(
-      `update leasehold.schedules set decided_until = now() - interval '400 days', next_slot_at = now() where type = 'dated'`,
-    );
+    await call('PUT', '/schedules/daily', { ...times, ...job });
+    expect((await call('PATCH', '/schedules/daily', { payload: { at: ISO } })).status).toBe(200);
+    await advanceAllClocksTo(db.pool, NEXT_SLOT, ['dated']);
     await jobs.runDue();
-    const id = (await call('GET', '/schedules/yearly')).body['last_job_id'];
+    const id = (await call('GET', '/schedules/daily')).body['last_job_id'];
     const { payload } = (await call('GET', `/jobs/${String(id)}`)).body as {
       payload: { now: string };
     };
@@ -251,9 +251,8 @@ describe('J.6 types survive', () => {
 
   test('from the payload of cron to onDead', async () => {
     await jobs.runDue();
-    await db.pool.query(
-      `update leasehold.schedules set decided_until = now() - interval '400 days', next_slot_at = now() where type = 'dying'`,
-    );
+    mourned.length = 0;
+    await advanceAllClocksTo(db.pool, NEXT_SLOT, ['dying']);
     await jobs.runDue();
     expect(mourned).toEqual([VALUE]);
   });

@@ -5,6 +5,7 @@ import { defineJob, PermanentError, unchecked } from '../../functions/package/in
 import type { JobContext } from '../../functions/package/index.ts';
 import { runOnce } from '../../functions/package/testing.ts';
 import { work } from '../../functions/package/worker.ts';
+import { expireLease } from '../sql/support/lease-core.ts';
 import { createGates, QUICK_RETRY, startApp } from './support/app.ts';
 
 type Script = (ctx: JobContext, attempt: number) => unknown;
@@ -12,6 +13,8 @@ const scripts: Script[] = [];
 const scripted = defineJob({
   type: 'scripted',
   schema: unchecked<number>(),
+  // No heartbeat falls into a test.
+  lease: '10 min',
   ...QUICK_RETRY,
   run: ({ payload, attempt }, ctx) => scripts[payload]?.(ctx, attempt),
 });
@@ -298,13 +301,15 @@ describe('the fence', () => {
     return (await select(text, id, token, JSON.stringify(chunks)))[0];
   };
   const claim = () =>
-    select(`select job_id from leasehold.claim('remote', 'w', gen_random_uuid())`);
+    select(
+      `select job_id from leasehold.claim('remote', 'w', gen_random_uuid(), p_lease_seconds => 600)`,
+    );
 
   test('V.1 a worker that has lost its lease adds no chunk, and a repeat adds none twice', async () => {
     const { id } = await jobs.enqueue(remote);
     await claim();
     expect(await append(id, 1, 1)).toBe('stored');
-    await select('update leasehold.job_state set run_at = now() where job_id = $1', id);
+    await expireLease(db.pool, id);
     expect(await append(id, 1, 2)).toBe('lease_lost');
     await expect.poll(claim).toEqual([id]);
     expect(await append(id, 1, 2)).toBe('lease_lost');

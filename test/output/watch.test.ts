@@ -10,6 +10,7 @@ import { defineJob, PermanentError, unchecked } from '../../functions/package/in
 import { leasehold } from '../../functions/package/node.ts';
 import { signJwt } from '../../shared/lib/jwt.ts';
 import { getPauseMs } from '../../shared/output/reader.ts';
+import { advanceClock } from '../support/clock.ts';
 import { startLoopbackServer } from '../support/loopback-server.ts';
 import { createGates, SECRET, startApp } from './support/app.ts';
 
@@ -148,7 +149,7 @@ describe('V.2 a watch token', () => {
     await expect(last(await jobs.watchToken(job), { url: undefined })).rejects.toThrow('"url"');
     await expect(last(await jobs.watchToken(job), { url: `${url}x` })).rejects.toThrow('is not at');
     vi.stubEnv('LEASEHOLD_AUTH_SECRET', '');
-    onTestFinished(() => void vi.unstubAllEnvs());
+    onTestFinished(() => void vi.stubEnv('LEASEHOLD_AUTH_SECRET', SECRET));
     const open = leasehold({ jobs: [talk], database: app.db.pool });
     await expect(open.watchToken(job)).rejects.toThrow('LEASEHOLD_AUTH_SECRET');
   });
@@ -216,11 +217,7 @@ describe('V.3 a reader', () => {
 
   test('of a job that has waited for long is sent away, so that the database can sleep', async () => {
     const job = await jobs.enqueue(wait, undefined, { delay: '1 day' });
-    await app.select(
-      `insert into leasehold.job_events (job_id, at, type, actor)
-      values ($1, now() - interval '15 min', 'noted', 'test')`,
-      job.id,
-    );
+    await advanceClock(app.db.pool, '15 min');
     const reads = countReads();
     const body = await (await get((await jobs.watchToken(job)).token)).text();
     expect(Number(/retry: (\d+)/.exec(body)?.[1])).toBeGreaterThan(5 * 60_000);

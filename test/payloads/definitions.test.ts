@@ -8,6 +8,8 @@ import { leasehold } from '../../functions/package/node.ts';
 import { runOnce } from '../../functions/package/testing.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
 import { createCliHarness } from '../cli/support/cli-harness.ts';
+import { advanceAllClocksTo } from '../support/clock.ts';
+import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 import { callTool } from './support/call-tool.ts';
 
@@ -39,7 +41,10 @@ const nightly = defineJob({
 const shared = defineJob({ type: 'shared', schema: z.string(), fairShare: (tenant) => tenant });
 const ALL = [charge, stored, parent, nightly, shared];
 
-const cli = await createCliHarness({ jobs: ALL });
+const cli = await createCliHarness({
+  jobs: ALL,
+  database: await createTestDatabase({ clock: 'running' }),
+});
 const { app } = cli;
 const { pool } = app.database;
 const queues = { charge: { backoff: { initial: '1 ms', max: '1 ms' } } } as const;
@@ -65,13 +70,11 @@ const TIMES = { cron: '0 3 1 1 *', time_zone: 'UTC' };
 
 const addByTool = async (job: object) => (await callTool(app, 'enqueue', job)).structuredContent;
 
-/** Lets the schedule add its job now. */
+/** Lets time pass until the schedule has added its next job. */
 async function fire(name: string): Promise<unknown> {
-  await pool.query(
-    `with old as (delete from leasehold.schedule_slots where schedule = $1)
-     update leasehold.schedules set decided_until = now() - interval '400 days', next_slot_at = now() where name = $1`,
-    [name],
-  );
+  await advanceAllClocksTo(pool, 'select next_slot_at from leasehold.schedules where name = $1', [
+    name,
+  ]);
   await fireSchedules(app.deps());
   const last = async () => (await app.call('GET', `/v1/schedules/${name}`)).body['last_job_id'];
   await expect.poll(last, { timeout: 30_000 }).not.toBeNull();

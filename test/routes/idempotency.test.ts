@@ -4,6 +4,7 @@ import type { HttpDeps } from '../../functions/http/route.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 import { webIds } from '../../shared/lib/web-ports.ts';
+import { advanceClockTo } from '../support/clock.ts';
 import { createAppHarness } from './support/app-harness.ts';
 import type { Answer, AppHarness, CallOptions } from './support/app-harness.ts';
 import { addDeadJob, addJob, claimJob, readJob } from './support/pull.ts';
@@ -233,8 +234,9 @@ describe('a request that breaks off', () => {
     const early = await send('killed', body);
     expect(early).toMatchObject({ status: 409, body: { code: 'idempotency_key_in_flight' } });
     expect(early.headers.get('retry-after')).not.toBeNull();
-    await app.database.pool.query(
-      `update leasehold.idempotency_keys set claimed_until = clock_timestamp() where key = 'killed'`,
+    await advanceClockTo(
+      app.database.pool,
+      `select claimed_until from leasehold.idempotency_keys where key = 'killed'`,
     );
     const retries = await Promise.all([1, 2, 3].map(() => untilAnswered('killed', body)));
     expect(retries.map((answer) => answer.body['id'])).toEqual([id, id, id]);

@@ -2,6 +2,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 
 import { tick } from '../../shared/dispatch/dispatcher.ts';
 import type { Clock } from '../../shared/lib/ports.ts';
+import { readClock } from '../support/clock.ts';
 import { createAppHarness } from './support/app-harness.ts';
 import type { Answer, AppHarness, CallOptions } from './support/app-harness.ts';
 
@@ -283,10 +284,13 @@ describe('access to schedules', () => {
 describe('a monitor can see that the scheduled pass has stopped', () => {
   test('/v1/ready says when the last pass was completed', async () => {
     expect((await app.call('GET', '/v1/ready')).body['last_tick_at']).toBeNull();
+    const before = await readClock(app.database.pool);
     await tick(app.deps());
     await app.backgroundDone();
     const { body } = await app.call('GET', '/v1/ready');
-    expect(Math.abs(Date.parse(String(body['last_tick_at'])) - Date.now())).toBeLessThan(60_000);
+    const at = Date.parse(String(body['last_tick_at']));
+    expect(at).toBeGreaterThanOrEqual(before);
+    expect(at).toBeLessThanOrEqual(await readClock(app.database.pool));
   });
 });
 

@@ -42,10 +42,8 @@ test.each([
 
 test('D.5 a job that was claimed ahead spends no attempt when the steps are used up', async () => {
   for (let count = 0; count < 4; count += 1) await add((ctx) => ctx.step('only', () => 1));
-  const now = Date.now();
   const config = { ...app.deps().config, jobsPerInvocation: 10 };
-  // With a clock that stands still, jobs are short on any machine.
-  await run({ platform: { maxSteps: 2 }, config, clock: { now: () => now } });
+  await run({ platform: { maxSteps: 2 }, config });
   const { rows } = await app.database.pool.query(
     'select attempt, releases from leasehold.job_state',
   );

@@ -1,6 +1,7 @@
 import { afterAll, expect, test } from 'vitest';
 import { z } from 'zod';
 import { defineJob } from '../../functions/package/index.ts';
+import { makeDue } from '../sql/support/lease-core.ts';
 import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
 
 let fits = true;
@@ -39,9 +40,9 @@ test('a half-done job whose payload no longer fits needs a person, and then cont
 
 test('a job without steps whose payload no longer fits is dead', async () => {
   fits = true;
-  await jobs.enqueue(order, { cents: 0 });
+  const { id } = await jobs.enqueue(order, { cents: 0 });
   await run();
   fits = false;
-  await app.database.pool.query('update leasehold.job_state set run_at = now()');
+  await makeDue(app.database.pool, id);
   expect(await run()).toMatchObject({ outcome: 'dead', code: 'invalid_payload' });
 });

@@ -1,5 +1,7 @@
-import { queryObjects } from 'node:v8';
-import { afterAll, expect, test } from 'vitest';
+import { setImmediate } from 'node:timers/promises';
+import { promiseHooks, setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
+import { afterAll, expect, onTestFinished, test } from 'vitest';
 import { fulfilOrder } from '../../docs/examples/steps/order.ts';
 import { PermanentError, defineJob } from '../../functions/package/index.ts';
 import type { JobContext } from '../../functions/package/index.ts';
@@ -105,15 +107,23 @@ test('a test finds a nested step, also after an await', async () => {
 });
 
 test('a loop beside a long step keeps no promises of finished rounds', async () => {
-  const counts: number[] = [];
+  setFlagsFromString('--expose-gc');
+  const collectGarbage = runInNewContext('gc') as () => void;
+  const promises: WeakRef<Promise<unknown>>[] = [];
+  const stopWatching = promiseHooks.onInit((one) => promises.push(new WeakRef(one))) as () => void;
+  onTestFinished(stopWatching);
+  let kept = Infinity;
   const job = jobOf((ctx) => {
-    const loop = ctx.loop('count', 0, (at) => {
-      if (at % 1000 === 0) counts.push(queryObjects(Promise, { format: 'count' }));
-      return at < 1000 ? at + 1 : undefined;
+    const loop = ctx.loop('count', 0, async (at) => {
+      if (at < 1000) return at + 1;
+      // A WeakRef holds its target until the event loop turns.
+      await setImmediate();
+      collectGarbage();
+      kept = promises.filter((one) => one.deref() !== undefined).length;
+      return undefined;
     });
     return ctx.step('long', () => loop);
   });
   await runOnce(job);
-  const [before = 0, after = Infinity] = counts;
-  expect(after - before).toBeLessThan(500);
-}, 60_000);
+  expect(kept).toBeLessThan(500);
+});

@@ -140,13 +140,8 @@ test('jobs that sleep in an automatic batch do not hold up the others', async ()
       if ((await ctx.step('a', () => ran.push(ctx.lease.jobId))) % 2 === 0) await ctx.waitFor('go');
     });
   }
-  const now = Date.now();
   const query = vi.spyOn(app.deps().sql, 'query');
-  // With a clock that stands still, jobs are short on any machine.
-  const deps = {
-    clock: { now: () => now },
-    config: { ...app.deps().config, jobsPerInvocation: 100 },
-  };
+  const deps = { config: { ...app.deps().config, jobsPerInvocation: 100 } };
   while ((await run(deps))['outcome'] !== 'empty');
   const claimed = query.mock.calls.flatMap(([text], at) =>
     text.includes('leasehold.claim(') ? [query.mock.settledResults[at]?.value as object[]] : [],

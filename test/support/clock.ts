@@ -186,6 +186,21 @@ export async function advanceClockTo(
   await copyToDate(database);
 }
 
+/** Like `advanceClockTo`, and it moves `Date` as `advanceAllClocks` does. */
+export async function advanceAllClocksTo(
+  database: Database,
+  query: string,
+  values: readonly unknown[] = [],
+): Promise<void> {
+  const { rows } = await database.query<{ ms: number | null }>(
+    `select ceil(date_part('epoch', max(t.at) - clock_timestamp()) * 1000) + 1 as ms from (${query}) t (at)`,
+    [...values],
+  );
+  const ms = rows[0]?.ms ?? undefined;
+  if (ms === undefined) throw new Error(`This query returned no time: ${query}`);
+  await advanceAllClocks(database, Math.max(ms, 0));
+}
+
 /** The time in the database, in milliseconds since 1970. */
 export async function readClock(database: Database): Promise<number> {
   const { rows } = await database.query<{ now: Date }>('select clock_timestamp() as now');

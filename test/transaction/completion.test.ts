@@ -91,12 +91,11 @@ describe('a job that finishes in its own transaction', () => {
   });
 
   test('until the commit no other worker gets the job, even if the lease expires', async () => {
-    const lease = await heldLease(db.sql, 1);
+    const lease = await heldLease(db.sql);
     const next = { queue: lease.queue, owner: 'b', claim_id: randomUUID() };
     await finish(lease, 'slow', {
-      before: async (client) => {
-        await client.query('select pg_sleep_until($1)', [lease.lease_expires_at.toISOString()]);
-        await client.query(`select pg_sleep(0.01)`);
+      before: async () => {
+        await expireLease(db.pool, lease.job_id);
         expect(await tryClaim(db.sql, next)).toBeUndefined();
       },
     });
@@ -104,24 +103,32 @@ describe('a job that finishes in its own transaction', () => {
     expect(await notes(db.pool)).toEqual(['slow']);
   });
 
+  const endLease = {
+    expired: (lease: HeldLease) => expireLease(db.pool, lease.job_id),
+    released: (lease: HeldLease) => callRow(db.sql, 'release', lease),
+  };
   test.each([
-    ['read committed', LEASE_LOST],
-    // At these levels, an older snapshot causes a serialization failure. The repeat then gets the real answer.
-    ['repeatable read', { code: '40001' }],
-    ['serializable', { code: '40001' }],
-  ])('a stale worker is rolled back at isolation level %s', async (level, expected) => {
-    const stale = await heldLease(db.sql);
-    const late = harness.holderOf(stale).finish(db.pool, async (tx) => {
-      await tx.query(`set transaction isolation level ${level}`);
-      await tx.query(`insert into notes (note) values ('stale')`); // takes the snapshot
-      await expireLease(db.pool, stale.job_id);
-      await claimJob(db.sql, stale.queue, 'worker-b');
-    });
-    await expect(late).rejects.toMatchObject(expected);
-    await expect(finish(stale, 'stale')).rejects.toMatchObject(LEASE_LOST);
-    expect(await harness.stored(stale.job_id)).toMatchObject({ state: 'running' });
-    expect(await notes(db.pool)).toEqual([]);
-  });
+    ['read committed', 'expired', LEASE_LOST],
+    ['repeatable read', 'expired', LEASE_LOST],
+    // An older snapshot that still shows a valid lease causes a serialization failure. The repeat then gets the real answer.
+    ['repeatable read', 'released', { code: '40001' }],
+    ['serializable', 'released', { code: '40001' }],
+  ] as const)(
+    'a stale worker is rolled back at isolation level %s (%s)',
+    async (level, end, expected) => {
+      const stale = await heldLease(db.sql);
+      const late = harness.holderOf(stale).finish(db.pool, async (tx) => {
+        await tx.query(`set transaction isolation level ${level}`);
+        await tx.query(`insert into notes (note) values ('stale')`); // takes the snapshot
+        await endLease[end](stale);
+        await claimJob(db.sql, stale.queue, 'worker-b');
+      });
+      await expect(late).rejects.toMatchObject(expected);
+      await expect(finish(stale, 'stale')).rejects.toMatchObject(LEASE_LOST);
+      expect(await harness.stored(stale.job_id)).toMatchObject({ state: 'running' });
+      expect(await notes(db.pool)).toEqual([]);
+    },
+  );
 
   test('another worker cannot finish the job with only one half of the lease', async () => {
     const lease = await heldLease(db.sql);

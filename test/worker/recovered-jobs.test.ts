@@ -1,13 +1,13 @@
 /** The rules of one claim are in test/sql/leases/recovered-jobs.test.ts. Here, workers keep them across claims. */
-import { spawn } from 'node:child_process';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, describe, expect, onTestFinished, test } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 
 import { defineJob } from '../../functions/package/index.ts';
 import { work } from '../../shared/client/work.ts';
 import { createWorker } from '../../shared/dispatch/tasks.ts';
 import type { RecoveredJobs, Worker } from '../../shared/worker/worker.ts';
 import { createClientHarness } from '../client/support/client-harness.ts';
+import { advanceClock } from '../support/clock.ts';
 
 /** The names of the handlers that have begun, and what ends each of them. */
 let begun: string[] = [];
@@ -20,7 +20,7 @@ const hold = ({ payload }: { readonly payload: unknown }) =>
 
 const jobs = ['a', 'b'].map((type) => defineJob({ type, run: hold }));
 const harness = await createClientHarness({ jobs });
-const { pool, pgUrl: url } = harness.app.database;
+const { pool } = harness.app.database;
 afterAll(() => harness.close());
 
 async function add(queue: string, attempts: number, names: readonly string[]): Promise<void> {
@@ -29,21 +29,14 @@ async function add(queue: string, attempts: number, names: readonly string[]): P
   await pool.query(`select leasehold.enqueue_batch($1, 'test')`, [JSON.stringify(batch)]);
 }
 
-/** Ends the leases of owners that match a pattern. */
-async function expire(owners: string): Promise<void> {
-  await pool.query(
-    `update leasehold.job_state set run_at = clock_timestamp() where lane = 0 and owner ~ $1 and run_at > now()`,
-    [owners],
-  );
-}
-
+/** Adds jobs whose worker has died. Its leases are short, so they end before those of other workers. */
 async function addRecovered(queue: string, attempts: number, names: string[]): Promise<void> {
   await add(queue, attempts, names);
   await pool.query(
-    `select leasehold.claim($1, 'dies', gen_random_uuid(), p_limit => 10, p_recovered => 'none')`,
+    `select leasehold.claim($1, 'dies', gen_random_uuid(), p_limit => 10, p_lease_seconds => 5, p_recovered => 'none')`,
     [queue],
   );
-  await expire('dies');
+  await advanceClock(pool, '5 s');
 }
 
 /** Waits until this many handlers have begun. Returns their names, and forgets them. */
@@ -117,47 +110,3 @@ describe('W.6: a recovered job on its last attempt', () => {
     await working;
   });
 });
-
-test.each(['slow', 'empty', 'batched'])(
-  'W.6: among 300 %s jobs with two attempts, only the one that kills its process dies',
-  async (kind) => {
-    await pool.query('delete from leasehold.job_state');
-    const names = Array.from({ length: 300 }, (_, i) => (i === 292 ? 'killer' : 'bystander'));
-    // Empty jobs are claimed ahead. The killer comes late, so that fresh jobs don't fill the slots when it runs again.
-    await add('task', 2, names);
-    const startProcess = () =>
-      spawn(process.execPath, [`${import.meta.dirname}/support/killed-worker.ts`, url, kind]);
-    const killed: unknown[] = [];
-    for (let attempt = 1; attempt <= 2; attempt += 1) {
-      const child = startProcess();
-      onTestFinished(() => void child.kill('SIGKILL'));
-      await expect
-        .poll(() => expireKilled(killed).then(() => child.signalCode), POLL)
-        .toBe('SIGKILL');
-      killed.push(child.pid);
-    }
-    const survivor = startProcess();
-    onTestFinished(() => void survivor.kill('SIGKILL'));
-    const left = async () => {
-      await expireKilled(killed);
-      const { rows } = await pool.query<{ name: string; lane: number }>(
-        `select j.payload as name, s.lane from leasehold.job_state s join leasehold.jobs j on j.id = s.job_id`,
-      );
-      return rows.every(({ lane }) => lane === 8) ? rows.map(({ name }) => name) : undefined;
-    };
-    await expect.poll(left, POLL).toBeDefined();
-    expect(await left()).toEqual(['killer']);
-    const { rows } = await pool.query(
-      `select from leasehold.job_events e join leasehold.jobs j on j.id = e.job_id
-       where e.type = 'lease_expired' and j.payload = '"bystander"' and e.details ->> 'owner' ~ $1`,
-      [ownerOf(killed)],
-    );
-    expect(rows.length).toBeGreaterThan(0);
-  },
-  120_000,
-);
-
-const POLL = { timeout: 30_000, interval: 50 };
-const ownerOf = (pids: readonly unknown[]): string => `/(${pids.join('|') || 'none'})\\M`;
-/** It is repeated, because a claim of a killed process can still commit. */
-const expireKilled = (pids: readonly unknown[]) => expire(ownerOf(pids));

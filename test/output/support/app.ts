@@ -1,7 +1,7 @@
 /** An app on Node with a real server, as its jobs, its operators and a user's browser see it. */
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { afterAll, expect } from 'vitest';
+import { afterAll, expect, vi } from 'vitest';
 
 import { createClient, watch } from '../../../functions/package/client.ts';
 import type { WatchedJob, WatchOptions } from '../../../functions/package/client.ts';
@@ -17,11 +17,12 @@ export const SECRET = 'only-for-the-tests-of-output-0123456789abcdef';
 export const QUICK_RETRY = { backoff: { initial: '50 ms', max: '50 ms' } } as const;
 
 export async function startApp(list: readonly Job[], options: Partial<NodeOptions> = {}) {
-  const db = await createTestDatabase();
+  const db = await createTestDatabase({ clock: 'running' });
   const server = createServer((request, response) => jobs.handler(request, response));
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/leasehold`;
-  Object.assign(process.env, { LEASEHOLD_AUTH_SECRET: SECRET, LEASEHOLD_URL: url });
+  vi.stubEnv('LEASEHOLD_AUTH_SECRET', SECRET);
+  vi.stubEnv('LEASEHOLD_URL', url);
   const log = new RecordingLog();
   const jobs = leasehold({ jobs: list, database: db.pool, logger: log, ...options });
   const running = await jobs.start({ concurrency: 20 });

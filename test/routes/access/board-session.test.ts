@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 
 import { BOARD_ROUTES } from '../../../functions/board/routes.ts';
 import { MAX_SESSION_SECONDS, MAX_SESSION_TOKEN_CHARS } from '../../../shared/lib/limits.ts';
@@ -69,13 +69,16 @@ describe('the pages of the board', () => {
 
 describe('S2.8 signing in', () => {
   test('exchanges a token for a cookie that scripts and other sites cannot use', async () => {
-    const token = await signToken('read', { subject: 'anna', queues: ['emails'] });
+    vi.setSystemTime(Date.UTC(2030, 0, 1));
+    onTestFinished(() => void vi.useRealTimers());
+    const expiresAt = Date.now() / 1000 + 300;
+    const token = await signToken('read', { subject: 'anna', queues: ['emails'], expiresAt });
     const response = await signIn({ token: `  Bearer ${token}\n` });
     expect([response.status, response.headers.get('location')]).toEqual([303, './']);
     const [kept, ...others] = response.headers.getSetCookie();
     expect(others).toEqual([]);
     expect(kept).toMatch(
-      /^__Host-leasehold=[\w.-]+; Max-Age=(?:2[7-9]\d|300); Path=\/; HttpOnly; Secure; SameSite=Strict$/,
+      /^__Host-leasehold=[\w.-]+; Max-Age=300; Path=\/; HttpOnly; Secure; SameSite=Strict$/,
     );
     const cookie = kept?.split(';')[0] ?? '';
     const who = await send('/board/session', { headers: { cookie } });
@@ -83,7 +86,7 @@ describe('S2.8 signing in', () => {
       actor: 'anna',
       scopes: ['read'],
       queues: ['emails'],
-      expires_at: expect.stringMatching(/^\d{4}-\d\d-\d\dT/) as unknown,
+      expires_at: '2030-01-01T00:05:00.000Z',
     });
   });
 

@@ -14,6 +14,7 @@ import type { CallName } from '../../../shared/api/calls.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
 import { createMcpHarness } from '../../mcp/support/mcp-harness.ts';
+import { readClock } from '../../support/clock.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 import { addJob, claimJob, report } from '../support/pull.ts';
 import { startJob } from '../support/steps.ts';
@@ -46,6 +47,7 @@ const targets = [...(await fillQueue('other')), ...(await fillQueue('mine')), aw
 const lastOther = await addJob(app, 'other', { payload: 'MARK-other' });
 const lastJob = await addJob(app, 'mine', { payload: 'MARK-mine' });
 await waitForStableLog(app.database.sql);
+const filledAt = new Date(await readClock(app.database.pool)).toISOString();
 const restore = await saveTables();
 const agents = await Promise.all(CALLERS.map((caller) => harness.agent('route-tests', caller)));
 
@@ -208,7 +210,7 @@ function fieldsFor({ id, queue, fencing_token = '1' }: Fields) {
     happened: true,
     delay_seconds: 1,
     error: { code: 'broken', message: 'It is broken.' },
-    at: new Date().toISOString(),
+    at: filledAt,
     wait: 0,
     jobs: [{ queue, type: 'task', payload: 0 }],
     expected_count: 1,

@@ -4,7 +4,8 @@ import { afterAll, expect, test } from 'vitest';
 import { callRow } from '../../../shared/database/call-sql.ts';
 import { listChanges } from '../../../shared/history/api.ts';
 import type { Change } from '../../../shared/history/api.ts';
-import { addJob, claimJob, rewriteHistory } from '../../sql/support/lease-core.ts';
+import { addJob, claimJob } from '../../sql/support/lease-core.ts';
+import { advanceAllClocks, advanceClock, readClock } from '../../support/clock.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 import { createAppHarness } from '../support/app-harness.ts';
 import type { CallOptions } from '../support/app-harness.ts';
@@ -122,27 +123,22 @@ test('a limited token sees nothing of other queues, also when a schedule moves',
 });
 
 test('the event log starts or ends at "since"', async () => {
+  await advanceClock(pool, '1 min');
+  const since = new Date(await readClock(pool)).toISOString();
   const id = await addJob(sql);
-  await rewriteHistory(
-    pool,
-    `update leasehold.job_events set at = '2099-01-02' where job_id = $1`,
-    [id],
-  );
   await waitForStableLog(sql);
   for (const order of ['oldest', 'newest']) {
-    const page = await act('GET', `events?since=2099-01-01T00:00:00Z&limit=5&order=${order}`);
+    const page = await act('GET', `events?since=${since}&limit=5&order=${order}`);
     expect(page).toMatchObject({ events: [{ job_id: id }], more: false });
   }
 });
 
 test('retention deletes old actions on jobs, and keeps settings', async () => {
-  await rewriteHistory(
-    pool,
-    `update leasehold.queue_events set at = at - interval '31 days' where type <> $1`,
-    ['cancelled'],
-  );
+  await advanceAllClocks(pool, '31 days');
+  const id = await addJob(sql, { queue: 'bulk' });
+  await act('POST', `jobs/${id}/cancel`, { reason: 'today' });
   await pool.query('select leasehold.retain(100, 24)');
-  expect(await changes('queue=bulk')).toMatchObject([{ type: 'cancelled' }]);
+  expect(await changes('queue=bulk')).toMatchObject([{ type: 'cancelled', job_id: id }]);
   expect(await changes('queue=set')).toHaveLength(3);
 });
 

@@ -2,6 +2,7 @@
 import { afterAll, expect, test } from 'vitest';
 
 import { createClient } from '../../../shared/client/client.ts';
+import { advanceClockTo } from '../../support/clock.ts';
 import { createAppHarness, signToken } from '../support/app-harness.ts';
 import { createApp } from '../../../functions/http/app.ts';
 
@@ -47,10 +48,12 @@ function createUnluckyClient(queue: string, isCutOff: boolean) {
     const response = await createApp(app.deps()).fetch(request);
     if (!isFirst) return response;
     await buryAll(queue);
-    await pool.query(`update leasehold.idempotency_keys set claimed_until = '-infinity'`);
+    if (isCutOff)
+      await advanceClockTo(pool, 'select claimed_until from leasehold.idempotency_keys');
     throw new TypeError('fetch failed');
   };
-  return createClient({ url: 'https://leasehold.test', token, fetch }).api;
+  const ports = { random: { next: () => 0 } };
+  return createClient({ url: 'https://leasehold.test', token, fetch, ports }).api;
 }
 
 test.each([false, true])(

@@ -16,13 +16,7 @@ import { defined } from '../../../shared/lib/collections.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import type { ConfigOptions } from '../../../shared/lib/config.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
-import {
-  webClock,
-  webIds,
-  webOutbound,
-  webRandom,
-  webTimer,
-} from '../../../shared/lib/web-ports.ts';
+import { webClock, webIds, webOutbound, webTimer } from '../../../shared/lib/web-ports.ts';
 import { relayPass } from '../../../shared/outbox/relay.ts';
 import { createIsolateMetrics } from '../../../shared/stats/metrics.ts';
 import { createTestDatabase } from '../../support/database.ts';
@@ -30,10 +24,13 @@ import type { TestDatabase } from '../../support/database.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
 import type { HttpSql } from '../../support/http-sql.ts';
 import { RecordingLog } from '../../unit/support/recording-log.ts';
+import { seededRandom } from '../../unit/support/seeded-random.ts';
 
 /** All routes of the app, with those of its extensions. */
 export const ALL_ROUTES: readonly Route[] = [...ROUTES, ...(mcp.routes ?? [])];
 export const LEASEHOLD_AUTH_SECRET = 'a-secret-for-tests-of-32-bytes-or-more';
+/** Ten years, so that a token outlasts each move of the clock. */
+const TOKEN_SECONDS = 3650 * 86_400;
 
 export interface CallOptions {
   /** Sent as JSON, except text and bytes, which are sent as they are. */
@@ -93,7 +90,8 @@ export interface HarnessOptions extends ConfigOptions {
 
 export async function createAppHarness(options: HarnessOptions = {}): Promise<AppHarness> {
   const database = options.database ?? (await createTestDatabase());
-  const http = await createHttpSql(database);
+  // No jitter, so the driver repeats a statement without a pause.
+  const http = await createHttpSql(database, { ports: { random: { next: () => 0 } } });
   const log = new RecordingLog();
   const launched: Task[] = [];
   const wakes: number[] = [];
@@ -111,7 +109,7 @@ export async function createAppHarness(options: HarnessOptions = {}): Promise<Ap
     sql: http.sql,
     clock: webClock,
     timer: webTimer,
-    random: webRandom,
+    random: { next: seededRandom(1) },
     ids: webIds,
     log,
     handlers: createRegistry(options.jobs ?? []),
@@ -197,7 +195,7 @@ export async function signToken(
     readonly claims?: Readonly<Record<string, unknown>>;
   } = {},
 ): Promise<string> {
-  const expiresAt = changes.expiresAt ?? Math.floor(webClock.now() / 1000) + 300;
+  const expiresAt = changes.expiresAt ?? Math.floor(webClock.now() / 1000) + TOKEN_SECONDS;
   return await new SignJWT(defined({ scope, queues: changes.queues, ...changes.claims }))
     .setProtectedHeader({ alg: 'HS256' })
     .setSubject(changes.subject ?? 'route-tests')

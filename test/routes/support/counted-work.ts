@@ -1,6 +1,8 @@
+import type pg from 'pg';
 import { expect } from 'vitest';
 
 import type { Sql } from '../../../shared/lib/ports.ts';
+import { expireLease } from '../../sql/support/lease-core.ts';
 import type { Answer, Overrides } from './app-harness.ts';
 import type { ScriptedWork } from './scripted-work.ts';
 
@@ -34,6 +36,16 @@ export async function countRunning(at: ScriptedWork): Promise<number> {
     'select count(*)::int as running from leasehold.job_state where lane = 0',
   );
   return rows[0]?.running ?? Number.NaN;
+}
+
+/** Lets the lease of one job end. The other running jobs renew theirs first. */
+export async function expireOneLease(pool: pg.Pool, jobId: string): Promise<void> {
+  await pool.query(
+    `select leasehold.heartbeat(job_id, owner, fencing_token, 1, p_lease_seconds => 600)
+     from leasehold.job_state where lane = leasehold.lane('leased') and job_id <> $1`,
+    [jobId],
+  );
+  await expireLease(pool, jobId);
 }
 
 /** The database port of the app, with a callback after each statement of one routine, before the answer is returned. */

@@ -13,16 +13,11 @@ import { MAX_POLL_MS, waitAtMost } from '../../../shared/lib/async.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
-import {
-  webClock,
-  webIds,
-  webOutbound,
-  webRandom,
-  webTimer,
-} from '../../../shared/lib/web-ports.ts';
+import { webClock, webIds, webOutbound, webTimer } from '../../../shared/lib/web-ports.ts';
 import { createIsolateMetrics } from '../../../shared/stats/metrics.ts';
 import { timerOf } from '../../support/timer-of.ts';
 import { RecordingLog } from '../../unit/support/recording-log.ts';
+import { seededRandom } from '../../unit/support/seeded-random.ts';
 import { fuzzRequest } from './fuzz-requests.ts';
 import type { FuzzRequest } from './fuzz-requests.ts';
 
@@ -129,7 +124,7 @@ function fuzzDeps(sql: Sql): HttpDeps {
         passedMs += milliseconds;
       },
     }),
-    random: webRandom,
+    random: { next: seededRandom(1) },
     ids: webIds,
     log: new RecordingLog(),
     handlers: createRegistry([]),

@@ -3,8 +3,13 @@ import { z } from 'zod';
 import type { JobContext } from '../../../shared/jobs/context.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
+import { ManualClock } from '../../unit/support/manual-clock.ts';
 import { createAppHarness } from './app-harness.ts';
 import type { Answer, AppHarness, Overrides } from './app-harness.ts';
+
+const LEASE_SECONDS = 30;
+/** A worker sends a heartbeat after each third of its lease. */
+export const HEARTBEAT_MS = (LEASE_SECONDS * 1000) / 3;
 
 /** An app with one handler, for the queue `scripted`. The test says what the handler does. */
 export interface ScriptedWork {
@@ -13,7 +18,7 @@ export interface ScriptedWork {
   readonly behaviours: Map<string, (context: JobContext, attempt: number) => unknown>;
   /** Adds a job with this behaviour and returns its id. */
   enqueue(behaviour: unknown, fields?: Readonly<Record<string, unknown>>): Promise<string>;
-  /** Calls `POST /v1/work`. */
+  /** Calls `POST /v1/work`. By default, the clock of the worker stands still. */
   work(overrides?: Overrides): Promise<Answer>;
   job(id: string): Promise<Readonly<Record<string, unknown>>>;
   /** Removes live jobs, pokes and behaviours. */
@@ -22,20 +27,17 @@ export interface ScriptedWork {
 
 export interface ScriptedWorkOptions {
   readonly jobsPerInvocation?: number;
-  /** Lease time of each claim and heartbeat. Default: 3. */
-  readonly leaseSeconds?: number;
 }
 
 export async function createScriptedWork({
   jobsPerInvocation = 1,
-  leaseSeconds = 3,
 }: ScriptedWorkOptions = {}): Promise<ScriptedWork> {
   const behaviours: ScriptedWork['behaviours'] = new Map();
   const handler = defineJob({
     queue: 'scripted',
     type: 'run',
     schema: z.strictObject({ behaviour: z.string() }),
-    lease: `${leaseSeconds} s`,
+    lease: `${LEASE_SECONDS} s`,
     run: (job, context) => behaviours.get(job.payload.behaviour)?.(context, job.attempt),
   });
   const app = await createAppHarness({ jobs: [handler], jobsPerInvocation });
@@ -52,7 +54,8 @@ export async function createScriptedWork({
     work: async (overrides = {}) => {
       const body = { queue: 'scripted' };
       const request = await app.request('POST', '/v1/work', { body });
-      return await app.callApp({ deps: app.deps(overrides) }, request);
+      const deps = app.deps({ clock: new ManualClock(Date.now()), ...overrides });
+      return await app.callApp({ deps }, request);
     },
     job: async (id) => (await app.call('GET', `/v1/jobs/${id}`)).body,
     reset: async () => {

@@ -9,7 +9,7 @@ export interface Pause {
   end(): void;
 }
 
-/** Pauses last until the test ends them. Only the time limit of a request body is real. */
+/** Pauses last until the test ends them, and no other time passes. Only the time limit of a request body is real. */
 export interface SteppedTime {
   readonly clock: Clock;
   readonly timer: Timer;
@@ -18,7 +18,7 @@ export interface SteppedTime {
 }
 
 export function createSteppedTime(): SteppedTime {
-  let passedMs = 0;
+  let now = webClock.now();
   const begun: Pause[] = [];
   const waiting: ((pause: Pause) => void)[] = [];
   const begin = (pause: Pause): void => {
@@ -27,7 +27,7 @@ export function createSteppedTime(): SteppedTime {
     else next(pause);
   };
   return {
-    clock: { now: () => webClock.now() + passedMs },
+    clock: { now: () => now },
     timer: timerOf({
       sleep: (milliseconds, signal) => {
         if (milliseconds >= BODY_TIMEOUT_MS) return webTimer.sleep(milliseconds, signal);
@@ -37,7 +37,7 @@ export function createSteppedTime(): SteppedTime {
           begin({
             milliseconds,
             end: () => {
-              passedMs += milliseconds;
+              now += milliseconds;
               resolve();
             },
           });

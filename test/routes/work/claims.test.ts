@@ -104,7 +104,7 @@ describe('a claim that waits for jobs', () => {
     const asked = app.callApp({ deps: app.deps(time) }, request);
     (await time.nextPause()).end();
     const last = await time.nextPause();
-    expect(last.milliseconds).toBeLessThanOrEqual(500);
+    expect(last.milliseconds).toBe(500);
     last.end();
     expect(await asked).toMatchObject({ status: 200, body: { jobs: [] } });
   });
@@ -114,7 +114,7 @@ describe('a claim that waits for jobs', () => {
     const request = await app.request('POST', '/v1/queues/short/claims', { body: { wait: 20 } });
     const asked = app.callApp({ deps: app.deps({ ...time, invocationMs: 2400 }) }, request);
     const only = await time.nextPause();
-    expect(only.milliseconds).toBeLessThanOrEqual(400);
+    expect(only.milliseconds).toBe(400);
     only.end();
     expect((await asked).body['jobs']).toEqual([]);
   });

@@ -7,6 +7,7 @@ import {
   Snooze,
   TransientError,
 } from '../../../shared/jobs/errors.ts';
+import { advanceAllClocksTo } from '../../support/clock.ts';
 import { createScriptedWork } from '../support/scripted-work.ts';
 import type { ScriptedWork } from '../support/scripted-work.ts';
 
@@ -17,13 +18,11 @@ beforeAll(async () => {
 afterAll(() => scripted.app.close());
 beforeEach(() => scripted.reset());
 
-/** Runs the job until it has ended, without waiting between attempts. Returns the outcomes. */
+/** Runs the job until it has ended, and skips the time between attempts. Returns the outcomes. */
 async function runUntilEnded(): Promise<unknown[]> {
   const found: unknown[] = [];
   for (;;) {
-    await scripted.app.database.pool.query(
-      'update leasehold.job_state set run_at = clock_timestamp()',
-    );
+    await advanceAllClocksTo(scripted.app.database.pool, 'select run_at from leasehold.job_state');
     const { outcome } = (await scripted.work()).body;
     found.push(outcome);
     if (outcome !== 'retrying' && outcome !== 'snoozed') return found;

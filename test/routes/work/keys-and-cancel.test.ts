@@ -2,7 +2,9 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 
 import { callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { TransientError } from '../../../shared/jobs/errors.ts';
-import { createScriptedWork } from '../support/scripted-work.ts';
+import { eventTypes, makeDue } from '../../sql/support/lease-core.ts';
+import { ManualClock } from '../../unit/support/manual-clock.ts';
+import { createScriptedWork, HEARTBEAT_MS } from '../support/scripted-work.ts';
 import type { ScriptedWork } from '../support/scripted-work.ts';
 
 let scripted: ScriptedWork;
@@ -11,20 +13,6 @@ beforeAll(async () => {
 });
 afterAll(() => scripted.app.close());
 beforeEach(() => scripted.reset());
-
-async function makeDue(): Promise<void> {
-  await scripted.app.database.pool.query(
-    'update leasehold.job_state set run_at = clock_timestamp()',
-  );
-}
-
-async function eventTypes(id: string): Promise<string[]> {
-  const { rows } = await scripted.app.database.pool.query<{ type: string }>(
-    'select type from leasehold.job_events where job_id = $1 order by id',
-    [id],
-  );
-  return rows.map(({ type }) => type);
-}
 
 describe('what a handler passes to other services', () => {
   test('B.4 the idempotency key stays the same through all retries, and the fencing token grows', async () => {
@@ -35,7 +23,7 @@ describe('what a handler passes to other services', () => {
     });
     const id = await scripted.enqueue('fails', { max_attempts: 2 });
     await scripted.work();
-    await makeDue();
+    await makeDue(scripted.app.database.pool, id);
     await scripted.work();
     await callSql(scripted.app.database.sql, 'retry', {
       job_ids: [id],
@@ -54,6 +42,7 @@ describe('what a handler passes to other services', () => {
 describe('cancelling a running job', () => {
   test('before a heartbeat: the handler gets the signal, and the job ends as cancelled', async () => {
     let why: unknown;
+    const time = new ManualClock(Date.now());
     scripted.behaviours.set('waits', async ({ signal }) => {
       expect(
         await callValue(scripted.app.database.sql, 'cancel', { job_id: id, actor: 'maria' }),
@@ -63,14 +52,16 @@ describe('cancelling a running job', () => {
           why = signal.reason;
           resolve();
         });
+        void time.advance(HEARTBEAT_MS);
       });
       throw signal.reason as Error;
     });
     const id = await scripted.enqueue('waits');
-    expect((await scripted.work()).body).toMatchObject({ outcome: 'cancelled' });
+    const { body } = await scripted.work({ clock: time, timer: time.timer });
+    expect(body).toMatchObject({ outcome: 'cancelled' });
     expect(why).toMatchObject({ name: 'AbortError', why: 'cancelled' });
     expect(await scripted.job(id)).toMatchObject({ state: 'cancelled' });
-    expect(await eventTypes(id)).toEqual([
+    expect(await eventTypes(scripted.app.database.pool, id)).toEqual([
       'created',
       'claimed',
       'cancel_requested',

@@ -2,19 +2,17 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import type { Sql } from '../../../shared/lib/ports.ts';
-import { claimJob, expireLease } from '../../sql/support/lease-core.ts';
+import { claimJob } from '../../sql/support/lease-core.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { ManualClock } from '../../unit/support/manual-clock.ts';
 import type { AppHarness } from '../support/app-harness.ts';
-import { addJobs, afterStatement, workOnce } from '../support/counted-work.ts';
+import { addJobs, afterStatement, expireOneLease, workOnce } from '../support/counted-work.ts';
 import { createScriptedWork } from '../support/scripted-work.ts';
 import type { ScriptedWork } from '../support/scripted-work.ts';
 
 let scripted: ScriptedWork;
 beforeAll(async () => {
-  scripted = await createScriptedWork({
-    jobsPerInvocation: 4,
-    leaseSeconds: 30,
-  });
+  scripted = await createScriptedWork({ jobsPerInvocation: 4 });
 });
 afterAll(async () => {
   await scripted.app.close();
@@ -23,7 +21,7 @@ beforeEach(() => scripted.reset());
 
 /** Ends the lease, and lets another worker take the job, while the answer is still on its way. */
 async function takeOver({ database }: AppHarness, queue: string, jobId: string): Promise<void> {
-  await expireLease(database.pool, jobId);
+  await expireOneLease(database.pool, jobId);
   await claimJob(database.sql, queue, 'another worker');
 }
 
@@ -54,7 +52,7 @@ describe('after a slow answer, a job that another worker has taken is not starte
 describe('after a slow answer, no attempt is wasted', () => {
   test('the job runs if its lease is still valid, even after 20 seconds', async () => {
     scripted.behaviours.set('run', async ({ signal }) => {
-      await scripted.app.database.pool.query('select pg_sleep(0.05)');
+      await time.advance(50);
       signal.throwIfAborted();
     });
     const [id = ''] = await addJobs(scripted, ['run']);
@@ -66,14 +64,11 @@ describe('after a slow answer, no attempt is wasted', () => {
         if (!text.includes('leasehold.claim(') || rows.length === 0) return rows;
         // This answer is lost. The same claim, repeated 20 seconds later, returns the rest of the same lease.
         time.jump(20_000);
-        await scripted.app.database.pool.query(
-          `update leasehold.job_state set run_at = run_at - interval '20 seconds' where job_id = $1`,
-          [id],
-        );
+        await advanceClock(scripted.app.database.pool, '20 s');
         return await sql.query<never>(text, values, options);
       },
     };
-    const { body } = await workOnce(scripted, { clock: time, sql: repeated });
+    const { body } = await workOnce(scripted, { clock: time, timer: time.timer, sql: repeated });
     expect(body).toMatchObject({ outcome: 'succeeded', attempt: 1 });
     expect(await scripted.job(id)).toMatchObject({ attempts: [{ outcome: 'succeeded' }] });
   });

@@ -2,8 +2,9 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../shared/jobs/define-job.ts';
-import { webClock, webIds } from '../../../shared/lib/web-ports.ts';
+import { webIds } from '../../../shared/lib/web-ports.ts';
 import { makeDue } from '../../sql/support/lease-core.ts';
+import { readClock } from '../../support/clock.ts';
 import { createAppHarness } from '../support/app-harness.ts';
 import type { AppHarness } from '../support/app-harness.ts';
 import { addJob, claimJob, claimJobs, readJob, report } from '../support/pull.ts';
@@ -144,13 +145,13 @@ describe('B.7 reporting about a leased job over HTTP', () => {
   test('S1.9 fail: retry_after_seconds delays the next attempt', async () => {
     await addJob(app, 'asked-to-wait');
     const job = await claimJob(app, 'asked-to-wait');
-    const before = webClock.now();
+    const before = await readClock(app.database.pool);
     const { body } = await report(app, job, 'fail', {
       error: ERROR,
       class: 'transient',
       retry_after_seconds: 900,
     });
-    expect(Date.parse(String(body['run_at']))).toBeGreaterThan(before + 890_000);
+    expect(Date.parse(String(body['run_at']))).toBeGreaterThanOrEqual(before + 900_000);
   });
 
   test('release and snooze: the job returns now or later, without spending an attempt', async () => {

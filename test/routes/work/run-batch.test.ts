@@ -1,14 +1,15 @@
-import { afterAll, expect, test } from 'vitest';
+import { afterAll, expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { runBatchOnce, runOnce } from '../../../functions/package/testing.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
 import { PermanentError, Snooze } from '../../../shared/jobs/errors.ts';
 import { createRegistry } from '../../../shared/jobs/registry.ts';
-import { webClock } from '../../../shared/lib/web-ports.ts';
 import { makeDue } from '../../sql/support/lease-core.ts';
+import { ManualClock } from '../../unit/support/manual-clock.ts';
 import { createAppHarness } from '../support/app-harness.ts';
 import { createBatchWork } from '../support/batch-work.ts';
+import { afterStatement } from '../support/counted-work.ts';
 
 const app = await createAppHarness();
 afterAll(() => app.close());
@@ -28,9 +29,6 @@ function recording(
     },
   });
 }
-
-const aborted = (signal: AbortSignal) =>
-  new Promise((resolve) => signal.addEventListener('abort', resolve));
 
 test.each([1, 5])(
   'H.3 runBatch gets batchSize jobs with one claim and one report (attempts: %i)',
@@ -101,20 +99,30 @@ test('H.3 a job that breaks its batch dies alone', async () => {
 
 test('H.3 cancelling stops one job, and the batch only when no job is left', async () => {
   const stopped: boolean[] = [];
+  const time = new ManualClock(Date.now());
+  let beats = 0;
   const job = defineJob({
     type: 'cancel',
     schema,
-    lease: '3 s',
+    lease: '30 s',
     runBatch: async (jobs, { signal }) => {
       for (const { id, context } of jobs) {
-        await Promise.all([aborted(context.signal), app.call('POST', `/v1/jobs/${id}/cancel`)]);
+        await app.call('POST', `/v1/jobs/${id}/cancel`);
+        // Each job that still runs sends its heartbeat.
+        beats = 0;
+        await time.advance(10_000);
+        await vi.waitUntil(
+          () => context.signal.aborted && beats === jobs.length - stopped.length,
+          10_000,
+        );
         stopped.push(signal.aborted);
       }
     },
   });
   const work = createBatchWork(app, job);
   await work.add(2);
-  await work.poke({ clock: webClock });
+  const sql = afterStatement({ app }, 'heartbeat', () => (beats += 1));
+  await work.poke({ clock: time, timer: time.timer, sql });
   expect(stopped).toEqual([false, true]);
   expect(await work.read()).toMatchObject([{ state: 'cancelled' }, { state: 'cancelled' }]);
 });
@@ -153,21 +161,24 @@ test.each([
 });
 
 test('O.10 the worker reports the time of each job, not that of its batch', async () => {
+  const time = new ManualClock(Date.now());
   const job = defineJob({
     type: 'timed',
     schema,
     runBatch: async ([quick]) => {
       quick?.fail(new PermanentError('bad', 'It is bad.'));
-      await new Promise((resolve) => setTimeout(resolve, 60));
+      await time.advance(60);
     },
   });
   const work = createBatchWork(app, job);
   await work.add(2);
-  await work.poke({ clock: webClock });
+  await work.poke({ clock: time });
   const { rows } = await app.database.pool.query<{ type: string; run_ms: number }>(
     `select type, run_ms from leasehold.job_events where job_id = any ($1) and run_ms is not null order by run_ms`,
     [work.ids],
   );
-  expect(rows.map(({ type }) => type)).toEqual(['failed', 'completed']);
-  expect(rows[1]?.run_ms).toBeGreaterThanOrEqual(50);
+  expect(rows).toEqual([
+    { type: 'failed', run_ms: 0 },
+    { type: 'completed', run_ms: 60 },
+  ]);
 });

@@ -9,14 +9,11 @@ import { createScriptedWork } from '../support/scripted-work.ts';
 import type { ScriptedWork } from '../support/scripted-work.ts';
 
 const JOBS_PER_INVOCATION = 4;
-/** Long enough to avoid heartbeats, which would be counted. */
-const LEASE_SECONDS = 60;
 
 let scripted: ScriptedWork;
 beforeAll(async () => {
   scripted = await createScriptedWork({
     jobsPerInvocation: JOBS_PER_INVOCATION,
-    leaseSeconds: LEASE_SECONDS,
   });
   // The first statement in a process checks the schema version. Do it before the tests count.
   await scripted.work();
@@ -30,13 +27,10 @@ beforeEach(async () => {
   });
 });
 
-/** The clock of the worker stands still, so that a busy machine does not use up its time for claims. */
-const work = () => workOnce(scripted, { clock: new ManualClock(Date.now()) });
-
 describe('a function that may take several jobs', () => {
   test('B.6 needs at most one query per short job, and stops at the configured number', async () => {
     const ids = await addJobs(scripted, fine(JOBS_PER_INVOCATION + 1));
-    const { body, roundTrips } = await work();
+    const { body, roundTrips } = await workOnce(scripted);
     expect(body).toMatchObject({ jobs_run: JOBS_PER_INVOCATION, more_due: true });
     // One more finds out whether jobs are left.
     expect(roundTrips).toBeLessThanOrEqual(JOBS_PER_INVOCATION + 1);
@@ -46,7 +40,7 @@ describe('a function that may take several jobs', () => {
 
   test('goes on after a failure', async () => {
     const [, failed] = await addJobs(scripted, ['fine', 'fails', 'fine', 'fine']);
-    expect((await work()).body).toMatchObject({ jobs_run: 4 });
+    expect((await workOnce(scripted)).body).toMatchObject({ jobs_run: 4 });
     expect(await scripted.job(failed ?? '')).toMatchObject({ state: 'pending', attempt: 1 });
   });
 
@@ -96,7 +90,7 @@ describe('a function that may take several jobs', () => {
       return 'of the handler';
     });
     const [first, second] = await addJobs(scripted, ['commits', 'fine']);
-    await work();
+    await workOnce(scripted);
     expect(await scripted.job(first ?? '')).toMatchObject({
       result: 'of the transaction',
       attempts: [{ outcome: 'succeeded' }],
@@ -111,7 +105,7 @@ describe('a function that may take several jobs', () => {
       );
     });
     const [lost, next] = await addJobs(scripted, ['loses', 'fine']);
-    await work();
+    await workOnce(scripted);
     expect(await scripted.job(lost ?? '')).toMatchObject({ lease: { owner: 'other' } });
     expect(await scripted.job(next ?? '')).toMatchObject({ state: 'succeeded' });
   });

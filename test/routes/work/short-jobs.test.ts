@@ -6,9 +6,10 @@ import { defineJob } from '../../../shared/jobs/define-job.ts';
 import type { Run } from '../../../shared/jobs/define-job.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
-import { expireLease } from '../../sql/support/lease-core.ts';
+import { readClock } from '../../support/clock.ts';
 import { createAppHarness } from '../support/app-harness.ts';
 import { createBatchWork } from '../support/batch-work.ts';
+import { expireOneLease } from '../support/counted-work.ts';
 
 const app = await createAppHarness({ jobsPerInvocation: 40 });
 afterAll(() => app.close());
@@ -18,8 +19,12 @@ const FIRST = 1;
 const SUCCEEDED = { state: 'succeeded', attempt: 1 };
 const RELEASED = { state: 'pending', attempt: 0 };
 
+/** Its leases are shorter than the first backoff, so one can expire while a retry still waits. */
 function worker(type: string, run: Run<number> = (job) => job.payload, batchSize = 50) {
-  return createBatchWork(app, defineJob({ type, schema: z.number(), run, batchSize }));
+  return createBatchWork(
+    app,
+    defineJob({ type, schema: z.number(), run, batchSize, lease: '3 s' }),
+  );
 }
 
 test('H.3 short jobs run in batches, in order, and within the limit of the invocation', async () => {
@@ -55,15 +60,10 @@ test('H.3 each job of a batch has its own outcome', async () => {
         fencing_token: lease.fencingToken,
         result: 'its own',
       });
-    if (payload === FIRST + 3) await expireLease(app.database.pool, id);
+    if (payload === FIRST + 3) await expireOneLease(app.database.pool, id);
     return 'returned';
   });
   await work.add(FIRST + 5);
-  // The backoff is random, from zero. With the default of 30 s, the retry would now and then fall into this invocation.
-  await app.database.pool.query(
-    `update leasehold.queues set backoff_initial_ms = $1, backoff_max_ms = $1 where name = 'outcomes'`,
-    [86_400_000],
-  );
   await work.poke();
   const jobs = await work.read(FIRST);
   expect(jobs).toMatchObject([
@@ -87,7 +87,9 @@ test('H.3 while a slow job runs, finished jobs are reported and waiting ones are
   await expect
     .poll(() => work.read(FIRST), { timeout: 10_000 })
     .toMatchObject([SUCCEEDED, { attempt: 1, result: null }, RELEASED]);
-  await expect.poll(() => Math.min(...app.wakes)).toBeLessThan(Date.now() + 1000);
+  await expect
+    .poll(() => Math.min(...app.wakes))
+    .toBeLessThan((await readClock(app.database.pool)) + 1000);
   slow.resolve();
   await poked;
   await work.poke();

@@ -4,7 +4,7 @@ import { z } from 'zod';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
 import type { Job } from '../../../shared/jobs/define-job.ts';
 import { createRegistry } from '../../../shared/jobs/registry.ts';
-import { addJob, makeDue } from '../../sql/support/lease-core.ts';
+import { addJob, expireLease, makeDue } from '../../sql/support/lease-core.ts';
 import { createScriptedWork } from '../support/scripted-work.ts';
 import type { ScriptedWork } from '../support/scripted-work.ts';
 
@@ -28,9 +28,7 @@ describe('S1.10 an attempt counts from the moment the job is taken', () => {
       code: 'handler_error',
     });
     expect(await scripted.job(id)).toMatchObject({ state: 'pending', attempt: 1 });
-    await scripted.app.database.pool.query(
-      'update leasehold.job_state set run_at = clock_timestamp()',
-    );
+    await makeDue(scripted.app.database.pool, id);
     expect((await scripted.work()).body).toMatchObject({
       outcome: 'dead',
       code: 'handler_error',
@@ -72,6 +70,8 @@ test('a job of an unknown type or schema version waits for a newer deployment, w
       attempt: 0,
       attempts: [{ outcome: 'released', error: { code } }],
     });
+  }
+  for (const { id } of jobs) {
     await makeDue(scripted.app.database.pool, id);
     const { body } = await scripted.work(newer);
     expect(body).toMatchObject({ outcome: 'succeeded', job_id: id, attempt: 1 });
@@ -145,9 +145,7 @@ describe('a job whose result cannot be stored succeeds, and runs once', () => {
 test('a handler that blocks until its lease is over gets lease_lost, and the job runs again', async () => {
   scripted.behaviours.set('burns', async () => {
     // The lease ends while the handler blocks and sends no heartbeat.
-    await scripted.app.database.pool.query(
-      "update leasehold.job_state set run_at = clock_timestamp() - interval '1 second'",
-    );
+    await expireLease(scripted.app.database.pool, id);
     scripted.behaviours.set('burns', () => 'second');
     expect((await scripted.work()).body).toMatchObject({ outcome: 'succeeded', attempt: 2 });
     return 'first';

@@ -58,11 +58,8 @@ describe('C.2 POST /v1/work takes one job and runs it', () => {
       remaining = rows[0]?.seconds ?? Number.NaN;
     });
     await scripted.enqueue('look');
-    const request = await scripted.app.request('POST', '/v1/work', {
-      body: { queue: 'scripted' },
-    });
-    await scripted.app.callApp({ deps: scripted.app.deps({ invocationMs: 2_500 }) }, request);
-    expect(remaining).toBeGreaterThan(0);
+    await scripted.work({ invocationMs: 2_500 });
+    expect(remaining).toBeGreaterThan(1);
     expect(remaining).toBeLessThanOrEqual(2);
   });
 

@@ -2,7 +2,9 @@ import { afterAll, beforeEach } from 'vitest';
 import type { Overrides } from '../../routes/support/app-harness.ts';
 import { PermanentError, defineJob, unchecked } from '../../../functions/package/index.ts';
 import type { EnqueueOptions, JobContext } from '../../../functions/package/index.ts';
+import { advanceAllClocksTo } from '../../support/clock.ts';
 import { createJobsHarness } from '../../transaction/support/jobs-harness.ts';
+import { ManualClock } from '../../unit/support/manual-clock.ts';
 
 export type Script = (ctx: JobContext) => unknown;
 
@@ -31,7 +33,9 @@ export async function createStepsHarness() {
     errors.length = 0;
     await pool.query('delete from leasehold.job_state');
   });
-  const run = async (overrides?: Overrides) => (await harness.work('flow', overrides)).body;
+  // With a clock that stands still, jobs are short on any machine.
+  const run = async (overrides?: Overrides) =>
+    (await harness.work('flow', { clock: new ManualClock(Date.now()), ...overrides })).body;
   return {
     ...harness,
     pool,
@@ -43,10 +47,12 @@ export async function createStepsHarness() {
       script = handler;
       return (await harness.jobs.enqueue(flow, undefined, options)).id;
     },
-    /** Runs the job as if its backoff, sleep or timeout were over. */
+    /** Lets the backoff, sleep or timeout of the job pass, and runs it. */
     runLater: async () => {
-      await pool.query(`update leasehold.job_state set run_at = now() where queue = 'flow' and lane between 1 and 4;
-        update leasehold.steps set until = now() where state = 'open' and until is not null`);
+      await advanceAllClocksTo(
+        pool,
+        `select run_at from leasehold.job_state where queue = 'flow' and lane between 1 and 4 union all select now()`,
+      );
       return await run();
     },
     resultOf: async (id: string) => (await harness.jobs.get(id))?.result,
