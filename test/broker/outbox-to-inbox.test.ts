@@ -175,7 +175,7 @@ withBroker('orders over NATS', () => {
       },
     };
     await relay(db.sql, crashing);
-    await new Promise((resolve) => setTimeout(resolve, 150)); // wait until the stream no longer drops duplicates
+    await new Promise((resolve) => setTimeout(resolve, 150)); // the window for duplicates ends by the clock of NATS
     await expireShards(db.pool);
     await makeHoldsDue(db.pool);
     expect(await relay(db.sql, publisher)).toMatchObject({ published: 1 });

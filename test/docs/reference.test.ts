@@ -10,6 +10,7 @@ const VARIABLE =
 /** Hosts, shells and tools set these. */
 const NOT_OURS =
   /^(?:(?:AWS|NODE|SUPABASE|VERCEL|XDG)_\w+|INIT_CWD|IS_PULL_REQUEST|NO_COLOR|PATH|PORT)$/;
+const MAX_VARIABLES = 20;
 const COMMENT = /^\s*(?:\/?\*|\/\/|#).*$/gm;
 
 test('the tables are current: otherwise run "npm run reference"', async () => {
@@ -41,4 +42,5 @@ test('settings.md lists the variables that the product reads, and they are few',
   const page = readIfPresent('docs/reference/settings.md') ?? '';
   const listed = [...page.matchAll(/^\| `(\w+)`/gm)].map(([, name = '']) => name);
   expect(listed.toSorted()).toEqual([...new Set(read)].toSorted());
+  expect(listed.length).toBeLessThanOrEqual(MAX_VARIABLES);
 });

@@ -2,6 +2,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 
 import { callSql, callValue } from '../../shared/database/call-sql.ts';
 import type { OutboxEventDetails } from '../../shared/outbox/api.ts';
+import { advanceClock, readClock } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import {
@@ -27,7 +28,7 @@ beforeEach(async () => {
 });
 afterAll(() => db.drop());
 
-/** The random delay can be 0. Unless the receiver asks for a delay, the same pass may try the event again. */
+/** The receiver asks for a delay that is longer than the first backoffs. */
 const failed = {
   outcome: 'failed',
   error: { code: 'http_500', message: 'No.' },
@@ -101,8 +102,7 @@ describe('an event that fails (leasehold.sort_held_events)', () => {
     publisher.script = () => failed;
     await relay(db.sql, publisher);
     const at = Date.parse((await event(eventId)).retry_at ?? '');
-    expect(at - Date.now()).toBeGreaterThan(55_000);
-    expect(at - Date.now()).toBeLessThan(62_000);
+    expect(Math.round((at - (await readClock(db.pool))) / 1000)).toBe(60);
     expect(await relay(db.sql, publisher)).toMatchObject({ batches: 0, ended: 'empty' });
   });
 
@@ -216,7 +216,7 @@ describe('quarantine (leasehold.check_chosen)', () => {
     }
     expect(await event(poison.eventId)).toMatchObject({ state: 'quarantined', attempts: 3 });
 
-    await db.pool.query("update leasehold.outbox_published set at = at - interval '1 hour'");
+    await advanceClock(db.pool, '1 h');
     const alone = await append(db.sql, { aggregateId: 'alone' });
     publisher.script = () => away;
     for (let pass = 0; pass < 12; pass += 1) {

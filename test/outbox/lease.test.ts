@@ -11,6 +11,7 @@ import {
   appendRounds,
   clearOutbox,
   expireShards,
+  makeHoldsDue,
   pendingCount,
   publishedIds,
 } from './support/outbox.ts';
@@ -212,7 +213,7 @@ describe('a call that is repeated after a lost answer', () => {
     const first = await claimed(db.sql);
     await acknowledge(db.sql, first, failure(first));
     await acknowledge(db.sql, first, failure(first));
-    await db.pool.query('update leasehold.outbox_holds set run_at = clock_timestamp()');
+    await makeHoldsDue(db.pool);
     const second = await claimed(db.sql);
     expect(second.events.map(({ attempt }) => attempt)).toEqual([2]);
     await acknowledge(db.sql, second, failure(second));

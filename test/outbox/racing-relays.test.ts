@@ -18,7 +18,8 @@ let db: TestDatabase;
 let http: HttpSql;
 let receiver: Receiver;
 beforeAll(async () => {
-  db = await createTestDatabase();
+  // The lease of a killed relay must end while the others go on.
+  db = await createTestDatabase({ clock: 'running' });
   http = await createHttpSql(db);
   receiver = await startReceiver([SIGNING_KEY]);
 });
@@ -50,7 +51,7 @@ describe('relays that run at the same time', () => {
     expect(report).toMatchObject({ events: 600, kills: 1, disordered: [], unsigned: 0 });
     expect(report.duplicates).toBeLessThanOrEqual(RELAY_BATCH_EVENTS);
     expect(await publishedIds(db.pool)).toHaveLength(600);
-  }, 60_000);
+  }, 180_000);
 
   test('S4.4 four relays that are killed again and again publish every event, in order per aggregate', async () => {
     await receiver.answer({ status: 200 });
@@ -68,5 +69,5 @@ describe('relays that run at the same time', () => {
     });
     expect(report).toMatchObject({ events: 1500, kills: 4, disordered: [], unsigned: 0 });
     expect(report.duplicates).toBeLessThanOrEqual(4 * RELAY_BATCH_EVENTS);
-  }, 60_000);
+  }, 180_000);
 });

@@ -5,6 +5,7 @@ import { callSql, callValue } from '../../shared/database/call-sql.ts';
 import type { OutboxEventPage, OutboxMetrics } from '../../shared/outbox/api.ts';
 import type { OUTBOX_STATES } from '../../shared/outbox/events.ts';
 import { claimEvents } from '../../shared/outbox/relay.ts';
+import { advanceClock, readClock } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import {
@@ -13,6 +14,7 @@ import {
   appendRounds,
   clearOutbox,
   expireShards,
+  makeHoldsDue,
   relay,
 } from './support/outbox.ts';
 import { scriptedPublisher } from './support/scripted-publisher.ts';
@@ -204,7 +206,9 @@ describe('leasehold.outbox_next_due', () => {
   test('is never, now, the end of a lease, or the next attempt of a held event', async () => {
     const inSeconds = async (): Promise<number | undefined> => {
       const at = await callValue(db.sql, 'outbox_next_due', {});
-      return at === null ? undefined : Math.round((at.getTime() - Date.now()) / 1000) + 0;
+      return at === null
+        ? undefined
+        : Math.round((at.getTime() - (await readClock(db.pool))) / 1000) + 0;
     };
     expect(await inSeconds()).toBeUndefined();
     await append(db.sql);
@@ -222,7 +226,7 @@ describe('leasehold.outbox_next_due', () => {
     await relay(db.sql, publisher);
     expect(await inSeconds()).toBe(60);
     publisher.script = () => rejected;
-    await db.pool.query('update leasehold.outbox_holds set run_at = clock_timestamp()');
+    await makeHoldsDue(db.pool);
     await relay(db.sql, publisher);
     // Quarantined events never become due by themselves.
     expect(await inSeconds()).toBeUndefined();
@@ -232,9 +236,7 @@ describe('leasehold.outbox_next_due', () => {
 describe('leasehold.outbox_metrics', () => {
   test('S4.8 report age, counts, rates, batches, consumers, growth and retention', async () => {
     await addEventsInEachState();
-    await db.pool
-      .query(`update leasehold.outbox_pending set due_since = due_since - interval '90 seconds'
-      where aggregate_id = 'failing p'`);
+    await advanceClock(db.pool, '90 s');
     const { rows } = await db.pool.query<{ event_id: string }>(
       `select event_id from leasehold.outbox_published where outcome = 'published'`,
     );
@@ -282,7 +284,8 @@ describe('leasehold.outbox_metrics', () => {
   });
 
   test('stop counting at 10,000', async () => {
-    for (let i = 0; i < 3; i += 1) await appendMany(db.pool, `many ${i}`, 4000);
+    // Many short transactions, because each append in one transaction passes the old versions of its aggregate's row.
+    for (let i = 0; i < 41; i += 1) await appendMany(db.pool, `many ${i}`, 250);
     const metrics: OutboxMetrics = await callValue(db.sql, 'outbox_metrics', {});
     expect(metrics.pending).toEqual({ count: 10_000, capped: true });
   });

@@ -3,6 +3,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 
 import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
 import type { OutboxMetrics } from '../../shared/outbox/api.ts';
+import { advanceAllClocks } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import {
@@ -38,12 +39,7 @@ async function retained(limit = 1000): Promise<number> {
   }
 }
 
-/** Makes all finished events look as if they had finished this many days ago. */
-async function makeOlder(days: number): Promise<void> {
-  await db.pool.query(`update leasehold.outbox_published set at = at - make_interval(days => $1)`, [
-    days,
-  ]);
-}
+const passDays = (days: number): Promise<void> => advanceAllClocks(db.pool, `${days} days`);
 
 describe('leasehold.retain_outbox', () => {
   test('S4.9 deletes the payload first, then the envelope, and then the event with its log', async () => {
@@ -54,7 +50,7 @@ describe('leasehold.retain_outbox', () => {
     await relay(db.sql, script);
     await makeHoldsDue(db.pool);
     await relay(db.sql, script);
-    await makeOlder(31);
+    await passDays(31);
     await retained();
     expect(await callValue(db.sql, 'get_outbox_event', { event_id: eventId })).toMatchObject({
       state: 'published',
@@ -67,19 +63,20 @@ describe('leasehold.retain_outbox', () => {
     });
     const metrics: OutboxMetrics = await callValue(db.sql, 'outbox_metrics', {});
     expect(metrics.retention.payloads_dropped_until).toMatch(/Z$/);
-    await makeOlder(60);
-    // The log is kept for at least one day. Its event waits, and the others go.
     const other = await append(db.sql, { aggregateId: uuidv7() });
     await relay(db.sql, publisher);
-    await makeOlder(91);
+    await passDays(91);
+    // The log is kept for at least one day. An event with a new entry waits, and the others go.
+    await db.pool.query(
+      `insert into leasehold.outbox_log (event_id, type, actor) values ($1, 'failed', 'test')`,
+      [eventId],
+    );
     await retained();
     expect(await callValue(db.sql, 'get_outbox_event', { event_id: eventId })).toMatchObject({
-      log: [{ type: 'failed' }],
+      log: [{ type: 'failed' }, { type: 'failed' }],
     });
     expect(await callValue(db.sql, 'get_outbox_event', { event_id: other.eventId })).toBeNull();
-    await db.pool.query('alter table leasehold.outbox_log disable trigger all');
-    await db.pool.query(`update leasehold.outbox_log set at = at - interval '91 days'`);
-    await db.pool.query('alter table leasehold.outbox_log enable trigger all');
+    await passDays(1);
     await retained();
     expect(await callValue(db.sql, 'get_outbox_event', { event_id: eventId })).toBeNull();
     const { rows } = await db.pool.query(
@@ -96,7 +93,7 @@ describe('leasehold.retain_outbox', () => {
     const locked = await append(db.sql);
     const free = await append(db.sql);
     await relay(db.sql, publisher);
-    await makeOlder(365);
+    await passDays(365);
     const [holder, cleaner] = [await db.pool.connect(), await db.pool.connect()];
     try {
       await holder.query('begin');
@@ -131,10 +128,7 @@ describe('leasehold.retain_outbox', () => {
     const ids = await appendRounds(db.sql, ['poison', 'failing', 'out'], 2);
     await relay(db.sql, script);
     const { eventId } = await append(db.sql, { aggregateId: 'pending' });
-    await db.pool.query(
-      `update leasehold.outbox_events set created_at = created_at - interval '1 year', occurred_at = occurred_at - interval '1 year'`,
-    );
-    await makeOlder(365);
+    await passDays(365);
     expect(await retained()).toBeGreaterThan(0);
     for (const id of [eventId, ...(ids.get('poison') ?? []), ...(ids.get('failing') ?? [])]) {
       expect(await callValue(db.sql, 'get_outbox_event', { event_id: id })).toMatchObject({
@@ -157,7 +151,7 @@ describe('leasehold.retain_outbox', () => {
     // One acknowledgement gives the same time to many events.
     await appendRounds(db.sql, ['1'], 30);
     await relay(db.sql, publisher);
-    await makeOlder(31);
+    await passDays(31);
     const steps: number[] = [];
     for (;;) {
       const { removed }: { removed: number } = await callRow(db.sql, 'retain_outbox', {
@@ -178,7 +172,7 @@ describe('leasehold.retain_outbox', () => {
     const event = { ...newEvent(), payload: undefined };
     await append(db.sql, event);
     await relay(db.sql, publisher);
-    await makeOlder(31);
+    await passDays(31);
     await retained();
     expect(await callValue(db.sql, 'get_outbox_event', { event_id: event.id })).toMatchObject({
       has_payload: false,
@@ -187,25 +181,27 @@ describe('leasehold.retain_outbox', () => {
   });
 
   test('an event that is appended again after its payload was deleted is still the same event', async () => {
-    const event = newEvent();
+    // An id is valid for a day around its time. So only one from a clock that is ahead can outlive its payload.
+    const time = (Date.now() + 12 * 3_600_000).toString(16).padStart(12, '0');
+    const event = newEvent({ id: `${time.slice(0, 8)}-${time.slice(8)}${uuidv7().slice(13)}` });
     await append(db.sql, event);
     await relay(db.sql, publisher);
-    await makeOlder(31);
-    await retained();
+    await passDays(1);
+    expect(
+      await callRow(db.sql, 'retain_outbox', { limit: 10, ...DAYS, payload_days: 1 }),
+    ).toMatchObject({ removed: 1 });
     expect(await append(db.sql, event)).toMatchObject({
       outcome: 'exists',
     });
   });
 
   test('deletes old records of consumers', async () => {
-    const old = uuidv7();
-    for (const id of [old, uuidv7()]) {
-      await db.sql.query('select * from leasehold.accept_event($1, $2)', ['stock', id]);
-    }
-    await db.pool.query(
-      `update leasehold.inbox_events set at = at - interval '61 days' where event_id = $1`,
-      [old],
-    );
+    const accept = () =>
+      db.sql.query('select * from leasehold.accept_event($1, $2)', ['stock', uuidv7()]);
+    await accept();
+    await passDays(2);
+    await accept();
+    await passDays(59);
     expect(await retained()).toBe(1);
     const { rows } = await db.pool.query('select 1 from leasehold.inbox_events');
     expect(rows).toHaveLength(1);

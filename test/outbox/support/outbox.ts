@@ -14,6 +14,7 @@ import type { AppendedEvent } from './append-in.ts';
 import type { Publisher } from '../../../shared/outbox/publish.ts';
 import { relayPass } from '../../../shared/outbox/relay.ts';
 import type { RelayPassDeps, RelayReport } from '../../../shared/outbox/relay.ts';
+import { advanceClockTo } from '../../support/clock.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 
 export function newEvent(overrides: Partial<NewEvent> = {}): NewEvent & { readonly id: string } {
@@ -106,16 +107,17 @@ export async function pendingCount(pool: pg.Pool): Promise<number> {
   return rows[0]?.count ?? -1;
 }
 
-/** Makes every held event due now. */
-export async function makeHoldsDue(pool: pg.Pool): Promise<void> {
-  await pool.query(
-    'update leasehold.outbox_holds set run_at = clock_timestamp() where run_at is not null',
+/** Lets time pass until every held event is due. */
+export function makeHoldsDue(pool: pg.Pool): Promise<void> {
+  return advanceClockTo(
+    pool,
+    'select run_at from leasehold.outbox_holds union all select clock_timestamp()',
   );
 }
 
-/** Ends the leases of all shards without waiting. */
-export async function expireShards(pool: pg.Pool): Promise<void> {
-  await pool.query('update leasehold.outbox_shards set leased_until = clock_timestamp()');
+/** Lets time pass until the leases of all shards have ended. */
+export function expireShards(pool: pg.Pool): Promise<void> {
+  return advanceClockTo(pool, 'select leased_until from leasehold.outbox_shards');
 }
 
 /** Appends many events to one aggregate in one transaction. */
