@@ -66,8 +66,12 @@ export function parseArguments<const Fields extends Readonly<Record<string, Sett
   if (other !== undefined) {
     throw configError([{ path: `${owner}.${other}`, message: `is not known: use ${known}` }]);
   }
-  const values = Object.entries(given).map(([field, value]) => [`${owner}.${field}`, value]);
-  const rules = Object.entries(table).map(([field, rule]) => [field, [`${owner}.${field}`, rule]]);
+  const values = Object.entries(given as Variables).map(
+    ([field, value]) => [`${owner}.${field}`, value] as const,
+  );
+  const rules = Object.entries(table).map(
+    ([field, rule]) => [field, [`${owner}.${field}`, rule]] as const,
+  );
   return parseSettings(Object.fromEntries(values), Object.fromEntries(rules)) as never;
 }
 

@@ -58,7 +58,7 @@ describe('the target for events', () => {
   });
 
   test('gets a structured event from /leasehold by default', async () => {
-    const [{ headers = {}, body = '' } = {}] = (await publish(relay(TARGET)))?.sent ?? [];
+    const { headers = {}, body = '' } = (await publish(relay(TARGET)))?.sent[0] ?? {};
     expect(headers).not.toHaveProperty('ce-source');
     expect(HTTP.toEvent({ headers, body })).toMatchObject({ source: '/leasehold' });
   });
