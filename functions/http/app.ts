@@ -187,7 +187,7 @@ function listMethods(routes: readonly Route[]): string {
  * Returns the id that finds a request in the log: the caller's `X-Request-Id` if it is short and plain, otherwise a new one.
  * The check matters because the id is written to the log.
  */
-export function getRequestId(sent: string | undefined, ids: Ids): string {
+function getRequestId(sent: string | undefined, ids: Ids): string {
   return sent !== undefined && /^[A-Za-z0-9._-]{1,64}$/.test(sent) ? sent : ids.uuidv7();
 }
 
@@ -208,7 +208,7 @@ const STRICT_TRANSPORT_SECURITY = 'max-age=31536000';
  * @returns the redirect, or undefined to continue
  * @throws {LeaseholdError} `https_required`
  */
-export function requireHttps(context: RouteContext): Response | undefined {
+function requireHttps(context: RouteContext): Response | undefined {
   if (context.env.mount !== undefined || isHttps(context)) return undefined;
   const url = new URL(context.req.url);
   if (isSecureUrl(url)) return undefined;
@@ -224,7 +224,7 @@ export function requireHttps(context: RouteContext): Response | undefined {
 }
 
 /** Makes browsers use https from now on for the whole host, even when a person types the address without it. */
-export function setTransportSecurity(context: RouteContext): void {
+function setTransportSecurity(context: RouteContext): void {
   if (context.env.mount !== undefined || !isHttps(context)) return;
   context.res.headers.set('strict-transport-security', STRICT_TRANSPORT_SECURITY);
 }
@@ -238,7 +238,7 @@ function isHttps({ req }: RouteContext): boolean {
  *
  * @throws {LeaseholdError} `rate_limited` with the seconds to wait
  */
-export async function checkRate(
+async function checkRate(
   deps: Pick<HttpDeps, 'platform' | 'log'>,
   call: RateLimitedCall,
 ): Promise<void> {

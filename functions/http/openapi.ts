@@ -195,7 +195,7 @@ function schemaRef(schema: z.ZodType): JsonObject {
 }
 
 /** Whether the call accepts an `Idempotency-Key`. */
-export function heedsIdempotencyKey({
+function heedsIdempotencyKey({
   method,
   idempotencyKey,
 }: Pick<DescribedCall, 'method' | 'idempotencyKey'>): boolean {
@@ -203,7 +203,7 @@ export function heedsIdempotencyKey({
 }
 
 /** Every error code that the call can return: its own codes, and those of the middleware before it. */
-export function listErrorCodes(operation: DescribedCall): ReadonlySet<ErrorCode> {
+function listErrorCodes(operation: DescribedCall): ReadonlySet<ErrorCode> {
   const codes: ErrorCode[] = [
     'internal_error',
     'config_invalid',
@@ -249,7 +249,7 @@ export interface ProblemResponses {
   components(): JsonObject;
 }
 
-export function collectProblems(): ProblemResponses {
+function collectProblems(): ProblemResponses {
   const components: Record<string, JsonObject> = {};
   return {
     refs: (codes) => {
@@ -304,7 +304,7 @@ export interface JsonSchemas {
  * Converts the zod schemas to JSON Schema 2020-12. With `io: 'input'`, fields with a default are optional, and responses may have
  * more fields. JSON Schema cannot express a refinement, so each one states its rule in `.meta`.
  */
-export function jsonSchemas(operations: readonly DescribedCall[]): JsonSchemas {
+function jsonSchemas(operations: readonly DescribedCall[]): JsonSchemas {
   const registry = z.registry<{ id: string }>();
   for (const [id, schema] of Object.entries(MESSAGES)) registry.add(schema, { id });
   for (const { id, params, query } of operations) {

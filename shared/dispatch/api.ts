@@ -134,7 +134,7 @@ export const problem = named(
 );
 
 /** A call that needs neither a token nor the database. */
-export const open = { access: 'public', queueCheck: 'none', database: false } as const;
+const open = { access: 'public', queueCheck: 'none', database: false } as const;
 
 export const SERVICE_API = {
   health: operation(

@@ -27,7 +27,7 @@ export const JOB_STATES = [
 export type JobState = (typeof JOB_STATES)[number];
 
 /** How attempts end. `sent_back`: by a person. `suspended`: the handler waits, and continues later. */
-export const ATTEMPT_OUTCOMES = [
+const ATTEMPT_OUTCOMES = [
   'succeeded',
   'failed',
   'lease_expired',
@@ -37,7 +37,7 @@ export const ATTEMPT_OUTCOMES = [
   'sent_back',
   'suspended',
 ] as const;
-export const NEXT_STATES = ['succeeded', 'pending', 'dead', 'escalated', 'cancelled'] as const;
+const NEXT_STATES = ['succeeded', 'pending', 'dead', 'escalated', 'cancelled'] as const;
 
 /** The options of a job, in requests and in responses. Single jobs, batches and schedules share both lists. */
 export const { request: jobOptions, response: shownJobOptions } = createOptionSchemas(
@@ -120,7 +120,7 @@ export const jobSummary = named(
   }),
 );
 
-export const jobAttempt = named(
+const jobAttempt = named(
   'JobAttempt',
   z.object({
     fencing_token: bigIntText,
@@ -142,7 +142,7 @@ export const jobAttempt = named(
   }),
 );
 
-export const jobStep = named(
+const jobStep = named(
   'JobStep',
   z.object({
     name: z.string(),

@@ -211,7 +211,7 @@ const releaseOutcome = named(
 );
 
 /** Any value is accepted. If the report were rejected, the work would be done again. */
-export const reportedResult = z
+const reportedResult = z
   .custom<JsonValue>()
   .optional()
   .meta({

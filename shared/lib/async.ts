@@ -76,7 +76,7 @@ async function toOutcome<Value>(
 }
 
 /** The pause between two checks grows from the first value to the second. */
-export const FIRST_POLL_MS = 500;
+const FIRST_POLL_MS = 500;
 export const MAX_POLL_MS = 2000;
 const POLL_GROWTH = 1.5;
 

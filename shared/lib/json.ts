@@ -232,7 +232,7 @@ export function exceededJsonBound(text: string, maxDepth = MAX_JSON_DEPTH): stri
  * @returns at most `MAX_FIELD_PROBLEMS` problems, in document order; empty if every value can be stored exactly
  * @example findJsonFaults('{"a":1,"a":2}') // [{ path: 'a', message: 'is given twice in the same object' }]
  */
-export function findJsonFaults(
+function findJsonFaults(
   text: string,
   isCleaned: (path: JsonPath) => boolean = () => false,
 ): FieldProblem[] {

@@ -154,7 +154,7 @@ export function isPublicAddress(text: string): boolean {
 }
 
 /** Whether a host name, as the URL parser gives it, is an IPv4 address. */
-export function isIpv4(hostname: string): boolean {
+function isIpv4(hostname: string): boolean {
   return /^\d{1,3}(?:\.\d{1,3}){3}$/.test(hostname);
 }
 

@@ -82,7 +82,7 @@ const INTERVAL_MS = [100, UNIT_MS.days] as const;
 const BACKOFF_MS = [0, 30 * UNIT_MS.days] as const;
 
 /** All settings, by their names in SQL and HTTP. `leasehold.configure_queue` checks the same ranges. */
-export const QUEUE_SETTINGS = {
+const QUEUE_SETTINGS = {
   lease_seconds: { range: [MIN_LEASE_SECONDS, MAX_LEASE_SECONDS], unit: 'seconds' },
   timeout_seconds: { range: [1, MAX_RUN_SECONDS], unit: 'seconds' },
   max_attempts: { range: [1, MAX_ATTEMPTS] },

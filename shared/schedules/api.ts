@@ -111,7 +111,6 @@ const schedulePage = named(
   }),
 );
 
-export type ScheduleRequest = z.infer<typeof scheduleRequest>;
 export type ScheduleSummary = z.infer<typeof scheduleSummary>;
 export type ScheduleAnswer = z.infer<typeof schedule>;
 /** A schedule as the database stores it. */

@@ -10,7 +10,6 @@ export type MissedPolicy = (typeof MISSED_POLICIES)[number];
 
 /** Whether the schedule adds a job while its previous job is unfinished. */
 export const OVERLAP_POLICIES = ['allow', 'skip'] as const;
-export type OverlapPolicy = (typeof OVERLAP_POLICIES)[number];
 
 /** A longer expression is a mistake, and would make each search slower. */
 const MAX_CRON_CHARS = 200;

@@ -132,8 +132,6 @@ const workerList = named(
 );
 
 export type WorkerList = z.infer<typeof workerList>;
-export type StatsRange = z.infer<typeof range>;
-export type StatsPeriod = z.infer<typeof period>;
 export type StatsTotals = z.infer<typeof totals>;
 export type Stats = z.infer<typeof stats>;
 export type ErrorGroup = z.infer<typeof errorGroup>;

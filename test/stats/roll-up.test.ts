@@ -1,6 +1,5 @@
 import { afterAll, expect, test } from 'vitest';
 
-import type { StatsRange } from '../../shared/stats/api.ts';
 import { listErrors, readStats, rollUpStats } from '../../shared/stats/stats.ts';
 import { addJob } from '../sql/support/lease-core.ts';
 import { advanceClock, shareClock } from '../support/clock.ts';
@@ -15,7 +14,7 @@ afterAll(async () => {
   await db.drop();
 });
 
-const stats = (queue: string, range: StatsRange = '1h') =>
+const stats = (queue: string, range: '1h' | '24h' | '7d' = '1h') =>
   readStats(db.sql, { range, queues: [queue], byType: true });
 const done = async (queue: string) => (await stats(queue)).total.done;
 const rows = async (text: string) => (await db.pool.query<object>(text)).rows;

@@ -39,7 +39,7 @@ type SecretsRef =
 
 const matching = (pattern: RegExp, rule: string) => textSetting(pattern, rule).optional();
 
-const SETTINGS = {
+export const LAMBDA_SETTINGS = {
   secrets: [
     'LEASEHOLD_SECRETS',
     matching(
@@ -61,8 +61,6 @@ const SETTINGS = {
   ],
 } as const;
 
-export const LAMBDA_SETTING_NAMES = Object.values(SETTINGS).map(([name]) => name);
-
 /** @throws {LeaseholdError} `config_invalid` with all invalid settings, by name. It contains no secret */
 export async function readSettings(
   use: readonly LambdaExtension[],
@@ -70,7 +68,7 @@ export async function readSettings(
 ): Promise<LambdaSettings> {
   // An empty variable counts as not set, so it does not replace a value from the secrets.
   const variables = Object.fromEntries(Object.entries(env).filter(([, value]) => value !== ''));
-  const values = parseSettings(variables, SETTINGS);
+  const values = parseSettings(variables, LAMBDA_SETTINGS);
   // Lambda sets the second one, so it is only missing elsewhere.
   const workerFunction = values.workerFunction ?? variables['AWS_LAMBDA_FUNCTION_NAME'];
   if (workerFunction === undefined) {

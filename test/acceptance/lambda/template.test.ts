@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest';
 
 import { checkTimeOut } from '../../../functions/platforms/aws/leasehold.ts';
 import { parseWorkEvent } from '../../../functions/platforms/aws/platform.ts';
-import { LAMBDA_SETTING_NAMES } from '../../../functions/platforms/aws/settings.ts';
+import { LAMBDA_SETTINGS } from '../../../functions/platforms/aws/settings.ts';
 import { JOBS } from '../../../functions/service/all-jobs.ts';
 import { getWakeUps } from '../../../functions/service/lambda-options.ts';
 import { CORE_SETTINGS } from '../../../shared/lib/config.ts';
@@ -111,9 +111,11 @@ describe('C.6 the SAM template and the code', () => {
     .map((properties) => properties['Environment'] as { readonly Variables: Node } | undefined)
     .flatMap((environment) => Object.keys(environment?.Variables ?? {}));
 
+  const lambdaNames = Object.values(LAMBDA_SETTINGS).map(([name]) => name);
+
   test('the code reads every environment variable', () => {
     const read = new Set([
-      ...LAMBDA_SETTING_NAMES,
+      ...lambdaNames,
       ...Object.values(CORE_SETTINGS).map(([name]) => name),
       'WAKE_ROLE_ARN', // the service passes it to `scheduler`
       'SECRETS_VERSION', // only a change of its value matters
@@ -122,7 +124,7 @@ describe('C.6 the SAM template and the code', () => {
   });
 
   test('the template sets every setting of the Lambda entry', () => {
-    expect(LAMBDA_SETTING_NAMES.filter((name) => !variables.includes(name))).toEqual([]);
+    expect(lambdaNames.filter((name) => !variables.includes(name))).toEqual([]);
   });
 
   test('the service finds the schedule group and the queue by the names that the template gives them', () => {

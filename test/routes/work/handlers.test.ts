@@ -1,10 +1,10 @@
 import { afterAll, describe, expect, test } from 'vitest';
 
-import { JOBS } from '../../support/service-jobs.ts';
+import { csvReport } from '../../../docs/examples/csv-report/csv-report.ts';
 import { createAppHarness } from '../support/app-harness.ts';
 import type { Answer } from '../support/app-harness.ts';
 
-const app = await createAppHarness({ jobs: JOBS });
+const app = await createAppHarness({ jobs: [csvReport] });
 afterAll(() => app.close());
 
 async function run(

@@ -5,7 +5,8 @@ import { callValue } from '../../../shared/database/call-sql.ts';
 import { createDispatchState, tick } from '../../../shared/dispatch/dispatcher.ts';
 import type { Task } from '../../../shared/dispatch/platform.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
-import type { Schedule, ScheduleRequest } from '../../../shared/schedules/api.ts';
+import type { Schedule } from '../../../shared/schedules/api.ts';
+import type { scheduleRequest } from '../../../shared/schedules/request.ts';
 import { slotTimes } from '../../../shared/schedules/slots.ts';
 import { createAppHarness } from '../../routes/support/app-harness.ts';
 import type { Overrides } from '../../routes/support/app-harness.ts';
@@ -15,7 +16,7 @@ import { createHttpSql } from '../../support/http-sql.ts';
 import type { HttpSql } from '../../support/http-sql.ts';
 import type { RecordingLog } from '../../unit/support/recording-log.ts';
 
-export type ScheduleSettings = Omit<ScheduleRequest, 'queue' | 'tags'> & {
+export type ScheduleSettings = Omit<ReturnType<typeof scheduleRequest.parse>, 'queue' | 'tags'> & {
   readonly name: string;
   readonly queue: string;
   readonly tags: readonly string[] | null;

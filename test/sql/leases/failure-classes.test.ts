@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { FailureClass } from '../../../shared/jobs/errors.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
-import type { QueueSettings } from '../../../shared/queues/schemas.ts';
+import type { QueueSettings } from '../../../shared/queues/settings.ts';
 import { advanceClock, JITTER } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';

@@ -4,7 +4,7 @@ import { afterAll, beforeEach, vi } from 'vitest';
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { Sql, SqlRow } from '../../../shared/lib/ports.ts';
-import type { QueueSettings } from '../../../shared/queues/schemas.ts';
+import type { QueueSettings } from '../../../shared/queues/settings.ts';
 import { advanceClockTo } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
