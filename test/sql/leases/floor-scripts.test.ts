@@ -13,13 +13,13 @@ const db = await createFloorDatabase();
 afterAll(() => db.drop());
 
 test.each(FLOOR_FAULTS.map(({ name, shownBy }) => [name, shownBy] as const))(
-  'F.132 claim floors hide no job, as they would if %s',
+  'claim floors hide no job, as they would if %s',
   async (_, script) => {
     await expect(checkFloors(db.pool, script)).resolves.toBeUndefined();
   },
 );
 
-test('F.132 a claim in a transaction that began before the clock stepped back hides no later job', async () => {
+test('a claim in a transaction that began before the clock stepped back hides no later job', async () => {
   const jobs = [{ priority: 'normal', delayMs: 0, key: 0, dedup: false }] as const;
   const script: FloorStep[] = [
     { do: 'enqueue', slot: 1, jobs },
