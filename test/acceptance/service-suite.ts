@@ -17,7 +17,7 @@ export const TEST_JOB = { type: 'leasehold.test', payload: {} };
 /** The other side of the service's requests. */
 export interface Receiver {
   readonly url: string;
-  /** With these, the service publishes its events to the receiver. */
+  /** With these, the service may call the receiver, and publishes its events there. */
   readonly variables: Readonly<Record<string, string>>;
   /** The requests of this test that had a valid signature. */
   readonly received: { readonly id: string; readonly body: unknown }[];
@@ -33,6 +33,8 @@ export async function useReceiver(): Promise<Receiver> {
   const variables = {
     EVENTS_URL: url,
     EVENTS_SECRETS: SIGNING_KEY,
+    WEBHOOK_HOSTS: '127.0.0.1',
+    WEBHOOK_SECRETS: SIGNING_KEY,
   };
   const receiver: Receiver = { url, variables, received: [], respond };
   beforeEach(() => void Object.assign(receiver, { received: [], respond }));
@@ -73,6 +75,20 @@ export function serviceSuite(
       .poll(() => api.call('GET', `/v1/outbox/events/${id}`), PATIENCE)
       .toMatchObject({ state: 'published' });
     expect(receiver.received).toMatchObject([{ id, body: { id, type: 'placed', data: payload } }]);
+  });
+
+  // The `fetch` of the runtime decides both, not our code.
+  test('B.7 a request arrives with the bytes that were signed, and follows no redirect', async () => {
+    const { api } = await deploy();
+    const body = { z: '😀 naïve "quoted" \u2028', '10': [1, 2.5, null] };
+    const payload = { url: receiver.url, body };
+    receiver.respond = (response) => void response.writeHead(307, { location: '/secret' }).end();
+    const id = await api.enqueue({ queue: 'http', type: 'http.request', payload, max_attempts: 1 });
+    await expect
+      .poll(() => api.job(id), PATIENCE)
+      .toMatchObject({ state: 'dead', last_error: { code: 'http_redirect' } });
+    expect(receiver.received).toEqual([{ id, body }]);
+    await api.call('POST', '/v1/dead-jobs/discard', { job_ids: [id], reason: 'seen' });
   });
 
   test('an operator retries a dead job, pauses its queue, and cancels a debounced job', async () => {
