@@ -237,7 +237,7 @@ export function checkStorable(fields: object): void {
 
 function storageProblem(field: string, value: unknown): string | undefined {
   if (field === 'id') return isUuid(value) ? undefined : 'must be a UUID';
-  if (/^(?:attempts|version|schemaVersion)$/.test(field)) {
+  if (/^(?:maxAttempts|version|schemaVersion)$/.test(field)) {
     const largest = field === 'version' ? Number.MAX_SAFE_INTEGER : 2 ** 31 - 1;
     return Number.isInteger(value) && Math.abs(value as number) <= largest
       ? undefined

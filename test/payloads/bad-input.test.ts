@@ -122,7 +122,7 @@ test.each<[string, () => Promise<unknown>]>([
   ['payload', () => jobs.enqueue(any, { text: '\0' })],
   ['payload', () => jobs.enqueue(any, { text: '\\\ud800' })],
   ['id', () => jobs.enqueue(any, {}, { id: 'abc' })],
-  ['max_attempts', () => jobs.enqueue(any, {}, { maxAttempts: 1.5 })],
+  ['maxAttempts', () => jobs.enqueue(any, {}, { maxAttempts: 1.5 })],
   ['runAt', () => jobs.enqueue(any, {}, { runAt: new Date(Number.NaN) })],
   ['tags', () => jobs.enqueue(any, {}, { tags: ['\0'] })],
   ['dedup_key', () => jobs.transaction(pool, (_tx, enqueue) => enqueue(any, {}, { dedupKey: '' }))],
