@@ -73,6 +73,11 @@ async function startServer(cleanup: AsyncDisposableStack): Promise<TestServer> {
   });
   const { host, port, user, password } = postgres;
   const url = `postgres://${user}:${password}@${host}:${port}`;
+  // Neon's driver hashes the password in JavaScript, which takes 4,096 rounds for each connection. Postgres 15 has no such setting.
+  await withConnection(`${url}/postgres`, (admin) =>
+    admin.query(`select set_config(name, '1', false) from pg_settings where name = 'scram_iterations';
+      alter role current_user password ${pg.escapeLiteral(password)}`),
+  );
   await makeTemplates(url);
   const server = { host, port, user, password, url, ...TEMPLATES };
   const binary = poolerBinary();

@@ -10,7 +10,6 @@ import { afterAll, beforeEach, describe, expect, onTestFinished, test, vi } from
 import { defineJob } from '../../functions/package/index.ts';
 import { processOnce } from '../../functions/package/inbox.ts';
 import { leasehold, type NodeOptions } from '../../functions/package/node.ts';
-import { webRandom } from '../../shared/lib/web-ports.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { neonPool } from './support/drivers.ts';
 import { createNotes, notes } from './support/notes.ts';
@@ -83,8 +82,6 @@ describe('a connection that the app has released inside a transaction', () => {
   });
 
   test('is named as the cause if every new connection begins a transaction', async () => {
-    // No jitter, so the driver tries again without a pause.
-    vi.spyOn(webRandom, 'next').mockReturnValue(0);
     const pool = createPool({ max: 1 });
     pool.on('connect', (client) => void client.query('begin'));
     await expect(createApp(pool).jobs.enqueue(send)).rejects.toThrow(/commit or roll back/i);

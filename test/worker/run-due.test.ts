@@ -1,10 +1,10 @@
 /** `jobs.runDue()`, for scripts and outside schedulers. */
-import { setTimeout } from 'node:timers/promises';
 import { afterAll, beforeEach, expect, test } from 'vitest';
 
 import { defineJob, unchecked } from '../../functions/package/index.ts';
-import type { Job, JobContext } from '../../functions/package/index.ts';
+import type { Job } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
+import { advanceAllClocks, advanceAllClocksTo } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
@@ -56,19 +56,22 @@ test('E.1 runs a backlog, children, their parent and the jobs of a key, and tell
 test('runs a cron that is due', async () => {
   const jobs = createJobs([defineJob({ type: 'yearly', cron: '0 0 1 1 *', run: () => undefined })]);
   expect(await jobs.runDue()).toMatchObject({ succeeded: 0 });
-  await db.pool.query(
-    `update leasehold.schedules set decided_until = now() - interval '400 days', next_slot_at = now()`,
-  );
+  await advanceAllClocksTo(db.pool, 'select next_slot_at from leasehold.schedules');
   expect(await jobs.runDue()).toMatchObject({ succeeded: 1 });
 });
 
 test('after stopAfter it begins no job, and lets those that run finish', async () => {
-  // It takes longer than the call may begin jobs.
-  const run = (_: unknown, { signal }: JobContext) => setTimeout(3100, undefined, { signal });
-  const long = defineJob({ type: 'long', timeout: '1 min', maxAttempts: 1, run });
+  let begun = 0;
+  const late = Promise.withResolvers<void>();
+  const run = () => ((begun += 1), late.promise);
+  const long = defineJob({ type: 'long', lease: '5 min', timeout: '5 min', maxAttempts: 1, run });
   const jobs = createJobs([long]);
   await jobs.enqueueAll([long.job(), long.job(), long.job()]);
-  const result = await jobs.runDue({ stopAfter: '3 s', concurrency: 2 });
+  const running = jobs.runDue({ stopAfter: '1 min', concurrency: 2 });
+  await expect.poll(() => begun).toBe(2);
+  await advanceAllClocks(db.pool, '1 min');
+  late.resolve();
+  const result = await running;
   expect(result).toMatchObject({ succeeded: 2, failed: 0, other: 0 });
   expect(Number(result.nextRunAt)).toBeLessThan(Date.now() + 2000);
 });
