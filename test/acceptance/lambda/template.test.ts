@@ -118,6 +118,7 @@ describe('C.6 the SAM template and the code', () => {
       ...lambdaNames,
       ...Object.values(CORE_SETTINGS).map(([name]) => name),
       'WAKE_ROLE_ARN', // the service passes it to `scheduler`
+      'WEBHOOK_HOSTS', // and this one to `httpRequest`
       'SECRETS_VERSION', // only a change of its value matters
     ]);
     expect(variables.filter((name) => !read.has(name))).toEqual([]);
