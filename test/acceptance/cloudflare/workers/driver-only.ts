@@ -1,12 +1,11 @@
 /** A control of `npm run bench -- worker-cost`: it adds, claims and completes a real job with Neon's driver, and nothing else. */
 import { neon } from '@neondatabase/serverless';
 
-import { callRow } from '../../../../shared/database/call-sql.ts';
+import { callRow, callSql } from '../../../../shared/database/call-sql.ts';
 import { useLocalEndpoint } from '../../../../shared/database/neon.ts';
 import { enqueue } from '../../../../shared/jobs/enqueue.ts';
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import { webIds } from '../../../../shared/lib/web-ports.ts';
-import { tryClaim } from '../../../sql/support/lease-core.ts';
 
 const OWNER = 'bench';
 let driver: ReturnType<typeof neon> | undefined;
@@ -27,7 +26,11 @@ export default {
 } satisfies ExportedHandler<{ readonly DATABASE_URL: string }>;
 
 async function runJob(): Promise<Response> {
-  const taken = await tryClaim(sql, { queue: 'here', owner: OWNER, claim_id: webIds.uuidv7() });
+  const [taken] = await callSql(sql, 'claim', {
+    queue: 'here',
+    owner: OWNER,
+    claim_id: webIds.uuidv7(),
+  });
   if (taken !== undefined) {
     const { job_id: jobId, fencing_token: fencingToken } = taken;
     await callRow(sql, 'complete', { job_id: jobId, fencing_token: fencingToken, owner: OWNER });
