@@ -65,7 +65,9 @@ test('a paused clock keeps the order of statements, and goes on from where it st
   const paused = await readClock(db.pool);
   await resumeClock(db.pool);
   await select('pg_sleep(0.1)');
-  expect((await readClock(db.pool)) - paused).toSatisfy((ms: number) => ms >= 99 && ms < 3_600_000);
+  const passedMs = (await readClock(db.pool)) - paused;
+  expect(passedMs).toBeGreaterThanOrEqual(99);
+  expect(passedMs).toBeLessThan(3_600_000);
 });
 
 test('the jitter is fixed, unless the test asks for chance', async () => {

@@ -9,7 +9,7 @@ import type { JobSearchPage, JobSummary } from '../../shared/jobs/schemas.ts';
 import { fillQueue } from '../sql/support/backlog.ts';
 import { addJob, claimJob, makeDue, tryClaimAsPerson } from '../sql/support/lease-core.ts';
 import type { ClaimedJob, Lease } from '../sql/support/lease-core.ts';
-import { advanceClock, advanceClockTo } from '../support/clock.ts';
+import { advanceClock, advanceClockTo, shareClock } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 
@@ -18,6 +18,7 @@ type PastJob = PastBoard['jobs'][number];
 let db: TestDatabase;
 beforeAll(async () => {
   db = await createTestDatabase();
+  await shareClock(db.pool);
 });
 afterAll(() => db.drop());
 

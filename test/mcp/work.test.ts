@@ -3,6 +3,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { MAX_POLL_MS } from '../../shared/lib/async.ts';
 import { webTimer } from '../../shared/lib/web-ports.ts';
+import { advanceClock } from '../support/clock.ts';
 import { timerOf } from '../support/timer-of.ts';
 import { Agent } from './support/agent.ts';
 import type { HeldJob } from './support/agent.ts';
@@ -58,8 +59,10 @@ describe('B.5 an agent that uses the Model Context Protocol', () => {
     const at = async (progress: string): Promise<unknown> =>
       (await agent.done('heartbeat', { ...lease, progress }))['lease_expires_at'];
     const first = await at('one');
+    await advanceClock(board.app.database.pool, '1 s');
     const second = await at('two');
     expect(second).not.toBe(first);
+    await advanceClock(board.app.database.pool, '1 s');
     expect(await at('two')).toBe(second);
   });
 

@@ -8,7 +8,7 @@ import { describeSchema } from './support/schema-facts.ts';
 const text = await migrationSql();
 
 async function createDatabase({ isEmpty }: { readonly isEmpty: boolean }) {
-  const db = await createTestDatabase();
+  const db = await createTestDatabase({ clock: 'real' });
   onTestFinished(() => db.drop());
   if (isEmpty) await db.pool.query('drop schema leasehold cascade');
   return db;

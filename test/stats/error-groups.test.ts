@@ -221,6 +221,8 @@ test('a list shows the start of small payloads, and only on request', async () =
 
 test('O.7 behind 5,000 other failures, a search for a message continues by cursor', async () => {
   const id = await failJob('deep', 'A needle');
+  // Ids are in order only from one millisecond to the next.
+  await advanceClock(pool, 1);
   await pool.query(
     `with added as (
        insert into leasehold.jobs (id, run_at, created_at, max_attempts, home_lane, queue, type, created_by, payload)

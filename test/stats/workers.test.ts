@@ -142,6 +142,7 @@ test('O.8 a job that workers decline has no handler', async () => {
 
 test('O.9 workers and versions count once, and a caller sees only those of its queues', async () => {
   const run = async (queue: string, owner: string) => {
+    await advanceClock(pool, '1 s');
     await addJob(sql, { queue });
     return await claim(queue, owner);
   };

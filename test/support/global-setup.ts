@@ -100,7 +100,11 @@ async function withConnection(
   use: (pool: pg.Pool) => Promise<unknown>,
 ): Promise<void> {
   const pool = new pg.Pool({ connectionString: url });
-  await use(pool).finally(() => pool.end());
+  try {
+    await use(pool);
+  } finally {
+    await pool.end();
+  }
 }
 
 /** Stops the Postgres of killed runs, and deletes their files. */

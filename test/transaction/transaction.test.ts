@@ -138,7 +138,7 @@ describe('a client without transactions is refused, with a message that says wha
   test('anything else', async () => {
     const client = await db.pool.connect();
     for (const other of [client, undefined, null, 'postgres://…', {}]) {
-      await expect(transaction(other)).rejects.toThrow('jobs.transaction needs a pg Pool');
+      await expect(transaction(other)).rejects.toThrow('with a callback needs a pg Pool');
     }
     client.release();
   });

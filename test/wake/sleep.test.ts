@@ -53,14 +53,15 @@ describe('B.1 an idle deployment does not query the database', () => {
   });
 
   test('except for the hourly sweep, when it is on', async () => {
-    await start();
+    // A little more than an hour, so that the sweep does not race the hourly retention.
+    await start({ sweepMs: HOUR_MS + 30_000 });
     await enqueue('much later', { delay_seconds: 864_000 });
     await world.settle();
     const ticks = world.counts.ticks;
     expect(await world.requests(() => world.pass(58 * MINUTE_MS))).toBe(0);
     const swept = await world.requests(() => world.pass(2 * MINUTE_MS));
-    // The hourly retention may just have become due, or not.
-    expect([STATEMENTS_A_TICK, STATEMENTS_A_TICK + 1]).toContain(swept);
+    // The hourly retention is due too: one statement for jobs, and one for events.
+    expect(swept).toBe(STATEMENTS_A_TICK + 2);
     expect(world.counts.ticks).toBe(ticks + 1);
     expect(await world.requests(() => world.pass(57 * MINUTE_MS))).toBe(0);
   });

@@ -214,8 +214,9 @@ describe('a process that runs jobs', () => {
     await expect(newProcess().start({ concurrency: count })).rejects.toThrow(
       /concurrency.*integer/,
     );
-    const jobs = leasehold({ jobs: [sendMail], database: db.pool, maxConcurrency: count });
-    await expect(jobs.start()).rejects.toThrow(/maxConcurrency.*integer/);
+    expect(() => leasehold({ jobs: [sendMail], database: db.pool, maxConcurrency: count })).toThrow(
+      /maxConcurrency.*integer/,
+    );
   });
 
   test('W.10: gives no second slot to POST /v1/work, nor that of a handler that ignores its signal', async () => {

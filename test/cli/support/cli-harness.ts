@@ -63,9 +63,7 @@ export async function createCliHarness(appOptions?: HarnessOptions): Promise<Cli
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  // It must outlast the test file, also on a busy machine.
-  const expiresAt = Math.floor(Date.now() / 1000) + 30 * 86_400;
-  const token = await signToken(SCOPES.join(' '), { subject: 'cli-tests', expiresAt });
+  const token = await signToken(SCOPES.join(' '), { subject: 'cli-tests' });
 
   const terminalOf = (
     pieces: Readonly<Record<'out' | 'err', string[]>>,

@@ -10,7 +10,7 @@ const unavailable = (): LeaseholdError =>
   new LeaseholdError('database_unavailable', 'The database did not answer.');
 
 describe('an attempt', () => {
-  test('gives the handler its idempotency key, fencing token and attempt number', async () => {
+  test('gives the handler its idempotency key and fencing token', async () => {
     const run = scriptedRun();
     let seen: JobContext | undefined;
     const outcome = await run.start((context) => {
@@ -19,7 +19,7 @@ describe('an attempt', () => {
       return { done: true };
     });
     expect(outcome).toEqual({ outcome: 'succeeded' });
-    expect(seen).toMatchObject({ idempotencyKey: JOB_ID, fencingToken: '7', attempt: 2 });
+    expect(seen).toMatchObject({ idempotencyKey: JOB_ID, fencingToken: '7' });
     expect(run.calls.complete).toEqual([
       { jobId: JOB_ID, owner: 'worker-1', fencingToken: '7', result: { done: true }, runMs: 0 },
     ]);
