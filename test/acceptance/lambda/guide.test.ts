@@ -18,7 +18,7 @@ describe(`C.6 ${GUIDE}`, () => {
     );
     const set = findAll(/--parameter-overrides (\w+)=/g);
     expect(set).toEqual(['SecretArn']);
-    expect(listed.length).toBeGreaterThan(10);
+    expect(listed).toEqual(expect.arrayContaining(['WorkerTimeout', 'OldestDueAlarm']));
     const known = new Set([...Object.keys(parameters), ...Object.keys(resources)]);
     expect([...set, ...listed].filter((name) => !known.has(name))).toEqual([]);
     const read = findAll(/OutputKey=='(\w+)'/g);
