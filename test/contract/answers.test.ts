@@ -283,7 +283,10 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await call('GET', `/v1/jobs/${id}/events`);
     await waitForStableLog(app.deps().sql);
     expect((await call('GET', '/v1/events?queue=logged')).body['events']).toHaveLength(1);
-    await call('GET', `/v1/board?at=${new Date(await readClock(app.database.pool)).toISOString()}&queue=logged`);
+    await call(
+      'GET',
+      `/v1/board?at=${new Date(await readClock(app.database.pool)).toISOString()}&queue=logged`,
+    );
   });
 
   test('the service', async () => {

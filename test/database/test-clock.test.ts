@@ -54,7 +54,8 @@ test('each clock of Postgres, and the default of a column, shows the moved time'
     'clock_timestamp()',
     `(select at from leasehold.job_events where job_id = '${jobId}')`,
   ]) {
-    expect(await select(`${time} > current_timestamp + interval '71 hours'`), time).toBe(true);
+    const isMoved = await select(`${time} > current_timestamp + interval '71 hours'`);
+    expect([time, isMoved]).toEqual([time, true]);
   }
 });
 
