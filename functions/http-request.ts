@@ -62,8 +62,17 @@ export interface HttpRequest {
 const MAX_RESPONSE_BYTES = 4000;
 const METHODS = ['POST', 'PUT', 'PATCH', 'DELETE', 'GET'] as const;
 
-/** Payloads must not set these headers: the platform does. */
-const RESERVED_HEADERS = new Set(['host', 'content-length', 'transfer-encoding', 'connection']);
+/** Payloads must not set these headers. They belong to the connection, and with some of them no request could be sent. */
+const RESERVED_HEADERS = new Set([
+  'host',
+  'content-length',
+  'transfer-encoding',
+  'connection',
+  'keep-alive',
+  'upgrade',
+  'expect',
+  'trailer',
+]);
 
 const schema = z.strictObject({
   url: z.url({ protocol: /^https?$/ }),

@@ -98,7 +98,7 @@ export function isHostList(value: unknown): value is readonly string[] {
 
 /** Normalises `host` or `host:port` as the URL parser does; undefined if the text is neither. */
 function plainHost(text: string): string | undefined {
-  const [, host, port = ''] = /^(\[[0-9a-f:.]+\]|[^:/?#@[\]\\]+)(:\d{1,5})?$/i.exec(text) ?? [];
+  const [, host, port = ''] = /^(\[[0-9a-f:.]+\]|[^:/?#@*[\]\\]+)(:\d{1,5})?$/i.exec(text) ?? [];
   const url = host === undefined ? null : URL.parse(`http://${host}/`);
   return url === null ? undefined : `${url.hostname}${port}`;
 }

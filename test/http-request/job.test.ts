@@ -166,6 +166,7 @@ test.each([
   ['allowedHosts', { allowedHosts: 'example.com' }],
   ['allowedHosts', { allowedHosts: ['https://example.com'] }],
   ['allowedHosts', { allowedHosts: ['user@example.com'] }],
+  ['allowedHosts', { allowedHosts: ['*.example.com'] }],
   ['allowHttp', { allowHttp: 'off' }],
 ])('a wrong option is rejected at once, by its name: %s %j', (name, wrong) => {
   const define = () => httpRequest({ ...OPTIONS, ...wrong } as HttpRequestOptions);
@@ -185,6 +186,8 @@ describe('the request and its response', () => {
           'X-Team': 'a',
           Host: 'forged',
           'Content-Length': '3',
+          Trailer: 'x',
+          Expect: '100-continue',
           'Idempotency-Key': 'x',
           'Webhook-Id': 'x',
           'Leasehold-Fencing-Token': '99',
