@@ -30,6 +30,7 @@ export function createDeclared({
   readonly jobs: readonly Job[];
   readonly queues?: Declarations['queues'];
 }): Declared {
+  checkQueues(queues, jobs);
   const declarations: Declarations = {
     ...(name === undefined ? {} : { app: name }),
     schedules: jobs.flatMap((job) => getSchedules(job)),
@@ -65,6 +66,22 @@ export function createDeclared({
       }
     },
   };
+}
+
+/** Checks what the rules of single settings cannot see. The API has the same rule for `delivery`. */
+function checkQueues(queues: Declarations['queues'], jobs: readonly Job[]): void {
+  for (const [queue, options] of Object.entries<unknown>(queues)) {
+    if (typeof options !== 'object' || options === null)
+      throw invalid(
+        `settings of queue "${queue}"`,
+        'must be an object, such as { concurrency: 5 }',
+      );
+  }
+  for (const { type, queue, '~options': options } of jobs) {
+    if (queues[queue]?.delivery !== 'pull' || !(options.run ?? options.runBatch)) continue;
+    const rule = `must be "handler", because the job "${type}" has a handler in this app`;
+    throw invalid(`delivery of queue "${queue}"`, rule);
+  }
 }
 
 /** Other jobs must not be in a queue with fair share: they would skip the rotation of the keys, or lose the order of their keys. */

@@ -9,7 +9,7 @@ import { withDefinedOptions } from './defined-options.ts';
 import type { DefinedOptions } from './defined-options.ts';
 import type { JobRequest, PayloadArgs } from './enqueue.ts';
 import type { OnDead } from './on-dead.ts';
-import { toJobFields } from './options.ts';
+import { ENQUEUE_OPTIONS, toJobFields } from './options.ts';
 import { checkStorable, encodePayload, newestVersion, parseNewPayload } from './payload.ts';
 
 /** Raise it when a copy of an earlier version could no longer add or run a `Job` of this one. */
@@ -163,6 +163,7 @@ export function defineJob<
     queue,
     job: (...[payload, enqueueOptions = {}]) => ({
       '~newJob': async () => {
+        checkOptionNames(enqueueOptions);
         const { value, ...stored } = await parseNewPayload(options, encodePayload(type, payload));
         if (fairShare !== undefined && enqueueOptions.orderingKey !== undefined)
           throw new LeaseholdError(
@@ -183,6 +184,14 @@ export function defineJob<
     },
     '~options': options,
   };
+}
+
+function checkOptionNames(options: object): void {
+  const known = Object.keys(ENQUEUE_OPTIONS);
+  const unknown = Object.keys(options).find((name) => !known.includes(name));
+  if (unknown === undefined) return;
+  const message = `"${unknown}" is no option of enqueue: use ${known.join(', ')}.`;
+  throw new LeaseholdError('invalid_request', message);
 }
 
 /** A job without a schema takes that of its events. With several, it could not tell which one a stored payload belongs to. */

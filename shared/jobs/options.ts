@@ -60,6 +60,23 @@ export interface EnqueueOptions {
   readonly headers?: Readonly<Record<string, string>>;
 }
 
+/** In JavaScript, any other name could be lost, such as `run_at`, or replace a field of the job, such as `payload`. */
+export const ENQUEUE_OPTIONS: Readonly<Record<keyof EnqueueOptions, true>> = {
+  id: true,
+  delay: true,
+  runAt: true,
+  priority: true,
+  dedupKey: true,
+  onDuplicate: true,
+  uniqueKey: true,
+  debounce: true,
+  expiresIn: true,
+  orderingKey: true,
+  maxAttempts: true,
+  tags: true,
+  headers: true,
+};
+
 /** How to debounce jobs. */
 export interface Debounce<Key> {
   /** Jobs of one type with the same key replace each other. 1 to 200 characters. */

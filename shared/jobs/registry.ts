@@ -69,7 +69,7 @@ export interface TimeLimit {
  * @param timeLimit of the platform; without it, any `timeout` is allowed
  * @throws {LeaseholdError} `config_invalid` if two jobs have the same queue and type, if a name or a time is invalid, or if a
  *   `timeout` is longer than the platform allows
- * @example const registry = createRegistry([sendWelcome, csvReport]);
+ * @example const registry = createRegistry([sendWelcome, resizeImage]);
  */
 export function createRegistry(
   jobs: readonly Job[],
@@ -77,6 +77,7 @@ export function createRegistry(
 ): JobRegistry {
   const byQueue = new Map<string, Map<string, JobDefinition>>();
   for (const job of jobs) {
+    checkOptionNames(job);
     if (job['~options'].run === undefined && job['~options'].runBatch === undefined) continue;
     const definition = withDefaultTimeout(job['~options'], timeLimit?.defaultTimeoutSeconds);
     const byType = byQueue.get(job.queue) ?? new Map<string, JobDefinition>();
@@ -185,14 +186,18 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   batchSize: true,
 };
 
+function checkOptionNames(job: Job): void {
+  const unknown = Object.keys(job['~options']).find((name) => !(name in JOB_OPTIONS));
+  if (unknown === undefined) return;
+  const known = Object.keys(JOB_OPTIONS).join(', ');
+  throw invalidJob(job, `has the unknown option "${unknown}": use ${known}`);
+}
+
 const FUNCTIONS = ['run', 'runBatch', 'onDead', 'orderingKey', 'dedupKey', 'uniqueKey'] as const;
 
 /** Returns what is wrong with a job, as the rest of a sentence that begins with its name. */
 function findProblem(definition: JobDefinition, limit: TimeLimit | undefined): string | undefined {
   const { type, queue = type, schemaVersions = [1], batchSize = 1 } = definition;
-  const unknown = Object.keys(definition).find((name) => !(name in JOB_OPTIONS));
-  if (unknown !== undefined)
-    return `has the unknown option "${unknown}": use ${Object.keys(JOB_OPTIONS).join(', ')}`;
   const wrong = FUNCTIONS.find(
     (name) => definition[name] && typeof definition[name] !== 'function',
   );

@@ -139,9 +139,13 @@ export function toQueueSettings(
   reject: (option: string, rule: string) => Error,
 ): QueueSettings {
   const all = listSettings();
-  const known = new Set(all.map(({ option }) => option));
-  const unknown = Object.keys(options).find((option) => !known.has(option));
-  if (unknown !== undefined) throw reject(unknown, `is no setting: use ${[...known].join(', ')}`);
+  const checkNames = (given: object, names: readonly (string | undefined)[], prefix = ''): void => {
+    const unknown = Object.keys(given).find((name) => !names.includes(name));
+    if (unknown === undefined) return;
+    throw reject(`${prefix}${unknown}`, `is no setting: use ${[...new Set(names)].join(', ')}`);
+  };
+  const optionNames = all.map(({ option }) => option);
+  checkNames(options, optionNames);
   const settings: Record<string, unknown> = {};
   for (const { name, rule, option, member } of all) {
     const whole: unknown = options[option as keyof QueueOptions];
@@ -152,6 +156,10 @@ export function toQueueSettings(
     if (isRemoved) {
       if (rule.nullable) settings[name] = null;
       continue;
+    }
+    if (member !== undefined && typeof whole === 'object' && whole !== null) {
+      const members = all.filter((one) => one.option === option).map((one) => one.member);
+      checkNames(whole, members, `${option}.`);
     }
     const value =
       member === undefined ? whole : (whole as Record<string, unknown> | null)?.[member];

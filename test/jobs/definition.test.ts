@@ -192,9 +192,38 @@ describe('J.1 the app does not start with', () => {
     [{ uniqueKey: () => 'a' }, '"uniqueKey" is a function'],
     [{ debounce: '5 s' }, 'Write "debounce" like this'],
     [{ debounce: { key: 'a', wait: '5 s', maxwait: '9 s' } }, 'Write "debounce" like this'],
+    [{ attempts: 3 }, '"attempts" is no option of enqueue: use id, '],
+    [{ run_at: '2030-01-01' }, '"run_at" is no option'],
+    [{ payload: 'unchecked' }, '"payload" is no option'],
   ])('in JavaScript, a call with %j', async (options, message) => {
     const app = leasehold({ jobs: [sync], database: pool });
     await expect(app.enqueue(sync, { id: 'a' }, options as object)).rejects.toThrow(message);
+  });
+
+  test('a misspelt option of a job that this app only adds', async () => {
+    const job = defineJob({ type: 'a', ...({ attempts: 3 } as object) });
+    const app = leasehold({ jobs: [job], database: pool });
+    await expect(app.enqueue(job)).rejects.toThrow('unknown option "attempts"');
+  });
+
+  test.each([
+    [5, 'The settings of queue "sync" must be an object'],
+    [null, 'The settings of queue "sync" must be an object'],
+    [
+      { backoff: { initial: '1 s', max: '2 s', factor: 3 } },
+      'The backoff.factor of queue "sync" is no setting: use initial, max.',
+    ],
+  ])('in JavaScript, a queue with %j', (settings, message) => {
+    const queues = { sync: settings as object };
+    expect(() => leasehold({ jobs: [sync], queues })).toThrow(message);
+  });
+
+  test('a queue for workers of your own, if its job has a handler here', () => {
+    const queues = { a: { delivery: 'pull' } } as const;
+    expect(() => leasehold({ jobs: [defineJob({ type: 'a' })], queues })).not.toThrow();
+    expect(() => leasehold({ jobs: [defineJob({ type: 'a', run })], queues })).toThrow(
+      'The delivery of queue "a" must be "handler"',
+    );
   });
 
   test('two schedules of one name', () => {
