@@ -1,4 +1,5 @@
 import { isLoopback, plainUrl } from '../../shared/lib/http.ts';
+import { configError } from '../../shared/lib/settings.ts';
 import { apiDocs } from '../package/api-docs.ts';
 import { mcp } from '../package/mcp.ts';
 import { metrics } from '../package/metrics.ts';
@@ -10,7 +11,13 @@ const eventTarget = relay((env) => {
   const url = env['EVENTS_URL'];
   if (!url) return undefined;
   const allowHttp = isLoopback(plainUrl(url)?.hostname ?? '');
-  return { url, secrets: env['EVENTS_SECRETS']?.split(' ') ?? [], allowHttp };
+  const secrets = env['EVENTS_SECRETS']?.split(' ') ?? [];
+  // Whoever can add an `http.request` chooses what its keys sign, and could forge an event.
+  if (env['WEBHOOK_SECRETS']?.split(' ').some((key) => secrets.includes(key)))
+    throw configError([
+      { path: 'EVENTS_SECRETS', message: 'must share no key with WEBHOOK_SECRETS' },
+    ]);
+  return { url, secrets, allowHttp };
 });
 
 /** The options of the service on both hosts. Add your own here, such as `maxConcurrency`. */

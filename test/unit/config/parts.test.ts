@@ -83,6 +83,9 @@ describe('the target for events', () => {
     new Webhook(OLD_KEY).verify(request?.body ?? '', request?.headers ?? {});
     const unsafe = { ...env, EVENTS_URL: 'http://x.example/' };
     await expect(publish(part, unsafe)).rejects.toThrow('relay.url must be https://');
+    await expect(publish(part, { ...env, WEBHOOK_SECRETS: OLD_KEY })).rejects.toThrow(
+      'EVENTS_SECRETS must share no key with WEBHOOK_SECRETS',
+    );
   });
 
   test('S4.10 is none with change data capture: the relay only marks events as published', async () => {
