@@ -22,7 +22,7 @@ describe('with Queues', { timeout: 60_000 }, () => {
 
     const settings = { cron: '0 4 1 1 *', options: { version: 'new' } };
     const id = vercel.deploy({ SHOP_SETTINGS: JSON.stringify(settings) });
-    await shop.select('update leasehold.job_state set run_at = now()');
+    await shop.select(`select test_clock.advance('10 min')`);
     for (const message of old) await vercel.queues.deliver(message);
     await shop.finish();
     await expect.poll(() => vercel.isIdle(), PATIENCE).toBe(true);

@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
+import { advanceClock } from '../support/clock.ts';
 import { createAgent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
@@ -24,13 +25,7 @@ withBrowser('workers on the board', () => {
     expect(await page.getByRole('row', { name: 'emails' }).innerText()).toContain('Keeps up');
     expect(await page.getByRole('row', { name: 'images' }).innerText()).not.toContain('Keeps up');
 
-    await board.deployment.database.pool.query(
-      `begin;
-       set local session_replication_role = replica;
-       update leasehold.job_state set run_at = run_at - interval '2 minutes';
-       update leasehold.queue_events set at = at - interval '2 minutes';
-       commit`,
-    );
+    await advanceClock(board.deployment.database.pool, '2 min');
     await page.getByText('No job has started for 2 min in images.').waitFor({ timeout: 30_000 });
     await page.getByRole('link', { name: 'Workers', exact: true }).click();
     await page.getByRole('row', { name: 'web-1/42 · v42 emails 0 1 0' }).waitFor();

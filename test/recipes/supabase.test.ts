@@ -6,6 +6,7 @@ import pg from 'pg';
 import { expect, onTestFinished, test } from 'vitest';
 import { startPostgres } from '../../infra/dev/postgres.ts';
 import { CRON_SECRET, DENO, startFunctions } from '../acceptance/support/functions/host.ts';
+import { advanceClock, installTestClock } from '../support/clock.ts';
 import { installRecipe, LONG, readJobsFile, readRecipe } from './support/recipe.ts';
 
 const PAGE = 'run/deploy-serverless.md';
@@ -44,7 +45,7 @@ test.runIf(existsSync(`${POSTGRES}/lib/pg_cron.so`))(
     const admin = new pg.Client({ ...server, database: 'postgres' });
     await admin.connect();
     await admin.query(PLATFORM);
-    await admin.end();
+    await installTestClock(admin);
     const DATABASE_URL = `postgres://migrator:test@${server.host}:${server.port}/postgres`;
     const db = new pg.Client(DATABASE_URL);
     await db.connect();
@@ -54,7 +55,7 @@ test.runIf(existsSync(`${POSTGRES}/lib/pg_cron.so`))(
     onTestFinished(async ({ task }) => {
       if (task.result?.state === 'fail') process.stderr.write(host.output());
       await host.stop();
-      await db.end();
+      await Promise.all([db.end(), admin.end()]);
       await server.stop();
       for (const path of [dataDir, server.cluster]) rmSync(path, { recursive: true, force: true });
     });
@@ -115,19 +116,19 @@ test.runIf(existsSync(`${POSTGRES}/lib/pg_cron.so`))(
         ?.toSorted(),
     ).toEqual(['ada', 'busy', 'early', 'late']);
 
-    await db.query(add('tomorrow@example.com', 86_400_000));
+    await db.query(add('later@example.com', 600_000));
     await deliver();
     // The first check is also the one of this hour.
     const check = 'select leasehold_supabase.wake_if_due()';
     expect([...(await select(check)), ...(await select(check))]).toEqual([true, false]);
     await deliver();
-    await db.query('update leasehold.job_state set run_at = now()');
+    await advanceClock(admin, '10 min');
     await setCron(true);
     await expect
       .poll(() => select('select url from net.requests'), { timeout: 90_000, interval: 500 })
       .not.toEqual([]);
     await deliver();
-    expect(host.output()).toContain('Welcome, tomorrow@example.com!');
+    expect(host.output()).toContain('Welcome, later@example.com!');
     expect(await select(check)).toEqual([false]);
   },
 );
