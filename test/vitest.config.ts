@@ -1,41 +1,52 @@
+/**
+ * The groups of tests. A file belongs to the first list that matches it, from the bottom up, so no file is left out:
+ * the release group, the slow tests, the quick tests, and all others. `npm test -- --slow` runs those others too.
+ */
 import { fileURLToPath } from 'node:url';
 import { defineConfig, type TestUserConfig } from 'vitest/config';
 import { poolerBinary } from './support/pooler.ts';
 
 const root = fileURLToPath(new URL('..', import.meta.url));
 
-/** Tests that need the built Worker. CI runs them for each change. */
-const SLOW_WORKERD = [
-  'test/acceptance/cloudflare/{service,wrangler}.test.ts',
-  'test/browser/**/*.test.ts',
-];
-/** Installations, kills and storms. CI runs them for each change. */
+/** `npm test`: the core. It must take at most 4 minutes on two cores. */
+const QUICK = inFolders(
+  'sql',
+  'races',
+  'worker',
+  'dispatch',
+  'wake',
+  'jobs',
+  'steps',
+  'schedules',
+  'transaction',
+  'outbox',
+  'inbox',
+  'routes/access',
+  'routes/work',
+  'unit',
+);
+/** Hosts, installations, kills and storms. They mostly wait. */
 const SLOW = [
-  'test/accept/accept.test.ts',
-  'test/acceptance/**/*.test.ts',
-  'test/examples/**/*.test.ts',
+  ...inFolders('accept', 'acceptance', 'examples', 'package', 'recipes', 'start'),
   'test/front/node.test.ts',
-  'test/mcp/fuzz.test.ts',
-  'test/migrations/{exchange,oldest-postgres}.test.ts',
   'test/outbox/{late-commits,racing-relays}.test.ts',
-  'test/package/**/*.test.ts',
   'test/races/racing-claimers.test.ts',
-  'test/recipes/**/*.test.ts',
-  'test/routes/{fuzz,rotation}.test.ts',
-  'test/start/**/*.test.ts',
-  'test/steps/{idle,kills}.test.ts',
-  'test/wake/{chains,lost-wakes}.test.ts',
-  'test/worker/kills.test.ts',
+  'test/steps/idle.test.ts',
+  'test/{steps,worker}/kills.test.ts',
+  'test/wake/lost-wakes.test.ts',
 ];
-/** These run on demand, and before a release. */
+/** The same, with the built Worker. */
+const SLOW_WORKERD = [
+  ...inFolders('browser'),
+  'test/acceptance/cloudflare/{service,wrangler}.test.ts',
+];
+/** These run each night, and before a release. */
 const RELEASE = [
   // Exact counts of plans, pages, statements and log bytes. Read docs/benchmarks/ before you raise a number.
   'test/**/*plans.test.ts',
   'test/sql/leases/claim-pages.test.ts',
-  'test/sql/plans/*',
-  'test/simulation/**/*.test.ts',
+  ...inFolders('sql/plans', 'simulation', 'broker'),
   'test/accept/hosts.test.ts',
-  'test/broker/**/*.test.ts',
   'test/recipes/{migration-tools,vite}.test.ts',
   'test/front/!(node|workerd).test.ts',
   'test/front/*/*.test.ts',
@@ -44,11 +55,8 @@ const RELEASE_WORKERD = [
   'test/browser/{front,long-list,screens}.test.ts',
   'test/front/workerd.test.ts',
 ];
-const NOT_QUICK = [...SLOW, ...SLOW_WORKERD, ...RELEASE, ...RELEASE_WORKERD];
-/** Tests of the database, without the tests of the tools around it. */
-const DATABASE_TESTS = ['sql', 'races', 'routes', 'outbox'].map(
-  (folder) => `test/${folder}/**/*.test.ts`,
-);
+const ALL_RELEASE = [...RELEASE, ...RELEASE_WORKERD];
+const LONG = [...SLOW, ...SLOW_WORKERD, ...ALL_RELEASE];
 
 const everywhere: TestUserConfig = {
   testTimeout: 30_000,
@@ -56,9 +64,8 @@ const everywhere: TestUserConfig = {
   // A poll waits for a state, not for speed. The default of 1 s is too short on a busy machine.
   expect: { poll: { timeout: 10_000 } },
   restoreMocks: true,
-  // A worker runs many files, and imports the product once. Its next run reuses the compiled modules.
+  // A worker runs many files, and imports the product once.
   isolate: false,
-  fsModuleCache: true,
   setupFiles: ['test/support/file-setup.ts'],
 };
 
@@ -76,18 +83,22 @@ export default defineConfig({
     // Most tests wait for Postgres or for workerd, not for their own processor.
     maxWorkers: 3,
     teardownTimeout: 30_000,
+    // Vitest starts the projects in the order of their names. So the short files of the last one fill the gaps at the end.
     projects: [
-      project('quick', ['test/**/*.test.ts'], { exclude: [...NOT_QUICK, '**/node_modules/**'] }),
-      project('slow', SLOW, { exclude: [...SLOW_WORKERD, ...RELEASE, ...RELEASE_WORKERD] }),
-      project('slow-workerd', SLOW_WORKERD, { exclude: RELEASE_WORKERD, ...builds }),
+      project('quick', QUICK, { exclude: LONG }),
+      project('slow-1-hosts', SLOW, { exclude: [...SLOW_WORKERD, ...ALL_RELEASE] }),
+      project('slow-2-workerd', SLOW_WORKERD, { exclude: ALL_RELEASE, ...builds }),
+      project('slow-3-others', ['test/**/*.test.ts'], {
+        exclude: [...QUICK, ...LONG, '**/node_modules/**'],
+      }),
       project('release', RELEASE),
       project('release-workerd', RELEASE_WORKERD, builds),
-      // the same tests behind PgBouncer in transaction mode, with two server connections.
+      // The tests of the database again, behind PgBouncer in transaction mode, with two server connections.
       ...(poolerBinary() === undefined
         ? []
         : [
-            project('pooled', DATABASE_TESTS, {
-              exclude: NOT_QUICK,
+            project('pooled', inFolders('sql', 'races', 'routes', 'outbox'), {
+              exclude: [...LONG, 'test/routes/{fuzz,rotation}.test.ts'],
               provide: { pooled: true },
             }),
           ]),
@@ -97,4 +108,8 @@ export default defineConfig({
 
 function project(name: string, include: string[], more: TestUserConfig = {}) {
   return { root, test: { ...everywhere, name, include, ...more } };
+}
+
+function inFolders(...folders: string[]): string[] {
+  return folders.map((folder) => `test/${folder}/**/*.test.ts`);
 }
