@@ -13,8 +13,7 @@ import { runVitest } from './support/run-vitest.ts';
 
 const QUICK = ['--project=quick'];
 const GROUPS: Readonly<Record<string, readonly string[]>> = {
-  // Hosts mostly wait for their timers, so more files can run at once.
-  '--slow': ['--project=slow*', '--maxWorkers=4'],
+  '--slow': ['--project=slow*'],
   '--pooled': ['--project=pooled'],
   '--release': ['--project=release*'],
 };

@@ -98,7 +98,11 @@ export default defineConfig({
         ? []
         : [
             project('pooled', inFolders('sql', 'races', 'routes', 'outbox'), {
-              exclude: [...LONG, 'test/routes/{fuzz,rotation}.test.ts'],
+              exclude: [
+                ...LONG,
+                ...inFolders('routes/access'),
+                'test/routes/{fuzz,rotation}.test.ts',
+              ],
               provide: { pooled: true },
             }),
           ]),

@@ -32,7 +32,8 @@ export function copyCheckout(): Checkout {
 /** The environment of a new user's shell: no pinned Node on the path, and no variables of npm or vitest. */
 export function plainEnvironment(): NodeJS.ProcessEnv {
   const kept = Object.entries(process.env).filter(
-    ([name]) => !/^(?:npm_|VITEST|NODE_(?!EXTRA_CA_CERTS)|DATABASE_URL$|PG)/i.test(name),
+    ([name]) =>
+      !/^(?:npm_|VITEST|NODE_(?!EXTRA_CA_CERTS|COMPILE_CACHE)|DATABASE_URL$|PG)/i.test(name),
   );
   const folders = (process.env['PATH'] ?? '').split(delimiter);
   return {

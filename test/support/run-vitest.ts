@@ -29,6 +29,8 @@ interface Report {
 export async function runVitest(args: readonly string[]): Promise<Tally> {
   const folder = mkdtempSync(join(tmpdir(), 'leasehold-report-'));
   const report = join(folder, 'report.json');
+  // Tests start hundreds of processes. With this, only the first one compiles a file.
+  process.env['NODE_COMPILE_CACHE'] = join(folder, 'compiled');
   try {
     const exitCode = await vitest([
       'run',

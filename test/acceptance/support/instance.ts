@@ -24,7 +24,8 @@ export function startInstance(
   options: ForkOptions,
   print: (text: string) => void,
 ): Instance {
-  const child = fork(file, { execArgv: [], silent: true, ...options });
+  const env = { NODE_COMPILE_CACHE: process.env['NODE_COMPILE_CACHE'], ...options.env };
+  const child = fork(file, { execArgv: [], silent: true, ...options, env });
   for (const stream of [child.stdout, child.stderr]) stream?.setEncoding('utf8').on('data', print);
   const agent = new Agent({ keepAlive: true });
   const open = new Map<string, (outcome: Outcome) => void>();

@@ -2,6 +2,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { Buffer } from 'node:buffer';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import module from 'node:module';
 import type { AddressInfo } from 'node:net';
 import process from 'node:process';
 import { pipeline } from 'node:stream/promises';
@@ -72,5 +73,7 @@ async function invoke(incoming: IncomingMessage, outgoing: ServerResponse): Prom
   outgoing.writeHead(response.status, [...response.headers].flat());
   await pipeline(response.body ?? [], outgoing).catch(() => undefined); // The caller may leave.
   while (tasks.length > 0) await Promise.allSettled(tasks.splice(0));
+  // Node would write it at the exit, but an instance is always killed.
+  if (HOST !== 'supabase') module.flushCompileCache();
   process.send?.({ ended: headers['x-invocation'] });
 }

@@ -5,9 +5,9 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
-import { createRequire } from 'node:module';
+import { createRequire, flushCompileCache } from 'node:module';
+import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import { z } from 'zod';
 
 interface RequestContext {
   readonly deadline: string | undefined;
@@ -48,8 +48,8 @@ globalThis.fetch = async (input, init) => {
 const server = createServer().listen(0, '127.0.0.1');
 server.keepAliveTimeout = 0; // After a freeze, this timer would close a connection that the platform has just used.
 await once(server, 'listening');
-const { port } = z.object({ port: z.number() }).parse(server.address());
-const next = z.custom<Next>().parse(createRequire(join(process.cwd(), 'app'))('next'));
+const { port } = server.address() as AddressInfo;
+const next = createRequire(join(process.cwd(), 'app'))('next') as Next;
 const app = next({ dev: false, hostname: '127.0.0.1', port });
 await app.prepare();
 const handle = app.getRequestHandler();
@@ -67,5 +67,6 @@ async function invoke(request: IncomingMessage, response: ServerResponse): Promi
   };
   context.waitUntil(contexts.run(context, () => handle(request, response)));
   while (tasks.length > 0) await Promise.allSettled(tasks.splice(0));
+  flushCompileCache(); // Node would write it at the exit, but an instance is always killed.
   process.send?.({ ended: headers['x-invocation'] });
 }
