@@ -46,7 +46,8 @@ withBrowser('the board where people put it', () => {
   }
 
   async function newPage(): Promise<Page> {
-    const { page, context } = await newPerson(browser, {});
+    // A browser with a window allows this after a click.
+    const { page, context } = await newPerson(browser, { permissions: ['clipboard-write'] });
     onTestFinished(() => context.close());
     return page;
   }

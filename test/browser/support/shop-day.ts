@@ -12,6 +12,7 @@ import { vi } from 'vitest';
 import { signingKey } from '../../../infra/dev/secrets.ts';
 import type { Order, Sale, TradeOrder } from '../../acceptance/app/shop.ts';
 import { addJobs } from '../../acceptance/support/host.ts';
+import { JITTER, setRandom } from '../../support/clock.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 import { createAgent } from './agent.ts';
 import type { ShopHarness } from './board-harness.ts';
@@ -56,7 +57,10 @@ export async function runShopDay(board: ShopHarness, timeZone = 'UTC'): Promise<
     const worker = await shop.start({ release: 2, variables: receiver.variables });
     const german = repeat(7, 'email.receipt', { locale: 'de_DE' });
     await addAndFinish(board, worker, [...usualOrders(), ...german]);
+    // The replay draws its times, with a seed of its own.
+    await setRandom(shop.database.pool, 'real');
     await shop.database.pool.query(readFileSync(new URL('replay.sql', import.meta.url), 'utf8'));
+    await setRandom(shop.database.pool, JITTER);
     await makeChanges(board, timeZone);
     await publishEvents(board, worker);
     const jobs = await addOpenJobs(board, worker);

@@ -80,6 +80,7 @@ export async function createApp(
 async function install(app: App, packages: readonly string[]): Promise<void> {
   const tarball = await packedPackage();
   const key = createHash('sha256')
+    .update(readFileSync(tarball))
     .update([PUBLISHED_BEFORE, ...packages].join())
     .digest('hex');
   const cached = join(dirname(tarball), `installed-${key.slice(0, 16)}`);
@@ -94,7 +95,6 @@ async function install(app: App, packages: readonly string[]): Promise<void> {
 
   const flags = ['--prefer-offline', '--no-audit', '--no-fund', '--loglevel=error'];
   await app.run('npm', ['install', ...flags, tarball, ...packages]);
-  if (process.env['TEST_PACKAGE']) return;
   const draft = mkdtempSync(`${cached}-`);
   writeFileSync(join(draft, 'package.json'), JSON.stringify(readManifest(app.folder)));
   // If another test file was faster, its copy stays.
