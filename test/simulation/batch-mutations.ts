@@ -11,7 +11,7 @@ export const BATCH_MUTATIONS: readonly Mutation[] = [
   {
     name: 'a batch of completions ignores the tokens',
     rule: 'no_lost_reports',
-    shownBy: 2,
+    shownBy: 4,
     faults: [
       {
         routine: 'complete_batch',

@@ -25,7 +25,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'complete ignores the token',
     rule: 'no_lost_reports',
-    shownBy: 2,
+    shownBy: 4,
     faults: [{ routine: 'complete', from: TOKEN_OF_LEASE, to: '' }],
   },
   {
@@ -37,7 +37,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'heartbeat ignores the token',
     rule: 'no_lost_reports',
-    shownBy: 1,
+    shownBy: 2,
     faults: [{ routine: 'heartbeat', from: TOKEN_OF_LEASE, to: '' }],
   },
   {
@@ -49,7 +49,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'heartbeat renews a lease that has run out',
     rule: 'no_lost_reports',
-    shownBy: 2,
+    shownBy: 1,
     faults: [{ routine: 'heartbeat', from: NOT_EXPIRED, to: '' }],
   },
   {
@@ -72,13 +72,13 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'reap does not lock the lease that it ends',
     rule: 'log_rebuilds_state',
-    shownBy: 7,
+    shownBy: 55,
     faults: [{ routine: 'reap', from: '    for no key update skip locked;', to: ';' }],
   },
   {
     name: 'reap ends a lease that has half a second left',
     rule: 'leases_overlap',
-    shownBy: 4,
+    shownBy: 11,
     faults: [
       {
         routine: 'reap',
@@ -227,7 +227,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'a relay marks events without its token',
     rule: 'shard_leases',
-    shownBy: 5,
+    shownBy: 2,
     faults: [
       { routine: 'acknowledge_events', from: 'and h.fencing_token = p_fencing_token', to: '' },
     ],
@@ -247,7 +247,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'the inbox accepts an older version',
     rule: 'aggregate_order',
-    shownBy: 4,
+    shownBy: 2,
     faults: [{ routine: 'accept_event', from: 'p_version <= applied_version', to: 'false' }],
   },
   ...BATCH_MUTATIONS,

@@ -61,7 +61,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
   {
     name: 'D.7 a join ends with its first child',
     rule: 'children_match',
-    shownBy: 6,
+    shownBy: 18,
     faults: [
       { routine: 'join_state', from: "bool_or(c.state = 'open'", to: "bool_and(c.state = 'open'" },
     ],
@@ -81,7 +81,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
   {
     name: 'D.11 a parent does not learn that its child is dead',
     rule: 'children_match',
-    shownBy: 15,
+    shownBy: 3,
     faults: [{ routine: 'bury', from: 'perform leasehold.end_links(', to: '-- ' }],
   },
   {
@@ -93,7 +93,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
   {
     name: 'D.13 a late step of a finished round is saved',
     rule: 'steps_stay',
-    shownBy: 9,
+    shownBy: 24,
     faults: [
       { routine: 'enter_step', from: ") then 'round_over'", to: ") and false then 'round_over'" },
     ],
@@ -125,7 +125,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
   {
     name: 'S1.12 the next attempt does not learn that a step has begun',
     rule: 'effects_once',
-    shownBy: 9,
+    shownBy: 3,
     faults: [
       {
         routine: 'load_steps',
