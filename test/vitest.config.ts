@@ -27,11 +27,10 @@ const QUICK = inFolders(
 );
 /** Hosts, installations, kills and storms. They mostly wait. */
 const SLOW = [
-  ...inFolders('accept', 'acceptance', 'examples', 'package', 'recipes', 'start'),
+  ...inFolders('acceptance', 'examples', 'package', 'recipes', 'start'),
   'test/front/node.test.ts',
   'test/outbox/{late-commits,racing-relays}.test.ts',
   'test/races/racing-claimers.test.ts',
-  'test/steps/idle.test.ts',
   'test/{steps,worker}/kills.test.ts',
   'test/wake/lost-wakes.test.ts',
 ];
@@ -45,14 +44,14 @@ const RELEASE = [
   // Exact counts of plans, pages, statements and log bytes. Read docs/benchmarks/ before you raise a number.
   'test/**/*plans.test.ts',
   'test/sql/leases/claim-pages.test.ts',
-  ...inFolders('sql/plans', 'simulation', 'broker'),
-  'test/accept/hosts.test.ts',
+  'test/steps/idle.test.ts',
+  ...inFolders('sql/plans', 'simulation', 'broker', 'accept'),
   'test/recipes/{migration-tools,vite}.test.ts',
   'test/front/!(node|workerd).test.ts',
   'test/front/*/*.test.ts',
 ];
 const RELEASE_WORKERD = [
-  'test/browser/{front,long-list,screens}.test.ts',
+  'test/browser/{front,long-list,screens,site}.test.ts',
   'test/front/workerd.test.ts',
 ];
 const ALL_RELEASE = [...RELEASE, ...RELEASE_WORKERD];
