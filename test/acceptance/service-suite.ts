@@ -14,6 +14,9 @@ import { PATIENCE } from './support/deploy.ts';
 
 export const TEST_JOB = { type: 'leasehold.test', payload: {} };
 
+const EVENTS_PATH = '/events';
+const EVENTS_KEY = `whsec_${btoa('the key of events in these tests')}`;
+
 /** The other side of the service's requests. */
 export interface Receiver {
   readonly url: string;
@@ -31,8 +34,8 @@ export async function useReceiver(): Promise<Receiver> {
   const url = server.url('/');
   const respond = (response: ServerResponse): void => void response.end();
   const variables = {
-    EVENTS_URL: url,
-    EVENTS_SECRETS: SIGNING_KEY,
+    EVENTS_URL: server.url(EVENTS_PATH),
+    EVENTS_SECRETS: EVENTS_KEY,
     WEBHOOK_HOSTS: '127.0.0.1',
     WEBHOOK_SECRETS: SIGNING_KEY,
   };
@@ -42,7 +45,8 @@ export async function useReceiver(): Promise<Receiver> {
     const headers = request.headers as Record<string, string>;
     text(request)
       .then((signed) => {
-        const body = new Webhook(SIGNING_KEY).verify(signed, headers);
+        const key = request.url === EVENTS_PATH ? EVENTS_KEY : SIGNING_KEY;
+        const body = new Webhook(key).verify(signed, headers);
         receiver.received.push({ id: String(headers['webhook-id']), body });
         receiver.respond(response);
       })
