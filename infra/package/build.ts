@@ -48,7 +48,7 @@ async function buildCode(): Promise<void> {
   writeFileSync(join(CJS, 'package.json'), '{ "type": "commonjs", "sideEffects": false }\n');
   for (const { path, text: bundled } of outputFiles) {
     // esbuild also imports chunks of which a file uses nothing. Our modules have no effects, so that only costs time.
-    const text = bundled.replaceAll(/^import "\.\/_chunk-\w+\.js";\n/gm, '');
+    const text = foldProducts(bundled.replaceAll(/^import "\.\/_chunk-\w+\.js";\n/gm, ''));
     const isProgram = basename(path) === '_cli.js';
     writeFileSync(path, text, { mode: isProgram ? 0o755 : 0o644 });
     if (isProgram) continue;
@@ -63,6 +63,13 @@ async function buildCode(): Promise<void> {
     });
     writeFileSync(join(CJS, basename(path)), code);
   }
+}
+
+/** An app's bundler keeps an unused `var LIMIT = 4 * 1024`, but drops `var LIMIT = 4096`. */
+function foldProducts(code: string): string {
+  return code.replaceAll(/(?<=^var \w+ = )\d[\de]*(?: \* \d[\de]*)+(?=;$)/gm, (product) =>
+    String(product.split(' * ').reduce((result, factor) => result * Number(factor), 1)),
+  );
 }
 
 /** An ES module can use the types of CommonJS, but not the other way round. So there is one copy of each type. */
