@@ -8,7 +8,6 @@ import {
   MIN_RECONNECT_MS,
   STREAM_HEARTBEAT_MS,
 } from '../../shared/lib/limits.ts';
-import { webClock } from '../../shared/lib/web-ports.ts';
 import { createSteppedTime } from '../routes/support/stepped-time.ts';
 import { addJob } from '../sql/support/lease-core.ts';
 import { createHubWorld } from './support/hub-world.ts';
@@ -261,9 +260,9 @@ describe('the end of a stream', () => {
   test('comes when the token expires', async () => {
     const time = createSteppedTime();
     const feed = world.hub(time);
-    const viewer = await feed.watch({ endsAt: webClock.now() + 4000 });
+    const viewer = await feed.watch({ endsAt: time.clock.now() + 4000 });
     const pause = await time.nextPause();
-    expect(pause.milliseconds).toBeLessThanOrEqual(4000);
+    expect(pause.milliseconds).toBe(4000);
     pause.end();
     await viewer.ended();
     expect(viewer.messages.at(-1)).toMatchObject({ event: 'hand_over', data: { reason: 'token' } });
