@@ -219,11 +219,17 @@ const loadResult = () => import('../shared/jobs/result.ts');
 
 /** Creates what `leasehold()` returns on every platform. */
 export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<List> {
+  /** For calls that may cancel or replace a job. */
+  const depsToWrite = async (): Promise<DispatchDeps> => {
+    const deps = await ports.deps();
+    await deps.declared?.applyOnCancel?.(deps);
+    return deps;
+  };
   let hasWarned = false;
   /** Adding a job beside a transaction is usually a mistake, but it can be deliberate. So it only warns. */
   const depsToEnqueue = async (): Promise<DispatchDeps> => {
     const isInside = isInCallback();
-    const deps = await ports.deps();
+    const deps = await depsToWrite();
     if (isInside && !hasWarned) {
       hasWarned = true;
       deps.log.warn('enqueue_outside_transaction', {
@@ -261,7 +267,7 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
       });
     },
     transaction: async (db: unknown, work: Work) => {
-      const hooks = createHooks(ports, await ports.deps());
+      const hooks = createHooks(ports, await depsToWrite());
       return (await (isList(work)
         ? runTransactionList(db as NeonHttp, work, hooks)
         : runTransaction(db, work, hooks))) as never;
@@ -281,7 +287,7 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
       await hooks.start({ added, relay: published.outbox !== undefined });
       return published;
     },
-    '~hooks': async () => createHooks(ports, await ports.deps()),
+    '~hooks': async () => createHooks(ports, await depsToWrite()),
     get: async (...args: unknown[]) => (await (await loadResult()).getStatus(read, args)) as never,
     result: async (...args: unknown[]) =>
       (await (await loadResult()).waitForResult(await ports.deps(), read, args)) as never,
@@ -289,7 +295,7 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
       await (await loadTokens()).createWatchToken(await ports.deps(), ...args),
     cancel: async (id, { reason } = {}) => {
       if (!isUuid(id)) return 'not_found';
-      const deps = await ports.deps();
+      const deps = await depsToWrite();
       const args = { job_id: id, ...APP, reason: safeText(reason, MAX_REASON_CHARS) };
       const outcome = await callValue<'cancel', CancelOutcome>(deps.sql, 'cancel', args);
       // Its parent, or the next job of its ordering key, may start now.

@@ -105,7 +105,7 @@ create table leasehold.queues (
     constraint escalate_after_range check (escalate_after between 1 and 100),
   max_snoozes int not null default 1000
     constraint max_snoozes_range check (max_snoozes between 1 and 100000),
-  -- The settings that the code of an app said last, and the types that have an onDead (leasehold.add_on_dead_job).
+  -- The settings that the code of an app said last, and the types that have an onDead or onCancel (leasehold.add_on_end_job).
   declared jsonb,
   -- Set when a change of settings lets ordering keys start more jobs. leasehold.free_keys continues after this key.
   free_keys_after text collate "C",

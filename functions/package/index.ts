@@ -31,7 +31,14 @@ export type {
 export type { ScheduleOptions, ScheduleWriter } from '../../shared/schedules/write.ts';
 export type { JobResult, JobStatus, ResultOptions } from '../../shared/jobs/job-status.ts';
 export { JobFailedError, ResultTimeoutError } from '../../shared/jobs/result-errors.ts';
-export type { DeadJob, DeadJobError, OnDead } from '../../shared/jobs/on-dead.ts';
+export type {
+  Cancellation,
+  DeadJob,
+  DeadJobError,
+  EndedJob,
+  OnCancel,
+  OnDead,
+} from '../../shared/jobs/on-end.ts';
 export type { OnError } from '../../shared/jobs/context.ts';
 export type { AddingJob } from '../../shared/jobs/middleware.ts';
 export { unchecked } from '../../shared/lib/standard-schema.ts';

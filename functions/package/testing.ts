@@ -3,4 +3,4 @@ export { rehearse } from '../testing/rehearse.ts';
 export type { Rehearsed, RehearseOptions } from '../testing/rehearse.ts';
 export { runBatchOnce, runOnce } from '../testing/run-once.ts';
 export type { Ran, RanBatch } from '../testing/run-once.ts';
-export { runOnDeadOnce } from '../testing/on-dead.ts';
+export { runOnCancelOnce, runOnDeadOnce } from '../testing/on-end.ts';

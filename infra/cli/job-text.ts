@@ -37,6 +37,8 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['parent', ifSet(job.parent_id)],
     ['onDead job', ifSet(job.on_dead_job_id)],
     ['dead job', ifSet(job.dead_job_id)],
+    ['onCancel job', ifSet(job.on_cancel_job_id)],
+    ['cancelled job', ifSet(job.cancelled_job_id)],
     ['priority', job.priority],
     ['attempt', `${job.attempt} of ${job.max_attempts}`],
     ['due', when(job.run_at)],

@@ -336,6 +336,8 @@ export const JOB: JsonObject = {
   wait_reason: { cause: 'backlog' },
   on_dead_job_id: null,
   dead_job_id: null,
+  on_cancel_job_id: null,
+  cancelled_job_id: null,
   payload: { to: 'ada@example.com' },
   payload_types: null,
   headers: {},

@@ -7,7 +7,7 @@ import { isDatabaseDown } from '../database/errors.ts';
 import type { CronOptions, Job } from '../jobs/define-job.ts';
 import { encodePayload, newestVersion, readPayload } from '../jobs/payload.ts';
 import { defined } from '../lib/collections.ts';
-import { LeaseholdError } from '../lib/errors.ts';
+import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { JsonValue } from '../lib/json.ts';
 import { toFieldProblems } from '../lib/parse.ts';
 import type { Sql, SqlOptions } from '../lib/ports.ts';
@@ -19,6 +19,10 @@ import type { Declared, Declarer } from './platform.ts';
 
 /** A version of the code counts as gone when its next tick is this late. */
 export const GONE_AFTER_SECONDS = 120;
+
+/** It only adds keys, and records no version of the code. So a script that adds a job changes no schedule and no limit. */
+const APPLY_ON_CANCEL = `select from leasehold.apply_declarations(null, '{}',
+  case when $2::text is null or leasehold.check_environment($2::text) is null then $1::jsonb else '{}' end)`;
 
 /** @throws {LeaseholdError} `config_invalid` naming the schedule or limit that is wrong */
 export function createDeclared({
@@ -35,18 +39,35 @@ export function createDeclared({
     ...(name === undefined ? {} : { app: name }),
     schedules: jobs.flatMap((job) => getSchedules(job)),
     queues: withTimeouts(withFairShare(withDefinedLimits(queues, jobs), jobs), jobs),
-    onDead: jobs.flatMap(({ queue, type, '~options': { onDead, run, runBatch } }) =>
-      onDead !== undefined && (run ?? runBatch) ? { queue, type, isSet: onDead !== null } : [],
-    ),
+    onEnd: jobs.flatMap((job) => getOnEnd(job)),
   };
   const names = declarations.schedules.map((schedule) => schedule.name);
   const twice = names.find((one, index) => names.indexOf(one) < index);
   if (twice !== undefined) throw invalid(`cron of "${twice}"`, 'is defined twice: change its name');
   let applied: string | undefined;
+  let onCancel =
+    declarations.onEnd?.filter(({ key, isSet }) => isSet && key.startsWith('on_cancel:')) ?? [];
   return {
     hash: hashDeclarations(declarations),
     mustApplyBefore: (queue) =>
-      applied === undefined && declarations.onDead?.some((one) => one.queue === queue) === true,
+      applied === undefined && declarations.onEnd?.some((one) => one.queue === queue) === true,
+    applyOnCancel: async ({ sql, log, environment = null }) => {
+      if (applied !== undefined || onCancel.length === 0) return;
+      const { queues: keys } = toStoredForm({ schedules: [], queues: {}, onEnd: onCancel });
+      await sql
+        .query(APPLY_ON_CANCEL, [JSON.stringify(keys), environment])
+        .catch((error: unknown) => {
+          // In an outage, the caller's own statement would only wait as long again.
+          if (
+            error instanceof LeaseholdError &&
+            error.code === 'database_unavailable' &&
+            !isDatabaseDown(error)
+          )
+            throw error;
+          log.error('maintenance_failed', { part: 'declarations', ...errorFields(error) });
+        });
+      onCancel = [];
+    },
     apply: async ({ sql, log, environment }, declarer = { seconds: 60 + GONE_AFTER_SECONDS }) => {
       // Once they are written, a database that is down behind a front must not fail each tick.
       const failIfDown = applied !== undefined;
@@ -132,6 +153,14 @@ function withDefinedLimits(queues: Declarations['queues'], jobs: readonly Job[])
   return limits;
 }
 
+function getOnEnd({ type, queue, '~options': options }: Job): NonNullable<Declarations['onEnd']> {
+  if ((options.run ?? options.runBatch) === undefined) return [];
+  return Object.entries({ on_dead: options.onDead, on_cancel: options.onCancel }).flatMap(
+    ([name, handler]) =>
+      handler === undefined ? [] : { queue, key: `${name}:${type}`, isSet: handler !== null },
+  );
+}
+
 function getSchedules({ type, queue, '~options': options }: Job): Declarations['schedules'] {
   const { cron = [], schema, maxAttempts, run, runBatch } = options;
   if ((run ?? runBatch) === undefined) return [];
@@ -194,8 +223,8 @@ export interface Declarations {
   readonly schedules: readonly DeclaredSchedule[];
   /** By the name of the queue. */
   readonly queues: Readonly<Record<string, QueueOptions>>;
-  /** The types that have an `onDead`, or say that they have none. They are stored, merged and removed like limits. */
-  readonly onDead?: readonly { queue: string; type: string; isSet: boolean }[];
+  /** The types that have an `onDead` or `onCancel`, or say that they have none. They are stored, merged and removed like limits. */
+  readonly onEnd?: readonly { queue: string; key: string; isSet: boolean }[];
 }
 
 /** The arguments of `leasehold.resolve_declarations` that describe the caller. */
@@ -277,12 +306,12 @@ export function hashDeclarations(declarations: Declarations): string {
   return hash.toString(36);
 }
 
-function toStoredForm({ app, schedules, queues, onDead = [] }: Declarations) {
+function toStoredForm({ app, schedules, queues, onEnd = [] }: Declarations) {
   const settings = new Map<string, object>(
     Object.entries(queues).map(([queue, limits]) => [queue, toSettings(queue, limits)]),
   );
-  for (const { queue, type, isSet } of onDead)
-    settings.set(queue, { ...settings.get(queue), [`on_dead:${type}`]: isSet });
+  for (const { queue, key, isSet } of onEnd)
+    settings.set(queue, { ...settings.get(queue), [key]: isSet });
   return {
     app: app ?? null,
     schedules: Object.fromEntries(

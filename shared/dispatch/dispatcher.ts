@@ -84,7 +84,10 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   const isDue = ({ run_at }: EnqueuedJob): boolean => run_at.getTime() - addedAt <= DUE_AT_ONCE_MS;
   const later = added.filter((job) => !isDue(job)).map(({ run_at }) => run_at);
   const times = [...(changed.runAt ?? []), ...later].map((time) => time.getTime());
-  const due = [...(changed.queues ?? []), ...added.filter(isDue).map(({ queue }) => queue)];
+  // A job for later may have replaced another one, whose `onCancel` is due now.
+  const needsPoke = (job: EnqueuedJob): boolean =>
+    isDue(job) || Boolean(handlers.getQueue(job.queue)?.find(job.type)?.onCancel);
+  const due = [...(changed.queues ?? []), ...added.filter(needsPoke).map(({ queue }) => queue)];
   if (platform.forward !== undefined) {
     const time = changed.dispatch === true ? now : Math.min(...times);
     const relay = changed.relay === true;

@@ -129,8 +129,10 @@ export interface Declarer {
 export interface Declared {
   /** Changes when they change, so that a clock can compare without a query. */
   readonly hash: string;
-  /** Whether a job of this queue has an `onDead` that the database may not know yet. Then a claim must not wait for a tick. */
+  /** Whether a job of this queue has an `onDead` or `onCancel` that the database may not know yet. Then a claim must not wait for a tick. */
   mustApplyBefore?(queue: string): boolean;
+  /** Tells the database which types have an `onCancel`, once per process: a cancel or a replacement may come before any claim. */
+  applyOnCancel?(deps: Pick<DispatchDeps, 'sql' | 'log' | 'environment'>): Promise<void>;
   /**
    * Tells the database that this code runs, and writes what has changed. Each tick calls it.
    *

@@ -143,9 +143,12 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
       getQueue: (queue) => handlers.getQueue(queue),
       onEnd: (job, outcome) => {
         const { runAt, moreDue } = outcome;
-        // The next job of its ordering key, or its parent, may start now or later.
+        // The next job of its ordering key, its parent or its `onCancel` may start now or later.
         const dispatch =
-          moreDue === true || job.ordering_key !== null || 'parent_id' in job.headers;
+          moreDue === true ||
+          outcome.outcome === 'cancelled' ||
+          job.ordering_key !== null ||
+          'parent_id' in job.headers;
         if (dispatch || runAt) afterCommit(deps, { dispatch, runAt: runAt ? [runAt] : [] });
         options.onEnd?.(job, outcome);
       },

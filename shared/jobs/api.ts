@@ -232,6 +232,7 @@ export const JOB_API = {
       errors: ['job_id_conflict'],
     },
     async (request, call) => {
+      await call.declared?.applyOnCancel?.(call);
       const stored = await enqueue(call.sql, {
         job: await toNewJob(request, call),
         actor: call.actor,
@@ -271,6 +272,7 @@ export const JOB_API = {
       const jobs: NewJob[] = [];
       for (const [index, job] of request.jobs.entries())
         jobs.push(await toNewJob(job, call, ['jobs', index]));
+      await call.declared?.applyOnCancel?.(call);
       const stored = await enqueueBatch(call.sql, { jobs, actor: call.actor });
       return {
         status: stored.some(({ outcome }) => outcome === 'created') ? 201 : 200,
@@ -423,6 +425,7 @@ export const JOB_API = {
     async ({ id, reason, children = false }, call) => {
       if (children) requireScope(call, 'operate');
       await requireOperatorOrLease(call, id);
+      await call.declared?.applyOnCancel?.(call);
       const order = { job_id: id, actor: call.actor, reason };
       const end = await callValue(call.sql, 'cancel', order);
       if (end === 'not_found') throw noSuchJob();

@@ -8,7 +8,7 @@ import type { EventDefinition, EventInput, EventOutput } from './define-event.ts
 import { withDefinedOptions } from './defined-options.ts';
 import type { DefinedOptions } from './defined-options.ts';
 import type { JobRequest, PayloadArgs } from './enqueue.ts';
-import type { OnDead } from './on-dead.ts';
+import type { OnCancel, OnDead } from './on-end.ts';
 import { ENQUEUE_OPTIONS, toJobFields } from './options.ts';
 import { checkStorable, encodePayload, newestVersion, parseNewPayload } from './payload.ts';
 
@@ -68,6 +68,8 @@ export interface JobOptions<
   readonly runBatch?: RunBatch<Output>;
   /** Runs as a job of its own each time a job of this type dies, also by a crash. `null` removes it in an app without a `name`. */
   readonly onDead?: OnDead<Output> | null;
+  /** The same for each job of this type that is cancelled, expires or is replaced. It gets the reason. */
+  readonly onCancel?: OnCancel<Output> | null;
   /** The most jobs that a worker takes at once, 1 to 100. 1 turns batches off. The smallest value in a queue counts. Default: 50 with `runBatch`, else 100. */
   readonly batchSize?: number;
 }
@@ -120,13 +122,13 @@ export interface Job<Type extends string = string, Input = any, Output = any, Ha
   /** The same job with the code that runs it. */
   implement<Own extends Run<Output>>(
     run: Own,
-    more?: Pick<JobOptions<Type, Input, Output>, 'onDead'>,
+    more?: Pick<JobOptions<Type, Input, Output>, 'onDead' | 'onCancel'>,
   ): Job<Type, Input, Output, Own>;
   // Keep the two signatures apart. With one, the jobs of two copies of the package don't fit each other's types.
   /** The same job with the code that runs many of them at once. */
   implement(
     run: { readonly runBatch: RunBatch<Output> },
-    more?: Pick<JobOptions<Type, Input, Output>, 'onDead'>,
+    more?: Pick<JobOptions<Type, Input, Output>, 'onDead' | 'onCancel'>,
   ): Job<Type, Input, Output, Run<Output>>;
   /** @internal Only a type. */
   readonly '~input'?: Input;

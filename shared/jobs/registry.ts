@@ -85,17 +85,19 @@ export function createRegistry(
     if (problem !== undefined) throw invalidJob(job, problem);
     if (byType.has(job.type)) throw invalidJob(job, 'is defined twice');
     byQueue.set(job.queue, byType.set(job.type, definition));
-    if (!definition.onDead) continue;
-    const onDead = toOnDeadJob(definition);
-    if (
-      !isValidName(onDead.type, MAX_TYPE_NAME_CHARS) ||
-      jobs.some(({ type }) => type === onDead.type)
-    )
-      throw invalidJob(
-        job,
-        `has onDead, so "${onDead.type}" must be a valid type that no other job has`,
-      );
-    byType.set(onDead.type, onDead);
+    for (const handler of ['onDead', 'onCancel'] as const) {
+      if (!definition[handler]) continue;
+      const onEnd = toOnEndJob(definition, handler);
+      if (
+        !isValidName(onEnd.type, MAX_TYPE_NAME_CHARS) ||
+        jobs.some(({ type }) => type === onEnd.type)
+      )
+        throw invalidJob(
+          job,
+          `has ${handler}, so "${onEnd.type}" must be a valid type that no other job has`,
+        );
+      byType.set(onEnd.type, onEnd);
+    }
   }
   const queues = new Map([...byQueue].map(([name, byType]) => [name, toQueueJobs(byType, hooks)]));
   const allByType = new Map(jobs.map((job) => [job.type, job]));
@@ -147,13 +149,14 @@ function withDefaultTimeout(definition: JobDefinition, seconds: number | undefin
   return { ...definition, timeout: `${seconds} s` };
 }
 
-/** The job that `leasehold.add_on_dead_job` adds. It has no schema, because it must run also for an invalid payload. */
-function toOnDeadJob(definition: JobDefinition): JobDefinition {
+/** The job that `leasehold.add_on_end_job` adds. It has no schema, because it must run also for an invalid payload. */
+function toOnEndJob(definition: JobDefinition, handler: 'onDead' | 'onCancel'): JobDefinition {
   const { type, timeout, lease, schemaVersions } = definition;
   return {
-    type: `${type}.onDead`,
+    type: `${type}.${handler}`,
     ...defined({ timeout, lease, schemaVersions }),
-    run: async (...args) => await (await import('./on-dead.ts')).runOnDead(definition, ...args),
+    run: async (...args) =>
+      await (await import('./on-end.ts')).runOnEnd(definition, handler, ...args),
   };
 }
 
@@ -183,6 +186,7 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   run: true,
   runBatch: true,
   onDead: true,
+  onCancel: true,
   batchSize: true,
 };
 
@@ -193,7 +197,15 @@ function checkOptionNames(job: Job): void {
   throw invalidJob(job, `has the unknown option "${unknown}": use ${known}`);
 }
 
-const FUNCTIONS = ['run', 'runBatch', 'onDead', 'orderingKey', 'dedupKey', 'uniqueKey'] as const;
+const FUNCTIONS = [
+  'run',
+  'runBatch',
+  'onDead',
+  'onCancel',
+  'orderingKey',
+  'dedupKey',
+  'uniqueKey',
+] as const;
 
 /** Returns what is wrong with a job, as the rest of a sentence that begins with its name. */
 function findProblem(definition: JobDefinition, limit: TimeLimit | undefined): string | undefined {

@@ -218,6 +218,12 @@ export const job = named(
     dead_job_id: uuidText
       .nullable()
       .meta({ description: 'is the job for whose death this one runs `onDead`' }),
+    on_cancel_job_id: uuidText
+      .nullable()
+      .meta({ description: 'is the job that runs `onCancel` for this one' }),
+    cancelled_job_id: uuidText
+      .nullable()
+      .meta({ description: 'is the job for which this one runs `onCancel`' }),
     payload: anyJson,
     payload_types: anyJson,
     headers: anyObject,

@@ -1,6 +1,6 @@
 import type { Mutation } from './mutations.ts';
 
-const ADD = 'leasehold.add_on_dead_job(r, p_actor, p_reason, p_error)';
+const ADD = `leasehold.add_on_end_job(r, 'onDead', p_actor, v_details || jsonb_build_object('error', p_error))`;
 
 /** Faults in the routines that add `onDead` jobs. Only every seventh seed has such jobs. */
 export const ON_DEAD_MUTATIONS: readonly Mutation[] = [
@@ -24,7 +24,7 @@ export const ON_DEAD_MUTATIONS: readonly Mutation[] = [
     shownBy: 7,
     faults: [
       {
-        routine: 'add_on_dead_job',
+        routine: 'add_on_end_job',
         from: 'if not found',
         to: 'if not found or r.manual_retries > 0',
       },
@@ -35,7 +35,7 @@ export const ON_DEAD_MUTATIONS: readonly Mutation[] = [
     rule: 'on_dead_is_free',
     shownBy: 7,
     faults: [
-      { routine: 'add_on_dead_job', from: '|| d.type', to: "|| replace(d.type, '.onDead', '')" },
+      { routine: 'add_on_end_job', from: '|| d.type', to: "|| replace(d.type, '.onDead', '')" },
     ],
   },
   {
@@ -44,12 +44,12 @@ export const ON_DEAD_MUTATIONS: readonly Mutation[] = [
     shownBy: 7,
     faults: [
       {
-        routine: 'add_on_dead_job',
+        routine: 'add_on_end_job',
         from: 'created_at, created_by',
         to: 'created_at, created_by, ordering_key',
       },
       {
-        routine: 'add_on_dead_job',
+        routine: 'add_on_end_job',
         from: 'v_now, v_now, p_actor',
         to: 'v_now, v_now, p_actor, j.ordering_key',
       },

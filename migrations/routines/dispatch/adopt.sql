@@ -59,7 +59,8 @@ begin
     -- A row whose job was deleted by hand would keep this from ending.
     delete from leasehold.job_state s where s.job_id = any (v_ids) and not exists (select from leasehold.jobs j where j.id = s.job_id);
     jobs := cardinality(v_ids);
-    if jobs = 200 then
+    -- A cancel may have added an onCancel job, which must not run here either.
+    if exists (select from leasehold.job_state) then
       outcome := 'more';
       return;
     end if;

@@ -31,6 +31,10 @@ as $$
         select e.details -> 'on_dead_job_id' from leasehold.job_events e where e.job_id = j.id and e.type = 'dead' order by e.id desc limit 1
       ),
       'dead_job_id', case when leasehold.is_uuid(j.headers #>> '{dead_job,id}') then j.headers #>> '{dead_job,id}' end,
+      'on_cancel_job_id', (
+        select e.details -> 'on_cancel_job_id' from leasehold.job_events e where e.job_id = j.id and e.id = f.event_id
+      ),
+      'cancelled_job_id', case when leasehold.is_uuid(j.headers #>> '{cancelled_job,id}') then j.headers #>> '{cancelled_job,id}' end,
       'unique_key', j.unique_key,
       'debounce', case when j.debounce_until is not null then jsonb_build_object('latest_at', leasehold.iso(j.debounce_until)) end,
       'expires_in_seconds', j.expires_in_seconds,

@@ -155,7 +155,9 @@ begin
     (cancel_requested_at, cancel_requested_by, cancel_reason) = (null, null, null)
   where s.job_id = r.job_id;
   if p_state = 'dead' then
-    v_details := jsonb_strip_nulls(v_details || jsonb_build_object('on_dead_job_id', leasehold.add_on_dead_job(r, p_actor, p_reason, p_error)));
+    v_details := jsonb_strip_nulls(v_details || jsonb_build_object(
+      'on_dead_job_id', leasehold.add_on_end_job(r, 'onDead', p_actor, v_details || jsonb_build_object('error', p_error))
+    ));
   end if;
   -- If the worker has asked for a person, leasehold.escalate has already written the event.
   if p_reason <> 'asked_for_human' then
@@ -188,10 +190,15 @@ returns void
 language plpgsql
 set search_path = pg_catalog, pg_temp
 as $$
+declare
+  v_details jsonb := jsonb_build_object('reason', left(p_reason, 1000));
 begin
   delete from leasehold.job_state where job_id = r.job_id;
+  v_details := v_details || jsonb_strip_nulls(jsonb_build_object(
+    'on_cancel_job_id', leasehold.add_on_end_job(r, 'onCancel', p_actor, v_details || jsonb_build_object('actor', p_actor))
+  ));
   insert into leasehold.job_events (job_id, type, actor, fencing_token, attempt, details, result, result_types, result_problem)
-  values (r.job_id, 'cancelled', p_actor, r.fencing_token, r.attempt, jsonb_build_object('reason', left(p_reason, 1000)),
+  values (r.job_id, 'cancelled', p_actor, r.fencing_token, r.attempt, v_details,
     p_result, p_result_types, left(p_result_problem, 200));
   perform leasehold.end_links(r, 'cancelled', p_actor);
   if r.ordering_key is not null then

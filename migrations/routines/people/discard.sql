@@ -1,5 +1,5 @@
 -- leasehold.discard: discards dead jobs. They end as cancelled, and the later jobs of an ordering key that they blocked
--- can continue.
+-- can continue. It adds no onCancel job: their end was their death.
 --
 --   p_job_ids  a JSON array of 1 to 1,000 ids
 --   p_reason   required; the first 1,000 characters are stored

@@ -129,8 +129,17 @@ function Facts({ job }: { readonly job: Job }) {
       </>
     ),
     'Part of': job.parent_id && <Link to={jobPath(job.parent_id)}>Parent job</Link>,
-    'After its death': job.on_dead_job_id && <OnDeadLink id={job.on_dead_job_id} />,
-    'Runs for': job.dead_job_id && <Link to={jobPath(job.dead_job_id)}>The job that died</Link>,
+    'After its death': job.on_dead_job_id && <OnEndLink handler="onDead" id={job.on_dead_job_id} />,
+    'After the cancel': job.on_cancel_job_id && (
+      <OnEndLink handler="onCancel" id={job.on_cancel_job_id} />
+    ),
+    'Runs for': job.dead_job_id ? (
+      <Link to={jobPath(job.dead_job_id)}>The job that died</Link>
+    ) : (
+      job.cancelled_job_id && (
+        <Link to={jobPath(job.cancelled_job_id)}>The job that was cancelled</Link>
+      )
+    ),
     Result: job.result_problem && `Not kept: ${words(job.result_problem)}`,
   };
   return (
@@ -147,10 +156,14 @@ function Facts({ job }: { readonly job: Job }) {
   );
 }
 
-/** The job that runs `onDead`, with its state as it changes. */
-function OnDeadLink({ id }: { readonly id: string }) {
+/** The job that runs `onDead` or `onCancel`, with its state as it changes. */
+function OnEndLink({ handler, id }: { readonly handler: string; readonly id: string }) {
   const state = useJob(id).value?.state;
-  return <Link to={jobPath(id)}>onDead job{state && `: ${words(state)}`}</Link>;
+  return (
+    <Link to={jobPath(id)}>
+      {handler} job{state && `: ${words(state)}`}
+    </Link>
+  );
 }
 
 function tagLink(text: string, filter: Filters) {
@@ -237,7 +250,7 @@ function JobAnswer({ job }: { readonly job: Job }) {
   const known = useLoaded('listJobTypes', {}).value?.types ?? [];
   // A worker declines an unknown type only in a queue that it serves. In any other, the database sees just that none comes.
   const isLeftAlone = /^(?:no_)?worker$/.test(job.wait_reason?.cause ?? '');
-  const warning = isLeftAlone && getTypeWarning(type.replace(/\.onDead$/, ''), known);
+  const warning = isLeftAlone && getTypeWarning(type.replace(/\.on(?:Dead|Cancel)$/, ''), known);
   const [first, ...rest] = [...toSentences(job, useBoard().clock.value), warning].flatMap((text) =>
     text ? text.replace(/[^.!?]$/, '$&.') : [],
   );

@@ -1,0 +1,56 @@
+/** `runOnDeadOnce` and `runOnCancelOnce` of `leasehold/testing`. */
+import { describeError } from '../../shared/jobs/attempt-error.ts';
+import type { Job } from '../../shared/jobs/define-job.ts';
+import type { JobInput } from '../../shared/jobs/enqueue.ts';
+import type { Cancellation } from '../../shared/jobs/on-end.ts';
+import { LeaseholdError } from '../../shared/lib/errors.ts';
+import { runOnce } from './run-once.ts';
+import type { Ran, TestContext } from './run-once.ts';
+
+/**
+ * Runs the `onDead` of a job once, without a database, as `runOnce` does with `run`.
+ *
+ * @param thrown what the last attempt threw
+ * @throws {LeaseholdError} `invalid_request` if the job has no `onDead`, or the payload does not fit its schema
+ * @example const { enqueued } = await runOnDeadOnce(importFile, { fileId: 'f1' }, new Error('The file is gone.'));
+ */
+export async function runOnDeadOnce<J extends Job>(
+  job: J,
+  payload: JobInput<J>,
+  thrown: unknown,
+  context: TestContext = {},
+): Promise<Ran> {
+  const { onDead } = job['~options'];
+  if (!onDead) throw noHandler(job, 'onDead');
+  const death = { reason: 'attempts_used_up', hasValidPayload: true, rawPayload: payload };
+  const handler: Job = job.implement((dead, own): unknown =>
+    onDead({ ...dead, ...death }, describeError(thrown), own),
+  );
+  return await runOnce(handler, payload, context);
+}
+
+/**
+ * Runs the `onCancel` of a job once, without a database, as `runOnce` does with `run`.
+ *
+ * @param cancellation what the handler gets. Default: `{ reason: 'cancelled', by: 'test' }`
+ * @throws {LeaseholdError} `invalid_request` if the job has no `onCancel`, or the payload does not fit its schema
+ * @example const { enqueued } = await runOnCancelOnce(importFile, { fileId: 'f1' }, { reason: 'expired' });
+ */
+export async function runOnCancelOnce<J extends Job>(
+  job: J,
+  payload: JobInput<J>,
+  cancellation: Partial<Cancellation> = {},
+  context: TestContext = {},
+): Promise<Ran> {
+  const { onCancel } = job['~options'];
+  if (!onCancel) throw noHandler(job, 'onCancel');
+  const why: Cancellation = { reason: 'cancelled', by: 'test', ...cancellation };
+  const handler: Job = job.implement((ended, own): unknown =>
+    onCancel({ ...ended, hasValidPayload: true, rawPayload: payload }, why, own),
+  );
+  return await runOnce(handler, payload, context);
+}
+
+function noHandler({ type }: Job, name: string): LeaseholdError {
+  return new LeaseholdError('invalid_request', `The job "${type}" has no \`${name}\` function.`);
+}

@@ -1,0 +1,137 @@
+/**
+ * `onDead` and `onCancel`: what happens after a job has ended without success.
+ *
+ * The code declares which types have these handlers (`shared/dispatch/declarations.ts`). The commit that ends such a job adds a job
+ * of the type `<type>.onDead` or `<type>.onCancel` to the same queue (`leasehold.add_on_end_job`). The registry has a definition
+ * for that type, which loads this file and calls `runOnEnd`. In all else it is an ordinary job.
+ */
+import type { StandardSchema } from '../lib/standard-schema.ts';
+import type { AttemptError } from './attempt-error.ts';
+import type { HandlerJob, JobContext } from './context.ts';
+import { PermanentError } from './errors.ts';
+import { checkPayload } from './payload.ts';
+
+/** A job that has ended, as it was in its last attempt. If it never started, `attempt` is 0. */
+export interface EndedJob<Payload> extends HandlerJob<Payload> {
+  /** @throws {PermanentError} `invalid_payload` when you read it and `hasValidPayload` is false */
+  readonly payload: Payload;
+  /** False if the payload does not fit the schema, which may be why a job has died. */
+  readonly hasValidPayload: boolean;
+  /** The payload as it was added, unchecked. */
+  readonly rawPayload: unknown;
+}
+
+/** A job that has died. */
+export interface DeadJob<Payload> extends EndedJob<Payload> {
+  /** Why it is not tried again, such as `permanent_failure`, `attempts_used_up` or `lease_expired`. */
+  readonly reason: string;
+}
+
+/** The error of the last attempt, as it is stored: plain JSON, and no instance of `Error`. */
+export type DeadJobError = AttemptError & { readonly name?: string; readonly stack?: string };
+
+/** Runs as a job of its own after a job has died. `context` belongs to that new job. */
+export type OnDead<Output> = (
+  job: DeadJob<Output>,
+  error: DeadJobError,
+  context: JobContext,
+  // oxlint-disable-next-line typescript/no-explicit-any -- an inferred result would make jobs that call `jobs.enqueue` refer to themselves
+) => any;
+
+/** Why a job has ended as cancelled. */
+export interface Cancellation {
+  /** `cancelled`: someone has cancelled it or an ancestor. `expired`: see `expiresIn`. `replaced`: a newer job has taken its key. */
+  readonly reason: 'cancelled' | 'expired' | 'replaced';
+  /** Who did it, as the history names them. */
+  readonly by: string;
+  /** For `cancelled`: the `reason` that the caller gave, if any. */
+  readonly message?: string;
+  /** For `replaced`: the id of the newer job. */
+  readonly replacedBy?: string;
+}
+
+/** Runs as a job of its own after a job was cancelled, has expired or was replaced. `context` belongs to that new job. */
+export type OnCancel<Output> = (
+  job: EndedJob<Output>,
+  cancellation: Cancellation,
+  context: JobContext,
+  // oxlint-disable-next-line typescript/no-explicit-any -- as for `OnDead`
+) => any;
+
+/** The header `dead_job` or `cancelled_job`. */
+type End = {
+  readonly id: string;
+  readonly attempt: number;
+  readonly max_attempts: number;
+  readonly created_at: string;
+};
+type Death = End & { readonly reason: string; readonly error: DeadJobError | null };
+type Cancel = End & {
+  readonly reason: string | null;
+  readonly actor: string;
+  readonly by?: string;
+};
+
+/** What `runOnEnd` reads of the definition of the ended job. */
+interface Definition {
+  readonly type: string;
+  readonly schema?: StandardSchema<unknown, unknown>;
+  readonly onDead?: OnDead<unknown> | null;
+  readonly onCancel?: OnCancel<unknown> | null;
+}
+
+/** Calls a handler of a definition for a job of the type `<type>.<handler>`. */
+export async function runOnEnd(
+  definition: Definition,
+  handler: 'onDead' | 'onCancel',
+  job: HandlerJob<unknown>,
+  context: JobContext,
+): Promise<unknown> {
+  const { [handler === 'onDead' ? 'dead_job' : 'cancelled_job']: header, ...headers } = job.headers;
+  const end = header as End | null | undefined;
+  if (typeof end?.id !== 'string')
+    throw new PermanentError('invalid_payload', `Only the end of a job adds "${job.type}".`);
+  const ended = await toEndedJob(definition, { ...job, headers }, end);
+  if (handler === 'onCancel')
+    return await definition.onCancel?.(ended, toCancellation(end as Cancel), context);
+  const { reason, error } = end as Death;
+  const dead = Object.assign(ended, { reason });
+  return await definition.onDead?.(dead, error ?? { code: reason, message: '' }, context);
+}
+
+async function toEndedJob(
+  { type, schema }: Definition,
+  job: HandlerJob<unknown>,
+  end: End,
+): Promise<EndedJob<unknown>> {
+  const rawPayload = job.payload ?? null;
+  // The handler must run also if the schema is what has killed the job. It gets a copy, because a schema may change its input.
+  const checked = await checkPayload(schema, structuredClone(rawPayload)).catch(
+    (thrown: unknown) => ({ ok: false as const, thrown }),
+  );
+  const ended: EndedJob<unknown> = {
+    ...job,
+    id: end.id,
+    type,
+    attempt: end.attempt,
+    maxAttempts: end.max_attempts,
+    createdAt: new Date(end.created_at),
+    payload: checked.ok ? checked.value : undefined,
+    hasValidPayload: checked.ok,
+    rawPayload,
+  };
+  if (checked.ok) return ended;
+  const message = `The payload of the ended job does not fit its schema. In onDead and onCancel, check "hasValidPayload" and read "rawPayload".`;
+  const get = (): never => {
+    throw 'thrown' in checked ? checked.thrown : new PermanentError('invalid_payload', message);
+  };
+  // Not enumerable, so that the job can be copied and logged.
+  return Object.defineProperty(ended, 'payload', { get, enumerable: false });
+}
+
+/** A caller may give any text as the reason, also "expired" or "replaced". So the text alone decides nothing. */
+function toCancellation({ reason, actor, by: replacedBy }: Cancel): Cancellation {
+  if (replacedBy !== undefined) return { reason: 'replaced', by: actor, replacedBy };
+  if (actor === 'leasehold' && reason === 'expired') return { reason, by: actor };
+  return { reason: 'cancelled', by: actor, ...(reason !== null && { message: reason }) };
+}
