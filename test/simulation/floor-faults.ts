@@ -87,13 +87,7 @@ export const FLOOR_FAULTS: readonly FloorFault[] = [
   },
   {
     name: 'a claim that finds nothing trusts the floors',
-    faults: [
-      {
-        routine: 'lock_by_lane',
-        from: 'select 1 from unnest(v_floors.suspects) u (xid) where',
-        to: 'select 1 from unnest(v_floors.suspects) u (xid) where false and',
-      },
-    ],
+    faults: [{ routine: 'may_hide_jobs', from: 'u (xid) where', to: 'u (xid) where false and' }],
     shownBy: [...LATE, commit, claim()],
   },
   {
@@ -105,9 +99,9 @@ export const FLOOR_FAULTS: readonly FloorFault[] = [
     name: 'a claim keeps a row with a time in the future',
     faults: [
       {
-        routine: 'claim',
-        from: "not between v_now - interval '500 milliseconds' and v_now",
-        to: "< v_now - interval '500 milliseconds'",
+        routine: 'refresh_old_floors',
+        from: 'between v_now - v_max_age and v_now',
+        to: '>= v_now - v_max_age',
       },
       { routine: 'refresh_claim_floors', from: 'p.at > clock_timestamp()', to: 'false' },
     ],

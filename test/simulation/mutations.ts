@@ -112,8 +112,8 @@ export const MUTATIONS: readonly Mutation[] = [
     faults: [
       {
         routine: 'choose_lane',
-        from: 'p_from[1] and s.run_at <= p_now',
-        to: `p_from[1] and s.run_at <= p_now + interval '500 ms'`,
+        from: `'leased') + 1] and s.run_at <= p_now`,
+        to: `'leased') + 1] and s.run_at <= p_now + interval '500 ms'`,
       },
       {
         routine: 'next_expired_lease',

@@ -47,7 +47,8 @@ set enable_bitmapscan = off
 as $$
 declare
   v_none constant timestamptz[] := array_fill('-infinity'::timestamptz, array[6]);
-  v_many constant int := 200;
+  v_many constant int := leasehold.many_entries();
+  v_many_pages constant int := 50;
   -- The clock may have stepped back since the transaction began.
   v_at constant timestamptz := least(transaction_timestamp(), clock_timestamp());
   v_from timestamptz[];
@@ -120,7 +121,7 @@ begin
   v_entries := pg_stat_get_xact_tuples_returned('leasehold.job_state_claim'::regclass) - v_entries;
   v_pages := pg_stat_get_xact_blocks_fetched('leasehold.job_state_claim'::regclass) - v_pages;
 
-  if v_full and v_entries < v_many and v_pages < 50 then
+  if v_full and v_entries < v_many and v_pages < v_many_pages then
     v_floors := null;
   end if;
   -- Switch and row change together. Otherwise claims would not notice when the clock steps back behind the row.
@@ -159,6 +160,28 @@ begin
     v_lease_floor,
     v_early_leases
   );
+end
+$$;
+
+-- leasehold.many_entries: a reader of the claim index that meets this many dead entries needs floors. Internal.
+create or replace function leasehold.many_entries() returns int
+language sql
+immutable
+parallel safe
+return 200;
+
+-- leasehold.refresh_old_floors: after a claim, refreshes the floors of its queue unless they are fresh. Internal.
+--   p_was_slow  the claim has read many dead entries
+create or replace function leasehold.refresh_old_floors(p_queue text, p_was_slow boolean, p_lease_seconds int) returns void
+language plpgsql
+as $$
+declare
+  v_max_age constant interval := case when p_was_slow then interval '100 milliseconds' else interval '500 milliseconds' end;
+  v_now constant timestamptz := clock_timestamp();
+begin
+  if not exists (select from leasehold.usable_floors(p_queue, v_now) u where u.at between v_now - v_max_age and v_now) then
+    perform leasehold.refresh_claim_floors(p_queue, false, p_lease_seconds);
+  end if;
 end
 $$;
 
@@ -229,6 +252,39 @@ begin
 end
 $$;
 
+-- leasehold.lane_starts: where a claim starts to read each lane, in the order of "floors". p_floors may be null. Internal.
+create or replace function leasehold.lane_starts(p_floors leasehold.claim_floors) returns timestamptz[]
+language sql
+immutable
+parallel safe
+as $$
+  select coalesce(p_floors.floors, array_fill('-infinity'::timestamptz, array[leasehold.lane('low') + 1]))
+$$;
+
+-- leasehold.may_hide_jobs: whether a suspect of these floors has ended. It may have committed a job below them. Internal.
+create or replace function leasehold.may_hide_jobs(p_floors leasehold.claim_floors) returns boolean
+language plpgsql
+as $$
+begin
+  return exists (select from unnest(p_floors.suspects) u (xid) where pg_visible_in_snapshot(u.xid, leasehold.log_snapshot()));
+end
+$$;
+
+-- leasehold.replace_floors: for a claim that has found nothing above floors that may hide jobs. Returns newer floors without
+-- suspects, or null: the claim then reads without floors. Internal.
+create or replace function leasehold.replace_floors(p_floors leasehold.claim_floors) returns leasehold.claim_floors
+language plpgsql
+as $$
+declare
+  v_newer leasehold.claim_floors;
+begin
+  perform leasehold.refresh_claim_floors(p_floors.queue, true);
+  select u.* into v_newer from leasehold.usable_floors(p_floors.queue, clock_timestamp()) u where u.id > p_floors.id;
+  v_newer.suspects := null; -- just checked
+  return v_newer;
+end
+$$;
+
 -- A finished job leaves a dead entry in the lane "leased", at the time when its lease would have ended. So behind an old
 -- snapshot, the running leases lie among the dead entries of one whole lease length, and a floor in the past does not help.
 -- Each row of floors therefore has a lease_floor in the future: the clock of the previous row plus the length of a lease. The
@@ -264,4 +320,21 @@ as $$
     order by s.run_at
     limit p_limit
   )
+$$;
+
+-- leasehold.lower_lease_floor: if leases that start at p_now end before the lease floor, copies the newest row of floors with
+-- a lower one. Internal: claim calls it.
+create or replace function leasehold.lower_lease_floor(p_queue text, p_now timestamptz, p_lease_seconds int) returns void
+language plpgsql
+as $$
+declare
+  v_until constant timestamptz := p_now + p_lease_seconds * interval '1 second';
+begin
+  insert into leasehold.claim_floors
+    (queue, at, floors, next_xid, suspects, full_at, full_entries, lease_seconds, lease_floor, early_leases)
+  select n.queue, n.at, n.floors, n.next_xid, n.suspects, n.full_at, n.full_entries, least(n.lease_seconds, p_lease_seconds),
+    v_until, n.early_leases
+  from (select f.* from leasehold.claim_floors f where f.queue = p_queue order by f.id desc limit 1) n
+  where n.lease_floor > v_until;
+end
 $$;

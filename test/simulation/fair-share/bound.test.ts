@@ -61,7 +61,7 @@ const BROKEN: Readonly<Record<string, Fault>> = {
     to: 'order by s.run_at desc',
   },
   'a claim under a limit takes the newest job': {
-    routine: 'lock_by_lane',
+    routine: 'next_pending_job',
     from: 'order by s.run_at',
     to: 'order by s.run_at desc',
   },

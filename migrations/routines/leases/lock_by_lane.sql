@@ -1,0 +1,203 @@
+-- leasehold.lock_by_lane: chooses and locks the jobs of a claim, if the queue has more than plain work: other priorities,
+-- recovered jobs, limits or a pause. Returns where their rows are and since when they are due, or nulls. The caller must claim
+-- all of them, because their starts count towards rate limits. Internal: claim calls it, with its own arguments.
+--
+-- Each round locks one job: an expired lease if one goes first, or else the oldest job of the best lane. The claim takes that
+-- job, unless it is too late or its key has reached its rate limit. The work on jobs that it cannot take is bounded.
+create or replace function leasehold.lock_by_lane(
+  p_queue text,
+  p_actor text,
+  p_limit int,
+  p_recovered text,
+  out ctids tid[],
+  out run_ats timestamptz[]
+)
+language plpgsql
+as $$
+declare
+  v_max_reaped_per_job constant int := 8;
+  v_max_seen constant int := 300;
+  v_max_throttled constant int := 50;
+  v_max_late constant int := 1000;
+  -- A late job with an ordering key counts as this many, because its end takes a lock.
+  v_late_with_key constant int := 10;
+  -- Only every second claim takes expired leases before fresh jobs of their priority, so that they cannot hold those up.
+  v_expired_first constant boolean := random() < 0.5;
+  v_now timestamptz := clock_timestamp();
+  v_floors leasehold.claim_floors;
+  -- Where the search stands: the start of each lane, and the result of leasehold.choose_lane.
+  v_from timestamptz[];
+  v_next record;
+  v_must_choose boolean := true;
+  v_searched_again boolean := false;
+  v_pending record;
+  v_verdict text;
+  v_taken uuid[] := '{}';
+  -- Jobs that this call has taken or skipped.
+  v_seen uuid[] := '{}';
+  v_bytes int := 0;
+  v_starts int := 0;
+  v_reaped int := 0;
+  v_throttled int := 0;
+  v_late int := 0;
+  v_first_expiry timestamptz;
+  v_met_leases boolean := false;
+  v_ctid tid;
+  q leasehold.queues;
+  r leasehold.job_state;
+begin
+  select * into q from leasehold.queues where name = p_queue;
+  if not found or q.paused_at is not null then
+    return;
+  elsif q.concurrency is not null or q.rate_limit_jobs is not null then
+    p_limit := least(p_limit, leasehold.starts_left(q));
+    v_now := clock_timestamp(); -- claims of a limited queue wait for each other
+  end if;
+  if q.has_floors then
+    select u.* into v_floors from leasehold.usable_floors(p_queue, v_now) u;
+  end if;
+  v_from := leasehold.lane_starts(v_floors);
+
+  while cardinality(v_taken) < p_limit and v_bytes < leasehold.response_limit() and v_throttled <= v_max_throttled
+    and v_late < v_max_late
+  loop
+    -- 1. Lock the next job.
+    if v_must_choose then
+      v_next := leasehold.choose_lane(p_queue, v_now, v_from);
+      v_must_choose := false;
+    end if;
+    r := null;
+    if v_next.has_expired and p_recovered is distinct from 'none' and v_reaped < v_max_reaped_per_job * (cardinality(v_taken) + 1)
+      and cardinality(v_seen) < v_max_seen
+    then
+      r := leasehold.next_expired_lease(p_queue, v_from[leasehold.lane('leased') + 1], v_now, v_seen,
+        p_recovered is not distinct from 'not_last', v_next.lane, v_next.since, v_expired_first);
+      v_next.has_expired := r.job_id is not null;
+    end if;
+
+    if r.job_id is not null then
+      v_met_leases := true;
+      v_verdict := leasehold.reap_or_quarantine(r, p_actor);
+      if v_verdict = 'busy' then
+        v_seen := v_seen || r.job_id;
+      elsif v_verdict <> 'claim' then
+        v_reaped := v_reaped + 1;
+      end if;
+      continue when v_verdict <> 'claim';
+      r.lease_expiries := 1;
+      r.waits_for := null; -- a start after a crash is no resume
+    elsif v_next.lane is not null then
+      v_pending := leasehold.next_pending_job(p_queue, v_next.lane, v_next.since, v_next.until, v_seen, p_recovered);
+      v_ctid := v_pending.tid;
+      r := v_pending.job;
+      if r.job_id is null then
+        v_from[v_next.lane + 1] := v_next.until + interval '1 microsecond';
+        v_must_choose := true;
+        continue;
+      end if;
+      v_next.since := r.run_at;
+    else
+      -- No lane has a due job. There are two reasons to search again, each only once.
+      if v_reaped > 0 and not v_searched_again then
+        v_searched_again := true; -- ending expired leases may have made other jobs due
+      elsif v_taken = '{}' and leasehold.may_hide_jobs(v_floors) then
+        v_floors := leasehold.replace_floors(v_floors);
+      else
+        exit;
+      end if;
+      v_from := leasehold.lane_starts(v_floors);
+      v_now := clock_timestamp();
+      v_must_choose := true;
+      continue;
+    end if;
+
+    -- 2. End it if it is too late.
+    if r.expires_at is not null and leasehold.is_late(r, clock_timestamp()) then
+      v_late := v_late + case when r.ordering_key is null then 1 else v_late_with_key end;
+      if not leasehold.expire(r) then
+        v_seen := v_seen || r.job_id;
+      elsif r.ordering_key is not null then
+        -- The next job of the key is due now.
+        v_now := clock_timestamp();
+        v_must_choose := true;
+      end if;
+      continue;
+    end if;
+
+    -- 3. Skip it if its key has reached its rate limit. A job that resumes after a wait is no new start.
+    v_seen := v_seen || r.job_id;
+    if q.key_rate_limit_jobs is not null and r.waits_for is null and not leasehold.take_key_start(q, r, clock_timestamp()) then
+      v_throttled := v_throttled + 1;
+      continue;
+    end if;
+
+    -- 4. Take it.
+    if r.lease_expiries > 0 then
+      p_recovered := leasehold.recovered_beside(r);
+    end if;
+    v_taken := v_taken || r.job_id;
+    v_first_expiry := least(v_first_expiry, r.expires_at);
+    v_starts := v_starts + (r.waits_for is null)::int;
+    v_bytes := v_bytes + r.response_bytes;
+    ctids := ctids || v_ctid;
+    run_ats := run_ats || r.run_at;
+  end loop;
+
+  v_now := clock_timestamp();
+  if v_met_leases or v_first_expiry <= v_now then
+    select l.ctids, l.run_ats into ctids, run_ats from leasehold.reread_taken(v_taken, run_ats, v_now) l;
+  end if;
+  if q.rate_limit_jobs is not null then
+    perform leasehold.record_starts(p_queue, v_starts);
+  end if;
+end
+$$;
+
+-- leasehold.next_pending_job: locks the oldest job of a lane that fell due from p_since to p_until, and is not in p_seen.
+-- Returns where its row is, and the row; or nulls. Internal.
+create or replace function leasehold.next_pending_job(
+  p_queue text,
+  p_lane smallint,
+  p_since timestamptz,
+  p_until timestamptz,
+  p_seen uuid[],
+  p_recovered text,
+  out tid tid,
+  out job leasehold.job_state
+)
+language plpgsql
+as $$
+declare
+  v_found record;
+begin
+  select s.ctid as tid, s as job into v_found
+  from leasehold.job_state s
+  where s.queue = p_queue and s.lane = p_lane and s.run_at >= p_since and s.run_at <= p_until
+    and s.job_id <> all (p_seen) and leasehold.may_take(s, p_recovered)
+  order by s.run_at
+  limit 1
+  for no key update skip locked;
+  tid := v_found.tid;
+  job := v_found.job;
+end
+$$;
+
+-- leasehold.reread_taken: where the rows of these locked jobs are now, because ending a lease moves rows. It leaves a job that
+-- has become late during the search to the next claim. Internal.
+create or replace function leasehold.reread_taken(
+  p_job_ids uuid[],
+  p_run_ats timestamptz[],
+  p_now timestamptz,
+  out ctids tid[],
+  out run_ats timestamptz[]
+)
+language plpgsql
+as $$
+begin
+  select array_agg(j.tid), array_agg(t.run_at) into ctids, run_ats
+  from unnest(p_job_ids, p_run_ats) t (id, run_at)
+  cross join lateral (
+    select s.ctid from leasehold.job_state s where s.job_id = t.id and not leasehold.is_late(s, p_now) offset 0
+  ) j (tid);
+end
+$$;

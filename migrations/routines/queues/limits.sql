@@ -1,0 +1,94 @@
+-- Limits: how many jobs may run at once, and how many may start within a time. Claims enforce them (lock_by_lane.sql). A
+-- concurrency counts the running leases. A rate counts rows of rate_starts, where the starts of a whole queue have an empty key.
+
+-- leasehold.starts_left: how many jobs of a queue may start now under its concurrency and rate limits; null: no limit.
+-- For a queue with a limit it takes a lock, so that two claims cannot both take the last slot. It counts running jobs
+-- and recent starts, only up to the limit. A queue without limits costs nothing. Internal.
+-- Raises LH001 at other isolation levels than read committed, whose count would miss the claims that it has waited for.
+create or replace function leasehold.starts_left(q leasehold.queues)
+returns int
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+  v_now timestamptz;
+  v_left int;
+  v_floors leasehold.claim_floors;
+begin
+  if q.concurrency is null and q.rate_limit_jobs is null then
+    return null;
+  end if;
+  if current_setting('transaction_isolation') <> 'read committed' then
+    raise exception using errcode = 'LH001', message = 'queue: a claim from a queue with a limit needs the isolation level read committed';
+  end if;
+  perform pg_advisory_xact_lock(leasehold.key_lock_id('limits', q.name, ''));
+  v_now := clock_timestamp();
+  if q.concurrency is not null then
+    if q.has_floors then
+      select f.* into v_floors from leasehold.usable_floors(q.name, v_now) f;
+    end if;
+    select q.concurrency - count(*)
+    into v_left
+    from (
+      select 1
+      from leasehold.running_leases(q.name, v_now, v_floors) s
+      where s.claim_id is not null -- without one, the job was quarantined and does not run
+      limit q.concurrency
+    ) live;
+  end if;
+  if q.rate_limit_jobs is not null then
+    select least(v_left, q.rate_limit_jobs - count(*))
+    into v_left
+    from (
+      select 1
+      from leasehold.rate_starts s
+      where s.queue = q.name and s.key = '' and s.at > v_now - make_interval(secs => q.rate_limit_per_ms / 1000.0)
+      limit q.rate_limit_jobs
+    ) recent;
+  end if;
+  return v_left;
+end
+$$;
+
+-- leasehold.record_starts: counts new starts towards the rate limit of their queue. The caller has called starts_left. Internal.
+create or replace function leasehold.record_starts(p_queue text, p_starts int) returns void
+language plpgsql
+as $$
+begin
+  insert into leasehold.rate_starts (queue, at) select p_queue, clock_timestamp() from generate_series(1, p_starts);
+end
+$$;
+
+-- leasehold.take_key_start: checks the rate limit of the job's ordering key before the job starts. The caller has
+-- locked the row. Internal: lock_by_lane calls it.
+-- Returns true when the job may start, and records the start. Returns false when the limit is reached, and moves the
+-- job to the time when the key may start again. Two claims cannot both take the last start: if another claim is
+-- checking the same key, this one returns false and leaves the job as it is.
+create or replace function leasehold.take_key_start(q leasehold.queues, r leasehold.job_state, p_now timestamptz)
+returns boolean
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+  v_start timestamptz := p_now;
+  v_free boolean;
+begin
+  if q.key_rate_limit_jobs is null or r.ordering_key is null then
+    return true;
+  end if;
+  -- Try the lock instead of waiting for it: a claim of many jobs may already have the locks of other keys, and could
+  -- deadlock.
+  v_free := pg_try_advisory_xact_lock(leasehold.key_lock_id('key_starts', r.queue, r.ordering_key));
+  if v_free then
+    v_start := leasehold.key_start_at(q, r.ordering_key, p_now);
+  end if;
+  if v_start > p_now then
+    update leasehold.job_state s set run_at = greatest(v_start, clock_timestamp()) where s.job_id = r.job_id;
+  end if;
+  if v_start > p_now or not v_free then
+    return false;
+  end if;
+  insert into leasehold.rate_starts (queue, key, at) values (r.queue, r.ordering_key, p_now);
+  return true;
+end
+$$;
