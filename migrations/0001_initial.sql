@@ -41,6 +41,7 @@ insert into leasehold.log_generation (generation, mark) values (-1, '');
 -- Triggers and defaults need their functions now. The files in routines/ give them their bodies.
 create function leasehold.log_xact_id() returns xid8 language sql as $$ select null::xid8 $$;
 create function leasehold.check_queue_limit() returns trigger language plpgsql as $$ begin return null; end $$;
+create function leasehold.check_keys_now() returns trigger language plpgsql as $$ begin return null; end $$;
 create function leasehold.reject_change() returns trigger language plpgsql as $$ begin return null; end $$;
 
 create table leasehold.queues (
@@ -109,8 +110,6 @@ create table leasehold.queues (
   declared jsonb,
   -- Set when a change of settings lets ordering keys start more jobs. leasehold.free_keys continues after this key.
   free_keys_after text collate "C",
-  -- A transaction had locked one of the keys, so leasehold.free_keys must go through all keys again.
-  free_keys_again boolean not null default false,
   -- Whether claims read leasehold.claim_floors. A wrong value makes them slower, never wrong.
   has_floors boolean not null default false
 );
@@ -159,6 +158,18 @@ create type leasehold.new_job as (
   tags jsonb,
   escalate_after int,
   defaults jsonb
+);
+
+-- What leasehold.enqueue_batch returns for a job.
+create type leasehold.enqueued_job as (
+  job_id uuid,
+  outcome text,
+  queue text,
+  type text,
+  priority text,
+  max_attempts int,
+  run_at timestamptz,
+  created_at timestamptz
 );
 
 -- Written once, never changed.
@@ -212,7 +223,7 @@ create index job_tags_by_queue on leasehold.job_tags (queue, tag, job_id);
 --   6       with_person  the person who has claimed it. run_at is the end of the lease
 --   7       escalated    a claim by a person. run_at is since when
 --   8       dead         a person, who retries or discards it. run_at is since when
---   9       parked       an earlier job of its ordering key. run_at keeps the requested time
+--   9       parked       an earlier job of its ordering key, or the job in after_job_id. run_at keeps the requested time
 -- Each write that moves a row into lanes 0 to 4 gets its transaction id first, then reads the clock, and sets run_at to that
 -- time or later. Claim floors rely on this.
 -- The columns that a claim changes stand together, because Postgres logs only the changed middle of a row.
@@ -242,8 +253,10 @@ create table leasehold.job_state (
   ordering_key text collate "C",
   key_seq bigint,
   dedup_key text collate "C",
-  -- The running job that this one has replaced, and waits for. See leasehold.assign_keys.
+  -- The job that this one was to replace, but that had begun. This one waits for its end. See jobs/dedup_keys.sql.
   after_job_id uuid,
+  -- The other direction: a job waits for the end of this one.
+  replaced_by uuid,
   -- No attempt starts after this time. See leasehold.is_late.
   expires_at timestamptz,
   max_unknown_attempts int,
@@ -290,9 +303,31 @@ create index job_state_lease_priority on leasehold.job_state (queue, home_lane, 
 -- Finds the open jobs of an ordering key, and the next one, without reading the others.
 create index job_state_ordering_key on leasehold.job_state (queue, ordering_key, lane, key_seq)
   where ordering_key is not null;
--- At most one live job per dedup key.
-create unique index job_state_dedup_key on leasehold.job_state (queue, dedup_key)
+-- At most one live job per dedup key, and one that waits for it.
+create unique index job_state_dedup_key on leasehold.job_state (queue, dedup_key, (after_job_id is null))
   where dedup_key is not null;
+
+-- Keys whose next job may be able to start. A transaction adds a row, and its own commit checks the key and deletes the row.
+-- See queues/keys.sql.
+create table leasehold.keys_to_check (
+  -- The transaction that has added the row. Zero: it could not check the key, and has left that to the dispatcher.
+  xact_id xid8 not null default pg_current_xact_id(),
+  queue text collate "C" not null,
+  id bigint generated always as identity,
+  -- ordering or dedup.
+  kind text not null,
+  key text collate "C" not null,
+  actor text not null,
+  primary key (xact_id, queue, id)
+) with (vacuum_truncate = off, autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000);
+create constraint trigger check_keys_at_commit after insert on leasehold.keys_to_check
+  deferrable initially deferred
+  for each row when (new.xact_id <> '0') execute function leasehold.check_keys_now();
+
+-- Always empty: see leasehold.lock_keys.
+create unlogged table leasehold.key_locks (
+  id bigint primary key
+) with (vacuum_truncate = off, autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000);
 
 -- For lists of dead and escalated jobs of all queues.
 create index job_state_stopped on leasehold.job_state (job_id) where stop_reason is not null;

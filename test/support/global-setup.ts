@@ -23,6 +23,8 @@ const PREFIX = 'leasehold-test-';
 const SETTINGS = {
   fsync: 'off',
   synchronous_commit: 'off',
+  // The checks of the history ask which of two transactions has committed first.
+  track_commit_timestamp: 'on',
   full_page_writes: 'off',
   max_connections: '200',
   max_wal_size: '4GB',

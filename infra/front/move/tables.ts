@@ -22,6 +22,7 @@ export const QUEUE_TABLES = {
   schedules: 'queue = any ($1)',
   quarantine: 'queue = any ($1)',
   rate_starts: 'queue = any ($1)',
+  keys_to_check: 'queue = any ($1)',
   stats: 'queue = any ($1)',
   worker_stats: 'queue = any ($1)',
   queue_events: 'queue = any ($1)',
@@ -41,6 +42,7 @@ export const STAYING_TABLES = [
   'upkeep_timeouts',
   'claim_floors',
   'launches',
+  'key_locks',
   // These belong to no queue.
   'idempotency_keys',
   'upkeep_runs',
@@ -67,6 +69,7 @@ export const NEW_VALUES: Readonly<Record<string, string>> = {
   'queue_events.id': `nextval('leasehold.queue_events_id_seq')`,
   'parents_to_wake.id': `nextval('leasehold.parents_to_wake_id_seq')`,
   'rate_starts.id': `nextval('leasehold.rate_starts_id_seq')`,
+  'keys_to_check.id': `nextval('leasehold.keys_to_check_id_seq')`,
   'queues.has_floors': 'false',
 };
 

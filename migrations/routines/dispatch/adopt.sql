@@ -47,7 +47,6 @@ begin
 
   if p_discard then
     v_ids := array(select s.job_id from leasehold.job_state s limit 200);
-    perform leasehold.lock_job_keys(v_ids);
     -- Their workers report to the original.
     update leasehold.job_state s set run_at = clock_timestamp() where s.job_id = any (v_ids)
       and s.lane = any (leasehold.lanes('leased', 'with_person'));

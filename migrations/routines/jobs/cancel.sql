@@ -27,7 +27,6 @@ begin
   if p_actor is null or char_length(p_actor) not between 1 and 200 then
     raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
   end if;
-  perform leasehold.lock_job_keys(array[p_job_id]);
   select s.* into r from leasehold.job_state s where s.job_id = p_job_id and s.lane <> leasehold.lane('dead') for no key update;
   if r.job_id is null then
     if exists (select 1 from leasehold.jobs j where j.id = p_job_id) then

@@ -33,7 +33,6 @@ begin
   if p_run_at > clock_timestamp() + interval '366 days' then
     raise exception using errcode = 'LH001', message = 'run_at: must be at most 366 days ahead';
   end if;
-  perform leasehold.lock_job_keys(array[p_job_id]);
   select s.* into r from leasehold.job_state s where s.job_id = p_job_id and s.stop_reason is null for no key update;
   if r.job_id is null or r.lane = leasehold.lane('leased') then
     if exists (select 1 from leasehold.jobs j where j.id = p_job_id) then
@@ -53,7 +52,6 @@ begin
   set home_lane = coalesce(v_lane, s.home_lane),
     lane = case when s.lane = leasehold.lane('parked') then s.lane else coalesce(v_lane, s.lane) end,
     run_at = greatest(coalesce(p_run_at, s.run_at), clock_timestamp()),
-    after_job_id = case when p_run_at is null then s.after_job_id end,
     expires_at = s.expires_at + greatest(interval '0', coalesce(p_run_at, s.run_at) - s.run_at),
     retry_until = s.retry_until + greatest(interval '0', coalesce(p_run_at, s.run_at) - s.run_at)
   where s.job_id = p_job_id

@@ -4,9 +4,9 @@
 -- Nor does a job that a person has retried or sent back.
 --
 -- No timer ends a late job. It ends where its lateness matters:
---   claim        would start it
---   fail         would retry it too late
---   assign_keys  would return it as the duplicate of a new job
+--   claim    would start it
+--   fail     would retry it too late
+--   enqueue  would return it as the duplicate of a new job
 
 -- leasehold.is_late: whether an attempt that starts at p_start would be too late for this job. Internal.
 create or replace function leasehold.is_late(r leasehold.job_state, p_start timestamptz) returns boolean
@@ -22,26 +22,18 @@ end
 $$;
 
 -- leasehold.will_expire: whether a job waits for an attempt that cannot start in time any more. Internal.
--- A job that waits for the one that it has replaced may start before its run_at.
 create or replace function leasehold.will_expire(r leasehold.job_state, p_now timestamptz) returns boolean
 language sql
 stable
 as $$
   select r.expires_at is not null
     and (r.lane <> leasehold.lane('leased') or r.run_at <= p_now)
-    and leasehold.is_late(r, greatest(p_now, case when r.after_job_id is null then r.run_at end))
+    and leasehold.is_late(r, greatest(p_now, r.run_at))
 $$;
 
--- leasehold.expire: ends a late job as cancelled, with the reason "expired". The caller has locked its row. Returns false, and
--- changes nothing, while another transaction has locked its ordering key. Internal.
-create or replace function leasehold.expire(r leasehold.job_state) returns boolean
-language plpgsql
+-- leasehold.expire: ends a late job as cancelled, with the reason "expired". The caller has locked its row. Internal.
+create or replace function leasehold.expire(r leasehold.job_state) returns void
+language sql
 as $$
-begin
-  if r.ordering_key is not null and not pg_try_advisory_xact_lock(leasehold.key_lock_id('ordering', r.queue, r.ordering_key)) then
-    return false;
-  end if;
-  perform leasehold.end_cancelled(r, 'leasehold', 'expired');
-  return true;
-end
+  select leasehold.end_cancelled(r, 'leasehold', 'expired')
 $$;

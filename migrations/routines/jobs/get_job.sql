@@ -141,18 +141,16 @@ as $$
     'state', coalesce(leasehold.live_state(s), f.state),
     'waiting_for', case
       when s.stop_reason is not null then null
+      when s.after_job_id is not null then 'dedup_key'
       when s.lane = leasehold.lane('parked') then 'ordering_key'
       when s.lane between leasehold.lane('urgent') and leasehold.lane('low') and s.waits_for <> '' and s.run_at > clock_timestamp()
         then (select t.kind from leasehold.steps t where t.job_id = j.id and t.name = s.waits_for)
-      when s.lane between leasehold.lane('urgent') and leasehold.lane('low') and s.after_job_id is not null
-        and s.run_at > clock_timestamp() then 'dedup_key'
       when s.lane between leasehold.lane('urgent') and leasehold.lane('low') and s.run_at > clock_timestamp() then 'time'
       when s.job_id is not null and not (s.lane = leasehold.lane('leased') and s.run_at > clock_timestamp())
         and exists (select 1 from leasehold.queues q where q.name = j.queue and q.paused_at is not null) then 'pause'
     end,
     'priority', leasehold.lane_priority(coalesce(s.home_lane, j.home_lane)),
-    'run_at', leasehold.iso(case when s.lane > leasehold.lane('leased') and s.stop_reason is null and s.after_job_id is null
-      then s.run_at else j.run_at end),
+    'run_at', leasehold.iso(case when s.lane > leasehold.lane('leased') and s.stop_reason is null then s.run_at else j.run_at end),
     'attempt', coalesce(s.attempt, f.attempt),
     'max_attempts', j.max_attempts,
     'manual_retries', s.manual_retries,

@@ -1,12 +1,12 @@
 -- leasehold.check_new_jobs: checks the jobs of leasehold.enqueue_batch in one pass, and raises LH001 for the first invalid
--- one. Returns what the batch needs: its queues, the locks of its keys (null: none), and which kinds of keys it has. Internal.
+-- one. Returns what the batch needs: its queues, the locks of its dedup and unique keys (null: none), and whether it has
+-- ordering keys. Internal.
 create or replace function leasehold.check_new_jobs(
   p_jobs jsonb,
   p_now timestamptz,
   out queues text[],
   out key_locks bigint[],
-  out may_be_duplicates boolean,
-  out has_debounce boolean
+  out has_ordering_keys boolean
 )
 language plpgsql
 as $$
@@ -55,13 +55,12 @@ begin
         when i.tags is not null and leasehold.tags_problem(i.tags) is not null then leasehold.tags_problem(i.tags)
       end as problem,
       min(i.ordinality) as ord,
-      array_agg(leasehold.key_lock_id('ordering', i.queue, i.ordering_key)) filter (where i.ordering_key is not null) as ordering,
+      count(i.ordering_key) > 0 as has_ordering_keys,
       array_agg(leasehold.key_lock_id('dedup', i.queue, i.dedup_key)) filter (where i.dedup_key is not null)
         || array_agg(leasehold.key_lock_id('dedup', i.queue, leasehold.debounce_dedup_key(i.type, i.debounce_key)))
           filter (where i.debounce_key is not null)
         || array_agg(leasehold.key_lock_id('unique', i.queue, i.type || ':' || i.unique_key)) filter (where i.unique_key is not null)
-        as dedup,
-      count(i.debounce_key) > 0 as has_debounce
+        as key_locks
     from rows from (jsonb_populate_recordset(null::leasehold.new_job, p_jobs), jsonb_array_elements(p_jobs)) with ordinality i
     group by 1, 2, 3
     order by 4
@@ -71,9 +70,8 @@ begin
       raise exception using errcode = 'LH001', message = format('jobs[%s].%s', g.ord - 1, v_problem);
     end if;
     queues := queues || g.queue;
-    key_locks := key_locks || g.ordering || g.dedup;
-    may_be_duplicates := may_be_duplicates is true or g.dedup is not null;
-    has_debounce := has_debounce is true or g.has_debounce;
+    key_locks := key_locks || g.key_locks;
+    has_ordering_keys := has_ordering_keys is true or g.has_ordering_keys;
   end loop;
 end
 $$;

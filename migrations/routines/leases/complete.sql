@@ -65,6 +65,7 @@ begin
     and s.run_at > clock_timestamp()
     and s.ordering_key is null
     and s.cancel_requested_by is null
+    and s.replaced_by is null
   returning s.attempt, s.started_at into v_attempt, v_started_at;
   if found then
     insert into leasehold.job_events
@@ -105,7 +106,8 @@ declare
   r leasehold.job_state := leasehold.take_lease(p_job_id, p_owner, p_fencing_token, array[p_lane::smallint]);
 begin
   if r.job_id is null then
-    select e.next_state, case when j.ordering_key is not null or j.headers ? 'parent_id' or e.next_state = 'cancelled' then j.queue end,
+    select e.next_state,
+      case when j.ordering_key is not null or j.dedup_key is not null or j.headers ? 'parent_id' or e.next_state = 'cancelled' then j.queue end,
       nullif(j.headers ? 'parent_id', false)
     into outcome, keyed_queue, wakes_parent
     from leasehold.ended_attempt(p_job_id, p_owner, p_fencing_token, 'succeeded') e
@@ -123,7 +125,8 @@ begin
     return;
   end if;
 
-  keyed_queue := case when r.ordering_key is not null or r.is_linked or r.cancel_requested_by is not null then r.queue end;
+  keyed_queue := case when r.ordering_key is not null or r.is_linked or r.cancel_requested_by is not null or r.replaced_by is not null
+    then r.queue end;
   wakes_parent := r.is_linked;
   if r.stop_reason = 'question' then
     if p_result is null or leasehold.json_problem(p_result, 65536) is not null then
@@ -149,12 +152,7 @@ begin
   perform leasehold.end_attempt(r, clock_timestamp(), r.owner, 'completed', outcome, null, null, null, p_result, p_result_problem,
     p_run_ms, p_result_types);
   perform leasehold.end_links(r, outcome, r.owner, p_result, p_result_types);
-  if r.ordering_key is not null then
-    perform leasehold.unpark(r.queue, r.ordering_key, r.owner);
-  end if;
-  if r.cancel_requested_by is not null then
-    perform leasehold.start_replacement(r);
-  end if;
+  perform leasehold.leave_keys(r, r.owner);
 end
 $$;
 

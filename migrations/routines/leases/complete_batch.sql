@@ -3,7 +3,7 @@
 --   p_owner    the worker
 --   p_reports  a JSON array of {"job_id", "fencing_token", "result", "result_types", "result_problem", "run_ms"}. The last four
 --              are optional
---   p_wait     false: a job whose ordering key or dedup key another transaction holds gets the outcome "locked", and stays
+--   p_wait     false: a job whose row another transaction has locked gets the outcome "locked", and stays
 --              as it is. The caller tries again. So an open transaction delays no other job, and blocks no connection
 --
 -- Returns one row per report, in the given order, with the columns of leasehold.complete. A lost lease does
@@ -50,7 +50,6 @@ begin
   end if;
 
   -- All plain jobs at once, with the conditions of leasehold.complete. The primary key locks them in the order of their ids.
-  -- Jobs with a dedup key must wait for the lock of that key, because a producer may lock several of them in another order.
   with ended as (
     delete from leasehold.job_state s
     where s.job_id = any (v_ids)
@@ -60,8 +59,8 @@ begin
       and s.is_linked is null
       and s.run_at > clock_timestamp()
       and s.ordering_key is null
-      and s.dedup_key is null
       and s.cancel_requested_by is null
+      and s.replaced_by is null
     returning s.job_id, s.started_at, s.fencing_token, s.attempt, array_position(v_ids, s.job_id) as ord
   ),
   logged as (
@@ -79,13 +78,13 @@ begin
   end if;
 
   if p_wait then
-    perform leasehold.lock_job_keys(v_ids);
+    perform from leasehold.job_state s where s.job_id = any (v_ids) order by s.job_id for no key update;
   else
-    -- The subquery keeps the planner from trying the lock of any other job.
-    select array_agg(j.id) into v_locked
-    from (select j.id, j.queue, j.ordering_key, j.dedup_key from leasehold.jobs j where j.id = any (v_ids) offset 0) j
-    where j.ordering_key is not null and not pg_try_advisory_xact_lock(leasehold.key_lock_id('ordering', j.queue, j.ordering_key))
-      or j.dedup_key is not null and not pg_try_advisory_xact_lock(leasehold.key_lock_id('dedup', j.queue, j.dedup_key));
+    v_locked := array(
+      select s.job_id from leasehold.job_state s where s.job_id = any (v_ids)
+      except
+      select * from (select s.job_id from leasehold.job_state s where s.job_id = any (v_ids) for no key update skip locked) free
+    );
   end if;
   for i in 1 .. cardinality(v_ids) loop
     if i = any (v_ended) then

@@ -3,8 +3,7 @@
 -- late (note_lost_report).
 
 -- leasehold.take_lease: locks and returns the row of a lease that the worker is about to end, or returns null if the
--- lease is lost. If the job has an ordering key, the key is locked first. Internal: complete, fail, snooze, release and
--- escalate call it.
+-- lease is lost. Internal: complete, fail, snooze, release and escalate call it.
 --   p_lanes  leased for the lease of a worker, with_person for that of a person
 -- "lane + 0" keeps Postgres from reading every lease in the claim index.
 create or replace function leasehold.take_lease(p_job_id uuid, p_owner text, p_fencing_token bigint, p_lanes smallint[])
@@ -15,27 +14,6 @@ as $$
 declare
   r leasehold.job_state;
 begin
-  -- A job without an ordering key is locked here. A job with a key is not found here, and is locked below.
-  select s.* into r
-  from leasehold.job_state s
-  where s.job_id = p_job_id
-    and s.fencing_token = p_fencing_token
-    and s.owner = p_owner
-    and s.lane + 0 = any (p_lanes)
-    and s.ordering_key is null
-    and s.run_at > clock_timestamp()
-  for no key update;
-  if found then
-    return r;
-  end if;
-
-  select s.* into r
-  from leasehold.job_state s
-  where s.job_id = p_job_id and s.fencing_token = p_fencing_token and s.ordering_key is not null;
-  if not found then
-    return null;
-  end if;
-  perform pg_advisory_xact_lock(leasehold.key_lock_id('ordering', r.queue, r.ordering_key));
   select s.* into r
   from leasehold.job_state s
   where s.job_id = p_job_id
@@ -120,7 +98,7 @@ as $$
 $$;
 
 -- leasehold.bury: moves a live job to the lane of dead or escalated jobs, as p_state says. The caller
--- has locked the job's ordering key, and then its row. The queue's setting key_after_death decides whether the job blocks its
+-- has locked its row. The queue's setting key_after_death decides whether the job blocks its
 -- ordering key. The job keeps the note of a person who sent it back earlier. Every death goes through here. Internal.
 create or replace function leasehold.bury(
   r leasehold.job_state,
@@ -150,7 +128,7 @@ begin
     fingerprint = leasehold.error_fingerprint(p_error),
     step = 0,
     ordering_key = case when v_blocks then s.ordering_key end,
-    (dedup_key, after_job_id, snoozes, releases, waits_for) = (null, null, null, null, null),
+    (dedup_key, after_job_id, replaced_by, snoozes, releases, waits_for) = (null, null, null, null, null, null),
     (owner, claim_id, started_at, run_deadline_at, lease_seconds, progress) = (null, null, null, null, null, null),
     (cancel_requested_at, cancel_requested_by, cancel_reason) = (null, null, null)
   where s.job_id = r.job_id;
@@ -167,17 +145,12 @@ begin
   if p_state = 'dead' then
     perform leasehold.end_links(r, 'dead', p_actor, p_error);
   end if;
-  if r.ordering_key is not null and not v_blocks then
-    perform leasehold.unpark(r.queue, r.ordering_key, p_actor);
-  end if;
-  if r.cancel_requested_by is not null then
-    perform leasehold.start_replacement(r);
-  end if;
+  perform leasehold.leave_keys(r, p_actor);
 end
 $$;
 
--- leasehold.end_cancelled: ends a live job as cancelled. The caller has locked the job's ordering key, and then its
--- row. p_result is stored if an attempt had already done the work. Internal.
+-- leasehold.end_cancelled: ends a live job as cancelled. Every cancel, expiry and replacement goes through here. The
+-- caller has locked its row. p_result is stored if an attempt had already done the work. Internal.
 create or replace function leasehold.end_cancelled(
   r leasehold.job_state,
   p_actor text,
@@ -194,6 +167,9 @@ declare
   v_details jsonb := jsonb_build_object('reason', left(p_reason, 1000));
 begin
   delete from leasehold.job_state where job_id = r.job_id;
+  if p_reason = 'replaced' and r.replaced_by is not null then
+    v_details := v_details || jsonb_build_object('by', r.replaced_by);
+  end if;
   v_details := v_details || jsonb_strip_nulls(jsonb_build_object(
     'on_cancel_job_id', leasehold.add_on_end_job(r, 'onCancel', p_actor, v_details || jsonb_build_object('actor', p_actor))
   ));
@@ -201,32 +177,8 @@ begin
   values (r.job_id, 'cancelled', p_actor, r.fencing_token, r.attempt, v_details,
     p_result, p_result_types, left(p_result_problem, 200));
   perform leasehold.end_links(r, 'cancelled', p_actor);
-  if r.ordering_key is not null then
-    perform leasehold.unpark(r.queue, r.ordering_key, p_actor);
-  end if;
-  if r.cancel_requested_by is not null then
-    perform leasehold.start_replacement(r);
-  end if;
+  perform leasehold.leave_keys(r, p_actor);
 end
-$$;
-
--- leasehold.start_replacement: starts the job that has replaced this one while it was running. The attempt of this one
--- has just ended, in the same transaction. Without this call, the other job would start at the run deadline of this one.
--- Internal.
-create or replace function leasehold.start_replacement(r leasehold.job_state)
-returns void
-language sql
-set search_path = pg_catalog, pg_temp
-as $$
-  update leasehold.job_state s
-  set run_at = greatest(n.run_at, clock_timestamp()), after_job_id = null
-  from leasehold.jobs j, leasehold.jobs n
-  where j.id = r.job_id
-    and s.queue = j.queue
-    and s.dedup_key = j.dedup_key
-    and s.after_job_id = r.job_id
-    and s.lane > leasehold.lane('leased') -- if it has started already, run_at is its lease
-    and n.id = s.job_id
 $$;
 
 -- leasehold.ended_attempt: how this worker's attempt ended, for a repeated report. No row if the attempt did not

@@ -1,7 +1,7 @@
--- leasehold.has_due: whether a job of this queue can be claimed now. Costs at most five index lookups and takes no
+-- leasehold.has_due: whether a job of this queue can be claimed now. Costs at most six index lookups and takes no
 -- locks.
--- The result is a hint: it counts a job that another call is just claiming. A worker that stops can ask in the statement of
--- its last report.
+-- The result is a hint: it counts a job that another call is just claiming, and one that this commit may release. A worker that
+-- stops can ask in the statement of its last report.
 -- Example: select c.outcome, leasehold.has_due('emails') from leasehold.complete('…', 'worker-7', 3) c;
 create or replace function leasehold.has_due(p_queue text)
 returns boolean
@@ -29,7 +29,8 @@ begin
     or exists (select 1 from leasehold.job_state s
       where s.queue = p_queue and s.lane = leasehold.lane('low') and s.run_at >= f[5] and s.run_at <= v_now)
     or exists (select 1 from leasehold.job_state s
-      where s.queue = p_queue and s.lane = leasehold.lane('leased') and s.run_at >= f[1] and s.run_at <= v_now);
+      where s.queue = p_queue and s.lane = leasehold.lane('leased') and s.run_at >= f[1] and s.run_at <= v_now)
+    or exists (select 1 from leasehold.keys_to_check c where c.xact_id = pg_current_xact_id_if_assigned() and c.queue = p_queue);
 end
 $$;
 comment on function leasehold.has_due is 'roles: worker; front: queue';

@@ -78,9 +78,7 @@ begin
     if r.job_id is not null then
       v_met_leases := true;
       v_verdict := leasehold.reap_or_quarantine(r, p_actor);
-      if v_verdict = 'busy' then
-        v_seen := v_seen || r.job_id;
-      elsif v_verdict <> 'claim' then
+      if v_verdict <> 'claim' then
         v_reaped := v_reaped + 1;
       end if;
       continue when v_verdict <> 'claim';
@@ -100,6 +98,7 @@ begin
       -- No lane has a due job. There are two reasons to search again, each only once.
       if v_reaped > 0 and not v_searched_again then
         v_searched_again := true; -- ending expired leases may have made other jobs due
+        perform leasehold.check_keys(false);
       elsif v_taken = '{}' and leasehold.may_hide_jobs(v_floors) then
         v_floors := leasehold.replace_floors(v_floors);
       else
@@ -114,9 +113,8 @@ begin
     -- 2. End it if it is too late.
     if r.expires_at is not null and leasehold.is_late(r, clock_timestamp()) then
       v_late := v_late + case when r.ordering_key is null then 1 else v_late_with_key end;
-      if not leasehold.expire(r) then
-        v_seen := v_seen || r.job_id;
-      elsif r.ordering_key is not null then
+      perform leasehold.expire(r);
+      if r.ordering_key is not null and leasehold.check_keys(false) > 0 then
         -- The next job of the key is due now.
         v_now := clock_timestamp();
         v_must_choose := true;

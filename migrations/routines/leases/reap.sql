@@ -5,9 +5,8 @@
 --   p_actor  recorded in the log
 --
 -- Returns how many jobs were moved. They are pending again (at once after the first expiry, later with backoff),
--- cancelled, dead, escalated, or quarantined because ending their lease fails. A job stays as it is, and does not count,
--- while another transaction has locked its ordering key. If the queue was deleted, its due jobs become dead
--- (leasehold.bury_orphans).
+-- cancelled, dead, escalated, or quarantined because ending their lease fails. If the queue was deleted, its due jobs
+-- become dead (leasehold.bury_orphans).
 -- Each row is locked before it is checked and moved. So if the worker completes the job or renews the lease first,
 -- nothing is moved.
 -- Example: select leasehold.reap('emails', 20, 'drain');
@@ -25,25 +24,21 @@ declare
   v_now timestamptz := clock_timestamp();
   v_from constant timestamptz := coalesce((select f.floors[1] from leasehold.trusted_floors(p_queue, v_now) f), '-infinity');
   v_moved int := 0;
-  v_busy uuid[] := '{}';
   r leasehold.job_state;
 begin
   if not exists (select 1 from leasehold.queues q where q.name = p_queue) then
     return leasehold.bury_orphans(p_queue, v_now, p_actor);
   end if;
-  while v_moved < least(greatest(p_limit, 0), 100) and cardinality(v_busy) < 300 loop
+  while v_moved < least(greatest(p_limit, 0), 100) loop
     select s.* into r
     from leasehold.job_state s
-    where s.queue = p_queue and s.lane = leasehold.lane('leased') and s.run_at <= v_now and s.run_at >= v_from and s.job_id <> all (v_busy)
+    where s.queue = p_queue and s.lane = leasehold.lane('leased') and s.run_at <= v_now and s.run_at >= v_from
     order by s.run_at
     limit 1
     for no key update skip locked;
     exit when r.job_id is null;
-    if leasehold.reap_or_quarantine(r, p_actor) = 'busy' then
-      v_busy := v_busy || r.job_id;
-    else
-      v_moved := v_moved + 1;
-    end if;
+    perform leasehold.reap_or_quarantine(r, p_actor);
+    v_moved := v_moved + 1;
   end loop;
   return v_moved;
 end
@@ -77,8 +72,6 @@ $$;
 --   pending    not the first expiry: the job goes back to its lane with backoff, so that a job that crashes its
 --              function does not restart all the time. Also when the ordering key has reached its rate limit
 --   claim      the first expiry: the job is back in its lane, and the caller may claim it at once
---   busy       another transaction has locked the ordering key. Nothing changed, and the job stays due. Elsewhere, keys
---              are locked before rows. Here the row came first, so waiting for the key could deadlock
 create or replace function leasehold.reap_expired_lease(r leasehold.job_state, p_now timestamptz, p_actor text)
 returns text
 language plpgsql
@@ -139,11 +132,6 @@ begin
   if v_next = 'dead' and v_escalates_after is not null then
     v_next := 'escalated';
   end if;
-  if r.ordering_key is not null and (v_next in ('cancelled', 'dead', 'escalated') or q.key_rate_limit_jobs is not null)
-    and not pg_try_advisory_xact_lock(leasehold.key_lock_id('ordering', r.queue, r.ordering_key))
-  then
-    return 'busy';
-  end if;
   if r.ordering_key is not null and v_next in ('claim', 'pending') then
     -- A retry also counts towards the rate limit of the ordering key.
     v_retry_at := leasehold.key_start_at(q, r.ordering_key, v_retry_at);
@@ -169,8 +157,7 @@ end
 $$;
 
 -- leasehold.bury_orphans: moves due jobs of a deleted queue to the dead jobs, at most eight per call. Otherwise they
--- would wait forever, or run with settings that no person chose. Returns how many were moved. Jobs stay where they are
--- while another transaction has locked their ordering key. Internal: claim and reap call it.
+-- would wait forever, or run with settings that no person chose. Returns how many were moved. Internal: claim and reap call it.
 create or replace function leasehold.bury_orphans(p_queue text, p_now timestamptz, p_actor text)
 returns int
 language plpgsql
@@ -183,27 +170,19 @@ declare
   );
   v_lane smallint;
   v_moved int := 0;
-  v_busy uuid[] := '{}';
   r leasehold.job_state;
 begin
   foreach v_lane in array leasehold.lanes('urgent', 'high', 'normal', 'low', 'leased') loop
-    while v_moved < 8 and cardinality(v_busy) < 300 loop
+    while v_moved < 8 loop
       select s.* into r
       from leasehold.job_state s
-      where s.queue = p_queue and s.lane = v_lane and s.run_at <= p_now and s.job_id <> all (v_busy)
+      where s.queue = p_queue and s.lane = v_lane and s.run_at <= p_now
         -- Check again in this statement: a new job may have created the queue since the caller checked.
         and not exists (select from leasehold.queues q where q.name = p_queue)
       order by s.run_at
       limit 1
       for no key update skip locked;
       exit when r.job_id is null;
-      -- The row is already locked, so do not wait for a locked key: skip the job this time.
-      if r.ordering_key is not null
-        and not pg_try_advisory_xact_lock(leasehold.key_lock_id('ordering', r.queue, r.ordering_key))
-      then
-        v_busy := v_busy || r.job_id;
-        continue;
-      end if;
       begin
         if v_lane = leasehold.lane('leased') then
           perform leasehold.end_attempt(r, p_now, p_actor, 'lease_expired', 'dead', null, v_error,

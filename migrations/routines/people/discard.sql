@@ -27,7 +27,6 @@ begin
   perform leasehold.check_chosen('job_ids', p_job_ids, 1000, p_reason, p_actor);
   p_reason := left(p_reason, 1000);
   select array_agg(distinct i.id::uuid order by i.id::uuid) into v_ids from jsonb_array_elements_text(p_job_ids) i (id);
-  perform leasehold.lock_job_keys(v_ids);
   foreach v_id in array v_ids loop
     d := null;
     delete from leasehold.job_state l where l.job_id = v_id and l.lane = leasehold.lane('dead') returning l.* into d;
@@ -39,9 +38,7 @@ begin
     values (v_id, 'discarded', p_actor, d.fencing_token, d.attempt,
       jsonb_strip_nulls(jsonb_build_object('reason', p_reason, 'request_id', p_request_id)));
     perform leasehold.end_links(d, 'cancelled', p_actor);
-    if d.ordering_key is not null then
-      perform leasehold.unpark(d.queue, d.ordering_key, p_actor);
-    end if;
+    perform leasehold.leave_keys(d, p_actor);
     v_discarded := v_discarded || v_id;
     return query select v_id, 'discarded';
   end loop;

@@ -61,7 +61,7 @@ begin
     raise exception using errcode = 'LH001', message = 'per_second: must be between 1 and 1000';
   end if;
   select array_agg(distinct i.id::uuid order by i.id::uuid) into v_ids from jsonb_array_elements_text(p_job_ids) i (id);
-  perform leasehold.lock_job_keys(v_ids);
+  perform leasehold.lock_dedup_keys(v_ids);
   -- Lock all rows first. A retry from a step locks the records of children, and a child may be in this list too.
   perform from leasehold.job_state s where s.job_id = any (v_ids) and s.lane + 0 = leasehold.lane('dead') order by s.job_id for update;
   -- Get the transaction id before reading the clock: claim floors rely on this order.
@@ -104,7 +104,7 @@ comment on function leasehold.retry is 'roles: operator; front: by hand';
 -- leasehold.revive: makes a dead or escalated job live again. The job keeps its id and gets all its attempts back. Its
 -- fencing token continues to grow.
 -- Returns null. If another live job has the same dedup key, returns the id of that job and changes nothing.
--- The caller has locked the job's keys and its row, and got its transaction id before it read the clock: claim floors
+-- The caller has locked the job's dedup key and its row, and got its transaction id before it read the clock: claim floors
 -- rely on this order. Internal: retry and send_back call it.
 --
 --   p_run_at   when the job is due
@@ -186,7 +186,7 @@ begin
     perform leasehold.end_attempt(d, p_now, p_actor, 'retried', 'pending', p_run_at, null, p_details);
   end if;
   if j.ordering_key is not null then
-    perform leasehold.unpark(j.queue, j.ordering_key, p_actor);
+    perform leasehold.check_key_at_commit('ordering', j.queue, j.ordering_key, p_actor);
   end if;
   return null;
 end

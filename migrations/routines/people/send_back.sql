@@ -30,7 +30,7 @@ begin
   if p_note is null or p_note = '' then
     raise exception using errcode = 'LH001', message = 'note: give a text that is not empty';
   end if;
-  perform leasehold.lock_job_keys(array[p_job_id]);
+  perform leasehold.lock_dedup_keys(array[p_job_id]);
   r := leasehold.take_lease(p_job_id, p_owner, p_fencing_token, leasehold.lanes('with_person'));
   if r.job_id is null then
     select a.next_state, a.retry_at into outcome, run_at

@@ -1,10 +1,129 @@
--- Ordering keys and dedup keys. Each key has an advisory lock. Lock keys before rows, and in the order of their ids.
--- A routine that has locked a row already may only try the lock of a key.
+-- Keys: who starts next.
+--
+-- A job that must wait for another is in the lane "parked". Whoever adds such a job, or ends the one before it, only notes the
+-- key (check_key_at_commit). The commit then checks all keys of its transaction (check_keys), and releases what may start. So an
+-- open transaction holds no lock of an ordering key. It delays no other producer, and no report.
+--
+-- A check never waits for a row, and only a moment for a key. So it cannot deadlock, and cannot hold up a commit. A key that it
+-- could not check stays in keys_to_check, and the dispatcher tries again (free_keys.sql).
+
+-- leasehold.check_key_at_commit: the next job of this key may be able to start when this transaction commits. Internal.
+--   p_kind  ordering or dedup
+create or replace function leasehold.check_key_at_commit(p_kind text, p_queue text, p_key text, p_actor text) returns void
+language plpgsql
+as $$
+begin
+  -- The app may have made all its constraints immediate.
+  set constraints leasehold.check_keys_at_commit deferred;
+  insert into leasehold.keys_to_check (kind, queue, key, actor) values (p_kind, p_queue, p_key, p_actor);
+end
+$$;
+
+-- leasehold.leave_keys: a job has ended, is dead or needs a person. The jobs that wait for it may start after the commit.
+-- r is its row as it was before. Internal.
+create or replace function leasehold.leave_keys(r leasehold.job_state, p_actor text) returns void
+language plpgsql
+as $$
+begin
+  if r.ordering_key is not null then
+    perform leasehold.check_key_at_commit('ordering', r.queue, r.ordering_key, p_actor);
+  end if;
+  if r.replaced_by is not null then
+    perform leasehold.check_key_at_commit('dedup', r.queue, r.dedup_key, p_actor);
+  end if;
+end
+$$;
+
+-- leasehold.check_keys_now: the trigger that runs during a commit, once for each noted key. Its first call checks them all.
+create or replace function leasehold.check_keys_now() returns trigger
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+as $$
+begin
+  if exists (select from leasehold.keys_to_check c where c.xact_id = new.xact_id and c.queue = new.queue and c.id = new.id) then
+    perform leasehold.check_keys(true);
+  end if;
+  return null;
+end
+$$;
+
+-- leasehold.check_keys: checks the keys that this transaction has noted, and returns how many jobs it has released. Internal.
+--
+--   p_is_last  the transaction is about to end. Otherwise this call waits for nothing, and leaves the rest to the commit
+create or replace function leasehold.check_keys(p_is_last boolean) returns int
+language plpgsql
+as $$
+declare
+  -- Other commits wait for this one, so it checks no more keys than one batch can have.
+  v_keys_left int := 1000;
+  -- At other levels, a transaction does not see which jobs have ended since it began.
+  v_sees_all constant boolean := current_setting('transaction_isolation') = 'read committed';
+  v_may_wait boolean := p_is_last;
+  v_kind text;
+  v_released int;
+  v_all_released int := 0;
+  k record;
+begin
+  -- A job that no longer waits for its dedup key may still wait for its ordering key. So those come last.
+  foreach v_kind in array '{dedup,ordering}'::text[] loop
+    for k in
+      with noted as (
+        delete from leasehold.keys_to_check c where c.xact_id = pg_current_xact_id() and c.kind = v_kind returning c.queue, c.key, c.actor
+      )
+      select n.queue, n.key, min(n.actor) as actor from noted n group by 1, 2 order by leasehold.ordering_lock_id(n.queue, n.key)
+    loop
+      v_released := null;
+      if v_sees_all and v_keys_left > 0 then
+        if v_kind = 'dedup' then
+          v_released := leasehold.hand_over_dedup_key(k.queue, k.key, k.actor);
+        elsif leasehold.lock_ordering_key(k.queue, k.key, v_may_wait) then
+          v_released := leasehold.unpark(k.queue, k.key, k.actor);
+          v_keys_left := v_keys_left - 1;
+        else
+          v_may_wait := false;
+        end if;
+      end if;
+      if v_released is null then
+        insert into leasehold.keys_to_check (xact_id, kind, queue, key, actor)
+        values (case when p_is_last then '0' else pg_current_xact_id() end, v_kind, k.queue, k.key, k.actor);
+      end if;
+      v_all_released := v_all_released + coalesce(v_released, 0);
+    end loop;
+  end loop;
+  return v_all_released;
+end
+$$;
+
+-- leasehold.lock_ordering_key: locks an ordering key until the end of the transaction, and returns whether it could. Internal.
+--
+--   p_may_wait  wait for a moment. The limit is shorter than deadlock_timeout, so Postgres never ends a transaction for it
+create or replace function leasehold.lock_ordering_key(p_queue text, p_key text, p_may_wait boolean) returns boolean
+language plpgsql
+set lock_timeout = '500ms'
+as $$
+begin
+  if pg_try_advisory_xact_lock(leasehold.ordering_lock_id(p_queue, p_key)) then
+    return true;
+  elsif p_may_wait then
+    begin
+      perform pg_advisory_xact_lock(leasehold.ordering_lock_id(p_queue, p_key));
+      return true;
+    exception
+      when lock_not_available or deadlock_detected then null;
+    end;
+  end if;
+  return false;
+end
+$$;
 
 -- leasehold.unpark: releases the next jobs of an ordering key, as many as may be in progress at the same time. Releases
--- none while a dead job blocks the key. Returns how many were released. The caller has locked the key. Internal.
--- Raises LH001 unless the isolation level is read committed. At other levels, a transaction does not see which jobs
--- have ended since it began. So it could leave a job waiting forever.
+-- none while a dead job blocks the key. Returns how many were released, or null if another transaction has locked the next job.
+-- The caller has locked the key. Internal.
 create or replace function leasehold.unpark(p_queue text, p_key text, p_actor text)
 returns int
 language plpgsql
@@ -16,12 +135,6 @@ declare
   q leasehold.queues;
   r leasehold.job_state;
 begin
-  if current_setting('transaction_isolation') <> 'read committed' then
-    raise exception using
-      errcode = 'LH001',
-      message = 'ordering_key: adding or ending a job with an ordering key needs the isolation level read committed',
-      hint = 'At other levels, the transaction does not see which jobs of the key have ended since it began.';
-  end if;
   select * into q from leasehold.queues where name = p_queue;
   if q.key_after_death is distinct from 'continue'
     and exists (select 1 from leasehold.job_state s where s.queue = p_queue and s.ordering_key = p_key
@@ -40,7 +153,11 @@ begin
     where s.queue = p_queue and s.ordering_key = p_key and s.lane = leasehold.lane('parked')
     order by s.key_seq
     limit 1;
-    exit when r.job_id is null;
+    exit when r.job_id is null or r.after_job_id is not null;
+    perform from leasehold.job_state s where s.job_id = r.job_id and s.lane + 0 = leasehold.lane('parked') for no key update skip locked;
+    if not found then
+      return null;
+    end if;
     update leasehold.job_state s
     set lane = s.home_lane,
       run_at = leasehold.key_start_at(q, p_key, greatest(s.run_at, clock_timestamp()))
@@ -80,52 +197,20 @@ begin
 end
 $$;
 
--- leasehold.lock_job_keys: locks the ordering keys and dedup keys of these jobs, always in the same order. Call it
--- before locking any of their rows. Internal.
-create or replace function leasehold.lock_job_keys(p_job_ids uuid[])
-returns void
-language plpgsql
-set search_path = pg_catalog, pg_temp
-as $$
-begin
-  perform leasehold.lock_keys(
-    array_agg(leasehold.key_lock_id('ordering', j.queue, j.ordering_key)) filter (where j.ordering_key is not null)
-      || array_agg(leasehold.key_lock_id('dedup', j.queue, j.dedup_key)) filter (where j.dedup_key is not null)
-  )
-  from leasehold.jobs j
-  where j.id = any (p_job_ids);
-end
-$$;
-
--- leasehold.lock_keys: takes advisory locks by their ids (leasehold.key_lock_id), always in the same order. Call it
--- before locking any row. Returns the number of keys. Internal.
--- All sessions of the server share room for a few thousand locks. So calls that need more than fifty run one after
--- another. Otherwise a few large batches could use up that room, and unrelated statements would fail.
-create or replace function leasehold.lock_keys(p_ids bigint[])
-returns int
-language plpgsql
-set search_path = pg_catalog, pg_temp
-as $$
-declare
-  v_many constant int := 50;
-  v_ids bigint[] := array(select distinct k.id from unnest(p_ids) k (id) where k.id is not null order by 1);
-  v_id bigint;
-begin
-  if cardinality(v_ids) > v_many then
-    perform pg_advisory_xact_lock(leasehold.key_lock_id('many_keys', '', ''));
-  end if;
-  foreach v_id in array v_ids loop
-    perform pg_advisory_xact_lock(v_id);
-  end loop;
-  return cardinality(v_ids);
-end
-$$;
-
--- leasehold.key_lock_id: the id of the advisory lock for one key of one queue. It includes the length of the queue's
--- name, so that ("a", "bc") and ("ab", "c") have different locks.
--- Take these locks in the order of their ids, and before any row lock. Internal.
+-- leasehold.key_lock_id: the id of the lock for one key of one queue. It includes the length of the queue's name, so that
+-- ("a", "bc") and ("ab", "c") have different locks. Internal.
 create or replace function leasehold.key_lock_id(p_kind text, p_queue text, p_key text) returns bigint
 language sql
 immutable
 parallel safe
 return hashtextextended(format('leasehold.%s:%s:%s%s', p_kind, length(p_queue), p_queue, p_key), 0);
+
+-- leasehold.ordering_lock_id: the id of the advisory lock for an ordering key. Internal.
+-- The server has room for only a few thousand locks, so all keys share 256 of them. Each is held only during a commit.
+create or replace function leasehold.ordering_lock_id(p_queue text, p_key text) returns bigint
+language sql
+immutable
+parallel safe
+as $$
+  select hashtextextended('leasehold.ordering', 0) # (hashtextextended(p_queue || ':' || p_key, 0) & 255)
+$$;

@@ -150,8 +150,9 @@ as $$
   select e.type = 'released' and e.error is not null from leasehold.job_events e where e.job_id = p_job_id order by e.id desc limit 1
 $$;
 
--- leasehold.job_wait_reason: why a pending job does not start. Null for other jobs, and for one that only waits for its time
--- or at a step. A due job has the reason of its queue (leasehold.wait_reasons). Internal: get_job calls it. Further causes:
+-- leasehold.job_wait_reason: why a pending job does not start. Null for other jobs, and for one that only waits for its time,
+-- at a step, or for the job that it replaces. A due job has the reason of its queue (leasehold.wait_reasons). Internal: get_job
+-- calls it. Further causes:
 --   ordering_key    with job_id and job_state of the job in front
 --   no_handler      the last worker did not know its type, or the version of its payload
 --   key_rate_limit  with limit and until
@@ -167,7 +168,7 @@ declare
   q leasehold.queues;
 begin
   select x.* into s from leasehold.job_state x where x.job_id = p_job_id;
-  if leasehold.live_state(s) is distinct from 'pending' then
+  if leasehold.live_state(s) is distinct from 'pending' or s.after_job_id is not null then
     return null;
   end if;
   select x.* into q from leasehold.queues x where x.name = s.queue;

@@ -179,6 +179,8 @@ begin
       unknown_failures = 0,
       lease_expiries = 0,
       retry_until = v_now + leasehold.retry_budget(r.job_id),
+      -- A job that was being replaced now continues to its end.
+      cancel_requested_by = case when s.cancel_requested_at is not null then s.cancel_requested_by end,
       -- A new run_at writes to every index, so renew the lease only when a third of it is over.
       run_at = case when s.run_at < v_now + v_lease * 2 / 3 then least(v_now + v_lease, s.run_deadline_at) else s.run_at end
     where s.job_id = r.job_id

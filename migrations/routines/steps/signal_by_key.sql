@@ -1,6 +1,7 @@
 -- leasehold.signal_by_key: sends a signal to the job that has a dedup key. The other parameters and the result are those of
 -- leasehold.signal. A job that is dead or needs a person has given up its key, so the outcome is not_found, as it is before
--- the job exists. A repeat goes to the same job as the first call.
+-- the job exists. A repeat goes to the same job as the first call. A job that is being replaced gets the signal only if it has
+-- recorded a step or a wait, because only then it continues.
 -- Example: select * from leasehold.signal_by_key('orders', 'order-17', 'accepted');
 create or replace function leasehold.signal_by_key(
   p_queue text,
@@ -20,7 +21,7 @@ set jit = off
 as $$
 begin
   -- Wait for a transaction that is adding the job just now.
-  perform pg_advisory_xact_lock(leasehold.key_lock_id('dedup', p_queue, p_dedup_key));
+  perform leasehold.lock_keys(array[leasehold.key_lock_id('dedup', p_queue, p_dedup_key)]);
   return query
   select a.outcome, a.job_id, a.queue
   from leasehold.signal(
@@ -30,7 +31,12 @@ begin
         where g.id = p_signal_id and j.queue = p_queue and j.dedup_key = p_dedup_key
         limit 1
       ),
-      (select s.job_id from leasehold.job_state s where s.queue = p_queue and s.dedup_key = p_dedup_key)
+      (
+        select s.job_id from leasehold.job_state s
+        where s.queue = p_queue and s.dedup_key = p_dedup_key
+        order by leasehold.has_progress(s.job_id) desc, s.after_job_id is null
+        limit 1
+      )
     ),
     p_name, p_payload, p_signal_id, p_actor, p_payload_types
   ) a;

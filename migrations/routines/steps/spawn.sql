@@ -27,8 +27,6 @@ declare
   v_problem text;
   v_ancestor leasehold.job_state;
   v_keys jsonb[];
-  v_may_be_duplicates boolean;
-  v_duplicates jsonb;
   v_new jsonb;
   v_new_ids uuid[];
   v_ids uuid[];
@@ -41,8 +39,9 @@ begin
     raise exception using errcode = 'LH001', message = 'jobs: give an array of at most 1000 jobs';
   end if;
   e := leasehold.check_new_jobs(p_jobs, clock_timestamp());
-  perform leasehold.lock_keys(e.key_locks);
-  v_may_be_duplicates := e.may_be_duplicates;
+  if e.key_locks is not null then
+    perform leasehold.lock_keys(e.key_locks);
+  end if;
   e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, 'spawn');
   r := e.job;
   t := e.step;
@@ -61,21 +60,15 @@ begin
     where s.job_id = (select c.parent_id from leasehold.children c where c.child_id = v_ancestor.job_id and c.state <> 'duplicate');
   end loop;
 
-  -- Find duplicates here. enqueue_batch would lock their rows, and two parents could then wait for each other.
-  if v_may_be_duplicates then
-    select k.duplicates into v_duplicates from leasehold.assign_keys(p_jobs, clock_timestamp(), p_owner, true) k;
-  end if;
   select
     array_agg(c.new_id order by c.ord),
-    array_agg(c.id order by c.ord),
-    jsonb_agg(c.job order by c.ord) filter (where c.id = c.new_id),
+    jsonb_agg(c.job order by c.ord),
     min(format('jobs[%s].', c.ord - 1) || c.problem)
-  into v_new_ids, v_ids, v_new, v_problem
+  into v_new_ids, v_new, v_problem
   from (
     select
       i.ord,
       n.id as new_id,
-      coalesce((v_duplicates ->> n.id::text)::uuid, n.id) as id,
       i.job || jsonb_build_object('headers', coalesce(n.headers, '{}') || jsonb_build_object('parent_id', p_job_id)) as job,
       case
         when n.on_duplicate = 'replace' then 'on_duplicate: a child cannot replace another job'
@@ -92,15 +85,13 @@ begin
     raise exception using errcode = 'LH001', message = v_problem;
   end if;
 
+  if v_new is not null then
+    v_ids := array(select b.job_id from leasehold.enqueue_batch(v_new, p_owner) b);
+    update leasehold.job_state s set is_linked = true where s.job_id = any (v_new_ids);
+  end if;
   t.state := 'done';
   t.result := to_json(coalesce(v_ids, '{}'));
   a := leasehold.write_step(r, t);
-  if v_new is not null then
-    if (select bool_or(b.outcome = 'duplicate') from leasehold.enqueue_batch(v_new, p_owner) b) then
-      raise serialization_failure using message = 'A job with the dedup key of a child has started at the moment of its expiry.';
-    end if;
-    update leasehold.job_state s set is_linked = true where s.job_id = any (v_new_ids);
-  end if;
   insert into leasehold.children (parent_id, step_id, position, child_id, state, expires_at)
   select p_job_id, x.id, c.ord, c.id, case when c.id = c.new_id then 'open' else 'duplicate' end,
     case when p_jobs -> (c.ord::int - 1) ? 'expires_in_seconds' then (select s.expires_at from leasehold.job_state s where s.job_id = c.new_id) end

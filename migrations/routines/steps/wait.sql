@@ -46,7 +46,6 @@ begin
   if p_kind is null or p_kind not in ('sleep', 'signal', 'join', 'question') then
     raise exception using errcode = 'LH001', message = 'kind: must be sleep, signal, join or question';
   end if;
-  perform leasehold.lock_job_keys(array[p_job_id]);
   e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, p_kind);
   r := e.job;
   t := e.step;
@@ -195,8 +194,7 @@ end
 $$;
 
 -- leasehold.suspend: ends the lease of a job that waits at a step, or pauses (p_name is empty). The attempt does not count,
--- and the wait does not use up the retry budget. Returns suspended, or cancelled. The caller has locked the job's keys and
--- its row. Internal.
+-- and the wait does not use up the retry budget. Returns suspended, or cancelled. The caller has locked its row. Internal.
 -- A wait without an end is due after a year. Its handler then finds nothing new, and waits again.
 create or replace function leasehold.suspend(p_job_id uuid, p_name text, p_until timestamptz)
 returns leasehold.step_result

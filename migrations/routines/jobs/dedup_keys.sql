@@ -1,0 +1,238 @@
+-- Dedup, unique and debounce keys: whether a new job is added at all, and what becomes of the job that has its key.
+--
+-- Only those who add or revive a job lock these keys (lock_keys). Nobody locks the row of a running job for them. So an open
+-- transaction delays no heartbeat and no report.
+--
+-- With "replace", the new job takes the place of the job that has the dedup key:
+--   that job has not begun          it ends at once as cancelled
+--   it is running                   the new job is parked until it has ended. It is not tried again, unless it records a step
+--   it has recorded a step or wait  the new job is parked until it has ended, with all its waits and retries
+-- So a dedup key has at most two live jobs, and the second has after_job_id. Later jobs find, or replace, the second.
+
+-- leasehold.add_job_with_keys: adds one valid job, or finds its duplicate. Returns its row for leasehold.enqueue_batch. The
+-- caller has locked its keys. The other parameters are those of leasehold.store_jobs. Internal.
+create or replace function leasehold.add_job_with_keys(p_job jsonb, p_index int, p_now timestamptz, p_actor text, p_key_seq bigint)
+returns leasehold.enqueued_job
+language plpgsql
+as $$
+declare
+  n leasehold.new_job := jsonb_populate_record(null::leasehold.new_job, p_job);
+  v_duplicate_id uuid;
+  v_after_job_id uuid;
+  v_debounce_until timestamptz;
+  v_is_overdue boolean;
+  v_stored leasehold.enqueued_job;
+  -- The live job that has the dedup key.
+  r leasehold.job_state;
+begin
+  if n.debounce_key is not null then
+    n.dedup_key := leasehold.debounce_dedup_key(n.type, n.debounce_key);
+    n.on_duplicate := 'replace';
+  end if;
+
+  -- 1. Is it a duplicate? A repeat of an earlier call is none, and replaces nothing.
+  if not exists (select from leasehold.jobs j where j.id = n.id) then
+    if n.unique_key is not null then
+      -- The lock keeps retention from deleting the job before the caller has read it.
+      select j.id into v_duplicate_id from leasehold.jobs j where j.queue = n.queue and j.type = n.type and j.unique_key = n.unique_key
+      for key share;
+    end if;
+    if n.dedup_key is not null and v_duplicate_id is null then
+      r := leasehold.job_of_dedup_key(n.queue, n.dedup_key);
+      if n.on_duplicate is distinct from 'replace' and not leasehold.will_expire(r, p_now) then
+        v_duplicate_id := r.job_id;
+      end if;
+    end if;
+  end if;
+  if v_duplicate_id is not null then
+    select j.id, 'duplicate', j.queue, j.type, leasehold.lane_priority(coalesce(r.home_lane, j.home_lane)), j.max_attempts,
+      case when r.lane > leasehold.lane('leased') then r.run_at else j.run_at end, j.created_at
+    into v_stored
+    from leasehold.jobs j
+    where j.id = v_duplicate_id;
+    return v_stored;
+  end if;
+
+  -- 2. Make room.
+  if r.job_id is null then
+    null;
+  elsif leasehold.has_begun(r) then
+    v_after_job_id := r.job_id;
+  elsif leasehold.will_expire(r, p_now) then
+    v_after_job_id := r.after_job_id;
+    perform leasehold.expire(r);
+  else
+    v_after_job_id := r.after_job_id;
+    r.replaced_by := n.id;
+    perform leasehold.end_cancelled(r, p_actor, 'replaced');
+    if r.ordering_key = n.ordering_key then
+      p_key_seq := r.key_seq;
+    end if;
+    -- The longest wait begins again once a job has been claimed.
+    if n.debounce_key is not null and r.fencing_token = 0 then
+      v_debounce_until := (select j.debounce_until from leasehold.jobs j where j.id = r.job_id);
+      v_is_overdue := v_debounce_until <= p_now and r.run_at <= p_now;
+    end if;
+  end if;
+  if v_after_job_id is not null then
+    perform leasehold.check_key_at_commit('dedup', n.queue, n.dedup_key, p_actor);
+  end if;
+
+  -- 3. Store it.
+  if n.debounce_key is not null then
+    v_debounce_until := least(v_debounce_until, p_now + n.max_wait_seconds * interval '1 second', 'infinity');
+    p_job := p_job || jsonb_build_object('dedup_key', n.dedup_key, 'run_at', greatest(
+      coalesce(n.run_at, p_now + n.delay_ms * interval '1 millisecond'),
+      least(p_now + n.debounce_seconds * interval '1 second', v_debounce_until)
+    ));
+  end if;
+  select * into v_stored
+  from leasehold.store_jobs(jsonb_build_array(p_job), array[n.queue], p_now, p_actor, p_key_seq, p_index, v_debounce_until, v_after_job_id);
+  if v_is_overdue then
+    perform leasehold.take_position(n.id, r, p_actor);
+  end if;
+  return v_stored;
+end
+$$;
+
+-- leasehold.job_of_dedup_key: the newest live job with a dedup key, or null. Internal.
+-- A job that has not begun is locked, so it starts after the caller's commit, and sees the caller's rows.
+create or replace function leasehold.job_of_dedup_key(p_queue text, p_key text) returns leasehold.job_state
+language plpgsql
+as $$
+declare
+  r leasehold.job_state;
+begin
+  loop
+    select s.* into r from leasehold.job_state s where s.queue = p_queue and s.dedup_key = p_key order by s.after_job_id is null limit 1;
+    exit when not found or leasehold.has_begun(r);
+    begin
+      select s.* into r from leasehold.job_state s where s.job_id = r.job_id for no key update;
+      exit when r.dedup_key = p_key and not leasehold.has_begun(r);
+      -- It has started or ended just now. Only an error gives the lock back.
+      raise object_in_use;
+    exception
+      when object_in_use then null;
+    end;
+  end loop;
+  return r;
+end
+$$;
+
+-- leasehold.has_begun: whether a job is running, or has recorded a step or a wait. Internal.
+create or replace function leasehold.has_begun(r leasehold.job_state) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return r.lane = leasehold.lane('leased') or r.fencing_token > 0 and leasehold.has_progress(r.job_id);
+end
+$$;
+
+-- leasehold.has_progress: whether a job has recorded a step or a wait, as leasehold.write_step counts them. Internal.
+create or replace function leasehold.has_progress(p_job_id uuid) returns boolean
+language sql
+stable
+as $$
+  select exists (select from leasehold.steps t where t.job_id = p_job_id and t.state not in ('begun', 'retrying'))
+$$;
+
+-- leasehold.take_position: a debounced job whose longest wait is over takes the position of the job r that it has replaced. At
+-- the end of a busy queue, steady input would never let it start. Internal.
+-- Claim floors and ordering keys stay right, because one commit swaps two rows with the same lane, time and key.
+create or replace function leasehold.take_position(p_job_id uuid, r leasehold.job_state, p_actor text) returns void
+language plpgsql
+as $$
+begin
+  update leasehold.job_state s
+  set lane = r.lane, run_at = r.run_at
+  where s.job_id = p_job_id and s.home_lane = r.lane and s.ordering_key is not distinct from r.ordering_key
+    and s.run_at <= clock_timestamp() + interval '1 ms';
+  if found and r.ordering_key is not null then
+    insert into leasehold.job_events (job_id, type, actor, fencing_token) values (p_job_id, 'unparked', p_actor, 0);
+  end if;
+end
+$$;
+
+-- leasehold.hand_over_dedup_key: decides between the two jobs of a dedup key, during a commit. Returns 1 if the second no longer
+-- waits for the first, else 0; null if another transaction has locked one of them. Internal: check_keys calls it.
+create or replace function leasehold.hand_over_dedup_key(p_queue text, p_key text, p_actor text) returns int
+language plpgsql
+as $$
+declare
+  v_first leasehold.job_state;
+  v_second leasehold.job_state;
+  v_id uuid;
+  r leasehold.job_state;
+begin
+  for v_id in select s.job_id from leasehold.job_state s where s.queue = p_queue and s.dedup_key = p_key order by s.after_job_id is null loop
+    select s.* into r from leasehold.job_state s where s.job_id = v_id and s.dedup_key = p_key for no key update skip locked;
+    if not found then
+      return null;
+    elsif r.after_job_id is not null then
+      v_second := r;
+    else
+      v_first := r;
+    end if;
+    exit when v_second.job_id is null;
+  end loop;
+  if v_second.job_id is null then
+    return 0;
+  end if;
+
+  if leasehold.has_begun(v_first) then
+    -- From now on, its end checks this key. Without cancel_requested_at, its worker is not asked to stop.
+    if v_first.cancel_requested_by is null and not leasehold.has_progress(v_first.job_id) then
+      v_first.cancel_requested_by := p_actor;
+      v_first.cancel_reason := 'replaced';
+    end if;
+    update leasehold.job_state s
+    set (replaced_by, cancel_requested_by, cancel_reason) = (v_second.job_id, v_first.cancel_requested_by, v_first.cancel_reason)
+    where s.job_id = v_first.job_id;
+    return 0;
+  elsif v_first.job_id is not null then
+    -- Its attempt has ended while the transaction that added the second job was open.
+    v_first.replaced_by := v_second.job_id;
+    perform leasehold.end_cancelled(v_first, p_actor, 'replaced');
+  end if;
+
+  if v_second.ordering_key is null then
+    update leasehold.job_state s
+    set after_job_id = null, lane = s.home_lane, run_at = greatest(s.run_at, clock_timestamp())
+    where s.job_id = v_second.job_id;
+  else
+    update leasehold.job_state s set after_job_id = null where s.job_id = v_second.job_id;
+    perform leasehold.check_key_at_commit('ordering', p_queue, v_second.ordering_key, p_actor);
+  end if;
+  return 1;
+end
+$$;
+
+-- leasehold.lock_keys: locks dedup and unique keys by their ids (leasehold.key_lock_id) until the end of the transaction. Call it
+-- before locking any row. Internal.
+-- An insert into a unique index waits for the open transaction that has inserted the same value, even if that has deleted it
+-- again. Unlike advisory locks, such locks take no room in the server's memory, so a transaction can have any number of them.
+create or replace function leasehold.lock_keys(p_ids bigint[]) returns void
+language plpgsql
+as $$
+declare
+  v_rows tid[];
+begin
+  with locked as (
+    insert into leasehold.key_locks select distinct k.id from unnest(p_ids) k (id) order by 1 returning ctid
+  )
+  select array_agg(l.ctid) into v_rows from locked l;
+  delete from leasehold.key_locks l where l.ctid = any (v_rows);
+end
+$$;
+
+-- leasehold.lock_dedup_keys: locks the dedup keys of these stored jobs, before they become live again. Internal.
+create or replace function leasehold.lock_dedup_keys(p_job_ids uuid[]) returns void
+language plpgsql
+as $$
+begin
+  perform leasehold.lock_keys(array_agg(leasehold.key_lock_id('dedup', j.queue, j.dedup_key)))
+  from leasehold.jobs j
+  where j.id = any (p_job_ids) and j.dedup_key is not null;
+end
+$$;
