@@ -134,7 +134,8 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
   get<J = unknown>(job: Enqueued<J> | string): Promise<JobStatus<JobResult<J>> | undefined>;
   get<J extends Job>(definition: J, id: string): Promise<JobStatus<JobResult<J>> | undefined>;
   /**
-   * Waits for a job, and returns what its `run` has returned (docs/guides/wait-for-a-result.md).
+   * Waits for a job, and returns what its `run` has returned (docs/guides/wait-for-a-result.md). If a newer job replaces it, you
+   * get the result of that one.
    *
    * @param job what `enqueue` has returned, or an id. With a definition before it, an id has a typed result too
    * @throws {JobFailedError} if the job is dead, was cancelled, has expired or needs a person

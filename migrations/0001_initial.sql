@@ -270,7 +270,7 @@ create table leasehold.job_state (
   note text,
   -- The step at which the last attempt stopped to wait; empty after a pause. The next claim is then no new start.
   waits_for text collate "C",
-  -- True for a child, and for a job that has asked a question. Other jobs depend on its end.
+  -- True for a job that a parent awaits, and for one that has asked a question. Other jobs depend on its end.
   is_linked boolean,
   -- Only in lanes 6 to 8: why and since when the job is there (always set), its last error, and who looks after it.
   stop_reason text,
@@ -428,7 +428,8 @@ create view leasehold.finished_jobs as
     job_id, id as event_id, coalesce(next_state, 'cancelled') as state,
     attempt, fencing_token, at as finished_at,
     actor as finished_by, result, result_types, result_problem,
-    (details ->> 'reason') || coalesce(' by ' || (details ->> 'by'), '') as reason
+    (details ->> 'reason') || coalesce(' by ' || (details ->> 'by'), '') as reason,
+    case details ->> 'reason' when 'replaced' then (details ->> 'by')::uuid end as replaced_by
   from leasehold.job_events
   where next_state = 'succeeded' or type in ('cancelled', 'discarded');
 
@@ -568,24 +569,33 @@ create table leasehold.signals (
 create index signals_by_id on leasehold.signals (id);
 create index signals_not_taken on leasehold.signals (job_id, name, position) where not taken;
 
--- Children and questions, with the step that created them. Retention keeps a child until its parent has finished.
+-- Children and questions, with the step that created them: see routines/steps/join.sql. Retention keeps a child until its parent
+-- has finished.
 create table leasehold.children (
   parent_id uuid not null,
   step_id bigint not null,
   position int not null,
+  -- The id that the spawn has returned.
   child_id uuid not null,
-  -- open, succeeded, dead, cancelled, or duplicate: child_id is then the other job, which had the dedup key.
+  -- False if the parent has not added this job: it had the child's dedup or unique key already.
+  is_own boolean not null default true,
+  -- The job whose outcome counts: child_id, or the job that has replaced it. Null in the copy that a join keeps of a dead child.
+  awaited_id uuid,
+  -- open, succeeded, dead, cancelled, or duplicate: the awaited job is not linked yet.
   state text not null,
-  -- The result, or the error of a dead child; null if it has more than 64 KiB.
+  -- The result, or the error of a dead child.
   result jsonb,
   result_types jsonb,
+  result_problem text,
   ended_by text,
   -- When the child expires, for leasehold.next_wake.
   expires_at timestamptz,
   primary key (parent_id, step_id, position)
 );
-create unique index children_by_id on leasehold.children (child_id) where state <> 'duplicate';
-
+create unique index children_by_id on leasehold.children (child_id) where is_own;
+create index children_by_awaited_id on leasehold.children (awaited_id);
+-- So that a wake-up reads one child, and not all. Postgres uses it only for a query that repeats this very condition.
+create index children_by_state on leasehold.children (parent_id, state, step_id, position) where state is distinct from 'succeeded';
 create index children_by_expiry on leasehold.children (expires_at) where expires_at is not null and state = 'open';
 
 -- A child that ends adds a row here, instead of locking its parent. See leasehold.wake_parents.

@@ -20,7 +20,7 @@ import type { Enqueue, JobInput, Returned } from '../../shared/jobs/enqueue.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
 import { addThrough, pickChain } from '../../shared/jobs/middleware.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
-import { checkPayload, readPayload } from '../../shared/jobs/payload.ts';
+import { checkPayload, readPayload, toStorableResult } from '../../shared/jobs/payload.ts';
 import { deleteQuery, upsertQuery } from '../../shared/jobs/transaction.ts';
 import type { Work } from '../../shared/jobs/transaction.ts';
 import { createPublication } from '../../shared/jobs/publish.ts';
@@ -449,7 +449,7 @@ export function createMemorySteps(
     return JSON.stringify(jobs.map(({ id }) => id));
   };
   const endWait = (wait: Wait): StepRecord => {
-    if (wait.kind === 'join') return endJoin(wait, spawned.get(wait.name), replies);
+    if (wait.kind === 'join') return endJoin(wait, parent, spawned.get(wait.name), replies);
     const reply = wait.kind === 'question' ? findAnswer(wait, replies) : takeSignal(wait, signals);
     if (reply === null && wait.timeout_ms === undefined)
       throw invalid('It would wait forever. Pass `signals` or `answers`.');
@@ -510,23 +510,39 @@ function findAnswer({ name, options }: Wait, { answers = {} }: Replies): object 
 
 function endJoin(
   { name, options }: Wait,
+  parent: NewJob,
   jobs: readonly NewJob[] | undefined,
   { children }: Replies,
 ): StepRecord {
   if (jobs === undefined) throw invalid('No children were spawned with this name.');
-  const ended = jobs.map((job) => ({
-    id: job.id,
-    state: 'succeeded',
-    result: null,
-    error: null,
-    result_left_out: false,
-    ...children?.({ type: job.type, payload: readPayload(job) }),
-  }));
-  const has = (state: string): boolean => ended.some((child) => child.state === state);
-  if (options?.on_dead_child === 'wait' && has('dead'))
+  const ended = jobs.map((job) => {
+    const reply = children?.({ type: job.type, payload: readPayload(job) });
+    const { state = 'succeeded', result = null, error = null } = reply ?? {};
+    const { resultProblem: result_problem = null } = toStorableResult(result);
+    const entry = {
+      id: job.id,
+      state,
+      result: result_problem ? null : result,
+      error,
+      result_problem,
+    };
+    return isDuplicate(job, parent) ? { ...entry, state: 'open' } : entry;
+  });
+  if (options?.on_dead_child === 'wait' && ended.some(({ state }) => state === 'dead'))
     throw invalid('It would wait forever for a dead child.');
-  const hasFailed = options?.on_dead_child === 'fail' && (has('dead') || has('cancelled'));
-  return { state: hasFailed ? 'failed' : 'done', ...toStepResult(name, ended) };
+  const failed = ended.find(({ state }) =>
+    options?.on_dead_child === 'fail' ? state !== 'succeeded' : state === 'open',
+  );
+  return { state: failed ? 'failed' : 'done', ...toStepResult(name, failed ? [failed] : ended) };
+}
+
+function isDuplicate(job: NewJob, other: NewJob): boolean {
+  const same = (key: 'dedup_key' | 'unique_key') =>
+    job[key] !== undefined && job[key] === other[key];
+  return (
+    job.queue === other.queue &&
+    (same('dedup_key') || (job.type === other.type && same('unique_key')))
+  );
 }
 
 function invalid(message: string): LeaseholdError {

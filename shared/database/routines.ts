@@ -58,6 +58,7 @@ export interface Routines {
   list_queues: { args: { after: string | null; limit: number | null; only?: unknown }; row: { list_queues: unknown } };
   list_schedules: { args: { after: string | null; limit: number | null; only?: unknown }; row: { list_schedules: unknown } };
   list_workers: { args: { queues: unknown }; row: { queue: string; worker: string; version: string; first_at: string; last_at: string; done: string; failed: string; running: string } };
+  load_children: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; after: number | null }; row: { result: string; result_types: string; is_last: boolean } };
   load_steps: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null }; row: { name: string; kind: string; state: string; result: string; result_types: string; count: number } };
   log_changes: { args: { cursor: string | null; seen: string | null; limit: number | null }; row: { log_changes: unknown } };
   log_end: { args: Record<string, never>; row: { xact_id: string } };
@@ -168,6 +169,7 @@ export const PARAMETERS = {
   list_queues: 'after limit only*',
   list_schedules: 'after limit only*',
   list_workers: 'queues*',
+  load_children: 'job_id owner fencing_token name after',
   load_steps: 'job_id owner fencing_token',
   log_changes: 'cursor seen limit',
   log_end: '',

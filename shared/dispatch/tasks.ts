@@ -14,6 +14,7 @@ import type {
   Heartbeat,
   LoadedStep,
   Reported,
+  StepResult,
   StepWritten,
   Store,
 } from '../worker/store.ts';
@@ -143,10 +144,11 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
       getQueue: (queue) => handlers.getQueue(queue),
       onEnd: (job, outcome) => {
         const { runAt, moreDue } = outcome;
-        // The next job of its ordering key, its parent or its `onCancel` may start now or later.
+        // The next job of its ordering key, a parent or its `onCancel` may start now or later.
         const dispatch =
           moreDue === true ||
           outcome.outcome === 'cancelled' ||
+          outcome.outcome === 'dead' ||
           job.ordering_key !== null ||
           'parent_id' in job.headers;
         if (dispatch || runAt) afterCommit(deps, { dispatch, runAt: runAt ? [runAt] : [] });
@@ -217,6 +219,15 @@ function createStore(deps: DispatchDeps, options: SqlWorkerOptions): Store {
         const rows: (LoadedStep | { name: null })[] = await callSql(sql, 'load_steps', lease);
         if (rows.length === 0) return LEASE_LOST;
         return { outcome: 'loaded', steps: rows.filter((row) => row.name !== null) };
+      },
+      loadChildren: async ({ job_id, fencing_token }, page) => {
+        const args = { ...page, job_id, owner, fencing_token };
+        const [row]: (StepResult & { is_last: boolean })[] = await callSql(
+          sql,
+          'load_children',
+          args,
+        );
+        return row ? { ...row, outcome: 'loaded' } : LEASE_LOST;
       },
       write: async ({ job_id, fencing_token }, write) => {
         const args = { ...write, job_id, owner, fencing_token };

@@ -6,7 +6,7 @@ import type { JobStatus } from './job-status.ts';
  *
  * - `dead`: it has failed, and has no attempt left. A person can still retry it.
  * - `escalated`: it needs a person, and may go on after their decision.
- * - `cancelled`: someone has cancelled it, or a newer job has replaced it.
+ * - `cancelled`: someone has cancelled it, or a job of another type has replaced it.
  * - `expired`: it did not start in time.
  * - `result_not_stored`: it has succeeded, but its result is too large, or cannot be stored.
  */

@@ -47,7 +47,7 @@ export async function getStatus(
 }
 
 /**
- * Waits until a job has stopped, and returns its result. It changes nothing.
+ * Waits until a job has stopped, and returns its result. It follows a job to the one that has replaced it, and changes nothing.
  *
  * @param args those of `result`
  * @throws {JobFailedError | ResultTimeoutError | LeaseholdError} or the reason of the signal
@@ -72,8 +72,16 @@ export async function waitForResult(
       ports,
       { deadlineMs, signal: stop, firstPauseMs: FIRST_PAUSE_MS, maxPauseMs },
       async () => {
-        seen = await findJob(read, target, Math.max(0, deadlineMs - ports.clock.now()), stop);
-        if (seen === undefined) throw noSuchJob(target);
+        do {
+          const id = seen?.replaced_by ?? seen?.id ?? target.id;
+          seen = await findJob(
+            read,
+            { ...target, id },
+            Math.max(0, deadlineMs - ports.clock.now()),
+            stop,
+          );
+          if (seen === undefined) throw noSuchJob(target);
+        } while (seen.replaced_by && !stop.aborted);
         return seen.state === 'pending' || seen.state === 'running' ? undefined : seen;
       },
     );

@@ -46,7 +46,7 @@ export const { request: jobOptions, response: shownJobOptions } = createOptionSc
 );
 
 const WAITS = ['sleep', 'signal', 'join', 'question'] as const;
-/** `duplicate`: another job had the dedup key or the unique key, and the parent does not wait for it. */
+/** `duplicate`: another job had the child's key or has replaced it. In a moment, the child shows the state of that job. */
 export const CHILD_STATES = ['open', 'succeeded', 'dead', 'cancelled', 'duplicate'] as const;
 
 /** Why a job is dead or needs a person, and who takes care of it. */
@@ -224,6 +224,10 @@ export const job = named(
     cancelled_job_id: uuidText
       .nullable()
       .meta({ description: 'is the job for which this one runs `onCancel`' }),
+    replaced_by: uuidText.nullable().meta({
+      description:
+        'is the newest job of the same type that has replaced this one, directly or not. Read that one for the result',
+    }),
     payload: anyJson,
     payload_types: anyJson,
     headers: anyObject,

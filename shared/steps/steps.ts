@@ -115,7 +115,14 @@ export interface Steps<Context> {
    * @example await ctx.spawn('mails', users.map((user) => sendWelcome.job({ to: user.email })));
    */
   readonly spawn: (name: string, jobs: readonly JobRequest[]) => Promise<string[]>;
-  /** Waits for the children of the `spawn` with this name, and returns them in their order. `join<typeof child>(name)` gives their results a type. */
+  /**
+   * Waits for the children of the `spawn` with this name, and returns them in their order, with all results: up to 256 MiB together.
+   * For a child that was a duplicate or was replaced, it waits for the other job.
+   *
+   * @throws {PermanentError} with the field `childId`, and the code `child_failed` (see `onDeadChild`), `result_not_stored` if a child
+   *   could not store its result, or `join_cycle` if a duplicate is this job or one that waits for it
+   * @example const reports = await ctx.join<typeof buildReport>('reports');
+   */
   readonly join: <J = unknown>(
     name: string,
     options?: JoinOptions,
@@ -203,15 +210,13 @@ export interface JoinOptions {
 }
 
 export interface EndedChild<Result = unknown> {
+  /** As `spawn` has returned it. */
   readonly id: string;
-  /** `duplicate`: another job had the child's `dedupKey` or `uniqueKey`, and `join` did not wait for it. */
-  readonly state: 'succeeded' | 'dead' | 'cancelled' | 'duplicate';
+  readonly state: 'succeeded' | 'dead' | 'cancelled';
   /** Null if it has none. */
   readonly result: Result | null;
   /** Why a dead child has failed. */
   readonly error: { readonly code: string; readonly message: string } | null;
-  /** Results are left out beyond 64 KiB each, or 512 KiB together. Read them with `jobs.get`. */
-  readonly resultLeftOut: boolean;
 }
 
 /** `woken`: the job is due now. `buffered`: a later wait will find the signal. `ended`: the job has succeeded or was cancelled. */
@@ -286,14 +291,7 @@ export function createSteps<Context>(
     join: async (shortName, { onDeadChild } = {}) => {
       const name = `${toFullName(shortName)}/joined`;
       const wait = { name, kind: 'join', options: { on_dead_child: onDeadChild } } as const;
-      const children = await runWait<(EndedChild<never> & { result_left_out: boolean })[]>(
-        scope,
-        wait,
-      );
-      return (children ?? []).map(({ result_left_out: resultLeftOut, ...child }) => ({
-        ...child,
-        resultLeftOut,
-      }));
+      return (await runWait<EndedChild<never>[]>(scope, wait)) ?? [];
     },
     loop: (shortName, first, round) => {
       const name = toFullName(shortName);
@@ -323,32 +321,69 @@ function once<Result>(
   const isWait = kind !== 'step' && kind !== 'spawn';
   const work = async (): Promise<unknown> => {
     const before = await journal.open(name, kind);
-    if (before?.state === 'done' || before?.state === 'failed') return await read(step, before);
+    if (before?.state === 'done' || before?.state === 'failed')
+      return await read(journal, step, before);
     // Before a wait, let the handler run on for a moment. If it lacks an `await`, the gate notices now, and not after three days.
     if (isWait) await timer.sleep(0);
     else journal.pauseIfDue();
     gate.throwIfEnded();
     journal.begin(name);
-    return await read(step, await finish(before).finally(() => journal.running.delete(name)));
+    return await read(
+      journal,
+      step,
+      await finish(before).finally(() => journal.running.delete(name)),
+    );
   };
   // A name always means the same work, so the stored result has the type that the caller expects.
   return gate.rejectRaces(name, gate.pass(name, work, isWait)) as Promise<Result>;
 }
 
-async function read({ name, kind, schema }: NamedStep, record: StepRecord): Promise<unknown> {
-  const value = parseResult(record);
-  if (record.state === 'failed') {
-    const message = `Step "${name}": A child is dead or was cancelled.`;
-    throw recordedError(
-      kind === 'join' ? { code: 'child_failed', message } : (value as ErrorRecord),
-    );
-  }
+async function read(
+  journal: StepJournal,
+  { name, kind, schema }: NamedStep,
+  record: StepRecord,
+): Promise<unknown> {
+  const isLongList = record.result === null && (kind === 'spawn' || kind === 'join');
+  const value = isLongList ? await journal.loadChildren(name) : parseResult(record);
+  if (kind === 'join') return toEndedChildren(name, record.state, value as JoinedChild[]);
+  if (record.state === 'failed') throw recordedError(value as ErrorRecord);
   if (schema === undefined) return value;
   const checked = await schema['~standard'].validate(value);
   if (checked.issues === undefined) return checked.value;
   throw new AskPerson(
     `Step "${name}": The result does not fit its schema: ${checked.issues[0]?.message ?? ''}`,
   );
+}
+
+/** An entry of `leasehold.child_entry`. A child that closes a cycle has not ended. */
+interface JoinedChild extends Omit<EndedChild, 'state'> {
+  readonly state: EndedChild['state'] | 'open' | 'duplicate';
+  readonly result_problem: string | null;
+}
+
+/** The list of a failed join has only the child that is to blame. */
+function toEndedChildren(
+  name: string,
+  state: StepRecord['state'],
+  children: readonly JoinedChild[],
+) {
+  return children.map(({ result_problem: problem, ...child }) => {
+    const fail = (code: string, what: string) =>
+      recordedError({
+        code,
+        message: `Step "${name}": The child ${child.id} ${what}`,
+        fields: { childId: child.id },
+      });
+    if (problem !== null) throw fail('result_not_stored', `has no stored result: ${problem}`);
+    if (state !== 'failed') return child;
+    if (child.state === 'cancelled') throw fail('child_failed', 'was cancelled.');
+    if (child.state === 'dead')
+      throw fail('child_failed', `is dead: ${child.error?.message ?? ''}`);
+    throw fail(
+      'join_cycle',
+      'is a duplicate of this job, or of one that waits for it. Give it another key.',
+    );
+  });
 }
 
 interface StepRun extends StepOptions<unknown, unknown> {

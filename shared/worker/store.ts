@@ -126,7 +126,7 @@ export interface Store {
   readonly steps?: StepStore;
 }
 
-/** The five routines of steps: in the database, or in memory for `leasehold/testing`. Each call is safe to repeat. */
+/** The routines of steps: in the database, or in memory for `leasehold/testing`. Each call is safe to repeat. */
 export interface StepStore {
   /** Reads all steps that earlier attempts have recorded. */
   load(
@@ -136,6 +136,14 @@ export interface StepStore {
     | { readonly outcome: 'lease_lost' }
   >;
   write(lease: LeaseArgs, write: StepWrite): Promise<StepWritten>;
+  /** Reads a page of the list of a spawn or a join, after its first `after` entries. Only if the step has no result. */
+  loadChildren?(
+    lease: LeaseArgs,
+    page: { readonly name: string; readonly after: number },
+  ): Promise<
+    | (StepResult & { readonly outcome: 'loaded'; readonly is_last: boolean })
+    | { readonly outcome: 'lease_lost' }
+  >;
 }
 
 export type LeaseArgs = Pick<ClaimedJob, 'job_id' | 'fencing_token'>;

@@ -132,12 +132,12 @@ test('J.4 a child whose key is taken is a duplicate', async () => {
   await work('parent');
   const fresh = await jobs.enqueue(book, { event: 'new' });
   const { rows } = await pool.query(
-    'select child_id, state from leasehold.children where parent_id = $1 order by position',
+    'select child_id, is_own from leasehold.children where parent_id = $1 order by position',
     [id],
   );
   expect(rows).toEqual([
-    { child_id: old.id, state: 'duplicate' },
-    { child_id: fresh.id, state: 'open' },
-    { child_id: fresh.id, state: 'duplicate' },
+    { child_id: old.id, is_own: false },
+    { child_id: fresh.id, is_own: true },
+    { child_id: fresh.id, is_own: false },
   ]);
 });

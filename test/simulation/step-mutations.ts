@@ -63,7 +63,11 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     rule: 'children_match',
     shownBy: 18,
     faults: [
-      { routine: 'join_state', from: "bool_or(c.state = 'open'", to: "bool_and(c.state = 'open'" },
+      {
+        routine: 'join_state',
+        from: 'c.state = any (v_open)',
+        to: 'c.state = any (v_open) and c.position = 1',
+      },
     ],
   },
   {

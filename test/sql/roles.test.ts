@@ -29,6 +29,7 @@ const WORKER = [
   'heartbeat',
   'release',
   'quarantine_broken',
+  'load_children',
   'load_steps',
   'save_step',
   'next_round',

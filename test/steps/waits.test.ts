@@ -65,10 +65,7 @@ test.each([
     'continue',
     {
       state: 'succeeded',
-      result: [
-        { result: 4, resultLeftOut: false },
-        { state: 'dead', error: { code: 'negative' } },
-      ],
+      result: [{ result: 4 }, { state: 'dead', error: { code: 'negative' } }],
     },
   ],
   ['fail', { state: 'dead', error: { code: 'child_failed' } }],

@@ -125,7 +125,7 @@ export async function checkLinks(
          from leasehold.children l
          join leasehold.jobs p on p.id = l.parent_id
          join leasehold.jobs c on c.id = l.child_id
-         where l.state <> 'duplicate' and (p.queue = any ($1)) <> (c.queue = any ($1))
+         where (p.queue = any ($1)) <> (c.queue = any ($1))
            and ($2::uuid[] is null or l.parent_id = any ($2) or l.child_id = any ($2))
        )`,
       [queues, ids],

@@ -3,6 +3,7 @@
 --
 --   attempts  the newest 100 that have ended, newest last. If there are more, "earlier_attempts" is the path of the
 --             full history, else null
+--   replaced_by  see leasehold.last_replacement
 --   wait_reason  why a pending job does not start: see leasehold.job_wait_reason. That reads much, so p_explain = false
 --             leaves it null
 --   steps     in the order in which they were first recorded, each with:
@@ -35,6 +36,7 @@ as $$
         select e.details -> 'on_cancel_job_id' from leasehold.job_events e where e.job_id = j.id and e.id = f.event_id
       ),
       'cancelled_job_id', case when leasehold.is_uuid(j.headers #>> '{cancelled_job,id}') then j.headers #>> '{cancelled_job,id}' end,
+      'replaced_by', case when f.replaced_by is not null then leasehold.last_replacement(j.id) end,
       'unique_key', j.unique_key,
       'debounce', case when j.debounce_until is not null then jsonb_build_object('latest_at', leasehold.iso(j.debounce_until)) end,
       'expires_in_seconds', j.expires_in_seconds,
@@ -182,7 +184,7 @@ as $$
     'last_error', leasehold.last_error(s),
     'dead', case when s.lane = leasehold.lane('dead') then a.side end,
     'escalated', case when s.lane = any (leasehold.lanes('with_person', 'escalated')) then a.side end,
-    'parent_id', (select c.parent_id from leasehold.children c where c.child_id = j.id and c.state <> 'duplicate')
+    'parent_id', (select c.parent_id from leasehold.children c where c.child_id = j.id and c.is_own)
   )
   from (select 1) one
   left join leasehold.job_state s on s.job_id = j.id
@@ -207,6 +209,30 @@ as $$
   where f.job_id = p_job_id and not exists (select from leasehold.job_state s where s.job_id = p_job_id)
   order by f.event_id desc
   limit 1
+$$;
+
+-- leasehold.last_replacement: the newest job in the chain of those that have replaced this one, or null. A job of another type
+-- ends the chain, because its result means something else. It follows up to 1,000 jobs, so the caller must ask again for the
+-- job that it gets. Internal.
+create or replace function leasehold.last_replacement(p_job_id uuid) returns uuid
+language plpgsql
+stable
+as $$
+declare
+  v_max_jobs constant int := 1000;
+  v_last uuid;
+  v_next uuid;
+begin
+  for i in 1 .. v_max_jobs loop
+    select n.id into v_next
+    from leasehold.job_end(coalesce(v_last, p_job_id)) f
+    join leasehold.jobs j on j.id = f.job_id
+    join leasehold.jobs n on n.id = f.replaced_by and n.type = j.type;
+    exit when not found;
+    v_last := v_next;
+  end loop;
+  return v_last;
+end
 $$;
 
 -- leasehold.live_state: the state of a job that has not ended for good, as the API names it; null without a row. Internal.

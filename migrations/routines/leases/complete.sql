@@ -107,11 +107,12 @@ declare
 begin
   if r.job_id is null then
     select e.next_state,
-      case when j.ordering_key is not null or j.dedup_key is not null or j.headers ? 'parent_id' or e.next_state = 'cancelled' then j.queue end,
-      nullif(j.headers ? 'parent_id', false)
+      case when j.ordering_key is not null or j.dedup_key is not null or a.is_awaited or e.next_state = 'cancelled' then j.queue end,
+      a.is_awaited
     into outcome, keyed_queue, wakes_parent
     from leasehold.ended_attempt(p_job_id, p_owner, p_fencing_token, 'succeeded') e
-    join leasehold.jobs j on j.id = p_job_id;
+    join leasehold.jobs j on j.id = p_job_id
+    left join lateral (select true from leasehold.children c where c.awaited_id = j.id limit 1) a (is_awaited) on true;
     if p_raise and outcome is not null then
       raise exception using errcode = 'LH005', message = 'already_completed: this attempt has already succeeded';
     elsif p_raise then

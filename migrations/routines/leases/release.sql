@@ -83,7 +83,7 @@ begin
     v_state := 'escalated';
     -- The job that asked may be past its timeout, and wait only for this person.
     insert into leasehold.parents_to_wake (parent_id)
-    select c.parent_id from leasehold.children c where c.child_id = r.job_id and c.state = 'open' and r.stop_reason = 'question';
+    select c.parent_id from leasehold.children c where c.awaited_id = r.job_id and c.state = 'open' and r.stop_reason = 'question';
   else
     v_run_at := v_now + make_interval(secs => p_delay_ms / 1000.0);
     if r.ordering_key is not null then

@@ -177,7 +177,7 @@ begin
   perform leasehold.drop_unfinished_streams(d.job_id);
 
   -- A parent whose join is not decided waits for this child again.
-  update leasehold.children c set state = 'open', result = null, ended_by = null where c.child_id = d.job_id and c.state = 'dead';
+  update leasehold.children c set state = 'open', result = null, ended_by = null where c.awaited_id = d.job_id and c.state = 'dead';
   p_details := p_details || jsonb_strip_nulls(jsonb_build_object('manual_retries', d.manual_retries + 1, 'from_step', p_from_step));
   if d.lane = leasehold.lane('dead') then
     insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)

@@ -1,5 +1,5 @@
--- leasehold.list_children: the children of one step of a job, in their order; at most 1,000. The state is open, succeeded,
--- dead, cancelled or duplicate. Queue and type are null if retention has deleted the child.
+-- leasehold.list_children: the children of one step of a job, in their order; the first 1,000. The state is open, succeeded,
+-- dead, cancelled, or for a moment duplicate (see join.sql). Queue and type are null if retention has deleted the child.
 -- Example: select * from leasehold.list_children('…', 'mails');
 create or replace function leasehold.list_children(p_job_id uuid, p_step text)
 returns table (id uuid, queue text, type text, state text)
@@ -16,5 +16,6 @@ as $$
   left join leasehold.jobs j on j.id = c.child_id
   where t.job_id = p_job_id and t.name = p_step
   order by c.position
+  limit 1000
 $$;
 comment on function leasehold.list_children is 'roles: reader; front: job';

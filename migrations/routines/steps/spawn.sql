@@ -5,8 +5,8 @@
 --
 -- The outcome is saved; cancel_requested, without any child; or a rejection by leasehold.enter_step. The result is the list
 -- of ids. A repeat gets the ids of the first call.
--- If another job has the dedup or unique key of a child, the list has the id of that job. A join does not wait for it, because
--- it may be an ancestor. Raises LH001, also for a child with the ordering key of its parent, or of an ancestor that may
+-- If another job has the dedup or unique key of a child, the list has the id of that job. A join waits for it (see
+-- join.sql). Raises LH001, also for a child with the ordering key of its parent, or of an ancestor that may
 -- wait for the parent. Such a child could never start.
 -- Example: select * from leasehold.spawn('…', 'worker-7', 3, 'mails', '[{"id": "…", "queue": "emails", "type": "email.send"}]');
 create or replace function leasehold.spawn(
@@ -57,7 +57,7 @@ begin
     end if;
     select s.* into v_ancestor
     from leasehold.job_state s
-    where s.job_id = (select c.parent_id from leasehold.children c where c.child_id = v_ancestor.job_id and c.state <> 'duplicate');
+    where s.job_id = (select c.parent_id from leasehold.children c where c.child_id = v_ancestor.job_id and c.is_own);
   end loop;
 
   select
@@ -92,11 +92,12 @@ begin
   t.state := 'done';
   t.result := to_json(coalesce(v_ids, '{}'));
   a := leasehold.write_step(r, t);
-  insert into leasehold.children (parent_id, step_id, position, child_id, state, expires_at)
-  select p_job_id, x.id, c.ord, c.id, case when c.id = c.new_id then 'open' else 'duplicate' end,
+  insert into leasehold.children (parent_id, step_id, position, child_id, awaited_id, is_own, state, expires_at)
+  select p_job_id, x.id, c.ord, c.id, c.id, c.id = c.new_id, case when c.id = c.new_id then 'open' else 'duplicate' end,
     case when p_jobs -> (c.ord::int - 1) ? 'expires_in_seconds' then (select s.expires_at from leasehold.job_state s where s.job_id = c.new_id) end
   from leasehold.steps x, unnest(v_ids, v_new_ids) with ordinality c (id, new_id, ord)
   where x.job_id = p_job_id and x.name = p_name;
+  perform leasehold.link_children(p_job_id);
   return a;
 end
 $$;
@@ -105,8 +106,9 @@ comment on function leasehold.spawn is $$
   front: queue of leasehold_front.queue_of_batch(p_jobs, leasehold_front.queue_of_job(p_job_id))
 $$;
 
--- leasehold.end_links: a job has succeeded, was cancelled or is dead. This records the outcome for its parent, and withdraws
--- its questions. The caller has moved or deleted its row. Internal.
+-- leasehold.end_links: a job has succeeded, was cancelled or is dead. This records the outcome for the parents that await it, and
+-- withdraws its questions. If the job was replaced, they await the new one instead (leasehold.link_children). The caller has
+-- moved or deleted its row, and has written the event. Internal.
 --   p_result  the result, or the error of a dead job
 create or replace function leasehold.end_links(
   r leasehold.job_state,
@@ -118,19 +120,19 @@ create or replace function leasehold.end_links(
 returns void
 language plpgsql
 as $$
+declare
+  f leasehold.finished_jobs;
 begin
   if r.is_linked is null then
     return;
   end if;
-  p_result := coalesce(p_result, 'null');
-  if coalesce(leasehold.json_problem(p_result, 65536), leasehold.types_problem(p_result_types, p_result, 65536)) is not null then
-    p_result := null;
-    p_result_types := null;
-  end if;
+  select e.* into f from leasehold.job_end(r.job_id) e;
   with ended as (
     update leasehold.children c
-    set state = p_state, ended_by = p_actor, result = p_result, result_types = p_result_types
-    where c.child_id = r.job_id and c.state <> 'duplicate'
+    set state = case when f.replaced_by is null then p_state else 'duplicate' end,
+      ended_by = p_actor, result = p_result, result_types = p_result_types, expires_at = null,
+      result_problem = case p_state when 'succeeded' then f.result_problem end
+    where c.awaited_id = r.job_id and c.state in ('open', 'dead')
     returning c.parent_id
   )
   insert into leasehold.parents_to_wake (parent_id) select e.parent_id from ended e;
@@ -173,7 +175,7 @@ begin
     select from leasehold.children c
     join leasehold.job_state parent on parent.job_id = c.parent_id
     join leasehold.steps t on t.job_id = c.parent_id and t.id = c.step_id
-    where c.child_id = p_job_id and c.state = 'open' and t.state = 'open'
+    where c.awaited_id = p_job_id and c.state = 'open' and t.state = 'open'
       and (s.lane = leasehold.lane('with_person') or clock_timestamp() < coalesce(t.until, 'infinity'))
   )
   for no key update skip locked;

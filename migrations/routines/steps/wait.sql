@@ -6,7 +6,7 @@
 --     sleep     no options and no result
 --     signal    {"signals": 1 to 20 names}: {"signal", "payload", "by", "at"} of the first one that was sent in time
 --     join      {"on_dead_child": continue (default), fail or wait}, with the name "<name of the spawn>/joined": a list of {"id",
---               "state", "result", "error", "result_left_out"}. See leasehold.join_state
+--               "state", "result", "error", "result_problem"}, or null if it is long. See join.sql
 --     question  {"question": up to 4,000 characters, "choices": 1 to 20 texts (optional)}: {"state": succeeded or
 --               cancelled, "answer", "by"}
 --   p_timeout_ms  0 to ten years; null: no limit. When it is over, the result is null. The first call fixes time and options.
@@ -100,7 +100,8 @@ begin
       v_question_id := leasehold.new_job_id();
       perform from leasehold.enqueue(v_question_id, r.queue, 'leasehold.question', t.options || jsonb_build_object('step', t.name),
         p_headers => jsonb_build_object('parent_id', r.job_id), p_actor => r.owner);
-      insert into leasehold.children (parent_id, step_id, position, child_id, state) values (r.job_id, t.id, 1, v_question_id, 'open');
+      insert into leasehold.children (parent_id, step_id, position, child_id, awaited_id, state)
+      values (r.job_id, t.id, 1, v_question_id, v_question_id, 'open');
       update leasehold.job_state s set is_linked = true where s.job_id in (r.job_id, v_question_id);
       perform leasehold.bury(s, clock_timestamp(), r.owner, 'question',
         t.options - 'question' || jsonb_build_object('code', 'question', 'message', t.options ->> 'question'), 'escalated')
@@ -147,27 +148,7 @@ begin
       t.result_types := '{"payload": ' || g.payload_types::text || '}';
     end if;
   elsif t.kind = 'join' then
-    -- One statement, so that the decision and the list fit together, even while a person retries a dead child.
-    select d.state, e.result, e.result_types
-    into t.state, t.result, t.result_types
-    from leasehold.join_state(t) d (state)
-    left join lateral (
-      select coalesce(json_agg(json_build_object(
-        'id', x.child_id,
-        'state', x.state,
-        'result', case when x.state = 'succeeded' and x.bytes <= 524288 then x.result end,
-        'error', case when x.state = 'dead' and x.bytes <= 524288 then x.result end,
-        'result_left_out', x.state in ('succeeded', 'dead') and (x.result is null or x.bytes > 524288)
-      ) order by x.position), '[]'),
-      json_object_agg(x.index, json_build_object('result', x.result_types))
-        filter (where x.result_types is not null and x.state = 'succeeded' and x.bytes <= 524288)
-      from (
-        select y.*, row_number() over (order by y.position) - 1 as index,
-          sum(octet_length(y.result::text) + coalesce(octet_length(y.result_types::text), 0)) over (order by y.position) as bytes
-        from leasehold.children y
-        where d.state <> 'open' and y.parent_id = t.job_id and y.step_id = (t.options -> 'spawn')::bigint
-      ) x
-    ) e (result, result_types) on d.state <> 'open';
+    t := leasehold.decide_join(t);
   elsif t.kind = 'question' then
     select x.* into c from leasehold.children x where x.parent_id = t.job_id and x.step_id = t.id;
     if c.state <> 'open' then

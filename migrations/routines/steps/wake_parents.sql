@@ -25,6 +25,7 @@ begin
     delete from leasehold.parents_to_wake w
     where w.ctid = any (array(select x.ctid from leasehold.parents_to_wake x where x.parent_id = v_parent_id for update skip locked));
     begin
+      perform leasehold.link_children(r.job_id);
       update leasehold.job_state s
       set run_at = least(s.run_at, clock_timestamp())
       where s.job_id = r.job_id and r.lane between leasehold.lane('urgent') and leasehold.lane('low') and exists (
@@ -44,21 +45,3 @@ begin
 end
 $$;
 comment on function leasehold.wake_parents is 'roles: service; front: queue names';
-
--- leasehold.join_state: whether a join or a question is still open, is done or has failed. Internal. The option on_dead_child says
--- what a dead child means:
---   continue  it has ended
---   fail      the join fails at once, also if the child was cancelled
---   wait      it is open until a person retries or discards it
-create or replace function leasehold.join_state(t leasehold.steps) returns text
-language sql
-stable
-as $$
-  select case
-    when t.options ->> 'on_dead_child' = 'fail' and bool_or(c.state in ('dead', 'cancelled')) then 'failed'
-    when bool_or(c.state = 'open' or c.state = 'dead' and t.options ->> 'on_dead_child' = 'wait') then 'open'
-    else 'done'
-  end
-  from leasehold.children c
-  where c.parent_id = t.job_id and c.step_id = coalesce((t.options -> 'spawn')::bigint, t.id)
-$$;

@@ -312,7 +312,7 @@ as $$
             (select f.finished_at from leasehold.finished_jobs f where f.job_id = c.parent_id order by f.event_id desc limit 1)
           )
           from leasehold.children c
-          where c.child_id = j.id and c.state <> 'duplicate'
+          where c.child_id = j.id and c.is_own
         )
       )
     end

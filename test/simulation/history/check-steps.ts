@@ -23,7 +23,7 @@ const CHECKS: readonly (readonly [rule: HistoryRule, text: string, query: string
     `${SLEEPING} and t.kind in ('join', 'question')
      and not exists (select from leasehold.parents_to_wake w where w.parent_id = t.job_id)
      and not exists (
-       select from leasehold.children c join leasehold.job_state child on child.job_id = c.child_id
+       select from leasehold.children c join leasehold.job_state child on child.job_id = c.awaited_id
        where c.parent_id = t.job_id and c.step_id = coalesce((t.options -> 'spawn')::bigint, t.id)
          and c.state <> 'duplicate' and (child.lane <> 8 or t.options ->> 'on_dead_child' = 'wait'))`,
   ],
@@ -54,9 +54,9 @@ const CHECKS: readonly (readonly [rule: HistoryRule, text: string, query: string
     'children_match',
     'has another state than its parent has on record',
     `select c.child_id as job_id from leasehold.children c
-     left join leasehold.job_state s on s.job_id = c.child_id
-     left join leasehold.finished_jobs f on f.job_id = c.child_id
-     where c.state <> 'duplicate' and case
+     left join leasehold.job_state s on s.job_id = c.awaited_id
+     left join leasehold.finished_jobs f on f.job_id = c.awaited_id
+     where c.awaited_id is not null and c.state <> 'duplicate' and case
        when s.job_id is not null then c.state <> case s.lane when 8 then 'dead' else 'open' end
        else c.state in ('open', 'dead') or c.state <> f.state end`,
   ],

@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
+import type { Sql } from '../../../shared/lib/ports.ts';
 import { addJob, expireLease } from '../support/lease-core.ts';
 import { wakeParents } from '../support/step-calls.ts';
 import { createStepLab } from '../support/step-lab.ts';
@@ -37,12 +38,6 @@ describe('leasehold.spawn', () => {
     },
   );
 
-  test('a join does not wait for a duplicate, which may be the parent itself', async () => {
-    const job = await lab.start({ dedup_key: 'k' });
-    await lab.spawn(job, [{ dedup_key: 'k' }]);
-    expect(outcomes(await lab.join(job))).toMatchObject([{ id: job.job_id, state: 'duplicate' }]);
-  });
-
   test('a join of no children is over at once', async () => {
     const job = await lab.start();
     await lab.spawn(job, []);
@@ -65,6 +60,7 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
       await callRow(db.sql, 'release', child);
       await addJob(db.sql, {
         queue: lab.queue,
+        type: 'another',
         dedup_key: 'k',
         on_duplicate: 'replace',
         delay_ms: 60_000,
@@ -106,8 +102,7 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
     const answer = await lab.join(resumed, 'fail');
     expect(answer.state).toBe('failed');
     expect(outcomes(answer)).toMatchObject([
-      { state: 'dead', error: { code: 'broken' } },
-      { state: 'open' },
+      { id: first.job_id, state: 'dead', error: { code: 'broken' } },
     ]);
     await lab.kill(resumed);
     await lab.retry(first);
@@ -134,6 +129,99 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
     expect((await lab.join(parent)).outcome).toBe('suspended');
     await callRow(db.sql, 'complete', await lab.claim());
     expect(await lab.wakes()).toBe(true);
+  });
+});
+
+describe('leasehold.link_children and leasehold.failed_child', () => {
+  type Job = Awaited<ReturnType<typeof lab.claim>>;
+  const complete = (job: Job, sql = db.sql) => callRow(sql, 'complete', { ...job, result: 7 });
+  const joinAgain = async () => {
+    expect(await lab.wakes()).toBe(true);
+    return outcomes(await lab.join(await lab.claim()));
+  };
+
+  test('K.8 several parents wait for one duplicate', async () => {
+    const other = await lab.start({ dedup_key: 'k' });
+    for (const parent of [await lab.start(), await lab.start()]) {
+      await lab.spawn(parent, [{ dedup_key: 'k' }]);
+      expect((await lab.join(parent)).outcome).toBe('suspended');
+    }
+    await callSql(db.sql, 'complete_batch', { ...other, reports: [{ ...other, result: 7 }] });
+    const joined = [{ id: other.job_id, state: 'succeeded', result: 7 }];
+    expect([await joinAgain(), await joinAgain()]).toMatchObject([joined, joined]);
+    expect(await lab.value(`leasehold.get_job($1) -> 'parent_id'`, other.job_id)).toBeNull();
+  });
+
+  test.each([
+    ['succeeded', (job: Job) => complete(job), { result: 7 }],
+    ['dead', (job: Job) => lab.kill(job), { error: { code: 'broken' } }],
+  ])('K.8 a join gets the outcome of a duplicate that is %s already', async (state, end, more) => {
+    const key = { type: 'child', unique_key: 'k' };
+    await end(await lab.start(key));
+    const parent = await lab.start();
+    await lab.spawn(parent, [key]);
+    expect(outcomes(await lab.join(parent))).toMatchObject([{ state, ...more }]);
+  });
+
+  test.each(['spawn', 'end'])(
+    'K.8 a duplicate ends during the spawn, and the %s commits last',
+    async (last) => {
+      const key = { type: 'child', unique_key: 'k' };
+      const [other, parent] = [await lab.start(key), await lab.start()];
+      const end = (sql: Sql) => complete(other, sql);
+      const spawn = async (sql: Sql) => {
+        await lab.spawn(parent, [key], sql);
+        expect((await lab.join(parent, 'continue', sql)).outcome).toBe('suspended');
+      };
+      await (last === 'end' ? lab.overlap(end, spawn, () => lab.wakes()) : lab.overlap(spawn, end));
+      expect(await joinAgain()).toMatchObject([{ state: 'succeeded', result: 7 }]);
+    },
+  );
+
+  test.each(['an own child', 'a duplicate'])(
+    'K.8 a join follows %s that is replaced',
+    async (kind) => {
+      const parent = await lab.start();
+      const child = { queue: lab.queue, type: 'child', dedup_key: 'k' };
+      if (kind === 'a duplicate') await addJob(db.sql, child);
+      const [id] = outcomes(await lab.spawn(parent, [child])) as string[];
+      await lab.join(parent);
+      await addJob(db.sql, { ...child, on_duplicate: 'replace' });
+      await addJob(db.sql, { ...child, on_duplicate: 'replace' });
+      await lab.wakes();
+      await complete(await lab.claim());
+      expect(await joinAgain()).toMatchObject([{ id, state: 'succeeded', result: 7 }]);
+    },
+  );
+
+  test('K.8 a join fails for a duplicate that is the job itself, or its replacement', async () => {
+    for (const dedup_key of ['kept', 'replaced']) {
+      const job = await lab.start({ dedup_key });
+      if (dedup_key === 'replaced')
+        await addJob(db.sql, { queue: lab.queue, dedup_key, on_duplicate: 'replace' });
+      await lab.spawn(job, [{ dedup_key }]);
+      expect((await lab.join(job)).state).toBe('failed');
+    }
+  });
+
+  test('K.8 a join fails for a duplicate that is an ancestor, whose own join goes on', async () => {
+    const root = await lab.start({ dedup_key: 'k' });
+    await lab.spawn(root, [{}]);
+    await lab.spawn(await lab.claim(), [{}]);
+    const grandchild = await lab.claim();
+    await lab.spawn(grandchild, [{ delay_ms: 60_000 }, { dedup_key: 'k' }]);
+    const joined = await lab.join(grandchild);
+    expect([joined.state, outcomes(joined)]).toMatchObject(['failed', [{ id: root.job_id }]]);
+    expect((await lab.join(root)).outcome).toBe('suspended');
+  });
+
+  test('K.8 two jobs that spawn each other at the same time neither deadlock nor hang', async () => {
+    const [a, b] = [await lab.start({ dedup_key: 'a' }), await lab.start({ dedup_key: 'b' })];
+    await lab.overlap(
+      (sql) => lab.spawn(a, [{ dedup_key: 'b' }], sql),
+      (sql) => lab.spawn(b, [{ dedup_key: 'a' }], sql),
+    );
+    expect((await lab.join(a)).state).toBe('failed');
   });
 });
 

@@ -48,7 +48,7 @@ test('no call reads the steps, signals or children of other jobs, even with plan
     for (const rows of [
       `steps (job_id, name, kind, state, fencing_token, started_at) select gen_random_uuid(), 'a', 'step', 'done', 1, now()`,
       `signals (job_id, id, name, actor, at, woke) select gen_random_uuid(), gen_random_uuid(), 'go', 'ada', now(), false`,
-      `children select gen_random_uuid(), 1, 1, gen_random_uuid(), 'open'`,
+      `children select gen_random_uuid(), 1, 1, gen_random_uuid(), true, gen_random_uuid(), 'open'`,
     ]) {
       await sql.query(`insert into leasehold.${rows} from generate_series(1, 5000)`, []);
     }

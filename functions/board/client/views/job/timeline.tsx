@@ -318,7 +318,7 @@ function stepSummary(step: JobStep): string {
   if (kind === 'sleep') return 'Sleep';
   if (state === 'open') return (options as WaitOptions | null)?.signals?.join(' or ') ?? '';
   const result = getResult(step);
-  if (result === null) return 'Timed out';
+  if (result === null) return kind === 'join' ? '' : 'Timed out';
   const end = result as Readonly<Record<string, string | undefined>>;
   if (kind === 'question')
     return end['state'] === 'succeeded'
