@@ -56,7 +56,7 @@ begin
     return a;
   elsif e.rejection is not null then
     return leasehold.to_step_result(e.rejection, r, t);
-  elsif r.cancel_requested_by is not null then
+  elsif r.cancel_requested_at is not null then
     return leasehold.suspend(p_job_id, p_name, null);
   end if;
 

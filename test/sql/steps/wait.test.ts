@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
+import { addJob } from '../support/lease-core.ts';
 import { callStep, pause } from '../support/step-calls.ts';
 import { createStepLab } from '../support/step-lab.ts';
 
@@ -22,6 +23,21 @@ describe('leasehold.wait and leasehold.suspend', () => {
     await callRow(db.sql, 'complete', await lab.start());
     await lab.signal(job);
     expect(await lab.claim()).toMatchObject({ job_id: job.job_id, attempt: 1, fencing_token: '2' });
+  });
+
+  test('K.7 a job that is replaced while it runs keeps its first wait, and ends before the new job', async () => {
+    const first = await lab.start({ dedup_key: 'k' });
+    const next = await addJob(db.sql, {
+      queue: lab.queue,
+      dedup_key: 'k',
+      on_duplicate: 'replace',
+    });
+    expect(await lab.waitFor(first, { forever: true })).toMatchObject({ outcome: 'suspended' });
+    await lab.signal(first);
+    const resumed = await lab.claim();
+    expect(resumed.job_id).toBe(first.job_id);
+    await callRow(db.sql, 'complete', resumed);
+    expect(await lab.claim()).toMatchObject({ job_id: next });
   });
 
   test('D.5 leasehold.pause spends an attempt only without progress', async () => {
