@@ -7,6 +7,7 @@ import { frontCost } from './front-cost.ts';
 import { jobCost } from './job-cost.ts';
 import { oldSnapshot } from './old-snapshot.ts';
 import { packageBench } from './package.ts';
+import { sharedKeys } from './shared-keys.ts';
 import type { Bench } from './support/bench.ts';
 import { watchBench } from './watch.ts';
 import { workerCost } from './worker-cost.ts';
@@ -19,6 +20,7 @@ export const BENCHES: readonly Bench[] = [
   coldStart,
   jobCost,
   featureCost,
+  sharedKeys,
   frontCost,
   claimCost,
   oldSnapshot,

@@ -53,7 +53,7 @@ if (help || names.length === 0 || unknown.length > 0) {
   const folder = mkdtempSync(join(tmpdir(), 'leasehold-prove-'));
   const postgres = await startPostgres({
     dataDir: folder,
-    settings: { max_connections: '100', max_wal_size: '4GB' },
+    settings: { max_connections: '100', max_wal_size: '4GB', track_commit_timestamp: 'on' },
   });
   const stop = (): void => void postgres.stop().then(() => process.exit(130));
   process.once('SIGINT', stop);

@@ -90,9 +90,9 @@ export class FloorWorld {
         return;
       }
       case 'enqueue': {
-        // Keys need read committed.
-        const keyless = transactions.isRepeatable(step.slot);
-        const jobs = step.jobs.map((job) => (keyless ? { ...job, key: 0, dedup: false } : job));
+        // A transaction that cannot see the job with the dedup key would be refused.
+        const isBlind = transactions.isRepeatable(step.slot);
+        const jobs = step.jobs.map((job) => (isBlind ? { ...job, dedup: false } : job));
         await transactions.run(step.slot, ENQUEUE, [this.#batch(jobs)]);
         return;
       }

@@ -6,20 +6,24 @@ export const KEY_MUTATIONS: readonly Mutation[] = [
     name: 'enqueue ignores unique keys',
     rule: 'unique_key',
     shownBy: 2,
-    faults: [{ routine: 'assign_keys', from: 'j.unique_key = v_wanted.unique_key', to: 'false' }],
+    faults: [{ routine: 'add_job_with_keys', from: 'j.unique_key = n.unique_key', to: 'false' }],
     statements: 'drop index leasehold.jobs_unique_key',
   },
   {
     name: 'each debounced job begins the longest wait again',
     rule: 'debounce',
     shownBy: 23,
-    faults: [{ routine: 'assign_keys', from: 'least(v_wanted.until, p_now', to: 'least(p_now' }],
+    faults: [
+      { routine: 'add_job_with_keys', from: 'least(v_debounce_until, p_now', to: 'least(p_now' },
+    ],
   },
   {
     name: 'a debounced job ignores its longest wait',
     rule: 'debounce',
     shownBy: 23,
-    faults: [{ routine: 'assign_keys', from: `'1 second', v_wanted.until)`, to: `'1 second')` }],
+    faults: [
+      { routine: 'add_job_with_keys', from: `'1 second', v_debounce_until)`, to: `'1 second')` },
+    ],
   },
   {
     name: 'claim starts a job that has expired',

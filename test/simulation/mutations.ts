@@ -142,9 +142,9 @@ export const MUTATIONS: readonly Mutation[] = [
     shownBy: 1,
     faults: [
       {
-        routine: 'enqueue_batch',
-        from: "case when j.ordering_key is null then j.home_lane else leasehold.lane('parked') end",
-        to: 'j.home_lane',
+        routine: 'store_jobs',
+        from: 'j.ordering_key is null and p_after_job_id is null',
+        to: 'p_after_job_id is null',
       },
     ],
   },
@@ -167,7 +167,7 @@ export const MUTATIONS: readonly Mutation[] = [
     faults: [
       {
         routine: 'end_succeeded',
-        from: 'perform leasehold.unpark(r.queue, r.ordering_key, r.owner);',
+        from: 'perform leasehold.leave_keys(r, r.owner);',
         to: 'null;',
       },
     ],
@@ -178,8 +178,8 @@ export const MUTATIONS: readonly Mutation[] = [
     shownBy: 1,
     faults: [
       {
-        routine: 'assign_keys',
-        from: 's.queue = v_wanted.queue and s.dedup_key = v_wanted.dedup_key',
+        routine: 'job_of_dedup_key',
+        from: 's.queue = p_queue and s.dedup_key = p_key',
         to: 'false',
       },
     ],

@@ -158,7 +158,7 @@ export class OpenTransactions {
 
 const CLOSED = { open: false, repeatable: false, claimed: false };
 
-/** Allows a lock timeout, a serialization failure, a deadlock, or a key at repeatable read. Other errors are thrown. */
+/** Allows a lock timeout, a serialization failure, a deadlock, or a limit at repeatable read. Other errors are thrown. */
 function expectRefusal(error: unknown): void {
   const code = error instanceof pg.DatabaseError ? error.code : undefined;
   if (!['55P03', '40001', '40P01', 'LH001'].includes(code ?? '')) throw error;

@@ -140,8 +140,8 @@ comment on function leasehold.enqueue is 'roles: producer; front: after require_
 --   duplicate  another job has the unique key, or a live one the dedup key. Nothing was stored, and the row describes that job
 -- An unknown queue is created with default settings. Raises LH001 with the job and the rule that it breaks, also for an
 -- unknown option. Raises LH002 when an id belongs to another job; the error shows nothing of that job.
--- At repeatable read, a job that was committed after the snapshot cannot be returned. If it has the unique key, Postgres raises
--- serialization_failure, and the next try of the transaction gets duplicate.
+-- At repeatable read, a job that was committed after the snapshot cannot be returned. If it has the unique or dedup key, the call
+-- raises serialization_failure, and the next try of the transaction gets duplicate.
 -- Dedup, unique and debounce keys are locked until the commit, as by a unique index. One batch locks them in one order, so two
 -- batches wait for each other instead of deadlocking. An ordering key takes no lock before the commit.
 -- Example:
@@ -198,9 +198,15 @@ begin
   else
     -- The unknown queues first, and in one order, so that two batches do not deadlock on them.
     perform leasehold.create_queues(v_needs.queues);
-    for i in 0 .. jsonb_array_length(p_jobs) - 1 loop
-      return query select * from leasehold.add_job_with_keys(p_jobs -> i, i, v_now, p_actor, v_key_seq + i);
-    end loop;
+    begin
+      for i in 0 .. jsonb_array_length(p_jobs) - 1 loop
+        return query select * from leasehold.add_job_with_keys(p_jobs -> i, i, v_now, p_actor, v_key_seq + i);
+      end loop;
+    exception
+      -- Only above read committed. Apps and their libraries repeat a transaction after this error.
+      when unique_violation then
+        raise serialization_failure using message = 'dedup_key: another transaction has added this key since yours began; repeat yours';
+    end;
   end if;
 end
 $$;

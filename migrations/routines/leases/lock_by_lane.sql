@@ -19,7 +19,7 @@ declare
   v_max_seen constant int := 300;
   v_max_throttled constant int := 50;
   v_max_late constant int := 1000;
-  -- A late job with an ordering key counts as this many, because its end takes a lock.
+  -- A late job with an ordering key counts as this many, because its end releases the next one.
   v_late_with_key constant int := 10;
   -- Only every second claim takes expired leases before fresh jobs of their priority, so that they cannot hold those up.
   v_expired_first constant boolean := random() < 0.5;

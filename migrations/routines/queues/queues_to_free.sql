@@ -12,10 +12,15 @@ set jit = off
 as $$
   select jsonb_agg(f.name)
   from (
-    select q.name from leasehold.queues q where q.free_keys_after is not null
-    union
-    select c.queue from leasehold.keys_to_check c where c.xact_id = '0'
-    order by 1
+    select k.name
+    from (
+      select c.queue, true from leasehold.keys_to_check c where c.xact_id = '0'
+      union all
+      select q.name, false from leasehold.queues q where q.free_keys_after is not null
+    ) k (name, was_left)
+    group by k.name
+    -- A commit has left its keys a moment ago, while a round after new settings can take long.
+    order by bool_or(k.was_left) desc, k.name
     limit 10
   ) f
 $$;

@@ -1,9 +1,7 @@
 /** The Postgres for the benchmarks: the embedded Postgres 18 of this project, or the one in `DATABASE_URL`. */
-import { existsSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
+import { rmSync } from 'node:fs';
 import pg from 'pg';
 
-import { postgresBinaries, postgresUser } from '../../../infra/dev/postgres-programs.ts';
 import { startPostgres } from '../../../infra/dev/postgres.ts';
 import { makeBenchFolder } from './bench-folder.ts';
 
@@ -32,13 +30,10 @@ const REPORTED = [
   'autovacuum_vacuum_scale_factor',
   'shared_preload_libraries',
 ];
-const STATEMENTS = 'pg_stat_statements';
 
 export interface BenchServer {
   readonly description: string;
   readonly settings: Readonly<Record<string, string>>;
-  /** Whether `pg_stat_statements` is loaded. Each database then gets the extension. */
-  readonly countsStatements: boolean;
   /**
    * Creates a database, one per system. Removes an older one with the same name.
    *
@@ -65,16 +60,7 @@ export async function openBenchServer(given: string | undefined): Promise<BenchS
   if (given !== undefined)
     return describeServer(new URL(given), 'DATABASE_URL', () => Promise.resolve());
   const folder = await makeBenchFolder();
-  const library = join(postgresBinaries(postgresUser()), 'lib', 'postgresql', `${STATEMENTS}.so`);
-  const postgres = await startPostgres({
-    dataDir: folder,
-    settings: {
-      ...SETTINGS,
-      ...(existsSync(library)
-        ? { shared_preload_libraries: STATEMENTS, [`${STATEMENTS}.track_planning`]: 'on' }
-        : {}),
-    },
-  });
+  const postgres = await startPostgres({ dataDir: folder, settings: SETTINGS });
   const url = new URL(`postgres://${postgres.host}:${postgres.port}/postgres`);
   url.username = postgres.user;
   url.password = postgres.password;
@@ -103,13 +89,11 @@ async function describeServer(
     );
     return Object.fromEntries(rows.map(({ name, value }) => [name, value]));
   });
-  const countsStatements = (settings['shared_preload_libraries'] ?? '').includes(STATEMENTS);
   return {
     description: `${kind}, ${settings['server_version'] ?? '?'}`,
     settings,
-    countsStatements,
     database: (name, template) =>
-      makeDatabase(admin, `bench_${name.replaceAll(/\W/g, '_')}`, countsStatements, template?.name),
+      makeDatabase(admin, `bench_${name.replaceAll(/\W/g, '_')}`, template?.name),
     stop,
   };
 }
@@ -117,7 +101,6 @@ async function describeServer(
 async function makeDatabase(
   admin: URL,
   name: string,
-  countsStatements: boolean,
   template = 'template1',
 ): Promise<BenchDatabase> {
   const drop = (): Promise<void> =>
@@ -130,8 +113,6 @@ async function makeDatabase(
   url.pathname = `/${name}`;
   const pool = new pg.Pool({ connectionString: url.href, max: 4 });
   pool.on('error', () => undefined); // the stopping server closes idle connections
-  if (countsStatements)
-    await asAdmin(url, (client) => client.query(`create extension if not exists ${STATEMENTS}`));
   return {
     name,
     url: url.href,

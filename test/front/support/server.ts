@@ -26,7 +26,12 @@ export interface Server extends TestDatabase {
 }
 
 /** A commit reaches the operating system before its answer, so it survives SIGKILL without a flush to disk. */
-const SETTINGS = { fsync: 'off', shared_buffers: '32MB', max_connections: '200' };
+const SETTINGS = {
+  fsync: 'off',
+  shared_buffers: '32MB',
+  max_connections: '200',
+  track_commit_timestamp: 'on',
+};
 
 /** Starts an empty server. `binaries` is the folder above `bin/`; the default is Postgres 18. */
 export async function startServer(name: string, binaries?: string): Promise<Server> {

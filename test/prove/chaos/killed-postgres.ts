@@ -79,6 +79,7 @@ const SETTINGS = {
   max_connections: '80',
   max_wal_size: '512MB',
   autovacuum_naptime: '10s',
+  track_commit_timestamp: 'on',
 };
 
 function killNow(pid: number): void {

@@ -48,7 +48,12 @@ export async function setStage(): Promise<Stage> {
   const errors = new ServerErrors();
   const postgres = await startPostgres({
     dataDir: folder,
-    settings: { max_connections: '90', max_wal_size: '2GB', log_line_prefix: '%e ' },
+    settings: {
+      max_connections: '90',
+      max_wal_size: '2GB',
+      log_line_prefix: '%e ',
+      track_commit_timestamp: 'on',
+    },
     log: (line) => errors.note(line),
   });
   const { host, port, user, password } = postgres;

@@ -10,52 +10,55 @@ interface KeyEventRow {
   readonly key_seq: number | null;
   readonly room: number;
   readonly dead_block: boolean;
+  /** In microseconds. Null on a server without `track_commit_timestamp`. */
+  readonly committed_at: number | null;
+  /** For a new job: the job whose end it waits for. */
+  readonly after: string | null;
 }
 
 /**
- * Every routine that changes which jobs of a key are live first locks the key or the row of the job. So the log has
- * these events in the right order. A job that was replaced by a later one of its own batch was never live.
+ * A transaction sees only events with lower ids. But it does not see those that commit after it, so some rules also ask for
+ * the time of the commit.
  */
 const eventsOfKeys = (column: 'ordering_key' | 'dedup_key'): string =>
   `select e.job_id, e.type, j.queue, j.${column} as key, j.key_seq::float8 as key_seq,
-     coalesce(q.key_concurrency, 1) as room, coalesce(q.key_after_death, 'block') = 'block' as dead_block
+     coalesce(q.key_concurrency, 1) as room, coalesce(q.key_after_death, 'block') = 'block' as dead_block,
+     e.details ->> 'after' as after,
+     case when current_setting('track_commit_timestamp')::boolean
+       then (extract(epoch from pg_xact_commit_timestamp(e.xmin)) * 1000000)::float8 end as committed_at
    from leasehold.job_events e
    join leasehold.jobs j on j.id = e.job_id
    left join leasehold.queues q on q.name = j.queue
    where j.${column} is not null
-     and not exists (
-       select 1 from leasehold.job_events r
-       where r.job_id = e.job_id and r.type = 'cancelled' and r.details ->> 'reason' = 'replaced' and r.xact_id = (
-         select c.xact_id from leasehold.job_events c where c.job_id = e.job_id and c.type = 'created'
-       )
-     )
      and e.type in ('created', 'unparked', 'claimed', 'completed', 'cancelled', 'dead', 'escalated', 'retried', 'discarded',
        'failed', 'snoozed', 'released', 'suspended', 'lease_expired')
    order by j.queue, j.${column}, e.id`;
 
-/** Checks that each dedup key has at most one live job, and one more while that one runs: the job that replaces it. */
+/** Checks that each dedup key has at most one live job. Once that has begun, one more may wait for its end. */
 export async function checkDedupKeys(client: pg.ClientBase, report: ReportBuilder): Promise<void> {
-  const live = new Map<string, 'waits' | 'runs'>();
+  const live = new Map<string, { hasBegun: boolean }>();
   let key = '';
   for await (const event of streamRows<KeyEventRow>(client, eventsOfKeys('dedup_key'))) {
+    const { job_id: id, type, after } = event;
     const name = `${event.queue} / ${event.key}`;
     if (name !== key) live.clear();
     key = name;
-    if (event.type !== 'created' && event.type !== 'retried') {
-      if (ENDS.has(event.type)) live.delete(event.job_id);
-      else if (live.has(event.job_id))
-        live.set(event.job_id, event.type === 'claimed' ? 'runs' : 'waits');
-      continue;
-    }
-    const other = [...live].find(([id, what]) => id !== event.job_id && what === 'waits')?.[0];
-    live.set(event.job_id, 'waits');
-    if (other !== undefined) {
+    if (ENDS.has(type)) live.delete(id);
+    else if (type === 'created' || type === 'retried')
+      live.set(id, { hasBegun: type === 'retried' });
+    else if (type === 'claimed' && live.has(id)) live.set(id, { hasBegun: true });
+    else continue;
+    const other = [...live].find(
+      ([otherId, { hasBegun }]) => otherId !== id && !(hasBegun && otherId === after),
+    );
+    // The job that waits is live while the first one continues.
+    const continues = type === 'claimed' && live.keys().next().value === id;
+    if (other !== undefined && live.has(id) && !continues)
       report.fault(
         'dedup_key',
-        event.job_id,
-        `is live at the same time as ${other}, with the same key ${name}`,
+        id,
+        `is live at the same time as ${other[0]}, with the same key ${name}`,
       );
-    }
   }
 }
 
@@ -90,6 +93,8 @@ interface KeyedJob {
   readonly blocks: boolean;
   /** `dead` includes escalated jobs, because they block the key too. */
   state: 'parked' | 'open' | 'dead';
+  /** When it was added, or died. */
+  readonly committedAt: number | null;
 }
 
 function step(
@@ -97,23 +102,31 @@ function step(
   event: KeyEventRow,
   fault: (text: string) => void,
 ): void {
-  const { job_id: id, type, key_seq: seq, room, dead_block: blocks } = event;
+  const {
+    job_id: id,
+    type,
+    key_seq: seq,
+    room,
+    dead_block: blocks,
+    committed_at: committedAt,
+  } = event;
   const job = jobs.get(id);
   if (type === 'created' || type === 'retried') {
-    jobs.set(id, { seq: seq ?? 0, blocks, state: 'parked' });
+    jobs.set(id, { seq: seq ?? 0, blocks, state: 'parked', committedAt });
   } else if (type === 'unparked' && job !== undefined) {
     const others = [...jobs.values()].filter((other) => other !== job);
-    if (others.some(({ state, blocks: does }) => state === 'dead' && does))
+    const seen = others.filter((other) => (other.committedAt ?? 0) <= (committedAt ?? Infinity));
+    if (seen.some(({ state, blocks: does }) => state === 'dead' && does))
       fault('released past a dead job');
     const open = others.filter(({ state }) => state === 'open').length;
     if (open >= room) fault(`released while ${open} jobs of its key are open`);
-    if (others.some(({ state, seq }) => state === 'parked' && seq < job.seq))
+    if (seen.some(({ state, seq }) => state === 'parked' && seq < job.seq))
       fault('released before an older job');
     job.state = 'open';
   } else if (type === 'claimed' && job?.state === 'parked') {
     fault('claimed while it was parked');
   } else if ((type === 'dead' || type === 'escalated') && job !== undefined) {
-    job.state = 'dead';
+    jobs.set(id, { ...job, state: 'dead', committedAt });
   } else if (ENDS.has(type)) {
     jobs.delete(id);
   }

@@ -23,7 +23,7 @@ const error = { code: 'timeout', message: 'No answer.' };
 const add = (queue: string, more: Partial<Parameters<typeof newJob>[0]> = {}) =>
   enqueue(db.sql, { job: newJob({ queue, dedup_key: 'K', ...more }), actor: 'test' });
 
-/** leasehold.assign_keys decides which job gets the key. */
+/** leasehold.add_job_with_keys decides which job gets the key. */
 describe('a dedup key', () => {
   test('returns the pending or running job with the key, and is free when that job has ended', async () => {
     const first = await add('one');

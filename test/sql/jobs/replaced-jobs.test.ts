@@ -5,8 +5,9 @@ import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { enqueue, enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
-import { addJob, claimJob, expireLease, newJob, tryClaim } from '../support/lease-core.ts';
+import { addJob, claimJob, expireLease, makeDue, newJob, tryClaim } from '../support/lease-core.ts';
 import type { ClaimedJob, Lease } from '../support/lease-core.ts';
+import { callStep } from '../support/step-calls.ts';
 
 let db: TestDatabase;
 beforeAll(async () => {
@@ -41,7 +42,7 @@ describe('a job that replaces another with its dedup key', () => {
   });
 });
 
-/** leasehold.start_replacement starts it. */
+/** leasehold.hand_over_dedup_key starts it. */
 describe('a job that replaces a running one', () => {
   const error = { code: 'timeout', message: 'No answer.' };
   const add = async (queue: string, onDuplicate: 'replace' | 'return' = 'replace') =>
@@ -138,14 +139,65 @@ describe('a job that replaces a running one', () => {
       const replacing = `select job_id as id from leasehold.enqueue(leasehold.new_job_id(), $1, 't', '1',
         p_dedup_key => 'd', p_on_duplicate => 'replace')`;
       const { rows } = await session.query<{ id: string }>(replacing, [queue]);
-      const ended = callRow(db.sql, 'complete', old);
-      const blocked = `select 1 from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
-      await expect.poll(async () => (await db.pool.query(blocked)).rowCount).toBe(1);
+      await callRow(db.sql, 'complete', old);
       await session.query('commit');
-      await ended;
       expect(await claimJob(db.sql, queue)).toMatchObject({ job_id: rows[0]?.id });
     } finally {
       session.release();
     }
   });
+
+  test('ends that one at the commit, if its attempt has failed meanwhile', async () => {
+    const queue = 'failed meanwhile';
+    await add(queue);
+    const old = await claimJob(db.sql, queue);
+    const job = newJob({ queue, dedup_key: 'd', on_duplicate: 'replace' });
+    const session = await db.pool.connect();
+    try {
+      await session.query('begin');
+      await session.query(`select leasehold.enqueue_batch($1, 'ada')`, [JSON.stringify([job])]);
+      await callRow(db.sql, 'fail', { ...old, error, class: 'transient' });
+      await session.query('commit');
+    } finally {
+      session.release();
+    }
+    expect(await callValue(db.sql, 'get_job', { job_id: old.job_id })).toMatchObject({
+      state: 'cancelled',
+      reason: `replaced by ${job.id}`,
+    });
+    expect(await take(queue)).toMatchObject({ job_id: job.id });
+  });
+
+  /** leasehold.has_begun and leasehold.has_progress decide this. */
+  test.each(['before', 'after'])(
+    'K.7 waits for all sleeps and retries of one that finishes a step %s that',
+    async (when) => {
+      const queue = `mailing ${when}`;
+      await add(queue);
+      const old = await claimJob(db.sql, queue);
+      if (when === 'after') await add(queue);
+      await callStep(db.sql, old, 'save_step', 'first 500', 'done', '1', 0);
+      expect(await callStep(db.sql, old, 'wait', 'nap', 'sleep', 60_000, {})).toMatchObject({
+        outcome: 'suspended',
+      });
+      await add(queue);
+      const last = await add(queue);
+      expect(await take(queue)).toBeUndefined();
+
+      await makeDue(db.pool, old.job_id);
+      await callRow(db.sql, 'fail', { ...(await claimJob(db.sql, queue)), error });
+      expect(await take(queue)).toBeUndefined();
+      const signal = { queue, dedup_key: 'd', name: 'go' };
+      expect(await callRow(db.sql, 'signal_by_key', signal)).toMatchObject({ job_id: old.job_id });
+
+      await makeDue(db.pool, old.job_id);
+      const again = await claimJob(db.sql, queue);
+      expect(again.job_id).toBe(old.job_id);
+      expect(await callRow(db.sql, 'complete', again)).toMatchObject({
+        outcome: 'succeeded',
+        keyed_queue: queue,
+      });
+      expect(await take(queue)).toMatchObject({ job_id: last.job_id });
+    },
+  );
 });

@@ -86,29 +86,24 @@ describe('leasehold.complete_batch', () => {
     expect((await claimJob(db.sql, 'keyed')).job_id).toBe(next);
   });
 
-  test('does not deadlock with a producer that locks the same jobs by their dedup keys', async () => {
+  test('does not wait for a producer that has added the dedup keys of its jobs', async () => {
     const queue = 'crossed';
     const reports = [
       await addAndClaim(queue, { dedup_key: 'a' }),
       await addAndClaim(queue, { dedup_key: 'b' }),
     ];
     const producer = await db.pool.connect();
-    // This is the middle of an enqueue: it has both keys, and the row of the second job.
-    const lockRow = 'select from leasehold.job_state where dedup_key = $1 for no key update nowait';
     try {
       await producer.query('begin');
-      await producer.query('select leasehold.lock_job_keys($1)', [
-        reports.map(({ job_id: jobId }) => jobId),
+      await producer.query(`select leasehold.enqueue_batch($1, 'producer')`, [
+        JSON.stringify(
+          ['b', 'a'].map((key) => ({ id: uuidv7(), queue, type: 't', dedup_key: key })),
+        ),
       ]);
-      await producer.query(lockRow, ['b']);
-      const completing = callSql(db.sql, 'complete_batch', { owner, reports });
-      const waiting = `select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
-      await expect
-        .poll(async () => (await db.pool.query(waiting)).rowCount, { timeout: 20_000 })
-        .toBe(1);
-      await producer.query(lockRow, ['a']);
-      await producer.query('commit');
-      expect(await completing).toMatchObject([{ outcome: 'succeeded' }, { outcome: 'succeeded' }]);
+      expect(await callSql(db.sql, 'complete_batch', { owner, reports })).toMatchObject([
+        { outcome: 'succeeded' },
+        { outcome: 'succeeded' },
+      ]);
     } finally {
       producer.release(true);
     }

@@ -65,7 +65,7 @@ describe('leasehold.bury', () => {
   });
 });
 
-describe('leasehold.retry and leasehold.lock_job_keys', () => {
+describe('leasehold.retry and leasehold.lock_dedup_keys', () => {
   test('S1.11 a retried job keeps its data and gets all its attempts again, each time', async () => {
     const jobId = await addJob(db.sql, {
       queue: 'g3',

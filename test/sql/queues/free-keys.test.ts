@@ -63,7 +63,7 @@ describe('changed settings free waiting jobs', () => {
     expect((await claimJob(db.sql, queue)).job_id).toBe(later);
   });
 
-  test('a key that is locked by a transaction does not stop the others, and is tried again', async () => {
+  test('a job that is locked by a transaction does not stop the others, and is tried again', async () => {
     const queue = 'held';
     for (const orderingKey of ['A', 'A', 'B', 'B'])
       await addJob(db.sql, { queue, ordering_key: orderingKey });
@@ -71,10 +71,9 @@ describe('changed settings free waiting jobs', () => {
     const producer = await db.pool.connect();
     await producer.query('begin');
     await producer.query(
-      `select leasehold.enqueue(leasehold.new_job_id(), $1, 't', '1', p_ordering_key => 'A')`,
+      `select from leasehold.job_state where queue = $1 and ordering_key = 'A' for update`,
       [queue],
     );
-    // The open transaction of the producer has freed one job of key A, which others cannot see yet.
     expect(await freeWaitingJobs(queue)).toEqual({ freed: 1, state: 'busy' });
     expect(await queuesToFree()).toEqual([queue]);
     await producer.query('rollback');

@@ -1,256 +1,255 @@
+/** Keys beside open transactions. A call that waited for one would not return, so each test would time out. */
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
-import { addJob, attemptsOf, claimJob, expireLease, tryClaim } from '../support/lease-core.ts';
+import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
+import { enqueue, enqueueBatch } from '../../../shared/jobs/enqueue.ts';
+import type { NewJob } from '../../../shared/jobs/options.ts';
+import type { Sql } from '../../../shared/lib/ports.ts';
+import { addJob, expireLease, newJob, tryClaim } from '../support/lease-core.ts';
+import { createStepLab } from '../support/step-lab.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const lab = await createStepLab();
+const { sql, pool } = lab.db;
 
-const expectEmpty = async (queue: string): Promise<void> =>
-  expect(await tryClaim(db.sql, { queue, owner: 'w', claim_id: uuidv7() })).toBeUndefined();
-const addKeyedJob = (queue: string, orderingKey: string): Promise<string> =>
-  addJob(db.sql, { queue, ordering_key: orderingKey });
+const add = (on: Sql, job: Partial<NewJob>) => addJob(on, { queue: lab.queue, ...job });
+const nextId = async () =>
+  (await tryClaim(sql, { queue: lab.queue, owner: 'w', claim_id: uuidv7() }))?.job_id;
 
-describe('an ordering key while other transactions are open', () => {
-  test.each(['repeatable read', 'serializable'])(
-    'E5 a producer at %s is refused, because its job could wait forever for one that has ended',
-    async (level) => {
-      const queue = `level ${level}`;
-      await addKeyedJob(queue, 'A');
-      const client = await db.pool.connect();
-      try {
-        await client.query(`begin isolation level ${level}`);
-        await client.query('select count(*) from leasehold.queues'); // takes the snapshot
-        await callRow(db.sql, 'complete', await claimJob(db.sql, queue));
-        await expect(
-          client.query(
-            `select * from leasehold.enqueue(leasehold.new_job_id(), $1, 't', '1', p_ordering_key => 'A')`,
-            [queue],
-          ),
-        ).rejects.toMatchObject({ code: 'LH001' });
-      } finally {
-        await client.query('rollback');
-        client.release();
+/** Does what the dispatcher does for keys that a commit has left to it. */
+async function dispatch(): Promise<void> {
+  const work = await dueQueues(sql, { limit: 10, perQueue: 1 });
+  expect(work.keys_to_free).toContain(lab.queue);
+  expect(Number(work.next_at) - Number(work.now)).toBeLessThanOrEqual(500);
+  await callRow(sql, 'free_keys', { queue: lab.queue, limit: 200, actor: 'drain' });
+}
+
+describe('leasehold.check_key_at_commit, leasehold.check_keys and leasehold.check_keys_now', () => {
+  test.each(['select', 'set constraints all immediate'])(
+    'K.1 producers that add two keys in opposite order do not wait for each other, after "%s"',
+    async (first) => {
+      await lab.configure({});
+      const ids = await lab.inTransaction(async (one) => {
+        await one.query(first, []);
+        const a1 = await add(one, { ordering_key: 'a' });
+        return await lab.inTransaction(async (two) => {
+          const b1 = await add(two, { ordering_key: 'b' });
+          const b2 = await add(one, { ordering_key: 'b' });
+          const a2 = await add(two, { ordering_key: 'a' });
+          expect(await lab.value(ADVISORY_LOCKS)).toBe(0);
+          return { a1, a2, b1, b2 };
+        });
+      });
+      // The inner transaction has committed first.
+      for (const expected of [
+        [ids.a2, ids.b1],
+        [ids.a1, ids.b2],
+      ]) {
+        const leases = [await lab.claim(), await lab.claim()];
+        expect(await nextId()).toBeUndefined();
+        expect(new Set(leases.map(({ job_id: id }) => id))).toEqual(new Set(expected));
+        for (const lease of leases) await callRow(sql, 'complete', lease);
       }
-      await addKeyedJob(queue, 'A');
-      expect((await claimJob(db.sql, queue)).ordering_key).toBe('A');
     },
   );
 
-  test('a handler at repeatable read cannot complete a job, because the next job of its key could wait forever', async () => {
-    await addKeyedJob('level', 'A');
-    const lease = await claimJob(db.sql, 'level');
-    const client = await db.pool.connect();
-    try {
-      await client.query('begin isolation level repeatable read');
-      await client.query('select count(*) from leasehold.queues');
-      await addKeyedJob('level', 'A');
-      await expect(
-        client.query('select * from leasehold.complete($1, $2, $3)', [
-          lease.job_id,
-          lease.owner,
-          lease.fencing_token,
-        ]),
-      ).rejects.toMatchObject({ code: 'LH001' });
-    } finally {
-      await client.query('rollback');
-      client.release();
-    }
-    await callRow(db.sql, 'complete', lease);
-    expect((await claimJob(db.sql, 'level')).ordering_key).toBe('A');
+  type Lease = Awaited<ReturnType<typeof lab.start>>;
+  const ENDS: Record<string, (lease: Lease) => Promise<unknown>> = {
+    succeeds: (lease) => callRow(sql, 'complete', lease),
+    'succeeds in a batch': (lease) =>
+      callRow(sql, 'complete_batch', { owner: lease.owner, reports: [lease], wait: false }),
+    dies: (lease) => lab.kill(lease),
+    'is cancelled': async (lease) => {
+      await callValue(sql, 'cancel', { job_id: lease.job_id, actor: 'maria' });
+      await callRow(sql, 'release', lease);
+    },
+    'crashes for the last time': async (lease) => {
+      await expireLease(pool, lease.job_id);
+      await callValue(sql, 'reap', { queue: lab.queue, limit: 10, actor: 'drain' });
+    },
+  };
+  const KEYS: Record<string, Partial<NewJob>> = {
+    'ordering key': { ordering_key: 'a' },
+    'dedup key, to replace it': { dedup_key: 'd', on_duplicate: 'replace' },
+    'debounce key and ordering key': {
+      ordering_key: 'a',
+      debounce_key: 'd',
+      debounce_seconds: 0.001,
+    },
+  };
+
+  describe.each(Object.entries(KEYS))('while a producer has added a job with its %s', (_, keys) => {
+    test.each(Object.entries(ENDS))(
+      'K.1 a running job %s at once, and the new job starts after the commit',
+      async (__, end) => {
+        await lab.configure({ max_attempts: 1, key_after_death: 'continue' });
+        await add(sql, keys);
+        await pool.query(`select test_clock.advance('1 s')`);
+        const lease = await lab.claim();
+        const next = await lab.inTransaction(async (producer) => {
+          const id = await add(producer, keys);
+          await callRow(sql, 'heartbeat', { ...lease, step: 1 });
+          await end(lease);
+          expect(await lab.stateOf(lease)).toMatch(/succeeded|dead|cancelled/);
+          return id;
+        });
+        await pool.query(`select test_clock.advance('1 s')`);
+        expect(await nextId()).toBe(next);
+      },
+    );
   });
 
-  test('E5 cancelling the first job waits for a producer that adds a job of the same key', async () => {
-    const head = await addKeyedJob('called off', 'A');
-    const producer = await db.pool.connect();
-    try {
-      await producer.query('begin');
-      await producer.query(
-        `select * from leasehold.enqueue(leasehold.new_job_id(), 'called off', 't', '1', p_ordering_key => 'A')`,
+  test('K.1 a job that a savepoint has taken back does not hold up its key', async () => {
+    const kept = await lab.inTransaction(async (producer) => {
+      await producer.query('savepoint first', []);
+      await add(producer, { ordering_key: 'a' });
+      await producer.query('rollback to savepoint first', []);
+      return await add(producer, { ordering_key: 'a' });
+    });
+    expect(await nextId()).toBe(kept);
+    expect(await lab.value('select count(*)::int from leasehold.keys_to_check')).toBe(0);
+  });
+
+  test.each(['repeatable read', 'serializable'])(
+    'K.1 at %s, a producer and a handler leave the key to the dispatcher',
+    async (level) => {
+      const atLevel = <Result>(unseen: () => Promise<unknown>, run: (on: Sql) => Promise<Result>) =>
+        lab.inTransaction(async (on) => {
+          await on.query(`set transaction isolation level ${level}`, []);
+          await on.query('select from leasehold.queues', []); // takes the snapshot
+          await unseen();
+          return await run(on);
+        });
+      const first = await lab.start({ ordering_key: 'a' });
+      await atLevel(
+        () => callRow(sql, 'complete', first),
+        (on) => add(on, { ordering_key: 'a' }),
       );
-      const calledOff = callValue(db.sql, 'cancel', { job_id: head, actor: 'maria' });
-      await expect
-        .poll(async () => {
-          const { rowCount } = await db.pool.query(
-            `select from pg_locks where not granted
-             and database = (select oid from pg_database where datname = current_database())`,
-          );
-          return rowCount;
-        })
-        .toBe(1);
-      await producer.query('commit');
-      expect(await calledOff).toBe('cancelled');
-    } finally {
-      producer.release();
-    }
-    expect((await claimJob(db.sql, 'called off')).ordering_key).toBe('A');
+      await dispatch();
+      const second = await lab.claim();
+      await atLevel(
+        () => add(sql, { ordering_key: 'a' }),
+        (on) => callRow(on, 'complete', second),
+      );
+      await dispatch();
+      expect(await nextId()).toBeDefined();
+    },
+  );
+
+  test('K.1 a report does not wait for the row of the next job, and the dispatcher releases that later', async () => {
+    const head = await lab.start({ ordering_key: 'a' });
+    const next = await add(sql, { ordering_key: 'a', dedup_key: 'd' });
+    await lab.inTransaction(async (producer) => {
+      await add(producer, { ordering_key: 'a', dedup_key: 'd', on_duplicate: 'replace' });
+      expect(await callRow(sql, 'complete', head)).toMatchObject({ outcome: 'succeeded' });
+      await dispatch();
+      await producer.query('rollback', []);
+    });
+    expect(await nextId()).toBeUndefined();
+    await dispatch();
+    expect(await nextId()).toBe(next);
   });
 
-  test.each(['reap', 'claim'])(
-    'a key that is locked by a long transaction does not delay other crashed jobs: %s',
-    async (how) => {
-      const queue = `busy ${how}`;
-      await callValue(db.sql, 'configure_queue', {
-        queue,
-        settings: { max_attempts: 1 },
+  test('K.1 leasehold.lock_ordering_key: a commit gives up on a key that stays locked', async () => {
+    await lab.configure({});
+    const waiting = await lab.inTransaction(async (holder) => {
+      await add(holder, { ordering_key: 'a' });
+      await holder.query('set constraints all immediate', []);
+      const id = await add(sql, { ordering_key: 'a' });
+      await holder.query('rollback', []);
+      return id;
+    });
+    await dispatch();
+    expect(await nextId()).toBe(waiting);
+  });
+});
+
+describe('leasehold.lock_keys and leasehold.job_of_dedup_key', () => {
+  test.each([
+    [{}, 'duplicate'],
+    [{ ordering_key: 'a' }, 'duplicate'],
+    [{ on_duplicate: 'replace' }, 'created'],
+    [{ on_duplicate: 'replace', ordering_key: 'a' }, 'created'],
+  ] as const)(
+    'a producer and a handler that write the same row do not deadlock: %o',
+    async (more, outcome) => {
+      await pool.query(`drop table if exists carts; create table carts as select 0 as writes`);
+      const write = (on: Sql) => on.query('update carts set writes = writes + 1', []);
+      const lease = await lab.start({ dedup_key: 'd', ...more });
+      const job = newJob({ queue: lab.queue, dedup_key: 'd', ...more });
+      await lab.inTransaction(async (producer) => {
+        expect(await enqueue(producer, { job, actor: 'app' })).toMatchObject({ outcome });
+        await lab.inTransaction(async (handler) => {
+          await write(handler);
+          await callRow(handler, 'complete', { ...lease, raise: true });
+        });
+        await write(producer);
+      });
+      expect(await lab.value('select writes from carts')).toBe(2);
+      expect(await nextId()).toBe(outcome === 'created' ? job.id : undefined);
+    },
+  );
+
+  test('a duplicate of a waiting job keeps it from starting before the commit', async () => {
+    const waiting = await add(sql, { dedup_key: 'd' });
+    await lab.inTransaction(async (producer) => {
+      await add(producer, { dedup_key: 'd' });
+      expect(await nextId()).toBeUndefined();
+    });
+    expect(await nextId()).toBe(waiting);
+  });
+
+  test('a duplicate of a job that starts at that moment leaves it unlocked', async () => {
+    await add(sql, { dedup_key: 'd' });
+    await lab.inTransaction(async (producer) => {
+      const { lease, adding } = await lab.inTransaction(async (worker) => {
+        const claimed = await tryClaim(worker, {
+          queue: lab.queue,
+          owner: 'w',
+          claim_id: uuidv7(),
+        });
+        const started = add(producer, { dedup_key: 'd' });
+        await lab.untilBlocked(() => 1);
+        return { lease: claimed!, adding: started };
+      });
+      expect(await adding).toBe(lease.job_id);
+      expect(await callRow(sql, 'complete', { ...lease, owner: 'w' })).toMatchObject({
+        outcome: 'succeeded',
+      });
+    });
+  });
+
+  test('at repeatable read, a dedup key that was added after the snapshot asks for a repeat', async () => {
+    await lab.configure({});
+    await lab.inTransaction(async (producer) => {
+      await producer.query('set transaction isolation level repeatable read', []);
+      await producer.query('select from leasehold.queues', []);
+      await add(sql, { dedup_key: 'd' });
+      await expect(add(producer, { dedup_key: 'd' })).rejects.toMatchObject({ code: '40001' });
+    });
+  });
+
+  test('batches with many keys wait only for one that has the same key', async () => {
+    await lab.configure({});
+    const addMany = (on: Sql, name: string, count: number) =>
+      enqueueBatch(on, {
+        jobs: Array.from({ length: count }, (_, i) =>
+          newJob({ queue: lab.queue, ordering_key: `${i}`, dedup_key: `${name}/${i}` }),
+        ),
         actor: 'test',
       });
-      const held = await addKeyedJob(queue, 'A');
-      const free = await addJob(db.sql, { queue });
-      const { rows } = await db.pool.query(
-        'select * from leasehold.claim($1, $2, gen_random_uuid(), 60, null, 10)',
-        [queue, 'w'],
-      );
-      expect(rows).toHaveLength(2);
-      await expireLease(db.pool, held);
-      await expireLease(db.pool, free);
-      const producer = await db.pool.connect();
-      try {
-        await producer.query('begin');
-        await producer.query(
-          `select * from leasehold.enqueue(leasehold.new_job_id(), $1, 't', '1', p_ordering_key => 'A')`,
-          [queue],
-        );
-        if (how === 'reap') {
-          await db.pool.query('select leasehold.reap($1, 20, $2)', [queue, 'drain']);
-        } else {
-          await expectEmpty(queue);
-          await expectEmpty(queue);
-        }
-        expect(await callValue(db.sql, 'get_job', { job_id: free })).toMatchObject({
-          state: 'dead',
-        });
-        expect(await callValue(db.sql, 'get_job', { job_id: held })).toMatchObject({
-          state: 'pending',
-        });
-      } finally {
-        await producer.query('rollback');
-        producer.release();
-      }
-    },
-  );
-});
-
-describe('leasehold.lock_keys', () => {
-  const batch = (name: string, jobs: number): string[] => [
-    JSON.stringify(
-      Array.from({ length: jobs }, (_, i) => ({
-        id: uuidv7(),
-        queue: 'large',
-        type: 't',
-        payload: i,
-        ordering_key: `${name}/${i}`,
-      })),
-    ),
-    'test',
-  ];
-  const add = 'select count(*) from leasehold.enqueue_batch($1, $2)';
-
-  test('batches with many keys run one at a time, so that the server has enough locks', async () => {
-    await callValue(db.sql, 'configure_queue', { queue: 'large', settings: {}, actor: 'test' });
-    const [first, second] = [await db.pool.connect(), await db.pool.connect()];
-    try {
-      await first.query('begin');
-      await first.query(add, batch('first', 51));
-      const waits = second.query(add, batch('second', 51));
-      const granted = async (): Promise<number[]> =>
-        (
-          await db.pool.query<{ held: number }>(
-            `select (count(*) filter (where granted))::int as held from pg_locks
-             where locktype = 'advisory' and database = (select oid from pg_database where datname = current_database())
-             group by pid order by 1`,
-          )
-        ).rows.map(({ held }) => held);
-      await expect.poll(granted).toEqual([0, 52]);
-      await db.pool.query(add, batch('few keys do not wait', 50));
-      await first.query('rollback');
-      await waits;
-    } finally {
-      first.release();
-      second.release();
-    }
-  });
-});
-
-describe('leasehold.take_key_start: the rate limit of an ordering key', () => {
-  const hour = { key_rate_limit_jobs: 1, key_rate_limit_per_ms: 3_600_000, backoff_initial_ms: 0 };
-  const waits = async (jobId: string): Promise<unknown> =>
-    (
-      await db.pool.query(
-        `select extract(epoch from run_at - clock_timestamp()) > 3500 as waits from leasehold.job_state
-         where job_id = $1 and lane between 1 and 4`,
-        [jobId],
-      )
-    ).rows[0];
-
-  test('S1.14 applies to jobs that have been due for long', async () => {
-    await callValue(db.sql, 'configure_queue', {
-      queue: 'late',
-      settings: { ...hour, key_concurrency: 3, max_attempts: 5 },
-      actor: 'test',
+    const { same } = await lab.inTransaction(async (producer) => {
+      await addMany(producer, 'first', 100);
+      expect(await lab.value(ADVISORY_LOCKS)).toBe(0);
+      await addMany(sql, 'second', 100);
+      const waiting = addMany(sql, 'first', 1);
+      await lab.untilBlocked(() => 1);
+      return { same: waiting };
     });
-    for (let i = 0; i < 3; i += 1) await addKeyedJob('late', 'A');
-    const free = await addJob(db.sql, { queue: 'late' });
-    const { rows } = await db.pool.query<{ job_id: string }>(
-      `select * from leasehold.claim('late', 'w', gen_random_uuid(), 60, null, 10)`,
-    );
-    expect(rows).toHaveLength(2);
-    expect(rows.map(({ job_id: id }) => id)).toContain(free);
-    await expectEmpty('late');
+    expect(await same).toMatchObject([{ outcome: 'duplicate' }]);
   });
-
-  test('a crashed attempt ends once, even while another claim locks the starts of its key', async () => {
-    await callValue(db.sql, 'configure_queue', {
-      queue: 'crashed',
-      settings: { ...hour, key_rate_limit_jobs: 5 },
-      actor: 'test',
-    });
-    const id = await addKeyedJob('crashed', 'A');
-    await claimJob(db.sql, 'crashed');
-    await expireLease(db.pool, id);
-    const other = await db.pool.connect();
-    try {
-      await other.query('begin');
-      await other.query(
-        `select pg_advisory_xact_lock(leasehold.key_lock_id('key_starts', 'crashed', 'A'))`,
-      );
-      await expectEmpty('crashed');
-      await expectEmpty('crashed');
-    } finally {
-      await other.query('rollback');
-      other.release();
-    }
-    expect(await claimJob(db.sql, 'crashed')).toMatchObject({ job_id: id, attempt: 2 });
-    expect(await attemptsOf(db.pool, id)).toHaveLength(1);
-  });
-
-  test.each(['fail', 'release', 'reap', 'claim', 'edit'])(
-    'S1.14 applies to a job that starts again: %s',
-    async (how) => {
-      const queue = `again ${how}`;
-      await callValue(db.sql, 'configure_queue', { queue, settings: hour, actor: 'test' });
-      const id = await addKeyedJob(queue, 'A');
-      const lease = await claimJob(db.sql, queue);
-      const held = [lease.job_id, lease.owner, lease.fencing_token];
-      if (how === 'reap' || how === 'claim') await expireLease(db.pool, id);
-      if (how === 'reap') {
-        await db.pool.query('select leasehold.reap($1, 20, $2)', [queue, 'drain']);
-      } else if (how === 'fail') {
-        await db.pool.query(`select * from leasehold.fail($1, $2, $3, '{}')`, held);
-      } else if (how !== 'claim') {
-        await db.pool.query('select * from leasehold.release($1, $2, $3)', held);
-      }
-      if (how === 'edit') {
-        await db.pool.query(`select leasehold.edit_job($1, now(), null, 'maria')`, [id]);
-      }
-      await expectEmpty(queue);
-      expect(await waits(id)).toEqual({ waits: true });
-    },
-  );
 });
+
+const ADVISORY_LOCKS = `select count(*)::int from pg_locks
+  where locktype = 'advisory' and database = (select oid from pg_database where datname = current_database())`;

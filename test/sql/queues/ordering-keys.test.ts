@@ -236,7 +236,7 @@ describe('an ordering key', () => {
       const { queue } = lab;
       const keys = Array.from({ length: count }, (_, i) => `k${i}`);
       const toJob = (key: string): NewJob =>
-        newJob({ queue, ordering_key: key, dedup_key: uuidv7() });
+        newJob({ queue, ordering_key: key, dedup_key: key, on_duplicate: 'replace' });
       await lab.configure({});
       // A third producer has the key in the middle. So both batches take the locks that they can get, and then continue together.
       const batches = await lab.inTransaction(async (gate) => {
@@ -254,7 +254,7 @@ describe('an ordering key', () => {
         `select count(*)::int as jobs, count(*) filter (where lane < 9)::int as open from leasehold.job_state where queue = $1`,
         [queue],
       );
-      expect(rows).toEqual([{ jobs: 2 * count + 1, open: count }]);
+      expect(rows).toEqual([{ jobs: count, open: count }]);
     },
   );
 

@@ -69,8 +69,6 @@ describe('leasehold.withdraw_question and leasehold.drop_children', () => {
     {
       'is cancelled': (parent) =>
         callValue(db.sql, 'cancel', { job_id: parent.job_id, actor: 'tom' }),
-      'is replaced': () =>
-        addJob(db.sql, { queue: lab.queue, dedup_key: 'k', on_duplicate: 'replace' }),
       'stops waiting': async (parent) => await lab.ask(await lab.resumeAfterTimeout(parent)),
       'succeeds without asking again': async (parent) =>
         await callRow(db.sql, 'complete', await lab.resumeAfterTimeout(parent)),
