@@ -107,7 +107,7 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   snoozed: ['Snoozed', 'plain'],
   edited: ['Changed', 'plain'],
   noted: ['Note written', 'plain'],
-  unparked: ['No longer blocked by its ordering key', 'plain'],
+  unparked: ['No longer blocked by its key', 'plain'],
   paused: ['Queue paused', 'warn'],
   resumed: ['Queue resumed', 'good'],
   configured: ['Queue settings changed', 'plain'],

@@ -200,6 +200,7 @@ begin
     update leasehold.job_state s
     set after_job_id = null, lane = s.home_lane, run_at = greatest(s.run_at, clock_timestamp())
     where s.job_id = v_second.job_id;
+    insert into leasehold.job_events (job_id, type, actor, fencing_token) values (v_second.job_id, 'unparked', p_actor, 0);
   else
     update leasehold.job_state s set after_job_id = null where s.job_id = v_second.job_id;
     perform leasehold.check_key_at_commit('ordering', p_queue, v_second.ordering_key, p_actor);

@@ -92,7 +92,7 @@ function checkPlace(rows: JobRows, replay: JobReplay, fault: Fault): void {
   differs(
     'parked',
     row.lane === 9,
-    job !== undefined && job.ordering_key !== null && !replay.unparked,
+    job !== undefined && (job.ordering_key !== null || replay.follows) && !replay.unparked,
   );
   if (row.lane === 0) leaseEndsAt(row.run_at);
 }

@@ -46,7 +46,9 @@ export class JobReplay {
   holds = 0;
   expiries = 0;
   cancelRequested = false;
-  /** Whether its ordering key has released it. */
+  /** Whether it was added to wait for the end of the job that it replaces. */
+  follows = false;
+  /** Whether its keys have released it. */
   unparked = false;
   /** End of its lease, in milliseconds since 1970. */
   leaseUntil = 0;
@@ -98,6 +100,9 @@ export class JobReplay {
 
   #apply(event: EventRow, budget: Budget): void {
     switch (event.type) {
+      case 'created':
+        this.follows = event.details?.['after'] !== undefined;
+        return;
       case 'claimed':
         return this.#claim(event, budget);
       case 'heartbeat':
@@ -128,6 +133,7 @@ export class JobReplay {
         this.attempt = 0;
         this.unknownFailures = 0;
         this.cancelRequested = false;
+        this.follows = false;
         this.unparked = false;
         return;
       case 'unparked':
