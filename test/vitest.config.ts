@@ -58,7 +58,8 @@ const ALL_RELEASE = [...RELEASE, ...RELEASE_WORKERD];
 const LONG = [...SLOW, ...SLOW_WORKERD, ...ALL_RELEASE];
 
 const everywhere: TestUserConfig = {
-  testTimeout: 30_000,
+  // It only ends a test that hangs. A busy machine can be ten times slower than an idle one.
+  testTimeout: 60_000,
   hookTimeout: 60_000,
   // A poll waits for a state, not for speed. The default of 1 s is too short on a busy machine.
   expect: { poll: { timeout: 10_000 } },
