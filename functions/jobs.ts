@@ -18,7 +18,7 @@ import type { DispatchDeps } from '../shared/dispatch/platform.ts';
 import { runDue } from '../shared/dispatch/run-due.ts';
 import type { RunDueOptions, RunDueResult } from '../shared/dispatch/run-due.ts';
 import type { Env, Hooks } from '../shared/jobs/context.ts';
-import type { Publish } from '../shared/jobs/define-event.ts';
+import type { EventRequest, Publish, Published } from '../shared/jobs/define-event.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
 import {
   createNewJob,
@@ -31,7 +31,11 @@ import {
 import type { Enqueue, Enqueued, EnqueuedJob, JobRequest } from '../shared/jobs/enqueue.ts';
 import type {
   DiscardOutcome,
+  JobCounts,
   ListJobs,
+  PageOptions,
+  QueueList,
+  QueueStatus,
   ReasonOption,
   RescheduleOptions,
   RescheduleOutcome,
@@ -77,6 +81,7 @@ import type { Duration } from '../shared/lib/time.ts';
 import { webTimer } from '../shared/lib/web-ports.ts';
 import type { WatchToken } from '../shared/output/tokens.ts';
 import { toEventError } from '../shared/outbox/events.ts';
+import type { QueueOptions } from '../shared/queues/settings.ts';
 import { toStepResult } from '../shared/steps/journal.ts';
 import type { SignalOutcome, StepOptions } from '../shared/steps/steps.ts';
 import { JobStopped, LeaseLost } from '../shared/worker/ending.ts';
@@ -93,7 +98,11 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
    * @throws {LeaseholdError} `invalid_request` when the payload does not fit its schema; then nothing was added
    */
   readonly enqueue: Enqueue;
-  /** Adds up to 1,000 jobs in one round trip: all of them or none. The result has the same order. */
+  /**
+   * Adds up to 100,000 jobs in one commit: all of them or none. The result has the same order.
+   *
+   * @throws {LeaseholdError} `invalid_request` for more jobs, or more than 32 MiB of JSON. Neon over HTTP takes 10 MiB
+   */
   enqueueAll<const Requests extends readonly JobRequest[]>(
     jobs: Requests,
   ): Promise<ListResults<Requests>>;
@@ -104,6 +113,13 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
    * @example await jobs.publish(userSignedUp, { email });
    */
   readonly publish: Publish;
+  /**
+   * Publishes many events in one commit: all of them or none. The limits of `enqueueAll` hold for the jobs of their listeners.
+   *
+   * @throws {LeaseholdError} as `publish` and `enqueueAll` do
+   * @example await jobs.publishAll(users.map(({ email }) => userSignedUp.event({ email })));
+   */
+  publishAll(events: readonly EventRequest[]): Promise<Published[]>;
   /** @internal For the transactions of `leasehold/inbox`. */
   readonly '~hooks': () => Promise<TransactionHooks>;
   /**
@@ -193,6 +209,23 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
   pauseQueue(queue: string | Pick<Job, 'queue'>, options?: ReasonOption): Promise<boolean>;
   /** Lets the jobs of a paused queue start again. False: it was not paused. */
   resumeQueue(queue: string | Pick<Job, 'queue'>, options?: ReasonOption): Promise<boolean>;
+  /**
+   * Counts the unfinished jobs of a queue by their state. Each count stops at 1,000.
+   *
+   * @example const { due, running } = await jobs.countJobs(sendMail);
+   */
+  countJobs(queue: string | Pick<Job, 'queue'>): Promise<JobCounts>;
+  /** Reads the settings of a queue, and whether it is paused. Undefined: it does not exist yet. */
+  getQueue(queue: string | Pick<Job, 'queue'>): Promise<QueueStatus | undefined>;
+  /** Lists all queues in pages, sorted by name. */
+  listQueues(options?: PageOptions): Promise<QueueList>;
+  /**
+   * Creates a queue or changes its settings. What you leave out keeps its value, and `null` removes a limit.
+   *
+   * @throws {LeaseholdError} `invalid_request` naming the setting
+   * @example await jobs.configureQueue(sendMail, { concurrency: 5, rateLimit: { jobs: 100, per: '1 min' } });
+   */
+  configureQueue(queue: string | Pick<Job, 'queue'>, settings: QueueOptions): Promise<QueueStatus>;
   /** Creates, reads, pauses and deletes schedules, such as one per customer (docs/guides/manage-jobs-in-code.md). */
   readonly schedules: Schedules;
   /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
@@ -288,6 +321,11 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
       await hooks.start({ added, relay: published.outbox !== undefined });
       return published;
     },
+    publishAll: async (events) => {
+      const deps = await depsToEnqueue();
+      const { publishAll } = await import('../shared/jobs/publish-all.ts');
+      return await publishAll(deps.sql, events, createHooks(ports, deps));
+    },
     '~hooks': async () => createHooks(ports, await depsToWrite()),
     get: async (...args: unknown[]) => (await (await loadResult()).getStatus(read, args)) as never,
     result: async (...args: unknown[]) =>
@@ -354,6 +392,10 @@ function createManagement(ports: JobsPorts) {
     reschedule: (...args) => call((manage, app) => manage.reschedule(app, ...args)),
     pauseQueue: (...args) => call((manage, app) => manage.setQueuePaused(app, true, ...args)),
     resumeQueue: (...args) => call((manage, app) => manage.setQueuePaused(app, false, ...args)),
+    countJobs: (queue) => call((manage, app) => manage.countJobs(app, queue)),
+    getQueue: (queue) => call((manage, app) => manage.getQueue(app, queue)),
+    listQueues: (options) => call((manage, app) => manage.listQueues(app, options)),
+    configureQueue: (...args) => call((manage, app) => manage.configureQueue(app, ...args)),
     schedules: {
       upsert: (...args) => call((manage, app) => manage.upsertSchedule(app, ...args)),
       get: (name) => call((manage, app) => manage.getSchedule(app, name)),

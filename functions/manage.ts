@@ -1,5 +1,5 @@
 /**
- * What the board can do, for the app's own code: list and resolve jobs, pause queues, and manage schedules.
+ * What the board can do, for the app's own code: list and resolve jobs, read, set and pause queues, and manage schedules.
  *
  * Each function runs the `operation()` of the HTTP API in this process: the same schema checks the input, and the same handler
  * does the work. This file converts the names in both directions. `jobs.ts` loads it on first use, so a cold start pays nothing.
@@ -7,17 +7,21 @@
 import * as z from 'zod';
 
 import type { Call, Handled, Operation, ResponseBody } from '../shared/api/operation.ts';
+import { callValue } from '../shared/database/call-sql.ts';
 import type { Changed } from '../shared/dispatch/changed.ts';
 import type { DispatchDeps } from '../shared/dispatch/platform.ts';
 import { JOB_API } from '../shared/jobs/api.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
 import { explainMissingTables, isInCallback } from '../shared/jobs/enqueue.ts';
 import type {
+  JobCounts,
   JobFilter,
   JobList,
   ListedJob,
   ListedSchedule,
   PageOptions,
+  QueueList,
+  QueueStatus,
   ReasonOption,
   RescheduleOptions,
   RescheduleOutcome,
@@ -38,6 +42,9 @@ import { isUuid, SCOPES } from '../shared/lib/names.ts';
 import { delayMilliseconds } from '../shared/lib/time.ts';
 import { DEAD_JOB_API } from '../shared/people/api.ts';
 import { QUEUE_API } from '../shared/queues/api.ts';
+import type { Overview, QueueDocument } from '../shared/queues/schemas.ts';
+import { listSettings, toQueueSettings } from '../shared/queues/settings.ts';
+import type { QueueOptions } from '../shared/queues/settings.ts';
 import { SCHEDULE_API, storeSchedule, wakeAtNextSlot } from '../shared/schedules/api.ts';
 import type { Schedule, ScheduleSummary } from '../shared/schedules/api.ts';
 import { parseOptions, parseSchedule } from '../shared/schedules/write.ts';
@@ -157,10 +164,10 @@ export async function reschedule(
 export async function setQueuePaused(
   app: App,
   paused: boolean,
-  target: string | { readonly queue: string },
+  target: QueueTarget,
   options: ReasonOption = {},
 ): Promise<boolean> {
-  const queue = typeof target === 'string' ? target : target.queue;
+  const queue = toQueueName(target);
   const operation = paused ? QUEUE_API.pauseQueue : QUEUE_API.resumeQueue;
   const send = async () => (await run(app, operation, options, { queue })).changed;
   try {
@@ -172,6 +179,82 @@ export async function setQueuePaused(
     await run(app, QUEUE_API.putQueue, {}, { queue });
     return await send();
   }
+}
+
+export async function countJobs({ deps }: App, target: QueueTarget): Promise<JobCounts> {
+  const reading = callValue<'overview', Overview>(deps.sql, 'overview', {
+    queues: [toQueueName(target)],
+  });
+  const [queue] = (await explainMissingTables(reading)).queues;
+  const states = ['due', 'expired', 'delayed', 'parked', 'running', 'dead', 'escalated'] as const;
+  const count = (state: (typeof states)[number]): number => queue?.[state].count ?? 0;
+  return {
+    due: count('due') + count('expired'),
+    delayed: count('delayed'),
+    parked: count('parked'),
+    running: count('running'),
+    dead: count('dead'),
+    escalated: count('escalated'),
+    capped: states.some((state) => queue?.[state].capped),
+  };
+}
+
+export async function getQueue(app: App, target: QueueTarget): Promise<QueueStatus | undefined> {
+  try {
+    return toQueueStatus(await run(app, QUEUE_API.getQueue, {}, { queue: toQueueName(target) }));
+  } catch (error) {
+    if (hasCode(error, 'not_found')) return undefined;
+    throw error;
+  }
+}
+
+export async function listQueues(app: App, options: PageOptions = {}): Promise<QueueList> {
+  const page = await run(app, QUEUE_API.listQueues, {
+    ...options,
+    limit: options.limit?.toString(),
+  });
+  return { queues: page.queues.map(toQueueStatus), nextCursor: page.next_cursor ?? undefined };
+}
+
+export async function configureQueue(
+  app: App,
+  target: QueueTarget,
+  options: QueueOptions,
+): Promise<QueueStatus> {
+  const settings = toQueueSettings(
+    options,
+    (option, rule) => new LeaseholdError('invalid_request', `"${option}" ${rule}.`),
+  );
+  return toQueueStatus(
+    await run(app, QUEUE_API.putQueue, settings, { queue: toQueueName(target) }),
+  );
+}
+
+/** The name of a queue, or one of its jobs. */
+type QueueTarget = string | { readonly queue: string };
+
+function toQueueName(target: QueueTarget): string {
+  return typeof target === 'string' ? target : target.queue;
+}
+
+function toQueueStatus(queue: QueueDocument): QueueStatus {
+  const settings: Record<string, unknown> = {};
+  for (const { name, rule, option, member } of listSettings()) {
+    const stored = queue[name as keyof QueueDocument] as string | number | null;
+    const value = rule.unit === undefined ? stored : `${stored} ${rule.unit}`;
+    // A rate limit without a number of jobs is no limit, whatever its interval.
+    if (member === undefined || stored === null) settings[option] = value;
+    else if (settings[option] !== null)
+      settings[option] = { ...(settings[option] as object), [member]: value };
+  }
+  const { name, paused } = queue;
+  return {
+    name,
+    paused: paused
+      ? { since: new Date(paused.since), by: paused.by, reason: paused.reason ?? undefined }
+      : undefined,
+    settings: settings as QueueStatus['settings'],
+  };
 }
 
 export async function upsertSchedule(

@@ -172,7 +172,7 @@ create type leasehold.enqueued_job as (
   created_at timestamptz
 );
 
--- Written once, never changed.
+-- Written once. Only leasehold.move_jobs changes a row.
 create table leasehold.jobs (
   id uuid primary key,
   -- When the job was first due. A repeated enqueue returns this time again.
@@ -205,7 +205,7 @@ create table leasehold.jobs (
 -- With the queue in it, a caller learns nothing of other queues, and the key moves with its queue to another database.
 create unique index jobs_unique_key on leasehold.jobs (queue, type, unique_key) where unique_key is not null;
 -- One value per batch. Each job adds its index in the batch.
-create sequence leasehold.ordering_key_seq as bigint increment 1000;
+create sequence leasehold.ordering_key_seq as bigint increment 100000;
 
 -- Tags have their own table, so that jobs without tags cost nothing extra.
 create table leasehold.job_tags (
@@ -699,6 +699,8 @@ create table leasehold.code_versions (
   hash bigint not null,
   schedules jsonb not null,
   queues jsonb not null,
+  -- The queue of each type that it runs.
+  types jsonb not null default '{}',
   first_seen_at timestamptz not null,
   -- When one of its processes last started, and when one last called.
   started_at timestamptz not null,

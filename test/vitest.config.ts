@@ -45,6 +45,7 @@ const RELEASE = [
   'test/**/*plans.test.ts',
   'test/sql/leases/claim-pages.test.ts',
   'test/steps/idle.test.ts',
+  'test/jobs/largest-batches.test.ts',
   ...inFolders('sql/plans', 'simulation', 'broker', 'accept'),
   'test/recipes/{migration-tools,vite}.test.ts',
   'test/front/!(node|workerd).test.ts',

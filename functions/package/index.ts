@@ -22,7 +22,9 @@ export type {
 export type { Env, JobContext } from '../../shared/jobs/context.ts';
 export type { Debounce, EnqueueOptions } from '../../shared/jobs/options.ts';
 export type {
+  JobCounts,
   JobFilter,
+  QueueStatus,
   ListedJob,
   ListedSchedule,
   Schedules,

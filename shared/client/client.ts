@@ -43,7 +43,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
     ...args: EnqueueArgs<App, Type, Values, Payload>
   ): Promise<Enqueued<Named<AppJob<App>, Type>>>;
   /**
-   * Adds up to 1,000 jobs in one request: all of them or none. The result has the same order.
+   * Adds up to 10,000 jobs, or 4 MiB, in one request: all of them or none. The result has the same order.
    *
    * @example await client.enqueueAll([{ type: 'email.welcome', payload: { to }, delay: '10 min' }]);
    */

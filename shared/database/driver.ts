@@ -52,7 +52,7 @@ export function createSql(send: SendStatement, ports: SqlPorts): Sql {
       checkBindable(values);
       const rows = await withRetry(
         (stop) => send(text, values, stop),
-        { ...ports, outages },
+        { ...ports, outages, extraMs: getExtraMs(values) },
         signal,
         failIfDown,
       );
@@ -80,6 +80,15 @@ function checkBindable(values: readonly SqlValue[]): void {
   });
 }
 
+/** A mebibyte holds up to 10,000 jobs, and those with keys are added one by one. */
+const EXTRA_MS_PER_MIB = 10_000;
+
+function getExtraMs(values: readonly SqlValue[]): number {
+  let length = 0;
+  for (const value of values) if (typeof value === 'string') length += value.length;
+  return Math.floor(length / 1024 / 1024) * EXTRA_MS_PER_MIB;
+}
+
 /** Attempts per call, including the first. */
 export const MAX_TRIES = 5;
 /** The first attempt may have to wake a sleeping database, and the proxy waits up to this long for it. */
@@ -99,6 +108,8 @@ interface RetryPorts {
   readonly timer: Timer;
   readonly random: Random;
   readonly outages: OutageLog;
+  /** What a large statement gets on top of each time-out, and of the retry budget. */
+  readonly extraMs: number;
 }
 
 /** One attempt. It stops when the signal aborts, and throws a `DatabaseFailure` for a failed database or connection. */
@@ -121,7 +132,7 @@ async function withRetry<Result>(
   const began = ports.clock.now();
   for (let tries = 1; ; tries += 1) {
     signal?.throwIfAborted();
-    const timeoutMs = tries === 1 ? FIRST_TRY_TIMEOUT_MS : LATER_TRY_TIMEOUT_MS;
+    const timeoutMs = (tries === 1 ? FIRST_TRY_TIMEOUT_MS : LATER_TRY_TIMEOUT_MS) + ports.extraMs;
     const outcome = await attemptOnce(attempt, ports.timer, timeoutMs, signal);
     if (outcome.ok) {
       ports.outages.succeeded();
@@ -135,7 +146,7 @@ async function withRetry<Result>(
     if (failIfDown && isDatabaseDown(failure)) throw unavailable(failure);
     const pauseMs = getBackoffMs(failure, tries, ports.random);
     const spentMs = ports.clock.now() - began;
-    if (tries >= MAX_TRIES || spentMs + pauseMs > RETRY_BUDGET_MS) {
+    if (tries >= MAX_TRIES || spentMs + pauseMs > RETRY_BUDGET_MS + ports.extraMs) {
       ports.outages.gaveUp(failure, tries);
       throw unavailable(failure);
     }

@@ -252,7 +252,7 @@ function describeRejection(failure: DatabaseFailure): string {
   }
   if (remedy !== undefined) return remedy;
   if (httpStatus === 413)
-    return 'The statement and its values are too large for the database endpoint.';
+    return 'The statement and its values are too large for the database endpoint. Neon over HTTP takes 10 MiB: split the call.';
   return `The database endpoint rejected the request (HTTP status ${httpStatus ?? 'unknown'}).`;
 }
 

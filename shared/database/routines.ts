@@ -64,6 +64,7 @@ export interface Routines {
   log_end: { args: Record<string, never>; row: { xact_id: string } };
   matching_dead_jobs: { args: { queue: string | null; type: string | null; reason: string | null; from: string | null; until: string | null; limit: number | null; fingerprint?: string | null | undefined; after_at?: string | null | undefined; after_id?: string | null | undefined }; row: { job_id: string; dead_at: Date; fingerprint: string } };
   metrics: { args: Record<string, never>; row: { metrics: unknown } };
+  move_jobs: { args: { type: string | null; from: string | null; to: string | null }; row: { move_jobs: number } };
   new_job_id: { args: Record<string, never>; row: { new_job_id: string } };
   next_round: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; round: number | null; value: string | null; result_types?: string | null | undefined }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
   next_wake: { args: { served?: unknown }; row: { next_wake: Date } };
@@ -87,7 +88,7 @@ export interface Routines {
   release: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; reason?: string | null | undefined }; row: { outcome: string; run_at: Date } };
   renew_shard: { args: { shard: number | null; owner: string | null; fencing_token: string | number | null; lease_seconds?: number | null | undefined }; row: { outcome: string; leased_until: Date } };
   replay_events: { args: { event_ids: unknown; reason: string | null; actor: string | null }; row: { event_id: string; outcome: string } };
-  resolve_declarations: { args: { app: string | null; schedules: unknown; queues: unknown; process: string | null; seconds: number | null; environment?: string | null | undefined }; row: { schedules: unknown; queues: unknown; fingerprint: string; recheck_ms: number } };
+  resolve_declarations: { args: { app: string | null; schedules: unknown; queues: unknown; process: string | null; seconds: number | null; environment?: string | null | undefined; types?: unknown }; row: { schedules: unknown; queues: unknown; fingerprint: string; recheck_ms: number; moves: unknown } };
   resolve_step: { args: { job_id: string | null; name: string | null; happened: boolean | null; result: string | null; actor: string | null }; row: { resolve_step: string } };
   retain: { args: { limit: number | null; key_hours: number | null }; row: { removed: number; more: boolean } };
   retain_outbox: { args: { limit: number | null; payload_days: number | null; event_days: number | null; inbox_days: number | null }; row: { removed: number; more: boolean } };
@@ -175,6 +176,7 @@ export const PARAMETERS = {
   log_end: '',
   matching_dead_jobs: 'queue type reason from until limit fingerprint after_at after_id',
   metrics: '',
+  move_jobs: 'type from to',
   new_job_id: '',
   next_round: 'job_id owner fencing_token name round value result_types',
   next_wake: 'served*',
@@ -198,7 +200,7 @@ export const PARAMETERS = {
   release: 'job_id owner fencing_token reason',
   renew_shard: 'shard owner fencing_token lease_seconds',
   replay_events: 'event_ids* reason actor',
-  resolve_declarations: 'app schedules* queues* process seconds environment',
+  resolve_declarations: 'app schedules* queues* process seconds environment types*',
   resolve_step: 'job_id name happened result actor',
   retain: 'limit key_hours',
   retain_outbox: 'limit payload_days event_days inbox_days',

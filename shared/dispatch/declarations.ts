@@ -3,6 +3,7 @@
  * `leasehold()`, and each tick calls its `apply`. The database merges what all running versions of the code declare
  * (`resolve_declarations`), and writes only what has changed (`apply_declarations`).
  */
+import { callValue } from '../database/call-sql.ts';
 import { isDatabaseDown } from '../database/errors.ts';
 import type { CronOptions, Job } from '../jobs/define-job.ts';
 import { encodePayload, newestVersion, readPayload } from '../jobs/payload.ts';
@@ -10,7 +11,7 @@ import { defined } from '../lib/collections.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { JsonValue } from '../lib/json.ts';
 import { toFieldProblems } from '../lib/parse.ts';
-import type { Sql, SqlOptions } from '../lib/ports.ts';
+import type { Logger, Sql, SqlOptions } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
 import { toQueueSettings } from '../queues/settings.ts';
 import type { QueueOptions, QueueSettings } from '../queues/settings.ts';
@@ -19,6 +20,8 @@ import type { Declared, Declarer } from './platform.ts';
 
 /** A version of the code counts as gone when its next tick is this late. */
 export const GONE_AFTER_SECONDS = 120;
+/** The pause between two pages of jobs that move to another queue. */
+const NEXT_MOVE_MS = 1000;
 
 /** It only adds keys, and records no version of the code. So a script that adds a job changes no schedule and no limit. */
 const APPLY_ON_CANCEL = `select from leasehold.apply_declarations(null, '{}',
@@ -40,6 +43,11 @@ export function createDeclared({
     schedules: jobs.flatMap((job) => getSchedules(job)),
     queues: withTimeouts(withFairShare(withDefinedLimits(queues, jobs), jobs), jobs),
     onEnd: jobs.flatMap((job) => getOnEnd(job)),
+    types: Object.fromEntries(
+      jobs.flatMap(({ type, queue, '~options': { run, runBatch } }) =>
+        (run ?? runBatch) ? [[type, queue]] : [],
+      ),
+    ),
   };
   const names = declarations.schedules.map((schedule) => schedule.name);
   const twice = names.find((one, index) => names.indexOf(one) < index);
@@ -80,13 +88,29 @@ export function createDeclared({
         );
         applied = done.fingerprint;
         for (const schedule of done.notApplied) log.warn('schedule_not_applied', { schedule });
-        return done.recheckMs;
+        return (await moveJobs(sql, log, done.moves)) ? NEXT_MOVE_MS : done.recheckMs;
       } catch (error) {
         if (!failIfDown || !isDatabaseDown(error)) throw error;
         return undefined;
       }
     },
   };
+}
+
+/** Lets unfinished jobs follow their type to its new queue. Returns whether any have moved: then more may be left. */
+async function moveJobs(sql: Sql, log: Logger, moves: readonly Move[] = []): Promise<boolean> {
+  let hasMoved = false;
+  for (const move of moves) {
+    try {
+      const jobs = await callValue(sql, 'move_jobs', move, { failIfDown: true });
+      if (jobs === 0) continue;
+      log.info('jobs_moved', { ...move, jobs });
+      hasMoved = true;
+    } catch (error) {
+      log.warn('jobs_not_moved', { ...move, ...errorFields(error) });
+    }
+  }
+  return hasMoved;
 }
 
 /** Checks what the rules of single settings cannot see. The API has the same rule for `delivery`. */
@@ -223,6 +247,8 @@ export interface Declarations {
   readonly schedules: readonly DeclaredSchedule[];
   /** By the name of the queue. */
   readonly queues: Readonly<Record<string, QueueOptions>>;
+  /** The queue of each type that the app runs. */
+  readonly types?: Readonly<Record<string, string>>;
   /** The types that have an `onDead` or `onCancel`, or say that they have none. They are stored, merged and removed like limits. */
   readonly onEnd?: readonly { queue: string; key: string; isSet: boolean }[];
 }
@@ -242,7 +268,11 @@ interface DeclarationsOutcome {
   readonly fingerprint?: string;
   /** Set while another version of the code has a say: call again after this many milliseconds, when it may be gone. */
   readonly recheckMs?: number | null;
+  readonly moves?: readonly Move[];
 }
+
+/** A type that had another queue in an earlier version of the code. */
+type Move = { readonly type: string; readonly from: string; readonly to: string };
 
 /**
  * Writes the schedules and limits of the code to the database, in one round trip. Call it when a process starts, and in each
@@ -259,15 +289,16 @@ export async function applyDeclared(
   { process = '', seconds = 0, environment, applied }: ApplyOptions = {},
   options?: SqlOptions,
 ): Promise<DeclarationsOutcome> {
-  const { app, schedules, queues } = toStoredForm(declarations);
+  const { app, schedules, queues, types } = toStoredForm(declarations);
   const [row] = await sql.query<{
     fingerprint: string;
     recheck_ms: number | null;
+    moves: Move[] | null;
     done: { changed: boolean; not_applied: readonly string[] } | null;
   }>(
-    `select fingerprint, recheck_ms, case when fingerprint is distinct from $7::text
+    `select fingerprint, recheck_ms, moves, case when fingerprint is distinct from $7::text
        then (select to_jsonb(a) from leasehold.apply_declarations($1::text, schedules, queues) a) end as done
-     from leasehold.resolve_declarations($1::text, $2::jsonb, $3::jsonb, $4::text, $5::int, $6::text)`,
+     from leasehold.resolve_declarations($1::text, $2::jsonb, $3::jsonb, $4::text, $5::int, $6::text, $8::jsonb)`,
     [
       app,
       JSON.stringify(schedules),
@@ -276,6 +307,7 @@ export async function applyDeclared(
       seconds,
       environment ?? null,
       applied ?? null,
+      JSON.stringify(types),
     ],
     options,
   );
@@ -283,6 +315,7 @@ export async function applyDeclared(
     changed: row?.done?.changed ?? false,
     notApplied: row?.done?.not_applied ?? [],
     ...(row && { fingerprint: row.fingerprint, recheckMs: row.recheck_ms }),
+    ...(row?.moves && { moves: row.moves }),
   };
 }
 
@@ -306,7 +339,7 @@ export function hashDeclarations(declarations: Declarations): string {
   return hash.toString(36);
 }
 
-function toStoredForm({ app, schedules, queues, onEnd = [] }: Declarations) {
+function toStoredForm({ app, schedules, queues, onEnd = [], types = {} }: Declarations) {
   const settings = new Map<string, object>(
     Object.entries(queues).map(([queue, limits]) => [queue, toSettings(queue, limits)]),
   );
@@ -318,6 +351,7 @@ function toStoredForm({ app, schedules, queues, onEnd = [] }: Declarations) {
       schedules.map((schedule) => [schedule.name, toStoredSchedule(schedule)]),
     ),
     queues: Object.fromEntries(settings),
+    types,
   };
 }
 

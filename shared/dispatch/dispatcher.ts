@@ -80,16 +80,19 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
     handlers.serves(queue) || platform.forward !== undefined;
   const added = (changed.added ?? []).filter(({ queue }) => isOurs(queue));
   // The time by the database's clock. Take the latest, because a job that existed already may be older.
-  const addedAt = Math.max(...added.map(({ created_at }) => created_at.getTime()));
+  const addedAt = added.reduce((last, job) => Math.max(last, job.created_at.getTime()), -Infinity);
   const isDue = ({ run_at }: EnqueuedJob): boolean => run_at.getTime() - addedAt <= DUE_AT_ONCE_MS;
   const later = added.filter((job) => !isDue(job)).map(({ run_at }) => run_at);
-  const times = [...(changed.runAt ?? []), ...later].map((time) => time.getTime());
+  const firstAt = [...(changed.runAt ?? []), ...later].reduce(
+    (first, time) => Math.min(first, time.getTime()),
+    Infinity,
+  );
   // A job for later may have replaced another one, whose `onCancel` is due now.
   const needsPoke = (job: EnqueuedJob): boolean =>
     isDue(job) || Boolean(handlers.getQueue(job.queue)?.find(job.type)?.onCancel);
   const due = [...(changed.queues ?? []), ...added.filter(needsPoke).map(({ queue }) => queue)];
   if (platform.forward !== undefined) {
-    const time = changed.dispatch === true ? now : Math.min(...times);
+    const time = changed.dispatch === true ? now : firstAt;
     const relay = changed.relay === true;
     if (due.length > 0 || time < Infinity || relay)
       platform.waitUntil(platform.forward({ queues: due, time, relay }));
@@ -99,15 +102,16 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   const wanted: Task[] = changed.relay === true && deps.publisher ? [{ task: 'relay' }] : [];
   for (const [queue, jobs] of groupBy(due.filter(isOurs), (name) => name)) {
     const calls = platform.worker ? 1 : jobs.length / (handlers.getQueue(queue)?.jobsPerCall ?? 1);
-    wanted.push(...repeat(calls, { task: 'work', queue } as const));
+    for (let call = 0; call < calls; call += 1) wanted.push({ task: 'work', queue });
   }
   dispatcher.pokes = dispatcher.pokes.filter((at) => at > now - 1000);
   const allowed = Math.min(MAX_POKES_PER_COMMIT, MAX_POKES_PER_SECOND - dispatcher.pokes.length);
   const pokes = wanted.slice(0, config.insertPokes ? (platform.worker ? Infinity : allowed) : 0);
   if (!platform.worker) dispatcher.pokes.push(...pokes.map(() => now));
 
-  if (changed.dispatch === true || pokes.length < wanted.length) times.push(now);
-  if (times.length > 0) platform.waitUntil(setClock(deps, Math.min(...times)));
+  const wakeAt =
+    changed.dispatch === true || pokes.length < wanted.length ? Math.min(now, firstAt) : firstAt;
+  if (wakeAt < Infinity) platform.waitUntil(setClock(deps, wakeAt));
   if (pokes.length === 0) return;
   platform.waitUntil(
     platform.launch(pokes).catch(async (error: unknown) => {
@@ -115,10 +119,6 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
       await setClock(deps, clock.now());
     }),
   );
-}
-
-function repeat<Value>(times: number, value: Value): Value[] {
-  return Array.from({ length: Math.ceil(times) }, () => value);
 }
 
 type ClockDeps = Pick<DispatchDeps, 'log' | 'timer'> & {

@@ -17,6 +17,7 @@ import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
 import { createAsyncStorage } from '../lib/web-ports.ts';
 import { toEventError } from '../outbox/events.ts';
+import { toBatchJson } from './batch.ts';
 import type { EnqueueOptions, NewJob, Priority } from './options.ts';
 
 /** The result of adding a job. */
@@ -147,7 +148,7 @@ function withoutListPath(error: unknown): unknown {
 }
 
 /**
- * Adds 1 to 1,000 jobs, all or none, in one round trip. The rows have the order of the jobs. Safe to repeat with the same ids.
+ * Adds 1 to 100,000 jobs, all or none, in one round trip. The rows have the order of the jobs. Safe to repeat with the same ids.
  *
  * It does not use `callSql`, because it reads times as ISO text: the pool may be the app's, with any `DateStyle`.
  *
@@ -157,31 +158,40 @@ export async function enqueueBatch(
   sql: Sql,
   { jobs, actor }: { readonly jobs: readonly NewJob[]; readonly actor: string },
 ): Promise<EnqueuedJob[]> {
-  const values = [JSON.stringify(jobs), actor];
+  const values = [toBatchJson(jobs), actor];
   if (jobs.length < GROUPED_FROM) {
     const text = `select ${selectList(ENQUEUED_COLUMNS)} from ${CALL} ${AUTOCOMMIT}`;
     return (await sql.query<EnqueuedJob<string>>(text, values)).map(parseTimes);
   }
-  const added: EnqueuedJob[] = [];
-  for (const { ids, ...group } of await sql.query<Group>(GROUPED, values)) {
-    const job = parseTimes({ job_id: '', ...group });
-    for (const [index, job_id] of Object.entries(ids)) added[Number(index)] = { ...job, job_id };
-  }
-  return added;
+  return readGroups(await sql.query<EnqueuedGroup>(`${GROUPED} ${AUTOCOMMIT}`, values));
 }
 
 const CALL = 'leasehold.enqueue_batch($1::jsonb, $2::text)';
 
 /**
- * In a large batch, most rows differ only in the id, and reading each takes a fifth of the whole time. So equal results share a
- * row. For a small batch, planning this statement would cost more than it saves.
+ * In a large batch, most rows differ only in id and times, and reading each takes a fifth of the whole time. So they share a
+ * row, and 100,000 fit into a response of Neon. For a small batch, planning this statement would cost more than it saves.
  */
 const GROUPED_FROM = 20;
-const GROUPED = `select outcome, queue, type, priority, max_attempts, to_json(created_at) #>> '{}' as created_at,
-  to_json(date_bin('1 millisecond', run_at, 'epoch')) #>> '{}' as run_at, json_object_agg(ordinality - 1, job_id) as ids
-  from ${CALL} with ordinality group by 1, 2, 3, 4, 5, 6, 7 ${AUTOCOMMIT}`;
+const toMs = (time: string) =>
+  `(date_part('epoch', date_bin('1 millisecond', ${time}, 'epoch')) * 1000)::bigint`;
+export const GROUPED = `select outcome, queue, type, priority, max_attempts,
+  json_agg(json_build_array(ordinality - 1, job_id, ${toMs('run_at')}, ${toMs('created_at')})) as jobs
+  from ${CALL} with ordinality group by 1, 2, 3, 4, 5`;
 
-type Group = Omit<EnqueuedJob<string>, 'job_id'> & { ids: Record<string, string> };
+export type EnqueuedGroup = Omit<EnqueuedJob, 'job_id' | 'run_at' | 'created_at'> & {
+  jobs: [index: number, id: string, runAt: number, createdAt: number][];
+};
+
+/** Reads the rows of `GROUPED`, in the order of the jobs. */
+export function readGroups(groups: readonly EnqueuedGroup[]): EnqueuedJob[] {
+  const added: EnqueuedJob[] = [];
+  for (const { jobs, ...same } of groups) {
+    for (const [index, job_id, runAt, createdAt] of jobs)
+      added[index] = { ...same, job_id, run_at: new Date(runAt), created_at: new Date(createdAt) };
+  }
+  return added;
+}
 
 function parseTimes(row: EnqueuedJob<string>): EnqueuedJob {
   return { ...row, run_at: new Date(row.run_at), created_at: new Date(row.created_at) };

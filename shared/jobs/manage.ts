@@ -1,5 +1,6 @@
 /** The types of `jobs.list`, `jobs.retry`, `jobs.schedules` and the other calls that do in code what the board can. */
 import type { Duration } from '../lib/time.ts';
+import type { QueueOptions } from '../queues/settings.ts';
 import type { ScheduleTimes, Upsert } from '../schedules/write.ts';
 import type { Job } from './define-job.ts';
 import type { Priority } from './options.ts';
@@ -117,6 +118,39 @@ export interface RescheduleOptions {
 
 /** `not_pending`: the job runs or has ended. */
 export type RescheduleOutcome = 'rescheduled' | 'not_pending' | 'not_found';
+
+/** The unfinished jobs of a queue. Each count stops at 1,000. */
+export interface JobCounts {
+  /** Jobs that can start now, also after an expired lease. */
+  readonly due: number;
+  /** Jobs that wait for a time, a retry, a signal or their children. */
+  readonly delayed: number;
+  /** Jobs that wait for an earlier job of their key. */
+  readonly parked: number;
+  readonly running: number;
+  readonly dead: number;
+  /** Jobs that need a person. */
+  readonly escalated: number;
+  /** Whether there are more jobs than a count says. */
+  readonly capped: boolean;
+}
+
+/** A queue as it is stored. */
+export interface QueueStatus {
+  readonly name: string;
+  /** Undefined: it is not paused. */
+  readonly paused:
+    { readonly since: Date; readonly by: string; readonly reason: string | undefined } | undefined;
+  /** All settings, as `configureQueue` takes them. A duration has its stored unit, such as `'30 seconds'`. */
+  readonly settings: Required<QueueOptions>;
+}
+
+/** A page of queues. */
+export interface QueueList {
+  readonly queues: readonly QueueStatus[];
+  /** Undefined: this is the last page. */
+  readonly nextCursor: string | undefined;
+}
 
 /** A schedule in a list. */
 export interface ListedSchedule extends Required<ScheduleTimes> {

@@ -31,6 +31,7 @@ import { LeaseholdError } from '../lib/errors.ts';
 import { newEventValues } from '../outbox/events.ts';
 import type { NewEvent } from '../outbox/events.ts';
 import type { ScheduleWrite, ScheduleWriter, Upsert } from '../schedules/write.ts';
+import { toBatchJson } from './batch.ts';
 import {
   createNewJob,
   ENQUEUED_COLUMNS,
@@ -354,7 +355,7 @@ interface Producer {
 }
 
 /**
- * Adds 1 to 1,000 jobs in your transaction. Postgres saves the jobs and your changes together, or neither. Workers see the jobs
+ * Adds 1 to 100,000 jobs in your transaction. Postgres saves the jobs and your changes together, or neither. Workers see the jobs
  * only after the commit, so start them then (`afterCommit`).
  *
  * @throws the error of the driver; the transaction is then aborted. The SQLSTATE is LH001 when a job breaks a rule, and LH002
@@ -372,7 +373,7 @@ export async function enqueueIn(
 export function enqueueStatement(jobs: readonly NewJob[], producer: Producer): Statement {
   return {
     text: `select ${selectList(ENQUEUED_COLUMNS)} from leasehold.enqueue_batch($1::text::jsonb, $2::text)`,
-    values: [JSON.stringify(jobs), producer.actor],
+    values: [toBatchJson(jobs), producer.actor],
   };
 }
 

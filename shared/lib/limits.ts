@@ -29,7 +29,11 @@ export const MAX_PAYLOAD_DEPTH = 60;
 /** Keys and values per body: more than the largest payload can have. Parsing one key takes as long as parsing ten numbers. */
 export const MAX_JSON_KEYS = 250_000;
 export const MAX_JSON_VALUES = 600_000;
-export const MAX_BATCH_JOBS = 1000;
+/** Jobs per request to the API. The response to more would be too large for some hosts. */
+export const MAX_BATCH_JOBS = 10_000;
+/** Jobs or events that code adds in one statement, and their size as JSON text. */
+export const MAX_COMMIT_JOBS = 100_000;
+export const MAX_COMMIT_BYTES = 32 * 1024 * 1024;
 
 export const MAX_ATTEMPTS = 100;
 /** Longest delay of a job. */

@@ -4,6 +4,7 @@
  *
  * A response that ends the attempt, such as `suspended` or `lease_lost`, becomes an `Interruption`. The gate catches it.
  */
+import { toBatchJson } from '../jobs/batch.ts';
 import { TransientError } from '../jobs/errors.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { WaitPorts } from '../lib/ports.ts';
@@ -121,7 +122,10 @@ export class StepJournal {
     const flushing = this.#input.flush?.();
     if (flushing !== undefined) await flushing;
     const sentAt = clock.now();
-    const response = await this.#send(name, (store) => store.write(lease, write));
+    const response = await this.#send(name, async (store) => {
+      if (write.routine === 'spawn') toBatchJson(write.jobs);
+      return await store.write(lease, write);
+    });
     switch (response.outcome) {
       case 'saved':
       case 'exists':

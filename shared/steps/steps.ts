@@ -110,7 +110,7 @@ export interface Steps<Context> {
     },
   ) => Promise<PersonAnswer<[Choice] extends [never] ? unknown : Choice> | null>;
   /**
-   * Adds up to 1,000 child jobs, exactly once, and returns their ids.
+   * Adds up to 100,000 child jobs, exactly once, and returns their ids. The limits of `enqueueAll` hold.
    *
    * @example await ctx.spawn('mails', users.map((user) => sendWelcome.job({ to: user.email })));
    */

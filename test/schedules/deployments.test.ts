@@ -105,6 +105,36 @@ test('apps that do not disagree ask for no extra pass, so the database can sleep
   expect(await recheck(null, { mail: { concurrency: 1 } })).toBeNull();
 });
 
+test.each([{ name: 'shop' }, {}])(
+  'K.9 waiting jobs follow their type to a new queue, in the app %j',
+  async (app) => {
+    const deploy = (queue: string, name = app) => {
+      const job = defineJob({ type: 'report', queue, run: () => queue });
+      const jobs = leasehold({
+        jobs: [job],
+        ...name,
+        database: db.pool,
+        logger: new RecordingLog(),
+      });
+      return { job, jobs, start: () => jobs.start({ pollInterval: false }) };
+    };
+    const [old, next] = [deploy('slow'), deploy('fast')];
+    const oldProcess = await old.start();
+    const added = await old.jobs.enqueue(old.job, undefined, { delay: '1 h' });
+    const findQueue = async () => (await next.jobs.get(added))?.queue;
+    await (await next.start()).stop();
+    expect(await findQueue()).toBe('slow');
+    await oldProcess.stop();
+    await (await deploy('theirs', { name: 'office' }).start()).stop();
+    expect(await findQueue()).toBe('slow');
+
+    await next.jobs.reschedule(added.id, { delay: '0 s' });
+    const running = await next.start();
+    onTestFinished(() => running.stop());
+    expect(await next.jobs.result(added)).toBe('fast');
+  },
+);
+
 async function start(version: keyof typeof VERSIONS, app: { name?: string } = { name: 'shop' }) {
   const jobs = leasehold({
     ...VERSIONS[version],

@@ -110,6 +110,7 @@ const SERVICE = [
   ...OPERATOR,
   'apply_declarations',
   'check_environment',
+  'move_jobs',
   'resolve_declarations',
   'begin_request',
   'claim_events',

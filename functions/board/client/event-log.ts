@@ -158,6 +158,7 @@ function getDetail(type: string, given: Details): string {
           text(given, 'from_step', 'from step '),
           nameAsWords(given, 'state'),
           type === 'edited' ? dueText(text(given, 'run_at')) : '',
+          type === 'edited' ? text(given, 'queue', 'queue ') : '',
           text(given, 'priority', 'priority '),
         ];
   return parts.filter((part) => part !== '').join(' · ');

@@ -12,9 +12,12 @@
 --   p_seconds      how long it counts as running without another call; null: it stops now. Only calls of other
 --                  processes end this time, so an app that sleeps loses nothing
 --   p_environment  as for leasehold.claim
+--   p_types        {type: queue} for the jobs that it runs
 --
 -- Returns no row if no version runs. fingerprint changes when the result must be applied again. recheck_ms is set while
 -- another version changes the result for the caller: by then, that version may be gone.
+-- moves lists the types that had another queue in a version that is gone, as [{"type", "from", "to"}], or is null. The caller
+-- passes each to leasehold.move_jobs. A queue in which another app has run the type is left alone.
 -- Example: select * from leasehold.resolve_declarations('shop', '{}', '{}', 'process-7', 180);
 create or replace function leasehold.resolve_declarations(
   p_app text,
@@ -22,16 +25,17 @@ create or replace function leasehold.resolve_declarations(
   p_queues jsonb,
   p_process text,
   p_seconds int,
-  p_environment text default null
+  p_environment text default null,
+  p_types jsonb default '{}'
 )
-returns table (schedules jsonb, queues jsonb, fingerprint text, recheck_ms int)
+returns table (schedules jsonb, queues jsonb, fingerprint text, recheck_ms int, moves jsonb)
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
 as $$
 declare
   v_app constant text := coalesce(p_app, '');
-  v_hash constant bigint := hashtextextended(p_schedules::text || p_queues::text, 0);
+  v_hash constant bigint := hashtextextended(p_schedules::text || p_queues::text || p_types::text, 0);
   v_now timestamptz;
   v_newest timestamptz;
 begin
@@ -40,8 +44,8 @@ begin
   v_now := clock_timestamp();
 
   delete from leasehold.code_versions v where v.app = v_app and v.seen_at < v_now - interval '90 days' and v.hash <> v_hash;
-  insert into leasehold.code_versions as v (app, hash, schedules, queues, first_seen_at, started_at, seen_at)
-  values (v_app, v_hash, p_schedules, p_queues, v_now, v_now, v_now)
+  insert into leasehold.code_versions as v (app, hash, schedules, queues, types, first_seen_at, started_at, seen_at)
+  values (v_app, v_hash, p_schedules, p_queues, p_types, v_now, v_now, v_now)
   on conflict (app, hash) do update
   set queues = p_queues, seen_at = v_now, started_at = case when v.processes ? p_process then v.started_at else v_now end;
   update leasehold.code_versions v
@@ -89,12 +93,27 @@ begin
   -- Their limits are reset only once.
   update leasehold.code_versions v set queues = '{}' where v.app = p_app and v.processes = '{}' and v.queues <> '{}';
 
+  with queues_of_types as (
+    select t.key as type, t.value as queue, bool_or(v.app = v_app and v.processes <> '{}') as is_ours,
+      bool_or(v.app <> v_app) as is_theirs, max(v.first_seen_at) as since
+    from leasehold.code_versions v, jsonb_each_text(v.types) t
+    group by 1, 2
+  )
+  select jsonb_agg(jsonb_build_object('type', o.type, 'from', o.queue, 'to', n.queue)) into moves
+  from queues_of_types o
+  cross join lateral (select x.queue from queues_of_types x where x.type = o.type and x.is_ours order by x.since desc limit 1) n
+  where not o.is_ours and not o.is_theirs;
+
   -- A version may have come and gone since the caller's last call, so each start counts.
   select hashtextextended(resolve_declarations.schedules::text || resolve_declarations.queues::text || extract(epoch from max(v.started_at)), 0)
   into fingerprint
   from leasehold.code_versions v
   where v.app = v_app;
-  if not (schedules @> p_schedules and queues @> p_queues) or p_app is not null and (schedules, queues) <> (p_schedules, p_queues) then
+  if not (schedules @> p_schedules and queues @> p_queues) or p_app is not null and (schedules, queues) <> (p_schedules, p_queues)
+    or exists (
+      select from leasehold.code_versions v, jsonb_each(v.types) t where v.app = v_app and v.processes <> '{}' and t.value <> p_types -> t.key
+    )
+  then
     select ceil((min(o.until) - extract(epoch from v_now)) * 1000) into recheck_ms
     from (
       select max(p.value::numeric) as until

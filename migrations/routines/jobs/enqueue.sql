@@ -1,7 +1,7 @@
 -- Jobs: how a job is added, changed and read.
 --
 -- A job has rows in three tables:
---   jobs        what the producer gave. Written once, never changed
+--   jobs        what the producer gave. Written once; only move_jobs changes its queue
 --   job_state   what the job waits for: its lane, and a time (run_at). Deleted when the job has ended for good
 --   job_events  its history: one row per transition, in the transaction of that transition
 --
@@ -99,7 +99,7 @@ as $$
 $$;
 comment on function leasehold.enqueue is 'roles: producer; front: after require_autocommit(p_queue): queue';
 
--- leasehold.enqueue_batch: adds up to 1,000 jobs, all or none.
+-- leasehold.enqueue_batch: adds up to 100,000 jobs, all or none.
 --
 --   p_jobs   a JSON array of objects:
 --              id              UUID version 7, within a day of the database clock. Create it once and keep it: a repeat
@@ -172,8 +172,8 @@ declare
   v_needs record;
   v_key_seq bigint;
 begin
-  if jsonb_typeof(p_jobs) is distinct from 'array' or jsonb_array_length(p_jobs) not between 1 and 1000 then
-    raise exception using errcode = 'LH001', message = 'jobs: give an array of 1 to 1000 jobs';
+  if jsonb_typeof(p_jobs) is distinct from 'array' or jsonb_array_length(p_jobs) not between 1 and 100000 then
+    raise exception using errcode = 'LH001', message = 'jobs: give an array of 1 to 100000 jobs';
   end if;
   if p_actor is null or char_length(p_actor) not between 1 and 200 then
     raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
@@ -325,8 +325,8 @@ returns setof leasehold.enqueued_job
 language plpgsql
 as $$
 declare
-  v_new constant uuid[] := array(
-    select e.job_id from leasehold.job_events e where e.xact_id = leasehold.log_xact_id() and e.id > p_event_id and e.type = 'created'
+  v_new constant jsonb := (
+    select jsonb_object_agg(e.job_id, true) from leasehold.job_events e where e.xact_id = leasehold.log_xact_id() and e.id > p_event_id and e.type = 'created'
   );
   v_index int;
 begin
@@ -344,7 +344,7 @@ begin
   end if;
 
   return query
-  select j.id, case when j.id = any (v_new) then 'created' else 'exists' end, j.queue, j.type, leasehold.lane_priority(j.home_lane),
+  select j.id, case when v_new ? j.id::text then 'created' else 'exists' end, j.queue, j.type, leasehold.lane_priority(j.home_lane),
     j.max_attempts, j.run_at, j.created_at
   from rows from (jsonb_to_recordset(p_jobs) as (id uuid)) with ordinality as i (id, ord)
   join leasehold.jobs j on j.id = i.id

@@ -1,10 +1,10 @@
 -- leasehold.spawn: adds children of a job and records that as a step, in one commit.
 --
 --   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
---   p_jobs  0 to 1,000 jobs with new ids, as for leasehold.enqueue_batch. Each gets the header parent_id
+--   p_jobs  0 to 100,000 jobs with new ids, as for leasehold.enqueue_batch. Each gets the header parent_id
 --
 -- The outcome is saved; cancel_requested, without any child; or a rejection by leasehold.enter_step. The result is the list
--- of ids. A repeat gets the ids of the first call.
+-- of ids; null for more than 1,000, which leasehold.load_children reads. A repeat gets the ids of the first call.
 -- If another job has the dedup or unique key of a child, the list has the id of that job. A join waits for it (see
 -- join.sql). Raises LH001, also for a child with the ordering key of its parent, or of an ancestor that may
 -- wait for the parent. Such a child could never start.
@@ -24,6 +24,7 @@ set enable_seqscan = off
 set jit = off
 as $$
 declare
+  v_max_ids_in_step constant int := 1000;
   v_problem text;
   v_ancestor leasehold.job_state;
   v_keys jsonb[];
@@ -35,8 +36,8 @@ declare
   r leasehold.job_state;
   t leasehold.steps;
 begin
-  if jsonb_typeof(p_jobs) is distinct from 'array' or jsonb_array_length(p_jobs) > 1000 then
-    raise exception using errcode = 'LH001', message = 'jobs: give an array of at most 1000 jobs';
+  if jsonb_typeof(p_jobs) is distinct from 'array' or jsonb_array_length(p_jobs) > 100000 then
+    raise exception using errcode = 'LH001', message = 'jobs: give an array of at most 100000 jobs';
   end if;
   e := leasehold.check_new_jobs(p_jobs, clock_timestamp());
   if e.key_locks is not null then
@@ -90,7 +91,7 @@ begin
     update leasehold.job_state s set is_linked = true where s.job_id = any (v_new_ids);
   end if;
   t.state := 'done';
-  t.result := to_json(coalesce(v_ids, '{}'));
+  t.result := case when jsonb_array_length(p_jobs) <= v_max_ids_in_step then to_json(coalesce(v_ids, '{}')) end;
   a := leasehold.write_step(r, t);
   insert into leasehold.children (parent_id, step_id, position, child_id, awaited_id, is_own, state, expires_at)
   select p_job_id, x.id, c.ord, c.id, c.id, c.id = c.new_id, case when c.id = c.new_id then 'open' else 'duplicate' end,

@@ -134,7 +134,7 @@ describe('a batch', () => {
     ]);
   });
 
-  test('has 1 to 1,000 jobs', () => {
+  test('has 1 to 10,000 jobs', () => {
     const accepts = (length: number): boolean =>
       parseWith(enqueueBatchRequest, { jobs: Array.from({ length }, () => JOB) }).ok;
     expect([accepts(0), accepts(1), accepts(MAX_BATCH_JOBS), accepts(MAX_BATCH_JOBS + 1)]).toEqual([

@@ -1,0 +1,96 @@
+-- leasehold.move_jobs: moves up to 1,000 unfinished jobs of a type to another queue of the same database, and returns how many.
+-- A tick calls it when the code has given the type another queue: see leasehold.resolve_declarations.
+--
+--   p_type        the jobs for its onDead and onCancel move too
+--   p_from, p_to  the queues. Nothing moves out of a queue that is paused, or whose delivery is pull
+--
+-- A job keeps its id, time, attempts, steps and keys. These jobs stay for a later call:
+--   - one that is running or locked, or waits for the job that it has replaced
+--   - one whose dedup key a live job of the new queue has
+--   - those that come after such a job in their ordering key
+-- Safe to repeat. Example: select leasehold.move_jobs('email.send', 'default', 'emails');
+create or replace function leasehold.move_jobs(p_type text, p_from text, p_to text) returns int
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+set lock_timeout = '100ms'
+as $$
+declare
+  v_max_jobs constant int := 1000;
+  v_moved int := 0;
+  v_held_keys text[] := '{}';
+  v_job record;
+begin
+  if p_from = p_to or exists (select from leasehold.queues q where q.name = p_from and (q.delivery = 'pull' or q.paused_at is not null)) then
+    return 0;
+  end if;
+  for v_job in
+    select s.job_id, s.ordering_key
+    from leasehold.job_state s
+    where s.queue = p_from
+      and (select j.type from leasehold.jobs j where j.id = s.job_id) in (p_type, p_type || '.onDead', p_type || '.onCancel')
+    order by s.key_seq, s.run_at
+  loop
+    continue when v_job.ordering_key = any (v_held_keys);
+    if leasehold.move_job(v_job.job_id, p_from, p_to) then
+      v_moved := v_moved + 1;
+      exit when v_moved = v_max_jobs;
+    elsif v_job.ordering_key is not null then
+      v_held_keys := v_held_keys || v_job.ordering_key;
+    end if;
+  end loop;
+  return v_moved;
+end
+$$;
+comment on function leasehold.move_jobs is 'roles: service; front: queue of p_from';
+
+-- leasehold.move_job: moves one job, and returns whether it could. Internal.
+create or replace function leasehold.move_job(p_job_id uuid, p_from text, p_to text) returns boolean
+language plpgsql
+as $$
+declare
+  j leasehold.jobs;
+  r leasehold.job_state;
+begin
+  select x.* into j from leasehold.jobs x where x.id = p_job_id;
+  perform leasehold.lock_keys(array_remove(array[
+    case when j.dedup_key is not null then leasehold.key_lock_id('dedup', p_to, j.dedup_key) end,
+    case when j.unique_key is not null then leasehold.key_lock_id('unique', p_to, j.type || ':' || j.unique_key) end
+  ], null))
+  where coalesce(j.dedup_key, j.unique_key) is not null;
+  select s.* into r from leasehold.job_state s where s.job_id = p_job_id for no key update skip locked;
+  if r.queue is distinct from p_from or r.after_job_id is not null
+    or r.lane = any (leasehold.lanes('leased', 'with_person')) and r.run_at > clock_timestamp()
+    or exists (select from leasehold.job_state s where s.queue = p_to and s.dedup_key = r.dedup_key)
+  then
+    return false;
+  end if;
+
+  perform leasehold.create_queues(array[p_to]);
+  -- The event comes first, so that behind a front the guard of the old queue sees it.
+  insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
+  values (r.job_id, 'edited', 'code', r.fencing_token, jsonb_build_object('queue', p_to));
+  update leasehold.jobs x
+  set queue = p_to,
+    unique_key = case
+      when not exists (select from leasehold.jobs o where o.queue = p_to and o.type = j.type and o.unique_key = j.unique_key) then j.unique_key
+    end
+  where x.id = j.id;
+  update leasehold.job_tags t set queue = p_to where t.tag = any (j.tags) and t.job_id = j.id;
+  update leasehold.job_state s
+  set queue = p_to,
+    lane = case
+      when r.ordering_key is not null and r.lane <= leasehold.lane('low') and not leasehold.has_begun(r) then leasehold.lane('parked')
+      else r.lane
+    end,
+    -- An earlier time could lie below a claim floor of the new queue.
+    run_at = case when r.stop_reason is null then greatest(r.run_at, clock_timestamp()) else r.run_at end
+  where s.job_id = r.job_id;
+  perform leasehold.leave_keys(r, 'code');
+  r.queue := p_to;
+  perform leasehold.leave_keys(r, 'code');
+  return true;
+end
+$$;

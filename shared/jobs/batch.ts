@@ -1,0 +1,21 @@
+import { LeaseholdError } from '../lib/errors.ts';
+import { utf8Bytes } from '../lib/json.ts';
+import { MAX_COMMIT_BYTES, MAX_COMMIT_JOBS } from '../lib/limits.ts';
+
+/** A unit of a JavaScript string takes at most this many bytes. So only a long text needs the exact count. */
+const MAX_UNIT_BYTES = 3;
+
+/**
+ * Returns the jobs or events of one statement as JSON text.
+ *
+ * @throws {LeaseholdError} `invalid_request` if they are too many or too large
+ */
+export function toBatchJson(items: readonly unknown[], field = 'jobs'): string {
+  const tooMuch = (rule: string) =>
+    new LeaseholdError('invalid_request', `${field}: ${rule}. Split them into several calls.`);
+  if (items.length > MAX_COMMIT_JOBS) throw tooMuch(`one call takes 100,000, not ${items.length}`);
+  const text = JSON.stringify(items);
+  if (text.length * MAX_UNIT_BYTES > MAX_COMMIT_BYTES && utf8Bytes(text) > MAX_COMMIT_BYTES)
+    throw tooMuch('one call takes 32 MiB of JSON');
+  return text;
+}

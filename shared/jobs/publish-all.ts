@@ -1,0 +1,52 @@
+/** `jobs.publishAll`: many events in one statement, with the jobs of their listeners. Only an app that calls it loads this file. */
+import { AUTOCOMMIT } from '../database/call-sql.ts';
+import type { Sql } from '../lib/ports.ts';
+import { newEventValues, toEventError } from '../outbox/events.ts';
+import { toBatchJson } from './batch.ts';
+import type { EventRequest, Published } from './define-event.ts';
+import { explainMissingTables, GROUPED, readGroups, toEnqueued } from './enqueue.ts';
+import type { EnqueuedGroup } from './enqueue.ts';
+import { addThrough } from './middleware.ts';
+import { createPublication } from './publish.ts';
+import { APP } from './transaction.ts';
+import type { TransactionHooks } from './transaction.ts';
+
+/** Each entry of `$3` has the arguments of one call. Events of one aggregate get their versions in the order of the list. */
+const PUBLISH_ALL = `select
+  case when $1::jsonb <> '[]' then (select json_agg(g) from (${GROUPED}) g) end as jobs,
+  (select json_agg(json_build_object('outcome', a.outcome, 'version', a.version) order by i.ord)
+   from jsonb_array_elements($3::jsonb) with ordinality i (v, ord),
+     leasehold.append_event((v ->> 0)::uuid, v ->> 1, v ->> 2, v ->> 3, (v ->> 4)::jsonb, (v ->> 5)::bigint, (v ->> 6)::int,
+       (v ->> 7)::jsonb, (v ->> 8)::timestamptz, v ->> 9) a) as appended ${AUTOCOMMIT}`;
+
+type Row = { jobs: EnqueuedGroup[] | null; appended: NonNullable<Published['outbox']>[] | null };
+
+/** Publishes all events or none, and starts their jobs. Safe to repeat with the same ids. */
+export async function publishAll(
+  sql: Sql,
+  requests: readonly EventRequest[],
+  hooks: TransactionHooks,
+): Promise<Published[]> {
+  const events = await Promise.all(requests.map((one) => createPublication(one, hooks.jobs)));
+  const toAppend = events.flatMap(({ outbox }) =>
+    outbox ? [newEventValues(outbox, APP.actor)] : [],
+  );
+  const newJobs = events.flatMap(({ jobs }) => jobs);
+  const [row] = await addThrough(hooks.enqueueHooks, newJobs, async (jobs) => {
+    const values = [toBatchJson(jobs), APP.actor, toBatchJson(toAppend, 'events')];
+    return await explainMissingTables(sql.query<Row>(PUBLISH_ALL, values));
+  }).catch((error: unknown) => {
+    throw toEventError(error);
+  });
+  const added = readGroups(row?.jobs ?? []);
+  await hooks.start({ added, relay: toAppend.length > 0 });
+
+  const appended = (row?.appended ?? []).values();
+  let end = 0;
+  return events.map(({ id, jobs, outbox }) => {
+    const own = added.slice(end, (end += jobs.length));
+    const published = { id, jobs: own.map((job) => ({ ...toEnqueued(job), type: job.type })) };
+    const stored = outbox && appended.next().value;
+    return stored ? { ...published, outbox: stored } : published;
+  });
+}
