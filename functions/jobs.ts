@@ -351,6 +351,7 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
         payload: text,
         payload_types,
         signal_id: id ?? deps.ids.uuidv7(),
+        autocommit: true,
         ...APP,
       };
       const sent: { outcome: SignalOutcome; queue: string } = await (typeof to === 'string'

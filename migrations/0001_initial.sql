@@ -598,7 +598,8 @@ create index children_by_awaited_id on leasehold.children (awaited_id);
 create index children_by_state on leasehold.children (parent_id, state, step_id, position) where state is distinct from 'succeeded';
 create index children_by_expiry on leasehold.children (expires_at) where expires_at is not null and state = 'open';
 
--- A child that ends adds a row here, instead of locking its parent. See leasehold.wake_parents.
+-- A child that ends adds a row here, instead of locking its parent. So does a signal in a transaction of the app.
+-- See leasehold.wake_parents.
 create table leasehold.parents_to_wake (
   parent_id uuid not null,
   id bigint generated always as identity,

@@ -60,6 +60,7 @@ export const sendSignal: Route = {
       payload,
       signal_id: deps.ids.uuidv7(),
       actor: ACTOR,
+      autocommit: true,
     });
     const isTaken = sent.outcome === 'woken' || sent.outcome === 'buffered';
     if (isTaken) deps.feed.changed();

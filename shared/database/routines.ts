@@ -100,8 +100,8 @@ export interface Routines {
   send_back: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; note: string | null; from_step?: string | null | undefined }; row: { outcome: string; run_at: Date; clash: string } };
   set_queue_paused: { args: { queue: string | null; paused: boolean | null; actor: string | null; reason?: string | null | undefined }; row: { set_queue_paused: boolean } };
   set_schedule_paused: { args: { name: string | null; paused: boolean | null; actor?: string | null | undefined }; row: { set_schedule_paused: unknown } };
-  signal: { args: { job_id: string | null; name: string | null; payload?: string | null | undefined; signal_id?: string | null | undefined; actor?: string | null | undefined; payload_types?: unknown; step?: string | null | undefined }; row: { outcome: string; job_id: string; queue: string } };
-  signal_by_key: { args: { queue: string | null; dedup_key: string | null; name: string | null; payload?: string | null | undefined; signal_id?: string | null | undefined; actor?: string | null | undefined; payload_types?: unknown }; row: { outcome: string; job_id: string; queue: string } };
+  signal: { args: { job_id: string | null; name: string | null; payload?: string | null | undefined; signal_id?: string | null | undefined; actor?: string | null | undefined; payload_types?: unknown; step?: string | null | undefined; autocommit?: boolean | null | undefined }; row: { outcome: string; job_id: string; queue: string } };
+  signal_by_key: { args: { queue: string | null; dedup_key: string | null; name: string | null; payload?: string | null | undefined; signal_id?: string | null | undefined; actor?: string | null | undefined; payload_types?: unknown; autocommit?: boolean | null | undefined }; row: { outcome: string; job_id: string; queue: string } };
   skip_events: { args: { event_ids: unknown; reason: string | null; actor: string | null }; row: { event_id: string; outcome: string } };
   snooze: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; delay_ms: string | number | null; reason?: string | null | undefined }; row: { outcome: string; run_at: Date } };
   spawn: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; jobs: unknown }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
@@ -212,8 +212,8 @@ export const PARAMETERS = {
   send_back: 'job_id owner fencing_token note from_step',
   set_queue_paused: 'queue paused actor reason',
   set_schedule_paused: 'name paused actor',
-  signal: 'job_id name payload signal_id actor payload_types* step',
-  signal_by_key: 'queue dedup_key name payload signal_id actor payload_types*',
+  signal: 'job_id name payload signal_id actor payload_types* step autocommit',
+  signal_by_key: 'queue dedup_key name payload signal_id actor payload_types* autocommit',
   skip_events: 'event_ids* reason actor',
   snooze: 'job_id owner fencing_token delay_ms reason',
   spawn: 'job_id owner fencing_token name jobs*',

@@ -125,6 +125,7 @@ export const STEP_API = {
         payload: JSON.stringify(payload),
         payload_types,
         signal_id: signal_id ?? ids.uuidv7(),
+        autocommit: true,
       };
       const sent: SignalRow = await callRow(sql, 'signal', { ...signal, job_id, actor });
       return toSignalResponse(sent, 'No job has this id.');
@@ -147,6 +148,7 @@ export const STEP_API = {
         payload: JSON.stringify(payload),
         payload_types,
         signal_id: signal_id ?? ids.uuidv7(),
+        autocommit: true,
       };
       const sent: SignalRow = await callRow(sql, 'signal_by_key', {
         ...signal,

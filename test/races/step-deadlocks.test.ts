@@ -39,6 +39,7 @@ const OPERATIONS = Object.entries<(sql: Sql, family: Family) => Promise<unknown>
   'a timeout': (sql, { parent }) => lab.ask(parent, sql),
   'a signal by key': (sql) =>
     callRow(sql, 'signal_by_key', {
+      autocommit: true,
       queue: lab.queue,
       dedup_key: 'parent',
       name: 'go',

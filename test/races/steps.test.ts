@@ -50,7 +50,7 @@ test('D.3 a signal by key waits for the transaction that adds its job', async ()
   const key = { queue: lab.queue, dedup_key: 'order' };
   const answer = await lab.overlap(
     (sql) => addJob(sql, key),
-    (sql) => callRow(sql, 'signal_by_key', { ...key, name: 'go' }),
+    (sql) => callRow(sql, 'signal_by_key', { ...key, name: 'go', autocommit: true }),
   );
   expect(answer.outcome).toBe('buffered');
 });

@@ -1,5 +1,6 @@
--- leasehold.signal: sends a signal to a job. You can call it in your own transaction. Wake the app after the commit, as after
--- leasehold.enqueue.
+-- leasehold.signal: sends a signal to a job. You can call it in your own transaction, because it does not lock the job.
+-- Wake the app after the commit, as after leasehold.enqueue: leasehold.wake_parents then makes the job due. A wait whose time
+-- runs out before your commit does not get the signal.
 --
 --   p_job_id     the job
 --   p_name       1 to 100 characters
@@ -8,9 +9,11 @@
 --   p_actor      who sends it, 1 to 200 characters. The wait returns it as "by"
 --   p_payload_types  which values of the payload are a Date or another type, such as {"at": "Date"}; up to 64 KiB
 --   p_step       the full name of the only wait that may take it. That wait gets one such signal
+--   p_autocommit  true only if this call is a transaction of its own. It then locks the job, and makes it due itself. The outcome
+--                is exact then; otherwise the job may move on before the commit
 --
 -- Returns the job, its queue and the outcome:
---   woken      the job waited for this signal, and is due now
+--   woken      the job waited for this signal, and continues
 --   buffered   a later wait of the job will find it. A wait whose time is over does not
 --   ended      the job has succeeded or was cancelled. With p_step also: the wait is over, or has its signal already
 --   not_found
@@ -24,6 +27,7 @@ create or replace function leasehold.signal(
   p_actor text default session_user,
   p_payload_types jsonb default null,
   p_step text default null,
+  p_autocommit boolean default false,
   out outcome text,
   out job_id uuid,
   out queue text
@@ -56,8 +60,11 @@ begin
     outcome := 'not_found';
     return;
   end if;
-  -- A wait locks this row too. So either the wait sees the signal, or the signal sees the wait.
-  select s.* into r from leasehold.job_state s where s.job_id = p_job_id for no key update;
+  if p_autocommit then
+    -- A wait locks this row too. So either the wait sees the signal, or the signal sees the wait.
+    perform from leasehold.job_state s where s.job_id = p_job_id for no key update;
+  end if;
+  select s.* into r from leasehold.job_state s where s.job_id = p_job_id;
   select g.woke into v_woke from leasehold.signals g where g.job_id = p_job_id and g.id = p_signal_id;
   if not found and p_step is not null and (
     exists (select from leasehold.signals g where g.job_id = p_job_id and g.step = p_step and not g.taken)
@@ -75,20 +82,27 @@ begin
         message = 'name: the job has 1000 signals of this name that it has not taken yet; try again later';
     end if;
     v_now := clock_timestamp();
-    -- The due time of a running job is its lease, so it must not change.
-    update leasehold.job_state s
-    set run_at = least(s.run_at, v_now)
-    where s.job_id = p_job_id and r.lane between leasehold.lane('urgent') and leasehold.lane('low')
-      and exists (
-        select from leasehold.steps t
-        where t.job_id = p_job_id and t.name = r.waits_for and t.name = coalesce(p_step, t.name) and t.options -> 'signals' ? p_name
-          and v_now <= coalesce(t.until, 'infinity')
-      );
-    v_woke := found;
+    v_woke := r.lane between leasehold.lane('urgent') and leasehold.lane('low') and exists (
+      select from leasehold.steps t
+      where t.job_id = p_job_id and t.name = r.waits_for and t.name = coalesce(p_step, t.name) and t.options -> 'signals' ? p_name
+        and v_now <= coalesce(t.until, 'infinity')
+    );
     insert into leasehold.signals (job_id, id, name, step, payload, payload_types, actor, at, woke)
-    values (p_job_id, p_signal_id, p_name, p_step, p_payload, p_payload_types, p_actor, v_now, v_woke);
-    insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
-    values (p_job_id, 'signalled', p_actor, r.fencing_token, jsonb_build_object('name', p_name, 'woke', v_woke));
+    values (p_job_id, p_signal_id, p_name, p_step, p_payload, p_payload_types, p_actor, v_now, v_woke)
+    on conflict do nothing;
+    if not found then
+      -- The first call with this id has committed meanwhile.
+      select g.woke into v_woke from leasehold.signals g where g.job_id = p_job_id and g.id = p_signal_id;
+    else
+      insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
+      values (p_job_id, 'signalled', p_actor, r.fencing_token, jsonb_build_object('name', p_name, 'woke', v_woke));
+      if p_autocommit is not true then
+        -- Also for a job that does not wait yet, because it may begin to before the commit.
+        insert into leasehold.parents_to_wake (parent_id) values (p_job_id);
+      elsif v_woke then
+        update leasehold.job_state s set run_at = least(s.run_at, v_now) where s.job_id = p_job_id;
+      end if;
+    end if;
   end if;
   outcome := case v_woke when true then 'woken' when false then 'buffered' else 'ended' end;
 end

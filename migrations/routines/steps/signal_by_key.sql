@@ -10,7 +10,8 @@ create or replace function leasehold.signal_by_key(
   p_payload json default null,
   p_signal_id uuid default gen_random_uuid(),
   p_actor text default session_user,
-  p_payload_types jsonb default null
+  p_payload_types jsonb default null,
+  p_autocommit boolean default false
 )
 returns table (outcome text, job_id uuid, queue text)
 language plpgsql
@@ -20,8 +21,10 @@ set enable_seqscan = off
 set jit = off
 as $$
 begin
-  -- Wait for a transaction that is adding the job just now.
-  perform leasehold.lock_keys(array[leasehold.key_lock_id('dedup', p_queue, p_dedup_key)]);
+  if p_autocommit then
+    -- Wait for a transaction that is adding the job just now. A longer transaction would keep this lock from others.
+    perform leasehold.lock_keys(array[leasehold.key_lock_id('dedup', p_queue, p_dedup_key)]);
+  end if;
   return query
   select a.outcome, a.job_id, a.queue
   from leasehold.signal(
@@ -38,7 +41,7 @@ begin
         limit 1
       )
     ),
-    p_name, p_payload, p_signal_id, p_actor, p_payload_types
+    p_name, p_payload, p_signal_id, p_actor, p_payload_types, null, p_autocommit
   ) a;
 end
 $$;

@@ -134,14 +134,8 @@ declare
   c leasehold.children;
 begin
   if t.kind = 'signal' then
-    -- The time of sending decides, so it does not matter how late the job resumes.
-    select x.* into g
-    from leasehold.signals x
-    where x.job_id = t.job_id and not x.taken and x.name = any (array(select jsonb_array_elements_text(t.options -> 'signals')))
-      and x.at <= coalesce(t.until, 'infinity') and t.name = coalesce(x.step, t.name)
-    order by x.position
-    limit 1;
-    if found then
+    g := leasehold.next_signal(t);
+    if g.id is not null then
       update leasehold.signals x set taken = true, payload = null, payload_types = null where x.job_id = g.job_id and x.id = g.id;
       t.state := 'done';
       t.result := json_build_object('signal', g.name, 'payload', g.payload, 'by', g.actor, 'at', leasehold.iso(g.at));
@@ -172,6 +166,20 @@ begin
   end if;
   return t;
 end
+$$;
+
+-- leasehold.next_signal: the signal that a wait would take, or null. The time of sending decides, so it does not matter how late
+-- the job resumes. Internal.
+create or replace function leasehold.next_signal(t leasehold.steps) returns leasehold.signals
+language sql
+stable
+as $$
+  select x.*
+  from leasehold.signals x
+  where x.job_id = t.job_id and not x.taken and x.name = any (array(select jsonb_array_elements_text(t.options -> 'signals')))
+    and x.at <= coalesce(t.until, 'infinity') and t.name = coalesce(x.step, t.name)
+  order by x.position
+  limit 1
 $$;
 
 -- leasehold.suspend: ends the lease of a job that waits at a step, or pauses (p_name is empty). The attempt does not count,

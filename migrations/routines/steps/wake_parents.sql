@@ -1,5 +1,6 @@
--- leasehold.wake_parents: makes jobs due whose last child has ended, or whose question was answered. Returns their queues as
--- a JSON array, or null. Call it after the end of a child has committed. The drain calls it too, in case that call is lost.
+-- leasehold.wake_parents: makes jobs due whose last child has ended, whose question was answered, or whose signal was sent
+-- in a transaction of the app. Returns their queues as a JSON array, or null.
+-- Call it after the end of a child has committed. The drain calls it too, in case that call is lost.
 -- A child does not wake its parent itself, because claims, batches and your own transactions end several children at once,
 -- and would deadlock on their parents. This function never waits: a locked parent stays for the next call, as do all after
 -- the first 500. leasehold.next_wake asks for that call. A parent with a damaged row is quarantined, and the others wake.
@@ -30,8 +31,10 @@ begin
       set run_at = least(s.run_at, clock_timestamp())
       where s.job_id = r.job_id and r.lane between leasehold.lane('urgent') and leasehold.lane('low') and exists (
         select from leasehold.steps t
-        where t.job_id = r.job_id and t.name = r.waits_for and t.kind in ('join', 'question')
-          and (t.until <= clock_timestamp() or leasehold.join_state(t) <> 'open')
+        where t.job_id = r.job_id and t.name = r.waits_for and case
+          when t.kind in ('join', 'question') then t.until <= clock_timestamp() or leasehold.join_state(t) <> 'open'
+          when t.kind = 'signal' then (leasehold.next_signal(t)).id is not null
+        end
       );
       if found then
         v_queues := v_queues || r.queue;

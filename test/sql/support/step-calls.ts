@@ -25,7 +25,7 @@ export async function callStep(
   return answer;
 }
 
-/** Sends a signal with its id as the payload, and returns the outcome. */
+/** Sends a signal with its id as the payload, as `jobs.sendSignal` does, and returns the outcome. */
 export async function sendSignal(
   sql: Sql,
   jobId: string,
@@ -33,7 +33,7 @@ export async function sendSignal(
   id: string,
 ): Promise<string | undefined> {
   const [row] = await sql.query<{ outcome: string }>(
-    'select outcome from leasehold.signal($1, $2, to_json($3::uuid), $3)',
+    'select outcome from leasehold.signal($1, $2, to_json($3::uuid), $3, p_autocommit => true)',
     [jobId, name, id],
   );
   return row?.outcome;
