@@ -138,7 +138,8 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
    * for events that you `publish`. With Neon over HTTP, pass a list of queries and jobs in place of the callback.
    *
    * @param db a `pg` Pool, or the client of postgres, Drizzle, Kysely or Prisma
-   * @throws what `run` throws, or a {LeaseholdError} `database_error` if the transaction has failed or ended while `run` went on
+   * @throws what `run` throws, or a {LeaseholdError} `database_error` if the transaction has failed or ended while `run` went on;
+   *   `database_unavailable` if the pool has no free connection for 15 seconds
    * @example
    * await jobs.transaction(db, async (tx, enqueue) => {
    *   await tx.insert(orders).values(order);
@@ -415,6 +416,7 @@ function createHooks(ports: JobsPorts, deps: DispatchDeps): TransactionHooks {
     start: createStart(ports, deps),
     enqueueHooks: ports.enqueueHooks,
     jobs: deps.handlers.jobs,
+    poolLimit: deps,
   };
 }
 
@@ -460,6 +462,8 @@ export function createJobHooks(app: App): Pick<Hooks, 'extendContext' | 'createS
 /** Adds to the context of a job what comes from the app around it. */
 function extendContext(app: App): NonNullable<Hooks['extendContext']> {
   const { schedules } = createManagement(app);
+  // A job outwaits a full pool, while its lease is renewed. If it gave up, its work so far would run again.
+  const getHooks = async () => ({ ...createHooks(app, await app.deps()), poolLimit: undefined });
   return (context, flush) => ({
     env: app.env,
     schedules,
@@ -471,7 +475,7 @@ function extendContext(app: App): NonNullable<Hooks['extendContext']> {
         name,
         async (step) => {
           await flush();
-          const hooks = createHooks(app, await app.deps());
+          const hooks = await getHooks();
           if (isList(work)) {
             const last = stepStatement(context.lease, step.name);
             return void (await runTransactionList(db as NeonHttp, work, hooks, last));
@@ -484,7 +488,7 @@ function extendContext(app: App): NonNullable<Hooks['extendContext']> {
         options,
       ),
     finish: async (db: unknown, work: Work, resultOfList?: unknown) => {
-      const hooks = createHooks(app, await app.deps());
+      const hooks = await getHooks();
       let value = resultOfList;
       await flush();
       await once(() =>

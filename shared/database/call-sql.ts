@@ -87,6 +87,13 @@ export async function callValue<Name extends RoutineName, Result extends Value<N
   return Object.values(await callRow(sql, name, args, options))[0] as Result;
 }
 
+/** Returns the port for the holder of a lease: see `isUnderLease`. */
+export function underLease(sql: Sql): Sql {
+  return {
+    query: (text, values, options) => sql.query(text, values, { ...options, isUnderLease: true }),
+  };
+}
+
 /** SQLSTATE classes that the data of a single row can cause. `leasehold.quarantine_broken` finds that row. */
 const CAUSED_BY_A_ROW = /^(?:22|23|54|P0|XX)/;
 

@@ -24,6 +24,7 @@ import {
   READ_ONLY,
   toLeaseholdError,
 } from './errors.ts';
+import { RETRY_AFTER_SECONDS } from './pool.ts';
 
 /** What every driver needs to wait between its attempts, and to log an outage. */
 export interface SqlPorts extends WaitPorts {
@@ -38,6 +39,7 @@ type SendStatement = (
   text: string,
   values: readonly SqlValue[],
   stop: AbortSignal,
+  isUnderLease: boolean,
 ) => Promise<readonly unknown[]>;
 
 /** Creates the `Sql` port from the part that differs between drivers. So all drivers have the same retries, log and errors. */
@@ -47,11 +49,11 @@ export function createSql(send: SendStatement, ports: SqlPorts): Sql {
     query: async <Row extends SqlRow>(
       text: string,
       values: readonly SqlValue[],
-      { signal, failIfDown }: SqlOptions = {},
+      { signal, failIfDown, isUnderLease = false }: SqlOptions = {},
     ): Promise<Row[]> => {
       checkBindable(values);
       const rows = await withRetry(
-        (stop) => send(text, values, stop),
+        (stop) => send(text, values, stop, isUnderLease),
         { ...ports, outages, extraMs: getExtraMs(values) },
         signal,
         failIfDown,
@@ -96,8 +98,6 @@ export const FIRST_TRY_TIMEOUT_MS = 20_000;
 export const LATER_TRY_TIMEOUT_MS = 10_000;
 /** No attempt starts later than this after the call. */
 export const RETRY_BUDGET_MS = 30_000;
-/** Sent to the caller after the last attempt has failed. */
-export const RETRY_AFTER_SECONDS = 5;
 
 /** The pauses are random. The first is up to `baseMs`; the maximum doubles each time, up to `capMs`. */
 const CONTENTION_PAUSE = { baseMs: 25, capMs: 1_000 };
@@ -264,8 +264,8 @@ export interface SqlClient extends TypeParsers {
 }
 
 interface ClientSource {
-  /** Waits for a free client for this statement. A `LeaseholdError` ends the call without a retry. */
-  connect(text: string): Promise<SqlClient>;
+  /** Waits for a free client for a statement. A `LeaseholdError` ends the call without a retry. */
+  connect(isUnderLease: boolean): Promise<SqlClient>;
   /** Asks the server to stop the statement of this client. Takes a moment at most, and never rejects. */
   cancel(client: SqlClient): Promise<void>;
   /** Sends a statement. Default: without a name, so that poolers in transaction mode work too. */
@@ -287,9 +287,9 @@ const STATUSES = new WeakMap<SqlClient, { status?: string }>();
  * connection is closed, which rolls its transaction back, and the statement is sent again on another one.
  */
 export function createClientSql(source: ClientSource, ports: SqlPorts): Sql {
-  return createSql(async (text, values, stop) => {
+  return createSql(async (text, values, stop, isUnderLease) => {
     for (let discards = 0; discards < MAX_DISCARDS; discards += 1) {
-      const rows = await sendOnce(source, text, values, stop);
+      const rows = await sendOnce(source, text, values, stop, isUnderLease);
       if (rows !== undefined) return rows;
       if (discards === 0) ports.log.warn('connection_in_transaction', { advice: LEFT_OPEN });
     }
@@ -303,10 +303,11 @@ async function sendOnce(
   text: string,
   values: readonly SqlValue[],
   stop: AbortSignal,
+  isUnderLease: boolean,
 ): Promise<readonly unknown[] | undefined> {
   const failure = (thrown: unknown): DatabaseFailure =>
     new DatabaseFailure(thrown, { abortedByUs: stop.aborted, redact });
-  const client = await connect(text).catch((thrown: unknown) => {
+  const client = await connect(isUnderLease).catch((thrown: unknown) => {
     throw thrown instanceof LeaseholdError ? thrown : failure(thrown);
   });
   const release = releaseOnce(client);

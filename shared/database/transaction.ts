@@ -9,7 +9,10 @@
  * `shared/jobs/transaction.ts` builds `jobs.transaction` on this.
  */
 import { LeaseholdError } from '../lib/errors.ts';
+import type { WaitPorts } from '../lib/ports.ts';
 import { LEFT_OPEN, MAX_DISCARDS } from './call-sql.ts';
+import { isInUse, isPoolTimeout, POOL_WAIT_MS, poolExhausted } from './pool.ts';
+import type { PoolClients } from './pool.ts';
 
 /**
  * One statement for your connection. Each value is text or null, and the SQL text casts it (`$1::text::jsonb`). Drivers
@@ -107,7 +110,7 @@ interface Drizzle {
   readonly $client?: unknown;
   readonly transaction: Begin<{ execute(query: object): PromiseLike<unknown> }>;
 }
-interface Pool {
+interface Pool extends PoolClients {
   connect(): Promise<PoolClient>;
 }
 interface PoolClient {
@@ -145,10 +148,15 @@ const MARKS = ((globalThis as Record<symbol, Set<number>>)[Symbol.for('leasehold
  * A transaction can end while its callback still runs: by a time-out of the library, or by a `rollback` of the callback. So it
  * gets a mark that ends with it, and each statement of the adapter runs only where that mark is set (decision 27).
  *
+ * @param limit with it, a transaction gives up on a full pool as a single statement does. Without it, the library decides
  * @throws {LeaseholdError} `invalid_request` when it is no such client
  */
-export function createOpener<Db>(db: Db): OpenTransaction<TransactionClient<Db>> {
-  const { open, first } = detectLibrary(db);
+export function createOpener<Db>(
+  db: Db,
+  limit?: PoolLimit,
+): OpenTransaction<TransactionClient<Db>> {
+  const { open: openAnyTime, first } = detectLibrary(db);
+  const open = limit === undefined ? openAnyTime : limitWait(openAnyTime, db, limit);
   return async (run) => {
     for (let discards = 0; discards < MAX_DISCARDS; discards += 1) {
       let isForeign = false;
@@ -192,6 +200,36 @@ export function createOpener<Db>(db: Db): OpenTransaction<TransactionClient<Db>>
       `${LEFT_OPEN} Run no query between begin and the callback.`,
     );
   };
+}
+
+export type PoolLimit = Pick<WaitPorts, 'timer' | 'log'>;
+
+/** No library can withdraw its request for a connection. So a transaction that opens too late is rolled back, without its callback. */
+function limitWait(
+  open: OpenTransaction<unknown>,
+  db: unknown,
+  { timer, log }: PoolLimit,
+): OpenTransaction<unknown> {
+  // Only a pool of pg shows what it waits for.
+  const pool = [db, (db as Drizzle).$client].find(isPool);
+  const isFull = (): boolean => pool === undefined || isInUse(pool);
+  return (run) =>
+    new Promise((resolve, reject) => {
+      let hasOpened = false;
+      let gaveUp: Error | undefined;
+      const cancel = timer.after(POOL_WAIT_MS, () => {
+        if (isFull()) reject((gaveUp = poolExhausted(log)));
+      });
+      open(async (tx, adapter) => {
+        cancel();
+        hasOpened = true;
+        if (gaveUp !== undefined) throw gaveUp;
+        return await run(tx, adapter);
+      }).then(resolve, (error: Error) => {
+        cancel();
+        reject(!hasOpened && isPoolTimeout(error) && isFull() ? poolExhausted(log) : error);
+      });
+    });
 }
 
 /**

@@ -1,5 +1,5 @@
 /** What a launched invocation does. Here the worker of `shared/worker/` gets its database, its handlers and its wake-ups. */
-import { callRow, callSql, queryClaim } from '../database/call-sql.ts';
+import { callRow, callSql, queryClaim, underLease } from '../database/call-sql.ts';
 import { ensureSchema, reportMismatch } from '../database/schema.ts';
 import { reportUnlisted } from '../jobs/registry.ts';
 import { waitAtMost } from '../lib/async.ts';
@@ -160,7 +160,8 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
 
 /** The SQL functions as a worker's store. After each call, the live feed learns that something has changed. */
 function createStore(deps: DispatchDeps, options: SqlWorkerOptions): Store {
-  const { sql, clock, environment } = deps;
+  const { clock, environment } = deps;
+  const sql = underLease(deps.sql);
   const owner = options.owner ?? deps.platform.workerName;
   const changed = (): void => deps.feed.changed();
   let launchId = options.launch_id;
@@ -175,9 +176,10 @@ function createStore(deps: DispatchDeps, options: SqlWorkerOptions): Store {
       const args = { ...request, owner, environment, launch_id: launchId };
       const sentAt = clock.now();
       launchId = undefined;
-      // Behind a front, a database that is down must not hold the slots of other queues.
-      const claim = (): Promise<ClaimedJob[]> => callSql(sql, 'claim', args, { failIfDown: true });
-      const jobs = await queryClaim(sql, args.queue, claim);
+      // A full pool should slow claims down. Behind a front, a database that is down must not hold the slots of other queues.
+      const claim = (): Promise<ClaimedJob[]> =>
+        callSql(deps.sql, 'claim', args, { failIfDown: true });
+      const jobs = await queryClaim(deps.sql, args.queue, claim);
       if (jobs[0] !== undefined) {
         changed();
         options.onClaim?.(jobs[0]);

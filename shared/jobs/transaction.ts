@@ -21,6 +21,7 @@ import {
 } from '../database/transaction.ts';
 import type {
   NeonHttp,
+  PoolLimit,
   ResultRow,
   Statement,
   Transaction,
@@ -70,6 +71,8 @@ export interface TransactionHooks {
   readonly enqueueHooks?: Chain;
   /** Where `publish` looks for listeners. Undefined: the app is not known, so `publish` throws. */
   readonly jobs?: readonly Listener[];
+  /** Undefined: the transaction waits for a connection as long as its library does. */
+  readonly poolLimit?: PoolLimit | undefined;
 }
 
 /**
@@ -85,13 +88,16 @@ export async function runTransaction<Db, Value>(
   hooks: TransactionHooks,
   last: (adapter: Transaction, value: Value) => Promise<unknown> = checkOpen,
 ): Promise<Value> {
-  const { start, enqueueHooks } = hooks;
+  const { start, enqueueHooks, poolLimit } = hooks;
   const added: EnqueuedJob[] = [];
   const runAt: Date[] = [];
   let relay = false;
   let mayHaveCommitted = false;
   try {
-    return await createOpener(db)(async (tx, adapter) => {
+    return await createOpener(
+      db,
+      poolLimit,
+    )(async (tx, adapter) => {
       const { call, close, flush } = trackCalls(adapter);
       const enqueue: Enqueue = (job, ...args) =>
         call(async (inside) => {

@@ -293,6 +293,7 @@ const lease = {
   queueCheck: 'job',
   params: { id: jobId },
   errors: ['lease_lost', 'not_found'],
+  isUnderLease: true,
 } as const;
 const leaseOfAnyone = { ...lease, access: ['work', 'human'] } as const;
 const example = <Body extends JsonObject>(body: Body) => ({ fencing_token: '7', ...body });
@@ -371,6 +372,7 @@ export const LEASE_API = {
         'Each job has its own outcome. It is `lease_lost` if you do not hold the job, or if your token may not use its queue. If you get no response, repeat the call.',
       access: 'work',
       queueCheck: 'handler',
+      isUnderLease: true,
       body: completeBatchRequest,
       example: { reports: [example({ id: JOB_ID, result: { sent: true } })] },
       responses: {

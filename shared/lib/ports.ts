@@ -50,6 +50,8 @@ export interface SqlOptions {
   readonly signal?: AbortSignal;
   /** Don't retry if a front reports that the database behind it is down. */
   readonly failIfDown?: boolean;
+  /** A job loses its lease if this statement waits too long. So it gets a spare connection when a pool is full. */
+  readonly isUnderLease?: boolean;
 }
 
 /**

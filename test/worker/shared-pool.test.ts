@@ -1,4 +1,6 @@
 /** Handlers use the same pool as Leasehold, and hold all of its connections. */
+import { drizzle } from 'drizzle-orm/node-postgres';
+import { Kysely, PostgresDialect } from 'kysely';
 import pg from 'pg';
 import { afterAll, expect, onTestFinished, test } from 'vitest';
 
@@ -6,15 +8,21 @@ import { defineJob } from '../../functions/package/index.ts';
 import type { Enqueued } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { freePort } from '../../infra/dev/processes.ts';
+import { createOpener } from '../../shared/database/transaction.ts';
 import { createTestDatabase } from '../support/database.ts';
+import { ManualClock } from '../unit/support/manual-clock.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
 const db = await createTestDatabase({ clock: 'running' });
 afterAll(() => db.drop());
 
 const PATIENCE = { timeout: 20_000 };
+const EXHAUSTED = {
+  code: 'database_unavailable',
+  message: expect.stringContaining('no free connection') as string,
+};
 
-test('heartbeats, steps and reports get through, over connections like those of the pool', async () => {
+test('K.4 heartbeats, output, steps and reports get through, over connections like those of the pool', async () => {
   const { hostname: host, port, username: user, password } = new URL(db.pgUrl);
   const pool = new pg.Pool({ host, port: Number(port), user, password, database: db.name, max: 1 });
   pool.on('connect', (client) => void client.query(`set application_name = 'shop'`));
@@ -27,6 +35,7 @@ test('heartbeats, steps and reports get through, over connections like those of 
       held ??= await pool.connect();
       await mayEnd.promise;
       await ctx.step('save', () => 1);
+      ctx.log.info('Saved');
     },
   });
   const jobs = leasehold({ jobs: [report], database: pool, logger: new RecordingLog() });
@@ -45,8 +54,43 @@ test('heartbeats, steps and reports get through, over connections like those of 
   await expect
     .poll(() => select('select job_id, attempt from leasehold.finished_jobs'), PATIENCE)
     .toEqual([{ job_id: id, attempt: 1 }]);
+  expect(await select(`select 1 from leasehold.output_chunks where kind = 'log'`)).toHaveLength(1);
   const sessions = await select(`select 1 from pg_stat_activity where application_name = 'shop'`);
   expect(sessions.length).toBeOneOf([2, 3]);
+});
+
+test('K.4 jobs.transaction gives up on a full pool as enqueue does', async () => {
+  const pool = new pg.Pool({ connectionString: db.pgUrl, max: 1 });
+  const held = await pool.connect();
+  pool.options.connectionTimeoutMillis = 50;
+  onTestFinished(async () => {
+    held.release();
+    await pool.end();
+  });
+  const log = new RecordingLog();
+  const jobs = leasehold({ jobs: [], database: pool, logger: log });
+  await expect(jobs.transaction(pool, async () => 1)).rejects.toMatchObject(EXHAUSTED);
+  expect(log.events).toEqual(['pool_exhausted']);
+});
+
+test.each([
+  ['pg', (pool: pg.Pool) => pool],
+  ['Drizzle', (pool: pg.Pool) => drizzle(pool)],
+  ['Kysely', (pool: pg.Pool) => new Kysely({ dialect: new PostgresDialect({ pool }) })],
+])('K.4 a transaction of %s gives up after 15 s, and never runs later', async (_name, wrap) => {
+  const pool = new pg.Pool({ connectionString: db.pgUrl, max: 1 });
+  onTestFinished(() => pool.end());
+  const held = await pool.connect();
+  const time = new ManualClock();
+  const open = createOpener(wrap(pool), { timer: time.timer, log: new RecordingLog() });
+  let runs = 0;
+  const failed = expect(open(async () => (runs += 1))).rejects.toMatchObject(EXHAUSTED);
+  await time.advance(15_000);
+  held.release();
+  await failed;
+  // This one gets the connection after the first has given it back, and may take its time.
+  await open(() => time.advance(60_000));
+  expect(runs).toBe(0);
 });
 
 test('a pool without a free connection is not taken for a database that is away', async () => {

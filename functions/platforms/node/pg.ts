@@ -1,18 +1,14 @@
 /**
  * The `Sql` port over a pool of `pg`. `shared/database/driver.ts` has the retries. This file adds what only a pool needs:
  *
- * - Heartbeats and reports get spare connections, so that a busy pool costs no job its lease.
+ * - Statements under a lease get spare connections, so that a busy pool costs no job its lease.
  * - Frequent statements are prepared, unless a pooler stands in between.
  * - A statement that is aborted is also cancelled on the server.
  */
 import { createConnection } from 'node:net';
 import type { NetConnectOpts } from 'node:net';
 
-import {
-  createClientSql,
-  FIRST_TRY_TIMEOUT_MS,
-  RETRY_AFTER_SECONDS,
-} from '../../../shared/database/driver.ts';
+import { createClientSql, FIRST_TRY_TIMEOUT_MS } from '../../../shared/database/driver.ts';
 import type { SqlClient, SqlPorts } from '../../../shared/database/driver.ts';
 import {
   classifyError,
@@ -20,7 +16,13 @@ import {
   noPostgres,
   createRedactor,
 } from '../../../shared/database/errors.ts';
-import { LeaseholdError } from '../../../shared/lib/errors.ts';
+import {
+  isInUse,
+  isPoolTimeout,
+  POOL_WAIT_MS,
+  poolExhausted,
+} from '../../../shared/database/pool.ts';
+import type { PoolClients } from '../../../shared/database/pool.ts';
 import type { Logger, Sql, Timer } from '../../../shared/lib/ports.ts';
 import { configError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds, webRandom, webTimer } from '../../../shared/lib/web-ports.ts';
@@ -76,30 +78,19 @@ export interface PgPool {
   readonly options?: { readonly connectionString?: string | undefined };
 }
 
-/** More of a pool, some of it private. It is the same from `pg` 8.11 on, and in Neon's driver. */
-interface PoolInternals extends PgPool {
+/** More of a pool than an app has to pass. */
+interface PoolInternals extends PgPool, PoolClients {
   readonly options?: NonNullable<PgPool['options']> & {
     readonly connectionTimeoutMillis?: number;
     readonly password?: unknown;
   };
   readonly waitingCount?: number;
   readonly idleCount?: number;
-  readonly _clients?: readonly {
-    readonly _connecting?: boolean;
-    readonly connection?: { readonly stream: { destroy(): void } };
-  }[];
 }
 
-/** Heartbeats, reports and steps. If one of them waits too long, a job loses its lease and runs again. */
-const UNDER_LEASE =
-  /\bleasehold\.(?:heartbeat|complete|fail|decline|escalate|snooze|release|pause|wait|spawn|next_round|\w+_steps?\()/;
-/** After this wait for a connection of the pool, they take a spare one. */
+/** After this wait for a connection of the pool, a statement under a lease takes a spare one. */
 const SPARE_AFTER_MS = 100;
 const SPARE_CONNECTIONS = 2;
-/** Other statements give up after this wait. It is shorter than their first try, which would blame the database. */
-const POOL_WAIT_MS = 15_000;
-const POOL_EXHAUSTED =
-  'The pool has no free connection. Raise its `max`, or find the code that holds its connections.';
 
 /** The spare connections of each pool. An app may create its jobs again for the same pool, as Next.js does in development. */
 const SPARES = Symbol.for('leasehold.spares');
@@ -119,18 +110,11 @@ export function createPgSql(pool: PgPool, ports: SqlPorts): Sql {
   if (!spares.has(pool)) pool.on('error', () => undefined);
   const spare = spares.get(pool) ?? {};
   spares.set(pool, spare);
-  let hasWarned = false;
   const connectSpare = (): Promise<SqlClient> => connect((spare.pool ??= copyPool(pool)), timer);
-  const giveUp = async (): Promise<never> => {
-    if (!hasWarned) log.warn('pool_exhausted', { advice: POOL_EXHAUSTED });
-    hasWarned = true;
-    throw new LeaseholdError('database_unavailable', POOL_EXHAUSTED, {
-      retryAfterSeconds: RETRY_AFTER_SECONDS,
-    });
-  };
+  const giveUp = (): Promise<never> => Promise.reject(poolExhausted(log));
   const source = {
-    connect: (text: string) =>
-      UNDER_LEASE.test(text)
+    connect: (isUnderLease: boolean) =>
+      isUnderLease
         ? connectOr(connectSpare, SPARE_AFTER_MS, pool, timer)
         : connectOr(giveUp, POOL_WAIT_MS, pool, timer),
     cancel: cancelStatement,
@@ -150,8 +134,6 @@ function connectOr(
   const connecting = connect(pool, timer);
   // Most calls find an idle connection, and need no timer.
   if ((pool.waitingCount ?? 0) <= (pool.idleCount ?? 0)) return connecting;
-  // If no connection has opened, the database is to blame.
-  const isInUse = (): boolean => pool._clients?.some((client) => !client._connecting) === true;
   return new Promise((resolve, reject) => {
     let isDecided = false;
     const decide = (result: () => Promise<SqlClient>): void => {
@@ -159,11 +141,11 @@ function connectOr(
       isDecided = true;
       cancel();
     };
-    const cancel = timer.after(waitMs, () => isInUse() && decide(otherwise));
+    const cancel = timer.after(waitMs, () => isInUse(pool) && decide(otherwise));
     connecting.then(
       (client) => (isDecided ? client.release(false) : decide(() => connecting)),
       (error: unknown) =>
-        decide(/timeout exceeded/.test(String(error)) && isInUse() ? otherwise : () => connecting),
+        decide(isPoolTimeout(error) && isInUse(pool) ? otherwise : () => connecting),
     );
   });
 }
