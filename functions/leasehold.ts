@@ -27,6 +27,7 @@ import { defined } from '../shared/lib/collections.ts';
 import { parseConfig, parseOptions } from '../shared/lib/config.ts';
 import type { Config } from '../shared/lib/config.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
+import { guardLogger } from '../shared/lib/guard-logger.ts';
 import { isLoopback } from '../shared/lib/http.ts';
 import { MAX_OWNER_CHARS } from '../shared/lib/limits.ts';
 import type { Logger, Outbound, Sql } from '../shared/lib/ports.ts';
@@ -37,7 +38,7 @@ import type { MetricsSource } from '../shared/stats/metrics.ts';
 import type { Mount } from './http/mount.ts';
 import { createJobHooks, createJobs } from './jobs.ts';
 import type { Jobs } from './jobs.ts';
-import { createJsonLogger, guardLogger } from './logger.ts';
+import { createJsonLogger } from './logger.ts';
 import { checkOptionNames, checkQueueNames } from './options.ts';
 import type { LeaseholdOptions } from './options.ts';
 

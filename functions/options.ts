@@ -57,7 +57,7 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
   /** Other origins whose pages may use a watch token, such as `https://app.example.com`. Default: only the app's own. */
   readonly watchOrigins?: readonly string[];
   /**
-   * Called with everything that a job throws, also when the job will be tried again. For your error tracker. Without it,
+   * Called with everything that a job throws, also when it will be tried again: see `job.willRetry`. For your error tracker. Without it,
    * `leasehold dev` shows the error in your terminal.
    */
   readonly onError?: OnError;

@@ -19,6 +19,7 @@ import { HonoBase } from 'hono/hono-base';
 import { TrieRouter } from 'hono/router/trie-router';
 
 import { SUBJECTS } from '../../shared/api/subjects.ts';
+import { underLease } from '../../shared/database/call-sql.ts';
 import { ensureSchema } from '../../shared/database/schema.ts';
 import type { RateLimitedCall, RateVerdict } from '../../shared/dispatch/platform.ts';
 import { groupBy } from '../../shared/lib/collections.ts';
@@ -131,8 +132,9 @@ function buildApp(routes: readonly Route[]): HonoBase<AppEnv> {
           context.set('bodyLimit', { ...TOKEN_BODY, maxBytes });
           await checkRate(deps, { actor: caller.actor, method: route.method, route: path });
         }
-        if (route.database) await ensureSchema(deps.sql, deps.schema);
-        const response = await withIdempotencyKey(context, requestDeps, route);
+        const sql = route.isUnderLease ? underLease(deps.sql) : deps.sql;
+        if (route.database) await ensureSchema(sql, deps.schema);
+        const response = await withIdempotencyKey(context, { ...requestDeps, sql }, route);
         if (route.database && route.method !== 'GET' && response.ok) deps.feed.changed();
         return response;
       });

@@ -3,7 +3,6 @@ import type * as z from 'zod';
 
 import { requireAllQueues, requireJob, requireQueue } from '../../shared/api/access.ts';
 import type { Call, Handled, Method, Operation } from '../../shared/api/operation.ts';
-import { underLease } from '../../shared/database/call-sql.ts';
 import type { Changed } from '../../shared/dispatch/changed.ts';
 import { afterCommit } from '../../shared/dispatch/dispatcher.ts';
 import { defined } from '../../shared/lib/collections.ts';
@@ -41,10 +40,9 @@ function toRoute(operation: Operation, handle: Handle): Route {
     access: toAccess(operation),
     database: operation.database ?? true,
     largestBody: largestBody(operation.body),
-    ...defined({ idempotencyKey: operation.idempotencyKey }),
+    ...defined({ idempotencyKey: operation.idempotencyKey, isUnderLease: operation.isUnderLease }),
     handle: async (context, deps) => {
-      const sql = operation.isUnderLease ? underLease(deps.sql) : deps.sql;
-      const call = { ...createCall(context, deps), sql };
+      const call = createCall(context, deps);
       const reply = await handle(await readInput(context, call, operation), call);
       if (reply instanceof Response) return reply;
       const { body, status = onlyStatus, location, changed } = reply;

@@ -56,6 +56,8 @@ export interface Route {
   readonly largestBody?: () => number;
   /** Set it on a POST that ignores `Idempotency-Key`. Default: every POST supports the header. */
   readonly idempotencyKey?: 'ignored';
+  /** All its statements get a spare connection when the pool is full. */
+  readonly isUnderLease?: true;
   /** The app adds headers to the response. So don't return one of `fetch` or `Response.redirect`: theirs cannot change. */
   handle(context: RouteContext, deps: HttpDeps): Response | Promise<Response>;
 }

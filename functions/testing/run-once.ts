@@ -33,7 +33,7 @@ import { StepGate } from '../../shared/steps/gate.ts';
 import { StepJournal, toStepResult } from '../../shared/steps/journal.ts';
 import { createSteps } from '../../shared/steps/steps.ts';
 import type { EndedChild, StepContext, StepOptions, Steps } from '../../shared/steps/steps.ts';
-import { callRun, toMiddlewareContext } from '../../shared/worker/attempt.ts';
+import { callRun } from '../../shared/worker/attempt.ts';
 import { createBatchCall } from '../../shared/worker/batch.ts';
 import type { BatchCall } from '../../shared/worker/batch.ts';
 import { JobStopped, LeaseLost, thrownEnding } from '../../shared/worker/ending.ts';
@@ -264,16 +264,19 @@ export async function runInTest(
   const hooks = pickChain(overrides.use, 'run') ?? [];
   let end: (ending: Ending) => void;
   const ended = new Promise<Ending>((resolve) => (end = resolve));
-  const closeHooks = openHooks(hooks, {
+  const opened = openHooks(hooks, {
     job: { ...handlerJob, payload: readPayload(added) },
-    context: toMiddlewareContext(toContext(createSteps(scope, toContext))),
+    context: toContext(createSteps(scope, toContext)),
+    log: context.log,
+    willRetry: async () => false,
     clock: context.clock,
     isBatch: definition.runBatch !== undefined,
     begin: () => void gate.run(callHandler).then(end),
     onSkip: (skipped) => end(skipped),
     onError: (error) => void errors.push(error),
   });
-  const { ending, thrown } = await closeHooks({ ending: await ended, thrown: errors[0] });
+  const { ending, thrown } = await opened.close({ ending: await ended, thrown: errors[0] });
+  await opened.seal();
   for (const restore of restores.toReversed()) restore();
   if (ending.kind === 'returned') return ending.value === undefined ? finished : ending.value;
   if (gate.isInterrupted) stop.abort(new JobStopped('interrupted'));

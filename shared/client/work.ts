@@ -7,6 +7,7 @@ import type { LeasedJob } from '../leases/claims.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { defined } from '../lib/collections.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
+import { guardLogger } from '../lib/guard-logger.ts';
 import { MAX_CLAIM_BATCH } from '../lib/limits.ts';
 import type { Logger } from '../lib/ports.ts';
 import { milliseconds, toSeconds } from '../lib/time.ts';
@@ -82,12 +83,8 @@ export async function work(
   run: PullHandler,
   options: WorkOptions,
 ): Promise<void> {
-  const {
-    concurrency = 1,
-    batchSize = MAX_CLAIM_BATCH,
-    wait = '20 s',
-    logger: log = SILENT,
-  } = options;
+  const { concurrency = 1, batchSize = MAX_CLAIM_BATCH, wait = '20 s' } = options;
+  const log = guardLogger(options.logger, SILENT);
   checkRange('concurrency', concurrency, MAX_CONCURRENCY);
   checkRange('batchSize', batchSize, MAX_CLAIM_BATCH);
   const { lease, progressEvery, timeout } = options;

@@ -195,14 +195,12 @@ function createStore(deps: DispatchDeps, options: SqlWorkerOptions): Store {
       );
       return (await beat.finally(changed))[0] ?? (LEASE_LOST as Heartbeat);
     },
-    complete: (reports, hasKeys) => {
-      // The jobs of a resident worker share its connections, so none of them may wait for a key.
-      const mayWait = deps.platform.worker === undefined;
+    complete: (reports, mayWait) => {
       const [only] = reports;
       const ends: Promise<Completed[]> =
-        only && reports.length === 1 && (mayWait || !hasKeys)
+        only && mayWait
           ? callSql(sql, 'complete', { ...only, owner })
-          : callSql(sql, 'complete_batch', { reports, owner, wait: mayWait });
+          : callSql(sql, 'complete_batch', { reports, owner, wait: false });
       return ends.finally(changed);
     },
     report: async (name, request) => {

@@ -170,10 +170,18 @@ export type RunBatch<Output> = (
   // oxlint-disable-next-line typescript/no-explicit-any -- an inferred result would make jobs that call `jobs.enqueue` refer to themselves
 ) => any;
 
-/** Called with everything that a job throws, so that an error tracker can show it. */
+/**
+ * Called with everything that a job throws, so that an error tracker can show it. The call comes after the attempt is stored,
+ * and is awaited for up to 5 seconds.
+ *
+ * @example onError: (error, job) => (job.willRetry ? console.warn(error) : alert(error))
+ */
 export type OnError = (
   error: unknown,
-  job: Pick<HandlerJob<unknown>, 'id' | 'type' | 'queue' | 'attempt' | 'maxAttempts'>,
+  job: Pick<HandlerJob<unknown>, 'id' | 'type' | 'queue' | 'attempt' | 'maxAttempts'> & {
+    /** False: the job is dead, needs a person, or was cancelled. */
+    readonly willRetry: boolean;
+  },
 ) => void;
 
 /**
@@ -191,8 +199,8 @@ export type OnError = (
 export interface Middleware extends EnqueueMiddleware {
   /**
    * Runs around each attempt. `next` checks the payload and calls the handler. It rejects only if the attempt has failed, and
-   * catching that error does not save the job. What you throw counts as if the handler had thrown it. If you never call `next`,
-   * the attempt fails. After `next`, you have up to 5 seconds.
+   * catching that error does not save the job. What you throw before `next`, or after a failure, counts as the handler's
+   * error. Any other error is only logged. If you never call `next`, the attempt fails. After `next`, you have up to 5 seconds.
    *
    * @param job its payload is as it was stored, and not checked yet
    */
@@ -202,6 +210,13 @@ export interface Middleware extends EnqueueMiddleware {
 /** What a `run` hook may use. A pull worker has no `env`. */
 export type MiddlewareContext = Pick<AttemptContext, 'signal' | 'log' | 'timeLeftMs'> & {
   readonly env: Env | undefined;
+  /**
+   * Stores how the attempt has ended, and says whether the job will run again. What a hook throws after this call is only logged.
+   *
+   * @throws {LeaseholdError} `config_invalid` if `next` has not ended yet
+   * @example await next().catch(async (error) => { if (!(await ctx.willRetry())) alert(error); });
+   */
+  readonly willRetry: () => Promise<boolean>;
 };
 
 /** How an attempt ended, if it has not failed. */

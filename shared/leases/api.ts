@@ -389,10 +389,7 @@ export const LEASE_API = {
       const reports = request.reports
         .filter(({ id }) => allowed.includes(id))
         .map((one) => toReport(one, call));
-      const ends: Completed[] =
-        reports.length === 0
-          ? []
-          : await callSql(call.sql, 'complete_batch', { owner: call.actor, reports });
+      const ends = reports.length === 0 ? [] : await completeAll(call, reports);
       const jobs = ids.map((id) => ({
         id,
         outcome: ends[allowed.indexOf(id)]?.outcome ?? 'lease_lost',
@@ -581,6 +578,21 @@ function toReport(
     result_types: resultTypes,
     result_problem: resultProblem,
   };
+}
+
+/** Stores the reports of jobs that nobody has locked, and only then waits for the others. */
+async function completeAll(
+  { sql, actor: owner }: Call,
+  reports: readonly object[],
+): Promise<Completed[]> {
+  const ends: (Completed | { outcome: 'locked' })[] = await callSql(sql, 'complete_batch', {
+    owner,
+    reports,
+    wait: false,
+  });
+  if (ends.every(({ outcome }) => outcome !== 'locked')) return ends as Completed[];
+  // A report that is stored already gets the same outcome again.
+  return await callSql(sql, 'complete_batch', { owner, reports });
 }
 
 /** A person may have the same name as a worker, but must not use that worker's lease. Workers pay nothing for this check. */

@@ -73,7 +73,7 @@ export const LEASE_MARGIN_MS = 1000;
 export const REPORT_RETRY_MS = 1000;
 /** Time that an aborted handler gets to clean up. Then its attempt is reported without waiting for it. */
 export const ABORT_GRACE_MS = 500;
-/** How long the report of an attempt waits for middleware. */
+/** How long an attempt waits for middleware after `next`, and for `onError`. */
 export const MIDDLEWARE_GRACE_MS = 5000;
 /** A handler that ignores its signal keeps its slot for this long. Then the log has `handler_abandoned`. */
 export const HANDLER_GRACE_MS = 30_000;

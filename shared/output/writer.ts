@@ -121,7 +121,7 @@ export class OutputWriter {
     const { clock, timer, intervalMs = 0, isReplaying } = this.#input;
     const limit = LIMITS[kind];
     if (this.#isClosed || this.#used[kind] > limit) return;
-    // A warning or an error may say why this attempt never gets as far as the last one.
+    // For a warning or an error, `StepJournal.unlessReplayed` has decided.
     const isReplayed = step === undefined && (kind !== 'log' || name === 'info') && isReplaying();
     if (isReplayed === true) return;
 
@@ -169,9 +169,11 @@ export class OutputWriter {
         const age_ms = kind === 'log' ? Math.max(0, Math.round(clock.now() - at)) : undefined;
         if (!(await isReplayed)) chunks.push({ seq, kind, step, name, value, age_ms });
       }
+      // The report waits for output, so renewals of the lease do not prolong these repeats.
+      const until = getUntil();
+      const send = () => append(chunks);
       try {
-        const stored =
-          chunks[0] && (await sendUntilKnown(this.#input, getUntil(), () => append(chunks)));
+        const stored = chunks[0] && (await sendUntilKnown(this.#input, () => until, send));
         if (stored?.outcome === 'unknown') return;
         if (stored?.cancel_requested === true) onCancel();
         if (stored?.outcome === 'lease_lost') {

@@ -60,6 +60,8 @@ export class StepJournal {
   /** The records of earlier attempts that the handler has not reached. Undefined: they are not loaded yet. */
   #ahead: Set<string> | undefined;
   #hasRecords: Promise<boolean> | undefined;
+  /** Log lines that an earlier attempt may have written. */
+  #heldLines: { readonly isProblem: boolean; readonly write: () => void }[] = [];
 
   constructor(input: JournalInput) {
     this.#input = input;
@@ -73,13 +75,14 @@ export class StepJournal {
     if (this.#names.has(name)) throw misuse('duplicate_step', name);
     this.#names.add(name);
     const step = (await this.#loadOnce(name)).find((loaded) => loaded.name === name);
-    this.#ahead?.delete(name);
+    if (this.#ahead?.delete(name) === true) this.#heldLines = [];
     if (step !== undefined && step.kind !== kind) throw misuse('step_changed', name);
     return step;
   }
 
   /** Call this when the work of a step or a wait begins. From then on, the attempt does new things. */
   begin(name: string): void {
+    this.writeHeldLines();
     this.budget.left -= 1;
     this.running.add(name);
     this.#ahead?.clear();
@@ -94,6 +97,25 @@ export class StepJournal {
       (steps) => steps.some(isRecord),
       () => true,
     ));
+  }
+
+  /**
+   * Writes a log line from outside of steps, unless the handler goes on to a step that is on record.
+   *
+   * @param isProblem a warning or an error. It may say why this attempt never gets as far as the last one, so it is held until
+   *   that is known
+   */
+  unlessReplayed(isProblem: boolean, write: () => void): void {
+    const isReplaying = this.isReplaying();
+    if (isReplaying === false) write();
+    else if (isProblem || isReplaying !== true) this.#heldLines.push({ isProblem, write });
+  }
+
+  /** Call this when the handler will reach no further record. */
+  writeHeldLines(): void {
+    const hasRecords = (this.#ahead?.size ?? 0) > 0;
+    for (const { isProblem, write } of this.#heldLines.splice(0))
+      if (isProblem || !hasRecords) write();
   }
 
   /** Whether earlier attempts have recorded a step. */
@@ -173,6 +195,7 @@ export class StepJournal {
   #loadOnce(name: string): Promise<readonly LoadedStep[]> {
     return (this.#loaded ??= this.#load(name).then((steps) => {
       this.#ahead = new Set(steps.filter(isRecord).map((step) => step.name));
+      if (this.#ahead.size === 0) this.writeHeldLines();
       return steps;
     }));
   }
@@ -202,8 +225,8 @@ export class StepJournal {
         message: 'Pull workers and runBatch have no steps.',
       });
     }
-    const until = Math.min(local.stopAt, deadlineAt);
-    const response = await sendUntilKnown(this.#input, until, () => call(store)).catch(
+    const getUntil = (): number => Math.min(local.stopAt, deadlineAt);
+    const response = await sendUntilKnown(this.#input, getUntil, () => call(store)).catch(
       (error: unknown) => {
         const isInvalid = error instanceof LeaseholdError && error.code === 'invalid_request';
         throw isInvalid ? misuse('invalid_step', name, error.message) : error;

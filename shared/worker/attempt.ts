@@ -7,18 +7,17 @@
  *    this stage and the next (`run-hooks.ts`).
  * 4. `#stopHandler` runs only if the lease is lost, the time is up, the job is cancelled or the process stops. It fires the
  *    handler's signal. JavaScript cannot kill a function, so it then waits a moment for the handler to end.
- * 5. `run` stores the rest of the output (`shared/output/writer.ts`), and reports the `Ending`, once (`report.ts`).
+ * 5. `run` passes the `Ending` to `wrap-up.ts`, which is the only way to a report. The lease is renewed until that is stored.
  *
  * Most jobs are short and plain. So the signal, the steps, the output and the heartbeats are created only when they are first needed.
  */
-import type { AttemptContext, HandlerJob, JobContext, MiddlewareContext } from '../jobs/context.ts';
+import type { AttemptContext, HandlerJob, JobContext } from '../jobs/context.ts';
 import type { JobDefinition } from '../jobs/define-job.ts';
-import { AskPerson, Snooze } from '../jobs/errors.ts';
 import { checkPayload, readPayload } from '../jobs/payload.ts';
 import type { QueueJobs } from '../jobs/registry.ts';
 import { waitAtMost } from '../lib/async.ts';
-import { errorFields, isKind } from '../lib/errors.ts';
-import { ABORT_GRACE_MS, MIDDLEWARE_GRACE_MS, REPORT_MARGIN_MS } from '../lib/limits.ts';
+import { isKind } from '../lib/errors.ts';
+import { ABORT_GRACE_MS, REPORT_MARGIN_MS } from '../lib/limits.ts';
 import type { LogFields, Logger, WaitPorts } from '../lib/ports.ts';
 import { toSeconds } from '../lib/time.ts';
 import { logWith } from '../lib/tracing.ts';
@@ -36,20 +35,19 @@ import {
   Interruption,
   invalidPayload,
   JobStopped,
-  LeaseLost,
   outgrownPayload,
   SHUTTING_DOWN,
   thrownEnding,
 } from './ending.ts';
 import type { Ending, StopReason } from './ending.ts';
 import type { GuardedFetch } from './guarded-fetch.ts';
-import { confirmLease, keepLease, leaseAtMost, LocalLease, Progress } from './lease.ts';
+import { confirmLease, Heartbeats, leaseAtMost, LocalLease, Progress } from './lease.ts';
 import type { Evidence } from './lease.ts';
-import { report } from './report.ts';
 import type { Completer, RunOutcome } from './report.ts';
 import { openHooks } from './run-hooks.ts';
-import type { CloseHooks } from './run-hooks.ts';
+import type { OpenHooks } from './run-hooks.ts';
 import type { ClaimedJob, Heartbeat, Store } from './store.ts';
+import { keepsLease, WrapUp } from './wrap-up.ts';
 
 /** What the attempts of one worker share. */
 export interface AttemptDeps extends WaitPorts {
@@ -105,27 +103,35 @@ export class Attempt {
   readonly #ports: WaitPorts;
   readonly #lease: LocalLease;
   readonly #job: ClaimedJob;
+  readonly #wrapUp: WrapUp;
+  /** The handler must end this many milliseconds early, so that there is time for the report. */
+  readonly #marginMs: number;
   /** Local milliseconds at which the queue's time limit ends the attempt. */
   #runEndsAt: number;
   /** Local milliseconds at which the handler began. */
   #startedAt: number | undefined;
   /** The number of the last heartbeat. */
   #beats = 0;
+  #heartbeats: Heartbeats | undefined;
   #abort: AbortController | undefined;
-  /** Steps, `ctx.fetch` and `runBatch` read it too. */
+  /** Steps and `ctx.fetch` read it too. */
   #wasSignalRead = false;
   /** Created by the first step. */
   #scope: StepScope | undefined;
+  #journal: StepJournal | undefined;
   /** Creates the journal on first use. It is set when the handler starts. */
   #getJournal: (() => StepJournal) | undefined;
   /** Created by the first output. */
   #output: OutputWriter | undefined;
+  /** Whether the ending of the handler is known. */
+  #isHandled = false;
+  /** Whether the output is closed. */
   #isOver = false;
   /** Ends the wait for the handler. It is set while `#runUnderLease` waits. */
   #stop: ((reason: StopReason) => void) | undefined;
   #stillRunning: Promise<unknown> | undefined;
   /** Set if the attempt runs inside of middleware. */
-  #closeHooks: CloseHooks | undefined;
+  #hooks: OpenHooks | undefined;
   /** The first error that has ended the handler or a step, unless the handler was told to stop. */
   #thrown: unknown;
 
@@ -137,27 +143,46 @@ export class Attempt {
     this.#ports = { clock: deps.clock, timer: deps.timer, log: createJobLog(deps.log, job) };
     this.#lease = new LocalLease(claimSentAt, Number(job.lease_remaining_ms));
     this.#runEndsAt = claimSentAt + Number(job.run_remaining_ms);
+    this.#marginMs = Math.min(REPORT_MARGIN_MS, Number(job.run_remaining_ms) / 10);
+    this.#wrapUp = new WrapUp({
+      clock: deps.clock,
+      timer: deps.timer,
+      log: this.#ports.log,
+      deadline: deps.deadline,
+      stopping: deps.stopping,
+      job,
+      store: input.store,
+      complete: input.complete,
+      onError: input.queue.hooks?.onError,
+      getUntil: () => this.#getUntil(),
+    });
   }
 
   /** Never rejects, whatever the handler does. */
   async run(): Promise<RunOutcome> {
-    const { store, complete, batchCall, onHandled } = this.#input;
-    const job = this.#job;
-    const { clock, timer, log } = this.#ports;
-    let ending = await this.#checkAndRun();
-    if (this.#closeHooks !== undefined) ending = await this.#leaveHooks(this.#closeHooks, ending);
-    // Jobs share claims and reports, so the database cannot know this time.
-    const runMs = Math.max(0, Math.round(clock.now() - (this.#startedAt ?? Infinity)));
-    // A pause would count against the job if it had finished no step.
-    if (ending.kind === 'paused' && this.#deps.stopping.aborted) ending = SHUTTING_DOWN;
-    batchCall?.leave(job.job_id);
-    const hasLease = keepsLease(ending);
-    this.#isOver = true;
-    this.#output?.close();
-    if (this.#output !== undefined && hasLease) await this.#output.flush();
-    await onHandled?.(this.#stillRunning, hasLease);
-    const until = this.#getUntil();
-    return await report({ clock, timer, log, job, store, complete, until, runMs }, ending);
+    const { batchCall, onHandled } = this.#input;
+    const ending = await this.#checkAndRun();
+    // The job's own `timeout` was for its handler. The report may take as long as the queue and the invocation allow.
+    if (keepsLease(ending)) this.#heartbeats?.keepUntil(this.#getLatestEnd());
+    else this.#heartbeats?.stop();
+    this.#isHandled = true;
+    this.#journal?.writeHeldLines();
+    return await this.#wrapUp.run({
+      ending,
+      thrown: this.#thrown,
+      // Jobs share claims and reports, so the database cannot know this time.
+      runMs: Math.max(0, Math.round(this.#deps.clock.now() - (this.#startedAt ?? Infinity))),
+      graceMs: this.#marginMs / 4,
+      hooks: this.#hooks,
+      getOutput: () => this.#output,
+      leave: (hasLease) => {
+        this.#isOver = true;
+        this.#output?.close();
+        batchCall?.leave(this.#job.job_id);
+        return onHandled?.(this.#stillRunning, hasLease);
+      },
+      onReported: () => this.#heartbeats?.stop(),
+    });
   }
 
   /** Local milliseconds after which no write is repeated. */
@@ -165,9 +190,21 @@ export class Attempt {
     return Math.min(this.#lease.stopAt, this.#deps.deadline);
   }
 
+  /** Local milliseconds at which the limit of the queue or of the invocation leaves just enough time for the report. */
+  #getLatestEnd(): number {
+    return Math.min(this.#runEndsAt, this.#deps.deadline) - this.#marginMs;
+  }
+
   /** Fires the handler's signal, because the process is about to end. */
   interrupt(): void {
+    this.#wrapUp.hurry();
     this.#stop?.('shutdown');
+  }
+
+  /** Stops the handler. If that has ended, the reason means that the report is in danger. */
+  #onStop(reason: StopReason): void {
+    if (this.#stop !== undefined) this.#stop(reason);
+    else if (reason !== 'cancelled') this.#wrapUp.hurry();
   }
 
   async #checkAndRun(): Promise<Ending> {
@@ -182,11 +219,9 @@ export class Attempt {
       const message = `The payload has schema version ${version}; the handler takes ${definition.schemaVersions.join(', ')}.`;
       return { kind: 'declined', error: { code: 'unsupported_schema_version', message } };
     }
-    // The handler must end a little early, so that there is time for the report.
-    const margin = Math.min(REPORT_MARGIN_MS, Number(runMs) / 10);
     const timeoutSeconds = toSeconds(definition.timeout);
     const timeoutMs = timeoutSeconds && timeoutSeconds * 1000;
-    const lastStartAt = deadline - margin - (timeoutMs ?? 0);
+    const lastStartAt = deadline - this.#marginMs - (timeoutMs ?? 0);
     // If the claim took so long that a heartbeat is due, another worker may have the job by now.
     if (clock.now() >= Math.min(this.#lease.nextBeatAt, claimSentAt + Number(runMs) / 3)) {
       const lost = await this.#confirm(lastStartAt);
@@ -197,8 +232,8 @@ export class Attempt {
     if (now >= lastStartAt || this.#deps.stepBudget.left <= 0)
       return { kind: 'released', reason: 'The invocation had no time left to run it.' };
     // The first of three limits counts: that of the queue, of the invocation, and the job's `timeout`.
-    const endsAt = Math.min(this.#runEndsAt, deadline) - margin;
-    return await this.#runUnderLease(definition, Math.min(endsAt, now + (timeoutMs ?? Infinity)));
+    const endsAt = Math.min(this.#getLatestEnd(), now + (timeoutMs ?? Infinity));
+    return await this.#runUnderLease(definition, endsAt);
   }
 
   /** Renews the lease before the work begins. Returns how the attempt ends if it must not begin. */
@@ -232,34 +267,33 @@ export class Attempt {
 
   /** Waits for what comes first: the end of the handler, or a reason to stop it. */
   async #runUnderLease(definition: JobDefinition, endsAt: number): Promise<Ending> {
-    const { clock, timer } = this.#deps;
-    const local = this.#lease;
+    const { clock, timer, log } = this.#ports;
     const progress = new Progress(clock, toSeconds(definition.progressEvery));
     const running = this.#start(definition, progress, endsAt);
-    // Most jobs end before their first heartbeat is due, and so cost only this timer.
-    let heartbeats: AbortController | undefined;
-    const firstCheckAt = Math.min(local.nextBeatAt, local.stopAt, endsAt);
-    const cancelTimer = timer.after(firstCheckAt - clock.now(), () => {
-      heartbeats = new AbortController();
-      const heartbeat = this.#heartbeat.bind(this);
-      const input = { ...this.#ports, heartbeat, local, progress, deadlineAt: endsAt };
-      void keepLease({ ...input, beatsBefore: this.#beats }, heartbeats.signal).then(
-        (reason) => reason && this.#stop?.(reason),
-      );
-    });
+    const heartbeats = (this.#heartbeats = new Heartbeats({
+      clock,
+      timer,
+      log,
+      local: this.#lease,
+      progress,
+      count: () => ++this.#beats,
+      heartbeat: (evidence, signal) => this.#heartbeat(evidence, signal),
+      onStop: (reason) => this.#onStop(reason),
+    }));
+    heartbeats.keepUntil(endsAt);
     const first = await new Promise<Ending | StopReason>((resolve) => {
       this.#stop = resolve;
       void running.then(resolve);
     });
-    if (typeof first !== 'string') {
-      // A step has ended the attempt, and the handler hangs at its `await`. The signal stops what else it has started.
-      if (this.#scope?.gate.isInterrupted === true) this.#fireSignal(whyInterrupted(first));
-      // Storing much output may take longer than the lease, so the heartbeats go on meanwhile.
-      if (this.#output !== undefined && keepsLease(first)) await this.#output.flush();
+    this.#stop = undefined;
+    progress.end();
+    if (typeof first === 'string') {
+      heartbeats.stop();
+      return await this.#stopHandler(first, running);
     }
-    cancelTimer();
-    heartbeats?.abort();
-    return typeof first === 'string' ? await this.#stopHandler(first, running) : first;
+    // A step has ended the attempt, and the handler hangs at its `await`. The signal stops what else it has started.
+    if (this.#scope?.gate.isInterrupted === true) this.#fireSignal(whyInterrupted(first));
+    return first;
   }
 
   /**
@@ -274,9 +308,8 @@ export class Attempt {
     const ended = new Promise<Ending>((resolve) => (end = resolve));
     let endingWithoutSteps: Ending | undefined;
 
-    let journal: StepJournal | undefined;
     const getJournal = (this.#getJournal = () =>
-      (journal ??= new StepJournal({
+      (this.#journal ??= new StepJournal({
         ...this.#ports,
         store: definition.runBatch === undefined ? this.#input.store.steps : undefined,
         lease: this.#job,
@@ -290,7 +323,7 @@ export class Attempt {
     const getScope = (): StepScope => {
       if (this.#scope !== undefined) return this.#scope;
       const { signal } = context;
-      const gate = new StepGate({ clock, signal, onError: (error) => void this.#onError(error) });
+      const gate = new StepGate({ clock, signal, onError: (error) => this.#onError(error) });
       // A step that begins after its handler has ended must not run.
       gate.ending = endingWithoutSteps;
       // `handled` is set by now, because the handler starts after the payload's check.
@@ -320,14 +353,16 @@ export class Attempt {
     };
     if (hooks?.runHooks === undefined) begin();
     else {
-      this.#closeHooks = openHooks(hooks.runHooks, {
+      this.#hooks = openHooks(hooks.runHooks, {
         job: toHandlerJob(this.#job, readPayload(this.#job)),
-        context: toMiddlewareContext(this.#extend(context)),
+        context: this.#extend(context),
+        log: createLogger((level, message, fields) => this.#log(undefined, level, message, fields)),
         clock,
         isBatch: definition.runBatch !== undefined,
         begin,
         onSkip: (ending) => end(ending),
-        onError: (error) => void this.#onError(error),
+        onError: (error) => this.#onError(error),
+        willRetry: () => this.#wrapUp.willRetry(),
       });
     }
     return ended;
@@ -352,10 +387,12 @@ export class Attempt {
       this.#abort?.signal.throwIfAborted();
       hasBegun = true;
       const job = toHandlerJob(this.#job, checked.value);
-      const value = await callRun(definition, job, this.#extend(context), this.#input.batchCall);
+      const { batchCall } = this.#input;
+      const signal = batchCall && this.#getSignal();
+      const value = await callRun(definition, job, this.#extend(context), batchCall, signal);
       return { kind: 'returned', value };
     } catch (thrown) {
-      if (hasBegun) void this.#onError(thrown);
+      if (hasBegun) this.#onError(thrown);
       return isKind(thrown, Interruption) ? thrown.ending : thrownEnding(thrown, clock.now());
     }
   }
@@ -369,7 +406,7 @@ export class Attempt {
     const { job_id: jobId, fencing_token: fencingToken, note } = this.#job;
     const getSignal = (): AbortSignal => {
       this.#wasSignalRead = true;
-      return (this.#abort ??= new AbortController()).signal;
+      return this.#getSignal();
     };
     const { stream, log } = this.#createOutput();
     const context: Omit<WorkerContext, 'signal'> & WithSignal = {
@@ -405,21 +442,22 @@ export class Attempt {
 
   /** @param step undefined for those of the handler */
   #createOutput(step?: string): Pick<StepContext, 'stream' | 'log'> {
-    const write = (level: keyof Logger, message: string, given?: LogFields): void => {
-      const fields = readFields(given);
-      const log = this.#input.queue.hooks?.handlerLog ?? this.#deps.log;
-      createJobLog(log, this.#job)[level](message, fields);
-      this.#getWriter()?.log(step ?? this.#guessStep(), level, message, fields);
-    };
     return {
       stream: (value: unknown, name?: string) =>
         this.#getWriter()?.stream(step ?? this.#guessStep(), value, name),
-      log: {
-        info: (message, fields) => write('info', message, fields),
-        warn: (message, fields) => write('warn', message, fields),
-        error: (message, fields) => write('error', message, fields),
-      },
+      log: createLogger((level, message, fields) => {
+        const owner = step ?? this.#guessStep();
+        const write = (): void => this.#log(owner, level, message, fields);
+        if (owner !== undefined || this.#isHandled) write();
+        else this.#getJournal?.().unlessReplayed(level !== 'info', write);
+      }),
     };
+  }
+
+  #log(step: string | undefined, level: keyof Logger, message: string, fields: LogFields): void {
+    const log = this.#input.queue.hooks?.handlerLog ?? this.#deps.log;
+    createJobLog(log, this.#job)[level](message, fields);
+    this.#getWriter()?.log(step, level, message, fields);
   }
 
   /** The step that is running. Of several, only their own `stream` and `log` know which one speaks. */
@@ -437,7 +475,7 @@ export class Attempt {
       intervalMs: output.intervalMs,
       getUntil: () => this.#getUntil(),
       isReplaying: () => this.#getJournal?.().isReplaying() ?? false,
-      onCancel: () => this.#stop?.('cancelled'),
+      onCancel: () => this.#onStop('cancelled'),
     }));
   }
 
@@ -447,29 +485,13 @@ export class Attempt {
     return Object.assign(context, parts) as JobContext;
   }
 
-  /** Lets the middleware finish. No heartbeat is sent any more, so half of the time that is left stays for the report. */
-  async #leaveHooks(close: CloseHooks, ending: Ending): Promise<Ending> {
-    const { clock, timer, deadline } = this.#deps;
-    const leftMs = Math.min(this.#lease.stopAt, deadline) - clock.now();
-    const waitMs = Math.min(MIDDLEWARE_GRACE_MS, leftMs > 0 ? leftMs / 2 : ABORT_GRACE_MS);
-    const waited = await waitAtMost(timer, waitMs, () => close({ ending, thrown: this.#thrown }));
-    if (waited.kind === 'value') return waited.value.ending;
-    this.#ports.log.warn('middleware_too_slow');
-    return ending;
+  #onError(error: unknown): void {
+    if (this.#abort?.signal.aborted !== true) this.#thrown ??= error;
+    this.#wrapUp.track(error);
   }
 
-  /** Tells the app's error tracker. Never rejects: a broken tracker must not change how the job ends, or end the process. */
-  async #onError(error: unknown): Promise<void> {
-    if (this.#abort?.signal.aborted !== true) this.#thrown ??= error;
-    const onError = this.#input.queue.hooks?.onError;
-    if (onError === undefined || !isFailure(error)) return;
-    const { job_id: id, type, queue, attempt, max_attempts: maxAttempts } = this.#job;
-    try {
-      await (onError(error, { id, type, queue, attempt, maxAttempts }) as unknown);
-    } catch (thrown) {
-      // The job's own error may quote its payload, so it stays out of the log.
-      this.#ports.log.warn('on_error_failed', thrown === error ? {} : errorFields(thrown));
-    }
+  #getSignal(): AbortSignal {
+    return (this.#abort ??= new AbortController()).signal;
   }
 
   #fireSignal(why: JobStopped['why']): void {
@@ -482,10 +504,9 @@ export class Attempt {
     this.#fireSignal(reason);
     this.#ports.log.warn('handler_stopped', { reason });
     if (reason === 'shutdown') {
-      // Wait for the handler, because nobody else may get the job while it runs. If nothing has read its signal, it was
-      // not cut short, and its own ending counts.
+      // Wait for the handler, because nobody else may get the job while it runs.
       const ending = await running;
-      return ending.kind === 'suspended' || !this.#wasSignalRead ? ending : SHUTTING_DOWN;
+      return ending.kind === 'suspended' || !this.#mayBeCutShort() ? ending : SHUTTING_DOWN;
     }
     const waited = await waitAtMost(this.#deps.timer, ABORT_GRACE_MS, () => running);
     // How the handler ended after its signal, if it did.
@@ -495,6 +516,7 @@ export class Attempt {
     if (late?.kind === 'suspended') return late;
     if (reason === 'lease_lost') return { kind: reason };
     if (reason === 'run_deadline_exceeded') {
+      if (late?.kind === 'returned' && !this.#mayBeCutShort()) return late;
       // A step had already ended the attempt, and only a parallel step kept it waiting.
       if (decided !== undefined) return decided;
       // Earlier steps have used some of the time, so the last one gets an invocation of its own.
@@ -504,6 +526,11 @@ export class Attempt {
       return late;
     }
     return reason === 'cancelled' ? CANCELLED : failed(reason, STOP_MESSAGES[reason], 'transient');
+  }
+
+  /** A handler that has read its signal may have returned because of it, with its work half done. `succeed` leaves no doubt. */
+  #mayBeCutShort(): boolean {
+    return this.#wasSignalRead && this.#input.batchCall?.succeeded.has(this.#job.job_id) !== true;
   }
 }
 
@@ -519,40 +546,25 @@ export function callRun(
   job: HandlerJob<unknown>,
   context: JobContext,
   batchCall: BatchCall | undefined,
+  signal?: AbortSignal,
 ): unknown {
   if (runBatch === undefined) return run?.(job, context);
-  return (batchCall ?? createBatchCall([job.id])).join(runBatch, job, context);
+  return (batchCall ?? createBatchCall([job.id])).join(runBatch, job, context, signal);
 }
 
-/** Middleware gets no steps, because they belong to the handler. */
-export function toMiddlewareContext(context: JobContext): MiddlewareContext {
-  const { env, log, timeLeftMs } = context;
+/** Returns a logger whose lines go to `write`, with a copy of their fields. */
+function createLogger(
+  write: (level: keyof Logger, message: string, fields: LogFields) => void,
+): Logger {
   return {
-    env,
-    log,
-    timeLeftMs,
-    get signal() {
-      return context.signal;
-    },
+    info: (message, fields) => write('info', message, readFields(fields)),
+    warn: (message, fields) => write('warn', message, readFields(fields)),
+    error: (message, fields) => write('error', message, readFields(fields)),
   };
-}
-
-/** A job that waits, asks a person or never began has not failed. */
-function isFailure(error: unknown): boolean {
-  return !(
-    isKind(error, Snooze) ||
-    isKind(error, AskPerson) ||
-    isKind(error, LeaseLost) ||
-    isKind(error, Interruption)
-  );
 }
 
 export function createJobLog(log: Logger, { job_id, queue, type, attempt }: ClaimedJob): Logger {
   return logWith(log, { job_id, queue, type, attempt });
-}
-
-function keepsLease({ kind }: Ending): boolean {
-  return kind !== 'suspended' && kind !== 'cancelled' && kind !== 'lease_lost';
 }
 
 function whyInterrupted(ending: Ending): JobStopped['why'] {

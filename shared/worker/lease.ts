@@ -2,7 +2,8 @@
  * A lease as its holder sees it.
  *
  * - `LocalLease` knows how long it lasts.
- * - `keepLease` sends the heartbeats that renew it, and says when the handler must stop. `Progress` says whether it may send one.
+ * - `Heartbeats` renews it, from the start of the handler until its report is stored, and says when the handler must stop.
+ *   `Progress` says whether it may.
  * - `confirmLease` renews it before the handler begins, if the claim was slow.
  * - `sendUntilKnown` repeats a write while it lasts.
  */
@@ -89,14 +90,51 @@ interface KeepLeaseInput extends WaitPorts {
   readonly heartbeat: (evidence: Evidence, signal: AbortSignal) => Promise<Heartbeat>;
   readonly local: LocalLease;
   readonly progress: Progress;
-  /** Number of the last heartbeat before the handler began, or 0. */
-  readonly beatsBefore: number;
-  /** Local milliseconds at which the attempt must end, even if the lease lasts longer. */
+  /** Returns the number of the next heartbeat. */
+  readonly count: () => number;
+  /** Local milliseconds at which the heartbeats end, even if the lease lasts longer. */
   readonly deadlineAt: number;
 }
 
+type HeartbeatsInput = Omit<KeepLeaseInput, 'deadlineAt'> & {
+  /** Called when the heartbeats end by themselves. */
+  readonly onStop: (reason: StopReason) => void;
+};
+
+/** The heartbeats of one attempt. Most jobs are reported before the first one is due, and so cost only one timer. */
+export class Heartbeats {
+  readonly #input: HeartbeatsInput;
+  #deadlineAt = 0;
+  #cancelTimer: (() => void) | undefined;
+  #running: AbortController | undefined;
+
+  constructor(input: HeartbeatsInput) {
+    this.#input = input;
+  }
+
+  /** Starts them, or moves their end to a later time, in local milliseconds. */
+  keepUntil(deadlineAt: number): void {
+    const { clock, timer, local, onStop } = this.#input;
+    this.#deadlineAt = deadlineAt;
+    if (this.#running !== undefined) this.stop();
+    const firstCheckAt = Math.min(local.nextBeatAt, local.stopAt, deadlineAt);
+    this.#cancelTimer ??= timer.after(Math.max(0, firstCheckAt - clock.now()), () => {
+      const { signal } = (this.#running = new AbortController());
+      void keepLease({ ...this.#input, deadlineAt: this.#deadlineAt }, signal).then(
+        (reason) => reason && !signal.aborted && onStop(reason),
+      );
+    });
+  }
+
+  stop(): void {
+    this.#cancelTimer?.();
+    this.#running?.abort();
+    this.#cancelTimer = this.#running = undefined;
+  }
+}
+
 /**
- * Renews the lease while the handler runs, as far as `progress` allows. It sends a heartbeat after each third of the lease.
+ * Renews the lease, as far as `progress` allows. It sends a heartbeat after each third of the lease.
  *
  * - The database says `lease_lost`: the handler must stop at once, and no further heartbeat is sent.
  * - The database says that the job was cancelled: the handler must stop too. The lease is still valid, so that the attempt
@@ -105,15 +143,14 @@ interface KeepLeaseInput extends WaitPorts {
  *
  * Heartbeats never extend `deadlineAt`.
  *
- * @param ended fires when the handler is done
+ * @param ended ends the heartbeats
  * @returns why the handler must stop, or undefined if `ended` fired first
  */
-export async function keepLease(
+async function keepLease(
   input: KeepLeaseInput,
   ended: AbortSignal,
 ): Promise<StopReason | undefined> {
   const { clock, timer, local, progress, log } = input;
-  let step = input.beatsBefore;
   let beatAt = local.nextBeatAt;
   let isWithheld = false;
 
@@ -135,8 +172,7 @@ export async function keepLease(
       continue;
     }
     isWithheld = false;
-    step += 1;
-    const stop = await beat(input, { step, ...progress.takeEvidence() }, ended);
+    const stop = await beat(input, { step: input.count(), ...progress.takeEvidence() }, ended);
     if (stop !== 'held') return stop;
     beatAt = local.nextBeatAt;
   }
@@ -219,7 +255,7 @@ export async function confirmLease(input: ConfirmLeaseInput): Promise<boolean> {
  */
 export class Progress {
   readonly #clock: Clock;
-  readonly #everyMs: number;
+  #everyMs: number;
   #marker: string | undefined;
   #value: unknown;
   #movedAt: number;
@@ -251,6 +287,11 @@ export class Progress {
     this.#moves += 1;
   }
 
+  /** The handler has ended, so the lease needs no more progress. */
+  end(): void {
+    this.#everyMs = Infinity;
+  }
+
   /** Whether the lease may be renewed now. */
   hasEvidence(): boolean {
     return this.#moves > this.#movesSent || this.#clock.now() - this.#movedAt < this.#everyMs;
@@ -267,12 +308,12 @@ export class Progress {
  * Sends a report or a call of a step, and repeats it while its outcome is unknown. The outcome `unknown` means that no response came, so the
  * database may or may not have stored the report.
  *
- * @param until local milliseconds after which it is not repeated
+ * @param getUntil returns the local milliseconds after which it is not repeated. Heartbeats may move them
  * @throws {LeaseholdError} if the database rejects the report
  */
 export async function sendUntilKnown<Outcome>(
   { clock, timer, log }: WaitPorts,
-  until: number,
+  getUntil: () => number,
   send: () => Promise<Outcome>,
 ): Promise<Outcome | { readonly outcome: 'unknown' }> {
   for (;;) {
@@ -280,7 +321,7 @@ export async function sendUntilKnown<Outcome>(
       return await send();
     } catch (error) {
       if (isRejection(error)) throw error;
-      const again = clock.now() + REPORT_RETRY_MS < until;
+      const again = clock.now() + REPORT_RETRY_MS < getUntil();
       log.warn('report_failed', { ...errorFields(error), again });
       if (!again || !(await pause(timer, REPORT_RETRY_MS))) return { outcome: 'unknown' };
     }

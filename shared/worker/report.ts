@@ -28,8 +28,9 @@ import type {
 
 /** A success waits at most this long for the report before it. */
 const MAX_REPORT_WAIT_MS = 50;
-/** The longest pause between two reports of a job whose key is locked. */
+/** The longest pause between two reports of a job whose row is locked. */
 const MAX_LOCKED_PAUSE_MS = 500;
+const FIRST_LOCKED_PAUSE_MS = 2;
 
 /** How an attempt ended, as far as this worker knows. */
 export interface RunOutcome {
@@ -58,12 +59,12 @@ export interface RunOutcome {
   readonly moreDue?: true;
 }
 
-interface ReportInput extends WaitPorts {
+export interface ReportInput extends WaitPorts {
   readonly job: ClaimedJob;
   readonly store: Store;
   readonly complete: Completer;
-  /** Local milliseconds until which a report without a response is repeated. */
-  readonly until: number;
+  /** Returns the local milliseconds until which a report without a response is repeated. */
+  readonly getUntil: () => number;
   /** How long the handler ran, in whole milliseconds. Undefined: it never began. */
   readonly runMs?: number;
 }
@@ -79,7 +80,7 @@ export async function report(input: ReportInput, ending: Ending): Promise<RunOut
     pending: RunOutcome['outcome'],
     fields?: LogFields & { readonly code?: string },
   ): Promise<RunOutcome> => {
-    const reported = await sendUntilKnown(input, input.until, () =>
+    const reported = await sendUntilKnown(input, input.getUntil, () =>
       input.store.report(name, request),
     );
     return toOutcome(log, reported, pending, fields);
@@ -132,7 +133,7 @@ const ASKED = 'asked_for_human';
 
 /** The work is done, and without this report the job would run again. So a rejected report is sent again without its result. */
 async function reportSuccess(input: ReportInput, value: unknown): Promise<RunOutcome> {
-  const { clock, timer, job, log, until, complete, runMs: run_ms } = input;
+  const { clock, timer, job, log, getUntil, complete, runMs: run_ms } = input;
   const { job_id, fencing_token } = job;
   let { result, resultTypes, resultProblem } = toStorableResult(value);
   const send = async (): Promise<Reported | { readonly outcome: 'unknown' }> => {
@@ -144,26 +145,30 @@ async function reportSuccess(input: ReportInput, value: unknown): Promise<RunOut
       result_problem: resultProblem,
       run_ms,
     };
-    // While another transaction holds a key of the job, poll with a growing pause.
-    for (let pauseMs = 2; ; pauseMs = Math.min(2 * pauseMs, MAX_LOCKED_PAUSE_MS)) {
-      const end = await complete(success, job.ordering_key !== null);
+    // While another transaction holds the row of the job, poll with a growing pause.
+    for (
+      let pauseMs = FIRST_LOCKED_PAUSE_MS;
+      ;
+      pauseMs = Math.min(2 * pauseMs, MAX_LOCKED_PAUSE_MS)
+    ) {
+      const end = await complete(success, pauseMs > FIRST_LOCKED_PAUSE_MS);
       if (end.outcome !== 'locked') return end;
-      if (clock.now() + pauseMs >= until) {
-        log.warn('ordering_key_locked', {
-          advice: 'An open transaction holds its key. The job will run again.',
+      if (clock.now() + pauseMs >= getUntil()) {
+        log.warn('job_locked', {
+          advice: 'An open transaction has locked the job, which may run again. Commit sooner.',
         });
         return { outcome: 'unknown' };
       }
       await pause(timer, pauseMs);
     }
   };
-  const reported = await sendUntilKnown(input, until, send).catch((error: unknown) => {
+  const reported = await sendUntilKnown(input, getUntil, send).catch((error: unknown) => {
     if (result === undefined) throw error;
     log.warn('result_rejected', errorFields(error));
     result = undefined;
     resultTypes = undefined;
     resultProblem = 'The database rejected the result.';
-    return sendUntilKnown(input, until, send);
+    return sendUntilKnown(input, getUntil, send);
   });
   const outcome = toOutcome(log, reported, 'succeeded', { result_stored: !resultProblem });
   return resultProblem === undefined ? outcome : { ...outcome, resultProblem };
@@ -197,11 +202,13 @@ function toOutcome(
 }
 
 /** Reports one success, together with the others that end at about the same time. */
-export type Completer = (success: Success, hasKey: boolean) => Promise<Completed>;
+export type Completer = (success: Success, wasLocked: boolean) => Promise<Completed>;
 
 /**
  * Jobs that end while a report is on its way share the next one. So batches come by themselves, and a lone job never waits.
  * The results of a batch together are never larger than one result may be.
+ *
+ * A lone success takes the cheaper call, which would wait for a lock. No other call does, so none delays another job's report.
  *
  * @param defer runs a function when the jobs that are ending now have ended
  */
@@ -212,23 +219,24 @@ export function createCompleter(
 ): Completer {
   let waiting: { success: Success; resolve: (end: Completed | Promise<Completed>) => void }[] = [];
   let bytes = 0;
-  let hasKeys = false;
+  let hasLocked = false;
   let inFlight = 0;
   let cancelWait: (() => void) | undefined;
 
   const sendAlone = async (success: Success): Promise<Completed> =>
-    (await store.complete([success], true))[0] ?? { outcome: 'lease_lost' };
+    (await store.complete([success], false))[0] ?? { outcome: 'lease_lost' };
   const flush = (): void => {
     const batch = waiting;
     if (batch.length === 0) return;
     cancelWait?.();
     waiting = [];
     bytes = 0;
+    const mayWait = batch.length === 1 && inFlight === 0 && !hasLocked;
     inFlight += 1;
     void store
       .complete(
         batch.map(({ success }) => success),
-        hasKeys,
+        mayWait,
       )
       .then(
         (ends) => batch.forEach((one, at) => one.resolve(ends[at] ?? { outcome: 'lease_lost' })),
@@ -243,14 +251,14 @@ export function createCompleter(
         inFlight -= 1;
         flush();
       });
-    hasKeys = false;
+    hasLocked = false;
   };
-  return (success, hasKey) =>
+  return (success, wasLocked) =>
     new Promise((resolve) => {
       const size = sizeOf(success.result) + sizeOf(success.result_types);
       if (bytes + size > MAX_RESULT_BYTES) flush();
       bytes += size;
-      hasKeys ||= hasKey;
+      hasLocked ||= wasLocked;
       waiting.push({ success, resolve });
       if (waiting.length >= MAX_CLAIM_BATCH) return flush();
       // The first success of a batch decides when it is sent.

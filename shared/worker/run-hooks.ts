@@ -3,11 +3,19 @@
  *
  * They cannot simply wrap the handler: when a job waits, or ignores its signal, the handler's promise never ends. So `next`
  * starts the handler, but waits for the attempt's `Ending`. The caller passes that to `close`, and reports what comes back.
+ *
+ * A hook can keep the handler from running, and replace the error of a failure. It cannot change any other ending.
  */
-import type { AttemptEnd, HandlerJob, Middleware, MiddlewareContext } from '../jobs/context.ts';
+import type {
+  AttemptEnd,
+  HandlerJob,
+  JobContext,
+  Middleware,
+  MiddlewareContext,
+} from '../jobs/context.ts';
 import { missingNext } from '../jobs/middleware.ts';
-import { errorFields } from '../lib/errors.ts';
-import type { Clock } from '../lib/ports.ts';
+import { errorFields, LeaseholdError } from '../lib/errors.ts';
+import type { Clock, Logger } from '../lib/ports.ts';
 import { CANCELLED, thrownEnding } from './ending.ts';
 import type { Ending } from './ending.ts';
 
@@ -19,7 +27,10 @@ export interface Ended {
 
 interface HooksInput {
   readonly job: HandlerJob<unknown>;
-  readonly context: MiddlewareContext;
+  /** That of the handler. Middleware gets no steps, because they belong to the handler. */
+  readonly context: JobContext;
+  /** Writes in each attempt, because middleware is not replayed. */
+  readonly log: Logger;
   readonly clock: Clock;
   /** A batch has jobs of many tenants, so its handler must not run in the asynchronous context of one job's hooks. */
   readonly isBatch: boolean;
@@ -27,22 +38,50 @@ interface HooksInput {
   readonly begin: () => void;
   /** Called instead of `begin`, if a hook has thrown or has not called `next`. */
   readonly onSkip: (ending: Ending) => void;
-  /** Gets each error of a hook that changes a success, or keeps the handler from running. */
+  /** Gets each error of a hook that keeps the handler from running. */
   readonly onError: (thrown: unknown) => void;
+  /** Resolves after the report: whether the job will run again. */
+  readonly willRetry: () => Promise<boolean>;
 }
 
-/** Tells the hooks how the attempt has ended, and returns the ending that counts when they are done. Never rejects. */
-export type CloseHooks = (ended: Ended) => Promise<Ended>;
+/** No method rejects. */
+export interface OpenHooks {
+  /** Tells the hooks how the attempt has ended. Returns the ending that counts, when they are done or one waits for the report. */
+  close(ended: Ended): Promise<Ended>;
+  /** From now on, no hook changes the ending. Resolves when the hooks that have heard of it are done. */
+  seal(): Promise<unknown> | undefined;
+}
 
 /** Calls the hooks, outermost first. */
-export function openHooks(chain: readonly Middleware[], input: HooksInput): CloseHooks {
-  const { job, context, clock } = input;
+export function openHooks(chain: readonly Middleware[], input: HooksInput): OpenHooks {
+  const { job, clock, log } = input;
   let decide: (ended: Ended) => void;
   const decided = new Promise<Ended>((resolve) => (decide = resolve));
   let { begin } = input;
   // A continuation runs in the context in which it was registered.
   if (input.isBatch) void new Promise<void>((resolve) => (begin = resolve)).then(input.begin);
   let hasBegun = false;
+  /** What the latest `next` has given to its hook. */
+  let seen: Ended | undefined;
+  let isSealed = false;
+  let conclude: (ended: Ended) => void;
+  const counting = new Promise<Ended>((resolve) => (conclude = resolve));
+  const context: MiddlewareContext = {
+    env: input.context.env,
+    log,
+    timeLeftMs: input.context.timeLeftMs,
+    get signal() {
+      return input.context.signal;
+    },
+    willRetry: async () => {
+      if (seen === undefined)
+        throw new LeaseholdError('config_invalid', 'Call ctx.willRetry() after next() has ended.');
+      // Only the database knows, so the report cannot wait for the hooks any longer.
+      isSealed = true;
+      conclude(seen);
+      return await input.willRetry();
+    },
+  };
 
   const enter = async (at: number): Promise<Ended> => {
     if (at === chain.length) {
@@ -52,7 +91,7 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Clos
     }
     let inner: Promise<Ended> | undefined;
     const next = (): Promise<AttemptEnd> => {
-      const end = (inner ??= enter(at + 1)).then(toAttemptEnd);
+      const end = (inner ??= enter(at + 1)).then((ended) => toAttemptEnd((seen = ended)));
       end.catch(() => undefined); // A hook may not await it, and an unhandled rejection would end the process.
       return end;
     };
@@ -63,25 +102,32 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Clos
     } catch (thrown) {
       const own = { ending: thrownEnding(thrown, clock.now()), thrown };
       const before = await (inner ??= Promise.resolve(own)); // A late `next` now starts nothing.
-      if (before === own || before.ending.kind === 'returned') {
+      if (before === own) {
         input.onError(thrown);
         return own;
       }
-      if (isFailed(before.ending)) return thrown === before.thrown ? before : own;
-      // The job waits or belongs to someone else, and the database may know that already.
-      context.log.warn('middleware_failed', errorFields(thrown));
+      if (thrown === before.thrown) return before;
+      if (isFailed(before.ending) && !isSealed) return own;
+      log.warn('middleware_failed', errorFields(thrown));
       return before;
     }
   };
   const done = enter(0);
-  void done.then(({ ending }) => hasBegun || input.onSkip(ending));
+  void done.then((ended) => conclude(ended));
+  void counting.then(({ ending }) => hasBegun || input.onSkip(ending));
 
-  return async (ended) => {
-    const { ending, thrown } = ended;
-    // A time limit or an invalid payload fails the attempt without an error.
-    const isOurs = isFailed(ending) && thrown === undefined;
-    decide(isOurs ? { ending, thrown: toError(ending.error) } : ended);
-    return hasBegun ? await done : ended;
+  return {
+    close: async (ended) => {
+      const { ending, thrown } = ended;
+      // A time limit or an invalid payload fails the attempt without an error.
+      const isOurs = isFailed(ending) && thrown === undefined;
+      decide(isOurs ? { ending, thrown: toError(ending.error) } : ended);
+      return hasBegun ? await counting : ended;
+    },
+    seal: () => {
+      isSealed = true;
+      return seen && done;
+    },
   };
 }
 

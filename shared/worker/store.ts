@@ -62,7 +62,7 @@ export type Reported = {
   readonly keyed_queue?: string | null;
 };
 
-/** `locked`: another transaction holds a key of the job, and nothing has changed. */
+/** `locked`: another transaction holds the row of the job, and nothing has changed. */
 export type Completed = Reported | { readonly outcome: 'locked' };
 
 export type Heartbeat = {
@@ -111,8 +111,12 @@ export interface Store {
     stop: AbortSignal,
   ): Promise<{ readonly jobs: readonly ClaimedJob[]; readonly sentAt: number }>;
   heartbeat(request: Request<'heartbeat'>, signal?: AbortSignal): Promise<Heartbeat>;
-  /** Reports 1 to 100 successes in one commit. Returns their outcomes in the same order. */
-  complete(successes: readonly Success[], hasKeys: boolean): Promise<readonly Completed[]>;
+  /**
+   * Reports 1 to 100 successes in one commit. Returns their outcomes in the same order.
+   *
+   * @param mayWait only for a single success: it may wait for a lock, instead of returning `locked`
+   */
+  complete(successes: readonly Success[], mayWait: boolean): Promise<readonly Completed[]>;
   report<Name extends ReportName>(name: Name, request: Request<Name>): Promise<Reported>;
   /** Undefined: the jobs have no handler of their own, so nothing is stored. */
   readonly output?:

@@ -7,7 +7,7 @@
  * 2. `#sendClaims` picks a due queue and a number of jobs. `#claim` gets them from the store (`store.ts`), each with a lease.
  * 3. `#accept` groups them into calls. A call is one job, or many with `runBatch` (`batch.ts`). Each call needs one slot.
  * 4. `#start` creates an `Attempt` for each job (`attempt.ts`). It runs the handler, and renews the lease (`lease.ts`).
- * 5. When the handler ends, `#free` gives the slot to the next call. Meanwhile the attempt reports (`report.ts`).
+ * 5. When the handler ends, `#free` gives the slot to the next call. Meanwhile the attempt reports (`wrap-up.ts`).
  *
  * Three rules decide what it claims:
  * - Fairness. The next free slot goes to the queue that has the fewest slots for its weight. So no backlog starves another queue.
@@ -494,7 +494,7 @@ export class Worker {
     }
     // The dispatcher counts workers by their leases. So take the next lease before the last one ends.
     this.#sendClaims();
-    return Promise.all(this.#claims);
+    return this.#claims.size > 0 ? Promise.all(this.#claims) : undefined;
   }
 
   /** Releases calls that have not started. That spends no attempt. If it fails, the job is due again when its lease ends. */
@@ -515,7 +515,7 @@ export class Worker {
         job,
         store,
         complete: this.#complete,
-        until: 0,
+        getUntil: () => 0,
       };
       this.#end(queue, job, await report(input, { kind: 'released', reason }));
       this.wake(queue.name);

@@ -217,7 +217,7 @@ describe('running', () => {
     expect(runs).toBe(1);
   });
 
-  test('J.7 what a hook throws counts as the error of the handler, unless the job waits already', async () => {
+  test('J.7 what a hook throws counts as the error of the handler, unless the job has succeeded or waits', async () => {
     const seen: unknown[] = [];
     const later: Middleware = { run: () => Promise.reject(new Snooze('1 h')) };
     expect((await runWith([watch(seen), later], { run: fail, maxAttempts: 1 }))?.state).toBe(
@@ -232,17 +232,83 @@ describe('running', () => {
       },
     };
     expect((await runWith([final], { run: fail }))?.state).toBe('dead');
-    expect((await runWith([final], { run: () => 1 }))?.state).toBe('dead');
+    expect((await runWith([final], { run: () => 1 }))?.state).toBe('succeeded');
     await runWith([watch(seen), final], { run: (_job, ctx) => ctx.sleep('nap', '1 h') });
     expect(seen).toEqual([{ outcome: 'waiting' }, { outcome: 'waiting' }]);
   });
 
-  test('J.7 a hook that hangs after next does not cost the job its result', async () => {
-    const stuck: Middleware = {
-      run: (_job, _context, next) => next().then(() => new Promise(() => undefined)),
+  test('K.3 a collector that answers 401 to the flush of the guide sends no mail twice', async () => {
+    let mails = 0;
+    const provider = { forceFlush: () => Promise.reject(new Error('401 Unauthorized')) };
+    const flush: Middleware = {
+      run: async (_job, _context, next) => {
+        try {
+          await next();
+        } finally {
+          await provider.forceFlush();
+        }
+      },
     };
-    const job = await runWith([stuck], { lease: '4 s', run: () => 1 });
-    expect(job).toMatchObject({ state: 'succeeded', result: 1 });
+    const mail = defineJob({ type: 'mail', run: () => (mails += 1) });
+    const batch = defineJob({ type: 'mails', runBatch: () => void (mails += 1) });
+    const log = new RecordingLog();
+    const app = createApp([mail, batch], [flush], log);
+    await app.enqueueAll([mail.job(), batch.job()]);
+    expect(await app.runDue()).toMatchObject({ succeeded: 2, failed: 0 });
+    expect(log.events.filter((event) => event === 'middleware_failed')).toHaveLength(2);
+
+    const url = 'https://shop.test/leasehold';
+    const client = createFullClient({ url, fetch: (request) => app.fetch(request), use: [flush] });
+    await client.enqueue('pulled.mail');
+    const stop = new AbortController();
+    await work(client, 'pulled.mail', () => (stop.abort(), (mails += 1)), {
+      logger: { info: fail, warn: fail, error: fail },
+      signal: stop.signal,
+      wait: '0 s',
+    });
+    expect(await countJobs()).toBe(0);
+    expect((await runOnce(mail, undefined, { use: [flush] })).result).toBe(4);
+  });
+
+  test('K.3 middleware and onError learn from the database whether the job will be tried again', async () => {
+    const heard: Record<string, unknown[]> = {};
+    const hear = (type: string, ...what: unknown[]) => void (heard[type] ??= []).push(...what);
+    const ask: Middleware = {
+      run: async (job, ctx, next) => {
+        await expect(ctx.willRetry()).rejects.toThrow('after next()');
+        await next().catch(() => undefined);
+        hear(job.type, await ctx.willRetry());
+        throw new PermanentError('too_late', 'This changes nothing.');
+      },
+    };
+    const guard: Middleware = { run: (job, _ctx, next) => (job.type === 'kept' ? fail() : next()) };
+    const jobs = [
+      defineJob({ type: 'again', run: fail }),
+      defineJob({ type: 'kept', run: () => 1 }),
+      defineJob({ type: 'used.up', run: fail, maxAttempts: 1 }),
+      defineJob({ type: 'final', run: () => Promise.reject(new PermanentError('no', 'No.')) }),
+      defineJob({ type: 'escalates', run: fail }),
+      defineJob({ type: 'fine', run: () => 1 }),
+    ];
+    const app = leasehold({
+      jobs,
+      queues: { escalates: { onExhausted: 'escalate', escalateAfter: 1 } },
+      use: [tenants, ask, guard],
+      onError: (_error, job) => hear(`${job.type} onError`, job.willRetry, tenant.getStore()),
+      logger: new RecordingLog(),
+      database: db.pool,
+    });
+    const added = await tenant.run('acme', () => app.enqueueAll(jobs.map((job) => job.job())));
+    await app.runDue();
+    const retries = { again: true, kept: true, 'used.up': false, final: false, escalates: false };
+    for (const [type, willRetry] of Object.entries(retries))
+      expect(heard).toMatchObject({
+        [type]: [willRetry],
+        [`${type} onError`]: [willRetry, 'acme'],
+      });
+    expect([heard['fine'], heard['fine onError']]).toEqual([[false], undefined]);
+    const states = await Promise.all(added.map(async ({ id }) => (await app.get(id))?.state));
+    expect(states).toEqual(['pending', 'pending', 'dead', 'dead', 'escalated', 'succeeded']);
   });
 
   test("J.7 hooks wrap each job of a batch, and the batch runs as nobody's tenant", async () => {

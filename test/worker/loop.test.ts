@@ -2,7 +2,7 @@
 import { describe, expect, test, vi } from 'vitest';
 
 import { defineJob } from '../../functions/package/index.ts';
-import type { Job, JobContext, JobOptions } from '../../functions/package/index.ts';
+import type { Job, JobContext, JobOptions, Middleware } from '../../functions/package/index.ts';
 import { createRegistry } from '../../shared/jobs/registry.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { HANDLER_GRACE_MS, MAX_RESULT_BYTES } from '../../shared/lib/limits.ts';
@@ -19,6 +19,7 @@ function setUp(
   concurrency: number,
   queues: Record<string, Partial<JobOptions<string, undefined, undefined>>>,
   budget = Infinity,
+  runHooks?: Middleware[],
 ) {
   const time = new ManualClock();
   const log = new RecordingLog();
@@ -56,6 +57,7 @@ function setUp(
   };
   const registry = createRegistry(
     Object.entries(queues).map(([type, options]) => defineJob({ ...options, type }) as Job),
+    { runHooks },
   );
   const fetch = () => Promise.reject(new Error('There is no network here.'));
   const worker = new Worker(
@@ -238,6 +240,15 @@ describe('W.7: stop', () => {
     expect(calls).toEqual({ claims: [2], completes: [], reports: ['release a0', 'release a1'] });
   });
 
+  test('K.3 reports a success before the time is over, although its middleware hangs', async () => {
+    const stuck: Middleware = { run: (_job, _context, next) => next().then(never) };
+    const { add, calls, time, worker } = setUp(1, { a: { run: () => 1 } }, Infinity, [stuck]);
+    add('a', 1);
+    await time.advance(20);
+    await time.runUntil(worker.stop(3000));
+    expect(calls.completes).toEqual([['a0']]);
+  });
+
   test('a handler that ends in time succeeds, one that follows its signal is released, and one that runs on keeps its lease', async () => {
     const { add, calls, time, worker } = setUp(3, {
       quick: { run: () => time.timer.sleep(3000) },
@@ -307,6 +318,20 @@ describe('runBatch', () => {
     await time.advance(50);
     await time.runUntil(worker.stop(5000));
     expect(calls).toMatchObject({ completes: [['a0']], reports: ['release a1'] });
+  });
+
+  test('K.3 work that ends just after the signal counts, unless the signal may have cut it short', async () => {
+    const late = () => time.timer.sleep(4200);
+    const { add, calls, time, worker } = setUp(3, {
+      deaf: { runBatch: late },
+      sure: { runBatch: ([job], { signal }) => late().then(() => signal && job?.succeed()) },
+      polite: { runBatch: (_, { signal }) => late().then(() => signal.aborted) },
+    });
+    for (const queue of ['deaf', 'sure', 'polite']) add(queue, 1);
+    await time.advance(20);
+    await time.runUntil(worker.stop(5000));
+    expect(calls.completes.flat().toSorted()).toEqual(['deaf0', 'sure1']);
+    expect(calls.reports).toEqual(['release polite2']);
   });
 
   test('W.7: stop waits for a call that goes on after its last outcome', async () => {

@@ -7,6 +7,8 @@ import { afterAll, expect, onTestFinished, test } from 'vitest';
 import { defineJob } from '../../functions/package/index.ts';
 import type { Enqueued } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
+import { createFullClient, work } from '../../functions/package/worker.ts';
+import type { PullContext } from '../../functions/package/worker.ts';
 import { freePort } from '../../infra/dev/processes.ts';
 import { createOpener } from '../../shared/database/transaction.ts';
 import { createTestDatabase } from '../support/database.ts';
@@ -84,10 +86,10 @@ test.each([
   const time = new ManualClock();
   const open = createOpener(wrap(pool), { timer: time.timer, log: new RecordingLog() });
   let runs = 0;
-  const failed = expect(open(async () => (runs += 1))).rejects.toMatchObject(EXHAUSTED);
+  const failed = open(async () => (runs += 1)).catch((error: unknown) => error);
   await time.advance(15_000);
   held.release();
-  await failed;
+  expect(await failed).toMatchObject(EXHAUSTED);
   // This one gets the connection after the first has given it back, and may take its time.
   await open(() => time.advance(60_000));
   expect(runs).toBe(0);
@@ -119,38 +121,98 @@ test('a pool without a free connection is not taken for a database that is away'
   ]);
 });
 
-test('W.3 a transaction that holds ordering keys delays only the reports of their jobs', async () => {
+/** Starts a worker on a small pool. Its jobs end when the test says so. */
+async function startJobs(type: string, options: { maxAttempts?: number } = {}) {
   const mayEnd = Promise.withResolvers<void>();
-  let started = 0;
-  const run = () => ((started += 1), mayEnd.promise);
-  const [sync, mail] = [defineJob({ type: 'sync', run }), defineJob({ type: 'bystander', run })];
+  const runs: string[] = [];
+  const job = defineJob({ ...options, type, run: ({ id }) => (runs.push(id), mayEnd.promise) });
   const pool = new pg.Pool({ connectionString: db.pgUrl, max: 2 });
-  const jobs = leasehold({ jobs: [sync, mail], database: pool, logger: new RecordingLog() });
+  const jobs = leasehold({ jobs: [job], database: pool, logger: new RecordingLog() });
   const running = await jobs.start({ concurrency: 20 });
-  const mayCommit = Promise.withResolvers<void>();
   onTestFinished(async () => {
-    mayCommit.resolve();
+    mayEnd.resolve();
     await running.stop();
     await pool.end();
   });
-  const keys = ['a', 'b', 'c', 'd', 'e', 'f'];
-  const held = await jobs.enqueueAll(
-    keys.map((orderingKey) => sync.job(undefined, { orderingKey })),
-  );
-  const free = await jobs.enqueueAll([mail.job(), sync.job(undefined, { orderingKey: 'free' })]);
-  await expect.poll(() => started, PATIENCE).toBe(8);
   const read = (added: readonly Enqueued[]) =>
     Promise.all(added.map(async ({ id }) => (await jobs.get(id))?.state));
+  return { job, jobs, runs, read, end: () => mayEnd.resolve() };
+}
 
-  const open = jobs.transaction(db.pool, async (_, enqueue) => {
-    for (const orderingKey of keys) await enqueue(sync, undefined, { orderingKey });
-    mayEnd.resolve();
-    await mayCommit.promise;
+test.each([15, 1])(
+  'K.2 a job with %i attempts ends once, while two clients add jobs of its tenant in overlapping transactions',
+  async (maxAttempts) => {
+    const { job, jobs, runs, read, end } = await startJobs(`sync.${maxAttempts}`, { maxAttempts });
+    const tenant = { orderingKey: 'acme' };
+    const first = await jobs.enqueue(job, undefined, tenant);
+    await expect.poll(() => runs, PATIENCE).toEqual([first.id]);
+
+    const added = await jobs.transaction(db.pool, async (_, addOne) => {
+      const one = await addOne(job, undefined, tenant);
+      return await jobs.transaction(db.pool, async (_other, addOther) => {
+        const other = await addOther(job, undefined, tenant);
+        end();
+        await expect.poll(() => read([first]), PATIENCE).toEqual(['succeeded']);
+        return [one, other];
+      });
+    });
+    await expect.poll(() => read(added), PATIENCE).toEqual(['succeeded', 'succeeded']);
+    expect(runs).toHaveLength(3);
+  },
+);
+
+test('W.3 K.2 a transaction that has locked running jobs delays no other report, and holds up no connection', async () => {
+  const { job, jobs, runs, read, end } = await startJobs('locked');
+  const add = (key: string) =>
+    jobs.enqueueAll([job.job(), job.job(), job.job(undefined, { orderingKey: key })]);
+  const [held, free] = [await add('a'), await add('b')];
+  await expect.poll(() => runs, PATIENCE).toHaveLength(6);
+
+  const rolledBack = jobs.transaction(db.pool, async (tx) => {
+    for (const { id } of held) await tx.query(`select leasehold.cancel($1, 'maria')`, [id]);
+    end();
+    await expect.poll(() => read(free), PATIENCE).toEqual(free.map(() => 'succeeded'));
+    expect(await read(held)).toEqual(held.map(() => 'running'));
+    throw new Error('Maria has changed her mind.');
   });
-  await expect.poll(() => read(free), { timeout: 10_000 }).toEqual(['succeeded', 'succeeded']);
-  expect(await read(held)).toEqual(keys.map(() => 'running'));
-  mayCommit.resolve();
-  await open;
-  await expect.poll(() => read(held), PATIENCE).toEqual(keys.map(() => 'succeeded'));
-  await expect.poll(() => started, PATIENCE).toBe(14);
+  await expect(rolledBack).rejects.toThrow('changed her mind');
+  await expect.poll(() => read(held), PATIENCE).toEqual(held.map(() => 'succeeded'));
+  expect(runs).toHaveLength(6);
+});
+
+test('K.2 K.4 the output and reports of a pull worker get past a full pool and a locked job', async () => {
+  const pool = new pg.Pool({ connectionString: db.pgUrl, max: 1 });
+  const access = () => ({ name: 'puller', scopes: 'everything' as const });
+  const jobs = leasehold({ jobs: [], database: pool, access, logger: new RecordingLog() });
+  const client = createFullClient({ url: 'https://shop.test/leasehold', fetch: jobs.fetch });
+  const [locked, free] = await client.enqueueAll([{ type: 'pulled' }, { type: 'pulled' }]);
+  const [mayEnd, stop] = [Promise.withResolvers<void>(), new AbortController()];
+  const contexts: PullContext[] = [];
+  const working = work(client, 'pulled', (_, ctx) => (contexts.push(ctx), mayEnd.promise), {
+    signal: stop.signal,
+    concurrency: 2,
+  });
+  await expect.poll(() => contexts, PATIENCE).toHaveLength(2);
+  stop.abort();
+  const held = await pool.connect();
+  onTestFinished(async () => {
+    held.release();
+    await pool.end();
+  });
+  const select = async (text: string) => (await db.pool.query<object>(text)).rows;
+  const finished = () =>
+    select(
+      `select job_id from leasehold.finished_jobs join leasehold.jobs j on j.id = job_id where j.queue = 'pulled'`,
+    );
+
+  for (const { stream } of contexts) stream('Hello');
+  const chunks = `select from leasehold.output_chunks where kind = 'stream'`;
+  await expect.poll(() => select(chunks), PATIENCE).toHaveLength(2);
+  await held.query('begin');
+  await held.query(`select leasehold.cancel($1, 'maria')`, [locked?.id]);
+  mayEnd.resolve();
+  await expect.poll(finished, PATIENCE).toEqual([{ job_id: free?.id }]);
+  await held.query('rollback');
+  await working;
+  await expect.poll(finished, PATIENCE).toHaveLength(2);
 });

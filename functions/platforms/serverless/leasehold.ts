@@ -7,13 +7,14 @@
  */
 import type { Platform } from '../../../shared/dispatch/platform.ts';
 import type { Job } from '../../../shared/jobs/define-job.ts';
+import { guardLogger } from '../../../shared/lib/guard-logger.ts';
 import { OVERHEAD_SECONDS } from '../../../shared/lib/limits.ts';
 import { checkCount, configError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds } from '../../../shared/lib/web-ports.ts';
 import type { RecoveredJobs } from '../../../shared/worker/worker.ts';
 import { parseMount } from '../../http/mount.ts';
 import { getWorkerName } from '../../leasehold.ts';
-import { createJsonLogger, guardLogger } from '../../logger.ts';
+import { createJsonLogger } from '../../logger.ts';
 import { createNodeJobs, isDevServer } from '../node/leasehold.ts';
 import type { NodeJobs, NodeOptions } from '../node/leasehold.ts';
 import { createFunctionHost } from './function-host.ts';

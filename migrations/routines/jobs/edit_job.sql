@@ -33,8 +33,10 @@ begin
   if p_run_at > clock_timestamp() + interval '366 days' then
     raise exception using errcode = 'LH001', message = 'run_at: must be at most 366 days ahead';
   end if;
-  select s.* into r from leasehold.job_state s where s.job_id = p_job_id and s.stop_reason is null for no key update;
-  if r.job_id is null or r.lane = leasehold.lane('leased') then
+  select s.* into r from leasehold.job_state s
+  where s.job_id = p_job_id and s.stop_reason is null and s.lane + 0 <> leasehold.lane('leased')
+  for no key update;
+  if r.job_id is null then
     if exists (select 1 from leasehold.jobs j where j.id = p_job_id) then
       return 'not_pending';
     end if;

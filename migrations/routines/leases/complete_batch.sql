@@ -29,6 +29,7 @@ declare
   v_plain_tokens bigint[];
   v_ended int[];
   v_locked uuid[];
+  v_lock_timeout text;
 begin
   if jsonb_typeof(p_reports) is distinct from 'array' or jsonb_array_length(p_reports) not between 1 and 100 then
     raise exception using errcode = 'LH001', message = 'reports: give an array of 1 to 100 reports';
@@ -50,28 +51,43 @@ begin
   end if;
 
   -- All plain jobs at once, with the conditions of leasehold.complete. The primary key locks them in the order of their ids.
-  with ended as (
-    delete from leasehold.job_state s
-    where s.job_id = any (v_ids)
-      and s.fencing_token = v_plain_tokens[array_position(v_ids, s.job_id)]
-      and s.owner = p_owner
-      and s.stop_reason is null
-      and s.is_linked is null
-      and s.run_at > clock_timestamp()
-      and s.ordering_key is null
-      and s.cancel_requested_by is null
-      and s.replaced_by is null
-    returning s.job_id, s.started_at, s.fencing_token, s.attempt, array_position(v_ids, s.job_id) as ord
-  ),
-  logged as (
-    insert into leasehold.job_events
-      (job_id, since, fencing_token, attempt, type, actor, next_state, result, result_types, result_problem, run_ms)
-    select e.job_id, e.started_at, e.fencing_token, e.attempt, 'completed', p_owner, 'succeeded',
-      e.report['result'], case when e.report ? 'result' then e.report['result_types'] end,
-      left(e.report ->> 'result_problem', 200), (e.report ->> 'run_ms')::int
-    from (select x.*, p_reports[x.ord - 1] as report from ended x offset 0) e
-  )
-  select array_agg(e.ord) into v_ended from ended e;
+  begin
+    if not p_wait then
+      -- "skip locked" would cost each job a second write.
+      v_lock_timeout := current_setting('lock_timeout');
+      perform set_config('lock_timeout', '10ms', true);
+    end if;
+    with ended as (
+      delete from leasehold.job_state s
+      where s.job_id = any (v_ids)
+        and s.fencing_token = v_plain_tokens[array_position(v_ids, s.job_id)]
+        and s.owner = p_owner
+        and s.stop_reason is null
+        and s.is_linked is null
+        and s.run_at > clock_timestamp()
+        and s.ordering_key is null
+        and s.cancel_requested_by is null
+        and s.replaced_by is null
+      returning s.job_id, s.started_at, s.fencing_token, s.attempt, array_position(v_ids, s.job_id) as ord
+    ),
+    logged as (
+      insert into leasehold.job_events
+        (job_id, since, fencing_token, attempt, type, actor, next_state, result, result_types, result_problem, run_ms)
+      select e.job_id, e.started_at, e.fencing_token, e.attempt, 'completed', p_owner, 'succeeded',
+        e.report['result'], case when e.report ? 'result' then e.report['result_types'] end,
+        left(e.report ->> 'result_problem', 200), (e.report ->> 'run_ms')::int
+      from (select x.*, p_reports[x.ord - 1] as report from ended x offset 0) e
+    )
+    select array_agg(e.ord) into v_ended from ended e;
+    if not p_wait then
+      perform set_config('lock_timeout', v_lock_timeout, true);
+    end if;
+  exception
+    when lock_not_available then
+      if p_wait then
+        raise;
+      end if;
+  end;
   if cardinality(v_ended) = cardinality(v_ids) then
     return query select unnest(v_ids), 'succeeded', null::text, null::boolean;
     return;

@@ -109,6 +109,7 @@ describe('signals, and leasehold.decide_wait', () => {
       payload: '7',
       signal_id: uuidv7(),
       actor: 'ada',
+      autocommit: true,
     };
     await lab.waitFor(job);
     expect(await lab.signal(job, { name: 'other' })).toBe('buffered');

@@ -35,7 +35,7 @@ test('the report can return cancelled, lease_lost or unknown, like any other', a
   expect(await run.start(ask('x'))).toEqual({ outcome: 'cancelled', moreDue: true });
   run.script.escalate = async () => ({ outcome: 'lease_lost' });
   expect(await run.start(ask('x'))).toEqual({ outcome: 'lease_lost' });
-  run.script.escalate = async () => {
+  run.script.escalate = run.script.heartbeat = async () => {
     throw new LeaseholdError('database_unavailable', 'x');
   };
   const ended = run.start(ask('x'));

@@ -147,7 +147,7 @@ describe('snooze', () => {
       expect(ended).toEqual({ outcome });
     }
     const run = scriptedRun();
-    run.script.snooze = async () => {
+    run.script.snooze = run.script.heartbeat = async () => {
       throw new LeaseholdError('database_unavailable', 'x');
     };
     const ended = run.start(() => {

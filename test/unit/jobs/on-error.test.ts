@@ -18,7 +18,7 @@ test.each([
   ['a permanent error', new PermanentError('card_declined', 'No.'), 'retrying'],
   ['something else than an error', null, 'retrying'],
 ])('`onError` gets %s, with its job', async (_name, thrown, outcome) => {
-  const job = { id: JOB_ID, type: 't', queue: 'q', attempt: 2, maxAttempts: 5 };
+  const job = { id: JOB_ID, type: 't', queue: 'q', attempt: 2, maxAttempts: 5, willRetry: true };
   expect(await runThrowing(thrown)).toEqual({ outcome, calls: [[thrown, job]] });
 });
 

@@ -271,7 +271,7 @@ describe('a report without an answer', () => {
 
   test('is not repeated after the lease', async () => {
     const run = scriptedRun();
-    run.script.complete = async () => {
+    run.script.complete = run.script.heartbeat = async () => {
       throw unavailable();
     };
     const ended = run.start(() => 'done');

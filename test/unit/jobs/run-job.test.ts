@@ -138,7 +138,7 @@ test('the log names the job and its queue, without payload and error text', asyn
 
 test('S1.18 payload and error text never appear in the log', async () => {
   const run = scriptedRun();
-  run.script.fail = async () => {
+  run.script.fail = run.script.heartbeat = async () => {
     throw unavailable();
   };
   const ended = run.start(() => {

@@ -2,12 +2,13 @@ import { expect, test } from 'vitest';
 
 import { createCore } from '../../../functions/leasehold.ts';
 import type { Runtime } from '../../../functions/leasehold.ts';
-import { createJsonLogger, guardLogger } from '../../../functions/logger.ts';
+import { createJsonLogger } from '../../../functions/logger.ts';
 import type { LeaseholdOptions } from '../../../functions/options.ts';
 import { openNeon } from '../../../shared/database/neon.ts';
 import type { Env } from '../../../shared/jobs/context.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
 import { defined } from '../../../shared/lib/collections.ts';
+import { guardLogger } from '../../../shared/lib/guard-logger.ts';
 import { RecordingLog } from '../support/recording-log.ts';
 import { scriptedRun } from '../support/scripted-run.ts';
 

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 
-import type { JobContext, OnError } from '../../../shared/jobs/context.ts';
+import type { JobContext, Middleware, OnError } from '../../../shared/jobs/context.ts';
 import { defineJob } from '../../../shared/jobs/define-job.ts';
 import { createRegistry } from '../../../shared/jobs/registry.ts';
 import { defined } from '../../../shared/lib/collections.ts';
@@ -57,6 +57,7 @@ export interface RunOptions {
   readonly schemaVersions?: readonly number[];
   readonly steps?: StepStore;
   readonly onError?: OnError;
+  readonly use?: readonly Middleware[];
 }
 
 /**
@@ -132,7 +133,9 @@ export function scriptedRun(): ScriptedRun {
           ...scriptedStore('worker-1', Object.fromEntries(recorded), options.steps),
           ...defined({ output: options.output }),
         },
-        createRegistry([handler], { onError: options.onError }).getQueue(job.queue),
+        createRegistry([handler], { onError: options.onError, runHooks: options.use }).getQueue(
+          job.queue,
+        ),
         { job, claimSentAt, invocationEndsAt: claimSentAt + (options.invocationMs ?? 900_000) },
       );
     },

@@ -1,0 +1,178 @@
+/**
+ * The one way from an `Ending` to its stored report. The handler's work is over by then, so nothing here may cost the job its
+ * lease, or turn a success into another run:
+ *
+ * 1. Middleware finishes, the rest of the output is stored, and the worker frees the slot. The report waits for these, but only
+ *    a moment once time is short: the attempt reaches its limit, heartbeats fail, or the process stops.
+ * 2. The report is sent, and repeated until the database has it (`report.ts`).
+ * 3. `onError`, and middleware that has asked, learn whether the job will run again.
+ *
+ * The heartbeats go on until the report is stored.
+ */
+import type { OnError } from '../jobs/context.ts';
+import { AskPerson, Snooze } from '../jobs/errors.ts';
+import { waitAtMost } from '../lib/async.ts';
+import { errorFields, isKind } from '../lib/errors.ts';
+import { MIDDLEWARE_GRACE_MS } from '../lib/limits.ts';
+import type { OutputWriter } from '../output/writer.ts';
+import { Interruption, LeaseLost, SHUTTING_DOWN } from './ending.ts';
+import type { Ending } from './ending.ts';
+import { report } from './report.ts';
+import type { ReportInput, RunOutcome } from './report.ts';
+import type { Ended, OpenHooks } from './run-hooks.ts';
+
+interface WrapUpInput extends Omit<ReportInput, 'runMs'> {
+  /** Local milliseconds at which the platform ends this invocation. */
+  readonly deadline: number;
+  /** Fires when the worker stops. */
+  readonly stopping: AbortSignal;
+  readonly onError: OnError | undefined;
+}
+
+/** What an attempt has when its handler has ended. */
+interface Handled extends Ended {
+  readonly runMs: number;
+  /** How long the report still waits when time is short. */
+  readonly graceMs: number;
+  readonly hooks: OpenHooks | undefined;
+  /** Middleware may write the first output. */
+  readonly getOutput: () => OutputWriter | undefined;
+  /** Ends the output, and frees the slot. Returns what the report should wait for. */
+  readonly leave: (hasLease: boolean) => Promise<unknown> | undefined;
+  /** Called when the report is over. */
+  readonly onReported: () => void;
+}
+
+/** The end of one attempt. No method rejects. */
+export class WrapUp {
+  readonly #input: WrapUpInput;
+  #isHurried = false;
+  /** It is set while the report waits. */
+  #onHurry: (() => void) | undefined;
+  /** Undefined until the report is over. */
+  #willRetry: boolean | undefined;
+  #whenReported: ((willRetry: boolean) => void)[] | undefined;
+  /** The calls of `onError`. */
+  #tracking: Promise<void>[] | undefined;
+
+  constructor(input: WrapUpInput) {
+    this.#input = input;
+  }
+
+  async run(handled: Handled): Promise<RunOutcome> {
+    const { clock, timer, log, job, store, complete, getUntil, stopping } = this.#input;
+    const { hooks, runMs, graceMs } = handled;
+    const hooksEndAt = hooks && this.#getGraceEnd();
+    let { ending } = handled;
+    if (hooks !== undefined || handled.getOutput() !== undefined) {
+      const finishing = this.#finishHooksAndOutput(handled, (changed) => (ending = changed));
+      await this.#delayReport(finishing, graceMs);
+    }
+    const hooksDone = hooks?.seal();
+    // A pause would count against the job if it had finished no step.
+    const final = ending.kind === 'paused' && stopping.aborted ? SHUTTING_DOWN : ending;
+    const leaving = handled.leave(keepsLease(final));
+    await (leaving && this.#delayReport(leaving, graceMs));
+
+    const input = { clock, timer, log, job, store, complete, getUntil, runMs };
+    const outcome = await report(input, final);
+    handled.onReported();
+
+    const willRetry = (this.#willRetry = runsAgain(outcome, job.attempt < job.max_attempts));
+    for (const resolve of this.#whenReported ?? []) resolve(willRetry);
+    // A function may be frozen when its last attempt has ended.
+    const tracking =
+      this.#tracking && this.#waitUntil(this.#getGraceEnd(), Promise.all(this.#tracking));
+    if (hooksDone && !(await this.#waitUntil(hooksEndAt ?? 0, hooksDone)))
+      log.warn('middleware_too_slow');
+    if (tracking) await tracking;
+    return outcome;
+  }
+
+  /** Says that time is short. */
+  hurry(): void {
+    this.#isHurried = true;
+    this.#onHurry?.();
+  }
+
+  /** Resolves when the report is over: whether the job will run again. */
+  async willRetry(): Promise<boolean> {
+    return (
+      this.#willRetry ?? (await new Promise((resolve) => (this.#whenReported ??= []).push(resolve)))
+    );
+  }
+
+  /** Tells the app's error tracker after the report, in the asynchronous context of this call. */
+  track(error: unknown): void {
+    const { onError, job, log } = this.#input;
+    if (onError === undefined || !isFailure(error)) return;
+    const { job_id: id, type, queue, attempt, max_attempts: maxAttempts } = job;
+    const tracking = this.willRetry()
+      .then((willRetry) => onError(error, { id, type, queue, attempt, maxAttempts, willRetry }))
+      // The job's own error may quote its payload, so it stays out of the log.
+      .catch((thrown: unknown) =>
+        log.warn('on_error_failed', thrown === error ? {} : errorFields(thrown)),
+      );
+    (this.#tracking ??= []).push(tracking);
+  }
+
+  /** @param onEnding gets the ending that counts after the middleware */
+  async #finishHooksAndOutput(handled: Handled, onEnding: (ending: Ending) => void): Promise<void> {
+    const { ending, thrown, hooks, getOutput } = handled;
+    const hasLease = keepsLease(ending);
+    if (hooks !== undefined) {
+      // A slow hook must not use up the time of the handler's output.
+      if (hasLease) void getOutput()?.flush();
+      const closing = hooks.close({ ending, thrown }).then((ended) => onEnding(ended.ending));
+      await this.#waitUntil(this.#getGraceEnd(), closing);
+    }
+    if (hasLease) await getOutput()?.flush();
+  }
+
+  /** Waits for work that should come before the report. Once time is short, it waits only for `graceMs` more. */
+  async #delayReport(work: Promise<unknown>, graceMs: number): Promise<void> {
+    let cancel: (() => void) | undefined;
+    await new Promise<void>((resolve) => {
+      this.#onHurry = () => void (cancel ??= this.#input.timer.after(graceMs, resolve));
+      if (this.#isHurried) this.#onHurry();
+      work.then(() => resolve(), resolve);
+    });
+    this.#onHurry = undefined;
+    cancel?.();
+  }
+
+  /** The app's code gets a few seconds from now, and at most half of what is left of the invocation. */
+  #getGraceEnd(): number {
+    const now = this.#input.clock.now();
+    return now + Math.min(MIDDLEWARE_GRACE_MS, (this.#input.deadline - now) / 2);
+  }
+
+  /** Returns whether the work has ended in time. */
+  async #waitUntil(endsAt: number, work: Promise<unknown>): Promise<boolean> {
+    const { clock, timer } = this.#input;
+    return (await waitAtMost(timer, endsAt - clock.now(), () => work)).kind !== 'timeout';
+  }
+}
+
+/** Whether the worker still holds the lease after this ending, and has to report. */
+export function keepsLease({ kind }: Ending): boolean {
+  return kind !== 'suspended' && kind !== 'cancelled' && kind !== 'lease_lost';
+}
+
+/** @param hasAttempts decides if the database has not taken the report */
+function runsAgain({ outcome }: RunOutcome, hasAttempts: boolean): boolean {
+  if (outcome === 'lease_lost' || outcome === 'unknown') return hasAttempts;
+  return !ENDS.has(outcome);
+}
+
+const ENDS = new Set<RunOutcome['outcome']>(['succeeded', 'cancelled', 'dead', 'escalated']);
+
+/** A job that waits, asks a person or never began has not failed. */
+function isFailure(error: unknown): boolean {
+  return !(
+    isKind(error, Snooze) ||
+    isKind(error, AskPerson) ||
+    isKind(error, LeaseLost) ||
+    isKind(error, Interruption)
+  );
+}
