@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
-import { addJob, expireLease } from '../support/lease-core.ts';
+import { expireLease } from '../support/lease-core.ts';
 import { createStepLab } from '../support/step-lab.ts';
 
 const lab = await createStepLab();
