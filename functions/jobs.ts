@@ -17,6 +17,7 @@ import { afterCommit } from '../shared/dispatch/dispatcher.ts';
 import type { DispatchDeps } from '../shared/dispatch/platform.ts';
 import { runDue } from '../shared/dispatch/run-due.ts';
 import type { RunDueOptions, RunDueResult } from '../shared/dispatch/run-due.ts';
+import { cancelJob, unlessCancelled } from '../shared/jobs/cancel.ts';
 import type { Env, Hooks } from '../shared/jobs/context.ts';
 import type { EventRequest, Publish, Published } from '../shared/jobs/define-event.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
@@ -30,6 +31,7 @@ import {
 } from '../shared/jobs/enqueue.ts';
 import type { Enqueue, Enqueued, EnqueuedJob, JobRequest } from '../shared/jobs/enqueue.ts';
 import type {
+  CancelFilter,
   DiscardOutcome,
   JobCounts,
   ListJobs,
@@ -76,6 +78,7 @@ import { errorFields } from '../shared/lib/errors.ts';
 import { safeText } from '../shared/lib/json.ts';
 import { MAX_CONCURRENCY, MAX_REASON_CHARS } from '../shared/lib/limits.ts';
 import { isUuid } from '../shared/lib/names.ts';
+import type { Sql } from '../shared/lib/ports.ts';
 import { checkCount } from '../shared/lib/settings.ts';
 import type { Duration } from '../shared/lib/time.ts';
 import { webTimer } from '../shared/lib/web-ports.ts';
@@ -172,8 +175,21 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
    * @example return Response.json(await jobs.watchToken(await jobs.enqueue(assistant, { question })));
    */
   watchToken<J = unknown>(job: Enqueued<J> | string, expiresIn?: Duration): Promise<WatchToken<J>>;
-  /** Cancels a job. A running one is asked to stop. */
+  /**
+   * Cancels a job and all its descendants. Afterwards none of them starts. Running ones are asked to stop
+   * (docs/guides/cancel-jobs.md).
+   *
+   * @example await jobs.cancel(id, { reason: 'The user has left.' });
+   */
   cancel(id: string, options?: { readonly reason?: string }): Promise<CancelOutcome>;
+  /**
+   * Cancels all unfinished jobs of a tag, a type or a queue, with their descendants. It also finds the matching jobs that they
+   * add meanwhile with `ctx`. Returns how many have ended or were asked to stop.
+   *
+   * @throws {LeaseholdError} `invalid_request` for an empty filter; `not_found` for an unknown queue
+   * @example const count = await jobs.cancelAll({ tag: `import:${id}` }, { reason: 'The wrong file.' });
+   */
+  cancelAll(filter: CancelFilter, options?: ReasonOption): Promise<number>;
   /**
    * Sends a signal for `waitFor`. `woken`: the job continues now. `buffered`: a later wait will find the signal. `ended` and
    * `not_found`: nothing was stored.
@@ -254,28 +270,8 @@ const loadResult = () => import('../shared/jobs/result.ts');
 
 /** Creates what `leasehold()` returns on every platform. */
 export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<List> {
-  /** For calls that may cancel or replace a job. */
-  const depsToWrite = async (): Promise<DispatchDeps> => {
-    const deps = await ports.deps();
-    await deps.declared?.applyOnCancel?.(deps);
-    return deps;
-  };
-  let hasWarned = false;
-  /** Adding a job beside a transaction is usually a mistake, but it can be deliberate. So it only warns. */
-  const depsToEnqueue = async (): Promise<DispatchDeps> => {
-    const isInside = isInCallback();
-    const deps = await depsToWrite();
-    if (isInside && !hasWarned) {
-      hasWarned = true;
-      deps.log.warn('enqueue_outside_transaction', {
-        advice:
-          'This job exists even if the transaction around it rolls back. Use the enqueue of the callback: (tx, enqueue) => enqueue(job).',
-      });
-    }
-    return deps;
-  };
   const enqueueAll = async (requests: readonly JobRequest[]): Promise<Enqueued[]> => {
-    const deps = await depsToEnqueue();
+    const deps = await depsToEnqueue(ports);
     const jobs = await Promise.all(requests.map((request) => request['~newJob']()));
     if (jobs.length === 0) return [];
     return await addThrough(ports.enqueueHooks, jobs, async (all) => {
@@ -292,42 +288,19 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
   return {
     ...createManagement(ports),
     enqueueAll: enqueueAll as Jobs['enqueueAll'],
-    enqueue: async (job, ...args) => {
-      const deps = await depsToEnqueue();
-      const newJob = await createNewJob(job, args);
-      return await addThrough(ports.enqueueHooks, [newJob], async ([one]) => {
-        const added = await explainMissingTables(enqueue(deps.sql, { job: one as NewJob, ...APP }));
-        await createStart(ports, deps)({ added: [added] });
-        return toEnqueued(added);
-      });
-    },
+    ...createAdders(ports),
     transaction: async (db: unknown, work: Work) => {
-      const hooks = createHooks(ports, await depsToWrite());
+      const hooks = createHooks(ports, await depsToWrite(ports));
       return (await (isList(work)
         ? runTransactionList(db as NeonHttp, work, hooks)
         : runTransaction(db, work, hooks))) as never;
     },
-    publish: async (event, ...args) => {
-      const deps = await depsToEnqueue();
-      const hooks = createHooks(ports, deps);
-      const alone: Transaction = {
-        run: ({ text, values }) => deps.sql.query(`${text} ${AUTOCOMMIT}`, values),
-      };
-      const added: EnqueuedJob[] = [];
-      const published = await publishIn(alone, event.event(...args), hooks, added).catch(
-        (error: unknown) => {
-          throw toEventError(error);
-        },
-      );
-      await hooks.start({ added, relay: published.outbox !== undefined });
-      return published;
-    },
     publishAll: async (events) => {
-      const deps = await depsToEnqueue();
+      const deps = await depsToEnqueue(ports);
       const { publishAll } = await import('../shared/jobs/publish-all.ts');
       return await publishAll(deps.sql, events, createHooks(ports, deps));
     },
-    '~hooks': async () => createHooks(ports, await depsToWrite()),
+    '~hooks': async () => createHooks(ports, await depsToWrite(ports)),
     get: async (...args: unknown[]) => (await (await loadResult()).getStatus(read, args)) as never,
     result: async (...args: unknown[]) =>
       (await (await loadResult()).waitForResult(await ports.deps(), read, args)) as never,
@@ -335,11 +308,12 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
       await (await loadTokens()).createWatchToken(await ports.deps(), ...args),
     cancel: async (id, { reason } = {}) => {
       if (!isUuid(id)) return 'not_found';
-      const deps = await depsToWrite();
+      const deps = await depsToWrite(ports);
       const args = { job_id: id, ...APP, reason: safeText(reason, MAX_REASON_CHARS) };
-      const outcome = await callValue<'cancel', CancelOutcome>(deps.sql, 'cancel', args);
-      // Its parent, or the next job of its ordering key, may start now.
-      await createStart(ports, deps)(outcome === 'cancelled' ? { dispatch: true } : {});
+      const outcome = await cancelJob(deps, args);
+      // An `onCancel`, its parent, or the next job of its ordering key may start now.
+      const hasChanged = outcome !== 'already_ended' && outcome !== 'not_found';
+      await createStart(ports, deps)({ dispatch: hasChanged });
       return outcome;
     },
     sendSignal: async (to, name, payload, { id } = {}) => {
@@ -378,6 +352,65 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
   };
 }
 
+/** For calls that may cancel or replace a job. */
+async function depsToWrite(ports: JobsPorts): Promise<DispatchDeps> {
+  const deps = await ports.deps();
+  await deps.declared?.applyOnCancel?.(deps);
+  return deps;
+}
+
+/** The apps that have logged `enqueue_outside_transaction`. */
+const WARNED = new WeakSet<DispatchDeps['handlers']>();
+
+/** Adding a job beside a transaction is usually a mistake, but it can be deliberate. So it only warns. */
+async function depsToEnqueue(ports: JobsPorts): Promise<DispatchDeps> {
+  const isInside = isInCallback();
+  const deps = await depsToWrite(ports);
+  if (isInside && !WARNED.has(deps.handlers)) {
+    WARNED.add(deps.handlers);
+    deps.log.warn('enqueue_outside_transaction', {
+      advice:
+        'This job exists even if the transaction around it rolls back. Use the enqueue of the callback: (tx, enqueue) => enqueue(job).',
+    });
+  }
+  return deps;
+}
+
+/** @param guard wraps the database for a running job, so that it adds nothing after its cancel */
+function createAdders(
+  ports: JobsPorts,
+  guard = (sql: Sql) => sql,
+): Pick<Jobs, 'enqueue' | 'publish'> {
+  return {
+    enqueue: async (job, ...args) => {
+      const deps = await depsToEnqueue(ports);
+      const newJob = await createNewJob(job, args);
+      return await addThrough(ports.enqueueHooks, [newJob], async ([one]) => {
+        const added = await explainMissingTables(
+          enqueue(guard(deps.sql), { job: one as NewJob, ...APP }),
+        );
+        await createStart(ports, deps)({ added: [added] });
+        return toEnqueued(added);
+      });
+    },
+    publish: async (event, ...args) => {
+      const deps = await depsToEnqueue(ports);
+      const hooks = createHooks(ports, deps);
+      const alone: Transaction = {
+        run: ({ text, values }) => guard(deps.sql).query(`${text} ${AUTOCOMMIT}`, values),
+      };
+      const added: EnqueuedJob[] = [];
+      const published = await publishIn(alone, event.event(...args), hooks, added).catch(
+        (error: unknown) => {
+          throw toEventError(error);
+        },
+      );
+      await hooks.start({ added, relay: published.outbox !== undefined });
+      return published;
+    },
+  };
+}
+
 /** The calls that do what the board can. Their code loads on first use. */
 function createManagement(ports: JobsPorts) {
   const call = async <Value>(run: (manage: typeof Manage, app: Manage.App) => Promise<Value>) => {
@@ -391,6 +424,7 @@ function createManagement(ports: JobsPorts) {
     list: overloaded('list') as Jobs['list'],
     retry: overloaded('retry') as Jobs['retry'],
     discard: overloaded('discard') as Jobs['discard'],
+    cancelAll: (...args) => call((manage, app) => manage.cancelAll(app, ...args)),
     reschedule: (...args) => call((manage, app) => manage.reschedule(app, ...args)),
     pauseQueue: (...args) => call((manage, app) => manage.setQueuePaused(app, true, ...args)),
     resumeQueue: (...args) => call((manage, app) => manage.setQueuePaused(app, false, ...args)),
@@ -446,8 +480,6 @@ const FLUSH_BESIDE_MS = 2000;
 
 interface App extends JobsPorts {
   readonly env: Env;
-  readonly enqueue: Enqueue;
-  readonly publish: Publish;
 }
 
 /** Returns how the app takes part in the attempts of its jobs. */
@@ -464,11 +496,15 @@ function extendContext(app: App): NonNullable<Hooks['extendContext']> {
   const { schedules } = createManagement(app);
   // A job outwaits a full pool, while its lease is renewed. If it gave up, its work so far would run again.
   const getHooks = async () => ({ ...createHooks(app, await app.deps()), poolLimit: undefined });
-  return (context, flush) => ({
+  return (context, flush, onCancel) => ({
     env: app.env,
     schedules,
-    enqueue: app.enqueue,
-    publish: app.publish,
+    ...createAdders(app, (sql) =>
+      unlessCancelled(sql, context.lease.jobId, () => {
+        onCancel();
+        throw new JobStopped('cancelled');
+      }),
+    ),
     // Afterwards, `step` saves the result or the error as usual. The response tells it whether the transaction has committed.
     transaction: (name: string, db: unknown, work: Work, options?: StepOptions<unknown, never>) =>
       context.step(

@@ -159,8 +159,6 @@ export function createCore<List extends readonly Job[]>(
           ...createJobHooks({
             ...jobsPorts,
             env: given.env,
-            enqueue: jobs.enqueue,
-            publish: jobs.publish,
           }),
           handlerLog: log,
         },

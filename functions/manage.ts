@@ -15,6 +15,7 @@ import type { Job } from '../shared/jobs/define-job.ts';
 import { explainMissingTables, isInCallback } from '../shared/jobs/enqueue.ts';
 import type {
   JobCounts,
+  CancelFilter,
   JobFilter,
   JobList,
   ListedJob,
@@ -138,6 +139,21 @@ async function resolve(
   if (typeof ids === 'string')
     return isUuid(ids) ? (await send([ids])).jobs[0]?.outcome : 'not_dead';
   return ids.length === 0 ? [] : (await send(ids)).jobs.map(({ id, outcome }) => ({ id, outcome }));
+}
+
+export async function cancelAll(
+  app: App,
+  { type, ...same }: CancelFilter,
+  options: ReasonOption = {},
+): Promise<number> {
+  const filter = { ...same, type: typeof type === 'object' ? type?.type : type };
+  let count = 0;
+  for (let more = true; more;) {
+    const done = await run(app, JOB_API.cancelMatching, { ...options, filter });
+    count += done.count;
+    more = done.more;
+  }
+  return count;
 }
 
 export async function reschedule(

@@ -76,6 +76,7 @@ begin
     exists (select from leasehold.due_queues(1000, 1) where expired > 0 or startable > 0 and delivery <> 'pull')
     or exists (select from leasehold.due_schedules(1))
     or exists (select from leasehold.parents_to_wake)
+    or exists (select from leasehold.jobs_to_cancel)
     or coalesce(leasehold.queues_to_free(), '[]') <> '[]'
     or leasehold.outbox_next_due() <= clock_timestamp() is true
   )) then

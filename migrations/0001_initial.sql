@@ -581,7 +581,8 @@ create table leasehold.children (
   is_own boolean not null default true,
   -- The job whose outcome counts: child_id, or the job that has replaced it. Null in the copy that a join keeps of a dead child.
   awaited_id uuid,
-  -- open, succeeded, dead, cancelled, or duplicate: the awaited job is not linked yet.
+  -- open, succeeded, dead, cancelled, or duplicate: the awaited job is not linked yet. detached: its step is gone, and only a
+  -- cancel still follows the link. Its step_id is then negative, so that a long loop does not read it in each round.
   state text not null,
   -- The result, or the error of a dead child.
   result jsonb,
@@ -605,6 +606,21 @@ create table leasehold.parents_to_wake (
   id bigint generated always as identity,
   primary key (parent_id, id)
 ) with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000);
+
+-- Jobs that a cancel has yet to reach, each with its descendants: see routines/jobs/cancel.sql. Usually it is empty.
+-- A job may stand here twice, so that no cancel waits for another.
+create table leasehold.jobs_to_cancel (
+  -- The job that was cancelled, or a hash of the filter.
+  cancel_id uuid not null,
+  id bigint generated always as identity,
+  job_id uuid not null,
+  actor text not null,
+  reason text,
+  -- The queues in which the caller may cancel; null: all.
+  only_queues jsonb,
+  primary key (cancel_id, id)
+) with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000);
+create index jobs_to_cancel_by_job on leasehold.jobs_to_cancel (job_id, cancel_id);
 
 -- What a job has said while it ran: see routines/output/. Every write holds the lock of the job's state row.
 create table leasehold.outputs (

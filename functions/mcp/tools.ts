@@ -261,16 +261,13 @@ const cancel = tool({
   name: 'cancel',
   title: 'Cancel a job',
   description:
-    'Ends a job for good, without doing it. A running job stops at its next heartbeat. For a person, take the job with ' +
-    '`claim_as_person` first. If the result says `children.capped`, repeat the call.',
+    'Ends a job and its descendants for good. A running job stops at its next write or heartbeat. For a person, take the job with ' +
+    '`claim_as_person` first.',
   scope: ['operate', 'human'],
   hints: { ...REPEATABLE, destructiveHint: true },
   input: z.strictObject({
     job_id: job,
     reason,
-    children: JOB_API.cancelJob.body.shape.children.describe(
-      'Also cancel its open children. Needs the scope operate.',
-    ),
   }),
   output: JOB_API.cancelJob.responses[200].body,
   request: (input) => requestOfJob('cancelJob', input),

@@ -23,6 +23,7 @@ export type { Env, JobContext } from '../../shared/jobs/context.ts';
 export type { Debounce, EnqueueOptions } from '../../shared/jobs/options.ts';
 export type {
   JobCounts,
+  CancelFilter,
   JobFilter,
   QueueStatus,
   ListedJob,

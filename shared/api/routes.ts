@@ -8,6 +8,7 @@ export const CALLS = {
   getJob: 'GET /v1/jobs/:id',
   editJob: 'PATCH /v1/jobs/:id',
   cancelJob: 'POST /v1/jobs/:id/cancel',
+  cancelMatching: 'POST /v1/jobs/cancel-matching',
   signalJob: 'POST /v1/jobs/:id/signals',
   signalByKey: 'POST /v1/queues/:queue/signals',
   listChildren: 'GET /v1/jobs/:id/children',

@@ -62,11 +62,8 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
     id: string,
     options?: { readonly wait?: Duration },
   ): Promise<JobStatus<Received<JobResult<Named<AppJob<App>, Type>>, Values>> | undefined>;
-  /** Cancels a job. A running one is asked to stop. With `children`, the same happens to its open children. */
-  cancel(
-    id: string,
-    options?: { readonly reason?: string; readonly children?: boolean },
-  ): Promise<CancelOutcome>;
+  /** Cancels a job and all its descendants. Running ones are asked to stop. For many jobs, there is `api.cancelMatching`. */
+  cancel(id: string, options?: { readonly reason?: string }): Promise<CancelOutcome>;
   /**
    * Sends a signal to a job, named by its id or by its queue and dedup key. `buffered`: the job does not wait for it yet.
    *
@@ -151,11 +148,11 @@ export function buildClient<App, Values extends ValueKind>(
       // A job of another type counts as missing, because the type of its result would be wrong.
       return (found && (!isTyped || found.type === job) ? toStatus(found) : undefined) as never;
     },
-    cancel: async (id, { reason, children } = {}) => {
+    cancel: async (id, { reason } = {}) => {
       const known = orOn(
         'job_ended',
         'already_ended' as const,
-        cancelAll(connection, { id, reason, children }),
+        send('cancelJob', { id, reason }).then(({ value }) => value.outcome),
       );
       return await orOn('not_found', 'not_found' as const, known);
     },
@@ -184,17 +181,6 @@ export async function readJob(
 ): Promise<ApiResult<'getJob'> | undefined> {
   const wait = Math.min(MAX_WAIT_SECONDS, seconds) || undefined;
   return (await orOn('not_found', undefined, send('getJob', { id, wait }, { signal })))?.value;
-}
-
-/** One request cancels up to 1,000 children. */
-async function cancelAll(
-  { send }: Connection,
-  input: ApiInput<'cancelJob'>,
-): Promise<CancelOutcome> {
-  for (;;) {
-    const { value } = await send('cancelJob', input);
-    if (value.children?.capped !== true) return value.outcome;
-  }
 }
 
 type GetOptions = { readonly wait?: Duration };

@@ -13,7 +13,9 @@ export interface Routines {
   begin_upkeep: { args: { name: string | null; every_seconds: number | null }; row: { begin_upkeep: boolean } };
   blocked_keys: { args: { queue: string | null; after: string | null; limit: number | null }; row: { ordering_key: string; waiting: number; blocked_by: string; blocked_by_state: string } };
   board_at: { args: { at: string | null; filter: unknown; limit: number | null; before: string | null }; row: { board_at: unknown } };
-  cancel: { args: { job_id: string | null; actor: string | null; reason?: string | null | undefined }; row: { cancel: string } };
+  cancel: { args: { job_id: string | null; actor: string | null; reason?: string | null | undefined; only?: unknown }; row: { cancel: string } };
+  cancel_matching: { args: { actor: string | null; reason?: string | null | undefined; queue?: string | null | undefined; type?: string | null | undefined; tag?: string | null | undefined; only?: unknown }; row: { count: number; more: boolean } };
+  check_cancelled: { args: { job_id: string | null }; row: { check_cancelled: boolean } };
   check_environment: { args: { environment: string | null; raise?: boolean | null | undefined }; row: { check_environment: string } };
   claim: { args: { queue: string | null; owner: string | null; claim_id: string | null; lease_seconds?: number | null | undefined; lease_at_most?: number | null | undefined; limit?: number | null | undefined; seconds_per_job?: number | null | undefined; environment?: string | null | undefined; launch_id?: string | null | undefined; recovered?: string | null | undefined }; row: { job_id: string; queue: string; type: string; payload: unknown; payload_types: unknown; headers: unknown; schema_version: number; priority: string; fencing_token: string; attempt: number; max_attempts: number; lease_seconds: number; lease_expires_at: Date; lease_remaining_ms: string; run_deadline_at: Date; run_remaining_ms: string; created_at: Date; ordering_key: string; manual_retries: number; note: string; recovered: boolean } };
   claim_as_person: { args: { owner: string | null; claim_id: string | null; queues?: unknown; job_id?: string | null | undefined; lease_seconds?: number | null | undefined }; row: { job_id: string; queue: string; type: string; payload: unknown; payload_types: unknown; headers: unknown; schema_version: number; priority: string; fencing_token: string; attempt: number; max_attempts: number; lease_seconds: number; lease_expires_at: Date; lease_remaining_ms: string; run_deadline_at: Date; run_remaining_ms: string; created_at: Date; ordering_key: string; manual_retries: number; note: string; recovered: boolean } };
@@ -22,6 +24,7 @@ export interface Routines {
   complete_as_person: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; result?: unknown; result_problem?: string | null | undefined; run_ms?: number | null | undefined; result_types?: unknown }; row: { outcome: string; keyed_queue: string; wakes_parent: boolean } };
   complete_batch: { args: { owner: string | null; reports: unknown; wait?: boolean | null | undefined }; row: { job_id: string; outcome: string; keyed_queue: string; wakes_parent: boolean } };
   configure_queue: { args: { queue: string | null; settings: unknown; actor?: string | null | undefined }; row: { configure_queue: unknown } };
+  continue_cancel: { args: { job_id?: string | null | undefined }; row: { count: number; more: boolean } };
   decline: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; error: unknown }; row: { outcome: string; run_at: Date; more_due: boolean } };
   delete_queue: { args: { queue: string | null; actor: string | null }; row: { delete_queue: string } };
   delete_schedule: { args: { name: string | null; actor?: string | null | undefined }; row: { delete_schedule: boolean } };
@@ -125,7 +128,9 @@ export const PARAMETERS = {
   begin_upkeep: 'name every_seconds',
   blocked_keys: 'queue after limit',
   board_at: 'at filter* limit before',
-  cancel: 'job_id actor reason',
+  cancel: 'job_id actor reason only*',
+  cancel_matching: 'actor reason queue type tag only*',
+  check_cancelled: 'job_id',
   check_environment: 'environment raise',
   claim: 'queue owner claim_id lease_seconds lease_at_most limit seconds_per_job environment launch_id recovered',
   claim_as_person: 'owner claim_id queues* job_id lease_seconds',
@@ -134,6 +139,7 @@ export const PARAMETERS = {
   complete_as_person: 'job_id owner fencing_token result* result_problem run_ms result_types*',
   complete_batch: 'owner reports* wait',
   configure_queue: 'queue settings* actor',
+  continue_cancel: 'job_id',
   decline: 'job_id owner fencing_token error*',
   delete_queue: 'queue actor',
   delete_schedule: 'name actor',

@@ -275,7 +275,7 @@ async function readPoll(deps: DispatchDeps): Promise<Poll> {
     isRelayDue ||
     // A task that has failed may hide due work.
     work.failedTasks.length > 0 ||
-    Boolean(work.is_schedule_due || work.woken || work.keys_to_free);
+    Boolean(work.is_schedule_due || work.woken || work.cancelled || work.keys_to_free);
   const hasGrown = (work.log_end ?? null) !== dispatcher.logEnd;
   if (hasGrown) deps.feed.changed();
   if (hasGrown || work.woken || (isBusy && !dispatcher.wasBusy)) dispatcher.changedAt = clock.now();
@@ -444,6 +444,8 @@ type Facts = {
   readonly keys_to_free?: readonly string[] | null;
   /** The queues of parents that this call has made due. `queues` does not count these jobs yet. */
   readonly woken?: readonly string[] | null;
+  /** How many jobs this call has cancelled. Their `onCancel` jobs and parents may be due. */
+  readonly cancelled?: number;
   /** Changes when the event log grows. */
   readonly log_end?: string | null;
   readonly is_schedule_due?: boolean;
@@ -463,14 +465,15 @@ interface DueWork extends Facts {
 const SIDE_TASKS = {
   queues_to_free: '(select leasehold.queues_to_free()) as keys_to_free',
   wake_parents: '(select leasehold.wake_parents()) as woken',
+  continue_cancel: '(select c.count from leasehold.continue_cancel() c) as cancelled',
   log_end: `(select string_agg(e.xact_id, ',' order by e.xact_id) from leasehold.log_end() e) as log_end`,
   due_schedules: 'exists (select from leasehold.due_schedules(1)) as is_schedule_due',
 };
 const OUTBOX_TASK = { outbox_next_due: '(select leasehold.outbox_next_due()) as outbox_at' };
 
 /**
- * All that a dispatcher has to ask, in one statement: the queues with work, and when more work is due. Its only change is to
- * wake parents whose children have ended. If Postgres rejects the statement, the search and each side task run on their own,
+ * All that a dispatcher has to ask, in one statement: the queues with work, and when more work is due. It also wakes
+ * parents whose children have ended, and continues cancels. If Postgres rejects the statement, the search and each side task run on their own,
  * so that a failing task stops nothing else.
  *
  * @example const { queues, next_at } = await dueQueues(sql, { limit: 100, perQueue: 10, served: ['emails'] });

@@ -9,6 +9,7 @@
  * - define-job.ts, context.ts, errors.ts: what an app writes. registry.ts finds the definition of a type.
  * - options.ts, payload.ts: what a new job consists of, and how it is checked.
  * - enqueue.ts, transaction.ts: how it is stored, alone or with the app's own changes.
+ * - cancel.ts, on-end.ts: how it is cancelled, and what runs after a cancel or a death.
  * - schemas.ts: a stored job as the API shows it. job-status.ts: the part that `jobs.get` returns.
  *
  * `shared/worker/` runs jobs, and `shared/people/` resolves the dead and escalated ones.
@@ -21,10 +22,9 @@ import {
   noSuchJob,
   requireOperatorOrLease,
   requireQueue,
-  requireScope,
+  requireExisting,
 } from '../api/access.ts';
 import {
-  cappedCount,
   count,
   ENQUEUE,
   ENQUEUED,
@@ -64,7 +64,8 @@ import {
   MAX_WAIT_SECONDS,
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import { cancelChildren, getVisibleJob } from '../steps/api.ts';
+import { getVisibleJob } from '../steps/api.ts';
+import { cancelJob, cancelMatching } from './cancel.ts';
 import { enqueue, enqueueBatch } from './enqueue.ts';
 import type { EnqueuedJob } from './enqueue.ts';
 import { PRIORITIES } from './options.ts';
@@ -161,22 +162,49 @@ const cancelRequest = named(
   z.strictObject(
     {
       reason: reportedText(MAX_REASON_CHARS).optional(),
-      children: z.boolean(stating('must be true or false')).optional(),
     },
     stating('must be an object; every field is optional'),
   ),
 );
 
-/** `cancel_requested`: the job is running, and its worker learns of the request at the next heartbeat. */
+/** `cancel_requested`: the job is running. `descendants_cancelled`: it had ended, but some of its descendants had not. */
 const cancelOutcome = named(
   'CancelOutcome',
   z.object({
     id: uuidText,
-    outcome: z.enum(['cancelled', 'cancel_requested']),
-    /** With `children`: how many have ended at once, and whether the caller must repeat the call for more. */
-    children: cappedCount.optional(),
+    outcome: z.enum(['cancelled', 'cancel_requested', 'descendants_cancelled']),
   }),
 );
+
+const CANCEL_FILTER_RULE = 'must be an object with any of "queue", "type" and "tag"';
+
+/** Cancels the jobs that match a filter. At least one field is required, so that an empty filter never selects all jobs. */
+const cancelMatchingRequest = named(
+  'CancelMatchingRequest',
+  z.strictObject(
+    {
+      filter: z
+        .strictObject(
+          {
+            queue: queueName.optional(),
+            type: typeName.optional(),
+            tag: keyText(MAX_TAG_CHARS).optional(),
+          },
+          stating(CANCEL_FILTER_RULE),
+        )
+        .refine(
+          (parts) => Object.values(parts).some((part) => part !== undefined),
+          CANCEL_FILTER_RULE,
+        )
+        .meta({ minProperties: 1, description: CANCEL_FILTER_RULE }),
+      reason: reportedText(MAX_REASON_CHARS).optional(),
+    },
+    stating('must be an object with "filter"'),
+  ),
+);
+
+/** How many jobs have ended or were asked to stop, and whether the caller must repeat the call. */
+const cancelledJobs = named('CancelledJobs', z.object({ count, more: z.boolean() }));
 
 /** Changes a pending job. */
 const editJobRequest = named(
@@ -401,7 +429,7 @@ export const JOB_API = {
       route: 'POST /v1/jobs/:id/cancel',
       summary: 'Cancel a job',
       description:
-        'A pending job ends at once. A running job ends a little later, because its worker learns of the request at the next heartbeat. The job then ends as cancelled, even if the worker reports success. With `children`, its open children are cancelled too, but not theirs; repeat the call while the response says `capped`. The scope `human` allows only a job that you have claimed, without children.',
+        'Cancels the job and all its descendants, also if the job itself has ended. After the response, none of them starts. A pending job ends at once. A running job hears of it at its next write or heartbeat, and then ends as cancelled, even if the worker reports success. Dead descendants are discarded. A token that is limited to certain queues reaches only the descendants in these. The scope `human` allows only a job that you have claimed.',
       access: ['operate', 'human'],
       queueCheck: 'job',
       params,
@@ -410,7 +438,7 @@ export const JOB_API = {
       example: { reason: 'ordered twice' },
       responses: {
         200: {
-          description: 'The job is cancelled.',
+          description: 'The job is cancelled, or it had ended and its descendants are.',
           body: cancelOutcome,
           example: { id: JOB_ID, outcome: 'cancelled' },
         },
@@ -422,23 +450,63 @@ export const JOB_API = {
       },
       errors: ['not_found', 'job_ended'],
     },
-    async ({ id, reason, children = false }, call) => {
-      if (children) requireScope(call, 'operate');
+    async ({ id, reason }, call) => {
       await requireOperatorOrLease(call, id);
       await call.declared?.applyOnCancel?.(call);
-      const order = { job_id: id, actor: call.actor, reason };
-      const end = await callValue(call.sql, 'cancel', order);
+      const end = await cancelJob(call, {
+        job_id: id,
+        actor: call.actor,
+        reason,
+        only: call.onlyQueues,
+      });
       if (end === 'not_found') throw noSuchJob();
       // The caller may repeat a request whose response was lost. Then the first call has already cancelled the job.
       if (end === 'already_ended' && (await requireVisibleJob(call, id)).state !== 'cancelled') {
         throw new LeaseholdError('job_ended', 'The job has succeeded or is dead.');
       }
-      const body = { id, ...(children && { children: await cancelChildren(call, order) }) };
-      // The next job of an ordering key, or a parent, may start now.
-      const changed = end === 'cancel_requested' && !children ? {} : { dispatch: true };
+      // An `onCancel`, the next job of an ordering key, or a parent may start now.
+      const changed = { dispatch: true };
       return end === 'cancel_requested'
-        ? { status: 202, body: { ...body, outcome: end }, changed }
-        : { status: 200, body: { ...body, outcome: 'cancelled' }, changed };
+        ? { status: 202, body: { id, outcome: end }, changed }
+        : {
+            status: 200,
+            body: { id, outcome: end === 'already_ended' ? 'cancelled' : end },
+            changed,
+          };
+    },
+  ),
+  cancelMatching: operation(
+    {
+      route: 'POST /v1/jobs/cancel-matching',
+      summary: 'Cancel the jobs that match a filter',
+      description:
+        'Cancels each unfinished job that matches all fields of the filter, with its descendants. Repeat the call while the response says `more`. It also finds the matching jobs that these jobs add meanwhile. Dead jobs do not match. Nor do `onDead` and `onCancel` jobs, unless `type` names them. To see the jobs first, list them with the same filter.',
+      access: 'operate',
+      queueCheck: 'handler',
+      body: cancelMatchingRequest,
+      example: { filter: { tag: 'import:17' }, reason: 'the wrong file' },
+      responses: {
+        200: {
+          description: 'What this call has done.',
+          body: cancelledJobs,
+          example: { count: 120, more: false },
+        },
+      },
+      errors: ['not_found'],
+    },
+    async ({ filter, reason }, call) => {
+      if (filter.queue !== undefined) requireQueue(call, filter.queue);
+      await call.declared?.applyOnCancel?.(call);
+      const body = await cancelMatching(call, {
+        ...filter,
+        actor: call.actor,
+        reason,
+        only: call.onlyQueues,
+      });
+      // A misspelt queue would look like a success. One of the app's own may only have had no job yet.
+      if (body.count === 0 && filter.queue !== undefined && !call.handlers.serves(filter.queue))
+        await requireExisting(call, filter.queue);
+      return { body, changed: { dispatch: true } };
     },
   ),
 };

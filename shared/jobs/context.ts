@@ -100,7 +100,7 @@ export type Env = [keyof Cloudflare.Env] extends [never]
 export interface JobContext extends AttemptContext, Steps<JobContext> {
   /** The bindings and variables of your app. */
   readonly env: Env;
-  /** Adds another job. */
+  /** Adds another job. If this job was cancelled, it adds none, and throws `JobStopped`. */
   readonly enqueue: Enqueue;
   /** Publishes an event: adds a job for each listener. Each attempt does so again, unless the call is in a step. */
   readonly publish: Publish;
@@ -236,10 +236,12 @@ export interface Hooks {
    * Called before the handler, and before each round of a loop.
    *
    * @param flush stores the job's output. Call it before a step or the end of the job commits in another way
+   * @param onCancel stops the attempt, because the database has said that the job was cancelled
    */
   readonly extendContext?: (
     context: AttemptContext & Pick<JobContext, 'step'>,
     flush: () => Promise<void> | undefined,
+    onCancel: () => void,
   ) => AppContext;
   /** Gets what handlers write to their log. Default: the worker's own. */
   readonly handlerLog?: Logger | undefined;

@@ -45,11 +45,13 @@ export interface JobStatus<Result = unknown> {
 
 /**
  * - `cancelled`: the job has ended. It was pending, waited for a person, or the actor was that person.
- * - `cancel_requested`: the job is running, and its worker learns of the request at the next heartbeat. The job then ends as
- *   cancelled, even if the worker reports success.
+ * - `cancel_requested`: the job is running, and hears of it at its next write or heartbeat. The job then ends as cancelled, even
+ *   if the worker reports success.
+ * - `descendants_cancelled`: the job had ended, but some of its descendants had not.
  * - `already_ended`: the job had succeeded, was cancelled or is dead. Dead jobs can be discarded instead.
  */
-export type CancelOutcome = 'cancelled' | 'cancel_requested' | 'already_ended' | 'not_found';
+export type CancelOutcome =
+  'cancelled' | 'cancel_requested' | 'descendants_cancelled' | 'already_ended' | 'not_found';
 
 /** Picks from the document of a job what an app needs. */
 export function toJobStatus(job: Job): JobStatus {

@@ -87,6 +87,16 @@ export interface ReasonOption {
   readonly reason?: string;
 }
 
+/** Which jobs to cancel. Give at least one field. A job must match all that you give. */
+export interface CancelFilter {
+  /** One of the job's `tags`. */
+  readonly tag?: string;
+  /** The type of a job, or its definition. */
+  readonly type?: string | Pick<Job, 'type'>;
+  /** The name of a queue. */
+  readonly queue?: string;
+}
+
 export interface RetryOptions extends ReasonOption {
   /** Forgets this step and all later ones, so that they run again. Default: finished steps stay. */
   readonly fromStep?: string;

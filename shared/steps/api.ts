@@ -17,20 +17,13 @@ import {
   typeMarks,
   uuidText,
 } from '../api/fields.ts';
-import type { CappedCount } from '../api/fields.ts';
 import { operation } from '../api/operation.ts';
 import type { Call } from '../api/operation.ts';
 import { callRow, callSql, callValue } from '../database/call-sql.ts';
-import type { Args } from '../database/call-sql.ts';
 import { CHILD_STATES } from '../jobs/schemas.ts';
 import type { Job } from '../jobs/schemas.ts';
 import { LeaseholdError } from '../lib/errors.ts';
-import {
-  MAX_KEY_CHARS,
-  MAX_RESOLVED_JOBS,
-  MAX_STEP_INPUT_BYTES,
-  MAX_TAG_CHARS,
-} from '../lib/limits.ts';
+import { MAX_KEY_CHARS, MAX_STEP_INPUT_BYTES, MAX_TAG_CHARS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import type { SignalOutcome } from './steps.ts';
 
@@ -242,27 +235,4 @@ export async function getVisibleJob(call: Call, jobId: string): Promise<Job | un
 async function listVisibleChildren(call: Call, jobId: string, step: string): Promise<JobChild[]> {
   const children: JobChild[] = await callSql(call.sql, 'list_children', { job_id: jobId, step });
   return children.filter(({ queue }) => allowsQueue(call, queue ?? ''));
-}
-
-/**
- * Cancels the open children of a job. Cancel the parent first, so that it adds no more. Each child has its own transaction,
- * because one transaction for all of them could deadlock with their workers.
- */
-export async function cancelChildren(
-  call: Call,
-  parent: Args<'cancel'> & { readonly job_id: string },
-): Promise<CappedCount> {
-  let count = 0;
-  const job = await callValue<'get_job', Job | null>(call.sql, 'get_job', parent);
-  for (const { name, children } of job?.steps ?? []) {
-    if (children?.open === undefined) continue;
-    for (const { id, state } of await listVisibleChildren(call, parent.job_id, name)) {
-      if (state !== 'open') continue;
-      if (count === MAX_RESOLVED_JOBS) return { count, capped: true };
-      // Running children stay open for a while. They do not count, so that a repeated call gets past them.
-      if ((await callValue(call.sql, 'cancel', { ...parent, job_id: id })) === 'cancelled')
-        count += 1;
-    }
-  }
-  return { count, capped: false };
 }

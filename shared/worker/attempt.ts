@@ -69,6 +69,8 @@ export interface AttemptInput {
   readonly complete: Completer;
   /** Local milliseconds when the claim was sent. */
   readonly claimSentAt: number;
+  /** Sends a heartbeat before the handler starts, because a cancel of the job's tree may have returned since the claim. */
+  readonly mustConfirm?: boolean | undefined;
   /** The call of `runBatch` that this job shares with others. */
   readonly batchCall?: BatchCall | undefined;
   /**
@@ -223,7 +225,10 @@ export class Attempt {
     const timeoutMs = timeoutSeconds && timeoutSeconds * 1000;
     const lastStartAt = deadline - this.#marginMs - (timeoutMs ?? 0);
     // If the claim took so long that a heartbeat is due, another worker may have the job by now.
-    if (clock.now() >= Math.min(this.#lease.nextBeatAt, claimSentAt + Number(runMs) / 3)) {
+    if (
+      this.#input.mustConfirm ||
+      clock.now() >= Math.min(this.#lease.nextBeatAt, claimSentAt + Number(runMs) / 3)
+    ) {
       const lost = await this.#confirm(lastStartAt);
       if (lost !== undefined) return lost;
     }
@@ -481,7 +486,11 @@ export class Attempt {
 
   /** Adds the app's parts in place, because a copy would read the signal. A pull worker has no app. */
   #extend(context: WorkerContext): JobContext {
-    const parts = this.#input.queue.hooks?.extendContext?.(context, () => this.#output?.flush());
+    const parts = this.#input.queue.hooks?.extendContext?.(
+      context,
+      () => this.#output?.flush(),
+      () => this.#stop?.('cancelled'),
+    );
     return Object.assign(context, parts) as JobContext;
   }
 

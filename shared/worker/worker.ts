@@ -118,6 +118,8 @@ interface Queue {
   samples: number;
   /** Whether its latest claim had a job on its last attempt. The next one may have some too. */
   hadLastAttempt: boolean;
+  /** The same for children. One that has waited for a slot must check for a cancel, which costs more than a claim. */
+  hadChild: boolean;
   /** Whether its latest claim was short, and could not take all recovered jobs. */
   mayHaveRecovered: boolean;
 }
@@ -129,6 +131,8 @@ interface Call {
   readonly definition: JobDefinition | undefined;
   readonly jobs: ClaimedJob[];
   readonly claimSentAt: number;
+  /** Whether it had no slot when its claim returned. */
+  hasWaited?: true;
 }
 
 /**
@@ -224,7 +228,7 @@ export class Worker {
     if (jobs === undefined) return undefined;
     const hints = { weight: 1, is_limited: true };
     const counts = { wakes: 0, claimsInFlight: 0, calls: 0, virtualTime: 0, callMs: 0, samples: 0 };
-    const flags = { hadLastAttempt: false, mayHaveRecovered: false };
+    const flags = { hadLastAttempt: false, hadChild: false, mayHaveRecovered: false };
     const queue = { name, jobs, hints, ...flags, ...counts };
     this.#queues.set(name, queue);
     return queue;
@@ -378,10 +382,13 @@ export class Worker {
     const others = last.length === 0 ? calls : calls.filter((call) => !last.includes(call));
     const freeSlots = this.#options.concurrency - this.#running;
     queue.hadLastAttempt = last.length > 0;
+    queue.hadChild = calls.some(({ jobs }) => jobs.some(isChild));
     for (const call of last.slice(0, freeSlots)) this.#start(call);
     this.#release(last.slice(freeSlots), NOT_STARTED);
     this.#waiting.push(...others);
     this.#fillSlots();
+    // Calls that have started by now never read it.
+    for (const call of others) call.hasWaited = true;
     if (this.#waiting.length > 0 && this.#cancelWait === undefined) this.#watchWaiting(MAX_WAIT_MS);
   }
 
@@ -425,6 +432,7 @@ export class Worker {
         store,
         complete: this.#complete,
         claimSentAt,
+        mustConfirm: call.hasWaited && isChild(job),
         batchCall,
         onHandled,
       });
@@ -541,9 +549,13 @@ function goesFirst(one: Queue, other: Queue): boolean {
   return lead === 0 ? one.virtualTime < other.virtualTime : lead < 0;
 }
 
+function isChild({ headers }: ClaimedJob): boolean {
+  return 'parent_id' in headers;
+}
+
 /** How many calls of the queue may wait for a slot. */
-function countAhead({ samples, callMs, jobs }: Queue, concurrency: number): number {
-  if (samples === 0 || jobs.batchSize === 1) return 0;
+function countAhead({ samples, callMs, jobs, hadChild }: Queue, concurrency: number): number {
+  if (samples === 0 || hadChild || jobs.batchSize === 1) return 0;
   // How many calls the slots finish in that time, beyond those that they run now.
   const soon = Math.floor((concurrency * AHEAD_MS) / callMs) - concurrency;
   return Math.max(0, Math.min(soon, MAX_CLAIMS_IN_FLIGHT * MAX_CLAIM_BATCH));

@@ -125,20 +125,17 @@ withBrowser('steps on the board', () => {
     await page.getByText('Waiting for its children').waitFor();
   });
 
-  test.each([
-    [true, { cancelled: 2 }],
-    [false, { open: 2 }],
-  ])('a parent is cancelled, with its children: %s', async (checked, children) => {
+  test('K.6 a parent is cancelled with its children', async () => {
     const job = await start('cancel');
     await job.spawn('mails', 'mails', 2);
     await job.wait('mails/joined', 'join');
     await open(`jobs/${job.id}`);
     await press('Cancel');
-    await page.getByLabel('Cancel its children too').setChecked(checked);
+    await page.getByText('Its unfinished children are cancelled').waitFor();
     expect(await axeFaults(page)).toEqual([]);
     await confirm('Cancel the job');
     await row('mails/joined').getByText('Cancelled').waitFor();
-    expect(await stepsOf(job)).toMatchObject([{ children }, {}]);
+    expect(await stepsOf(job)).toMatchObject([{ children: { cancelled: 2 } }, {}]);
   });
 
   test('a choice answers a question on the timeline, and the job continues with it', async () => {

@@ -318,10 +318,21 @@ describe('cancel', () => {
     expect(await cli.run(['cancel', uuidv7()])).toMatchObject({ code: 3 });
   });
 
-  test('--children also cancels the children', async () => {
+  test('K.6 it also cancels the children', async () => {
     const job = await startJob(cli.app, 'parent');
     const [id = ''] = await job.spawn('mails', ['mails']);
-    await cli.run(['cancel', job.id, '--children']);
+    await cli.run(['cancel', job.id]);
     expect(await cli.client.api.getJob({ id })).toMatchObject({ state: 'cancelled' });
+  });
+
+  test('K.6 with a filter, it cancels all jobs that match', async () => {
+    const job = await startJob(cli.app, 'emptied');
+    await job.spawn('mails', ['mails']);
+    for (const wrong of [[], [job.id, '--queue', 'emptied']])
+      expect(await cli.run(['cancel', ...wrong])).toMatchObject({ code: 2 });
+    expect(await cli.run(['cancel', '--queue', 'emtpied'])).toMatchObject({ code: 3 });
+    expect(await cli.run(['cancel', '--queue', 'emptied'])).toMatchObject({
+      out: 'Cancelled 2 jobs.\n',
+    });
   });
 });

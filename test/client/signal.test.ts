@@ -23,12 +23,3 @@ test.each(['id', 'key'])(
 test('a signal without a job is not_found', async () => {
   expect(await client.sendSignal({ queue: 'none', dedupKey: 'k' }, 'paid')).toBe('not_found');
 });
-
-test('cancel repeats its request while more children are open', async () => {
-  const { id } = await harness.add('family');
-  harness.befall('/cancel', () =>
-    Response.json({ id, outcome: 'cancelled', children: { count: 1000, capped: true } }),
-  );
-  await client.cancel(id, { children: true });
-  expect(harness.sent.filter(({ path }) => path.endsWith('/cancel'))).toHaveLength(2);
-});

@@ -185,7 +185,8 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await post(`/v1/jobs/${job.id}/resolve-step`, { name: 'charge', happened: true });
     await post(`/v1/jobs/${job.id}/signals`, { name: 'paid' });
     await post('/v1/queues/steps/signals', { dedup_key: 'k', name: 'paid' });
-    expect((await post(`/v1/jobs/${job.id}/cancel`, { children: true })).status).toBe(200);
+    expect((await post(`/v1/jobs/${job.id}/cancel`, {})).status).toBe(200);
+    await post('/v1/jobs/cancel-matching', { filter: { queue: 'steps' } });
   });
 
   test('jobs that need a person', async () => {

@@ -23,8 +23,8 @@ const BREAKING: readonly (readonly [name: string, bend: Bend, expected: string])
   ],
   [
     'a removed optional field of an answer',
-    (d) => delete at(schema(d, 'CancelOutcome'), 'properties')['children'],
-    'POST /v1/jobs/{id}/cancel: answer 200: body.children: is gone',
+    (d) => delete at(schema(d, 'Resolved'), 'properties')['next_cursor'],
+    'POST /v1/dead-jobs/retry: answer 200: body.next_cursor: is gone',
   ],
   [
     'a field of an answer that may be missing',

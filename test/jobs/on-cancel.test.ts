@@ -3,7 +3,7 @@ import { afterAll, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob, PermanentError } from '../../functions/package/index.ts';
-import type { Cancellation, JobOptions } from '../../functions/package/index.ts';
+import type { Cancellation, Job, JobOptions } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { leasehold as serverless } from '../../functions/package/serverless.ts';
 import { runOnCancelOnce } from '../../functions/package/testing.ts';
@@ -33,6 +33,16 @@ function createApp(type: string, options: Partial<JobOptions<string, Payload, Pa
     ...options,
   });
   return { job, calls, jobs: leasehold({ ...app, jobs: [job] }) };
+}
+
+/** An app in a function, which runs only what its wake-ups start. */
+function createFunction(job: Job) {
+  const tasks: Promise<unknown>[] = [];
+  const host = { waitUntil: (task: Promise<unknown>) => void tasks.push(task), maxDuration: 60 };
+  const idle = async () => {
+    for (const task of tasks) await task;
+  };
+  return { jobs: serverless({ ...app, ...host, url: false, jobs: [job] }), idle };
 }
 
 test('K.7 onCancel runs once for a cancel, with who did it and why', async () => {
@@ -81,6 +91,30 @@ test('K.7 onCancel runs for an expiry, and does not expire itself', async () => 
   expect(calls).toMatchObject([{ id, reason: 'expired' }]);
 });
 
+test.for([
+  ['debounce', { debounce: { key: () => 'k', wait: '1 h' } }, {}],
+  ['replace', {}, { dedupKey: 'k', onDuplicate: 'replace', delay: '1 h' }],
+] as const)(
+  'K.7 onCancel starts at once for a job that %s has replaced',
+  async ([type, defined, given]) => {
+    const { job, calls } = createApp(type, defined);
+    const { jobs, idle } = createFunction(job);
+    const first = await jobs.enqueue(job, FILE, given);
+    const second = await jobs.enqueue(job, { file: 'b.csv' }, given);
+    await idle();
+    expect(calls).toEqual([
+      { id: first.id, ...FILE, attempt: 0, reason: 'replaced', by: 'app', replacedBy: second.id },
+    ]);
+  },
+);
+
+test('K.7 the claim that ends a late job takes its onCancel job', async () => {
+  const { job, jobs } = createApp('claimed', { expiresIn: '1 min' });
+  await jobs.enqueue(job, FILE);
+  await advanceClock(db.pool, '2 min');
+  expect(await claimJob(db.sql, 'claimed')).toMatchObject({ type: 'claimed.onCancel' });
+});
+
 test('K.7 onCancel does not run for a job that succeeds, dies or is discarded', async () => {
   const { job, jobs, calls } = createApp('others', {
     run: ({ payload }) => {
@@ -102,11 +136,9 @@ test('K.7 in a function, onCancel starts by itself', async () => {
       await ctx.sleep('rest', '1 h');
     },
   });
-  const tasks: Promise<unknown>[] = [];
-  const host = { waitUntil: (task: Promise<unknown>) => void tasks.push(task), maxDuration: 60 };
-  const jobs = serverless({ ...app, ...host, url: false, jobs: [job] });
+  const { jobs, idle } = createFunction(job);
   await jobs.enqueue(job, FILE);
-  for (const task of tasks) await task;
+  await idle();
   expect(calls).toMatchObject([{ reason: 'cancelled' }]);
 });
 

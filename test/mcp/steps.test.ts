@@ -58,8 +58,10 @@ test('an agent settles a step, retries from another, and cancels the job with it
     state: 'pending',
     steps: [{ name: 'mails' }, { name: 'charge', result_json: '5' }],
   });
-  expect(await agent.done('cancel', { job_id, reason: 'r', children: true })).toMatchObject({
+  expect(await agent.done('cancel', { job_id, reason: 'r' })).toMatchObject({
     outcome: 'cancelled',
-    children: { count: 1 },
+  });
+  expect(await agent.done('get_job', { job_id })).toMatchObject({
+    steps: [{ children: { cancelled: 1 } }, {}],
   });
 });

@@ -19,6 +19,7 @@ const PRODUCER = ['enqueue', 'enqueue_batch', 'new_job_id', 'append_event', 'spa
 const SIGNALER = ['signal', 'signal_by_key'];
 const WORKER = [
   'append_output',
+  'check_cancelled',
   'claim',
   'complete_batch',
   'has_due',
@@ -83,6 +84,8 @@ const READER = [
 const OPERATOR = [
   ...READER,
   'cancel',
+  'cancel_matching',
+  'continue_cancel',
   'claim_as_person',
   'heartbeat',
   'complete_as_person',

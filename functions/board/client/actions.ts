@@ -10,28 +10,37 @@ export function nameOfJob(job: JobSummary): string {
 }
 
 export function askCancel(board: Board, job: JobSummary & Partial<Job>): void {
-  const hasChildren = job.steps?.some(
-    ({ kind, children }) => kind === 'spawn' && children?.['open'],
-  );
   const runs = job.state === 'running';
+  const hasEnded = job.state === 'succeeded' || job.state === 'dead';
+  const own = runs
+    ? `${job.lease?.owner ?? 'Its worker'} gets the request with its next write or heartbeat. The job ends as cancelled, even if the work is finished by then.`
+    : hasEnded
+      ? 'The job itself stays as it is.'
+      : 'The job ends as cancelled and will not run.';
   board.ask({
     title: `Cancel ${nameOfJob(job)}?`,
-    effect: runs
-      ? `${job.lease?.owner ?? 'Its worker'} gets the request with its next heartbeat. The job ends as cancelled, even if the work is finished by then.`
-      : 'The job ends as cancelled and will not run.',
-    confirm: runs ? 'Ask it to stop' : 'Cancel the job',
+    effect: hasChildren(job)
+      ? `${own} Its unfinished children are cancelled, and so are theirs.`
+      : own,
+    confirm: runs ? 'Ask it to stop' : hasEnded ? 'Cancel its children' : 'Cancel the job',
     danger: true,
     fields: [{ ...REASON, required: false }],
-    option: hasChildren ? 'Cancel its children too' : undefined,
-    async run({ reason }, children) {
+    async run({ reason }) {
       const { outcome } = await board.call('cancelJob', {
         id: job.id,
         reason: reason || undefined,
-        children,
       });
-      return outcome === 'cancelled' ? 'The job is cancelled.' : 'The worker is asked to stop.';
+      return {
+        cancelled: 'The job is cancelled.',
+        cancel_requested: 'The worker is asked to stop.',
+        descendants_cancelled: 'Its children are cancelled.',
+      }[outcome];
     },
   });
+}
+
+export function hasChildren({ steps }: Partial<Job>): boolean {
+  return steps?.some(({ kind }) => kind === 'spawn') === true;
 }
 
 export function stepsAfterRetry(fromStep: string | undefined): string {

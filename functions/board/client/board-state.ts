@@ -243,14 +243,11 @@ export interface AskedAction {
   readonly confirm: string;
   readonly danger?: boolean;
   readonly fields?: readonly ActionField[];
-  /** The label of a checkbox. `run` learns whether it is checked. */
-  readonly option?: string | undefined;
   /** A second way to confirm, such as "Try one first". */
   readonly instead?: { readonly label: string; readonly run: AskedAction['run'] } | undefined;
   /** Makes the change. Returns a message for the person, or an empty text. If it throws, the dialog shows the error. */
   readonly run: (
     values: Readonly<Record<string, string>>,
-    checked: boolean,
     progress: (text: string) => void,
   ) => Promise<string>;
 }

@@ -3,11 +3,12 @@ import { Option } from 'commander';
 
 import type { Client } from '../../../shared/client/client.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
+import { defined } from '../../../shared/lib/collections.ts';
 import { DEFAULT_PAGE_SIZE, MAX_WAIT_SECONDS } from '../../../shared/lib/limits.ts';
 import type { LogLine } from '../../../shared/output/api.ts';
 import { ERROR_HELP, findFingerprint, readPages, rejectTypos } from '../cli.ts';
 import type { Cli, PageOptions, Register } from '../cli.ts';
-import { EXIT, notFound, rejected } from '../errors.ts';
+import { EXIT, notFound, rejected, usageError } from '../errors.ts';
 import type { ExitCode } from '../errors.ts';
 import { jobColumns, jobText, LOG_COLUMNS } from '../job-text.ts';
 import { pastTime, secondsWithin, SINCE_HELP, wholeNumber } from '../options.ts';
@@ -120,27 +121,50 @@ Example
 
   program
     .command('cancel')
-    .description('cancel a job; a running one stops at its next heartbeat')
-    .argument('<job>', 'its id')
+    .description('cancel a job and its descendants, or all jobs of a filter')
+    .argument('[job]', 'its id')
+    .option('--queue <name>', 'instead of one job: the unfinished jobs of this queue')
+    .option('--type <type>', 'those of this type')
+    .option('--tag <tag>', 'those with this tag')
     .option('--reason <text>', 'the reason, for the log')
-    .option('--children', 'also cancel its open children')
-    .runs(
-      async (
-        cli,
-        id: string,
-        options: { readonly reason?: string; readonly children?: boolean },
-      ) => {
-        const outcome = await cli.client().cancel(id, options);
-        if (outcome === 'not_found') throw notFound(`job ${id}`);
-        if (outcome === 'already_ended') throw rejected('job_ended', 'The job has already ended.');
-        const text = {
-          cancelled: 'Cancelled.',
-          cancel_requested: 'The job is running. It stops at its next heartbeat.',
-        }[outcome];
-        cli.print({ id, outcome }, () => `${text}\n`);
-      },
-    );
+    .runs(async (cli, id: string | undefined, { reason, queue, type, tag }: CancelOptions) => {
+      if ((id === undefined) === ((queue ?? type ?? tag) === undefined))
+        throw usageError('Give either the id of a job, or any of --queue, --type and --tag.');
+      await (id === undefined
+        ? cancelAll(cli, { queue, type, tag }, reason)
+        : cancelOne(cli, id, reason));
+    });
 };
+
+type CancelFilter = Readonly<Record<'queue' | 'type' | 'tag', string | undefined>>;
+type CancelOptions = CancelFilter & { readonly reason?: string };
+
+async function cancelOne(cli: Cli, id: string, reason: string | undefined): Promise<void> {
+  const outcome = await cli.client().cancel(id, defined({ reason }));
+  if (outcome === 'not_found') throw notFound(`job ${id}`);
+  if (outcome === 'already_ended') throw rejected('job_ended', 'The job has already ended.');
+  const text = {
+    cancelled: 'Cancelled.',
+    cancel_requested: 'The job is running. It stops at its next write or heartbeat.',
+    descendants_cancelled: 'The job had ended. Its descendants are cancelled.',
+  }[outcome];
+  cli.print({ id, outcome }, () => `${text}\n`);
+}
+
+async function cancelAll(
+  cli: Cli,
+  filter: CancelFilter,
+  reason: string | undefined,
+): Promise<void> {
+  const { api } = cli.client();
+  let count = 0;
+  for (let more = true; more;) {
+    const done = await api.cancelMatching({ filter, reason });
+    count += done.count;
+    more = done.more;
+  }
+  cli.print({ count }, () => `Cancelled ${count} ${count === 1 ? 'job' : 'jobs'}.\n`);
+}
 
 async function listJobs(cli: Cli, words: readonly string[], options: ListOptions): Promise<void> {
   const { api } = cli.client();

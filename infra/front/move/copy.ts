@@ -215,9 +215,13 @@ export async function deleteQueues(
   onPage: (jobs: number) => void | Promise<void>,
 ): Promise<void> {
   const { queue_events: events, ...tables } = QUEUE_TABLES;
-  // While these rows exist, the guard makes wake_parents fail for the other queues too.
+  // While these rows exist, the guard makes wake_parents and continue_cancel fail for the other queues too.
   await database.rows(
     'delete from leasehold.parents_to_wake w using leasehold.jobs j where j.id = w.parent_id and j.queue = any ($1)',
+    [queues],
+  );
+  await database.rows(
+    'delete from leasehold.jobs_to_cancel c using leasehold.jobs j where j.id = c.job_id and j.queue = any ($1)',
     [queues],
   );
   for (const [table, rows] of Object.entries({ ...tables, claim_floors: 'queue = any ($1)' })) {

@@ -11,6 +11,7 @@ export const JOB_TABLES = {
   output_chunks: 'job_id = any ($1)',
   children: 'parent_id = any ($1)',
   parents_to_wake: 'parent_id = any ($1)',
+  jobs_to_cancel: 'job_id = any ($1)',
   lost_reports: 'job_id = any ($1)',
 };
 
@@ -68,6 +69,7 @@ export const NEW_VALUES: Readonly<Record<string, string>> = {
   'queue_events.xact_id': `case when xact_id is not null then '0'::xid8 end`,
   'queue_events.id': `nextval('leasehold.queue_events_id_seq')`,
   'parents_to_wake.id': `nextval('leasehold.parents_to_wake_id_seq')`,
+  'jobs_to_cancel.id': `nextval('leasehold.jobs_to_cancel_id_seq')`,
   'rate_starts.id': `nextval('leasehold.rate_starts_id_seq')`,
   'keys_to_check.id': `nextval('leasehold.keys_to_check_id_seq')`,
   'queues.has_floors': 'false',

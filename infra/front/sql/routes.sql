@@ -41,6 +41,19 @@ exception when sqlstate 'LH0M1' then
   raise serialization_failure using message = sqlerrm;
 end;
 
+-- route cancel_matching
+-- The caller relies on "no more". So it fails instead of leaving a database out.
+declare
+  v_row leasehold_proxy.cancel_matching;
+  v_left_out text;
+begin
+  select sum((a.response).count), bool_or((a.response).more), min(a.database) filter (where a.is_left_out)
+  into v_row.count, v_row.more, v_left_out
+  from leasehold_all.cancel_matching(p_actor, p_reason, p_queue, p_type, p_tag, p_only) a;
+  perform leasehold_front.raise_unavailable(v_left_out);
+  return v_row;
+end;
+
 -- route claim
 -- Remembers the queue of each job, so that its reports go straight to the right database.
 -- Remembers the queue of the claim too: a caller that repeats it over several queues must not get a second job.

@@ -31,6 +31,7 @@ declare
   v_ids uuid[];
   v_id uuid;
   e leasehold.environment;
+  r leasehold.job_state;
 begin
   if v_problem is not null then
     raise exception using errcode = 'LH001', message = v_problem;
@@ -51,9 +52,10 @@ begin
     update leasehold.job_state s set run_at = clock_timestamp() where s.job_id = any (v_ids)
       and s.lane = any (leasehold.lanes('leased', 'with_person'));
     foreach v_id in array v_ids loop
-      if leasehold.cancel(v_id, v_actor, v_reason) = 'already_ended' then
-        perform leasehold.discard(jsonb_build_array(v_id), v_reason, v_actor);
-      end if;
+      select s.* into r from leasehold.job_state s join leasehold.jobs j on j.id = s.job_id where s.job_id = v_id for update of s;
+      continue when not found;
+      perform leasehold.log_job_action('cancelled', array[v_id], v_actor, v_reason) where r.lane <> leasehold.lane('dead');
+      perform leasehold.cancel_locked(r, v_actor, v_reason);
     end loop;
     -- A row whose job was deleted by hand would keep this from ending.
     delete from leasehold.job_state s where s.job_id = any (v_ids) and not exists (select from leasehold.jobs j where j.id = s.job_id);

@@ -10,6 +10,7 @@
 --   - when a queue that has reached its rate limit may start its due jobs
 --   - in a moment, if a child has ended and leasehold.wake_parents has not checked its parent yet, or if a commit has left a
 --     key to leasehold.free_keys
+--   - in a moment, if a cancel is not finished
 --   - when a child expires, and then at growing intervals until it has ended. The claim that ends it wakes nobody
 --   - when the floors of a queue are a minute old. The next poll then reads without them, so they hide no job for longer
 --   - the next slot of a schedule, and the next try of a schedule that failed
@@ -33,6 +34,7 @@ begin
   return least(
     (select v_now + interval '500 milliseconds' from leasehold.parents_to_wake order by parent_id limit 1),
     (select v_now + interval '500 milliseconds' from leasehold.keys_to_check c where c.xact_id = '0' limit 1),
+    (select v_now + interval '500 milliseconds' from leasehold.jobs_to_cancel order by cancel_id limit 1),
     (select min(c.expires_at) from leasehold.children c where c.state = 'open' and c.expires_at > v_now),
     (
       select v_now + interval '1 second' + (v_now - max(c.expires_at)) / 4

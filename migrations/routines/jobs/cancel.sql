@@ -1,18 +1,37 @@
--- leasehold.cancel: cancels a job.
+-- Cancels: how a job, its descendants, or all jobs of a filter end early.
+--
+-- A job that waits ends at once. One that runs is only marked: its worker hears of that at its next write or heartbeat, and the
+-- job ends with the attempt. Either way it ends in end_cancelled, which adds its onCancel job.
+--
+-- A tree may be too large for one transaction, and its rows may be locked. So a cancel lists the job's children in jobs_to_cancel,
+-- and continue_cancel works through that list in pages: it cancels a job, and lists its children in its place. It never waits for
+-- a lock, so it cannot deadlock. The caller repeats it, and so does the dispatcher, in case the caller is gone.
+--
+-- The cancel holds from its first commit on, however long the list takes: each descendant that is left is in the list, or has an
+-- ancestor there (pending_cancel). No claim starts such a job, and it can add no jobs.
+--
+--   cancel           one job and its descendants
+--   cancel_matching  lists all unfinished jobs of a tag, a type or a queue
+--   continue_cancel  the next page of the list
+--   check_cancelled  what a running job asks before it adds a job
+
+-- leasehold.cancel: cancels a job and all its descendants.
 --
 --   p_job_id  the job
 --   p_actor   who cancels it, 1 to 200 characters
 --   p_reason  for people, up to 1,000 characters
+--   p_only    a JSON array of queues: descendants in other queues continue (default: all queues)
 --
 -- Returns one word:
---   cancelled         the job has ended. It was pending, waited for a person, or p_actor was that person
---   cancel_requested  the job is running. Its worker learns of the request at the next heartbeat. The job then ends as
---                     cancelled, even if the worker reports success
---   already_ended     nothing changed. A dead job also counts as ended: discard it instead
+--   cancelled              the job has ended. It was pending, waited for a person, or p_actor was that person
+--   cancel_requested       the job is running. It ends as cancelled when its attempt ends, even if the worker reports success
+--   descendants_cancelled  the job had ended, but some of its descendants had not
+--   already_ended          nothing changed. A dead job also counts as ended: discard it instead
 --   not_found
--- Its questions are withdrawn. Its children continue. Safe to repeat.
+-- After the commit, no descendant starts. Dead ones are discarded. This call ends the first 1,000, and leasehold.continue_cancel
+-- the others. A job that a spawn has returned as a duplicate is no descendant. Safe to repeat.
 -- Example: select leasehold.cancel('…', 'maria', 'ordered twice');
-create or replace function leasehold.cancel(p_job_id uuid, p_actor text, p_reason text default null)
+create or replace function leasehold.cancel(p_job_id uuid, p_actor text, p_reason text default null, p_only jsonb default null)
 returns text
 language plpgsql
 security definer
@@ -21,50 +40,302 @@ set enable_seqscan = off
 set jit = off
 as $$
 declare
+  v_outcome text := 'already_ended';
+  c leasehold.jobs_to_cancel := leasehold.new_cancel(p_job_id, p_actor, p_reason, p_only);
   r leasehold.job_state;
 begin
-  p_reason := nullif(left(p_reason, 1000), '');
-  if p_actor is null or char_length(p_actor) not between 1 and 200 then
-    raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
-  end if;
-  select s.* into r from leasehold.job_state s where s.job_id = p_job_id and s.lane <> leasehold.lane('dead') for no key update;
-  if r.job_id is null then
-    if exists (select 1 from leasehold.jobs j where j.id = p_job_id) then
-      return 'already_ended';
+  -- This waits for a spawn that is under way, so the next statements see its children.
+  select s.* into r from leasehold.job_state s where s.job_id = p_job_id and s.lane <> leasehold.lane('dead') for update;
+  if found then
+    if r.cancel_requested_at is null then
+      perform leasehold.log_job_action('cancelled', array[p_job_id], c.actor, c.reason);
     end if;
+    v_outcome := leasehold.cancel_locked(r, c.actor, c.reason);
+  elsif not exists (select from leasehold.jobs j where j.id = p_job_id) then
     return 'not_found';
   end if;
-  if r.cancel_requested_at is null then
-    perform leasehold.log_job_action('cancelled', array[p_job_id], p_actor, p_reason);
+  -- A job that has never run has no children.
+  if r.fencing_token = 0 then
+    return v_outcome;
   end if;
-  if r.lane = any (leasehold.lanes('leased', 'with_person')) and r.run_at > clock_timestamp() then
-    if r.cancel_requested_at is null then
-      update leasehold.job_state
-      set cancel_requested_at = clock_timestamp(),
-        cancel_requested_by = p_actor,
-        cancel_reason = p_reason
-      where job_id = p_job_id;
-      insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
-      values (p_job_id, 'cancel_requested', p_actor, r.fencing_token,
-        jsonb_build_object('reason', p_reason));
-    end if;
-    if r.lane = leasehold.lane('with_person') and r.owner = p_actor then
-      if (select g.outcome from leasehold.release(p_job_id, r.owner, r.fencing_token) g) = 'cancelled' then
-        return 'cancelled';
-      end if;
-    end if;
-    return 'cancel_requested';
+  c.job_id := p_job_id;
+  if leasehold.list_children_to_cancel(c) > 0 then
+    select case when v_outcome = 'already_ended' and (p.count > 0 or p.more) then 'descendants_cancelled' else v_outcome end
+    into v_outcome
+    from leasehold.continue_cancel(p_job_id) p;
   end if;
-  if r.lane = any (leasehold.lanes('leased', 'with_person')) then
+  return v_outcome;
+end
+$$;
+comment on function leasehold.cancel is 'roles: operator; front: job';
+
+-- leasehold.cancel_matching: cancels the unfinished jobs of a tag, a type or a queue, with their descendants.
+--
+--   p_actor, p_reason, p_only  as for leasehold.cancel
+--   p_queue, p_type, p_tag     at least one. A job must match all that are given
+--
+-- Returns how many jobs it has ended or asked to stop, and whether there is more to do. Repeat it, each time in a new
+-- transaction, until "more" is false. Then it has also cancelled what these jobs have added meanwhile, if that matches.
+-- Dead jobs do not match. Nor do onDead and onCancel jobs, unless p_type names them. Raises LH001.
+-- Example: select * from leasehold.cancel_matching('maria', p_tag => 'import:17');
+create or replace function leasehold.cancel_matching(
+  p_actor text,
+  p_reason text default null,
+  p_queue text default null,
+  p_type text default null,
+  p_tag text default null,
+  p_only jsonb default null,
+  out count int,
+  out more boolean
+)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+set plan_cache_mode = force_custom_plan
+as $$
+declare
+  v_most constant int := 100000;
+  -- A repeat has the same id, and so continues the list of the first call.
+  v_id constant uuid := encode(substr(sha256(convert_to(jsonb_build_array(p_queue, p_type, p_tag, p_only)::text, 'utf8')), 1, 16), 'hex');
+  c constant leasehold.jobs_to_cancel := leasehold.new_cancel(v_id, p_actor, p_reason, p_only);
+  v_found uuid[];
+begin
+  if num_nonnulls(p_queue, p_type, p_tag) = 0 then
+    raise exception using errcode = 'LH001', message = 'filter: give a queue, a type or a tag';
+  end if;
+  if not exists (select from leasehold.jobs_to_cancel x where x.cancel_id = v_id) then
+    v_found := array(
+      select s.job_id
+      from (
+        select t.job_id from leasehold.job_tags t where t.tag = p_tag
+        union all
+        select x.job_id from leasehold.job_state x where p_tag is null and (p_queue is null or x.queue = p_queue)
+      ) m
+      join leasehold.job_state s on s.job_id = m.job_id
+      join leasehold.jobs j on j.id = m.job_id
+      where s.lane <> leasehold.lane('dead') and s.cancel_requested_at is null
+        and (p_queue is null or j.queue = p_queue)
+        and (p_only is null or p_only ? j.queue)
+        and coalesce(j.type = p_type, j.type !~ '\.on(Dead|Cancel)$')
+      order by s.job_id
+      limit v_most
+    );
+    insert into leasehold.jobs_to_cancel (cancel_id, job_id, actor, reason, only_queues)
+    select c.cancel_id, unnest(v_found), c.actor, c.reason, c.only_queues;
+    perform leasehold.log_job_action('cancelled', v_found, c.actor, c.reason);
+  end if;
+  select p.count, p.more into count, more from leasehold.cancel_page(v_id) p;
+  -- A job that has run may have added another one since the search. So only a search without such jobs is the last.
+  more := more or v_found is null or cardinality(v_found) = v_most
+    or exists (select from leasehold.job_events e where e.job_id = any (v_found) and e.type = 'claimed');
+end
+$$;
+comment on function leasehold.cancel_matching is 'roles: operator; front: queue of p_queue or else by hand';
+
+-- leasehold.continue_cancel: cancels the next 1,000 descendants that a cancel has left. The dispatcher calls it by itself.
+--
+--   p_job_id  the job that was cancelled (default: any)
+--
+-- Returns how many jobs it has ended or asked to stop, and whether more are left. These may be locked just now.
+-- Example: select * from leasehold.continue_cancel('…');
+create or replace function leasehold.continue_cancel(p_job_id uuid default null, out count int, out more boolean)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+begin
+  select p.count, p.more into count, more from leasehold.cancel_page(p_job_id) p;
+end
+$$;
+comment on function leasehold.continue_cancel is $$
+  roles: operator;
+  front: queue of (select leasehold_front.queue_of_job(p_job_id) where p_job_id is not null)
+    or else merge select coalesce(sum((response).count), 0)::int, coalesce(bool_or((response).more), false) from responses
+$$;
+
+-- leasehold.check_cancelled: whether a job was cancelled. If not, no cancel passes it before this transaction ends.
+-- Call it before a running job adds other jobs. Then leasehold.cancel_matching finds those too. Heartbeats do not wait for it.
+-- Example: select leasehold.check_cancelled('…');
+create or replace function leasehold.check_cancelled(p_job_id uuid) returns boolean
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  c leasehold.jobs_to_cancel;
+  r leasehold.job_state;
+begin
+  select s.* into r from leasehold.job_state s where s.job_id = p_job_id for key share;
+  if not found then
+    return exists (select from leasehold.finished_jobs f where f.job_id = p_job_id and f.state = 'cancelled');
+  elsif r.cancel_requested_at is not null then
+    return true;
+  end if;
+  c := leasehold.pending_cancel(p_job_id);
+  if c.job_id is null then
+    return false;
+  end if;
+  -- Mark it now. Otherwise its worker would stop, and the report would count as a failure.
+  select s.* into r from leasehold.job_state s where s.job_id = p_job_id for no key update;
+  perform leasehold.cancel_locked(r, c.actor, c.reason);
+  return true;
+end
+$$;
+comment on function leasehold.check_cancelled is 'roles: worker; front: job';
+
+-- leasehold.new_cancel: checks what a caller says about a cancel, and returns it as a row without a job. Raises LH001. Internal.
+create or replace function leasehold.new_cancel(p_cancel_id uuid, p_actor text, p_reason text, p_only jsonb)
+returns leasehold.jobs_to_cancel
+language plpgsql
+as $$
+declare
+  c leasehold.jobs_to_cancel;
+begin
+  if p_actor is null or char_length(p_actor) not between 1 and 200 then
+    raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
+  elsif jsonb_typeof(p_only) <> 'array' then
+    raise exception using errcode = 'LH001', message = 'only: give an array of queues';
+  end if;
+  c.cancel_id := p_cancel_id;
+  c.actor := p_actor;
+  c.reason := nullif(left(p_reason, 1000), '');
+  c.only_queues := p_only;
+  return c;
+end
+$$;
+
+-- leasehold.cancel_page: works through the list of one cancel, or of all (null). Locked jobs stay in the list. Internal.
+create or replace function leasehold.cancel_page(p_cancel_id uuid, out count int, out more boolean)
+language plpgsql
+set plan_cache_mode = force_generic_plan
+set enable_bitmapscan = off
+as $$
+declare
+  v_first constant uuid := coalesce(p_cancel_id, '00000000-0000-0000-0000-000000000000');
+  v_last constant uuid := coalesce(p_cancel_id, 'ffffffff-ffff-ffff-ffff-ffffffffffff');
+  v_most_done constant int := 1000;
+  v_most_listed constant int := 10000;
+  v_done int := 0;
+  v_listed int := 0;
+  c leasehold.jobs_to_cancel;
+  r leasehold.job_state;
+begin
+  count := 0;
+  c.cancel_id := v_first;
+  c.id := 0;
+  while v_done < v_most_done and v_listed < v_most_listed loop
+    select x.* into c
+    from leasehold.jobs_to_cancel x
+    where (x.cancel_id, x.id) > (c.cancel_id, c.id) and x.cancel_id between c.cancel_id and v_last
+    order by x.cancel_id, x.id
+    limit 1
+    for update skip locked;
+    exit when not found;
+    -- While a job is locked, it may be adding jobs.
+    select s.* into r from leasehold.job_state s where s.job_id = c.job_id for update skip locked;
+    continue when not found and exists (select from leasehold.job_state s where s.job_id = c.job_id);
+    if r.job_id is not null and (c.only_queues is null or c.only_queues ? r.queue) then
+      count := count + (r.cancel_requested_at is null)::int;
+      perform leasehold.cancel_locked(r, c.actor, c.reason);
+    end if;
+    delete from leasehold.jobs_to_cancel x where x.cancel_id = c.cancel_id and x.id = c.id;
+    v_listed := v_listed + leasehold.list_children_to_cancel(c);
+    v_done := v_done + 1;
+  end loop;
+  more := exists (select from leasehold.jobs_to_cancel x where x.cancel_id between v_first and v_last);
+end
+$$;
+
+-- leasehold.cancel_locked: cancels one job, whose row the caller has locked. Returns cancelled or cancel_requested. Internal.
+create or replace function leasehold.cancel_locked(r leasehold.job_state, p_actor text, p_reason text) returns text
+language plpgsql
+as $$
+begin
+  if r.lane = leasehold.lane('dead') then
+    perform leasehold.discard(jsonb_build_array(r.job_id), coalesce(p_reason, 'cancelled'), p_actor);
+  elsif r.lane <> all (leasehold.lanes('leased', 'with_person')) then
+    perform leasehold.end_cancelled(r, p_actor, p_reason);
+  elsif r.run_at <= clock_timestamp() then
     -- Its lease has expired, so the attempt ends here too.
     r.cancel_requested_at := coalesce(r.cancel_requested_at, clock_timestamp());
     r.cancel_requested_by := coalesce(r.cancel_requested_by, p_actor);
     r.cancel_reason := coalesce(r.cancel_reason, p_reason);
     perform leasehold.reap_expired_lease(r, clock_timestamp(), p_actor);
   else
-    perform leasehold.end_cancelled(r, p_actor, p_reason);
+    if r.cancel_requested_at is null then
+      update leasehold.job_state
+      set cancel_requested_at = clock_timestamp(), cancel_requested_by = p_actor, cancel_reason = p_reason
+      where job_id = r.job_id;
+      insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
+      values (r.job_id, 'cancel_requested', p_actor, r.fencing_token, jsonb_build_object('reason', p_reason));
+    end if;
+    if r.lane = leasehold.lane('with_person') and r.owner = p_actor then
+      if (select g.outcome from leasehold.release(r.job_id, r.owner, r.fencing_token) g) = 'cancelled' then
+        return 'cancelled';
+      end if;
+    end if;
+    return 'cancel_requested';
   end if;
   return 'cancelled';
 end
 $$;
-comment on function leasehold.cancel is 'roles: operator; front: job';
+
+-- leasehold.list_children_to_cancel: lists the children of c.job_id that may be unfinished or have children. Returns how many.
+-- Internal.
+create or replace function leasehold.list_children_to_cancel(c leasehold.jobs_to_cancel) returns int
+language plpgsql
+as $$
+declare
+  v_listed int;
+begin
+  insert into leasehold.jobs_to_cancel (cancel_id, job_id, actor, reason, only_queues)
+  select c.cancel_id, x.child_id, c.actor, c.reason, c.only_queues
+  from leasehold.children x
+  where x.parent_id = c.job_id and x.is_own
+    and (x.state not in ('succeeded', 'cancelled') or (select true from leasehold.children y where y.parent_id = x.child_id limit 1))
+    -- A filter may have matched the child too.
+    and (select true from leasehold.jobs_to_cancel l where l.job_id = x.child_id and l.cancel_id = c.cancel_id limit 1) is null;
+  get diagnostics v_listed = row_count;
+  return v_listed;
+end
+$$;
+
+-- leasehold.pending_cancel: the cancel that is on its way to this job, or nulls. Internal.
+create or replace function leasehold.pending_cancel(p_job_id uuid) returns leasehold.jobs_to_cancel
+language plpgsql
+stable
+as $$
+declare
+  v_id uuid := p_job_id;
+  c leasehold.jobs_to_cancel;
+begin
+  if not leasehold.is_cancel_pending() then
+    return null;
+  end if;
+  while v_id is not null loop
+    select x.* into c
+    from leasehold.jobs_to_cancel x
+    where x.job_id = v_id and (x.only_queues is null or x.only_queues ? (select j.queue from leasehold.jobs j where j.id = p_job_id))
+    limit 1;
+    exit when found;
+    v_id := (select x.parent_id from leasehold.children x where x.child_id = v_id and x.is_own);
+  end loop;
+  return c;
+end
+$$;
+
+-- leasehold.is_cancel_pending: whether any cancel is not finished. Internal.
+create or replace function leasehold.is_cancel_pending() returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return (select true from leasehold.jobs_to_cancel x order by x.cancel_id limit 1) is not null;
+end
+$$;

@@ -22,6 +22,7 @@
 --   expired_leases.sql  when an expired lease goes first, and which recovered jobs a worker may take
 --   queues/limits.sql   concurrency and rate limits
 --   jobs/expire.sql     jobs that are too late
+--   jobs/cancel.sql     children whose ancestor was cancelled
 --   claim_floors.sql    keeps claims fast while vacuum cannot clean the index. A healthy database never needs it
 
 -- leasehold.claim: takes one or more due jobs of a queue, and gives the worker a lease on each.
@@ -150,7 +151,7 @@ begin
   if q.plain_from = '-infinity' and p_limit = 1 then
     -- The most frequent case has statements of its own. Without arrays and joins, a job costs 7 % less.
     select s.ctid as tid, s.job_id, s.run_at, s.fencing_token + 1 as token, s.attempt + 1 as attempt, s.manual_retries, s.note,
-      s.lease_expiries, s.expires_at
+      s.lease_expiries, s.expires_at, s.is_linked
     into r
     from leasehold.job_state s
     where s.queue = p_queue and s.lane = leasehold.lane('normal') and s.run_at <= v_now and leasehold.may_take(s, p_recovered)
@@ -158,7 +159,7 @@ begin
     limit 1
     for no key update skip locked;
     v_now := clock_timestamp();
-    if r.expires_at <= v_now then
+    if r.expires_at <= v_now or r.is_linked is true and leasehold.is_cancel_pending() then
       v_needs_care := true;
     elsif found then
       v_until := v_now + q.lease_seconds * interval '1 second';
@@ -177,12 +178,13 @@ begin
       where j.id = r.job_id;
     end if;
   elsif q.plain_from is not null then
-    select array_agg(l.tid), array_agg(l.run_at), bool_or(l.attempts_left <= 1 or l.expires_at <= clock_timestamp())
+    select array_agg(l.tid), array_agg(l.run_at),
+      bool_or(l.attempts_left <= 1 or l.expires_at <= clock_timestamp() or l.is_linked is true and leasehold.is_cancel_pending())
     into v_ctids, v_run_ats, v_needs_care
     from (
       select s.*, sum(s.response_bytes) over (rows unbounded preceding) - s.response_bytes as bytes_before
       from (
-        select s.ctid as tid, s.run_at, s.response_bytes, s.expires_at,
+        select s.ctid as tid, s.run_at, s.response_bytes, s.expires_at, s.is_linked,
           case when s.lease_expiries > 0 then s.max_attempts - s.attempt end as attempts_left
         from leasehold.job_state s
         where s.queue = p_queue and s.lane = leasehold.lane('normal') and s.run_at between q.plain_from and v_now

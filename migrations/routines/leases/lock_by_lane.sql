@@ -43,6 +43,7 @@ declare
   v_first_expiry timestamptz;
   v_met_leases boolean := false;
   v_ctid tid;
+  v_cancel leasehold.jobs_to_cancel;
   q leasehold.queues;
   r leasehold.job_state;
 begin
@@ -96,8 +97,8 @@ begin
       v_next.since := r.run_at;
     else
       -- No lane has a due job. There are two reasons to search again, each only once.
-      if v_reaped > 0 and not v_searched_again then
-        v_searched_again := true; -- ending expired leases may have made other jobs due
+      if v_reaped + v_late > 0 and not v_searched_again then
+        v_searched_again := true; -- ending leases or jobs may have made other jobs due
         perform leasehold.check_keys(false);
       elsif v_taken = '{}' and leasehold.may_hide_jobs(v_floors) then
         v_floors := leasehold.replace_floors(v_floors);
@@ -110,10 +111,15 @@ begin
       continue;
     end if;
 
-    -- 2. End it if it is too late.
-    if r.expires_at is not null and leasehold.is_late(r, clock_timestamp()) then
+    -- 2. End it if it is too late, or if an ancestor was cancelled.
+    v_cancel := case when r.is_linked then leasehold.pending_cancel(r.job_id) end;
+    if v_cancel.job_id is not null or r.expires_at is not null and leasehold.is_late(r, clock_timestamp()) then
       v_late := v_late + case when r.ordering_key is null then 1 else v_late_with_key end;
-      perform leasehold.expire(r);
+      if v_cancel.job_id is null then
+        perform leasehold.expire(r);
+      else
+        perform leasehold.end_cancelled(r, v_cancel.actor, v_cancel.reason);
+      end if;
       if r.ordering_key is not null and leasehold.check_keys(false) > 0 then
         -- The next job of the key is due now.
         v_now := clock_timestamp();

@@ -46,7 +46,7 @@ begin
   e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, 'spawn');
   r := e.job;
   t := e.step;
-  if e.rejection is not null or r.cancel_requested_at is not null then
+  if e.rejection is not null or leasehold.check_cancelled(p_job_id) then
     return leasehold.to_step_result(coalesce(e.rejection, 'cancel_requested'), r, t);
   end if;
 
@@ -58,7 +58,7 @@ begin
     end if;
     select s.* into v_ancestor
     from leasehold.job_state s
-    where s.job_id = (select c.parent_id from leasehold.children c where c.child_id = v_ancestor.job_id and c.is_own);
+    where s.job_id = (select c.parent_id from leasehold.children c where c.child_id = v_ancestor.job_id and c.is_own and c.state <> 'detached');
   end loop;
 
   select
@@ -144,20 +144,39 @@ end
 $$;
 
 -- leasehold.drop_children: withdraws the questions that a job no longer waits for, and forgets the children of its deleted
--- steps. These children continue. It never waits for a lock; a later call removes what it has skipped. Internal.
+-- steps. These children continue. While a cancel may need a link, it stays as "detached". It never waits for a lock; a later call
+-- removes what it has skipped. Internal.
 create or replace function leasehold.drop_children(p_job_id uuid) returns void
 language plpgsql
 as $$
+declare
+  v_rows tid[];
 begin
   perform leasehold.withdraw_question(c.child_id)
   from leasehold.children c
   where c.parent_id = p_job_id and c.position = 1 and c.state = 'open';
-  delete from leasehold.children c
-  where c.ctid = any (array(
+  -- Retention removes the links that are detached already.
+  v_rows := array(
     select x.ctid from leasehold.children x
-    where x.parent_id = p_job_id and x.step_id not in (select t.id from leasehold.steps t where t.job_id = p_job_id)
+    where x.parent_id = p_job_id and x.step_id > 0
+      and x.step_id not in (select t.id from leasehold.steps t where t.job_id = p_job_id)
     for update skip locked
-  ));
+  );
+  delete from leasehold.children c where c.ctid = any (v_rows) and not (c.is_own and leasehold.may_have_work(c.child_id));
+  update leasehold.children c
+  set (step_id, state, awaited_id, result, result_types) = (-c.step_id, 'detached', null, null, null)
+  where c.ctid = any (v_rows);
+end
+$$;
+
+-- leasehold.may_have_work: whether a job is unfinished or has children. Otherwise no cancel needs the link to it. Internal.
+create or replace function leasehold.may_have_work(p_job_id uuid) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return exists (select from leasehold.job_state s where s.job_id = p_job_id)
+    or exists (select from leasehold.children c where c.parent_id = p_job_id and c.is_own);
 end
 $$;
 

@@ -312,7 +312,7 @@ as $$
             (select f.finished_at from leasehold.finished_jobs f where f.job_id = c.parent_id order by f.event_id desc limit 1)
           )
           from leasehold.children c
-          where c.child_id = j.id and c.is_own
+          where c.child_id = j.id and c.is_own and c.state <> 'detached'
         )
       )
     end
@@ -338,13 +338,23 @@ set jit = off
 as $$
 declare
   v_removed int;
+  v_id uuid;
 begin
   delete from leasehold.job_tags t
   using leasehold.jobs j
   where j.id = any (p_job_ids) and t.job_id = j.id and t.tag = any (j.tags);
   delete from leasehold.steps t where t.job_id = any (p_job_ids);
   delete from leasehold.signals g where g.job_id = any (p_job_ids);
+  -- A cancel of an ancestor must still reach what is below these jobs. So their children pass to their parents.
+  for v_id in select distinct c.parent_id from leasehold.children c where c.parent_id = any (p_job_ids) loop
+    perform leasehold.list_children_to_cancel(l) from leasehold.jobs_to_cancel l where l.job_id = v_id;
+    update leasehold.children c
+    set (parent_id, step_id, state, awaited_id, result, result_types) = (above.parent_id, -abs(c.step_id), 'detached', null, null, null)
+    from leasehold.children above
+    where above.child_id = v_id and above.is_own and c.parent_id = v_id and c.is_own and leasehold.may_have_work(c.child_id);
+  end loop;
   delete from leasehold.children c where c.parent_id = any (p_job_ids);
+  delete from leasehold.children c where c.child_id = any (p_job_ids) and c.is_own and c.state = 'detached';
   delete from leasehold.outputs o where o.job_id = any (p_job_ids);
   if found then
     delete from leasehold.output_chunks c where c.job_id = any (p_job_ids);

@@ -102,8 +102,8 @@ describe('D.7 the parent continues after its last child', () => {
   });
 });
 
-describe('cancel with children', () => {
-  test('S2.8 reaches only the children that the token may use, and only when asked', async () => {
+describe('cancel', () => {
+  test('S2.8 reaches only the descendants that the token may use', async () => {
     const parent = await startJob(app, 'family');
     const [running = ''] = await parent.spawn('mails', ['busy', 'family', 'foreign']);
     await claimJob(app, 'busy');
@@ -113,9 +113,8 @@ describe('cancel with children', () => {
       (await app.call('GET', `/v1/jobs/${parent.id}/children?step=mails`, options)).body[
         'children'
       ];
-    await post(`jobs/${parent.id}/cancel`, {});
-    expect(await list(some)).toMatchObject([{ state: 'open' }, { state: 'open' }]);
-    await post(`jobs/${parent.id}/cancel`, { children: true, reason: 'r' }, some);
+    await post(`jobs/${parent.id}/cancel`, { reason: 'r' }, some);
+    expect(await list(some)).toHaveLength(2);
     expect(await list()).toMatchObject([
       { state: 'open' },
       { state: 'cancelled' },
@@ -125,24 +124,24 @@ describe('cancel with children', () => {
       parent_id: parent.id,
       cancel_requested: { reason: 'r' },
     });
+    expect(await post(`jobs/${parent.id}/cancel`, {})).toMatchObject({
+      body: { outcome: 'descendants_cancelled' },
+    });
+    expect(await list()).toMatchObject([{}, {}, { state: 'cancelled' }]);
   });
 
-  test('ends 1,000 per call, and says when there are more', { timeout: 120_000 }, async () => {
-    const parent = await startJob(app, 'many');
-    await parent.spawn('first', Array<string>(1000).fill('many'));
-    await parent.spawn('second', ['many']);
-    const deps = app.deps({ sql: app.database.sql });
-    for (const children of [
-      { count: 1000, capped: true },
-      { count: 1, capped: false },
-    ]) {
-      const request = await app.request('POST', `/v1/jobs/${parent.id}/cancel`, {
-        body: { children: true },
-      });
-      expect(await app.callApp({ deps }, request)).toMatchObject({
-        status: 202,
-        body: { children },
-      });
-    }
+  test('K.6 by a filter, it too leaves the jobs of other queues alone', async () => {
+    const parent = await startJob(app, 'ours', { tags: ['both'] });
+    const [own = '', foreign = ''] = await parent.spawn('mails', ['ours', 'theirs']);
+    const other = await startJob(app, 'others', { tags: ['both'] });
+    const done = await post(
+      'jobs/cancel-matching',
+      { filter: { tag: 'both' } },
+      { queues: ['ours'] },
+    );
+    expect(done.body).toEqual({ count: 2, more: false });
+    expect(await Promise.all([own, foreign, other.id].map((id) => readJob(app, id)))).toMatchObject(
+      [{ state: 'cancelled' }, { state: 'pending' }, { cancel_requested: null }],
+    );
   });
 });

@@ -68,7 +68,6 @@ test('S2.8 a person cancels only the job that they have claimed, and may repeat 
   expect(await cancel()).toBe(403);
   await take(id);
   expect(await cancel({}, { actor: 'eve' })).toBe(403);
-  expect(await cancel({ children: true })).toBe(403);
   expect([await cancel(), await cancel()]).toEqual([200, 200]);
 });
 

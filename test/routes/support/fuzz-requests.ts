@@ -83,6 +83,7 @@ const TEMPLATES: readonly Template[] = [
     body: { filter: { queue: 'fuzz' }, dry_run: true },
     optional: 'filter expected_count dry_run',
   },
+  { path: '/cancel-matching', body: { filter: { tag: 'fuzz' } }, optional: 'filter reason' },
   { path: '/dead-jobs/:id', body: { note: 'n' }, optional: 'owner note' },
   { path: '/resolve-step', body: { name: 'n', happened: true }, optional: 'result' },
   { path: '/:id/signals', body: { name: 'n' }, optional: 'payload signal_id' },

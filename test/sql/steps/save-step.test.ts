@@ -183,8 +183,8 @@ describe('the steps of a job that a person retries', () => {
       await lab.retry(job, from);
       expect(await lab.steps(job)).toEqual(left);
       expect(
-        await lab.value('exists (select from leasehold.children where parent_id = $1)', job.job_id),
-      ).toBe(from === null);
+        await lab.value('select state from leasehold.children where parent_id = $1', job.job_id),
+      ).toBe(from === null ? 'open' : 'detached');
     },
   );
 

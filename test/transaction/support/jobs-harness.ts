@@ -42,12 +42,7 @@ export async function createJobsHarness(
   };
   const ports = { deps: async (): Promise<HttpDeps> => createDeps() };
   const jobs = createJobs(ports);
-  const hooks = createJobHooks({
-    ...ports,
-    env: {},
-    enqueue: jobs.enqueue,
-    publish: jobs.publish,
-  });
+  const hooks = createJobHooks({ ...ports, env: {} });
   const handlers = createRegistry(list, { ...hooks, handlerLog: app.log, onError });
   const record = async (): Promise<void> => void seen.push(countJobs());
   const createDeps = (overrides: Overrides = {}) =>
@@ -77,7 +72,11 @@ export async function createJobsHarness(
     holderOf: (held) => {
       const lease = toContextLease(held);
       const extend = hooks.extendContext as NonNullable<typeof hooks.extendContext>;
-      return extend({ lease, attempt: 1 } as unknown as JobContext, () => undefined);
+      return extend(
+        { lease, attempt: 1 } as unknown as JobContext,
+        () => undefined,
+        () => undefined,
+      );
     },
   };
 }

@@ -22,7 +22,6 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
   const [values, setValues] = useState(
     Object.fromEntries(fields.map(({ name, initial = '' }) => [name, initial])),
   );
-  const [checked, setChecked] = useState(false);
   const [progress, setProgress] = useState('');
   const [missing, setMissing] = useState<ActionField | undefined>(undefined);
   const [problem, setProblem] = useState('');
@@ -44,7 +43,7 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
     }
     setProgress('One moment …');
     try {
-      const message = await run(trimmed, checked, setProgress);
+      const message = await run(trimmed, setProgress);
       close();
       if (message !== '') notify(message);
     } catch (error) {
@@ -88,12 +87,6 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
               />
             );
           })}
-          {action.option && (
-            <label class="option">
-              <input type="checkbox" class="check" onChange={() => setChecked(!checked)} />
-              {action.option}
-            </label>
-          )}
           {problem === '' ? null : <ProblemLine>{problem}</ProblemLine>}
         </div>
         <div class="dialog-foot">

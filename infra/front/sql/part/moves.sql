@@ -31,8 +31,9 @@ begin
   )
   select array_agg(r.name) into v_released from released r;
   if p_has_arrived then
-    -- The target wakes these parents. Here they would fail leasehold.wake_parents for all other queues.
+    -- The target wakes these parents and continues these cancels. Here they would fail those calls for all other queues.
     delete from leasehold.parents_to_wake w using leasehold.jobs j where j.id = w.parent_id and j.queue = any (v_released);
+    delete from leasehold.jobs_to_cancel c using leasehold.jobs j where j.id = c.job_id and j.queue = any (v_released);
     perform leasehold_guard.set_state(v_released, 'frozen');
   end if;
 end $$;

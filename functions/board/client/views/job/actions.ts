@@ -34,7 +34,7 @@ export function resolveAction(
   return {
     ...wording(decision, jobs.length, fromStep),
     title: `${sentence(decision)} ${nameOfJobs(jobs)}?`,
-    async run({ reason = '' }, _checked, progress) {
+    async run({ reason = '' }, progress) {
       const outcomes = await run(async (part) => {
         const body = { job_ids: part.map(({ id }) => id), reason, from_step: fromStep };
         return (await once((options) => board.call(`${decision}DeadJobs`, body, options))).jobs;
@@ -94,7 +94,7 @@ export async function askResolveGroup(
       decision === 'retry' && count > 1
         ? { label: 'Try one first', run: tryOne(board, found) }
         : undefined,
-    async run({ reason = '' }, _checked, progress) {
+    async run({ reason = '' }, progress) {
       const isOpen = (): boolean => board.asked.peek() === action;
       try {
         await resolveMatching(
@@ -221,7 +221,7 @@ function edit(
   bodyOf: (values: Readonly<Record<string, string>>) => object,
 ): AskedAction['run'] {
   const run = oneByOne(board, jobs, done);
-  return (values, _checked, progress) =>
+  return (values, progress) =>
     run((id) => board.call('editJob', { id, ...bodyOf(values) }), progress);
 }
 
@@ -229,11 +229,12 @@ export function cancelAction(board: Board, jobs: Jobs): AskedAction {
   const run = oneByOne(board, jobs, 'cancelled');
   return {
     title: `Cancel ${nameOfJobs(jobs)}?`,
-    effect: 'Waiting jobs will not run. Running jobs are asked to stop, and end as cancelled.',
+    effect:
+      'Waiting jobs will not run. Running jobs are asked to stop, and end as cancelled. So do their descendants.',
     confirm: `Cancel ${theJobs(jobs.length)}`,
     danger: true,
     fields: [{ ...REASON, required: false }],
-    run: ({ reason }, _checked, progress) =>
+    run: ({ reason }, progress) =>
       run((id) => board.call('cancelJob', { id, reason: reason || undefined }), progress),
   };
 }

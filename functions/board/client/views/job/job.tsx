@@ -4,7 +4,7 @@ import { useRef } from 'preact/hooks';
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { NO_WORKER_ADVICE } from '../../../../../shared/jobs/wait-reason.ts';
 import { getTypeWarning } from '../../../../../shared/lib/suggest.ts';
-import { askAssign, askCancel } from '../../actions.ts';
+import { askAssign, askCancel, hasChildren } from '../../actions.ts';
 import {
   useBoard,
   useChanges,
@@ -347,10 +347,14 @@ function JobActions({ job }: { readonly job: Job }) {
   const board = useBoard();
   const { ask } = board;
   const state = board.may('operate') ? job.state : undefined;
-  const isLive = job.state === 'pending' || job.state === 'running';
+  // The children of a job that has ended may still run.
+  const mayCancel =
+    job.state === 'pending' ||
+    job.state === 'running' ||
+    (hasChildren(job) && (job.state === 'succeeded' || job.state === 'dead'));
   return (
     <>
-      {state && isLive && !job.cancel_requested && (
+      {state && mayCancel && !job.cancel_requested && (
         <Button class="plain" onClick={() => askCancel(board, job)}>
           Cancel
         </Button>
