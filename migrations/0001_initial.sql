@@ -78,6 +78,9 @@ create table leasehold.queues (
     constraint rate_limit_jobs_range check (rate_limit_jobs between 1 and 10000),
   rate_limit_per_ms bigint not null default 60000
     constraint rate_limit_per_ms_range check (rate_limit_per_ms between 100 and 86400000),
+  -- ordered: a job holds up the later jobs of its ordering key until it has ended. fair: only while it is due or runs.
+  key_mode text not null default 'ordered'
+    constraint key_mode_is_known check (key_mode in ('ordered', 'fair')),
   -- How many jobs of one ordering key may be in progress at the same time; 1 means strict order.
   key_concurrency int not null default 1
     constraint key_concurrency_range check (key_concurrency between 1 and 100),
@@ -303,6 +306,9 @@ create index job_state_lease_priority on leasehold.job_state (queue, home_lane, 
 -- Finds the open jobs of an ordering key, and the next one, without reading the others.
 create index job_state_ordering_key on leasehold.job_state (queue, ordering_key, lane, key_seq)
   where ordering_key is not null;
+-- With fair share, the next job of a key is the one that is due first. See queues/fair_share.sql.
+create index job_state_parked on leasehold.job_state (queue, ordering_key, (waits_for is null), run_at)
+  where ordering_key is not null and lane + 0 = 9 and after_job_id is null;
 -- At most one live job per dedup key, and one that waits for it.
 create unique index job_state_dedup_key on leasehold.job_state (queue, dedup_key, (after_job_id is null))
   where dedup_key is not null;

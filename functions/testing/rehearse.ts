@@ -7,7 +7,7 @@ import { encode } from '../../shared/lib/values.ts';
 import { webTimer } from '../../shared/lib/web-ports.ts';
 import { LeaseLost } from '../../shared/worker/ending.ts';
 import type { LoadedStep } from '../../shared/worker/store.ts';
-import { addInTest, createMemorySteps, runInTest } from './run-once.ts';
+import { addInTest, asParent, createMemorySteps, runInTest } from './run-once.ts';
 import type { AddedJob, ContextArgs, Ran, TestContext } from './run-once.ts';
 
 /** As many attempts as a job can have. */
@@ -103,7 +103,7 @@ async function perform(
   const failed = new Set<string>();
   const toRetry = new Set<string>();
   let wasCut = false;
-  const store = createMemorySteps(added, options, enqueued, (step, save) => {
+  const store = createMemorySteps(asParent(job, added), options, enqueued, (step, save) => {
     const name = toStepName(step);
     if (step.state === 'begun' && step.count === 0) begun.push(name);
     if (step.state === 'begun' || step.state === 'retrying') {

@@ -194,7 +194,11 @@ export async function runInTest(
   job: Job,
   added: NewJob,
   overrides: TestContext,
-  { enqueued, batchCall, steps = createMemorySteps(added, overrides, enqueued) }: TestRun,
+  {
+    enqueued,
+    batchCall,
+    steps = createMemorySteps(asParent(job, added), overrides, enqueued),
+  }: TestRun,
 ): Promise<unknown> {
   const { id, schema_version: schemaVersion = 1 } = added;
   const definition = job['~options'];
@@ -426,6 +430,12 @@ class StrictGate extends StepGate {
 
 /** Sees each write. It calls `store` to store the step, and returns the response. */
 type OnWrite = (step: LoadedStep, store: (step: LoadedStep) => StepWritten) => StepWritten;
+
+/** A job as its children see it. With fair share, it does not hold its ordering key while it waits. */
+export function asParent(job: Job, added: NewJob): NewJob {
+  const { ordering_key: _tenant, ...withoutKey } = added;
+  return job['~options'].fairShare ? withoutKey : added;
+}
 
 /** Keeps the steps of one job in memory, and adds its children to `enqueued`. */
 export function createMemorySteps(

@@ -136,7 +136,12 @@ function withFairShare(queues: Declarations['queues'], jobs: readonly Job[]) {
     if (options.fairShare === undefined || !(options.run ?? options.runBatch)) continue;
     if (jobs.some((job) => job.queue === queue && !job['~options'].fairShare))
       throw new LeaseholdError('config_invalid', `All jobs of queue "${queue}" need "fairShare".`);
-    limits[queue] = { keyConcurrency: 10, keyAfterDeath: 'continue', ...limits[queue] };
+    limits[queue] = {
+      keyMode: 'fair',
+      keyConcurrency: 10,
+      keyAfterDeath: 'continue',
+      ...limits[queue],
+    };
   }
   return limits;
 }

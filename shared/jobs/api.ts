@@ -421,7 +421,10 @@ export const JOB_API = {
       const job = await requireVisibleJob(call, id);
       const due = new Date(job.run_at);
       const isDue = due.getTime() <= call.clock.now();
-      return { body: job, changed: isDue ? { queues: [job.queue] } : { runAt: [due] } };
+      if (isDue) return { body: job, changed: { queues: [job.queue] } };
+      // With fair share, the next job of its tenant may start now.
+      const queues = job.ordering_key === null ? [] : [job.queue];
+      return { body: job, changed: { queues, runAt: [due] } };
     },
   ),
   cancelJob: operation(

@@ -68,6 +68,8 @@ const queueFields = {
   rate_limit_jobs: count.nullable(),
   /** 100 ms to 1 day; default 1 minute. */
   rate_limit_per_ms: count,
+  /** `ordered`, the default: a job holds up the later jobs of its ordering key until it has ended. `fair`: only while it is due or runs. */
+  key_mode: openEnum(['ordered', 'fair']),
   /** 1 to 100 jobs per ordering key that may be started and unfinished; 1, the default, keeps strict order. */
   key_concurrency: count,
   /** 1 to 10,000 jobs per ordering key that start per interval, or null for no limit. */

@@ -31,6 +31,8 @@ export interface QueueOptions {
   readonly rateLimit?: RateLimit | null;
   /** The queue's share when several queues have due jobs, 1 to 100. Default: 1. */
   readonly weight?: number;
+  /** Whether the jobs of an ordering key keep their order (`'ordered'`), or keys are tenants that take turns (`'fair'`). Default: `'ordered'`; `'fair'` with `fairShare`. */
+  readonly keyMode?: 'ordered' | 'fair';
   /** How many jobs of one ordering key may run at the same time, 1 to 100. Default: 1, in strict order; 10 with `fairShare`. */
   readonly keyConcurrency?: number;
   /** How many jobs of one ordering key may start within a time. Default: no limit. */
@@ -94,6 +96,7 @@ const QUEUE_SETTINGS = {
   concurrency: { range: JOBS, nullable: true },
   rate_limit_jobs: { group: 'rate_limit', range: JOBS, nullable: true },
   rate_limit_per_ms: { group: 'rate_limit', range: INTERVAL_MS, unit: 'ms' },
+  key_mode: { words: ['ordered', 'fair'] },
   key_concurrency: { range: [1, 100] },
   key_rate_limit_jobs: { group: 'key_rate_limit', range: JOBS, nullable: true },
   key_rate_limit_per_ms: { group: 'key_rate_limit', range: INTERVAL_MS, unit: 'ms' },

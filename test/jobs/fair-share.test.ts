@@ -9,6 +9,7 @@ import { defineJob } from '../../shared/jobs/define-job.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
+import { startWalk } from './support/walk.ts';
 
 const db = await createTestDatabase({ clock: 'running' });
 afterAll(() => db.drop());
@@ -39,12 +40,18 @@ test('X.3 a small tenant waits for ten jobs of a large one, and a dead job stops
   expect(started.indexOf('small')).toBe(10);
 });
 
+test('K.5 a recursive walk through the folders of one tenant ends', async () => {
+  const { jobs, root } = await startWalk(db, 'walk', 40);
+  expect(await jobs.result(root.id)).toBe(40);
+});
+
 test('X.3 keyConcurrency sets the places, and an app that only adds jobs leaves them alone', async () => {
   const job = fairJob('wide');
   const queues = { wide: { keyConcurrency: 40 } };
   await declare({ ...app, jobs: [job.implement(() => null)], queues });
   await declare({ ...app, jobs: [job] });
   expect(await callValue(db.sql, 'queue_document', { queue: 'wide' })).toMatchObject({
+    key_mode: 'fair',
     key_concurrency: 40,
     key_after_death: 'continue',
   });

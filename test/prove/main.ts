@@ -14,6 +14,7 @@ import { migrate } from '../../infra/migrate.ts';
 import { NODE_PORTS } from '../support/node-ports.ts';
 import { chaos } from './chaos.ts';
 import type { Experiment } from './experiment.ts';
+import { fairShare } from './fair-share.ts';
 import { fuzz } from './fuzz.ts';
 import { hundredThousand } from './hundred-thousand.ts';
 import { mutations } from './mutations.ts';
@@ -31,6 +32,7 @@ const EXPERIMENTS: readonly Experiment[] = [
   plans,
   outboxBroker,
   retryStormExperiment,
+  fairShare,
   fuzz,
   outbox,
   simulation,

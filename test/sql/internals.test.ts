@@ -68,6 +68,7 @@ describe('leasehold.name_problem, tags_problem, and the rules of settings', () =
     ['{"weight": 1.5}', /^weight: must be a whole number/],
     ['{"weight": "5"}', /^weight: must be a whole number/],
     ['{"weight": null}', /^weight: cannot be null$/],
+    ['{"key_mode": "random"}', /^key_mode: must be ordered or fair$/],
     ['{"key_after_death": "explode"}', /^key_after_death: must be block or continue$/],
     ['{"on_exhausted": "explode"}', /^on_exhausted: must be dead or escalate$/],
     ['{"escalate_after": 0}', /^escalate_after: must be a whole number between 1 and 100$/],

@@ -211,11 +211,23 @@ test('runOnce rejects a child with the ordering key of its parent, as the databa
   const tree = defineJob({
     type: 'tree',
     schema: z.string(),
-    fairShare: (tenant) => tenant,
+    orderingKey: (customer) => customer,
     run: async ({ payload }, ctx): Promise<void> => {
       await ctx.spawn('others', [double.job(1, { orderingKey: payload }), tree.job('other')]);
       await ctx.spawn('same', [tree.job(payload)]);
     },
   });
   await expect(runOnce(tree, 'acme')).rejects.toThrow(/Step "same": .*could never start/);
+});
+
+test('K.5 runOnce lets a job with fair share spawn a child for its own tenant', async () => {
+  const tree = defineJob({
+    type: 'tree',
+    schema: z.string(),
+    fairShare: (tenant) => tenant,
+    run: async ({ payload }, ctx): Promise<void> => {
+      await ctx.spawn('same', [tree.job(payload)]);
+    },
+  });
+  await expect(runOnce(tree, 'acme')).resolves.toMatchObject({ enqueued: [{ type: 'tree' }] });
 });

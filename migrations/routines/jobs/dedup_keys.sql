@@ -146,9 +146,9 @@ as $$
 begin
   update leasehold.job_state s
   set lane = r.lane, run_at = r.run_at
-  where s.job_id = p_job_id and s.home_lane = r.lane and s.ordering_key is not distinct from r.ordering_key
+  where s.job_id = p_job_id and r.lane in (s.home_lane, s.lane) and s.ordering_key is not distinct from r.ordering_key
     and s.run_at <= clock_timestamp() + interval '1 ms';
-  if found and r.ordering_key is not null then
+  if found and r.ordering_key is not null and r.lane <> leasehold.lane('parked') then
     insert into leasehold.job_events (job_id, type, actor, fencing_token) values (p_job_id, 'unparked', p_actor, 0);
   end if;
 end

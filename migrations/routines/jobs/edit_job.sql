@@ -58,6 +58,7 @@ begin
     retry_until = s.retry_until + greatest(interval '0', coalesce(p_run_at, s.run_at) - s.run_at)
   where s.job_id = p_job_id
   returning s.* into r;
+  perform leasehold.share_places_at_commit(r.queue, r.ordering_key);
   v_new := jsonb_build_object('run_at', leasehold.iso(r.run_at), 'priority', leasehold.lane_priority(r.home_lane));
   insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
   values (p_job_id, 'edited', p_actor, r.fencing_token, case when p_priority is null then v_new - 'priority' else v_new end);

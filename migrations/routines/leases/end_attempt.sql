@@ -67,33 +67,41 @@ end
 $$;
 
 -- leasehold.requeue: ends the lease of a live job and returns the job to its lane, due at p_run_at. The caller has
--- locked the row. A job with an ordering key keeps its position, so the later jobs of the key still wait for it. Internal.
+-- locked the row. A job with an ordering key keeps its position, so the later jobs of the key still wait for it. With fair
+-- share, it gives up its place unless it is due at once. Internal.
 create or replace function leasehold.requeue(
   p_job_id uuid,
   p_run_at timestamptz,
   p_attempt int,
   p_unknown_failures int,
-  p_lease_expiries int
+  p_lease_expiries int,
+  p_waits_for text default null
 )
 returns void
 language sql
 set search_path = pg_catalog, pg_temp
 as $$
-  update leasehold.job_state
-  set lane = case lane when leasehold.lane('with_person') then leasehold.lane('escalated') else home_lane end,
-    run_at = coalesce(stopped_at, p_run_at), -- the job of a person gets its old position back
-    waits_for = null,
-    attempt = p_attempt,
-    unknown_failures = p_unknown_failures,
-    lease_expiries = p_lease_expiries,
-    owner = null,
-    claim_id = null,
-    started_at = null,
-    run_deadline_at = null,
-    lease_seconds = null,
-    step = 0,
-    progress = null
-  where job_id = p_job_id;
+  with moved as (
+    update leasehold.job_state
+    set lane = case lane when leasehold.lane('with_person') then leasehold.lane('escalated') else home_lane end,
+      run_at = coalesce(stopped_at, p_run_at), -- the job of a person gets its old position back
+      waits_for = p_waits_for,
+      attempt = p_attempt,
+      unknown_failures = p_unknown_failures,
+      lease_expiries = p_lease_expiries,
+      owner = null,
+      claim_id = null,
+      started_at = null,
+      run_deadline_at = null,
+      lease_seconds = null,
+      step = 0,
+      progress = null
+    where job_id = p_job_id
+    returning queue, ordering_key, run_at
+  )
+  select leasehold.share_places_at_commit(m.queue, m.ordering_key)
+  from moved m
+  where m.ordering_key is not null and m.run_at > clock_timestamp();
   select leasehold.drop_unfinished_streams(p_job_id)
 $$;
 

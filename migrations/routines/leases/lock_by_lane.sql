@@ -16,7 +16,6 @@ language plpgsql
 as $$
 declare
   v_max_reaped_per_job constant int := 8;
-  v_max_seen constant int := 300;
   v_max_throttled constant int := 50;
   v_max_late constant int := 1000;
   -- A late job with an ordering key counts as this many, because its end releases the next one.
@@ -68,9 +67,7 @@ begin
       v_must_choose := false;
     end if;
     r := null;
-    if v_next.has_expired and p_recovered is distinct from 'none' and v_reaped < v_max_reaped_per_job * (cardinality(v_taken) + 1)
-      and cardinality(v_seen) < v_max_seen
-    then
+    if v_next.has_expired and p_recovered is distinct from 'none' and v_reaped < v_max_reaped_per_job * (cardinality(v_taken) + 1) then
       r := leasehold.next_expired_lease(p_queue, v_from[leasehold.lane('leased') + 1], v_now, v_seen,
         p_recovered is not distinct from 'not_last', v_next.lane, v_next.since, v_expired_first);
       v_next.has_expired := r.job_id is not null;

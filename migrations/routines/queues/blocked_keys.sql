@@ -2,7 +2,7 @@
 -- wait for.
 --   p_queue  the queue;  p_after  the last key of the previous page, or null;  p_limit  1 to 200
 -- Returns one row per key: ordering_key, waiting (counted up to 1,000), and the job in front with its state. A dead or
--- escalated job blocks the key until a person resolves it.
+-- escalated job blocks the key until a person resolves it. With fair share, only due jobs count as waiting.
 -- Example: select * from leasehold.blocked_keys('billing', null, 50);
 create or replace function leasehold.blocked_keys(p_queue text, p_after text, p_limit int)
 returns table (ordering_key text, waiting int, blocked_by uuid, blocked_by_state text)
@@ -45,7 +45,9 @@ as $$
     from (
       select 1
       from leasehold.job_state s
-      where s.queue = p_queue and s.ordering_key = p.key and s.lane = leasehold.lane('parked')
+      where s.queue = p_queue and s.ordering_key = p.key and s.lane + 0 = leasehold.lane('parked') and s.after_job_id is null
+        and (s.waits_for is null) = any ('{true,false}') -- lets the index stop at the last due job
+        and s.run_at <= (select case when leasehold.is_fair(p_queue) then clock_timestamp() else 'infinity' end)
       limit 1000
     ) counted
   ) w (waiting)

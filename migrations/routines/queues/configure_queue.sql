@@ -9,7 +9,7 @@
 --
 -- Jobs with the same ordering key run one after another. The later ones wait in the lane "parked", and each job that ends
 -- releases the next (keys.sql). blocked_keys shows who waits for whom. If new settings let more jobs of a key start,
--- free_keys releases them in bounded steps.
+-- free_keys releases them in bounded steps. With key_mode = fair, the keys are tenants that take turns (fair_share.sql).
 
 -- leasehold.configure_queue: creates a queue or changes its settings. Settings that are left out stay as they are. A
 -- null removes a limit.
@@ -24,6 +24,7 @@
 --     weight 1 to 100 (1): the queue's share when several queues have due jobs
 --     concurrency 1 to 10000 or null: how many jobs may run at the same time
 --     rate_limit_jobs 1 to 10000 or null: how many jobs may start within any rate_limit_per_ms, 100 to 86400000 (60000)
+--     key_mode ordered or fair (ordered): whether a job that is not due holds up the later jobs of its ordering key, or not
 --     key_concurrency 1 to 100 (1): how many jobs of one ordering key may be in progress; 1 is strict order
 --     key_rate_limit_jobs, key_rate_limit_per_ms: the same as rate_limit_jobs, per ordering key
 --     key_after_death block or continue (block): whether a dead job blocks the later jobs of its ordering key
@@ -71,6 +72,7 @@ begin
           or not v_value between v_ranges -> v_name -> 0 and v_ranges -> v_name -> 1
           then format('must be a whole number between %s and %s', v_ranges -> v_name ->> 0, v_ranges -> v_name ->> 1)
       end
+      when v_name = 'key_mode' then case when v_value #>> '{}' not in ('ordered', 'fair') then 'must be ordered or fair' end
       when v_name = 'key_after_death' then case when v_value #>> '{}' not in ('block', 'continue') then 'must be block or continue' end
       when v_name = 'on_exhausted' then case when v_value #>> '{}' not in ('dead', 'escalate') then 'must be dead or escalate' end
       when v_name = 'delivery' then case when v_value #>> '{}' not in ('handler', 'pull') then 'must be handler or pull' end
@@ -108,6 +110,7 @@ begin
     concurrency = q.concurrency,
     rate_limit_jobs = q.rate_limit_jobs,
     rate_limit_per_ms = q.rate_limit_per_ms,
+    key_mode = q.key_mode,
     key_concurrency = q.key_concurrency,
     key_rate_limit_jobs = q.key_rate_limit_jobs,
     key_rate_limit_per_ms = q.key_rate_limit_per_ms,
@@ -120,6 +123,7 @@ begin
     -- Jobs that wait behind an ordering key may be allowed to start now. leasehold.free_keys releases them in steps.
     free_keys_after = case
       when q.key_concurrency > queues.key_concurrency or q.key_after_death = 'continue' and queues.key_after_death = 'block' then ''
+      when q.key_mode <> queues.key_mode then ''
       else queues.free_keys_after
     end
   where name = p_queue;

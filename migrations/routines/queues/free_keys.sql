@@ -1,6 +1,6 @@
 -- leasehold.free_keys: checks the keys that no commit checks. Each call does one bounded step. There are two kinds:
 --   - keys that a commit has left to the dispatcher (keys.sql)
---   - all ordering keys of the queue, after a change of key_concurrency or key_after_death
+--   - all ordering keys of the queue, after a change of key_mode, key_concurrency or key_after_death
 --
 --   p_queue  the queue
 --   p_limit  at most this many keys of each kind, 1 to 1,000

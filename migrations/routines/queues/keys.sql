@@ -123,7 +123,7 @@ $$;
 
 -- leasehold.unpark: releases the next jobs of an ordering key, as many as may be in progress at the same time. Releases
 -- none while a dead job blocks the key. Returns how many were released, or null if another transaction has locked the next job.
--- The caller has locked the key. Internal.
+-- The caller has locked the key. In a queue with fair share, fair_share.sql chooses the jobs. Internal.
 create or replace function leasehold.unpark(p_queue text, p_key text, p_actor text)
 returns int
 language plpgsql
@@ -146,6 +146,9 @@ begin
   into v_open
   from leasehold.job_state s
   where s.queue = p_queue and s.ordering_key = p_key and s.lane <= leasehold.lane('low');
+  if q.key_mode = 'fair' then
+    return leasehold.share_places(q, p_key, q.key_concurrency - v_open);
+  end if;
   while v_open + v_gone < coalesce(q.key_concurrency, 1) loop
     select s.*
     into r

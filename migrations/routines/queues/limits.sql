@@ -84,6 +84,7 @@ begin
   end if;
   if v_start > p_now then
     update leasehold.job_state s set run_at = greatest(v_start, clock_timestamp()) where s.job_id = r.job_id;
+    perform leasehold.share_places_at_commit(r.queue, r.ordering_key);
   end if;
   if v_start > p_now or not v_free then
     return false;

@@ -19,6 +19,7 @@ as $$
     'concurrency', q.concurrency,
     'rate_limit_jobs', q.rate_limit_jobs,
     'rate_limit_per_ms', q.rate_limit_per_ms,
+    'key_mode', q.key_mode,
     'key_concurrency', q.key_concurrency,
     'key_rate_limit_jobs', q.key_rate_limit_jobs,
     'key_rate_limit_per_ms', q.key_rate_limit_per_ms,

@@ -253,7 +253,7 @@ $$;
 -- leasehold.queue_counts: how many jobs of one queue there are of each kind. Each count stops at p_cap + 1, which means
 -- "more than p_cap". Internal: overview and metrics call it.
 --   due, delayed      pending jobs that can be claimed now, or later
---   parked            jobs that wait behind their ordering key
+--   parked            due jobs that wait behind their ordering key
 --   running, expired  jobs whose lease is valid, or has expired
 --   close_to_expiry   running jobs with less than a third of their lease left. Workers that send heartbeats renew
 --                     earlier
@@ -295,7 +295,7 @@ begin
     ),
     (
       select least(count(*), p_cap + 1)
-      from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low')) l (lane)
+      from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low', 'parked')) l (lane)
       cross join lateral (
         select 1
         from leasehold.job_state s
@@ -309,7 +309,7 @@ begin
       from (
         select 1
         from leasehold.job_state s
-        where s.queue = p_queue and s.lane = leasehold.lane('parked') and s.run_at >= coalesce(f.floors[6], '-infinity')
+        where s.queue = p_queue and s.lane = leasehold.lane('parked') and s.run_at between coalesce(f.floors[6], '-infinity') and p_now
         order by s.run_at
         limit p_cap + 1
       ) one

@@ -172,7 +172,7 @@ begin
     return null;
   end if;
   select x.* into q from leasehold.queues x where x.name = s.queue;
-  if s.lane = leasehold.lane('parked') then
+  if s.lane = leasehold.lane('parked') and leasehold.waits_for_key(s) then
     return '{"cause": "ordering_key"}' || coalesce((
       select jsonb_build_object('job_id', o.job_id, 'job_state', leasehold.live_state(o))
       from leasehold.job_state o

@@ -82,7 +82,7 @@ begin
         message = 'name: the job has 1000 signals of this name that it has not taken yet; try again later';
     end if;
     v_now := clock_timestamp();
-    v_woke := r.lane between leasehold.lane('urgent') and leasehold.lane('low') and exists (
+    v_woke := r.lane <> leasehold.lane('leased') and exists (
       select from leasehold.steps t
       where t.job_id = p_job_id and t.name = r.waits_for and t.name = coalesce(p_step, t.name) and t.options -> 'signals' ? p_name
         and v_now <= coalesce(t.until, 'infinity')
@@ -101,6 +101,9 @@ begin
         insert into leasehold.parents_to_wake (parent_id) values (p_job_id);
       elsif v_woke then
         update leasehold.job_state s set run_at = least(s.run_at, v_now) where s.job_id = p_job_id;
+        if r.lane = leasehold.lane('parked') then
+          perform leasehold.share_places_at_commit(r.queue, r.ordering_key);
+        end if;
       end if;
     end if;
   end if;

@@ -7,7 +7,7 @@
 -- of ids; null for more than 1,000, which leasehold.load_children reads. A repeat gets the ids of the first call.
 -- If another job has the dedup or unique key of a child, the list has the id of that job. A join waits for it (see
 -- join.sql). Raises LH001, also for a child with the ordering key of its parent, or of an ancestor that may
--- wait for the parent. Such a child could never start.
+-- wait for the parent. Such a child could never start, except with fair share.
 -- Example: select * from leasehold.spawn('…', 'worker-7', 3, 'mails', '[{"id": "…", "queue": "emails", "type": "email.send"}]');
 create or replace function leasehold.spawn(
   p_job_id uuid,
@@ -53,7 +53,7 @@ begin
   -- The keys of this job and of its ancestors. Nothing waits beyond an ancestor that has ended.
   v_ancestor := r;
   while v_ancestor.job_id is not null loop
-    if v_ancestor.ordering_key is not null then
+    if v_ancestor.ordering_key is not null and not leasehold.is_fair(v_ancestor.queue) then
       v_keys := array_append(v_keys, jsonb_build_array(v_ancestor.queue, v_ancestor.ordering_key));
     end if;
     select s.* into v_ancestor

@@ -204,10 +204,8 @@ begin
   a.outcome := 'suspended';
   a.run_at := greatest(v_now, least(p_until, v_now + interval '366 days'));
   perform leasehold.end_attempt(r, v_now, r.owner, 'suspended', 'pending', a.run_at, null, jsonb_build_object('name', p_name));
-  perform leasehold.requeue(p_job_id, a.run_at, r.attempt - 1, r.unknown_failures, r.lease_expiries);
-  update leasehold.job_state s
-  set waits_for = p_name, retry_until = a.run_at + leasehold.retry_budget(p_job_id)
-  where s.job_id = p_job_id;
+  perform leasehold.requeue(p_job_id, a.run_at, r.attempt - 1, r.unknown_failures, r.lease_expiries, p_name);
+  update leasehold.job_state s set retry_until = a.run_at + leasehold.retry_budget(p_job_id) where s.job_id = p_job_id;
   return a;
 end
 $$;

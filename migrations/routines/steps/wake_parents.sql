@@ -29,7 +29,7 @@ begin
       perform leasehold.link_children(r.job_id);
       update leasehold.job_state s
       set run_at = least(s.run_at, clock_timestamp())
-      where s.job_id = r.job_id and r.lane between leasehold.lane('urgent') and leasehold.lane('low') and exists (
+      where s.job_id = r.job_id and r.lane <> leasehold.lane('leased') and exists (
         select from leasehold.steps t
         where t.job_id = r.job_id and t.name = r.waits_for and case
           when t.kind in ('join', 'question') then t.until <= clock_timestamp() or leasehold.join_state(t) <> 'open'
@@ -38,6 +38,9 @@ begin
       );
       if found then
         v_queues := v_queues || r.queue;
+        if r.lane = leasehold.lane('parked') then
+          perform leasehold.share_places_at_commit(r.queue, r.ordering_key);
+        end if;
       end if;
     exception
       when data_exception or integrity_constraint_violation or program_limit_exceeded or plpgsql_error or internal_error then

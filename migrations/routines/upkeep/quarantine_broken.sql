@@ -81,12 +81,15 @@ set search_path = pg_catalog, pg_temp
 as $$
 declare
   v_retry_at timestamptz := leasehold.quarantine('job', p_job_id::text, p_queue, p_sqlstate, p_message);
+  v_key text;
 begin
   update leasehold.job_state s
   set run_at = v_retry_at,
     claim_id = null,
     owner = case when s.lane = any (leasehold.lanes('leased', 'with_person')) then 'quarantined' end
-  where s.job_id = p_job_id;
+  where s.job_id = p_job_id
+  returning s.ordering_key into v_key;
+  perform leasehold.share_places_at_commit(p_queue, v_key);
   return v_retry_at;
 end
 $$;

@@ -30,7 +30,7 @@ interface Life {
   readonly failsOnce?: boolean;
 }
 
-const FAIR = { key_concurrency: 10, key_after_death: 'continue' };
+const FAIR = { key_mode: 'fair', key_concurrency: 10, key_after_death: 'continue' };
 const tenant = (index: number) => ({ ordering_key: `tenant-${index % 5}` });
 /** Postgres cannot compress random text. */
 const text = (bytes: number): string => randomBytes(bytes * 0.75).toString('base64');

@@ -64,7 +64,7 @@ const TEMPLATES: readonly Template[] = [
     body: { weight: 2 },
     optional:
       'lease_seconds max_attempts max_unknown_attempts retry_budget_seconds weight concurrency rate_limit_jobs ' +
-      'backoff_initial_ms delivery key_after_death on_exhausted escalate_after max_snoozes',
+      'backoff_initial_ms delivery key_mode key_after_death on_exhausted escalate_after max_snoozes',
   },
   { path: '/pause', body: {}, optional: 'reason' },
   {

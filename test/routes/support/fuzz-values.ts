@@ -117,6 +117,7 @@ const FIELDS: Readonly<Record<string, fc.Arbitrary<unknown>>> = {
   rate_limit_jobs: fc.constantFrom(null, 10),
   backoff_initial_ms: fc.constantFrom(0, 2_592_000_000),
   delivery: fc.constantFrom('handler', 'pull'),
+  key_mode: fc.constantFrom('ordered', 'fair'),
   key_after_death: fc.constantFrom('block', 'continue'),
   on_exhausted: fc.constantFrom('dead', 'escalate'),
   depth: fc.nat(8),

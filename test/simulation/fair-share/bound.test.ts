@@ -36,19 +36,29 @@ test(
 
 const BROKEN: Readonly<Record<string, Fault>> = {
   'the next job of a tenant keeps its old due time': {
-    routine: 'unpark',
-    from: 'greatest(s.run_at, clock_timestamp())',
-    to: 's.run_at',
+    routine: 'next_parked',
+    from: 'greatest((head.job).run_at, kind.earliest)',
+    to: '(head.job).run_at',
   },
   'a tenant gets one place too many': {
     routine: 'unpark',
-    from: 'v_gone < coalesce',
-    to: 'v_gone <= coalesce',
+    from: 'q.key_concurrency - v_open',
+    to: 'q.key_concurrency - v_open + 1',
+  },
+  'a lent place is never taken back': {
+    routine: 'last_borrower',
+    from: 'placed.run_at > p_start',
+    to: 'false',
+  },
+  'a job that begins to wait keeps its place': {
+    routine: 'requeue',
+    from: 'm.ordering_key is not null',
+    to: 'false',
   },
   'a dead job does not pass its place on': {
     routine: 'bury',
-    from: "q.key_after_death = 'block'",
-    to: 'true',
+    from: 'perform leasehold.leave_keys(r, p_actor);',
+    to: '',
   },
   'a retry goes to the head of the queue': {
     routine: 'requeue',

@@ -1,6 +1,6 @@
 /**
- * Checks fair share from the history of a queue. It works out by itself which jobs should have a place: the oldest unfinished
- * ones of each tenant. It does not read what `unpark` has decided, so it also notices a job that never got its place.
+ * Checks fair share from the history of a queue. It works out by itself which jobs should have a place: of each tenant, those
+ * that fell due first, until they end or wait. It does not read what `share_places` has decided, so it also notices a job that never got its place.
  */
 import type pg from 'pg';
 
@@ -26,6 +26,7 @@ interface LiveJob {
   readonly id: string;
   /** Infinity while it runs. */
   due: number;
+  hasPlace: boolean;
   next: Start;
   /** What its next start is if its lease expires. */
   afterExpiry: Start;
@@ -40,6 +41,8 @@ const HISTORY = `
   join leasehold.jobs j on j.id = e.job_id
   where j.queue = $1
   order by e.xact_id, case e.type when 'created' then j.key_seq end, e.id`;
+/** The simulated clock moves with each reading. A job that returns without a delay is due within this many microseconds. */
+const AT_ONCE = 10;
 const ENDS = new Set(['completed', 'dead', 'escalated']);
 const RETURNS = new Set(['failed', 'snoozed', 'released', 'suspended', 'lease_expired']);
 
@@ -58,10 +61,18 @@ export async function checkTurns(pool: pg.Pool, queue: string, places: number): 
   for (const event of rows) {
     const { id, tenant, type, at } = event;
     const due = event.due ?? at;
+    for (const ofTenant of live.values()) givePlaces(ofTenant, places, at);
     const jobs = live.get(tenant) ?? [];
     const job = jobs.find((one) => one.id === id);
     if (type === 'created')
-      jobs.push({ id, due, next: 'start', afterExpiry: 'restart', passedBy: new Map() });
+      jobs.push({
+        id,
+        due,
+        hasPlace: false,
+        next: 'start',
+        afterExpiry: 'restart',
+        passedBy: new Map(),
+      });
     if (job === undefined) continue;
     if (type === 'lease_expired') recovered.add(id);
     if (ENDS.has(type)) {
@@ -70,10 +81,12 @@ export async function checkTurns(pool: pg.Pool, queue: string, places: number): 
       job.next = type === 'lease_expired' ? job.afterExpiry : 'start';
       if (type === 'lease_expired') job.afterExpiry = 'start';
       job.due = due;
+      job.hasPlace = due <= at + AT_ONCE;
     } else if (type === 'step' && job.afterExpiry === 'start') {
       job.afterExpiry = 'restart_after_step';
     } else if (type === 'claimed') {
       job.due = Number.POSITIVE_INFINITY;
+      job.hasPlace = true;
       job.passedBy.clear();
       countStart(event, job.next);
     }
@@ -87,7 +100,7 @@ export async function checkTurns(pool: pg.Pool, queue: string, places: number): 
     // W.6: a claim that has a recovered job may have to leave other recovered jobs waiting.
     const hasRecovered = claims.get(at)?.some(({ id }) => recovered.has(id)) === true;
     for (const [waiting, jobs] of live) {
-      for (const { id, passedBy } of jobs.slice(0, places).filter(({ due }) => due <= at)) {
+      for (const { id, passedBy } of jobs.filter(({ hasPlace, due }) => hasPlace && due <= at)) {
         if (hasRecovered && recovered.has(id)) continue;
         const count = (passedBy.get(what) ?? 0) + 1;
         passedBy.set(what, count);
@@ -97,4 +110,12 @@ export async function checkTurns(pool: pg.Pool, queue: string, places: number): 
       }
     }
   }
+}
+
+/** Gives the free places of a tenant to its jobs that fell due first. */
+function givePlaces(jobs: readonly LiveJob[], places: number, now: number): void {
+  const free = places - jobs.filter(({ hasPlace }) => hasPlace).length;
+  if (free <= 0) return;
+  const waiting = jobs.filter(({ hasPlace, due }) => !hasPlace && due <= now);
+  for (const job of waiting.toSorted((a, b) => a.due - b.due).slice(0, free)) job.hasPlace = true;
 }

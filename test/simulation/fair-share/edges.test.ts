@@ -80,16 +80,13 @@ test('X.3 all older jobs without a key go first', async () => {
 test.each([
   ['sleeping', `wait($1, $2, $3, 'nap', 'sleep', ${MINUTE})`],
   ['retrying', `fail($1, $2, $3, '{"code": "busy", "message": "Busy."}', 'transient', ${MINUTE})`],
-])(
-  'X.3 delayed and %s jobs keep their places, and hold up only their own tenant',
-  async (_, call) => {
-    await tenants.add('a', 1, { delay_ms: MINUTE });
-    await tenants.add('a', 2);
-    const [job] = await tenants.claim(1);
-    await db.pool.query(`select leasehold.${call}`, [job?.job_id, job?.owner, job?.fencing_token]);
-    await tenants.add('b', 3);
-    expect(await run(6)).toBe('bbb');
-    await tenants.pass(2 * MINUTE);
-    expect(await run(6)).toBe('aaa');
-  },
-);
+])('K.5 delayed and %s jobs hold up nobody', async (_, call) => {
+  await tenants.add('a', 1, { delay_ms: MINUTE });
+  await tenants.add('a', 2);
+  const [job] = await tenants.claim(1);
+  await db.pool.query(`select leasehold.${call}`, [job?.job_id, job?.owner, job?.fencing_token]);
+  await tenants.add('b', 3);
+  expect(await run(6)).toBe('abbb');
+  await tenants.pass(2 * MINUTE);
+  expect(await run(6)).toBe('aa');
+});

@@ -30,7 +30,7 @@ export async function openTenants({ pool }: TestDatabase, seed: number, settings
   await pool.query('select setseed($1), leasehold.configure_queue($2, $3)', [
     random.next(),
     queue,
-    { key_after_death: 'continue', lease_seconds: LEASE_SECONDS, ...settings },
+    { key_mode: 'fair', key_after_death: 'continue', lease_seconds: LEASE_SECONDS, ...settings },
   ]);
   const { rows } = await pool.query<{ now: Date }>('select virtual.peek() as now');
   const newId = (): string => random.uuidv7(Number(rows[0]?.now));

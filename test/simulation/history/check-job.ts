@@ -89,11 +89,12 @@ function checkPlace(rows: JobRows, replay: JobReplay, fault: Fault): void {
   differs('owner', row.owner, replay.owner);
   differs('cancel requested', row.cancel_requested, replay.cancelRequested);
   differs('unknown failures', row.unknown_failures, replay.unknownFailures);
-  differs(
-    'parked',
-    row.lane === 9,
-    job !== undefined && (job.ordering_key !== null || replay.follows) && !replay.unparked,
-  );
+  if (job?.is_fair !== true)
+    differs(
+      'parked',
+      row.lane === 9,
+      job !== undefined && (job.ordering_key !== null || replay.follows) && !replay.unparked,
+    );
   if (row.lane === 0) leaseEndsAt(row.run_at);
 }
 

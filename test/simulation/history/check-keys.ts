@@ -29,7 +29,7 @@ const eventsOfKeys = (column: 'ordering_key' | 'dedup_key'): string =>
    from leasehold.job_events e
    join leasehold.jobs j on j.id = e.job_id
    left join leasehold.queues q on q.name = j.queue
-   where j.${column} is not null
+   where j.${column} is not null ${column === 'ordering_key' ? `and q.key_mode is distinct from 'fair'` : ''}
      and e.type in ('created', 'unparked', 'claimed', 'completed', 'cancelled', 'dead', 'escalated', 'retried', 'discarded',
        'failed', 'snoozed', 'released', 'suspended', 'lease_expired')
    order by j.queue, j.${column}, e.id`;
@@ -66,7 +66,7 @@ const ENDS = new Set(['completed', 'cancelled', 'dead', 'escalated', 'discarded'
 
 /**
  * Checks that jobs of an ordering key are released in order, never more at once than the queue allows, and none past
- * a dead job that blocks the key.
+ * a dead job that blocks the key. Fair share keeps no order: test/simulation/fair-share/ checks it.
  */
 export async function checkOrderingKeys(
   client: pg.ClientBase,

@@ -6,7 +6,7 @@ import { streamRows } from './rows.ts';
 const SLEEPING = `
   select t.job_id from leasehold.job_state s
   join leasehold.steps t on t.job_id = s.job_id and t.name = s.waits_for
-  where s.lane between 1 and 4 and s.run_at > (select max(at) + interval '1 hour' from leasehold.job_events)
+  where s.lane in (1, 2, 3, 4, 9) and s.run_at > (select max(at) + interval '1 hour' from leasehold.job_events)
     and not exists (select from leasehold.job_events e where e.job_id = s.job_id and e.type = 'edited')`;
 
 /** Each query returns the jobs that break a rule. None calls a routine, because the routine may be the broken part. */

@@ -30,6 +30,8 @@ export interface JobRow {
   /** From the current settings, if the queue escalates. */
   readonly escalate_after: number | null;
   readonly ordering_key: string | null;
+  /** With fair share, the log does not say who has a place. */
+  readonly is_fair: boolean;
   readonly steps: Record<string, string> | null;
 }
 
@@ -79,6 +81,7 @@ const MS = (column: string): string => `(extract(epoch from ${column}) * 1000)::
 
 const QUERIES = {
   jobs: `select j.id as job_id, j.queue, j.max_attempts, j.max_unknown_attempts, j.ordering_key,
+      exists (select from leasehold.queues q where q.name = j.queue and q.key_mode = 'fair') as is_fair,
       (select coalesce(j.escalate_after, q.escalate_after) from leasehold.queues q
        where q.name = j.queue and q.on_exhausted = 'escalate') as escalate_after,
       (select jsonb_object_agg(t.name, t.state) from leasehold.steps t where t.job_id = j.id) as steps

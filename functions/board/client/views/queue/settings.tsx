@@ -55,6 +55,10 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
     options: { dead: 'is dead', escalate: 'needs a person' },
   },
   escalate_after: { label: 'Failures until it needs a person', kind: 'number', required: true },
+  key_mode: {
+    label: 'Ordering keys',
+    options: { ordered: 'keep an order', fair: 'are tenants that take turns' },
+  },
   key_concurrency: {
     label: 'Open jobs per ordering key',
     hint: '1 keeps strict order',

@@ -1,0 +1,157 @@
+-- Fair share: in a queue with key_mode = fair, each ordering key is a tenant, and has key_concurrency places.
+--
+-- Only a job with a place is in a lane from which claims take jobs. All others are parked. So a tenant never has more jobs
+-- ahead of another tenant than it has places, even if 100,000 fall due together. Claims know nothing of all this.
+--
+-- The places go to the jobs that are due first. A place that no due job needs is lent to the job that falls due next, so no timer
+-- has to hand it out. That job goes back to the lane "parked" as soon as another one can start earlier. So a job that is delayed,
+-- sleeps, backs off or waits holds up nobody.
+--
+-- The history has no rows for these moves, because a job that sleeps may be moved for each other job of its tenant.
+
+-- leasehold.share_places: gives the places of a tenant to its jobs that can start first. Returns how many jobs have got one, or
+-- null if other transactions have locked jobs that should have moved. It passes these jobs, and those that wait for the job that
+-- they replace. The caller has locked the key. Internal: unpark calls it.
+--
+--   p_free  how many places no job has; negative after key_concurrency was lowered
+create or replace function leasehold.share_places(q leasehold.queues, p_key text, p_free int) returns int
+language plpgsql
+as $$
+declare
+  v_max_locked constant int := 100;
+  v_locked uuid[] := '{}';
+  v_placed int := 0;
+  v_next record;
+  v_borrower leasehold.job_state;
+begin
+  while cardinality(v_locked) < v_max_locked loop
+    v_next := leasehold.next_parked(q, p_key, v_locked);
+    exit when v_next.start_at is null;
+
+    if p_free <= 0 then
+      v_borrower := leasehold.last_borrower(q.name, p_key, v_next.start_at, v_locked);
+      exit when v_borrower.job_id is null;
+      if leasehold.try_move(v_borrower, leasehold.lane('parked'), v_borrower.run_at) then
+        p_free := p_free + 1;
+      else
+        v_locked := v_locked || v_borrower.job_id;
+      end if;
+    end if;
+    continue when p_free <= 0;
+
+    if leasehold.try_move(v_next.job, (v_next.job).home_lane, v_next.start_at) then
+      p_free := p_free - 1;
+      v_placed := v_placed + 1;
+    else
+      v_locked := v_locked || (v_next.job).job_id;
+    end if;
+  end loop;
+  return case when v_locked = '{}' then v_placed end;
+end
+$$;
+
+-- leasehold.next_parked: the parked job of a tenant that can start first, and when; or nulls. It passes the jobs in p_skipped.
+-- That time is now or later, so the job goes behind all jobs of other tenants that are due already. The tenant's rate limit holds
+-- back new starts, but no job that resumes after a wait. Internal.
+create or replace function leasehold.next_parked(
+  q leasehold.queues,
+  p_key text,
+  p_skipped uuid[],
+  out job leasehold.job_state,
+  out start_at timestamptz
+)
+language plpgsql
+as $$
+declare
+  v_now constant timestamptz := clock_timestamp();
+  v_new_from constant timestamptz := leasehold.key_start_at(q, p_key, v_now);
+  v_found record;
+begin
+  select head.job, greatest((head.job).run_at, kind.earliest) as start_at into v_found
+  from (values (true, v_new_from), (false, v_now)) kind (is_new, earliest)
+  cross join lateral (
+    select s as job
+    from leasehold.job_state s
+    where s.queue = q.name and s.ordering_key = p_key and s.lane + 0 = leasehold.lane('parked') and s.after_job_id is null
+      and (s.waits_for is null) = kind.is_new and s.job_id <> all (p_skipped)
+    order by s.run_at
+    limit 1
+  ) head
+  order by 2, (head.job).run_at
+  limit 1;
+  job := v_found.job;
+  start_at := v_found.start_at;
+end
+$$;
+
+-- leasehold.last_borrower: of the jobs that have a place of this tenant and are due after p_start, the one that is due last; or
+-- null. It passes the jobs in p_skipped. Internal.
+-- "offset 0" keeps Postgres from reading all delayed jobs of the queue in the claim index.
+create or replace function leasehold.last_borrower(p_queue text, p_key text, p_start timestamptz, p_skipped uuid[])
+returns leasehold.job_state
+language plpgsql
+as $$
+declare
+  r leasehold.job_state;
+begin
+  select placed.* into r
+  from (
+    select s.*
+    from leasehold.job_state s
+    where s.queue = p_queue and s.ordering_key = p_key and s.lane between leasehold.lane('urgent') and leasehold.lane('low')
+    offset 0
+  ) placed
+  where placed.run_at > p_start and placed.job_id <> all (p_skipped)
+  order by placed.run_at desc
+  limit 1;
+  return r;
+end
+$$;
+
+-- leasehold.try_move: gives a pending job another lane and due time, and returns true. Returns false if another transaction has
+-- locked its row, or has changed it since the caller has read r. Internal.
+create or replace function leasehold.try_move(r leasehold.job_state, p_lane int, p_run_at timestamptz) returns boolean
+language plpgsql
+as $$
+declare
+  v_row leasehold.job_state;
+begin
+  select s.* into v_row from leasehold.job_state s where s.job_id = r.job_id for no key update skip locked;
+  if (v_row.queue, v_row.lane, v_row.home_lane, v_row.run_at) is distinct from (r.queue, r.lane, r.home_lane, r.run_at) then
+    return false;
+  end if;
+  update leasehold.job_state s set lane = p_lane, run_at = p_run_at where s.job_id = r.job_id;
+  return true;
+end
+$$;
+
+-- leasehold.share_places_at_commit: the due time of a job has changed, so it may get or lose a place. Does nothing for a job
+-- without an ordering key, or in strict order. Internal.
+create or replace function leasehold.share_places_at_commit(p_queue text, p_key text) returns void
+language plpgsql
+as $$
+begin
+  if p_key is not null and leasehold.is_fair(p_queue) then
+    perform leasehold.check_key_at_commit('ordering', p_queue, p_key, 'leasehold');
+  end if;
+end
+$$;
+
+-- leasehold.waits_for_key: whether a parked job waits for other jobs of its key. With fair share, one that is not due waits only
+-- for its time. Internal.
+create or replace function leasehold.waits_for_key(r leasehold.job_state) returns boolean
+language sql
+stable
+as $$
+  select r.run_at <= clock_timestamp() or not leasehold.is_fair(r.queue)
+$$;
+
+-- leasehold.is_fair: whether the ordering keys of a queue are tenants. Internal.
+create or replace function leasehold.is_fair(p_queue text) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return exists (select from leasehold.queues q where q.name = p_queue and q.key_mode = 'fair');
+end
+$$;
