@@ -147,6 +147,7 @@ begin
   v_now := clock_timestamp();
   if v_met_leases or v_first_expiry <= v_now then
     select l.ctids, l.run_ats into ctids, run_ats from leasehold.reread_taken(v_taken, run_ats, v_now) l;
+    v_starts := v_starts - (cardinality(v_taken) - coalesce(cardinality(ctids), 0));
   end if;
   if q.rate_limit_jobs is not null then
     perform leasehold.record_starts(p_queue, v_starts);
