@@ -15,7 +15,7 @@ const times = <Item>(length: number, create: (at: number) => Item) =>
   Array.from({ length }, (_, at) => create(at));
 const parent = defineJob({
   type: 'parent',
-  // No heartbeat passes a spawn, and on a busy machine this one takes longer than the default lease.
+  // A heartbeat waits for the spawn, which can outlast the default lease on a busy machine.
   lease: '10 min',
   run: async (_job, ctx) => {
     const ids = await ctx.spawn(
@@ -80,7 +80,7 @@ test('K.9 a job spawns 100,000 children, and joins their results', async () => {
   await pool.query(
     `update leasehold.children set state = 'succeeded', result = to_jsonb(position)`,
   );
-  await overTcp.reschedule(job.id, { delay: '0 s' });
+  await overTcp.reschedule(job.id, { runAt: new Date(0) });
   await overTcp.runDue();
   expect(await overTcp.result(job)).toBe(MOST);
 });

@@ -61,7 +61,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
   {
     name: 'D.7 a join ends with its first child',
     rule: 'children_match',
-    shownBy: 18,
+    shownBy: 33,
     faults: [
       {
         routine: 'join_state',
@@ -73,7 +73,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
   {
     name: 'D.7 a batch of completions does not tell the parents',
     rule: 'children_match',
-    shownBy: 3,
+    shownBy: 6,
     faults: [{ routine: 'complete_batch', from: 'and s.is_linked is null', to: '' }],
   },
   {

@@ -62,6 +62,25 @@ withFront('X.1 jobs in two databases', () => {
     ).toEqual([]);
   });
 
+  test('K.9 jobs move to another queue only within their database', async () => {
+    const { front } = cluster;
+    const id = await addJob(front.sql, { queue: 'was-in-home', type: 'mail' });
+    await expect(call(front, 'move_jobs', 'mail', 'was-in-home', 'in-second')).rejects.toThrow(
+      '"in-second" lives in another database',
+    );
+    await call(front, 'move_jobs', 'mail', 'was-in-home', 'now-in-home');
+    expect(await claimJob(front.sql, 'now-in-home', 'w')).toMatchObject({ job_id: id });
+  });
+
+  test('K.8 a worker reads the children of its job in pages', async () => {
+    const id = await running('in-second');
+    const jobs = [1, 2].map(() => newJob({ queue: 'in-second', delay_ms: 3_600_000 }));
+    await call(cluster.front, 'spawn', id, 'w', 1, 'parts', jobs);
+    expect(await call(cluster.front, 'load_children', id, 'w', 1, 'parts', 1)).toMatchObject([
+      { result: `["${jobs[1]?.id}"]`, is_last: true },
+    ]);
+  });
+
   test.each([
     ['discard', 'discarded'],
     ['retry', 'retried'],
