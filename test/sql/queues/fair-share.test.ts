@@ -19,6 +19,7 @@ const lab = await createStepLab();
 const { sql, pool } = lab.db;
 beforeEach(async () => {
   await lab.configure({ key_mode: 'fair', key_after_death: 'continue', key_concurrency: 1 });
+  await freeKeys(); // ends the round that new settings begin
 });
 
 const add = (job: Partial<NewJob> = {}) => addJob(sql, { queue: lab.queue, ...ACME, ...job });
