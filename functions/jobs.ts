@@ -15,7 +15,6 @@ import type {
 } from '../shared/database/transaction.ts';
 import { afterCommit } from '../shared/dispatch/dispatcher.ts';
 import type { DispatchDeps } from '../shared/dispatch/platform.ts';
-import { runDue } from '../shared/dispatch/run-due.ts';
 import type { RunDueOptions, RunDueResult } from '../shared/dispatch/run-due.ts';
 import { cancelJob, unlessCancelled } from '../shared/jobs/cancel.ts';
 import type { Env, Hooks } from '../shared/jobs/context.ts';
@@ -341,6 +340,7 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
     },
     runDue: async (options = {}) => {
       checkCount('concurrency', options.concurrency, MAX_CONCURRENCY);
+      const { runDue } = await import('../shared/dispatch/run-due.ts');
       return await runDue(await ports.deps(), options);
     },
     wake: async () => {
