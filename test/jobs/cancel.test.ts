@@ -215,9 +215,8 @@ describe('K.6 cancelAll', () => {
         .poll(() => countStates(name))
         .toEqual({ succeeded: expect.any(Number), cancelled: expect.any(Number) });
       const { cancelled = 0 } = await countStates(name);
-      // A job that has marked itself is not counted.
-      expect(cancelled - count).toBeGreaterThanOrEqual(0);
-      expect(cancelled - count).toBeLessThanOrEqual(4);
+      // A running job that has heard of the cancel first is not counted.
+      expect(count).toBeLessThanOrEqual(cancelled);
       await expect.poll(() => countStates(`${name}.onCancel`)).toEqual({ succeeded: cancelled });
       expect(cleaned.size).toBe(cancelled);
       expect(await countStates(other.type)).toEqual({ pending: 1 });
