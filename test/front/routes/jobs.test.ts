@@ -4,6 +4,7 @@ import { expect, test } from 'vitest';
 import { withClient } from '../../../infra/front/addresses.ts';
 import { setUpFront } from '../../../infra/front/set-up-front.ts';
 import { callSql } from '../../../shared/database/call-sql.ts';
+import { unlessCancelled } from '../../../shared/jobs/cancel.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import { addJob, claimJob, newJob } from '../../sql/support/lease-core.ts';
 import { call, stoppedJob, useCluster } from '../support/sql-front.ts';
@@ -34,6 +35,23 @@ withFront('X.1 jobs in two databases', () => {
       code: 'LH001',
       message: 'owner: give 1 to 200 characters',
     });
+  });
+
+  test('K.6 a cancel by a tag reaches both databases', async () => {
+    const { sql } = cluster.front;
+    const queues = ['in-home', 'in-second'];
+    const [job_id = ''] = await Promise.all(
+      queues.map((queue) => addJob(sql, { queue, tags: ['both'] })),
+    );
+    expect(await callSql(sql, 'check_cancelled', { job_id })).toEqual([{ check_cancelled: false }]);
+    expect(await callSql(sql, 'cancel_matching', { actor: 'tom', tag: 'both' })).toEqual([
+      { count: 2, more: false },
+    ]);
+    for (const args of [{ job_id }, {}])
+      expect(await callSql(sql, 'continue_cancel', args)).toEqual([{ count: 0, more: false }]);
+    const guarded = unlessCancelled(sql, job_id, () => expect.unreachable('cancelled'));
+    await expect(addJob(guarded, { queue: 'in-second' })).rejects.toThrow('cancelled');
+    expect(await call(cluster.front, 'has_due', 'in-second')).toEqual([false]);
   });
 
   test('X.1 a batch of reports keeps its order, also when the front has forgotten the jobs', async () => {
