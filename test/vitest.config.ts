@@ -27,7 +27,7 @@ const QUICK = inFolders(
 );
 /** Hosts, installations, kills and storms. They mostly wait. */
 const SLOW = [
-  ...inFolders('acceptance', 'examples', 'package', 'recipes', 'start'),
+  ...inFolders('acceptance', 'apps', 'examples', 'package', 'recipes', 'start'),
   'test/front/node.test.ts',
   'test/outbox/{late-commits,racing-relays}.test.ts',
   'test/races/racing-claimers.test.ts',
@@ -47,6 +47,7 @@ const RELEASE = [
   'test/steps/idle.test.ts',
   'test/jobs/largest-batches.test.ts',
   ...inFolders('sql/plans', 'simulation', 'broker', 'accept'),
+  'test/apps/faults.test.ts',
   'test/recipes/{migration-tools,vite}.test.ts',
   'test/front/!(node|workerd).test.ts',
   'test/front/*/*.test.ts',

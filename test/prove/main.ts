@@ -12,6 +12,7 @@ import { createPgSql } from '../../functions/platforms/node/pg.ts';
 import { startPostgres } from '../../infra/dev/postgres.ts';
 import { migrate } from '../../infra/migrate.ts';
 import { NODE_PORTS } from '../support/node-ports.ts';
+import { apps } from './apps.ts';
 import { chaos } from './chaos.ts';
 import type { Experiment } from './experiment.ts';
 import { fairShare } from './fair-share.ts';
@@ -39,10 +40,13 @@ const EXPERIMENTS: readonly Experiment[] = [
   mutations,
   chaos,
   upgrade,
+  apps,
 ];
 const CONNECTIONS = 24;
 /** Options with a value. Each experiment reads those that it knows. */
-const VALUE_OPTIONS = ['minutes', 'seed', 'seeds', 'from', 'crashes'];
+const VALUE_OPTIONS = ['minutes', 'seed', 'seeds', 'from', 'crashes', 'features', 'without'];
+/** Options without a value. */
+const FLAGS = ['faults', 'no-shrink'];
 
 const { short, help, names, options, unknown } = readArguments(process.argv.slice(2));
 
@@ -55,7 +59,7 @@ if (help || names.length === 0 || unknown.length > 0) {
   const folder = mkdtempSync(join(tmpdir(), 'leasehold-prove-'));
   const postgres = await startPostgres({
     dataDir: folder,
-    settings: { max_connections: '100', max_wal_size: '4GB', track_commit_timestamp: 'on' },
+    settings: { max_connections: '200', max_wal_size: '4GB', track_commit_timestamp: 'on' },
   });
   const stop = (): void => void postgres.stop().then(() => process.exit(130));
   process.once('SIGINT', stop);
@@ -121,19 +125,19 @@ function readArguments(args: readonly string[]): {
     strict: false,
     tokens: true,
     options: Object.fromEntries([
-      ...['short', 'help'].map((name) => [name, { type: 'boolean' as const }]),
+      ...['short', 'help', ...FLAGS].map((name) => [name, { type: 'boolean' as const }]),
       ...VALUE_OPTIONS.map((name) => [name, { type: 'string' as const }]),
     ]) as Record<string, { type: 'boolean' | 'string' }>,
   });
-  const known = ['short', 'help', ...VALUE_OPTIONS];
+  const known = ['short', 'help', ...FLAGS, ...VALUE_OPTIONS];
   return {
     short: values['short'] === true,
     help: values['help'] === true,
     names: positionals,
     options: Object.fromEntries(
-      VALUE_OPTIONS.flatMap((name) => {
+      [...VALUE_OPTIONS, ...FLAGS].flatMap((name) => {
         const value = values[name];
-        return typeof value === 'string' ? [[name, value]] : [];
+        return value === undefined ? [] : [[name, String(value)]];
       }),
     ),
     unknown: [

@@ -1,0 +1,256 @@
+/** Turns a plan into an app, with nothing but the public API. The app takes a note of all that it does and sees. */
+import { randomUUID } from 'node:crypto';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { isDeepStrictEqual } from 'node:util';
+import { defineJob, PermanentError, Snooze, unchecked } from 'leasehold';
+import type {
+  BatchJob,
+  Enqueue,
+  Enqueued,
+  HandlerJob,
+  JobContext,
+  JobRequest,
+  Middleware,
+} from 'leasehold';
+import { leasehold } from 'leasehold/node';
+import type { NodeJobs, Running } from 'leasehold/node';
+import type pg from 'pg';
+
+import type { Answer, Fact } from './evidence.ts';
+import { getAdded, getExclusiveKeys, getExpected, getJob, PLANNED, QUEUE_BY_TYPE } from './plan.ts';
+import type { Action, Plan, Result, Type, Write } from './plan.ts';
+
+/** What the instances of an app in one process share. */
+export interface Scope {
+  readonly plan: Plan;
+  /** For the app's own transactions. */
+  readonly pool: pg.Pool;
+  /** For Leasehold. */
+  readonly database: pg.Pool;
+  readonly note: (fact: Fact) => void;
+  /** How often each place that fails on purpose was reached. */
+  readonly visits: Map<string, number>;
+}
+
+export interface App {
+  readonly jobs: NodeJobs;
+  start(): Promise<Running>;
+  enqueue(name: string, through?: Enqueue): Promise<Enqueued>;
+  request(name: string): JobRequest;
+  /** Sends the statements of an open transaction. */
+  write(
+    by: string,
+    tx: pg.ClientBase,
+    enqueue: Enqueue,
+    writes: readonly Write[],
+    job?: string,
+  ): Promise<void>;
+}
+
+interface Payload {
+  readonly name: string;
+}
+type Context = JobContext | BatchJob<Payload>['context'];
+
+export function createApp(scope: Scope): App {
+  const { plan, note } = scope;
+  const define = (type: Type) => {
+    const queue = QUEUE_BY_TYPE[type];
+    const options = {
+      type,
+      queue,
+      schema: unchecked<Payload>(),
+      ...(queue === plan.fairQueue && {
+        fairShare: ({ name }: Payload) => getJob(plan, name).tenant ?? '',
+      }),
+      ...Object.fromEntries(
+        plan.hooks.map((hook) => [
+          hook,
+          ({ id }: HandlerJob<Payload>) => note({ kind: 'told', id, hook }),
+        ]),
+      ),
+    };
+    if (type !== 'bulk')
+      return defineJob({ ...options, run: (job, ctx) => runScript(scope, app, job, ctx) });
+    return defineJob({
+      ...options,
+      runBatch: (batch) =>
+        Promise.all(
+          batch.map((job) => runScript(scope, app, job, job.context).then(job.succeed, job.fail)),
+        ),
+    });
+  };
+  const definitions = {
+    mail: define('mail'),
+    sync: define('sync'),
+    report: define('report'),
+    bulk: define('bulk'),
+  };
+  const log = (event: string, fields: unknown): void =>
+    note({ kind: 'logged', line: `${event} ${JSON.stringify(fields)}` });
+  const jobs = leasehold({
+    jobs: Object.values(definitions),
+    queues: plan.queues,
+    database: scope.database,
+    use: plan.middleware.map((name) => MIDDLEWARE[name](scope)),
+    logger: { info: () => undefined, warn: log, error: log },
+  });
+  const app: App = {
+    jobs,
+    start: () =>
+      jobs.start({
+        ...(plan.slots !== undefined && { concurrency: plan.slots }),
+        ...(plan.hasNoPolls === true && { pollInterval: false }),
+      }),
+    enqueue: (name, through = jobs.enqueue) => {
+      const { type, options } = getJob(plan, name);
+      return through(definitions[type], { name }, options);
+    },
+    request: (name) => {
+      const { type, options } = getJob(plan, name);
+      return definitions[type].job({ name }, options);
+    },
+    write: async (by, tx, enqueue, writes, job) => {
+      const keys = getExclusiveKeys(plan, getAdded(writes));
+      note({ kind: 'opened', by, keys, pid: getPid(tx), ...(job !== undefined && { job }) });
+      for (const write of writes) {
+        if ('pauseMs' in write) await sleep(write.pauseMs);
+        else if ('row' in write)
+          await tx.query('update accounts set writes = writes + 1 where id = $1', [write.row]);
+        else {
+          const { add: name, isUndone = false } = write;
+          if (isUndone) await tx.query('savepoint adding');
+          const { id, outcome } = await app.enqueue(name, enqueue);
+          if (isUndone) await tx.query('rollback to savepoint adding');
+          note({ kind: 'added', by, id, isCreated: outcome === 'created', isUndone });
+        }
+      }
+    },
+  };
+  return app;
+}
+
+export function getPid(client: pg.ClientBase): number {
+  return (client as unknown as { processID: number }).processID;
+}
+
+const MIDDLEWARE: Record<Plan['middleware'][number], (scope: Scope) => Middleware> = {
+  passes: () => ({
+    enqueue: (job, next) => {
+      job.headers['tenant'] = 'acme';
+      return next();
+    },
+    run: (_job, _ctx, next) => next().then(() => sleep(5)),
+  }),
+  throwsBefore: (scope) => ({
+    run: ({ id }, _ctx, next) =>
+      visit(scope, `${id} before`) === 1 ? Promise.reject(new Error(PLANNED)) : next(),
+  }),
+  // As a flush of traces does, while their collector is down.
+  throwsAfter: (scope) => ({
+    run: ({ id }, _ctx, next) =>
+      next().then(({ outcome }) => {
+        if (visit(scope, `${id} after ${outcome}`) === 1) throw new Error(PLANNED);
+      }),
+  }),
+};
+
+function visit({ visits }: Scope, place: string): number {
+  const count = (visits.get(place) ?? 0) + 1;
+  visits.set(place, count);
+  return count;
+}
+
+async function runScript(
+  scope: Scope,
+  app: App,
+  { id, payload }: HandlerJob<Payload>,
+  context: Context,
+): Promise<Result> {
+  const { plan, pool, note } = scope;
+  const job = getJob(plan, payload.name);
+  // The script of a job in a batch has no steps.
+  const ctx = context as JobContext;
+  const steps: string[] = [];
+  const commit = async (
+    part: string,
+    writes: readonly Write[],
+    open: (run: (tx: pg.ClientBase, enqueue: Enqueue) => Promise<void>) => Promise<unknown>,
+  ): Promise<void> => {
+    const by = `${job.name} ${part} ${randomUUID().slice(0, 8)}`;
+    await open(async (tx, enqueue) => {
+      await app.write(by, tx, enqueue, writes, id);
+      await tx.query('insert into effects values ($1)', [`${job.name} ${part}`]);
+    });
+    note({ kind: 'closed', by, isCommitted: true });
+  };
+
+  const act = async (action: Action, place: string): Promise<unknown> => {
+    switch (action.do) {
+      case 'work':
+        return action.ms > 0 && (await sleep(action.ms));
+      case 'step':
+        return steps.push(
+          await ctx.step(action.name, async (step) => {
+            note({ kind: 'began', id, part: action.name });
+            if (action.speaks === true) {
+              step.stream(action.name);
+              step.log.info(action.name);
+            }
+            await sleep(action.ms);
+            if (visit(scope, place) <= (action.failures ?? 0)) throw new Error(PLANNED);
+            note({ kind: 'finished', id, part: action.name });
+            return `${job.name} ${action.name}`;
+          }),
+        );
+      case 'transaction':
+        return await commit('transaction', action.writes, (run) =>
+          ctx.transaction('write', pool, run),
+        );
+      case 'sleep':
+        return await ctx.sleep('sleep', action.time);
+      case 'waitFor':
+        return await ctx.waitFor('signal', action.timeout && { timeout: action.timeout });
+      case 'spawn': {
+        const by = `${job.name} spawn ${randomUUID().slice(0, 8)}`;
+        note({ kind: 'opened', by, job: id, keys: getExclusiveKeys(plan, action.children) });
+        await ctx.spawn('children', action.children.map(app.request));
+        return note({ kind: 'closed', by, isCommitted: true });
+      }
+      case 'join': {
+        const children = await ctx.join('children', action.options);
+        const answers = children.map(({ state, result }) => toAnswer(plan, state, result));
+        return note({ kind: 'joined', id, answers });
+      }
+      case 'log':
+        return ctx.log.info(action.text);
+      case 'stream':
+        return ctx.stream(action.text);
+      case 'fail':
+        if (visit(scope, place) > action.times) return undefined;
+        throw action.isPermanent === true
+          ? new PermanentError(PLANNED, PLANNED)
+          : new Error(PLANNED);
+      case 'snooze':
+        if (visit(scope, place) > 1) return undefined;
+        throw new Snooze(action.time, PLANNED);
+    }
+  };
+
+  note({ kind: 'began', id, part: 'handler' });
+  for (const [index, action] of job.script.entries()) await act(action, `${id} ${index}`);
+  const result = { ...getExpected(job).result, steps };
+  if (job.finish !== undefined) {
+    await commit('finish', job.finish, (run) =>
+      ctx.finish(pool, (tx, enqueue) => run(tx, enqueue).then(() => result)),
+    );
+  }
+  note({ kind: 'finished', id, part: 'handler' });
+  return result;
+}
+
+export function toAnswer({ jobs }: Plan, state: string, result: unknown): Answer {
+  const job = jobs.find(({ name }) => name === (result as Partial<Result> | null)?.name);
+  const isRight = job !== undefined && isDeepStrictEqual(result, getExpected(job).result);
+  return { state, resultOf: isRight ? job.name : undefined };
+}

@@ -1,0 +1,96 @@
+/**
+ * One deliberate fault for each rule, to show that its check can fire. Each is a trigger in the app's database. So it does not
+ * depend on the text of a routine.
+ */
+import type { FeatureName } from './features.ts';
+
+export interface Fault {
+  readonly rule: number;
+  readonly name: string;
+  /** An app with these features shows it. */
+  readonly features: readonly FeatureName[];
+  /** When the trigger fires, and on which table of the schema `leasehold`. */
+  readonly on: readonly [event: string, table: string];
+  /** Its statements. They may change `new`. */
+  readonly body: string;
+}
+
+export const FAULTS: readonly Fault[] = [
+  {
+    rule: 1,
+    name: 'a job that waits forgets its steps',
+    features: ['steps', 'sleeps'],
+    on: ['before insert', 'job_events'],
+    body: `delete from leasehold.steps where job_id = new.job_id and name in ('one', 'two') and new.type = 'suspended'`,
+  },
+  {
+    rule: 2,
+    name: 'a job with a priority is not stored completely',
+    features: ['priority'],
+    on: ['before insert', 'job_state'],
+    body: `if new.home_lane <> leasehold.lane('normal') then return null; end if`,
+  },
+  {
+    rule: 3,
+    name: 'a producer holds a lock until it commits',
+    features: ['transactions'],
+    on: ['before insert', 'jobs'],
+    body: 'perform pg_advisory_xact_lock(1)',
+  },
+  {
+    rule: 4,
+    name: 'a delayed job holds up its whole queue',
+    features: ['delay'],
+    on: ['before insert', 'job_state'],
+    body: `new.run_at := greatest(new.run_at,
+      (select max(run_at) from leasehold.job_state where queue = new.queue and lane <> leasehold.lane('leased')))`,
+  },
+  {
+    rule: 5,
+    name: 'a job is dropped after its first step',
+    features: ['steps'],
+    on: ['after insert', 'steps'],
+    body: `perform leasehold.cancel(new.job_id, 'leasehold', 'expired')`,
+  },
+  {
+    rule: 6,
+    name: 'a piece of a stream stands twice',
+    features: ['streams'],
+    on: ['before insert', 'output_chunks'],
+    body: `new.value := to_jsonb(repeat(new.value #>> '{}', 2))`,
+  },
+  {
+    rule: 7,
+    name: 'results are left out',
+    features: ['children', 'join'],
+    on: ['before insert', 'job_events'],
+    body: 'new.result := null',
+  },
+  {
+    rule: 8,
+    name: 'a parent does not know its children',
+    features: ['children', 'delay', 'signals', 'cancel'],
+    on: ['before insert', 'children'],
+    body: 'return null',
+  },
+  {
+    rule: 9,
+    name: 'the database forgets onDead',
+    features: ['deaths', 'onDead'],
+    on: ['before insert or update', 'queues'],
+    body: `new.declared := (select jsonb_object_agg(key, value) from jsonb_each(new.declared) where key not like 'on_dead%')`,
+  },
+  {
+    rule: 10,
+    name: 'the database forgets a concurrency',
+    features: ['concurrency', 'enqueueAll'],
+    on: ['before insert or update', 'queues'],
+    body: 'new.concurrency := null',
+  },
+];
+
+export function toSql({ on: [event, table], body }: Fault): string {
+  return `
+    create function public.fault() returns trigger language plpgsql as $$ begin ${body}; return new; end $$;
+    create trigger fault ${event} on leasehold.${table} for each row execute function public.fault()`;
+}

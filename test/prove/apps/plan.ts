@@ -1,0 +1,145 @@
+/** An app as plain data: its queues, its jobs and what they do, who adds them, and what disturbs them. */
+import type { Duration, EnqueueOptions, JoinOptions } from 'leasehold';
+import type { NodeOptions } from 'leasehold/node';
+
+export interface Plan {
+  readonly seed: number;
+  readonly features: readonly string[];
+  readonly queues: Record<Queue, QueueSettings>;
+  /** The queue whose jobs name a tenant instead of an ordering key. */
+  fairQueue?: Queue;
+  readonly jobs: PlannedJob[];
+  /** One round after another. The producers of a round overlap. */
+  readonly rounds: Producer[][];
+  readonly disturbances: Disturbance[];
+  readonly hooks: ('onDead' | 'onCancel')[];
+  readonly middleware: ('passes' | 'throwsBefore' | 'throwsAfter')[];
+  workers: number;
+  /** The slots of each worker. */
+  slots?: number;
+  /** Without polls, a lost wake-up stops the app. */
+  hasNoPolls?: boolean;
+  sharesPool?: boolean;
+  retriesDeadJobs?: boolean;
+}
+
+export const QUEUE_BY_TYPE = { mail: 'main', sync: 'main', report: 'side', bulk: 'side' } as const;
+export type Type = keyof typeof QUEUE_BY_TYPE;
+export type Queue = (typeof QUEUE_BY_TYPE)[Type];
+type QueueSettings = Mutable<NonNullable<NonNullable<NodeOptions['queues']>[string]>>;
+type Mutable<Value> = { -readonly [Key in keyof Value]: Value[Key] };
+
+export interface PlannedJob {
+  readonly name: string;
+  /** `bulk` runs in batches, and so has no steps. */
+  type: Type;
+  /** A job has children only on the next level, and each level has its own keys. So no plan waits for itself. */
+  readonly level: number;
+  tenant?: string;
+  readonly options: Mutable<EnqueueOptions>;
+  readonly script: Action[];
+  /** What the job writes in `ctx.finish`. */
+  finish?: Write[];
+  resultBytes?: number;
+}
+
+export type Action =
+  | { readonly do: 'work'; readonly ms: number }
+  | {
+      readonly do: 'step';
+      readonly name: string;
+      readonly ms: number;
+      failures?: number;
+      speaks?: boolean;
+    }
+  | { readonly do: 'transaction'; readonly writes: Write[] }
+  | { readonly do: 'sleep'; readonly time: Duration }
+  | { readonly do: 'waitFor'; readonly timeout?: Duration }
+  | { readonly do: 'spawn'; readonly children: readonly string[] }
+  | { readonly do: 'join'; options?: JoinOptions }
+  | { readonly do: 'log' | 'stream'; readonly text: string }
+  | { readonly do: 'fail'; readonly times: number; readonly isPermanent?: boolean }
+  | { readonly do: 'snooze'; readonly time: Duration };
+
+/** One statement of a transaction. A transaction writes at most one `row`, so the app has no deadlock of its own. */
+export type Write =
+  | { readonly add: string; isUndone?: boolean }
+  | { readonly row: number }
+  | { readonly pauseMs: number };
+
+export interface Producer {
+  way: 'enqueue' | 'enqueueAll' | 'transaction';
+  readonly writes: Write[];
+  rollsBack?: boolean;
+  isRepeatableRead?: boolean;
+}
+
+/** It comes when the app has taken this many notes, or has become quiet. */
+export type Disturbance = { readonly afterNotes: number } & (
+  | { readonly do: 'cancel' | 'signal' | 'reschedule'; readonly job: string }
+  | { readonly do: 'cancelAll'; readonly tag: string }
+  | { readonly do: 'pause'; readonly queue: Queue; readonly ms: number }
+  | { readonly do: 'retry' | 'restart' | 'kill' }
+);
+
+/** A wait of this length ends only when the app ends it. It does so when all else has come to rest. */
+export const LONG = '1 hour';
+/** The message of each error that the plan asks for. */
+export const PLANNED = 'planned';
+export const ROWS = 2;
+
+export function getJob({ jobs }: Plan, name: string): PlannedJob {
+  const job = jobs.find((one) => one.name === name);
+  if (job === undefined) throw new Error(`The plan has no job "${name}".`);
+  return job;
+}
+
+export function findAction<Kind extends Action['do']>(
+  { script }: PlannedJob,
+  kind: Kind,
+): (Action & { do: Kind }) | undefined {
+  return script.find((action): action is Action & { do: Kind } => action.do === kind);
+}
+
+export function getAdded(writes: readonly Write[]): string[] {
+  return writes.flatMap((write) => ('add' in write ? [write.add] : []));
+}
+
+/** The keys that only one job can have. Those who add the same one may wait for each other. */
+export function getExclusiveKeys(plan: Plan, names: readonly string[]): string[] {
+  return names.flatMap((name) => {
+    const { type, options } = getJob(plan, name);
+    return [
+      options.dedupKey && `dedup ${QUEUE_BY_TYPE[type]} ${options.dedupKey}`,
+      options.uniqueKey && `unique ${type} ${options.uniqueKey}`,
+      options.debounce && `debounce ${type} ${options.debounce.key}`,
+    ].filter((key) => key !== undefined);
+  });
+}
+
+export interface Result {
+  readonly name: string;
+  readonly steps: readonly string[];
+  readonly filler: string;
+}
+
+/** What the job returns and says in an undisturbed run. */
+export function getExpected({ name, script, resultBytes = 0 }: PlannedJob): {
+  readonly result: Result;
+  readonly text: string;
+  readonly lines: readonly string[];
+} {
+  const steps = script.flatMap((action) =>
+    action.do === 'step' ? [`${name} ${action.name}`] : [],
+  );
+  const said = (kind: 'log' | 'stream'): string[] =>
+    script.flatMap((action) => {
+      if (action.do === 'step') return action.speaks === true ? [action.name] : [];
+      return action.do === kind ? [action.text] : [];
+    });
+  return {
+    result: { name, steps, filler: 'x'.repeat(resultBytes) },
+    text: said('stream').join(''),
+    lines: said('log'),
+  };
+}

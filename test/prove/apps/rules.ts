@@ -1,0 +1,393 @@
+/** Ten rules that hold for any app, whatever its features. Each check returns what breaks its rule, in words. */
+import { milliseconds } from '../../../shared/lib/time.ts';
+import type { Duration } from '../../../shared/lib/time.ts';
+import { getEnd, getEvents, getNotes, getState } from './evidence.ts';
+import type { Answer, Evidence, JobEvent, Note, StoredJob } from './evidence.ts';
+import { findAction, getExclusiveKeys, getExpected, PLANNED } from './plan.ts';
+import type { Queue } from './plan.ts';
+
+export const RULES: readonly {
+  readonly text: string;
+  check(evidence: Evidence): Iterable<string>;
+}[] = [
+  { text: 'Without a crash, finished work never runs again', check: checkFinishedWork },
+  { text: 'Each committed job ends, and no other one runs', check: checkEnds },
+  { text: "The app's transactions neither fail nor wait because of us", check: checkTransactions },
+  { text: 'A due job starts, unless a limit or its key holds it back', check: checkStarts },
+  { text: 'No job that has begun is dropped without a word', check: checkDrops },
+  { text: 'Streams, logs and results are those of an undisturbed run', check: checkOutput },
+  { text: '`join` and `result` give every answer, or throw', check: checkAnswers },
+  { text: 'After a cancel, nothing new starts in that tree', check: checkCancels },
+  { text: '`onDead` and `onCancel` are added once per end', check: checkHooks },
+  { text: 'Order and limits hold', check: checkOrderAndLimits },
+];
+
+export interface Violation {
+  /** 1 to 10. */
+  readonly rule: number;
+  readonly text: string;
+}
+
+export function judge(evidence: Evidence): Violation[] {
+  return RULES.flatMap(({ check }, index) =>
+    [...new Set(check(evidence))].map((text) => ({ rule: index + 1, text })),
+  );
+}
+
+function* checkFinishedWork({ plan, jobs, notes, effects }: Evidence): Iterable<string> {
+  const hasKill = plan.features.includes('kill');
+  for (const job of jobs) {
+    if (hasKill && getEvents(job, 'lease_expired').length > 0) continue;
+    const finished = new Set<string>();
+    for (const note of notes) {
+      if (note.kind === 'finished' && note.id === job.id) finished.add(note.part);
+      if (note.kind === 'began' && note.id === job.id && finished.has(note.part))
+        yield `${job.name} has finished "${note.part}", and ran it again`;
+    }
+  }
+  // Not even a crash repeats these.
+  for (const effect of effects)
+    if (count(effects, effect) > 1) yield `${effect} has committed twice`;
+}
+
+function* checkEnds({ jobs, notes }: Evidence): Iterable<string> {
+  for (const job of jobs)
+    if (getState(job) === 'open') yield `${job.name} (${job.type}) has not ended`;
+  for (const { by, id, isCreated, isUndone } of getNotes(notes, 'added')) {
+    const closed = findNote(notes, 'closed', by);
+    if (!isCreated || closed === undefined) continue;
+    const exists = jobs.some((job) => job.id === id);
+    const hasRun = getNotes(notes, 'began').some((note) => note.id === id);
+    if (closed.isCommitted && isUndone !== true) {
+      if (!exists) yield `a job of ${by} was committed, and is lost`;
+    } else if (exists || hasRun) yield `a job of ${by} was rolled back, and exists`;
+  }
+}
+
+/** What a worker sends for a running job. If that waits for a transaction of the app, the job can lose its lease. */
+const UNDER_LEASE =
+  /leasehold\.(complete|fail|heartbeat|snooze|wait|append_output|\w+_steps?)\w*\(/;
+
+const SERIALIZATION_FAILURE = '40001';
+
+function* checkTransactions({ jobs, notes }: Evidence): Iterable<string> {
+  const all = getNotes(notes, 'opened').map((opened) => ({
+    ...opened,
+    until: findNote(notes, 'closed', opened.by)?.at ?? Infinity,
+  }));
+  type Transaction = (typeof all)[number];
+  const shareKey = (one: Transaction, other: Transaction): boolean =>
+    one !== other &&
+    one.at <= other.until &&
+    other.at <= one.until &&
+    one.keys.some((key) => other.keys.includes(key));
+  const mayDeadlock = (one: Transaction): boolean => all.some((other) => shareKey(one, other));
+
+  for (const { by, pid, query, at } of getNotes(notes, 'blocked')) {
+    const routine = /leasehold\.\w+/.exec(query)?.[0];
+    const holder = all.find((one) => one.by === by);
+    const waiter = all.findLast((one) => one.pid === pid && one.at <= at && at <= one.until);
+    if (routine === undefined || holder === undefined) continue;
+    if (waiter === undefined ? UNDER_LEASE.test(query) : !shareKey(waiter, holder))
+      yield `${waiter?.by ?? 'a worker'} waits in ${routine} for the open transaction of ${by}`;
+  }
+  for (const { by, error, code } of getNotes(notes, 'threw')) {
+    const thrower = all.find((one) => one.by === by);
+    if (thrower !== undefined && isDeadlock(error) && mayDeadlock(thrower)) continue;
+    // As with a unique index, at `repeatable read`.
+    if (thrower !== undefined && thrower.keys.length > 0 && code === SERIALIZATION_FAILURE)
+      continue;
+    yield `${by} has thrown ${error}`;
+  }
+  for (const job of jobs) {
+    const hasDeadlock = job.events.some(({ error }) => isDeadlock(error?.message));
+    if (hasDeadlock && !all.some((one) => one.job === job.id && mayDeadlock(one)))
+      yield `${job.name} has failed with a deadlock`;
+  }
+}
+
+function isDeadlock(message = ''): boolean {
+  return /deadlock/i.test(message);
+}
+
+function* checkStarts({ jobs, notes }: Evidence): Iterable<string> {
+  for (const { id } of getNotes(notes, 'stalled')) {
+    const job = jobs.find((one) => one.id === id);
+    yield `${job?.name} (${job?.type}) did not go on, and nothing held it back`;
+  }
+}
+
+function* checkDrops({ plan, jobs, notes }: Evidence): Iterable<string> {
+  const asked = new Set(getNotes(notes, 'cancelling').map(({ id }) => id));
+  for (const job of jobs) {
+    const hasBegun = getNotes(notes, 'began').some(({ id }) => id === job.id);
+    if (!hasBegun || getState(job) !== 'cancelled') continue;
+    if (getAncestry(jobs, job).some(({ id, planned }) => asked.has(id) || planned?.options.tags))
+      continue;
+    const reason = getEnd(job)?.details?.reason;
+    const hasRecord = job.events.some(
+      ({ type, details }) => type === 'suspended' || (type === 'step' && details?.state === 'done'),
+    );
+    const isTold = getNotes(notes, 'told').some(
+      ({ id, hook }) => id === job.id && hook === 'onCancel',
+    );
+    if (reason !== 'expired' && reason !== 'replaced')
+      yield `nobody has cancelled ${job.name}: ${reason}`;
+    else if (hasRecord) yield `${job.name} was ${reason} after a step or a wait`;
+    else if (plan.hooks.includes('onCancel') && !isTold)
+      yield `${job.name} was ${reason}, without onCancel`;
+  }
+}
+
+/** The job, its parent, and so on. */
+function getAncestry(jobs: readonly StoredJob[], job: StoredJob): StoredJob[] {
+  const parent = jobs.find(({ id }) => id === job.parentId);
+  return parent === undefined ? [job] : [job, ...getAncestry(jobs, parent)];
+}
+
+const EXPECTED_CODES = ['lease_expired', 'child_failed', 'cancelled'];
+/** A job in a batch passes on what its `finish` throws after a cancel. */
+const EXPECTED_MESSAGES = [PLANNED, 'The job must stop: cancelled.'];
+
+function* checkOutput({ jobs, outputs, effects }: Evidence): Iterable<string> {
+  for (const job of jobs) {
+    const { name, planned, events } = job;
+    for (const { error } of events) {
+      if (error === null || EXPECTED_MESSAGES.includes(error.message) || isDeadlock(error.message))
+        continue;
+      if (!EXPECTED_CODES.includes(error.code))
+        yield `${name} has failed: ${error.code}, ${error.message}`;
+    }
+    if (planned === undefined) continue;
+    const hasSucceeded = getState(job) === 'succeeded';
+    if (planned.finish !== undefined && effects.includes(`${name} finish`) !== hasSucceeded)
+      yield `${name} and the rows of its finish disagree`;
+    if (!hasSucceeded) continue;
+    if (findAction(planned, 'transaction') && !effects.includes(`${name} transaction`))
+      yield `the rows of the transaction of ${name} are lost`;
+
+    const expected = getExpected(planned);
+    const { text = '', lines = [] } = outputs.find(({ id }) => id === job.id) ?? {};
+    if (text !== expected.text)
+      yield `${name} has streamed "${text}" instead of "${expected.text}"`;
+    // An attempt that broke off keeps its lines, and the next one does that work again.
+    const breaks = events.filter(
+      ({ type, endsAttempt }) => endsAttempt && !['suspended', 'completed'].includes(type),
+    );
+    for (const line of expected.lines) {
+      const copies = count(lines, line);
+      if (copies < 1 || copies > 1 + breaks.length)
+        yield `${name} has logged "${line}" ${copies} times`;
+    }
+  }
+}
+
+function* checkAnswers({ plan, jobs, notes }: Evidence): Iterable<string> {
+  const find = (id: string | undefined) => jobs.find((job) => job.id === id);
+  const describe = ({ state, resultOf }: Answer): string =>
+    `${state}, with the result of ${resultOf ?? 'no job'}`;
+  for (const { id, answers } of getNotes(notes, 'joined')) {
+    const { name, planned } = find(id) ?? {};
+    const children = (planned && findAction(planned, 'spawn')?.children) ?? [];
+    if (answers.length !== children.length)
+      yield `${name} has joined ${answers.length} of ${children.length} children`;
+    for (const [index, answer] of answers.entries()) {
+      const child = children[index] ?? '';
+      // The child itself, or a job that stands for it by a key, or by the key of such a job.
+      const names = new Set([child]);
+      for (const one of names) {
+        const keys = getExclusiveKeys(plan, [one]);
+        for (const other of plan.jobs)
+          if (getExclusiveKeys(plan, [other.name]).some((key) => keys.includes(key)))
+            names.add(other.name);
+      }
+      const isTrue = (job: StoredJob): boolean => {
+        if (answer.state === 'dead') return getEvents(job, 'dead').length > 0;
+        return (
+          getState(job) === answer.state &&
+          (answer.state !== 'succeeded' || answer.resultOf === job.name)
+        );
+      };
+      if (!jobs.some((job) => job.planned !== undefined && names.has(job.name) && isTrue(job)))
+        yield `the join of ${name} says that ${child} is ${describe(answer)}`;
+    }
+  }
+  const follow = (job: StoredJob | undefined): StoredJob | undefined => {
+    const details = job && getEnd(job)?.details;
+    const next = details?.reason === 'replaced' ? find(details.by) : undefined;
+    // The result of another type would not fit.
+    return next !== undefined && next.type === job?.type ? follow(next) : job;
+  };
+  for (const { id, answer } of getNotes(notes, 'result')) {
+    const last = follow(find(id));
+    const state = last && getState(last);
+    if (answer.state !== state || (state === 'succeeded' && answer.resultOf !== last?.name))
+      yield `the result of ${find(id)?.name} is ${describe(answer)}, but ${last?.name} is ${state}`;
+  }
+}
+
+/** A job starts when a worker claims it. */
+function* checkCancels({ jobs, notes }: Evidence): Iterable<string> {
+  for (const { id, since, at, isByTag } of getNotes(notes, 'cancelled')) {
+    const root = jobs.find((job) => job.id === id);
+    // A tag matches no job that has ended.
+    const hasEnded = root?.events.some(
+      (event) => (event.succeeded === true || event.type === 'dead') && event.at < at + 1,
+    );
+    if (root === undefined || (isByTag && hasEnded === true)) continue;
+    for (const job of jobs) {
+      const line = getAncestry(jobs, job);
+      if (!line.includes(root)) continue;
+      // A job may have been dead at the cancel. Only a claim shows that a retry had committed before.
+      const isRetried = line.some(({ events }) =>
+        events.some(
+          ({ type }, index) =>
+            type === 'retried' &&
+            (events.slice(index).find((one) => one.type === 'claimed')?.at ?? Infinity) >= since,
+        ),
+      );
+      if (!isRetried && getEvents(job, 'claimed').some((event) => event.at > at + 1))
+        yield `${job.name} has started after the cancel of ${root.name}`;
+    }
+  }
+}
+
+function* checkHooks({ plan, jobs, notes }: Evidence): Iterable<string> {
+  for (const job of jobs.filter(({ planned }) => planned !== undefined)) {
+    for (const [hook, end] of [
+      ['onDead', 'dead'],
+      ['onCancel', 'cancelled'],
+    ] as const) {
+      const ends = plan.hooks.includes(hook) ? getEvents(job, end).length : 0;
+      const added = jobs.filter(
+        ({ name, type }) => name === job.name && type === `${job.type}.${hook}`,
+      );
+      if (added.length !== ends)
+        yield `${job.name} was ${end} ${ends} times, and has ${added.length} jobs for ${hook}`;
+      const calls = getNotes(notes, 'told').filter(
+        (note) => note.id === job.id && note.hook === hook,
+      );
+      if (calls.length < added.filter((one) => getState(one) === 'succeeded').length)
+        yield `${hook} was not called with ${job.name}`;
+    }
+  }
+}
+
+const FAIR_PLACES = 10;
+
+function* checkOrderAndLimits(evidence: Evidence): Iterable<string> {
+  const { plan, jobs, countedStarts } = evidence;
+  for (const queue of Object.keys(plan.queues) as Queue[]) {
+    const isFair = queue === plan.fairQueue;
+    const { concurrency, rateLimit, keyRateLimit, keyConcurrency } = plan.queues[queue];
+    const places = keyConcurrency ?? (isFair ? FAIR_PLACES : 1);
+    const inQueue = jobs.filter((job) => job.queue === queue);
+    yield* checkConcurrency(`queue ${queue}`, inQueue, concurrency);
+    yield* checkRate(`queue ${queue}`, inQueue, rateLimit);
+    const starts = inQueue.flatMap(getStarts).length;
+    if ((countedStarts[queue] ?? 0) > starts)
+      yield `the rate of ${queue} has counted ${countedStarts[queue]} of ${starts} starts`;
+    for (const [key, ofKey] of Map.groupBy(inQueue, (job) => job.orderingKey)) {
+      if (key === null) continue;
+      yield* checkConcurrency(`key ${key}`, ofKey, places);
+      yield* checkRate(`key ${key}`, ofKey, keyRateLimit);
+      if (!isFair && places === 1) yield* checkOrder(evidence, ofKey);
+    }
+    for (const [key, ofKey] of Map.groupBy(inQueue, (job) => job.dedupKey))
+      if (key !== null) yield* checkConcurrency(`dedup key ${key}`, ofKey, 1);
+  }
+  const unique = jobs.flatMap(({ type, planned }) =>
+    planned?.options.uniqueKey ? [`${type} ${planned.options.uniqueKey}`] : [],
+  );
+  for (const key of unique) if (count(unique, key) > 1) yield `two jobs have the unique key ${key}`;
+  yield* checkDelays(evidence);
+}
+
+function* checkConcurrency(
+  what: string,
+  jobs: readonly StoredJob[],
+  limit: number | null | undefined,
+): Iterable<string> {
+  const attempts = jobs.flatMap((job) =>
+    getEvents(job, 'claimed').flatMap((claim) => {
+      const end = job.events.find(({ id, endsAttempt }) => endsAttempt && id > claim.id);
+      // An expired lease has ended before its event says so.
+      return end === undefined || end.type === 'lease_expired'
+        ? []
+        : [{ name: job.name, from: claim.id, to: end.id }];
+    }),
+  );
+  for (const { from } of attempts) {
+    const running = attempts.filter((other) => other.from <= from && from < other.to);
+    if (running.length > (limit ?? Infinity))
+      yield `${what} ran ${running.map(({ name }) => name).join(', ')} at once`;
+  }
+}
+
+/** The limit counts a start at some moment between its due time and its event. So this assumes the widest spread. */
+function* checkRate(
+  what: string,
+  jobs: readonly StoredJob[],
+  rate: { jobs: number; per: Duration } | null | undefined,
+): Iterable<string> {
+  if (!rate) return;
+  const starts = jobs.flatMap(getStarts);
+  for (const { since } of starts) {
+    const from = since ?? 0;
+    const within = starts.filter(
+      (start) => (start.since ?? 0) >= from && start.at < from + milliseconds(rate.per),
+    );
+    if (within.length > rate.jobs) yield `${what} had ${within.length} starts within ${rate.per}`;
+  }
+}
+
+/** The claims of a job, without those that continue it after a wait. */
+function getStarts({ events }: StoredJob): JobEvent[] {
+  return events.filter(
+    ({ type, id }) =>
+      type === 'claimed' &&
+      events.findLast((one) => one.endsAttempt && one.id < id)?.type !== 'suspended',
+  );
+}
+
+/** Jobs have an order if one call has added them, or if one was committed before the other's call began. */
+function* checkOrder({ notes }: Evidence, jobs: readonly StoredJob[]): Iterable<string> {
+  const added = getNotes(notes, 'added').flatMap(({ id, by, isCreated }) => {
+    const job = jobs.find((one) => one.id === id);
+    const from = findNote(notes, 'opened', by)?.at ?? 0;
+    return job !== undefined && isCreated
+      ? [{ job, by, from, to: findNote(notes, 'closed', by)?.at ?? Infinity }]
+      : [];
+  });
+  for (const [index, earlier] of added.entries()) {
+    for (const later of added.slice(index + 1)) {
+      if (earlier.by !== later.by && earlier.to >= later.from) continue;
+      const [start] = getEvents(later.job, 'claimed');
+      if (start !== undefined && start.id < (getEnd(earlier.job)?.id ?? Infinity))
+        yield `${later.job.name} has started before ${earlier.job.name} had ended`;
+    }
+  }
+}
+
+function* checkDelays({ jobs, notes }: Evidence): Iterable<string> {
+  for (const job of jobs) {
+    const delay = job.planned?.options.delay;
+    const [start] = getEvents(job, 'claimed');
+    if (delay === undefined || start === undefined) continue;
+    if (getNotes(notes, 'rescheduling').some(({ id }) => id === job.id)) continue;
+    if (start.at < (job.events[0]?.at ?? 0) + milliseconds(delay))
+      yield `${job.name} has started before its delay of ${delay}`;
+  }
+}
+
+function findNote<Kind extends 'opened' | 'closed'>(
+  notes: readonly Note[],
+  kind: Kind,
+  by: string,
+) {
+  return getNotes(notes, kind).find((note) => 'by' in note && note.by === by);
+}
+
+function count(items: readonly string[], item: string): number {
+  return items.filter((one) => one === item).length;
+}

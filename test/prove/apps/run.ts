@@ -1,0 +1,391 @@
+/**
+ * Runs one app: starts its workers, lets its producers and disturbances work, and then brings every job to its end.
+ *
+ * No verdict depends on the speed of the machine. A transaction waits for another if Postgres says so while that one is idle.
+ * A job is stalled if the app has nothing to do for many rounds, and a slow machine has slow rounds.
+ */
+import { fork } from 'node:child_process';
+import { once } from 'node:events';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { JobFailedError } from 'leasehold';
+import type pg from 'pg';
+
+import { createApp, getPid, toAnswer } from './app.ts';
+import type { App, Scope } from './app.ts';
+import { getEvents, getNotes, getState, readEvidence, readJobs } from './evidence.ts';
+import type { Evidence, Note, StoredJob } from './evidence.ts';
+import { findAction, getAdded, getExclusiveKeys, LONG } from './plan.ts';
+import type { Disturbance, Plan, Producer } from './plan.ts';
+
+/** An empty database. Apps use it one after another, because a new connection costs more than a whole app. */
+export interface Database {
+  readonly url: string;
+  readonly appPool: pg.Pool;
+  readonly leaseholdPool: pg.Pool;
+  readonly observer: pg.Pool;
+}
+
+interface Run extends Scope {
+  readonly app: App;
+  readonly observer: pg.Pool;
+  readonly notes: readonly Note[];
+}
+
+const ROUND_MS = 80;
+/** Longer than any short wait of a plan, than a lease after a kill, and than two polls. */
+const IDLE_ROUNDS = 100;
+/** The limit if a statement never ends. */
+const MAX_ROUNDS = 1500;
+const HOLD_MS = 40;
+const ROLLBACK = new Error('The producer rolls back.');
+
+export async function runApp(plan: Plan, database: Database): Promise<Evidence> {
+  const notes: Note[] = [];
+  const scope: Scope = {
+    plan,
+    pool: database.appPool,
+    database: plan.sharesPool === true ? database.appPool : database.leaseholdPool,
+    note: (fact) => void notes.push({ ...fact, at: Date.now() }),
+    visits: new Map(),
+  };
+  const run: Run = { ...scope, app: createApp(scope), observer: database.observer, notes };
+  const workers = await startWorkers(run, database.url, notes);
+  try {
+    await Promise.all([
+      produce(run),
+      ...plan.disturbances.map(async (disturbance) => {
+        await waitForNotes(notes, disturbance.afterNotes);
+        await call(run, disturbance.do, () => disturb(run, workers, disturbance));
+      }),
+    ]);
+    await readResults(run, await endAllJobs(run));
+  } finally {
+    await workers.stop();
+  }
+  notes.sort((left, right) => left.at - right.at);
+  return await readEvidence(database.observer, plan, notes);
+}
+
+/** No call of the API should throw. */
+async function call({ note }: Run, by: string, work: () => Promise<unknown>): Promise<void> {
+  await work().catch((error: unknown) =>
+    note({ kind: 'threw', by, error: String(error), code: (error as { code?: unknown }).code }),
+  );
+}
+
+type Workers = Record<'restart' | 'kill' | 'stop', () => Promise<void>>;
+
+/** If the plan has a kill, the first worker begins in a process of its own. */
+async function startWorkers(run: Run, url: string, notes: Note[]): Promise<Workers> {
+  const { plan, app } = run;
+  const hasKill = plan.disturbances.some((one) => one.do === 'kill');
+  const killProcess = hasKill ? await startProcess(plan, url, notes) : undefined;
+  const second = plan.workers > 1 ? await createApp(run).start() : undefined;
+  let first = Promise.resolve(hasKill ? undefined : await app.start());
+  const timeout = '2 min';
+  return {
+    restart: async () => {
+      await (first = first.then((running) => running?.stop({ timeout }).then(() => app.start())));
+    },
+    kill: async () => {
+      await killProcess?.();
+      await (first = first.then(() => app.start()));
+    },
+    stop: async () => {
+      await Promise.all([
+        killProcess?.(),
+        (await first)?.stop({ timeout }),
+        second?.stop({ timeout }),
+      ]);
+    },
+  };
+}
+
+/** Returns the function that kills the process. */
+async function startProcess(plan: Plan, url: string, notes: Note[]): Promise<() => Promise<void>> {
+  const child = fork(join(import.meta.dirname, 'worker-process.js'), [url, JSON.stringify(plan)], {
+    execArgv: [],
+    stdio: ['ignore', 'pipe', 'inherit', 'ipc'],
+  });
+  const closed = once(child, 'close');
+  if (child.stdout !== null)
+    createInterface(child.stdout).on('line', (line) => notes.push(JSON.parse(line) as Note));
+  const hasStarted = await Promise.race([once(child, 'message'), closed.then(() => false)]);
+  if (hasStarted === false) throw new Error('The process of the worker has not started.');
+  return async () => {
+    child.kill('SIGKILL');
+    await closed;
+  };
+}
+
+async function produce(run: Run): Promise<void> {
+  for (const [round, producers] of run.plan.rounds.entries()) {
+    const writing = new Set(producers);
+    await Promise.all(
+      producers.map(async (producer, index) => {
+        const by = `producer ${round}.${index}`;
+        if (producer.way === 'transaction') await addInTransaction(run, by, producer, writing);
+        else await addDirectly(run, by, producer);
+        writing.delete(producer);
+      }),
+    );
+  }
+}
+
+/** The transaction stays open until the other producers have written all, or until someone waits for it. */
+async function addInTransaction(
+  run: Run,
+  by: string,
+  producer: Producer,
+  writing: Set<Producer>,
+): Promise<void> {
+  const { app, pool, note } = run;
+  let isCommitted = false;
+  await call(run, by, async () => {
+    try {
+      await app.jobs.transaction(pool, async (tx, enqueue) => {
+        if (producer.isRepeatableRead === true)
+          await tx.query('set transaction isolation level repeatable read');
+        await app.write(by, tx, enqueue, producer.writes);
+        writing.delete(producer);
+        do await sleep(HOLD_MS);
+        while (!(await noteBlocked(run, by, getPid(tx))) && writing.size > 0);
+        if (producer.rollsBack === true) throw ROLLBACK;
+      });
+      isCommitted = true;
+    } catch (error) {
+      if (error !== ROLLBACK) throw error;
+    }
+  });
+  note({ kind: 'closed', by, isCommitted });
+}
+
+/** Returns whether a backend waits for this one. */
+async function noteBlocked({ observer, note }: Run, by: string, pid: number): Promise<boolean> {
+  const read = () =>
+    observer.query<{ pid: number; query: string }>({
+      name: 'blocked',
+      text: `select pid, query from pg_stat_activity where wait_event_type = 'Lock' and $1 = any (pg_blocking_pids(pid))`,
+      values: [pid],
+    });
+  const before = (await read()).rows;
+  if (before.length === 0) return false;
+  // The first reading may show the statement before the one that waits.
+  for (const row of (await read()).rows)
+    if (before.some((one) => one.pid === row.pid)) note({ kind: 'blocked', by, ...row });
+  return true;
+}
+
+async function addDirectly(run: Run, producer: string, { way, writes }: Producer): Promise<void> {
+  const { app, plan, note } = run;
+  const add = async (by: string, names: readonly string[]): Promise<void> => {
+    note({ kind: 'opened', by, keys: getExclusiveKeys(plan, names) });
+    await call(run, by, async () => {
+      const [first = ''] = names;
+      const added =
+        way === 'enqueue'
+          ? [await app.enqueue(first)]
+          : await app.jobs.enqueueAll(names.map(app.request));
+      for (const { id, outcome } of added)
+        note({ kind: 'added', by, id, isCreated: outcome === 'created' });
+    });
+    note({ kind: 'closed', by, isCommitted: true });
+  };
+  for (const write of writes) {
+    if ('pauseMs' in write) await sleep(write.pauseMs);
+    else if ('add' in write && way === 'enqueue')
+      await add(`${producer} ${write.add}`, [write.add]);
+  }
+  if (way === 'enqueueAll') await add(producer, getAdded(writes));
+}
+
+async function waitForNotes(notes: readonly Note[], count: number): Promise<void> {
+  const quietRounds = 40;
+  for (let quiet = 0; notes.length < count && quiet < quietRounds;) {
+    const before = notes.length;
+    await sleep(10);
+    quiet = notes.length === before ? quiet + 1 : 0;
+  }
+}
+
+async function disturb(run: Run, workers: Workers, disturbance: Disturbance): Promise<unknown> {
+  const { app, observer, plan, note } = run;
+  const { jobs } = app;
+  const find = async (name: string): Promise<string[]> => {
+    const { rows } = await observer.query<{ id: string }>(
+      `select id from leasehold.jobs where payload ->> 'name' = $1 and type not like '%.on%'`,
+      [name],
+    );
+    return rows.map(({ id }) => id);
+  };
+  const cancel = async (ids: readonly string[], work: () => Promise<unknown>): Promise<void> => {
+    for (const id of ids) note({ kind: 'cancelling', id });
+    const since = Date.now();
+    await work();
+    for (const id of ids)
+      note({ kind: 'cancelled', id, since, isByTag: disturbance.do === 'cancelAll' });
+  };
+  switch (disturbance.do) {
+    case 'cancel':
+      for (const id of await find(disturbance.job)) await cancel([id], () => jobs.cancel(id));
+      return undefined;
+    case 'cancelAll': {
+      const { tag } = disturbance;
+      const tagged = (await readJobs(observer, plan)).filter(({ planned }) =>
+        planned?.options.tags?.includes(tag),
+      );
+      return await cancel(
+        tagged.map(({ id }) => id),
+        () => jobs.cancelAll({ tag }),
+      );
+    }
+    case 'signal':
+      for (const id of await find(disturbance.job)) await jobs.sendSignal(id, 'signal');
+      return undefined;
+    case 'reschedule':
+      for (const id of await find(disturbance.job)) await makeDue(run, id);
+      return undefined;
+    case 'retry': {
+      const dead = (await readJobs(observer, plan)).filter((job) => getState(job) === 'dead');
+      return dead.length > 0 && (await jobs.retry(dead.map(({ id }) => id)));
+    }
+    case 'pause':
+      await jobs.pauseQueue(disturbance.queue);
+      await sleep(disturbance.ms);
+      return await jobs.resumeQueue(disturbance.queue);
+    case 'restart':
+    case 'kill':
+      return await workers[disturbance.do]();
+  }
+}
+
+function makeDue({ app, note }: Run, id: string): Promise<unknown> {
+  note({ kind: 'rescheduling', id });
+  return app.jobs.reschedule(id, { delay: '0 s' });
+}
+
+/** A reason to wait that only the app can end. */
+interface Hold {
+  /** The same for as long as this reason lasts. */
+  readonly key: string;
+  release(): Promise<unknown>;
+}
+
+/** Waits until all open jobs are held back for a reason, ends those reasons, and so on. Returns the jobs as they are then. */
+async function endAllJobs(run: Run): Promise<StoredJob[]> {
+  const released = new Set<string>();
+  const getHolds = (job: StoredJob): Hold[] =>
+    findHolds(run, job).filter(({ key }) => !released.has(key));
+  for (;;) {
+    const { jobs, stalled } = await waitForRest(run, (job) => getHolds(job).length > 0);
+    for (const { id } of stalled) run.note({ kind: 'stalled', id });
+    const holds = jobs.flatMap(getHolds);
+    if (holds.length === 0) return jobs;
+    for (const { key, release } of holds) {
+      released.add(key);
+      await call(run, key, release);
+    }
+  }
+}
+
+function findHolds(run: Run, job: StoredJob): Hold[] {
+  const { id, planned, events } = job;
+  const { jobs } = run.app;
+  const state = getState(job);
+  const last = events.findLast(({ type, endsAttempt }) => endsAttempt || type === 'claimed');
+  const hold = (what: string, release: Hold['release']): Hold[] => [
+    { key: `${what} ${id} ${last?.id}`, release },
+  ];
+  if (state === 'dead') {
+    return hold('resolve', async () => {
+      const mayRetry = run.plan.retriesDeadJobs === true && getEvents(job, 'retried').length === 0;
+      if (mayRetry && (await jobs.retry(id)) === 'retried') return;
+      run.note({ kind: 'cancelling', id });
+      await jobs.discard(id);
+    });
+  }
+  if (state !== 'open' || planned === undefined) return [];
+  const isDelayed = last === undefined && planned.options.delay === LONG;
+  const isSnoozed = last?.type === 'snoozed' && findAction(planned, 'snooze')?.time === LONG;
+  if (isDelayed || isSnoozed) return hold('reschedule', () => makeDue(run, id));
+  const isWaiting = last?.type === 'suspended' && last.details?.name === 'signal';
+  return isWaiting ? hold('signal', () => jobs.sendSignal(id, 'signal')) : [];
+}
+
+async function waitForRest(
+  { observer, plan, pool, database }: Run,
+  isHeld: (job: StoredJob) => boolean,
+): Promise<{ jobs: StoredJob[]; stalled: StoredJob[] }> {
+  let jobs: StoredJob[] = [];
+  let stalled: StoredJob[] = [];
+  let count: string | undefined;
+  let [rounds, idleRounds] = [0, 0];
+  while (idleRounds < IDLE_ROUNDS && rounds < MAX_ROUNDS) {
+    const { rows } = await observer.query<{ count: string }>({
+      name: 'events',
+      text: 'select count(*) from leasehold.job_events',
+    });
+    rounds += 1;
+    if (rows[0]?.count !== count) [count, rounds, idleRounds] = [rows[0]?.count, 0, 0];
+    else if (rounds === 1) {
+      jobs = await readJobs(observer, plan);
+      stalled = findUnexplained(plan, jobs, isHeld);
+      if (stalled.length === 0) break;
+    }
+    if ([pool, database].every((one) => one.idleCount === one.totalCount)) idleRounds += 1;
+    await sleep(ROUND_MS);
+  }
+  return { jobs, stalled };
+}
+
+/** The open jobs that are not held, and wait for no job that is. Jobs that wait only for each other are among them. */
+function findUnexplained(
+  plan: Plan,
+  jobs: readonly StoredJob[],
+  isHeld: (job: StoredJob) => boolean,
+): StoredJob[] {
+  const held = new Set(jobs.filter(isHeld));
+  const open = jobs.filter((job) => getState(job) === 'open');
+  // The loop also visits what it adds.
+  for (const other of held) for (const job of open) if (mayWaitFor(plan, job, other)) held.add(job);
+  return open.filter((job) => !held.has(job));
+}
+
+function mayWaitFor(plan: Plan, job: StoredJob, other: StoredJob): boolean {
+  const last = job.events.findLast(({ type, endsAttempt }) => endsAttempt || type === 'claimed');
+  if (last?.type === 'claimed') return false;
+  if (
+    job.planned !== undefined &&
+    last?.type === 'suspended' &&
+    last.details?.name?.includes('children')
+  ) {
+    const keys = getExclusiveKeys(plan, findAction(job.planned, 'spawn')?.children ?? []);
+    const isDuplicate = getExclusiveKeys(plan, [other.name]).some((key) => keys.includes(key));
+    if (other.parentId === job.id || isDuplicate) return true;
+  }
+  if (job.queue !== other.queue) return false;
+  if (job.dedupKey !== null && job.dedupKey === other.dedupKey && getState(other) === 'open')
+    return true;
+  return (
+    job.queue !== plan.fairQueue &&
+    job.orderingKey !== null &&
+    job.orderingKey === other.orderingKey
+  );
+}
+
+/** Asks for the result of each job that a producer has got. */
+async function readResults(run: Run, jobs: readonly StoredJob[]): Promise<void> {
+  const { app, plan, notes, note } = run;
+  if (jobs.some((job) => getState(job) === 'open')) return;
+  const added = new Set(getNotes(notes, 'added').map(({ id }) => id));
+  for (const { id } of jobs.filter((job) => added.has(job.id))) {
+    const answer = await app.jobs.result(id).then(
+      (result) => toAnswer(plan, 'succeeded', result),
+      (error: unknown) =>
+        toAnswer(plan, error instanceof JobFailedError ? 'cancelled' : String(error), null),
+    );
+    note({ kind: 'result', id, answer });
+  }
+}
