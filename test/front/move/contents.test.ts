@@ -20,6 +20,7 @@ test('X.2 each table and each sequence either moves or is named as staying', asy
   expect(await valueOf(home, names, 'S', SEQUENCES)).toEqual([
     'claim_floors_id_seq',
     'jobs_to_cancel_id_seq',
+    'keys_to_check_id_seq',
     'migrations_id_seq',
     'outbox_log_id_seq',
     'outbox_position',

@@ -13,6 +13,7 @@ export async function fillQueue({ pool }: TestDatabase): Promise<void> {
       perform leasehold.enqueue_batch(jsonb_build_array(jsonb_build_object('id', leasehold.new_job_id()) || '{
         "queue": "emails", "type": "parent", "tags": ["a", "b,\"c"], "ordering_key": "k", "dedup_key": "d",
         "payload": {"big": 12345678901234567890.10, "text": "\\ \" ( , \n 😀"}}'), 'shop');
+      perform leasehold.check_keys(false);
       parent := leasehold.claim('emails', 'w', gen_random_uuid());
       perform leasehold.save_step(parent.job_id, 'w', 1, 'one', 'done', '{"z": 1,  "a": "\u0000"}');
       perform leasehold.append_output(parent.job_id, 'w', 1, '[{"seq": 1, "kind": "stream", "name": "text", "value": "Hi 😀"}]');
