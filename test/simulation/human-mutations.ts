@@ -69,8 +69,8 @@ export const HUMAN_MUTATIONS: readonly Mutation[] = [
     faults: [
       {
         routine: 'end_succeeded',
-        from: 'if r.ordering_key is not null then',
-        to: 'if r.ordering_key is not null and r.lane = 0 then',
+        from: 'perform leasehold.leave_keys(r, r.owner);',
+        to: 'perform leasehold.leave_keys(r, r.owner) where r.lane = 0;',
       },
     ],
   },

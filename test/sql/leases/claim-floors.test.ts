@@ -10,7 +10,7 @@ import { afterAll, describe, expect, test } from 'vitest';
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Metrics } from '../../../shared/stats/metrics.ts';
 import { median } from '../../bench/support/stats.ts';
-import { advanceClock, beginAtClock } from '../../support/clock.ts';
+import { advanceClock, beginAtClock, pauseClock, resumeClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { fillQueue } from '../support/backlog.ts';
 import { buffers, explain } from '../support/explained.ts';
@@ -138,7 +138,10 @@ describe('claim floors', () => {
       expect(await entriesOf(client, queue, peek)).toBeGreaterThan(2_000);
       await writeFloors(queue);
       expect(await entriesOf(client, queue, peek)).toBeLessThan(100);
+      // A paused clock would measure nothing.
+      await resumeClock(db.pool);
       const metrics: Metrics = await callValue(db.sql, 'metrics', {});
+      await pauseClock(db.pool);
       expect(metrics.queues.find(({ name }) => name === queue)?.peek_ms).toBeGreaterThan(0);
     } finally {
       client.release();

@@ -7,8 +7,10 @@ import type { Priority } from '../../../shared/jobs/options.ts';
 import { advanceClock, JITTER, setRandom } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { addBatch } from '../support/lease-core.ts';
+import { withoutAutovacuum } from '../support/old-snapshot.ts';
 
 const db = await createTestDatabase();
+await withoutAutovacuum(db.pool);
 afterAll(() => db.drop());
 afterEach(() => setRandom(db.pool, JITTER));
 
