@@ -106,9 +106,10 @@ test.each([2, -2])('K.8 the end of a duplicate of %i wakes the dispatcher', asyn
     await ctx.join('all');
   });
   await run();
+  const times: number[] = [];
+  await work('double', { platform: { wakeAt: async (time) => void times.push(time) } });
   await wakeUps();
-  await work('double');
-  expect(await wakeUps()).not.toEqual([]);
+  expect(Math.min(...times)).toBeLessThanOrEqual(Date.now());
 });
 
 test('K.8 result follows a job to the one that replaced it, but not to another type', async () => {
