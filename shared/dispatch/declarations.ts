@@ -3,7 +3,6 @@
  * `leasehold()`, and each tick calls its `apply`. The database merges what all running versions of the code declare
  * (`resolve_declarations`), and writes only what has changed (`apply_declarations`).
  */
-import { callValue } from '../database/call-sql.ts';
 import { isDatabaseDown } from '../database/errors.ts';
 import type { CronOptions, Job } from '../jobs/define-job.ts';
 import { encodePayload, newestVersion, readPayload } from '../jobs/payload.ts';
@@ -11,11 +10,12 @@ import { defined } from '../lib/collections.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { JsonValue } from '../lib/json.ts';
 import { toFieldProblems } from '../lib/parse.ts';
-import type { Logger, Sql, SqlOptions } from '../lib/ports.ts';
+import type { Sql, SqlOptions } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
 import { toQueueSettings } from '../queues/settings.ts';
 import type { QueueOptions, QueueSettings } from '../queues/settings.ts';
 import { cronProblem, zoneProblem } from '../schedules/slots.ts';
+import type { Move } from './move-jobs.ts';
 import type { Declared, Declarer } from './platform.ts';
 
 /** A version of the code counts as gone when its next tick is this late. */
@@ -88,29 +88,15 @@ export function createDeclared({
         );
         applied = done.fingerprint;
         for (const schedule of done.notApplied) log.warn('schedule_not_applied', { schedule });
-        return (await moveJobs(sql, log, done.moves)) ? NEXT_MOVE_MS : done.recheckMs;
+        const hasMoved =
+          done.moves && (await (await import('./move-jobs.ts')).moveJobs(sql, log, done.moves));
+        return hasMoved ? NEXT_MOVE_MS : done.recheckMs;
       } catch (error) {
         if (!failIfDown || !isDatabaseDown(error)) throw error;
         return undefined;
       }
     },
   };
-}
-
-/** Lets unfinished jobs follow their type to its new queue. Returns whether any have moved: then more may be left. */
-async function moveJobs(sql: Sql, log: Logger, moves: readonly Move[] = []): Promise<boolean> {
-  let hasMoved = false;
-  for (const move of moves) {
-    try {
-      const jobs = await callValue(sql, 'move_jobs', move, { failIfDown: true });
-      if (jobs === 0) continue;
-      log.info('jobs_moved', { ...move, jobs });
-      hasMoved = true;
-    } catch (error) {
-      log.warn('jobs_not_moved', { ...move, ...errorFields(error) });
-    }
-  }
-  return hasMoved;
 }
 
 /** Checks what the rules of single settings cannot see. The API has the same rule for `delivery`. */
@@ -275,9 +261,6 @@ interface DeclarationsOutcome {
   readonly recheckMs?: number | null;
   readonly moves?: readonly Move[];
 }
-
-/** A type that had another queue in an earlier version of the code. */
-type Move = { readonly type: string; readonly from: string; readonly to: string };
 
 /**
  * Writes the schedules and limits of the code to the database, in one round trip. Call it when a process starts, and in each

@@ -22,8 +22,6 @@ import type {
 } from '../worker/store.ts';
 import { misuse, recordedError } from './errors.ts';
 
-/** A join holds all results in memory, beside the other jobs of its process. */
-const MAX_JOINED_BYTES = 256 * 1024 * 1024;
 const LOST = { outcome: 'lease_lost' } as const;
 
 /** How many more steps and rounds an invocation may run. Its jobs share this number, and pause when it reaches zero. */
@@ -173,23 +171,17 @@ export class StepJournal {
     }
   }
 
-  /** Reads the list of a spawn or a join that was too long for the row of its step. */
-  async loadChildren(name: string): Promise<unknown[]> {
-    const { lease } = this.#input;
-    const list: unknown[] = [];
-    for (let size = 0; size <= MAX_JOINED_BYTES;) {
-      const page = await this.#send(
-        name,
-        async (store) => (await store.loadChildren?.(lease, { name, after: list.length })) ?? LOST,
-      );
-      if (page.outcome === 'lease_lost') throw new Interruption({ kind: 'lease_lost' });
-      for (const entry of parseResult(page) as unknown[]) list.push(entry);
-      if (page.is_last) return list;
-      size += page.result?.length ?? 0;
-    }
-    const rule =
-      'The results of its children have more than 256 MiB. Spawn fewer in each round of a loop.';
-    throw misuse('too_many_steps', name, rule);
+  /** Reads a page of the list of a spawn or a join, after its first `after` entries. */
+  async loadChildren(
+    name: string,
+    after: number,
+  ): Promise<StepResult & { readonly is_last: boolean }> {
+    const page = await this.#send(
+      name,
+      async (store) => (await store.loadChildren?.(this.#input.lease, { name, after })) ?? LOST,
+    );
+    if (page.outcome === 'lease_lost') throw new Interruption({ kind: 'lease_lost' });
+    return page;
   }
 
   #loadOnce(name: string): Promise<readonly LoadedStep[]> {

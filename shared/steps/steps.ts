@@ -343,9 +343,9 @@ async function read(
   { name, kind, schema }: NamedStep,
   record: StepRecord,
 ): Promise<unknown> {
-  const isLongList = record.result === null && (kind === 'spawn' || kind === 'join');
-  const value = isLongList ? await journal.loadChildren(name) : parseResult(record);
-  if (kind === 'join') return toEndedChildren(name, record.state, value as JoinedChild[]);
+  if (kind === 'join' || (kind === 'spawn' && record.result === null))
+    return await (await import('./children.ts')).readChildren(journal, { name, kind }, record);
+  const value = parseResult(record);
   if (record.state === 'failed') throw recordedError(value as ErrorRecord);
   if (schema === undefined) return value;
   const checked = await schema['~standard'].validate(value);
@@ -353,37 +353,6 @@ async function read(
   throw new AskPerson(
     `Step "${name}": The result does not fit its schema: ${checked.issues[0]?.message ?? ''}`,
   );
-}
-
-/** An entry of `leasehold.child_entry`. A child that closes a cycle has not ended. */
-interface JoinedChild extends Omit<EndedChild, 'state'> {
-  readonly state: EndedChild['state'] | 'open' | 'duplicate';
-  readonly result_problem: string | null;
-}
-
-/** The list of a failed join has only the child that is to blame. */
-function toEndedChildren(
-  name: string,
-  state: StepRecord['state'],
-  children: readonly JoinedChild[],
-) {
-  return children.map(({ result_problem: problem, ...child }) => {
-    const fail = (code: string, what: string) =>
-      recordedError({
-        code,
-        message: `Step "${name}": The child ${child.id} ${what}`,
-        fields: { childId: child.id },
-      });
-    if (problem !== null) throw fail('result_not_stored', `has no stored result: ${problem}`);
-    if (state !== 'failed') return child;
-    if (child.state === 'cancelled') throw fail('child_failed', 'was cancelled.');
-    if (child.state === 'dead')
-      throw fail('child_failed', `is dead: ${child.error?.message ?? ''}`);
-    throw fail(
-      'join_cycle',
-      'is a duplicate of this job, or of one that waits for it. Give it another key.',
-    );
-  });
 }
 
 interface StepRun extends StepOptions<unknown, unknown> {
