@@ -347,11 +347,10 @@ function JobActions({ job }: { readonly job: Job }) {
   const board = useBoard();
   const { ask } = board;
   const state = board.may('operate') ? job.state : undefined;
+  const isLive = job.state === 'pending' || job.state === 'running';
   // The children of a job that has ended may still run.
   const mayCancel =
-    job.state === 'pending' ||
-    job.state === 'running' ||
-    (hasChildren(job) && (job.state === 'succeeded' || job.state === 'dead'));
+    isLive || (hasChildren(job) && (job.state === 'succeeded' || job.state === 'dead'));
   return (
     <>
       {state && mayCancel && !job.cancel_requested && (
