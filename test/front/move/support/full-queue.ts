@@ -30,6 +30,7 @@ export async function fillQueue({ pool }: TestDatabase): Promise<void> {
       perform leasehold.quarantine('schedule', 'nightly', 'emails', 'XX000', 'broken');
       insert into leasehold.schedule_slots values ('nightly', now(), j.job_id), ('deleted', now() - interval '1 day', j.job_id);
       insert into leasehold.jobs_to_cancel (cancel_id, job_id, actor) values (parent.job_id, j.job_id, 'maria');
+      insert into leasehold.keys_to_check (xact_id, queue, kind, key, actor) values ('0', 'emails', 'ordering', 'k', 'shop');
       insert into leasehold.lost_reports values (j.job_id, 1, 'heartbeat', 'emails', now());
     end $$`);
 }
@@ -41,6 +42,7 @@ export async function rowsOf(database: TestDatabase): Promise<Record<string, str
     queue_events: `select to_jsonb(e) - 'xact_id' - 'id', rank() over (order by id), xact_id is null from leasehold.queue_events e`,
     parents_to_wake: 'select parent_id from leasehold.parents_to_wake',
     jobs_to_cancel: `select to_jsonb(c) - 'id' from leasehold.jobs_to_cancel c`,
+    keys_to_check: `select to_jsonb(k) - 'id' from leasehold.keys_to_check k`,
     rate_starts: 'select queue, key, at from leasehold.rate_starts',
     stats: `select size, type, fingerprint, sum(done), sum(retried), sum(dead), sum(waits), sum(runs)
       from unnest('{60, 1800, 7200}'::int[]) size, leasehold.current_stats(size, 'epoch', now(), null, null) group by 1, 2, 3`,
