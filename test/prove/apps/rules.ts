@@ -359,9 +359,17 @@ function* checkOrder({ notes }: Evidence, jobs: readonly StoredJob[]): Iterable<
       ? [{ job, by, from, to: findNote(notes, 'closed', by)?.at ?? Infinity }]
       : [];
   });
+  // A job that replaces another of its ordering key takes that one's position.
+  const getFirstInPosition = (job: StoredJob): StoredJob => {
+    const replaced = jobs.find((one) => getEnd(one)?.details?.by === job.id);
+    return replaced === undefined ? job : getFirstInPosition(replaced);
+  };
   for (const [index, earlier] of added.entries()) {
-    for (const later of added.slice(index + 1)) {
-      if (earlier.by !== later.by && earlier.to >= later.from) continue;
+    const after = added
+      .slice(index + 1)
+      .filter(({ by, from }) => by === earlier.by || earlier.to < from);
+    for (const later of after) {
+      if (!after.some(({ job }) => job === getFirstInPosition(later.job))) continue;
       const [start] = getEvents(later.job, 'claimed');
       if (start !== undefined && start.id < (getEnd(earlier.job)?.id ?? Infinity))
         yield `${later.job.name} has started before ${earlier.job.name} had ended`;
