@@ -159,7 +159,7 @@ export type StopReason =
  * The abort reason of a handler's signal. It says why the handler must stop, and is a `DOMException` named `AbortError`, as
  * usual for an abort.
  *
- * @example if (signal.reason instanceof JobStopped && signal.reason.why === 'cancelled') await undo();
+ * @example if (signal.reason?.why === 'cancelled') await undo();
  */
 export class JobStopped extends DOMException {
   /** `interrupted`: a step has ended the attempt, because the job waits, pauses or has failed. */
