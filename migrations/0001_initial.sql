@@ -317,7 +317,7 @@ create unique index job_state_dedup_key on leasehold.job_state (queue, dedup_key
 -- See queues/keys.sql.
 create table leasehold.keys_to_check (
   -- The transaction that has added the row. Zero: it could not check the key, and has left that to the dispatcher.
-  xact_id xid8 not null default pg_current_xact_id(),
+  xact_id xid8 not null default leasehold.log_xact_id(),
   queue text collate "C" not null,
   id bigint generated always as identity,
   -- ordering or dedup.

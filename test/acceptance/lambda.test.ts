@@ -14,7 +14,11 @@ describe('the limits of an account', { timeout: 60_000 }, () => {
     await shop.add(...many(12, { type: 'image.resize', name: 'burst' }));
     await observer.started('burst', 4);
     // Each request would start a worker of its own in a larger account.
-    for (const order of many(8, { type: 'email.send', name: 'mail' })) await shop.add(order);
+    for (const order of many(8, { type: 'email.send', name: 'mail' })) {
+      await shop.add(order);
+      // The request has started a second dispatcher. How soon that leaves depends on the speed of the machine.
+      await expect.poll(() => shop.host.work.running, PATIENCE).toBeLessThanOrEqual(4 + 1);
+    }
     expect((await fetch(shop.host.url)).status).toBe(200);
     await shop.finish();
     expect(observer.peak()).toBe(4);

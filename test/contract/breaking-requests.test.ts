@@ -97,7 +97,7 @@ const BREAKING: readonly (readonly [name: string, bend: Bend, expected: string])
   [
     'a smaller batch',
     (d) => set(field(d, 'EnqueueBatchRequest', 'jobs'), 'maxItems', 10),
-    'POST /v1/jobs/batch: body.jobs: maxItems 1000 → 10',
+    'POST /v1/jobs/batch: body.jobs: maxItems 10000 → 10',
   ],
   [
     'another pattern',

@@ -213,7 +213,10 @@ describe('K.6 cancelAll', () => {
       expect((await countStates(name))['pending']).toBeUndefined();
       await expect
         .poll(() => countStates(name))
-        .toEqual({ succeeded: expect.any(Number), cancelled: expect.any(Number) });
+        .toEqual({
+          succeeded: expect.any(Number) as number,
+          cancelled: expect.any(Number) as number,
+        });
       const { cancelled = 0 } = await countStates(name);
       // A running job that has heard of the cancel first is not counted.
       expect(count).toBeLessThanOrEqual(cancelled);

@@ -118,7 +118,7 @@ begin
       where s.lane <> leasehold.lane('dead') and s.cancel_requested_at is null
         and (p_queue is null or j.queue = p_queue)
         and (p_only is null or p_only ? j.queue)
-        and coalesce(j.type = p_type, j.type !~ '\.on(Dead|Cancel)$')
+        and coalesce(j.type = p_type, j.type !~ '[.]on(Dead|Cancel)$')
       order by s.job_id
       limit v_most
     );

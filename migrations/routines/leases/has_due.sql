@@ -15,8 +15,13 @@ set enable_bitmapscan = off
 as $$
 declare
   v_now constant timestamptz := clock_timestamp();
+  v_xact_id xid8;
   f timestamptz[];
 begin
+  -- Only a transaction that has written can have noted a key. Others must not get an id.
+  if pg_current_xact_id_if_assigned() is not null then
+    v_xact_id := leasehold.log_xact_id();
+  end if;
   select u.floors into f from leasehold.trusted_floors(p_queue, v_now) u;
   f := coalesce(f, array_fill('-infinity'::timestamptz, array[5]));
   return
@@ -30,7 +35,7 @@ begin
       where s.queue = p_queue and s.lane = leasehold.lane('low') and s.run_at >= f[5] and s.run_at <= v_now)
     or exists (select 1 from leasehold.job_state s
       where s.queue = p_queue and s.lane = leasehold.lane('leased') and s.run_at >= f[1] and s.run_at <= v_now)
-    or exists (select 1 from leasehold.keys_to_check c where c.xact_id = pg_current_xact_id_if_assigned() and c.queue = p_queue);
+    or exists (select 1 from leasehold.keys_to_check c where c.xact_id = v_xact_id and c.queue = p_queue);
 end
 $$;
 comment on function leasehold.has_due is 'roles: worker; front: queue';

@@ -73,7 +73,7 @@ begin
   foreach v_kind in array '{dedup,ordering}'::text[] loop
     for k in
       with noted as (
-        delete from leasehold.keys_to_check c where c.xact_id = pg_current_xact_id() and c.kind = v_kind returning c.queue, c.key, c.actor
+        delete from leasehold.keys_to_check c where c.xact_id = leasehold.log_xact_id() and c.kind = v_kind returning c.queue, c.key, c.actor
       )
       select n.queue, n.key, min(n.actor) as actor from noted n group by 1, 2 order by leasehold.ordering_lock_id(n.queue, n.key)
     loop
@@ -90,7 +90,7 @@ begin
       end if;
       if v_released is null then
         insert into leasehold.keys_to_check (xact_id, kind, queue, key, actor)
-        values (case when p_is_last then '0' else pg_current_xact_id() end, v_kind, k.queue, k.key, k.actor);
+        values (case when p_is_last then '0' else leasehold.log_xact_id() end, v_kind, k.queue, k.key, k.actor);
       end if;
       v_all_released := v_all_released + coalesce(v_released, 0);
     end loop;
