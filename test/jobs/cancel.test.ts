@@ -1,5 +1,5 @@
 /** Cancels as an app uses them. test/races/cancel.test.ts has the forced orders. */
-import { afterAll, describe, expect, onTestFinished, test } from 'vitest';
+import { afterAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { defineEvent, defineJob, PermanentError } from '../../functions/package/index.ts';
@@ -146,6 +146,8 @@ describe('K.6 a cancel reaches all descendants', () => {
     // Quick jobs come first, so that the worker claims ahead.
     await jobs.enqueueAll(times(10, () => step.job('plain')));
     await advanceClock(db.pool, '2 s');
+    // With a stopped clock they are quick on any machine.
+    vi.spyOn(Date, 'now').mockReturnValue(Date.now());
     await jobs.runDue({ concurrency: 1 });
     expect(started).toBe(1);
     expect(await countStates('ahead')).toEqual({ succeeded: 11, cancelled: 5 });
