@@ -94,6 +94,8 @@ async function measure(
   await migrate({ connectionString: database.url });
   const pool = new pg.Pool({ connectionString: database.url, max: PRODUCERS });
   const workerPool = new pg.Pool({ connectionString: database.url });
+  // Dropping the database ends connections that are still closing.
+  for (const one of [pool, workerPool]) one.on('error', () => undefined);
   const jobs = leasehold({ jobs: [job], database: workerPool });
   const worker = await jobs.start();
   let commits = 0;
