@@ -106,11 +106,14 @@ async function runAlone<Result>(steps: Steps<Result>): Promise<Result> {
   }
 }
 
-/** Wakes parents, and sends a signal to each job that waits and has none yet. */
+/** Wakes parents, frees keys, and sends a signal to each job that waits and has none yet. */
 async function wakeAll(actor: Actor): Promise<void> {
   const { session } = actor;
   await session.begin();
   await session.sql.query('select leasehold.wake_parents()', []);
+  // As the dispatcher does. A commit leaves a key to it if another transaction has locked the next job.
+  for (const queue of QUEUE_NAMES)
+    await callRow(session.sql, 'free_keys', { queue, limit: 1000, actor: 'drain' });
   const rows = await session.sql.query<{ job_id: string }>(
     `select job_id from leasehold.steps where kind = 'signal' and state = 'open'
      except select job_id from leasehold.signals where not taken order by 1`,
