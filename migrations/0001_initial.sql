@@ -324,8 +324,11 @@ create table leasehold.keys_to_check (
   kind text not null,
   key text collate "C" not null,
   actor text not null,
+  -- A producer has noted the key, so a claim follows, and may check it instead. See leasehold.check_left_tenants.
+  claim_follows boolean not null default false,
   primary key (xact_id, queue, id)
 ) with (vacuum_truncate = off, autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000);
+create index keys_left_to_claims on leasehold.keys_to_check (queue, id) where xact_id = '0' and claim_follows;
 create constraint trigger check_keys_at_commit after insert on leasehold.keys_to_check
   deferrable initially deferred
   for each row when (new.xact_id <> '0') execute function leasehold.check_keys_now();

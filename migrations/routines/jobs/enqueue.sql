@@ -189,7 +189,7 @@ begin
   end if;
   if v_needs.has_ordering_keys then
     v_key_seq := nextval('leasehold.ordering_key_seq');
-    perform leasehold.check_key_at_commit('ordering', k.queue, k.ordering_key, p_actor)
+    perform leasehold.check_key_at_commit('ordering', k.queue, k.ordering_key, p_actor, p_claim_follows => true)
     from (select distinct * from jsonb_to_recordset(p_jobs) as i (queue text, ordering_key text) where i.ordering_key is not null) k;
   end if;
 

@@ -117,6 +117,7 @@ begin
     least(coalesce(p_lease_seconds, x.lease_seconds), x.timeout_seconds, p_lease_at_most) as lease_seconds,
     x.timeout_seconds,
     x.has_floors,
+    x.key_mode,
     case
       when num_nonnulls(x.paused_at, x.concurrency, x.rate_limit_jobs, x.key_rate_limit_jobs) > 0 then null
       when x.has_floors then leasehold.plain_floor(p_queue, v_now)
@@ -141,6 +142,10 @@ begin
     if found or exists (select from leasehold.claimed_leases(p_claim_id, p_owner, leasehold.lane('leased'))) then
       return;
     end if;
+  end if;
+
+  if q.key_mode = 'fair' and leasehold.check_left_tenants(p_queue, p_owner) then
+    q.plain_from := null; -- jobs of any priority may have become due since step 1
   end if;
 
   -- 2. Lock, and 3. write. Locked rows keep their ctids. The clock is read again after the lock, which assigns a

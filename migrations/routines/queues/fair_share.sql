@@ -1,7 +1,7 @@
 -- Fair share: in a queue with key_mode = fair, each ordering key is a tenant, and has key_concurrency places.
 --
 -- Only a job with a place is in a lane from which claims take jobs. All others are parked. So a tenant never has more jobs
--- ahead of another tenant than it has places, even if 100,000 fall due together. Claims know nothing of all this.
+-- ahead of another tenant than it has places, even if 100,000 fall due together. Claims need not know who has a place.
 --
 -- The places go to the jobs that are due first. A place that no due job needs is lent to the job that falls due next, so no timer
 -- has to hand it out. That job goes back to the lane "parked" as soon as another one can start earlier. So a job that is delayed,
@@ -134,6 +134,51 @@ begin
   if p_key is not null and leasehold.is_fair(p_queue) then
     perform leasehold.check_key_at_commit('ordering', p_queue, p_key, 'leasehold');
   end if;
+end
+$$;
+
+-- leasehold.check_left_tenants: checks the tenants that producers have left to the next claim. Returns whether there were any.
+-- A commit holds the lock of a key until it is on disk. If the producers of a tenant waited for it, they would commit one by one.
+-- So a claim waits instead, once for them all. A key that it cannot check goes to the dispatcher, and delays no later claim. Internal.
+create or replace function leasehold.check_left_tenants(p_queue text, p_actor text) returns boolean
+language plpgsql
+as $$
+declare
+  v_max_rows constant int := 1000;
+  v_ids bigint[];
+  v_keys text[];
+begin
+  -- Also those that another claim is checking. It may give places to more jobs than it takes, and this claim must see them.
+  select array_agg(l.id), array_agg(distinct l.key) into v_ids, v_keys
+  from (
+    select c.id, c.key from leasehold.keys_to_check c where c.xact_id = '0' and c.claim_follows and c.queue = p_queue
+    order by c.id
+    limit v_max_rows
+  ) l;
+  if v_keys is null then
+    return false;
+  end if;
+  delete from leasehold.keys_to_check c
+  where c.ctid = any (array(
+    select x.ctid from leasehold.keys_to_check x where x.xact_id = '0' and x.queue = p_queue and x.id = any (v_ids) for update skip locked
+  ));
+  perform leasehold.check_key_at_commit('ordering', p_queue, unnest(v_keys), p_actor);
+  perform leasehold.check_keys(true);
+  return true;
+end
+$$;
+
+-- leasehold.claims_check_tenants: whether producers may leave a key of this queue to the next claim. Not with limits: there, a
+-- claim would hold the key while it waits for further locks. Internal.
+create or replace function leasehold.claims_check_tenants(p_queue text) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return exists (
+    select from leasehold.queues q
+    where q.name = p_queue and q.key_mode = 'fair' and num_nonnulls(q.concurrency, q.rate_limit_jobs, q.key_rate_limit_jobs) = 0
+  );
 end
 $$;
 

@@ -26,7 +26,7 @@ declare
   v_key text;
 begin
   update leasehold.keys_to_check c
-  set xact_id = leasehold.log_xact_id()
+  set xact_id = leasehold.log_xact_id(), claim_follows = false
   where c.ctid = any (array(
     select x.ctid from leasehold.keys_to_check x where x.xact_id = '0' and x.queue = p_queue order by x.id limit v_limit for update skip locked
   ));

@@ -5,17 +5,20 @@
 -- open transaction holds no lock of an ordering key. It delays no other producer, and no report.
 --
 -- A check never waits for a row, and only a moment for a key. So it cannot deadlock, and cannot hold up a commit. A key that it
--- could not check stays in keys_to_check, and the dispatcher tries again (free_keys.sql).
+-- could not check stays in keys_to_check, and the dispatcher tries again (free_keys.sql). With fair share, a producer does not even
+-- wait that moment: it leaves a locked key to the next claim (check_left_tenants).
 
 -- leasehold.check_key_at_commit: the next job of this key may be able to start when this transaction commits. Internal.
---   p_kind  ordering or dedup
-create or replace function leasehold.check_key_at_commit(p_kind text, p_queue text, p_key text, p_actor text) returns void
+--   p_kind           ordering or dedup
+--   p_claim_follows  the caller adds a job, so it wakes a worker after its commit
+create or replace function leasehold.check_key_at_commit(p_kind text, p_queue text, p_key text, p_actor text, p_claim_follows boolean default false)
+returns void
 language plpgsql
 as $$
 begin
   -- The app may have made all its constraints immediate.
   set constraints leasehold.check_keys_at_commit deferred;
-  insert into leasehold.keys_to_check (kind, queue, key, actor) values (p_kind, p_queue, p_key, p_actor);
+  insert into leasehold.keys_to_check (kind, queue, key, actor, claim_follows) values (p_kind, p_queue, p_key, p_actor, p_claim_follows);
 end
 $$;
 
@@ -64,6 +67,7 @@ declare
   -- At other levels, a transaction does not see which jobs have ended since it began.
   v_sees_all constant boolean := current_setting('transaction_isolation') = 'read committed';
   v_may_wait boolean := p_is_last;
+  v_claim_checks boolean;
   v_kind text;
   v_released int;
   v_all_released int := 0;
@@ -73,24 +77,29 @@ begin
   foreach v_kind in array '{dedup,ordering}'::text[] loop
     for k in
       with noted as (
-        delete from leasehold.keys_to_check c where c.xact_id = leasehold.log_xact_id() and c.kind = v_kind returning c.queue, c.key, c.actor
+        delete from leasehold.keys_to_check c where c.xact_id = leasehold.log_xact_id() and c.kind = v_kind returning c.*
       )
-      select n.queue, n.key, min(n.actor) as actor from noted n group by 1, 2 order by leasehold.ordering_lock_id(n.queue, n.key)
+      select n.queue, n.key, min(n.actor) as actor, bool_and(n.claim_follows) as claim_follows
+      from noted n
+      group by 1, 2
+      order by leasehold.ordering_lock_id(n.queue, n.key)
     loop
       v_released := null;
+      v_claim_checks := false;
       if v_sees_all and v_keys_left > 0 then
+        v_claim_checks := k.claim_follows and leasehold.claims_check_tenants(k.queue);
         if v_kind = 'dedup' then
           v_released := leasehold.hand_over_dedup_key(k.queue, k.key, k.actor);
-        elsif leasehold.lock_ordering_key(k.queue, k.key, v_may_wait) then
+        elsif leasehold.lock_ordering_key(k.queue, k.key, v_may_wait and not v_claim_checks) then
           v_released := leasehold.unpark(k.queue, k.key, k.actor);
           v_keys_left := v_keys_left - 1;
-        else
+        elsif not v_claim_checks then
           v_may_wait := false;
         end if;
       end if;
       if v_released is null then
-        insert into leasehold.keys_to_check (xact_id, kind, queue, key, actor)
-        values (case when p_is_last then '0' else leasehold.log_xact_id() end, v_kind, k.queue, k.key, k.actor);
+        insert into leasehold.keys_to_check (xact_id, kind, queue, key, actor, claim_follows)
+        values (case when p_is_last then '0' else leasehold.log_xact_id() end, v_kind, k.queue, k.key, k.actor, v_claim_checks);
       end if;
       v_all_released := v_all_released + coalesce(v_released, 0);
     end loop;

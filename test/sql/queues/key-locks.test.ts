@@ -1,6 +1,6 @@
 /** Keys beside open transactions. A call that waited for one would not return, so each test would time out. */
 import { uuidv7 } from 'uuidv7';
-import { describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
@@ -162,6 +162,80 @@ describe('leasehold.check_key_at_commit, leasehold.check_keys and leasehold.chec
     });
     await dispatch();
     expect(await nextId()).toBe(waiting);
+  });
+});
+
+describe('leasehold.check_left_tenants and leasehold.claims_check_tenants', () => {
+  const setKeyWait = (time: string) =>
+    pool.query(`alter function leasehold.lock_ordering_key set lock_timeout = '${time}'`);
+  beforeEach(async () => {
+    await lab.configure({ key_mode: 'fair', key_concurrency: 2 });
+    await setKeyWait('1h');
+    return () => setKeyWait('500ms');
+  });
+
+  /** Runs `during` while the tenant is locked, as by a commit that is not yet on disk. */
+  const whileLocked = <Result>(during: () => Promise<Result>) =>
+    lab.inTransaction(async (holder) => {
+      await holder.query(`select leasehold.lock_ordering_key($1, 'a', false)`, [lab.queue]);
+      return await during();
+    });
+  const addOne = (more?: Partial<NewJob>) => add(sql, { ordering_key: 'a', ...more });
+
+  test('K.1 producers do not wait for a locked tenant; a claim does, and fills its places', async () => {
+    const { urgent, claiming } = await whileLocked(async () => {
+      const id = await addOne({ priority: 'urgent' });
+      await addOne();
+      await addOne();
+      const started = nextId();
+      await lab.untilBlocked(() => 1);
+      return { urgent: id, claiming: started };
+    });
+    expect(await claiming).toBe(urgent);
+    expect(await nextId()).toBeDefined();
+    expect(await nextId()).toBeUndefined();
+    expect(await lab.value('select count(*)::int from leasehold.keys_to_check')).toBe(0);
+  });
+
+  test('K.1 a claim gets the job to which another claim is just giving a place', async () => {
+    await whileLocked(() => Promise.all([addOne(), addOne()]));
+    const { second } = await lab.inTransaction(async (first) => {
+      await tryClaim(first, { queue: lab.queue, owner: 'w', claim_id: uuidv7() });
+      const started = nextId();
+      await lab.untilBlocked(() => 1);
+      return { second: started };
+    });
+    expect(await second).toBeDefined();
+  });
+
+  test('K.1 without a claim, the dispatcher checks the tenant', async () => {
+    await whileLocked(addOne);
+    await dispatch();
+    expect(await callValue(sql, 'has_due', { queue: lab.queue })).toBe(true);
+  });
+
+  test('K.1 a tenant that stays locked delays only one claim', async () => {
+    const waiting = await whileLocked(async () => {
+      const id = await addOne();
+      await setKeyWait('1ms');
+      expect(await nextId()).toBeUndefined();
+      await setKeyWait('1h');
+      expect(await nextId()).toBeUndefined();
+      return id;
+    });
+    await dispatch();
+    expect(await nextId()).toBe(waiting);
+  });
+
+  test('K.1 in a queue with a limit, the producer checks its tenant itself', async () => {
+    await lab.configure({ concurrency: 5 });
+    const { adding } = await whileLocked(async () => {
+      const started = addOne();
+      await lab.untilBlocked(() => 1);
+      return { adding: started };
+    });
+    await adding;
+    expect(await callValue(sql, 'has_due', { queue: lab.queue })).toBe(true);
   });
 });
 
