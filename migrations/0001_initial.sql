@@ -41,6 +41,7 @@ insert into leasehold.log_generation (generation, mark) values (-1, '');
 -- Triggers and defaults need their functions now. The files in routines/ give them their bodies.
 create function leasehold.log_xact_id() returns xid8 language sql as $$ select null::xid8 $$;
 create function leasehold.check_queue_limit() returns trigger language plpgsql as $$ begin return null; end $$;
+create function leasehold.create_queues_now() returns trigger language plpgsql as $$ begin return null; end $$;
 create function leasehold.check_keys_now() returns trigger language plpgsql as $$ begin return null; end $$;
 create function leasehold.reject_change() returns trigger language plpgsql as $$ begin return null; end $$;
 
@@ -332,6 +333,16 @@ create index keys_left_to_claims on leasehold.keys_to_check (queue, id) where xa
 create constraint trigger check_keys_at_commit after insert on leasehold.keys_to_check
   deferrable initially deferred
   for each row when (new.xact_id <> '0') execute function leasehold.check_keys_now();
+
+-- Unknown queues to which an open transaction has added jobs. Its commit deletes the rows. See queues/create_queues.sql.
+create unlogged table leasehold.queues_to_create (
+  xact_id xid8 not null default pg_current_xact_id(),
+  name text collate "C" not null,
+  primary key (xact_id, name)
+) with (vacuum_truncate = off);
+create constraint trigger create_queues_at_commit after insert on leasehold.queues_to_create
+  deferrable initially deferred
+  for each row execute function leasehold.create_queues_now();
 
 -- Always empty: see leasehold.lock_keys.
 create unlogged table leasehold.key_locks (

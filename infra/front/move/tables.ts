@@ -44,6 +44,7 @@ export const STAYING_TABLES = [
   'claim_floors',
   'launches',
   'key_locks',
+  'queues_to_create',
   // These belong to no queue.
   'idempotency_keys',
   'upkeep_runs',

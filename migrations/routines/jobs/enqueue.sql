@@ -138,7 +138,7 @@ comment on function leasehold.enqueue is 'roles: producer; front: after require_
 --   created
 --   exists     a job with this id, queue, type and payload exists already. Nothing changed
 --   duplicate  another job has the unique key, or a live one the dedup key. Nothing was stored, and the row describes that job
--- An unknown queue is created with default settings. Raises LH001 with the job and the rule that it breaks, also for an
+-- The commit creates an unknown queue, with default settings. Raises LH001 with the job and the rule that it breaks, also for an
 -- unknown option. Raises LH002 when an id belongs to another job; the error shows nothing of that job.
 -- At repeatable read, a job that was committed after the snapshot cannot be returned. If it has the unique or dedup key, the call
 -- raises serialization_failure, and the next try of the transaction gets duplicate.
@@ -196,8 +196,6 @@ begin
   if v_needs.key_locks is null then
     return query select * from leasehold.store_jobs(p_jobs, v_needs.queues, v_now, p_actor, v_key_seq);
   else
-    -- The unknown queues first, and in one order, so that two batches do not deadlock on them.
-    perform leasehold.create_queues(v_needs.queues);
     begin
       for i in 0 .. jsonb_array_length(p_jobs) - 1 loop
         return query select * from leasehold.add_job_with_keys(p_jobs -> i, i, v_now, p_actor, v_key_seq + i);
@@ -240,23 +238,23 @@ declare
   v_event_id constant bigint := nextval('leasehold.job_event_id');
   -- The settings of the queues. Arrays are cheaper than a join per job.
   q record;
+  v_new_queue leasehold.queues;
 begin
-  loop
-    select array_agg(x.name) as names, array_agg(x.max_attempts) as attempts, array_agg(x.max_unknown_attempts) as unknown_attempts,
-      array_agg(x.retry_budget_seconds) as budgets
-    into q
-    from leasehold.queues x
-    where x.name = any (p_queues);
-    exit when q.names @> p_queues;
-    perform leasehold.create_queues(p_queues);
-  end loop;
+  select array_agg(x.name) as names, array_agg(x.max_attempts) as attempts, array_agg(x.max_unknown_attempts) as unknown_attempts,
+    array_agg(x.retry_budget_seconds) as budgets
+  into q
+  from leasehold.queues x
+  where x.name = any (p_queues);
+  if (q.names @> p_queues) is not true then
+    v_new_queue := leasehold.create_queues_at_commit(array(select unnest(p_queues) except select unnest(q.names)));
+  end if;
 
   return query
   with input as materialized (
     select
       i.*,
       coalesce(i.priority, 'normal') as final_priority,
-      coalesce(i.max_attempts, q.attempts[array_position(q.names, i.queue)]) as final_attempts,
+      coalesce(i.max_attempts, q.attempts[array_position(q.names, i.queue)], v_new_queue.max_attempts) as final_attempts,
       greatest(p_now, coalesce(i.run_at, p_now + i.delay_ms * interval '1 millisecond'))
         + (p_index + i.ordinality - 1) * interval '1 microsecond' as final_run_at
     from jsonb_populate_recordset(null::leasehold.new_job, p_jobs) with ordinality i
@@ -289,7 +287,8 @@ begin
     select
       j.id, j.run_at, j.max_attempts,
       coalesce(j.max_unknown_attempts, q.unknown_attempts[array_position(q.names, j.queue)]),
-      j.run_at + coalesce(j.retry_budget_seconds, q.budgets[array_position(q.names, j.queue)]) * interval '1 second',
+      j.run_at + coalesce(j.retry_budget_seconds, q.budgets[array_position(q.names, j.queue)], v_new_queue.retry_budget_seconds)
+        * interval '1 second',
       case when j.ordering_key is null and p_after_job_id is null then j.home_lane else leasehold.lane('parked') end,
       j.home_lane, j.queue, j.ordering_key, j.dedup_key, j.key_seq, j.run_at + j.expires_in_seconds * interval '1 second',
       p_after_job_id, j.response_bytes
@@ -349,17 +348,5 @@ begin
   from rows from (jsonb_to_recordset(p_jobs) as (id uuid)) with ordinality as i (id, ord)
   join leasehold.jobs j on j.id = i.id
   order by i.ord;
-end
-$$;
-
--- leasehold.create_queues: creates those of the queues that do not exist, with default settings. Internal.
--- Each insert makes a trigger count all queues (leasehold.check_queue_limit), so it inserts only when one is missing.
-create or replace function leasehold.create_queues(p_queues text[]) returns void
-language plpgsql
-as $$
-begin
-  if not array(select q.name from leasehold.queues q where q.name = any (p_queues)) @> p_queues then
-    insert into leasehold.queues (name) select distinct unnest(p_queues) order by 1 on conflict do nothing;
-  end if;
 end
 $$;

@@ -132,6 +132,13 @@ begin
   into q
   from leasehold.queues x
   where x.name = p_queue;
+  if not found and leasehold.create_noted_queues() then
+    -- This transaction has added the first job itself.
+    return query
+    select * from leasehold.claim(p_queue, p_owner, p_claim_id, p_lease_seconds, p_lease_at_most, p_limit, p_seconds_per_job,
+      p_recovered => p_recovered);
+    return;
+  end if;
 
   -- With another condition beside the claim id, old statistics could make Postgres read every lease. This lookup is a
   -- separate statement, because that is up to a tenth faster with many clients.

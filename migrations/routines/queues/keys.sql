@@ -49,6 +49,8 @@ set enable_bitmapscan = off
 as $$
 begin
   if exists (select from leasehold.keys_to_check c where c.xact_id = new.xact_id and c.queue = new.queue and c.id = new.id) then
+    -- Queues first, so that no commit waits for a queue while it holds a key.
+    perform leasehold.create_noted_queues();
     perform leasehold.check_keys(true);
   end if;
   return null;

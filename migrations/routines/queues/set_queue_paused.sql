@@ -29,6 +29,7 @@ begin
   if p_actor is null or char_length(p_actor) not between 1 and 200 then
     raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
   end if;
+  perform leasehold.create_noted_queues();
   if not exists (select from leasehold.queues where name = p_queue) then
     v_meant := leasehold.suggest_name('queue', p_queue);
     raise exception using
