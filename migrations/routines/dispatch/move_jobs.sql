@@ -57,7 +57,7 @@ begin
   select x.* into j from leasehold.jobs x where x.id = p_job_id;
   perform leasehold.lock_keys(array_remove(array[
     case when j.dedup_key is not null then leasehold.key_lock_id('dedup', p_to, j.dedup_key) end,
-    case when j.unique_key is not null then leasehold.key_lock_id('unique', p_to, j.type || ':' || j.unique_key) end
+    case when j.unique_key is not null then leasehold.unique_lock_id(p_to, j.type, j.unique_key) end
   ], null))
   where coalesce(j.dedup_key, j.unique_key) is not null;
   select s.* into r from leasehold.job_state s where s.job_id = p_job_id for no key update skip locked;

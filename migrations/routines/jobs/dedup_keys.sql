@@ -227,6 +227,16 @@ begin
 end
 $$;
 
+-- leasehold.unique_lock_id: the id of the lock for a unique key, which belongs to one type of one queue. Internal.
+create or replace function leasehold.unique_lock_id(p_queue text, p_type text, p_key text) returns bigint
+language plpgsql
+immutable
+as $$
+begin
+  return leasehold.key_lock_id('unique', p_queue, p_type || ':' || p_key);
+end
+$$;
+
 -- leasehold.lock_dedup_keys: locks the dedup keys of these stored jobs, before they become live again. Internal.
 create or replace function leasehold.lock_dedup_keys(p_job_ids uuid[]) returns void
 language plpgsql

@@ -59,7 +59,7 @@ begin
       array_agg(leasehold.key_lock_id('dedup', i.queue, i.dedup_key)) filter (where i.dedup_key is not null)
         || array_agg(leasehold.key_lock_id('dedup', i.queue, leasehold.debounce_dedup_key(i.type, i.debounce_key)))
           filter (where i.debounce_key is not null)
-        || array_agg(leasehold.key_lock_id('unique', i.queue, i.type || ':' || i.unique_key)) filter (where i.unique_key is not null)
+        || array_agg(leasehold.unique_lock_id(i.queue, i.type, i.unique_key)) filter (where i.unique_key is not null)
         as key_locks
     from rows from (jsonb_populate_recordset(null::leasehold.new_job, p_jobs), jsonb_array_elements(p_jobs)) with ordinality i
     group by 1, 2, 3
