@@ -151,7 +151,7 @@ begin
     end if;
   end if;
 
-  if q.key_mode = 'fair' and leasehold.check_left_tenants(p_queue, p_owner) then
+  if q.key_mode is not distinct from 'fair' and leasehold.check_left_tenants(p_queue, p_owner) then
     q.plain_from := null; -- jobs of any priority may have become due since step 1
   end if;
 

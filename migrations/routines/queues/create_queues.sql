@@ -50,7 +50,7 @@ begin
   with noted as (
     delete from leasehold.queues_to_create c where c.xact_id = pg_current_xact_id_if_assigned() returning c.name
   )
-  select array_agg(n.name order by n.name) into v_queues from noted n;
+  select array_agg(n.name) into v_queues from noted n;
   if v_queues is not null then
     perform leasehold.create_queues(v_queues);
   end if;
@@ -58,8 +58,8 @@ begin
 end
 $$;
 
--- leasehold.create_queues: creates those of the queues that do not exist, with default settings. Give them in the order of their
--- names, so that two calls do not deadlock. Internal.
+-- leasehold.create_queues: creates those of the queues that do not exist, with default settings. It inserts them in the order of
+-- their names, so that two calls do not deadlock. Internal.
 create or replace function leasehold.create_queues(p_queues text[]) returns void
 language plpgsql
 as $$
@@ -68,14 +68,14 @@ begin
     return;
   end if;
   begin
-    insert into leasehold.queues (name) select unnest(p_queues) on conflict do nothing;
+    insert into leasehold.queues (name) select unnest(p_queues) order by 1 on conflict do nothing;
   exception
     when serialization_failure then
       -- At repeatable read, one of them was created after the snapshot. At serializable, the error can have other causes.
       if current_setting('transaction_isolation') = 'serializable' then
         raise;
       elsif cardinality(p_queues) > 1 then
-        perform leasehold.create_queues(array[n]) from unnest(p_queues) n;
+        perform leasehold.create_queues(array[n]) from unnest(p_queues) n order by n;
       end if;
   end;
 end

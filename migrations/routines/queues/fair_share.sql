@@ -149,7 +149,7 @@ declare
   v_keys text[];
 begin
   -- Also those that another claim is checking. It may give places to more jobs than it takes, and this claim must see them.
-  select array_agg(l.id), array_agg(distinct l.key) into v_ids, v_keys
+  select array_agg(l.id), array_agg(l.key) into v_ids, v_keys
   from (
     select c.id, c.key from leasehold.keys_to_check c where c.xact_id = '0' and c.claim_follows and c.queue = p_queue
     order by c.id
@@ -162,7 +162,7 @@ begin
   where c.ctid = any (array(
     select x.ctid from leasehold.keys_to_check x where x.xact_id = '0' and x.queue = p_queue and x.id = any (v_ids) for update skip locked
   ));
-  perform leasehold.check_key_at_commit('ordering', p_queue, unnest(v_keys), p_actor);
+  perform leasehold.check_key_at_commit('ordering', p_queue, k.key, p_actor) from (select distinct unnest(v_keys)) k (key);
   perform leasehold.check_keys(true);
   return true;
 end
