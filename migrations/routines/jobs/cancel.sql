@@ -30,6 +30,7 @@
 --   not_found
 -- After the commit, no descendant starts. Dead ones are discarded. This call ends the first 1,000, and leasehold.continue_cancel
 -- the others. A job that a spawn has returned as a duplicate is no descendant. Safe to repeat.
+-- It locks running jobs, so end your transaction soon. If that outlasts a lease and then rolls back, the job runs again.
 -- Example: select leasehold.cancel('…', 'maria', 'ordered twice');
 create or replace function leasehold.cancel(p_job_id uuid, p_actor text, p_reason text default null, p_only jsonb default null)
 returns text
