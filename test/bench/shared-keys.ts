@@ -29,7 +29,7 @@ interface Round {
 export const sharedKeys: Bench<{ openMs: readonly number[]; seconds: number; repeats: number }> = {
   name: 'shared-keys',
   summary: 'how many transactions eight producers commit if they share two keys, beside a worker',
-  full: { openMs: [20, 200], seconds: 4, repeats: 3 },
+  full: { openMs: [20, 200], seconds: 4, repeats: 7 },
   short: { openMs: [20], seconds: 1, repeats: 1 },
   run: async ({ server, progress }, { openMs, seconds, repeats }) => {
     const results = [];
