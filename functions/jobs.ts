@@ -496,15 +496,20 @@ function extendContext(app: App): NonNullable<Hooks['extendContext']> {
   const { schedules } = createManagement(app);
   // A job outwaits a full pool, while its lease is renewed. If it gave up, its work so far would run again.
   const getHooks = async () => ({ ...createHooks(app, await app.deps()), poolLimit: undefined });
-  return (context, flush, onCancel) => ({
-    env: app.env,
-    schedules,
-    ...createAdders(app, (sql) =>
-      unlessCancelled(sql, context.lease.jobId, () => {
+  const createGuarded = (jobId: string, onCancel: () => void) =>
+    createAdders(app, (sql) =>
+      unlessCancelled(sql, jobId, () => {
         onCancel();
         throw new JobStopped('cancelled');
       }),
-    ),
+    );
+  // This runs for every job. No spread: V8 adds each field after one in a slow way.
+  return (context, flush, onCancel) => ({
+    env: app.env,
+    schedules,
+    enqueue: (job, ...args) => createGuarded(context.lease.jobId, onCancel).enqueue(job, ...args),
+    publish: (event, ...args) =>
+      createGuarded(context.lease.jobId, onCancel).publish(event, ...args),
     // Afterwards, `step` saves the result or the error as usual. The response tells it whether the transaction has committed.
     transaction: (name: string, db: unknown, work: Work, options?: StepOptions<unknown, never>) =>
       context.step(

@@ -35,6 +35,9 @@ export type Columns<Name extends RoutineName> = {
   readonly [Column in keyof Routines[Name]['row']]: Routines[Name]['row'][Column] | null;
 };
 
+/** The parameters of the routines that were called so far. */
+const PARSED: Partial<Record<RoutineName, readonly RegExpExecArray[]>> = {};
+
 /**
  * Calls a public routine with named arguments, in a transaction of its own, and returns its rows. An argument that is
  * `undefined` gets the routine's default. A routine that returns a plain value has one column, with the routine's name.
@@ -50,8 +53,9 @@ export function callSql<
 >(sql: Sql, name: Name, args: Args<Name>, options?: SqlOptions): Promise<Row[]> {
   const named: string[] = [];
   const values: SqlValue[] = [];
+  const parameters = (PARSED[name] ??= [...PARAMETERS[name].matchAll(/(\w+)(\*?)/g)]);
   // Only names from the catalogue get into the text. Their order is fixed, so a driver can prepare the statement.
-  for (const [, parameter = '', isJson = ''] of PARAMETERS[name].matchAll(/(\w+)(\*?)/g)) {
+  for (const [, parameter = '', isJson = ''] of parameters) {
     const value = (args as Readonly<Record<string, unknown>>)[parameter];
     if (value === undefined) continue;
     values.push(isJson ? JSON.stringify(value) : (value as SqlValue));

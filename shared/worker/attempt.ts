@@ -180,6 +180,8 @@ export class Attempt {
       leave: (hasLease) => {
         this.#isOver = true;
         this.#output?.close();
+        // It holds the handler's whole context, and hundreds of attempts may wait for their reports.
+        this.#getJournal = undefined;
         batchCall?.leave(this.#job.job_id);
         return onHandled?.(this.#stillRunning, hasLease);
       },
@@ -313,7 +315,7 @@ export class Attempt {
     const ended = new Promise<Ending>((resolve) => (end = resolve));
     let endingWithoutSteps: Ending | undefined;
 
-    const getJournal = (this.#getJournal = () =>
+    const getJournal = (): StepJournal =>
       (this.#journal ??= new StepJournal({
         ...this.#ports,
         store: definition.runBatch === undefined ? this.#input.store.steps : undefined,
@@ -324,7 +326,9 @@ export class Attempt {
         stepBudget,
         onProgress: () => progress.move(),
         flush: () => this.#output?.flush(),
-      })));
+      }));
+    // Not `this.#getJournal = () => …`: V8 puts such a function into its old generation, where it keeps the ended attempt alive.
+    this.#getJournal = getJournal;
     const getScope = (): StepScope => {
       if (this.#scope !== undefined) return this.#scope;
       const { signal } = context;

@@ -152,7 +152,8 @@ export class Worker {
   /** The queues that may have due jobs. */
   readonly #due = new Set<Queue>();
   readonly #claims = new Set<Promise<void>>();
-  readonly #attempts = new Set<Attempt>();
+  /** Not a `Set`: its outgrown tables would keep ended attempts alive until V8's next full collection. */
+  readonly #attempts: Attempt[] = [];
   readonly #recovered: RecoveredJobs;
   /** Whether a claim in flight may take any recovered job. */
   #asksForAny = false;
@@ -436,10 +437,10 @@ export class Worker {
         batchCall,
         onHandled,
       });
-      this.#attempts.add(attempt);
+      this.#attempts.push(attempt);
       this.#pending += 1;
       void (detach ? detach(() => attempt.run()) : attempt.run()).then((outcome) => {
-        this.#attempts.delete(attempt);
+        this.#attempts.splice(this.#attempts.indexOf(attempt), 1);
         if (this.#unreported > MAX_UNREPORTED) this.#claimSoon();
         this.#unreported -= 1;
         this.#end(queue, job, outcome);
