@@ -20,7 +20,7 @@ import type { Declared, DispatchDeps, Platform } from '../shared/dispatch/platfo
 import type { LiveFeed } from '../shared/history/log.ts';
 import type { Env, Hooks, OnError } from '../shared/jobs/context.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
-import { pickChain } from '../shared/jobs/middleware.ts';
+import { pickChain, pickEnqueueHooks } from '../shared/jobs/middleware.ts';
 import { checkFormat, createRegistry, testJob } from '../shared/jobs/registry.ts';
 import type { JobRegistry, TimeLimit } from '../shared/jobs/registry.ts';
 import { defined } from '../shared/lib/collections.ts';
@@ -139,7 +139,7 @@ export function createCore<List extends readonly Job[]>(
   };
   const jobsPorts = {
     deps: getDeps,
-    enqueueHooks: pickChain(options.use, 'enqueue'),
+    enqueueHooks: pickEnqueueHooks(options.use, log),
     ...defined({ flush: host.flush }),
   };
   const replaceHost: ReplaceHost = (create) => void (replaced = create?.(core.createRuntime));
@@ -192,7 +192,7 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   const jobs = [...options.jobs, testJob];
   checkTypes(jobs);
   const onError = options.onError ?? (isDevelopment(variables) ? logErrors(log) : undefined);
-  const middleware = { enqueueHooks: pickChain(use, 'enqueue'), runHooks: pickChain(use, 'run') };
+  const middleware = { enqueueHooks: pickEnqueueHooks(use, log), runHooks: pickChain(use, 'run') };
   const handlers = createRegistry(jobs, defined({ timeLimit, onError, ...middleware, ...hooks }));
   const wanted = parseConfig(variables, {
     ...options,

@@ -3,7 +3,8 @@ import type { Middleware } from '../jobs/context.ts';
 import type { Enqueued } from '../jobs/enqueue.ts';
 import { toJobStatus } from '../jobs/job-status.ts';
 import type { JobResult, ResultOptions } from '../jobs/job-status.ts';
-import { addThrough, pickChain } from '../jobs/middleware.ts';
+import { addThrough, pickEnqueueHooks } from '../jobs/middleware.ts';
+import type { Logger } from '../lib/ports.ts';
 import { waitForResult } from '../jobs/result.ts';
 import type { ReadJob } from '../jobs/result.ts';
 import { encodeFields } from '../lib/values.ts';
@@ -15,6 +16,8 @@ import type { ClientOptions } from './connection.ts';
 export interface FullClientOptions extends ClientOptions {
   /** Middleware, outermost first. `enqueue` hooks see `enqueue` and `enqueueAll`, and `run` hooks the jobs of `work`. */
   readonly use?: readonly Middleware[];
+  /** Gets what an `enqueue` hook throws after its job is written, such as `console`. Default: no log. */
+  readonly logger?: Logger;
 }
 
 /** A client that also waits for results. Its payloads and results may hold a `Date`, `BigInt`, `Map`, `Set` or `Uint8Array`. */
@@ -44,7 +47,7 @@ export interface FullClient<App = AnyApp> extends Client<App, 'stored'> {
  */
 export function createFullClient<App = AnyApp>(options: FullClientOptions): FullClient<App> {
   const connection = { ...connect(options), use: options.use };
-  const hooks = pickChain(options.use, 'enqueue');
+  const hooks = pickEnqueueHooks(options.use, options.logger);
   const read: ReadJob = (id, waitMs, signal) =>
     readJob(connection, id, Math.floor(waitMs / 1000), signal);
   return {

@@ -5,13 +5,15 @@
  * Every way to add a job from code calls `addThrough`. `shared/worker/run-hooks.ts` has the other half, and context.ts the type
  * `Middleware`.
  */
-import { LeaseholdError } from '../lib/errors.ts';
+import { errorFields, LeaseholdError } from '../lib/errors.ts';
+import type { Logger } from '../lib/ports.ts';
 
 /** The half of a `Middleware` that sees new jobs. */
 export interface EnqueueMiddleware {
   /**
    * Runs around each job that your code adds. Set headers, and call `next`, which writes the job. If you throw before that, or
-   * never call it, no job of the call is added. Jobs that are added together are written when all have called `next`.
+   * never call it, no job of the call is added. Jobs that are added together are written when all have called `next`. Once
+   * the job is written, what you throw is only logged.
    */
   enqueue?(job: AddingJob, next: () => Promise<void>): unknown;
 }
@@ -37,7 +39,17 @@ interface Addable {
 }
 
 /** The middleware with an `enqueue` hook, outermost first. Undefined: there is none, and the caller takes its plain way. */
-export type Chain = readonly EnqueueMiddleware[] | undefined;
+export type Chain =
+  (readonly EnqueueMiddleware[] & { readonly log?: Logger | undefined }) | undefined;
+
+/** @param log gets what a hook throws after its job is written */
+export function pickEnqueueHooks(
+  use: readonly EnqueueMiddleware[] | undefined,
+  log: Logger | undefined,
+): Chain {
+  const chain = pickChain(use, 'enqueue');
+  return chain && Object.assign(chain, { log });
+}
 
 /** Returns the entries of `use` that have this hook, or undefined if none has. */
 export function pickChain<Entry>(
@@ -58,7 +70,7 @@ export function addThrough<Job extends Addable, Stored>(
 }
 
 async function addWithHooks<Job extends Addable, Stored>(
-  chain: readonly EnqueueMiddleware[],
+  chain: NonNullable<Chain>,
   jobs: readonly Job[],
   store: (jobs: readonly Job[]) => Promise<Stored>,
 ): Promise<Stored> {
@@ -76,11 +88,23 @@ async function addWithHooks<Job extends Addable, Stored>(
             return void (await stored);
           }
           let inner: Promise<void> | undefined;
-          await chain[at]?.enqueue?.(adding, () => {
-            // A hook may not await it, and an unhandled rejection would end the process.
-            (inner ??= enter(at + 1)).catch(() => undefined);
-            return inner;
-          });
+          try {
+            await chain[at]?.enqueue?.(adding, () => {
+              // A hook may not await it, and an unhandled rejection would end the process.
+              (inner ??= enter(at + 1)).catch(() => undefined);
+              return inner;
+            });
+          } catch (error) {
+            if (
+              !(await inner?.then(
+                () => true,
+                () => false,
+              ))
+            )
+              throw error;
+            // The job is written. A caller that got this error would add it again.
+            chain.log?.warn('middleware_failed', { job_id: id, type, ...errorFields(error) });
+          }
           if (inner === undefined) throw missingNext('enqueue');
           // A hook cannot hide that the job was not added.
           await inner;

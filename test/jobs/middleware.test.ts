@@ -155,6 +155,32 @@ describe('adding', () => {
     expect(await countJobs()).toBe(0);
   });
 
+  test.for<[string, NonNullable<Middleware['enqueue']>]>([
+    ['after', (_job, next) => next().then(() => Promise.reject(new Error('401')))],
+    ['during', (_job, next) => Promise.all([next(), Promise.reject(new Error('401'))])],
+  ])(
+    'K.3 what a hook throws %s the write is logged, and the caller gets its job',
+    async ([, enqueue]) => {
+      const log = new RecordingLog();
+      const parent = defineJob({
+        type: 'spawner',
+        run: (_job, ctx) => ctx.spawn('children', [whoAmI.job()]),
+      });
+      const app = createApp([whoAmI, parent], [tenants, { enqueue }], log);
+      const added = [
+        await app.enqueue(parent),
+        ...(await app.enqueueAll([whoAmI.job()])),
+        await app.transaction(db.pool, (_tx, add) => add(whoAmI)),
+      ];
+      await app.runDue();
+      for (const { id } of added) expect(await app.get(id)).toMatchObject({ state: 'succeeded' });
+      await expect(app.enqueue(whoAmI, undefined, { maxAttempts: 0 })).rejects.toThrow(
+        /401|attempts/i,
+      );
+      expect(log.events.filter((event) => event === 'middleware_failed')).toHaveLength(4);
+    },
+  );
+
   test('J.7 a function in `use` is rejected', () => {
     expect(() => createApp([], [(() => undefined) as Middleware])).toThrow('takes only objects');
   });
