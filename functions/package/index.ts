@@ -48,6 +48,7 @@ export { unchecked } from '../../shared/lib/standard-schema.ts';
 export type { StandardSchema } from '../../shared/lib/standard-schema.ts';
 export {
   AskPerson,
+  JobStopped,
   PermanentError,
   RetryAfter,
   Snooze,

@@ -162,3 +162,34 @@ function checkTime(after: Duration | Date): Duration | Date {
   millisecondsUntil(after, 0);
   return after;
 }
+
+/** Why a handler must stop before it is done. */
+export type StopReason =
+  /** The database said that the lease is lost. Another worker may hold the job. */
+  | 'lease_lost'
+  /** No heartbeat got a response in time, so we must assume that the lease has ended. */
+  | 'lease_expired'
+  /** The handler reported no new progress within its `progressEvery`, so the lease was not renewed. */
+  | 'no_progress'
+  /** The attempt has reached the time limit of the queue, the handler or the invocation. */
+  | 'run_deadline_exceeded'
+  /** The database said that the job was cancelled. */
+  | 'cancelled'
+  /** The process stops, and the time that it gave its jobs is almost over. */
+  | 'shutdown';
+
+/**
+ * The abort reason of a handler's signal. It says why the handler must stop, and is a `DOMException` named `AbortError`, as
+ * usual for an abort.
+ *
+ * @example if (signal.reason?.why === 'cancelled') await undo();
+ */
+export class JobStopped extends DOMException {
+  /** `interrupted`: a step has ended the attempt, because the job waits, pauses or has failed. */
+  readonly why: StopReason | 'interrupted';
+
+  constructor(why: JobStopped['why']) {
+    super(`The job must stop: ${why}.`, 'AbortError');
+    this.why = why;
+  }
+}

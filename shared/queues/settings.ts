@@ -170,6 +170,8 @@ export function toQueueSettings(
     if (settings[name] === undefined)
       throw reject(member === undefined ? option : `${option}.${member}`, describeRule(rule));
   }
+  if (Number(settings['backoff_initial_ms']) > Number(settings['backoff_max_ms']))
+    throw reject('backoff.initial', 'must be at most backoff.max');
   return settings;
 }
 

@@ -213,6 +213,10 @@ describe('J.1 the app does not start with', () => {
       { backoff: { initial: '1 s', max: '2 s', factor: 3 } },
       'The backoff.factor of queue "sync" is no setting: use initial, max.',
     ],
+    [
+      { backoff: { initial: '1 min', max: '59 s' } },
+      'The backoff.initial of queue "sync" must be at most backoff.max.',
+    ],
   ])('in JavaScript, a queue with %j', (settings, message) => {
     const queues = { sync: settings as object };
     expect(() => leasehold({ jobs: [sync], queues })).toThrow(message);
