@@ -136,7 +136,10 @@ describe('K.6 a cancel reaches all descendants', () => {
           );
         if (payload !== 'child') return;
         started += 1;
-        expect((await countStates('ahead'))['running']).toBeGreaterThanOrEqual(5);
+        // Two claims may share the children, and the other one may not have committed yet.
+        await expect
+          .poll(async () => (await countStates('ahead'))['running'])
+          .toBeGreaterThanOrEqual(5);
         await jobs.cancel(rootId);
       },
     });
