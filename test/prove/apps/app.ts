@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
-import { defineJob, PermanentError, Snooze, unchecked } from 'leasehold';
+import { defineEvent, defineJob, PermanentError, Snooze, unchecked } from 'leasehold';
 import type {
   BatchJob,
   Enqueue,
@@ -37,6 +37,8 @@ export interface App {
   start(): Promise<Running>;
   enqueue(name: string, through?: Enqueue): Promise<Enqueued>;
   request(name: string): JobRequest;
+  /** Publishes one event for each of these jobs. */
+  publishAll(names: readonly string[]): Promise<Enqueued[]>;
   /** Sends the statements of an open transaction. */
   write(
     by: string,
@@ -52,13 +54,15 @@ interface Payload {
 }
 type Context = JobContext | BatchJob<Payload>['context'];
 
-export function createApp(scope: Scope): App {
+/** @param prefix stands before the name of each queue */
+export function createApp(scope: Scope, prefix = ''): App {
   const { plan, note } = scope;
   const define = (type: Type) => {
     const queue = QUEUE_BY_TYPE[type];
     const options = {
       type,
-      queue,
+      queue: prefix + queue,
+      on: [defineEventFor(type)],
       schema: unchecked<Payload>(),
       ...(queue === plan.fairQueue && {
         fairShare: ({ name }: Payload) => getJob(plan, name).tenant ?? '',
@@ -90,7 +94,9 @@ export function createApp(scope: Scope): App {
     note({ kind: 'logged', line: `${event} ${JSON.stringify(fields)}` });
   const jobs = leasehold({
     jobs: Object.values(definitions),
-    queues: plan.queues,
+    queues: Object.fromEntries(
+      Object.entries(plan.queues).map(([queue, settings]) => [prefix + queue, settings]),
+    ),
     database: scope.database,
     use: plan.middleware.map((name) => MIDDLEWARE[name](scope)),
     logger: { info: () => undefined, warn: log, error: log },
@@ -109,6 +115,10 @@ export function createApp(scope: Scope): App {
     request: (name) => {
       const { type, options } = getJob(plan, name);
       return definitions[type].job({ name }, options);
+    },
+    publishAll: async (names) => {
+      const events = names.map((name) => defineEventFor(getJob(plan, name).type).event({ name }));
+      return (await jobs.publishAll(events)).flatMap((event) => event.jobs);
     },
     write: async (by, tx, enqueue, writes, job) => {
       const keys = getExclusiveKeys(plan, getAdded(writes));
@@ -130,6 +140,10 @@ export function createApp(scope: Scope): App {
   return app;
 }
 
+function defineEventFor(type: Type) {
+  return defineEvent({ type: `${type}.wanted`, schema: unchecked<Payload>() });
+}
+
 export function getPid(client: pg.ClientBase): number {
   return (client as unknown as { processID: number }).processID;
 }
@@ -146,8 +160,17 @@ const MIDDLEWARE: Record<Plan['middleware'][number], (scope: Scope) => Middlewar
     run: ({ id }, _ctx, next) =>
       visit(scope, `${id} before`) === 1 ? Promise.reject(new Error(PLANNED)) : next(),
   }),
+  asksWillRetry: ({ note }) => ({
+    run: ({ id }, ctx, next) => {
+      const since = Date.now();
+      return next().catch(async () =>
+        note({ kind: 'asked', id, since, willRetry: await ctx.willRetry() }),
+      );
+    },
+  }),
   // As a flush of traces does, while their collector is down.
   throwsAfter: (scope) => ({
+    enqueue: (_job, next) => next().then(() => Promise.reject(new Error(PLANNED))),
     run: ({ id }, _ctx, next) =>
       next().then(({ outcome }) => {
         if (visit(scope, `${id} after ${outcome}`) === 1) throw new Error(PLANNED);

@@ -26,6 +26,8 @@ export type Fact =
   | { kind: 'threw'; by: string; error: string; code: unknown }
   | { kind: 'joined'; id: string; answers: Answer[] }
   | { kind: 'result'; id: string; answer: Answer }
+  /** `since` is when the attempt began. */
+  | { kind: 'asked'; id: string; since: number; willRetry: boolean }
   | { kind: 'told'; id: string; hook: string }
   | { kind: 'cancelling' | 'rescheduling' | 'stalled'; id: string }
   | { kind: 'cancelled'; id: string; since: number; isByTag: boolean }
@@ -61,6 +63,7 @@ export interface JobEvent {
   /** For a claim: when the job became due. */
   readonly since: number | null;
   readonly endsAttempt: boolean;
+  readonly nextState: string | null;
   readonly details: { name?: string; reason?: string; by?: string; state?: string } | null;
   readonly error: { code: string; message: string } | null;
   readonly succeeded: boolean | null;
@@ -76,7 +79,7 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
         (select coalesce(json_agg(json_build_object(
            'id', e.id, 'type', e.type, 'at', date_part('epoch', e.at) * 1000, 'since', date_part('epoch', e.since) * 1000,
            'endsAttempt', e.next_state is not null, 'details', e.details, 'error', e.error - 'stack',
-           'succeeded', e.next_state = 'succeeded') order by e.id), '[]')
+           'nextState', e.next_state, 'succeeded', e.next_state = 'succeeded') order by e.id), '[]')
          from leasehold.job_events e where e.job_id = j.id) as events
       from leasehold.jobs j order by j.created_at, j.id`,
   });

@@ -9,8 +9,25 @@ import { crc32 } from 'node:zlib';
 import type { Duration } from 'leasehold';
 
 import { SeededRandom } from '../../simulation/world/random.ts';
-import { findAction, LONG, QUEUE_BY_TYPE, ROWS } from './plan.ts';
-import type { Action, Disturbance, Plan, PlannedJob, Producer, Queue, Write } from './plan.ts';
+import {
+  findAction,
+  getAdded,
+  getJob,
+  getKeyConcurrency,
+  LONG,
+  QUEUE_BY_TYPE,
+  ROWS,
+} from './plan.ts';
+import type {
+  Action,
+  Disturbance,
+  Plan,
+  PlannedJob,
+  Producer,
+  Queue,
+  QueueSettings,
+  Write,
+} from './plan.ts';
 
 interface Feature {
   /** The share of apps that have it. Default: `USUAL_SHARE`. */
@@ -20,7 +37,7 @@ interface Feature {
   /** Changes a job. It is called for about half of them. */
   readonly job?: (job: PlannedJob, random: SeededRandom, plan: Plan) => unknown;
   /** Changes a producer. It is called for about half of them. */
-  readonly producer?: (producer: Producer, random: SeededRandom) => unknown;
+  readonly producer?: (producer: Producer, random: SeededRandom, plan: Plan) => unknown;
 }
 
 const USUAL_SHARE = 0.25;
@@ -152,6 +169,7 @@ const FEATURES = {
   middleware: { app: ({ middleware }) => middleware.push('passes') },
   throwBeforeNext: { share: 0.1, app: ({ middleware }) => middleware.push('throwsBefore') },
   throwAfterNext: { share: 0.1, app: ({ middleware }) => middleware.unshift('throwsAfter') },
+  willRetry: { app: ({ middleware }) => middleware.push('asksWillRetry') },
 
   // Producers
   enqueueAll: { producer: (producer) => (producer.way = 'enqueueAll') },
@@ -182,6 +200,7 @@ const FEATURES = {
   twoWorkers: { app: (plan) => (plan.workers = 2) },
   fewSlots: { app: (plan, random) => (plan.slots = random.between(1, 3)) },
   sharedPool: { share: 0.15, app: (plan) => (plan.sharesPool = true) },
+  changedQueues: { share: 0.15, app: (plan) => (plan.hasChangedQueues = true) },
 
   // Disturbances
   cancel: {
@@ -211,6 +230,19 @@ const FEATURES = {
     app: (plan, random) =>
       disturb(plan, random, { do: 'pause', queue: pickQueue(random), ms: random.below(300) }),
   },
+  // It only tightens limits for a while, so those of the plan hold throughout.
+  configureQueue: {
+    app: (plan, random) => {
+      const queue = pickQueue(random);
+      const { concurrency = null, rateLimit = null } = plan.queues[queue];
+      const [during, after] = random.pick<[QueueSettings, QueueSettings]>([
+        [{ concurrency: 1 }, { concurrency }],
+        [{ keyConcurrency: 1 }, { keyConcurrency: getKeyConcurrency(plan, queue) }],
+        [{ rateLimit: { jobs: 1, per: LONG } }, { rateLimit }],
+      ]);
+      disturb(plan, random, { do: 'configure', queue, ms: random.below(300), during, after });
+    },
+  },
   restart: { share: 0.15, app: (plan, random) => disturb(plan, random, { do: 'restart' }) },
   kill: {
     share: 0.04,
@@ -225,6 +257,15 @@ const FEATURES = {
       (plan.hasNoPolls =
         plan.workers === 1 &&
         !plan.disturbances.some((one) => ['restart', 'kill'].includes(one.do))),
+  },
+
+  // It comes last, because the job of an event has no options.
+  publishAll: {
+    share: 0.15,
+    producer: (producer, _random, plan) => {
+      producer.way = 'publishAll';
+      for (const name of getAdded(producer.writes)) getJob(plan, name).options = {};
+    },
   },
 } satisfies Record<string, Feature>;
 
@@ -251,7 +292,7 @@ export function createPlan(seed: number, features: readonly FeatureName[]): Plan
     }
     for (const [index, producer] of plan.rounds.flat().entries()) {
       const random = createRandom(seed, name, index);
-      if (random.chance(0.5)) feature.producer?.(producer, random);
+      if (random.chance(0.5)) feature.producer?.(producer, random, plan);
     }
   }
   return plan;

@@ -13,7 +13,7 @@ export interface Plan {
   readonly rounds: Producer[][];
   readonly disturbances: Disturbance[];
   readonly hooks: ('onDead' | 'onCancel')[];
-  readonly middleware: ('passes' | 'throwsBefore' | 'throwsAfter')[];
+  readonly middleware: ('passes' | 'throwsBefore' | 'throwsAfter' | 'asksWillRetry')[];
   workers: number;
   /** The slots of each worker. */
   slots?: number;
@@ -21,12 +21,14 @@ export interface Plan {
   hasNoPolls?: boolean;
   sharesPool?: boolean;
   retriesDeadJobs?: boolean;
+  /** An earlier version of the app, whose types had other queues, adds the first round. */
+  hasChangedQueues?: boolean;
 }
 
 export const QUEUE_BY_TYPE = { mail: 'main', sync: 'main', report: 'side', bulk: 'side' } as const;
 export type Type = keyof typeof QUEUE_BY_TYPE;
 export type Queue = (typeof QUEUE_BY_TYPE)[Type];
-type QueueSettings = Mutable<NonNullable<NonNullable<NodeOptions['queues']>[string]>>;
+export type QueueSettings = Mutable<NonNullable<NonNullable<NodeOptions['queues']>[string]>>;
 type Mutable<Value> = { -readonly [Key in keyof Value]: Value[Key] };
 
 export interface PlannedJob {
@@ -36,7 +38,7 @@ export interface PlannedJob {
   /** A job has children only on the next level, and each level has its own keys. So no plan waits for itself. */
   readonly level: number;
   tenant?: string;
-  readonly options: Mutable<EnqueueOptions>;
+  options: Mutable<EnqueueOptions>;
   readonly script: Action[];
   /** What the job writes in `ctx.finish`. */
   finish?: Write[];
@@ -68,7 +70,7 @@ export type Write =
   | { readonly pauseMs: number };
 
 export interface Producer {
-  way: 'enqueue' | 'enqueueAll' | 'transaction';
+  way: 'enqueue' | 'enqueueAll' | 'publishAll' | 'transaction';
   readonly writes: Write[];
   rollsBack?: boolean;
   isRepeatableRead?: boolean;
@@ -79,6 +81,13 @@ export type Disturbance = { readonly afterNotes: number } & (
   | { readonly do: 'cancel' | 'signal' | 'reschedule'; readonly job: string }
   | { readonly do: 'cancelAll'; readonly tag: string }
   | { readonly do: 'pause'; readonly queue: Queue; readonly ms: number }
+  | {
+      readonly do: 'configure';
+      readonly queue: Queue;
+      readonly ms: number;
+      readonly during: QueueSettings;
+      readonly after: QueueSettings;
+    }
   | { readonly do: 'retry' | 'restart' | 'kill' }
 );
 
@@ -87,6 +96,12 @@ export const LONG = '1 hour';
 /** The message of each error that the plan asks for. */
 export const PLANNED = 'planned';
 export const ROWS = 2;
+const FAIR_PLACES = 10;
+
+/** How many jobs of one key may run at once. */
+export function getKeyConcurrency({ queues, fairQueue }: Plan, queue: Queue): number {
+  return queues[queue].keyConcurrency ?? (queue === fairQueue ? FAIR_PLACES : 1);
+}
 
 export function getJob({ jobs }: Plan, name: string): PlannedJob {
   const job = jobs.find((one) => one.name === name);

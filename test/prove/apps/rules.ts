@@ -3,7 +3,7 @@ import { milliseconds } from '../../../shared/lib/time.ts';
 import type { Duration } from '../../../shared/lib/time.ts';
 import { getEnd, getEvents, getNotes, getState } from './evidence.ts';
 import type { Answer, Evidence, JobEvent, Note, StoredJob } from './evidence.ts';
-import { findAction, getExclusiveKeys, getExpected, PLANNED } from './plan.ts';
+import { findAction, getExclusiveKeys, getExpected, getKeyConcurrency, PLANNED } from './plan.ts';
 import type { Queue } from './plan.ts';
 
 export const RULES: readonly {
@@ -212,6 +212,11 @@ function* checkAnswers({ plan, jobs, notes }: Evidence): Iterable<string> {
         yield `the join of ${name} says that ${child} is ${describe(answer)}`;
     }
   }
+  for (const { id, since, willRetry } of getNotes(notes, 'asked')) {
+    const end = find(id)?.events.find((event) => event.endsAttempt && event.at >= since);
+    if (willRetry !== (end?.nextState === 'pending'))
+      yield `willRetry of ${find(id)?.name} is ${willRetry}, but the job was ${end?.nextState}`;
+  }
   const follow = (job: StoredJob | undefined): StoredJob | undefined => {
     const details = job && getEnd(job)?.details;
     const next = details?.reason === 'replaced' ? find(details.by) : undefined;
@@ -273,14 +278,12 @@ function* checkHooks({ plan, jobs, notes }: Evidence): Iterable<string> {
   }
 }
 
-const FAIR_PLACES = 10;
-
 function* checkOrderAndLimits(evidence: Evidence): Iterable<string> {
   const { plan, jobs, countedStarts } = evidence;
   for (const queue of Object.keys(plan.queues) as Queue[]) {
     const isFair = queue === plan.fairQueue;
-    const { concurrency, rateLimit, keyRateLimit, keyConcurrency } = plan.queues[queue];
-    const places = keyConcurrency ?? (isFair ? FAIR_PLACES : 1);
+    const { concurrency, rateLimit, keyRateLimit } = plan.queues[queue];
+    const places = getKeyConcurrency(plan, queue);
     const inQueue = jobs.filter((job) => job.queue === queue);
     yield* checkConcurrency(`queue ${queue}`, inQueue, concurrency);
     yield* checkRate(`queue ${queue}`, inQueue, rateLimit);

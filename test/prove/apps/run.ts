@@ -51,10 +51,16 @@ export async function runApp(plan: Plan, database: Database): Promise<Evidence> 
     visits: new Map(),
   };
   const run: Run = { ...scope, app: createApp(scope), observer: database.observer, notes };
+  const rounds = [...plan.rounds.entries()];
+  if (plan.hasChangedQueues === true) {
+    const app = createApp(scope, 'old-');
+    await (await app.start()).stop();
+    await produce({ ...run, app }, rounds.splice(0, 1));
+  }
   const workers = await startWorkers(run, database.url, notes);
   try {
     await Promise.all([
-      produce(run),
+      produce(run, rounds),
       ...plan.disturbances.map(async (disturbance) => {
         await waitForNotes(notes, disturbance.afterNotes);
         await call(run, disturbance.do, () => disturb(run, workers, disturbance));
@@ -120,8 +126,8 @@ async function startProcess(plan: Plan, url: string, notes: Note[]): Promise<() 
   };
 }
 
-async function produce(run: Run): Promise<void> {
-  for (const [round, producers] of run.plan.rounds.entries()) {
+async function produce(run: Run, rounds: Iterable<[number, Producer[]]>): Promise<void> {
+  for (const [round, producers] of rounds) {
     const writing = new Set(producers);
     await Promise.all(
       producers.map(async (producer, index) => {
@@ -180,14 +186,13 @@ async function noteBlocked({ observer, note }: Run, by: string, pid: number): Pr
 
 async function addDirectly(run: Run, producer: string, { way, writes }: Producer): Promise<void> {
   const { app, plan, note } = run;
+  const addAll = (names: readonly string[]) =>
+    way === 'publishAll' ? app.publishAll(names) : app.jobs.enqueueAll(names.map(app.request));
   const add = async (by: string, names: readonly string[]): Promise<void> => {
     note({ kind: 'opened', by, keys: getExclusiveKeys(plan, names) });
     await call(run, by, async () => {
       const [first = ''] = names;
-      const added =
-        way === 'enqueue'
-          ? [await app.enqueue(first)]
-          : await app.jobs.enqueueAll(names.map(app.request));
+      const added = way === 'enqueue' ? [await app.enqueue(first)] : await addAll(names);
       for (const { id, outcome } of added)
         note({ kind: 'added', by, id, isCreated: outcome === 'created' });
     });
@@ -198,7 +203,7 @@ async function addDirectly(run: Run, producer: string, { way, writes }: Producer
     else if ('add' in write && way === 'enqueue')
       await add(`${producer} ${write.add}`, [write.add]);
   }
-  if (way === 'enqueueAll') await add(producer, getAdded(writes));
+  if (way !== 'enqueue') await add(producer, getAdded(writes));
 }
 
 async function waitForNotes(notes: readonly Note[], count: number): Promise<void> {
@@ -255,6 +260,10 @@ async function disturb(run: Run, workers: Workers, disturbance: Disturbance): Pr
       await jobs.pauseQueue(disturbance.queue);
       await sleep(disturbance.ms);
       return await jobs.resumeQueue(disturbance.queue);
+    case 'configure':
+      await jobs.configureQueue(disturbance.queue, disturbance.during);
+      await sleep(disturbance.ms);
+      return await jobs.configureQueue(disturbance.queue, disturbance.after);
     case 'restart':
     case 'kill':
       return await workers[disturbance.do]();
