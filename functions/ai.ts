@@ -16,7 +16,7 @@ import { parseJsonString, safeText } from '../shared/lib/json.ts';
 import { MAX_NOTE_CHARS } from '../shared/lib/limits.ts';
 import { didYouMean } from '../shared/lib/suggest.ts';
 import type { Duration } from '../shared/lib/time.ts';
-import type { StepContext } from '../shared/steps/steps.ts';
+import type { StepContext } from '../shared/steps/types.ts';
 
 type Model = ReturnType<typeof wrapLanguageModel>;
 type CallOptions = Parameters<Model['doStream']>[0];
@@ -89,7 +89,6 @@ type Context = Pick<JobContext, 'step' | 'askPerson' | 'loop' | 'clock'>;
  * }
  */
 export function durable(ctx: Context): Durable {
-  const lock = createLock();
   const counts = new Map<string, number>();
   const count = (name: string): number =>
     counts.set(name, (counts.get(name) ?? 0) + 1).get(name) ?? 0;
@@ -108,7 +107,7 @@ export function durable(ctx: Context): Durable {
       const attempt = (step: StepContext) =>
         run(step).catch((error: unknown) => Promise.reject(toJobError(error, ctx.clock.now())));
       // The SDK's types have nothing that a step would change.
-      const answer = (await lock.shared(() => ctx.step(stepName, attempt))) as Value;
+      const answer = (await ctx.step(stepName, attempt)) as Value;
       toolCalls.add(stepName, Array.isArray(answer) ? answer : answer.content);
       return answer;
     };
@@ -164,16 +163,14 @@ export function durable(ctx: Context): Durable {
           const question = questions.get(toolName)?.(input);
           if (question !== undefined) {
             const options = { choices: ['yes', 'no'], ...(askTimeout && { timeout: askTimeout }) };
-            const verdict = await lock.exclusive(() =>
-              ctx.askPerson(`allow ${name}`, question, options),
-            );
+            const verdict = await ctx.askPerson(`allow ${name}`, question, options);
             // As an error, it passes the tool's `toModelOutput`, and fits any type of result.
             if (verdict?.answer !== 'yes')
               throw new Error('A person has declined this call. Do not try it again.');
           }
           const work = (step: StepContext) =>
             getLast(run?.call(tool, input, Object.assign(stoppable(call, step), { step })));
-          return await lock.shared(() => ctx.step(name, work, { attempts }));
+          return await ctx.step(name, work, { attempts });
         };
         return [toolName, run === undefined ? tool : { ...tool, execute }];
       });
@@ -183,7 +180,7 @@ export function durable(ctx: Context): Durable {
 }
 
 /**
- * Returns the step in which a tool runs. Tools run in parallel, so only its `stream` and `log` know which one speaks.
+ * Returns the step in which a tool runs.
  *
  * @param call the second argument of the tool's `execute`
  * @throws {LeaseholdError} `invalid_request` if the tool has not passed through `ai.tools`
@@ -229,24 +226,6 @@ function toKey(value: unknown): string {
   if (typeof value !== 'object' || value === null) return String(value);
   const entries = Object.entries(value).map(([name, one]) => `${name}:${toKey(one)}`);
   return `{${entries.sort().join()}}`;
-}
-
-/** The SDK runs the tools of an answer at the same time, but a wait must run alone. So it begins when the steps before it have ended. */
-function createLock() {
-  let waits: Promise<unknown> = Promise.resolve();
-  let all: Promise<unknown> = waits;
-  return {
-    shared: <Value>(run: () => Promise<Value>): Promise<Value> => {
-      const done = waits.then(run);
-      all = Promise.allSettled([all, done]).then(() => undefined);
-      return done;
-    },
-    exclusive: <Value>(run: () => Promise<Value>): Promise<Value> => {
-      const done = all.then(run);
-      waits = all = done.catch(() => undefined);
-      return done;
-    },
-  };
 }
 
 /** The call also ends when the job is cancelled, or its time is up. */

@@ -272,7 +272,7 @@ create table leasehold.job_state (
   cancel_reason text,
   -- The note of a person. The next worker gets it with the claim.
   note text,
-  -- The step at which the last attempt stopped to wait; empty after a pause. The next claim is then no new start.
+  -- One of the waits for which the last attempt has stopped; empty after a pause. The next claim is then no new start.
   waits_for text collate "C",
   -- True for a job that a parent awaits, and for one that has asked a question. Other jobs depend on its end.
   is_linked boolean,
@@ -549,11 +549,14 @@ create table leasehold.steps (
   fencing_token bigint not null,
   started_at timestamptz not null,
   ended_at timestamptz,
-  -- A step: how often it has failed. A loop: the round that comes next.
+  -- A step: how often it has failed. A loop: the round that comes next. A wait: see leasehold.resume.
   count int not null default 0,
+  -- Numbers the outcomes of the job in the order of their commits, from 1: a final state, or the end of a round. Every attempt
+  -- hands them to the handler in this order.
+  position int,
   -- A step that failed while it was begun. After a retry of the job, it needs its check again.
   needs_check boolean not null default false,
-  -- A wait: when its time is over (null: never), and its options.
+  -- A wait: when its time is over (null: never), and its options. A step: when its own backoff is over.
   until timestamptz,
   options jsonb,
   primary key (job_id, name)
@@ -567,7 +570,10 @@ create type leasehold.step_result as (
   result_types text,
   lease_remaining_ms bigint,
   cancel_requested boolean,
-  run_at timestamptz
+  run_at timestamptz,
+  name text,
+  "position" int,
+  due_ms bigint
 );
 
 -- A signal stays after a wait has taken it, so that a repeat of its id changes nothing.
@@ -609,6 +615,7 @@ create table leasehold.children (
   result_types jsonb,
   result_problem text,
   ended_by text,
+  ended_at timestamptz,
   -- When the child expires, for leasehold.next_wake.
   expires_at timestamptz,
   primary key (parent_id, step_id, position)
@@ -655,6 +662,8 @@ create table leasehold.outputs (
   resets int not null default 0,
   log_bytes int not null default 0,
   stream_bytes int not null default 0,
+  -- Whether a chunk has had an after_call.
+  has_beside boolean not null default false,
   -- {"fraction", "text"}
   progress jsonb
 ) with (fillfactor = 50);
@@ -669,6 +678,8 @@ create table leasehold.output_chunks (
   -- log or stream.
   kind text collate "C" not null,
   step text collate "C",
+  -- Only if code beside an unfinished step or wait wrote it: the name that the handler had called last.
+  after_call text collate "C",
   -- The level of a log line, or the name of a stream.
   name text not null,
   -- Null: something was dropped here.

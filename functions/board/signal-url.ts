@@ -12,7 +12,7 @@ import { isJsonMediaType } from '../../shared/lib/http.ts';
 import { parseJsonBytes } from '../../shared/lib/json.ts';
 import { MAX_STEP_INPUT_BYTES } from '../../shared/lib/limits.ts';
 import { readToken } from '../../shared/output/tokens.ts';
-import type { SignalOutcome } from '../../shared/steps/steps.ts';
+import type { SignalOutcome } from '../../shared/steps/types.ts';
 import { readBody, TOKEN_BODY } from '../http/body.ts';
 import type { Route, RouteContext } from '../http/route.ts';
 import { boardPage } from './page.ts';

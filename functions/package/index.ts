@@ -63,7 +63,7 @@ export type {
   StepContext,
   StepOptions,
   Stream,
-} from '../../shared/steps/steps.ts';
+} from '../../shared/steps/types.ts';
 export type { SignalUrlOptions, WatchToken } from '../../shared/output/tokens.ts';
 export type { Jobs } from '../jobs.ts';
 export type { JobProgress } from '../../shared/worker/store.ts';

@@ -7,8 +7,10 @@ import { encode } from '../../shared/lib/values.ts';
 import { webTimer } from '../../shared/lib/web-ports.ts';
 import { LeaseLost } from '../../shared/worker/ending.ts';
 import type { LoadedStep } from '../../shared/worker/store.ts';
-import { addInTest, asParent, createMemorySteps, runInTest } from './run-once.ts';
-import type { AddedJob, ContextArgs, Ran, TestContext } from './run-once.ts';
+import { asParent, createMemorySteps } from './memory-steps.ts';
+import type { AddedJob } from './memory-steps.ts';
+import { addInTest, runInTest } from './run-once.ts';
+import type { ContextArgs, Ran, TestContext } from './run-once.ts';
 
 /** As many attempts as a job can have. */
 const MAX_ATTEMPTS = 100;

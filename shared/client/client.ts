@@ -14,7 +14,7 @@ import { isUuid } from '../lib/names.ts';
 import { toSeconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 import type { JsonForm, PayloadFields } from '../lib/values.ts';
-import type { SignalOutcome } from '../steps/steps.ts';
+import type { SignalOutcome } from '../steps/types.ts';
 import { connect, createApi, orOn } from './connection.ts';
 import type {
   ApiClient,

@@ -62,14 +62,15 @@ export interface Routines {
   list_schedules: { args: { after: string | null; limit: number | null; only?: unknown }; row: { list_schedules: unknown } };
   list_workers: { args: { queues: unknown }; row: { queue: string; worker: string; version: string; first_at: string; last_at: string; done: string; failed: string; running: string } };
   load_children: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; after: number | null }; row: { result: string; result_types: string; is_last: boolean } };
-  load_steps: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null }; row: { name: string; kind: string; state: string; result: string; result_types: string; count: number } };
+  load_output_beside: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null }; row: { kind: string; name: string; value: unknown; after_call: string } };
+  load_steps: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; after?: string | number | null | undefined; after_position?: number | null | undefined }; row: { name: string; kind: string; state: string; result: string; result_types: string; count: number; position: number; id: string; backs_off: boolean; has_more: boolean; has_beside: boolean } };
   log_changes: { args: { cursor: string | null; seen: string | null; limit: number | null }; row: { log_changes: unknown } };
   log_end: { args: Record<string, never>; row: { xact_id: string } };
   matching_dead_jobs: { args: { queue: string | null; type: string | null; reason: string | null; from: string | null; until: string | null; limit: number | null; fingerprint?: string | null | undefined; after_at?: string | null | undefined; after_id?: string | null | undefined }; row: { job_id: string; dead_at: Date; fingerprint: string } };
   metrics: { args: Record<string, never>; row: { metrics: unknown } };
   move_jobs: { args: { type: string | null; from: string | null; to: string | null }; row: { move_jobs: number } };
   new_job_id: { args: Record<string, never>; row: { new_job_id: string } };
-  next_round: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; round: number | null; value: string | null; result_types?: string | null | undefined }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
+  next_round: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; round: number | null; value: string | null; result_types?: string | null | undefined }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date; name: string; position: number; due_ms: string } };
   next_wake: { args: { served?: unknown }; row: { next_wake: Date } };
   note_dead_job: { args: { job_id: string | null; owner: string | null; note: string | null; actor: string | null }; row: { note_dead_job: boolean } };
   outbox_metrics: { args: Record<string, never>; row: { outbox_metrics: unknown } };
@@ -93,12 +94,13 @@ export interface Routines {
   replay_events: { args: { event_ids: unknown; reason: string | null; actor: string | null }; row: { event_id: string; outcome: string } };
   resolve_declarations: { args: { app: string | null; schedules: unknown; queues: unknown; process: string | null; seconds: number | null; environment?: string | null | undefined; types?: unknown }; row: { schedules: unknown; queues: unknown; fingerprint: string; recheck_ms: number; moves: unknown } };
   resolve_step: { args: { job_id: string | null; name: string | null; happened: boolean | null; result: string | null; actor: string | null }; row: { resolve_step: string } };
+  resume: { args: { job_id: string | null; fencing_token: string | number | null; patience_ms: number | null }; row: { resume: boolean } };
   retain: { args: { limit: number | null; key_hours: number | null }; row: { removed: number; more: boolean } };
   retain_outbox: { args: { limit: number | null; payload_days: number | null; event_days: number | null; inbox_days: number | null }; row: { removed: number; more: boolean } };
   retention_backlog: { args: Record<string, never>; row: { kind: string; since: Date } };
   retry: { args: { job_ids: unknown; reason: string | null; actor: string | null; per_second?: number | null | undefined; from_step?: string | null | undefined; ahead?: number | null | undefined; request_id?: string | null | undefined }; row: { job_id: string; outcome: string; clash: string; queue: string } };
   roll_up_stats: { args: { limit: number | null; least?: number | null | undefined }; row: { roll_up_stats: number } };
-  save_step: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; state: string | null; result?: string | null | undefined; failures?: number | null | undefined; took_ms?: number | null | undefined; raise?: boolean | null | undefined; result_types?: string | null | undefined }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
+  save_step: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; state: string | null; result?: string | null | undefined; failures?: number | null | undefined; took_ms?: number | null | undefined; raise?: boolean | null | undefined; result_types?: string | null | undefined; backoff_ms?: string | number | null | undefined }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date; name: string; position: number; due_ms: string } };
   schema_version: { args: Record<string, never>; row: { version: number; oldest_code: number } };
   send_back: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; note: string | null; from_step?: string | null | undefined }; row: { outcome: string; run_at: Date; clash: string } };
   set_queue_paused: { args: { queue: string | null; paused: boolean | null; actor: string | null; reason?: string | null | undefined }; row: { set_queue_paused: boolean } };
@@ -107,10 +109,10 @@ export interface Routines {
   signal_by_key: { args: { queue: string | null; dedup_key: string | null; name: string | null; payload?: string | null | undefined; signal_id?: string | null | undefined; actor?: string | null | undefined; payload_types?: unknown; autocommit?: boolean | null | undefined }; row: { outcome: string; job_id: string; queue: string } };
   skip_events: { args: { event_ids: unknown; reason: string | null; actor: string | null }; row: { event_id: string; outcome: string } };
   snooze: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; delay_ms: string | number | null; reason?: string | null | undefined }; row: { outcome: string; run_at: Date } };
-  spawn: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; jobs: unknown }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
+  spawn: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; jobs: unknown }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date; name: string; position: number; due_ms: string } };
   stats_gap: { args: Record<string, never>; row: { since: Date } };
   suggest_name: { args: { kind: string | null; name: string | null; only?: unknown }; row: { suggest_name: string } };
-  wait: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; kind: string | null; timeout_ms?: string | number | null | undefined; options?: unknown }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date } };
+  wait: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; waits: unknown; suspend?: boolean | null | undefined }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date; name: string; position: number; due_ms: string } };
   wake_parents: { args: Record<string, never>; row: { wake_parents: unknown } };
   watch_job: { args: { job_id: string | null; resets?: number | null | undefined; after?: number | null | undefined }; row: { watch_job: unknown } };
 }
@@ -177,7 +179,8 @@ export const PARAMETERS = {
   list_schedules: 'after limit only*',
   list_workers: 'queues*',
   load_children: 'job_id owner fencing_token name after',
-  load_steps: 'job_id owner fencing_token',
+  load_output_beside: 'job_id owner fencing_token',
+  load_steps: 'job_id owner fencing_token after after_position',
   log_changes: 'cursor seen limit',
   log_end: '',
   matching_dead_jobs: 'queue type reason from until limit fingerprint after_at after_id',
@@ -208,12 +211,13 @@ export const PARAMETERS = {
   replay_events: 'event_ids* reason actor',
   resolve_declarations: 'app schedules* queues* process seconds environment types*',
   resolve_step: 'job_id name happened result actor',
+  resume: 'job_id fencing_token patience_ms',
   retain: 'limit key_hours',
   retain_outbox: 'limit payload_days event_days inbox_days',
   retention_backlog: '',
   retry: 'job_ids* reason actor per_second from_step ahead request_id',
   roll_up_stats: 'limit least',
-  save_step: 'job_id owner fencing_token name state result failures took_ms raise result_types',
+  save_step: 'job_id owner fencing_token name state result failures took_ms raise result_types backoff_ms',
   schema_version: '',
   send_back: 'job_id owner fencing_token note from_step',
   set_queue_paused: 'queue paused actor reason',
@@ -225,7 +229,7 @@ export const PARAMETERS = {
   spawn: 'job_id owner fencing_token name jobs*',
   stats_gap: '',
   suggest_name: 'kind name only*',
-  wait: 'job_id owner fencing_token name kind timeout_ms options*',
+  wait: 'job_id owner fencing_token waits* suspend',
   wake_parents: '',
   watch_job: 'job_id resets after',
 };

@@ -1,5 +1,5 @@
 /** What a launched invocation does. Here the worker of `shared/worker/` gets its database, its handlers and its wake-ups. */
-import { callRow, callSql, queryClaim, underLease } from '../database/call-sql.ts';
+import { callRow, callSql, callValue, queryClaim, underLease } from '../database/call-sql.ts';
 import { ensureSchema, reportMismatch } from '../database/schema.ts';
 import { reportUnlisted } from '../jobs/registry.ts';
 import { waitAtMost } from '../lib/async.ts';
@@ -12,10 +12,9 @@ import type { RunOutcome } from '../worker/report.ts';
 import type {
   ClaimedJob,
   Heartbeat,
-  LoadedStep,
   Reported,
-  StepResult,
   StepWritten,
+  StillOpen,
   Store,
 } from '../worker/store.ts';
 import { Worker } from '../worker/worker.ts';
@@ -213,22 +212,22 @@ function createStore(deps: DispatchDeps, options: SqlWorkerOptions): Store {
         callRow(sql, 'append_output', { job_id, owner, fencing_token, chunks }),
     },
     steps: {
-      load: async ({ job_id, fencing_token }) => {
-        const lease = { job_id, owner, fencing_token };
-        // A job without steps has one row of nulls.
-        const rows: (LoadedStep | { name: null })[] = await callSql(sql, 'load_steps', lease);
-        if (rows.length === 0) return LEASE_LOST;
-        return { outcome: 'loaded', steps: rows.filter((row) => row.name !== null) };
+      load: ({ job_id, fencing_token }, page) =>
+        callSql(sql, 'load_steps', { ...page, job_id, owner, fencing_token }),
+      loadChildren: ({ job_id, fencing_token }, page) =>
+        callSql(sql, 'load_children', { ...page, job_id, owner, fencing_token }),
+      loadOutputBeside: ({ job_id, fencing_token }) =>
+        callSql(sql, 'load_output_beside', { job_id, owner, fencing_token }),
+      wait: ({ job_id, fencing_token }, waits, suspend) => {
+        const args = { job_id, owner, fencing_token, waits, suspend };
+        return callSql<'wait', StepWritten | StillOpen>(sql, 'wait', args).finally(changed);
       },
-      loadChildren: async ({ job_id, fencing_token }, page) => {
-        const args = { ...page, job_id, owner, fencing_token };
-        const [row]: (StepResult & { is_last: boolean })[] = await callSql(
-          sql,
-          'load_children',
-          args,
-        );
-        return row ? { ...row, outcome: 'loaded' } : LEASE_LOST;
-      },
+      resume: ({ job_id, fencing_token }, patience_ms) =>
+        deps.platform.waitUntil(
+          callValue(sql, 'resume', { job_id, fencing_token, patience_ms })
+            .then((isDue) => afterCommit(deps, { dispatch: isDue === true }))
+            .catch((error: unknown) => deps.log.warn('wake_failed', errorFields(error))),
+        ),
       write: async ({ job_id, fencing_token }, write) => {
         const args = { ...write, job_id, owner, fencing_token };
         const rows: Promise<StepWritten[]> = callSql(sql, write.routine, args);

@@ -8,7 +8,7 @@ import type { JsonObject } from '../lib/json.ts';
 import type { Clock, Logger } from '../lib/ports.ts';
 import type { Stored } from '../lib/values.ts';
 import type { ScheduleWriter } from '../schedules/write.ts';
-import type { SignalUrlPort, StepOptions, Steps, Stream } from '../steps/steps.ts';
+import type { SignalUrlPort, StepOptions, Steps, Stream } from '../steps/types.ts';
 import type { GuardedFetch } from '../worker/guarded-fetch.ts';
 import type { Lease } from '../worker/store.ts';
 import type { Publish } from './define-event.ts';
@@ -51,10 +51,7 @@ export interface AttemptContext {
    * @example ctx.progress(done / total, `${done} of ${total} rows`);
    */
   readonly progress: (fractionOrText: number | string, text?: string) => void;
-  /**
-   * Sends something to those who watch the job, such as the next word of an answer. In steps that run in parallel, use the
-   * `stream` of each step instead.
-   */
+  /** Sends something to those who watch the job, such as the next word of an answer. */
   readonly stream: Stream;
   /** The id of the job, so it is the same in every attempt. Pass it to services that accept an idempotency key. */
   readonly idempotencyKey: string;
@@ -237,11 +234,13 @@ export interface Hooks {
    *
    * @param flush stores the job's output. Call it before a step or the end of the job commits in another way
    * @param onCancel stops the attempt, because the database has said that the job was cancelled
+   * @param hold keeps the job from being suspended for a wait beside this work
    */
   readonly extendContext?: (
     context: AttemptContext & Pick<JobContext, 'step'>,
     flush: () => Promise<void> | undefined,
     onCancel: () => void,
+    hold: <Value>(work: Promise<Value>) => Promise<Value>,
   ) => AppContext;
   /** Gets what handlers write to their log. Default: the worker's own. */
   readonly handlerLog?: Logger | undefined;

@@ -15,7 +15,7 @@ import { NO_GRANT } from '../database/errors.ts';
 import { errorWithState } from '../database/transaction.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
-import { createAsyncStorage } from '../lib/web-ports.ts';
+import { createAsyncScope } from '../lib/web-ports.ts';
 import { toEventError } from '../outbox/events.ts';
 import { toBatchJson } from './batch.ts';
 import type { EnqueueOptions, NewJob, Priority } from './options.ts';
@@ -239,28 +239,14 @@ function isMissing(error: unknown): boolean {
   );
 }
 
-const storage = createAsyncStorage<object>();
-/** One entry for each callback that runs. A timer that a callback has set keeps its entry after the end. */
-const callbacks = new Set<object | undefined>();
+const callbacks = /* @__PURE__ */ createAsyncScope();
 
 /** Whether the caller runs inside the callback of a transaction. `jobs.enqueue` warns then, because it is not part of it. */
 export function isInCallback(): boolean {
-  return callbacks.size > 0 && callbacks.has(storage?.getStore());
+  return callbacks.get() !== undefined;
 }
 
 /** Runs the callback of a transaction, so that `isInCallback` is true inside it. */
-export async function runCallback<Value>(run: () => Promise<Value>): Promise<Value> {
-  const entry = {};
-  callbacks.add(entry);
-  try {
-    return await (storage ? storage.run(entry, run) : run());
-  } finally {
-    callbacks.delete(entry);
-    try {
-      // Before Node 24, the storage slows down every promise of the process.
-      if (callbacks.size === 0) storage?.disable();
-    } catch {
-      // Workers do not implement this, and do not need it.
-    }
-  }
+export function runCallback<Value>(run: () => Promise<Value>): Promise<Value> {
+  return callbacks.run({}, run);
 }

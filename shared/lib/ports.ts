@@ -18,6 +18,8 @@ export interface Timer {
    * are cancelled, and aborting a `sleep` takes much more processor time.
    */
   after(milliseconds: number, ring: () => void): () => void;
+  /** Resolves in the next turn of the event loop. Default: `sleep(0)`, which takes a millisecond in Node. */
+  turn?(): Promise<void>;
 }
 
 /** Random numbers for jitter, not for secrets. */

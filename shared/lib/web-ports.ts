@@ -38,6 +38,8 @@ export function createIds(clock: Clock): Ids {
 }
 
 export const webTimer: Timer = {
+  turn: () =>
+    new Promise((resolve) => ((globalThis as Runtime).setImmediate ?? setTimeout)(resolve)),
   after: (milliseconds, ring) => {
     // Node prints a warning for a time in the past.
     const timeout = setTimeout(ring, Math.min(Math.max(0, milliseconds), MAX_TIMEOUT_MS));
@@ -77,6 +79,7 @@ export interface AsyncStorage<Store> {
 }
 
 interface Runtime {
+  readonly setImmediate?: (run: () => void) => unknown;
   readonly process?: {
     getBuiltinModule?(
       name: string,
@@ -88,4 +91,31 @@ interface Runtime {
 export function createAsyncStorage<Store>(): AsyncStorage<Store> | undefined {
   const hooks = (globalThis as Runtime).process?.getBuiltinModule?.('node:async_hooks');
   return hooks && new hooks.AsyncLocalStorage<Store>();
+}
+
+/** Tells code in which call of `run` it stands, also after an `await`. A timer that outlives the call no longer stands in it. */
+export function createAsyncScope<Entry extends object>() {
+  const storage = createAsyncStorage<Entry>();
+  const running = new Set<Entry | undefined>();
+  return {
+    isSupported: storage !== undefined,
+    get(): Entry | undefined {
+      const entry = storage?.getStore();
+      return running.has(entry) ? entry : undefined;
+    },
+    async run<Value>(entry: Entry, run: () => Value | PromiseLike<Value>): Promise<Value> {
+      running.add(entry);
+      try {
+        return await (storage ? storage.run(entry, run) : run());
+      } finally {
+        running.delete(entry);
+        try {
+          // Before Node 24, the storage slows down every promise of the process.
+          if (running.size === 0) storage?.disable();
+        } catch {
+          // Workers do not implement this, and do not need it.
+        }
+      }
+    },
+  };
 }

@@ -7,7 +7,7 @@
  * Three rules make a reader end with exactly the right text:
  * 1. Output is stored before its step or its job is. The journal and the attempt call `flush` first.
  * 2. When an attempt ends, the database deletes what the next one will write again, and readers start over.
- * 3. A later attempt runs the code between finished steps again. What that code says is on record, so it is skipped here.
+ * 3. A later attempt runs the code between finished steps again. What that code says is on record, so `steps/replay.ts` skips it.
  *
  * Output never fails a job. tokens.ts decides who may read it, and functions/ai.ts writes the answers of a model to it.
  */
@@ -21,19 +21,57 @@ import {
   MAX_STREAM_BYTES,
   MAX_TAG_CHARS,
 } from '../lib/limits.ts';
-import type { LogFields, WaitPorts } from '../lib/ports.ts';
+import type { LogFields, Logger, WaitPorts } from '../lib/ports.ts';
+import type { StepContext } from '../steps/types.ts';
 import { sendUntilKnown } from '../worker/lease.ts';
-import type { Chunk, JobProgress, OutputStored } from '../worker/store.ts';
+import type { Chunk, OutputStored } from '../worker/store.ts';
 
 /** How long a chunk waits for others at least, in milliseconds. Streams wait only if they have just been sent. */
 const PAUSE_MS = { stream: 120, progress: 500, log: 1000 };
 const LIMITS = { stream: MAX_STREAM_BYTES, progress: Infinity, log: MAX_LOG_BYTES };
 const MAX_TEXT_CHARS = 32_000;
-const MAX_MESSAGE_CHARS = 8000;
+export const MAX_MESSAGE_CHARS = 8000;
 /** A call takes no further chunk beyond this many characters. */
 const CALL_CHARS = 256_000;
 /** What the database counts for a row besides its value. */
 const ROW_BYTES = 100;
+
+/** One call of `log`, `stream` or `progress`. A value that cannot be stored is undefined. */
+export type Output = Partial<Pick<Chunk, 'step' | 'after_call'>> &
+  (
+    | {
+        readonly kind: 'log';
+        readonly name: keyof Logger;
+        readonly value: string;
+        readonly fields: LogFields;
+      }
+    | {
+        readonly kind: 'stream' | 'progress';
+        readonly name?: string;
+        readonly value: JsonValue | undefined;
+      }
+  );
+
+/** Returns the `stream` and the `log` of a context. They pass a copy of their arguments to `write`. */
+export function createOutputFunctions(
+  write: (output: Output) => void,
+): Pick<StepContext, 'stream' | 'log'> {
+  return {
+    stream: (given: unknown, name = 'text') => {
+      const isText = name === 'text' && typeof given === 'string';
+      const value = isText ? given : toStorableResult(given ?? null).result;
+      write({ kind: 'stream', name: safeText(name, MAX_TAG_CHARS) || 'text', value });
+    },
+    log: {
+      info: (value, fields) =>
+        write({ kind: 'log', name: 'info', value, fields: readFields(fields) }),
+      warn: (value, fields) =>
+        write({ kind: 'log', name: 'warn', value, fields: readFields(fields) }),
+      error: (value, fields) =>
+        write({ kind: 'log', name: 'error', value, fields: readFields(fields) }),
+    },
+  };
+}
 
 interface WriterInput extends WaitPorts {
   readonly append: (chunks: readonly Chunk[]) => Promise<OutputStored>;
@@ -41,8 +79,6 @@ interface WriterInput extends WaitPorts {
   readonly intervalMs: number | undefined;
   /** Local milliseconds after which a call is not repeated. */
   readonly getUntil: () => number;
-  /** Whether code outside of steps runs now that an earlier attempt has run before a recorded step. */
-  readonly isReplaying: () => boolean | Promise<boolean>;
   readonly onCancel: () => void;
 }
 
@@ -51,7 +87,6 @@ interface Buffered extends Omit<Chunk, 'seq' | 'value'> {
   value: JsonValue | undefined;
   chars: number;
   readonly at: number;
-  readonly isReplayed: boolean | Promise<boolean>;
 }
 
 /** The output of one attempt. No method throws or rejects. */
@@ -75,27 +110,20 @@ export class OutputWriter {
     this.#input = input;
   }
 
-  log(step: string | undefined, level: string, text: unknown, fields: LogFields): void {
-    const message = safeText(text, MAX_MESSAGE_CHARS);
-    const stored = toStorableResult({ message, fields: errorsToText(fields) });
-    this.#add('log', step, level, stored.result ?? { message, fields: { left_out: true } });
-  }
-
-  progress(step: string | undefined, progress: JobProgress): void {
-    this.#add('progress', step, undefined, { ...progress });
-  }
-
-  stream(step: string | undefined, value: unknown, name: unknown = 'text'): void {
-    if (name !== 'text' || typeof value !== 'string') {
-      const stream = safeText(name, MAX_TAG_CHARS) || 'text';
-      return this.#add('stream', step, stream, toStorableResult(value ?? null).result);
+  write(output: Output): void {
+    const { name, value } = output;
+    if (output.kind === 'log') {
+      const message = safeText(value, MAX_MESSAGE_CHARS);
+      const stored = toStorableResult({ message, fields: errorsToText(output.fields) });
+      return this.#add(output, stored.result ?? { message, fields: { left_out: true } });
     }
+    if (name !== 'text' || typeof value !== 'string') return this.#add(output, value);
     // Postgres stores neither U+0000 nor half of a pair. The other half may come with the next call.
     const text = this.#half + value;
     this.#half = /[\ud800-\udbff]/.test(text.at(-1) ?? '') ? text.slice(-1) : '';
     const whole = text.slice(0, text.length - this.#half.length).toWellFormed();
     for (const [piece] of whole.replaceAll('\0', '\ufffd').matchAll(/.{1,8000}/gsu))
-      this.#add('stream', step, name, piece);
+      this.#add(output, piece);
   }
 
   /** Resolves when the database has all that was written before this call, or will never get it. */
@@ -112,31 +140,24 @@ export class OutputWriter {
   }
 
   /** @param value undefined marks that something was dropped */
-  #add(
-    kind: Chunk['kind'],
-    step: string | undefined,
-    name: string | undefined,
-    value: JsonValue | undefined,
-  ): void {
-    const { clock, timer, intervalMs = 0, isReplaying } = this.#input;
+  #add({ kind, name, step, after_call }: Output, value: JsonValue | undefined): void {
+    const { clock, timer, intervalMs = 0 } = this.#input;
     const limit = LIMITS[kind];
     if (this.#isClosed || this.#used[kind] > limit) return;
-    // For a warning or an error, `StepJournal.unlessReplayed` has decided.
-    const isReplayed = step === undefined && (kind !== 'log' || name === 'info') && isReplaying();
-    if (isReplayed === true) return;
 
     const now = clock.now();
     const chars = typeof value === 'string' ? value.length : JSON.stringify(value ?? 0).length;
     const last = this.#last[kind];
-    const isOpen = last !== undefined && last.seq === undefined && last.isReplayed === isReplayed;
+    const isOpen = last !== undefined && last.seq === undefined;
     const joins =
       isOpen &&
       last.step === step &&
+      last.after_call === after_call &&
       [last.name, name].every((one) => one === 'text') &&
       [last.value, value].every((one) => typeof one === 'string') &&
       last.chars + chars <= MAX_TEXT_CHARS;
     this.#used[kind] += chars + (joins ? 0 : ROW_BYTES);
-    const chunk = { kind, step, name, value, chars, at: now, isReplayed };
+    const chunk = { kind, step, name, value, chars, at: now, after_call };
     if (this.#used[kind] > limit) this.#buffer.push({ ...chunk, value: undefined, chars: 0 });
     else if (isOpen && kind === 'progress') last.value = value;
     else if (joins) {
@@ -165,18 +186,18 @@ export class OutputWriter {
       );
       const taken = due.splice(0, end < 0 ? due.length : end);
       const chunks: Chunk[] = [];
-      for (const { seq = 0, kind, step, name, value, at, isReplayed } of taken) {
+      for (const { seq = 0, kind, step, name, value, at, after_call } of taken) {
         const age_ms = kind === 'log' ? Math.max(0, Math.round(clock.now() - at)) : undefined;
-        if (!(await isReplayed)) chunks.push({ seq, kind, step, name, value, age_ms });
+        chunks.push({ seq, kind, step, after_call, name, value, age_ms });
       }
       // The report waits for output, so renewals of the lease do not prolong these repeats.
       const until = getUntil();
       const send = () => append(chunks);
       try {
-        const stored = chunks[0] && (await sendUntilKnown(this.#input, () => until, send));
-        if (stored?.outcome === 'unknown') return;
-        if (stored?.cancel_requested === true) onCancel();
-        if (stored?.outcome === 'lease_lost') {
+        const stored = await sendUntilKnown(this.#input, () => until, send);
+        if (stored.outcome === 'unknown') return;
+        if (stored.cancel_requested === true) onCancel();
+        if (stored.outcome === 'lease_lost') {
           this.#buffer = [];
           return this.close();
         }
@@ -189,7 +210,7 @@ export class OutputWriter {
 }
 
 /** Returns a plain copy of the fields of a log line, even if a getter throws. */
-export function readFields(fields: unknown): LogFields {
+function readFields(fields: unknown): LogFields {
   try {
     return (fields instanceof Error ? { error: fields } : { ...(fields as object) }) as LogFields;
   } catch {

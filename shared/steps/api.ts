@@ -25,7 +25,7 @@ import type { Job } from '../jobs/schemas.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { MAX_KEY_CHARS, MAX_STEP_INPUT_BYTES, MAX_TAG_CHARS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import type { SignalOutcome } from './steps.ts';
+import type { SignalOutcome } from './types.ts';
 
 const signalFields = {
   name: keyText(MAX_TAG_CHARS),

@@ -1,24 +1,17 @@
-/** Reads what `join` returns, and the ids of a large `spawn`. Only a job that needs them loads this file. */
-import type { LoadedStep, StepRecord } from '../worker/store.ts';
+/** Reads what `spawn`, `join` and `call` return. */
+import type { StepRecord } from '../worker/store.ts';
 import { misuse, recordedError } from './errors.ts';
-import { parseResult } from './journal.ts';
+import type { ErrorRecord } from './errors.ts';
+import { parseResult } from './result.ts';
 import type { StepJournal } from './journal.ts';
 
 /** A join holds all results in memory, beside the other jobs of its process. */
 const MAX_JOINED_BYTES = 256 * 1024 * 1024;
 
-/** Returns the list of a spawn or a join that has ended, or throws the error of the join. */
-export async function readChildren(
-  journal: StepJournal,
-  { name, kind }: Pick<LoadedStep, 'name' | 'kind'>,
-  record: StepRecord,
-): Promise<unknown> {
-  const list = record.result === null ? await loadPages(journal, name) : parseResult(record);
-  return kind === 'join' ? toEndedChildren(name, record.state, list as JoinedChild[]) : list;
-}
-
-/** Reads a list that was too long for the row of its step. */
-async function loadPages(journal: StepJournal, name: string): Promise<unknown[]> {
+/** Returns the list of a spawn or a join. If it was too long for the row of its step, it comes in pages. */
+export async function readList(journal: StepJournal, record: StepRecord): Promise<unknown[]> {
+  if (record.result !== null) return parseResult(record) as unknown[];
+  const { name } = record;
   const list: unknown[] = [];
   for (let size = 0; size <= MAX_JOINED_BYTES;) {
     const page = await journal.loadChildren(name, list.length);
@@ -35,16 +28,21 @@ async function loadPages(journal: StepJournal, name: string): Promise<unknown[]>
 interface JoinedChild {
   readonly id: string;
   readonly state: string;
-  readonly error: { readonly message: string } | null;
+  readonly result: unknown;
+  readonly error: ErrorRecord | null;
   readonly result_problem: string | null;
 }
 
-/** The list of a failed join has only the child that is to blame. */
-function toEndedChildren(
-  name: string,
-  state: StepRecord['state'],
-  children: readonly JoinedChild[],
-) {
+/** Returns the result of the one child of a `call`, or throws its error. */
+export function toCallResult(record: StepRecord, list: readonly unknown[]): unknown {
+  const [child] = list as readonly JoinedChild[];
+  if (child?.error) throw recordedError({ ...child.error, fields: { childId: child.id } });
+  return toEndedChildren(record, list)[0]?.result;
+}
+
+/** Returns the children of a join, or throws its error. The list of a failed join has only the child that is to blame. */
+export function toEndedChildren({ name, state }: StepRecord, list: readonly unknown[]) {
+  const children = list as readonly JoinedChild[];
   return children.map(({ result_problem: problem, ...child }) => {
     const fail = (code: string, what: string) =>
       recordedError({

@@ -89,9 +89,8 @@ function plainData(this: Record<string, unknown>, key: string, value: unknown): 
 const RULES = {
   duplicate_step: 'Give each step its own name.',
   step_changed: 'The name belongs to another kind of step. Use a new name.',
-  not_awaited:
-    'Await each step. A wait must run alone, and steps cannot be nested or raced. Race inside one step, or give the wait a timeout.',
-  too_many_steps: 'A job can store 1,000 steps and 4 MiB. Use a loop.',
+  nested_step: 'Move it out of the other step, or make that one a plain async function.',
+  too_many_steps: 'A job can store 1,000 steps and 32 MiB. Use a loop.',
   invalid_step: 'The result is not JSON.',
 };
 

@@ -1,37 +1,37 @@
 /**
- * The journal is an attempt's view of the table `steps`. It loads the rows once, at the first step, and writes each change at once.
- * It also decides when the job pauses, so that another invocation continues it.
+ * The journal is an attempt's view of the table `steps`. It loads the rows once, writes each change at once, and collects the
+ * outcomes for the scheduler. It also says when the job must pause, so that another invocation continues it.
  *
- * A response that ends the attempt, such as `suspended` or `lease_lost`, becomes an `Interruption`. The gate catches it.
+ * A response that ends the attempt, such as `suspended` or `lease_lost`, becomes an `Interruption`. The scheduler catches it.
  */
 import { toBatchJson } from '../jobs/batch.ts';
 import { TransientError } from '../jobs/errors.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { WaitPorts } from '../lib/ports.ts';
-import { decode, encode, explainUnstorable } from '../lib/values.ts';
 import { CANCELLED, Interruption } from '../worker/ending.ts';
 import { sendUntilKnown } from '../worker/lease.ts';
 import type { LocalLease } from '../worker/lease.ts';
 import type {
   LeaseArgs,
+  LoadedRow,
   LoadedStep,
+  OutputBeside,
   StepRecord,
   StepResult,
   StepStore,
   StepWrite,
+  StepWritten,
+  Wait,
 } from '../worker/store.ts';
-import { misuse, recordedError } from './errors.ts';
-
-const LOST = { outcome: 'lease_lost' } as const;
+import { misuse } from './errors.ts';
 
 /** How many more steps and rounds an invocation may run. Its jobs share this number, and pause when it reaches zero. */
 export interface StepBudget {
   left: number;
 }
 
-interface JournalInput extends WaitPorts {
-  /** Undefined: this handler cannot have steps. */
-  readonly store: StepStore | undefined;
+export interface JournalInput extends WaitPorts {
+  readonly store: StepStore;
   readonly lease: LeaseArgs;
   readonly local: LocalLease;
   readonly onProgress: () => void;
@@ -40,120 +40,152 @@ interface JournalInput extends WaitPorts {
   /** Local milliseconds at which the attempt began, and at which it must end. */
   readonly startedAt: number;
   readonly deadlineAt: number;
-  /** Default: no limit. */
-  readonly stepBudget?: StepBudget | undefined;
+  readonly stepBudget: StepBudget;
 }
+
+/** What the handler may see: the result or the final error of a step or a wait, or the end of a round. */
+export type Outcome = StepRecord & { readonly position: number };
 
 /** Reads and writes the steps of one attempt. Its methods throw if the attempt cannot continue. */
 export class StepJournal {
-  /** Whether this attempt has finished a step or a round. */
-  hasProgress = false;
-  /** The steps whose work runs now. */
-  readonly running = new Set<string>();
-  readonly budget: StepBudget;
+  /** What earlier attempts have recorded. */
+  readonly loaded = new Map<string, LoadedStep>();
+  /** The last position that earlier attempts have recorded. */
+  loadedUpTo = 0;
+  /** The outcomes that the handler has not got yet, by position. */
+  outcomes: Outcome[] = [];
+  /** Up to this position, no outcome is missing. Responses may overtake each other. */
+  knownUpTo = 0;
+  /** How many writes are on their way. */
+  writing = 0;
   readonly #input: JournalInput;
-  readonly #pauseAt: number;
   readonly #names = new Set<string>();
-  #loaded: Promise<readonly LoadedStep[]> | undefined;
-  /** The records of earlier attempts that the handler has not reached. Undefined: they are not loaded yet. */
-  #ahead: Set<string> | undefined;
-  #hasRecords: Promise<boolean> | undefined;
-  /** Log lines that an earlier attempt may have written. */
-  #heldLines: { readonly isProblem: boolean; readonly write: () => void }[] = [];
+  #hasProgress = false;
 
   constructor(input: JournalInput) {
     this.#input = input;
-    this.budget = input.stepBudget ?? { left: Infinity };
-    // So each step has at least half of the attempt's time.
-    this.#pauseAt = (input.startedAt + input.deadlineAt) / 2;
+  }
+
+  /** Call this first. Returns what earlier attempts have written beside their steps. */
+  async load(): Promise<readonly OutputBeside[]> {
+    const { store, lease } = this.#input;
+    // The first attempt has nothing to read.
+    if (lease.fencing_token === '1') return [];
+    const rows = await this.#loadPages();
+    for (const row of rows) if (row.name !== null) this.loaded.set(row.name, row);
+    this.loadedUpTo = this.knownUpTo;
+    if (rows[0]?.has_beside !== true) return [];
+    return await this.#send('', async () => (await store.loadOutputBeside?.(lease)) ?? []);
+  }
+
+  /** Reads outcomes of which no response has told us, such as that of a step in the app's transaction. */
+  async catchUp(): Promise<void> {
+    await this.#loadPages(this.knownUpTo);
   }
 
   /** Uses up a name, and returns what earlier attempts have recorded for it. */
-  async open(name: string, kind: LoadedStep['kind']): Promise<LoadedStep | undefined> {
+  open(name: string, kind: LoadedStep['kind']): LoadedStep | undefined {
     if (this.#names.has(name)) throw misuse('duplicate_step', name);
     this.#names.add(name);
-    const step = (await this.#loadOnce(name)).find((loaded) => loaded.name === name);
-    if (this.#ahead?.delete(name) === true) this.#heldLines = [];
+    const step = this.loaded.get(name);
     if (step !== undefined && step.kind !== kind) throw misuse('step_changed', name);
     return step;
   }
 
-  /** Call this when the work of a step or a wait begins. From then on, the attempt does new things. */
-  begin(name: string): void {
-    this.writeHeldLines();
-    this.budget.left -= 1;
-    this.running.add(name);
-    this.#ahead?.clear();
-  }
-
-  /** Whether the handler is before a step or a wait that is on record. Then an earlier attempt has come this way. Never rejects. */
-  isReplaying(): boolean | Promise<boolean> {
-    const { store, lease } = this.#input;
-    if (store === undefined || lease.fencing_token === '1') return false;
-    if (this.#ahead !== undefined) return this.#ahead.size > 0;
-    return (this.#hasRecords ??= this.#loadOnce('').then(
-      (steps) => steps.some(isRecord),
-      () => true,
-    ));
-  }
-
-  /**
-   * Writes a log line from outside of steps, unless the handler goes on to a step that is on record.
-   *
-   * @param isProblem a warning or an error. It may say why this attempt never gets as far as the last one, so it is held until
-   *   that is known
-   */
-  unlessReplayed(isProblem: boolean, write: () => void): void {
-    const isReplaying = this.isReplaying();
-    if (isReplaying === false) write();
-    else if (isProblem || isReplaying !== true) this.#heldLines.push({ isProblem, write });
-  }
-
-  /** Call this when the handler will reach no further record. */
-  writeHeldLines(): void {
-    const hasRecords = (this.#ahead?.size ?? 0) > 0;
-    for (const { isProblem, write } of this.#heldLines.splice(0))
-      if (isProblem || !hasRecords) write();
-  }
-
-  /** Whether earlier attempts have recorded a step. */
-  async hasSteps(): Promise<boolean> {
-    return this.#input.store !== undefined && (await this.#load('')).length > 0;
-  }
-
-  /** Forgets the names of a finished round, so that a long loop needs no more memory than a short one. */
+  /** Forgets a finished round, so that a long loop needs no more memory than a short one. */
   closeRound(prefix: string): void {
-    this.budget.left -= 1;
     for (const name of this.#names) if (name.startsWith(prefix)) this.#names.delete(name);
+    this.outcomes = this.outcomes.filter(
+      ({ name, position }) => !name.startsWith(prefix) || position > this.knownUpTo,
+    );
   }
 
-  /** Call this before new work. If the budget or half of the time is used up, another invocation continues. */
-  pauseIfDue(): void {
-    const { clock } = this.#input;
-    if (this.budget.left <= 0 || (this.hasProgress && clock.now() >= this.#pauseAt)) {
-      throw new Interruption({ kind: 'paused' });
+  /** Milliseconds until half of the attempt's time is over. No step begins later, so each has at least that half. */
+  get msToPause(): number {
+    const { clock, startedAt, deadlineAt } = this.#input;
+    return (startedAt + deadlineAt) / 2 - clock.now();
+  }
+
+  /** Whether another invocation must do the next work, because the budget or half of the time is used up. */
+  get mustPause(): boolean {
+    return this.#input.stepBudget.left <= 0 || (this.#hasProgress && this.msToPause <= 0);
+  }
+
+  /** Writes a step, and returns it as it is stored. */
+  async write(write: StepWrite): Promise<StepRecord> {
+    const { clock, store, lease, flush } = this.#input;
+    this.writing += 1;
+    try {
+      await flush?.();
+      const sentAt = clock.now();
+      const response = await this.#send(write.name, () => {
+        if (write.routine === 'spawn') toBatchJson(write.jobs);
+        return store.write(lease, write);
+      });
+      return this.#accept(withSentResult(response, write), sentAt);
+    } finally {
+      this.writing -= 1;
     }
   }
 
-  /** Writes a step, and returns it as it is stored. The end of a step also counts as a heartbeat. */
-  async write(write: StepWrite): Promise<StepRecord> {
-    const { name } = write;
-    const { clock, lease, local, onProgress } = this.#input;
-    const flushing = this.#input.flush?.();
-    if (flushing !== undefined) await flushing;
+  /** Opens and decides waits. Returns the names of those that are over, or else the milliseconds until the first time is. */
+  async wait(waits: readonly Wait[], suspend: boolean): Promise<{ over: string[]; dueMs: number }> {
+    const { clock, store, lease, flush } = this.#input;
+    await flush?.();
     const sentAt = clock.now();
-    const response = await this.#send(name, async (store) => {
-      if (write.routine === 'spawn') toBatchJson(write.jobs);
-      return await store.write(lease, write);
-    });
+    const names = waits.slice(-3).map(({ name }) => name);
+    const over: string[] = [];
+    for (const row of await this.#send(names.join('" or "'), () =>
+      store.wait(lease, waits, suspend),
+    )) {
+      if (row.outcome === 'open') return { over, dueMs: Number(row.due_ms ?? Infinity) };
+      over.push(this.#accept(row, sentAt).name);
+    }
+    return { over, dueMs: Infinity };
+  }
+
+  /** Reads a page of the list of a spawn or a join, after its first `after` entries. */
+  async loadChildren(
+    name: string,
+    after: number,
+  ): Promise<StepResult & { readonly is_last: boolean }> {
+    const { store, lease } = this.#input;
+    const [page] = await this.#send(
+      name,
+      async () => (await store.loadChildren?.(lease, { name, after })) ?? [],
+    );
+    if (page === undefined) throw new Interruption({ kind: 'lease_lost' });
+    return page;
+  }
+
+  async #loadPages(after_position?: number): Promise<LoadedRow[]> {
+    const { store, lease } = this.#input;
+    const rows: LoadedRow[] = [];
+    // Rounds and retries delete rows. So what is still missing before a position that was committed by now will never come.
+    const committed = this.outcomes.at(-1)?.position;
+    do {
+      const after = rows.at(-1)?.id ?? undefined;
+      const page = await this.#send('', () => store.load(lease, { after, after_position }));
+      if (page.length === 0) throw new Interruption({ kind: 'lease_lost' });
+      rows.push(...page);
+    } while (rows.at(-1)?.has_more === true);
+    for (const row of rows) if (row.name !== null) this.#collect(row);
+    this.#advance(committed ?? this.outcomes.at(-1)?.position ?? 0);
+    return rows;
+  }
+
+  /** An outcome also counts as a heartbeat. */
+  #accept(response: StepWritten, sentAt: number): StepRecord {
     switch (response.outcome) {
       case 'saved':
       case 'exists':
         if (response.cancel_requested) throw new Interruption(CANCELLED);
-        if (response.state !== 'begun' && response.state !== 'retrying') {
-          this.hasProgress = true;
-          local.renew(sentAt, Number(response.lease_remaining_ms));
-          onProgress();
+        if (response.position !== null) {
+          this.#hasProgress = true;
+          this.#input.local.renew(sentAt, Number(response.lease_remaining_ms));
+          this.#input.onProgress();
+          this.#collect(response);
+          this.#advance(0);
         }
         return response;
       case 'suspended':
@@ -164,87 +196,44 @@ export class StepJournal {
       case 'cancel_requested':
         throw new Interruption(CANCELLED);
       case 'round_over':
-        throw misuse('not_awaited', name);
+        throw misuse('invalid_step', response.name, 'Its round is over.');
       case 'step_changed':
       case 'too_many_steps':
-        throw misuse(response.outcome, name);
+        throw misuse(response.outcome, response.name);
     }
   }
 
-  /** Reads a page of the list of a spawn or a join, after its first `after` entries. */
-  async loadChildren(
-    name: string,
-    after: number,
-  ): Promise<StepResult & { readonly is_last: boolean }> {
-    const page = await this.#send(
-      name,
-      async (store) => (await store.loadChildren?.(this.#input.lease, { name, after })) ?? LOST,
-    );
-    if (page.outcome === 'lease_lost') throw new Interruption({ kind: 'lease_lost' });
-    return page;
+  /** Adds an outcome in its place, unless it has come before. */
+  #collect(record: StepRecord): void {
+    const { position } = record;
+    if (position === null || position <= this.knownUpTo) return;
+    const before = this.outcomes.findLastIndex((other) => other.position <= position);
+    if (this.outcomes[before]?.position !== position)
+      this.outcomes.splice(before + 1, 0, record as Outcome);
   }
 
-  #loadOnce(name: string): Promise<readonly LoadedStep[]> {
-    return (this.#loaded ??= this.#load(name).then((steps) => {
-      this.#ahead = new Set(steps.filter(isRecord).map((step) => step.name));
-      if (this.#ahead.size === 0) this.writeHeldLines();
-      return steps;
-    }));
-  }
-
-  async #load(name: string): Promise<readonly LoadedStep[]> {
-    const { lease } = this.#input;
-    const response = await this.#send(name, async (store) =>
-      // The first attempt has nothing to read.
-      lease.fencing_token === '1'
-        ? ({ outcome: 'loaded', steps: [] } as const)
-        : await store.load(lease),
-    );
-    if (response.outcome === 'lease_lost') throw new Interruption({ kind: 'lease_lost' });
-    return response.steps;
+  #advance(atLeast: number): void {
+    this.knownUpTo = Math.max(this.knownUpTo, atLeast);
+    for (const { position } of this.outcomes)
+      if (position === this.knownUpTo + 1) this.knownUpTo = position;
   }
 
   /** Repeats a call that gets no response, while the lease and the time last. */
-  async #send<Result extends { readonly outcome: string }>(
-    name: string,
-    call: (store: StepStore) => Promise<Result>,
-  ): Promise<Result> {
-    const { store, local, deadlineAt } = this.#input;
-    if (store === undefined) {
-      // Every attempt gets this error. It must reach the handler, or the other jobs of its `runBatch` would hang.
-      throw recordedError({
-        code: 'invalid_step',
-        message: 'Pull workers and runBatch have no steps.',
-      });
-    }
+  async #send<Result extends object>(name: string, call: () => Promise<Result>): Promise<Result> {
+    const { local, deadlineAt } = this.#input;
     const getUntil = (): number => Math.min(local.stopAt, deadlineAt);
-    const response = await sendUntilKnown(this.#input, getUntil, () => call(store)).catch(
-      (error: unknown) => {
-        const isInvalid = error instanceof LeaseholdError && error.code === 'invalid_request';
-        throw isInvalid ? misuse('invalid_step', name, error.message) : error;
-      },
-    );
-    if (response.outcome !== 'unknown') return response as Result;
+    const response = await sendUntilKnown(this.#input, getUntil, call).catch((error: unknown) => {
+      const isInvalid = error instanceof LeaseholdError && error.code === 'invalid_request';
+      throw isInvalid ? misuse('invalid_step', name, error.message) : error;
+    });
+    if (!('outcome' in response) || response.outcome !== 'unknown') return response as Result;
     throw new TransientError('database_unavailable', 'The database did not respond.');
   }
 }
 
-/** Whether a later attempt passes this step without running it. `leasehold.drop_unfinished_streams` has the same rule. */
-function isRecord({ state }: LoadedStep): boolean {
-  return state !== 'begun' && state !== 'retrying';
-}
-
-/** Converts the result of a step to the texts that are stored. Undefined becomes null. */
-export function toStepResult(name: string, value: unknown): StepResult {
-  try {
-    const [result = null, types] = encode(value, 'result');
-    return types === undefined ? { result } : { result, result_types: JSON.stringify(types) };
-  } catch (error) {
-    throw misuse('invalid_step', name, `The result is not JSON${explainUnstorable(error)}.`);
-  }
-}
-
-/** Reads a stored result. The first attempt gets it this way too, so that all attempts see the same value. */
-export function parseResult({ result, result_types: types }: StepResult): unknown {
-  return result === null ? undefined : decode(JSON.parse(result), types && JSON.parse(types));
+/** The database does not send back what it has just got. */
+function withSentResult(response: StepWritten, write: StepWrite): StepWritten {
+  if (response.outcome !== 'saved' || write.routine === 'spawn') return response;
+  const result = write.routine === 'save_step' ? write.result : write.value;
+  return { ...response, result, result_types: write.result_types ?? null };
 }

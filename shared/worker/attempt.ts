@@ -18,15 +18,15 @@ import type { QueueJobs } from '../jobs/registry.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { isKind } from '../lib/errors.ts';
 import { ABORT_GRACE_MS, REPORT_MARGIN_MS } from '../lib/limits.ts';
-import type { LogFields, Logger, WaitPorts } from '../lib/ports.ts';
+import type { Logger, WaitPorts } from '../lib/ports.ts';
 import { toSeconds } from '../lib/time.ts';
 import { logWith } from '../lib/tracing.ts';
-import { OutputWriter, readFields } from '../output/writer.ts';
-import { StepGate } from '../steps/gate.ts';
-import { StepJournal } from '../steps/journal.ts';
+import { createOutputFunctions, OutputWriter } from '../output/writer.ts';
+import type { Output } from '../output/writer.ts';
+import { bindSteps } from '../steps/bind.ts';
 import type { StepBudget } from '../steps/journal.ts';
-import { createSteps } from '../steps/steps.ts';
-import type { StepContext, Steps, StepScope } from '../steps/steps.ts';
+import { LazySteps, withoutSteps } from '../steps/lazy-steps.ts';
+import type { Steps } from '../steps/types.ts';
 import { createBatchCall } from './batch.ts';
 import type { BatchCall } from './batch.ts';
 import {
@@ -38,6 +38,7 @@ import {
   outgrownPayload,
   SHUTTING_DOWN,
   thrownEnding,
+  whyInterrupted,
 } from './ending.ts';
 import type { Ending, StopReason } from './ending.ts';
 import type { GuardedFetch } from './guarded-fetch.ts';
@@ -119,10 +120,11 @@ export class Attempt {
   /** Steps and `ctx.fetch` read it too. */
   #wasSignalRead = false;
   /** Created by the first step. */
-  #scope: StepScope | undefined;
-  #journal: StepJournal | undefined;
-  /** Creates the journal on first use. It is set when the handler starts. */
-  #getJournal: (() => StepJournal) | undefined;
+  #steps: LazySteps<JobContext> | undefined;
+  /** It is set while the handler runs, if that can have steps. */
+  #createSteps: (() => LazySteps<JobContext>) | undefined;
+  /** Whether this attempt has finished a step or a round. */
+  #hasProgress = false;
   /** Created by the first output. */
   #output: OutputWriter | undefined;
   /** Whether the ending of the handler is known. */
@@ -168,7 +170,7 @@ export class Attempt {
     if (keepsLease(ending)) this.#heartbeats?.keepUntil(this.#getLatestEnd());
     else this.#heartbeats?.stop();
     this.#isHandled = true;
-    this.#journal?.writeHeldLines();
+    this.#steps?.opened?.replay.writeHeld();
     return await this.#wrapUp.run({
       ending,
       thrown: this.#thrown,
@@ -299,12 +301,13 @@ export class Attempt {
       return await this.#stopHandler(first, running);
     }
     // A step has ended the attempt, and the handler hangs at its `await`. The signal stops what else it has started.
-    if (this.#scope?.gate.isInterrupted === true) this.#fireSignal(whyInterrupted(first));
+    if (this.#steps?.opened?.scheduler.isInterrupted === true)
+      this.#fireSignal(whyInterrupted(first));
     return first;
   }
 
   /**
-   * Starts the handler. Never rejects. Without steps, the attempt ends when the handler does. From the first step on, the gate
+   * Starts the handler. Never rejects. Without steps, the attempt ends when the handler does. From the first step on, the scheduler
    * decides that instead, because a step can end the attempt while the handler still waits for it.
    */
   #start(definition: JobDefinition, progress: Progress, endsAt: number): Promise<Ending> {
@@ -313,59 +316,47 @@ export class Attempt {
     const startedAt = (this.#startedAt = clock.now());
     let end: (ending: Ending) => void;
     const ended = new Promise<Ending>((resolve) => (end = resolve));
-    let endingWithoutSteps: Ending | undefined;
-
-    const getJournal = (): StepJournal =>
-      (this.#journal ??= new StepJournal({
-        ...this.#ports,
-        store: definition.runBatch === undefined ? this.#input.store.steps : undefined,
-        lease: this.#job,
-        local: this.#lease,
-        startedAt,
-        deadlineAt: endsAt,
-        stepBudget,
-        onProgress: () => progress.move(),
-        flush: () => this.#output?.flush(),
-      }));
-    // Not `this.#getJournal = () => …`: V8 puts such a function into its old generation, where it keeps the ended attempt alive.
-    this.#getJournal = getJournal;
-    const getScope = (): StepScope => {
-      if (this.#scope !== undefined) return this.#scope;
-      const { signal } = context;
-      const gate = new StepGate({ clock, signal, onError: (error) => this.#onError(error) });
-      // A step that begins after its handler has ended must not run.
-      gate.ending = endingWithoutSteps;
-      // `handled` is set by now, because the handler starts after the payload's check.
-      void gate.run(() => handled).then(end);
-      return (this.#scope = {
-        gate,
-        journal: getJournal(),
-        clock,
-        timer,
-        signal,
-        jobId: this.#job.job_id,
-        enqueueHooks: hooks?.enqueueHooks,
-        createSignalUrl: hooks?.createSignalUrl,
-        getOutput: (step) => this.#createOutput(step),
+    const store = definition.runBatch === undefined ? this.#input.store.steps : undefined;
+    const context = this.#createContext(progress, endsAt, store !== undefined);
+    this.#createSteps =
+      store &&
+      (() =>
+        new LazySteps<JobContext>({
+          clock,
+          timer,
+          log: this.#ports.log,
+          store,
+          lease: this.#job,
+          local: this.#lease,
+          signal: this.#getSignal(),
+          idempotencyKey: this.#job.job_id,
+          startedAt,
+          deadlineAt: endsAt,
+          stepBudget,
+          enqueueHooks: hooks?.enqueueHooks,
+          createSignalUrl: hooks?.createSignalUrl,
+          toRoundContext: (round) => this.#extend({ ...context, ...round }),
+          write: (output) => this.#write(output),
+          flush: () => this.#output?.flush(),
+          onProgress: () => {
+            this.#hasProgress = true;
+            progress.move();
+          },
+          onError: (error) => this.#onError(error),
+          onEnd: end,
+        }));
+    const begin = (): void =>
+      void this.#callHandler(definition, context).then((ending) => {
+        this.#createSteps = undefined;
+        if (this.#steps === undefined) end(ending);
+        else this.#steps.endHandler(ending);
       });
-    };
-    let steps: Steps<JobContext> | undefined;
-    const context: WorkerContext = this.#createContext(progress, endsAt, () => {
-      return (steps ??= createSteps(getScope(), (round) => this.#extend({ ...context, ...round })));
-    });
-    let handled: Promise<Ending>;
-    const begin = (): void => {
-      handled = this.#callHandler(definition, context, getScope);
-      void handled.then((ending) => {
-        if (this.#scope === undefined) end((endingWithoutSteps = ending));
-      });
-    };
     if (hooks?.runHooks === undefined) begin();
     else {
       this.#hooks = openHooks(hooks.runHooks, {
         job: toHandlerJob(this.#job, readPayload(this.#job)),
         context: this.#extend(context),
-        log: createLogger((level, message, fields) => this.#log(undefined, level, message, fields)),
+        log: createOutputFunctions((output) => this.#write(output)).log,
         clock,
         isBatch: definition.runBatch !== undefined,
         begin,
@@ -378,17 +369,15 @@ export class Attempt {
   }
 
   /** Checks the payload, and calls `run` or `runBatch`. Never rejects. */
-  async #callHandler(
-    definition: JobDefinition,
-    context: WorkerContext,
-    getScope: () => StepScope,
-  ): Promise<Ending> {
+  async #callHandler(definition: JobDefinition, context: WorkerContext): Promise<Ending> {
     const { clock, stopping } = this.#deps;
     let hasBegun = false;
     try {
       const checked = await checkPayload(definition.schema, readPayload(this.#job));
       if (!checked.ok) {
-        const hasSteps = await getScope().journal.hasSteps();
+        const hasSteps = await this.#getSteps()?.use(
+          async ({ journal }) => journal.loaded.size > 0,
+        );
         return (hasSteps ? outgrownPayload : invalidPayload)(checked.problems);
       }
       // A schema may be slow, and the attempt may have been stopped meanwhile.
@@ -406,22 +395,26 @@ export class Attempt {
     }
   }
 
-  #createContext(
-    progress: Progress,
-    endsAt: number,
-    steps: () => Steps<JobContext>,
-  ): WorkerContext {
+  #createContext(progress: Progress, endsAt: number, hasSteps: boolean): WorkerContext {
     const { clock, fetch } = this.#deps;
     const { job_id: jobId, fencing_token: fencingToken, note } = this.#job;
     const getSignal = (): AbortSignal => {
       this.#wasSignalRead = true;
       return this.#getSignal();
     };
-    const { stream, log } = this.#createOutput();
+    const { stream, log } = createOutputFunctions((output) => this.#writeOnce(output));
+    const steps = bindSteps<JobContext>((use) => {
+      if (!hasSteps) return withoutSteps();
+      this.#wasSignalRead = true;
+      // A step that is called after its handler has ended must not run.
+      return (
+        this.#getSteps()?.use(({ functions }) => use(functions)) ?? new Promise(() => undefined)
+      );
+    });
     const context: Omit<WorkerContext, 'signal'> & WithSignal = {
       progress: (value, text) => {
         const reported = progress.report(value, text);
-        if (reported !== undefined) this.#getWriter()?.progress(this.#guessStep(), reported);
+        if (reported !== undefined) this.#writeOnce({ kind: 'progress', value: { ...reported } });
       },
       stream,
       idempotencyKey: jobId,
@@ -430,49 +423,47 @@ export class Attempt {
       lease: { jobId, owner: this.#input.store.owner, fencingToken },
       fetch: (url, init = {}, policy) => {
         const signal = init.signal ? AbortSignal.any([getSignal(), init.signal]) : getSignal();
-        return fetch(url, { ...init, signal }, policy);
+        return this.#hold(fetch(url, { ...init, signal }, policy));
       },
       timeLeftMs: () => Math.max(0, endsAt - clock.now()),
       clock,
       log,
-      step: (...args) => steps().step(...args),
-      sleep: (...args) => steps().sleep(...args),
-      waitFor: (...args) => steps().waitFor(...args),
-      signalUrl: (...args) => steps().signalUrl(...args),
-      askPerson: (...args) => steps().askPerson(...args),
-      spawn: (...args) => steps().spawn(...args),
-      join: (...args) => steps().join(...args),
-      loop: (...args) => steps().loop(...args),
+      step: steps.step,
+      sleep: steps.sleep,
+      waitFor: steps.waitFor,
+      signalUrl: steps.signalUrl,
+      askPerson: steps.askPerson,
+      spawn: steps.spawn,
+      join: steps.join,
+      call: steps.call,
+      loop: steps.loop,
       // Keep it last: V8 adds each field after a computed one in a slow way.
       [GET_SIGNAL]: getSignal,
     };
     return Object.defineProperty(context, 'signal', LAZY_SIGNAL) as WorkerContext & WithSignal;
   }
 
-  /** @param step undefined for those of the handler */
-  #createOutput(step?: string): Pick<StepContext, 'stream' | 'log'> {
-    return {
-      stream: (value: unknown, name?: string) =>
-        this.#getWriter()?.stream(step ?? this.#guessStep(), value, name),
-      log: createLogger((level, message, fields) => {
-        const owner = step ?? this.#guessStep();
-        const write = (): void => this.#log(owner, level, message, fields);
-        if (owner !== undefined || this.#isHandled) write();
-        else this.#getJournal?.().unlessReplayed(level !== 'info', write);
-      }),
-    };
+  #getSteps(): LazySteps<JobContext> | undefined {
+    return (this.#steps ??= this.#createSteps?.());
   }
 
-  #log(step: string | undefined, level: keyof Logger, message: string, fields: LogFields): void {
-    const log = this.#input.queue.hooks?.handlerLog ?? this.#deps.log;
-    createJobLog(log, this.#job)[level](message, fields);
-    this.#getWriter()?.log(step, level, message, fields);
+  #hold<Value>(work: Promise<Value>): Promise<Value> {
+    return this.#steps?.hold(work) ?? work;
   }
 
-  /** The step that is running. Of several, only their own `stream` and `log` know which one speaks. */
-  #guessStep(): string | undefined {
-    const [step] = this.#scope?.journal.running ?? [];
-    return step;
+  /** The steps know whose output this is, and whether an earlier attempt has written it. */
+  #writeOnce(output: Output): void {
+    const steps = this.#job.fencing_token === '1' ? this.#steps : this.#getSteps();
+    if (steps === undefined || this.#isHandled) this.#write(output);
+    else steps.write(output);
+  }
+
+  #write(output: Output): void {
+    if (output.kind === 'log') {
+      const log = this.#input.queue.hooks?.handlerLog ?? this.#deps.log;
+      createJobLog(log, this.#job)[output.name](output.value, output.fields);
+    }
+    this.#getWriter()?.write(output);
   }
 
   #getWriter(): OutputWriter | undefined {
@@ -483,7 +474,6 @@ export class Attempt {
       append: (chunks) => output.append(this.#job, chunks),
       intervalMs: output.intervalMs,
       getUntil: () => this.#getUntil(),
-      isReplaying: () => this.#getJournal?.().isReplaying() ?? false,
       onCancel: () => this.#onStop('cancelled'),
     }));
   }
@@ -492,8 +482,9 @@ export class Attempt {
   #extend(context: WorkerContext): JobContext {
     const parts = this.#input.queue.hooks?.extendContext?.(
       context,
-      () => this.#output?.flush(),
+      () => this.#steps?.loading.then(() => this.#output?.flush()) ?? this.#output?.flush(),
       () => this.#stop?.('cancelled'),
+      (work) => this.#hold(work),
     );
     return Object.assign(context, parts) as JobContext;
   }
@@ -513,7 +504,8 @@ export class Attempt {
 
   /** Tells a handler to stop, and decides how its attempt ends. */
   async #stopHandler(reason: StopReason, running: Promise<Ending>): Promise<Ending> {
-    const decided = this.#scope?.gate.ending;
+    const decided =
+      reason === 'run_deadline_exceeded' ? this.#steps?.opened?.scheduler.decide() : undefined;
     this.#fireSignal(reason);
     this.#ports.log.warn('handler_stopped', { reason });
     if (reason === 'shutdown') {
@@ -533,7 +525,7 @@ export class Attempt {
       // A step had already ended the attempt, and only a parallel step kept it waiting.
       if (decided !== undefined) return decided;
       // Earlier steps have used some of the time, so the last one gets an invocation of its own.
-      if (this.#scope?.journal.hasProgress === true) return { kind: 'paused' };
+      if (this.#hasProgress) return { kind: 'paused' };
     } else if (late?.kind === 'returned') {
       // The work is done. The database decides what becomes of its result.
       return late;
@@ -565,24 +557,8 @@ export function callRun(
   return (batchCall ?? createBatchCall([job.id])).join(runBatch, job, context, signal);
 }
 
-/** Returns a logger whose lines go to `write`, with a copy of their fields. */
-function createLogger(
-  write: (level: keyof Logger, message: string, fields: LogFields) => void,
-): Logger {
-  return {
-    info: (message, fields) => write('info', message, readFields(fields)),
-    warn: (message, fields) => write('warn', message, readFields(fields)),
-    error: (message, fields) => write('error', message, readFields(fields)),
-  };
-}
-
 export function createJobLog(log: Logger, { job_id, queue, type, attempt }: ClaimedJob): Logger {
   return logWith(log, { job_id, queue, type, attempt });
-}
-
-function whyInterrupted(ending: Ending): JobStopped['why'] {
-  if (ending === CANCELLED) return 'cancelled';
-  return ending.kind === 'cancelled' || ending.kind === 'lease_lost' ? ending.kind : 'interrupted';
 }
 
 /** The job as users see it. */

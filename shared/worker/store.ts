@@ -86,6 +86,7 @@ export interface Chunk {
   readonly name: string | undefined;
   readonly value: JsonValue | undefined;
   readonly step: string | undefined;
+  readonly after_call?: string | undefined;
   readonly age_ms?: number | undefined;
 }
 
@@ -132,22 +133,26 @@ export interface Store {
 
 /** The routines of steps: in the database, or in memory for `leasehold/testing`. Each call is safe to repeat. */
 export interface StepStore {
-  /** Reads all steps that earlier attempts have recorded. */
+  /** Reads a page of what the job has recorded. `leasehold.load_steps` explains the rows. */
   load(
     lease: LeaseArgs,
-  ): Promise<
-    | { readonly outcome: 'loaded'; readonly steps: readonly LoadedStep[] }
-    | { readonly outcome: 'lease_lost' }
-  >;
+    page: Pick<Args<'load_steps'>, 'after' | 'after_position'>,
+  ): Promise<readonly LoadedRow[]>;
   write(lease: LeaseArgs, write: StepWrite): Promise<StepWritten>;
+  /** Opens and decides waits. `leasehold.wait` explains the rows. */
+  wait(
+    lease: LeaseArgs,
+    waits: readonly Wait[],
+    suspend: boolean,
+  ): Promise<readonly (StepWritten | StillOpen)[]>;
+  /** Makes a job due that was suspended too early. Never rejects. */
+  resume?(lease: LeaseArgs, patienceMs: number): void;
+  loadOutputBeside?(lease: LeaseArgs): Promise<readonly OutputBeside[]>;
   /** Reads a page of the list of a spawn or a join, after its first `after` entries. Only if the step has no result. */
   loadChildren?(
     lease: LeaseArgs,
     page: { readonly name: string; readonly after: number },
-  ): Promise<
-    | (StepResult & { readonly outcome: 'loaded'; readonly is_last: boolean })
-    | { readonly outcome: 'lease_lost' }
-  >;
+  ): Promise<readonly (StepResult & { readonly is_last: boolean })[]>;
 }
 
 export type LeaseArgs = Pick<ClaimedJob, 'job_id' | 'fencing_token'>;
@@ -156,10 +161,11 @@ export type LeaseArgs = Pick<ClaimedJob, 'job_id' | 'fencing_token'>;
 export type StepWrite = { readonly name: string } & (
   | (StepResult & {
       readonly routine: 'save_step';
-      readonly state: 'done' | 'failed' | 'retrying' | 'begun';
+      readonly state: 'done' | 'failed' | 'retrying' | 'begun' | 'not_done';
       /** How often the step has failed so far. */
       readonly failures: number;
       readonly took_ms: number;
+      readonly backoff_ms?: number | undefined;
     })
   /** Ends a round of a loop, and deletes its steps. `round` comes next and starts with `value`. Null ends the loop. */
   | (Omit<StepResult, 'result'> & {
@@ -167,15 +173,14 @@ export type StepWrite = { readonly name: string } & (
       readonly round: number;
       readonly value: string | null;
     })
-  /** Returns the result of a wait that is over. Otherwise it ends the lease, and the outcome is `suspended`. */
-  | ({ readonly routine: 'wait' } & Wait)
   /** Adds children and records their ids, in one commit. */
   | { readonly routine: 'spawn'; readonly jobs: readonly NewJob[] }
 );
 
 export type Wait = {
   readonly name: string;
-  readonly kind: 'sleep' | 'signal' | 'join' | 'question';
+  /** `step`: the backoff of a step. */
+  readonly kind: 'sleep' | 'signal' | 'join' | 'question' | 'step';
   /** Default: no limit. */
   readonly timeout_ms?: number | undefined;
   readonly options?: {
@@ -194,25 +199,45 @@ export type StepResult = {
 };
 
 export type StepRecord = StepResult & {
+  readonly name: string;
   /** `begun`: it may have happened. `retrying`: it may run again. `open`: a wait or a loop that is not over. */
   readonly state: 'done' | 'failed' | 'begun' | 'retrying' | 'open';
+  /** Numbers the outcomes of a job. Null: this is none yet. */
+  readonly position: number | null;
 };
 
 export type LoadedStep = StepRecord & {
-  readonly name: string;
-  readonly kind: 'step' | 'spawn' | 'loop' | Wait['kind'];
-  /** The failures of a step, or the round of a loop. */
+  readonly kind: 'spawn' | 'loop' | Wait['kind'];
+  /** The failures of a step, the round of a loop, or the patience for a wait in milliseconds. */
   readonly count: number;
+  readonly backs_off?: boolean | null;
+};
+
+export type LoadedRow = (LoadedStep | { readonly name: null }) & {
+  readonly id?: string | null;
+  readonly has_more?: boolean | null;
+  readonly has_beside?: boolean | null;
+};
+
+/** What code beside a step has written. The value of a log line is its message. */
+export type OutputBeside = {
+  readonly kind: string;
+  readonly name: string;
+  readonly value: JsonValue;
+  readonly after_call: string;
 };
 
 /** What a write of a step returns. `leasehold.enter_step` explains the rejections. */
 export type StepWritten =
   | (StepRecord & {
-      /** `exists`: the step had ended before, and the stored result counts. */
+      /** `exists`: the step had ended before, and the stored result counts. `saved` does not repeat a result that was sent. */
       readonly outcome: 'saved' | 'exists';
       readonly lease_remaining_ms: string;
       readonly cancel_requested: boolean;
     })
   | { readonly outcome: 'suspended'; readonly run_at: Date }
   | { readonly outcome: 'cancelled' | 'cancel_requested' | 'lease_lost' }
-  | { readonly outcome: 'step_changed' | 'round_over' | 'too_many_steps' };
+  | { readonly outcome: 'step_changed' | 'round_over' | 'too_many_steps'; readonly name: string };
+
+/** No wait is over. The first time ends in `due_ms`. */
+export type StillOpen = { readonly outcome: 'open'; readonly due_ms: string | null };

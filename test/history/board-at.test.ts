@@ -115,11 +115,10 @@ describe('leasehold.board_at', () => {
     await step('released', () => callRow(db.sql, 'release', lease));
     await step('claimed to sleep', claims);
     await step('sleeps', () =>
-      db.pool.query(`select leasehold.wait($1, $2, $3, 'nap', 'sleep', 60000)`, [
-        first,
-        AGENT,
-        lease.fencing_token,
-      ]),
+      db.pool.query(
+        `select leasehold.wait($1, $2, $3, '[{"name": "nap", "kind": "sleep", "timeout_ms": 60000}]')`,
+        [first, AGENT, lease.fencing_token],
+      ),
     );
     await makeDue(db.pool, first);
     await step('claimed once more', claims);

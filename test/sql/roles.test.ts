@@ -32,6 +32,8 @@ const WORKER = [
   'quarantine_broken',
   'load_children',
   'load_steps',
+  'load_output_beside',
+  'resume',
   'save_step',
   'next_round',
   'wait',

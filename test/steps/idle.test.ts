@@ -16,8 +16,9 @@ begin
     perform leasehold.enqueue(leasehold.new_job_id(), 'nap', 'nap', 'null');
     select * into strict c from leasehold.claim('nap', 'test', leasehold.new_job_id());
     v_kind := case when i = 1 then 'question' when i < 50 then 'signal' else 'sleep' end;
-    perform leasehold.wait(c.job_id, 'test', c.fencing_token, 'rest', v_kind, case v_kind when 'sleep' then 259200000 end,
-      case v_kind when 'question' then '{"question": "Ship?"}' when 'signal' then '{"signals": ["go"]}' else '{}' end::jsonb);
+    perform leasehold.wait(c.job_id, 'test', c.fencing_token, jsonb_build_array(jsonb_build_object(
+      'name', 'rest', 'kind', v_kind, 'timeout_ms', case v_kind when 'sleep' then 259200000 end,
+      'options', case v_kind when 'question' then '{"question": "Ship?"}' when 'signal' then '{"signals": ["go"]}' else '{}' end::jsonb)));
   end loop;
 end $$`;
 

@@ -1,25 +1,17 @@
 /** Steps against the lease and the time limit, with a fake database and a clock that the test moves. */
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 
-import { createMemorySteps } from '../../functions/testing/run-once.ts';
+import { createMemorySteps } from '../../functions/testing/memory-steps.ts';
 import { TransientError } from '../../shared/jobs/errors.ts';
 import type { StepStore } from '../../shared/worker/store.ts';
 import { scriptedRun } from '../unit/support/scripted-run.ts';
 
 function store(): StepStore {
-  return {
-    ...createMemorySteps(
-      { id: 'job', queue: 'flow', type: 'flow', payload: null },
-      {},
-      [],
-      (step) => ({
-        ...step,
-        outcome: 'saved',
-        lease_remaining_ms: '30000',
-        cancel_requested: false,
-      }),
-    ),
-  };
+  const job = { id: 'job', queue: 'flow', type: 'flow', payload: null };
+  return createMemorySteps(job, {}, [], (step, save) => ({
+    ...save(step),
+    lease_remaining_ms: '30000',
+  }));
 }
 
 /** Runs steps of these lengths in a function that has 100 seconds. */
@@ -37,6 +29,8 @@ async function runSteps(seconds: readonly number[]) {
     },
     { steps: store(), invocationMs: 100_000 },
   );
+  await run.time.advance(0);
+  await vi.dynamicImportSettled();
   await run.time.advance(100_000);
   return { ...(await ending), begun, heartbeats: run.calls.heartbeat.length };
 }
@@ -70,6 +64,8 @@ test('the error of a step is reported, also if a step beside it hangs until the 
       ]),
     { steps: store(), invocationMs: 100_000 },
   );
+  await run.time.advance(0);
+  await vi.dynamicImportSettled();
   await run.time.advance(100_000);
   expect(await ending).toMatchObject({ code: 'away' });
 });

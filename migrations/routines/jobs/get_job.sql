@@ -145,8 +145,8 @@ as $$
       when s.stop_reason is not null then null
       when s.after_job_id is not null then 'dedup_key'
       when s.lane = leasehold.lane('parked') and leasehold.waits_for_key(s) then 'ordering_key'
-      when s.lane <> leasehold.lane('leased') and s.waits_for <> '' and s.run_at > clock_timestamp()
-        then (select t.kind from leasehold.steps t where t.job_id = j.id and t.name = s.waits_for)
+      when leasehold.is_suspended(s) and s.run_at > clock_timestamp()
+        then (select case t.kind when 'step' then 'time' else t.kind end from leasehold.steps t where t.job_id = j.id and t.name = s.waits_for)
       when s.lane <> leasehold.lane('leased') and s.run_at > clock_timestamp() then 'time'
       when s.job_id is not null and not (s.lane = leasehold.lane('leased') and s.run_at > clock_timestamp())
         and exists (select 1 from leasehold.queues q where q.name = j.queue and q.paused_at is not null) then 'pause'

@@ -5,6 +5,7 @@
 --
 --   append_output            the holder of the lease adds chunks. A worker calls it before it stores a step or ends the attempt
 --   drop_unfinished_streams  an attempt has ended, so what the next one will write again is deleted
+--   load_output_beside       the next attempt learns what it must not write again
 --   watch_job, read_logs     a reader gets the chunks after its position
 --
 -- A job that writes nothing has no row here. Retention deletes the rows with the job.
@@ -20,6 +21,7 @@
 --     value   up to 256 KiB. log: {"message", "fields"}. stream: any JSON. progress: {"fraction", "text"}. Without a value, the
 --             chunk tells readers that something was dropped here. So does one whose value is too large or too deep
 --     step    the step that wrote it, if any
+--     after_call  only if code beside an unfinished step or wait wrote it: the name that the handler had called last
 --     age_ms  log: how long ago it was written
 --
 -- A job keeps 1 MiB of logs and 4 MiB of streams, where each chunk counts 100 bytes more. The first chunk beyond that is
@@ -92,12 +94,14 @@ begin
     v_used := case c ->> 'kind' when 'log' then o.log_bytes else o.stream_bytes end;
     v_limit := case c ->> 'kind' when 'log' then 1048576 else 4194304 end;
     continue when v_used > v_limit;
-    v_bytes := 100 + coalesce(octet_length(c ->> 'step'), 0) + coalesce(octet_length((c -> 'value')::text), 0);
+    v_bytes := 100 + coalesce(octet_length(c ->> 'step'), 0) + coalesce(octet_length(c ->> 'after_call'), 0)
+      + coalesce(octet_length((c -> 'value')::text), 0);
     o.position := o.position + 1;
-    insert into leasehold.output_chunks (job_id, kind, position, fencing_token, at, bytes, step, name, value)
+    o.has_beside := o.has_beside or c ? 'after_call';
+    insert into leasehold.output_chunks (job_id, kind, position, fencing_token, at, bytes, step, after_call, name, value)
     values (p_job_id, c ->> 'kind', o.position, p_fencing_token,
       o.at - case c ->> 'kind' when 'log' then coalesce((c ->> 'age_ms')::int, 0) else 0 end * interval '1 millisecond',
-      v_bytes, c ->> 'step', c ->> 'name', case when v_used + v_bytes <= v_limit then c -> 'value' end);
+      v_bytes, c ->> 'step', c ->> 'after_call', c ->> 'name', case when v_used + v_bytes <= v_limit then c -> 'value' end);
     if c ->> 'kind' = 'log' then
       o.log_bytes := v_used + v_bytes;
     else
@@ -106,8 +110,8 @@ begin
   end loop;
 
   update leasehold.outputs x
-  set (fencing_token, seq, at, position, log_bytes, stream_bytes, progress)
-    = (p_fencing_token, o.seq, o.at, o.position, o.log_bytes, o.stream_bytes, o.progress)
+  set (fencing_token, seq, at, position, log_bytes, stream_bytes, progress, has_beside)
+    = (p_fencing_token, o.seq, o.at, o.position, o.log_bytes, o.stream_bytes, o.progress, o.has_beside)
   where x.job_id = p_job_id;
 end
 $$;
@@ -123,6 +127,7 @@ begin
     when coalesce(c ->> 'seq', '') !~ '^[1-9][0-9]{0,8}$' then 'seq must be an integer from 1'
     when c ->> 'age_ms' !~ '^[0-9]{1,9}$' then 'age_ms must be an integer from 0'
     when char_length(c ->> 'step') not between 1 and 500 then 'step must have 1 to 500 characters'
+    when char_length(c ->> 'after_call') > 500 then 'after_call must have at most 500 characters'
     when c ->> 'kind' = 'stream' then
       case when char_length(coalesce(c ->> 'name', '')) not between 1 and 100 then 'name must have 1 to 100 characters' end
     when c ->> 'kind' = 'log' then case
@@ -144,7 +149,7 @@ $$;
 -- start over. Logs stay. The caller has locked the job's row. Internal: requeue and revive call it.
 --
 -- The piece of a step stays if that step has ended, or its round of a loop has. A piece from outside of steps stays if a step or
--- a wait was recorded after it: a worker writes no such pieces until it has passed all records again.
+-- a wait was recorded after it, or if it stands beside the waits of a suspended job. shared/steps/replay.ts skips these pieces.
 create or replace function leasehold.drop_unfinished_streams(p_job_id uuid) returns void
 language plpgsql
 set enable_seqscan = off
@@ -170,10 +175,22 @@ begin
     select t.name from leasehold.steps t where t.job_id = p_job_id and t.state in ('done', 'failed')
   );
   v_unfinished := array(select u.name from unnest(v_unfinished) u (name) where not leasehold.is_round_over(p_job_id, u.name));
+  perform leasehold.drop_streams(p_job_id, v_unfinished, coalesce(v_recorded_at, '-infinity'));
+end
+$$;
 
+-- leasehold.drop_streams: deletes the pieces of these steps, and those from outside of steps after a time. Internal.
+create or replace function leasehold.drop_streams(p_job_id uuid, p_steps text[], p_after timestamptz default 'infinity') returns void
+language plpgsql
+as $$
+declare
+  v_is_suspended constant boolean := exists (select from leasehold.job_state s where s.job_id = p_job_id and leasehold.is_suspended(s));
+begin
   delete from leasehold.output_chunks c
-  where c.job_id = p_job_id and c.kind = 'stream'
-    and case when c.step is null then c.at > coalesce(v_recorded_at, '-infinity') else c.step = any (v_unfinished) end;
+  where c.job_id = p_job_id and c.kind = 'stream' and case
+    when c.step is not null then c.step = any (p_steps)
+    else c.at > p_after and not (v_is_suspended and c.after_call is not null)
+  end;
   if found then
     update leasehold.outputs o
     set resets = o.resets + 1,
@@ -182,6 +199,26 @@ begin
   end if;
 end
 $$;
+
+-- leasehold.load_output_beside: the chunks with an after_call, in their order, apart from those of finished rounds. Returns no row if
+-- the lease is lost. Example: select * from leasehold.load_output_beside('…', 'worker-7', 3);
+create or replace function leasehold.load_output_beside(p_job_id uuid, p_owner text, p_fencing_token bigint)
+returns table (kind text, name text, value jsonb, after_call text)
+language sql
+stable
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+  select c.kind, c.name, case c.kind when 'log' then c.value -> 'message' else c.value end, c.after_call
+  from leasehold.job_state s
+  join leasehold.output_chunks c on c.job_id = s.job_id
+  where s.job_id = p_job_id and s.fencing_token = p_fencing_token and s.owner = p_owner
+    and c.after_call is not null and c.value is not null and not leasehold.is_round_over(p_job_id, c.after_call)
+  order by c.position
+$$;
+comment on function leasehold.load_output_beside is 'roles: worker; front: job';
 
 -- leasehold.is_round_over: whether the name of a step, such as "pages/7/read", belongs to a round that its loop has left. Internal.
 create or replace function leasehold.is_round_over(p_job_id uuid, p_name text) returns boolean

@@ -167,7 +167,7 @@ begin
   end if;
   -- A step that may have happened keeps its record in any case, so that its check runs first.
   update leasehold.steps t
-  set state = 'begun', count = 0, ended_at = null, needs_check = false
+  set state = 'begun', count = 0, ended_at = null, needs_check = false, position = null, until = null
   where t.job_id = d.job_id and (t.needs_check or t.state = 'begun');
   delete from leasehold.steps t
   where t.job_id = d.job_id and (t.state in ('failed', 'retrying') or t.id >= v_from and t.state <> 'begun');

@@ -43,7 +43,6 @@ declare
   v_spawn_id constant bigint := t.options -> 'spawn';
   v_max_step_bytes constant int := 65536;
 begin
-  perform leasehold.link_children(t.job_id);
   -- One statement, so that all fits together, even while a person retries a dead child. Only the outcome of a dead child can
   -- still change, so the join keeps a copy of it.
   with decided as materialized (
@@ -175,8 +174,9 @@ begin
       end if;
     end if;
     update leasehold.children x
-    set (awaited_id, state, result, result_types, result_problem, expires_at)
-      = (c.awaited_id, c.state, c.result, c.result_types, c.result_problem, c.expires_at)
+    set (awaited_id, state, result, result_types, result_problem, expires_at, ended_at)
+      = (c.awaited_id, c.state, c.result, c.result_types, c.result_problem, c.expires_at,
+        case when c.state not in ('open', 'duplicate') then clock_timestamp() end)
     where (x.parent_id, x.step_id, x.position) = (c.parent_id, c.step_id, c.position);
   end loop;
   if not v_is_complete then

@@ -1,9 +1,26 @@
--- leasehold.load_steps: all steps that earlier attempts of a job have recorded. A worker reads them once per attempt. With
--- the fencing token 1, there are none.
--- Returns one row per step; one row of nulls if the job has no steps; and no row if the lease is lost.
+-- leasehold.load_steps: a page of the steps that a job has recorded, with up to 4 MiB of results. A worker reads all pages once per
+-- attempt. With the fencing token 1, there are none.
+--
+--   p_job_id, p_owner, p_fencing_token  the lease, not expired
+--   p_after           "id" of the last row of the page before
+--   p_after_position  only the outcomes after this position
+--
+-- Returns one row per step; one row without a name if there is none; and no row if the lease is lost.
+--   backs_off   the step's own backoff is not over
+--   has_more    another step follows this one
+--   has_beside  leasehold.load_output_beside may return something
 -- Example: select * from leasehold.load_steps('…', 'worker-7', 3);
-create or replace function leasehold.load_steps(p_job_id uuid, p_owner text, p_fencing_token bigint)
-returns table (name text, kind text, state text, result text, result_types text, count int)
+create or replace function leasehold.load_steps(
+  p_job_id uuid,
+  p_owner text,
+  p_fencing_token bigint,
+  p_after bigint default 0,
+  p_after_position int default null
+)
+returns table (
+  name text, kind text, state text, result text, result_types text, count int, "position" int, id bigint,
+  backs_off boolean, has_more boolean, has_beside boolean
+)
 language sql
 stable
 security definer
@@ -11,9 +28,18 @@ set search_path = pg_catalog, pg_temp
 set enable_seqscan = off
 set jit = off
 as $$
-  select t.name, t.kind, t.state, t.result, t.result_types, t.count
+  select t.name, t.kind, t.state, t.result, t.result_types, t.count, t.position, t.id,
+    t.kind = 'step' and t.until > clock_timestamp(), t.has_more,
+    (select o.has_beside from leasehold.outputs o where o.job_id = p_job_id)
   from leasehold.job_state s
-  left join leasehold.steps t on t.job_id = s.job_id
+  left join (
+    select x.*, lead(x.id) over so_far is not null as has_more,
+      sum(coalesce(octet_length(x.result), 0) + coalesce(octet_length(x.result_types), 0)) over so_far as bytes
+    from leasehold.steps x
+    where x.job_id = p_job_id and x.id > p_after and (p_after_position is null or x.position > p_after_position)
+    window so_far as (order by x.id)
+  ) t on t.bytes <= 4194304
   where s.job_id = p_job_id and s.fencing_token = p_fencing_token and s.owner = p_owner and s.run_at > (select clock_timestamp())
+  order by t.id
 $$;
 comment on function leasehold.load_steps is 'roles: worker; front: job';

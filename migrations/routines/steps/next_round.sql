@@ -25,6 +25,7 @@ set enable_seqscan = off
 set jit = off
 as $$
 declare
+  a leasehold.step_result;
   e record;
   r leasehold.job_state;
   t leasehold.steps;
@@ -37,16 +38,18 @@ begin
   elsif p_round is distinct from t.count + 1 then
     raise exception using errcode = 'LH001', message = format('round: must be %s', t.count + 1);
   end if;
+  t.state := case when p_value is null then 'done' else 'open' end;
+  t.result := p_value;
+  t.result_types := p_result_types;
+  t.count := p_round;
+  -- Write first, so that the position of the loop follows those of its round.
+  a := leasehold.write_step(r, t);
   -- "0" is the character after "/".
   delete from leasehold.steps x where x.job_id = p_job_id and x.name > p_name || '/' and x.name < p_name || '0';
   if found then
     perform leasehold.drop_children(p_job_id);
   end if;
-  t.state := case when p_value is null then 'done' else 'open' end;
-  t.result := p_value;
-  t.result_types := p_result_types;
-  t.count := p_round;
-  return leasehold.write_step(r, t);
+  return a;
 end
 $$;
 comment on function leasehold.next_round is 'roles: worker; front: job';

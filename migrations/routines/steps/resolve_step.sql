@@ -38,7 +38,8 @@ begin
   end if;
   update leasehold.steps x
   set state = v_state, result = case when p_happened then p_result end, result_types = null,
-    ended_at = case when p_happened then clock_timestamp() end
+    ended_at = case when p_happened then clock_timestamp() end,
+    position = case when p_happened then leasehold.next_position(p_job_id) end
   where x.job_id = p_job_id and x.name = p_name;
   insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
   values (p_job_id, 'step_resolved', p_actor, t.fencing_token, jsonb_build_object('name', p_name, 'state', v_state));

@@ -6,31 +6,35 @@
 --   save_step     records the result or the error of a step
 --   next_round    ends a round of a loop, and deletes the steps of that round
 --   spawn         adds children, in the same commit as their step
---   wait          waits for a time, a signal, children or a person. If the wait is not over, the lease ends
+--   wait          opens and decides waits for a time, a signal, children or a person. If none is over, the lease can end
 --   pause         ends the lease between two steps, when the worker's time is nearly over
 --   resolve_step  a person records whether a step with an unknown outcome has happened
 --
 -- Each write of a worker starts with enter_step, which locks the job and checks the lease. write_step stores the row. A
--- finished step is progress, so it also gives the job all its attempts again.
+-- finished step is progress, so it also gives the job all its attempts again. It gets the job's next position, which says
+-- who has won a race.
 --
 -- A job that waits is a pending job with a later run_at, and has no worker. signal and wake_parents only make it due. The
--- handler then runs again, reaches the same wait, and only that call decides whether the wait is over.
+-- handler then runs again, reaches the same waits, and only that call decides which of them are over.
 
 -- leasehold.save_step: records the result or the error of a step.
 --
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
 --   p_name      names the step within the job, 1 to 500 characters
 --   p_state     done; failed: the handler may catch this error, so every later attempt must get it too; retrying: the step
---               has failed and may run again; begun: it must not run twice, and is about to run or has an unknown outcome
---   p_result    JSON as text, up to 1 MiB: the result, or the error
+--               has failed and may run again; begun: it must not run twice, and is about to run or has an unknown outcome;
+--               not_done: as retrying, but without a failure, and this attempt will not run it again
+--   p_result    JSON as text, up to 4 MiB: the result, or the error
 --   p_failures  how often the step has failed so far
 --   p_took_ms   how long the step ran, for people
 --   p_raise     for a call in the handler's own transaction: raise an error unless this call saves the step, so that the
 --               handler's writes roll back. LH005: the step exists; LH004: the lease is lost; LH008: the job was
 --               cancelled. Make this the last statement
 --   p_result_types  JSON as text: which values of the result are a Date or another type. They count as part of its size
+--   p_backoff_ms  after a failure: when the step runs again by its own backoff. What it has streamed is deleted
 --
 -- The outcome is saved, or a rejection by leasehold.enter_step. With "exists", use the state and the result of the row.
+-- With "saved", the row does not repeat the result.
 -- Example: select * from leasehold.save_step('…', 'worker-7', 3, 'charge', 'done', '{"id": "ch_1"}');
 create or replace function leasehold.save_step(
   p_job_id uuid,
@@ -42,7 +46,8 @@ create or replace function leasehold.save_step(
   p_failures int default 0,
   p_took_ms int default 0,
   p_raise boolean default false,
-  p_result_types text default null
+  p_result_types text default null,
+  p_backoff_ms bigint default null
 )
 returns leasehold.step_result
 language plpgsql
@@ -56,8 +61,10 @@ declare
   r leasehold.job_state;
   t leasehold.steps;
 begin
-  if p_state is null or p_state not in ('done', 'failed', 'retrying', 'begun') then
-    raise exception using errcode = 'LH001', message = 'state: must be done, failed, retrying or begun';
+  if p_state is null or p_state not in ('done', 'failed', 'retrying', 'begun', 'not_done') then
+    raise exception using errcode = 'LH001', message = 'state: must be done, failed, retrying, begun or not_done';
+  elsif p_backoff_ms not between 0 and 316224000000 then
+    raise exception using errcode = 'LH001', message = 'backoff_ms: must be between 0 and ten years';
   end if;
   e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, 'step', p_result, p_result_types);
   r := e.job;
@@ -78,11 +85,15 @@ begin
     return leasehold.to_step_result('saved', r, t);
   end if;
   t.needs_check := p_state = 'failed' and t.state = 'begun';
-  t.state := p_state;
+  t.state := case p_state when 'not_done' then 'retrying' else p_state end;
+  t.until := clock_timestamp() + p_backoff_ms * interval '1 millisecond';
   t.result := p_result;
   t.result_types := p_result_types;
   t.count := greatest(t.count, p_failures);
   t.started_at := greatest(r.started_at, clock_timestamp() - greatest(p_took_ms, 0) * interval '1 millisecond');
+  if p_backoff_ms is not null then
+    perform leasehold.drop_streams(p_job_id, array[p_name]);
+  end if;
   return leasehold.write_step(r, t);
 end
 $$;
@@ -94,7 +105,7 @@ comment on function leasehold.save_step is 'roles: worker; front: job in autocom
 --   step_changed    the name belongs to another kind of step
 --   exists          the step is done or has failed, and that never changes
 --   round_over      the name belongs to an earlier round of a loop, so this call comes late
---   too_many_steps  the job would have more than 1,000 steps, or more than 4 MiB of results with p_result
+--   too_many_steps  the job would have more than 1,000 steps, or more than 32 MiB of results with p_result
 create or replace function leasehold.enter_step(
   p_job_id uuid,
   p_owner text,
@@ -115,16 +126,11 @@ declare
 begin
   if p_name is null or char_length(p_name) not between 1 and 500 or p_name ~ '[[:cntrl:]]' then
     raise exception using errcode = 'LH001', message = 'name: give 1 to 500 characters, no control characters';
-  elsif v_bytes > 1048576 then
-    raise exception using errcode = 'LH001', message = 'result: give at most 1048576 bytes of JSON';
+  elsif v_bytes > 4194304 then
+    raise exception using errcode = 'LH001', message = 'result: give at most 4194304 bytes of JSON';
   end if;
-  select s.* into job
-  from leasehold.job_state s
-  where s.job_id = p_job_id and s.fencing_token = p_fencing_token and s.owner = p_owner and s.stop_reason is null
-  for no key update;
-  -- Read the clock after the lock, because waiting for it may have taken longer than the lease.
-  if not found or job.run_at <= clock_timestamp() then
-    job := null;
+  job := leasehold.lock_for_steps(p_job_id, p_owner, p_fencing_token);
+  if job.job_id is null then
     rejection := 'lease_lost';
     return;
   end if;
@@ -145,12 +151,39 @@ begin
       )::text
     ) then 'round_over'
     when (
-      select count(*) >= 1000 or sum(octet_length(t.result) + coalesce(octet_length(t.result_types), 0)) + v_bytes > 4194304
+      select count(*) >= 1000 or sum(octet_length(t.result) + coalesce(octet_length(t.result_types), 0)) + v_bytes > 33554432
       from leasehold.steps t
       where t.job_id = p_job_id and t.name <> p_name
         and not (p_kind = 'loop' and starts_with(t.name, p_name || '/')) -- the end of the round deletes these
     ) then 'too_many_steps'
   end;
+end
+$$;
+
+-- leasehold.lock_for_steps: locks and returns the row of a worker's job, or returns null if the lease is lost. Internal.
+create or replace function leasehold.lock_for_steps(p_job_id uuid, p_owner text, p_fencing_token bigint)
+returns leasehold.job_state
+language plpgsql
+as $$
+declare
+  r leasehold.job_state;
+begin
+  select s.* into r
+  from leasehold.job_state s
+  where s.job_id = p_job_id and s.fencing_token = p_fencing_token and s.owner = p_owner and s.stop_reason is null
+  for no key update;
+  -- Read the clock after the lock, because waiting for it may have taken longer than the lease.
+  return case when r.run_at > clock_timestamp() then r end;
+end
+$$;
+
+-- leasehold.next_position: the position of a job's next outcome. The caller has locked the job. Internal.
+create or replace function leasehold.next_position(p_job_id uuid) returns int
+language plpgsql
+stable
+as $$
+begin
+  return (select coalesce(max(t.position), 0) + 1 from leasehold.steps t where t.job_id = p_job_id);
 end
 $$;
 
@@ -165,14 +198,17 @@ declare
   v_now constant timestamptz := clock_timestamp();
   v_lease constant interval := make_interval(secs => r.lease_seconds);
 begin
+  if t.state in ('done', 'failed') or t.kind = 'loop' then
+    t.position := leasehold.next_position(r.job_id);
+  end if;
   insert into leasehold.steps
-    (job_id, name, kind, state, result, result_types, fencing_token, started_at, ended_at, count, needs_check, until, options)
+    (job_id, name, kind, state, result, result_types, fencing_token, started_at, ended_at, count, needs_check, until, options, position)
   values (r.job_id, t.name, t.kind, t.state, t.result, t.result_types, r.fencing_token, coalesce(t.started_at, v_now),
-    case when t.state in ('done', 'failed') then v_now end, t.count, t.needs_check is true, t.until, t.options)
+    case when t.state in ('done', 'failed') then v_now end, t.count, t.needs_check is true, t.until, t.options, t.position)
   on conflict (job_id, name) do update
-  set (state, result, result_types, fencing_token, ended_at, count, needs_check)
+  set (state, result, result_types, fencing_token, ended_at, count, needs_check, until, position)
     = (excluded.state, excluded.result, excluded.result_types,
-      excluded.fencing_token, excluded.ended_at, excluded.count, excluded.needs_check);
+      excluded.fencing_token, excluded.ended_at, excluded.count, excluded.needs_check, excluded.until, excluded.position);
   if t.state not in ('begun', 'retrying') then
     update leasehold.job_state s
     set attempt = 1,
@@ -193,13 +229,17 @@ begin
 end
 $$;
 
--- leasehold.to_step_result: what a worker gets, with the step as it is stored and the rest of the lease. Internal.
+-- leasehold.to_step_result: what a worker gets, with the step as it is stored and the rest of the lease. It leaves out a
+-- result that the worker has just sent. Internal.
 create or replace function leasehold.to_step_result(p_outcome text, r leasehold.job_state, t leasehold.steps)
 returns leasehold.step_result
 language sql
 as $$
-  select p_outcome, t.state, t.result, t.result_types, floor(extract(epoch from r.run_at - clock_timestamp()) * 1000)::bigint,
-    r.cancel_requested_at is not null, null::timestamptz
+  select p_outcome, t.state,
+    case when p_outcome = 'exists' or t.kind not in ('step', 'loop') then t.result end,
+    case when p_outcome = 'exists' or t.kind not in ('step', 'loop') then t.result_types end,
+    floor(extract(epoch from r.run_at - clock_timestamp()) * 1000)::bigint,
+    r.cancel_requested_at is not null, null::timestamptz, t.name, t.position, null::bigint
 $$;
 
 -- leasehold.retry_budget: for how long a job may be retried after it has made progress. Internal.

@@ -82,9 +82,9 @@ begin
         message = 'name: the job has 1000 signals of this name that it has not taken yet; try again later';
     end if;
     v_now := clock_timestamp();
-    v_woke := r.lane <> leasehold.lane('leased') and exists (
+    v_woke := leasehold.is_suspended(r) and exists (
       select from leasehold.steps t
-      where t.job_id = p_job_id and t.name = r.waits_for and t.name = coalesce(p_step, t.name) and t.options -> 'signals' ? p_name
+      where t.job_id = p_job_id and t.state = 'open' and t.name = coalesce(p_step, t.name) and t.options -> 'signals' ? p_name
         and v_now <= coalesce(t.until, 'infinity')
     );
     insert into leasehold.signals (job_id, id, name, step, payload, payload_types, actor, at, woke)
@@ -100,10 +100,7 @@ begin
         -- Also for a job that does not wait yet, because it may begin to before the commit.
         insert into leasehold.parents_to_wake (parent_id) values (p_job_id);
       elsif v_woke then
-        update leasehold.job_state s set run_at = least(s.run_at, v_now) where s.job_id = p_job_id;
-        if r.lane = leasehold.lane('parked') then
-          perform leasehold.share_places_at_commit(r.queue, r.ordering_key);
-        end if;
+        perform leasehold.make_due(r);
       end if;
     end if;
   end if;

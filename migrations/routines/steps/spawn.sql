@@ -131,7 +131,7 @@ begin
   with ended as (
     update leasehold.children c
     set state = case when f.replaced_by is null then p_state else 'duplicate' end,
-      ended_by = p_actor, result = p_result, result_types = p_result_types, expires_at = null,
+      ended_by = p_actor, ended_at = clock_timestamp(), result = p_result, result_types = p_result_types, expires_at = null,
       result_problem = case p_state when 'succeeded' then f.result_problem end
     where c.awaited_id = r.job_id and c.state in ('open', 'dead')
     returning c.parent_id

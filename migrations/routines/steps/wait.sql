@@ -1,34 +1,35 @@
--- leasehold.wait: waits for a time, a signal, children or a person. Only this function decides a wait, under the lease and
--- the lock of the job. Signals and children just make the job due.
+-- leasehold.wait: opens and decides the waits of a job: for a time, a signal, children or a person. Only this function decides a
+-- wait, under the lease and the lock of the job. Signals and children just make the job due.
 --
---   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
---   p_kind, p_options  and the result that each kind records:
---     sleep     no options and no result
---     signal    {"signals": 1 to 20 names}: {"signal", "payload", "by", "at"} of the first one that was sent in time
---     join      {"on_dead_child": continue (default), fail or wait}, with the name "<name of the spawn>/joined": a list of {"id",
---               "state", "result", "error", "result_problem"}, or null if it is long. See join.sql
---     question  {"question": up to 4,000 characters, "choices": 1 to 20 texts (optional)}: {"state": succeeded or
---               cancelled, "answer", "by"}
---   p_timeout_ms  0 to ten years; null: no limit. When it is over, the result is null. The first call fixes time and options.
---                 Later calls neither use nor check them
+--   p_job_id, p_owner, p_fencing_token  the lease, not expired
+--   p_waits    all that the handler waits for now: an array of {"name", "kind", "options", "timeout_ms"}
+--   p_suspend  whether the lease ends if no wait is over. Pass false while a step runs
 --
--- The outcome is one of:
---   saved, exists  the wait is over. Continue with state and result
---   suspended      the lease has ended. Stop the handler; the job is due again at run_at, or earlier. A repeat also returns
---                  this, never the result
---   cancelled      the job was cancelled while it ran, and has ended now
+-- "timeout_ms" is 0 to ten years; null: no limit. When it is over, the result is null. The first call with a name fixes its time
+-- and its options. Later calls neither use nor check them. The kinds, their options, and the result that each records:
+--   sleep     no options and no result
+--   signal    {"signals": 1 to 20 names}: {"signal", "payload", "by", "at"} of the first one that was sent in time
+--   join      {"on_dead_child": continue (default), fail or wait}, with the name "<name of the spawn>/joined": a list of {"id",
+--             "state", "result", "error", "result_problem"}, or null if it is long. See join.sql
+--   question  {"question": up to 4,000 characters, "choices": 1 to 20 texts (optional)}: {"state": succeeded or
+--             cancelled, "answer", "by"}
+--   step      the backoff of a step: see leasehold.save_step. It records nothing
+--
+-- If waits are over, it returns a row for each of the first ones, with the outcome saved or exists. Otherwise one row:
+--   open       without p_suspend. due_ms says when the first time is over
+--   suspended  the lease has ended. Stop the handler; the job is due again at run_at, or earlier. A repeat also returns
+--              this, never a result
+--   cancelled  the job was cancelled while it ran, and has ended now. Without p_suspend: cancel_requested
 -- or a rejection by leasehold.enter_step. Raises LH001.
--- Example: select * from leasehold.wait('…', 'worker-7', 3, 'reply', 'signal', 60000, '{"signals": ["accepted"]}');
+-- Example: select * from leasehold.wait('…', 'worker-7', 3, '[{"name": "cool off", "kind": "sleep", "timeout_ms": 60000}]');
 create or replace function leasehold.wait(
   p_job_id uuid,
   p_owner text,
   p_fencing_token bigint,
-  p_name text,
-  p_kind text,
-  p_timeout_ms bigint default null,
-  p_options jsonb default '{}'
+  p_waits jsonb,
+  p_suspend boolean default true
 )
-returns leasehold.step_result
+returns setof leasehold.step_result
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
@@ -36,92 +37,178 @@ set enable_seqscan = off
 set jit = off
 as $$
 declare
-  v_problem text;
-  v_question_id uuid;
+  v_max_bytes constant int := 1048576;
+  r constant leasehold.job_state := leasehold.lock_for_steps(p_job_id, p_owner, p_fencing_token);
+  v_now constant timestamptz := clock_timestamp();
+  v_names text[];
+  v_waits_for text;
+  -- The size of the rows so far. Null: no wait is over.
+  v_bytes int;
+  v_until timestamptz;
   a leasehold.step_result;
   e record;
-  r leasehold.job_state;
   t leasehold.steps;
+  w record;
 begin
-  if p_kind is null or p_kind not in ('sleep', 'signal', 'join', 'question') then
-    raise exception using errcode = 'LH001', message = 'kind: must be sleep, signal, join or question';
-  end if;
-  e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, p_kind);
-  r := e.job;
-  t := e.step;
-  if e.rejection = 'lease_lost' then
+  if jsonb_typeof(p_waits) is distinct from 'array' or p_waits = '[]' then
+    raise exception using errcode = 'LH001', message = 'waits: give an array of at least one wait';
+  elsif r.job_id is null then
     select case x.next_state when 'pending' then 'suspended' else x.next_state end, x.retry_at into a.outcome, a.run_at
     from leasehold.ended_attempt(p_job_id, p_owner, p_fencing_token, 'suspended') x;
-    a.outcome := coalesce(a.outcome, e.rejection);
-    return a;
-  elsif e.rejection is not null then
-    return leasehold.to_step_result(e.rejection, r, t);
+    a.outcome := coalesce(a.outcome, 'lease_lost');
+    return next a;
+    return;
   elsif r.cancel_requested_at is not null then
-    return leasehold.suspend(p_job_id, p_name, null);
+    a.outcome := 'cancel_requested';
+    return next case when p_suspend then leasehold.suspend(p_job_id, p_waits #>> '{0,name}', null) else a end;
+    return;
   end if;
 
-  if t.state is null then
-    -- Lists of signals and choices have the same rules as tags.
-    v_problem := case
-      when p_timeout_ms not between 0 and 316224000000 or p_kind = 'sleep' and p_timeout_ms is null
-        then 'timeout_ms: must be between 0 and ten years'
-      when jsonb_typeof(p_options) <> 'object' or octet_length(p_options::text) > 65536
-        then 'options: give an object of at most 65536 bytes'
-      when p_kind = 'signal' and (coalesce(p_options -> 'signals', '[]') = '[]'
-        or leasehold.tags_problem(p_options -> 'signals') is not null)
-        then 'signals: give 1 to 20 names of 1 to 100 characters'
-      when p_options ->> 'on_dead_child' not in ('continue', 'fail', 'wait') then 'on_dead_child: must be continue, fail or wait'
-      when p_kind = 'question' and char_length(coalesce(p_options ->> 'question', '')) not between 1 and 4000
-        then 'question: give 1 to 4000 characters'
-      when p_options -> 'choices' = '[]' or leasehold.tags_problem(p_options -> 'choices') is not null
-        then 'choices: give 1 to 20 texts of 1 to 100 characters'
-      else leasehold.unknown_name(p_options, case p_kind
-        when 'signal' then '{signals}' when 'join' then '{on_dead_child}' when 'question' then '{question,choices}' else '{}'
-      end::text[])
-    end;
-    if v_problem is not null then
-      raise exception using errcode = 'LH001', message = v_problem;
+  for w in select * from jsonb_to_recordset(p_waits) x (name text, kind text, options jsonb, timeout_ms bigint) loop
+    v_names := v_names || w.name;
+    -- Readers learn more from a signal, a join or a question than from a time beside it.
+    v_waits_for := case when v_waits_for is null or w.kind not in ('sleep', 'step') then w.name else v_waits_for end;
+    continue when exists (select from leasehold.steps x where x.job_id = p_job_id and x.name = w.name and x.kind = w.kind);
+    e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, w.name, w.kind);
+    t := e.step;
+    if e.rejection is not null then
+      return next leasehold.to_step_result(e.rejection, r, t);
+      return;
     end if;
-    t.state := 'open';
-    t.until := clock_timestamp() + p_timeout_ms * interval '1 millisecond';
-    t.options := p_options;
-    if p_kind = 'join' then
-      select coalesce(p_options, '{}') || jsonb_build_object('spawn', x.id) into t.options
-      from leasehold.steps x
-      where x.job_id = p_job_id and x.kind = 'spawn' and x.name || '/joined' = p_name;
-      if not found then
-        raise exception using errcode = 'LH001', message = 'name: no children were spawned with this name';
+    t.started_at := v_now;
+    perform leasehold.open_wait(r, t, w.timeout_ms, coalesce(w.options, '{}'));
+  end loop;
+  if p_waits @> '[{"kind": "join"}]' then
+    perform leasehold.link_children(p_job_id);
+  end if;
+
+  -- The wait that was over first wins a race, however late the job resumes. Of two waits for one signal, the newer one gets it,
+  -- because the older one may have lost a race.
+  for t in
+    select x.*
+    from leasehold.steps x, leasehold.wait_over_at(x) o (at)
+    where x.job_id = p_job_id and x.name = any (v_names) and o.at is not null
+    order by x.position, o.at, x.started_at desc, x.id
+  loop
+    if t.state = 'open' then
+      -- A loser must not use up a signal. So the handler sees the earlier outcomes first, and says whether it still waits.
+      exit when v_bytes is not null and t.kind = 'signal' and (leasehold.next_signal(t)).id is not null;
+      t := leasehold.decide_wait(t);
+      if t.state = 'open' then
+        v_until := least(v_until, t.until);
+        continue;
       end if;
+      return next leasehold.write_step(r, t);
+      if t.kind = 'question' then
+        perform leasehold.drop_children(p_job_id);
+      end if;
+    else
+      return next leasehold.to_step_result('exists', r, t);
     end if;
-    perform leasehold.write_step(r, t);
-    select x.* into t from leasehold.steps x where x.job_id = p_job_id and x.name = p_name;
-    if p_kind = 'question' then
-      -- A question is a child in the queue of its parent. It starts in the lane of people, so no worker ever gets it.
-      v_question_id := leasehold.new_job_id();
-      perform from leasehold.enqueue(v_question_id, r.queue, 'leasehold.question', t.options || jsonb_build_object('step', t.name),
-        p_headers => jsonb_build_object('parent_id', r.job_id), p_actor => r.owner);
-      insert into leasehold.children (parent_id, step_id, position, child_id, awaited_id, state)
-      values (r.job_id, t.id, 1, v_question_id, v_question_id, 'open');
-      update leasehold.job_state s set is_linked = true where s.job_id in (r.job_id, v_question_id);
-      perform leasehold.bury(s, clock_timestamp(), r.owner, 'question',
-        t.options - 'question' || jsonb_build_object('code', 'question', 'message', t.options ->> 'question'), 'escalated')
-      from leasehold.job_state s
-      where s.job_id = v_question_id;
-    end if;
+    v_bytes := coalesce(v_bytes, 0) + coalesce(octet_length(t.result), 0);
+    exit when v_bytes >= v_max_bytes;
+  end loop;
+  if v_bytes is not null then
+    return;
   end if;
 
-  t := leasehold.decide_wait(t);
-  if t.state = 'open' then
-    return leasehold.suspend(p_job_id, p_name, t.until);
-  end if;
-  a := leasehold.write_step(r, t);
-  if p_kind = 'question' then
-    perform leasehold.drop_children(p_job_id);
-  end if;
-  return a;
+  -- A wait that the handler has not reached in this attempt counts too.
+  select least(v_until, min(x.until)) into v_until
+  from leasehold.steps x
+  where x.job_id = p_job_id and x.position is null and x.until > v_now;
+  a.outcome := 'open';
+  a.due_ms := ceil(extract(epoch from v_until - clock_timestamp()) * 1000);
+  return next case when p_suspend then leasehold.suspend(p_job_id, v_waits_for, v_until) else a end;
 end
 $$;
 comment on function leasehold.wait is 'roles: worker; front: job';
+
+-- leasehold.open_wait: checks and stores a new wait, after leasehold.enter_step. Internal.
+create or replace function leasehold.open_wait(r leasehold.job_state, t leasehold.steps, p_timeout_ms bigint, p_options jsonb)
+returns void
+language plpgsql
+as $$
+declare
+  v_problem text;
+  v_question_id uuid;
+begin
+  -- Lists of signals and choices have the same rules as tags.
+  v_problem := case
+    when t.kind is null or t.kind not in ('sleep', 'signal', 'join', 'question') then 'kind: must be sleep, signal, join or question'
+    when p_timeout_ms not between 0 and 316224000000 or t.kind = 'sleep' and p_timeout_ms is null
+      then 'timeout_ms: must be between 0 and ten years'
+    when jsonb_typeof(p_options) <> 'object' or octet_length(p_options::text) > 65536
+      then 'options: give an object of at most 65536 bytes'
+    when t.kind = 'signal' and (coalesce(p_options -> 'signals', '[]') = '[]'
+      or leasehold.tags_problem(p_options -> 'signals') is not null)
+      then 'signals: give 1 to 20 names of 1 to 100 characters'
+    when p_options ->> 'on_dead_child' not in ('continue', 'fail', 'wait') then 'on_dead_child: must be continue, fail or wait'
+    when t.kind = 'question' and char_length(coalesce(p_options ->> 'question', '')) not between 1 and 4000
+      then 'question: give 1 to 4000 characters'
+    when p_options -> 'choices' = '[]' or leasehold.tags_problem(p_options -> 'choices') is not null
+      then 'choices: give 1 to 20 texts of 1 to 100 characters'
+    else leasehold.unknown_name(p_options, case t.kind
+      when 'signal' then '{signals}' when 'join' then '{on_dead_child}' when 'question' then '{question,choices}' else '{}'
+    end::text[])
+  end;
+  if v_problem is not null then
+    raise exception using errcode = 'LH001', message = v_problem;
+  end if;
+  t.state := 'open';
+  t.until := t.started_at + p_timeout_ms * interval '1 millisecond';
+  t.options := p_options;
+  if t.kind = 'join' then
+    select coalesce(p_options, '{}') || jsonb_build_object('spawn', x.id) into t.options
+    from leasehold.steps x
+    where x.job_id = r.job_id and x.kind = 'spawn' and x.name || '/joined' = t.name;
+    if not found then
+      raise exception using errcode = 'LH001', message = 'name: no children were spawned with this name';
+    end if;
+  end if;
+  perform leasehold.write_step(r, t);
+  if t.kind = 'question' then
+    select x.* into t from leasehold.steps x where x.job_id = r.job_id and x.name = t.name;
+    -- A question is a child in the queue of its parent. It starts in the lane of people, so no worker ever gets it.
+    v_question_id := leasehold.new_job_id();
+    perform from leasehold.enqueue(v_question_id, r.queue, 'leasehold.question', t.options || jsonb_build_object('step', t.name),
+      p_headers => jsonb_build_object('parent_id', r.job_id), p_actor => r.owner);
+    insert into leasehold.children (parent_id, step_id, position, child_id, awaited_id, state)
+    values (r.job_id, t.id, 1, v_question_id, v_question_id, 'open');
+    update leasehold.job_state s set is_linked = true where s.job_id in (r.job_id, v_question_id);
+    perform leasehold.bury(s, clock_timestamp(), r.owner, 'question',
+      t.options - 'question' || jsonb_build_object('code', 'question', 'message', t.options ->> 'question'), 'escalated')
+    from leasehold.job_state s
+    where s.job_id = v_question_id;
+  end if;
+end
+$$;
+
+-- leasehold.wait_over_at: since when a wait, or the backoff of a step, can be decided. Null: not yet. Internal.
+create or replace function leasehold.wait_over_at(t leasehold.steps) returns timestamptz
+language plpgsql
+as $$
+declare
+  v_at timestamptz;
+begin
+  if t.position is not null then
+    return t.ended_at;
+  elsif t.kind = 'step' and t.until is null then
+    return t.started_at;
+  elsif t.kind = 'signal' then
+    v_at := (leasehold.next_signal(t)).at;
+  elsif t.kind in ('join', 'question') then
+    case leasehold.join_state(t)
+      when 'open' then null;
+      when 'failed' then v_at := coalesce((select c.ended_at from leasehold.failed_child(t) c), t.started_at);
+      else
+        select coalesce(max(c.ended_at), t.started_at) into v_at
+        from leasehold.children c
+        where c.parent_id = t.job_id and c.step_id = coalesce((t.options -> 'spawn')::bigint, t.id);
+    end case;
+  end if;
+  return coalesce(v_at, case when t.until <= clock_timestamp() then t.until end);
+end
+$$;
 
 -- leasehold.decide_wait: returns an open wait with its final state and result, if it is over. A signal is taken here, so the
 -- caller must store the step. Otherwise the wait stays open, and "until" says when to check again. Internal.

@@ -27,20 +27,12 @@ begin
     where w.ctid = any (array(select x.ctid from leasehold.parents_to_wake x where x.parent_id = v_parent_id for update skip locked));
     begin
       perform leasehold.link_children(r.job_id);
-      update leasehold.job_state s
-      set run_at = least(s.run_at, clock_timestamp())
-      where s.job_id = r.job_id and r.lane <> leasehold.lane('leased') and exists (
+      if leasehold.is_suspended(r) and exists (
         select from leasehold.steps t
-        where t.job_id = r.job_id and t.name = r.waits_for and case
-          when t.kind in ('join', 'question') then t.until <= clock_timestamp() or leasehold.join_state(t) <> 'open'
-          when t.kind = 'signal' then (leasehold.next_signal(t)).id is not null
-        end
-      );
-      if found then
+        where t.job_id = r.job_id and t.state = 'open' and t.kind not in ('loop', 'sleep') and leasehold.wait_over_at(t) is not null
+      ) then
+        perform leasehold.make_due(r);
         v_queues := v_queues || r.queue;
-        if r.lane = leasehold.lane('parked') then
-          perform leasehold.share_places_at_commit(r.queue, r.ordering_key);
-        end if;
       end if;
     exception
       when data_exception or integrity_constraint_violation or program_limit_exceeded or plpgsql_error or internal_error then

@@ -100,7 +100,8 @@ function stepCalls(pool: BoardHarness['deployment']['database']['pool'], id: str
   return {
     step: (name, state = 'done', result) =>
       run('save_step', name, state, JSON.stringify(result), 0, 240),
-    wait: (name, kind, options = {}, timeoutMs) => run('wait', name, kind, timeoutMs, options),
+    wait: (name, kind, options = {}, timeoutMs) =>
+      run('wait', JSON.stringify([{ name, kind, options, timeout_ms: timeoutMs }])),
     spawn: async (name, queue, count) => {
       const { rows } = await pool.query(
         `select leasehold.new_job_id() as id, $1::text as queue, 'email.notify' as type, '{}'::json as payload

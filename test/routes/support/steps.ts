@@ -1,6 +1,7 @@
 import { uuidv7 } from 'uuidv7';
 
 import type { Job } from '../../../shared/jobs/schemas.ts';
+import { toWaits } from '../../sql/support/step-calls.ts';
 import type { AppHarness } from './app-harness.ts';
 import { addJob, claimJob, report } from './pull.ts';
 
@@ -9,7 +10,12 @@ export async function startJob(app: AppHarness, queue: string, fields = {}) {
   await addJob(app, queue, fields);
   const job = await claimJob(app, queue);
   const record = async (routine: string, ...values: unknown[]): Promise<void> => {
-    const all = [job.id, 'route-tests', job.fencing_token, ...values];
+    const all = [
+      job.id,
+      'route-tests',
+      job.fencing_token,
+      ...(routine === 'wait' ? [toWaits(...values)] : values),
+    ];
     await app.database.pool.query(
       `select leasehold.${routine}(${all.map((_, at) => `$${at + 1}`).join()})`,
       all,

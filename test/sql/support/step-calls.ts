@@ -6,16 +6,19 @@ import type { Lease } from './lease-core.ts';
 export type StepRoutine = 'save_step' | 'next_round' | 'wait' | 'spawn';
 export type StepAnswer = { outcome: string; state: string | null; result: string | null };
 
-/** Calls a routine with exactly these arguments after the lease. Objects and arrays are sent as JSON. */
+/** Calls a routine with these arguments after the lease; `wait` with those of `toWaits`. Objects and arrays are sent as JSON. */
 export async function callStep(
   sql: Sql,
   { job_id: jobId, owner, fencing_token: fencingToken }: Lease,
   routine: StepRoutine,
   ...rest: readonly (string | number | boolean | object | null)[]
 ): Promise<StepAnswer> {
-  const values = [jobId, owner, fencingToken, ...rest].map((value) =>
-    typeof value === 'object' && value !== null ? JSON.stringify(value) : value,
-  );
+  const values = [
+    jobId,
+    owner,
+    fencingToken,
+    ...(routine === 'wait' ? [toWaits(...rest)] : rest),
+  ].map((value) => (typeof value === 'object' && value !== null ? JSON.stringify(value) : value));
   const places = values.map((_, index) => `$${index + 1}`).join(', ');
   const [answer] = await sql.query<StepAnswer>(
     `select outcome, state, result from leasehold.${routine}(${places})`,
@@ -23,6 +26,11 @@ export async function callStep(
   );
   if (answer === undefined) throw new Error(`${routine} returned no row`);
   return answer;
+}
+
+/** The list for `leasehold.wait`, with one wait. */
+export function toWaits(...[name, kind, timeout_ms, options]: readonly unknown[]): string {
+  return JSON.stringify([{ name, kind, timeout_ms, options }]);
 }
 
 /** Sends a signal with its id as the payload, as `jobs.sendSignal` does, and returns the outcome. */

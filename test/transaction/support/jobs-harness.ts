@@ -76,6 +76,7 @@ export async function createJobsHarness(
         { lease, attempt: 1 } as unknown as JobContext,
         () => undefined,
         () => undefined,
+        (work) => work,
       );
     },
   };

@@ -1,5 +1,5 @@
 /** What may come between the end of a handler and its report, with a fake database and a clock that the test moves. */
-import { describe, expect, test } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 
 import type { JobContext, Middleware } from '../../../shared/jobs/context.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
@@ -82,11 +82,15 @@ describe('a later attempt', () => {
   async function getLines(recorded: string[], handler: (context: JobContext) => Promise<void>) {
     const run = scriptedRun();
     const record = { kind: 'step', state: 'done', result: null, count: 0 } as const;
-    const loaded = recorded.map((name): LoadedStep => ({ ...record, name }));
+    const loaded = recorded.map((name, at): LoadedStep => ({ ...record, name, position: at + 1 }));
+    let position = loaded.length;
     const steps: StepStore = {
-      load: async () => ({ outcome: 'loaded', steps: loaded }),
-      write: async () => ({
+      load: async () => [{ name: null }, ...loaded],
+      wait: async () => [],
+      write: async (_lease, { name }) => ({
         ...record,
+        name,
+        position: (position += 1),
         outcome: 'saved',
         lease_remaining_ms: '30000',
         cancel_requested: false,
@@ -97,7 +101,10 @@ describe('a later attempt', () => {
       stored.push(...chunks.map(({ value }) => (value as { message: string }).message));
       return { outcome: 'stored', cancel_requested: false } as const;
     };
-    await run.time.runUntil(run.start(handler, { steps, output: { append } }));
+    const ending = run.start(handler, { steps, output: { append } });
+    await run.time.advance(0);
+    await vi.dynamicImportSettled();
+    await run.time.runUntil(ending);
     expect(run.log.events.filter((event) => !event.startsWith('job_'))).toEqual(stored);
     return stored;
   }

@@ -1,0 +1,233 @@
+/**
+ * The store of steps for `runOnce` and `rehearse`. A wait gets its reply from the test. Where the database would suspend the job,
+ * time jumps to the first sleep or time-out instead. So a step or a reply wins against a long sleep, and a short sleep does too.
+ */
+import type { Job } from '../../shared/jobs/define-job.ts';
+import type { NewJob } from '../../shared/jobs/options.ts';
+import { readPayload, toStorableResult } from '../../shared/jobs/payload.ts';
+import { LeaseholdError } from '../../shared/lib/errors.ts';
+import { webClock, webTimer } from '../../shared/lib/web-ports.ts';
+import { toStepResult } from '../../shared/steps/result.ts';
+import type { EndedChild } from '../../shared/steps/types.ts';
+import type {
+  LoadedStep,
+  StepRecord,
+  StepStore,
+  StepWrite,
+  StepWritten,
+  Wait,
+} from '../../shared/worker/store.ts';
+
+export interface AddedJob {
+  readonly type: string;
+  readonly payload: unknown;
+  /** Only if it has any. */
+  readonly headers?: Readonly<Record<string, string>>;
+  /** Only for an event that the job has published. Its listeners are not added. */
+  readonly isEvent?: true;
+}
+
+/** What the waits of a job get in a test. Sleeps end at once, and so does a wait with a `timeout` that gets nothing. */
+export interface Replies {
+  /** The signals that were sent to the job, in their order. `by` defaults to `'test'`. */
+  readonly signals?: readonly {
+    readonly signal: string;
+    readonly payload?: unknown;
+    readonly by?: string;
+  }[];
+  /** The answers of people, by the name of the step. */
+  readonly answers?: Readonly<Record<string, unknown>>;
+  /** Says how a child ends. Children do not run. Default: each succeeds without a result. */
+  readonly children?: (child: AddedJob) => Partial<Pick<EndedChild, 'state' | 'result' | 'error'>>;
+}
+
+/** A wait without a reply may have lost a race. So the handler gets this many pauses of 20 ms to go on without it. */
+const PAUSES_FOR_LOSERS = 50;
+
+type Ended = Omit<StepRecord, 'name' | 'position'>;
+
+/** Sees each write. It calls `store` to store the step, and returns the response. */
+type OnWrite = (step: LoadedStep, store: (step: LoadedStep) => StepWritten) => StepWritten;
+
+/** A job as its children see it. With fair share, it does not hold its ordering key while it waits. */
+export function asParent(job: Job, added: NewJob): NewJob {
+  const { ordering_key: _tenant, ...withoutKey } = added;
+  return job['~options'].fairShare ? withoutKey : added;
+}
+
+/** Keeps the steps of one job in memory, and adds its children to `enqueued`. */
+export function createMemorySteps(
+  parent: NewJob,
+  replies: Replies,
+  enqueued: AddedJob[],
+  onWrite: OnWrite = (step, store) => store(step),
+): StepStore {
+  const steps = new Map<string, LoadedStep>();
+  const spawned = new Map<string, readonly NewJob[]>();
+  const signals = [...(replies.signals ?? [])];
+  /** When each wait or backoff is over. */
+  const untils = new Map<string, number>();
+  let [position, skippedMs, pausesLeft] = [0, 0, 0];
+  const now = (): number => webClock.now() + skippedMs;
+
+  const spawn = (name: string, jobs: readonly NewJob[]): string => {
+    const { queue, ordering_key } = parent;
+    if (
+      ordering_key !== undefined &&
+      jobs.some((job) => job.queue === queue && job.ordering_key === ordering_key)
+    )
+      throw invalid(
+        'A child has the ordering key of its parent, so it could never start. Use another key.',
+      );
+    spawned.set(`${name}/joined`, jobs);
+    enqueued.push(...jobs.map(toAddedJob));
+    return JSON.stringify(jobs.map(({ id }) => id));
+  };
+  const findReply = (wait: Wait): Ended | undefined => {
+    if (wait.kind === 'join') return endJoin(wait, parent, spawned.get(wait.name), replies);
+    const reply = wait.kind === 'question' ? findAnswer(wait, replies) : takeSignal(wait, signals);
+    return reply === null ? undefined : { state: 'done', ...toStepResult(wait.name, reply) };
+  };
+  const toStep = (write: StepWrite): Omit<LoadedStep, 'position'> => {
+    const { name } = write;
+    const result_types = ('result_types' in write && write.result_types) || null;
+    switch (write.routine) {
+      case 'save_step':
+        untils.set(name, now() + (write.backoff_ms ?? 0));
+        return {
+          name,
+          kind: 'step',
+          state: write.state === 'not_done' ? 'retrying' : write.state,
+          result: write.result,
+          result_types,
+          count: write.failures,
+        };
+      case 'next_round': {
+        const state = write.value === null ? 'done' : 'open';
+        return { name, kind: 'loop', state, result: write.value, result_types, count: write.round };
+      }
+      case 'spawn':
+        return { name, kind: 'spawn', state: 'done', result: spawn(name, write.jobs), count: 0 };
+    }
+  };
+  const store = (step: Omit<LoadedStep, 'position'>): StepWritten =>
+    onWrite({ ...step, position: null }, (changed) => {
+      const isOutcome = changed.state !== 'begun' && changed.state !== 'retrying';
+      const stored = { ...changed, position: isOutcome ? (position += 1) : null };
+      steps.set(step.name, stored);
+      pausesLeft = PAUSES_FOR_LOSERS;
+      if (step.kind === 'loop')
+        for (const name of steps.keys()) if (name.startsWith(`${step.name}/`)) steps.delete(name);
+      return toResponse(stored);
+    });
+  return {
+    load: async () => [{ name: null }, ...steps.values()],
+    write: async (_lease, write) => store(toStep(write)),
+    wait: async (_lease, waits, suspend) => {
+      const calledAt = now();
+      for (const { name, timeout_ms = Infinity } of waits)
+        if (!untils.has(name)) untils.set(name, calledAt + timeout_ms);
+      for (const wait of waits) {
+        const reply = findReply(wait);
+        if (reply !== undefined) return [store({ ...wait, ...reply, count: 0 })];
+      }
+      const getUntil = ({ name }: Wait): number => untils.get(name) ?? Infinity;
+      const first = waits.reduce((a, b) => (getUntil(b) < getUntil(a) ? b : a));
+      const dueMs = Math.max(0, getUntil(first) - calledAt);
+      if (!suspend && dueMs > 0) return [{ outcome: 'open', due_ms: String(dueMs) }];
+      if (dueMs === Infinity) {
+        if ((pausesLeft -= 1) < 0)
+          throw invalid('It would wait forever. Pass `signals` or `answers`.');
+        await webTimer.sleep(20);
+        return [];
+      }
+      skippedMs += dueMs;
+      const backsOff = steps.get(first.name);
+      return [
+        backsOff
+          ? toResponse(backsOff)
+          : store({ ...first, state: 'done', result: null, count: 0 }),
+      ];
+    },
+  };
+}
+
+/** With `exists`, the handler gets the stored result, which `rehearse` may have replaced. */
+function toResponse(step: LoadedStep): StepWritten {
+  return { ...step, outcome: 'exists', lease_remaining_ms: '0', cancel_requested: false };
+}
+
+function takeSignal({ options }: Wait, signals: { readonly signal: string }[]): object | null {
+  const at = signals.findIndex(({ signal }) => options?.signals?.includes(signal) === true);
+  if (at < 0) return null;
+  return {
+    payload: null,
+    by: 'test',
+    ...signals.splice(at, 1)[0],
+    at: new Date(webClock.now()).toISOString(),
+  };
+}
+
+function findAnswer({ name, options }: Wait, { answers = {} }: Replies): object | null {
+  // In a loop, the plain name answers the question of every round.
+  const answer = answers[name] ?? answers[name.slice(name.lastIndexOf('/') + 1)];
+  if (answer === undefined) return null;
+  if (options?.choices?.includes(answer as string) === false)
+    throw invalid('The answer is not one of the choices.');
+  return { state: 'succeeded', answer, by: 'test' };
+}
+
+function endJoin(
+  { name, options }: Wait,
+  parent: NewJob,
+  jobs: readonly NewJob[] | undefined,
+  { children }: Replies,
+): Ended {
+  if (jobs === undefined) throw invalid('No children were spawned with this name.');
+  const ended = jobs.map((job) => {
+    const reply = children?.({ type: job.type, payload: readPayload(job) });
+    const { state = 'succeeded', result = null, error = null } = reply ?? {};
+    const { resultProblem: result_problem = null } = toStorableResult(result);
+    const entry = {
+      id: job.id,
+      state,
+      result: result_problem ? null : result,
+      error,
+      result_problem,
+    };
+    return isDuplicate(job, parent) ? { ...entry, state: 'open' } : entry;
+  });
+  if (options?.on_dead_child === 'wait' && ended.some(({ state }) => state === 'dead'))
+    throw invalid('It would wait forever for a dead child.');
+  const failed = ended.find(({ state }) =>
+    options?.on_dead_child === 'fail' ? state !== 'succeeded' : state === 'open',
+  );
+  return { state: failed ? 'failed' : 'done', ...toStepResult(name, failed ? [failed] : ended) };
+}
+
+function isDuplicate(job: NewJob, other: NewJob): boolean {
+  const same = (key: 'dedup_key' | 'unique_key') =>
+    job[key] !== undefined && job[key] === other[key];
+  return (
+    job.queue === other.queue &&
+    (same('dedup_key') || (job.type === other.type && same('unique_key')))
+  );
+}
+
+function invalid(message: string): LeaseholdError {
+  return new LeaseholdError('invalid_request', message);
+}
+
+export function toAddedJob(job: NewJob): AddedJob {
+  const stored = toStoredHeaders(job.headers);
+  return {
+    type: job.type,
+    payload: readPayload(job),
+    ...(Object.keys(stored).length > 0 && { headers: stored }),
+  };
+}
+
+/** Middleware may set a header to undefined. */
+export function toStoredHeaders(headers: NewJob['headers']): Record<string, string> {
+  return JSON.parse(JSON.stringify(headers ?? {})) as Record<string, string>;
+}

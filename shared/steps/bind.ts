@@ -1,0 +1,25 @@
+import type { Steps } from './types.ts';
+
+/** Calls `use` with the step functions, now or when they are loaded. */
+type WithSteps<Context> = <Value>(use: (steps: Steps<Context>) => Promise<Value>) => Promise<Value>;
+
+/** Returns the step functions for a context. */
+export function bindSteps<Context>(withSteps: WithSteps<Context>): Steps<Context> {
+  const call: WithSteps<Context> = (use) => {
+    const promise = withSteps(use);
+    // The handler may await another step first. A stored error must not end the process meanwhile, in each attempt again.
+    promise.catch(() => undefined);
+    return promise;
+  };
+  return {
+    step: (...args) => call((steps) => steps.step(...args)),
+    sleep: (...args) => call((steps) => steps.sleep(...args)),
+    waitFor: (...args) => call((steps) => steps.waitFor(...args)),
+    signalUrl: (...args) => call((steps) => steps.signalUrl(...args)),
+    askPerson: (...args) => call((steps) => steps.askPerson(...args)),
+    spawn: (...args) => call((steps) => steps.spawn(...args)),
+    join: (...args) => call((steps) => steps.join(...args)),
+    call: (name, job, ...args) => call((steps) => steps.call(name, job, ...args)),
+    loop: (...args) => call((steps) => steps.loop(...args)),
+  };
+}

@@ -1,0 +1,92 @@
+/**
+ * Loads the code of steps, and the records of a job, when its handler first needs them. So a plain job pays for neither.
+ * What the handler does meanwhile keeps its order.
+ */
+import { PermanentError } from '../jobs/errors.ts';
+import { isKind } from '../lib/errors.ts';
+import type { Output } from '../output/writer.ts';
+import { Interruption, thrownEnding } from '../worker/ending.ts';
+import type { Ending } from '../worker/ending.ts';
+import type { OpenSteps, openSteps, StepsInput } from './steps.ts';
+
+let open: typeof openSteps | undefined;
+
+/** The steps of one attempt. From now on they end it, because a wait can do so while the handler has not returned. */
+export class LazySteps<Context> {
+  /** Undefined until they are loaded. */
+  opened: OpenSteps<Context> | undefined;
+  /** Resolves when all that the handler has done so far is passed on. Never rejects. */
+  readonly loading: Promise<void>;
+  readonly #input: StepsInput<Context>;
+  /** How many calls wait for `loading`, and one for the loading itself. */
+  #waiting = 1;
+  #error: unknown;
+
+  constructor(input: StepsInput<Context>) {
+    this.#input = input;
+    this.loading = this.#load();
+  }
+
+  /** If the records cannot be loaded, this ends the attempt, and the promise stays pending. */
+  use<Value>(use: (steps: OpenSteps<Context>) => Promise<Value>): Promise<Value> {
+    return new Promise((resolve, reject) =>
+      this.#whenLoaded(() => {
+        try {
+          if (this.opened === undefined) this.#fail();
+          else use(this.opened).then(resolve, reject);
+        } catch (error) {
+          reject(error as Error);
+        }
+      }),
+    );
+  }
+
+  /** Keeps the job from being suspended until this work has ended. */
+  hold<Value>(work: Promise<Value>): Promise<Value> {
+    this.#whenLoaded(() => void this.opened?.scheduler.hold(work).catch(() => undefined));
+    return work;
+  }
+
+  write(output: Output): void {
+    this.#whenLoaded(() => (this.opened ?? this.#input).write(output));
+  }
+
+  endHandler(ending: Ending): void {
+    this.#whenLoaded(() =>
+      this.opened ? void this.opened.scheduler.endHandler(ending) : this.#input.onEnd(ending),
+    );
+  }
+
+  async #load(): Promise<void> {
+    try {
+      open ??= (await import('./steps.ts')).openSteps;
+      this.opened = await open(this.#input);
+    } catch (error) {
+      this.#error = error;
+    }
+    this.#waiting -= 1;
+  }
+
+  #whenLoaded(run: () => void): void {
+    if (this.#waiting === 0) return run();
+    this.#waiting += 1;
+    void this.loading.then(() => {
+      this.#waiting -= 1;
+      run();
+    });
+  }
+
+  #fail(): void {
+    const { clock, onError, onEnd } = this.#input;
+    const error = this.#error;
+    onError(error);
+    onEnd(isKind(error, Interruption) ? error.ending : thrownEnding(error, clock.now()));
+  }
+}
+
+/** The handler gets this error. Otherwise the other jobs of its `runBatch` would hang. */
+export function withoutSteps(): Promise<never> {
+  return Promise.reject(
+    new PermanentError('invalid_step', 'Pull workers and runBatch have no steps.'),
+  );
+}

@@ -1,0 +1,110 @@
+/**
+ * A later attempt runs the code outside of steps again. This file keeps what that code streams or logs from appearing twice.
+ *
+ * 1. Until the handler has called all steps and waits that are on record, an earlier attempt has come this way. Nothing is written.
+ * 2. Code that runs beside a step or a wait also writes after the last such call. Its chunks are stored with a mark, the name of
+ *    the call before them. A later attempt loads them, and skips each once.
+ *
+ * `leasehold.drop_unfinished_streams` deletes the pieces that neither rule skips.
+ */
+import { safeText } from '../lib/json.ts';
+import type { JsonValue } from '../lib/json.ts';
+import { MAX_MESSAGE_CHARS } from '../output/writer.ts';
+import type { Output } from '../output/writer.ts';
+import type { LoadedStep, OutputBeside } from '../worker/store.ts';
+
+/** What one attempt knows of the earlier ones. */
+export class Replay {
+  readonly #write: (output: Output) => void;
+  /** The records of earlier attempts that the handler has not reached. */
+  readonly #ahead = new Set<string>();
+  /** What they have written beside their steps, and this attempt has not repeated yet. */
+  readonly #beside: (OutputBeside & { text: string })[];
+  /** Warnings and errors. They may say why this attempt never gets as far as the last one, so they wait until that is known. */
+  #held: Output[] = [];
+  #lastCall = '';
+  #isOver = false;
+
+  constructor(
+    steps: Iterable<LoadedStep>,
+    beside: readonly OutputBeside[],
+    write: (output: Output) => void,
+  ) {
+    for (const { name, state } of steps)
+      if (state !== 'begun' && state !== 'retrying') this.#ahead.add(name);
+    this.#beside = beside.map((chunk) => ({ ...chunk, text: toText(chunk.value) }));
+    this.#write = write;
+  }
+
+  /** Whether an earlier attempt has come further. */
+  get isBehind(): boolean {
+    return this.#ahead.size > 0;
+  }
+
+  /** The handler has called a step or a wait. */
+  reach(name: string): void {
+    this.#lastCall = name;
+    if (this.#ahead.delete(name)) this.#held = [];
+  }
+
+  /** The handler has left a round. */
+  forget(prefix: string): void {
+    for (const name of this.#ahead) if (name.startsWith(prefix)) this.#ahead.delete(name);
+  }
+
+  /** The handler gets an outcome that no earlier attempt had. */
+  end(): void {
+    this.#isOver = true;
+    this.#ahead.clear();
+    this.writeHeld();
+  }
+
+  writeHeld(): void {
+    for (const output of this.#held.splice(0)) this.#write(output);
+  }
+
+  /** Writes output from outside of steps, unless an earlier attempt has. */
+  write(output: Output, isBeside: boolean): void {
+    const rest = this.#skipStored(output);
+    if (rest === undefined) return;
+    if (!this.isBehind) this.#write(isBeside ? { ...rest, after_call: this.#lastCall } : rest);
+    else if (rest.kind === 'log' && rest.name !== 'info') this.#held.push(rest);
+  }
+
+  /** Returns what is new. Texts may be stored in other pieces than those in which they come. */
+  #skipStored(output: Output): Output | undefined {
+    const { kind, name, value } = output;
+    if (this.#beside.length === 0 || value === undefined) return output;
+    const isText = kind === 'stream' && typeof value === 'string';
+    // Branches may reach their calls in another order. So the mark need not fit where only rule 2 can skip a chunk.
+    const fitsAnyMark = !this.isBehind && !this.#isOver;
+    let text = kind === 'log' ? safeText(value, MAX_MESSAGE_CHARS) : toText(value);
+    do {
+      const rest = text;
+      const at = this.#beside.findIndex(
+        (chunk) =>
+          chunk.kind === kind &&
+          chunk.name === name &&
+          (fitsAnyMark || chunk.after_call === this.#lastCall) &&
+          (isText && name === 'text'
+            ? chunk.text.startsWith(rest) || rest.startsWith(chunk.text)
+            : chunk.text === rest),
+      );
+      const chunk = this.#beside[at];
+      if (chunk === undefined) return isText ? { ...output, value: text } : output;
+      [text, chunk.text] = [text.slice(chunk.text.length), chunk.text.slice(text.length)];
+      if (chunk.text === '') this.#beside.splice(at, 1);
+    } while (text !== '');
+    return undefined;
+  }
+}
+
+/** The same for the same value, although Postgres changes the order of keys. */
+function toText(value: JsonValue): string {
+  if (typeof value === 'string') return value;
+  return JSON.stringify(value, (_key, part: unknown) =>
+    typeof part === 'object' && part !== null && !Array.isArray(part)
+      ? Object.fromEntries(Object.entries(part).sort(([a], [b]) => (a < b ? -1 : 1)))
+      : part,
+  );
+}

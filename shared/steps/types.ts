@@ -1,0 +1,216 @@
+/** The step functions as users see them. `steps.ts` has the overview. */
+import type { AnyJob, JobInput, JobRequest, PayloadArgs, Returned } from '../jobs/enqueue.ts';
+import type { Logger } from '../lib/ports.ts';
+import type { StandardSchema } from '../lib/standard-schema.ts';
+import type { Duration } from '../lib/time.ts';
+import type { Stored } from '../lib/values.ts';
+import type { SignalUrlOptions } from '../output/tokens.ts';
+
+/**
+ * Work that survives the end of a function. After each wait or crash, the handler runs again from its start, and finished
+ * steps return their stored results.
+ *
+ * - Side effects go into steps, because code outside a step may run again.
+ * - A name means the same work for as long as the job lives. Use it only once (`duplicate_step`), and for one kind of step
+ *   (`step_changed`). Names have up to 500 characters.
+ *
+ * Steps and waits are ordinary promises: use them in `Promise.all`, `allSettled`, `race` and `any`. Every attempt sees the same
+ * winners. A loser goes on until the handler returns, or its round of a loop does. When only waits are left, the handler stops
+ * as in a crash: `finally` does not run, and `signal` fires.
+ */
+export interface Steps<Context> {
+  /**
+   * Runs a function and stores its result, of at most 4 MiB (see `Stored`). After an error it runs again, and your code cannot catch that.
+   * Only a `PermanentError`, or the error of the last of `attempts`, is stored and then thrown as a `PermanentError`. It keeps
+   * its `name`, its `code` and its own fields. `instanceof` works only for subclasses of `PermanentError`.
+   * The function must not call steps or waits itself (`nested_step`).
+   *
+   * @example
+   * const paid = await ctx.step('charge', (step) => bank.charge(order, step.idempotencyKey), {
+   *   check: (step) => bank.find(step.idempotencyKey),
+   * });
+   */
+  readonly step: <Result, Output = Stored<Result>>(
+    name: string,
+    run: (step: StepContext) => Result | PromiseLike<Result>,
+    options?: StepOptions<NoInfer<Result>, Output>,
+  ) => Promise<NoInfer<Output>>;
+  /** Waits for a duration or until a date, up to ten years. A time in the past means now. Meanwhile, the job has no lease and uses no function. */
+  readonly sleep: (name: string, time: Duration | Date) => Promise<void>;
+  /**
+   * Waits for a signal, which may also have come earlier. Returns null when `timeout` is over.
+   *
+   * @example const reply = await ctx.waitFor('reply', { signals: ['accepted', 'declined'], timeout: '7 days' });
+   */
+  readonly waitFor: <const Name extends string = string>(
+    name: string,
+    options?: {
+      /** 1 to 20 names. Default: the name of the step. */
+      readonly signals?: readonly Name[];
+      readonly timeout?: Duration | Date;
+    },
+  ) => Promise<ReceivedSignal<Name> | null>;
+  /**
+   * Returns a URL that answers the `waitFor` with this name, for a mail or the callback of another service. A POST sends the
+   * signal, with its body of up to 64 KiB as the payload. A GET shows a button. Only the first answer to a wait counts.
+   *
+   * Whoever has the URL can answer, so keep it out of logs and results. It needs `LEASEHOLD_URL` and `LEASEHOLD_AUTH_SECRET`.
+   *
+   * @throws {LeaseholdError} `config_invalid` if one of them is missing
+   * @example
+   * await ctx.step('ask', async () => void (await mail(boss, await ctx.signalUrl('approved'))));
+   * const approval = await ctx.waitFor('approved', { timeout: '7 days' });
+   */
+  readonly signalUrl: (name: string, options?: SignalUrlOptions) => Promise<string>;
+  /**
+   * Shows a question on the board, and waits for the answer. Returns null when `timeout` is over, or if the question is
+   * cancelled.
+   *
+   * @example const verdict = await ctx.askPerson('discount', '10 % for Ada?', { choices: ['yes', 'no'] });
+   */
+  readonly askPerson: <const Choice extends string = never>(
+    name: string,
+    question: string,
+    options?: {
+      /** The only answers that a person can give, 1 to 20. Default: any JSON. */
+      readonly choices?: readonly Choice[];
+      readonly timeout?: Duration | Date;
+    },
+  ) => Promise<PersonAnswer<[Choice] extends [never] ? unknown : Choice> | null>;
+  /**
+   * Adds up to 100,000 child jobs, exactly once, and returns their ids. The limits of `enqueueAll` hold.
+   *
+   * @example await ctx.spawn('mails', users.map((user) => sendWelcome.job({ to: user.email })));
+   */
+  readonly spawn: (name: string, jobs: readonly JobRequest[]) => Promise<string[]>;
+  /**
+   * Waits for the children of the `spawn` with this name, and returns them in their order, with all results: up to 256 MiB together.
+   * For a child that was a duplicate or was replaced, it waits for the other job.
+   *
+   * @throws {PermanentError} with the field `childId`, and the code `child_failed` (see `onDeadChild`), `result_not_stored` if a child
+   *   could not store its result, or `join_cycle` if a duplicate is this job or one that waits for it
+   * @example const reports = await ctx.join<typeof buildReport>('reports');
+   */
+  readonly join: <J = unknown>(
+    name: string,
+    options?: JoinOptions,
+  ) => Promise<EndedChild<Exclude<Stored<Returned<J>>, undefined>>[]>;
+  /**
+   * Runs one child job, and returns its result. It takes the arguments of `enqueue` after the name.
+   *
+   * @throws {PermanentError} with the field `childId`. If the child is dead, it has the `name`, `code` and `message` of the child's
+   *   error. Otherwise as `join` does: `child_failed` if the child was cancelled
+   * @example const report = await ctx.call('report', makeReport, { month });
+   */
+  readonly call: <J extends AnyJob>(
+    name: string,
+    job: J,
+    ...args: PayloadArgs<JobInput<J>>
+  ) => Promise<CallResult<Stored<Returned<J>>>>;
+  /**
+   * Runs any number of rounds. Each returns the value with which the next one starts, or undefined to end the loop. Steps
+   * of the round's own context belong to that round, and are deleted with its end.
+   *
+   * @example await ctx.loop('copy', 0, async (at) => ((await copy(at, 500)) ? at + 500 : undefined));
+   */
+  readonly loop: <Value>(
+    name: string,
+    first: Value,
+    round: (value: Value, context: Context) => Promise<Value | undefined> | Value | undefined,
+  ) => Promise<void>;
+}
+
+/** A job that returns nothing has the result null. */
+type CallResult<Result> = Result extends void ? null : Result;
+
+/** What the function of a step gets. */
+export interface StepContext {
+  /** The name as it is stored. Inside a loop, it includes the round. */
+  readonly name: string;
+  /** The same each time this step of this job runs, also after a retry by a person. */
+  readonly idempotencyKey: string;
+  /** Fires when that of the handler does, when the step's `timeout` is over, and when the handler has returned without the step. */
+  readonly signal: AbortSignal;
+  /** Like those of the handler. These also belong to the step when code outside of it calls them. */
+  readonly stream: Stream;
+  readonly log: Logger;
+}
+
+/**
+ * Adds to a stream of the job, and returns at once. Readers join the texts that have no `name`. With a name, they get a list of
+ * its values: any JSON up to 256 KiB each. A job keeps 4 MiB; readers are told if more was dropped. If a step or an attempt runs
+ * again, readers drop what it has written before.
+ *
+ * @example
+ * ctx.stream('Hello ');
+ * ctx.stream({ title, url }, 'sources');
+ */
+export interface Stream {
+  (text: string): void;
+  (value: unknown, name: string): void;
+}
+
+export type SignalUrlPort = (
+  claims: { readonly job: string; readonly step: string; readonly signal: string },
+  expiresIn: Duration | undefined,
+) => Promise<string>;
+
+export interface StepOptions<Result, Output> {
+  /**
+   * For a step that must not run twice. If it began earlier and its outcome is unknown, this function asks the other service. It
+   * returns the result, or null or undefined if nothing has happened. With `'person'`, the job needs a person instead.
+   */
+  readonly check?: 'person' | ((step: StepContext) => Found<Result> | PromiseLike<Found<Result>>);
+  /**
+   * After this many errors, the step has failed, and your code can catch that. Default: 5 with a `backoff`. Without one, each error
+   * fails an attempt of the job, so its `maxAttempts` is a limit too.
+   */
+  readonly attempts?: number;
+  /** How long one run of the function, or of its `check`, may take. Then its `signal` fires, and it fails with `step_timeout`. */
+  readonly timeout?: Duration;
+  /**
+   * The pause after the first error. It doubles with each further one, up to `max` or an hour, and jitter adds up to a quarter.
+   * Only this step pauses, and the job spends no attempt. Up to 5 seconds pass within the attempt; a longer pause is like a `sleep`.
+   */
+  readonly backoff?: Duration | { readonly initial: Duration; readonly max: Duration };
+  /** Checks the stored result. If it does not fit, the job needs a person. */
+  readonly schema?: StandardSchema<unknown, Output>;
+}
+
+type Found<Result> = ([Result] extends [void] ? true : Result) | null | undefined;
+
+export interface ReceivedSignal<Name extends string = string> {
+  readonly signal: Name;
+  readonly payload: unknown;
+  /** Who sent it: the subject of the token or the name from `access`; `'app'` for `jobs.sendSignal`; in SQL, `p_actor`. */
+  readonly by: string;
+  /** When it was sent, in ISO 8601. */
+  readonly at: string;
+}
+
+export interface PersonAnswer<Answer = unknown> {
+  readonly answer: Answer;
+  /** The person who answered. */
+  readonly by: string;
+}
+
+export interface JoinOptions {
+  /**
+   * What a dead child means. `'continue'` (default): it has ended. `'fail'`: `join` throws a `PermanentError` with the code
+   * `child_failed` at once, also for a cancelled child. `'wait'`: wait until a person retries or discards it.
+   */
+  readonly onDeadChild?: 'continue' | 'fail' | 'wait';
+}
+
+export interface EndedChild<Result = unknown> {
+  /** As `spawn` has returned it. */
+  readonly id: string;
+  readonly state: 'succeeded' | 'dead' | 'cancelled';
+  /** Null if it has none. */
+  readonly result: Result | null;
+  /** Why a dead child has failed. */
+  readonly error: { readonly code: string; readonly message: string } | null;
+}
+
+/** `woken`: the job is due now. `buffered`: a later wait will find the signal. `ended`: the job has succeeded or was cancelled. */
+export type SignalOutcome = 'woken' | 'buffered' | 'ended' | 'not_found';
