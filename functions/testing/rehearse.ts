@@ -128,7 +128,11 @@ async function perform(
     toRetry.clear();
     try {
       const context = { ...options, fencingToken: String(count) };
-      return await runInTest(job, added, context, { enqueued, steps: store });
+      return await runInTest(job, added, context, {
+        enqueued,
+        steps: store,
+        isLast: count >= MAX_ATTEMPTS,
+      });
     } catch (error) {
       const runsAgain = toRetry.size > 0 || isKind(error, LeaseLost);
       if (!runsAgain || count > MAX_ATTEMPTS) throw error;

@@ -122,6 +122,7 @@ interface TestRun {
   readonly enqueued: AddedJob[];
   readonly batchCall?: BatchCall;
   readonly steps?: StepStore;
+  readonly isLast?: boolean;
 }
 
 const QUIET: Logger = { info: () => undefined, warn: () => undefined, error: () => undefined };
@@ -156,6 +157,7 @@ export async function runInTest(
   {
     enqueued,
     batchCall,
+    isLast = false,
     steps = createMemorySteps(asParent(job, added), overrides, enqueued),
   }: TestRun,
 ): Promise<unknown> {
@@ -200,6 +202,7 @@ export async function runInTest(
     local: new LocalLease(0, 0),
     startedAt: 0,
     deadlineAt: Infinity,
+    isLastAttempt: () => isLast,
     stepBudget: { left: Infinity },
     enqueueHooks: pickChain(overrides.use, 'enqueue'),
     createSignalUrl: async ({ signal }) =>

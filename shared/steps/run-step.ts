@@ -42,6 +42,8 @@ export const currentStep = createAsyncScope<{
 interface Step extends StepOptions<unknown, unknown> {
   readonly name: string;
   readonly run: (step: StepContext) => unknown;
+  /** Whether an error that would fail the attempt is the step's last. */
+  readonly mustEnd: () => boolean;
 }
 
 /** A step that has not ended yet. */
@@ -131,7 +133,8 @@ export class StepRun {
     }
     this.#failures += 1;
     const isPermanent = ending.failureClass === 'permanent';
-    const runsAgain = !isPermanent && this.#failures < attempts;
+    const isLast = this.#failures >= attempts || (!this.#backoff && this.#step.mustEnd());
+    const runsAgain = !isPermanent && !isLast;
     const pauseMs = runsAgain ? this.#getPauseMs(ending.retryAfterMs) : undefined;
     // The handler's own transaction may have committed the step, and only its response was lost.
     if (await this.#save(this.#mayHaveHappened ? 'begun' : 'retrying', ending.error, pauseMs))

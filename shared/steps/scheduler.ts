@@ -15,7 +15,7 @@
  */
 import { pause } from '../lib/async.ts';
 import { isKind } from '../lib/errors.ts';
-import { Interruption, JobStopped, thrownEnding, whyInterrupted } from '../worker/ending.ts';
+import { CANCELLED, Interruption, JobStopped, thrownEnding } from '../worker/ending.ts';
 import type { Ending } from '../worker/ending.ts';
 import type { Wait } from '../worker/store.ts';
 import { isRecorded } from './errors.ts';
@@ -171,6 +171,11 @@ export class Scheduler {
     if (this.#ending !== undefined && ending.kind !== 'returned') return;
     this.#ending ??= ending;
     this.#notify();
+  }
+
+  /** Whether anything else is open beside this call, or was. */
+  isParallel(name: string): boolean {
+    return this.#calls.size > 1 || this.#calls.get(name)?.after !== this.#delivered;
   }
 
   /** Stops waiting for a step that will never end. */
@@ -429,7 +434,7 @@ export class Scheduler {
       this.#ending = ending;
       if (!isPlanned && !signal.aborted) onError(thrown);
     }
-    if (isPlanned && !isPause(thrown)) this.#abortRunning(new JobStopped(whyInterrupted(ending)));
+    if (ending === CANCELLED) this.#abortRunning(new JobStopped('cancelled'));
     this.#notify();
   }
 

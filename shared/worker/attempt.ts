@@ -38,7 +38,6 @@ import {
   outgrownPayload,
   SHUTTING_DOWN,
   thrownEnding,
-  whyInterrupted,
 } from './ending.ts';
 import type { Ending, StopReason } from './ending.ts';
 import type { GuardedFetch } from './guarded-fetch.ts';
@@ -333,6 +332,8 @@ export class Attempt {
           startedAt,
           deadlineAt: endsAt,
           stepBudget,
+          isLastAttempt: () =>
+            (this.#hasProgress ? 1 : this.#job.attempt) >= this.#job.max_attempts,
           enqueueHooks: hooks?.enqueueHooks,
           createSignalUrl: hooks?.createSignalUrl,
           toRoundContext: (round) => this.#extend({ ...context, ...round }),
@@ -559,6 +560,11 @@ export function callRun(
 
 export function createJobLog(log: Logger, { job_id, queue, type, attempt }: ClaimedJob): Logger {
   return logWith(log, { job_id, queue, type, attempt });
+}
+
+function whyInterrupted(ending: Ending): JobStopped['why'] {
+  if (ending === CANCELLED) return 'cancelled';
+  return ending.kind === 'cancelled' || ending.kind === 'lease_lost' ? ending.kind : 'interrupted';
 }
 
 /** The job as users see it. */

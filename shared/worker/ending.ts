@@ -165,9 +165,3 @@ export class Interruption extends Error {
     return 'interruption' as const;
   }
 }
-
-/** The reason for the signal, if a step has ended the attempt. */
-export function whyInterrupted(ending: Ending): JobStopped['why'] {
-  if (ending === CANCELLED) return 'cancelled';
-  return ending.kind === 'cancelled' || ending.kind === 'lease_lost' ? ending.kind : 'interrupted';
-}

@@ -225,6 +225,77 @@ describe('V.3 the text ends exactly right', () => {
   });
 });
 
+describe('R.5 what code says beside steps appears once', () => {
+  type Say = (word: string) => void;
+  const cases: Record<string, (ctx: JobContext, say: Say, fail: () => void) => Promise<void>> = {
+    'beside a running step, before a retry': async (ctx, say, fail) => {
+      const [began, said] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+      const slow = ctx.step('slow', async () => (began.resolve(), await said.promise, say('B')));
+      await Promise.race([began.promise, slow]);
+      say('A');
+      said.resolve();
+      await slow;
+      await ctx.step('next', () => (fail(), say('C')));
+    },
+    'beside a step that fails': async (ctx, say, fail) => {
+      const failing = ctx.step('fails', () => (fail(), say('B')));
+      say('A');
+      await failing;
+      say('C');
+    },
+    'beside waits that end one by one': async (ctx, say) => {
+      const waits = [ctx.sleep('one', '50 ms').then(() => say('B')), ctx.sleep('two', '1500 ms')];
+      say('A');
+      await Promise.all(waits);
+      say('C');
+    },
+    'beside the wait of each round': (ctx, say) =>
+      ctx.loop('letters', 0, async (at, round) => {
+        const rest = round.sleep('rest', '20 ms');
+        say('ABC'.charAt(at));
+        await rest;
+        return at < 2 ? at + 1 : undefined;
+      }),
+    'through the context of the handler, in parallel steps': async (ctx, say, fail) => {
+      await Promise.all([
+        ctx.step('late', async () => (await gates.wait('beside'), fail(), say('B'), say('C'))),
+        ctx.step('early', async () => (await Promise.resolve(), say('A'), gates.open('beside'))),
+      ]);
+    },
+    'if a step runs again within its attempt': async (ctx, say, fail) => {
+      say('A');
+      await ctx.step(
+        'flaky',
+        () => (
+          ctx.stream('B'),
+          ctx.stream({ word: 'B', a: 1 }, 'words'),
+          fail(),
+          ctx.log.info('B')
+        ),
+        { backoff: '1 ms' },
+      );
+      say('C');
+    },
+  };
+  test.concurrent.for(Object.entries(cases))('%s', async ([, script], { expect }) => {
+    const fail = failOnce();
+    const job = await run((ctx) =>
+      script(
+        ctx,
+        (word) => (ctx.stream(word), ctx.stream({ word, a: 1 }, 'words'), ctx.log.info(word)),
+        fail,
+      ),
+    );
+    const words = ['A', 'B', 'C'];
+    expect(await readAll(job)).toMatchObject({
+      state: 'succeeded',
+      text: 'ABC',
+      streams: { words: words.map((word) => ({ word })) },
+    });
+    expect((await readLogs(job.id)).map(({ message }) => message)).toEqual(words);
+  });
+});
+
 describe('V.1 output never fails a job', () => {
   test('beyond its limit a stream is cut, and readers see that', async () => {
     const piece = `${'é'.repeat(499)}😀`;

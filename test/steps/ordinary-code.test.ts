@@ -1,5 +1,4 @@
-import { setImmediate } from 'node:timers/promises';
-import { describe, expect, test, vi } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 import {
   PermanentError,
@@ -9,11 +8,11 @@ import {
   defineJob,
 } from '../../functions/package/index.ts';
 import type { Duration } from '../../functions/package/index.ts';
-import { rehearse, runOnce } from '../../functions/package/testing.ts';
+import { runOnce } from '../../functions/package/testing.ts';
 import { createStepsHarness, double } from './support/steps-harness.ts';
 import type { Script } from './support/steps-harness.ts';
 
-const { add, run, runLater, resultOf, errors, jobs, pool } = await createStepsHarness();
+const { add, run, runLater, resultOf, errors, jobs } = await createStepsHarness();
 const jobOf = (script: Script) => defineJob({ type: 'flow', run: (_job, ctx) => script(ctx) });
 
 describe('a time that the handler computes', () => {
@@ -66,73 +65,6 @@ describe('a time that the handler computes', () => {
     expect((await jobs.get(id))?.error?.message).toMatch(
       /^Step "rest": "NaN ms" is not a duration/,
     );
-  });
-});
-
-describe('a race of steps', () => {
-  const work = vi.fn<() => number>(() => 1);
-  test.each<[string, Script]>([
-    ['race', (ctx) => Promise.race([ctx.step('a', work), ctx.step('b', work)])],
-    ['any', (ctx) => Promise.any([ctx.step('a', work), ctx.step('b', work)])],
-    [
-      'race of derived promises',
-      (ctx) => Promise.race([ctx.step('a', work).then(String), ctx.step('b', work).catch(String)]),
-    ],
-    [
-      'race of a loop and a transaction',
-      (ctx) =>
-        Promise.race([
-          ctx.loop('a', 0, () => void work()),
-          ctx.transaction('b', pool, async () => work()),
-        ]),
-    ],
-  ])('Promise.%s fails before any work, and names the remedy', async (_what, script) => {
-    work.mockClear();
-    const error = {
-      code: 'not_awaited',
-      message: expect.stringContaining('inside one step') as string,
-    };
-    const id = await add(script);
-    await run();
-    expect(await jobs.get(id)).toMatchObject({ state: 'dead', error });
-    await expect(runOnce(jobOf(script))).rejects.toMatchObject(error);
-    expect(work).not.toHaveBeenCalled();
-  });
-
-  test('is not mistaken for other ways to run steps together', async () => {
-    const { result } = await runOnce(
-      jobOf(async ({ step }) => [
-        await Promise.all([step('a', () => 1).then(String), step('b', () => 2).then(String)]),
-        (await Promise.allSettled([step('c', work).finally(work), step('d', work)])).length,
-        await step('e', () => Promise.race([Promise.resolve(3), Promise.resolve(4)])),
-      ]),
-    );
-    expect(result).toEqual([['1', '2'], 2, 3]);
-  });
-
-  test('is not needed to limit how many steps run at a time', async () => {
-    const done: string[] = [];
-    const job = jobOf(async (ctx) => {
-      const todo = ['a', 'b', 'c', 'd', 'e'].values();
-      const worker = async () => {
-        for (const id of todo) await ctx.step(`sync ${id}`, () => done.push(id));
-      };
-      await Promise.all([worker(), worker(), worker()]);
-    });
-    await rehearse(job, undefined, { reset: () => done.splice(0), observe: () => done.length });
-    expect(done).toHaveLength(5);
-  });
-
-  test('is found by rehearse if functions hide it', async () => {
-    const job = jobOf(async (ctx) => {
-      const slow = async () => await ctx.step('slow', () => setImmediate('slow'));
-      const quick = async () => await ctx.step('quick', () => 'quick');
-      const both = [slow(), quick()];
-      const winner = await Promise.race(both);
-      await Promise.all(both);
-      await ctx.step(`after ${winner}`, work);
-    });
-    await expect(rehearse(job)).rejects.toThrow('the job ran the new step "after slow"');
   });
 });
 

@@ -71,7 +71,6 @@ test.each<[string, Script]>([
 test.each<[string, Script]>([
   ['boom', (ctx) => ctx.step('a', () => Promise.reject(new Error('boom'))).catch(String)],
   ['It would wait forever', (ctx) => ctx.waitFor('a')],
-  ['Await each step', async (ctx) => void ctx.sleep('a', '1 day')],
 ])('runOnce throws what ends the attempt: %s', async (message, script) => {
   await expect(runOnce(jobOf(script))).rejects.toThrow(message);
 });
@@ -103,7 +102,7 @@ test('a test finds a nested step, also after an await', async () => {
   const job = jobOf((ctx) =>
     ctx.step('outer', () => Promise.resolve().then(() => ctx.step('inner', () => 1))),
   );
-  await expect(runOnce(job)).rejects.toMatchObject({ code: 'not_awaited' });
+  await expect(runOnce(job)).rejects.toMatchObject({ code: 'nested_step' });
 });
 
 test('a loop beside a long step keeps no promises of finished rounds', async () => {
@@ -126,4 +125,56 @@ test('a loop beside a long step keeps no promises of finished rounds', async () 
   });
   await runOnce(job);
   expect(kept).toBeLessThan(500);
+});
+
+const never = (): Promise<never> => new Promise(() => undefined);
+const down = (): Promise<never> => Promise.reject(new Error('Down.'));
+test.each<[string, Script]>([
+  [
+    'a quick step against a slow one',
+    (ctx) => Promise.race([ctx.step('a', () => setImmediate('a')), ctx.step('b', () => 'won')]),
+  ],
+  [
+    'a step against a long sleep',
+    (ctx) => Promise.race([ctx.sleep('a', '1 day'), ctx.step('b', () => setImmediate('won'))]),
+  ],
+  [
+    'the shorter of two sleeps',
+    (ctx) => Promise.race([ctx.sleep('a', '2 days'), ctx.sleep('b', '1 day').then(() => 'won')]),
+  ],
+  [
+    'a signal against a step',
+    (ctx) => Promise.race([ctx.step('a', never), ctx.waitFor('won').then((got) => got?.signal)]),
+  ],
+  [
+    'a step against one that fails',
+    (ctx) => Promise.any([ctx.step('a', down), ctx.step('b', () => 'won')]),
+  ],
+  [
+    'a step against a signal that never comes',
+    (ctx) => Promise.race([ctx.waitFor('a'), ctx.step('b', () => 'won')]).then(setImmediate),
+  ],
+  [
+    'the catch after a long backoff',
+    (ctx) => ctx.step('a', down, { backoff: '1 h' }).catch(() => 'won'),
+  ],
+])('R.1 in a test, the winner is %s', async (_what, race) => {
+  const job = jobOf(async (ctx) => {
+    const winner = await race(ctx);
+    return await ctx.step(`after ${String(winner)}`, () => winner);
+  });
+  expect(await rehearse(job, undefined, { signals: [{ signal: 'won' }] })).toMatchObject({
+    result: 'won',
+  });
+});
+
+test('R.1 rehearse finds a race that code outside of steps decides', async () => {
+  const job = jobOf(async (ctx) => {
+    const timer = setImmediate('timer');
+    const slow = ctx.step('slow', () => timer.then(() => 'step'));
+    const winner = await Promise.race([slow, timer]);
+    await slow;
+    await ctx.step(`after ${winner}`, () => 1);
+  });
+  await expect(rehearse(job)).rejects.toThrow('the job ran the new step "after step"');
 });

@@ -5,6 +5,8 @@ import { z } from 'zod';
 import { StepNotDone } from '../../functions/package/index.ts';
 import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import { PermanentError, TransientError } from '../../shared/jobs/errors.ts';
+import type { Timer } from '../../shared/lib/ports.ts';
+import { webTimer } from '../../shared/lib/web-ports.ts';
 import { tryClaimAsPerson } from '../sql/support/lease-core.ts';
 import { seededRandom } from '../unit/support/seeded-random.ts';
 import { createStepsHarness } from './support/steps-harness.ts';
@@ -34,6 +36,7 @@ test('D.1 every attempt gets the stored form of a result, and only later ones re
 test('D.8 steps that are added, removed and reordered between attempts each run once', async () => {
   const random = seededRandom(8);
   const ran: string[] = [];
+  const delays: number[] = [];
   const wanted = new Set<string>();
   await add(async (ctx) => {
     const names = Array.from({ length: 40 }, (_, at) => `step ${at}`)
@@ -47,8 +50,15 @@ test('D.8 steps that are added, removed and reordered between attempts each run 
     else for (const name of names) await step(name);
     throw AWAY;
   });
-  for (let attempt = 0; attempt < 20; attempt += 1)
-    expect(await runLater()).toMatchObject({ code: 'away' });
+  for (let attempt = 0; attempt < 20; attempt += 1) {
+    // The second for which an attempt waits for a step that is gone passes at once here.
+    let vainWaits = 0;
+    const after: Timer['after'] = (ms, ring) =>
+      ms === 1000 ? webTimer.after(0, () => ((vainWaits += 1), ring())) : webTimer.after(ms, ring);
+    expect(await runLater({ timer: { ...webTimer, after } })).toMatchObject({ code: 'away' });
+    delays.push(vainWaits);
+  }
+  expect(Math.max(...delays)).toBe(1);
   expect(ran.toSorted()).toEqual([...wanted].toSorted());
 });
 
@@ -107,7 +117,7 @@ describe('D.12 a handler only gets errors that are on record', () => {
     });
     await run();
     await runLater();
-    expect(caught).toEqual(['slow', 'slow']);
+    expect(caught).toEqual(['quick', 'quick']);
   });
 
   test('a step beside a failing one still ends, and is recorded', async () => {
@@ -203,19 +213,6 @@ test.each<[string, string, Script]>([
         .then(() => ctx.step('a', () => 2))
         .catch(codeOf),
   ],
-  ['does not await a step', 'not_awaited', (ctx) => void ctx.step('a', () => 1)],
-  ['does not await a sleep', 'not_awaited', (ctx) => void ctx.sleep('a', '1 day')],
-  [
-    'races two waits',
-    'not_awaited',
-    (ctx) => Promise.race([ctx.waitFor('a'), ctx.sleep('b', '1 day')]),
-  ],
-  [
-    'waits inside a step',
-    'not_awaited',
-    (ctx) => ctx.step('a', () => Promise.resolve().then(() => ctx.waitFor('b'))),
-  ],
-  ['nests steps', 'not_awaited', (ctx) => ctx.step('a', () => ctx.step('b', away))],
   ['returns no JSON from a step', 'invalid_step', (ctx) => ctx.step('a', () => 10n ** 1000n)],
   ['joins without a spawn', 'invalid_step', (ctx) => ctx.join('a')],
 ])('a handler that %s is dead with %s', async (_what, code, script) => {

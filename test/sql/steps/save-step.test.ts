@@ -19,7 +19,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
       expect(await lab.save(first, 'a', state, result)).toEqual({
         outcome: 'saved',
         state,
-        result,
+        result: null,
       });
       await expireLease(db.pool, first.job_id);
       const second = await lab.claim();
@@ -111,11 +111,11 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
     expect((await lab.save(job, 'more')).outcome).toBe('saved');
   });
 
-  test('a result has at most 1 MiB, all results 4 MiB, and a name 500 characters', async () => {
+  test('R.8 a result has at most 4 MiB, all results 32 MiB, and a name 500 characters', async () => {
     const job = await lab.start();
-    const large = JSON.stringify('x'.repeat(2 ** 20 - 2));
+    const large = JSON.stringify('x'.repeat(2 ** 22 - 2));
     await expect(lab.save(job, 'a', 'done', `${large} `)).rejects.toThrow(/result: give at most/);
-    for (const name of 'abcd')
+    for (const name of '12345678')
       expect((await lab.save(job, name, 'done', large)).outcome).toBe('saved');
     expect((await lab.save(job, 'e')).outcome).toBe('too_many_steps');
     for (const name of ['', 'k'.repeat(501), 'a\u0001'])

@@ -48,12 +48,12 @@ export async function createStepsHarness() {
       return (await harness.jobs.enqueue(flow, undefined, options)).id;
     },
     /** Lets the backoff, sleep or timeout of the job pass, and runs it. */
-    runLater: async () => {
+    runLater: async (overrides?: Overrides) => {
       await advanceAllClocksTo(
         pool,
         `select run_at from leasehold.job_state where queue = 'flow' and lane between 1 and 4 union all select now()`,
       );
-      return await run();
+      return await run(overrides);
     },
     resultOf: async (id: string) => (await harness.jobs.get(id))?.result,
   };
