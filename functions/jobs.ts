@@ -503,13 +503,35 @@ function extendContext(app: App): NonNullable<Hooks['extendContext']> {
         throw new JobStopped('cancelled');
       }),
     );
+  const finish = async (
+    lease: Lease,
+    flush: () => Promise<void> | undefined,
+    db: unknown,
+    work: Work,
+    resultOfList?: unknown,
+  ) => {
+    const hooks = await getHooks();
+    let value = resultOfList;
+    await flush();
+    await once(() =>
+      isList(work)
+        ? runTransactionList(db as NeonHttp, work, hooks, completeStatement(lease, value))
+        : runTransaction(db, work, hooks, async (tx, result) => {
+            value = result;
+            await flushBeside(flush());
+            await completeIn(tx, lease, result);
+          }),
+    );
+    return value as never;
+  };
   // This runs for every job. No spread: V8 adds each field after one in a slow way.
-  return (context, flush, onCancel) => ({
+  return (context, flush, onCancel, hold) => ({
     env: app.env,
     schedules,
-    enqueue: (job, ...args) => createGuarded(context.lease.jobId, onCancel).enqueue(job, ...args),
+    enqueue: (job, ...args) =>
+      hold(createGuarded(context.lease.jobId, onCancel).enqueue(job, ...args)),
     publish: (event, ...args) =>
-      createGuarded(context.lease.jobId, onCancel).publish(event, ...args),
+      hold(createGuarded(context.lease.jobId, onCancel).publish(event, ...args)),
     // Afterwards, `step` saves the result or the error as usual. The response tells it whether the transaction has committed.
     transaction: (name: string, db: unknown, work: Work, options?: StepOptions<unknown, never>) =>
       context.step(
@@ -528,21 +550,8 @@ function extendContext(app: App): NonNullable<Hooks['extendContext']> {
         },
         options,
       ),
-    finish: async (db: unknown, work: Work, resultOfList?: unknown) => {
-      const hooks = await getHooks();
-      let value = resultOfList;
-      await flush();
-      await once(() =>
-        isList(work)
-          ? runTransactionList(db as NeonHttp, work, hooks, completeStatement(context.lease, value))
-          : runTransaction(db, work, hooks, async (tx, result) => {
-              value = result;
-              await flushBeside(flush());
-              await completeIn(tx, context.lease, result);
-            }),
-      );
-      return value as never;
-    },
+    finish: (db: unknown, work: Work, resultOfList?: unknown) =>
+      hold(finish(context.lease, flush, db, work, resultOfList)),
   });
 }
 

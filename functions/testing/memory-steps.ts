@@ -68,6 +68,7 @@ export function createMemorySteps(
   /** When each wait or backoff is over. */
   const untils = new Map<string, number>();
   let [position, skippedMs, pausesLeft] = [0, 0, 0];
+  let token = '1';
   const now = (): number => webClock.now() + skippedMs;
 
   const spawn = (name: string, jobs: readonly NewJob[]): string => {
@@ -121,8 +122,12 @@ export function createMemorySteps(
       return toResponse(stored);
     });
   return {
-    load: async () => [{ name: null }, ...steps.values()],
-    write: async (_lease, write) => store(toStep(write)),
+    load: async (lease) => {
+      token = lease.fencing_token;
+      return [{ name: null }, ...steps.values()];
+    },
+    write: async (lease, write) =>
+      lease.fencing_token === token ? store(toStep(write)) : { outcome: 'lease_lost' },
     wait: async (_lease, waits, suspend) => {
       const calledAt = now();
       for (const { name, timeout_ms = Infinity } of waits)

@@ -14,6 +14,8 @@ import type { ContextArgs, Ran, TestContext } from './run-once.ts';
 
 /** As many attempts as a job can have. */
 const MAX_ATTEMPTS = 100;
+/** Steps beside a cut may finish within this time. The loser of a race may never do so. */
+const CUT_GRACE_MS = 1000;
 
 export type RehearseOptions = TestContext & {
   /** Called before each run of the job. Reset your fakes and tables here. */
@@ -91,6 +93,8 @@ interface Performance extends Ran {
   readonly steps: ReadonlyMap<string, string | null>;
   /** Each start of a step with a `check`, unless the step has failed. */
   readonly begun: readonly string[];
+  /** One of these that has no result has lost a race. In another run, it may end before the job does. */
+  readonly started: ReadonlySet<string>;
 }
 
 /** Runs a job from its start to its end. */
@@ -104,7 +108,10 @@ async function perform(
   const begun: string[] = [];
   const failed = new Set<string>();
   const toRetry = new Set<string>();
+  const started = new Set<string>();
   let wasCut = false;
+  let onCrash: () => void;
+  let cancelCrash: (() => void) | undefined;
   const store = createMemorySteps(asParent(job, added), options, enqueued, (step, save) => {
     const name = toStepName(step);
     if (step.state === 'begun' && step.count === 0) begun.push(name);
@@ -116,6 +123,7 @@ async function perform(
     toRetry.delete(name);
     const when = !wasCut && cut?.name === name ? cut.when : undefined;
     wasCut ||= when !== undefined;
+    if (when !== undefined) cancelCrash = webTimer.after(CUT_GRACE_MS, onCrash);
     if (when === 'inside') return { outcome: 'lease_lost' };
     if (step.state === 'failed') failed.add(name);
     // Errors are not compared, because their stacks differ.
@@ -127,13 +135,17 @@ async function perform(
   const attempt = async (count: number): Promise<unknown> => {
     toRetry.clear();
     try {
+      const crash = new Promise<void>((resolve) => (onCrash = resolve));
       const context = { ...options, fencingToken: String(count) };
       return await runInTest(job, added, context, {
         enqueued,
         steps: store,
+        started,
+        crash,
         isLast: count >= MAX_ATTEMPTS,
       });
     } catch (error) {
+      cancelCrash?.();
       const runsAgain = toRetry.size > 0 || isKind(error, LeaseLost);
       if (!runsAgain || count > MAX_ATTEMPTS) throw error;
       return await attempt(count + 1);
@@ -144,7 +156,14 @@ async function perform(
   const result = await attempt(1);
   // Copy it, because the next run changes the fakes.
   const observed: unknown = structuredClone(await options.observe?.());
-  return { result, enqueued, steps, observed, begun: begun.filter((name) => !failed.has(name)) };
+  return {
+    result,
+    enqueued,
+    steps,
+    observed,
+    started,
+    begun: begun.filter((name) => !failed.has(name)),
+  };
 }
 
 function toStepName({ kind, name, count }: LoadedStep): string {
@@ -160,11 +179,12 @@ function compare(which: string, whole: Performance, other: Performance): void {
       fail(`the step "${name}" ran twice. Its check did not find the first run.`);
   }
   for (const name of other.steps.keys()) {
-    if (!whole.steps.has(name))
+    if (!whole.steps.has(name) && !whole.started.has(name))
       fail(`the job ran the new step "${name}". Names must not depend on time or chance.`);
   }
   for (const [name, expected] of whole.steps) {
     const found = other.steps.get(name);
+    if (found === undefined && other.started.has(name)) continue;
     if (found === undefined) fail(`the job skipped the step "${name}".`);
     // For a step without a result, a check returns true.
     if (found !== expected && (expected !== null || found !== 'true')) {

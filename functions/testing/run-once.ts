@@ -123,6 +123,10 @@ interface TestRun {
   readonly batchCall?: BatchCall;
   readonly steps?: StepStore;
   readonly isLast?: boolean;
+  /** Gets the name of each step whose function runs. */
+  readonly started?: Set<string>;
+  /** Ends the attempt, although a step may still run. */
+  readonly crash?: Promise<void>;
 }
 
 const QUIET: Logger = { info: () => undefined, warn: () => undefined, error: () => undefined };
@@ -158,6 +162,8 @@ export async function runInTest(
     enqueued,
     batchCall,
     isLast = false,
+    started,
+    crash,
     steps = createMemorySteps(asParent(job, added), overrides, enqueued),
   }: TestRun,
 ): Promise<unknown> {
@@ -191,9 +197,10 @@ export async function runInTest(
   const restores: (() => void)[] = [];
   const extend = extendInTest(overrides, enqueued, (result) => void (finished = result));
   const toContext = (functions: Steps<JobContext>): JobContext =>
-    extend({ ...context, ...functions, step: watchErrors(functions.step, restores) });
+    extend({ ...context, ...functions, step: watchErrors(functions.step, restores, started) });
   let end!: (ending: Ending) => void;
   const ended = new Promise<Ending>((resolve) => (end = resolve));
+  void crash?.then(() => end({ kind: 'lease_lost' }));
   const { scheduler, functions } = await openSteps({
     ...context,
     timer: NO_DELAY,
@@ -254,10 +261,15 @@ export async function runInTest(
 }
 
 /** A recorded error loses its class, so in production `instanceof` is just false. A test fails instead, and says why. */
-function watchErrors(step: JobContext['step'], restores: (() => void)[]): JobContext['step'] {
+function watchErrors(
+  step: JobContext['step'],
+  restores: (() => void)[],
+  started?: Set<string>,
+): JobContext['step'] {
   return (name, run, options) => {
     let thrown: unknown;
     const watched = async (context: StepContext) => {
+      started?.add(context.name);
       try {
         return await run(context);
       } catch (error) {

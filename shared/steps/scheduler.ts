@@ -407,7 +407,11 @@ export class Scheduler {
     for (const call of this.#calls.values()) {
       if (!call.name.startsWith(prefix)) continue;
       const isForgotten = call.after === this.#delivered && this.#ending === undefined;
-      if (isForgotten) this.#input.log.warn('step_not_awaited', { step: call.name });
+      if (isForgotten)
+        this.#input.log.warn('step_not_awaited', {
+          step: call.name,
+          advice: 'Await it. What follows it does not run.',
+        });
       if (isForgotten && this.#ready.has(call)) kept.push(call.promise);
       else this.#drop(call);
     }

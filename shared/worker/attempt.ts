@@ -182,7 +182,7 @@ export class Attempt {
         this.#isOver = true;
         this.#output?.close();
         // It holds the handler's whole context, and hundreds of attempts may wait for their reports.
-        this.#getJournal = undefined;
+        this.#createSteps = undefined;
         batchCall?.leave(this.#job.job_id);
         return onHandled?.(this.#stillRunning, hasLease);
       },
@@ -317,6 +317,7 @@ export class Attempt {
     const ended = new Promise<Ending>((resolve) => (end = resolve));
     const store = definition.runBatch === undefined ? this.#input.store.steps : undefined;
     const context = this.#createContext(progress, endsAt, store !== undefined);
+    // V8 puts a function that is assigned directly to a field into its old generation, where it would keep the attempt alive.
     this.#createSteps =
       store &&
       (() =>
