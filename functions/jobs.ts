@@ -51,6 +51,7 @@ import type {
   JobStatus,
   ResultOptions,
 } from '../shared/jobs/job-status.ts';
+import { JobStopped } from '../shared/jobs/errors.ts';
 import { addThrough } from '../shared/jobs/middleware.ts';
 import type { Chain } from '../shared/jobs/middleware.ts';
 import type { NewJob } from '../shared/jobs/options.ts';
@@ -86,7 +87,7 @@ import { toEventError } from '../shared/outbox/events.ts';
 import type { QueueOptions } from '../shared/queues/settings.ts';
 import { toStepResult } from '../shared/steps/result.ts';
 import type { SignalOutcome, StepOptions } from '../shared/steps/types.ts';
-import { JobStopped, LeaseLost } from '../shared/worker/ending.ts';
+import { LeaseLost } from '../shared/worker/ending.ts';
 import type { Lease } from '../shared/worker/store.ts';
 import type * as Manage from './manage.ts';
 

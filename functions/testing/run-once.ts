@@ -17,7 +17,7 @@ import type { Publish } from '../../shared/jobs/define-event.ts';
 import type { Job } from '../../shared/jobs/define-job.ts';
 import { createNewJob } from '../../shared/jobs/enqueue.ts';
 import type { Enqueue, JobInput, Returned } from '../../shared/jobs/enqueue.ts';
-import { PermanentError } from '../../shared/jobs/errors.ts';
+import { JobStopped, PermanentError } from '../../shared/jobs/errors.ts';
 import { addThrough, pickChain } from '../../shared/jobs/middleware.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
 import { checkPayload, readPayload } from '../../shared/jobs/payload.ts';
@@ -36,7 +36,7 @@ import type { StepContext, StepOptions, Steps } from '../../shared/steps/types.t
 import { callRun } from '../../shared/worker/attempt.ts';
 import { createBatchCall } from '../../shared/worker/batch.ts';
 import type { BatchCall } from '../../shared/worker/batch.ts';
-import { JobStopped, LeaseLost, thrownEnding } from '../../shared/worker/ending.ts';
+import { LeaseLost, thrownEnding } from '../../shared/worker/ending.ts';
 import type { Ending } from '../../shared/worker/ending.ts';
 import { LocalLease } from '../../shared/worker/lease.ts';
 import { openHooks } from '../../shared/worker/run-hooks.ts';

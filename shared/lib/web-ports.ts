@@ -37,9 +37,11 @@ export function createIds(clock: Clock): Ids {
   };
 }
 
+/** Read once, so that steps also run in a test with fake timers. */
+const immediate = /* @__PURE__ */ Reflect.get(globalThis as Runtime, 'setImmediate');
+
 export const webTimer: Timer = {
-  turn: () =>
-    new Promise((resolve) => ((globalThis as Runtime).setImmediate ?? setTimeout)(resolve)),
+  turn: () => new Promise((resolve) => (immediate ?? setTimeout)(resolve)),
   after: (milliseconds, ring) => {
     // Node prints a warning for a time in the past.
     const timeout = setTimeout(ring, Math.min(Math.max(0, milliseconds), MAX_TIMEOUT_MS));

@@ -6,13 +6,13 @@
  * - `failed` after a permanent error, or after the last of `attempts`.
  * - `done` with the result.
  */
-import { AskPerson, TransientError } from '../jobs/errors.ts';
+import { AskPerson, JobStopped, TransientError } from '../jobs/errors.ts';
 import { isKind, LeaseholdError } from '../lib/errors.ts';
 import { milliseconds } from '../lib/time.ts';
 import { createAsyncScope, webRandom } from '../lib/web-ports.ts';
 import { createOutputFunctions } from '../output/writer.ts';
 import type { Output } from '../output/writer.ts';
-import { JobStopped, thrownEnding } from '../worker/ending.ts';
+import { thrownEnding } from '../worker/ending.ts';
 import type { LoadedStep, StepWrite, Wait } from '../worker/store.ts';
 import { errorDetails, StepNotDone } from './errors.ts';
 import type { StepJournal } from './journal.ts';

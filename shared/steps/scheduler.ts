@@ -13,9 +13,10 @@
  * Nobody can see whether a handler is still busy outside of steps, as with a query after a race. So before point 3, the scheduler
  * is patient if a call that is left may be a loser. If the handler goes on after a suspension all the same, the job resumes.
  */
+import { JobStopped } from '../jobs/errors.ts';
 import { pause } from '../lib/async.ts';
 import { isKind } from '../lib/errors.ts';
-import { CANCELLED, Interruption, JobStopped, thrownEnding } from '../worker/ending.ts';
+import { CANCELLED, Interruption, thrownEnding } from '../worker/ending.ts';
 import type { Ending } from '../worker/ending.ts';
 import type { Wait } from '../worker/store.ts';
 import { isRecorded } from './errors.ts';

@@ -13,6 +13,8 @@
  */
 import type { AttemptContext, HandlerJob, JobContext } from '../jobs/context.ts';
 import type { JobDefinition } from '../jobs/define-job.ts';
+import { JobStopped } from '../jobs/errors.ts';
+import type { StopReason } from '../jobs/errors.ts';
 import { checkPayload, readPayload } from '../jobs/payload.ts';
 import type { QueueJobs } from '../jobs/registry.ts';
 import { waitAtMost } from '../lib/async.ts';
@@ -34,12 +36,11 @@ import {
   failed,
   Interruption,
   invalidPayload,
-  JobStopped,
   outgrownPayload,
   SHUTTING_DOWN,
   thrownEnding,
 } from './ending.ts';
-import type { Ending, StopReason } from './ending.ts';
+import type { Ending } from './ending.ts';
 import type { GuardedFetch } from './guarded-fetch.ts';
 import { confirmLease, Heartbeats, leaseAtMost, LocalLease, Progress } from './lease.ts';
 import type { Evidence } from './lease.ts';

@@ -140,9 +140,6 @@ function boundedRetryAfter(after: Duration | Date, nowMs: number): number {
   return Math.min(millisecondsUntil(after, nowMs), MAX_RETRY_AFTER_SECONDS * 1000);
 }
 
-export { JobStopped } from '../jobs/errors.ts';
-export type { StopReason } from '../jobs/errors.ts';
-
 /** Thrown inside a handler whose lease is lost, so that it stops. */
 export class LeaseLost extends Error {
   override readonly name = 'LeaseLost';

@@ -7,6 +7,7 @@
  * - `confirmLease` renews it before the handler begins, if the claim was slow.
  * - `sendUntilKnown` repeats a write while it lasts.
  */
+import type { StopReason } from '../jobs/errors.ts';
 import { pause, waitAtMost, waitFields } from '../lib/async.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import { safeText } from '../lib/json.ts';
@@ -18,7 +19,6 @@ import {
   REPORT_RETRY_MS,
 } from '../lib/limits.ts';
 import type { Clock, WaitPorts } from '../lib/ports.ts';
-import type { StopReason } from './ending.ts';
 import type { Heartbeat, JobProgress } from './store.ts';
 
 /** Shortest pause between two heartbeats, even for a very short lease. */

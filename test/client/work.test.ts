@@ -4,7 +4,7 @@ import { complete } from '../../shared/client/leases.ts';
 import { work } from '../../shared/client/work.ts';
 import type { PullHandler, WorkOptions } from '../../shared/client/work.ts';
 import { PermanentError, TransientError } from '../../shared/jobs/errors.ts';
-import { JobStopped } from '../../shared/worker/ending.ts';
+import { JobStopped } from '../../shared/jobs/errors.ts';
 import { advanceClock } from '../support/clock.ts';
 import { ManualClock } from '../unit/support/manual-clock.ts';
 import { createClientHarness } from './support/client-harness.ts';
