@@ -20,6 +20,8 @@ export class LazySteps<Context> {
   readonly #input: StepsInput<Context>;
   /** How many calls wait for `loading`, and one for the loading itself. */
   #waiting = 1;
+  /** Whether one of them runs now. A loop begins its round there, whose output must not fall behind its steps. */
+  #isInCall = false;
   #error: unknown;
 
   constructor(input: StepsInput<Context>) {
@@ -68,11 +70,13 @@ export class LazySteps<Context> {
   }
 
   #whenLoaded(run: () => void): void {
-    if (this.#waiting === 0) return run();
+    if (this.#waiting === 0 || this.#isInCall) return run();
     this.#waiting += 1;
     void this.loading.then(() => {
       this.#waiting -= 1;
+      this.#isInCall = true;
       run();
+      this.#isInCall = false;
     });
   }
 

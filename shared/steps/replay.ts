@@ -3,9 +3,11 @@
  *
  * 1. Until the handler has called all steps and waits that are on record, an earlier attempt has come this way. Nothing is written.
  * 2. Code that runs beside a step or a wait also writes after the last such call. Its chunks are stored with a mark, the name of
- *    the call before them. A later attempt loads them, and skips each once.
+ *    the call before them in their round. A later attempt loads them, and skips each once.
  *
  * `leasehold.drop_unfinished_streams` deletes the pieces that neither rule skips.
+ *
+ * Both rules rely on the order of calls. If a parallel branch awaits I/O outside of steps, a piece can be lost or doubled.
  */
 import { safeText } from '../lib/json.ts';
 import type { JsonValue } from '../lib/json.ts';
@@ -22,7 +24,8 @@ export class Replay {
   readonly #beside: (OutputBeside & { text: string })[];
   /** Warnings and errors. They may say why this attempt never gets as far as the last one, so they wait until that is known. */
   #held: Output[] = [];
-  #lastCall = '';
+  /** By the prefix of a round, or '' for the handler. So a mark says with which round its chunk is over. */
+  readonly #lastCalls = new Map<string, string>();
   #isOver = false;
 
   constructor(
@@ -42,13 +45,15 @@ export class Replay {
   }
 
   /** The handler has called a step or a wait. */
-  reach(name: string): void {
-    this.#lastCall = name;
+  reach(prefix: string, name: string): void {
+    this.#lastCalls.set(prefix, name);
     if (this.#ahead.delete(name)) this.#held = [];
   }
 
   /** The handler has left a round. */
   forget(prefix: string): void {
+    for (const key of this.#lastCalls.keys())
+      if (key.startsWith(prefix)) this.#lastCalls.delete(key);
     for (const name of this.#ahead) if (name.startsWith(prefix)) this.#ahead.delete(name);
   }
 
@@ -64,15 +69,16 @@ export class Replay {
   }
 
   /** Writes output from outside of steps, unless an earlier attempt has. */
-  write(output: Output, isBeside: boolean): void {
-    const rest = this.#skipStored(output);
+  write(output: Output, prefix: string, isBeside: boolean): void {
+    const mark = this.#lastCalls.get(prefix) ?? prefix;
+    const rest = this.#skipStored(output, mark);
     if (rest === undefined) return;
-    if (!this.isBehind) this.#write(isBeside ? { ...rest, after_call: this.#lastCall } : rest);
+    if (!this.isBehind) this.#write(isBeside ? { ...rest, after_call: mark } : rest);
     else if (rest.kind === 'log' && rest.name !== 'info') this.#held.push(rest);
   }
 
   /** Returns what is new. Texts may be stored in other pieces than those in which they come. */
-  #skipStored(output: Output): Output | undefined {
+  #skipStored(output: Output, mark: string): Output | undefined {
     const { kind, name, value } = output;
     if (this.#beside.length === 0 || value === undefined) return output;
     const isText = kind === 'stream' && typeof value === 'string';
@@ -85,7 +91,7 @@ export class Replay {
         (chunk) =>
           chunk.kind === kind &&
           chunk.name === name &&
-          (fitsAnyMark || chunk.after_call === this.#lastCall) &&
+          (fitsAnyMark || chunk.after_call === mark) &&
           (isText && name === 'text'
             ? chunk.text.startsWith(rest) || rest.startsWith(chunk.text)
             : chunk.text === rest),

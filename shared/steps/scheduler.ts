@@ -109,9 +109,10 @@ export class Scheduler {
     void this.#run();
   }
 
-  /** Whether the handler has a promise of ours that is not settled. */
-  get hasCalls(): boolean {
-    return this.#calls.size > 0;
+  /** Whether a step, a wait or another round is open beside the code of this scope. */
+  hasWorkBeside(scope: string): boolean {
+    if (this.#calls.size > 0) return true;
+    return [...this.#scopes].some(([prefix, runs]) => runs && !scope.startsWith(prefix));
   }
 
   /**
@@ -221,7 +222,7 @@ export class Scheduler {
       const isGap = first !== outcome && first.position <= journal.loadedUpTo;
       return isGap && this.#mindsGaps ? this.#mindGap() : this.#deliver(outcome);
     }
-    if (!this.hasCalls) return this.#untilChange();
+    if (this.#calls.size === 0) return this.#untilChange();
     this.#input.signal.throwIfAborted();
 
     const isBusy = this.#isBusy();
@@ -294,7 +295,9 @@ export class Scheduler {
     for (const { name, after } of this.#calls.values()) {
       const before = this.#journal.loaded.get(name);
       const learned = before?.state === 'open' && before.position === null ? before.count : 0;
-      patienceMs = Math.max(patienceMs, learned, after < this.#quietAfter ? PATIENCE_MS : 0);
+      // If the job runs during a backoff, it does so for another branch.
+      const mayGoOn = after < this.#quietAfter || before?.backs_off === true;
+      patienceMs = Math.max(patienceMs, learned, mayGoOn ? PATIENCE_MS : 0);
     }
     return Math.min(patienceMs, Math.max(this.#journal.msToPause, PATIENCE_MS));
   }
@@ -394,7 +397,8 @@ export class Scheduler {
 
   /** The call gets no outcome in this attempt. If no retry can mend that, or the lease is gone, no other branch goes on either. */
   #block(call: Call, thrown: unknown): void {
-    if (call.isDropped) return;
+    // It was dropped, or its outcome has overtaken its own response.
+    if (this.#calls.get(call.name) !== call) return;
     const ending = this.#toEnding(thrown);
     if (isPermanent(ending) || ending.kind === 'lease_lost') this.#stop(thrown);
     else this.#blocked.set(call, thrown);

@@ -31,6 +31,7 @@ import { safeText } from '../lib/json.ts';
 import { MAX_NOTE_CHARS } from '../lib/limits.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Duration } from '../lib/time.ts';
+import { createAsyncScope } from '../lib/web-ports.ts';
 import type { Output } from '../output/writer.ts';
 import { Interruption } from '../worker/ending.ts';
 import type { LoadedStep, StepRecord, Wait } from '../worker/store.ts';
@@ -73,6 +74,9 @@ export interface OpenSteps<Context> extends Scope<Context> {
   readonly write: (output: Output) => void;
 }
 
+/** The round whose function has called the code that runs now. */
+const currentRound = createAsyncScope<Pick<Scope<unknown>, 'journal' | 'prefix'>>();
+
 /** Loads what earlier attempts have recorded, and starts the scheduler. */
 export async function openSteps<Context>(input: StepsInput<Context>): Promise<OpenSteps<Context>> {
   const journal = new StepJournal(input);
@@ -82,8 +86,10 @@ export async function openSteps<Context>(input: StepsInput<Context>): Promise<Op
   const scope = { input, journal, replay, scheduler, prefix: '' };
   const write = (output: Output): void => {
     const step = currentStep.get();
-    if (step?.journal === journal) step.write(output);
-    else replay.write(output, scheduler.hasCalls);
+    if (step?.journal === journal) return step.write(output);
+    const round = currentRound.get();
+    const prefix = round?.journal === journal ? round.prefix : '';
+    replay.write(output, prefix, scheduler.hasWorkBeside(prefix));
   };
   return { ...scope, functions: createSteps(scope), write };
 }
@@ -167,7 +173,7 @@ function once<Context, Result>(
 ): Promise<Result> {
   return scope.scheduler.call(scope.prefix, name, () => {
     const before = open(scope, name, kind);
-    scope.replay.reach(name);
+    scope.replay.reach(scope.prefix, name);
     if (before?.state === 'done' || before?.state === 'failed') return { read };
     try {
       return { ...plan(before), read };
@@ -259,19 +265,18 @@ async function runLoop<Context, Value>(
     scheduler.call<StepRecord>(prefix, name, () => ({ ...task, read: (record) => record }));
   try {
     const before = open(scope, name, 'loop');
+    replay.reach(prefix, name);
     let record = before ? await endOfRound() : { state: 'open', ...toStepResult(name, first) };
-    replay.reach(name);
     for (let round = before?.count ?? 0; record.state === 'open'; round += 1) {
       input.signal.throwIfAborted();
       // A round that has steps on record must get their outcomes in their order.
       if (journal.mustPause && !replay.isBehind) throw new Interruption({ kind: 'paused' });
       const [start, roundPrefix] = [parseResult(record) as Value, `${name}/${round}/`];
       const next = await scheduler.runRound(prefix, roundPrefix, () =>
-        runRound(start, roundPrefix),
+        currentRound.run({ journal, prefix: roundPrefix }, () => runRound(start, roundPrefix)),
       );
       const { result: value, ...types } = toStepResult(name, next);
       const write = { routine: 'next_round', name, round: round + 1, value, ...types } as const;
-      replay.reach(name);
       record = await endOfRound({
         isUrgent: true,
         work: async () => void (await journal.write(write)),

@@ -1,5 +1,5 @@
 -- leasehold.pause: releases a job between two steps, because the worker's time is nearly over. If the attempt has recorded
--- a step, the job is due at once and the attempt does not count. Otherwise the attempt fails with the code no_progress, so
+-- a step or its backoff, the job is due at once and the attempt does not count. Otherwise the attempt fails with the code no_progress, so
 -- that a step that never fits into a function does not repeat forever.
 --
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
@@ -18,7 +18,7 @@ declare
 begin
   if exists (
     select from leasehold.steps t
-    where t.job_id = r.job_id and t.fencing_token = r.fencing_token and t.state not in ('begun', 'retrying')
+    where t.job_id = r.job_id and t.fencing_token = r.fencing_token and (t.state not in ('begun', 'retrying') or t.until is not null)
   ) then
     perform leasehold.suspend(p_job_id, '', clock_timestamp());
   end if;

@@ -22,7 +22,10 @@ begin
   update leasehold.steps t
   set count = greatest(p_patience_ms, 1)
   where t.job_id = r.job_id and t.state = 'open' and t.kind <> 'loop' and t.count = 0;
-  if not found then
+  -- The backoff of a step counts in the attempt that has begun it. Later ones are patient by themselves.
+  if not found and not exists (
+    select from leasehold.steps t where t.job_id = r.job_id and t.kind = 'step' and t.until is not null and t.fencing_token = p_fencing_token
+  ) then
     return (r.run_at <= clock_timestamp()) is true;
   end if;
   perform leasehold.make_due(r);

@@ -1,0 +1,104 @@
+/** Loops, backoffs and transactions beside other branches. The fuzzer has found each of these cases. */
+import { expect, test } from 'vitest';
+
+import { TransientError } from '../../functions/package/index.ts';
+import type { JobContext } from '../../functions/package/index.ts';
+import { faultyPool } from '../transaction/support/faulty-pool.ts';
+import { createStepsHarness } from './support/steps-harness.ts';
+import type { Script } from './support/steps-harness.ts';
+
+const { add, run, runLater, app, pool } = await createStepsHarness();
+const backOff = (ctx: JobContext) =>
+  ctx.step('flaky', () => Promise.reject(new TransientError('away', 'No answer.')), {
+    backoff: '1 hour',
+  });
+
+test('R.3 a branch that comes after the suspension does not wait for the backoff of another', async () => {
+  const read = Promise.withResolvers<void>();
+  let runs = 0;
+  await add((ctx) =>
+    Promise.all([backOff(ctx), read.promise.then(() => ctx.step('late', () => (runs += 1)))]),
+  );
+  expect(await run()).toMatchObject({ outcome: 'suspended' });
+  read.resolve();
+  await read.promise;
+  await app.backgroundDone();
+  await run();
+  expect(runs).toBe(1);
+});
+
+test('R.3 a hand-over during a backoff spends no attempt', async () => {
+  await add((ctx) => Promise.all([backOff(ctx), ctx.step('next', () => 1)]));
+  await run({ platform: { maxSteps: 1 } });
+  expect((await pool.query('select attempt from leasehold.job_state')).rows).toEqual([
+    { attempt: 0 },
+  ]);
+});
+
+test('R.1 the response to a commit may come after its round has ended', async () => {
+  const [committed, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const slow = faultyPool(pool, {
+    after: () => {
+      committed.resolve();
+      return ended.promise;
+    },
+  });
+  await add(async (ctx) => {
+    await Promise.all([
+      ctx.loop('rows', 0, (_, round) => round.transaction('book', slow, async () => undefined)),
+      ctx.step('beside', () => committed.promise),
+    ]);
+    ended.resolve();
+    await ctx.sleep('rest', '1 hour');
+  });
+  expect(await run()).toMatchObject({ outcome: 'suspended' });
+});
+
+test.each<[string, Script]>([
+  [
+    'in a round that begins while the steps load',
+    (ctx) =>
+      Promise.all([
+        ctx.loop('loop', 0, async (_, round) => {
+          round.stream('once');
+          await round.sleep('rest', '1 hour');
+          return undefined;
+        }),
+        ctx.fencingToken !== '1' && ctx.step('added later', () => 1),
+      ]),
+  ],
+  [
+    'beside a round that has ended since',
+    async (ctx) => {
+      const loop = ctx.loop('loop', 0, async (at, round) => {
+        if (at > 0 && ctx.fencingToken === '1') throw new TransientError('away', 'No answer.');
+        return await round.step('page', () => (at > 0 ? undefined : 1));
+      });
+      ctx.stream('once');
+      await loop;
+    },
+  ],
+  [
+    'in a round, before another loop has reached its own',
+    async (ctx) => {
+      const pieces = ['on', 'ce'];
+      const loop = (name: string) =>
+        ctx.loop(name, 0, (at, round) => {
+          if (at === 0) return 1;
+          if (ctx.fencingToken === '1') throw new TransientError('away', 'No answer.');
+          round.stream(pieces.shift() ?? '');
+          return undefined;
+        });
+      await Promise.all([loop('first'), loop('second')]);
+    },
+  ],
+])('R.5 a stream appears once %s', async (_, script) => {
+  const id = await add(script);
+  await run();
+  expect(await runLater()).toMatchObject({ outcome: 'succeeded' });
+  const { rows } = await pool.query<{ value: string }>(
+    `select value from leasehold.output_chunks where job_id = $1 and kind = 'stream' order by position`,
+    [id],
+  );
+  expect(rows.map(({ value }) => value).join('')).toBe('once');
+});
