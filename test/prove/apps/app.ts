@@ -11,13 +11,23 @@ import type {
   JobContext,
   JobRequest,
   Middleware,
+  StepContext,
 } from 'leasehold';
 import { leasehold } from 'leasehold/node';
 import type { NodeJobs, Running } from 'leasehold/node';
 import type pg from 'pg';
 
 import type { Answer, Fact } from './evidence.ts';
-import { getAdded, getExclusiveKeys, getExpected, getJob, PLANNED, QUEUE_BY_TYPE } from './plan.ts';
+import {
+  findAction,
+  getAdded,
+  getExclusiveKeys,
+  getExpected,
+  getJob,
+  LONG,
+  PLANNED,
+  QUEUE_BY_TYPE,
+} from './plan.ts';
 import type { Action, Plan, Result, Type, Write } from './plan.ts';
 
 /** What the instances of an app in one process share. */
@@ -37,6 +47,7 @@ export interface App {
   start(): Promise<Running>;
   enqueue(name: string, through?: Enqueue): Promise<Enqueued>;
   request(name: string): JobRequest;
+  call(ctx: JobContext, name: string): Promise<unknown>;
   /** Publishes one event for each of these jobs. */
   publishAll(names: readonly string[]): Promise<Enqueued[]>;
   /** Sends the statements of an open transaction. */
@@ -116,6 +127,10 @@ export function createApp(scope: Scope, prefix = ''): App {
       const { type, options } = getJob(plan, name);
       return definitions[type].job({ name }, options);
     },
+    call: (ctx, name) => {
+      const { type, options } = getJob(plan, name);
+      return ctx.call('child', definitions[type], { name }, options);
+    },
     publishAll: async (names) => {
       const events = names.map((name) => defineEventFor(getJob(plan, name).type).event({ name }));
       return (await jobs.publishAll(events)).flatMap((event) => event.jobs);
@@ -194,7 +209,6 @@ async function runScript(
   const job = getJob(plan, payload.name);
   // The script of a job in a batch has no steps.
   const ctx = context as JobContext;
-  const steps: string[] = [];
   const commit = async (
     part: string,
     writes: readonly Write[],
@@ -213,25 +227,30 @@ async function runScript(
       case 'work':
         return action.ms > 0 && (await sleep(action.ms));
       case 'step':
-        return steps.push(
-          await ctx.step(action.name, async (step) => {
+        return await ctx.step(
+          action.name,
+          async (step) => {
             note({ kind: 'began', id, part: action.name });
+            const run = visit(scope, place);
             if (action.speaks === true) {
               step.stream(action.name);
               step.log.info(action.name);
             }
-            await sleep(action.ms);
-            if (visit(scope, place) <= (action.failures ?? 0)) throw new Error(PLANNED);
+            if (action.nests === true && run === 1) await ctx.step('inner', () => undefined);
+            if (action.hangs === true && run === 1) await hang(step);
+            if (action.ms > 0) await sleep(action.ms);
+            if (run <= (action.failures ?? 0)) throw new Error(PLANNED);
             note({ kind: 'finished', id, part: action.name });
             return `${job.name} ${action.name}`;
-          }),
+          },
+          action.options,
         );
       case 'transaction':
         return await commit('transaction', action.writes, (run) =>
           ctx.transaction('write', pool, run),
         );
       case 'sleep':
-        return await ctx.sleep('sleep', action.time);
+        return await ctx.sleep(`sleep ${place}`, action.time);
       case 'waitFor':
         return await ctx.waitFor('signal', action.timeout && { timeout: action.timeout });
       case 'spawn': {
@@ -240,10 +259,22 @@ async function runScript(
         await ctx.spawn('children', action.children.map(app.request));
         return note({ kind: 'closed', by, isCommitted: true });
       }
+      case 'call': {
+        const by = `${job.name} call ${randomUUID().slice(0, 8)}`;
+        note({ kind: 'opened', by, job: id, keys: getExclusiveKeys(plan, action.children) });
+        const answer = toAnswer(plan, 'succeeded', await app.call(ctx, action.children[0]));
+        note({ kind: 'closed', by, isCommitted: true });
+        return note({ kind: 'joined', id, children: action.children, answers: [answer] });
+      }
       case 'join': {
         const children = await ctx.join('children', action.options);
         const answers = children.map(({ state, result }) => toAnswer(plan, state, result));
-        return note({ kind: 'joined', id, answers });
+        return note({
+          kind: 'joined',
+          id,
+          children: findAction(job, 'spawn')?.children ?? [],
+          answers,
+        });
       }
       case 'log':
         return ctx.log.info(action.text);
@@ -260,8 +291,25 @@ async function runScript(
     }
   };
 
+  const start = (action: Action, place: string): Promise<unknown> => {
+    const winner = act(action, place);
+    if (action.race === undefined) return winner;
+    const loser =
+      action.race.loser === 'step'
+        ? ctx.step(`loser ${place}`, hang)
+        : ctx.sleep(`loser ${place}`, LONG);
+    if (action.race.with === 'race') return Promise.race([winner, loser]);
+    return Promise.any([Promise.allSettled([winner]), loser]).then(() => winner);
+  };
+
   note({ kind: 'began', id, part: 'handler' });
-  for (const [index, action] of job.script.entries()) await act(action, `${id} ${index}`);
+  const started: Promise<unknown>[] = [];
+  for (const [index, action] of job.script.entries()) {
+    if (action.isParallel !== true) await Promise.all(started);
+    started.push(start(action, `${id} ${index}`));
+  }
+  const values = await Promise.all(started);
+  const steps = values.filter((_, index) => job.script[index]?.do === 'step') as string[];
   const result = { ...getExpected(job).result, steps };
   if (job.finish !== undefined) {
     await commit('finish', job.finish, (run) =>
@@ -270,6 +318,10 @@ async function runScript(
   }
   note({ kind: 'finished', id, part: 'handler' });
   return result;
+}
+
+function hang({ signal }: StepContext): Promise<void> {
+  return sleep(3_600_000, undefined, { signal, ref: false });
 }
 
 export function toAnswer({ jobs }: Plan, state: string, result: unknown): Answer {

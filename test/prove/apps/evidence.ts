@@ -24,7 +24,7 @@ export type Fact =
   /** The backend `pid` waits for the idle transaction `by`. */
   | { kind: 'blocked'; by: string; pid: number; query: string }
   | { kind: 'threw'; by: string; error: string; code: unknown }
-  | { kind: 'joined'; id: string; answers: Answer[] }
+  | { kind: 'joined'; id: string; children: readonly string[]; answers: Answer[] }
   | { kind: 'result'; id: string; answer: Answer }
   /** `since` is when the attempt began. */
   | { kind: 'asked'; id: string; since: number; willRetry: boolean }
@@ -51,6 +51,8 @@ export interface StoredJob {
   readonly orderingKey: string | null;
   readonly dedupKey: string | null;
   readonly events: readonly JobEvent[];
+  /** The names of its open waits. */
+  readonly waits: readonly string[];
   /** Undefined for the job of a hook. */
   readonly planned: PlannedJob | undefined;
 }
@@ -76,6 +78,7 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
     text: `
       select j.id, j.queue, j.type, j.payload ->> 'name' as name, j.headers ->> 'parent_id' as "parentId",
         j.ordering_key as "orderingKey", j.dedup_key as "dedupKey",
+        array(select t.name from leasehold.steps t where t.job_id = j.id and t.state = 'open') as waits,
         (select coalesce(json_agg(json_build_object(
            'id', e.id, 'type', e.type, 'at', date_part('epoch', e.at) * 1000, 'since', date_part('epoch', e.since) * 1000,
            'endsAttempt', e.next_state is not null, 'details', e.details, 'error', e.error - 'stack',

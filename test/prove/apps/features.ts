@@ -12,6 +12,7 @@ import { SeededRandom } from '../../simulation/world/random.ts';
 import {
   findAction,
   getAdded,
+  getChildren,
   getJob,
   getKeyConcurrency,
   LONG,
@@ -52,6 +53,15 @@ const FEATURES = {
   },
   children: { share: 0.4, job: (job, random, plan) => job.level === 0 && spawn(job, random, plan) },
   grandchildren: { job: (job, random, plan) => job.level === 1 && spawn(job, random, plan) },
+  call: {
+    job: (job, random, plan) => {
+      if (job.type === 'bulk' || job.level === LAST_LEVEL) return;
+      insert(job, random, {
+        do: 'call',
+        children: [addJob(plan, `${job.name}c`, job.level + 1, random)],
+      });
+    },
+  },
   finish: {
     share: 0.35,
     job: (job, random, plan) => (job.finish = createWrites(job, 'f', random, plan)),
@@ -108,6 +118,64 @@ const FEATURES = {
   streams: { job: (job, random) => say(job, random, 'stream') },
   stepOutput: {
     job: ({ script }) => script.map((action) => action.do === 'step' && (action.speaks = true)),
+  },
+  stepBackoff: {
+    job: (job, random) =>
+      insertStep(job, random, {
+        do: 'step',
+        name: 'flaky',
+        ms: 0,
+        failures: 2,
+        options: { backoff: short(random) },
+      }),
+  },
+  stepTimeout: {
+    share: 0.15,
+    job: (job, random) => {
+      const options = {
+        timeout: short(random),
+        ...(random.chance(0.5) && { backoff: short(random) }),
+      };
+      insertStep(job, random, { do: 'step', name: 'slow', ms: 0, hangs: true, options });
+    },
+  },
+  nestedSteps: {
+    share: 0.1,
+    job: (job, random) =>
+      insertStep(job, random, { do: 'step', name: 'outer', ms: 0, nests: true }),
+  },
+  parallelWaits: {
+    job: (job, random) => {
+      if (job.type === 'bulk') return;
+      const waits = job.script.findIndex((action) =>
+        ['waitFor', 'join', 'call'].includes(action.do),
+      );
+      const sleep = (): Action => ({ do: 'sleep', time: short(random), isParallel: true });
+      if (waits >= 0) job.script.splice(waits + 1, 0, sleep());
+      else job.script.unshift(sleep(), sleep());
+    },
+  },
+  parallelSteps: { share: 0.4, app: ({ jobs }) => runBeside(jobs, isQuietStep) },
+  outputBesideSteps: {
+    share: 0.5,
+    app: ({ jobs }) => runBeside(jobs, (action) => 'text' in action),
+  },
+  races: {
+    job: ({ script }, random) => {
+      for (const action of script.filter(isQuietStep))
+        action.race = random.pick<NonNullable<Action['race']>>([
+          { with: 'race', loser: 'sleep' },
+          { with: 'any', loser: 'sleep' },
+          // A step that never ends would keep the job from waiting.
+          {
+            with: 'race',
+            loser:
+              action === script.at(-1) && action.do === 'sleep' && !action.isParallel
+                ? 'step'
+                : 'sleep',
+          },
+        ]);
+    },
   },
   largeResults: { share: 0.08, job: (job) => (job.resultBytes = 70_000) },
   onDead: { share: 0.4, app: ({ hooks }) => hooks.push('onDead') },
@@ -206,7 +274,7 @@ const FEATURES = {
   cancel: {
     share: 0.35,
     job: (job, random, plan) =>
-      (findAction(job, 'spawn') !== undefined || random.chance(0.4)) &&
+      (getChildren(job).length > 0 || random.chance(0.4)) &&
       disturb(plan, random, { do: 'cancel', job: job.name }),
   },
   cancelAll: {
@@ -355,7 +423,7 @@ function createWrites(job: PlannedJob, suffix: string, random: SeededRandom, pla
 
 /** A child cannot replace another job. */
 function isChild({ jobs }: Plan, { name }: PlannedJob): boolean {
-  return jobs.some((job) => findAction(job, 'spawn')?.children.includes(name));
+  return jobs.some((job) => getChildren(job).includes(name));
 }
 
 function insert({ script }: PlannedJob, random: SeededRandom, action: Action): void {
@@ -364,6 +432,18 @@ function insert({ script }: PlannedJob, random: SeededRandom, action: Action): v
 
 function insertStep(job: PlannedJob, random: SeededRandom, action: Action): void {
   if (job.type !== 'bulk') insert(job, random, action);
+}
+
+/** A step or a wait that streams nothing, and that no join needs. So the job says the same, whenever it ends. */
+function isQuietStep(action: Action | undefined): boolean {
+  if (action?.do === 'step') return action.speaks !== true;
+  return ['sleep', 'waitFor', 'join', 'call', 'transaction'].includes(action?.do ?? '');
+}
+
+function runBeside(jobs: readonly PlannedJob[], fits: (action: Action) => boolean): void {
+  for (const { script } of jobs)
+    for (const [index, action] of script.entries())
+      if (fits(action) && isQuietStep(script[index - 1])) action.isParallel = true;
 }
 
 function say(job: PlannedJob, random: SeededRandom, kind: 'log' | 'stream'): void {

@@ -45,7 +45,14 @@ export interface PlannedJob {
   resultBytes?: number;
 }
 
-export type Action =
+export type Action = Deed & {
+  /** It begins together with the action before it. */
+  isParallel?: boolean;
+  /** It races a call that never ends. */
+  race?: { readonly with: 'race' | 'any'; readonly loser: 'sleep' | 'step' };
+};
+
+type Deed =
   | { readonly do: 'work'; readonly ms: number }
   | {
       readonly do: 'step';
@@ -53,11 +60,17 @@ export type Action =
       readonly ms: number;
       failures?: number;
       speaks?: boolean;
+      options?: { readonly backoff?: Duration; readonly timeout?: Duration };
+      /** Its first run goes on until its time-out. */
+      hangs?: boolean;
+      /** Its first run calls a step, which ends the job. */
+      nests?: boolean;
     }
   | { readonly do: 'transaction'; readonly writes: Write[] }
   | { readonly do: 'sleep'; readonly time: Duration }
   | { readonly do: 'waitFor'; readonly timeout?: Duration }
   | { readonly do: 'spawn'; readonly children: readonly string[] }
+  | { readonly do: 'call'; readonly children: readonly [string] }
   | { readonly do: 'join'; options?: JoinOptions }
   | { readonly do: 'log' | 'stream'; readonly text: string }
   | { readonly do: 'fail'; readonly times: number; readonly isPermanent?: boolean }
@@ -114,6 +127,10 @@ export function findAction<Kind extends Action['do']>(
   kind: Kind,
 ): (Action & { do: Kind }) | undefined {
   return script.find((action): action is Action & { do: Kind } => action.do === kind);
+}
+
+export function getChildren({ script }: PlannedJob): string[] {
+  return script.flatMap((action) => ('children' in action ? action.children : []));
 }
 
 export function getAdded(writes: readonly Write[]): string[] {

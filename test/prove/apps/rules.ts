@@ -4,7 +4,7 @@ import type { Duration } from '../../../shared/lib/time.ts';
 import { getEnd, getEvents, getNotes, getState } from './evidence.ts';
 import type { Answer, Evidence, JobEvent, Note, StoredJob } from './evidence.ts';
 import { findAction, getExclusiveKeys, getExpected, getKeyConcurrency, PLANNED } from './plan.ts';
-import type { Queue } from './plan.ts';
+import type { Plan, PlannedJob, Queue } from './plan.ts';
 
 export const RULES: readonly {
   readonly text: string;
@@ -149,13 +149,24 @@ const EXPECTED_CODES = ['lease_expired', 'child_failed', 'cancelled'];
 /** A job in a batch passes on what its `finish` throws after a cancel. */
 const EXPECTED_MESSAGES = [PLANNED, 'The job must stop: cancelled.'];
 
-function* checkOutput({ jobs, outputs, effects }: Evidence): Iterable<string> {
+/** Whether a step of the job fails with this code on purpose. `ctx.call` passes on the error of a child, or of its duplicate. */
+function isPlanned(plan: Plan, job: PlannedJob | undefined, code: string): boolean {
+  if (job === undefined) return false;
+  const actions = findAction(job, 'call') ? plan.jobs.flatMap(({ script }) => script) : job.script;
+  return actions.some(
+    (action) =>
+      action.do === 'step' &&
+      ((action.hangs && code === 'step_timeout') || (action.nests && code === 'nested_step')),
+  );
+}
+
+function* checkOutput({ plan, jobs, outputs, effects }: Evidence): Iterable<string> {
   for (const job of jobs) {
     const { name, planned, events } = job;
     for (const { error } of events) {
       if (error === null || EXPECTED_MESSAGES.includes(error.message) || isDeadlock(error.message))
         continue;
-      if (!EXPECTED_CODES.includes(error.code))
+      if (!EXPECTED_CODES.includes(error.code) && !isPlanned(plan, planned, error.code))
         yield `${name} has failed: ${error.code}, ${error.message}`;
     }
     if (planned === undefined) continue;
@@ -186,9 +197,8 @@ function* checkAnswers({ plan, jobs, notes }: Evidence): Iterable<string> {
   const find = (id: string | undefined) => jobs.find((job) => job.id === id);
   const describe = ({ state, resultOf }: Answer): string =>
     `${state}, with the result of ${resultOf ?? 'no job'}`;
-  for (const { id, answers } of getNotes(notes, 'joined')) {
-    const { name, planned } = find(id) ?? {};
-    const children = (planned && findAction(planned, 'spawn')?.children) ?? [];
+  for (const { id, children, answers } of getNotes(notes, 'joined')) {
+    const name = find(id)?.name;
     if (answers.length !== children.length)
       yield `${name} has joined ${answers.length} of ${children.length} children`;
     for (const [index, answer] of answers.entries()) {

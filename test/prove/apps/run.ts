@@ -16,7 +16,7 @@ import { createApp, getPid, toAnswer } from './app.ts';
 import type { App, Scope } from './app.ts';
 import { getEvents, getNotes, getState, readEvidence, readJobs } from './evidence.ts';
 import type { Evidence, Note, StoredJob } from './evidence.ts';
-import { findAction, getAdded, getExclusiveKeys, LONG } from './plan.ts';
+import { findAction, getAdded, getChildren, getExclusiveKeys, LONG } from './plan.ts';
 import type { Disturbance, Plan, Producer } from './plan.ts';
 
 /** An empty database. Apps use it one after another, because a new connection costs more than a whole app. */
@@ -319,7 +319,7 @@ function findHolds(run: Run, job: StoredJob): Hold[] {
   const isDelayed = last === undefined && planned.options.delay === LONG;
   const isSnoozed = last?.type === 'snoozed' && findAction(planned, 'snooze')?.time === LONG;
   if (isDelayed || isSnoozed) return hold('reschedule', () => makeDue(run, id));
-  const isWaiting = last?.type === 'suspended' && last.details?.name === 'signal';
+  const isWaiting = last?.type === 'suspended' && job.waits.includes('signal');
   return isWaiting ? hold('signal', () => jobs.sendSignal(id, 'signal')) : [];
 }
 
@@ -368,9 +368,9 @@ function mayWaitFor(plan: Plan, job: StoredJob, other: StoredJob): boolean {
   if (
     job.planned !== undefined &&
     last?.type === 'suspended' &&
-    last.details?.name?.includes('children')
+    job.waits.some((name) => name.endsWith('/joined'))
   ) {
-    const keys = getExclusiveKeys(plan, findAction(job.planned, 'spawn')?.children ?? []);
+    const keys = getExclusiveKeys(plan, getChildren(job.planned));
     const isDuplicate = getExclusiveKeys(plan, [other.name]).some((key) => keys.includes(key));
     if (other.parentId === job.id || isDuplicate) return true;
   }
