@@ -25,6 +25,7 @@ import { plans } from './plans.ts';
 import { races } from './races.ts';
 import { retryStormExperiment } from './retry-storm.ts';
 import { simulation } from './simulation.ts';
+import { steps } from './steps.ts';
 import { upgrade } from './upgrade.ts';
 
 const EXPERIMENTS: readonly Experiment[] = [
@@ -41,6 +42,7 @@ const EXPERIMENTS: readonly Experiment[] = [
   chaos,
   upgrade,
   apps,
+  steps,
 ];
 const CONNECTIONS = 24;
 /** Options with a value. Each experiment reads those that it knows. */
