@@ -101,6 +101,7 @@ export interface Routines {
   retry: { args: { job_ids: unknown; reason: string | null; actor: string | null; per_second?: number | null | undefined; from_step?: string | null | undefined; ahead?: number | null | undefined; request_id?: string | null | undefined }; row: { job_id: string; outcome: string; clash: string; queue: string } };
   roll_up_stats: { args: { limit: number | null; least?: number | null | undefined }; row: { roll_up_stats: number } };
   save_step: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; state: string | null; result?: string | null | undefined; failures?: number | null | undefined; took_ms?: number | null | undefined; raise?: boolean | null | undefined; result_types?: string | null | undefined; backoff_ms?: string | number | null | undefined }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date; name: string; position: number; due_ms: string } };
+  save_steps: { args: { owner: string | null; steps: unknown }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date; name: string; position: number; due_ms: string } };
   schema_version: { args: Record<string, never>; row: { version: number; oldest_code: number } };
   send_back: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; note: string | null; from_step?: string | null | undefined }; row: { outcome: string; run_at: Date; clash: string } };
   set_queue_paused: { args: { queue: string | null; paused: boolean | null; actor: string | null; reason?: string | null | undefined }; row: { set_queue_paused: boolean } };
@@ -218,6 +219,7 @@ export const PARAMETERS = {
   retry: 'job_ids* reason actor per_second from_step ahead request_id',
   roll_up_stats: 'limit least',
   save_step: 'job_id owner fencing_token name state result failures took_ms raise result_types backoff_ms',
+  save_steps: 'owner steps*',
   schema_version: '',
   send_back: 'job_id owner fencing_token note from_step',
   set_queue_paused: 'queue paused actor reason',

@@ -7,7 +7,7 @@ import { errorFields } from '../lib/errors.ts';
 import { MAX_WAKE_QUEUES, PUBLISH_ATTEMPTS, RELAY_LEASE_SECONDS } from '../lib/limits.ts';
 import type { RelayReport } from '../outbox/relay.ts';
 import { guardedFetch } from '../worker/guarded-fetch.ts';
-import type { Completed } from '../worker/store.ts';
+import type { Completed, Locked } from '../worker/store.ts';
 import type { RunOutcome } from '../worker/report.ts';
 import type {
   ClaimedJob,
@@ -227,6 +227,10 @@ function createStore(deps: DispatchDeps, options: SqlWorkerOptions): Store {
           callValue(sql, 'resume', { job_id, fencing_token, patience_ms })
             .then((isDue) => afterCommit(deps, { dispatch: isDue === true }))
             .catch((error: unknown) => deps.log.warn('wake_failed', errorFields(error))),
+        ),
+      saveAll: (steps) =>
+        callSql<'save_steps', StepWritten | Locked>(sql, 'save_steps', { owner, steps }).finally(
+          changed,
         ),
       write: async ({ job_id, fencing_token }, write) => {
         const args = { ...write, job_id, owner, fencing_token };

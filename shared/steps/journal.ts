@@ -24,6 +24,7 @@ import type {
   Wait,
 } from '../worker/store.ts';
 import { misuse } from './errors.ts';
+import { getWriter } from './writer.ts';
 
 /** How many more steps and rounds an invocation may run. Its jobs share this number, and pause when it reaches zero. */
 export interface StepBudget {
@@ -113,14 +114,14 @@ export class StepJournal {
 
   /** Writes a step, and returns it as it is stored. */
   async write(write: StepWrite): Promise<StepRecord> {
-    const { clock, store, lease, flush } = this.#input;
+    const { clock, timer, store, lease, flush } = this.#input;
     this.writing += 1;
     try {
       await flush?.();
       const sentAt = clock.now();
       const response = await this.#send(write.name, () => {
         if (write.routine === 'spawn') toBatchJson(write.jobs);
-        return store.write(lease, write);
+        return getWriter(store, timer)(lease, write);
       });
       return this.#accept(withSentResult(response, write), sentAt);
     } finally {

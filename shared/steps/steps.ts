@@ -16,7 +16,7 @@
  *
  * All go through `once`, which is the place to start reading. It uses three objects of the attempt:
  * - `scheduler.ts` decides when work begins, what the handler gets to see, and when the attempt ends.
- * - `journal.ts` reads and writes the rows.
+ * - `journal.ts` reads and writes the rows. Steps that end together share a statement (`writer.ts`).
  * - `replay.ts` skips the output that an earlier attempt has written.
  *
  * `lazy-steps.ts` loads all this at a job's first step. `types.ts` has what users read, and `api.ts` the HTTP calls, such as a signal.

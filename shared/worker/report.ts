@@ -6,16 +6,12 @@ import { toStorableResult } from '../jobs/payload.ts';
 import { pause } from '../lib/async.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import { safeText, utf8Bytes } from '../lib/json.ts';
-import {
-  MAX_CLAIM_BATCH,
-  MAX_NOTE_CHARS,
-  MAX_REASON_CHARS,
-  MAX_RESULT_BYTES,
-} from '../lib/limits.ts';
+import { MAX_NOTE_CHARS, MAX_REASON_CHARS } from '../lib/limits.ts';
 import type { Logger, LogFields, Timer, WaitPorts } from '../lib/ports.ts';
+import { createBatcher } from './batcher.ts';
 import { failed } from './ending.ts';
 import type { Ending } from './ending.ts';
-import { isRejection, sendUntilKnown } from './lease.ts';
+import { sendUntilKnown } from './lease.ts';
 import type {
   ClaimedJob,
   Completed,
@@ -26,8 +22,6 @@ import type {
   Success,
 } from './store.ts';
 
-/** A success waits at most this long for the report before it. */
-const MAX_REPORT_WAIT_MS = 50;
 /** The longest pause between two reports of a job whose row is locked. */
 const MAX_LOCKED_PAUSE_MS = 500;
 const FIRST_LOCKED_PAUSE_MS = 2;
@@ -205,9 +199,6 @@ function toOutcome(
 export type Completer = (success: Success, wasLocked: boolean) => Promise<Completed>;
 
 /**
- * Jobs that end while a report is on its way share the next one. So batches come by themselves, and a lone job never waits.
- * The results of a batch together are never larger than one result may be.
- *
  * A lone success takes the cheaper call, which would wait for a lock. No other call does, so none delays another job's report.
  *
  * @param defer runs a function when the jobs that are ending now have ended
@@ -217,55 +208,14 @@ export function createCompleter(
   timer: Timer,
   defer: (run: () => void) => void,
 ): Completer {
-  let waiting: { success: Success; resolve: (end: Completed | Promise<Completed>) => void }[] = [];
-  let bytes = 0;
-  let hasLocked = false;
-  let inFlight = 0;
-  let cancelWait: (() => void) | undefined;
-
-  const sendAlone = async (success: Success): Promise<Completed> =>
-    (await store.complete([success], false))[0] ?? { outcome: 'lease_lost' };
-  const flush = (): void => {
-    const batch = waiting;
-    if (batch.length === 0) return;
-    cancelWait?.();
-    waiting = [];
-    bytes = 0;
-    const mayWait = batch.length === 1 && inFlight === 0 && !hasLocked;
-    inFlight += 1;
-    void store
-      .complete(
-        batch.map(({ success }) => success),
-        mayWait,
-      )
-      .then(
-        (ends) => batch.forEach((one, at) => one.resolve(ends[at] ?? { outcome: 'lease_lost' })),
-        (error: unknown) => {
-          // One report may have caused a rejection, so each job then reports alone.
-          const isSplit = batch.length > 1 && isRejection(error);
-          for (const { success, resolve } of batch)
-            resolve(isSplit ? sendAlone(success) : Promise.reject(error as Error));
-        },
-      )
-      .then(() => {
-        inFlight -= 1;
-        flush();
-      });
-    hasLocked = false;
+  const locked = new WeakSet<Success>();
+  const send = createBatcher(timer, defer, (successes: Success[], isLone) =>
+    store.complete(successes, isLone && !successes.some((one) => locked.has(one))),
+  );
+  return (success, wasLocked) => {
+    if (wasLocked) locked.add(success);
+    return send(success, sizeOf(success.result) + sizeOf(success.result_types));
   };
-  return (success, wasLocked) =>
-    new Promise((resolve) => {
-      const size = sizeOf(success.result) + sizeOf(success.result_types);
-      if (bytes + size > MAX_RESULT_BYTES) flush();
-      bytes += size;
-      hasLocked ||= wasLocked;
-      waiting.push({ success, resolve });
-      if (waiting.length >= MAX_CLAIM_BATCH) return flush();
-      // The first success of a batch decides when it is sent.
-      if (waiting.length > 1) return;
-      if (inFlight === 0) defer(flush);
-      else cancelWait = timer.after(MAX_REPORT_WAIT_MS, flush);
-    });
 }
 
 function sizeOf(json: unknown): number {

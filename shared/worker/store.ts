@@ -62,8 +62,10 @@ export type Reported = {
   readonly keyed_queue?: string | null;
 };
 
-/** `locked`: another transaction holds the row of the job, and nothing has changed. */
-export type Completed = Reported | { readonly outcome: 'locked' };
+/** Another transaction holds the row of the job, and nothing has changed. */
+export type Locked = { readonly outcome: 'locked' };
+
+export type Completed = Reported | Locked;
 
 export type Heartbeat = {
   readonly outcome: 'held' | 'lease_lost';
@@ -139,6 +141,10 @@ export interface StepStore {
     page: Pick<Args<'load_steps'>, 'after' | 'after_position'>,
   ): Promise<readonly LoadedRow[]>;
   write(lease: LeaseArgs, write: StepWrite): Promise<StepWritten>;
+  /** Writes 1 to 100 steps of any jobs in one commit, and waits for no lock. Returns their outcomes in the same order. */
+  readonly saveAll?: (
+    steps: readonly (LeaseArgs & Extract<StepWrite, { routine: 'save_step' }>)[],
+  ) => Promise<readonly (StepWritten | Locked)[]>;
   /** Opens and decides waits. `leasehold.wait` explains the rows. */
   wait(
     lease: LeaseArgs,

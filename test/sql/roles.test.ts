@@ -35,6 +35,7 @@ const WORKER = [
   'load_output_beside',
   'resume',
   'save_step',
+  'save_steps',
   'next_round',
   'wait',
   'pause',

@@ -186,8 +186,8 @@ async function connect(pool: PoolInternals, timer: Timer): Promise<SqlClient> {
 type Client = Pick<SqlClient, 'query'>;
 type Statement = Parameters<Client['query']>[0];
 
-/** The statements that run for every job. */
-const FREQUENT = /\bleasehold\.(?:claim|complete|enqueue)/;
+/** The statements that run for every job or step. */
+const FREQUENT = /\bleasehold\.(?:claim|complete|enqueue|save_steps)/;
 /** A connection that sends fewer frequent statements than this is not worth the check. */
 export const PREPARE_AFTER = 20;
 /** The app has removed our statement (`discard all`), or a migration has changed its columns. It did not run. */

@@ -4,6 +4,7 @@
 -- (load_steps), and a step that is done returns its stored result instead of running again.
 --
 --   save_step     records the result or the error of a step
+--   save_steps    does so for many steps at once, with a short way for plain ones
 --   next_round    ends a round of a loop, and deletes the steps of that round
 --   spawn         adds children, in the same commit as their step
 --   wait          opens and decides waits for a time, a signal, children or a person. If none is over, the lease can end
@@ -244,11 +245,15 @@ $$;
 
 -- leasehold.retry_budget: for how long a job may be retried after it has made progress. Internal.
 create or replace function leasehold.retry_budget(p_job_id uuid) returns interval
-language sql
+language plpgsql
 stable
 as $$
-  select make_interval(secs => coalesce(j.retry_budget_seconds, q.retry_budget_seconds, 604800))
-  from leasehold.jobs j
-  left join leasehold.queues q on q.name = j.queue
-  where j.id = p_job_id
+begin
+  return (
+    select make_interval(secs => coalesce(j.retry_budget_seconds, q.retry_budget_seconds, 604800))
+    from leasehold.jobs j
+    left join leasehold.queues q on q.name = j.queue
+    where j.id = p_job_id
+  );
+end
 $$;

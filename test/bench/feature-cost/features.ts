@@ -109,13 +109,10 @@ function jobs({ perCall = 1, options, work, failsOnce = false }: Life): Feature[
 async function steps(sql: Sql, lease: Lease, count: number): Promise<void> {
   const held = { job_id: lease.job_id, owner: lease.owner, fencing_token: lease.fencing_token };
   await callSql(sql, 'load_steps', held);
-  for (let step = 0; step < count; step += 1)
-    await callSql(sql, 'save_step', {
-      ...held,
-      name: `step-${step}`,
-      state: 'done',
-      result: `"${text(100)}"`,
-    });
+  for (let at = 0; at < count; at += 1) {
+    const step = { ...held, name: `step-${at}`, state: 'done', result: `"${text(100)}"` };
+    await callSql(sql, 'save_steps', { owner, steps: [step] });
+  }
 }
 
 async function events(sql: Sql, _queue: string, count: number): Promise<void> {

@@ -74,7 +74,7 @@ export const LOADS: readonly Load[] = [
     types: 100,
     targets: { 'graphile-batched': 0.35, 'pg-boss': 0.97 },
   },
-  { name: 'five-steps', kind: 'steps', jobs: 600, concurrency: 20, targets: { dbos: 1.5 } },
+  { name: 'five-steps', kind: 'steps', jobs: 600, concurrency: 20, targets: { dbos: 3 } },
   { name: 'other-process', kind: 'latency', jobs: 25, concurrency: 10 },
 ];
 

@@ -64,6 +64,26 @@ withFront('X.1 jobs in two databases', () => {
     );
   });
 
+  test('R.9 a batch of steps keeps its order, and a database that is down stops only its own', async () => {
+    const ids = [await running('in-second'), await running('in-home'), await running('in-second')];
+    const save = (name: string) =>
+      call(
+        cluster.front,
+        'save_steps',
+        'w',
+        ids.map((job_id, at) => ({ job_id, fencing_token: 1, name: name + at, state: 'done' })),
+      );
+    expect(await save('a')).toMatchObject(
+      ids.map((_, at) => ({ outcome: 'saved', name: `a${at}` })),
+    );
+    await cluster.second.stop();
+    expect(await save('b')).toMatchObject([
+      { outcome: 'locked' },
+      { outcome: 'saved', position: 2 },
+      { outcome: 'locked' },
+    ]);
+  });
+
   test('X.1 a batch over two databases, or children in another one, are refused by name', async () => {
     const jobs = [newJob({ queue: 'in-home' }), newJob({ queue: 'in-second' })];
     const names = 'the queue "in-home" lives in the database "home", and "in-second" in "second"';

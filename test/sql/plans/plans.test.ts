@@ -114,6 +114,23 @@ describe('query plans of the most frequent calls', () => {
     expect(claimed.length + completed.length).toBeLessThanOrEqual(10);
   });
 
+  test('R.9 plain steps of 50 jobs are written by one statement, which finds each job by key', async () => {
+    await fillQueue(db.pool, 'steps', 50);
+    const { rows } = await client.query<object>(
+      `select job_id, fencing_token from leasehold.claim('steps', 'w', gen_random_uuid(), 300, p_limit => 50)`,
+    );
+    const call = `select * from leasehold.save_steps('w', $1)`;
+    const named = (name: string) => [
+      JSON.stringify(rows.map((job) => ({ ...job, name, state: 'done' }))),
+    ];
+    await client.query(call, named('warm-up'));
+    const statements = await explain(client, call, named('a'));
+    expect(rows).toHaveLength(50);
+    expect(planFaults(statements, { sortsItsInput: true })).toEqual([]);
+    expect(statements.filter(({ text }) => text.includes('insert into'))).toHaveLength(1);
+    expect(pagesOf(statements) / rows.length).toBeLessThan(50);
+  });
+
   test.each([1, 1_000])(
     'enqueue_batch of %i jobs with keys scans no whole table, and reads fewer than 45 pages per job',
     async (count) => {

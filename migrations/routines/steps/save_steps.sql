@@ -1,0 +1,122 @@
+-- leasehold.save_steps: records up to 100 steps of one worker's jobs, in one commit.
+--
+--   p_owner  the worker
+--   p_steps  a JSON array of {"job_id", "fencing_token", "name", "state", "result", "result_types", "failures", "took_ms",
+--            "backoff_ms"}, as for leasehold.save_step. The last five are optional
+--
+-- It has the effect and the rows of one leasehold.save_step for each, in the given order. But it waits for no job: if another
+-- transaction has locked one, its steps get the outcome "locked", and the caller sends them again. Raises LH001.
+-- Example: select * from leasehold.save_steps('worker-7', '[{"job_id": "…", "fencing_token": 3, "name": "a", "state": "done"}]');
+create or replace function leasehold.save_steps(p_owner text, p_steps jsonb)
+returns setof leasehold.step_result
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+set enable_hashjoin = off
+set enable_mergejoin = off
+as $$
+declare
+  v_held uuid[];
+  v_now timestamptz;
+  v_indexes bigint[];
+  v_saved leasehold.step_result[];
+  v_locked leasehold.step_result;
+  w record;
+begin
+  if jsonb_typeof(p_steps) is distinct from 'array' or jsonb_array_length(p_steps) not between 1 and 100 then
+    raise exception using errcode = 'LH001', message = 'steps: give an array of 1 to 100 steps';
+  end if;
+  -- A statement of its own, so that the next one sees all steps that were committed before the lock.
+  v_held := array(
+    select s.job_id
+    from leasehold.job_state s
+    where s.job_id = any (array(select i.job_id from jsonb_to_recordset(p_steps) i (job_id uuid)))
+    for no key update skip locked
+  );
+  v_now := clock_timestamp();
+
+  -- The short way. A step is plain if it is new, done and outside of loops. A job goes this way if all its steps here are plain
+  -- and within the limits, and if leasehold.write_step would change nothing in its row but retry_until.
+  with sent as (
+    select i.*, row_number() over (partition by i.job_id order by i.ordinality) as nth,
+      coalesce(octet_length(i.result::json::text), 0) + coalesce(octet_length(i.result_types::json::text), 0) as bytes
+    from rows from (jsonb_to_recordset(p_steps) as (
+      job_id uuid, fencing_token bigint, name text, state text, result text, result_types text, failures int, took_ms int, backoff_ms bigint
+    )) with ordinality i
+  ),
+  plain as (
+    select i.job_id, min(i.fencing_token) as fencing_token, array_agg(i.name) as names, sum(i.bytes) as bytes
+    from sent i
+    group by i.job_id
+    having count(distinct i.name collate "C") = count(*) and min(i.fencing_token) = max(i.fencing_token) and every((
+      i.job_id = any (v_held) and i.fencing_token is not null and i.state = 'done' and i.backoff_ms is null
+      and char_length(i.name) between 1 and 500 and i.name !~ '[/[:cntrl:]]' and i.bytes <= 4194304
+    ) is true)
+  ),
+  progressed as (
+    update leasehold.job_state s
+    set retry_until = v_now + leasehold.retry_budget(s.job_id)
+    from plain p, lateral (
+      select count(*) as steps, coalesce(max(t.position), 0) as position, bool_or(t.name = any (p.names)) as has_name,
+        coalesce(sum(octet_length(t.result) + coalesce(octet_length(t.result_types), 0)), 0) as bytes
+      from leasehold.steps t
+      where t.job_id = p.job_id
+    ) stored
+    where s.job_id = p.job_id and s.fencing_token = p.fencing_token and s.owner = p_owner and s.stop_reason is null
+      and s.run_at >= v_now + make_interval(secs => s.lease_seconds) * 2 / 3
+      and s.attempt = 1 and s.unknown_failures = 0 and s.lease_expiries = 0
+      and s.cancel_requested_at is null and s.cancel_requested_by is null
+      and stored.has_name is not true and stored.steps + cardinality(p.names) <= 1000 and stored.bytes + p.bytes <= 33554432
+    returning s.job_id, s.started_at, s.run_at, stored.position
+  ),
+  saved as (
+    select i.*, j.started_at, j.run_at, j.position + i.nth as position
+    from sent i
+    join progressed j on j.job_id = i.job_id
+    order by i.ordinality
+  ),
+  inserted as (
+    insert into leasehold.steps (job_id, name, kind, state, result, result_types, fencing_token, started_at, ended_at, count, position)
+    select x.job_id, x.name, 'step', 'done', x.result, x.result_types, x.fencing_token,
+      greatest(x.started_at, v_now - greatest(x.took_ms, 0) * interval '1 millisecond'), v_now, greatest(x.failures, 0), x.position
+    from saved x
+  ),
+  logged as (
+    insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
+    select x.job_id, v_now, 'step', p_owner, x.fencing_token,
+      jsonb_build_object('name', x.name, 'kind', 'step', 'state', 'done', 'lease_expires_at', leasehold.iso(x.run_at))
+    from saved x
+  )
+  select array_agg(x.ordinality), array_agg(
+    ('saved', 'done', null, null, floor(extract(epoch from x.run_at - v_now) * 1000), false, null, x.name, x.position, null)::leasehold.step_result
+  )
+  into v_indexes, v_saved
+  from saved x;
+  if cardinality(v_saved) = jsonb_array_length(p_steps) then
+    return query select * from unnest(v_saved);
+    return;
+  end if;
+
+  v_locked.outcome := 'locked';
+  for w in
+    select i.*
+    from rows from (jsonb_to_recordset(p_steps) as (
+      job_id uuid, fencing_token bigint, name text, state text, result text, result_types text, failures int, took_ms int, backoff_ms bigint
+    )) with ordinality i
+  loop
+    if w.ordinality = any (v_indexes) then
+      return next v_saved[array_position(v_indexes, w.ordinality)];
+    elsif w.job_id <> all (v_held) and exists (select from leasehold.job_state s where s.job_id = w.job_id) then
+      return next v_locked;
+    else
+      return next leasehold.save_step(w.job_id, p_owner, w.fencing_token, w.name, w.state, w.result, coalesce(w.failures, 0),
+        w.took_ms, false, w.result_types, w.backoff_ms);
+    end if;
+  end loop;
+end
+$$;
+comment on function leasehold.save_steps is 'roles: worker; front: by hand';

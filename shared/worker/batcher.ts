@@ -1,0 +1,76 @@
+/**
+ * Lets writes share a statement: the successes of jobs, and steps. Writes that come while a statement is on its way share the next
+ * one. So batches come by themselves, and a lone write never waits.
+ */
+import { MAX_CLAIM_BATCH, MAX_RESULT_BYTES } from '../lib/limits.ts';
+import type { Timer } from '../lib/ports.ts';
+import { isRejection } from './lease.ts';
+
+/** A write waits at most this long for the batch before it. */
+const MAX_WAIT_MS = 50;
+const LEASE_LOST = { outcome: 'lease_lost' } as const;
+
+/** Sends a write of this size with others, and returns its own response. */
+export type Batcher<Write, Response> = (
+  write: Write,
+  bytes: number,
+) => Promise<Response | typeof LEASE_LOST>;
+
+/**
+ * A batch has up to 100 writes. Together they are never larger than the result of one job may be.
+ *
+ * @param defer runs a function when the writes that are coming now have come
+ * @param send returns the responses in the order of the writes. `isLone`: it gets one write, and no batch is on its way
+ */
+export function createBatcher<Write, Response>(
+  timer: Timer,
+  defer: (run: () => void) => void,
+  send: (writes: Write[], isLone: boolean) => Promise<readonly Response[]>,
+): Batcher<Write, Response> {
+  interface Waiting {
+    readonly write: Write;
+    readonly resolve: (response: Response | typeof LEASE_LOST) => void;
+    readonly reject: (error: unknown) => void;
+  }
+  let waiting: Waiting[] = [];
+  let waitingBytes = 0;
+  let inFlight = 0;
+  let cancelWait: (() => void) | undefined;
+
+  const sendBatch = (batch: Waiting[], isLone: boolean): Promise<void> =>
+    send(
+      batch.map(({ write }) => write),
+      isLone,
+    ).then(
+      (responses) => batch.forEach((one, at) => one.resolve(responses[at] ?? LEASE_LOST)),
+      (error: unknown) => {
+        // One write may have caused a rejection, so each then goes alone.
+        for (const one of batch)
+          if (batch.length > 1 && isRejection(error)) void sendBatch([one], false);
+          else one.reject(error);
+      },
+    );
+  const flush = (): void => {
+    const batch = waiting;
+    if (batch.length === 0) return;
+    cancelWait?.();
+    waiting = [];
+    waitingBytes = 0;
+    inFlight += 1;
+    void sendBatch(batch, batch.length === 1 && inFlight === 1).then(() => {
+      inFlight -= 1;
+      flush();
+    });
+  };
+  return (write, bytes) =>
+    new Promise((resolve, reject) => {
+      if (waitingBytes + bytes > MAX_RESULT_BYTES) flush();
+      waitingBytes += bytes;
+      waiting.push({ write, resolve, reject });
+      if (waiting.length >= MAX_CLAIM_BATCH) return flush();
+      // The first write of a batch decides when it is sent.
+      if (waiting.length > 1) return;
+      if (inFlight === 0) defer(flush);
+      else cancelWait = timer.after(MAX_WAIT_MS, flush);
+    });
+}
