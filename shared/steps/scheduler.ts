@@ -214,8 +214,10 @@ export class Scheduler {
   /** The three points of the overview. */
   #takeTurn(): Promise<unknown> {
     const journal = this.#journal;
+    // No branch may pass a loop that pauses before a round. The next attempt would take the round's output for a repeat.
+    const isHalted = [...this.#blocked].some(([{ task }, why]) => !task.work && isPause(why));
     const outcome = journal.outcomes.find(({ name }) => this.#calls.has(name));
-    if (outcome !== undefined) {
+    if (outcome !== undefined && !isHalted) {
       if (outcome.position > journal.knownUpTo)
         return journal.writing > 0 ? this.#untilChange() : journal.catchUp();
       const [first = outcome] = journal.outcomes;
@@ -229,7 +231,7 @@ export class Scheduler {
     const isBehind = this.#mindsGaps && this.#replay.isBehind;
     const patienceMs = isBusy ? 0 : this.#getPatienceMs();
     const suspendsNow = !isBusy && !isBehind && patienceMs <= 0 && this.#blocked.size === 0;
-    const isPollDue = this.#isPollDue || (this.#mayHaveMore && !isBusy);
+    const isPollDue = !isHalted && (this.#isPollDue || (this.#mayHaveMore && !isBusy));
     // Waits come first, so that they are open before a step asks for their answer.
     if (isPollDue && this.#waiting.size > 0 && !suspendsNow) return this.#decideWaits(false);
     if (this.#ready.size > 0) {

@@ -54,7 +54,7 @@ test('R.1 the response to a commit may come after its round has ended', async ()
   expect(await run()).toMatchObject({ outcome: 'suspended' });
 });
 
-test.each<[string, Script]>([
+test.each<[string, Script, number?]>([
   [
     'in a round that begins while the steps load',
     (ctx) =>
@@ -92,9 +92,20 @@ test.each<[string, Script]>([
       await Promise.all([loop('first'), loop('second')]);
     },
   ],
-])('R.5 a stream appears once %s', async (_, script) => {
+  [
+    'in a round that a hand-over has put off',
+    async (ctx) => {
+      await ctx.step('first', () => 1);
+      const round = (): undefined => {
+        ctx.stream('once');
+      };
+      await Promise.all([ctx.loop('loop', 0, round), ctx.sleep('rest', '0 s')]);
+    },
+    1,
+  ],
+])('R.5 a stream appears once %s', async (_, script, maxSteps = Infinity) => {
   const id = await add(script);
-  await run();
+  await run({ platform: { maxSteps } });
   expect(await runLater()).toMatchObject({ outcome: 'succeeded' });
   const { rows } = await pool.query<{ value: string }>(
     `select value from leasehold.output_chunks where job_id = $1 and kind = 'stream' order by position`,
