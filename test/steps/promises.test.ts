@@ -1,5 +1,6 @@
 /** Steps and waits beside each other. */
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { setImmediate } from 'node:timers/promises';
 import { describe, expect, expectTypeOf, test, vi } from 'vitest';
 
 import {
@@ -166,10 +167,14 @@ describe('R.1 steps', () => {
   test('every attempt sees the same winner, also if it reaches that one last', async () => {
     const winners: string[] = [];
     const id = await add(async (ctx) => {
+      await ctx.step('load the records', () => 1);
       const slow = ctx.step('slow', () =>
         until(`steps where job_id = $1 and name = 'quick'`, ctx.lease.jobId).then(() => 'slow'),
       );
-      const quick = pool.query('select').then(() => ctx.step('quick', () => 'quick'));
+      const quick = setImmediate()
+        .then(setImmediate)
+        .then(setImmediate)
+        .then(() => ctx.step('quick', () => 'quick'));
       winners.push(await Promise.race([slow, quick]));
       await slow;
       await ctx.waitFor('go');
