@@ -272,7 +272,7 @@ create table leasehold.job_state (
   cancel_reason text,
   -- The note of a person. The next worker gets it with the claim.
   note text,
-  -- One of the waits for which the last attempt has stopped; empty after a pause. The next claim is then no new start.
+  -- One of the waits that were open last; empty after a pause. The next claim is then no new start.
   waits_for text collate "C",
   -- True for a job that a parent awaits, and for one that has asked a question. Other jobs depend on its end.
   is_linked boolean,

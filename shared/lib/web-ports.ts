@@ -98,22 +98,26 @@ export function createAsyncStorage<Store>(): AsyncStorage<Store> | undefined {
 /** Tells code in which call of `run` it stands, also after an `await`. A timer that outlives the call no longer stands in it. */
 export function createAsyncScope<Entry extends object>() {
   const storage = createAsyncStorage<Entry>();
-  const running = new Set<Entry | undefined>();
+  // Weak, because a call that waits in a suspended job never ends.
+  const running = new WeakSet<Entry>();
+  let count = 0;
   return {
     isSupported: storage !== undefined,
     get(): Entry | undefined {
       const entry = storage?.getStore();
-      return running.has(entry) ? entry : undefined;
+      return entry && running.has(entry) ? entry : undefined;
     },
     async run<Value>(entry: Entry, run: () => Value | PromiseLike<Value>): Promise<Value> {
       running.add(entry);
+      count += 1;
       try {
         return await (storage ? storage.run(entry, run) : run());
       } finally {
         running.delete(entry);
+        count -= 1;
         try {
           // Before Node 24, the storage slows down every promise of the process.
-          if (running.size === 0) storage?.disable();
+          if (count === 0) storage?.disable();
         } catch {
           // Workers do not implement this, and do not need it.
         }

@@ -27,6 +27,8 @@ const SHORT_PAUSE_MS = 5000;
 const JITTER = 0.25;
 
 export interface StepRunInput extends SchedulerInput {
+  /** Whether the job would have no attempt left if it failed now. */
+  readonly isLastAttempt: () => boolean;
   /** That of the job. */
   readonly idempotencyKey: string;
   readonly write: (output: Output) => void;
@@ -42,8 +44,8 @@ export const currentStep = createAsyncScope<{
 interface Step extends StepOptions<unknown, unknown> {
   readonly name: string;
   readonly run: (step: StepContext) => unknown;
-  /** Whether an error that would fail the attempt is the step's last. */
-  readonly mustEnd: () => boolean;
+  /** Whether it runs beside other steps or waits. */
+  readonly isParallel: () => boolean;
 }
 
 /** A step that has not ended yet. */
@@ -128,12 +130,18 @@ export class StepRun {
     this.#mayHaveHappened &&= !isNotDone;
     // A step that was stopped, or that snoozes, has not failed.
     if (ending.kind !== 'failed' || this.#stopReason !== undefined) {
-      if (isNotDone) await this.#save('not_done');
+      // With a row, only this step snoozes, and the waits beside it go on.
+      const snoozesAlone =
+        ending.kind === 'snoozed' && !this.#mayHaveHappened && this.#step.isParallel();
+      if (isNotDone || snoozesAlone) await this.#save('not_done');
       throw error;
     }
     this.#failures += 1;
     const isPermanent = ending.failureClass === 'permanent';
-    const isLast = this.#failures >= attempts || (!this.#backoff && this.#step.mustEnd());
+    // The loser of a race must not take the job with it. So the handler gets its last error, and decides.
+    const isLast =
+      this.#failures >= attempts ||
+      (!this.#backoff && this.#input.isLastAttempt() && this.#step.isParallel());
     const runsAgain = !isPermanent && !isLast;
     const pauseMs = runsAgain ? this.#getPauseMs(ending.retryAfterMs) : undefined;
     // The handler's own transaction may have committed the step, and only its response was lost.

@@ -49,8 +49,6 @@ import type { Task } from './scheduler.ts';
 import type { PersonAnswer, SignalUrlPort, Steps } from './types.ts';
 
 export interface StepsInput<Context> extends StepRunInput {
-  /** Whether the job would have no attempt left if it failed now. */
-  readonly isLastAttempt: () => boolean;
   readonly enqueueHooks?: Chain;
   readonly createSignalUrl?: SignalUrlPort | undefined;
   /** Returns the context of a round, which has these step functions instead of the handler's. */
@@ -103,9 +101,8 @@ function createSteps<Context>(scope: Scope<Context>): Steps<Context> {
       const name = toFullName(shortName);
       const read = (record: StepRecord) => readStep(record, options?.schema);
       return once(scope, { name, kind: 'step', read }, (before) => {
-        // The loser of a race must not take the job with it. So the handler gets the last error, and decides.
-        const mustEnd = () => input.isLastAttempt() && scheduler.isParallel(name);
-        const step = new StepRun(input, journal, { ...options, name, run, mustEnd }, before);
+        const isParallel = () => scheduler.isParallel(name);
+        const step = new StepRun(input, journal, { ...options, name, run, isParallel }, before);
         return {
           wait: before?.backs_off === true ? { name, kind: 'step' } : undefined,
           work: (running) => step.work(running),

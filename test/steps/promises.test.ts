@@ -5,6 +5,7 @@ import { describe, expect, expectTypeOf, test, vi } from 'vitest';
 
 import {
   PermanentError,
+  RetryAfter,
   Snooze,
   StepNotDone,
   TransientError,
@@ -146,6 +147,27 @@ describe('R.1 waits', () => {
     expect(await run(what === 'a query' ? { timer: patient } : {})).toMatchObject({
       outcome: 'succeeded',
     });
+  });
+
+  test.each([
+    ['retrying', new RetryAfter('1 h')],
+    ['snoozed', new Snooze('1 h')],
+  ])('a time and a signal reach a job whose step is %s', async (outcome, error) => {
+    const poll = vi.fn<() => Promise<never>>(() => Promise.reject(error));
+    const id = await add((ctx) =>
+      Promise.race([
+        ctx.step('poll', poll),
+        Promise.all([ctx.sleep('rest', '1 min'), ctx.waitFor('paid')]),
+      ]),
+    );
+    expect(await run()).toMatchObject({ outcome });
+    await advanceAllClocks(pool, '61 s');
+    expect(await run()).toMatchObject({ outcome: 'suspended' });
+    expect(poll).toHaveBeenCalledOnce();
+    expect(await runLater()).toMatchObject({ outcome });
+    expect(await jobs.sendSignal(id, 'paid')).toBe('woken');
+    expect(await run()).toMatchObject({ outcome: 'succeeded' });
+    expect(poll).toHaveBeenCalledTimes(2);
   });
 
   test('a branch that reaches its step after the suspension resumes the job', async () => {

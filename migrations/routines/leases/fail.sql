@@ -40,6 +40,7 @@ declare
   v_code text;
   v_retry_at timestamptz;
   v_reason text;
+  v_waits_for text;
   v_state text := 'pending';
   v_unknown_failures int;
   v_escalates_after int;
@@ -104,6 +105,8 @@ begin
   end if;
   if v_state <> 'pending' then
     v_retry_at := null;
+  elsif r.waits_for <> '' then
+    select k.run_at, k.waits_for into v_retry_at, v_waits_for from leasehold.keep_waiting(r, v_retry_at) k;
   end if;
 
   perform leasehold.end_attempt(r, v_now, r.owner, 'failed', v_state, v_retry_at, p_error,
@@ -117,7 +120,7 @@ begin
       else
         perform leasehold.end_cancelled(r, r.cancel_requested_by, r.cancel_reason);
       end if;
-    when 'pending' then perform leasehold.requeue(r.job_id, v_retry_at, r.attempt, v_unknown_failures, 0);
+    when 'pending' then perform leasehold.requeue(r.job_id, v_retry_at, r.attempt, v_unknown_failures, 0, v_waits_for);
     else perform leasehold.bury(r, v_now, r.owner, v_reason, p_error, v_state);
   end case;
   return query select v_state, v_retry_at, leasehold.has_due(r.queue);

@@ -60,6 +60,7 @@ as $$
 declare
   v_now timestamptz;
   v_run_at timestamptz;
+  v_waits_for text;
   v_state text := 'pending';
   r leasehold.job_state;
 begin
@@ -92,6 +93,9 @@ begin
         v_run_at
       );
     end if;
+    if p_outcome = 'snoozed' and r.waits_for <> '' then
+      select k.run_at, k.waits_for into v_run_at, v_waits_for from leasehold.keep_waiting(r, v_run_at) k;
+    end if;
   end if;
   perform leasehold.end_attempt(r, v_now, r.owner, p_outcome, v_state, v_run_at, p_error,
     jsonb_build_object('reason', nullif(left(p_reason, 1000), ''), 'run_at', leasehold.iso(v_run_at)));
@@ -99,7 +103,7 @@ begin
     perform leasehold.end_cancelled(r, r.cancel_requested_by, r.cancel_reason);
   else
     perform leasehold.requeue(r.job_id, greatest(v_run_at, clock_timestamp()), r.attempt - 1, r.unknown_failures,
-      r.lease_expiries);
+      r.lease_expiries, v_waits_for);
     if p_delay_ms > 0 then
       -- The requested delay must not use up the retry budget, so the budget ends later by the same time. A job could
       -- postpone its end forever this way, so the number of snoozes is limited: see leasehold.snooze.

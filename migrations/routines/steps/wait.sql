@@ -116,6 +116,9 @@ begin
   select least(v_until, min(x.until)) into v_until
   from leasehold.steps x
   where x.job_id = p_job_id and x.position is null and x.until > v_now;
+  if not p_suspend and coalesce(r.waits_for, '') = '' then
+    update leasehold.job_state s set waits_for = v_waits_for where s.job_id = p_job_id; -- for leasehold.keep_waiting
+  end if;
   a.outcome := 'open';
   a.due_ms := ceil(extract(epoch from v_until - clock_timestamp()) * 1000);
   return next case when p_suspend then leasehold.suspend(p_job_id, v_waits_for, v_until) else a end;
@@ -294,5 +297,26 @@ begin
   perform leasehold.requeue(p_job_id, a.run_at, r.attempt - 1, r.unknown_failures, r.lease_expiries, p_name);
   update leasehold.job_state s set retry_until = a.run_at + leasehold.retry_budget(p_job_id) where s.job_id = p_job_id;
   return a;
+end
+$$;
+
+-- leasehold.keep_waiting: an attempt fails or snoozes until p_retry_at. If steps beside open waits are the reason, only these
+-- steps pause, and a signal or a time-out still reaches the job. Returns what leasehold.requeue needs. The caller has locked the
+-- job. Internal.
+create or replace function leasehold.keep_waiting(r leasehold.job_state, p_retry_at timestamptz, out run_at timestamptz, out waits_for text)
+language plpgsql
+as $$
+begin
+  run_at := p_retry_at;
+  update leasehold.steps t
+  set until = p_retry_at
+  where t.job_id = r.job_id and t.fencing_token = r.fencing_token and t.state in ('begun', 'retrying') and t.until is null
+    and exists (select from leasehold.steps w where w.job_id = r.job_id and w.state = 'open' and w.kind <> 'loop');
+  if found then
+    select greatest(least(p_retry_at, min(coalesce(leasehold.wait_over_at(w), w.until))), clock_timestamp()), min(w.name)
+    into run_at, waits_for
+    from leasehold.steps w
+    where w.job_id = r.job_id and w.state = 'open' and w.kind <> 'loop';
+  end if;
 end
 $$;
