@@ -191,7 +191,10 @@ type Request = UntypedOptions & { readonly type: string; readonly payload?: unkn
 /** JSON would silently empty a `Map` or a `Set`. These have a tag, as bytes and a `BigInt` do, and plain values have none. */
 function encodeJson(payload: unknown): PayloadFields {
   JSON.stringify(payload, (_key, value?: { [Symbol.toStringTag]?: string } | null) => {
-    const tag = value?.[Symbol.toStringTag];
+    const tag =
+      value instanceof Error || value instanceof RegExp
+        ? value.constructor.name
+        : value?.[Symbol.toStringTag];
     if (tag) throw new TypeError(`${tag} is not JSON: use createFullClient of leasehold/worker.`);
     return value;
   });

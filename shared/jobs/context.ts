@@ -6,7 +6,7 @@
 import type { NeonHttp, Transactional } from '../database/transaction.ts';
 import type { JsonObject } from '../lib/json.ts';
 import type { Clock, Logger } from '../lib/ports.ts';
-import type { Stored } from '../lib/values.ts';
+import type { IfStorable, Stored } from '../lib/values.ts';
 import type { ScheduleWriter } from '../schedules/write.ts';
 import type { SignalUrlPort, StepOptions, Steps, Stream } from '../steps/types.ts';
 import type { GuardedFetch } from '../worker/guarded-fetch.ts';
@@ -117,7 +117,7 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
    * @example await ctx.transaction('book', db, async (tx) => void (await tx.insert(bookings).values({ orderId })));
    */
   transaction<Db, Result, Output = Stored<Result>>(
-    name: string,
+    name: string & IfStorable<Result>,
     db: Db & Transactional<Db>,
     run: InTransaction<Db, Result>,
     options?: Omit<StepOptions<Result, Output>, 'check'>,

@@ -8,24 +8,19 @@
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { FieldProblem } from '../lib/errors.ts';
-import {
-  exceededJsonBound,
-  formatJsonPath,
-  parseJsonString,
-  utf8Bytes,
-  valueAt,
-} from '../lib/json.ts';
+import { exceededJsonBound, formatJsonPath, parseJsonString, utf8Bytes } from '../lib/json.ts';
 import type { JsonPath, JsonValue } from '../lib/json.ts';
 import { MAX_PAYLOAD_DEPTH, MAX_RESULT_BYTES } from '../lib/limits.ts';
 import { isUuid } from '../lib/names.ts';
 import { toFieldProblems } from '../lib/parse.ts';
 import type { ParseOutcome } from '../lib/parse.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
-import { decode, encode, explainUnstorable } from '../lib/values.ts';
-import { webClock } from '../lib/web-ports.ts';
+import { decode, encode, explainUnstorable, toComparable } from '../lib/values.ts';
+import type { OnOpaque } from '../lib/values.ts';
 import { withDefinedOptions } from './defined-options.ts';
 import type { DefinedOptions, JobFields } from './defined-options.ts';
 import type { PayloadDefault } from './options.ts';
+import type { findDefaults as FindDefaults } from './payload-defaults.ts';
 
 /** A payload as it is stored and sent. */
 interface StoredPayload {
@@ -57,13 +52,9 @@ interface PayloadRules extends DefinedOptions<never> {
 }
 
 type EncodedPayload = readonly [text: string, types: JsonValue | undefined];
-/** A default as the schema returns it, so its value need not be JSON. */
-type Default = Pick<PayloadDefault, 'path'> & { readonly value: unknown };
 type Schema = StandardSchema<unknown, unknown> | undefined;
-type Fields = Record<string, unknown>;
 
-/** Each name costs a run of the schema, and a record may have any number of names. */
-const MAX_DEFAULT_NAMES = 100;
+let findDefaults: typeof FindDefaults | undefined;
 
 /**
  * Writes what an app gives as the payload of a job or a signal: its JSON text, and its marks.
@@ -120,54 +111,18 @@ export async function parseNewPayload(
   const first = toComparable(value);
   if (first === undefined || first === encoded[0]) return unchanged;
 
-  const probe = copy();
-  const found = new Set<Default>();
-  if (!offerNewFields(probe, parse(encodePayload(type, value)), [], found)) return unchanged;
   const runAgain = async (input: unknown) => {
     const again = await checkPayload(schema, input).catch(() => undefined);
     return again?.ok === true ? toComparable(again.value) : undefined;
   };
-  await runAgain(probe);
-  const runWith = (defaults: readonly Default[]) =>
-    runAgain(structuredClone(withDefaults(copy(), defaults)));
-  const all = [...found];
-  const stored = (defaults: Default[]) => ({
-    ...toStored(encodePayload(type, withDefaults(copy(), defaults))),
-    defaults: defaults.map(toJsonDefault),
-    value,
-  });
-  if (all.length > 0 && (await runWith(all)) === first) return stored(all);
-
-  // A constant default need not be a valid input, as in `z.string().transform(Number).default(0)`. Then store the valid ones.
-  // Two runs can't tell which are constant, because both may read the same time.
-  const valid: Default[] = [];
-  for (const name of [...new Set(all.map(({ path }) => path.at(-1)))].slice(0, MAX_DEFAULT_NAMES)) {
-    let named = all.filter(({ path }) => path.at(-1) === name);
-    let result = await runWith(named);
-    // A schema that turns text into a date takes only the text.
-    if (result === undefined && encode(named)[1] !== undefined)
-      result = await runWith((named = named.map(toJsonDefault)));
-    const output: unknown = JSON.parse(result ?? 'null');
-    for (const one of named) {
-      const time = valueAt(value, one.path);
-      if (JSON.stringify(valueAt(output, one.path)) === toComparable(one.value)) valid.push(one);
-      else if (time instanceof Date && Math.abs(time.getTime() - webClock.now()) < 60_000) {
-        const path = formatJsonPath([...inside, ...one.path]);
-        const message = 'its default must be a valid input, as with z.date()';
-        throw invalidPayload(type, 'would differ in each attempt', [{ path, message }]);
-      }
-    }
-  }
-  if (valid.length > 0 && (await runWith(valid)) === first) return stored(valid);
-  const second = await runAgain(copy());
-  // One difference proves little: a clock may have ticked between two runs.
-  if (second === first || second === (await runAgain(copy()))) return unchanged;
-  throw invalidPayload(type, 'would differ in each attempt', [
-    {
-      path: formatJsonPath(inside),
-      message: 'its schema returns another value each time; create it in a default or a step',
-    },
-  ]);
+  const reject = (path: JsonPath, message: string) =>
+    invalidPayload(type, 'would differ in each attempt', [
+      { path: formatJsonPath([...inside, ...path]), message },
+    ]);
+  findDefaults ??= (await import('./payload-defaults.ts')).findDefaults;
+  const found = await findDefaults({ value, copy, runAgain, reject });
+  if (found === undefined) return unchanged;
+  return { ...toStored(encodePayload(type, found.payload)), defaults: found.defaults, value };
 }
 
 /**
@@ -254,69 +209,12 @@ function storageProblem(field: string, value: unknown): string | undefined {
     : undefined;
 }
 
-/** The JSON of a value, without its marks. Undefined: the value has no such form. */
-function toComparable(value: unknown): string | undefined {
-  try {
-    return encode(value)[0];
-  } catch {
-    return undefined;
-  }
-}
-
-/**
- * Adds a getter to `probe` for each field that only the output has. A field that the schema then reads is a default, and goes
- * into `found`. The others come from a transform, and are not stored: they may be large or secret.
- *
- * @returns whether the output has a value that the input lacks
- */
-function offerNewFields(
-  probe: unknown,
-  output: unknown,
-  parent: readonly string[],
-  found: Set<Default>,
-): boolean {
-  if (!isContainer(probe) || !isContainer(output))
-    return toComparable(probe) !== toComparable(output);
-  let differs = false;
-  for (const [key, value] of Object.entries(output)) {
-    const field = { path: [...parent, key], value };
-    if (Object.hasOwn(probe, key)) {
-      differs = offerNewFields(probe[key], value, field.path, found) || differs;
-      continue;
-    }
-    differs = true;
-    if (Array.isArray(probe)) continue;
-    const get = () => {
-      found.add(field);
-      return structuredClone(value);
-    };
-    Object.defineProperty(probe, key, { enumerable: true, get, set: () => {} });
-  }
-  return differs;
-}
-
-function withDefaults(payload: unknown, defaults: readonly Default[]): unknown {
-  for (const { path, value } of defaults) {
-    (valueAt(payload, path.slice(0, -1)) as Fields)[String(path.at(-1))] = value;
-  }
-  return payload;
-}
-
-/** Defaults are looked for in objects and arrays, but not in a `Map` or a `Set`. */
-function isContainer(value: unknown): value is Fields {
-  return Array.isArray(value) || Object.prototype.toString.call(value) === '[object Object]';
-}
-
 function parse([text, types]: EncodedPayload): unknown {
   return decode(JSON.parse(text), types);
 }
 
 function toStored([text, types]: EncodedPayload): Omit<NewPayload, 'value'> {
   return { payload: JSON.parse(text) as JsonValue, ...defined({ payload_types: types }) };
-}
-
-function toJsonDefault({ path, value }: Default): PayloadDefault {
-  return { path, value: JSON.parse(toComparable(value) ?? 'null') as JsonValue };
 }
 
 function invalidPayload(type: string, fault: string, problems: readonly FieldProblem[]) {
@@ -341,13 +239,13 @@ interface StorableResult {
  * @example toStorableResult({ total: 3 }) // { result: { total: 3 } }
  * @example toStorableResult(10n) // { result: '10', resultTypes: 'BigInt' }
  */
-export function toStorableResult(returned: unknown): StorableResult {
+export function toStorableResult(returned: unknown, onOpaque?: OnOpaque): StorableResult {
   if (returned === undefined) return {};
   let text: string | undefined;
   let types: JsonValue | undefined;
   let why = '';
   try {
-    [text, types] = encode(returned, 'result');
+    [text, types] = encode(returned, 'result', onOpaque);
   } catch (error) {
     why = explainUnstorable(error);
   }

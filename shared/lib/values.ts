@@ -1,5 +1,5 @@
 /**
- * Values that JSON has no form for: `Date`, `BigInt`, `Uint8Array`, `Set` and `Map`.
+ * Values that JSON has no form for: `Date`, `BigInt`, `Uint8Array`, `Set`, `Map` and `Error`.
  *
  * Each is stored as readable JSON. Marks that name the types are stored beside that JSON, never inside it. So no JSON from
  * outside, such as the body of a webhook, can turn into another type (docs/guides/dates-and-other-types.md).
@@ -12,7 +12,7 @@
  */
 import type { JsonValue } from './json.ts';
 
-type TypeName = 'Date' | 'BigInt' | 'Uint8Array' | 'Set' | 'Map';
+type TypeName = 'Date' | 'BigInt' | 'Uint8Array' | 'Set' | 'Map' | 'Error';
 
 /** The marks of a value. They have its shape, and leave out what is plain JSON. The JSON of a `Map` is a list of pairs. */
 export type TypeMarks =
@@ -21,6 +21,7 @@ export type TypeMarks =
 /**
  * A value after it was stored. `Date`, `bigint`, `Map`, `Set` and `Uint8Array` stay what they are, and a `Buffer` becomes a
  * `Uint8Array`. All else follows the rules of JSON: an instance of a class loses its methods, and `undefined` in a list is `null`.
+ * An error becomes a plain `Error`. What cannot be stored, such as a `Response`, gets a type that fits nowhere.
  */
 export type Stored<Value> = Value extends string | number | boolean | bigint
   ? Value
@@ -32,17 +33,62 @@ export type Stored<Value> = Value extends string | number | boolean | bigint
         ? Map<StoredItem<Key>, StoredItem<Item>>
         : Value extends ReadonlySet<infer Item>
           ? Set<StoredItem<Item>>
-          : Value extends { toJSON(): infer Json }
-            ? Stored<Json>
-            : Value extends readonly (infer Item)[]
-              ? StoredItem<Item>[]
-              : Value extends symbol | ((...args: never[]) => unknown)
-                ? undefined
-                : Value extends RegExp | ArrayBuffer | ArrayBufferView
-                  ? Record<string, unknown>
-                  : Value extends object
-                    ? { [Key in keyof Value]: Stored<Value[Key]> }
-                    : Value;
+          : [Value, 'stack'] extends [Error, keyof Value]
+            ? Error
+            : Value extends { toJSON(): infer Json }
+              ? Stored<Json>
+              : Value extends readonly (infer Item)[]
+                ? StoredItem<Item>[]
+                : Value extends symbol | ((...args: never[]) => unknown)
+                  ? undefined
+                  : Value extends Opaque
+                    ? NotStorable
+                    : Value extends object
+                      ? { [Key in keyof Value]: Stored<Value[Key]> }
+                      : Value;
+
+/** Objects whose content JSON cannot see. `arrayBuffer` finds a `Blob`, `Request` or `Response` of any runtime. */
+type Opaque =
+  | RegExp
+  | ArrayBuffer
+  | ArrayBufferView
+  | PromiseLike<unknown>
+  | WeakMap<object, unknown>
+  | WeakSet<object>
+  | { arrayBuffer(): unknown }
+  | { getReader(): unknown }
+  | { getSetCookie(): unknown }
+  | URLSearchParams
+  | FormData;
+
+/**
+ * `unknown`, or a type that nothing fits if the first four levels of `Value` hold something that cannot be stored. A plain
+ * conditional type would also reject each generic `Value`. For those, the compiler ignores a branch with `any`.
+ */
+export type IfStorable<Value> = ({ yes: unknown } & Record<
+  string,
+  NotStorable
+>)[// oxlint-disable-next-line typescript/no-explicit-any -- see above
+true extends HasOpaque<Value> ? any : 'yes'];
+
+type NotStorable = { 'This cannot be stored: return its data instead': never };
+
+type HasOpaque<Value, Depth extends 0[] = []> = unknown extends Value
+  ? false
+  : Depth['length'] extends 4
+    ? false
+    : Value extends string | number | Uint8Array | Error | { toJSON(): unknown }
+      ? false
+      : Value extends Opaque
+        ? true
+        : Value extends Iterable<infer Item>
+          ? HasOpaque<Item, [...Depth, 0]>
+          : Value extends object
+            ? { [Key in keyof Value]: HasOpaque<Value[Key], [...Depth, 0]> }[keyof Value]
+            : false;
+
+/** What to do with an `Opaque` value. `ignore` writes it as JSON does, for logs and comparisons. */
+export type OnOpaque = 'reject' | 'ignore';
 
 type StoredItem<Item> = Item extends void | symbol | ((...args: never[]) => unknown)
   ? null
@@ -68,6 +114,9 @@ const INTEGER = /^-?\d{1,1000}$/;
 /** A time without an offset would differ from host to host. */
 const INSTANT = /^[-+\d]+T[\d:.]+(?:Z|[-+]\d\d:\d\d)$/;
 
+const MAX_ERROR_FIELDS_CHARS = 8192;
+const MAX_CAUSES = 5;
+
 class Unstorable extends TypeError {}
 
 /**
@@ -75,15 +124,25 @@ class Unstorable extends TypeError {}
  * `undefined` or a function.
  *
  * @param name begins the path in an error
- * @throws {Unstorable} with the path of a cycle, or of a BigInt with more than 1,000 digits. Also what a getter or `toJSON` throws
+ * @throws {Unstorable} with the path of a cycle, of an `Opaque` value, or of a BigInt with more than 1,000 digits. Also what a getter or `toJSON` throws
  * @example encode({ at: new Date(0) }) // ['{"at":"1970-01-01T00:00:00.000Z"}', { at: 'Date' }]
  */
 export function encode(
   value: unknown,
   name = '$',
+  onOpaque: OnOpaque = 'reject',
 ): [text: string | undefined, types: TypeMarks | undefined] {
-  const types = findTypes(value, [name], []);
+  const types = findTypes(value, [name], [], onOpaque);
   return [JSON.stringify(value, types === undefined ? undefined : toJson), types];
+}
+
+/** The JSON of a value, without its marks. Undefined: the value has no such form. */
+export function toComparable(value: unknown): string | undefined {
+  try {
+    return encode(value, '$', 'ignore')[0];
+  } catch {
+    return undefined;
+  }
 }
 
 /** A payload in a request of the HTTP API. */
@@ -105,7 +164,12 @@ export function explainUnstorable(error: unknown): string {
     : '';
 }
 
-function findTypes(given: unknown, path: string[], parents: unknown[]): TypeMarks | undefined {
+function findTypes(
+  given: unknown,
+  path: string[],
+  parents: unknown[],
+  onOpaque: OnOpaque,
+): TypeMarks | undefined {
   if (typeof given !== 'bigint' && !hasFields(given)) return undefined;
   const { toJSON } = given as Fields;
   const value: unknown =
@@ -118,10 +182,16 @@ function findTypes(given: unknown, path: string[], parents: unknown[]): TypeMark
   if (parents.includes(given)) throw new Unstorable(`${path.join('.')} contains itself`);
   const fields = (type ? [...(value as unknown as Set<unknown>)] : value) as Fields;
   let inner: Record<string, TypeMarks> | undefined;
+  const keys = Object.keys(fields);
+  if (onOpaque === 'reject' && (keys.length === 0 || ArrayBuffer.isView(fields))) {
+    const tag = Object.prototype.toString.call(fields).slice(8, -1);
+    if (!/^(?:Object|Array|Number|String|Boolean)$/.test(tag))
+      throw new Unstorable(`${path.join('.')} has the type ${tag}; store its data instead`);
+  }
   parents.push(given);
-  for (const key of Object.keys(fields)) {
+  for (const key of keys) {
     path.push(key);
-    const found = findTypes(fields[key], path, parents);
+    const found = findTypes(fields[key], path, parents, onOpaque);
     path.pop();
     // Without a prototype, `__proto__` is a key like any other.
     if (found) (inner ??= Object.create(null) as Record<string, TypeMarks>)[key] = found;
@@ -133,10 +203,11 @@ function findTypes(given: unknown, path: string[], parents: unknown[]): TypeMark
 /** Reads the tag, because `instanceof` fails for values from another realm, such as under Jest. An invalid date has no type. */
 function typeOf(value: unknown): TypeName | undefined {
   if (typeof value !== 'object') return typeof value === 'bigint' ? 'BigInt' : undefined;
+  if (value instanceof Error) return 'Error';
   const tag = Object.prototype.toString.call(value);
   if (tag === '[object Object]' || (tag === '[object Date]' && Number.isNaN(Number(value))))
     return undefined;
-  return / (Date|Uint8Array|Set|Map)]/.exec(tag)?.[1] as TypeName | undefined;
+  return / (Date|Uint8Array|Set|Map|Error)]/.exec(tag)?.[1] as TypeName | undefined;
 }
 
 /** @param converted what `toJSON` has returned. That of a `Buffer` is of no use */
@@ -144,10 +215,46 @@ function toJson(this: Fields, key: string, converted: unknown): unknown {
   const value = typeOf(this[key]) ? this[key] : converted;
   const type = typeOf(value);
   if (type === 'Date') return new Date(value as Date).toJSON();
+  if (type === 'Error') return errorToJson(value as Error);
   if (type === 'BigInt') return String(value);
   if (type === 'Uint8Array')
     return btoa(Array.from(value as Uint8Array, (byte) => String.fromCharCode(byte)).join(''));
   return type ? [...(value as Set<unknown>)] : value;
+}
+
+/** The stack is left out, because a result may reach a browser. */
+function errorToJson(error: Error, parents: unknown[] = []): Fields {
+  const { name, message, cause, errors } = error as AggregateError;
+  const json: Fields = { name, message, ...readErrorFields(error) };
+  const chain = [...parents, error];
+  const isNew = (inner: unknown): inner is Error =>
+    typeOf(inner) === 'Error' && !chain.includes(inner) && parents.length < MAX_CAUSES;
+  if (isNew(cause)) json['cause'] = errorToJson(cause, chain);
+  if (Array.isArray(errors) && errors.every(isNew))
+    json['errors'] = errors.map((inner) => errorToJson(inner, chain));
+  return json;
+}
+
+/** The fields of an error that are plain data, as far as they fit into 8,192 characters of JSON. */
+export function readErrorFields(error: object): object {
+  let fields = {};
+  for (const key of ['code', ...Object.keys(error), 'cause']) {
+    if (['name', 'message', 'stack', 'failureClass'].includes(key)) continue;
+    try {
+      const text = JSON.stringify({ ...fields, [key]: (error as Fields)[key] }, plainData);
+      if (text.length <= MAX_ERROR_FIELDS_CHARS) fields = JSON.parse(text) as object;
+    } catch {
+      // The field is not JSON, so it is left out.
+    }
+  }
+  return fields;
+}
+
+/** Leaves out instances of classes, such as the request of an HTTP client with its credentials. */
+function plainData(this: Record<string, unknown>, key: string, value: unknown): unknown {
+  const original = this[key];
+  const kinds: unknown[] = [Object, Array, Date, undefined];
+  return typeof original !== 'object' || kinds.includes(original?.constructor) ? value : undefined;
 }
 
 /**
@@ -171,6 +278,19 @@ export function decode(json: unknown, types: unknown): unknown {
   }
   if (!hasFields(json)) return json;
   const value = (Array.isArray(json) ? [...(json as JsonValue[])] : { ...json }) as Fields;
+  if (
+    type === 'Error' &&
+    typeof value['name'] === 'string' &&
+    typeof value['message'] === 'string'
+  ) {
+    if (value['cause']) value['cause'] = decode(value['cause'], type);
+    if (Array.isArray(value['errors']))
+      value['errors'] = value['errors'].map((one) => decode(one, type));
+    return Object.defineProperties(
+      new Error(value['message']),
+      Object.getOwnPropertyDescriptors(value),
+    );
+  }
   // Only own fields are set, so `__proto__` never reaches a prototype.
   if (hasFields(inner))
     for (const key of Object.keys(value))

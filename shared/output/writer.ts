@@ -59,7 +59,7 @@ export function createOutputFunctions(
   return {
     stream: (given: unknown, name = 'text') => {
       const isText = name === 'text' && typeof given === 'string';
-      const value = isText ? given : toStorableResult(given ?? null).result;
+      const value = isText ? given : toStorableResult(given ?? null, 'ignore').result;
       write({ kind: 'stream', name: safeText(name, MAX_TAG_CHARS) || 'text', value });
     },
     log: {
@@ -114,7 +114,7 @@ export class OutputWriter {
     const { name, value } = output;
     if (output.kind === 'log') {
       const message = safeText(value, MAX_MESSAGE_CHARS);
-      const stored = toStorableResult({ message, fields: errorsToText(output.fields) });
+      const stored = toStorableResult({ message, fields: errorsToText(output.fields) }, 'ignore');
       return this.#add(output, stored.result ?? { message, fields: { left_out: true } });
     }
     if (name !== 'text' || typeof value !== 'string') return this.#add(output, value);

@@ -4,6 +4,7 @@
  */
 import { PermanentError, RECORDED_CLASSES } from '../jobs/errors.ts';
 import { ERROR_KIND } from '../lib/errors.ts';
+import { decode, encode, readErrorFields } from '../lib/values.ts';
 
 /**
  * Throw this in a step with a `check` if the other service has said that nothing happened: a rejection, not a lost connection.
@@ -33,9 +34,13 @@ export interface ErrorRecord {
   readonly stack?: string;
   readonly classes?: readonly string[];
   readonly fields?: object;
+  readonly cause?: unknown;
+  /** Name and message of each cause, from the outermost. The error of a job has only these. */
+  readonly causes?: readonly object[];
+  readonly errors?: readonly unknown[];
 }
 
-const MAX_FIELDS_CHARS = 8192;
+const MAX_INNER_CHARS = 32_768;
 
 /** Creates an error that is on record. Every attempt gets it, so the handler may catch it. */
 export function recordedError({
@@ -44,9 +49,19 @@ export function recordedError({
   classes = [],
   ...rest
 }: ErrorRecord): PermanentError {
-  const error = new PermanentError(code, message);
+  // A pull worker may report any JSON in these fields.
+  const causes: readonly object[] = Array.isArray(rest.causes) ? rest.causes : [];
+  const cause =
+    rest.cause ??
+    causes.reduceRight<unknown>(
+      (inner, one) => ({ name: 'Error', ...one, cause: inner }),
+      undefined,
+    );
+  const error = new PermanentError(code, message, { cause: decode(cause, 'Error') });
   const { name = error.name, stack, fields } = rest;
   Object.assign(error, fields, { name, stack, failureClass: error.failureClass });
+  if (Array.isArray(rest.errors) && !(fields && 'errors' in fields))
+    Object.assign(error, { errors: rest.errors.map((one) => decode(one, 'Error')) });
   return Object.defineProperty(error, RECORDED_CLASSES, { value: classes });
 }
 
@@ -55,7 +70,9 @@ export function isRecorded(thrown: unknown): thrown is PermanentError {
 }
 
 /** What a `catch` needs besides the message: the subclasses of `PermanentError`, and the error's own fields. */
-export function errorDetails(thrown: unknown): Pick<ErrorRecord, 'classes' | 'fields'> {
+export function errorDetails(
+  thrown: unknown,
+): Pick<ErrorRecord, 'classes' | 'fields' | 'cause' | 'errors'> {
   if (typeof thrown !== 'object' || thrown === null) return {};
   const error = thrown as Record<string, unknown>;
   const classes: string[] = [];
@@ -66,24 +83,20 @@ export function errorDetails(thrown: unknown): Pick<ErrorRecord, 'classes' | 'fi
   ) {
     classes.push(at.constructor.name);
   }
-  let fields = {};
-  for (const key of ['code', ...Object.keys(error)]) {
-    if (['name', 'message', 'stack', 'failureClass'].includes(key)) continue;
-    try {
-      const text = JSON.stringify({ ...fields, [key]: error[key] }, plainData);
-      if (text.length <= MAX_FIELDS_CHARS) fields = JSON.parse(text) as object;
-    } catch {
-      // The field is not JSON, so it is left out.
-    }
-  }
-  return { classes, fields };
+  return { classes, fields: readErrorFields(error), ...describeInner(error) };
 }
 
-/** Leaves out instances of classes, such as the request of an HTTP client with its credentials. */
-function plainData(this: Record<string, unknown>, key: string, value: unknown): unknown {
-  const original = this[key];
-  const kinds: unknown[] = [Object, Array, Date, undefined];
-  return typeof original !== 'object' || kinds.includes(original?.constructor) ? value : undefined;
+/** The cause, and the members of an `AggregateError`, with their fields. Without them, the short forms of the attempt's error count. */
+function describeInner(error: object): Pick<ErrorRecord, 'cause' | 'errors'> {
+  try {
+    const [text = '', type] = encode(error);
+    // Postgres stores neither U+0000 nor half of a surrogate pair.
+    if (type !== 'Error' || text.length > MAX_INNER_CHARS || /\\u(?:0000|d)/.test(text)) return {};
+    const { cause, errors } = JSON.parse(text) as ErrorRecord;
+    return { cause, ...(errors && { errors }) };
+  } catch {
+    return {};
+  }
 }
 
 const RULES = {

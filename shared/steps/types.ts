@@ -3,7 +3,7 @@ import type { AnyJob, JobInput, JobRequest, PayloadArgs, Returned } from '../job
 import type { Logger } from '../lib/ports.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Duration } from '../lib/time.ts';
-import type { Stored } from '../lib/values.ts';
+import type { IfStorable, Stored } from '../lib/values.ts';
 import type { SignalUrlOptions } from '../output/tokens.ts';
 
 /**
@@ -31,7 +31,7 @@ export interface Steps<Context> {
    * });
    */
   readonly step: <Result, Output = Stored<Result>>(
-    name: string,
+    name: string & IfStorable<Result>,
     run: (step: StepContext) => Result | PromiseLike<Result>,
     options?: StepOptions<NoInfer<Result>, Output>,
   ) => Promise<NoInfer<Output>>;
@@ -114,7 +114,7 @@ export interface Steps<Context> {
    * @example await ctx.loop('copy', 0, async (at) => ((await copy(at, 500)) ? at + 500 : undefined));
    */
   readonly loop: <Value>(
-    name: string,
+    name: string & IfStorable<Value>,
     first: Value,
     round: (value: Value, context: Context) => Promise<Value | undefined> | Value | undefined,
   ) => Promise<void>;

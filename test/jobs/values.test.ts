@@ -99,11 +99,48 @@ const dying = defineJob({
   run: () => Promise.reject(new PermanentError('broken', 'It is broken.')),
   onDead: ({ payload }) => void mourned.push(payload),
 });
+const refused = () => Object.assign(new Error('refused'), { code: 'ECONNREFUSED' });
+const fail = () => Promise.reject(new TypeError('fetch failed', { cause: refused() }));
+const failing = defineJob({ type: 'failing', maxAttempts: 1, run: fail });
+const catching = defineJob({
+  type: 'catching',
+  run: async (_job, ctx) => {
+    const [settled] = await ctx.step('all', () => Promise.allSettled([fail()]));
+    return [
+      (settled as PromiseRejectedResult).reason as unknown,
+      await ctx.step('one', fail, { attempts: 1 }).catch((error: unknown) => error),
+      await ctx.call('child', failing).catch((error: unknown) => error),
+    ];
+  },
+});
+const opaque = defineJob({
+  type: 'opaque',
+  schema: z.string(),
+  run: ({ payload }, ctx) => {
+    // @ts-expect-error -- it cannot be stored
+    if (payload === 'loop') return ctx.loop('loop', /a/, () => undefined);
+    // @ts-expect-error -- it cannot be stored
+    return payload === 'step' ? ctx.step('step', () => /a/) : /a/;
+  },
+});
 const NEXT_SLOT = 'select next_slot_at from leasehold.schedules where type = $1';
 const FLOW = { step: VALUE, children: ['plain', VALUE], signal: VALUE };
 
 const jobs = leasehold({
-  jobs: [typed, echo, batch, finishing, dated, flow, booking, listener, dying],
+  jobs: [
+    typed,
+    echo,
+    batch,
+    finishing,
+    dated,
+    flow,
+    booking,
+    listener,
+    dying,
+    failing,
+    catching,
+    opaque,
+  ],
   database: db.pool,
   logger: new RecordingLog(),
   access: () => ({ name: 'test', scopes: 'everything' }),
@@ -353,6 +390,64 @@ describe('J.6 marks from outside do no harm', () => {
       result_types: null,
       result_problem: 'result_too_large',
     });
+  });
+});
+
+describe('R.4 errors, and what cannot be stored', () => {
+  test('an error keeps its cause: as a value, from a step, and from a child', async () => {
+    const errors = (await resultOf(await jobs.enqueue(catching))) as Error[];
+    expect(errors.map((error) => `${String(error)}, ${String(error.cause)}`)).toEqual(
+      Array(3).fill('TypeError: fetch failed, Error: refused'),
+    );
+    for (const error of errors.slice(0, 2))
+      expect(error).toHaveProperty('cause.code', 'ECONNREFUSED');
+  });
+
+  test('an error in a payload keeps its members, and loses cycles and instances of classes', async () => {
+    const error = new AggregateError([refused()], 'all failed');
+    Object.assign(error, { cause: error, response: new Response() });
+    const result = (await resultOf(await client.enqueue('echo', error))) as AggregateError;
+    expect(Object.keys(result).toSorted()).toEqual(['errors', 'message', 'name']);
+    expect(result.errors[0]).toBeInstanceOf(Error);
+  });
+
+  test('a payload or a signal is rejected with the path and the type', async () => {
+    for (const value of [
+      new Blob([]),
+      new Response(),
+      /a/,
+      Promise.resolve(),
+      new Float32Array(1),
+      new Headers(),
+    ]) {
+      const message = `payload.value has the type ${value.constructor.name.replace('_', '')}`;
+      await expect(jobs.enqueue(echo, { value })).rejects.toThrow(message);
+      await expect(jobs.sendSignal(uuidv7(), 'data', { value })).rejects.toThrow(message);
+      expectTypeOf<
+        keyof Stored<typeof value>
+      >().toEqualTypeOf<'This cannot be stored: return its data instead'>();
+    }
+  });
+
+  test.for([
+    ['step', 'dead'],
+    ['loop', 'dead'],
+    ['handler', 'succeeded'],
+  ] as const)('a %s that gives one does not run again', async ([where, state]) => {
+    const { id } = await jobs.enqueue(opaque, where);
+    await jobs.runDue();
+    const { body } = await call('GET', `/jobs/${id}`);
+    expect(body).toMatchObject({ state });
+    expect(JSON.stringify(body)).toContain('result has the type RegExp');
+  });
+
+  test('a schema that creates one still gets its defaults stored', async () => {
+    const fields = {
+      text: z.string().transform((text) => new RegExp(text)),
+      id: z.string().default(uuidv7),
+    };
+    const request = defineJob({ type: 'search', schema: z.object(fields) }).job({ text: 'a' });
+    expect(await request['~newJob']()).toHaveProperty('payload.id');
   });
 });
 
