@@ -118,6 +118,57 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       expect(shop.observer.runs().filter(({ attempt }) => attempt > 1)).toEqual([]);
     });
 
+    test('R.1, R.3, R.7: two questions, a signal that beats a step, branches with a timeout, and a call', async () => {
+      const shop = await deploy(usual);
+      const { observer, api } = shop;
+      observer.release('ada');
+      const ids = await shop.add(
+        ...['ask', 'race', 'mail'].map((name) => ({ type: 'contract.close', name }) as const),
+      );
+      const retried = observer.started('bob/mail', 2).then(() => observer.release('bob'));
+      const [poll] = await observer.started('poll');
+      await api.call('POST', `/v1/jobs/${ids[1]}/signals`, { name: 'paid' });
+      const questions = () =>
+        shop.select<string>(
+          `select job_id from leasehold.job_state where stop_reason = 'question'`,
+        );
+      await expect.poll(questions, PATIENCE).toHaveLength(2);
+      for (const id of await questions()) {
+        const { jobs } = await api.call<{ jobs: [{ fencing_token: string }] }>(
+          'POST',
+          '/v1/claims',
+          { as_person: true, job_id: id },
+        );
+        await api.call('POST', `/v1/leases/${id}/complete`, {
+          fencing_token: jobs[0].fencing_token,
+          result: 'yes',
+        });
+      }
+      await expect.poll(() => poll.state, PATIENCE).toBe('cut');
+      await retried;
+      await shop.finish();
+
+      const results = ids.map((id) => api.job(id));
+      expect(await Promise.all(results)).toMatchObject([
+        { result: [{ answer: 'yes' }, { answer: 'yes' }] },
+        { result: { signal: 'paid' } },
+        { result: { title: 'May' } },
+      ]);
+      expect(
+        observer
+          .runs()
+          .map(({ name, state, attempt }) => `${name} ${state} ${attempt}`)
+          .toSorted(),
+      ).toEqual([
+        'ada/mail done 1',
+        'ada/remind done 1',
+        'bob/mail cut 1',
+        'bob/mail done 1',
+        'bob/remind done 1',
+        'poll cut 1',
+      ]);
+    });
+
     httpSuite(() => deploy(usual));
 
     test('J.2: a request waits for the result of the job that it has added', async () => {

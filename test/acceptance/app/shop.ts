@@ -73,6 +73,7 @@ export type JobType =
   | 'partner.call'
   | 'video.export'
   | 'order.fulfil'
+  | 'contract.close'
   | 'page.crawl'
   | 'list.import'
   | 'search.index'
@@ -184,8 +185,49 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
       if (count > 0) await ctx.enqueue(importList, { ...payload, count: count - 1 });
     },
   });
+  const makeReport = defineJob({
+    ...common,
+    type: 'report.make',
+    run: ({ payload }) => ({ title: payload.name }),
+  });
   return [
     resize,
+    makeReport,
+    defineJob({
+      ...common,
+      type: 'contract.close',
+      run: async ({ payload, attempt }, ctx) => {
+        const visit = (name: string, { signal }: Pick<JobContext, 'signal'>) =>
+          work({ name }, attempt, {
+            env: ctx.env,
+            idempotencyKey: ctx.idempotencyKey,
+            timeLeftMs: () => ctx.timeLeftMs(),
+            signal,
+          });
+        if (payload.name === 'ask')
+          return await Promise.all([
+            ctx.askPerson('legal', 'Fine?'),
+            ctx.askPerson('finance', 'Fine?'),
+          ]);
+        if (payload.name === 'race')
+          return await Promise.race([
+            ctx.waitFor('paid'),
+            ctx.step('poll the bank', (step) => visit('poll', step)),
+          ]);
+        await Promise.all(
+          ['ada', 'bob'].map(async (user) => {
+            await ctx.step(`mail ${user}`, (step) => visit(`${user}/mail`, step), {
+              timeout: '2 s',
+              attempts: 3,
+              backoff: '100 ms',
+            });
+            await ctx.sleep(`pause ${user}`, '200 ms');
+            await ctx.step(`remind ${user}`, (step) => visit(`${user}/remind`, step));
+          }),
+        );
+        return await ctx.call('report', makeReport, { name: 'May' });
+      },
+    }),
     importList,
     defineJob({ ...common, type: 'email.send', queue: 'email', run }),
     defineJob({
