@@ -18,13 +18,13 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     name: 'D.2 a step ignores the token',
     rule: 'no_lost_reports',
     shownBy: 3,
-    faults: [{ routine: 'enter_step', from: 'and s.fencing_token = p_fencing_token', to: '' }],
+    faults: [{ routine: 'lock_for_steps', from: 'and s.fencing_token = p_fencing_token', to: '' }],
   },
   {
     name: 'D.2 a step ignores the end of the lease',
     rule: 'no_lost_reports',
     shownBy: 3,
-    faults: [{ routine: 'enter_step', from: 'or job.run_at <= clock_timestamp()', to: '' }],
+    faults: [{ routine: 'lock_for_steps', from: 'r.run_at > clock_timestamp()', to: 'true' }],
   },
   {
     name: 'D.3 a signal does not lock its job',
@@ -118,7 +118,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     name: 'D.15 a question goes to the workers',
     rule: 'questions',
     shownBy: 3,
-    faults: [{ routine: 'wait', from: 'where s.job_id = v_question_id;', to: 'where false;' }],
+    faults: [{ routine: 'open_wait', from: 'where s.job_id = v_question_id;', to: 'where false;' }],
   },
   {
     name: 'D.15 a question is never withdrawn',
@@ -127,14 +127,26 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     faults: [{ routine: 'withdraw_question', from: "s.stop_reason = 'question'", to: 'false' }],
   },
   {
+    name: 'R.1 a signal wakes its job for only one of the open waits',
+    rule: 'waits_end',
+    shownBy: 3,
+    faults: [{ routine: 'signal', from: "t.state = 'open' and", to: 't.name = r.waits_for and' }],
+  },
+  {
+    name: 'R.1 two outcomes get the same position',
+    rule: 'steps_stay',
+    shownBy: 3,
+    faults: [{ routine: 'next_position', from: 'max(t.position)', to: 'min(t.position)' }],
+  },
+  {
     name: 'S1.12 the next attempt does not learn that a step has begun',
     rule: 'effects_once',
     shownBy: 3,
     faults: [
       {
         routine: 'load_steps',
-        from: 'on t.job_id = s.job_id',
-        to: "on t.job_id = s.job_id and t.state <> 'begun'",
+        from: 'where x.job_id = p_job_id',
+        to: "where x.job_id = p_job_id and x.state <> 'begun'",
       },
     ],
   },

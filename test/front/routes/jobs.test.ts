@@ -100,6 +100,28 @@ withFront('X.1 jobs in two databases', () => {
     ).toEqual([]);
   });
 
+  test.each(['race-in-home', 'in-second'])(
+    'R.1 several waits, their output and a resume reach a job of %s',
+    async (queue) => {
+      const { front } = cluster;
+      const id = await running(queue);
+      const chunk = { kind: 'stream', name: 'text', value: 'Hi', after_call: 'b' };
+      await call(front, 'append_output', id, 'w', 1, [{ seq: 1, ...chunk }]);
+      expect(await call(front, 'load_output_beside', id, 'w', 1)).toEqual([chunk]);
+      const over = ['a', 'b'].map((name) => ({ name, kind: 'sleep', timeout_ms: 0 }));
+      const later = { name: 'c', kind: 'sleep', timeout_ms: 3_600_000 };
+      expect(await call(front, 'wait', id, 'w', 1, [...over, later])).toMatchObject([
+        { name: 'a', position: 1 },
+        { name: 'b', position: 2 },
+      ]);
+      expect(await call(front, 'wait', id, 'w', 1, [later])).toMatchObject([
+        { outcome: 'suspended' },
+      ]);
+      expect(await call(front, 'resume', id, 1, 1200)).toEqual([true]);
+      expect(await claimJob(front.sql, queue, 'w')).toMatchObject({ job_id: id });
+    },
+  );
+
   test('K.9 jobs move to another queue only within their database', async () => {
     const { front } = cluster;
     const id = await addJob(front.sql, { queue: 'was-in-home', type: 'mail' });

@@ -5,7 +5,7 @@ import { streamRows } from './rows.ts';
 /** Open waits of jobs that are due later than anything in the log. An operator may postpone a job on purpose. */
 const SLEEPING = `
   select t.job_id from leasehold.job_state s
-  join leasehold.steps t on t.job_id = s.job_id and t.name = s.waits_for
+  join leasehold.steps t on t.job_id = s.job_id and s.waits_for <> '' and (t.name = s.waits_for or t.state = 'open')
   where s.lane in (1, 2, 3, 4, 9) and s.run_at > (select max(at) + interval '1 hour' from leasehold.job_events)
     and not exists (select from leasehold.job_events e where e.job_id = s.job_id and e.type = 'edited')`;
 
@@ -26,6 +26,12 @@ const CHECKS: readonly (readonly [rule: HistoryRule, text: string, query: string
        select from leasehold.children c join leasehold.job_state child on child.job_id = c.awaited_id
        where c.parent_id = t.job_id and c.step_id = coalesce((t.options -> 'spawn')::bigint, t.id)
          and c.state <> 'duplicate' and (child.lane <> 8 or t.options ->> 'on_dead_child' = 'wait'))`,
+  ],
+  [
+    'steps_stay',
+    'has outcomes without a position of their own',
+    `select t.job_id from leasehold.steps t where t.state in ('done', 'failed') or t.kind = 'loop' group by t.job_id
+     having count(*) <> count(distinct t.position)`,
   ],
   [
     'signals_once',

@@ -115,7 +115,7 @@ async function wakeAll(actor: Actor): Promise<void> {
   for (const queue of QUEUE_NAMES)
     await callRow(session.sql, 'free_keys', { queue, limit: 1000, actor: 'drain' });
   const rows = await session.sql.query<{ job_id: string }>(
-    `select job_id from leasehold.steps where kind = 'signal' and state = 'open'
+    `select job_id from leasehold.steps where kind = 'signal' and state = 'open' and options -> 'signals' ? 'go'
      except select job_id from leasehold.signals where not taken order by 1`,
     [],
   );

@@ -144,13 +144,30 @@ class Attempt {
     const what = `${routine} ${JSON.stringify(name)} of ${short(lease.job_id)} (${lease.fencing_token})`;
     // A wait commits late, so that signals and children often arrive in between.
     const options = { held: routine === 'wait' ? 3 : 0, reportsOn: [lease.job_id] };
-    return this.#actor.ask(what, (sql) => callStep(sql, lease, ...call), options);
+    // Half of the jobs race each wait against a signal that never comes.
+    const send = routine === 'wait' && /[0-7]$/.test(lease.job_id) ? raceWait : callStep;
+    return this.#actor.ask(what, (sql) => send(sql, lease, ...call), options);
   }
 
   #chance(share: number): boolean {
     return this.#actor.world.weather.hasSteps && this.#actor.random.chance(share);
   }
 }
+
+const raceWait: typeof callStep = async (sql, lease, _routine, name, kind, timeout_ms, options) => {
+  const loser = { name: 'loser', kind: 'signal', options: { signals: ['never'] } };
+  const [answer] = await sql.query<StepAnswer>(
+    'select outcome, state, result from leasehold.wait($1, $2, $3, $4)',
+    [
+      lease.job_id,
+      lease.owner,
+      lease.fencing_token,
+      JSON.stringify([{ name, kind, timeout_ms, options }, loser]),
+    ],
+  );
+  if (answer === undefined) throw new Error('wait returned no row');
+  return answer;
+};
 
 /**
  * Runs the steps of a job, if its type has any.

@@ -16,7 +16,7 @@ export async function fillQueue({ pool }: TestDatabase): Promise<void> {
       perform leasehold.check_keys(false);
       parent := leasehold.claim('emails', 'w', gen_random_uuid());
       perform leasehold.save_step(parent.job_id, 'w', 1, 'one', 'done', '{"z": 1,  "a": "\u0000"}');
-      perform leasehold.append_output(parent.job_id, 'w', 1, '[{"seq": 1, "kind": "stream", "name": "text", "value": "Hi 😀"}]');
+      perform leasehold.append_output(parent.job_id, 'w', 1, '[{"seq": 1, "kind": "stream", "name": "text", "value": "Hi 😀", "after_call": "one"}]');
       perform leasehold.signal(parent.job_id, 'go', '{"z": 1,  "a": 1e3}', p_autocommit => true);
       perform leasehold.spawn(parent.job_id, 'w', 1, 'mails', (
         select jsonb_agg(jsonb_build_object('id', leasehold.new_job_id(), 'queue', 'emails', 'type', 'child', 'payload', null))
