@@ -136,6 +136,7 @@ export const getJob = tool({
   title: 'Look at one job',
   description:
     'Returns everything about one job: payload, state, who has it, progress, its steps and waits, the last attempts with their errors, and its result. ' +
+    'Several waits can be `open` at once. ' +
     'This does not take the job: only the worker with the lease may work on it.',
   scope: 'read',
   hints: READ_ONLY,
@@ -187,7 +188,7 @@ const signal = tool({
   title: 'Send a signal to a job',
   description:
     'Tells a job that something has happened. Name the job by `job_id`, or by `queue` and `dedup_key`. The outcome is `woken` ' +
-    '(it waited for this signal), `buffered` (a later wait will find it) or `ended` (the signal came too late).',
+    '(it waited for this signal), `buffered` (a running job or a later wait will find it) or `ended` (the signal came too late).',
   scope: 'signal',
   hints: CHANGES,
   input: z

@@ -152,6 +152,7 @@ function stepDetails({
       ? counts.map(([name, count]) => `${name} ${count}`)
       : [`question ${question_id}`]),
     ...(state === 'open' && until !== null ? [`until ${until}`] : []),
+    ...(state === 'retrying' && until !== null ? [`runs again ${until}`] : []),
   ];
   return parts.join(', ') || null;
 }

@@ -66,6 +66,7 @@ const summaryFields = {
   type: z.string(),
   state: openEnum(JOB_STATES),
   /** Why a pending job cannot start yet, or null when it can. */
+  /** Of several open waits, this names one; `steps` has all. A step's own backoff counts as `sleep`. */
   waiting_for: openEnum(['time', 'ordering_key', 'dedup_key', 'pause', ...WAITS]).nullable(),
   priority: z.enum(PRIORITIES),
   run_at: instantText,
@@ -147,12 +148,15 @@ const jobStep = named(
   z.object({
     name: z.string(),
     kind: openEnum(['step', 'loop', 'spawn', ...WAITS]),
-    /** `open`: a wait or a loop that is not over. `uncertain`: an attempt started the step, and did not report its end. */
-    state: openEnum(['done', 'failed', 'open', 'retrying', 'running', 'uncertain']),
+    /**
+     * `open`: a wait or a loop that is not over; a job can have several. `withdrawn`: the job ended first, as when the wait has lost
+     * a race. `uncertain`: an attempt started the step, and did not report its end.
+     */
+    state: openEnum(['done', 'failed', 'open', 'retrying', 'running', 'uncertain', 'withdrawn']),
     fencing_token: bigIntText,
     started_at: instantText,
     ended_at: instantText.nullable(),
-    /** When the time of a wait is over. */
+    /** When the time of a wait is over, or when a step runs again after its own backoff. */
     until: instantText.nullable(),
     failures: count.nullable(),
     rounds: count.nullable(),

@@ -112,6 +112,33 @@ describe('large answers', () => {
     expect(body.steps.at(-1)?.result_json).toBe(JSON.stringify(result));
   });
 
+  test('R.8 large results hide neither small ones nor what an open wait needs', async () => {
+    const job = await startJob(app, 'large-steps');
+    const { id } = await job.read();
+    await job.save('small', 1);
+    const options = { question: 'Ship it?'.repeat(400), choices: ['yes'] };
+    const lease = 'job_id, owner, fencing_token';
+    const run = (call: string, ...values: unknown[]) =>
+      app.database.pool.query(
+        `select leasehold.${call} from leasehold.job_state where job_id = $1`,
+        [id, ...values],
+      );
+    const save = (name: string, bytes: number) =>
+      run(`save_step(${lease}, $2, 'done', to_json(repeat('x', $3))::text)`, name, bytes);
+    await run(
+      `wait(${lease}, $2, false)`,
+      JSON.stringify([{ name: 'ask', kind: 'question', options }]),
+    );
+    await save('huge', 4_000_000);
+    expect((await job.read()).steps).toMatchObject([
+      { result_json: '1' },
+      { options },
+      { result_left_out: true },
+    ]);
+    await save('nearly all the room', 1_048_000);
+    expect((await job.read()).steps[1]).toMatchObject({ options });
+  });
+
   test('a payload that would grow too large in the database is refused', async () => {
     // 1e308 takes 309 digits as text in the database.
     const payload = Array.from({ length: 30_000 }, () => 1e308);

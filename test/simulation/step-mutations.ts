@@ -129,7 +129,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
   {
     name: 'R.1 a signal wakes its job for only one of the open waits',
     rule: 'waits_end',
-    shownBy: 3,
+    shownBy: 12,
     faults: [{ routine: 'signal', from: "t.state = 'open' and", to: 't.name = r.waits_for and' }],
   },
   {
@@ -141,7 +141,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
   {
     name: 'S1.12 the next attempt does not learn that a step has begun',
     rule: 'effects_once',
-    shownBy: 3,
+    shownBy: 6,
     faults: [
       {
         routine: 'load_steps',

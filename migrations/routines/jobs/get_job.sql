@@ -7,8 +7,10 @@
 --   wait_reason  why a pending job does not start: see leasehold.job_wait_reason. That reads much, so p_explain = false
 --             leaves it null
 --   steps     in the order in which they were first recorded, each with:
---     state        as stored, but a begun step is "running" while its attempt runs, and "uncertain" afterwards
---     result_json  the result or the error as JSON text. Results and options are included up to 1 MiB in total, newest first
+--     state        as stored, but a begun step is "running" while its attempt runs, and "uncertain" afterwards. A wait, a loop
+--                  or a backoff that was not over when the job ended is "withdrawn"
+--     result_json  the result or the error as JSON text. Results and options are included up to 1 MiB in total: those of
+--                  open waits first, then the newest. A result that is larger by itself takes no room from the others
 --     children     for a spawn or a question: the number of children per state
 --
 -- Example: select leasehold.get_job('…');
@@ -86,6 +88,7 @@ as $$
           'name', t.name,
           'kind', t.kind,
           'state', case
+            when s.job_id is null and (t.state = 'open' or t.state = 'retrying' and t.until is not null) then 'withdrawn'
             when t.state <> 'begun' then t.state
             when s.lane = leasehold.lane('leased') and s.run_at > clock_timestamp() and s.fencing_token = t.fencing_token then 'running'
             else 'uncertain'
@@ -96,9 +99,9 @@ as $$
           'until', leasehold.iso(t.until),
           'failures', case t.kind when 'step' then t.count end,
           'rounds', case t.kind when 'loop' then t.count end,
-          'options', case when t.bytes <= 1048576 then t.options - 'spawn' end,
-          'result_json', case when t.bytes <= 1048576 then t.result end,
-          'result_left_out', t.result is not null and t.bytes > 1048576,
+          'options', case when t.fits then t.options - 'spawn' end,
+          'result_json', case when t.fits then t.result end,
+          'result_left_out', t.result is not null and not t.fits,
           'question_id', case t.kind when 'question' then (
             select c.child_id from leasehold.children c where c.parent_id = p_job_id and c.step_id = t.id
           ) end,
@@ -108,9 +111,16 @@ as $$
           ) end
         ) order by t.id), '[]')
         from (
-          select x.*, sum(leasehold.response_bytes(jsonb_build_array(x.result, x.options))) over (order by x.id desc) as bytes
-          from leasehold.steps x
-          where x.job_id = p_job_id
+          select y.*, y.may_fit and sum(leasehold.response_bytes(jsonb_build_array(y.result, y.options)))
+            filter (where y.may_fit) over (order by y.rank) <= 1048576 as fits
+          from (
+            -- octet_length does not read the text. So of 32 MiB, only the results that may fit are read and escaped.
+            select x.*, row_number() over by_need as rank,
+              n.bytes < 1048576 and sum(n.bytes) filter (where n.bytes < 1048576) over by_need <= 1048576 as may_fit
+            from leasehold.steps x, coalesce(octet_length(x.result), 0) n (bytes)
+            where x.job_id = p_job_id
+            window by_need as (order by x.state = 'open' and x.kind <> 'loop' desc, x.id desc)
+          ) y
         ) t
         left join leasehold.job_state s on s.job_id = t.job_id
       )
@@ -146,7 +156,7 @@ as $$
       when s.after_job_id is not null then 'dedup_key'
       when s.lane = leasehold.lane('parked') and leasehold.waits_for_key(s) then 'ordering_key'
       when leasehold.is_suspended(s) and s.run_at > clock_timestamp()
-        then (select case t.kind when 'step' then 'time' else t.kind end from leasehold.steps t where t.job_id = j.id and t.name = s.waits_for)
+        then (select case t.kind when 'step' then 'sleep' else t.kind end from leasehold.steps t where t.job_id = j.id and t.name = s.waits_for)
       when s.lane <> leasehold.lane('leased') and s.run_at > clock_timestamp() then 'time'
       when s.job_id is not null and not (s.lane = leasehold.lane('leased') and s.run_at > clock_timestamp())
         and exists (select 1 from leasehold.queues q where q.name = j.queue and q.paused_at is not null) then 'pause'

@@ -123,6 +123,24 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
   });
 });
 
+test('R.8 leasehold.get_job does not read the results that it leaves out', async () => {
+  const { job_id, owner, fencing_token } = await lab.start();
+  await db.pool.query(
+    `select leasehold.save_step($1, $2, $3, n::text, 'done', (select to_json(string_agg(md5(i::text), ''))::text from generate_series(1, 31000) i))
+     from generate_series(1, 32) n`,
+    [job_id, owner, fencing_token],
+  );
+  const { rows } = await db.pool.query<{ 'QUERY PLAN': [{ Plan: Record<string, number> }] }>(
+    'explain (analyze, buffers, format json) select leasehold.get_job($1)',
+    [job_id],
+  );
+  const plan = rows[0]?.['QUERY PLAN'][0].Plan;
+  // The results fill 4,000 pages. A new connection also reads about 1,200 of the catalogue.
+  expect(Number(plan?.['Shared Hit Blocks']) + Number(plan?.['Shared Read Blocks'])).toBeLessThan(
+    3000,
+  );
+});
+
 describe('a step with a check, as leasehold.get_job shows it', () => {
   test.each([
     [true, 'done'],

@@ -19,6 +19,7 @@ import { PRIORITY_NAMES } from '../../parts/job-fields.tsx';
 import { waitsInStep } from '../../parts/state.tsx';
 import { describe, isRejected, Problem } from '../../problem.ts';
 import { jobPath } from '../../router.ts';
+import { getAwaitedSignals } from './timeline-entries.ts';
 
 type Decision = 'retry' | 'discard';
 type Outcome = Resolved['jobs'][number];
@@ -240,26 +241,27 @@ export function cancelAction(board: Board, jobs: Jobs): AskedAction {
 }
 
 const SIGNAL_OUTCOMES: Readonly<Record<string, string>> = {
-  buffered: 'The signal is saved until the job waits for it.',
+  buffered: 'The signal is saved until the job takes it.',
   ended: 'The job had already ended.',
 };
 
-export function signalAction(board: Board, job: Job): AskedAction {
-  const wait = job.steps.find(({ kind, state }) => kind === 'signal' && state === 'open');
-  const names = wait?.options?.['signals'] as readonly string[] | undefined;
+/** @param chosen the name that the dialog starts with */
+export function signalAction(board: Board, job: Job, chosen?: string): AskedAction {
+  const names = [...new Set(job.steps.flatMap(getAwaitedSignals))];
   const signal_id = board.newClaimId();
   return {
     title: `Send a signal to ${nameOfJobs([job])}?`,
-    effect: names
-      ? `The job waits for ${names.join(' or ')}.`
-      : 'The job gets the signal when it waits for it.',
+    effect:
+      names.length > 0
+        ? `The job waits for ${names.join(' or ')}.`
+        : 'The job gets the signal when it waits for it.',
     confirm: 'Send the signal',
     fields: [
       {
         name: 'name',
         label: 'Name',
         required: true,
-        initial: names?.length === 1 ? names.join() : '',
+        initial: chosen ?? (names.length === 1 ? names.join() : ''),
       },
       { name: 'data', label: 'Payload as JSON', lines: 4, max: 100_000 },
     ],

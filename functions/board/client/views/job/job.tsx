@@ -36,7 +36,7 @@ import {
   Loading,
   Moment,
 } from '../../parts/parts.tsx';
-import { waitingFor } from '../../parts/state.tsx';
+import { waitingFor, waitsInStep } from '../../parts/state.tsx';
 import { isRejected } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
 import { EscalationActions } from '../people/decisions.tsx';
@@ -47,6 +47,7 @@ import {
   runNowAction,
   signalAction,
 } from './actions.ts';
+import { getAwaitedSignals, isWaiting } from './timeline-entries.ts';
 import { Timeline } from './timeline.tsx';
 
 export function JobView({ id }: { readonly id: string }) {
@@ -300,7 +301,7 @@ function toSentences(job: Job, now: number): Sentence[] {
   }
   if (job.finished_at === null)
     return [
-      waitingFor(job, now, job.wait_reason),
+      describeBranches(job) ?? waitingFor(job, now, job.wait_reason),
       isDebouncing(job) && 'Debounced: a newer job with its key would replace it',
       job.wait_reason?.cause === 'no_worker' && NO_WORKER_ADVICE,
       job.wait_reason?.cause === 'no_handler' && error,
@@ -317,6 +318,14 @@ function toSentences(job: Job, now: number): Sentence[] {
   if (job.debounce && replacedBy)
     return [`Debounced ${when}`, `The newer job ${shortId(replacedBy)} has replaced it`];
   return [`Cancelled ${when} by ${job.finished_by}`, job.reason];
+}
+
+/** `waiting_for` names only one of several waits. */
+function describeBranches(job: Job): string | undefined {
+  const { length } = job.steps.filter(isWaiting);
+  return length > 1 && waitsInStep(job) && !job.wait_reason
+    ? `${length} waits are open`
+    : undefined;
 }
 
 function isDebouncing(job: Job): boolean {
@@ -375,7 +384,7 @@ function JobActions({ job }: { readonly job: Job }) {
       )}
       {board.may('signal') && (isLive || (!job.finished_at && job.steps.length > 0)) && (
         <Button
-          class={job.waiting_for === 'signal' ? 'primary' : 'plain'}
+          class={isLive && job.steps.flatMap(getAwaitedSignals).length > 0 ? 'primary' : 'plain'}
           onClick={() => ask(signalAction(board, job))}
         >
           Send signal

@@ -33,7 +33,7 @@ const COVERED = new Set([
   'suspended',
 ]);
 
-/** Oldest first. `events` must have this order too. */
+/** Oldest first, but a join follows its spawn. `events` must be oldest first too. */
 export function toEntries(job: Job, events: readonly LogEvent[], allEvents: boolean): Entry[] {
   const { attempts, lease } = job;
   const entries: Entry[] = [
@@ -59,11 +59,9 @@ export function toEntries(job: Job, events: readonly LogEvent[], allEvents: bool
       detail: lease.owner,
     });
   }
-  if (
-    lease === null &&
-    (job.state === 'pending' || job.escalated) &&
-    !job.steps.some(({ state }) => state === 'open')
-  ) {
+  // One branch can fail while another has an open wait.
+  const isSuspended = last?.outcome === 'suspended' && job.steps.some(isWaiting);
+  if (lease === null && (job.state === 'pending' || job.escalated) && !isSuspended) {
     entries.push({
       key: 'next',
       name: job.escalated ? 'Needs a person' : 'Next attempt',
@@ -74,11 +72,10 @@ export function toEntries(job: Job, events: readonly LogEvent[], allEvents: bool
     });
   }
   for (const step of job.steps) {
-    const open = job.finished_at === null ? 'waiting' : 'cancelled';
-    const state = step.state === 'open' ? open : step.state;
-    // A step without an end stopped with its attempt. A wait lasts until the job ends.
+    const state = step.state === 'open' ? 'waiting' : step.state;
+    // A step without an end stopped with its attempt. A wait or a backoff lasts until the job ends.
     const stopped =
-      step.kind === 'step'
+      step.kind === 'step' && step.until === null
         ? attempts.find((one) => one.fencing_token === step.fencing_token)
         : undefined;
     const ended_at = step.ended_at ?? stopped?.ended_at ?? job.finished_at;
@@ -86,7 +83,21 @@ export function toEntries(job: Job, events: readonly LogEvent[], allEvents: bool
   }
   const position = ({ key, started_at }: Entry): number =>
     key === 'next' ? Infinity : Date.parse(started_at);
-  return entries.toSorted((left, right) => position(left) - position(right));
+  const byKey = new Map(entries.map((entry) => [entry.key, entry]));
+  return entries
+    .filter(({ step }) => step?.kind !== 'join')
+    .toSorted((left, right) => position(left) - position(right))
+    .flatMap((entry) => [entry, byKey.get(`${entry.key}/joined`) ?? []].flat());
+}
+
+/** Whether this is an open wait, or a step in its own backoff. */
+export function isWaiting({ kind, state, until }: JobStep): boolean {
+  return state === 'open' ? kind !== 'loop' : state === 'retrying' && until !== null;
+}
+
+/** The names of the signals that would end this wait now. */
+export function getAwaitedSignals({ state, options }: JobStep): readonly string[] {
+  return state === 'open' ? ((options?.['signals'] as string[] | undefined) ?? []) : [];
 }
 
 function eventEntry(event: LogEvent): Entry {

@@ -11,12 +11,21 @@ import { Ago, Button, errorText, Failure, Link, Moment } from '../../parts/parts
 import { getStateLook, State } from '../../parts/state.tsx';
 import { jobPath } from '../../router.ts';
 import { Answers, askResolveStep, askSendBack } from '../people/decisions.tsx';
-import { resolveAction } from './actions.ts';
+import { resolveAction, signalAction } from './actions.ts';
 import { groupLines, JobProgress, LogLines, useLogs } from './logs.tsx';
-import { createAxis, toEntries, type Axis, type Entry } from './timeline-entries.ts';
+import {
+  createAxis,
+  getAwaitedSignals,
+  isWaiting,
+  toEntries,
+  type Axis,
+  type Entry,
+} from './timeline-entries.ts';
 
 /** A narrower part of the ruler has no room for its duration. */
 const MIN_LABEL_PERCENT = 11;
+/** The newest spawns show their first children without a click. Each costs a request. */
+const PREVIEW = { spawns: 10, children: 5 };
 
 type History = ApiResult<'getJobHistory'>;
 
@@ -40,6 +49,7 @@ export function Timeline({ job }: { readonly job: Job }) {
   });
   const events = history.value?.events ?? [];
   const entries = toEntries(job, events, allEvents);
+  const previewed = job.steps.filter(({ kind }) => kind === 'spawn').slice(-PREVIEW.spawns);
   const logs = useLogs(job);
   const lines = groupLines(logs.value?.lines ?? [], entries);
   const periods = entries
@@ -119,6 +129,7 @@ export function Timeline({ job }: { readonly job: Job }) {
                   axis={axis}
                   now={now}
                   lines={lines.get(entry.key)}
+                  hasPreview={previewed.some((step) => step === entry.step)}
                 />
               ) : (
                 <EventRow key={entry.key} entry={entry} />
@@ -159,6 +170,7 @@ function BarRow(props: {
   readonly axis: Axis;
   readonly now: string;
   readonly lines: readonly LogLine[] | undefined;
+  readonly hasPreview: boolean;
 }) {
   const { job, entry, axis, lines } = props;
   const { started_at, waited_from, state = '', attempt, step } = entry;
@@ -172,7 +184,7 @@ function BarRow(props: {
   const outcome = step ? stepSummary(step) : FAILED.has(state) ? errorText(attempt?.error) : '';
   return (
     <li class={step ? 'entry step' : 'entry main'}>
-      <p title={entry.detail}>
+      <p title={entry.detail ?? entry.name}>
         <button
           type="button"
           class="entry-name"
@@ -196,6 +208,7 @@ function BarRow(props: {
         <span>{outcome}</span>
       </span>
       {step && <StepNeeds job={job} step={step} />}
+      {step?.kind === 'spawn' && (open || props.hasPreview) && <Children job={job} step={step} />}
       {lines && <LogLines lines={lines} step={step?.name} />}
       {open && (
         <div class="entry-open">
@@ -216,6 +229,7 @@ function BarRow(props: {
 
 function getTone({ state = '', attempt, step, byPerson }: Entry): string {
   if (attempt?.next_state === 'dead') return 'dead';
+  if (state === 'withdrawn') return 'idle withdrawn';
   if (FAILED.has(state)) return 'failed';
   if (byPerson || step?.kind === 'question') return 'ask';
   const waits = step ? ['sleep', 'signal', 'join'].includes(step.kind) : state === 'waiting';
@@ -250,19 +264,26 @@ function StepNeeds({ job, step }: Props) {
   const { name, state, question_id } = step;
   const mayDecide = board.may('operate') || job.lease?.owner === board.session.actor;
   const { question = 'Question', choices } = (step.options ?? {}) as WaitOptions;
-  const waits = state === 'open' && job.finished_at === null;
+  const waits = isWaiting(step);
+  const isNote = (question_id && state !== 'withdrawn') || state === 'uncertain';
   return (
-    <div class={question_id || state === 'uncertain' ? 'entry-needs note watch' : 'entry-needs'}>
+    <div class={isNote ? 'entry-needs note watch' : 'entry-needs'}>
       {question_id && (
         <p>
           <Link to={jobPath(question_id)}>{question}</Link>
         </p>
       )}
-      {waits && step.until && (
+      {waits && step.until && !job.dead && (
         <span class="small quiet">
-          Ends <Ago at={step.until} />
+          {step.kind === 'step' ? 'Runs again' : 'Ends'} <Ago at={step.until} />
         </span>
       )}
+      {board.may('signal') &&
+        getAwaitedSignals(step).map((signal) => (
+          <Button class="little" onClick={() => board.ask(signalAction(board, job, signal))}>
+            <span class="clip">Send “{signal}”</span>
+          </Button>
+        ))}
       {waits && question_id && step.children?.['open'] === 1 && board.may('human') && (
         <Answers id={question_id} text={question} choices={choices} />
       )}
@@ -278,7 +299,7 @@ function StepNeeds({ job, step }: Props) {
   );
 }
 
-/** The result or the children of a step. */
+/** The result of a step, and the retry from it. */
 function StepDetails({ job, step }: Props) {
   const board = useBoard();
   const result = useMemo(() => getResult(step), [step]);
@@ -288,11 +309,7 @@ function StepDetails({ job, step }: Props) {
       : askSendBack(board, job, step.name);
   return (
     <>
-      {step.kind === 'spawn' ? (
-        <Children job={job} step={step} />
-      ) : (
-        result !== null && <JsonTree value={result} />
-      )}
+      {step.kind !== 'spawn' && result !== null && <JsonTree value={result} />}
       {(job.dead ? board.may('operate') : job.escalated && board.may('human')) && (
         <Button class="little" onClick={retry}>
           Retry from this step
@@ -316,7 +333,8 @@ function stepSummary(step: JobStep): string {
   if (result_left_out) return 'Result is too large to show';
   if (kind === 'step') return state === 'done' ? '' : errorText(getResult(step));
   if (kind === 'sleep') return 'Sleep';
-  if (state === 'open') return (options as WaitOptions | null)?.signals?.join(' or ') ?? '';
+  if (state === 'open' || state === 'withdrawn')
+    return (options as WaitOptions | null)?.signals?.join(' or ') ?? '';
   const result = getResult(step);
   if (result === null) return kind === 'join' ? '' : 'Timed out';
   const end = result as Readonly<Record<string, string | undefined>>;
@@ -330,19 +348,29 @@ function stepSummary(step: JobStep): string {
 function Children({ job, step }: Props) {
   const { value, error, reload } = useLoaded('listChildren', { id: job.id, step: step.name });
   useEffect(reload, [stepSummary(step)]);
-  if (error !== undefined) return <Failure error={error} retry={reload} />;
+  const [isWhole, setWhole] = useState(false);
+  const all = value?.children ?? [];
+  const shown = isWhole ? all : all.slice(0, PREVIEW.children);
   return (
-    <ul class="latest">
-      {value?.children.map(({ id, type, state }) => (
-        <li key={id}>
-          <Link to={jobPath(id)}>
-            {type} <span class="mono">{shortId(id)}</span>
-          </Link>{' '}
-          <State look={getStateLook(state)}>
-            {state === 'open' || state === 'duplicate' ? sentence(state) : undefined}
-          </State>
-        </li>
-      ))}
-    </ul>
+    <div class="entry-children">
+      {error !== undefined && <Failure error={error} retry={reload} />}
+      <ul class="latest">
+        {shown.map(({ id, type, state }) => (
+          <li key={id}>
+            <Link to={jobPath(id)}>
+              {type} <span class="mono">{shortId(id)}</span>
+            </Link>{' '}
+            <State look={getStateLook(state)}>
+              {state === 'open' || state === 'duplicate' ? sentence(state) : undefined}
+            </State>
+          </li>
+        ))}
+      </ul>
+      {shown.length < all.length && (
+        <Button class="plain little" onClick={() => setWhole(true)}>
+          Show {all.length - shown.length} more
+        </Button>
+      )}
+    </div>
   );
 }
