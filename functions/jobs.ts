@@ -406,7 +406,11 @@ function createAdders(
           throw toEventError(error);
         },
       );
-      await hooks.start({ added, relay: published.outbox !== undefined });
+      await hooks.start({
+        added,
+        relay: published.outbox !== undefined,
+        dispatch: !!event['~options'].key,
+      });
       return published;
     },
   };

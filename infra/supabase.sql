@@ -77,6 +77,7 @@ begin
     or exists (select from leasehold.due_schedules(1))
     or exists (select from leasehold.parents_to_wake)
     or exists (select from leasehold.jobs_to_cancel)
+    or exists (select from leasehold.keyed_events where is_new)
     or coalesce(leasehold.queues_to_free(), '[]') <> '[]'
     or leasehold.outbox_next_due() <= clock_timestamp() is true
   )) then

@@ -43,6 +43,7 @@ create function leasehold.log_xact_id() returns xid8 language sql as $$ select n
 create function leasehold.check_queue_limit() returns trigger language plpgsql as $$ begin return null; end $$;
 create function leasehold.create_queues_now() returns trigger language plpgsql as $$ begin return null; end $$;
 create function leasehold.check_keys_now() returns trigger language plpgsql as $$ begin return null; end $$;
+create function leasehold.stamp_keyed_event() returns trigger language plpgsql as $$ begin return null; end $$;
 create function leasehold.reject_change() returns trigger language plpgsql as $$ begin return null; end $$;
 
 create table leasehold.queues (
@@ -274,7 +275,7 @@ create table leasehold.job_state (
   note text,
   -- One of the waits that were open last; empty after a pause. The next claim is then no new start.
   waits_for text collate "C",
-  -- True for a job that a parent awaits, and for one that has asked a question. Other jobs depend on its end.
+  -- True for a job that a parent awaits, that has asked a question or called a child, or that an event may cancel.
   is_linked boolean,
   -- Only in lanes 6 to 8: why and since when the job is there (always set), its last error, and who looks after it.
   stop_reason text,
@@ -594,6 +595,25 @@ create table leasehold.signals (
 );
 create index signals_by_id on leasehold.signals (id);
 create index signals_not_taken on leasehold.signals (job_id, name, position) where not taken;
+
+-- Published events with a key, for 7 days: see routines/steps/keyed_events.sql.
+create table leasehold.keyed_events (
+  id uuid primary key,
+  topic text collate "C" not null,
+  payload json,
+  payload_types jsonb,
+  actor text not null,
+  -- The time of the commit. So the event counts for a job that was added while the publisher's transaction was open.
+  at timestamptz not null default clock_timestamp(),
+  -- The dispatcher has yet to look for its waits.
+  is_new boolean not null default true
+);
+create index keyed_events_by_topic on leasehold.keyed_events (topic, at);
+create index keyed_events_by_age on leasehold.keyed_events (is_new, at);
+create constraint trigger stamp_at_commit after insert on leasehold.keyed_events
+  deferrable initially deferred
+  for each row execute function leasehold.stamp_keyed_event();
+create index steps_by_topic on leasehold.steps (((options ->> 'topic') collate "C")) where options ->> 'topic' is not null;
 
 -- Children and questions, with the step that created them: see routines/steps/join.sql. Retention keeps a child until its parent
 -- has finished.

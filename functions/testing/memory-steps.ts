@@ -2,9 +2,11 @@
  * The store of steps for `runOnce` and `rehearse`. A wait gets its reply from the test. Where the database would suspend the job,
  * time jumps to the first sleep or time-out instead. So a step or a reply wins against a long sleep, and a short sleep does too.
  */
+import type { EventRequest } from '../../shared/jobs/define-event.ts';
 import type { Job } from '../../shared/jobs/define-job.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
 import { readPayload, toStorableResult } from '../../shared/jobs/payload.ts';
+import { createPublication } from '../../shared/jobs/publish.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { webClock, webTimer } from '../../shared/lib/web-ports.ts';
 import { toStepResult } from '../../shared/steps/result.ts';
@@ -35,6 +37,8 @@ export interface Replies {
     readonly payload?: unknown;
     readonly by?: string;
   }[];
+  /** The events that were published for its waits, in their order: `[orderPaid.event(data)]`. */
+  readonly events?: readonly EventRequest[];
   /** The answers of people, by the name of the step. */
   readonly answers?: Readonly<Record<string, unknown>>;
   /** Says how a child ends. Children do not run. Default: each succeeds without a result. */
@@ -65,6 +69,7 @@ export function createMemorySteps(
   const steps = new Map<string, LoadedStep>();
   const spawned = new Map<string, readonly NewJob[]>();
   const signals = [...(replies.signals ?? [])];
+  const events = [...(replies.events ?? [])];
   /** When each wait or backoff is over. */
   const untils = new Map<string, number>();
   let [position, skippedMs, pausesLeft] = [0, 0, 0];
@@ -129,6 +134,10 @@ export function createMemorySteps(
     write: async (lease, write) =>
       lease.fencing_token === token ? store(toStep(write)) : { outcome: 'lease_lost' },
     wait: async (_lease, waits, suspend) => {
+      for (const event of events.splice(0)) {
+        const { keyed, data } = await createPublication(event, []);
+        if (keyed) signals.push({ signal: keyed.topic, payload: data });
+      }
       const calledAt = now();
       for (const { name, timeout_ms = Infinity } of waits)
         if (!untils.has(name)) untils.set(name, calledAt + timeout_ms);

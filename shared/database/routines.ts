@@ -80,6 +80,7 @@ export interface Routines {
   parked_event: { args: { consumer: string | null; aggregate_type: string | null; aggregate_id: string | null; sender?: string | null | undefined }; row: { event_id: string; version: string; event: unknown } };
   pause: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null }; row: { outcome: string; run_at: Date; more_due: boolean } };
   plan_request: { args: { actor: string | null; key: string | null; plan: unknown }; row: { plan_request: unknown } };
+  publish_keyed_events: { args: { events: unknown; actor: string | null }; row: { publish_keyed_events: number } };
   put_schedule: { args: { schedule: unknown; next_slot_at: string | null; actor: string | null; must_exist?: boolean | null | undefined }; row: { put_schedule: unknown } };
   quarantine_broken: { args: { queue: string | null; limit?: number | null | undefined }; row: { job_id: string; error_code: string; message: string; retry_at: Date } };
   quarantine_schedule: { args: { name: string | null; decided_until: string | null; sqlstate: string | null; message: string | null }; row: { quarantine_schedule: Date } };
@@ -110,7 +111,7 @@ export interface Routines {
   signal_by_key: { args: { queue: string | null; dedup_key: string | null; name: string | null; payload?: string | null | undefined; signal_id?: string | null | undefined; actor?: string | null | undefined; payload_types?: unknown; autocommit?: boolean | null | undefined }; row: { outcome: string; job_id: string; queue: string } };
   skip_events: { args: { event_ids: unknown; reason: string | null; actor: string | null }; row: { event_id: string; outcome: string } };
   snooze: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; delay_ms: string | number | null; reason?: string | null | undefined }; row: { outcome: string; run_at: Date } };
-  spawn: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; jobs: unknown }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date; name: string; position: number; due_ms: string } };
+  spawn: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; jobs: unknown; is_call?: boolean | null | undefined }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date; name: string; position: number; due_ms: string } };
   stats_gap: { args: Record<string, never>; row: { since: Date } };
   suggest_name: { args: { kind: string | null; name: string | null; only?: unknown }; row: { suggest_name: string } };
   wait: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; waits: unknown; suspend?: boolean | null | undefined }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date; name: string; position: number; due_ms: string } };
@@ -198,6 +199,7 @@ export const PARAMETERS = {
   parked_event: 'consumer aggregate_type aggregate_id sender',
   pause: 'job_id owner fencing_token',
   plan_request: 'actor key plan*',
+  publish_keyed_events: 'events* actor',
   put_schedule: 'schedule* next_slot_at actor must_exist',
   quarantine_broken: 'queue limit',
   quarantine_schedule: 'name decided_until sqlstate message',
@@ -228,7 +230,7 @@ export const PARAMETERS = {
   signal_by_key: 'queue dedup_key name payload signal_id actor payload_types* autocommit',
   skip_events: 'event_ids* reason actor',
   snooze: 'job_id owner fencing_token delay_ms reason',
-  spawn: 'job_id owner fencing_token name jobs*',
+  spawn: 'job_id owner fencing_token name jobs* is_call',
   stats_gap: '',
   suggest_name: 'kind name only*',
   wait: 'job_id owner fencing_token waits* suspend',

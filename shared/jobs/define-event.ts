@@ -2,7 +2,8 @@
  * Events: an app says what has happened, and need not know who cares.
  *
  * `defineEvent` names an event and its data. A job listens with `on: [event]`. `publish` adds one job per listener among the app's
- * `jobs`, in one statement (publish.ts). An event with `outbox` also goes to other services (shared/outbox/events.ts). Any other
+ * `jobs`, in one statement (publish.ts). An event with `outbox` also goes to other services (shared/outbox/events.ts). One with
+ * `key` is stored, and wakes and cancels jobs (migrations/routines/steps/keyed_events.sql). Any other
  * event has no row of its own: its jobs name it in their headers, and share a tag.
  */
 import type { StandardSchema } from '../lib/standard-schema.ts';
@@ -13,6 +14,8 @@ export interface EventOptions<Type extends string, Input, Output> {
   readonly type: Type;
   /** Checks the data: a schema of zod, valibot, arktype or another library with Standard Schema. Default: no data. */
   readonly schema?: StandardSchema<Input, Output>;
+  /** Says what the event is about, such as the id of an order, for `ctx.waitFor` and `cancelOn`. Type and key may have 92 characters together. */
+  readonly key?: (data: Output) => string;
   /**
    * Also sends the event to other services (docs/guides/send-events.md). Events about the same aggregate, such as order 42, go out
    * in order. `schemaVersion` tells receivers the version of the data. Default: the event stays in the app.

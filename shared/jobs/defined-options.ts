@@ -29,6 +29,11 @@ export interface DefinedOptions<Payload> {
   readonly expiresIn?: Duration;
   /** Returns the tenant of a job, 1 to 200 characters. Tenants take turns, each with up to 10 jobs at once (`keyConcurrency`). */
   readonly fairShare?: (payload: Payload) => string;
+  /** Cancels the job when one of these events is published with the key that `key` returns for the payload. Each takes one of the job's 20 tags. */
+  readonly cancelOn?: readonly {
+    readonly event: { readonly type: string; readonly '~options': { readonly key?: unknown } };
+    readonly key: KeyFunction<Payload>;
+  }[];
 }
 
 /** The options of a new job, by their SQL names. */
@@ -67,8 +72,14 @@ export function withDefinedOptions(
   const debounce = call.dedup_key === undefined ? definition.debounce : undefined;
   const debounceKey = call.debounce_key ?? key('debounce.key', debounce?.key);
   const waits = debounceKey === undefined ? undefined : debounce;
+  let { tags } = call;
+  for (const on of definition.cancelOn ?? []) {
+    const value = key('cancelOn', on.key);
+    if (value !== undefined) tags = [...(tags ?? []), `cancel:${on.event.type}=${value}`];
+  }
   return defined({
     ...call,
+    tags,
     priority: call.priority ?? definition.priority,
     max_attempts: call.max_attempts ?? definition.maxAttempts,
     ordering_key:

@@ -17,7 +17,9 @@ const PUBLISH_ALL = `select
   (select json_agg(json_build_object('outcome', a.outcome, 'version', a.version) order by i.ord)
    from jsonb_array_elements($3::jsonb) with ordinality i (v, ord),
      leasehold.append_event((v ->> 0)::uuid, v ->> 1, v ->> 2, v ->> 3, (v ->> 4)::jsonb, (v ->> 5)::bigint, (v ->> 6)::int,
-       (v ->> 7)::jsonb, (v ->> 8)::timestamptz, v ->> 9) a) as appended ${AUTOCOMMIT}`;
+       (v ->> 7)::jsonb, (v ->> 8)::timestamptz, v ->> 9) a) as appended`;
+/** It comes last, so that an event can cancel the jobs of an earlier one. */
+const KEYED = ', leasehold.publish_keyed_events($4::jsonb, $2::text)';
 
 type Row = { jobs: EnqueuedGroup[] | null; appended: NonNullable<Published['outbox']>[] | null };
 
@@ -32,14 +34,23 @@ export async function publishAll(
     outbox ? [newEventValues(outbox, APP.actor)] : [],
   );
   const newJobs = events.flatMap(({ jobs }) => jobs);
+  const dispatch = events.some(({ keyed }) => keyed);
   const [row] = await addThrough(hooks.enqueueHooks, newJobs, async (jobs) => {
     const values = [toBatchJson(jobs), APP.actor, toBatchJson(toAppend, 'events')];
-    return await explainMissingTables(sql.query<Row>(PUBLISH_ALL, values));
+    if (dispatch)
+      values.push(
+        toBatchJson(
+          events.map(({ id, keyed }) => keyed ?? { id }),
+          'events',
+        ),
+      );
+    const text = `${PUBLISH_ALL}${dispatch ? KEYED : ''} ${AUTOCOMMIT}`;
+    return await explainMissingTables(sql.query<Row>(text, values));
   }).catch((error: unknown) => {
     throw toEventError(error);
   });
   const added = readGroups(row?.jobs ?? []);
-  await hooks.start({ added, relay: toAppend.length > 0 });
+  await hooks.start({ added, relay: toAppend.length > 0, dispatch });
 
   const appended = (row?.appended ?? []).values();
   let end = 0;

@@ -2,6 +2,7 @@
  * Turns an event into what the database stores: a job for each listener, and with `outbox` an event for the relay. See
  * define-event.ts for an overview. Only an app that publishes loads this file.
  */
+import type { Statement } from '../database/transaction.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { MAX_TYPE_NAME_CHARS } from '../lib/limits.ts';
@@ -9,15 +10,20 @@ import { isValidName, TYPE_NAME_RULE } from '../lib/names.ts';
 import { webIds } from '../lib/web-ports.ts';
 import type { NewEvent } from '../outbox/events.ts';
 import type { EventRequest } from './define-event.ts';
+import type { DefinedOptions } from './defined-options.ts';
 import type { JobRequest } from './enqueue.ts';
 import type { EnqueueOptions, NewJob } from './options.ts';
 import { checkStorable, encodePayload, parseNewPayload, readPayload } from './payload.ts';
+import { toTopic } from './topic.ts';
 
 /** What `publish` needs of the result of `defineJob`. */
 export interface Listener {
   readonly type: string;
   job(payload: unknown, options: EnqueueOptions): JobRequest;
-  readonly '~options': { readonly on?: readonly { readonly type: string }[] };
+  readonly '~options': { readonly on?: readonly { readonly type: string }[] } & Pick<
+    DefinedOptions<never>,
+    'cancelOn'
+  >;
 }
 
 /** What one `publish` stores. */
@@ -27,6 +33,10 @@ export interface Publication {
   readonly data: unknown;
   readonly jobs: readonly NewJob[];
   readonly outbox?: NewEvent | undefined;
+  /** Only for an event with `key`: its entry for `leasehold.publish_keyed_events`. */
+  readonly keyed?: { readonly topic: string } | undefined;
+  /** Makes a statement store that entry too. */
+  readonly extend: (statement: Statement, actor: string) => Statement;
 }
 
 /**
@@ -53,6 +63,19 @@ export async function createPublication(
   const checked = await parseNewPayload(definition, encodePayload(type, data));
   const { payload, defaults = [], value } = checked;
   const eventId = id.toLowerCase();
+  const cancels = jobs.some((job) =>
+    job['~options'].cancelOn?.some((on) => on.event.type === type),
+  );
+  const keyed =
+    definition.key || cancels
+      ? {
+          id: eventId,
+          topic: toTopic(definition, definition.key?.(value)),
+          payload: JSON.stringify(payload),
+          payload_types: checked.payload_types,
+          defaults: defaults.length > 0,
+        }
+      : undefined;
   const link = {
     tags: [`event:${eventId}`],
     headers: { ...headers, event: type, event_id: eventId },
@@ -65,6 +88,15 @@ export async function createPublication(
   });
   return {
     id: eventId,
+    keyed,
+    extend: ({ text, values }, actor) => {
+      if (keyed === undefined) return { text, values };
+      const call = `leasehold.publish_keyed_events($${values.length + 1}::text::jsonb, $${values.length + 2}::text)`;
+      return {
+        text: `select p.* from ${call}, (${text}) p`,
+        values: [...values, JSON.stringify([keyed]), actor],
+      };
+    },
     data: readPayload(checked),
     jobs: await Promise.all(newJobs),
     outbox:

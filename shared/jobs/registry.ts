@@ -170,6 +170,7 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   dedupKey: true,
   uniqueKey: true,
   debounce: true,
+  cancelOn: true,
   expiresIn: true,
   fairShare: true,
   maxAttempts: true,

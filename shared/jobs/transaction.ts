@@ -92,6 +92,7 @@ export async function runTransaction<Db, Value>(
   const added: EnqueuedJob[] = [];
   const runAt: Date[] = [];
   let relay = false;
+  let dispatch = false;
   let mayHaveCommitted = false;
   try {
     return await createOpener(
@@ -112,6 +113,7 @@ export async function runTransaction<Db, Value>(
         call(async (inside) => {
           const published = await publishIn(inside, event.event(...args), hooks, added);
           relay ||= published.outbox !== undefined;
+          dispatch ||= !!event['~options'].key;
           return published;
         });
       const write = (query: ScheduleQuery) =>
@@ -136,8 +138,8 @@ export async function runTransaction<Db, Value>(
     });
   } finally {
     // If the commit itself fails, its response may only be lost. So start the jobs anyway. After a rollback there are none.
-    if (mayHaveCommitted && (added.length + runAt.length > 0 || relay))
-      await start({ added, relay, runAt });
+    if (mayHaveCommitted && (added.length + runAt.length > 0 || relay || dispatch))
+      await start({ added, relay, runAt, dispatch });
   }
 }
 
@@ -253,7 +255,8 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
     queries.map(async (query, index) => {
       if (isJob(query)) return enqueueStatement(left.splice(0, 1), APP);
       const event = events[index];
-      if (event) return publishStatement(event, left.splice(0, event.jobs.length));
+      if (event)
+        return event.extend(publishStatement(event, left.splice(0, event.jobs.length)), APP.actor);
       if (!isSchedule(query)) return undefined;
       const { statement, changed } = await query['~schedule']();
       runAt.push(...(changed.runAt ?? []));
@@ -266,7 +269,8 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
   });
   if (last !== undefined) list.push(toQuery(sql, last));
   const relay = events.some((event) => event?.outbox !== undefined);
-  const hasWork = relay || runAt.length > 0 || jobs.length > 0;
+  const dispatch = events.some((event) => event?.keyed);
+  const hasWork = relay || dispatch || runAt.length > 0 || jobs.length > 0;
   const results = await explainMissingTables(sendList(sql, list)).catch(async (error: unknown) => {
     // Without a response of the database, the list may have committed. So run the dispatcher.
     if (hasWork && !errorWithState(error)) await start({ dispatch: true, relay });
@@ -283,7 +287,7 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
     added.push(...stored);
     return toEnqueued(only(stored));
   });
-  if (hasWork) await start({ added, relay, runAt });
+  if (hasWork) await start({ added, relay, runAt, dispatch });
   return values as ListResults<Queries>;
 }
 
@@ -300,7 +304,7 @@ export async function publishIn(
 ): Promise<Published> {
   const event = await prepareEvent(request, hooks);
   const result = await addThrough(hooks.enqueueHooks, event.jobs, (jobs) =>
-    explainMissingTables(transaction.run(publishStatement(event, jobs))),
+    explainMissingTables(transaction.run(event.extend(publishStatement(event, jobs), APP.actor))),
   );
   return readPublished(event, result, added);
 }

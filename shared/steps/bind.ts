@@ -14,7 +14,8 @@ export function bindSteps<Context>(withSteps: WithSteps<Context>): Steps<Context
   return {
     step: (...args) => call((steps) => steps.step(...args)),
     sleep: (...args) => call((steps) => steps.sleep(...args)),
-    waitFor: (...args) => call((steps) => steps.waitFor(...args)),
+    waitFor: ((what: never, options: never) =>
+      call((steps) => steps.waitFor(what, options))) as never,
     signalUrl: (...args) => call((steps) => steps.signalUrl(...args)),
     askPerson: (...args) => call((steps) => steps.askPerson(...args)),
     spawn: (...args) => call((steps) => steps.spawn(...args)),

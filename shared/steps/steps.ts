@@ -21,11 +21,13 @@
  *
  * `lazy-steps.ts` loads all this at a job's first step. `types.ts` has what users read, and `api.ts` the HTTP calls, such as a signal.
  */
+import type { EventDefinition } from '../jobs/define-event.ts';
 import { createNewJob } from '../jobs/enqueue.ts';
 import { AskPerson, millisecondsUntil } from '../jobs/errors.ts';
 import { addThrough } from '../jobs/middleware.ts';
 import type { Chain } from '../jobs/middleware.ts';
 import type { NewJob } from '../jobs/options.ts';
+import { toTopic } from '../jobs/topic.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { safeText } from '../lib/json.ts';
 import { MAX_NOTE_CHARS } from '../lib/limits.ts';
@@ -46,7 +48,14 @@ import { currentStep, StepRun } from './run-step.ts';
 import type { StepRunInput } from './run-step.ts';
 import { Scheduler } from './scheduler.ts';
 import type { Task } from './scheduler.ts';
-import type { PersonAnswer, SignalUrlPort, Steps } from './types.ts';
+import type {
+  EventWaitOptions,
+  PersonAnswer,
+  ReceivedSignal,
+  SignalUrlPort,
+  SignalWaitOptions,
+  Steps,
+} from './types.ts';
 
 export interface StepsInput<Context> extends StepRunInput {
   readonly enqueueHooks?: Chain;
@@ -96,6 +105,24 @@ function createSteps<Context>(scope: Scope<Context>): Steps<Context> {
   const { input, journal, scheduler, prefix } = scope;
   // In a stored name, slashes separate loops, rounds and steps.
   const toFullName = (name: string): string => prefix + name.toWellFormed().replaceAll('/', '%2F');
+  const waitForSignal = (name: string, { signals = [name], timeout }: SignalWaitOptions = {}) => {
+    const request = { name: toFullName(name), kind: 'signal', options: { signals } } as const;
+    return wait(scope, request, timeout, (record) => parseResult(record) ?? null);
+  };
+  const waitForEvent = (
+    { '~options': event }: EventDefinition,
+    { key, name, timeout }: EventWaitOptions,
+  ) => {
+    const step = { name: toFullName(name ?? `${event.type}=${key}`), kind: 'signal' } as const;
+    const read = async (record: StepRecord) => {
+      const signal = parseResult(record) as ReceivedSignal | undefined;
+      return signal ? await checkResult(record, signal.payload ?? undefined, event.schema) : null;
+    };
+    return once(scope, { ...step, read }, (before) => {
+      const topic = toTopic(event, key);
+      return planWait(scope, { ...step, options: { signals: [topic], topic } }, timeout, before);
+    });
+  };
   return {
     step: (shortName, run, options) => {
       const name = toFullName(shortName);
@@ -111,14 +138,10 @@ function createSteps<Context>(scope: Scope<Context>): Steps<Context> {
     },
     sleep: (name, time) =>
       wait(scope, { name: toFullName(name), kind: 'sleep' }, time, () => undefined),
-    waitFor: (name, { signals, timeout } = {}) => {
-      const request = {
-        name: toFullName(name),
-        kind: 'signal',
-        options: { signals: signals ?? [name] },
-      } as const;
-      return wait(scope, request, timeout, (record) => parseResult(record) ?? null);
-    },
+    waitFor: ((what: string | EventDefinition, options: EventWaitOptions) =>
+      typeof what === 'string'
+        ? waitForSignal(what, options)
+        : waitForEvent(what, options)) as Steps<Context>['waitFor'],
     signalUrl: async (name, { signal = name, expiresIn } = {}) => {
       const claims = { job: input.lease.job_id, step: toFullName(name), signal };
       if (input.createSignalUrl)
@@ -142,7 +165,7 @@ function createSteps<Context>(scope: Scope<Context>): Steps<Context> {
     join: (name, { onDeadChild } = {}) =>
       join(scope, toFullName(name), { on_dead_child: onDeadChild }, toEndedChildren),
     call: async (name, job, ...args) => {
-      await spawn(scope, toFullName(name), () => [createNewJob(job, args)]);
+      await spawn(scope, toFullName(name), () => [createNewJob(job, args)], true);
       return await join<Context, never>(
         scope,
         toFullName(name),
@@ -202,6 +225,14 @@ function open<Context>(
 async function readStep(record: StepRecord, schema: StandardSchema | undefined): Promise<unknown> {
   const value = parseResult(record);
   if (record.state === 'failed') throw recordedError(value as ErrorRecord);
+  return await checkResult(record, value, schema);
+}
+
+async function checkResult(
+  record: StepRecord,
+  value: unknown,
+  schema: StandardSchema | undefined,
+): Promise<unknown> {
   if (schema === undefined) return value;
   const checked = await schema['~standard'].validate(value);
   if (checked.issues === undefined) return checked.value;
@@ -216,25 +247,33 @@ function wait<Context, Result>(
   timeout: Duration | Date | undefined,
   read: Task['read'],
 ): Promise<Result> {
-  return once(scope, { ...request, read }, (before) => {
-    // The first attempt has fixed the time, so later ones don't read it.
-    const isUsed = timeout !== undefined && before === undefined;
-    const timeout_ms = isUsed ? millisecondsUntil(timeout, scope.input.clock.now()) : undefined;
-    return { wait: { ...request, timeout_ms } };
-  });
+  return once(scope, { ...request, read }, (before) => planWait(scope, request, timeout, before));
+}
+
+function planWait<Context>(
+  scope: Scope<Context>,
+  request: Wait,
+  timeout: Duration | Date | undefined,
+  before: LoadedStep | undefined,
+): Pick<Task, 'wait'> {
+  // The first attempt has fixed the time, so later ones don't read it.
+  const isUsed = timeout !== undefined && before === undefined;
+  const timeout_ms = isUsed ? millisecondsUntil(timeout, scope.input.clock.now()) : undefined;
+  return { wait: { ...request, timeout_ms } };
 }
 
 function spawn<Context>(
   scope: Scope<Context>,
   name: string,
   createJobs: () => Promise<NewJob>[],
+  is_call?: true,
 ): Promise<string[]> {
   const { input, journal } = scope;
   return once(scope, { name, kind: 'spawn', read: (record) => readList(journal, record) }, () => ({
     work: async () => {
       const all = await Promise.all(createJobs());
       await addThrough(input.enqueueHooks, all, (jobs) =>
-        journal.write({ routine: 'spawn', name, jobs }),
+        journal.write({ routine: 'spawn', name, jobs, is_call }),
       );
     },
   }));

@@ -1,4 +1,5 @@
 /** The step functions as users see them. `steps.ts` has the overview. */
+import type { EventDefinition, EventOutput } from '../jobs/define-event.ts';
 import type { AnyJob, JobInput, JobRequest, PayloadArgs, Returned } from '../jobs/enqueue.ts';
 import type { Logger } from '../lib/ports.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
@@ -39,17 +40,20 @@ export interface Steps<Context> {
   readonly sleep: (name: string, time: Duration | Date) => Promise<void>;
   /**
    * Waits for a signal, which may also have come earlier. Returns null when `timeout` is over.
+   * With an event, it returns the data of the next one with this key. Events count from the time when the job was added.
    *
    * @example const reply = await ctx.waitFor('reply', { signals: ['accepted', 'declined'], timeout: '7 days' });
    */
-  readonly waitFor: <const Name extends string = string>(
-    name: string,
-    options?: {
-      /** 1 to 20 names. Default: the name of the step. */
-      readonly signals?: readonly Name[];
-      readonly timeout?: Duration | Date;
-    },
-  ) => Promise<ReceivedSignal<Name> | null>;
+  readonly waitFor: {
+    <Event extends EventDefinition>(
+      event: Event,
+      options: EventWaitOptions,
+    ): Promise<EventOutput<Event> | null>;
+    <const Name extends string = string>(
+      name: string,
+      options?: SignalWaitOptions<Name>,
+    ): Promise<ReceivedSignal<Name> | null>;
+  };
   /**
    * Returns a URL that answers the `waitFor` with this name, for a mail or the callback of another service. A POST sends the
    * signal, with its body of up to 64 KiB as the payload. A GET shows a button. Only the first answer to a wait counts.
@@ -186,6 +190,20 @@ export interface ReceivedSignal<Name extends string = string> {
   readonly by: string;
   /** When it was sent, in ISO 8601. */
   readonly at: string;
+}
+
+export interface SignalWaitOptions<Name extends string = string> {
+  /** 1 to 20 names. Default: the name of the step. */
+  readonly signals?: readonly Name[];
+  readonly timeout?: Duration | Date;
+}
+
+export interface EventWaitOptions {
+  /** What the `key` of the event must return. */
+  readonly key: string;
+  readonly timeout?: Duration | Date;
+  /** Names the step. Default: `<type>=<key>`. */
+  readonly name?: string;
 }
 
 export interface PersonAnswer<Answer = unknown> {

@@ -180,7 +180,11 @@ export type StepWrite = { readonly name: string } & (
       readonly value: string | null;
     })
   /** Adds children and records their ids, in one commit. */
-  | { readonly routine: 'spawn'; readonly jobs: readonly NewJob[] }
+  | {
+      readonly routine: 'spawn';
+      readonly jobs: readonly NewJob[];
+      readonly is_call?: true | undefined;
+    }
 );
 
 export type Wait = {
@@ -191,6 +195,7 @@ export type Wait = {
   readonly timeout_ms?: number | undefined;
   readonly options?: {
     readonly signals?: readonly string[];
+    readonly topic?: string;
     readonly on_dead_child?: 'continue' | 'fail' | 'wait' | undefined;
     readonly question?: string;
     readonly choices?: readonly string[] | undefined;

@@ -47,6 +47,7 @@ export const STAYING_TABLES = [
   'queues_to_create',
   // These belong to no queue.
   'idempotency_keys',
+  'keyed_events',
   'upkeep_runs',
   'dispatchers',
   'code_versions',

@@ -33,6 +33,7 @@ declare
 begin
   return least(
     (select v_now + interval '500 milliseconds' from leasehold.parents_to_wake order by parent_id limit 1),
+    (select v_now + interval '500 milliseconds' from leasehold.keyed_events e where e.is_new order by e.at limit 1),
     (select v_now + interval '500 milliseconds' from leasehold.keys_to_check c where c.xact_id = '0' limit 1),
     (select v_now + interval '500 milliseconds' from leasehold.jobs_to_cancel order by cancel_id limit 1),
     (select min(c.expires_at) from leasehold.children c where c.state = 'open' and c.expires_at > v_now),

@@ -283,7 +283,7 @@ begin
   new_state as (
     insert into leasehold.job_state
       (job_id, run_at, max_attempts, max_unknown_attempts, retry_until, lane, home_lane, queue, ordering_key, dedup_key,
-        key_seq, expires_at, after_job_id, response_bytes)
+        key_seq, expires_at, after_job_id, response_bytes, is_linked)
     select
       j.id, j.run_at, j.max_attempts,
       coalesce(j.max_unknown_attempts, q.unknown_attempts[array_position(q.names, j.queue)]),
@@ -291,7 +291,9 @@ begin
         * interval '1 second',
       case when j.ordering_key is null and p_after_job_id is null then j.home_lane else leasehold.lane('parked') end,
       j.home_lane, j.queue, j.ordering_key, j.dedup_key, j.key_seq, j.run_at + j.expires_in_seconds * interval '1 second',
-      p_after_job_id, j.response_bytes
+      p_after_job_id, j.response_bytes,
+      -- An event may cancel it, so a claim must look into jobs_to_cancel.
+      nullif(strpos(j.tags::text, 'cancel:') > 0, false)
     from new_jobs j
   ),
   new_tags as (

@@ -77,6 +77,7 @@ begin
         'type', s.type,
         'payload', leasehold.with_defaults(s.payload, v_slot.defaults),
         'payload_types', coalesce(v_slot.options -> 'payload_types', s.options -> 'payload_types'),
+        'tags', coalesce(nullif(s.options -> 'tags', 'null') || coalesce(v_slot.options -> 'tags', '[]'), v_slot.options -> 'tags'),
         'priority', coalesce(s.priority, v_slot.options ->> 'priority'),
         'max_attempts', coalesce(s.max_attempts, (v_slot.options ->> 'max_attempts')::int),
         'headers', coalesce(nullif(s.options -> 'headers', 'null'), '{}')

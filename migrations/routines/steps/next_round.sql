@@ -44,6 +44,9 @@ begin
   t.count := p_round;
   -- Write first, so that the position of the loop follows those of its round.
   a := leasehold.write_step(r, t);
+  if r.is_linked and leasehold.list_lost_calls(p_job_id, p_name || '/') then
+    perform leasehold.cancel_page(p_job_id);
+  end if;
   -- "0" is the character after "/".
   delete from leasehold.steps x where x.job_id = p_job_id and x.name > p_name || '/' and x.name < p_name || '0';
   if found then

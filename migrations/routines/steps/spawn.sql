@@ -2,6 +2,7 @@
 --
 --   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
 --   p_jobs  0 to 100,000 jobs with new ids, as for leasehold.enqueue_batch. Each gets the header parent_id
+--   p_is_call  cancels the children that are unfinished when the job succeeds, or when the round of this step ends
 --
 -- The outcome is saved; cancel_requested, without any child; or a rejection by leasehold.enter_step. The result is the list
 -- of ids; null for more than 1,000, which leasehold.load_children reads. A repeat gets the ids of the first call.
@@ -14,7 +15,8 @@ create or replace function leasehold.spawn(
   p_owner text,
   p_fencing_token bigint,
   p_name text,
-  p_jobs jsonb
+  p_jobs jsonb,
+  p_is_call boolean default false
 )
 returns leasehold.step_result
 language plpgsql
@@ -90,6 +92,10 @@ begin
     v_ids := array(select b.job_id from leasehold.enqueue_batch(v_new, p_owner) b);
     update leasehold.job_state s set is_linked = true where s.job_id = any (v_new_ids);
   end if;
+  if p_is_call then
+    t.options := '{"is_call": true}';
+    update leasehold.job_state s set is_linked = true where s.job_id = p_job_id and s.is_linked is null;
+  end if;
   t.state := 'done';
   t.result := case when jsonb_array_length(p_jobs) <= v_max_ids_in_step then to_json(coalesce(v_ids, '{}')) end;
   a := leasehold.write_step(r, t);
@@ -137,9 +143,28 @@ begin
     returning c.parent_id
   )
   insert into leasehold.parents_to_wake (parent_id) select e.parent_id from ended e;
+  if p_state = 'succeeded' then
+    perform leasehold.list_lost_calls(r.job_id, '');
+  end if;
   perform leasehold.withdraw_question(c.child_id)
   from leasehold.children c
   where c.parent_id = r.job_id and c.position = 1 and c.state = 'open';
+end
+$$;
+
+-- leasehold.list_lost_calls: lists the unfinished children of a job's calls in jobs_to_cancel, and returns whether there are any.
+-- p_prefix is how the names of their steps begin. A child that another job or step awaits too continues. Internal.
+create or replace function leasehold.list_lost_calls(p_job_id uuid, p_prefix text) returns boolean
+language plpgsql
+as $$
+begin
+  insert into leasehold.jobs_to_cancel (cancel_id, job_id, actor, reason)
+  select p_job_id, c.child_id, 'leasehold', 'The job that called it no longer waits for the result.'
+  from leasehold.steps t
+  join leasehold.children c on c.parent_id = t.job_id and c.step_id = t.id
+  where t.job_id = p_job_id and starts_with(t.name, p_prefix) and t.options ? 'is_call' and c.is_own and c.state = 'open'
+    and (select true from leasehold.children o where o.awaited_id = c.child_id and not o.is_own limit 1) is null;
+  return found;
 end
 $$;
 

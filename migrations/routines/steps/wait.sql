@@ -9,6 +9,7 @@
 -- and its options. Later calls neither use nor check them. The kinds, their options, and the result that each records:
 --   sleep     no options and no result
 --   signal    {"signals": 1 to 20 names}: {"signal", "payload", "by", "at"} of the first one that was sent in time
+--             With "topic", the events of that topic count as signals of its name: see keyed_events.sql
 --   join      {"on_dead_child": continue (default), fail or wait}, with the name "<name of the spawn>/joined": a list of {"id",
 --             "state", "result", "error", "result_problem"}, or null if it is long. See join.sql
 --   question  {"question": up to 4,000 characters, "choices": 1 to 20 texts (optional)}: {"state": succeeded or
@@ -78,6 +79,9 @@ begin
     t.started_at := v_now;
     perform leasehold.open_wait(r, t, w.timeout_ms, coalesce(w.options, '{}'));
   end loop;
+  if p_waits @? '$[*].options.topic' then
+    perform leasehold.collect_events(p_job_id);
+  end if;
   if p_waits @> '[{"kind": "join"}]' then
     perform leasehold.link_children(p_job_id);
   end if;
@@ -151,7 +155,7 @@ begin
     when p_options -> 'choices' = '[]' or leasehold.tags_problem(p_options -> 'choices') is not null
       then 'choices: give 1 to 20 texts of 1 to 100 characters'
     else leasehold.unknown_name(p_options, case t.kind
-      when 'signal' then '{signals}' when 'join' then '{on_dead_child}' when 'question' then '{question,choices}' else '{}'
+      when 'signal' then '{signals,topic}' when 'join' then '{on_dead_child}' when 'question' then '{question,choices}' else '{}'
     end::text[])
   end;
   if v_problem is not null then
@@ -160,6 +164,9 @@ begin
   t.state := 'open';
   t.until := t.started_at + p_timeout_ms * interval '1 millisecond';
   t.options := p_options;
+  if p_options ? 'topic' then
+    perform pg_advisory_xact_lock_shared(leasehold.topic_lock(p_options ->> 'topic'));
+  end if;
   if t.kind = 'join' then
     select coalesce(p_options, '{}') || jsonb_build_object('spawn', x.id) into t.options
     from leasehold.steps x

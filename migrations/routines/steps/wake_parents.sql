@@ -1,5 +1,5 @@
 -- leasehold.wake_parents: makes jobs due whose last child has ended, whose question was answered, or whose signal was sent
--- in a transaction of the app. Returns their queues as a JSON array, or null.
+-- in a transaction of the app, or whose event was published. Returns their queues as a JSON array, or null.
 -- Call it after the end of a child has committed. The drain calls it too, in case that call is lost.
 -- A child does not wake its parent itself, because claims, batches and your own transactions end several children at once,
 -- and would deadlock on their parents. This function never waits: a locked parent stays for the next call, as do all after
@@ -17,6 +17,7 @@ declare
   v_queues text[];
   r leasehold.job_state;
 begin
+  perform leasehold.announce_events();
   for v_parent_id in
     select distinct w.parent_id from leasehold.parents_to_wake w order by 1 limit 500
   loop
@@ -27,6 +28,7 @@ begin
     where w.ctid = any (array(select x.ctid from leasehold.parents_to_wake x where x.parent_id = v_parent_id for update skip locked));
     begin
       perform leasehold.link_children(r.job_id);
+      perform leasehold.collect_events(r.job_id);
       if leasehold.is_suspended(r) and exists (
         select from leasehold.steps t
         where t.job_id = r.job_id and t.state = 'open' and t.kind not in ('loop', 'sleep') and leasehold.wait_over_at(t) is not null

@@ -107,6 +107,20 @@ begin
   get diagnostics v_count = row_count;
   v_counts := v_counts || v_count;
 
+  delete from leasehold.keyed_events e
+  where e.ctid = any (
+    array(
+      select o.ctid
+      from leasehold.keyed_events o
+      where not o.is_new and o.at < v_now - interval '7 days'
+      order by o.at
+      limit v_page
+      for update skip locked
+    )
+  );
+  get diagnostics v_count = row_count;
+  v_counts := v_counts || v_count;
+
   delete from leasehold.lost_reports r
   where r.ctid = any (
     array(

@@ -155,6 +155,13 @@ export function createApp(scope: Scope, prefix = ''): App {
   return app;
 }
 
+/** Its data is the id of the job that waits. */
+export const replied = defineEvent({
+  type: 'replied',
+  schema: unchecked<string>(),
+  key: (id) => id,
+});
+
 function defineEventFor(type: Type) {
   return defineEvent({ type: `${type}.wanted`, schema: unchecked<Payload>() });
 }
@@ -252,6 +259,12 @@ async function runScript(
       case 'sleep':
         return await ctx.sleep(`sleep ${place}`, action.time);
       case 'waitFor':
+        if (action.isEvent)
+          return await ctx.waitFor(replied, {
+            key: id,
+            name: 'signal',
+            ...(action.timeout && { timeout: action.timeout }),
+          });
         return await ctx.waitFor('signal', action.timeout && { timeout: action.timeout });
       case 'spawn': {
         const by = `${job.name} spawn ${randomUUID().slice(0, 8)}`;

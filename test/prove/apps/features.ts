@@ -96,6 +96,10 @@ const FEATURES = {
       if (random.chance(0.4)) disturb(plan, random, { do: 'signal', job: job.name });
     },
   },
+  eventWaits: {
+    share: 0.5,
+    job: ({ script }) => script.map((action) => action.do === 'waitFor' && (action.isEvent = true)),
+  },
   failures: {
     job: (job, random) => insert(job, random, { do: 'fail', times: random.between(1, 2) }),
   },

@@ -68,7 +68,7 @@ type Deed =
     }
   | { readonly do: 'transaction'; readonly writes: Write[] }
   | { readonly do: 'sleep'; readonly time: Duration }
-  | { readonly do: 'waitFor'; readonly timeout?: Duration }
+  | { readonly do: 'waitFor'; readonly timeout?: Duration; isEvent?: boolean }
   | { readonly do: 'spawn'; readonly children: readonly string[] }
   | { readonly do: 'call'; readonly children: readonly [string] }
   | { readonly do: 'join'; options?: JoinOptions }

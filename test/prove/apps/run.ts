@@ -12,11 +12,11 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { JobFailedError } from 'leasehold';
 import type pg from 'pg';
 
-import { createApp, getPid, toAnswer } from './app.ts';
+import { createApp, getPid, toAnswer, replied } from './app.ts';
 import type { App, Scope } from './app.ts';
 import { getEvents, getNotes, getState, readEvidence, readJobs } from './evidence.ts';
 import type { Evidence, Note, StoredJob } from './evidence.ts';
-import { findAction, getAdded, getChildren, getExclusiveKeys, LONG } from './plan.ts';
+import { findAction, getAdded, getChildren, getExclusiveKeys, getJob, LONG } from './plan.ts';
 import type { Disturbance, Plan, Producer } from './plan.ts';
 
 /** An empty database. Apps use it one after another, because a new connection costs more than a whole app. */
@@ -247,7 +247,7 @@ async function disturb(run: Run, workers: Workers, disturbance: Disturbance): Pr
       );
     }
     case 'signal':
-      for (const id of await find(disturbance.job)) await jobs.sendSignal(id, 'signal');
+      for (const id of await find(disturbance.job)) await reply(run, disturbance.job, id);
       return undefined;
     case 'reschedule':
       for (const id of await find(disturbance.job)) await makeDue(run, id);
@@ -320,7 +320,13 @@ function findHolds(run: Run, job: StoredJob): Hold[] {
   const isSnoozed = last?.type === 'snoozed' && findAction(planned, 'snooze')?.time === LONG;
   if (isDelayed || isSnoozed) return hold('reschedule', () => makeDue(run, id));
   const isWaiting = last?.type === 'suspended' && job.waits.includes('signal');
-  return isWaiting ? hold('signal', () => jobs.sendSignal(id, 'signal')) : [];
+  return isWaiting ? hold('signal', () => reply(run, planned.name, id)) : [];
+}
+
+function reply({ app: { jobs }, plan }: Run, name: string, id: string): Promise<unknown> {
+  return findAction(getJob(plan, name), 'waitFor')?.isEvent
+    ? jobs.publish(replied, id)
+    : jobs.sendSignal(id, 'signal');
 }
 
 async function waitForRest(

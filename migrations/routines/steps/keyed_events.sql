@@ -1,0 +1,129 @@
+-- Events with a key: they wake the jobs that wait for them, and cancel jobs. Type and key form a topic: "order.paid=42".
+--
+-- The publisher stores the event, and lists the jobs with the tag "cancel:<topic>" in jobs_to_cancel. It locks no job.
+-- A wait for an event is a wait for the signal "<topic>". Under the job's lock, collect_events copies events into its signals.
+-- That happens at each call of leasehold.wait, and for a suspended job after announce_events has found its wait.
+
+-- leasehold.publish_keyed_events: stores events for the jobs that wait for them, and cancels the jobs that have asked for it.
+--
+--   p_events  an array of {"id", "topic": up to 93 characters, "payload": JSON as text, up to 1 MiB, "payload_types"}.
+--             An entry without a topic only takes its place in the order: no event cancels a job that it, or a later one, starts
+--   p_actor   who publishes them, 1 to 200 characters
+--
+-- Returns how many are new. Safe to repeat. Wake the dispatcher after the commit. Raises LH001, and LH002 if an id belongs to
+-- another event.
+-- Example: select leasehold.publish_keyed_events('[{"id": "…", "topic": "order.paid=42", "payload": "{}"}]', 'shop');
+create or replace function leasehold.publish_keyed_events(p_events jsonb, p_actor text) returns int
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  c constant leasehold.jobs_to_cancel := leasehold.new_cancel(null, p_actor, null, null);
+  v_places jsonb;
+  v_new int := 0;
+  e record;
+begin
+  if jsonb_typeof(p_events) is distinct from 'array' then
+    raise exception using errcode = 'LH001', message = 'events: give an array';
+  elsif to_regnamespace('leasehold_part') is not null then
+    raise exception using errcode = 'LH001', message = 'key: an event with a key cannot reach several databases';
+  end if;
+  select jsonb_object_agg(coalesce(i.event ->> 'id', ''), i.place) into v_places
+  from jsonb_array_elements(p_events) with ordinality i (event, place);
+  for e in
+    select x.*, i.place
+    from jsonb_array_elements(p_events) with ordinality i (event, place),
+      jsonb_to_record(i.event) x (id uuid, topic text, payload text, payload_types jsonb, defaults boolean)
+    where x.topic is not null
+  loop
+    if e.id is null or leasehold.tags_problem(jsonb_build_array('cancel:' || e.topic)) is not null then
+      raise exception using errcode = 'LH001', message = 'events: give each an id, and a topic of up to 93 characters';
+    elsif greatest(octet_length(e.payload), octet_length(e.payload_types::text)) > 1048576 then
+      raise exception using errcode = 'LH001', message = 'payload: must be at most 1048576 bytes';
+    end if;
+    insert into leasehold.keyed_events (id, topic, payload, payload_types, actor)
+    values (e.id, e.topic, e.payload::json, e.payload_types, c.actor)
+    on conflict do nothing;
+    if found then
+      v_new := v_new + 1;
+      insert into leasehold.jobs_to_cancel (cancel_id, job_id, actor, reason)
+      select e.id, t.job_id, c.actor, 'event ' || e.topic
+      from leasehold.job_tags t
+      join leasehold.job_state s on s.job_id = t.job_id
+      join leasehold.jobs j on j.id = t.job_id
+      where t.tag = 'cancel:' || e.topic and s.lane <> leasehold.lane('dead') and j.type !~ '[.]on(Dead|Cancel)$'
+        and coalesce((v_places -> (j.headers ->> 'event_id'))::int, 0) < e.place;
+    elsif exists (
+      -- "defaults" says that a schema has filled in values. These may differ in a repeat.
+      select from leasehold.keyed_events x
+      where x.id = e.id and (x.topic <> e.topic or e.defaults is not true and x.payload::jsonb <> e.payload::jsonb)
+    ) then
+      raise exception using errcode = 'LH002', message = 'id: belongs to another event';
+    end if;
+  end loop;
+  return v_new;
+end
+$$;
+comment on function leasehold.publish_keyed_events is 'roles: producer; front: home';
+
+-- leasehold.stamp_keyed_event: a deferred trigger, which gives an event the time of its commit. Internal.
+create or replace function leasehold.stamp_keyed_event() returns trigger
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+begin
+  update leasehold.keyed_events e set at = clock_timestamp() where e.id = new.id;
+  return null;
+end
+$$;
+
+-- leasehold.announce_events: lists the jobs that wait for the next 500 new events in parents_to_wake. It never waits. Internal.
+create or replace function leasehold.announce_events() returns void
+language plpgsql
+as $$
+declare
+  e record;
+begin
+  for e in select x.id, x.topic from leasehold.keyed_events x where x.is_new order by x.at limit 500 for update skip locked loop
+    -- A wait that is opening has this lock. It may have missed the event, and we cannot see it yet. So leave that to the next call.
+    continue when not pg_try_advisory_xact_lock(leasehold.topic_lock(e.topic));
+    insert into leasehold.parents_to_wake (parent_id)
+    select t.job_id from leasehold.steps t where (t.options ->> 'topic') collate "C" = e.topic and t.state = 'open';
+    update leasehold.keyed_events x set is_new = false where x.id = e.id;
+  end loop;
+end
+$$;
+
+-- leasehold.topic_lock: the advisory lock of a topic. Topics share 64, so that they cannot fill the lock table. Internal.
+create or replace function leasehold.topic_lock(p_topic text) returns bigint
+language sql
+immutable
+as $$
+  select hashtextextended('leasehold.topic ' || (hashtext(p_topic) & 63), 0)
+$$;
+
+-- leasehold.collect_events: gives a job the events for its open waits as signals, each once. All since the job was added count,
+-- except the one that has started it, and earlier ones of that topic. The caller has locked the job. Internal.
+create or replace function leasehold.collect_events(p_job_id uuid) returns void
+language plpgsql
+as $$
+begin
+  insert into leasehold.signals (job_id, id, name, payload, payload_types, actor, at, woke)
+  select j.id, e.id, e.topic, e.payload, e.payload_types, e.actor, e.at, false
+  from leasehold.jobs j
+  join leasehold.keyed_events e on e.at >= j.created_at
+  where j.id = p_job_id
+    and e.topic = any (array(select t.options ->> 'topic' from leasehold.steps t where t.job_id = p_job_id and t.state = 'open'))
+    and not exists (
+      select from leasehold.keyed_events s where s.topic = e.topic and s.at >= e.at and s.id::text = j.headers ->> 'event_id'
+    )
+  order by e.at
+  on conflict do nothing;
+end
+$$;

@@ -1,0 +1,18 @@
+import { LeaseholdError } from '../lib/errors.ts';
+
+/**
+ * Names the events of one type and key, for publishers and waits. After `cancel:`, it must fit into a tag.
+ *
+ * @throws {LeaseholdError} `invalid_request` if the event has no `key`, or the key is no short text
+ */
+export function toTopic(
+  event: { readonly type: string; readonly key?: unknown },
+  key: unknown,
+): string {
+  const topic = `${event.type}=${String(key)}`;
+  if (event.key && typeof key === 'string' && /^[^\p{Cc}\p{Cs}]{1,93}$/u.test(topic)) return topic;
+  const rule = event.key
+    ? 'must be a text without control characters. Type and key may have 92 characters together'
+    : 'is missing in defineEvent';
+  throw new LeaseholdError('invalid_request', `The key of "${event.type}" ${rule}.`);
+}
