@@ -5,6 +5,7 @@
  *
  * `extendContext` gives a running job the same abilities: `ctx.enqueue`, `ctx.publish`, `ctx.transaction` and `ctx.finish`.
  */
+import type { WatchedJob } from '../shared/client/watch.ts';
 import { AUTOCOMMIT, callRow, callValue } from '../shared/database/call-sql.ts';
 import { errorWithState, isList } from '../shared/database/transaction.ts';
 import type {
@@ -30,6 +31,7 @@ import {
 } from '../shared/jobs/enqueue.ts';
 import type { Enqueue, Enqueued, EnqueuedJob, JobRequest } from '../shared/jobs/enqueue.ts';
 import type {
+  AnswerOutcome,
   CancelFilter,
   DiscardOutcome,
   JobCounts,
@@ -76,6 +78,7 @@ import type {
 import { waitAtMost } from '../shared/lib/async.ts';
 import { errorFields } from '../shared/lib/errors.ts';
 import { safeText } from '../shared/lib/json.ts';
+import type { JsonValue } from '../shared/lib/json.ts';
 import { MAX_CONCURRENCY, MAX_REASON_CHARS } from '../shared/lib/limits.ts';
 import { isUuid } from '../shared/lib/names.ts';
 import type { Sql } from '../shared/lib/ports.ts';
@@ -176,6 +179,18 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
    */
   watchToken<J = unknown>(job: Enqueued<J> | string, expiresIn?: Duration): Promise<WatchToken<J>>;
   /**
+   * Follows a job on your server, until it has succeeded, was cancelled or is dead. It yields what `watch` yields in a browser, and
+   * reads the database up to ten times per second.
+   *
+   * @param options.signal ends the iteration, but not the job
+   * @throws {LeaseholdError} `not_found` if there is no such job, or an error of the database
+   * @example for await (const { text } of jobs.watch(id)) await updateMessage(text);
+   */
+  watch<J = unknown>(
+    job: Enqueued<J> | string,
+    options?: { readonly signal?: AbortSignal | undefined },
+  ): AsyncGenerator<WatchedJob<JobResult<J>>, void>;
+  /**
    * Cancels a job and all its descendants. Afterwards none of them starts. Running ones are asked to stop
    * (docs/guides/cancel-jobs.md).
    *
@@ -205,6 +220,21 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> {
     payload?: unknown,
     options?: { readonly id?: string },
   ): Promise<SignalOutcome>;
+  /**
+   * Answers the `askPerson` of a job, as a person does on the board (docs/guides/ask-a-person.md). It is safe to repeat.
+   *
+   * @param id the job that asks
+   * @param name that of the question. Inside a loop, `<loop>/<round>/<name>`
+   * @param options.by who answers, for the handler and the history. Default: `'app'`
+   * @throws {LeaseholdError} `invalid_request` if the answer is none of the `choices`, or has more than 64 KiB
+   * @example await jobs.answer(id, 'approve', 'yes', { by: user.email });
+   */
+  answer(
+    id: string,
+    name: string,
+    answer: JsonValue,
+    options?: { readonly by?: string },
+  ): Promise<AnswerOutcome>;
   /**
    * Finds jobs, the newest first, in pages. With a definition as the first argument, you get its jobs with their typed payloads.
    *
@@ -306,6 +336,9 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
       (await (await loadResult()).waitForResult(await ports.deps(), read, args)) as never,
     watchToken: async (...args) =>
       await (await loadTokens()).createWatchToken(await ports.deps(), ...args),
+    async *watch(...args) {
+      yield* (await import('./watch.ts')).watchJob(await ports.deps(), ...args);
+    },
     cancel: async (id, { reason } = {}) => {
       if (!isUuid(id)) return 'not_found';
       const deps = await depsToWrite(ports);
@@ -430,6 +463,7 @@ function createManagement(ports: JobsPorts) {
     retry: overloaded('retry') as Jobs['retry'],
     discard: overloaded('discard') as Jobs['discard'],
     cancelAll: (...args) => call((manage, app) => manage.cancelAll(app, ...args)),
+    answer: (...args) => call((manage, app) => manage.answer(app, ...args)),
     reschedule: (...args) => call((manage, app) => manage.reschedule(app, ...args)),
     pauseQueue: (...args) => call((manage, app) => manage.setQueuePaused(app, true, ...args)),
     resumeQueue: (...args) => call((manage, app) => manage.setQueuePaused(app, false, ...args)),

@@ -14,6 +14,7 @@ import { JOB_API } from '../shared/jobs/api.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
 import { explainMissingTables, isInCallback } from '../shared/jobs/enqueue.ts';
 import type {
+  AnswerOutcome,
   JobCounts,
   CancelFilter,
   JobFilter,
@@ -175,6 +176,25 @@ export async function reschedule(
     if (hasCode(error, 'job_not_pending')) return 'not_pending';
     throw error;
   }
+}
+
+export async function answer(
+  { deps, start }: App,
+  job_id: string,
+  name: string,
+  value: JsonValue,
+  { by: actor = APP.actor }: { readonly by?: string } = {},
+): Promise<AnswerOutcome> {
+  if (!isUuid(job_id)) return 'not_found';
+  checkStorable({ name, answer: value, by: actor });
+  const outcome: AnswerOutcome = await callValue(deps.sql, 'answer', {
+    job_id,
+    name,
+    answer: value,
+    actor,
+  });
+  await start({ dispatch: outcome === 'answered' });
+  return outcome;
 }
 
 export async function setQueuePaused(

@@ -1,7 +1,7 @@
 /** The React hook on `watch`. */
 import { useEffect, useRef, useState } from 'react';
 
-import { watch } from '../shared/client/watch.ts';
+import { NO_OUTPUT, watch } from '../shared/client/watch.ts';
 import type { WatchedJob, WatchError, WatchOptions } from '../shared/client/watch.ts';
 import type { JobResult } from '../shared/jobs/job-status.ts';
 import type { WatchToken } from '../shared/output/tokens.ts';
@@ -17,9 +17,7 @@ const NOTHING: UsedJob<never> = {
   state: undefined,
   waitingFor: null,
   progress: null,
-  text: '',
-  streams: {},
-  truncated: false,
+  ...NO_OUTPUT,
   result: undefined,
   error: undefined,
 };

@@ -103,7 +103,8 @@ export function createMemorySteps(
         return {
           name,
           kind: 'step',
-          state: write.state === 'not_done' ? 'retrying' : write.state,
+          state:
+            write.state === 'not_done' || write.state === 'rejected' ? 'retrying' : write.state,
           result: write.result,
           result_types,
           count: write.failures,

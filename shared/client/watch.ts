@@ -16,7 +16,9 @@ export interface WatchedJob<Result = unknown> {
   readonly progress: JobProgress | null;
   /** The texts of `ctx.stream(text)`, joined. It gets shorter if a step runs again. */
   readonly text: string;
-  /** The values of `ctx.stream(value, name)`, by name, as JSON. */
+  /** The same for `ctx.stream(text, name)`, by name. */
+  readonly texts: Readonly<Partial<Record<string, string>>>;
+  /** The values of `ctx.stream(value, name)` that are no strings, by name, as JSON. */
   readonly streams: Readonly<Partial<Record<string, readonly unknown[]>>>;
   /** Whether something was dropped: the job has streamed more than 4 MiB, or a value that cannot be stored. */
   readonly truncated: boolean;
@@ -62,7 +64,7 @@ export async function* watch<J>(
   for (const event of ['focus', 'online'])
     (globalThis as Partial<EventTarget>).addEventListener?.(event, onReturn, stop);
 
-  let output = { text: '', streams: {} as Record<string, unknown[]>, truncated: false };
+  let output = NO_OUTPUT;
   let token = first;
   let cursor = '';
   let shown = '';
@@ -118,8 +120,7 @@ export async function* watch<J>(
             const now = JSON.stringify([id, state, waitingFor, progress]);
             if (update.more || now === shown) continue;
             shown = now;
-            const result = (decode(update.result, update.result_types) ?? undefined) as never;
-            yield { state, waitingFor, progress, ...output, result };
+            yield toWatchedJob(output, update);
             if (/succeeded|cancelled|dead/.test(state)) return;
           }
         }
@@ -151,20 +152,33 @@ function toFinal(cause: unknown): never {
   throw Object.assign(new Error('"refresh" has failed.', { cause }), { status: 401 });
 }
 
-type Output = Pick<WatchedJob, 'text' | 'truncated'> & { streams: Record<string, unknown[]> };
+type Output = Pick<WatchedJob, 'text' | 'texts' | 'streams' | 'truncated'>;
+
+export const NO_OUTPUT: Output = { text: '', texts: {}, streams: {}, truncated: false };
+
+export function toWatchedJob(output: Output, update: WatchUpdate): WatchedJob<never> {
+  const { state, waiting_for: waitingFor, progress } = update;
+  const result = (decode(update.result, update.result_types) ?? undefined) as never;
+  return { state, waitingFor, progress, ...output, result };
+}
 
 /** Copies what changes, so that React notices. */
-function append(before: Output, { reset, chunks }: WatchUpdate): Output {
-  let { text, streams, truncated } = reset ? { text: '', streams: {}, truncated: false } : before;
+export function append(before: Output, { reset, chunks }: WatchUpdate): Output {
+  let { text, texts, streams, truncated } = reset ? NO_OUTPUT : before;
   const added = new Map<string, unknown[]>();
   for (const { stream, value } of chunks) {
     if (value === undefined) truncated = true;
     else if (stream === 'text' && typeof value === 'string') text += value;
+    else if (typeof value === 'string')
+      texts = {
+        ...texts,
+        [stream]: (typeof texts[stream] === 'string' ? texts[stream] : '') + value,
+      };
     else if (!added.get(stream)?.push(value)) added.set(stream, [value]);
   }
   for (const [name, values] of added) {
-    const earlier: unknown = (streams as Output['streams'])[name];
+    const earlier: unknown = streams[name];
     streams = { ...streams, [name]: Array.isArray(earlier) ? earlier.concat(values) : values };
   }
-  return { text, streams, truncated };
+  return { text, texts, streams, truncated };
 }

@@ -120,7 +120,7 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
     name: string & IfStorable<Result>,
     db: Db & Transactional<Db>,
     run: InTransaction<Db, Result>,
-    options?: Omit<StepOptions<Result, Output>, 'check'>,
+    options?: Omit<StepOptions<Result, Output>, 'check' | 'provisional'>,
   ): Promise<NoInfer<Output>>;
   /**
    * Saves your queries and the end of the job together, for Neon over HTTP. Do it last.

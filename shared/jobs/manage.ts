@@ -129,6 +129,9 @@ export interface RescheduleOptions {
 /** `not_pending`: the job runs or has ended. */
 export type RescheduleOutcome = 'rescheduled' | 'not_pending' | 'not_found';
 
+/** `taken`: another person holds the question, or it has another answer. `not_found`: the job does not wait for it. */
+export type AnswerOutcome = 'answered' | 'taken' | 'not_found';
+
 /** The unfinished jobs of a queue. Each count stops at 1,000. */
 export interface JobCounts {
   /** Jobs that can start now, also after an expired lease. */

@@ -58,8 +58,8 @@ export function createOutputFunctions(
 ): Pick<StepContext, 'stream' | 'log'> {
   return {
     stream: (given: unknown, name = 'text') => {
-      const isText = name === 'text' && typeof given === 'string';
-      const value = isText ? given : toStorableResult(given ?? null, 'ignore').result;
+      const value =
+        typeof given === 'string' ? given : toStorableResult(given ?? null, 'ignore').result;
       write({ kind: 'stream', name: safeText(name, MAX_TAG_CHARS) || 'text', value });
     },
     log: {
@@ -98,8 +98,8 @@ export class OutputWriter {
   readonly #last: Partial<Record<Chunk['kind'], Buffered>> = {};
   /** Counts no more than the database does, so that the buffer has a limit too. */
   readonly #used = { log: 0, stream: 0, progress: 0 };
-  /** The first half of a surrogate pair, with which the last text has ended. */
-  #half = '';
+  /** By stream: the first half of a surrogate pair, with which its last text has ended. */
+  readonly #halves = new Map<unknown, string>();
   #sending: Promise<void> = Promise.resolve();
   #sentAt = -Infinity;
   #dueAt = Infinity;
@@ -117,11 +117,12 @@ export class OutputWriter {
       const stored = toStorableResult({ message, fields: errorsToText(output.fields) }, 'ignore');
       return this.#add(output, stored.result ?? { message, fields: { left_out: true } });
     }
-    if (name !== 'text' || typeof value !== 'string') return this.#add(output, value);
+    if (typeof value !== 'string') return this.#add(output, value);
     // Postgres stores neither U+0000 nor half of a pair. The other half may come with the next call.
-    const text = this.#half + value;
-    this.#half = /[\ud800-\udbff]/.test(text.at(-1) ?? '') ? text.slice(-1) : '';
-    const whole = text.slice(0, text.length - this.#half.length).toWellFormed();
+    const text = (this.#halves.get(name) ?? '') + value;
+    const half = /[\ud800-\udbff]/.test(text.at(-1) ?? '') ? text.slice(-1) : '';
+    this.#halves.set(name, half);
+    const whole = text.slice(0, text.length - half.length).toWellFormed();
     for (const [piece] of whole.replaceAll('\0', '\ufffd').matchAll(/.{1,8000}/gsu))
       this.#add(output, piece);
   }
@@ -153,7 +154,7 @@ export class OutputWriter {
       isOpen &&
       last.step === step &&
       last.after_call === after_call &&
-      [last.name, name].every((one) => one === 'text') &&
+      last.name === name &&
       [last.value, value].every((one) => typeof one === 'string') &&
       last.chars + chars <= MAX_TEXT_CHARS;
     this.#used[kind] += chars + (joins ? 0 : ROW_BYTES);

@@ -93,6 +93,11 @@ export class StepJournal {
     return step;
   }
 
+  /** Whether the handler has called all that earlier attempts have recorded. */
+  get hasOpenedAll(): boolean {
+    return [...this.loaded.keys()].every((name) => this.#names.has(name));
+  }
+
   /** Forgets a finished round, so that a long loop needs no more memory than a short one. */
   closeRound(prefix: string): void {
     for (const name of this.#names) if (name.startsWith(prefix)) this.#names.delete(name);

@@ -92,7 +92,7 @@ export class Replay {
           chunk.kind === kind &&
           chunk.name === name &&
           (fitsAnyMark || chunk.after_call === mark) &&
-          (isText && name === 'text'
+          (isText && typeof chunk.value === 'string'
             ? chunk.text.startsWith(rest) || rest.startsWith(chunk.text)
             : chunk.text === rest),
       );

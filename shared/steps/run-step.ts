@@ -5,6 +5,7 @@
  * - `retrying` after an error. With a `check` the step stays `begun`, unless the error is a `StepNotDone`.
  * - `failed` after a permanent error, or after the last of `attempts`.
  * - `done` with the result.
+ * - `rejected` if the result is `provisional`, and the handler has thrown. Then the step is `retrying` again.
  */
 import { AskPerson, JobStopped, TransientError } from '../jobs/errors.ts';
 import { isKind, LeaseholdError } from '../lib/errors.ts';
@@ -20,7 +21,8 @@ import { toStepResult } from './result.ts';
 import type { Running, SchedulerInput } from './scheduler.ts';
 import type { StepContext, StepOptions } from './types.ts';
 
-const ATTEMPTS_WITH_BACKOFF = 5;
+/** For steps whose errors do not use up the attempts of their job. */
+const OWN_ATTEMPTS = 5;
 const MAX_BACKOFF_MS = 3_600_000;
 /** A pause up to this length passes within the attempt. */
 const SHORT_PAUSE_MS = 5000;
@@ -48,7 +50,7 @@ interface Step extends StepOptions<unknown, unknown> {
   readonly isParallel: () => boolean;
 }
 
-/** A step that has not ended yet. */
+/** A step that may run. */
 export class StepRun {
   readonly #input: StepRunInput;
   readonly #journal: StepJournal;
@@ -57,7 +59,7 @@ export class StepRun {
   readonly #backoff: { readonly initialMs: number; readonly maxMs: number } | undefined;
   #failures: number;
   #mayHaveHappened: boolean;
-  #startedAt = 0;
+  #startedAt: number;
   #running: Running = { isDropped: false };
   /** Why the scheduler has stopped the step. */
   #stopReason: unknown;
@@ -74,9 +76,12 @@ export class StepRun {
     const { timeout, backoff, attempts = 1 } = step;
     if (!(attempts >= 1))
       throw new LeaseholdError('invalid_request', '"attempts" must be 1 or more.');
+    if (step.provisional && step.check)
+      throw new LeaseholdError('invalid_request', 'A step with a "check" cannot be "provisional".');
     this.#input = input;
     this.#journal = journal;
     this.#step = step;
+    this.#startedAt = input.clock.now();
     this.#failures = before?.count ?? 0;
     this.#mayHaveHappened = before?.state === 'begun' && step.check !== undefined;
     this.#timeoutMs = timeout === undefined ? undefined : milliseconds(timeout);
@@ -105,6 +110,13 @@ export class StepRun {
     }
   }
 
+  /** Replaces the stored result by an error of the handler. */
+  async reject(error: object): Promise<void> {
+    this.#failures += 1;
+    await this.#save('rejected', error);
+    if (this.#failures >= (this.#step.attempts ?? OWN_ATTEMPTS)) await this.#save('failed', error);
+  }
+
   /** Returns the milliseconds until the next run, or undefined if the step has ended. */
   async #runOnce(): Promise<number | undefined> {
     const { check, run } = this.#step;
@@ -123,7 +135,8 @@ export class StepRun {
   }
 
   async #onThrown(thrown: unknown): Promise<number | undefined> {
-    const { attempts = this.#backoff ? ATTEMPTS_WITH_BACKOFF : Infinity } = this.#step;
+    const { attempts = this.#backoff || this.#step.provisional ? OWN_ATTEMPTS : Infinity } =
+      this.#step;
     const isNotDone = isKind(thrown, StepNotDone);
     const error = isNotDone ? thrown.failure : thrown;
     const ending = thrownEnding(error, this.#input.clock.now());

@@ -45,6 +45,8 @@ export interface Task {
   readonly isUrgent?: true;
   /** Converts the outcome to the value for the handler, or throws. */
   readonly read: (outcome: Outcome) => unknown;
+  /** Only for a provisional step: replaces its stored result by this error. */
+  readonly reject?: ((error: object) => Promise<void>) | undefined;
 }
 
 /** Work that has begun. */
@@ -88,6 +90,9 @@ export class Scheduler {
   /** The number of the last outcome after which the handler called nothing at once. Calls from before it may be losers. */
   #quietAfter = 0;
   #hasCalled = false;
+  /** The provisional steps whose results the handler has got since its last call. So no call depends on them. */
+  #provisional: Call[] = [];
+  readonly #rejections: (() => Promise<void>)[] = [];
   /** Whether to wait for a handler that has not reached a record. After one vain wait, we know that the code has changed. */
   #mindsGaps = true;
   #cancelGap: (() => void) | undefined;
@@ -129,6 +134,7 @@ export class Scheduler {
       const call = { name, task, ...settle, promise, after: this.#delivered, isDropped: false };
       this.#calls.set(name, call);
       this.#hasCalled = true;
+      this.#provisional = [];
       if ('thrown' in task) this.#block(call, task.thrown);
       else this.#queue(call);
       if (task.work !== undefined) void this.#work(call);
@@ -157,6 +163,9 @@ export class Scheduler {
       this.#journal.closeRound(prefix);
       this.#replay.forget(prefix);
       return next;
+    } catch (thrown) {
+      this.#reject(prefix, this.#toEnding(thrown));
+      throw thrown;
     } finally {
       if (this.#scopes.has(prefix)) this.#scopes.set(prefix, false);
       this.#notify();
@@ -165,6 +174,7 @@ export class Scheduler {
 
   /** Call this when the handler has returned or thrown. */
   async endHandler(ending: Ending): Promise<void> {
+    this.#reject('', ending);
     if (ending.kind === 'returned') await this.#close('');
     // The job ends. But if a step's error has ended a `Promise.all`, the steps beside it are no losers: a retry needs their results.
     else if (isPermanent(ending) && !this.#lastWasError)
@@ -208,6 +218,8 @@ export class Scheduler {
     }
     this.#cancelGap?.();
     this.#cancelPoll?.();
+    // Only now, because the position of a rejected result may be given again. If this is lost, the next attempt rejects it again.
+    for (const reject of this.#rejections) await reject().catch(() => undefined);
     onEnd(this.#ending);
   }
 
@@ -269,8 +281,20 @@ export class Scheduler {
     this.#delivered += 1;
     this.#hasCalled = false;
     this.#lastWasError = isError;
-    if (position > this.#journal.loadedUpTo) this.#replay.end();
+    const isNew = position > this.#journal.loadedUpTo;
+    if (isNew) this.#replay.end();
+    if (call.task.reject && !isError && (isNew || this.#journal.hasOpenedAll))
+      this.#provisional.push(call);
     return true;
+  }
+
+  /** The handler or a round has ended. If a retry follows, it must not get the same provisional results. */
+  #reject(scope: string, ending: Ending): void {
+    if (ending.kind !== 'failed' || isPermanent(ending)) return;
+    if (this.#ending !== undefined || this.#input.signal.aborted) return;
+    for (const { name, task } of this.#provisional)
+      if (name.startsWith(scope))
+        this.#rejections.push(async () => await task.reject?.(ending.error));
   }
 
   #mindGap(): Promise<void> {

@@ -127,9 +127,18 @@ function createSteps<Context>(scope: Scope<Context>): Steps<Context> {
     step: (shortName, run, options) => {
       const name = toFullName(shortName);
       const read = (record: StepRecord) => readStep(record, options?.schema);
-      return once(scope, { name, kind: 'step', read }, (before) => {
-        const isParallel = () => scheduler.isParallel(name);
-        const step = new StepRun(input, journal, { ...options, name, run, isParallel }, before);
+      const isParallel = () => scheduler.isParallel(name);
+      let created: StepRun | undefined;
+      const getStep = () =>
+        (created ??= new StepRun(
+          input,
+          journal,
+          { ...options, name, run, isParallel },
+          journal.loaded.get(name),
+        ));
+      const reject = options?.provisional ? (error: object) => getStep().reject(error) : undefined;
+      return once(scope, { name, kind: 'step', read, reject }, (before) => {
+        const step = getStep();
         return {
           wait: before?.backs_off === true ? { name, kind: 'step' } : undefined,
           work: (running) => step.work(running),
@@ -188,15 +197,15 @@ function createSteps<Context>(scope: Scope<Context>): Steps<Context> {
  */
 function once<Context, Result>(
   scope: Scope<Context>,
-  { name, kind, read }: Pick<LoadedStep, 'name' | 'kind'> & Pick<Task, 'read'>,
+  { name, kind, read, reject }: Pick<LoadedStep, 'name' | 'kind'> & Pick<Task, 'read' | 'reject'>,
   plan: (before: LoadedStep | undefined) => Omit<Task, 'read'>,
 ): Promise<Result> {
   return scope.scheduler.call(scope.prefix, name, () => {
     const before = open(scope, name, kind);
     scope.replay.reach(scope.prefix, name);
-    if (before?.state === 'done' || before?.state === 'failed') return { read };
+    if (before?.state === 'done' || before?.state === 'failed') return { read, reject };
     try {
-      return { ...plan(before), read };
+      return { ...plan(before), read, reject };
     } catch (error) {
       // An invalid option would be invalid in each attempt, so the job fails for good.
       throw error instanceof LeaseholdError ? misuse('invalid_step', name, error.message) : error;

@@ -141,8 +141,8 @@ export interface StepContext {
 }
 
 /**
- * Adds to a stream of the job, and returns at once. Readers join the texts that have no `name`. With a name, they get a list of
- * its values: any JSON up to 256 KiB each. A job keeps 4 MiB; readers are told if more was dropped. If a step or an attempt runs
+ * Adds to a stream of the job, and returns at once. Readers join the strings of each `name`, which may have any length. Of other
+ * values they get a list: any JSON up to 256 KiB each. A job keeps 4 MiB; readers are told if more was dropped. If a step or an attempt runs
  * again, readers drop what it has written before.
  *
  * @example
@@ -166,7 +166,7 @@ export interface StepOptions<Result, Output> {
    */
   readonly check?: 'person' | ((step: StepContext) => Found<Result> | PromiseLike<Found<Result>>);
   /**
-   * After this many errors, the step has failed, and your code can catch that. Default: 5 with a `backoff`. Without one, each error
+   * After this many errors, the step has failed, and your code can catch that. Default: 5 with `backoff` or `provisional`. Otherwise each error
    * fails an attempt of the job, so its `maxAttempts` is a limit too.
    */
   readonly attempts?: number;
@@ -177,6 +177,11 @@ export interface StepOptions<Result, Output> {
    * Only this step pauses, and the job spends no attempt. Up to 5 seconds pass within the attempt; a longer pause is like a `sleep`.
    */
   readonly backoff?: Duration | { readonly initial: Duration; readonly max: Duration };
+  /**
+   * Lets the handler reject the result, such as the answer of a model. If it throws before its next step or wait, that counts as an
+   * error of this step: the result and its streams are forgotten, and the next attempt runs it again. A `PermanentError` rejects nothing.
+   */
+  readonly provisional?: boolean;
   /** Checks the stored result. If it does not fit, the job needs a person. */
   readonly schema?: StandardSchema<unknown, Output>;
 }

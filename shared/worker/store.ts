@@ -167,7 +167,7 @@ export type LeaseArgs = Pick<ClaimedJob, 'job_id' | 'fencing_token'>;
 export type StepWrite = { readonly name: string } & (
   | (StepResult & {
       readonly routine: 'save_step';
-      readonly state: 'done' | 'failed' | 'retrying' | 'begun' | 'not_done';
+      readonly state: 'done' | 'failed' | 'retrying' | 'begun' | 'not_done' | 'rejected';
       /** How often the step has failed so far. */
       readonly failures: number;
       readonly took_ms: number;

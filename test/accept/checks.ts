@@ -183,7 +183,7 @@ async function checkWatching({ url, add }: Shop): Promise<Finding> {
   for await (const job of watch(token, options)) {
     text = job.text;
     if (job.waitingFor !== 'signal') continue;
-    const { pathname } = new URL(String(job.streams['links']?.[0]));
+    const { pathname } = new URL(String(job.texts['links']));
     await fetch(url + pathname, { method: 'POST', body: 'yes' });
   }
   return {

@@ -197,7 +197,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       const expectSeen = (fields: Partial<WatchedJob>) =>
         expect.poll(() => seen.at(-1), PATIENCE).toMatchObject(fields);
       await expectSeen({ text: 'May I? ', waitingFor: 'signal' });
-      const { pathname } = new URL(String(seen.at(-1)?.streams['links']?.[0]));
+      const { pathname } = new URL(String(seen.at(-1)?.texts['links']));
       await fetch(shop.host.url + pathname, { method: 'POST', body: 'yes' });
       await expectSeen({ text: 'May I? Attempt 1 ', progress: { fraction: 0.5, text: null } });
       await shop.finish();

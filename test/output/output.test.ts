@@ -61,6 +61,7 @@ test('V.1 progress, text and named streams arrive while the job runs, and the la
     waitingFor: null,
     progress: { fraction: 1, text: null },
     text: 'Hello world',
+    texts: {},
     streams: { pages: [{ page: 1 }, null] },
     truncated: false,
     result: { at: new Date(0) },
@@ -98,6 +99,45 @@ test('V.1 a job that writes nothing has no row, and we log no payload', async ()
   await jobs.result(job);
   const rows = `select 1 from leasehold.outputs where job_id = $1 union all select 1 from leasehold.output_chunks where job_id = $1`;
   expect(await select(rows, job.id)).toEqual([]);
+});
+
+test('V.1 the strings of a named stream are joined and split, and jobs.watch reads what a browser does', async () => {
+  const long = 'ü'.repeat(1_200_000);
+  const job = await run((ctx) => {
+    for (let at = 0; at < 1000; at += 1) ctx.stream('hm ', 'constructor');
+    ctx.stream('\ud83d', 'draft');
+    ctx.stream('Hello');
+    ctx.stream(`\ude00${long}`, 'draft');
+    return new Date(0);
+  });
+  const inBrowser = await readAll(job);
+  expect(inBrowser).toMatchObject({ text: 'Hello', truncated: false });
+  expect(inBrowser.texts).toEqual({ constructor: 'hm '.repeat(1000), draft: `😀${long}` });
+  const rows = `select 1 from leasehold.output_chunks where job_id = $1 and name = 'constructor'`;
+  expect(await select(rows, job.id)).toHaveLength(1);
+  expect(await Array.fromAsync(jobs.watch(job))).toEqual([inBrowser]);
+});
+
+test('A.5 a reader sees the words of a rejected result go', async () => {
+  const answers = ['Wrong', 'Right'];
+  const job = await run(async (ctx) => {
+    ctx.stream('Kept. ', 'draft');
+    const ask = () => (ctx.stream(answers[0], 'draft'), answers.shift());
+    if ((await ctx.step('ask', ask, { provisional: true })) === 'Right') return;
+    await gates.wait('Kept. Wrong');
+    throw new Error('That is wrong.');
+  });
+  let draft = '';
+  for await (const { texts } of jobs.watch(job)) gates.open((draft = texts['draft'] ?? ''));
+  expect(draft).toBe('Kept. Right');
+});
+
+test('jobs.watch ends with its signal, and throws for an unknown job', async () => {
+  const stop = new AbortController();
+  const updates = jobs.watch(await run((ctx) => ctx.waitFor('never')), stop);
+  for await (const { waitingFor } of updates) if (waitingFor === 'signal') stop.abort();
+  for (const id of [crypto.randomUUID(), 'no id'])
+    await expect(jobs.watch(id).next()).rejects.toMatchObject({ code: 'not_found' });
 });
 
 test('V.1 many words share a row', async () => {
@@ -330,7 +370,7 @@ describe('V.1 output never fails a job', () => {
     const circle: Record<string, unknown> = {};
     circle['self'] = circle;
     const job = await run((ctx) => {
-      for (const value of [1, circle, 'x'.repeat(300_000), 2]) ctx.stream(value, '__proto__');
+      for (const value of [1, circle, ['x'.repeat(300_000)], 2]) ctx.stream(value, '__proto__');
       ctx.log.error('Failed', { circle, cause: new Error('Why') } as never);
       ctx.log.error('Failed', { cause: new Error('Why') } as never);
     });

@@ -89,6 +89,7 @@ const OPERATOR = [
   'cancel',
   'cancel_matching',
   'continue_cancel',
+  'answer',
   'claim_as_person',
   'heartbeat',
   'complete_as_person',

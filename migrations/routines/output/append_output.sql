@@ -17,7 +17,7 @@
 --     seq     counts the chunks of this attempt, from 1. A chunk is ignored unless its seq is higher than all before it, so a
 --             call that comes again or late changes nothing
 --     kind    log, stream or progress
---     name    log: info, warn or error. stream: its name, 1 to 100 characters; "text" is the one that readers join
+--     name    log: info, warn or error. stream: its name, 1 to 100 characters; readers join its strings
 --     value   up to 256 KiB. log: {"message", "fields"}. stream: any JSON. progress: {"fraction", "text"}. Without a value, the
 --             chunk tells readers that something was dropped here. So does one whose value is too large or too deep
 --     step    the step that wrote it, if any

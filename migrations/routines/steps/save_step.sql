@@ -24,7 +24,9 @@
 --   p_name      names the step within the job, 1 to 500 characters
 --   p_state     done; failed: the handler may catch this error, so every later attempt must get it too; retrying: the step
 --               has failed and may run again; begun: it must not run twice, and is about to run or has an unknown outcome;
---               not_done: as retrying, but without a failure, and this attempt will not run it again
+--               not_done: as retrying, but without a failure, and this attempt will not run it again; rejected: as retrying,
+--               for a step that is done. Its result, position and streams go. Only at the end of an attempt, because the
+--               position may be given again
 --   p_result    JSON as text, up to 4 MiB: the result, or the error
 --   p_failures  how often the step has failed so far
 --   p_took_ms   how long the step ran, for people
@@ -62,15 +64,17 @@ declare
   r leasehold.job_state;
   t leasehold.steps;
 begin
-  if p_state is null or p_state not in ('done', 'failed', 'retrying', 'begun', 'not_done') then
-    raise exception using errcode = 'LH001', message = 'state: must be done, failed, retrying, begun or not_done';
+  if p_state is null or p_state not in ('done', 'failed', 'retrying', 'begun', 'not_done', 'rejected') then
+    raise exception using errcode = 'LH001', message = 'state: must be done, failed, retrying, begun, not_done or rejected';
   elsif p_backoff_ms not between 0 and 316224000000 then
     raise exception using errcode = 'LH001', message = 'backoff_ms: must be between 0 and ten years';
   end if;
   e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, 'step', p_result, p_result_types);
   r := e.job;
   t := e.step;
-  if e.rejection is not null and p_raise then
+  if p_state = 'rejected' and e.rejection = 'exists' and t.state = 'done' and p_failures > t.count then
+    t.position := null;
+  elsif e.rejection is not null and p_raise then
     perform leasehold.require_job(p_job_id);
     raise exception using
       errcode = case e.rejection when 'exists' then 'LH005' when 'lease_lost' then 'LH004' else 'LH001' end,
@@ -79,20 +83,20 @@ begin
     return leasehold.to_step_result(e.rejection, r, t);
   elsif p_raise and r.cancel_requested_at is not null then
     raise exception using errcode = 'LH008', message = 'cancel_requested: the job was cancelled, so the step was not saved';
-  elsif p_state in ('begun', 'retrying') and t.fencing_token = p_fencing_token
+  elsif p_state = 'rejected' or p_state in ('begun', 'retrying') and t.fencing_token = p_fencing_token
     and (p_failures < t.count or p_failures = t.count and t.state in (p_state, 'begun'))
   then
     -- A repeat, or a call that a later one has overtaken. Only a new failure can take "begun" back.
     return leasehold.to_step_result('saved', r, t);
   end if;
   t.needs_check := p_state = 'failed' and t.state = 'begun';
-  t.state := case p_state when 'not_done' then 'retrying' else p_state end;
+  t.state := case when p_state in ('not_done', 'rejected') then 'retrying' else p_state end;
   t.until := clock_timestamp() + p_backoff_ms * interval '1 millisecond';
   t.result := p_result;
   t.result_types := p_result_types;
   t.count := greatest(t.count, p_failures);
   t.started_at := greatest(r.started_at, clock_timestamp() - greatest(p_took_ms, 0) * interval '1 millisecond');
-  if p_backoff_ms is not null then
+  if p_backoff_ms is not null or p_state = 'rejected' then
     perform leasehold.drop_streams(p_job_id, array[p_name]);
   end if;
   return leasehold.write_step(r, t);
@@ -104,7 +108,7 @@ comment on function leasehold.save_step is 'roles: worker; front: job in autocom
 -- or a new one without a state. Internal. If the worker must not write, "rejection" says why:
 --   lease_lost
 --   step_changed    the name belongs to another kind of step
---   exists          the step is done or has failed, and that never changes
+--   exists          the step is done or has failed
 --   round_over      the name belongs to an earlier round of a loop, so this call comes late
 --   too_many_steps  the job would have more than 1,000 steps, or more than 32 MiB of results with p_result
 create or replace function leasehold.enter_step(

@@ -233,8 +233,9 @@ async function runScript(
     switch (action.do) {
       case 'work':
         return action.ms > 0 && (await sleep(action.ms));
-      case 'step':
-        return await ctx.step(
+      case 'step': {
+        const isProvisional = action.options?.provisional === true;
+        const value = await ctx.step(
           action.name,
           async (step) => {
             note({ kind: 'began', id, part: action.name });
@@ -247,11 +248,16 @@ async function runScript(
             if (action.hangs === true && run === 1) await hang(step);
             if (action.ms > 0) await sleep(action.ms);
             if (run <= (action.failures ?? 0)) throw new Error(PLANNED);
-            note({ kind: 'finished', id, part: action.name });
+            if (isProvisional && run === 1) return PLANNED;
+            // Any error of the handler may reject a provisional result.
+            if (!isProvisional) note({ kind: 'finished', id, part: action.name });
             return `${job.name} ${action.name}`;
           },
           action.options,
         );
+        if (value === PLANNED) throw new Error(PLANNED);
+        return value;
+      }
       case 'transaction':
         return await commit('transaction', action.writes, (run) =>
           ctx.transaction('write', pool, run),

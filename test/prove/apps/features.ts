@@ -143,6 +143,16 @@ const FEATURES = {
       insertStep(job, random, { do: 'step', name: 'slow', ms: 0, hangs: true, options });
     },
   },
+  provisionalSteps: {
+    job: (job, random) =>
+      insertStep(job, random, {
+        do: 'step',
+        name: 'draft',
+        ms: 0,
+        speaks: random.chance(0.5),
+        options: { provisional: true, attempts: 20 },
+      }),
+  },
   nestedSteps: {
     share: 0.1,
     job: (job, random) =>

@@ -60,7 +60,13 @@ type Deed =
       readonly ms: number;
       failures?: number;
       speaks?: boolean;
-      options?: { readonly backoff?: Duration; readonly timeout?: Duration };
+      options?: {
+        readonly backoff?: Duration;
+        readonly timeout?: Duration;
+        readonly attempts?: number;
+        /** The handler rejects the result of its first run. */
+        readonly provisional?: true;
+      };
       /** Its first run goes on until its time-out. */
       hangs?: boolean;
       /** Its first run calls a step, which ends the job. */
