@@ -9,7 +9,7 @@
  * 2. When an attempt ends, the database deletes what the next one will write again, and readers start over.
  * 3. A later attempt runs the code between finished steps again. What that code says is on record, so `steps/replay.ts` skips it.
  *
- * Output never fails a job. tokens.ts decides who may read it, and functions/ai.ts writes the answers of a model to it.
+ * Output never fails a job. tokens.ts decides who may read it, and functions/ai/ writes the answers of a model to it.
  */
 import { errorFields } from '../lib/errors.ts';
 import { toStorableResult } from '../jobs/payload.ts';

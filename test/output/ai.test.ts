@@ -1,17 +1,18 @@
 /** The real AI SDK and its package for Anthropic, against a local server. The example's test kills the process. */
 import { createAnthropic } from '@ai-sdk/anthropic';
-import { generateText, isStepCount, streamText, tool } from 'ai';
+import { generateText, isStepCount, Output, streamText, tool } from 'ai';
 import { expect, onTestFinished, test } from 'vitest';
 import { z } from 'zod';
 
 import { durable, getStep } from '../../functions/package/ai.ts';
-import type { DurableToolOptions } from '../../functions/package/ai.ts';
+import type { Durable, DurableToolOptions } from '../../functions/package/ai.ts';
 import { defineJob, unchecked } from '../../functions/package/index.ts';
 import type { JobContext } from '../../functions/package/index.ts';
 import { runOnce } from '../../functions/package/testing.ts';
 import { startModelServer } from './support/anthropic.ts';
 import type { Reply } from './support/anthropic.ts';
 import { createGates, QUICK_RETRY, startApp } from './support/app.ts';
+import { redact } from './support/redact.ts';
 
 const scripts: ((ctx: JobContext, attempt: number) => unknown)[] = [];
 const agent = defineJob({
@@ -72,9 +73,10 @@ function createTools(ran: string[]) {
   };
 }
 
-async function answer(jobId: string, result: string): Promise<string> {
-  const text = `select c.child_id from leasehold.children c where c.parent_id = $1 and c.state = 'open'`;
-  await expect.poll(() => select(text, jobId)).toHaveLength(1);
+/** Answers the oldest question, once so many are open. */
+async function answer(jobId: string, result: string, open = 1): Promise<string> {
+  const text = `select c.child_id from leasehold.children c where c.parent_id = $1 and c.state = 'open' order by c.child_id`;
+  await expect.poll(() => select(text, jobId)).toHaveLength(open);
   const [job_id = ''] = await select<string>(text, jobId);
   const [question] = (await client.api.claimFromQueues({ as_person: true, job_id })).jobs;
   await client.api.completeLease({
@@ -140,8 +142,6 @@ test('V.4 the model is told if a person says no, if nobody answers, and if a too
 });
 
 test.for<[string, Reply]>([
-  ['a 529', { status: 529 }],
-  ['a 429', { status: 429, headers: { 'retry-after': '0' } }],
   [
     'an error in the stream',
     { text: 'Wrong words here', beforeWord: (at) => (at === 2 ? 'error' : undefined) },
@@ -226,7 +226,7 @@ test('V.4 parallel conversations whose tool calls have the same id keep their ow
     return Promise.all([talk('large'), talk('small')]);
   };
   const job = await jobs.enqueue(agent, scripts.push(script) - 1);
-  expect(await answer(job.id, 'yes')).toBe('Pay 5?');
+  expect(await answer(job.id, 'yes', 2)).toBe('Pay 5?');
   expect(await answer(job.id, 'no')).toBe('Pay 5000?');
   await jobs.result(job);
   expect(paid).toEqual([5]);
@@ -308,4 +308,273 @@ test('an agent runs in leasehold/testing', async () => {
     }).text;
   };
   expect((await runOnce(agent, scripts.push(script) - 1)).result).toBe('Found it.');
+});
+
+type Model = ReturnType<ReturnType<typeof createAnthropic>>;
+
+/** Starts a job with this handler. `runs` counts the handler's runs from 1, also those after a wait. */
+async function startAgent(
+  replies: Reply[],
+  run: (given: { ai: Durable; model: Model; ctx: JobContext; runs: number }) => unknown,
+) {
+  const server = await startModelServer(() => replies.shift() ?? { status: 400 });
+  onTestFinished(() => server.close());
+  const model = createAnthropic({ apiKey: 'test', baseURL: server.url })('claude-sonnet-4-5');
+  let runs = 0;
+  const job = await jobs.enqueue(
+    agent,
+    scripts.push((ctx) => run({ ai: durable(ctx), model, ctx, runs: (runs += 1) })) - 1,
+  );
+  const errors = () =>
+    select(
+      'select error_code from leasehold.attempts where job_id = $1 and error is not null',
+      job.id,
+    );
+  return { job, server, errors };
+}
+
+/** Ends the first attempt in a step, so that no answer counts as rejected. */
+const failOnce = (ctx: JobContext, runs: number) =>
+  ctx.step('fail once', () => (runs === 1 ? Promise.reject(new Error('Once.')) : undefined));
+const STALLS: Reply = {
+  text: 'One two three',
+  beforeWord: (at) => (at === 2 ? new Promise(() => undefined) : undefined),
+};
+
+test('A.3 onChunk gets each word before the model sends the next', async () => {
+  const gates = createGates();
+  const words: string[] = [];
+  const beforeWord = (at: number) => (at > 0 ? gates.wait(String(at)) : undefined);
+  const { job } = await startAgent(
+    [{ text: 'One two three', beforeWord }],
+    ({ ai, model }) =>
+      streamText({
+        model: ai.model(model),
+        prompt: 'Hi',
+        onChunk: ({ chunk }) => {
+          if (chunk.type === 'text-delta') gates.open(String(words.push(chunk.text)));
+        },
+      }).text,
+  );
+  expect([await jobs.result(job), words]).toEqual(['One two three', ['One ', 'two ', 'three']]);
+});
+
+test.for([
+  ['TimeoutError', false],
+  ['AbortError', false],
+  ['AbortError', true],
+] as const)(
+  'A.3 a %s ends the answer, also in a later attempt (ai.stream: %s)',
+  async ([name, reads]) => {
+    const seen: string[] = [];
+    const { job, server } = await startAgent([STALLS], async ({ ai, model, ctx, runs }) => {
+      const abort = new AbortController();
+      const answer = streamText({
+        model: ai.model(model),
+        prompt: 'Hi',
+        ...(name === 'TimeoutError'
+          ? { timeout: { chunkMs: 500 } }
+          : { abortSignal: abort.signal }),
+        onChunk: ({ chunk }) =>
+          void (chunk.type === 'text-delta' && chunk.text === 'two ' && abort.abort()),
+        onAbort: () => void seen.push('onAbort'),
+      });
+      if (reads) await ai.stream(answer);
+      seen.push(await answer.text.then(String, (error: Error) => error.name));
+      await failOnce(ctx, runs);
+    });
+    expect(await readAll(job)).toMatchObject({ state: 'succeeded', text: 'One two ' });
+    expect([seen.toSorted(), server.turns()]).toEqual([[name, name, 'onAbort'], [1]]);
+  },
+);
+
+test('A.3 a timeout that the handler does not catch asks the model again', async () => {
+  const { job } = await startAgent(
+    [STALLS, { text: 'Whole.' }],
+    ({ ai, model }) =>
+      streamText({ model: ai.model(model), prompt: 'Hi', timeout: { chunkMs: 500 } }).text,
+  );
+  expect(await readAll(job)).toMatchObject({ result: 'Whole.', text: 'Whole.' });
+});
+
+test('A.3 with ai.stream, watchers get the words of a slow transform, and before the job waits', async () => {
+  const replies = [
+    { text: 'The secret is safe with me.', calls: [REFUND] },
+    { text: 'No secret.' },
+  ];
+  const { job } = await startAgent(replies, async ({ ai, model }) => {
+    const tools = ai.tools(createTools([]), { ask: ['refund'] });
+    await ai.stream(
+      streamText({
+        model: ai.model(model),
+        tools,
+        prompt: 'Hi',
+        stopWhen: isStepCount(3),
+        experimental_transform: redact(50),
+      }),
+    );
+  });
+  const reader = await follow(job);
+  await reader.until({ waitingFor: 'question', text: 'The *** is safe with me.' });
+  await answer(job.id, 'yes');
+  expect((await reader.ended).text).toBe('The *** is safe with me.\n\nNo ***.');
+  expect(JSON.stringify(reader.seen)).not.toContain('secret');
+});
+
+test('A.3 toolApproval returns its request, and the next call runs the tool once', async () => {
+  const ran: string[] = [];
+  const { job, server } = await startAgent(
+    [{ calls: [REFUND] }, { text: 'Paid.' }],
+    async ({ ai, model, ctx, runs }) => {
+      const call = {
+        model: ai.model(model),
+        tools: ai.tools(createTools(ran)),
+        toolApproval: { refund: 'user-approval' },
+      } as const;
+      const question = { role: 'user', content: 'Hi' } as const;
+      const first = streamText({ ...call, messages: [question] });
+      const content = (await first.content)
+        .filter((part) => part.type === 'tool-approval-request')
+        .map(
+          ({ approvalId }) =>
+            ({ type: 'tool-approval-response', approvalId, approved: true }) as const,
+        );
+      await ctx.step('approve', () => ran.push('approve'));
+      const text = await streamText({
+        ...call,
+        messages: [question, ...(await first.responseMessages), { role: 'tool', content }],
+      }).text;
+      await failOnce(ctx, runs);
+      return text;
+    },
+  );
+  expect([await jobs.result(job), ran, server.turns()]).toEqual([
+    'Paid.',
+    ['approve', 'refund'],
+    [1, 2],
+  ]);
+});
+
+test.for([false, true])(
+  'A.4 a stored answer serves other instructions, but no other question (generateText: %s)',
+  async (generates) => {
+    const start = (changes: 'prompt' | 'instructions') =>
+      startAgent([{ text: 'Yes.' }], async ({ ai, model, ctx, runs }) => {
+        const call = { model: ai.model(model), prompt: 'Hi', [changes]: `Number ${runs}` };
+        const text = await (generates ? (await generateText(call)).text : streamText(call).text);
+        await failOnce(ctx, runs);
+        return text;
+      });
+    expect(await jobs.result((await start('instructions')).job)).toBe('Yes.');
+    await expect(jobs.result((await start('prompt')).job)).rejects.toMatchObject({
+      code: 'request_changed',
+    });
+  },
+);
+
+test('A.4 a sub-agent in a tool works with the same model, and fails loudly with durable tools', async () => {
+  const start = (inner: Reply) =>
+    startAgent(
+      [{ calls: [{ name: 'research', input: {} }] }, inner, { text: 'Outer.' }],
+      async ({ ai, model: plain, ctx, runs }) => {
+        const model = ai.model(plain);
+        const execute = () =>
+          streamText({ model, tools: ai.tools(createTools([])), prompt: 'Look it up.' }).text;
+        const tools = ai.tools({ research: tool({ inputSchema: z.object({}), execute }) });
+        const text = await streamText({ model, tools, prompt: 'Hi', stopWhen: isStepCount(3) })
+          .text;
+        await failOnce(ctx, runs);
+        return text;
+      },
+    );
+  const { job, server } = await start({ text: 'Inner.' });
+  expect(await readAll(job)).toMatchObject({ result: 'Outer.', text: 'Outer.' });
+  expect(server.turns()).toEqual([1, 1, 2]);
+  expect(JSON.stringify(server.requests.at(-1))).toContain('Inner.');
+  await expect(jobs.result((await start({ calls: [FIND] })).job)).rejects.toMatchObject({
+    code: 'nested_step',
+  });
+});
+
+test.for([false, true])(
+  'A.5 only an answer that the SDK or the app rejects is asked for again (generateText: %s)',
+  async (generates) => {
+    const ran: string[] = [];
+    const replies = [
+      { calls: [FIND] },
+      { text: '{"cents":"9"}' },
+      { text: '{"cents":-9}' },
+      { text: '{"cents":9}' },
+    ];
+    const { job, server } = await startAgent(replies, async ({ ai, model }) => {
+      const output = Output.object({ schema: z.object({ cents: z.number() }) });
+      const call = {
+        model: ai.model(model),
+        tools: ai.tools(createTools(ran)),
+        prompt: 'Hi',
+        stopWhen: isStepCount(3),
+        output,
+      };
+      const { cents } = await (generates
+        ? (await generateText(call)).output
+        : streamText(call).output);
+      if (cents < 0) throw new Error('That is negative.');
+      return cents;
+    });
+    expect(await readAll(job)).toMatchObject({ result: 9, text: generates ? '' : '{"cents":9}' });
+    expect([server.turns(), ran]).toEqual([[1, 2, 2, 2], ['find']]);
+  },
+);
+
+const LIMITED: Reply = { status: 429, headers: { 'retry-after': '0' } };
+
+test.for<[string, Reply[], string[]]>([
+  ['a 529 and a 429 cost no attempt', [{ status: 529 }, LIMITED], []],
+  ['a third error costs one', [LIMITED, LIMITED, LIMITED], ['model_unavailable']],
+  [
+    'a long retry-after is left to the job',
+    [{ status: 429, headers: { 'retry-after': '600' } }],
+    ['model_unavailable'],
+  ],
+])('A.6 %s', async ([, faults, codes]) => {
+  const { job, errors } = await startAgent(
+    [...faults, { text: 'Here.' }],
+    ({ ai, model }) => streamText({ model: ai.model(model), prompt: 'Hi' }).text,
+  );
+  expect([await jobs.result(job), await errors()]).toEqual(['Here.', codes]);
+});
+
+test.for([529, 401])('A.6 after a %i, the fallback answers at once', async (status) => {
+  const other = await startModelServer(() => ({ text: 'The other one.' }));
+  onTestFinished(() => other.close());
+  const fallback = createAnthropic({ apiKey: 'test', baseURL: other.url })('claude-haiku-4-5');
+  const { job, server, errors } = await startAgent(
+    [{ status }],
+    ({ ai, model }) => streamText({ model: ai.model(model, { fallback }), prompt: 'Hi' }).text,
+  );
+  expect([await jobs.result(job), server.turns(), await errors()]).toEqual([
+    'The other one.',
+    [1],
+    [],
+  ]);
+});
+
+test('A.7 the model gets the start of a result that is too large, and the tool runs once', async () => {
+  let calls = 0;
+  const dump = tool({
+    inputSchema: z.object({}),
+    execute: () => `${(calls += 1)}`.repeat(5_000_000),
+  });
+  const { job, server } = await startAgent(
+    [{ calls: [{ name: 'dump', input: {} }] }, { text: 'Much.' }],
+    ({ ai, model }) =>
+      streamText({
+        model: ai.model(model),
+        tools: ai.tools({ dump }, { attempts: 3 }),
+        prompt: 'Hi',
+        stopWhen: isStepCount(3),
+      }).text,
+  );
+  expect([await jobs.result(job), calls]).toEqual(['Much.', 1]);
+  expect(JSON.stringify(server.requests.at(-1))).toMatch(/has run.*too large.*1111/);
 });

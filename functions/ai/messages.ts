@@ -1,0 +1,112 @@
+/** What a turn does to the messages of its chat, and what the model gets of them. `chat.ts` has the overview. */
+import { consumeStream, convertToModelMessages, createUIMessageStream, isToolUIPart } from 'ai';
+import type { ModelMessage, ToolSet, UIMessage, UIMessageChunk } from 'ai';
+
+import { toStream } from './turn.ts';
+import type { ChatMetadata } from './turn.ts';
+
+type Part = UIMessage['parts'][number];
+
+/** A longer part may be why its turn has died. */
+const MAX_DEAD_PART_CHARS = 20_000;
+
+interface Approval {
+  readonly id: string;
+  readonly approved: boolean;
+  readonly reason?: string | undefined;
+}
+
+/** All that is taken from the browser: its own message, or its yes and no to the approvals of the message with this id. */
+export type Input = UIMessage | { readonly id: string; readonly approvals: readonly Approval[] };
+
+/** The payload of a turn. */
+export interface TurnPayload {
+  readonly chatId: string;
+  /** That of the chat before this turn. */
+  readonly version: number;
+  readonly input: Input;
+}
+
+/** What a turn adds to the version that it has found. */
+export const VERSION = { withInput: 1, withAnswer: 2 };
+
+/** After approvals, the answer continues the message that has asked. */
+export function getMessageId(jobId: string, input: Input): string {
+  return 'approvals' in input ? input.id : jobId;
+}
+
+/** Twice is like once. A known message is an edit, or asks for a new answer, so all after it goes. */
+export function addInput(history: readonly UIMessage[], input: Input): UIMessage[] {
+  const at = history.findIndex(({ id }) => id === input.id);
+  if (!('approvals' in input)) return [...(at < 0 ? history : history.slice(0, at)), input];
+  const respond = (part: Part): Part => {
+    if (!isToolUIPart(part) || part.state !== 'approval-requested') return part;
+    const given = input.approvals.find(({ id }) => id === part.approval.id);
+    if (given === undefined) return part;
+    return {
+      ...part,
+      state: 'approval-responded',
+      approval: { ...part.approval, ...given },
+    } as Part;
+  };
+  return history.map((message, index) =>
+    index === at ? { ...message, parts: message.parts.map(respond) } : message,
+  );
+}
+
+/** Builds the answer with the code that `useChat` runs, so that both get the same message. */
+export async function addAnswer(
+  history: readonly UIMessage[],
+  chunks: readonly UIMessageChunk[],
+): Promise<UIMessage[]> {
+  let messages = [...history];
+  const stream = createUIMessageStream({
+    originalMessages: messages,
+    execute: ({ writer }) =>
+      writer.merge(toStream(chunks.filter(({ type }) => type !== 'error').values())),
+    onEnd: (end) => void (messages = end.messages),
+  });
+  await consumeStream({ stream });
+  return messages;
+}
+
+/** Converts the history, so that no earlier turn can make the provider reject this one. */
+export function toPrompt(
+  history: readonly UIMessage[],
+  tools: ToolSet = {},
+): Promise<ModelMessage[]> {
+  const messages = history.map((message, at) => {
+    const isLast = at === history.length - 1;
+    const answer = message.role === 'user' ? history[at + 1] : message;
+    const hasDied = !isLast && (answer?.metadata as ChatMetadata | undefined)?.ended === 'dead';
+    const parts = message.parts.flatMap((part) => closePart(part, isLast));
+    return { ...message, parts: hasDied ? parts.map(shrinkPart) : parts };
+  });
+  return convertToModelMessages(messages, { tools });
+}
+
+/** Providers reject half a reasoning, and a call without a result. A stop or an ignored approval leaves these. */
+function closePart(part: Part, isLast: boolean): Part[] {
+  if (part.type === 'reasoning' && part.state === 'streaming') return [];
+  if (!isToolUIPart(part) || part.state.startsWith('output-')) return [part];
+  if (isLast && (part.state === 'approval-responded' || part.providerExecuted === true))
+    return [part];
+  if (part.providerExecuted === true) return [];
+  const mayHaveRun = part.state === 'input-available' || part.approval?.approved === true;
+  return [toFailedCall(part, mayHaveRun ? 'Stopped. It may have run.' : 'Not run.')];
+}
+
+function shrinkPart(part: Part): Part {
+  if (part.type === 'file') return { type: 'text', text: '(An attachment was left out here.)' };
+  if (JSON.stringify(part).length <= MAX_DEAD_PART_CHARS) return part;
+  if (part.type === 'text')
+    return { type: 'text', text: part.text.slice(0, MAX_DEAD_PART_CHARS).toWellFormed() };
+  if (!isToolUIPart(part) || part.state !== 'output-available' || part.providerExecuted === true)
+    return part;
+  return toFailedCall(part, 'The tool has run, but its result was left out.');
+}
+
+function toFailedCall(part: Extract<Part, { toolCallId: string }>, errorText: string): Part {
+  const { approval: _approval, output: _output, input = {}, ...call } = part;
+  return { ...call, state: 'output-error', input, errorText } as Part;
+}

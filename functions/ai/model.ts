@@ -1,0 +1,283 @@
+/** The middleware that makes each call of a model a step, and the reader at the SDK's other end. `durable.ts` has the overview. */
+import { gateway, wrapLanguageModel } from 'ai';
+import type { LanguageModel, TextStreamPart, ToolSet } from 'ai';
+
+import { PermanentError } from '../../shared/jobs/errors.ts';
+import { waitAtMost } from '../../shared/lib/async.ts';
+import { LeaseholdError } from '../../shared/lib/errors.ts';
+import { encode } from '../../shared/lib/values.ts';
+import { webTimer } from '../../shared/lib/web-ports.ts';
+import type { StepContext } from '../../shared/steps/types.ts';
+import { stoppable } from './agent.ts';
+import type { Agent } from './agent.ts';
+import { generateAnswer, streamAnswer } from './provider.ts';
+import type { CallOptions, GenerateResult, Model, StreamPart } from './provider.ts';
+
+/** A transform may hold a ping back or drop it. So a step waits no longer for a reader that has got nothing for this time. */
+const READER_IDLE_MS = 1000;
+/** The SDK copies a call's `request` into its `start-step`. Under this key, the reader finds the call there. */
+const CALL = Symbol('call');
+
+export interface DurableModelOptions {
+  /** Begins the names of its steps, such as `model 1`. Default: `model`. Each model of a job needs another name. */
+  readonly name?: string;
+  /** Whether those who watch the job see the words of `streamText`. To show them after your transforms, use `ai.stream`. Default: true. */
+  readonly stream?: boolean;
+  /** Gets a call at once if the model fails before its first word. Pass a plain model. */
+  readonly fallback?: LanguageModel;
+}
+
+/** What `streamText` returns. */
+export interface StreamResult {
+  readonly stream: AsyncIterable<{ readonly type: string }>;
+}
+
+/** What the step of a streamed call stores. */
+interface StreamedAnswer {
+  readonly content: StreamPart[];
+  /** The reason, if the app's own signal or timeout has ended the call. */
+  readonly abort?: { readonly name: string; readonly message: string };
+}
+
+/** See `Durable.model`. */
+export function wrapModel(
+  agent: Agent,
+  model: LanguageModel,
+  { name = 'model', stream = true, fallback }: DurableModelOptions = {},
+): Model {
+  // Numbers would follow the order of these calls, which may differ in the next attempt.
+  if (!agent.isInTool && agent.count(name) > 1) {
+    const message = `Two models are named "${name}". Give each its own: ai.model(model, { name: 'reviewer' }).`;
+    throw new LeaseholdError('invalid_request', message);
+  }
+  const { ctx } = agent;
+  const first = toModel(model);
+  const models = fallback === undefined ? [first] : [first, toModel(fallback)];
+  return wrapLanguageModel({
+    model: first,
+    middleware: {
+      specificationVersion: 'v4',
+      // A later attempt skips a finished tool. So calls in there must not count.
+      wrapGenerate: async ({ params, doGenerate }) => {
+        if (agent.isInTool) return await doGenerate();
+        return await runStep(agent, name, params, (step) =>
+          generateAnswer({ ctx, models, params: stoppable(params, step) }),
+        );
+      },
+      wrapStream: async ({ params, doStream }) => {
+        if (agent.isInTool) return await doStream();
+        return await new StreamCall(agent, stream).start(name, models, params);
+      },
+    },
+  });
+}
+
+/**
+ * Reads the SDK's own stream, and says which call each part follows. The results of tools follow the call that has asked for them.
+ *
+ * @throws the first error in the stream
+ */
+export async function readResult(
+  agent: Agent,
+  result: StreamResult,
+  onPart: (part: TextStreamPart<ToolSet>, call: StreamCall | undefined) => void,
+): Promise<void> {
+  let call: StreamCall | undefined;
+  agent.readers += 1;
+  try {
+    for await (const part of result.stream as AsyncIterable<TextStreamPart<ToolSet>>) {
+      if (part.type === 'error') throw part.error;
+      if (part.type === 'start-step')
+        call = (part.request as { [CALL]?: () => StreamCall })[CALL]?.();
+      onPart(part, call);
+      call?.onRead(part.type);
+    }
+  } catch (error) {
+    if (call?.abort === undefined || error !== call.abort) throw error;
+  } finally {
+    agent.readers -= 1;
+  }
+  // After an abort, the SDK ends before the step does.
+  await call?.ended;
+}
+
+/** One call of `streamText` to its model. */
+export class StreamCall {
+  /** Undefined if an earlier attempt has stored the answer, and has shown it. */
+  step: StepContext | undefined;
+  /** The error with which a stored abort is repeated. */
+  abort: Error | undefined;
+  ended: Promise<void> | undefined;
+  readonly #agent: Agent;
+  readonly #isShown: boolean;
+  /** Undefined once the SDK has stopped reading. */
+  #sdk: ReadableStreamDefaultController<StreamPart> | undefined;
+  #gap: string;
+  #partsRead = 0;
+  #onCaughtUp: (() => void) | undefined;
+
+  constructor(agent: Agent, isShown: boolean) {
+    this.#agent = agent;
+    this.#isShown = isShown;
+    this.#gap = agent.hasSpoken ? '\n\n' : '';
+  }
+
+  /** Resolves when the provider responds, because the SDK counts `firstChunkMs` from then. */
+  async start(name: string, models: readonly Model[], params: CallOptions) {
+    const stream = new ReadableStream<StreamPart>({
+      start: (controller) => void (this.#sdk = controller),
+      cancel: () => (this.#sdk = undefined),
+    });
+    await new Promise<void>((resolve, reject) => {
+      const ask = (step: StepContext) => this.#ask(step, models, params, resolve);
+      this.ended = runStep(this.#agent, name, params, ask)
+        .then((answer) => (resolve(), this.#finish(answer)))
+        .catch((error: unknown) => endJob(this.#agent, `${name} failed`, error))
+        // Only a context without steps comes here.
+        .catch(reject);
+    });
+    return { stream, request: { body: undefined, [CALL]: () => this } };
+  }
+
+  /** Adds words to the job's text. */
+  show(words: string): void {
+    if (!this.#isShown || words === '') return;
+    this.step?.stream(this.#gap + words);
+    this.#gap = '';
+    this.#agent.hasSpoken = true;
+  }
+
+  onRead(type: string): void {
+    this.#partsRead += 1;
+    if (type === 'ping' || type === 'abort') this.#onCaughtUp?.();
+  }
+
+  async #ask(
+    step: StepContext,
+    models: readonly Model[],
+    params: CallOptions,
+    onResponse: () => void,
+  ): Promise<StreamedAnswer> {
+    this.step = step;
+    const content: StreamPart[] = [];
+    // If a reader fails in mid-answer, the rest must not pass by the app's transforms.
+    const showsWords = this.#agent.readers === 0;
+    try {
+      const request = { ctx: this.#agent.ctx, models, params: stoppable(params, step) };
+      await streamAnswer(request, onResponse, (part) => {
+        if (part.type !== 'raw') append(content, part);
+        if (part.type !== 'finish') this.#pass(part, showsWords);
+      });
+    } catch (error) {
+      if (step.signal.aborted || params.abortSignal?.aborted !== true) throw error;
+      const { name = 'AbortError', message = '' } = Object(
+        params.abortSignal.reason,
+      ) as Partial<Error>;
+      return { content, abort: { name, message } };
+    }
+    await this.#waitForReader();
+    return { content };
+  }
+
+  async #finish({ content, abort }: StreamedAnswer): Promise<void> {
+    const isReplay = this.step === undefined;
+    for (const part of content) if (isReplay || part.type === 'finish') this.#pass(part, true);
+    if (abort === undefined || !isReplay) return this.#sdk?.close();
+    // The app's signal does not fire again, but the handler must take the same way.
+    await this.#waitForReader();
+    this.abort = new DOMException(abort.message, abort.name);
+    this.#sdk?.error(this.abort);
+  }
+
+  #pass(part: StreamPart, showsWords: boolean): void {
+    if (showsWords && this.#agent.readers === 0 && part.type === 'text-delta')
+      this.show(part.delta);
+    this.#sdk?.enqueue(part);
+  }
+
+  /** No later attempt shows a stored answer. When a ping has passed through the SDK, the reader has shown all before it. */
+  async #waitForReader(): Promise<void> {
+    if (this.#agent.readers === 0 || this.#sdk === undefined) return;
+    const caughtUp = new Promise<void>((resolve) => (this.#onCaughtUp = resolve));
+    this.#sdk.enqueue({ type: 'ping' });
+    for (let before = -1; before < this.#partsRead;) {
+      before = this.#partsRead;
+      if ((await waitAtMost(webTimer, READER_IDLE_MS, () => caughtUp)).kind === 'value') return;
+    }
+  }
+}
+
+/** Returns the stored answer to these messages, or asks for one. */
+async function runStep<Answer extends StreamedAnswer | GenerateResult>(
+  agent: Agent,
+  modelName: string,
+  params: CallOptions,
+  ask: (step: StepContext) => Promise<Answer>,
+): Promise<Answer> {
+  const name = `${modelName} ${agent.count(`${modelName} `)}`;
+  const hash = hashMessages(params);
+  const work = async (step: StepContext) => ({ hash, answer: await ask(step) });
+  // The SDK's types have nothing that a step would change.
+  const stored = (await agent.ctx.step(name, work, { provisional: true })) as {
+    hash: string;
+    answer: Answer;
+  };
+  if (stored.hash !== hash) {
+    const message = `Step "${name}" has answered other messages in an earlier attempt. Read what may change in a step, and give parallel conversations their own models.`;
+    throw new PermanentError('request_changed', message);
+  }
+  const calls = [...stored.answer.content].filter((part) => part.type === 'tool-call');
+  for (const [at, { toolCallId: id, input }] of calls.entries())
+    agent.openToolCalls.push({ id, input, name: `${name}.${at + 1}` });
+  return stored.answer;
+}
+
+/**
+ * Leaves out instructions and tools: a date in them, or a deployment, must not end a job.
+ *
+ * It is 32-bit FNV-1a with the length, and guards against accidents only. `crypto.subtle` would be I/O outside of steps, during
+ * which the scheduler cannot see that the handler is busy.
+ */
+function hashMessages({ prompt }: CallOptions): string {
+  // After approvals, the SDK lists results in the order in which their tools have ended.
+  const texts = prompt.flatMap((message) => {
+    if (message.role === 'system') return [];
+    const parts = message.content.map((part) => encode(part)[0] ?? '');
+    return [message.role, ...(message.role === 'tool' ? parts.sort() : parts)];
+  });
+  let [hash, length] = [0x811c9dc5, 0];
+  for (const text of texts) {
+    length += text.length;
+    for (let at = 0; at < text.length; at += 1)
+      hash = Math.imul(hash ^ text.charCodeAt(at), 0x01000193);
+  }
+  return `${length}:${hash >>> 0}`;
+}
+
+/** Joins deltas, so that the step stays small. */
+function append(parts: StreamPart[], part: StreamPart): void {
+  const last = parts.at(-1);
+  const joins = 'delta' in part && last?.type === part.type && last.id === part.id;
+  if (joins && part.providerMetadata === undefined) last.delta += part.delta;
+  else parts.push({ ...part });
+}
+
+/**
+ * `streamText` would swallow the final error of a step, and the job would succeed with half an answer. An error in a round of a
+ * loop ends the attempt without passing through the handler.
+ */
+async function endJob(agent: Agent, name: string, error: unknown): Promise<void> {
+  const { code, message } = error as PermanentError;
+  await agent.ctx.loop(agent.toUnique(name), 0, () =>
+    Promise.reject(new PermanentError(code, message)),
+  );
+}
+
+/** Finds a text such as `openai/gpt-5` as the SDK does, and converts models of older specifications. */
+function toModel(model: LanguageModel): Model {
+  const provider = globalThis.AI_SDK_DEFAULT_PROVIDER ?? gateway;
+  return wrapLanguageModel({
+    model: typeof model === 'string' ? provider.languageModel(model) : model,
+    middleware: {},
+  });
+}

@@ -1,0 +1,125 @@
+/** Gets one whole answer from a provider, with quick retries and a fallback. It knows nothing of steps. */
+import { APICallError } from 'ai';
+import type { wrapLanguageModel } from 'ai';
+
+import { PermanentError, RetryAfter, TransientError } from '../../shared/jobs/errors.ts';
+import { parseRetryAfter } from '../../shared/lib/http.ts';
+import { webTimer } from '../../shared/lib/web-ports.ts';
+import type { AgentContext } from './agent.ts';
+
+export type Model = ReturnType<typeof wrapLanguageModel>;
+export type CallOptions = Parameters<Model['doStream']>[0];
+export type GenerateResult = Awaited<ReturnType<Model['doGenerate']>>;
+export type StreamPart =
+  Awaited<ReturnType<Model['doStream']>>['stream'] extends ReadableStream<infer Part>
+    ? Part
+    : never;
+
+/** The SDK's own defaults. */
+const TRIES = 3;
+const MAX_PAUSE_MS = 60_000;
+/** Without a `retry-after`. It doubles. */
+const FIRST_PAUSE_MS = 500;
+/** Parts that say nothing yet, so that another try may replace them. */
+const PREAMBLE = new Set(['stream-start', 'response-metadata', 'custom', 'raw']);
+
+interface ModelRequest {
+  readonly ctx: AgentContext;
+  /** The model, and then its fallback. */
+  readonly models: readonly Model[];
+  readonly params: CallOptions;
+}
+
+export async function generateAnswer(request: ModelRequest): Promise<GenerateResult> {
+  // The raw request and response would repeat the whole conversation in each step.
+  const {
+    request: _,
+    response,
+    ...answer
+  } = await tryModels(request, (model) => model.doGenerate(request.params));
+  const { body: _body, headers: _headers, ...metadata } = response ?? {};
+  return { ...answer, response: metadata };
+}
+
+/**
+ * Passes on the parts of one answer, up to its `finish`.
+ *
+ * @param onResponse called when the provider has begun to respond
+ */
+export async function streamAnswer(
+  request: ModelRequest,
+  onResponse: () => void,
+  onPart: (part: StreamPart) => void,
+): Promise<void> {
+  let hasOutput = false;
+  const read = async (model: Model): Promise<void> => {
+    const { stream } = await model.doStream(request.params);
+    onResponse();
+    const held: StreamPart[] = [];
+    for await (const part of stream) {
+      request.params.abortSignal?.throwIfAborted();
+      if (part.type === 'error') throw part.error;
+      if (part.type === 'finish' && isBrokenOff(part.finishReason)) break;
+      if (part.type === 'ping') continue;
+      held.push(part);
+      hasOutput ||= !PREAMBLE.has(part.type);
+      if (hasOutput) for (const one of held.splice(0)) onPart(one);
+      if (part.type === 'finish') return;
+    }
+    throw new TransientError('model_unavailable', 'The answer of the model broke off.');
+  };
+  // The SDK cannot take parts back. So after the first one, only a new attempt can ask again.
+  await tryModels(request, read, () => !hasOutput);
+}
+
+/** When the connection closes early, the provider's package may add a `finish` of its own, without a reason from the model. */
+function isBrokenOff({ unified, raw }: GenerateResult['finishReason']): boolean {
+  return /error|interrupted/.test(unified) || (unified === 'other' && !raw);
+}
+
+/** Asks each model in its order. If all fail, it pauses, and asks those again that may recover. */
+async function tryModels<Value>(
+  { ctx, models, params: { abortSignal } }: ModelRequest,
+  call: (model: Model) => PromiseLike<Value>,
+  mayRepeat = () => true,
+): Promise<Value> {
+  for (let tries = 1, left = models; ; tries += 1) {
+    const failures: (Failure & { readonly model: Model })[] = [];
+    for (const model of left) {
+      try {
+        return await call(model);
+      } catch (thrown) {
+        abortSignal?.throwIfAborted();
+        const failure = toFailure(thrown, ctx.clock.now());
+        if (!mayRepeat()) throw failure.error;
+        failures.push({ ...failure, model });
+      }
+    }
+    const transient = failures.filter(({ error }) => error instanceof TransientError);
+    const pauseMs = Math.min(
+      ...transient.map(({ afterMs }) => afterMs ?? FIRST_PAUSE_MS * 2 ** (tries - 1)),
+    );
+    if (tries === TRIES || pauseMs > Math.min(MAX_PAUSE_MS, ctx.timeLeftMs() / 2))
+      throw (transient[0] ?? failures[0])?.error;
+    await webTimer.sleep(pauseMs, abortSignal);
+    left = transient.map(({ model }) => model);
+  }
+}
+
+interface Failure {
+  readonly error: unknown;
+  /** The pause that the provider has asked for. */
+  readonly afterMs?: number;
+}
+
+/** Says whether a retry can help. It keeps only the message, because the SDK's error holds the whole prompt. */
+function toFailure(error: unknown, nowMs: number): Failure {
+  const { message = 'The model has failed.', isRetryable } = Object(error) as Partial<APICallError>;
+  if (error instanceof Error && isRetryable === undefined) return { error };
+  if (isRetryable === false) return { error: new PermanentError('model_rejected', message) };
+  const header = APICallError.isInstance(error) ? error.responseHeaders?.['retry-after'] : null;
+  const seconds = parseRetryAfter(header ?? null, nowMs);
+  const code = 'model_unavailable';
+  if (seconds === undefined) return { error: new TransientError(code, message) };
+  return { error: new RetryAfter(`${seconds} s`, message, { code }), afterMs: seconds * 1000 };
+}

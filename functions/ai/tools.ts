@@ -1,0 +1,167 @@
+/** Makes each call of a tool a step, after a question on the board if the app wants one. `durable.ts` has the overview. */
+import type { ToolSet } from 'ai';
+
+import { PermanentError } from '../../shared/jobs/errors.ts';
+import { LeaseholdError } from '../../shared/lib/errors.ts';
+import { parseJsonString, safeText, utf8Bytes } from '../../shared/lib/json.ts';
+import { MAX_NOTE_CHARS } from '../../shared/lib/limits.ts';
+import { didYouMean } from '../../shared/lib/suggest.ts';
+import type { Duration } from '../../shared/lib/time.ts';
+import { toStepResult } from '../../shared/steps/result.ts';
+import type { StepContext } from '../../shared/steps/types.ts';
+import { stoppable } from './agent.ts';
+import type { Agent } from './agent.ts';
+
+/** About 250,000 tokens, which is more than most models take. */
+const MAX_RESULT_BYTES = 1024 * 1024;
+/** Of a job's 32 MiB. The rest is for the answers of the model. */
+const MAX_TOTAL_BYTES = 24 * 1024 * 1024;
+const EXCERPT_CHARS = 1500;
+
+type Execute = (input: unknown, call: { toolCallId: string; abortSignal?: AbortSignal }) => unknown;
+
+export interface DurableToolOptions<Tools> {
+  /**
+   * The tools that run only after a person has said yes on the board. If the answer is no, the model is told so. With a
+   * function, you word the question, or return undefined for a call that needs none. It must return the same in each attempt.
+   *
+   * @example ask: { refund: ({ cents }) => (cents > 500 ? `Refund ${cents / 100} euros?` : undefined) }
+   */
+  readonly ask?:
+    | readonly (keyof Tools & string)[]
+    | { readonly [Name in keyof Tools]?: (input: ToolInput<Tools[Name]>) => string | undefined };
+  /** How long a question stays open. No answer means no. Default: no limit. */
+  readonly askTimeout?: Duration;
+  /** How often a tool that throws is tried before the model is told of its error. Each try is an attempt of the job. Default: 1. */
+  readonly attempts?: number;
+}
+
+type ToolInput<Tool> = Tool extends {
+  execute?: ((input: infer Input, ...rest: never) => unknown) | undefined;
+}
+  ? Input
+  : never;
+
+/** See `Durable.tools`. */
+export function wrapTools<Tools extends ToolSet>(
+  agent: Agent,
+  tools: Tools,
+  { ask = [], askTimeout, attempts = 1 }: DurableToolOptions<Tools> = {},
+): Tools {
+  const questions = toQuestions(ask, Object.keys(tools));
+  const entries = Object.entries(tools).map(([toolName, tool]) => {
+    const run = tool.execute as Execute | undefined;
+    const execute: Execute = async (input, call) => {
+      const name = agent.toUnique(
+        safeText(`${toolName} for ${takeCallName(agent, call.toolCallId, input)}`, 200),
+      );
+      const question = questions.get(toolName)?.(input);
+      if (question !== undefined) {
+        const options = { choices: ['yes', 'no'], ...(askTimeout && { timeout: askTimeout }) };
+        const verdict = await agent.ctx.askPerson(`allow ${name}`, question, options);
+        // As an error, it passes the tool's `toModelOutput`, and fits any type of result.
+        if (verdict?.answer !== 'yes')
+          throw new Error('A person has declined this call. Do not try it again.');
+      }
+      return await runStep(agent, name, attempts, (step) =>
+        getLast(run?.call(tool, input, Object.assign(stoppable(call, step), { step }))),
+      );
+    };
+    return [toolName, run === undefined ? tool : { ...tool, execute }];
+  });
+  Object.assign(agent.tools, tools);
+  return Object.fromEntries(entries) as Tools;
+}
+
+/**
+ * Returns the step in which a tool runs.
+ *
+ * @param call the second argument of the tool's `execute`
+ * @throws {LeaseholdError} `invalid_request` if the tool has not passed through `ai.tools`
+ * @example execute: ({ order }, call) => bank.refund(order, { idempotencyKey: getStep(call).idempotencyKey })
+ */
+export function getStep(call: { readonly toolCallId: string }): StepContext {
+  const { step } = call as { step?: StepContext };
+  if (step !== undefined) return step;
+  throw new LeaseholdError('invalid_request', 'This tool is no step. Pass it to ai.tools() first.');
+}
+
+/**
+ * Names a tool call after the answer that has asked for it. Its id is not enough: some providers use the same one in each answer,
+ * and conversations that run in parallel would then swap their results and approvals in the next attempt.
+ */
+function takeCallName({ openToolCalls }: Agent, id: string, input: unknown): string {
+  const candidates = openToolCalls.filter((call) => call.id === id);
+  const hasInput = (call: { readonly input: string }): boolean => {
+    const parsed = parseJsonString(call.input);
+    return parsed.ok && toKey(parsed.value) === toKey(input);
+  };
+  // The tool's schema may have changed the input.
+  const call = (candidates.length > 1 && candidates.find(hasInput)) || candidates[0];
+  if (call !== undefined) openToolCalls.splice(openToolCalls.indexOf(call), 1);
+  // If an earlier job has asked for the call, only the id is known.
+  return call?.name ?? id;
+}
+
+/** The same for the same value, in whatever order its keys are. */
+function toKey(value: unknown): string {
+  if (typeof value !== 'object' || value === null) return String(value);
+  const entries = Object.entries(value).map(([name, one]) => `${name}:${toKey(one)}`);
+  return `{${entries.sort().join()}}`;
+}
+
+/** A result that is too large becomes the step's final error. So the job lives, and the tool does not run again. */
+async function runStep(
+  agent: Agent,
+  name: string,
+  attempts: number,
+  run: (step: StepContext) => Promise<unknown>,
+): Promise<unknown> {
+  const toJson = (value: unknown): string => toStepResult(name, value).result ?? '';
+  let isCounted = false;
+  const work = async (step: StepContext): Promise<unknown> => {
+    const value = await agent.runTool(() => run(step));
+    const json = toJson(value);
+    const bytes = utf8Bytes(json);
+    if (bytes > Math.min(MAX_RESULT_BYTES, MAX_TOTAL_BYTES - agent.resultBytes)) {
+      const message = `The tool has run, but its result of ${bytes} bytes is too large. It begins: ${json.slice(0, EXCERPT_CHARS)}`;
+      throw new PermanentError('tool_result_too_large', message);
+    }
+    agent.resultBytes += bytes;
+    isCounted = true;
+    return value;
+  };
+  const result = await agent.ctx.step(name, work, { attempts });
+  if (!isCounted) agent.resultBytes += utf8Bytes(toJson(result));
+  return result;
+}
+
+type Question = (input: unknown) => string | undefined;
+
+/** A misspelt name would let a tool run without its approval. */
+function toQuestions(ask: object, names: readonly string[]): Map<string, Question | undefined> {
+  const questions = new Map<string, Question | undefined>(
+    Array.isArray(ask)
+      ? ask.map((name: string) => [name, (input) => askAbout(name, input)])
+      : Object.entries(ask),
+  );
+  const unknown = [...questions.keys()].find((name) => !names.includes(name));
+  if (unknown === undefined) return questions;
+  const message = `"ask" names "${unknown}", which is no tool.${didYouMean(unknown, names)}`;
+  throw new LeaseholdError('invalid_request', message);
+}
+
+/** A person must not allow what they could not read. */
+function askAbout(tool: string, input: unknown): string {
+  const question = `Allow ${tool} with ${JSON.stringify(input)}?`;
+  if (question.length <= MAX_NOTE_CHARS) return question;
+  return `The input of ${tool} is too long to show in full. ${question}`;
+}
+
+/** A tool may yield results on its way, and only the last one counts. */
+async function getLast(returned: unknown): Promise<unknown> {
+  if (!(Symbol.asyncIterator in Object(returned))) return await returned;
+  let last: unknown;
+  for await (last of returned as AsyncIterable<unknown>);
+  return last;
+}
