@@ -123,7 +123,11 @@ export class StreamCall {
   }
 
   /** Resolves when the provider responds, because the SDK counts `firstChunkMs` from then. */
-  async start(name: string, models: readonly Model[], params: CallOptions) {
+  async start(
+    name: string,
+    models: readonly Model[],
+    params: CallOptions,
+  ): Promise<{ stream: ReadableStream<StreamPart>; request: object }> {
     const stream = new ReadableStream<StreamPart>({
       start: (controller) => void (this.#sdk = controller),
       cancel: () => (this.#sdk = undefined),
