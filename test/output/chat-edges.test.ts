@@ -294,3 +294,20 @@ test('a chat needs "access", and only true opens it', async () => {
   const sloppy = defineChat({ ...options, access: () => new Response('No.') as never });
   expect((await sloppy.serve(jobs, 'any', new Request(url))).status).toBe(403);
 });
+
+test('A.3 a transform may hold all parts back until the call has ended', async () => {
+  const held: unknown[] = [];
+  const holdBack = () =>
+    new TransformStream({
+      transform(part: { type: string }, controller) {
+        held.push(part);
+        if (part.type.startsWith('finish'))
+          for (const one of held.splice(0)) controller.enqueue(one);
+      },
+    });
+  const { page, words, saved } = await setUp([{ text: 'All at once.' }], {
+    sdk: { experimental_transform: holdBack },
+  });
+  await page.sendMessage({ text: 'Hi' });
+  expect([words(), await saved()]).toEqual(['All at once.', page.messages]);
+});
