@@ -76,13 +76,20 @@ export interface Deployment {
 /** Signs tokens for the API, and lets one process wake another. */
 export const AUTH_SECRET = 'only-for-the-acceptance-suite-0123456789abcdef';
 
+/** Stands in for `app/shop.ts`, so it exports a `createShop` too. */
+export interface OtherApp {
+  readonly code: string;
+  readonly packages: readonly string[];
+}
+
 /** Installs the packed package beside `shop.ts` and the host's own files. */
 export function installShop(
   files: Readonly<Record<string, string>>,
   packages: readonly string[] = [],
+  other?: OtherApp,
 ): Promise<App> {
-  const shop = readFileSync(new URL('../app/shop.ts', import.meta.url), 'utf8');
-  return createApp({ 'shop.ts': shop, ...files }, packages);
+  const shop = other?.code ?? readFileSync(new URL('../app/shop.ts', import.meta.url), 'utf8');
+  return createApp({ 'shop.ts': shop, ...files }, [...packages, ...(other?.packages ?? [])]);
 }
 
 /** The variables that every host gives to the shop. */

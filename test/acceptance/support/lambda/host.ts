@@ -10,7 +10,7 @@ import { functionUrlEvent, responseTo } from './http-events.ts';
 import type { LambdaFunction } from './lambda-function.ts';
 import { startLoopbackServer } from '../../../support/loopback-server.ts';
 import { installShop, shopVariables } from '../host.ts';
-import type { Deployment, Host, Settings } from '../host.ts';
+import type { Deployment, Host, OtherApp, Settings } from '../host.ts';
 
 /** The account and the template. A test passes these with its settings. */
 export interface LambdaOptions {
@@ -61,7 +61,7 @@ export async function web(event, context) {
 }
 `;
 
-export function lambdaHost(options: LambdaOptions = {}): Host<LambdaDeployment> {
+export function lambdaHost(options: LambdaOptions = {}, other?: OtherApp): Host<LambdaDeployment> {
   return {
     name: 'AWS Lambda',
     promises: {
@@ -74,7 +74,7 @@ export function lambdaHost(options: LambdaOptions = {}): Host<LambdaDeployment> 
     },
     install: async () => {
       const packages = ['@aws-sdk/client-lambda', '@aws-sdk/client-scheduler', 'pg'];
-      const app = await installShop({ 'app.js': ENTRY }, packages);
+      const app = await installShop({ 'app.js': ENTRY }, packages, other);
       const folder = join(app.folder, 'bundle');
       // As the template of the example app builds.
       await build({

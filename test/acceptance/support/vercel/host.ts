@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { App } from '../../../package/support/app.ts';
 import { installShop, shopVariables } from '../host.ts';
-import type { Deployment, Host, Settings } from '../host.ts';
+import type { Deployment, Host, OtherApp, Settings } from '../host.ts';
 import { startVercel, type Vercel } from './vercel.ts';
 
 export interface VercelDeployment extends Deployment {
@@ -30,7 +30,8 @@ export const jobs = leasehold({ ...shop.options, use: process.env.WITH_QUEUES ? 
 export const { POST } = jobs.queueRoute;`,
   'app/[[...path]]/route.js': `import { jobs, shop } from '../../jobs.js';
 export const GET = (request) => shop.handle(request, jobs);
-export const POST = GET;`,
+export const POST = GET;
+export const DELETE = GET;`,
   'app/leasehold/[[...path]]/route.js': `import { jobs } from '../../../jobs.js';
 export const { GET, POST, PUT, PATCH, DELETE } = jobs.route;`,
   // For the tests of the stand-in itself.
@@ -63,7 +64,7 @@ let built: Promise<App> | undefined;
 let users = 0;
 
 /** A deployment's `options.maxDuration` is also the one that the stand-in enforces, unless the variable `MAX_DURATION` differs. */
-export function vercelHost(form: 'queues' | 'cron'): Host<VercelDeployment> {
+export function vercelHost(form: 'queues' | 'cron', other?: OtherApp): Host<VercelDeployment> {
   const hasQueues = form === 'queues';
   return {
     name: hasQueues ? 'Vercel with Queues' : 'Vercel with a cron',
@@ -77,7 +78,7 @@ export function vercelHost(form: 'queues' | 'cron'): Host<VercelDeployment> {
     },
     install: async () => {
       users += 1;
-      const app = await (built ??= build());
+      const app = await (built ??= build(other));
       return {
         start: (settings) => start(app, hasQueues, settings),
         remove: () => {
@@ -90,8 +91,8 @@ export function vercelHost(form: 'queues' | 'cron'): Host<VercelDeployment> {
   };
 }
 
-async function build(): Promise<App> {
-  const app = await installShop(FILES, PACKAGES);
+async function build(other: OtherApp | undefined): Promise<App> {
+  const app = await installShop(FILES, PACKAGES, other);
   await app.run('npx', ['next', 'build']);
   return app;
 }
