@@ -49,6 +49,7 @@ const RELEASE = [
   ...inFolders('sql/plans', 'simulation', 'broker', 'accept'),
   'test/apps/faults.test.ts',
   'test/{acceptance/chat,output/long-chat}.test.ts',
+  'test/examples/chat-providers.test.ts',
   // The package beside other tools and versions, which a change of behaviour rarely breaks.
   'test/recipes/{app-tests,migration-tools,sentry,supabase,vite}.test.ts',
   'test/package/{builds,node-versions}.test.ts',

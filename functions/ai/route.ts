@@ -19,6 +19,7 @@ import type { Turn } from './turn.ts';
 
 /** The message must fit into the payload of a job. */
 const MAX_MESSAGE_BYTES = 1_000_000;
+const CANCEL_AGAIN_MS = 3000;
 const HEADERS = { 'cache-control': 'no-store' };
 
 /** A row of the app's table. */
@@ -140,12 +141,11 @@ async function endTurn({ store, jobs, chatId, env }: Route, chat: ChatState): Pr
     if (activeJobId === undefined) return chat;
     // The job still holds the dedup key. If it has saved its answer, it is about to end by itself.
     const { turn: savedBy } = Object(chat.messages.at(-1)?.metadata) as { turn?: string };
-    if (savedBy !== activeJobId)
-      await jobs.cancel(activeJobId, { reason: 'The chat has changed.' });
-    for await (const _ of jobs.watch(activeJobId));
+    if (savedBy !== activeJobId || !(await endsSoon(jobs, activeJobId)))
+      await stopJob(jobs, activeJobId, 'The chat has changed.');
     return chat;
   }
-  if (activeJobId !== undefined) await jobs.cancel(activeJobId, { reason: 'Stopped by the user.' });
+  if (activeJobId !== undefined) await stopJob(jobs, activeJobId, 'Stopped by the user.');
   const chunks: UIMessageChunk[] = [];
   for await (const chunk of readTurn(
     turn.id,
@@ -158,6 +158,20 @@ async function endTurn({ store, jobs, chatId, env }: Route, chat: ChatState): Pr
   // The job may have been faster.
   const saved = (await store.load({ chatId, env })) ?? NEW_CHAT;
   return { messages: saved.messages, version: saved.version };
+}
+
+/** If the job's function is gone, a cancel after the end of its lease ends it. The host's own clock may come much later. */
+async function stopJob(jobs: ChatJobs, id: string, reason: string): Promise<void> {
+  do await jobs.cancel(id, { reason });
+  while (!(await endsSoon(jobs, id)));
+}
+
+async function endsSoon(jobs: ChatJobs, id: string): Promise<boolean> {
+  const waited = await waitAtMost(webTimer, CANCEL_AGAIN_MS, async (signal) => {
+    for await (const _ of jobs.watch(id, { signal }));
+  });
+  if (waited.kind === 'error') throw waited.error;
+  return waited.kind === 'value';
 }
 
 async function beginTurn(route: Route, input: Input): Promise<Turn> {

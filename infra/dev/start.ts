@@ -198,7 +198,7 @@ async function waitForWorker(url: string, token: string, signal: AbortSignal): P
   }
 }
 
-/** The page of the agent is built into the state folder, so that the example stays clean. */
+/** The page of the chat is built into the state folder, so that the example stays clean. */
 function prepareShop({ path }: StateFolder): string[] {
   const example = join(ROOT, 'docs/examples/support-agent');
   const assets = join(path, 'shop');
@@ -210,6 +210,7 @@ function prepareShop({ path }: StateFolder): string[] {
     tsconfig,
     bundle: true,
     minify: true,
+    format: 'esm',
     jsx: 'automatic',
   });
   return [
@@ -234,14 +235,14 @@ function banner(app: App, origin: string, devToken: string, { state, database }:
     ? `Open the board, signed in:\n\n  ${origin}${app.board}/sign-in?token=${devToken}`
     : `Open ${origin}${app.board}, and sign in with the token in ${state.authorization}`;
   return `
-${app === SHOP ? 'A tea shop is at work. A few of its jobs fail, and two wait for you.' : 'Leasehold is ready.'}
+${app === SHOP ? 'A tea shop is at work. A few of its jobs fail, and one waits for you.' : 'Leasehold is ready.'}
 
 ${signIn}
 
 Add a job:
 
   curl -sS ${origin}${app.path}/v1/jobs ${authorization} -H 'content-type: application/json' -d '${JSON.stringify(app.firstJob(origin))}'
-${app === SHOP ? `\n  AI agent  ${origin}\n  code      docs/examples/tea-shop/shop.ts` : ''}
+${app === SHOP ? `\n  AI chat   ${origin}\n  code      docs/examples/tea-shop/shop.ts` : ''}
   database  ${database.description}
   logs      ${state.workerLog}
 

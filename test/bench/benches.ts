@@ -1,5 +1,6 @@
 import { board } from './board.ts';
 import { burst } from './burst.ts';
+import { chatBench } from './chat.ts';
 import { claimCost } from './claim-cost.ts';
 import { coldStart } from './cold-start.ts';
 import { featureCost } from './feature-cost.ts';
@@ -17,6 +18,7 @@ export const BENCHES: readonly Bench[] = [
   packageBench,
   burst,
   watchBench,
+  chatBench,
   coldStart,
   jobCost,
   featureCost,

@@ -8,6 +8,7 @@ import { migrate } from '../../infra/migrate.ts';
 import { startDatabaseProxy } from '../acceptance/support/database-proxy.ts';
 import { chromiumBinary, NO_CHROMIUM } from '../browser/support/chromium-binary.ts';
 import { AGENT_HOSTS, installAgent } from '../examples/support/agent-app.ts';
+import { PLAIN_AGENT } from '../examples/support/plain-agent.ts';
 import { startModelServer } from '../output/support/anthropic.ts';
 import type { Bench, BenchContext, Target } from './support/bench.ts';
 import { median } from './support/stats.ts';
@@ -35,14 +36,14 @@ export const watchBench: Bench<{
 }> = {
   name: 'watch',
   summary:
-    'from a word of the model to the page of the support agent in Chromium, and what that costs the database',
+    'from a word of the model to a page with useJob in Chromium, and what that costs the database',
   full: { seconds: 20, viewers: [1, 100], hosts: AGENT_HOSTS },
   short: { seconds: 2, viewers: [1, 10], hosts: ['Node'] },
   run: async (context, { seconds, viewers, hosts }) => {
     const executablePath = chromiumBinary();
     if (executablePath === undefined) throw new Error(NO_CHROMIUM);
     context.progress.show('installing the example');
-    const installed = await installAgent();
+    const installed = await installAgent(PLAIN_AGENT);
     const browser = await chromium.launch({ executablePath });
     const results: (Trial & Awaited<ReturnType<typeof measure>>)[] = [];
     try {
@@ -157,7 +158,7 @@ async function measure(
       return last;
     };
     const texts = await Promise.all(Array.from({ length: viewers - 1 }, follow));
-    await page.getByText('Answered.').waitFor({ timeout: (seconds + 60) * 1000 });
+    await page.getByText('succeeded').waitFor({ timeout: (seconds + 60) * 1000 });
     texts.push((await page.locator('#answer').textContent()) ?? '');
     if (texts.some((text) => text !== 'word '.repeat(words)))
       throw new Error(`A viewer on ${host} has a wrong text.`);

@@ -179,7 +179,7 @@ describe('A.7', () => {
       await page.sendMessage({ text: 'Hi' });
       if (replies[0] === PAY) await page.approve();
       expect(page.error?.message).toBe('The answer has failed.');
-      const [{ id = '' } = {}] = await listTurns();
+      const id = (await listTurns())[0]?.id ?? '';
       await page.sendMessage({ text: 'Hello?' });
       expect([page.error, page.texts.at(-1)]).toEqual([undefined, 'Back.']);
       // Providers reject an empty message.

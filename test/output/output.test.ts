@@ -115,7 +115,9 @@ test('V.1 the strings of a named stream are joined and split, and jobs.watch rea
   expect(inBrowser.texts).toEqual({ constructor: 'hm '.repeat(1000), draft: `😀${long}` });
   const rows = `select 1 from leasehold.output_chunks where job_id = $1 and name = 'constructor'`;
   expect(await select(rows, job.id)).toHaveLength(1);
-  expect(await Array.fromAsync(jobs.watch(job))).toEqual([inBrowser]);
+  const onServer = [];
+  for await (const seen of jobs.watch(job)) onServer.push(seen);
+  expect(onServer).toEqual([inBrowser]);
 });
 
 test('A.5 a reader sees the words of a rejected result go', async () => {

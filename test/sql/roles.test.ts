@@ -15,7 +15,14 @@ beforeAll(async () => {
 });
 afterAll(() => db.drop());
 
-const PRODUCER = ['enqueue', 'enqueue_batch', 'new_job_id', 'append_event', 'publish_keyed_events', 'spawn'];
+const PRODUCER = [
+  'enqueue',
+  'enqueue_batch',
+  'new_job_id',
+  'append_event',
+  'publish_keyed_events',
+  'spawn',
+];
 const SIGNALER = ['signal', 'signal_by_key'];
 const WORKER = [
   'append_output',

@@ -47,10 +47,19 @@ describe('npm start', { timeout: LONG_MS }, () => {
     await expect
       .poll(() => listTypes('dead'), PATIENCE)
       .toEqual(['mail.send', 'stock.sync', 'stock.sync']);
-    // The large order and the agent each have a question.
-    await expect.poll(() => listTypes('escalated'), PATIENCE).toHaveLength(2);
+    // The large order has a question.
+    await expect.poll(() => listTypes('escalated'), PATIENCE).toHaveLength(1);
     expect(await (await get('/v1/schedules')).text()).toContain('shop.take-orders');
-    expect(await (await fetch(`${origin}/page.js`)).text()).toContain('Tea shop support');
+    expect(await (await fetch(`${origin}/page.js`)).text()).toContain('Your message');
+    const created = await fetch(`${origin}/chats`, { method: 'POST' });
+    const chatUrl = `${origin}/chats/${await created.text()}`;
+    const [cookie = ''] = String(created.headers.get('set-cookie')).split(';');
+    const headers = { cookie, 'content-type': 'application/json' };
+    const message = { id: '1', role: 'user', parts: [{ type: 'text', text: 'Order 1042' }] };
+    await fetch(chatUrl, { method: 'POST', headers, body: JSON.stringify(message) });
+    await expect
+      .poll(async () => await (await fetch(chatUrl, { headers })).text(), PATIENCE)
+      .toContain('approval-requested');
 
     expect(filesOthersCanRead(join(checkout.path, '.leasehold'))).toEqual(['.gitignore']);
     const header = readFileSync(join(checkout.path, '.leasehold/authorization'), 'utf8');

@@ -2,8 +2,6 @@
 import { defineJob, PermanentError, TransientError } from 'leasehold';
 import { z } from 'zod';
 
-import { assistant } from '../support-agent/src/agent.ts';
-
 const CUSTOMERS = ['ada', 'grace', 'alan', 'edsger', 'barbara', 'donald', 'radia', 'leslie'];
 const TEAS = ['assam', 'sencha', 'oolong', 'rooibos', 'earl-grey', 'pu-erh'];
 /** A person must agree to larger orders. */
@@ -105,7 +103,6 @@ const openShop = defineJob({
   run: (_job, ctx) =>
     ctx.spawn('first jobs', [
       fulfilOrder.job({ customer: 'grace', tea: 'pu-erh', cents: 98_000 }),
-      assistant.job({ customer: 'ada', question: 'The teapot of order 1042 arrived broken.' }),
       exportSales.job(),
       ...['matcha', 'chai'].map((tea) => syncStock.job({ tea })),
       ...[...CUSTOMERS.map((name) => `${name}@example.com`), 'tom@old.invalid'].map((to) =>

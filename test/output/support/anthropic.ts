@@ -10,6 +10,9 @@ export interface ModelRequest {
 
 export interface Reply {
   readonly text?: string;
+  /** Only in a stream: thoughts before the text, and a page that the text cites. */
+  readonly reasoning?: string;
+  readonly source?: { readonly url: string; readonly title: string };
   readonly calls?: readonly {
     readonly name: string;
     readonly input: object;
@@ -95,21 +98,31 @@ async function respond(
     response.write(`event: ${type}\ndata: ${JSON.stringify({ type, ...data })}\n\n`);
   response.writeHead(200, { 'content-type': 'text/event-stream' });
   send('message_start', { message: { ...message, content: [] } });
-  send('content_block_start', { index: 0, content_block: { type: 'text', text: '' } });
+  let index = 0;
+  const sendDelta = (delta: object) => send('content_block_delta', { index, delta });
+  if (reply.reasoning !== undefined) {
+    send('content_block_start', { index, content_block: { type: 'thinking', thinking: '' } });
+    sendDelta({ type: 'thinking_delta', thinking: reply.reasoning });
+    sendDelta({ type: 'signature_delta', signature: 'sealed-thoughts' });
+    send('content_block_stop', { index: index++ });
+  }
+  send('content_block_start', { index, content_block: { type: 'text', text: '' } });
+  if (reply.source !== undefined) {
+    const found = { type: 'web_search_result_location', cited_text: '', encrypted_index: '1' };
+    sendDelta({ type: 'citations_delta', citation: { ...found, ...reply.source } });
+  }
   for (const [at, word] of text.split(/(?<= )/).entries()) {
     const fault = await reply.beforeWord?.(at);
     if (fault === 'error')
       send('error', { error: { type: 'overloaded_error', message: 'Overloaded' } });
     if (fault !== undefined) return void response.end();
-    send('content_block_delta', { index: 0, delta: { type: 'text_delta', text: word } });
+    sendDelta({ type: 'text_delta', text: word });
   }
-  send('content_block_stop', { index: 0 });
-  for (const [at, { input, ...use }] of uses.entries()) {
-    const index = at + 1;
-    const delta = { type: 'input_json_delta', partial_json: JSON.stringify(input) };
+  send('content_block_stop', { index: index++ });
+  for (const { input, ...use } of uses) {
     send('content_block_start', { index, content_block: { ...use, input: {} } });
-    send('content_block_delta', { index, delta });
-    send('content_block_stop', { index });
+    sendDelta({ type: 'input_json_delta', partial_json: JSON.stringify(input) });
+    send('content_block_stop', { index: index++ });
   }
   send('message_delta', { delta: stop, usage: USAGE });
   send('message_stop');

@@ -1,10 +1,9 @@
 import { leasehold } from 'leasehold/cloudflare';
 
-import { assistant } from './agent.ts';
-import { createRoutes } from './routes.ts';
+import { chat, createRoutes } from './chat.ts';
 
 export { LeaseholdClock } from 'leasehold/cloudflare';
 
-const jobs = leasehold({ jobs: [assistant] });
+const jobs = leasehold({ jobs: [chat.job] });
 
 export default jobs.worker(createRoutes(jobs));

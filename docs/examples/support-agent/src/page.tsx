@@ -1,59 +1,42 @@
-import { useJob } from 'leasehold/react';
-import type { UsedJob, WatchToken } from 'leasehold/react';
-import { useEffect, useState } from 'react';
+import { useChat } from '@ai-sdk/react';
+import { isToolUIPart } from 'ai';
+import { lastAssistantMessageIsCompleteWithApprovalResponses as sendAutomaticallyWhen } from 'ai';
+import { openChat } from 'leasehold/chat';
 import { createRoot } from 'react-dom/client';
 
-import type { assistant } from './agent.ts';
+import { ToolCard } from './tool-card.tsx';
 
-type Token = WatchToken<typeof assistant>;
+// The address holds the id of the chat, so a reload continues where it was.
+if (!location.hash)
+  location.replace(`#${await (await fetch('/chats', { method: 'POST' })).text()}`);
+const { stop, ...opened } = await openChat(`/chats/${location.hash.slice(1)}`);
 
-function Support() {
-  const [token, setToken] = useState<Token>();
-  const [problem, setProblem] = useState<Error>();
-  // The address holds the id of the job, so a reload continues where it was.
-  const reopen = () => getToken(`/api/questions/${location.hash.slice(1)}`);
-  useEffect(() => void (location.hash && reopen().then(setToken, setProblem)), []);
-  const job = useJob(token, { refresh: reopen });
-
-  const ask = async (form: FormData) => {
-    const body = JSON.stringify({ question: form.get('question') });
-    setProblem(undefined);
-    await getToken('/api/questions', { method: 'POST', body }).then((asked) => {
-      location.hash = asked.jobId;
-      setToken(asked);
-    }, setProblem);
-  };
-
+function Chat() {
+  const chat = useChat({ ...opened, resume: true, sendAutomaticallyWhen });
+  const isBusy = chat.status === 'submitted' || chat.status === 'streaming';
+  const example = chat.messages.length > 0 ? '' : 'The teapot of order 1042 arrived broken.';
   return (
-    <main>
-      <h1>Tea shop support</h1>
-      <form action={ask}>
-        <label htmlFor="question">How can we help?</label>
-        <input
-          id="question"
-          name="question"
-          required
-          defaultValue="The teapot of order 1042 arrived broken."
-        />
-        <button>Ask</button>
-      </form>
-      {job.text && <p id="answer">{job.text}</p>}
-      <p role="status">{(problem ?? job.error)?.message ?? (token && describe(job))}</p>
-    </main>
+    <form action={(form) => void chat.sendMessage({ text: String(form.get('text')) })}>
+      {chat.messages.map(({ id, role, parts }) => (
+        <article key={id} className={role}>
+          {parts.map((part, index) => (
+            <div key={index} className={part.type}>
+              {'text' in part && part.text}
+              {part.type === 'source-url' && <a href={part.url}>{part.title ?? part.url}</a>}
+              {isToolUIPart(part) && <ToolCard part={part} answer={chat.addToolApprovalResponse} />}
+            </div>
+          ))}
+        </article>
+      ))}
+      <p role="status">{chat.error?.message ?? (isBusy && 'Answering …')}</p>
+      <input name="text" aria-label="Your message" required defaultValue={example} />
+      <button disabled={isBusy}>Send</button>
+      {isBusy && <input type="button" value="Stop" onClick={stop} />}
+      {!isBusy && !example && (
+        <input type="button" value="Retry" onClick={() => chat.regenerate()} />
+      )}
+    </form>
   );
 }
 
-function describe({ state, waitingFor, progress }: UsedJob): string {
-  if (state === 'succeeded') return 'Answered.';
-  if (state === 'dead' || state === 'cancelled') return 'Something went wrong. Please ask again.';
-  if (waitingFor === 'question') return 'Waiting for a colleague to agree …';
-  return `${progress?.text ?? 'Thinking'} …`;
-}
-
-async function getToken(url: string, init?: RequestInit): Promise<Token> {
-  const response = await fetch(url, init);
-  if (!response.ok) throw new Error(`The shop responded with ${response.status}.`);
-  return (await response.json()) as Token;
-}
-
-createRoot(document.querySelector('#root') as HTMLElement).render(<Support />);
+createRoot(document.querySelector('#root') as HTMLElement).render(<Chat />);

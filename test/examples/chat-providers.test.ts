@@ -1,0 +1,7 @@
+/** The pairs of host and provider that support-agent.test.ts leaves out. */
+import { testChat } from './support/chat-suite.ts';
+
+testChat([
+  ['workerd', 'OpenAI'],
+  ['Node', 'Anthropic'],
+]);
