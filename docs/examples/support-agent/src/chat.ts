@@ -18,6 +18,7 @@ const getUser = (request: Request) =>
 
 export const chat = defineChat({
   type: 'support.chat',
+  timeout: '10 min',
   access: async (call) => (await load(call))?.owner === getUser(call.request),
   load,
   save: ({ chatId, messages, version, env }) =>
