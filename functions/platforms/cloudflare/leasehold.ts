@@ -157,6 +157,8 @@ export function leasehold<const List extends readonly Job[]>(
             const checking = checkClock();
             context.waitUntil?.(checking);
           }
+          // This points Neon's driver at a local database, also for the app's first statement. `checkClock` logs its errors.
+          if (cached === undefined) await loadIsolate().catch(() => undefined);
           const current: UserRequest = { hasTask: false };
           const respond = async (): Promise<Response> => {
             const theirs = own ? undefined : await fetch?.call(app, request, env, context);
