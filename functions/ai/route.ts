@@ -100,11 +100,11 @@ async function respond(route: Route, request: Request): Promise<object> {
   if (verdict !== true) throw new Rejection(403, 'You may not open this chat.');
   switch (request.method) {
     case 'GET': {
-      const { messages, turn } = await readChat(route);
-      return { messages, turn: turn && (await toTurn(route, turn.id, turn.input)) };
+      const { messages, version, turn } = await readChat(route);
+      return { messages, version, turn: turn && (await toTurn(route, turn.id, turn)) };
     }
     case 'POST':
-      return await beginTurn(route, parseInput(await readBody(request)));
+      return await beginTurn(route, await readBody(request));
     case 'DELETE':
       await endTurn(route, await readChat(route));
       return {};
@@ -174,10 +174,14 @@ async function endsSoon(jobs: ChatJobs, id: string): Promise<boolean> {
   return waited.kind === 'value';
 }
 
-async function beginTurn(route: Route, input: Input): Promise<Turn> {
+async function beginTurn(route: Route, body: unknown): Promise<Turn> {
   const { jobs, job, chatId } = route;
+  const input = parseInput(body);
   const chat = await readChat(route);
-  if (!fits(chat.messages, input)) throw new Rejection(409, 'The chat has changed. Please reload.');
+  const latest = chat.turn ? chat.turn.version + VERSION.withAnswer : chat.version;
+  const isUpToDate = (body as { version?: unknown }).version === latest;
+  if (!fits(chat.messages, input, isUpToDate))
+    throw new Rejection(409, 'The chat has changed. Please reload.');
   const { version } = await endTurn(route, chat);
   const added = await jobs.enqueue(job, { chatId, version, input }).catch((error: unknown) => {
     const isInvalid = error instanceof LeaseholdError && error.code === 'invalid_request';
@@ -185,13 +189,16 @@ async function beginTurn(route: Route, input: Input): Promise<Turn> {
   });
   if (added.outcome === 'duplicate')
     throw new Rejection(409, 'Another message came first. Please reload.');
-  return await toTurn(route, added.id, input);
+  return await toTurn(route, added.id, { version, input });
 }
 
-/** A message may replace only one of the user's own. Approvals must respond to all that the last message asks. */
-function fits(history: readonly UIMessage[], input: Input): boolean {
+/**
+ * A message may replace only one of the user's own. That deletes all after it, so neither an old tab nor a repeated request may.
+ * Approvals must respond to all that the last message asks.
+ */
+function fits(history: readonly UIMessage[], input: Input, isUpToDate: boolean): boolean {
   if (!('approvals' in input))
-    return history.every(({ id, role }) => id !== input.id || role === 'user');
+    return history.every(({ id, role }) => id !== input.id || (role === 'user' && isUpToDate));
   const asks = (messages: readonly UIMessage[]): boolean =>
     messages
       .at(-1)
@@ -199,8 +206,16 @@ function fits(history: readonly UIMessage[], input: Input): boolean {
   return asks(history) && !asks(addInput(history, input));
 }
 
-async function toTurn({ jobs }: Route, jobId: string, input: Input): Promise<Turn> {
-  return { token: await jobs.watchToken(jobId, '1 day'), messageId: getMessageId(jobId, input) };
+async function toTurn(
+  { jobs }: Route,
+  jobId: string,
+  { version, input }: Omit<TurnPayload, 'chatId'>,
+): Promise<Turn> {
+  return {
+    token: await jobs.watchToken(jobId, '1 day'),
+    messageId: getMessageId(jobId, input),
+    version: version + VERSION.withAnswer,
+  };
 }
 
 /** Counts the bytes that arrive, so the limit also holds without a `Content-Length`. */
@@ -243,7 +258,12 @@ const USER_PART = z.discriminatedUnion(
       mediaType: z.string(),
       filename: z.string().exactOptional(),
       // The SDK would download any other URL from the server.
-      url: z.string().startsWith('data:', 'An attachment must be a data: URL.'),
+      url: z
+        .string()
+        .regex(
+          /^data:[^,]*;base64,[A-Za-z0-9+/]*={0,2}$/,
+          'An attachment must be a data: URL in base64.',
+        ),
     }),
   ],
   'A message may have only texts and files.',

@@ -35,8 +35,8 @@ export async function openChat<Message extends UIMessage = UIMessage>(
   url: string,
   { headers, fetch: send = fetch, watchUrl }: OpenChatOptions = {},
 ): Promise<OpenedChat<Message>> {
-  const call = async (method: string, message?: Message): Promise<unknown> => {
-    const body = message === undefined ? null : JSON.stringify(toInput(message));
+  const call = async (method: string, input?: object): Promise<unknown> => {
+    const body = input === undefined ? null : JSON.stringify(input);
     const response = await send(url, {
       method,
       headers: { ...headers, 'content-type': 'application/json' },
@@ -45,8 +45,11 @@ export async function openChat<Message extends UIMessage = UIMessage>(
     if (response.ok) return await response.json();
     throw Object.assign(new Error(await response.text()), { status: response.status });
   };
-  const load = async () => (await call('GET')) as { messages: Message[]; turn?: Turn };
-  const { messages, turn } = await load();
+  const load = async () =>
+    (await call('GET')) as { messages: Message[]; version: number; turn?: Turn };
+  const { messages, turn, ...opened } = await load();
+  /** The last one that this page knows. */
+  let { version } = turn ?? opened;
   let toResume = turn;
   let sending: Promise<unknown> | undefined;
 
@@ -62,8 +65,10 @@ export async function openChat<Message extends UIMessage = UIMessage>(
     transport: {
       sendMessages: async (request) => {
         toResume = undefined;
-        sending = call('POST', request.messages.at(-1));
-        return toStream(follow((await sending) as Turn, request.abortSignal));
+        sending = call('POST', { ...toInput(request.messages.at(-1)), version });
+        const begun = (await sending) as Turn;
+        ({ version } = begun);
+        return toStream(follow(begun, request.abortSignal));
       },
       reconnectToStream: ({ abortSignal }) =>
         Promise.resolve(toResume ? toStream(follow(toResume, abortSignal)) : null),
@@ -76,8 +81,8 @@ export async function openChat<Message extends UIMessage = UIMessage>(
 }
 
 /** Of an answer, the server takes only the approvals. With the results of its tools, it could be too large to send. */
-function toInput(message: UIMessage): object {
-  if (message.role !== 'assistant') return message;
+function toInput(message: UIMessage | undefined): object | undefined {
+  if (message?.role !== 'assistant') return message;
   const parts = message.parts.flatMap((part) =>
     'approval' in part && part.state === 'approval-responded'
       ? [{ state: part.state, approval: part.approval }]

@@ -15,6 +15,8 @@ export const UI_STREAM = 'ui';
 export interface Turn {
   readonly token: WatchToken;
   readonly messageId: string;
+  /** That of the chat after this turn. */
+  readonly version: number;
 }
 
 /** The `metadata` of each answer. */

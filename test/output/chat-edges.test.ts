@@ -268,6 +268,17 @@ test.for<[string, number, RequestInit]>([
     400,
     { body: toBody(HI, { metadata: JSON.parse('['.repeat(62) + ']'.repeat(62)) as unknown }) },
   ],
+  [
+    'a broken attachment',
+    400,
+    {
+      body: JSON.stringify({
+        id: 'a',
+        role: 'user',
+        parts: [{ type: 'file', mediaType: 'image/png', url: 'data:image/png;base64,%%%' }],
+      }),
+    },
+  ],
   ['a form', 415, { body: toBody(HI), headers: {} }],
   [
     'a body without an end',

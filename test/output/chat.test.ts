@@ -83,6 +83,19 @@ describe('A.1 a user', () => {
     expect(ran).toEqual([]);
   });
 
+  test('loses no turn to a repeated request, or to a tab that is out of date', async () => {
+    const { open, send, listTurns } = await begin([{ text: 'One.' }, { text: 'Two.' }]);
+    const sendFirst = () => send('ada', 'POST', { ...HI, version: 0 });
+    await sendFirst();
+    for (const { id } of await listTurns()) await jobs.result(id);
+    const [old, current] = [await open(), await open()];
+    await current.sendMessage({ text: 'More.' });
+    expect((await sendFirst()).status).toBe(409);
+    await old.regenerate();
+    expect(old.error).toMatchObject({ status: 409 });
+    expect((await open()).texts).toEqual(['Hi', 'One.', 'More.', 'Two.']);
+  });
+
   test('stops an answer, keeps its words, and regenerates it', async () => {
     const { page, lastPrompt } = await begin([ENDLESS, { text: 'Short.' }, { text: 'Shorter.' }]);
     const answered = page.sendMessage({ text: 'Hi' });
