@@ -50,6 +50,8 @@ export async function createLab() {
     await pool.query(tables.replaceAll(/\w+/g, 'delete from leasehold.$&;'));
     for (const list of [ran, app.launched, app.wakes, app.log.lines]) list.length = 0;
     Object.assign(deps().dispatcher, createDispatchState(), { wasBusy: false });
+    // The job of an old slot has the current millisecond in its id. The paused clock could give two tests the same one.
+    await advanceClock(pool, 1);
     clock.jump(Date.now() - clock.now());
   });
   return {
