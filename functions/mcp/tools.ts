@@ -136,7 +136,7 @@ export const getJob = tool({
   title: 'Look at one job',
   description:
     'Returns everything about one job: payload, state, who has it, progress, its steps and waits, the last attempts with their errors, and its result. ' +
-    'Several waits can be `open` at once. ' +
+    'Several waits can be open at once. ' +
     'This does not take the job: only the worker with the lease may work on it.',
   scope: 'read',
   hints: READ_ONLY,

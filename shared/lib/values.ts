@@ -68,7 +68,7 @@ type Opaque =
 export type IfStorable<Value> = ({ yes: unknown } & Record<
   string,
   NotStorable
->)[true extends HasOpaque<Value> ? any : 'yes']; // oxlint-disable-next-line typescript/no-explicit-any -- see above
+>)[true extends HasOpaque<Value> ? any : 'yes']; // oxlint-disable-line typescript/no-explicit-any -- see above
 
 type NotStorable = { 'This cannot be stored: return its data instead': never };
 
