@@ -129,10 +129,12 @@ declare
   v_parts constant text[] := string_to_array(p_name, '/');
   v_bytes constant int := coalesce(octet_length(p_result::json::text), 0) + coalesce(octet_length(p_result_types::json::text), 0);
 begin
-  if p_name is null or char_length(p_name) not between 1 and 500 or p_name ~ '[[:cntrl:]]' then
-    raise exception using errcode = 'LH001', message = 'name: give 1 to 500 characters, no control characters';
-  elsif v_bytes > 4194304 then
-    raise exception using errcode = 'LH001', message = 'result: give at most 4194304 bytes of JSON';
+  if p_name is null or char_length(p_name) not between 1 and leasehold.step_limit('name_length') or p_name ~ '[[:cntrl:]]' then
+    raise exception using errcode = 'LH001',
+      message = format('name: give 1 to %s characters, no control characters', leasehold.step_limit('name_length'));
+  elsif v_bytes > leasehold.step_limit('result_bytes') then
+    raise exception using errcode = 'LH001',
+      message = format('result: give at most %s bytes of JSON', leasehold.step_limit('result_bytes'));
   end if;
   job := leasehold.lock_for_steps(p_job_id, p_owner, p_fencing_token);
   if job.job_id is null then
@@ -156,12 +158,29 @@ begin
       )::text
     ) then 'round_over'
     when (
-      select count(*) >= 1000 or sum(octet_length(t.result) + coalesce(octet_length(t.result_types), 0)) + v_bytes > 33554432
+      select count(*) >= leasehold.step_limit('steps_per_job')
+        or sum(octet_length(t.result) + coalesce(octet_length(t.result_types), 0)) + v_bytes > leasehold.step_limit('bytes_per_job')
       from leasehold.steps t
       where t.job_id = p_job_id and t.name <> p_name
         and not (p_kind = 'loop' and starts_with(t.name, p_name || '/')) -- the end of the round deletes these
     ) then 'too_many_steps'
   end;
+end
+$$;
+
+-- leasehold.step_limit: a limit of steps, by its name. The planner replaces the call by the number. Internal.
+create or replace function leasehold.step_limit(p_name text) returns int
+language plpgsql
+immutable
+parallel safe
+as $$
+begin
+  case p_name
+    when 'name_length' then return 500;
+    when 'result_bytes' then return 4194304;
+    when 'steps_per_job' then return 1000;
+    when 'bytes_per_job' then return 33554432;
+  end case;
 end
 $$;
 

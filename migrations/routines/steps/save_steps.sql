@@ -54,7 +54,8 @@ begin
     group by i.job_id
     having count(distinct i.name collate "C") = count(*) and min(i.fencing_token) = max(i.fencing_token) and every((
       i.job_id = any (v_held) and i.fencing_token is not null and i.state = 'done' and i.backoff_ms is null
-      and char_length(i.name) between 1 and 500 and i.name !~ '[/[:cntrl:]]' and i.bytes <= 4194304
+      and char_length(i.name) between 1 and leasehold.step_limit('name_length') and i.name !~ '[/[:cntrl:]]'
+      and i.bytes <= leasehold.step_limit('result_bytes')
     ) is true)
   ),
   progressed as (
@@ -70,7 +71,8 @@ begin
       and s.run_at >= v_now + make_interval(secs => s.lease_seconds) * 2 / 3
       and s.attempt = 1 and s.unknown_failures = 0 and s.lease_expiries = 0
       and s.cancel_requested_at is null and s.cancel_requested_by is null
-      and stored.has_name is not true and stored.steps + cardinality(p.names) <= 1000 and stored.bytes + p.bytes <= 33554432
+      and stored.has_name is not true and stored.steps + cardinality(p.names) <= leasehold.step_limit('steps_per_job')
+      and stored.bytes + p.bytes <= leasehold.step_limit('bytes_per_job')
     returning s.job_id, s.started_at, s.run_at, stored.position
   ),
   saved as (
