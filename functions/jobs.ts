@@ -420,8 +420,13 @@ function createAdders(
       const deps = await depsToEnqueue(ports);
       const newJob = await createNewJob(job, args);
       return await addThrough(ports.enqueueHooks, [newJob], async ([one]) => {
+        const sql = guard(deps.sql);
+        const { enqueueTogether } = deps.platform;
+        // A guard is for one running job, and another transaction may hold an id that the app has chosen.
         const added = await explainMissingTables(
-          enqueue(guard(deps.sql), { job: one as NewJob, ...APP }),
+          enqueueTogether && sql === deps.sql && args[1]?.id === undefined
+            ? enqueueTogether(one as NewJob)
+            : enqueue(sql, { job: one as NewJob, ...APP }),
         );
         await createStart(ports, deps)({ added: [added] });
         return toEnqueued(added);

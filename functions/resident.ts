@@ -12,6 +12,7 @@ import { getPollInterval, wake } from '../shared/dispatch/dispatcher.ts';
 import type { DispatchDeps, Platform, Task } from '../shared/dispatch/platform.ts';
 import { createWorker, runTask } from '../shared/dispatch/tasks.ts';
 import { createLazyFeed } from '../shared/history/log.ts';
+import { createEnqueueTogether } from '../shared/jobs/enqueue-together.ts';
 import { explainMissingTables } from '../shared/jobs/enqueue.ts';
 import { waitAtMost } from '../shared/lib/async.ts';
 import { errorFields, getErrorCode } from '../shared/lib/errors.ts';
@@ -246,6 +247,7 @@ async function createProcessWorker(
     declarer,
     waitUntil,
     worker: { wake: (queue, hints) => worker.wake(queue, hints) },
+    enqueueTogether: createEnqueueTogether(idle, defer),
     launch: (launched) => detach(() => launch(launched)),
     wakeAt: async (time) => detach(() => wakeAt(time)),
   };

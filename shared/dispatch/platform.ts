@@ -1,5 +1,6 @@
 import type { SchemaGate } from '../database/schema.ts';
 import type { LiveFeed } from '../history/log.ts';
+import type { EnqueueTogether } from '../jobs/enqueue-together.ts';
 import type { JobRegistry } from '../jobs/registry.ts';
 import type { Config } from '../lib/config.ts';
 import type { EventFeed, Ids, Outbound, Random, Sql, WaitPorts } from '../lib/ports.ts';
@@ -59,6 +60,8 @@ export interface Platform {
   readonly maxSteps?: number;
   /** The worker of a process that stays alive. It has slots of its own, so the dispatcher only wakes it. */
   readonly worker?: Pick<Worker, 'wake'>;
+  /** Lets concurrent calls of `jobs.enqueue` share a statement. Only for a process that stays alive. */
+  readonly enqueueTogether?: EnqueueTogether;
   /** Hands all wake-ups after a commit to another deployment, which runs the jobs. Never rejects. */
   readonly forward?: ((wakeUp: WakeUp) => Promise<void>) | undefined;
   /** One object for all workers of a process. Not for a host that can cancel an invocation, which would then count for ever. */

@@ -1,11 +1,8 @@
 /** Steps that end together share a call of `save_steps`, whichever jobs of a worker they belong to. */
 import { utf8Bytes } from '../lib/json.ts';
 import type { Timer } from '../lib/ports.ts';
-import { createBatcher } from '../worker/batcher.ts';
+import { createBatcher, MAX_SHARED_BYTES } from '../worker/batcher.ts';
 import type { StepStore } from '../worker/store.ts';
-
-/** A larger result goes alone. In a batch it would be encoded twice, and keep the others waiting. */
-const MAX_SHARED_BYTES = 65_536;
 
 type Writer = StepStore['write'];
 

@@ -1,5 +1,5 @@
 /**
- * Lets writes share a statement: the successes of jobs, and steps. Writes that come while a statement is on its way share the next
+ * Lets writes share a statement: new jobs, successes and steps. Writes that come while a statement is on its way share the next
  * one. So batches come by themselves, and a lone write never waits.
  */
 import { MAX_CLAIM_BATCH, MAX_RESULT_BYTES } from '../lib/limits.ts';
@@ -8,6 +8,8 @@ import { isRejection } from './lease.ts';
 
 /** A write waits at most this long for the batch before it. */
 const MAX_WAIT_MS = 50;
+/** A larger step or new job goes alone. In a batch it would keep the others waiting. */
+export const MAX_SHARED_BYTES = 65_536;
 const LEASE_LOST = { outcome: 'lease_lost' } as const;
 
 /** Sends a write of this size with others, and returns its own response. */

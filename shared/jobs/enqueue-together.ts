@@ -1,0 +1,46 @@
+/**
+ * Jobs that a process adds to one queue in the same turn of its event loop share a statement. None waits for an earlier statement.
+ * If the database rejects one job, the batcher sends each alone.
+ */
+import { utf8Bytes } from '../lib/json.ts';
+import type { Sql, Timer } from '../lib/ports.ts';
+import { createBatcher, MAX_SHARED_BYTES } from '../worker/batcher.ts';
+import type { Batcher } from '../worker/batcher.ts';
+import { enqueue, enqueueBatch } from './enqueue.ts';
+import type { EnqueuedJob } from './enqueue.ts';
+import type { NewJob } from './options.ts';
+import { APP } from './transaction.ts';
+
+/** A job with one of these goes alone. A key can wait for another transaction, and a batch adds microseconds to `run_at`. */
+const ALONE = ['ordering_key', 'dedup_key', 'unique_key', 'debounce_key', 'run_at'] as const;
+
+/** Adds a job as `enqueue` does. Its id must be new, because an open transaction with the same id would block the batch. */
+export type EnqueueTogether = (job: NewJob) => Promise<EnqueuedJob>;
+
+/** @param defer runs a function after all that is ready to run now */
+export function createEnqueueTogether(
+  { sql, timer }: { readonly sql: Sql; readonly timer: Timer },
+  defer: (run: () => void) => void,
+): EnqueueTogether {
+  /** Those of this turn, by queue. Behind a front, the database of another queue may be down. */
+  const batchers = new Map<string, Batcher<NewJob, EnqueuedJob>>();
+  const endTurn = (flush: () => void): void =>
+    defer(() => {
+      batchers.clear();
+      flush();
+    });
+  const send = async (jobs: NewJob[]): Promise<EnqueuedJob[]> =>
+    jobs.length === 1
+      ? [await enqueue(sql, { job: jobs[0] as NewJob, ...APP })]
+      : await enqueueBatch(sql, { jobs, ...APP });
+
+  return (job) => {
+    const bytes = utf8Bytes(JSON.stringify(job));
+    if (bytes > MAX_SHARED_BYTES || ALONE.some((field) => job[field] !== undefined))
+      return enqueue(sql, { job, ...APP });
+    const batcher = batchers.get(job.queue) ?? createBatcher(timer, endTurn, send);
+    batchers.set(job.queue, batcher);
+    // The database returns a row for each job.
+    return batcher(job, bytes) as Promise<EnqueuedJob>;
+  };
+}
