@@ -4,8 +4,8 @@
  * - Every attempt sees the same outcomes, so no race has another winner.
  * - No finished step runs again, and a transaction commits once.
  * - No wake-up is lost, and the job succeeds.
- * - What the handler streams outside of steps appears once. That does not hold yet if parallel branches also read outside of steps
- *   (`shared/steps/replay.ts`), so there the proof only counts the misses.
+ * - What the handler streams outside of steps appears once. That does not hold if parallel branches also read outside of steps
+ *   (decision 56), so there the proof only counts the misses.
  *
  * `steps/program.ts` has the handlers, and `steps/trial.ts` all around them. A seed fixes both, apart from the jitter of a
  * backoff and the races for a lock.
