@@ -111,7 +111,7 @@ export class StepRun {
   }
 
   /** Replaces the stored result by an error of the handler. */
-  async reject(error: object): Promise<void> {
+  async rejectResult(error: object): Promise<void> {
     this.#failures += 1;
     await this.#save('rejected', error);
     if (this.#failures >= (this.#step.attempts ?? OWN_ATTEMPTS)) await this.#save('failed', error);

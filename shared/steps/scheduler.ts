@@ -46,7 +46,7 @@ export interface Task {
   /** Converts the outcome to the value for the handler, or throws. */
   readonly read: (outcome: Outcome) => unknown;
   /** Only for a provisional step: replaces its stored result by this error. */
-  readonly reject?: ((error: object) => Promise<void>) | undefined;
+  readonly rejectResult?: ((error: object) => Promise<void>) | undefined;
 }
 
 /** Work that has begun. */
@@ -164,7 +164,7 @@ export class Scheduler {
       this.#replay.forget(prefix);
       return next;
     } catch (thrown) {
-      this.#reject(prefix, this.#toEnding(thrown));
+      this.#rejectResults(prefix, this.#toEnding(thrown));
       throw thrown;
     } finally {
       if (this.#scopes.has(prefix)) this.#scopes.set(prefix, false);
@@ -174,7 +174,7 @@ export class Scheduler {
 
   /** Call this when the handler has returned or thrown. */
   async endHandler(ending: Ending): Promise<void> {
-    this.#reject('', ending);
+    this.#rejectResults('', ending);
     if (ending.kind === 'returned') await this.#close('');
     // The job ends. But if a step's error has ended a `Promise.all`, the steps beside it are no losers: a retry needs their results.
     else if (isPermanent(ending) && !this.#lastWasError)
@@ -219,7 +219,7 @@ export class Scheduler {
     this.#cancelGap?.();
     this.#cancelPoll?.();
     // Only now, because the position of a rejected result may be given again. If this is lost, the next attempt rejects it again.
-    for (const reject of this.#rejections) await reject().catch(() => undefined);
+    for (const store of this.#rejections) await store().catch(() => undefined);
     onEnd(this.#ending);
   }
 
@@ -283,18 +283,18 @@ export class Scheduler {
     this.#lastWasError = isError;
     const isNew = position > this.#journal.loadedUpTo;
     if (isNew) this.#replay.end();
-    if (call.task.reject && !isError && (isNew || this.#journal.hasOpenedAll))
+    if (call.task.rejectResult && !isError && (isNew || this.#journal.hasOpenedAll))
       this.#provisional.push(call);
     return true;
   }
 
   /** The handler or a round has ended. If a retry follows, it must not get the same provisional results. */
-  #reject(scope: string, ending: Ending): void {
+  #rejectResults(scope: string, ending: Ending): void {
     if (ending.kind !== 'failed' || isPermanent(ending)) return;
     if (this.#ending !== undefined || this.#input.signal.aborted) return;
     for (const { name, task } of this.#provisional)
       if (name.startsWith(scope))
-        this.#rejections.push(async () => await task.reject?.(ending.error));
+        this.#rejections.push(async () => await task.rejectResult?.(ending.error));
   }
 
   #mindGap(): Promise<void> {

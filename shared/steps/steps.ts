@@ -136,8 +136,10 @@ function createSteps<Context>(scope: Scope<Context>): Steps<Context> {
           { ...options, name, run, isParallel },
           journal.loaded.get(name),
         ));
-      const reject = options?.provisional ? (error: object) => getStep().reject(error) : undefined;
-      return once(scope, { name, kind: 'step', read, reject }, (before) => {
+      const rejectResult = options?.provisional
+        ? (error: object) => getStep().rejectResult(error)
+        : undefined;
+      return once(scope, { name, kind: 'step', read, rejectResult }, (before) => {
         const step = getStep();
         return {
           wait: before?.backs_off === true ? { name, kind: 'step' } : undefined,
@@ -197,15 +199,20 @@ function createSteps<Context>(scope: Scope<Context>): Steps<Context> {
  */
 function once<Context, Result>(
   scope: Scope<Context>,
-  { name, kind, read, reject }: Pick<LoadedStep, 'name' | 'kind'> & Pick<Task, 'read' | 'reject'>,
+  {
+    name,
+    kind,
+    read,
+    rejectResult,
+  }: Pick<LoadedStep, 'name' | 'kind'> & Pick<Task, 'read' | 'rejectResult'>,
   plan: (before: LoadedStep | undefined) => Omit<Task, 'read'>,
 ): Promise<Result> {
   return scope.scheduler.call(scope.prefix, name, () => {
     const before = open(scope, name, kind);
     scope.replay.reach(scope.prefix, name);
-    if (before?.state === 'done' || before?.state === 'failed') return { read, reject };
+    if (before?.state === 'done' || before?.state === 'failed') return { read, rejectResult };
     try {
-      return { ...plan(before), read, reject };
+      return { ...plan(before), read, rejectResult };
     } catch (error) {
       // An invalid option would be invalid in each attempt, so the job fails for good.
       throw error instanceof LeaseholdError ? misuse('invalid_step', name, error.message) : error;
