@@ -1,7 +1,7 @@
 /** Loops, backoffs and transactions beside other branches. The fuzzer has found each of these cases. */
 import { expect, test } from 'vitest';
 
-import { TransientError } from '../../functions/package/index.ts';
+import { RetryAfter, Snooze, TransientError } from '../../functions/package/index.ts';
 import type { JobContext } from '../../functions/package/index.ts';
 import { faultyPool } from '../transaction/support/faulty-pool.ts';
 import { createStepsHarness } from './support/steps-harness.ts';
@@ -25,6 +25,28 @@ test('R.3 a branch that comes after the suspension does not wait for the backoff
   await app.backgroundDone();
   await run();
   expect(runs).toBe(1);
+});
+
+test.each([
+  ['retry', new RetryAfter('1 hour')],
+  ['snooze', new Snooze('1 hour')],
+])('R.3 a step with a short backoff does not wait for the %s of another', async (_, error) => {
+  const runs: string[] = [];
+  const failOnce = (name: string, thrown: Error) => () => {
+    const isFirst = !runs.includes(name);
+    runs.push(name);
+    if (isFirst) throw thrown;
+  };
+  await add((ctx) =>
+    Promise.all([
+      ctx.step('slow', failOnce('slow', error)),
+      ctx.step('quick', failOnce('quick', new Error('Busy.')), { backoff: '1 min' }),
+    ]),
+  );
+  await run();
+  expect(await runLater()).toMatchObject({ outcome: 'suspended' });
+  expect(runs).toEqual(['slow', 'quick', 'quick']);
+  expect(await runLater()).toMatchObject({ outcome: 'succeeded' });
 });
 
 test('R.3 a hand-over during a backoff spends no attempt', async () => {

@@ -307,23 +307,25 @@ begin
 end
 $$;
 
--- leasehold.keep_waiting: an attempt fails or snoozes until p_retry_at. If steps beside open waits are the reason, only these
--- steps pause, and a signal or a time-out still reaches the job. Returns what leasehold.requeue needs. The caller has locked the
--- job. Internal.
+-- leasehold.keep_waiting: an attempt fails or snoozes until p_retry_at. If steps beside open waits or shorter backoffs are the
+-- reason, only these steps pause, and the other branches go on in time. Returns what leasehold.requeue needs. The caller has locked
+-- the job. Internal.
 create or replace function leasehold.keep_waiting(r leasehold.job_state, p_retry_at timestamptz, out run_at timestamptz, out waits_for text)
 language plpgsql
 as $$
 begin
-  run_at := p_retry_at;
+  select greatest(least(p_retry_at, min(coalesce(leasehold.wait_over_at(w), w.until))), clock_timestamp()),
+    coalesce(min(w.name) filter (where w.state = 'open'), min(w.name))
+  into run_at, waits_for
+  from leasehold.steps w
+  where w.job_id = r.job_id and (w.state = 'open' and w.kind <> 'loop' or w.state in ('begun', 'retrying') and w.until < p_retry_at);
   update leasehold.steps t
   set until = p_retry_at
   where t.job_id = r.job_id and t.fencing_token = r.fencing_token and t.state in ('begun', 'retrying') and t.until is null
-    and exists (select from leasehold.steps w where w.job_id = r.job_id and w.state = 'open' and w.kind <> 'loop');
-  if found then
-    select greatest(least(p_retry_at, min(coalesce(leasehold.wait_over_at(w), w.until))), clock_timestamp()), min(w.name)
-    into run_at, waits_for
-    from leasehold.steps w
-    where w.job_id = r.job_id and w.state = 'open' and w.kind <> 'loop';
+    and waits_for is not null;
+  if not found then
+    run_at := p_retry_at;
+    waits_for := null;
   end if;
 end
 $$;

@@ -38,7 +38,6 @@ interface JobState {
   /** The waits whose time ends no earlier than the job is due. */
   readonly waiting: string[];
   readonly recorded: string[];
-  readonly open: string[];
   readonly has_failed: boolean;
 }
 
@@ -128,7 +127,6 @@ export class Trial implements Witness {
       text: `select date_part('epoch', s.run_at - clock_timestamp()) * 1000 as due_ms, leasehold.is_suspended(s),
           case when s.stop_reason is not null then s.error end as error,
           array(select name from leasehold.steps where job_id = $1 and position is not null) as finished,
-          array(select name from leasehold.steps where job_id = $1 and state = 'open') as open,
           exists (select from leasehold.ended_attempt($1, 'worker', s.fencing_token, 'failed')) as has_failed,
           array(select name from leasehold.steps where job_id = $1 and (state = 'open' or until is not null)) as recorded,
           array(select name from leasehold.steps where job_id = $1 and position is null
@@ -140,13 +138,13 @@ export class Trial implements Witness {
   }
 
   /** A job may only rest while all that its handler needs is a wait that is not over. */
-  #checkSuspension({ waiting, recorded, open, has_failed }: JobState): void {
+  #checkSuspension({ waiting, recorded, has_failed }: JobState): void {
     for (const name of this.#pending) {
       const isIn = (names: string[]) => names.includes(name) || names.includes(`${name}/joined`);
       // Only the process knows of a call that came after the suspension. If it crashes before `resume`, the call waits for the others.
       if (this.#hasCrashed && !isIn(recorded)) continue;
-      // After a failure, only open waits go on. Steps wait for the job's retry.
-      if (has_failed && !isIn(open)) continue;
+      // A step for which a failed attempt had no room has no record. It waits for the next attempt.
+      if (has_failed && !isIn(recorded)) continue;
       if (this.#served.has(name) || !isIn(waiting)) this.faults.push(`lost wake-up: ${name}`);
     }
   }
