@@ -80,6 +80,10 @@ begin
     end;
     exit when v_problem is not null;
   end loop;
+  -- Only within one call: what a person has stored must not make the declarations of a deployment fail.
+  if v_problem is null and p_settings -> 'backoff_initial_ms' > p_settings -> 'backoff_max_ms' then
+    v_problem := 'backoff_initial_ms: must be at most backoff_max_ms';
+  end if;
   if v_problem is null and (p_settings ->> 'retention_days')::int > v_most_days then
     v_problem := format('retention_days: must be at most %s in this deployment. Ask the owner of the database to raise '
       'max_retention_days in leasehold.deployment_limits', v_most_days);

@@ -204,6 +204,13 @@ describe('leasehold.list_jobs', () => {
 });
 
 describe('leasehold.configure_queue', () => {
+  test('rejects a backoff that begins above its maximum', async () => {
+    const settings = { backoff_initial_ms: 10, backoff_max_ms: 9 };
+    await expect(
+      callValue(db.sql, 'configure_queue', { queue: 'settings', settings }),
+    ).rejects.toThrow('backoff_initial_ms: must be at most backoff_max_ms');
+  });
+
   test('changes only the given settings, and names an invalid value', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'settings',
