@@ -609,7 +609,9 @@ create table leasehold.keyed_events (
   is_new boolean not null default true
 );
 create index keyed_events_by_topic on leasehold.keyed_events (topic, at);
-create index keyed_events_by_age on leasehold.keyed_events (is_new, at);
+-- These two are partial, so that no plan can use them to look for a topic.
+create index keyed_events_new on leasehold.keyed_events (at) where is_new;
+create index keyed_events_by_age on leasehold.keyed_events (at) where not is_new;
 create constraint trigger stamp_at_commit after insert on leasehold.keyed_events
   deferrable initially deferred
   for each row execute function leasehold.stamp_keyed_event();

@@ -7,6 +7,7 @@ import { LeaseholdError } from '../lib/errors.ts';
 import type { Duration } from '../lib/time.ts';
 import { exactSeconds } from './options.ts';
 import type { Debounce, NewJob, Priority } from './options.ts';
+import { formatTopic } from './topic.ts';
 
 /** Returns a key of 1 to 200 characters for a payload, or undefined for a job without this key. */
 export type KeyFunction<Payload> = (payload: Payload) => string | undefined;
@@ -75,7 +76,7 @@ export function withDefinedOptions(
   let { tags } = call;
   for (const on of definition.cancelOn ?? []) {
     const value = key('cancelOn', on.key);
-    if (value !== undefined) tags = [...(tags ?? []), `cancel:${on.event.type}=${value}`];
+    if (value !== undefined) tags = [...(tags ?? []), `cancel:${formatTopic(on.event, value)}`];
   }
   return defined({
     ...call,

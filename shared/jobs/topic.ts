@@ -9,10 +9,15 @@ export function toTopic(
   event: { readonly type: string; readonly key?: unknown },
   key: unknown,
 ): string {
-  const topic = `${event.type}=${String(key)}`;
+  const topic = formatTopic(event, String(key));
   if (event.key && typeof key === 'string' && /^[^\p{Cc}\p{Cs}]{1,93}$/u.test(topic)) return topic;
   const rule = event.key
     ? 'must be a text without control characters. Type and key may have 92 characters together'
     : 'is missing in defineEvent';
   throw new LeaseholdError('invalid_request', `The key of "${event.type}" ${rule}.`);
+}
+
+/** The same without checks, for which the entry `leasehold` has no room. The database checks tags. */
+export function formatTopic(event: { readonly type: string }, key: string): string {
+  return `${event.type}=${key}`;
 }

@@ -27,7 +27,7 @@ import { AskPerson, millisecondsUntil } from '../jobs/errors.ts';
 import { addThrough } from '../jobs/middleware.ts';
 import type { Chain } from '../jobs/middleware.ts';
 import type { NewJob } from '../jobs/options.ts';
-import { toTopic } from '../jobs/topic.ts';
+import { formatTopic, toTopic } from '../jobs/topic.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { safeText } from '../lib/json.ts';
 import { MAX_NOTE_CHARS } from '../lib/limits.ts';
@@ -113,7 +113,7 @@ function createSteps<Context>(scope: Scope<Context>): Steps<Context> {
     { '~options': event }: EventDefinition,
     { key, name, timeout }: EventWaitOptions,
   ) => {
-    const step = { name: toFullName(name ?? `${event.type}=${key}`), kind: 'signal' } as const;
+    const step = { name: toFullName(name ?? formatTopic(event, key)), kind: 'signal' } as const;
     const read = async (record: StepRecord) => {
       const signal = parseResult(record) as ReceivedSignal | undefined;
       return signal ? await checkResult(record, signal.payload ?? undefined, event.schema) : null;

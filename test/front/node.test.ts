@@ -1,6 +1,6 @@
 /** `leasehold/node` with the `pg` driver, on a front. */
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import { defineJob } from '../../functions/package/index.ts';
+import { defineEvent, defineJob } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 import { checkDatabases } from './support/check-databases.ts';
@@ -52,6 +52,26 @@ withFront('X.1 the package on two databases', () => {
     onTestFinished(() => running.stop());
     return jobs;
   }
+
+  test('R.6 an event with a key is rejected, and adds no job', async () => {
+    const paid = defineEvent({ type: 'paid', key: () => '42' });
+    const ship = defineJob({ type: 'ship', queue: 'in-second', on: [paid], run: () => null });
+    const jobs = leasehold({
+      jobs: [ship],
+      database: cluster.front.pool,
+      logger: new RecordingLog(),
+    });
+    for (const publish of [() => jobs.publish(paid), () => jobs.publishAll([paid.event()])]) {
+      await expect(publish()).rejects.toMatchObject({
+        code: 'invalid_request',
+        message: expect.stringContaining('several databases. Remove its key'),
+      });
+      const added = await cluster.second.pool.query(
+        `select from leasehold.jobs where type = 'ship'`,
+      );
+      expect(added.rowCount).toBe(0);
+    }
+  });
 
   test('X.1 the jobs of a stopped database run by themselves when it is back', async () => {
     await newProcess().enqueue(pack);

@@ -3,6 +3,7 @@ import { neon } from '@neondatabase/serverless';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeEach, expect, expectTypeOf, test } from 'vitest';
 
+import { processInOrder, processOnce } from '../../functions/package/inbox.ts';
 import { defineEvent, defineJob, unchecked } from '../../functions/package/index.ts';
 import { rehearse, runOnce } from '../../functions/package/testing.ts';
 import { wakeParents } from '../sql/support/step-calls.ts';
@@ -134,6 +135,104 @@ test('R.6 cancelOn holds from the commit on, and spares the job that the event s
     'pending',
     'pending',
   ]);
+});
+
+const toReceipt = () => ({
+  consumer: 'shop',
+  event: {
+    id: key,
+    type: 'edited',
+    aggregateType: 'order',
+    aggregateId: key,
+    version: 1,
+    payload: null,
+  },
+  jobs,
+});
+
+test.each<[string, () => Promise<unknown>]>([
+  [
+    'processOnce',
+    () => processOnce(pool, toReceipt(), (_tx, _add, publish) => publish(edited, { key })),
+  ],
+  [
+    'processOnce with a list',
+    () => processOnce(neon(app.http.connectionString), toReceipt(), [edited.event({ key })]),
+  ],
+  [
+    'processInOrder',
+    () =>
+      processInOrder(pool, toReceipt(), (_tx, _event, _add, publish) => publish(edited, { key })),
+  ],
+])('R.6 %s wakes and cancels jobs only at the first delivery', async (_, deliver) => {
+  script = (ctx) => ctx.waitFor(edited, { key });
+  const ids: string[] = [];
+  for (const outcome of ['succeeded', 'empty']) {
+    ids.push(await add(), (await jobs.enqueue(draft, { key })).id);
+    await expectRun('suspended');
+    await deliver();
+    await expectRun(outcome);
+  }
+  await pool.query('select leasehold.continue_cancel()');
+  expect(await statesOf(ids)).toEqual(['succeeded', 'cancelled', 'pending', 'pending']);
+});
+
+test('R.6 the role producer is enough to wake and cancel jobs, and worker to wait', async () => {
+  const [id, cancelled] = [await add(), await jobs.enqueue(draft, { key })];
+  const topic = `paid=${key}`;
+  const waits = [{ name: topic, kind: 'signal', options: { signals: [topic], topic } }];
+  await jobs.transaction(pool, async (tx) => {
+    await tx.query('set local role leasehold_worker');
+    await tx.query(`select from leasehold.claim('flow', 'w', $1)`, [uuidv7()]);
+    await tx.query(`select from leasehold.wait($1, 'w', 1, $2)`, [id, JSON.stringify(waits)]);
+  });
+  await jobs.transaction(pool, async (tx, _add, publish) => {
+    await tx.query('set local role leasehold_producer');
+    await publish(paid, { key });
+    await publish(edited, { key });
+  });
+  await pool.query(
+    'set local role leasehold_service; select leasehold.wake_parents(), leasehold.continue_cancel()',
+  );
+  await work('flow');
+  expect(await statesOf([id, cancelled.id])).toEqual(['succeeded', 'cancelled']);
+});
+
+test.each([
+  ['6 days', 'succeeded'],
+  ['8 days', 'suspended'],
+] as const)(
+  'R.6 retention: a job whose wait opens %s after the event is %s',
+  async (age, outcome) => {
+    await add();
+    await jobs.publish(paid, { key });
+    await wakeParents(sql);
+    await advanceAllClocks(pool, age);
+    await pool.query('select leasehold.retain(1000, 24)');
+    await expectRun(outcome);
+  },
+);
+
+test('R.6 retention takes no event from an open wait, however late dispatcher and worker are', async () => {
+  const retainLater = async () => {
+    await advanceAllClocks(pool, '8 days');
+    await pool.query('select leasehold.retain(1000, 24)');
+  };
+  const id = await add();
+  await expectRun('suspended');
+  await jobs.publish(paid, { key });
+  await retainLater();
+  // The dispatcher skips the locked job.
+  await jobs.transaction(pool, async (tx) => {
+    await tx.query('select from leasehold.job_state for update');
+    await wakeParents(sql);
+  });
+  await retainLater();
+  await wakeParents(sql);
+  await retainLater();
+  expect((await pool.query('select from leasehold.keyed_events')).rowCount).toBe(0);
+  await expectRun('succeeded');
+  expect(await resultOf(id)).toEqual({ key });
 });
 
 test('R.6 runOnce and rehearse take events', async () => {

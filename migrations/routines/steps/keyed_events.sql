@@ -29,7 +29,8 @@ begin
   if jsonb_typeof(p_events) is distinct from 'array' then
     raise exception using errcode = 'LH001', message = 'events: give an array';
   elsif to_regnamespace('leasehold_part') is not null then
-    raise exception using errcode = 'LH001', message = 'key: an event with a key cannot reach several databases';
+    raise exception using errcode = 'LH001',
+      message = 'key: an event with a key cannot reach several databases. Remove its key, and use sendSignal or cancelAll';
   end if;
   select jsonb_object_agg(coalesce(i.event ->> 'id', ''), i.place) into v_places
   from jsonb_array_elements(p_events) with ordinality i (event, place);
@@ -117,12 +118,12 @@ begin
   insert into leasehold.signals (job_id, id, name, payload, payload_types, actor, at, woke)
   select j.id, e.id, e.topic, e.payload, e.payload_types, e.actor, e.at, false
   from leasehold.jobs j
+  -- An app may put any text into this header.
+  left join leasehold.keyed_events s on s.id = substring(j.headers ->> 'event_id' from '^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$')::uuid
   join leasehold.keyed_events e on e.at >= j.created_at
   where j.id = p_job_id
     and e.topic = any (array(select t.options ->> 'topic' from leasehold.steps t where t.job_id = p_job_id and t.state = 'open'))
-    and not exists (
-      select from leasehold.keyed_events s where s.topic = e.topic and s.at >= e.at and s.id::text = j.headers ->> 'event_id'
-    )
+    and (s.topic = e.topic and s.at >= e.at) is not true
   order by e.at
   on conflict do nothing;
 end

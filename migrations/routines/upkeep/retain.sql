@@ -113,6 +113,12 @@ begin
       select o.ctid
       from leasehold.keyed_events o
       where not o.is_new and o.at < v_now - interval '7 days'
+        -- After a long outage, the dispatcher may not have given it to all its waits yet.
+        and not exists (
+          select from leasehold.steps t join leasehold.parents_to_wake w on w.parent_id = t.job_id
+          where (t.options ->> 'topic') collate "C" = o.topic and t.state = 'open'
+          offset 0
+        )
       order by o.at
       limit v_page
       for update skip locked

@@ -10,7 +10,7 @@ import { createStepLab } from '../support/step-lab.ts';
 const lab = await createStepLab();
 const { db } = lab;
 
-const TABLES = ['steps', 'signals', 'children', 'parents_to_wake'];
+const TABLES = ['steps', 'signals', 'children', 'parents_to_wake', 'keyed_events'];
 
 test('D.10 a plain job touches none of the tables of steps', async () => {
   const { queue } = lab;
@@ -60,6 +60,44 @@ test('no call reads the steps, signals or children of other jobs, even with plan
   expect(rowsRead).toBeLessThan(1000);
 });
 
+test('R.6 events read only their own topic, even with plans from a small database', async () => {
+  await db.pool.query('vacuum analyze');
+  const tables = [...TABLES, 'job_tags', 'job_state', 'jobs'];
+  const events = 100;
+  const rowsRead = await lab.inTransaction(async (sql) => {
+    for (let i = 0; i < 7; i += 1) await useEvents(sql, `paid=${i}`, 1);
+    for (const statement of [
+      `insert into leasehold.keyed_events (id, topic, actor, is_new, at) select gen_random_uuid(), 'other=' || n, 'ada', false, now() + interval '1 hour'`,
+      `insert into leasehold.steps (job_id, name, kind, state, fencing_token, started_at, options)
+       select gen_random_uuid(), 'a', 'signal', 'open', 1, now(), jsonb_build_object('topic', 'other=' || n)`,
+      `select leasehold.enqueue(leasehold.new_job_id(), 'other', 't', '1', p_tags => array['cancel:other=' || n])`,
+    ]) {
+      await sql.query(`${statement} from generate_series(1, 2000) n`, []);
+    }
+    const before = await countRowsRead(sql, tables);
+    await useEvents(sql, 'paid=last', events);
+    return (await countRowsRead(sql, tables)) - before;
+  });
+  expect(rowsRead).toBeGreaterThan(events);
+  expect(rowsRead).toBeLessThan(20 * events);
+});
+
+/** A job that an event has started waits, and this many events wake it. */
+async function useEvents(sql: Sql, topic: string, count: number): Promise<void> {
+  const { queue } = lab;
+  await addJob(sql, { queue, headers: { event_id: crypto.randomUUID() } });
+  const wait = async () =>
+    await callRow(sql, 'wait', {
+      ...(await claimJob(sql, queue)),
+      waits: [{ name: topic, kind: 'signal', options: { signals: [topic], topic } }],
+    });
+  expect(await wait()).toMatchObject({ outcome: 'suspended' });
+  const events = Array.from({ length: count }, () => ({ id: crypto.randomUUID(), topic }));
+  await callValue(sql, 'publish_keyed_events', { events, actor: 'ada' });
+  await sql.query('select leasehold.wake_parents()', []);
+  expect(await wait()).toMatchObject({ outcome: 'saved' });
+}
+
 async function useEverything(sql: Sql): Promise<void> {
   const { queue } = lab;
   const take = () => claimJob(sql, queue);
@@ -84,10 +122,10 @@ async function useEverything(sql: Sql): Promise<void> {
   await callValue(sql, 'cancel', { job_id: job.job_id, actor: 'tom' });
 }
 
-async function countRowsRead(sql: Sql): Promise<number> {
+async function countRowsRead(sql: Sql, tables = TABLES): Promise<number> {
   const [row] = await sql.query<{ rows: number }>(
     `select sum(pg_stat_get_xact_tuples_returned(oid))::int as rows from pg_class where relname ~ $1`,
-    [`^(${TABLES.join('|')})`],
+    [`^(${tables.join('|')})`],
   );
   return row?.rows ?? 0;
 }
