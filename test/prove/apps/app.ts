@@ -75,6 +75,7 @@ export function createApp(scope: Scope, prefix = ''): App {
       queue: prefix + queue,
       on: [defineEventFor(type)],
       schema: unchecked<Payload>(),
+      cancelOn: [{ event: withdrawn, key: ({ name }: Payload) => getJob(plan, name).cancelKey }],
       ...(queue === plan.fairQueue && {
         fairShare: ({ name }: Payload) => getJob(plan, name).tenant ?? '',
       }),
@@ -160,6 +161,13 @@ export const replied = defineEvent({
   type: 'replied',
   schema: unchecked<string>(),
   key: (id) => id,
+});
+
+/** Its data is the `cancelKey` of jobs. */
+export const withdrawn = defineEvent({
+  type: 'withdrawn',
+  schema: unchecked<string>(),
+  key: (key) => key,
 });
 
 function defineEventFor(type: Type) {
@@ -272,6 +280,8 @@ async function runScript(
             ...(action.timeout && { timeout: action.timeout }),
           });
         return await ctx.waitFor('signal', action.timeout && { timeout: action.timeout });
+      case 'askPerson':
+        return note({ kind: 'heard', id, reply: await ctx.askPerson('question', 'Who are you?') });
       case 'spawn': {
         const by = `${job.name} spawn ${randomUUID().slice(0, 8)}`;
         note({ kind: 'opened', by, job: id, keys: getExclusiveKeys(plan, action.children) });

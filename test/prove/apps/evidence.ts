@@ -26,6 +26,9 @@ export type Fact =
   | { kind: 'threw'; by: string; error: string; code: unknown }
   | { kind: 'joined'; id: string; children: readonly string[]; answers: Answer[] }
   | { kind: 'result'; id: string; answer: Answer }
+  | { kind: 'heard'; id: string; reply: unknown }
+  /** The last update of `jobs.watch`. */
+  | { kind: 'watched'; id: string; answer: Answer; text: string }
   /** `since` is when the attempt began. */
   | { kind: 'asked'; id: string; since: number; willRetry: boolean }
   | { kind: 'told'; id: string; hook: string }
@@ -84,7 +87,7 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
            'endsAttempt', e.next_state is not null, 'details', e.details, 'error', e.error - 'stack',
            'nextState', e.next_state, 'succeeded', e.next_state = 'succeeded') order by e.id), '[]')
          from leasehold.job_events e where e.job_id = j.id) as events
-      from leasehold.jobs j order by j.created_at, j.id`,
+      from leasehold.jobs j where j.type <> 'leasehold.question' order by j.created_at, j.id`,
   });
   return rows.map((row) => ({
     ...row,

@@ -100,6 +100,12 @@ const FEATURES = {
     share: 0.5,
     job: ({ script }) => script.map((action) => action.do === 'waitFor' && (action.isEvent = true)),
   },
+  questions: {
+    job: (job, random, plan) => {
+      insertStep(job, random, { do: 'askPerson' });
+      if (random.chance(0.4)) disturb(plan, random, { do: 'answer', job: job.name });
+    },
+  },
   failures: {
     job: (job, random) => insert(job, random, { do: 'fail', times: random.between(1, 2) }),
   },
@@ -162,7 +168,7 @@ const FEATURES = {
     job: (job, random) => {
       if (job.type === 'bulk') return;
       const waits = job.script.findIndex((action) =>
-        ['waitFor', 'join', 'call'].includes(action.do),
+        ['waitFor', 'askPerson', 'join', 'call'].includes(action.do),
       );
       const sleep = (): Action => ({ do: 'sleep', time: short(random), isParallel: true });
       if (waits >= 0) job.script.splice(waits + 1, 0, sleep());
@@ -277,6 +283,7 @@ const FEATURES = {
     producer: ({ writes }, random) =>
       writes.map((write) => 'add' in write && (write.isUndone = random.chance(0.5))),
   },
+  watch: { app: (plan) => (plan.watches = true) },
 
   // Processes
   twoWorkers: { app: (plan) => (plan.workers = 2) },
@@ -295,6 +302,10 @@ const FEATURES = {
     share: 0.15,
     app: (plan, random) => disturb(plan, random, { do: 'cancelAll', tag: TAG }),
     job: (job) => (job.options.tags = [TAG]),
+  },
+  cancelOn: {
+    app: (plan, random) => disturb(plan, random, { do: 'cancelOn', key: 'a' }),
+    job: (job, random) => (job.cancelKey = random.pick(['a', 'a', 'b'])),
   },
   retry: {
     share: 0.4,
@@ -451,7 +462,9 @@ function insertStep(job: PlannedJob, random: SeededRandom, action: Action): void
 /** A step or a wait that streams nothing, and that no join needs. So the job says the same, whenever it ends. */
 function isQuietStep(action: Action | undefined): boolean {
   if (action?.do === 'step') return action.speaks !== true;
-  return ['sleep', 'waitFor', 'join', 'call', 'transaction'].includes(action?.do ?? '');
+  return ['sleep', 'waitFor', 'askPerson', 'join', 'call', 'transaction'].includes(
+    action?.do ?? '',
+  );
 }
 
 function runBeside(jobs: readonly PlannedJob[], fits: (action: Action) => boolean): void {

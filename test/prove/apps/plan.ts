@@ -21,6 +21,8 @@ export interface Plan {
   hasNoPolls?: boolean;
   sharesPool?: boolean;
   retriesDeadJobs?: boolean;
+  /** The app follows the jobs of its producers with `jobs.watch`. */
+  watches?: boolean;
   /** An earlier version of the app, whose types had other queues, adds the first round. */
   hasChangedQueues?: boolean;
 }
@@ -43,6 +45,8 @@ export interface PlannedJob {
   /** What the job writes in `ctx.finish`. */
   finish?: Write[];
   resultBytes?: number;
+  /** The key of the event that cancels it. */
+  cancelKey?: string;
 }
 
 export type Action = Deed & {
@@ -75,6 +79,7 @@ type Deed =
   | { readonly do: 'transaction'; readonly writes: Write[] }
   | { readonly do: 'sleep'; readonly time: Duration }
   | { readonly do: 'waitFor'; readonly timeout?: Duration; isEvent?: boolean }
+  | { readonly do: 'askPerson' }
   | { readonly do: 'spawn'; readonly children: readonly string[] }
   | { readonly do: 'call'; readonly children: readonly [string] }
   | { readonly do: 'join'; options?: JoinOptions }
@@ -97,8 +102,9 @@ export interface Producer {
 
 /** It comes when the app has taken this many notes, or has become quiet. */
 export type Disturbance = { readonly afterNotes: number } & (
-  | { readonly do: 'cancel' | 'signal' | 'reschedule'; readonly job: string }
+  | { readonly do: 'cancel' | 'signal' | 'answer' | 'reschedule'; readonly job: string }
   | { readonly do: 'cancelAll'; readonly tag: string }
+  | { readonly do: 'cancelOn'; readonly key: string }
   | { readonly do: 'pause'; readonly queue: Queue; readonly ms: number }
   | {
       readonly do: 'configure';

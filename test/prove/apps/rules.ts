@@ -124,6 +124,10 @@ function* checkDrops({ plan, jobs, notes }: Evidence): Iterable<string> {
     if (!hasBegun || getState(job) !== 'cancelled') continue;
     if (getAncestry(jobs, job).some(({ id, planned }) => asked.has(id) || planned?.options.tags))
       continue;
+    // A job may be added just before the event, and after the app has taken its notes.
+    const isWithdrawn = ({ planned }: StoredJob) =>
+      plan.disturbances.some((one) => one.do === 'cancelOn' && one.key === planned?.cancelKey);
+    if (getAncestry(jobs, job).some(isWithdrawn)) continue;
     const reason = getEnd(job)?.details?.reason;
     const hasRecord = job.events.some(
       ({ type, details }) => type === 'suspended' || (type === 'step' && details?.state === 'done'),
@@ -211,14 +215,11 @@ function* checkAnswers({ plan, jobs, notes }: Evidence): Iterable<string> {
           if (getExclusiveKeys(plan, [other.name]).some((key) => keys.includes(key)))
             names.add(other.name);
       }
-      const isTrue = (job: StoredJob): boolean => {
-        if (answer.state === 'dead') return getEvents(job, 'dead').length > 0;
-        return (
-          getState(job) === answer.state &&
-          (answer.state !== 'succeeded' || answer.resultOf === job.name)
-        );
-      };
-      if (!jobs.some((job) => job.planned !== undefined && names.has(job.name) && isTrue(job)))
+      if (
+        !jobs.some(
+          (job) => job.planned !== undefined && names.has(job.name) && isTrueOf(job, answer),
+        )
+      )
         yield `the join of ${name} says that ${child} is ${describe(answer)}`;
     }
   }
@@ -226,6 +227,16 @@ function* checkAnswers({ plan, jobs, notes }: Evidence): Iterable<string> {
     const end = find(id)?.events.find((event) => event.endsAttempt && event.at >= since);
     if (willRetry !== (end?.nextState === 'pending'))
       yield `willRetry of ${find(id)?.name} is ${willRetry}, but the job was ${end?.nextState}`;
+  }
+  for (const { id, reply } of getNotes(notes, 'heard'))
+    if ((reply as { answer?: unknown } | null)?.answer !== id)
+      yield `${find(id)?.name} has got the answer ${JSON.stringify(reply)}`;
+  for (const { id, answer, text } of getNotes(notes, 'watched')) {
+    const job = find(id);
+    if (job?.planned === undefined) continue;
+    if (!isTrueOf(job, answer)) yield `the watch of ${job.name} has ended as ${describe(answer)}`;
+    else if (answer.state === 'succeeded' && text !== getExpected(job.planned).text)
+      yield `the watch of ${job.name} has ended with the text "${text}"`;
   }
   const follow = (job: StoredJob | undefined): StoredJob | undefined => {
     const details = job && getEnd(job)?.details;
@@ -239,6 +250,11 @@ function* checkAnswers({ plan, jobs, notes }: Evidence): Iterable<string> {
     if (answer.state !== state || (state === 'succeeded' && answer.resultOf !== last?.name))
       yield `the result of ${find(id)?.name} is ${describe(answer)}, but ${last?.name} is ${state}`;
   }
+}
+
+function isTrueOf(job: StoredJob, { state, resultOf }: Answer): boolean {
+  if (state === 'dead') return getEvents(job, 'dead').length > 0;
+  return getState(job) === state && (state !== 'succeeded' || resultOf === job.name);
 }
 
 /** A job starts when a worker claims it. */

@@ -12,7 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { JobFailedError } from 'leasehold';
 import type pg from 'pg';
 
-import { createApp, getPid, toAnswer, replied } from './app.ts';
+import { createApp, getPid, toAnswer, replied, withdrawn } from './app.ts';
 import type { App, Scope } from './app.ts';
 import { getEvents, getNotes, getState, readEvidence, readJobs } from './evidence.ts';
 import type { Evidence, Note, StoredJob } from './evidence.ts';
@@ -58,16 +58,22 @@ export async function runApp(plan: Plan, database: Database): Promise<Evidence> 
     await produce({ ...run, app }, rounds.splice(0, 1));
   }
   const workers = await startWorkers(run, database.url, notes);
+  const watching = new AbortController();
   try {
+    const produced = produce(run, rounds);
+    const watched = produced.then(() => watchJobs(run, watching.signal));
     await Promise.all([
-      produce(run, rounds),
+      produced,
       ...plan.disturbances.map(async (disturbance) => {
         await waitForNotes(notes, disturbance.afterNotes);
         await call(run, disturbance.do, () => disturb(run, workers, disturbance));
       }),
     ]);
-    await readResults(run, await endAllJobs(run));
+    const jobs = await endAllJobs(run);
+    if (jobs.every((job) => getState(job) !== 'open'))
+      await Promise.all([readResults(run, jobs), watched]);
   } finally {
+    watching.abort();
     await workers.stop();
   }
   notes.sort((left, right) => left.at - right.at);
@@ -206,6 +212,19 @@ async function addDirectly(run: Run, producer: string, { way, writes }: Producer
   if (way !== 'enqueue') await add(producer, getAdded(writes));
 }
 
+/** Follows each job that exists by now to its end. */
+async function watchJobs(run: Run, signal: AbortSignal): Promise<void> {
+  const { app, observer, plan, note } = run;
+  if (plan.watches !== true) return;
+  const watch = async (id: string): Promise<void> => {
+    const last = (await Array.fromAsync(app.jobs.watch(id, { signal }))).at(-1);
+    const answer = toAnswer(plan, String(last?.state), last?.result);
+    if (!signal.aborted) note({ kind: 'watched', id, answer, text: last?.text ?? '' });
+  };
+  const jobs = (await readJobs(observer, plan)).filter(({ planned }) => planned !== undefined);
+  await Promise.all(jobs.map(({ id }) => call(run, `watch ${id}`, () => watch(id))));
+}
+
 async function waitForNotes(notes: readonly Note[], count: number): Promise<void> {
   const quietRounds = 40;
   for (let quiet = 0; notes.length < count && quiet < quietRounds;) {
@@ -230,7 +249,7 @@ async function disturb(run: Run, workers: Workers, disturbance: Disturbance): Pr
     const since = Date.now();
     await work();
     for (const id of ids)
-      note({ kind: 'cancelled', id, since, isByTag: disturbance.do === 'cancelAll' });
+      note({ kind: 'cancelled', id, since, isByTag: disturbance.do !== 'cancel' });
   };
   switch (disturbance.do) {
     case 'cancel':
@@ -246,6 +265,19 @@ async function disturb(run: Run, workers: Workers, disturbance: Disturbance): Pr
         () => jobs.cancelAll({ tag }),
       );
     }
+    case 'cancelOn': {
+      const { key } = disturbance;
+      const keyed = (await readJobs(observer, plan)).filter(
+        ({ planned }) => planned?.cancelKey === key,
+      );
+      return await cancel(
+        keyed.map(({ id }) => id),
+        () => jobs.publish(withdrawn, key),
+      );
+    }
+    case 'answer':
+      for (const id of await find(disturbance.job)) await jobs.answer(id, 'question', id);
+      return undefined;
     case 'signal':
       for (const id of await find(disturbance.job)) await reply(run, disturbance.job, id);
       return undefined;
@@ -319,8 +351,9 @@ function findHolds(run: Run, job: StoredJob): Hold[] {
   const isDelayed = last === undefined && planned.options.delay === LONG;
   const isSnoozed = last?.type === 'snoozed' && findAction(planned, 'snooze')?.time === LONG;
   if (isDelayed || isSnoozed) return hold('reschedule', () => makeDue(run, id));
-  const isWaiting = last?.type === 'suspended' && job.waits.includes('signal');
-  return isWaiting ? hold('signal', () => reply(run, planned.name, id)) : [];
+  if (last?.type !== 'suspended') return [];
+  if (job.waits.includes('question')) return hold('answer', () => jobs.answer(id, 'question', id));
+  return job.waits.includes('signal') ? hold('signal', () => reply(run, planned.name, id)) : [];
 }
 
 function reply({ app: { jobs }, plan }: Run, name: string, id: string): Promise<unknown> {
@@ -393,7 +426,6 @@ function mayWaitFor(plan: Plan, job: StoredJob, other: StoredJob): boolean {
 /** Asks for the result of each job that a producer has got. */
 async function readResults(run: Run, jobs: readonly StoredJob[]): Promise<void> {
   const { app, plan, notes, note } = run;
-  if (jobs.some((job) => getState(job) === 'open')) return;
   const added = new Set(getNotes(notes, 'added').map(({ id }) => id));
   for (const { id } of jobs.filter((job) => added.has(job.id))) {
     const answer = await app.jobs.result(id).then(
