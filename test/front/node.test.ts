@@ -64,7 +64,7 @@ withFront('X.1 the package on two databases', () => {
     for (const publish of [() => jobs.publish(paid), () => jobs.publishAll([paid.event()])]) {
       await expect(publish()).rejects.toMatchObject({
         code: 'invalid_request',
-        message: expect.stringContaining('several databases. Remove its key'),
+        message: expect.stringContaining('several databases. Remove its key') as unknown,
       });
       const added = await cluster.second.pool.query(
         `select from leasehold.jobs where type = 'ship'`,

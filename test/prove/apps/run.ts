@@ -217,7 +217,8 @@ async function watchJobs(run: Run, signal: AbortSignal): Promise<void> {
   const { app, observer, plan, note } = run;
   if (plan.watches !== true) return;
   const watch = async (id: string): Promise<void> => {
-    const last = (await Array.fromAsync(app.jobs.watch(id, { signal }))).at(-1);
+    let last;
+    for await (const update of app.jobs.watch(id, { signal })) last = update;
     const answer = toAnswer(plan, String(last?.state), last?.result);
     if (!signal.aborted) note({ kind: 'watched', id, answer, text: last?.text ?? '' });
   };
