@@ -209,7 +209,7 @@ test.each([
     await wakeParents(sql);
     await advanceAllClocks(pool, age);
     await pool.query('select leasehold.retain(1000, 24)');
-    await expectRun(outcome);
+    expect((await work('flow')).body).toMatchObject({ outcome });
   },
 );
 

@@ -114,16 +114,27 @@ $$;
 create or replace function leasehold.collect_events(p_job_id uuid) returns void
 language plpgsql
 as $$
+declare
+  v_topics constant text[] := array(
+    select t.options ->> 'topic' from leasehold.steps t where t.job_id = p_job_id and t.state = 'open' and t.options ? 'topic'
+  );
+  v_created_at timestamptz;
+  v_event_id uuid;
+  s record;
 begin
-  insert into leasehold.signals (job_id, id, name, payload, payload_types, actor, at, woke)
-  select j.id, e.id, e.topic, e.payload, e.payload_types, e.actor, e.at, false
+  if v_topics = '{}' then
+    return;
+  end if;
+  -- No joins, because a plan from a small database would read all events. An app may put any text into the header.
+  select j.created_at, substring(j.headers ->> 'event_id' from '^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$')::uuid
+  into v_created_at, v_event_id
   from leasehold.jobs j
-  -- An app may put any text into this header.
-  left join leasehold.keyed_events s on s.id = substring(j.headers ->> 'event_id' from '^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$')::uuid
-  join leasehold.keyed_events e on e.at >= j.created_at
-  where j.id = p_job_id
-    and e.topic = any (array(select t.options ->> 'topic' from leasehold.steps t where t.job_id = p_job_id and t.state = 'open'))
-    and (s.topic = e.topic and s.at >= e.at) is not true
+  where j.id = p_job_id;
+  select e.topic, e.at into s from leasehold.keyed_events e where e.id = v_event_id;
+  insert into leasehold.signals (job_id, id, name, payload, payload_types, actor, at, woke)
+  select p_job_id, e.id, e.topic, e.payload, e.payload_types, e.actor, e.at, false
+  from leasehold.keyed_events e
+  where e.topic = any (v_topics) and e.at >= v_created_at and (s.topic = e.topic and s.at >= e.at) is not true
   order by e.at
   on conflict do nothing;
 end

@@ -82,10 +82,11 @@ test('R.6 events read only their own topic, even with plans from a small databas
   expect(rowsRead).toBeLessThan(20 * events);
 });
 
-/** A job that an event has started waits, and this many events wake it. */
+/** A job that an event has started waits, and this many events wake it. They cancel another job. */
 async function useEvents(sql: Sql, topic: string, count: number): Promise<void> {
   const { queue } = lab;
   await addJob(sql, { queue, headers: { event_id: crypto.randomUUID() } });
+  await addJob(sql, { queue: 'other', tags: [`cancel:${topic}`] });
   const wait = async () =>
     await callRow(sql, 'wait', {
       ...(await claimJob(sql, queue)),
