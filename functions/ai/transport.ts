@@ -74,6 +74,8 @@ export async function openChat<Message extends UIMessage = UIMessage>(
         Promise.resolve(toResume ? toStream(follow(toResume, abortSignal)) : null),
     },
     stop: async () => {
+      // `sendMessage` awaits a few promises before it calls the transport.
+      await new Promise((resolve) => setTimeout(resolve));
       await sending?.catch(() => undefined);
       await call('DELETE');
     },

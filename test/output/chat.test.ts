@@ -115,6 +115,12 @@ describe('A.1 a user', () => {
     }
   });
 
+  test('stops an answer in the moment of sending', async () => {
+    const { page, listTurns } = await begin([{ ...ENDLESS, text: 'more '.repeat(1000) }]);
+    await Promise.all([page.sendMessage({ text: 'Hi' }), page.stopTurn()]);
+    expect(await listTurns()).toMatchObject([{ state: 'cancelled' }]);
+  });
+
   test('stops a tool that ignores its signal, and the model learns that it may have run', async () => {
     const { page, ran, lastPrompt } = await begin([
       { calls: [{ name: 'hang', input: {} }] },

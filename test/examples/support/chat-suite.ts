@@ -104,6 +104,27 @@ export function testChat(pairs: readonly Pair[]): void {
         script.reply = () => ({ text: 'Good morning.' });
         await page.getByRole('button', { name: 'Retry' }).click();
         await expectEnd('Good morning.');
+
+        // Neither an approval that was passed over nor a stopped tool looks open.
+        const before = ['Hello.', 'Good morning.', 'Refund.', 'Sure?'];
+        script.reply = () => ({
+          text: 'Sure?',
+          calls: [{ name: 'refund', input: { order: '7', cents: 100 } }],
+        });
+        await send(page, 'Refund.');
+        await expectParts(...before, 'Refund 1 € for order 7 | Yes | No');
+        before.push('Refund 1 € for order 7 | Not done', 'No, find it.', 'Looking.');
+        script.reply = () => ({
+          text: 'Looking.',
+          calls: [{ name: 'findOrder', input: { order: '7' } }],
+        });
+        const called = Promise.withResolvers<void>();
+        script.onShopCall = () => new Promise(() => called.resolve());
+        await send(page, 'No, find it.');
+        await called.promise;
+        await expectParts(...before, 'Find order 7 | Waiting …');
+        await page.getByRole('button', { name: 'Stop' }).click();
+        await expectParts(...before, 'Find order 7 | Stopped');
       },
     );
   });

@@ -14,6 +14,8 @@ const { stop, ...opened } = await openChat(`/chats/${location.hash.slice(1)}`);
 function Chat() {
   const chat = useChat({ ...opened, resume: true, sendAutomaticallyWhen });
   const isBusy = chat.status === 'submitted' || chat.status === 'streaming';
+  const card = { isBusy, answer: chat.addToolApprovalResponse };
+  const lastId = chat.messages.at(-1)?.id;
   const example = chat.messages.length > 0 ? '' : 'The teapot of order 1042 arrived broken.';
   return (
     <form action={(form) => void chat.sendMessage({ text: String(form.get('text')) })}>
@@ -23,7 +25,7 @@ function Chat() {
             <div key={index} className={part.type}>
               {'text' in part && part.text}
               {part.type === 'source-url' && <a href={part.url}>{part.title ?? part.url}</a>}
-              {isToolUIPart(part) && <ToolCard part={part} answer={chat.addToolApprovalResponse} />}
+              {isToolUIPart(part) && <ToolCard part={part} isLast={id === lastId} {...card} />}
             </div>
           ))}
         </article>

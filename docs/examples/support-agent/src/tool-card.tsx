@@ -4,17 +4,20 @@ import type { Order } from './shop.ts';
 
 interface Props {
   part: ToolUIPart | DynamicToolUIPart;
+  /** Whether it belongs to the last message. Only that can go on. */
+  isLast: boolean;
+  isBusy: boolean;
   answer: (response: { id: string; approved: boolean }) => unknown;
 }
 
 /** What the page shows for a call of one of the shop's tools. */
-export function ToolCard({ part, answer }: Props) {
+export function ToolCard({ part, isLast, isBusy, answer }: Props) {
   const { order, cents = 0 } = (part.input ?? {}) as Partial<Order>;
   const title = getToolName(part) === 'refund' ? `Refund ${cents / 100} € for order` : 'Find order';
   return (
     <>
       <b>{`${title} ${order ?? ''}`}</b>
-      {part.state === 'approval-requested' ? (
+      {part.state === 'approval-requested' && isLast ? (
         [true, false].map((approved) => (
           <button
             key={String(approved)}
@@ -25,16 +28,17 @@ export function ToolCard({ part, answer }: Props) {
           </button>
         ))
       ) : (
-        <span>{describe(part)}</span>
+        <span>{describe(part, isLast && isBusy)}</span>
       )}
     </>
   );
 }
 
-function describe(part: Props['part']): string {
+function describe(part: Props['part'], isRunning: boolean): string {
   if (part.approval?.approved === false) return 'Declined';
-  if (part.state === 'output-error') return 'Not done';
-  if (part.state !== 'output-available') return 'Waiting …';
+  if (part.state === 'output-error' || part.state === 'approval-requested') return 'Not done';
+  if (part.state === 'approval-responded' && !isRunning) return 'Approved';
+  if (part.state !== 'output-available') return isRunning ? 'Waiting …' : 'Stopped';
   const { item, refunded } = part.output as { item?: string; refunded?: number };
   return item ?? (refunded ? 'Paid' : 'Not done');
 }
