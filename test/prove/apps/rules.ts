@@ -129,8 +129,15 @@ function* checkDrops({ plan, jobs, notes }: Evidence): Iterable<string> {
       plan.disturbances.some((one) => one.do === 'cancelOn' && one.key === planned?.cancelKey);
     if (getAncestry(jobs, job).some(isWithdrawn)) continue;
     const reason = getEnd(job)?.details?.reason;
+    // The backoff of a step suspends the job too. But it is a retry, which a newer job may replace.
+    const states = new Map(
+      job.events.flatMap(({ type, details }) =>
+        type === 'step' ? [[details?.name, details?.state]] : [],
+      ),
+    );
+    const isRetried = (name?: string) => ['begun', 'retrying'].includes(states.get(name) ?? '');
     const hasRecord = job.events.some(
-      ({ type, details }) => type === 'suspended' || (type === 'step' && details?.state === 'done'),
+      ({ type, details }) => (type === 'suspended' || type === 'step') && !isRetried(details?.name),
     );
     const isTold = getNotes(notes, 'told').some(
       ({ id, hook }) => id === job.id && hook === 'onCancel',
