@@ -9,8 +9,8 @@ import { isDatabaseDown } from '../shared/database/errors.ts';
 import { ensureSchema, reportMismatch } from '../shared/database/schema.ts';
 import { GONE_AFTER_SECONDS } from '../shared/dispatch/declarations.ts';
 import { getPollInterval, wake } from '../shared/dispatch/dispatcher.ts';
-import type { DispatchDeps, Platform, Task } from '../shared/dispatch/platform.ts';
-import { createWorker, runTask } from '../shared/dispatch/tasks.ts';
+import { createLoop } from '../shared/dispatch/loop.ts';
+import type { DispatchDeps, Platform } from '../shared/dispatch/platform.ts';
 import { createLazyFeed } from '../shared/history/log.ts';
 import { createEnqueueTogether } from '../shared/jobs/enqueue-together.ts';
 import { explainMissingTables } from '../shared/jobs/enqueue.ts';
@@ -21,8 +21,6 @@ import {
   FAILED_TICK_MS,
   FEED_PACE_MS,
   MAX_CONCURRENCY,
-  MIN_POLL_MS,
-  RING_GAP_MS,
 } from '../shared/lib/limits.ts';
 import type { Logger, WaitPorts } from '../shared/lib/ports.ts';
 import { checkCount } from '../shared/lib/settings.ts';
@@ -200,8 +198,7 @@ async function createProcessWorker(
   options: StartOptions,
   { isDev, defer }: ResidentHost,
 ): Promise<ProcessWorker> {
-  const { detach = (run) => run() } = idle.platform;
-  const { config, clock, timer, declared } = idle;
+  const { config, clock, timer, log, declared, dispatcher } = idle;
   const { pollInterval = '2 s' } = options;
   const concurrency =
     checkCount('concurrency', options.concurrency, MAX_CONCURRENCY) ??
@@ -217,63 +214,41 @@ async function createProcessWorker(
   // Until the schema is checked and the limits of the code are written, only the dispatcher wakes the worker.
   let isPrepared = await prepare(idle, declarer);
 
-  const tasks = new Set<Promise<unknown>>();
-  const waitUntil = (task: Promise<unknown>): void => {
-    tasks.add(task);
-    void task.then(() => tasks.delete(task));
+  let failures = 0;
+  let retryAt = Infinity;
+  // Polls go on after a failure. But the tick is repeated, and logged, with a backoff.
+  const poll = async (deps: DispatchDeps, stopping: AbortSignal): Promise<number> => {
+    const isRetry = clock.now() >= retryAt;
+    if (isRetry) [retryAt, dispatcher.tickAt] = [Infinity, 0];
+    await wake(deps, stopping).then(
+      () => (isPrepared = true),
+      (error: unknown) => {
+        if (retryAt < Infinity || stopping.aborted) return;
+        failures = isRetry ? failures + 1 : 0;
+        retryAt = clock.now() + Math.min(FAILED_TICK_MS * 2 ** failures, TICK_MS);
+        // The driver logs an outage itself.
+        if (getErrorCode(error) !== 'database_unavailable')
+          log.error('poll_failed', errorFields(error));
+      },
+    );
+    const pauseMs = pollMs === undefined ? config.safetySweepMs : getPollInterval(deps, pollMs);
+    return Math.min(retryAt, clock.now() + (pauseMs ?? Infinity));
   };
-  /** The relay and the upkeep run once at a time. True: it was launched again meanwhile. */
-  const again = new Map<Task['task'], boolean>();
-  const runAlone = async (task: Task): Promise<void> => {
-    if (again.has(task.task)) return void again.set(task.task, true);
-    do {
-      again.set(task.task, false);
-      await runTask(deps, task);
-    } while (again.get(task.task) === true && !stopping.signal.aborted);
-    again.delete(task.task);
-  };
-  const launch = async (launched: readonly Task[]): Promise<void> => {
-    if (stopping.signal.aborted) return;
-    for (const task of launched) {
-      if (task.task !== 'work') waitUntil(runAlone(task));
-      else if (isPrepared) worker.wake(task.queue);
-    }
-    // A limit of the queue may hold its jobs back, and only the dispatcher knows until when.
-    wakeAt(clock.now() + MIN_POLL_MS);
-  };
-  const platform: Platform = {
-    ...idle.platform,
-    forward: undefined,
-    declarer,
-    waitUntil,
-    worker: { wake: (queue, hints) => worker.wake(queue, hints) },
-    enqueueTogether: createEnqueueTogether(idle, defer),
-    launch: (launched) => detach(() => launch(launched)),
-    wakeAt: async (time) => detach(() => wakeAt(time)),
-  };
-  const deps = { ...idle, platform };
-  const stopping = new AbortController();
-  const worker = createWorker(deps, { concurrency, defer });
-  const wakeAt = createClock(deps, stopping.signal, (hasWorked) => {
-    isPrepared ||= hasWorked;
-    return pollMs === undefined
-      ? (config.safetySweepMs ?? Infinity)
-      : getPollInterval(deps, pollMs);
-  });
+  const enqueueTogether = createEnqueueTogether(idle, defer);
+  const loop = createLoop(
+    { ...idle, platform: { ...idle.platform, declarer, enqueueTogether } },
+    { concurrency, defer, poll, takesPokes: () => isPrepared },
+  );
+  const { platform } = loop;
   // The first claims need not wait for the first tick.
-  if (isPrepared) for (const queue of idle.handlers.queues) worker.wake(queue);
-  wakeAt(0);
+  void platform.launch(idle.handlers.queues.map((queue) => ({ task: 'work', queue })));
+  void platform.wakeAt(0);
 
   return {
     platform,
     pollsOften: pollMs !== undefined && pollMs <= FEED_PACE_MS,
     stop: async (timeoutMs) => {
-      const endsAt = clock.now() + timeoutMs;
-      stopping.abort();
-      await worker.stop(endsAt - clock.now());
-      await waitAtMost(timer, endsAt - clock.now(), async () => {
-        while (tasks.size > 0) await Promise.all(tasks);
-      });
+      await loop.stop(timeoutMs);
       // If this is lost, the process counts as gone some minutes later.
       await waitAtMost(timer, SIGN_OFF_MS, async () => {
         await declared?.apply(idle, { ...declarer, seconds: null });
@@ -297,55 +272,4 @@ async function prepare(
 
 function isAway(error: unknown): boolean {
   return getErrorCode(error) === 'database_unavailable' || isDatabaseDown(error);
-}
-
-/**
- * Returns the function that sets the clock. The clock runs one dispatcher at a time, at the earliest time that was asked for.
- *
- * @param getPauseMs called after each run, with whether it succeeded. Returns the longest pause before the next one
- */
-function createClock(
-  deps: DispatchDeps,
-  stopping: AbortSignal,
-  getPauseMs: (hasWorked: boolean) => number,
-): (time: number) => void {
-  const { clock, timer, log, dispatcher } = deps;
-  let next = Infinity;
-  /** The earliest time of the next run. Infinity: one is running. */
-  let freeAt = 0;
-  let cancel: (() => void) | undefined;
-  let failures = 0;
-  let retryAt = Infinity;
-  stopping.addEventListener('abort', () => cancel?.());
-
-  const setTimer = (): void => {
-    cancel?.();
-    if (stopping.aborted || freeAt === Infinity) return;
-    const waitMs = Math.max(next, freeAt) - clock.now();
-    cancel = timer.after(Math.max(waitMs, 0), () => deps.platform.waitUntil(run()));
-  };
-  const run = async (): Promise<void> => {
-    next = freeAt = Infinity;
-    // Polls go on after a failure. But the tick is repeated, and logged, with a backoff.
-    const isRetry = clock.now() >= retryAt;
-    if (isRetry) [retryAt, dispatcher.tickAt] = [Infinity, 0];
-    let hasWorked = true;
-    await wake(deps, stopping).catch((error: unknown) => {
-      hasWorked = false;
-      if (retryAt < Infinity || stopping.aborted) return;
-      failures = isRetry ? failures + 1 : 0;
-      retryAt = clock.now() + Math.min(FAILED_TICK_MS * 2 ** failures, TICK_MS);
-      // The driver logs an outage itself.
-      if (getErrorCode(error) !== 'database_unavailable')
-        log.error('poll_failed', errorFields(error));
-    });
-    next = Math.min(next, retryAt, clock.now() + getPauseMs(hasWorked));
-    freeAt = clock.now() + RING_GAP_MS;
-    setTimer();
-  };
-  return (time) => {
-    if (time >= next) return;
-    next = time;
-    setTimer();
-  };
 }

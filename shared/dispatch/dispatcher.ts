@@ -14,6 +14,7 @@
  *
  * - `platform.ts`: what a host provides, above all `launch` and `wakeAt`. The hosts are in `functions/platforms/`.
  * - `tasks.ts`: what a launched invocation does. It connects the worker of `shared/worker/` to the database.
+ * - `loop.ts`: the platform of a process that runs its jobs itself, for `start` and `runDue`.
  * - `declarations.ts` and `upkeep.ts`: the rest of a tick. It writes the code's schedules and limits, and deletes old data.
  * - `alarm-clock.ts`: a clock on top of one alarm, for durable objects.
  * - `api.ts`: the HTTP calls that wake the service or check it.
@@ -34,10 +35,9 @@ import {
   WAKE_TIMEOUT_MS,
 } from '../lib/limits.ts';
 import type { Logger, Sql } from '../lib/ports.ts';
-import type { Delivery } from '../queues/settings.ts';
 import { fireSchedules } from '../schedules/fire.ts';
 import type { Changed } from './changed.ts';
-import type { DispatchDeps, DispatchState, Platform, Task } from './platform.ts';
+import type { DispatchDeps, DispatchState, DueQueue, Platform, Slots, Task } from './platform.ts';
 import { runUpkeep } from './upkeep.ts';
 
 /** Jobs of one batch are due a few microseconds apart, to keep their order. They all count as due now. */
@@ -252,16 +252,16 @@ interface Poll extends DueWork {
 
 async function readPoll(deps: DispatchDeps): Promise<Poll> {
   const { sql, handlers, clock, log, dispatcher } = deps;
+  const slots = getSlots(deps);
   const sentAt = clock.now();
   const work = await dueQueues(sql, {
     limit: MAX_QUEUES,
-    // Enough to fill all slots, also with calls of `runBatch`. A resident worker only needs to know where to claim.
-    perQueue: deps.platform.worker ? 1 : getMaxConcurrency(deps) * handlers.maxJobsPerCall,
+    perQueue: slots.countWanted(deps),
     served: handlers.queues,
     environment: deps.environment,
     withOutbox: deps.publisher !== undefined,
   });
-  if (deps.platform.worker) dispatcher.pollMs = clock.now() - sentAt;
+  dispatcher.minPauseMs = (clock.now() - sentAt) * slots.pauseFactor;
   for (const task of work.failedTasks) log.error('poll_query_failed', { ...task });
   const ours = work.queues.filter(
     ({ queue, delivery }) => delivery === 'handler' && handlers.serves(queue),
@@ -285,6 +285,25 @@ async function readPoll(deps: DispatchDeps): Promise<Poll> {
   return { ...work, ours, isRelayDue, isBusy, nextAt };
 }
 
+function getSlots({ platform }: Pick<DispatchDeps, 'platform'>): Slots {
+  return platform.worker ?? INVOCATIONS;
+}
+
+/** On a serverless host, each slot is an invocation, which the dispatcher launches. */
+const INVOCATIONS: Slots = {
+  pauseFactor: 0,
+  // Enough to fill all slots, also with calls of `runBatch`.
+  countWanted: (deps) => getMaxConcurrency(deps) * deps.handlers.maxJobsPerCall,
+  fill: async (deps, queues) => {
+    const launches = shareSlots(deps, queues, getMaxConcurrency(deps)).map(
+      (queue) => ({ task: 'work', queue, launch_id: deps.ids.uuidv7() }) as const,
+    );
+    if (launches.length > 0)
+      await callSql(deps.sql, 'add_launches', { launches, seconds: LAUNCH_SECONDS });
+    return launches;
+  },
+};
+
 function getMaxConcurrency({
   config,
   platform,
@@ -300,22 +319,9 @@ async function act(
 ): Promise<number> {
   const { sql, clock, log, platform, dispatcher } = deps;
   if (!poll.isBusy) return poll.nextAt;
-  const tasks: Task[] = [];
   // A launch that fails must not stop the rest. Its record expires, and a later poll repeats it.
   const logLaunch = (error: unknown): void => log.warn('worker_start_failed', errorFields(error));
-  if (platform.worker) {
-    for (const queue of poll.ours)
-      if (queue.startable > 0) platform.worker.wake(queue.queue, queue);
-  } else {
-    const launches = shareSlots(deps, poll.ours, getMaxConcurrency(deps)).map(
-      (queue) => ({ task: 'work', queue, launch_id: deps.ids.uuidv7() }) as const,
-    );
-    if (launches.length > 0)
-      await callSql(sql, 'add_launches', { launches, seconds: LAUNCH_SECONDS }).then(
-        () => tasks.push(...launches),
-        logLaunch,
-      );
-  }
+  const tasks = (await getSlots(deps).fill(deps, poll.ours).catch(logLaunch)) ?? [];
   if (poll.isRelayDue && clock.now() >= dispatcher.relayedAt + BUSY_POLL_MS) {
     dispatcher.relayedAt = clock.now();
     tasks.push({ task: 'relay' });
@@ -352,15 +358,14 @@ async function act(
 
 /**
  * The pause before the next poll, in milliseconds: a tenth of the time in which nothing has happened. So a slot that a job
- * frees stays empty for at most a tenth of that job's time. A resident worker fills its slots itself, so it spends at most a
- * tenth of its time on polls.
+ * frees stays empty for at most a tenth of that job's time.
  */
 export function getPollInterval(
   { clock, dispatcher }: Pick<DispatchDeps, 'clock' | 'dispatcher'>,
   maxMs: number,
 ): number {
-  const { changedAt, pollMs = 0 } = dispatcher;
-  return Math.min(Math.max((clock.now() - changedAt) / 10, pollMs * 10, MIN_POLL_MS), maxMs);
+  const { changedAt, minPauseMs = 0 } = dispatcher;
+  return Math.min(Math.max((clock.now() - changedAt) / 10, minPauseMs, MIN_POLL_MS), maxMs);
 }
 
 /**
@@ -419,20 +424,6 @@ interface DueQuery {
   /** Whether to read when events of the outbox are due. */
   readonly withOutbox?: boolean;
 }
-
-/** A row of `leasehold.due_queues`, which explains the columns. */
-export type DueQueue = {
-  readonly queue: string;
-  readonly due: number;
-  readonly expired: number;
-  readonly startable: number;
-  readonly workers: number;
-  readonly launching: number;
-  readonly is_limited: boolean;
-  readonly oldest_due_at: Date | null;
-  readonly weight: number;
-  readonly delivery: Delivery;
-};
 
 /** The result of a side task is missing if it has failed. */
 type Facts = {

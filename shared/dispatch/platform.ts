@@ -8,8 +8,9 @@ import type { Publisher } from '../outbox/publish.ts';
 import type { relayPass } from '../outbox/relay.ts';
 import type { WatchRequest } from '../output/reader.ts';
 import type { TokenDeps } from '../output/tokens.ts';
+import type { Delivery } from '../queues/settings.ts';
 import type { MetricsSource } from '../stats/metrics.ts';
-import type { RecoveredJobs, Worker } from '../worker/worker.ts';
+import type { RecoveredJobs } from '../worker/worker.ts';
 
 /** What one invocation is started for. A task is only a hint: it may get lost, or arrive twice. */
 export type Task =
@@ -58,8 +59,8 @@ export interface Platform {
   readonly jobsPerInvocation?: number;
   /** How many steps one invocation may run, on a host that limits subrequests. */
   readonly maxSteps?: number;
-  /** The worker of a process that stays alive. It has slots of its own, so the dispatcher only wakes it. */
-  readonly worker?: Pick<Worker, 'wake'>;
+  /** The slots of this process's own worker (`loop.ts`). Default: each slot is an invocation. */
+  readonly worker?: Slots;
   /** Lets concurrent calls of `jobs.enqueue` share a statement. Only for a process that stays alive. */
   readonly enqueueTogether?: EnqueueTogether;
   /** Hands all wake-ups after a commit to another deployment, which runs the jobs. Never rejects. */
@@ -81,6 +82,30 @@ export interface Platform {
   /** Limits the requests per caller. Undefined: the host has no shared counter. */
   readonly rateLimit?: RateLimit | undefined;
 }
+
+/** Where jobs run, as the dispatcher sees it: in invocations, or in the worker of this process. */
+export interface Slots {
+  /** The pause after a poll is at least this many times as long as the poll. */
+  readonly pauseFactor: number;
+  /** Up to how many due jobs a poll counts per queue. */
+  countWanted(deps: DispatchDeps): number;
+  /** Gives the free slots to these queues. Returns the tasks that the dispatcher must launch for that. */
+  fill(deps: DispatchDeps, queues: readonly DueQueue[]): Promise<Task[]>;
+}
+
+/** A row of `leasehold.due_queues`, which explains the columns. */
+export type DueQueue = {
+  readonly queue: string;
+  readonly due: number;
+  readonly expired: number;
+  readonly startable: number;
+  readonly workers: number;
+  readonly launching: number;
+  readonly is_limited: boolean;
+  readonly oldest_due_at: Date | null;
+  readonly weight: number;
+  readonly delivery: Delivery;
+};
 
 /** What the dispatcher and its tasks need. */
 export interface DispatchDeps extends WaitPorts, Pick<TokenDeps, 'devToken' | 'mount'> {
@@ -113,8 +138,8 @@ export interface DispatchState {
   changedAt: number;
   logEnd?: string | null;
   wasBusy?: boolean;
-  /** How long the latest poll of a resident worker took. */
-  pollMs?: number;
+  /** The shortest pause after the latest poll. */
+  minPauseMs?: number;
   relayedAt: number;
   /** When this process last sent pokes, within the last second. */
   pokes: number[];

@@ -1,11 +1,11 @@
-/** `jobs.runDue()`: the dispatcher and a worker in the caller's own process, until nothing is due. */
+/** `jobs.runDue()`: the loop of `start` in the caller's own process, until nothing is due. */
 import { checkEnvironment, ensureSchema } from '../database/schema.ts';
 import { DEFAULT_CONCURRENCY } from '../lib/limits.ts';
 import { delayMilliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
-import { dispatch, setClock, tick } from './dispatcher.ts';
-import type { DispatchDeps, Platform } from './platform.ts';
-import { createWorker, runTask } from './tasks.ts';
+import { getPollInterval, setClock, wake } from './dispatcher.ts';
+import { createLoop } from './loop.ts';
+import type { DispatchDeps } from './platform.ts';
 
 export interface RunDueOptions {
   /** How many handlers run at the same time, 1 to 10,000. Default: `maxConcurrency` if you set it, or 10. */
@@ -27,6 +27,8 @@ export interface RunDueResult {
 
 /** A poll may only make jobs due, by firing a schedule or waking a parent. The next one then runs them. */
 const QUIET_POLLS = 2;
+/** The longest pause between two polls while jobs run. */
+const POLL_MS = 2000;
 
 /** @throws {LeaseholdError} if the database fails, is not migrated, or belongs to another environment */
 export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promise<RunDueResult> {
@@ -39,48 +41,39 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
   await ensureSchema(outer.sql, outer.schema);
   await checkEnvironment(outer);
 
-  const tasks: Promise<unknown>[] = [];
   const errors: unknown[] = [];
   const counts = { succeeded: 0, failed: 0, other: 0 };
   let nextAt = Infinity;
   let quietPolls = 0;
-  const { stayMs: _coarse, ...exact } = outer.platform;
-  const platform: Platform = {
-    ...exact,
-    forward: undefined,
-    waitUntil: (task) => void tasks.push(task),
-    worker: { wake: (queue, hints) => worker.wake(queue, hints) },
-    launch: async (launched) => {
-      for (const task of launched) {
-        if (task.task === 'work') worker.wake(task.queue);
-        else tasks.push(runTask(deps, task));
-      }
+  const dispatcher = { ...outer.dispatcher, tickAt: 0 };
+  const loop = createLoop(
+    { ...outer, dispatcher },
+    {
+      concurrency,
+      deadline,
+      claimsUntil,
+      poll: async (deps) => {
+        nextAt = Infinity;
+        // Also after a failed poll, no handler may outlive this call.
+        await wake(deps).catch((error: unknown) => errors.push(error));
+        return clock.now() + getPollInterval(deps, POLL_MS);
+      },
+      onWakeAt: (time) => (nextAt = Math.min(nextAt, time)),
+      onClaimError: (error) => errors.push(error),
+      onEnd: (_, { outcome }) => {
+        const hasFailed = outcome === 'retrying' || outcome === 'dead' || outcome === 'escalated';
+        counts[hasFailed ? 'failed' : outcome === 'succeeded' ? outcome : 'other'] += 1;
+        if (outcome !== 'released') quietPolls = 0;
+      },
     },
-    wakeAt: async (time) => void (nextAt = Math.min(nextAt, time)),
-  };
-  const deps = { ...outer, platform, dispatcher: { ...outer.dispatcher, relayedAt: 0 } };
-  const worker = createWorker(deps, {
-    concurrency,
-    deadline,
-    claimsUntil,
-    onClaimError: (error) => errors.push(error),
-    onEnd: (_, { outcome }) => {
-      const hasFailed = outcome === 'retrying' || outcome === 'dead' || outcome === 'escalated';
-      counts[hasFailed ? 'failed' : outcome === 'succeeded' ? outcome : 'other'] += 1;
-      if (outcome !== 'released') quietPolls = 0;
-    },
-  });
-  for (let poll = tick; quietPolls < QUIET_POLLS && errors.length === 0; poll = dispatch) {
-    nextAt = Infinity;
+  );
+  while (quietPolls < QUIET_POLLS && errors.length === 0) {
     quietPolls += 1;
-    // Also after a failed poll, no handler may outlive this call.
-    await poll(deps).catch((error: unknown) => errors.push(error));
-    do await Promise.all([worker.idle(), ...tasks.splice(0)]).then(() => worker.idle());
-    while (tasks.length > 0);
-    deps.dispatcher.recheckAt = Infinity;
-    deps.dispatcher.relayedAt = 0;
+    dispatcher.recheckAt = Infinity;
+    dispatcher.relayedAt = 0;
+    await loop.drain();
   }
-  await worker.stop(0); // Don't wait for handlers that have ignored their signal.
+  await loop.stop(0); // Don't wait for handlers that have ignored their signal.
   if (errors.length > 0) throw errors[0];
   if (nextAt === Infinity) return { ...counts, nextRunAt: undefined };
   await setClock(outer, nextAt);

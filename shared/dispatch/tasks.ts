@@ -7,6 +7,7 @@ import { errorFields } from '../lib/errors.ts';
 import { MAX_WAKE_QUEUES, PUBLISH_ATTEMPTS, RELAY_LEASE_SECONDS } from '../lib/limits.ts';
 import type { RelayReport } from '../outbox/relay.ts';
 import { guardedFetch } from '../worker/guarded-fetch.ts';
+import { Invocation } from '../worker/invocation.ts';
 import type { Completed, Locked } from '../worker/store.ts';
 import type { RunOutcome } from '../worker/report.ts';
 import type {
@@ -94,7 +95,10 @@ export async function runWork(
     ...task,
     concurrency: 1,
     deadline: platform.deadline(),
-    budget: isPoke ? 1 : (config.jobsPerInvocation ?? platform.jobsPerInvocation ?? 1),
+    invocation: new Invocation(
+      clock,
+      isPoke ? 1 : (config.jobsPerInvocation ?? platform.jobsPerInvocation ?? 1),
+    ),
     maxSteps: platform.maxSteps,
     onClaim: (job) => {
       const claimedAt = job.run_deadline_at.getTime() - Number(job.run_remaining_ms);
@@ -115,7 +119,7 @@ export async function runWork(
   return ended;
 }
 
-interface SqlWorkerOptions extends Omit<
+export interface SqlWorkerOptions extends Omit<
   WorkerOptions,
   'store' | 'getQueue' | 'onEnd' | 'onClaimError'
 > {

@@ -15,8 +15,8 @@
  * - Recovered jobs. A job whose lease has expired before may be one that kills its process, and a crash costs each job of
  *   that process an attempt. So a recovered job on its last attempt shares the process with no other recovered job.
  *
- * A long-lived process has one worker with many slots. A serverless invocation has its own, with one slot, a deadline, and a
- * budget of calls.
+ * A long-lived process has one worker with many slots. A serverless invocation has its own, with one slot, a deadline, and the
+ * rules of `invocation.ts`.
  */
 import type { JobDefinition } from '../jobs/define-job.ts';
 import type { QueueJobs } from '../jobs/registry.ts';
@@ -34,6 +34,7 @@ import { createBatchCall } from './batch.ts';
 import type { BatchCall } from './batch.ts';
 import { Interruption, SHUTTING_DOWN } from './ending.ts';
 import type { GuardedFetch } from './guarded-fetch.ts';
+import type { Invocation } from './invocation.ts';
 import { leaseAtMost } from './lease.ts';
 import { createCompleter, report } from './report.ts';
 import type { Completer, RunOutcome } from './report.ts';
@@ -52,8 +53,6 @@ const MAX_UNREPORTED = 1000;
 const RELEASES_AT_ONCE = 3;
 /** The signals of running jobs fire this long before the time of `stop` is over. */
 const STOP_NOTICE_MS = 1000;
-/** A worker with a budget claims only for this long. Then the dispatcher gives its slot to the queue that is next. */
-const CLAIMING_MS = 1000;
 /** Shown in the history of a released job. */
 const NOT_STARTED = 'It was claimed ahead, and got no slot in time.';
 
@@ -78,8 +77,8 @@ export interface WorkerOptions {
   readonly deadline?: number;
   /** Local milliseconds from which it claims nothing. Default: never. */
   readonly claimsUntil?: number;
-  /** For how many calls of handlers the worker claims. Default: no limit. */
-  readonly budget?: number;
+  /** Only for a worker that fills one slot of the dispatcher. */
+  readonly invocation?: Invocation | undefined;
   /** How many steps its jobs may run together. Default: no limit. */
   readonly maxSteps?: number | undefined;
   /** For workers that share a process. Default: this worker has its own. */
@@ -167,8 +166,6 @@ export class Worker {
   #asked = 0;
   /** Jobs whose handler has ended, and whose report is not stored yet. */
   #unreported = 0;
-  #budget: number;
-  #claimsUntil: number;
   #idEnd: string | undefined;
   /** The virtual time of the queue that claimed last. */
   #virtualTime = 0;
@@ -178,15 +175,13 @@ export class Worker {
   #whenIdle: (() => void)[] = [];
 
   constructor({ clock, timer, log, ids, fetch }: WorkerPorts, options: WorkerOptions) {
-    const { deadline = Infinity, budget = Infinity, maxSteps = Infinity } = options;
+    const { deadline = Infinity, maxSteps = Infinity } = options;
     const shared = { deadline, stepBudget: { left: maxSteps }, stopping: this.#stopping.signal };
     this.#options = options;
     this.#ids = ids;
     this.#deps = { clock, timer, log, fetch, ...shared };
     this.#defer = options.defer ?? ((run) => void Promise.resolve().then(run));
     this.#complete = createCompleter(options.store, timer, this.#defer);
-    this.#budget = budget;
-    this.#claimsUntil = options.claimsUntil ?? Infinity;
     this.#recovered = options.recovered ?? { last: 0, others: 0 };
   }
 
@@ -216,7 +211,7 @@ export class Worker {
   async stop(timeoutMs: number): Promise<void> {
     const { timer, stepBudget } = this.#deps;
     this.#stopping.abort(new Interruption(SHUTTING_DOWN));
-    stepBudget.left = 0;
+    stepBudget.left = 0; // Running jobs pause at their next step.
     this.#release(this.#takeWaiting(), SHUTTING_DOWN.reason);
     const noticeMs = Math.min(STOP_NOTICE_MS, timeoutMs / 2);
     await waitAtMost(timer, timeoutMs - noticeMs, () => this.idle());
@@ -260,10 +255,10 @@ export class Worker {
 
   /** Sends the claims that the free slots need. */
   #sendClaims(): void {
-    const { clock, deadline, stepBudget } = this.#deps;
-    // No steps are left if this invocation has used them up, or after `stop`, which so ends claims and pauses jobs.
-    if (stepBudget.left <= 0 || this.#unreported > MAX_UNREPORTED) return;
-    while (this.#claims.size < MAX_CLAIMS_IN_FLIGHT && clock.now() < this.#claimsUntil) {
+    const { clock, deadline, stepBudget, stopping } = this.#deps;
+    const { claimsUntil = Infinity } = this.#options;
+    if (stopping.aborted || stepBudget.left <= 0 || this.#unreported > MAX_UNREPORTED) return;
+    while (this.#claims.size < MAX_CLAIMS_IN_FLIGHT && clock.now() < claimsUntil) {
       const queue = this.#pickQueue();
       if (queue === undefined) return;
       const neededMs = (queue.jobs.timeoutSeconds ?? 0) * 1000 + REPORT_MARGIN_MS;
@@ -296,7 +291,7 @@ export class Worker {
 
   /** Returns the queue's share of the free slots, plus what it may claim ahead. Zero or less: don't claim now. */
   #countCallsToClaim(queue: Queue): number {
-    const { concurrency } = this.#options;
+    const { concurrency, invocation } = this.#options;
     const { batchSize = MAX_CLAIM_BATCH, jobsPerCall } = queue.jobs;
     let weights = 0;
     let mayClaimAhead = true;
@@ -312,7 +307,7 @@ export class Worker {
       share + (mayClaimAhead ? countAhead(queue, concurrency) : 0),
       // With `runBatch`, one claim fills one call.
       jobsPerCall === undefined ? batchSize : 1,
-      this.#budget - this.#asked,
+      (invocation?.callsLeft ?? Infinity) - this.#asked,
     );
     const isWorthIt = queue.claimsInFlight === 0 || calls >= Math.min(MIN_SECOND_CLAIM, batchSize);
     return isWorthIt ? calls : 0;
@@ -365,19 +360,17 @@ export class Worker {
   /** A worker with a budget holds two leases for a moment. Its ids have the same end, so the dispatcher counts it once. */
   #createClaimId(): string {
     const id = this.#ids.uuidv7();
-    if (this.#budget === Infinity) return id;
+    if (!this.#options.invocation) return id;
     this.#idEnd ??= id.slice(-8);
     return id.slice(0, -8) + this.#idEnd;
   }
 
   /** Starts claimed calls, and lets those wait that have no slot. */
   #accept(queue: Queue, calls: Call[]): void {
-    const { clock, stopping } = this.#deps;
+    const { stopping } = this.#deps;
     queue.calls += calls.length;
     if (stopping.aborted) return this.#release(calls, SHUTTING_DOWN.reason);
-    if (this.#budget < Infinity)
-      this.#claimsUntil = Math.min(this.#claimsUntil, clock.now() + CLAIMING_MS);
-    this.#budget -= calls.length;
+    this.#options.invocation?.spend(calls.length);
     // A crash costs each claimed job an attempt. So a job on its last attempt starts at once, or is released.
     const last = calls.filter(({ jobs }) => jobs.some(isLastAttempt));
     const others = last.length === 0 ? calls : calls.filter((call) => !last.includes(call));
@@ -421,8 +414,7 @@ export class Worker {
   /** Takes a slot, and starts an attempt for each job of the call. */
   #start(call: Call): void {
     const { queue, definition, jobs, claimSentAt } = call;
-    const { store } = this.#options;
-    const { detach } = this.#options;
+    const { store, detach } = this.#options;
     const batchCall = definition?.runBatch && createBatchCall(jobs.map(getId), this.#deps.stopping);
     const onHandled = this.#takeSlot(call, batchCall);
     for (const job of jobs) {
@@ -461,7 +453,7 @@ export class Worker {
     return (stillRunning, hasLease) => {
       this.#unreported += 1;
       // The dispatcher no longer counts this worker, and may have launched another one.
-      if (!hasLease && this.#budget < Infinity) this.#budget = 0;
+      if (!hasLease) this.#options.invocation?.retire();
       runaway ??= stillRunning;
       unhandled -= 1;
       if (unhandled > 0) return undefined;
@@ -483,8 +475,8 @@ export class Worker {
     until?: AbortSignal,
   ): Promise<void> {
     const { timer, log } = this.#deps;
-    // This invocation can't wait for such a handler, so it must not start another one beside it.
-    if (this.#budget < Infinity) this.#budget = 0;
+    // An invocation can't wait for such a handler, so it must not start another one beside it.
+    this.#options.invocation?.retire();
     const waited = await waitAtMost(timer, HANDLER_GRACE_MS, () => rest, until);
     if (waited.kind === 'timeout' && job) createJobLog(log, job).error('handler_abandoned');
   }
@@ -497,7 +489,7 @@ export class Worker {
     queue.calls -= 1;
     this.#running -= 1;
     this.#fillSlots();
-    if (this.#budget === Infinity) {
+    if (!this.#options.invocation) {
       this.#claimSoon();
       return undefined;
     }

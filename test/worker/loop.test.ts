@@ -7,6 +7,7 @@ import { createRegistry } from '../../shared/jobs/registry.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { HANDLER_GRACE_MS, MAX_RESULT_BYTES } from '../../shared/lib/limits.ts';
 import { webIds } from '../../shared/lib/web-ports.ts';
+import { Invocation } from '../../shared/worker/invocation.ts';
 import type { ClaimedJob, Store } from '../../shared/worker/store.ts';
 import { Worker } from '../../shared/worker/worker.ts';
 import { ManualClock } from '../unit/support/manual-clock.ts';
@@ -18,7 +19,7 @@ const ROUND_TRIP_MS = 2;
 function setUp(
   concurrency: number,
   queues: Record<string, Partial<JobOptions<string, undefined, undefined>>>,
-  budget = Infinity,
+  budget?: number,
   runHooks?: Middleware[],
 ) {
   const time = new ManualClock();
@@ -64,7 +65,7 @@ function setUp(
     { clock: time, timer: time.timer, log, ids: webIds, fetch },
     {
       concurrency,
-      budget,
+      invocation: budget === undefined ? undefined : new Invocation(time, budget),
       store,
       getQueue: (queue) => registry.getQueue(queue) ?? { find: () => undefined },
       onEnd: () => undefined,
@@ -117,7 +118,7 @@ describe('claims and reports', () => {
   });
 
   test.each([
-    ['a process', Infinity],
+    ['a process', undefined],
     ['an invocation', 10],
   ])('B.6 in %s, one round trip lies between a job and the next', async (_, budget) => {
     // Such a job is too slow to be claimed ahead, so each one needs a claim and a report of its own.
@@ -242,7 +243,7 @@ describe('W.7: stop', () => {
 
   test('K.3 reports a success before the time is over, although its middleware hangs', async () => {
     const stuck: Middleware = { run: (_job, _context, next) => next().then(never) };
-    const { add, calls, time, worker } = setUp(1, { a: { run: () => 1 } }, Infinity, [stuck]);
+    const { add, calls, time, worker } = setUp(1, { a: { run: () => 1 } }, undefined, [stuck]);
     add('a', 1);
     await time.advance(20);
     await time.runUntil(worker.stop(3000));

@@ -53,6 +53,24 @@ test('E.1 runs a backlog, children, their parent and the jobs of a key, and tell
   expect(Math.abs(Number(nextRunAt) - Number(runAt))).toBeLessThan(5000);
 });
 
+test('M.5 a job of another queue starts while a backlog still runs', async () => {
+  const gate = Promise.withResolvers<void>();
+  const started: string[] = [];
+  const bulk = defineJob({ type: 'bulk', run: () => (started.push('bulk'), gate.promise) });
+  const urgent = defineJob({ type: 'urgent', run: () => void started.push('urgent') });
+  const jobs = createJobs([bulk, urgent]);
+  await jobs.enqueueAll([bulk.job(), bulk.job()]);
+  const running = jobs.runDue({ concurrency: 3 });
+  try {
+    await expect.poll(() => started).toHaveLength(2);
+    await db.pool.query(`select leasehold.enqueue(gen_random_uuid(), 'urgent', 'urgent', 'null')`);
+    await expect.poll(() => started, { timeout: 10_000 }).toContain('urgent');
+  } finally {
+    gate.resolve();
+  }
+  expect(await running).toMatchObject({ succeeded: 3 });
+});
+
 test('runs a cron that is due', async () => {
   const jobs = createJobs([defineJob({ type: 'yearly', cron: '0 0 1 1 *', run: () => undefined })]);
   expect(await jobs.runDue()).toMatchObject({ succeeded: 0 });

@@ -14,6 +14,7 @@ import { createPgSql } from '../../../functions/platforms/node/pg.ts';
 import { callSql } from '../../../shared/database/call-sql.ts';
 import type { Platform } from '../../../shared/dispatch/platform.ts';
 import { createWorker } from '../../../shared/dispatch/tasks.ts';
+import { Invocation } from '../../../shared/worker/invocation.ts';
 import type { Sql, SqlRow, Timer } from '../../../shared/lib/ports.ts';
 // Time would run away while the first step loads this.
 import '../../../shared/steps/steps.ts';
@@ -222,7 +223,7 @@ export class Trial implements Witness {
       { ...runtime.createDeps(platform), clock: time, timer },
       {
         concurrency: 1,
-        budget: 1,
+        invocation: new Invocation(deps.clock, 1),
         maxSteps: draw(1, 3, Infinity, Infinity, Infinity),
         deadline: time.now() + draw(10_000, Infinity, Infinity),
       },

@@ -1,0 +1,123 @@
+/**
+ * The dispatcher and one worker in the same process: the loop behind `start` and `runDue`. It replaces the host's platform with
+ * one that launches no invocation. A task runs here, a poke wakes the worker, and the clock is a timer.
+ */
+import { waitAtMost } from '../lib/async.ts';
+import { MIN_POLL_MS, RING_GAP_MS } from '../lib/limits.ts';
+import type { DispatchDeps, Platform, Task } from './platform.ts';
+import { createWorker, runTask } from './tasks.ts';
+import type { SqlWorkerOptions } from './tasks.ts';
+
+interface LoopOptions extends SqlWorkerOptions {
+  /** Runs the dispatcher. Returns the latest time for the next poll, in local milliseconds. Must not reject. */
+  readonly poll: (deps: DispatchDeps, stopping: AbortSignal) => Promise<number>;
+  /** While it returns false, only the dispatcher wakes the worker. */
+  readonly takesPokes?: () => boolean;
+  /** Gets each time for which the dispatcher or a job sets the clock. */
+  readonly onWakeAt?: (time: number) => void;
+}
+
+interface Loop {
+  readonly platform: Platform;
+  /** Polls at once, and resolves when no job, task or poll runs. No poll may be running at the call. */
+  drain(): Promise<void>;
+  /** Stops the clock and the worker, and waits for what runs. */
+  stop(timeoutMs: number): Promise<void>;
+}
+
+/** The loop begins with the first `platform.wakeAt` or `drain`. */
+export function createLoop(outer: DispatchDeps, options: LoopOptions): Loop {
+  const { clock, timer } = outer;
+  const { stayMs: _coarse, ...host } = outer.platform;
+  const { detach = (run) => run() } = host;
+  const stopping = new AbortController();
+
+  const tasks = new Set<Promise<unknown>>();
+  const waitUntil = (task: Promise<unknown>): void => {
+    tasks.add(task);
+    void task.then(() => tasks.delete(task));
+  };
+
+  // The clock runs one poll at a time, at the earliest time that was asked for.
+  let next = Infinity;
+  /** The earliest time of the next poll. Infinity: one is running. */
+  let freeAt = 0;
+  let cancel: (() => void) | undefined;
+  const wakeAt = (time: number): void => {
+    if (time < next) setTimer(time);
+  };
+  const setTimer = (time: number): void => {
+    next = time;
+    cancel?.();
+    if (stopping.signal.aborted || freeAt === Infinity) return;
+    const waitMs = Math.max(next, freeAt) - clock.now();
+    cancel = timer.after(Math.max(waitMs, 0), () => waitUntil(poll()));
+  };
+  const poll = async (): Promise<void> => {
+    cancel?.();
+    next = freeAt = Infinity;
+    const latest = await options.poll(deps, stopping.signal);
+    freeAt = clock.now() + RING_GAP_MS;
+    setTimer(Math.min(next, latest));
+  };
+
+  /** The relay and the upkeep run once at a time. True: it was launched again meanwhile. */
+  const again = new Map<Task['task'], boolean>();
+  const runAlone = async (task: Task): Promise<void> => {
+    if (again.has(task.task)) return void again.set(task.task, true);
+    do {
+      again.set(task.task, false);
+      await runTask(deps, task);
+    } while (again.get(task.task) === true && !stopping.signal.aborted);
+    again.delete(task.task);
+  };
+  const launch = async (launched: readonly Task[]): Promise<void> => {
+    if (stopping.signal.aborted) return;
+    for (const task of launched) {
+      if (task.task !== 'work') waitUntil(runAlone(task));
+      else if (options.takesPokes?.() !== false) worker.wake(task.queue);
+    }
+    // A limit of the queue may hold its jobs back, and only the dispatcher knows until when.
+    wakeAt(clock.now() + MIN_POLL_MS);
+  };
+
+  const platform: Platform = {
+    ...host,
+    forward: undefined,
+    waitUntil,
+    // The worker fills its slots itself. It only needs to know where to claim, and spends at most a tenth of its time on polls.
+    worker: {
+      pauseFactor: 10,
+      countWanted: () => 1,
+      fill: async (_, queues) => {
+        for (const queue of queues) if (queue.startable > 0) worker.wake(queue.queue, queue);
+        return [];
+      },
+    },
+    launch: (launched) => detach(() => launch(launched)),
+    wakeAt: async (time) => {
+      options.onWakeAt?.(time);
+      detach(() => wakeAt(time));
+    },
+  };
+  const deps = { ...outer, platform };
+  const worker = createWorker(deps, options);
+
+  return {
+    platform,
+    drain: async () => {
+      await poll();
+      do await Promise.all(tasks).then(() => worker.idle());
+      while (tasks.size > 0);
+    },
+    stop: async (timeoutMs) => {
+      const endsAt = clock.now() + timeoutMs;
+      stopping.abort();
+      cancel?.();
+      await worker.stop(timeoutMs);
+      await waitAtMost(timer, endsAt - clock.now(), async () => {
+        while (tasks.size > 0) await Promise.all(tasks);
+      });
+    },
+  };
+}
