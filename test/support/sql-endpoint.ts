@@ -14,13 +14,18 @@ export interface SqlEndpoint extends plain.SqlEndpoint {
   readonly requests: number;
 }
 
-export async function startSqlEndpoint(options: SqlEndpointOptions): Promise<SqlEndpoint> {
+/** @param delayMs how long each request is on its way */
+export async function startSqlEndpoint(
+  options: SqlEndpointOptions,
+  delayMs = 0,
+): Promise<SqlEndpoint> {
   const faults = createFaultQueue();
   let requests = 0;
   const endpoint = await plain.startSqlEndpoint({
     ...options,
     intercept: async ({ statements, response, gone }, run) => {
       requests += 1;
+      if (delayMs > 0) await pause(delayMs);
       const fault = faults.take(statements);
       if ((await failBefore(fault, response, gone)) === 'responded') return undefined;
       const body = await run();

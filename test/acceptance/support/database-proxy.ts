@@ -6,6 +6,8 @@ export interface DatabaseProxy {
   readonly url: string;
   /** The first routine or table of Leasehold in each statement so far, such as `claim`. */
   readonly statements: string[];
+  /** How many connections the app has opened so far. */
+  connections(): number;
   /** Holds back the next response that contains this text. Resolves then, with the function that delivers it. */
   holdResponse(text: string): Promise<() => void>;
   /** While the database is away, each connection is closed. */
@@ -13,14 +15,17 @@ export interface DatabaseProxy {
   close(): void;
 }
 
-export async function startDatabaseProxy(databaseUrl: string): Promise<DatabaseProxy> {
+/** @param delayMs how long all that the app sends is on its way */
+export async function startDatabaseProxy(databaseUrl: string, delayMs = 0): Promise<DatabaseProxy> {
   const url = new URL(databaseUrl);
   const upstream = { host: url.hostname, port: Number(url.port), noDelay: true };
   const statements: string[] = [];
   const sockets = new Set<Socket>();
+  let connections = 0;
   let isAway = false;
   let hold: { readonly text: string; resolve(deliver: () => void): void } | undefined;
   const server = createServer({ noDelay: true }, (app) => {
+    connections += 1;
     if (isAway) return void app.destroy();
     const database = connect(upstream);
     sockets.add(app);
@@ -32,7 +37,9 @@ export async function startDatabaseProxy(databaseUrl: string): Promise<DatabaseP
         database.destroy();
       });
     }
-    app.on('data', readStatements(statements)).pipe(database);
+    app.on('data', readStatements(statements));
+    if (delayMs === 0) app.pipe(database);
+    else app.on('data', (bytes) => setTimeout(() => database.write(bytes), delayMs));
     database.on('data', (bytes) => {
       if (hold === undefined || !bytes.includes(hold.text)) return void app.write(bytes);
       database.pause();
@@ -46,6 +53,7 @@ export async function startDatabaseProxy(databaseUrl: string): Promise<DatabaseP
   return {
     url: url.href,
     statements,
+    connections: () => connections,
     holdResponse: (text) => new Promise((resolve) => (hold = { text, resolve })),
     setAway: (away) => {
       isAway = away;
@@ -56,6 +64,14 @@ export async function startDatabaseProxy(databaseUrl: string): Promise<DatabaseP
       disconnect();
     },
   };
+}
+
+/** Puts the database a round trip away. Without a delay, nothing stands in between. */
+export async function delayDatabase(
+  url: string,
+  delayMs = 0,
+): Promise<Pick<DatabaseProxy, 'url' | 'close'>> {
+  return delayMs === 0 ? { url, close: () => undefined } : await startDatabaseProxy(url, delayMs);
 }
 
 /** Reads what one client sends. See "Message Formats" in the manual of Postgres. */

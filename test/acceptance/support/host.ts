@@ -46,6 +46,8 @@ export interface Settings extends ShopSettings {
   readonly variables?: Readonly<Record<string, string>>;
   /** Deploys the app as if its owner had forgotten the clock: its binding, its role or its queue (W.9). */
   readonly withoutClock?: boolean;
+  /** A `MeteredDeployment` delays each call to its database, a durable object, a queue or an API of AWS by this. Default: 0. */
+  readonly roundTripMs?: number;
 }
 
 export interface Deployment {
@@ -73,6 +75,35 @@ export interface Deployment {
   stop(): Promise<void>;
 }
 
+/** What hosts bill. `DatabaseProxy` counts the statements. */
+export const NO_USAGE = {
+  /** Of functions, with the requests from outside. On Cloudflare, also the Worker's calls of itself. */
+  invocations: 0,
+  /** Calls and alarms of durable objects. */
+  objectRequests: 0,
+  /** Keys and alarms that durable objects set or delete. */
+  storageWrites: 0,
+  /** Sent to Vercel Queues, also those that it drops as repeats. */
+  messages: 0,
+  schedulerCalls: 0,
+};
+export type Usage = typeof NO_USAGE;
+
+export interface MeteredDeployment extends Deployment {
+  /** The counts since the start. On Cloudflare, `kill` resets them. */
+  usage(): Promise<Usage>;
+}
+
+/** Returns the function that tells what the deployment has used since this call. */
+export async function startMeter(host: MeteredDeployment): Promise<() => Promise<Usage>> {
+  const before = await host.usage();
+  return async () => {
+    const used = await host.usage();
+    for (const name of Object.keys(used) as (keyof Usage)[]) used[name] -= before[name];
+    return used;
+  };
+}
+
 /** Signs tokens for the API, and lets one process wake another. */
 export const AUTH_SECRET = 'only-for-the-acceptance-suite-0123456789abcdef';
 
@@ -94,7 +125,14 @@ export function installShop(
 
 /** The variables that every host gives to the shop. */
 export function shopVariables(settings: Settings): Record<string, string> {
-  const { databaseUrl, observerUrl, variables, withoutClock: _, ...shop } = settings;
+  const {
+    databaseUrl,
+    observerUrl,
+    variables,
+    withoutClock: _,
+    roundTripMs: __,
+    ...shop
+  } = settings;
   return {
     DATABASE_URL: databaseUrl,
     OBSERVER_URL: observerUrl,

@@ -8,8 +8,8 @@ import { startSqlEndpoint, type SqlEndpoint } from '../../../support/sql-endpoin
 import { buildWorker } from '../../../support/build-worker.ts';
 import type { WorkerBuild } from '../../../support/build-worker.ts';
 import { startWorker } from '../../../support/start-worker.ts';
-import { installShop, shopVariables } from '../host.ts';
-import type { Deployment, Host, Settings } from '../host.ts';
+import { installShop, NO_USAGE, shopVariables } from '../host.ts';
+import type { Host, MeteredDeployment, Settings, Usage } from '../host.ts';
 import type { Limits } from './limits.ts';
 
 export const FREE_PLAN: Limits = {
@@ -68,7 +68,7 @@ const FILES = {
     });`,
 };
 
-export interface CloudflareDeployment extends Deployment {
+export interface CloudflareDeployment extends MeteredDeployment {
   /** Stands between the Worker and its database. */
   readonly endpoint: SqlEndpoint;
   /** The names of the runners that hold calls now. */
@@ -128,12 +128,12 @@ export async function deployWorker(
 ): Promise<CloudflareDeployment> {
   const database = new URL(settings.databaseUrl);
   const upstream = { host: database.hostname, port: Number(database.port) };
-  const endpoint = await startSqlEndpoint({ upstream });
+  const endpoint = await startSqlEndpoint({ upstream }, settings.roundTripMs);
   database.port = String(endpoint.port);
   const env = shopVariables({ ...settings, databaseUrl: database.href });
   const plan = env['PLAN'] === 'paid' ? PAID_PLAN : FREE_PLAN;
   const waitUntilMs = Number(env['WAIT_UNTIL_MS'] ?? plan.waitUntilMs);
-  const limited = withLimits(built, { ...plan, waitUntilMs });
+  const limited = withLimits(built, { ...plan, waitUntilMs }, settings.roundTripMs);
   const build = settings.withoutClock === true ? { ...limited, classes: [] } : limited;
   const logs: string[] = [];
   const options = { build, env, storage, log: (line: string) => void logs.push(line) };
@@ -151,6 +151,7 @@ export async function deployWorker(
     ringClock: () => Promise.resolve(),
     wakeUps: async () => (settings.withoutClock === true ? [] : await control('GET', 'alarm')),
     loseWakeUps: async () => void (await control('DELETE', 'alarm')),
+    usage: async () => ({ ...NO_USAGE, ...(await control<Partial<Usage>>('GET', 'usage'))[0] }),
     runners: () => control('GET', 'runners'),
     restartRunners: async () => void (await control('DELETE', 'runners')),
     kill: async () => {
@@ -168,7 +169,7 @@ export async function deployWorker(
 }
 
 /** Puts `limits.ts` between a built Worker and the runtime. The only change to the Worker's code is the name of one import. */
-export function withLimits(build: WorkerBuild, limits: Limits): WorkerBuild {
+export function withLimits(build: WorkerBuild, limits: Limits, roundTripMs = 0): WorkerBuild {
   const source = readFileSync(new URL('limits.ts', import.meta.url), 'utf8');
   return {
     ...build,
@@ -187,7 +188,7 @@ export function withLimits(build: WorkerBuild, limits: Limits): WorkerBuild {
         import * as workers from 'cloudflare:workers';
         import { enforce } from './limits.js';
         export * from 'cloudflare:workers';
-        export const { exports, waitUntil, limitObject, limitWorker } = enforce(workers, ${JSON.stringify(limits)});`,
+        export const { exports, waitUntil, limitObject, limitWorker } = enforce(workers, ${JSON.stringify(limits)}, ${roundTripMs});`,
     },
   };
 }

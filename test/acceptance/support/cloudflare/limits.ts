@@ -45,14 +45,16 @@ const DEPTH_HEADER = 'stand-in-depth';
  * Replaces `fetch`, and returns what replaces the rest.
  *
  * @param workers the real module `cloudflare:workers`
+ * @param roundTripMs how long each call of a durable object is on its way
  */
-export function enforce(workers: any, limits: Limits) {
+export function enforce(workers: any, limits: Limits, roundTripMs: number) {
   const invocations = new AsyncLocalStorage<Invocation>();
   /** The budgets of calls that are on their way. Local workerd runs all invocations in one isolate. */
   const passed = new Map<number, Budget>();
   let calls = 0;
   /** The runners whose alarms run now. */
   const busy = new Set<string>();
+  const usage = { invocations: 0, objectRequests: 0, storageWrites: 0 };
 
   const current = (): Invocation => {
     const invocation = invocations.getStore();
@@ -120,6 +122,7 @@ export function enforce(workers: any, limits: Limits) {
           (_, method) =>
           async (...args: any[]) => {
             spend(current().budget, 'serviceCalls');
+            if (roundTripMs > 0) await new Promise((resolve) => setTimeout(resolve, roundTripMs));
             if (method !== 'fetch') return await stub.standIn(nextDepth(), method, args);
             const request = new Request(args[0], args[1]);
             request.headers.set(DEPTH_HEADER, String(nextDepth()));
@@ -144,6 +147,7 @@ export function enforce(workers: any, limits: Limits) {
     const { call, depth = 0 } = context.props?.standIn ?? {};
     const budget = passed.get(call) ?? createBudget();
     passed.delete(call);
+    usage.invocations += 1;
     const { promise: ended, resolve: end } = Promise.withResolvers<void>();
     const waitUntil = (task: Promise<unknown>): void =>
       context.waitUntil(Promise.race([task, ended]));
@@ -163,8 +167,21 @@ export function enforce(workers: any, limits: Limits) {
     }
   };
 
-  /** What tests can see and do: `/stand-in/alarm` and `/stand-in/runners`, with GET or DELETE. */
+  /** Cloudflare bills a row for each key and each alarm. */
+  const countWrites = (storage: any, methods: readonly string[]): void => {
+    for (const method of methods) {
+      const write = storage[method].bind(storage);
+      storage[method] = (...args: any[]) => {
+        const hasManyKeys = typeof args[0] === 'object' && !method.endsWith('Alarm');
+        usage.storageWrites += hasManyKeys ? Object.keys(args[0]).length : 1;
+        return write(...args);
+      };
+    }
+  };
+
+  /** What tests can see and do: `/stand-in/usage`, `/stand-in/alarm` and `/stand-in/runners`, with GET or DELETE. */
   const control = async ({ url, method }: Request): Promise<Response> => {
+    if (url.endsWith('/usage')) return Response.json([usage]);
     const objects = workers.exports.LeaseholdClock;
     if (url.endsWith('/alarm')) return await objects.getByName('clock').standInAlarm(method);
     const names = [...busy];
@@ -189,6 +206,12 @@ export function enforce(workers: any, limits: Limits) {
     limitObject: (Base: new (...args: any[]) => any) =>
       class extends Base {
         readonly #origin = { depth: 0 };
+
+        constructor(state: any, env: unknown) {
+          countWrites(state.storage, ['put', 'delete', 'deleteAll', 'setAlarm', 'deleteAlarm']);
+          countWrites(state.storage.kv, ['put', 'delete']);
+          super(state, env);
+        }
 
         standIn(depth: number, method: string, args: unknown[]): unknown {
           return this.#enter(depth, () => this[method](...args));
@@ -226,6 +249,7 @@ export function enforce(workers: any, limits: Limits) {
 
         #enter<Value>(depth: number, run: () => Value): Value {
           this.#origin.depth = depth;
+          usage.objectRequests += 1;
           const { waitUntil } = workers;
           return invocations.run({ budget: createBudget(), origin: this.#origin, waitUntil }, run);
         }

@@ -26,6 +26,8 @@ export interface CloudOptions {
   readonly schedulerLateMs?: number;
   /** How often an accepted event is delivered. AWS promises at least once. Default: once. */
   readonly copies?: (event: unknown) => number;
+  /** How long each call of an API is on its way. Default: 0. */
+  readonly roundTripMs?: number | undefined;
 }
 
 export interface FunctionOptions extends LambdaFunctionOptions {
@@ -44,6 +46,8 @@ export interface Cloud {
   readonly deadLetters: readonly unknown[];
   /** The accepted asynchronous invocations. */
   readonly invocations: readonly { readonly event: unknown; readonly depth: number }[];
+  /** How many invocations of any kind have begun. */
+  billed(): number;
   /** The length of the longest chain of invocations. */
   readonly deepest: number;
   /** Each limit that a function has run into, in words. */
@@ -70,6 +74,7 @@ export async function startCloud(options: CloudOptions = {}): Promise<Cloud> {
   const secrets = new Map<string, string>();
   const underway = new Set<Promise<void>>();
   const timers = new Set<NodeJS.Timeout>();
+  let billed = 0;
 
   const deploy = ({ name, recursiveLoop = 'Terminate', ...rest }: FunctionOptions) => {
     const env = { ...runtimeVariables(name, server.url('')), ...rest.env };
@@ -80,6 +85,7 @@ export async function startCloud(options: CloudOptions = {}): Promise<Cloud> {
         violations.push(`${name} was throttled: the account runs ${quota} functions at a time.`);
         return { kind: 'throttled' };
       }
+      billed += 1;
       const outcome = await invoke(event, depth);
       if (outcome.kind === 'timed_out') violations.push(`${name} timed out.`);
       return outcome;
@@ -128,6 +134,7 @@ export async function startCloud(options: CloudOptions = {}): Promise<Cloud> {
   });
 
   const serve = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
+    if (options.roundTripMs) await pause(options.roundTripMs);
     const invoked = /^\/2015-03-31\/functions\/([^/]+)\/invocations$/.exec(request.url ?? '');
     const operation = request.headers['x-amz-target'];
     if (invoked !== null) {
@@ -169,6 +176,7 @@ export async function startCloud(options: CloudOptions = {}): Promise<Cloud> {
     deadLetters,
     invocations,
     violations,
+    billed: () => billed,
     get deepest() {
       return Math.max(0, ...invocations.map(({ depth }) => depth));
     },

@@ -9,8 +9,9 @@ import { startCloud, type Cloud } from './cloud.ts';
 import { functionUrlEvent, responseTo } from './http-events.ts';
 import type { LambdaFunction } from './lambda-function.ts';
 import { startLoopbackServer } from '../../../support/loopback-server.ts';
-import { installShop, shopVariables } from '../host.ts';
-import type { Deployment, Host, OtherApp, Settings } from '../host.ts';
+import { delayDatabase } from '../database-proxy.ts';
+import { installShop, NO_USAGE, shopVariables } from '../host.ts';
+import type { Host, MeteredDeployment, OtherApp, Settings } from '../host.ts';
 
 /** The account and the template. A test passes these with its settings. */
 export interface LambdaOptions {
@@ -29,7 +30,7 @@ export interface LambdaOptions {
   readonly prestarted?: number;
 }
 
-export interface LambdaDeployment extends Deployment {
+export interface LambdaDeployment extends MeteredDeployment {
   readonly cloud: Cloud;
   readonly web: LambdaFunction;
   readonly work: LambdaFunction;
@@ -105,7 +106,9 @@ async function deploy(folder: string, all: Settings & LambdaOptions): Promise<La
     withoutScheduler,
     ...settings
   } = all;
-  const cloud = await startCloud({ quota, copies: () => copies });
+  const { roundTripMs } = settings;
+  const database = await delayDatabase(settings.databaseUrl, roundTripMs);
+  const cloud = await startCloud({ quota, roundTripMs, copies: () => copies });
   const lines: string[] = [];
   const common = {
     folder,
@@ -119,7 +122,7 @@ async function deploy(folder: string, all: Settings & LambdaOptions): Promise<La
       }),
       LEASEHOLD_ACCOUNT_CONCURRENCY: String(quota),
       LEASEHOLD_RECURSIVE_LOOP: recursiveLoop,
-      ...shopVariables(settings),
+      ...shopVariables({ ...settings, databaseUrl: database.url }),
     },
   };
   const web = cloud.deploy({ ...common, name: 'shop', handler: 'app.web', timeoutMs: 30_000 });
@@ -131,7 +134,8 @@ async function deploy(folder: string, all: Settings & LambdaOptions): Promise<La
     recursiveLoop,
   });
   await work.prestart(prestarted, SCHEDULED, COLD_START_MS);
-  return await openFunctionUrl(cloud, web, work, lines);
+  const deployed = await openFunctionUrl(cloud, web, work, lines);
+  return { ...deployed, stop: () => deployed.stop().finally(() => database.close()) };
 }
 
 /** Puts `web` behind a function URL on this machine. */
@@ -165,6 +169,11 @@ export async function openFunctionUrl(
     loseWakeUps: async () => schedules.clear(),
     kill: async () => void (await Promise.all([web.kill(), work.kill()])),
     violations: async () => [...cloud.violations],
+    usage: async () => ({
+      ...NO_USAGE,
+      invocations: cloud.billed(),
+      schedulerCalls: cloud.scheduler.calls.length,
+    }),
     output: () => lines.join('\n'),
     stop: async () => void (await Promise.all([functionUrl.close(), cloud.close()])),
   };

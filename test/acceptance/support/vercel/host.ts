@@ -1,11 +1,12 @@
 /** The shop as a Next.js app on Vercel, in two forms from one build: with Queues and no cron, and with only a cron. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { App } from '../../../package/support/app.ts';
-import { installShop, shopVariables } from '../host.ts';
-import type { Deployment, Host, OtherApp, Settings } from '../host.ts';
+import { delayDatabase } from '../database-proxy.ts';
+import { installShop, NO_USAGE, shopVariables } from '../host.ts';
+import type { Host, MeteredDeployment, OtherApp, Settings } from '../host.ts';
 import { startVercel, type Vercel } from './vercel.ts';
 
-export interface VercelDeployment extends Deployment {
+export interface VercelDeployment extends MeteredDeployment {
   readonly vercel: Vercel;
 }
 
@@ -99,7 +100,10 @@ async function build(other: OtherApp | undefined): Promise<App> {
 
 async function start(app: App, hasQueues: boolean, settings: Settings): Promise<VercelDeployment> {
   const seconds = settings.variables?.['MAX_DURATION'] ?? settings.options?.['maxDuration'];
+  const { roundTripMs } = settings;
+  const database = await delayDatabase(settings.databaseUrl, roundTripMs);
   const vercel = await startVercel({
+    roundTripMs,
     folder: app.folder,
     maxDurationMs: Number(seconds ?? MAX_DURATION_SECONDS) * 1000,
     env: {
@@ -107,7 +111,7 @@ async function start(app: App, hasQueues: boolean, settings: Settings): Promise<
       CRON_SECRET: 'only-for-the-acceptance-suite',
       // The sweep comes at the full hour, so it would disturb a test now and then.
       LEASEHOLD_SAFETY_SWEEP_MINUTES: 'off',
-      ...shopVariables(settings),
+      ...shopVariables({ ...settings, databaseUrl: database.url }),
     },
   });
   const { url, queues, counts } = vercel;
@@ -140,6 +144,7 @@ async function start(app: App, hasQueues: boolean, settings: Settings): Promise<
     violations: async () =>
       counts.timeouts > 0 ? ['A function was killed at its maxDuration.'] : [],
     output: vercel.output,
-    stop: vercel.close,
+    usage: async () => ({ ...NO_USAGE, invocations: counts.invocations, messages: queues.sends() }),
+    stop: () => vercel.close().finally(() => database.close()),
   };
 }

@@ -26,6 +26,8 @@ export interface Queues {
   isIdle(): boolean;
   /** How often a consumer was called. */
   deliveries(): number;
+  /** How many messages the app has sent, with repeats. */
+  sends(): number;
   /** Loses all delayed messages, with their idempotency keys. */
   lose(): void;
   serve(request: IncomingMessage, response: ServerResponse): Promise<void>;
@@ -49,6 +51,7 @@ export function createQueues(
   const keys = new Map<string, number>();
   const receipts = new Set<string>();
   let deliveries = 0;
+  let sends = 0;
   let isClosed = false;
 
   const lose = (): void => {
@@ -82,6 +85,7 @@ export function createQueues(
     if (receipts.delete(receipt)) schedule(message, REDELIVER_MS, count + 1);
   };
   const publish = (topic: string, deployment: string, headers: Headers, body: string) => {
+    sends += 1;
     const delaySeconds = Number(headers.get('vqs-delay-seconds') ?? 0);
     const retention = Number(headers.get('vqs-retention-seconds') ?? DAY_SECONDS);
     const key = headers.get('vqs-idempotency-key');
@@ -133,6 +137,7 @@ export function createQueues(
     isIdle: () =>
       receipts.size === 0 && [...timers.keys()].every(({ runAt }) => runAt > Date.now()),
     deliveries: () => deliveries,
+    sends: () => sends,
     lose,
     serve: async (request, response) => {
       const [status, body] = await respond(request);

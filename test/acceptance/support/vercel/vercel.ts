@@ -12,6 +12,7 @@ import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { startLoopbackServer } from '../../../support/loopback-server.ts';
 import { startInstance, type Instance } from '../instance.ts';
@@ -24,6 +25,8 @@ export interface VercelOptions {
   readonly folder: string;
   readonly env: Variables;
   readonly maxDurationMs: number;
+  /** How long each call of Queues is on its way. Default: 0. */
+  readonly roundTripMs?: number | undefined;
 }
 
 export interface Vercel {
@@ -64,7 +67,12 @@ const VercelJson = z.object({
     .default({}),
 });
 
-export async function startVercel({ folder, env, maxDurationMs }: VercelOptions): Promise<Vercel> {
+export async function startVercel({
+  folder,
+  env,
+  maxDurationMs,
+  roundTripMs,
+}: VercelOptions): Promise<Vercel> {
   const config = VercelJson.parse(JSON.parse(readFileSync(join(folder, 'vercel.json'), 'utf8')));
   const consumers = Object.entries(config.functions).map(([file, { experimentalTriggers }]) => ({
     path: file.replaceAll(/^app|\/route\.\w+$/g, ''),
@@ -93,7 +101,10 @@ export async function startVercel({ folder, env, maxDurationMs }: VercelOptions)
   const route = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const { headers } = request;
     const host = String(headers['x-forwarded-host'] ?? PRODUCTION_HOST);
-    if (host.endsWith('.vercel-queue.com')) return await queues.serve(request, response);
+    if (host.endsWith('.vercel-queue.com')) {
+      if (roundTripMs) await sleep(roundTripMs);
+      return await queues.serve(request, response);
+    }
     const deployment = deployments.findLast(({ id }) =>
       [PRODUCTION_HOST, `${id}.vercel.app`].includes(host),
     );
