@@ -223,7 +223,7 @@ export class Trial implements Witness {
       { ...runtime.createDeps(platform), clock: time, timer },
       {
         concurrency: 1,
-        invocation: new Invocation(deps.clock, 1),
+        invocation: new Invocation(time, 1),
         maxSteps: draw(1, 3, Infinity, Infinity, Infinity),
         deadline: time.now() + draw(10_000, Infinity, Infinity),
       },
