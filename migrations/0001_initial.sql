@@ -247,6 +247,8 @@ create table leasehold.job_state (
   started_at timestamptz,
   run_deadline_at timestamptz,
   claim_id uuid,
+  -- Set by each claim. Leases with the same one share a slot of maxConcurrency. Null: the job has a slot of its own.
+  worker_id uuid,
   attempt int not null default 0,
   lease_seconds int,
   lane smallint not null,

@@ -27,8 +27,8 @@ import { groupBy, weightedOrder } from '../lib/collections.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import {
   DEFAULT_MAX_CONCURRENCY,
+  MAX_POKED_WORKERS,
   MAX_POKES_PER_COMMIT,
-  MAX_POKES_PER_SECOND,
   MAX_POLL_MS,
   MIN_POLL_MS,
   REPORT_MARGIN_MS,
@@ -42,6 +42,8 @@ import { runUpkeep } from './upkeep.ts';
 
 /** Jobs of one batch are due a few microseconds apart, to keep their order. They all count as due now. */
 const DUE_AT_ONCE_MS = 50;
+/** A poke counts for this long, unless this process sees its worker run. */
+const POKE_MS = 1000;
 /** A wake-up is a full tick if this process has had none for this long. */
 const TICK_MS = 60_000;
 /** The longest pause between two polls while workers run or are on their way. */
@@ -104,10 +106,10 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
     const calls = platform.worker ? 1 : jobs.length / (handlers.getQueue(queue)?.jobsPerCall ?? 1);
     for (let call = 0; call < calls; call += 1) wanted.push({ task: 'work', queue });
   }
-  dispatcher.pokes = dispatcher.pokes.filter((at) => at > now - 1000);
-  const allowed = Math.min(MAX_POKES_PER_COMMIT, MAX_POKES_PER_SECOND - dispatcher.pokes.length);
+  dispatcher.pokes = dispatcher.pokes.filter(({ until }) => until > now);
+  const allowed = Math.min(MAX_POKES_PER_COMMIT, MAX_POKED_WORKERS - dispatcher.pokes.length);
   const pokes = wanted.slice(0, config.insertPokes ? (platform.worker ? Infinity : allowed) : 0);
-  if (!platform.worker) dispatcher.pokes.push(...pokes.map(() => now));
+  if (!platform.worker) dispatcher.pokes.push(...pokes.map(() => ({ until: now + POKE_MS })));
 
   const wakeAt =
     changed.dispatch === true || pokes.length < wanted.length ? Math.min(now, firstAt) : firstAt;
@@ -119,6 +121,15 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
       await setClock(deps, clock.now());
     }),
   );
+}
+
+/** Counts a poke for as long as its worker runs in this process. Returns the function to call at its end. */
+export function trackPoke({ dispatcher, platform }: WakeDeps): () => void {
+  const poke = dispatcher.pokes.find(({ isRunning }) => !isRunning) ?? { until: 0 };
+  poke.isRunning = true;
+  // The host may cancel the invocation without a word.
+  poke.until = platform.deadline();
+  return () => void (poke.until = 0);
 }
 
 type ClockDeps = Pick<DispatchDeps, 'log' | 'timer'> & {
@@ -373,7 +384,7 @@ export function getPollInterval(
  * Between equal queues, a weighted lot decides.
  */
 function shareSlots(
-  { handlers, random }: Pick<DispatchDeps, 'handlers' | 'random'>,
+  { config, handlers, random }: Pick<DispatchDeps, 'config' | 'handlers' | 'random'>,
   queues: readonly DueQueue[],
   maxConcurrency: number,
 ): string[] {
@@ -389,8 +400,8 @@ function shareSlots(
     (one, other) => order.indexOf(one.name) - order.indexOf(other.name),
   );
   let free = shares.reduce((left, { slots }) => left - slots, maxConcurrency);
-  if (free < 0) {
-    // Producers have overfilled the slots, and may keep them so. Then a few waiting queues still get one worker each.
+  if (free < 0 && config.maxConcurrency === undefined) {
+    // Claims don't enforce the default, so producers may keep the slots overfilled. Then a few waiting queues still get one worker each.
     const served = shares.filter(({ slots, isDue }) => slots > 0 && isDue).length;
     const starved = byLot
       .filter(({ slots, missing }) => slots === 0 && missing > 0)

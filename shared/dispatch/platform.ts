@@ -141,8 +141,8 @@ export interface DispatchState {
   /** The shortest pause after the latest poll. */
   minPauseMs?: number;
   relayedAt: number;
-  /** When this process last sent pokes, within the last second. */
-  pokes: number[];
+  /** The poked workers that count against `MAX_POKED_WORKERS`, and until when. `isRunning`: in this process. */
+  pokes: { until: number; isRunning?: true }[];
 }
 
 /** The process that declares schedules and limits. */

@@ -20,7 +20,7 @@ import type {
 } from '../worker/store.ts';
 import { Worker } from '../worker/worker.ts';
 import type { WorkerOptions } from '../worker/worker.ts';
-import { afterCommit, setClock } from './dispatcher.ts';
+import { afterCommit, setClock, trackPoke } from './dispatcher.ts';
 import type { DispatchDeps, Task } from './platform.ts';
 import { runUpkeep } from './upkeep.ts';
 
@@ -91,8 +91,10 @@ export async function runWork(
     platform.waitUntil(arming);
     await waitAtMost(deps.timer, ARM_MS, () => arming);
   }
+  let endPoke: (() => void) | undefined;
   const worker = createWorker(deps, {
     ...task,
+    worker_id: deps.ids.uuidv7(),
     concurrency: 1,
     deadline: platform.deadline(),
     invocation: new Invocation(
@@ -101,6 +103,7 @@ export async function runWork(
     ),
     maxSteps: platform.maxSteps,
     onClaim: (job) => {
+      if (isPoke) endPoke ??= trackPoke(deps);
       const claimedAt = job.run_deadline_at.getTime() - Number(job.run_remaining_ms);
       if (isPoke && claimedAt - job.created_at.getTime() > OLD_JOB_MS)
         afterCommit(deps, { dispatch: true });
@@ -112,8 +115,9 @@ export async function runWork(
   });
   worker.wake(queue);
   await worker.idle();
+  endPoke?.();
   if (failures.length > 0 && ended.length === 0) throw failures[0];
-  // A limit of the queue may hold back the job of a poke, or a part of its batch. The database knows until when.
+  // A limit may hold back the job of a poke, or a part of its batch. The database knows until when.
   const mayBeLeft = ended.length === 0 || handlers.getQueue(queue)?.jobsPerCall !== undefined;
   if (isPoke && mayBeLeft) afterCommit(deps, { dispatch: true });
   return ended;
@@ -126,6 +130,8 @@ export interface SqlWorkerOptions extends Omit<
   readonly owner?: string;
   /** Its first claim says that this launch has arrived. */
   readonly launch_id?: string | undefined;
+  /** For the worker of an invocation: all its leases take one slot. */
+  readonly worker_id?: string;
   readonly onClaim?: (first: ClaimedJob) => void;
   readonly onEnd?: WorkerOptions['onEnd'];
   /** Default: logs the error, and lets the dispatcher try again. */
@@ -176,7 +182,16 @@ function createStore(deps: DispatchDeps, options: SqlWorkerOptions): Store {
         await deps.declared.apply(deps, deps.platform.declarer).catch((error: unknown) => {
           deps.log.error('maintenance_failed', { part: 'declarations', ...errorFields(error) });
         });
-      const args = { ...request, owner, environment, launch_id: launchId };
+      const { worker_id } = options;
+      const { maxConcurrency } = deps.config;
+      const slots = maxConcurrency !== undefined &&
+        worker_id !== undefined && {
+          max_concurrency: maxConcurrency,
+          served: deps.handlers.queues,
+          // The dispatcher shares scarce slots. Otherwise the pokes of a busy queue would take each one first.
+          spare_only: launchId === undefined,
+        };
+      const args = { ...request, ...slots, owner, environment, worker_id, launch_id: launchId };
       const sentAt = clock.now();
       launchId = undefined;
       // A full pool should slow claims down. Behind a front, a database that is down must not hold the slots of other queues.

@@ -49,9 +49,9 @@ export const MAX_PAGE_SIZE = 200;
 /** Workers that the dispatcher keeps running at the same time. */
 export const DEFAULT_MAX_CONCURRENCY = 100;
 export const MAX_CONCURRENCY = 10_000;
-/** Workers that producers start themselves, beyond `maxConcurrency`: per commit, and per second and process. */
+/** Workers that producers start themselves: per commit, and at the same time per process. */
 export const MAX_POKES_PER_COMMIT = 5;
-export const MAX_POKES_PER_SECOND = 10;
+export const MAX_POKED_WORKERS = 50;
 /** Jobs that one invocation runs one after another. */
 export const MAX_JOBS_PER_INVOCATION = 100;
 /** Signed messages are rejected if their time differs from ours by more than this, as in Standard Webhooks. */

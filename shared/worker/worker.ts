@@ -166,7 +166,6 @@ export class Worker {
   #asked = 0;
   /** Jobs whose handler has ended, and whose report is not stored yet. */
   #unreported = 0;
-  #idEnd: string | undefined;
   /** The virtual time of the queue that claimed last. */
   #virtualTime = 0;
   #willClaim = false;
@@ -335,7 +334,7 @@ export class Worker {
     queue.virtualTime += 1 / queue.hints.weight;
     const request = {
       queue: queue.name,
-      claim_id: this.#createClaimId(),
+      claim_id: this.#ids.uuidv7(),
       limit: queue.jobs.jobsPerCall ?? calls,
       lease_seconds: queue.jobs.leaseSeconds,
       lease_at_most: deadline < Infinity ? leaseAtMost(clock.now(), deadline) : undefined,
@@ -355,14 +354,6 @@ export class Worker {
     if (claimed.jobs.length > 0) this.#accept(queue, toCalls(queue, claimed.jobs, claimed.sentAt));
     // Large payloads shorten a claim too. Then the dispatcher, which polls while jobs are due, wakes the queue again.
     if (isShort && queue.wakes === wakesBefore) this.#due.delete(queue);
-  }
-
-  /** A worker with a budget holds two leases for a moment. Its ids have the same end, so the dispatcher counts it once. */
-  #createClaimId(): string {
-    const id = this.#ids.uuidv7();
-    if (!this.#options.invocation) return id;
-    this.#idEnd ??= id.slice(-8);
-    return id.slice(0, -8) + this.#idEnd;
   }
 
   /** Starts claimed calls, and lets those wait that have no slot. */

@@ -8,7 +8,7 @@ import { callSql } from '../../shared/database/call-sql.ts';
 import { afterCommit, dispatch } from '../../shared/dispatch/dispatcher.ts';
 import type { Task } from '../../shared/dispatch/platform.ts';
 import { runTask } from '../../shared/dispatch/tasks.ts';
-import { MAX_POKES_PER_COMMIT, MAX_POKES_PER_SECOND } from '../../shared/lib/limits.ts';
+import { MAX_POKED_WORKERS, MAX_POKES_PER_COMMIT } from '../../shared/lib/limits.ts';
 import { webIds, webTimer } from '../../shared/lib/web-ports.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import { advanceClock, advanceClockTo, shareClock } from '../support/clock.ts';
@@ -156,15 +156,15 @@ describe('where the clock is coarse', () => {
 });
 
 describe('a producer', () => {
-  test('W.1: pokes a few workers per commit and per second, and leaves the rest to the dispatcher', async () => {
+  test('W.1: pokes a few workers per commit and at a time, and leaves the rest to the dispatcher', async () => {
     const now = Date.now();
     const deps = app.deps({ clock: { now: () => now } });
     afterCommit(deps, { queues: ['a', 'a'] });
     expect([app.launched.length, app.wakes]).toEqual([2, []]);
     afterCommit(deps, { queues: 'a'.repeat(30).split('') });
     expect([app.launched.length, app.wakes]).toEqual([2 + MAX_POKES_PER_COMMIT, [now]]);
-    for (const _ of Array.from({ length: 20 })) afterCommit(deps, { queues: ['b'] });
-    expect(app.launched).toHaveLength(MAX_POKES_PER_SECOND);
+    for (const _ of Array.from({ length: 99 })) afterCommit(deps, { queues: ['b'] });
+    expect(app.launched).toHaveLength(MAX_POKED_WORKERS);
   });
 
   test('W.5: its worker sets the clock to the end of the lease before it claims', async () => {

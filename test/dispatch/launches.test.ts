@@ -52,7 +52,7 @@ describe('W.1 the dispatcher launches the difference', () => {
     expect(lab.ran).toEqual([BATCH_SIZE, BATCH_SIZE, 1]);
     await add('batches', 100);
     await pool.query(
-      `select from leasehold.claim('batches', 'w', gen_random_uuid(), p_limit => 10)`,
+      `select from leasehold.claim('batches', 'w', gen_random_uuid(), p_limit => 10, p_worker_id => gen_random_uuid())`,
     );
     expect(await launched()).toEqual({ batches: MAX_CONCURRENCY - 1 });
   });
@@ -85,13 +85,17 @@ describe('W.3 S1.15 no queue starves', () => {
     expect(await launched()).toEqual({ b: 1 });
   });
 
-  test('while the workers of producers exceed maxConcurrency, a queue without a worker gets one', async () => {
+  test('while the workers of producers exceed the default of maxConcurrency, a queue without a worker gets one', async () => {
     await add('a', MAX_CONCURRENCY + 2);
     for (let poke = 0; poke <= MAX_CONCURRENCY; poke += 1)
       await pool.query(`select from leasehold.claim('a', 'poked', gen_random_uuid())`);
     await add('b', 3);
-    expect(await launched()).toEqual({ b: 1 });
+    // Claims would reject a worker beyond a limit that the app has set.
     expect(await launched()).toEqual({});
+    const config = { ...lab.deps().config, maxConcurrency: undefined };
+    const byDefault = { config, platform: { maxConcurrency: MAX_CONCURRENCY } };
+    expect((await poll(byDefault)).launches).toEqual({ b: 1 });
+    expect((await poll(byDefault)).launches).toEqual({});
   });
 
   test('with fewer slots than queues, a weighted lot decides', async () => {

@@ -2,12 +2,13 @@
 import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
+import { afterCommit } from '../../shared/dispatch/dispatcher.ts';
 import { runTask } from '../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
 import { createRegistry } from '../../shared/jobs/registry.ts';
-import { MAX_POKES_PER_COMMIT } from '../../shared/lib/limits.ts';
+import { MAX_POKED_WORKERS, MAX_POKES_PER_COMMIT } from '../../shared/lib/limits.ts';
 import type { Overrides } from '../routes/support/app-harness.ts';
-import { BATCH_SIZE, createLab } from './support/lab.ts';
+import { BATCH_SIZE, createLab, MAX_CONCURRENCY } from './support/lab.ts';
 
 const lab = await createLab();
 const { app, pool, clock, add, poll } = lab;
@@ -46,6 +47,72 @@ describe('W.1 C.4 a producer', () => {
       true,
       true,
     ]);
+  });
+});
+
+describe('M.4 jobs that are added one by one', () => {
+  /** Pokes a worker for a job that runs until `end`. Resolves when it runs, or when the worker has left. */
+  async function startJob(end: Promise<void>, overrides?: Overrides) {
+    const started = Promise.withResolvers<boolean>();
+    const run = () => (started.resolve(true), end);
+    const handlers = createRegistry([
+      defineJob({ queue: 'a', type: 't', schema: z.unknown(), run }),
+    ]);
+    await add('a');
+    const done = runTask(lab.deps({ handlers, ...overrides }), POKE);
+    return { done, runs: await Promise.race([started.promise, done.then(() => false)]) };
+  }
+
+  test.each([
+    [4, 4, true],
+    [undefined, 40, false],
+  ])('with maxConcurrency %s, %i of 40 run; dispatcher: %s', async (maxConcurrency, most, asks) => {
+    const end = Promise.withResolvers<void>();
+    const config = { ...lab.deps().config, maxConcurrency };
+    const jobs = [];
+    while (jobs.length < 40) jobs.push(await startJob(end.promise, { config }));
+    end.resolve();
+    await Promise.all(jobs.map(({ done }) => done));
+    expect([jobs.filter(({ runs }) => runs).length, isDispatchAsked()]).toEqual([most, asks]);
+  });
+
+  test('leave the last slot to a queue that waits', async () => {
+    await add('a', MAX_CONCURRENCY - 1);
+    await poll();
+    await lab.arrive(MAX_CONCURRENCY - 1);
+    await add('b', 1, { payload: 'b' });
+    await post('a', 1);
+    await lab.work();
+    expect([lab.ran, isDispatchAsked()]).toEqual([[], true]);
+    await poll();
+    await lab.work();
+    expect(lab.ran).toEqual(['b']);
+  });
+
+  test('need no dispatcher at 20 a second, also if their workers run in other processes', () => {
+    const deps = lab.deps();
+    for (let job = 0; job < 200; job += 1) {
+      afterCommit(deps, { queues: ['a'] });
+      clock.jump(50);
+    }
+    expect([app.launched.length, isDispatchAsked()]).toEqual([200, false]);
+  });
+
+  test('count against the pokes of their process for as long as they run in it', async () => {
+    const dispatcher = { ...lab.deps().dispatcher, pokes: [] };
+    const deps = lab.deps({ dispatcher });
+    const countPokes = (commits: number): number => {
+      for (let commit = 0; commit < commits; commit += 1) afterCommit(deps, { queues: ['a'] });
+      return app.launched.splice(0).length;
+    };
+    const end = Promise.withResolvers<void>();
+    countPokes(1);
+    const { done } = await startJob(end.promise, { dispatcher });
+    clock.jump(2000);
+    const meanwhile = countPokes(99);
+    end.resolve();
+    await done;
+    expect([meanwhile, countPokes(99)]).toEqual([MAX_POKED_WORKERS - 1, 1]);
   });
 });
 

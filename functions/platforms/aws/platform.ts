@@ -63,9 +63,10 @@ export function parseWorkEvent(event: unknown): WorkEvent | undefined {
 /** Lowers `maxConcurrency` to the workers' part of the quota. In a small account, producers leave all launches to the dispatcher. */
 export function fitIntoQuota(config: Config, quota: number): Config {
   const most = Math.max(1, Math.floor(quota * WORKERS_SHARE));
+  const fits = (config.maxConcurrency ?? DEFAULT_MAX_CONCURRENCY) <= most;
   return {
     ...config,
-    maxConcurrency: Math.min(config.maxConcurrency ?? DEFAULT_MAX_CONCURRENCY, most),
+    maxConcurrency: fits ? config.maxConcurrency : most,
     insertPokes: config.insertPokes && most >= DEFAULT_MAX_CONCURRENCY,
   };
 }

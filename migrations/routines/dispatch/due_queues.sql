@@ -25,7 +25,7 @@
 --                  paused
 --   expired        leases among them, capped
 --   startable      those of them that the concurrency limit allows now
---   workers        claims whose jobs still run, capped. Claims whose ids end in the same four bytes are of one worker
+--   workers        the slots in use, capped: one per running job, but only one for all jobs with the same worker_id
 --   launching      workers that are on their way
 --   is_limited     whether the queue has a concurrency limit
 --   oldest_due_at, weight and delivery
@@ -92,9 +92,9 @@ begin
     ) head
   ) heads (due, expired, oldest_due_at)
   cross join lateral (
-    select count(*)::int, count(distinct substring(uuid_send(lease.claim_id) from 13))::int
+    select count(*)::int, count(distinct lease.slot_id)::int
     from (
-      select s.claim_id
+      select s.slot_id
       from leasehold.running_leases(live.queue, v_now, f) s
       where ours.served and s.claim_id is not null -- without one, the job was quarantined and does not run
       limit greatest(p_per_queue, q.concurrency)

@@ -20,7 +20,7 @@
 --   lock_by_lane.sql    the loop that chooses one job after another, if the queue has more than plain work
 --   priorities.sql      which lane goes first
 --   expired_leases.sql  when an expired lease goes first, and which recovered jobs a worker may take
---   queues/limits.sql   concurrency and rate limits
+--   queues/limits.sql   concurrency and rate limits, and the app's maxConcurrency
 --   jobs/expire.sql     jobs that are too late
 --   jobs/cancel.sql     children whose ancestor was cancelled
 --   claim_floors.sql    keeps claims fast while vacuum cannot clean the index. A healthy database never needs it
@@ -38,6 +38,10 @@
 --   p_launch_id        the launch that has started this worker. It has arrived now: see leasehold.add_launches
 --   p_recovered        which recovered jobs the caller can take: none, not_last (not on their last attempt) or any (default). See
 --                      leasehold.may_take
+--   p_worker_id        a UUID for a worker that runs one handler at a time. All its leases take one slot (default: one each)
+--   p_max_concurrency  1 or more: how many slots the queues of p_served have together (default: no limit)
+--   p_served           a JSON array with the queues that share these slots (default: all)
+--   p_spare_only       true: take only slots that the due jobs of the other queues don't need
 --
 -- Returns the jobs, or no row: nothing is due, the queue is paused, or a limit is reached. note comes from a person who sent
 -- the job back. Raises LH001. An error of class 22, 23, 54, P0 or XX comes from the data of one job: call
@@ -55,7 +59,11 @@ create or replace function leasehold.claim(
   p_seconds_per_job double precision default null,
   p_environment text default null,
   p_launch_id uuid default null,
-  p_recovered text default null
+  p_recovered text default null,
+  p_worker_id uuid default null,
+  p_max_concurrency int default null,
+  p_served jsonb default null,
+  p_spare_only boolean default null
 )
 returns setof leasehold.claimed_job
 language plpgsql
@@ -79,6 +87,7 @@ declare
     when p_limit is null or p_limit not between 1 and 100 then 'limit: must be between 1 and 100'
     when p_seconds_per_job not between 0.001 and 3600 then 'seconds_per_job: must be between 0.001 and 3600'
     when p_recovered not in ('none', 'not_last', 'any') then 'recovered: must be none, not_last or any'
+    when p_max_concurrency < 1 then 'max_concurrency: must be 1 or more'
   end;
   -- A claim reads up to this many entries of the claim index per job, although vacuum keeps it clean.
   v_entries_per_job constant int := 4;
@@ -90,6 +99,7 @@ declare
   v_entries_before bigint;
   v_dead_entries bigint;
   v_unused text;
+  v_slots int;
   -- Where the locked rows are, and since when they are due.
   v_ctids tid[];
   v_run_ats timestamptz[];
@@ -108,6 +118,12 @@ begin
   -- Two calls with the same claim id run one after the other. "if" is cheaper than "perform", which runs a whole query.
   if not pg_try_advisory_xact_lock(uuid_hash_extended(p_claim_id, 0)) then
     perform pg_advisory_xact_lock(uuid_hash_extended(p_claim_id, 0));
+  end if;
+  if p_max_concurrency is not null then
+    v_slots := leasehold.slots_left(p_queue, p_worker_id, p_max_concurrency, p_served, p_spare_only);
+    if p_worker_id is null and v_slots > 0 then
+      p_limit := least(p_limit, v_slots);
+    end if;
   end if;
   v_now := clock_timestamp();
   v_entries_before := pg_stat_get_xact_tuples_returned('leasehold.job_state_claim'::regclass);
@@ -136,7 +152,7 @@ begin
     -- This transaction has added the first job itself.
     return query
     select * from leasehold.claim(p_queue, p_owner, p_claim_id, p_lease_seconds, p_lease_at_most, p_limit, p_seconds_per_job,
-      p_recovered => p_recovered);
+      null, null, p_recovered, p_worker_id, p_max_concurrency, p_served, p_spare_only);
     return;
   end if;
 
@@ -149,6 +165,10 @@ begin
     if found or exists (select from leasehold.claimed_leases(p_claim_id, p_owner, leasehold.lane('leased'))) then
       return;
     end if;
+  end if;
+  -- Only now, because a repeat gets its leases also if they have taken the last slot.
+  if v_slots <= 0 then
+    return;
   end if;
 
   if q.key_mode is not distinct from 'fair' and leasehold.check_left_tenants(p_queue, p_owner) then
@@ -178,7 +198,8 @@ begin
       v_deadline := v_now + q.timeout_seconds * interval '1 second';
       update leasehold.job_state s
       set lane = leasehold.lane('leased'), run_at = v_until, fencing_token = r.token, attempt = r.attempt, owner = p_owner,
-        claim_id = p_claim_id, started_at = v_now, run_deadline_at = v_deadline, lease_seconds = q.lease_seconds
+        claim_id = p_claim_id, started_at = v_now, run_deadline_at = v_deadline, lease_seconds = q.lease_seconds,
+        worker_id = p_worker_id
       where s.ctid = r.tid;
       insert into leasehold.job_events (job_id, at, since, run_at, fencing_token, attempt, type, actor)
       values (r.job_id, v_now, r.run_at, v_until, r.token, r.attempt, 'claimed', p_owner);
@@ -217,7 +238,7 @@ begin
   if v_ctids is not null then
     return query
     select * from leasehold.start_leases(
-      v_ctids, v_run_ats, leasehold.lane('leased'), p_owner, p_claim_id, q.lease_seconds, q.timeout_seconds
+      v_ctids, v_run_ats, leasehold.lane('leased'), p_owner, p_claim_id, q.lease_seconds, q.timeout_seconds, p_worker_id
     );
     if q.plain_from is distinct from '-infinity' or q.has_floors then
       perform leasehold.lower_lease_floor(p_queue, v_now, q.lease_seconds);
@@ -260,7 +281,8 @@ create or replace function leasehold.start_leases(
   p_owner text,
   p_claim_id uuid,
   p_lease_seconds int,
-  p_run_seconds int
+  p_run_seconds int,
+  p_worker_id uuid default null
 )
 returns setof leasehold.claimed_job
 language plpgsql
@@ -276,7 +298,8 @@ begin
   with taken as (
     update leasehold.job_state s
     set lane = p_lane, run_at = v_until, fencing_token = s.fencing_token + 1, attempt = s.attempt + 1, owner = p_owner,
-      claim_id = p_claim_id, started_at = v_now, run_deadline_at = v_deadline, lease_seconds = p_lease_seconds
+      claim_id = p_claim_id, started_at = v_now, run_deadline_at = v_deadline, lease_seconds = p_lease_seconds,
+      worker_id = p_worker_id
     from (select unnest(p_ctids), unnest(p_run_ats)) l (tid, run_at)
     where s.ctid = l.tid
     returning s.job_id, s.fencing_token, s.attempt, s.home_lane, s.manual_retries, s.note, s.lease_expiries, l.run_at as since

@@ -303,17 +303,17 @@ create or replace function leasehold.running_leases(
   p_floors leasehold.claim_floors,
   p_limit int default null
 )
-returns table (job_id uuid, run_at timestamptz, claim_id uuid, lease_seconds int)
+returns table (job_id uuid, run_at timestamptz, claim_id uuid, lease_seconds int, slot_id uuid)
 language sql
 stable
 as $$
-  select s.job_id, s.run_at, s.claim_id, s.lease_seconds
+  select s.job_id, s.run_at, s.claim_id, s.lease_seconds, coalesce(s.worker_id, s.job_id)
   from unnest((p_floors).early_leases) l (job_id)
   cross join lateral (select x.* from leasehold.job_state x where x.job_id = l.job_id offset 0) s
   where s.lane = leasehold.lane('leased') and s.run_at > p_now and s.run_at < (p_floors).lease_floor
   union all
   (
-    select s.job_id, s.run_at, s.claim_id, s.lease_seconds
+    select s.job_id, s.run_at, s.claim_id, s.lease_seconds, coalesce(s.worker_id, s.job_id)
     from leasehold.job_state s
     where s.queue = p_queue and s.lane = leasehold.lane('leased')
       and s.run_at >= greatest(p_now + interval '1 microsecond', (p_floors).lease_floor)

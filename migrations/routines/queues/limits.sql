@@ -50,6 +50,51 @@ begin
 end
 $$;
 
+-- leasehold.slots_left: how many slots of an app's maxConcurrency a claim may take; zero or less: none. leasehold.claim explains
+-- the arguments. A worker that still has a lease keeps its slot. Pull queues take none. Internal.
+-- There is one lock for the database, because two versions of an app may serve different lists of queues. It comes before the
+-- lock of a queue. The count uses no floors, because they can miss a lease. Raises LH001 as leasehold.starts_left does.
+create or replace function leasehold.slots_left(
+  p_queue text,
+  p_worker_id uuid,
+  p_max_concurrency int,
+  p_served jsonb,
+  p_spare_only boolean
+)
+returns int
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+  v_now timestamptz;
+  v_left int;
+  v_has_slot boolean;
+begin
+  if current_setting('transaction_isolation') <> 'read committed' then
+    raise exception using errcode = 'LH001', message = 'max_concurrency: needs the isolation level read committed';
+  end if;
+  perform pg_advisory_xact_lock(leasehold.key_lock_id('slots', '', ''));
+  v_now := clock_timestamp();
+  select p_max_concurrency - count(distinct s.slot_id), bool_or(s.slot_id = p_worker_id)
+  into v_left, v_has_slot
+  from leasehold.live_queues() live (queue)
+  cross join lateral leasehold.running_leases(live.queue, v_now, null) s
+  where leasehold.is_served(live.queue, (select q.delivery from leasehold.queues q where q.name = live.queue), p_served)
+    and s.claim_id is not null; -- without one, the job was quarantined and does not run
+  if v_has_slot then
+    return 1;
+  end if;
+  if p_spare_only and v_left > 0 then
+    -- With p_served, due_queues would refresh floors, and so lock other queues.
+    select v_left - coalesce(sum(d.startable), 0)
+    into v_left
+    from leasehold.due_queues(null, v_left) d
+    where d.queue <> p_queue and leasehold.is_served(d.queue, d.delivery, p_served);
+  end if;
+  return v_left;
+end
+$$;
+
 -- leasehold.record_starts: counts new starts towards the rate limit of their queue. The caller has called starts_left. Internal.
 create or replace function leasehold.record_starts(p_queue text, p_starts int) returns void
 language plpgsql

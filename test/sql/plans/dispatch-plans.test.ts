@@ -7,6 +7,30 @@ import { pagesOf } from '../support/plan-rules.ts';
 const db = await createTestDatabase({ clock: 'real' });
 afterAll(() => db.drop());
 
+test('M.4 a claim with maxConcurrency reads no backlog', async () => {
+  const client = await db.pool.connect();
+  const countPages = async (hundreds: number): Promise<number> => {
+    await client.query(
+      `select leasehold.enqueue_batch((
+         select jsonb_agg(jsonb_build_object('id', leasehold.new_job_id(), 'queue', 'b', 'type', 't', 'payload', m))
+         from generate_series(1, 100) m
+       ), 'test') from generate_series(1, ${hundreds}) n`,
+    );
+    await client.query('vacuum analyze');
+    const text = `select * from leasehold.claim('b', 'w', gen_random_uuid(), p_max_concurrency => 9, p_spare_only => true)`;
+    await client.query(text);
+    return pagesOf(await explain(client, text, []));
+  };
+  try {
+    const before = await countPages(10);
+    // 10,000 more jobs fill more than 100 pages.
+    expect(await countPages(100)).toBeLessThan(before + 20);
+  } finally {
+    await client.query('truncate leasehold.job_state');
+    client.release();
+  }
+});
+
 test('W.1 leasehold.due_queues reads a bounded number of leases, and no expired launch', async () => {
   const client = await db.pool.connect();
   try {

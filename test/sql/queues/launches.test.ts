@@ -19,8 +19,9 @@ beforeEach(async () => {
 const launch = (queue = 'q') => ({ queue, launch_id: randomUUID() });
 const addLaunches = async (launches: readonly object[], seconds = 600) =>
   (await callSql(sql, 'add_launches', { launches, seconds }))[0]?.add_launches;
-const claim = (more: { limit?: number; lease_seconds?: number; launch_id?: string } = {}) =>
-  callSql(sql, 'claim', { queue: 'q', owner: 'w', claim_id: randomUUID(), ...more });
+const claim = (
+  more: { limit?: number; lease_seconds?: number; launch_id?: string; worker_id?: string } = {},
+) => callSql(sql, 'claim', { queue: 'q', owner: 'w', claim_id: randomUUID(), ...more });
 const readQueue = async () => (await callSql(sql, 'due_queues', { limit: 9, per_queue: 9 }))[0];
 const hold = async (holder: string, seconds = 600, served = ['q']) =>
   (await callSql(sql, 'hold_dispatcher', { served, holder, seconds }))[0]?.hold_dispatcher;
@@ -57,9 +58,9 @@ describe('W.1 leasehold.add_launches', () => {
   });
 });
 
-test('W.1 leasehold.due_queues counts one worker per claim, and the jobs that the concurrency limit lets start', async () => {
+test('W.1 leasehold.due_queues counts each worker once, and the jobs that the concurrency limit lets start', async () => {
   for (let job = 0; job < 6; job += 1) await addJob(sql, { queue: 'q' });
-  await claim({ limit: 2, lease_seconds: 600 });
+  await claim({ limit: 2, lease_seconds: 600, worker_id: randomUUID() });
   const { job_id: jobId } = await claimJob(sql, 'q');
   expect(await readQueue()).toMatchObject({ due: 3, startable: 3, workers: 2, is_limited: false });
   await pool.query('update leasehold.queues set concurrency = 4');

@@ -46,11 +46,11 @@ test.each([
 test.each([
   [10, undefined, 4, false],
   [10, 2, 2, false],
-  [250, undefined, 100, true],
+  [250, undefined, undefined, true],
   [1000, 800, 400, true],
   [Infinity, 800, 800, true],
 ])(
-  'W.1: with a quota of %d and a maxConcurrency of %s, %i workers run, and producers poke: %s',
+  'W.1: with a quota of %d and a maxConcurrency of %s, the limit is %s, and producers poke: %s',
   (quota, wanted, maxConcurrency, insertPokes) => {
     const config = parseConfig({}, wanted === undefined ? {} : { maxConcurrency: wanted });
     expect(fitIntoQuota(config, quota)).toMatchObject({ maxConcurrency, insertPokes });
