@@ -14,6 +14,7 @@ import type {
   Transaction,
   Transactional,
 } from '../shared/database/transaction.ts';
+import { armBesideEnqueue } from '../shared/dispatch/crash-alarm.ts';
 import { afterCommit } from '../shared/dispatch/dispatcher.ts';
 import type { DispatchDeps } from '../shared/dispatch/platform.ts';
 import type { RunDueOptions, RunDueResult } from '../shared/dispatch/run-due.ts';
@@ -305,8 +306,9 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
     const jobs = await Promise.all(requests.map((request) => request['~newJob']()));
     if (jobs.length === 0) return [];
     return await addThrough(ports.enqueueHooks, jobs, async (all) => {
+      const crashAlarm = armBesideEnqueue(deps, all);
       const added = await explainMissingTables(enqueueBatch(deps.sql, { jobs: all, ...APP }));
-      await createStart(ports, deps)({ added });
+      await createStart(ports, deps)({ added, crashAlarm });
       return added.map(toEnqueued);
     });
   };
@@ -422,13 +424,14 @@ function createAdders(
       return await addThrough(ports.enqueueHooks, [newJob], async ([one]) => {
         const sql = guard(deps.sql);
         const { enqueueTogether } = deps.platform;
+        const crashAlarm = armBesideEnqueue(deps, [one as NewJob]);
         // A guard is for one running job, and another transaction may hold an id that the app has chosen.
         const added = await explainMissingTables(
           enqueueTogether && sql === deps.sql && args[1]?.id === undefined
             ? enqueueTogether(one as NewJob)
             : enqueue(sql, { job: one as NewJob, ...APP }),
         );
-        await createStart(ports, deps)({ added: [added] });
+        await createStart(ports, deps)({ added: [added], crashAlarm });
         return toEnqueued(added);
       });
     },

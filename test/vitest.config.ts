@@ -48,7 +48,7 @@ const RELEASE = [
   'test/jobs/largest-batches.test.ts',
   ...inFolders('sql/plans', 'simulation', 'broker', 'accept'),
   'test/apps/faults.test.ts',
-  'test/{acceptance/chat,output/long-chat}.test.ts',
+  'test/{acceptance/chat,acceptance/hints,output/long-chat}.test.ts',
   'test/examples/chat-providers.test.ts',
   // The package beside other tools and versions, which a change of behaviour rarely breaks.
   'test/recipes/{app-tests,migration-tools,sentry,supabase,vite}.test.ts',

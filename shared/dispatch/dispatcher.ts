@@ -16,6 +16,7 @@
  * - `tasks.ts`: what a launched invocation does. It connects the worker of `shared/worker/` to the database.
  * - `loop.ts`: the platform of a process that runs its jobs itself, for `start` and `runDue`.
  * - `declarations.ts` and `upkeep.ts`: the rest of a tick. It writes the code's schedules and limits, and deletes old data.
+ * - `crash-alarm.ts`: the wake-up that finds the job of a poked worker that has died.
  * - `alarm-clock.ts`: a clock on top of one alarm, for durable objects.
  * - `api.ts`: the HTTP calls that wake the service or check it.
  */
@@ -60,7 +61,7 @@ const MAX_CHORE_ROWS = 100;
 const ACTOR = 'dispatcher';
 
 export function createDispatchState(): DispatchState {
-  return { tickAt: 0, changedAt: 0, relayedAt: 0, pokes: [] };
+  return { tickAt: 0, crashAlarms: [], armedAt: 0, changedAt: 0, relayedAt: 0, pokes: [] };
 }
 
 /** What the wake-ups after a commit need. They don't use the database. */
@@ -114,9 +115,13 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   const wakeAt =
     changed.dispatch === true || pokes.length < wanted.length ? Math.min(now, firstAt) : firstAt;
   if (wakeAt < Infinity) platform.waitUntil(setClock(deps, wakeAt));
-  if (pokes.length === 0) return;
+  const { crashAlarm } = changed;
+  if (pokes.length === 0) return crashAlarm && platform.waitUntil(crashAlarm);
+  const launching =
+    crashAlarm?.then((alarm_at) => platform.launch(pokes.map((poke) => ({ ...poke, alarm_at })))) ??
+    platform.launch(pokes);
   platform.waitUntil(
-    platform.launch(pokes).catch(async (error: unknown) => {
+    launching.catch(async (error: unknown) => {
       log.warn('worker_start_failed', errorFields(error));
       await setClock(deps, clock.now());
     }),
@@ -138,17 +143,18 @@ type ClockDeps = Pick<DispatchDeps, 'log' | 'timer'> & {
 
 /**
  * Sets the clock, and logs a failure: the safety sweep then finds the work. It tries twice, because a durable object that moves
- * or gets new code fails its running calls.
+ * or gets new code fails its running calls. Returns whether the clock has the time.
  */
 export async function setClock(
   { log, timer, platform }: ClockDeps,
   time: number,
   keep?: boolean,
-): Promise<void> {
+): Promise<boolean> {
   const asked = await waitAtMost(timer, WAKE_TIMEOUT_MS, () =>
     platform.wakeAt(time, keep).catch(() => platform.wakeAt(time, keep)),
   );
   if (asked.kind !== 'value') log.warn('wake_failed', waitFields(asked));
+  return asked.kind === 'value';
 }
 
 /**

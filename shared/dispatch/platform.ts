@@ -15,7 +15,13 @@ import type { RecoveredJobs } from '../worker/worker.ts';
 /** What one invocation is started for. A task is only a hint: it may get lost, or arrive twice. */
 export type Task =
   /** Runs jobs of a queue in one slot. With a `launch_id`, the dispatcher has sent it. Without one, it is a producer's poke. */
-  | { readonly task: 'work'; readonly queue: string; readonly launch_id?: string | undefined }
+  | {
+      readonly task: 'work';
+      readonly queue: string;
+      readonly launch_id?: string | undefined;
+      /** When a crash alarm rings that the producer knows of, in milliseconds since 1970. */
+      readonly alarm_at?: number | undefined;
+    }
   /** `relay` publishes events of the outbox. `upkeep` goes on with charts and retention. */
   | { readonly task: 'relay' | 'upkeep' };
 
@@ -134,6 +140,9 @@ export interface DispatchState {
   tickAt: number;
   /** When a tick is needed even if no job is due, because another version of the code may be gone by then. */
   recheckAt?: number;
+  /** When the crash alarms ring that the clock has confirmed, and when a producer last asked for one. */
+  crashAlarms: readonly number[];
+  armedAt: number;
   /** When the event log last grew, or work fell due. */
   changedAt: number;
   logEnd?: string | null;

@@ -2,7 +2,6 @@
 import { callRow, callSql, callValue, queryClaim, underLease } from '../database/call-sql.ts';
 import { ensureSchema, reportMismatch } from '../database/schema.ts';
 import { reportUnlisted } from '../jobs/registry.ts';
-import { waitAtMost } from '../lib/async.ts';
 import { errorFields } from '../lib/errors.ts';
 import { MAX_WAKE_QUEUES, PUBLISH_ATTEMPTS, RELAY_LEASE_SECONDS } from '../lib/limits.ts';
 import type { RelayReport } from '../outbox/relay.ts';
@@ -20,14 +19,11 @@ import type {
 } from '../worker/store.ts';
 import { Worker } from '../worker/worker.ts';
 import type { WorkerOptions } from '../worker/worker.ts';
+import { armAfterClaim, armBeforeClaim } from './crash-alarm.ts';
 import { afterCommit, setClock, trackPoke } from './dispatcher.ts';
 import type { DispatchDeps, Task } from './platform.ts';
 import { runUpkeep } from './upkeep.ts';
 
-const DEFAULT_LEASE_SECONDS = 30;
-
-/** A poked worker waits at most this long for the clock before it claims. */
-const ARM_MS = 1000;
 /** A job of this age is not the one that a poke was sent for. It may have been added by SQL, without a wake-up. */
 const OLD_JOB_MS = 10_000;
 
@@ -71,6 +67,7 @@ export async function runWork(
   task: {
     readonly queue: string;
     readonly launch_id?: string | undefined;
+    readonly alarm_at?: number | undefined;
     readonly owner?: string;
   },
 ): Promise<EndedJob[]> {
@@ -79,19 +76,9 @@ export async function runWork(
   const isPoke = launchId === undefined && task.owner === undefined;
   const ended: EndedJob[] = [];
   const failures: unknown[] = [];
-  // If this invocation dies right after its claim, the job must run again when its lease ends. The dispatcher sets the clock
-  // for the workers that it has launched. Any other worker sets it first, and again if it gets a shorter lease.
-  const leaseSeconds = handlers.getQueue(queue)?.leaseSeconds ?? DEFAULT_LEASE_SECONDS;
-  let armedAt = launchId === undefined ? clock.now() + leaseSeconds * 1000 + 2 * ARM_MS : 0;
-  // A crash is rare, so no dispatcher stays for it where the clock is coarse.
-  const arm = (time: number): Promise<void> =>
-    setClock(deps, Math.max(time, clock.now() + 2 * (platform.stayMs ?? 0)), true);
-  if (armedAt > 0) {
-    const arming = arm(armedAt);
-    platform.waitUntil(arming);
-    await waitAtMost(deps.timer, ARM_MS, () => arming);
-  }
+  let isOld = false;
   let endPoke: (() => void) | undefined;
+  if (launchId === undefined) await armBeforeClaim(deps, queue, task.alarm_at);
   const worker = createWorker(deps, {
     ...task,
     worker_id: deps.ids.uuidv7(),
@@ -105,11 +92,12 @@ export async function runWork(
     onClaim: (job) => {
       if (isPoke) endPoke ??= trackPoke(deps);
       const claimedAt = job.run_deadline_at.getTime() - Number(job.run_remaining_ms);
-      if (isPoke && claimedAt - job.created_at.getTime() > OLD_JOB_MS)
-        afterCommit(deps, { dispatch: true });
-      const endsAt = clock.now() + Number(job.lease_remaining_ms);
-      if (endsAt + 3 * ARM_MS < armedAt) platform.waitUntil(arm((armedAt = endsAt)));
+      isOld = claimedAt - job.created_at.getTime() > OLD_JOB_MS;
+      if (isPoke && isOld) afterCommit(deps, { dispatch: true });
+      if (launchId === undefined) armAfterClaim(deps, Number(job.lease_remaining_ms));
     },
+    // Any other slot returns to the dispatcher, or a backlog of jobs with steps would keep it from other queues.
+    handsOver: () => isPoke && !isOld,
     onEnd: (job, outcome) => ended.push({ ...outcome, job }),
     onClaimError: (error) => failures.push(error),
   });
@@ -133,6 +121,8 @@ export interface SqlWorkerOptions extends Omit<
   /** For the worker of an invocation: all its leases take one slot. */
   readonly worker_id?: string;
   readonly onClaim?: (first: ClaimedJob) => void;
+  /** Whether a job that has paused between two steps gets its next worker by a poke. */
+  readonly handsOver?: () => boolean;
   readonly onEnd?: WorkerOptions['onEnd'];
   /** Default: logs the error, and lets the dispatcher try again. */
   readonly onClaimError?: WorkerOptions['onClaimError'];
@@ -160,7 +150,8 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
           outcome.outcome === 'dead' ||
           job.ordering_key !== null ||
           'parent_id' in job.headers;
-        if (dispatch || runAt) afterCommit(deps, { dispatch, runAt: runAt ? [runAt] : [] });
+        if (outcome.isPaused && options.handsOver?.()) afterCommit(deps, { queues: [job.queue] });
+        else if (dispatch || runAt) afterCommit(deps, { dispatch, runAt: runAt ? [runAt] : [] });
         options.onEnd?.(job, outcome);
       },
     },

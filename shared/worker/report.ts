@@ -51,6 +51,8 @@ export interface RunOutcome {
   readonly resultProblem?: string;
   /** The database has said that another job may start now. */
   readonly moreDue?: true;
+  /** The job waits for nothing but an invocation with time and steps left. */
+  readonly isPaused?: true;
 }
 
 export interface ReportInput extends WaitPorts {
@@ -104,8 +106,10 @@ export async function report(input: ReportInput, ending: Ending): Promise<RunOut
       }
       case 'released':
         return await send('release', { ...lease, reason: ending.reason }, 'released');
-      case 'paused':
-        return await send('pause', lease, 'suspended');
+      case 'paused': {
+        const end = await send('pause', lease, 'suspended');
+        return end.outcome === 'suspended' ? { ...end, isPaused: true } : end;
+      }
       // The database knows these already, or they are no longer ours to report.
       case 'suspended':
         return toOutcome(log, { outcome: 'pending', run_at: ending.runAt }, 'suspended');

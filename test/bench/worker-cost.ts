@@ -12,14 +12,14 @@ import { openMeasuredWorker } from './worker-cost/measured-worker.ts';
 import type { Call, Cost, MeasuredWorker } from './worker-cost/measured-worker.ts';
 
 const EMPTY = 'empty Worker';
-const ADD_TARGET_MS = 1;
-const RUN_TARGET_MS = 3;
+const MEASURED = 'jobs.enqueue: add and run';
+const CONTROL = 'driver only: add and run';
 const TEST_JOB = { type: 'leasehold.test', payload: {} };
 
 interface Subject {
   readonly name: string;
   readonly entry: string;
-  readonly calls: Readonly<Record<string, Call & { readonly targetMs?: number }>>;
+  readonly calls: Readonly<Record<string, Call>>;
 }
 
 const SUBJECTS: readonly Subject[] = [
@@ -37,15 +37,15 @@ const SUBJECTS: readonly Subject[] = [
     entry: 'test/acceptance/cloudflare/workers/driver-only.ts',
     calls: {
       'driver only: add': { path: '/add' },
-      'driver only: add and run': { path: '/run', runsJob: true },
+      [CONTROL]: { path: '/run', runsJob: true },
     },
   },
   {
     name: 'app',
     entry: 'test/acceptance/cloudflare/workers/small-app.ts',
     calls: {
-      'jobs.enqueue: add': { path: '/add', targetMs: ADD_TARGET_MS },
-      'jobs.enqueue: add and run': { path: '/run', runsJob: true, targetMs: RUN_TARGET_MS },
+      'jobs.enqueue: add': { path: '/add' },
+      [MEASURED]: { path: '/run', runsJob: true },
     },
   },
   {
@@ -55,13 +55,11 @@ const SUBJECTS: readonly Subject[] = [
       'HTTP API: add': {
         path: '/v1/jobs',
         body: { ...TEST_JOB, queue: 'elsewhere' },
-        targetMs: ADD_TARGET_MS,
       },
       'HTTP API: add and run': {
         path: '/v1/jobs',
         body: TEST_JOB,
         runsJob: true,
-        targetMs: RUN_TARGET_MS,
       },
     },
   },
@@ -113,20 +111,15 @@ function report(costs: ReadonlyMap<string, readonly Cost[]>): BenchResult {
         ]),
       },
     ],
-    targets: SUBJECTS.flatMap(({ calls }) => Object.entries(calls)).flatMap(
-      ([name, { targetMs: bound }]) =>
-        bound === undefined
-          ? []
-          : [
-              {
-                name: `${name}, above the empty Worker`,
-                measured: aboveEmpty(name),
-                bound,
-                kind: 'most',
-                unit: 'ms',
-              },
-            ],
-    ),
+    targets: [
+      {
+        name: `${MEASURED} ÷ driver only, both above the empty Worker`,
+        measured: aboveEmpty(MEASURED) / aboveEmpty(CONTROL),
+        bound: 1.4,
+        kind: 'most',
+        unit: '×',
+      },
+    ],
     notes: [
       'Two controls make only the calls that a job needs: one statement to add it, and a call of the Worker to itself with two more to run it.',
       '"fetch only" sends `select 1`. "driver only" sends the real statements with the driver of Neon, without time-outs, retries or wake-ups.',

@@ -5,7 +5,7 @@ import { afterAll, beforeEach, describe, expect, test } from 'vitest';
 import { defineJob } from '../../functions/package/index.ts';
 import { describeRoutines, ROUTINES_FILE } from '../../infra/write-routines.ts';
 import { callSql } from '../../shared/database/call-sql.ts';
-import { afterCommit, dispatch } from '../../shared/dispatch/dispatcher.ts';
+import { afterCommit, createDispatchState, dispatch } from '../../shared/dispatch/dispatcher.ts';
 import type { Task } from '../../shared/dispatch/platform.ts';
 import { runTask } from '../../shared/dispatch/tasks.ts';
 import { MAX_POKED_WORKERS, MAX_POKES_PER_COMMIT } from '../../shared/lib/limits.ts';
@@ -174,7 +174,10 @@ describe('a producer', () => {
       const { rows } = await pool.query('select attempt from leasehold.job_state');
       seen.push([Math.round((time - Date.now()) / 10_000), rows]);
     };
-    await runTask(app.deps({ platform: { wakeAt } }), { task: 'work', queue: 'a' });
+    await runTask(app.deps({ platform: { wakeAt }, dispatcher: createDispatchState() }), {
+      task: 'work',
+      queue: 'a',
+    });
     expect(seen).toEqual([[3, [{ attempt: 0 }]]]);
   });
 });

@@ -38,6 +38,7 @@ async function forget(): Promise<void> {
   await app.backgroundDone();
   app.wakes.length = 0;
   app.launched.length = 0;
+  app.deps().dispatcher.crashAlarms = [];
 }
 
 /** The times requested since the last call, in seconds from now, earliest first. */

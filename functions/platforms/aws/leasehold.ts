@@ -202,7 +202,8 @@ export function leasehold<const List extends readonly Job[]>(
       const deps = await core.getDeps();
       const { leasehold: task } = event;
       if (task === 'work') {
-        return await runTask(deps, { task, queue: event.queue, launch_id: event.launch_id });
+        const { queue, launch_id, alarm_at } = event;
+        return await runTask(deps, { task, queue, launch_id, alarm_at });
       }
       if (task === 'relay' || task === 'upkeep') return await runTask(deps, { task });
       await pause(webTimer, event.delay_ms);

@@ -37,6 +37,7 @@ const ownEvent = z.union([
     leasehold: z.literal('work'),
     queue: z.string(),
     launch_id: z.uuid().optional(),
+    alarm_at: z.number().optional(),
     depth,
   }),
   z.object({
@@ -81,7 +82,7 @@ export function createLaunchers(
   { workerFunction, allowsLoops, schedule }: LambdaSettings,
   { clock, config, log }: Pick<DispatchDeps, 'clock' | 'config' | 'log'>,
 ): (event?: WorkEvent) => Launcher {
-  /** The earliest schedule that this container knows of. */
+  /** The last schedule that this container has created. */
   let scheduledAt = 0;
   /** The last dispatcher that this container has invoked, and the time after which that one polls. */
   let invoked = { pollsAt: 0, sent: Promise.resolve() };
@@ -89,7 +90,8 @@ export function createLaunchers(
   return (event) => {
     const next = (event?.depth ?? 0) + 1;
     const room = allowsLoops ? Infinity : MAX_DEPTH - next;
-    let askedFor = 0;
+    // A dispatcher relies on no older request, and so replaces a schedule that got lost.
+    if (event?.leasehold === 'wake' || event?.leasehold === 'tick') scheduledAt = 0;
 
     const invoke = async (fields: object): Promise<void> => {
       const { invokeFunction } = await import('./invoke.ts');
@@ -111,13 +113,9 @@ export function createLaunchers(
       if (schedule === undefined || !config.timedWakes) return;
       const now = clock.now();
       const at = Math.ceil(Math.max(time, now + LEAD_MS) / GRID_MS) * GRID_MS;
-      // An earlier wake-up starts a dispatcher, which asks for the next one. A dispatcher relies on no older request, and so
-      // replaces a schedule that got lost.
-      const isDispatcher = event?.leasehold === 'wake' || event?.leasehold === 'tick';
-      if (isDispatcher ? at === askedFor : now < scheduledAt && scheduledAt <= at) return;
+      if (at === scheduledAt) return;
       await schedule(at);
-      if (isDispatcher) askedFor = at;
-      else scheduledAt = at;
+      scheduledAt = at;
     };
     const endChain = (time: number): Promise<void> => {
       log.warn('loop_limit_reached', {

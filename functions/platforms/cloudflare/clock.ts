@@ -1,6 +1,7 @@
 import * as workers from 'cloudflare:workers';
 
 import { AlarmClock } from '../../../shared/dispatch/alarm-clock.ts';
+import type { AlarmStorage } from '../../../shared/dispatch/alarm-clock.ts';
 import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { Task } from '../../../shared/dispatch/platform.ts';
 import { createStreamResponse } from '../../../shared/history/log.ts';
@@ -11,7 +12,15 @@ import type { WatchRequest } from '../../../shared/output/reader.ts';
 import { createStoredMetrics } from '../../../shared/stats/metrics.ts';
 import type { MetricsCache } from '../../../shared/stats/metrics.ts';
 import { createJsonLogger } from '../../logger.ts';
-import { callWorker, CLOCK, createPlatform, mounted, wakeSoon, WATCH_URL } from './platform.ts';
+import {
+  callWorker,
+  CLOCK,
+  createPlatform,
+  mounted,
+  MUTE_MS,
+  wakeSoon,
+  WATCH_URL,
+} from './platform.ts';
 import type { ClockStub, Isolate, Workers } from './platform.ts';
 import { FEED_FULL_STATUS, parseViewerUrl, toMetricsResult } from './remote.ts';
 import type { MetricsResult } from './remote.ts';
@@ -24,35 +33,74 @@ const DECLARED = 'declared';
 const RUNNER_MS = 15 * 60_000 - 10_000;
 /** The reads of one response fit into the free plan's 50 subrequests. Then the browser sends a new request. */
 const WATCH_READS = 40;
+/** How often the feed reads for a new viewer while isolates are muted. */
+const MUTED_POLL_MS = 500;
 
 /**
  * Wakes your Worker when a job is due. It stores only a few numbers, and your database can sleep meanwhile. If its storage is
  * deleted, it starts again from the database.
  *
- * Objects of this class have one of four roles:
- * - `clock` keeps the time. Each alarm is one poll of the dispatcher. It usually rings to the millisecond, but up to a minute
- *   late when the object moves.
- * - `runner-0`, `runner-1` and so on hold calls of your Worker open while they run jobs. They store nothing.
- * - `feed` reads the event log for all viewers of the board. When it restarts, they reconnect with their last cursor.
- * - `watch-<job id>` reads the output of one job for all who watch it. It stores nothing.
+ * An object has one of four roles, by its name. One class for all of them spares you three exports and migrations.
  *
  * @example export { LeaseholdClock } from 'leasehold/cloudflare';
  */
 export class LeaseholdClock extends DurableObject implements ClockStub {
-  #hub: FeedHub | undefined;
-  #metrics: MetricsCache | undefined;
-  /** What this runner holds, or will hold when its alarm rings. */
-  #tasks: readonly Task[] = [];
+  readonly #clock = new Clock(this.ctx.storage);
+  readonly #runner = new Runner(this.ctx.storage);
+  readonly #feed = new Feed(this.ctx.storage);
+  readonly #watch = new Watch();
+
+  wakeAt(time: number, keep?: boolean): Promise<void> {
+    return this.#clock.wakeAt(time, keep);
+  }
+
+  check(): Promise<void> {
+    return this.#clock.check();
+  }
+
+  run(tasks: readonly Task[]): Promise<boolean> {
+    return this.#runner.run(tasks);
+  }
+
+  changed(): Promise<boolean> {
+    return this.#feed.changed();
+  }
+
+  metrics(options: { readonly fresh: boolean }): Promise<MetricsResult> {
+    return this.#feed.metrics(options);
+  }
+
+  override alarm(): Promise<void> {
+    return (this.ctx.id.name === CLOCK ? this.#clock : this.#runner).alarm();
+  }
+
+  /** Opens a stream for a viewer. Only the Worker can call this, after it has checked the viewer's access. */
+  override fetch({ url }: Request): Promise<Response> {
+    return (url.startsWith(WATCH_URL) ? this.#watch : this.#feed).open(new URL(url));
+  }
+}
+
+/**
+ * `clock` keeps the time. Each alarm is one poll of the dispatcher. It usually rings to the millisecond, but up to a minute
+ * late when the object moves.
+ */
+class Clock {
+  readonly #storage: AlarmStorage;
+  readonly #clock: AlarmClock;
   /** Unknown while the settings are invalid. The clock must go on all the same. */
   #sweepMs: number | undefined;
-  readonly #clock = new AlarmClock({
-    storage: this.ctx.storage,
-    clock: webClock,
-    timer: webTimer,
-    log: createJsonLogger(webClock),
-    tick: (signal) => this.#tick(signal),
-    sweepMs: () => this.#sweepMs,
-  });
+
+  constructor(storage: AlarmStorage) {
+    this.#storage = storage;
+    this.#clock = new AlarmClock({
+      storage,
+      clock: webClock,
+      timer: webTimer,
+      log: createJsonLogger(webClock),
+      tick: (signal) => this.#tick(signal),
+      sweepMs: () => this.#sweepMs,
+    });
+  }
 
   async wakeAt(time: number, keep?: boolean): Promise<void> {
     await this.#clock.wakeAt(time, keep);
@@ -62,48 +110,8 @@ export class LeaseholdClock extends DurableObject implements ClockStub {
     await ((await this.#hasNewCode()) ? this.#clock.wakeAt(webClock.now()) : this.#clock.check());
   }
 
-  async run(tasks: readonly Task[]): Promise<boolean> {
-    if (this.#tasks.length > 0) return false;
-    this.#tasks = tasks;
-    await this.ctx.storage.setAlarm(webClock.now());
-    return true;
-  }
-
-  override async alarm(): Promise<void> {
-    if (this.ctx.id.name === CLOCK) return await this.#clock.ring();
-    const tasks = this.#tasks;
-    try {
-      const isolate = getIsolate();
-      // All calls begin now. A later one would count as part of the runner's newest request, and add to that one's depth.
-      const share = { deadline: webClock.now() + RUNNER_MS, lanes: tasks.length };
-      await Promise.all(tasks.map((task) => callWorker(isolate, task, share)));
-      // Without tasks, the alarm rings a second time, or the runner has restarted. The dispatcher finds what is left to do.
-      if (tasks.length === 0) await wakeSoon(isolate);
-    } finally {
-      if (this.#tasks === tasks) this.#tasks = [];
-    }
-  }
-
-  async changed(): Promise<void> {
-    this.#hub?.changed();
-    await this.#storedMetrics().changed();
-  }
-
-  async metrics(options: { readonly fresh: boolean }): Promise<MetricsResult> {
-    return await toMetricsResult(() => this.#storedMetrics().read(options));
-  }
-
-  /** Opens a stream for a viewer. Only the Worker can call this, after it has checked the viewer's access. */
-  override async fetch(request: Request): Promise<Response> {
-    if (request.url.startsWith(WATCH_URL)) return await watchJob(new URL(request.url));
-    const { createFeedHub } = await import('../../../shared/history/feed.ts');
-    this.#hub ??= createFeedHub(getIsolate().runtime.ports);
-    try {
-      return createStreamResponse(await this.#hub.open(parseViewerUrl(new URL(request.url))));
-    } catch (error) {
-      if (!(error instanceof LeaseholdError) || error.code !== 'feed_full') throw error;
-      return new Response(null, { status: FEED_FULL_STATUS });
-    }
+  async alarm(): Promise<void> {
+    await this.#clock.ring();
   }
 
   async #tick(signal: AbortSignal): Promise<void> {
@@ -116,33 +124,128 @@ export class LeaseholdClock extends DurableObject implements ClockStub {
     });
     if (!(await this.#hasNewCode())) return await wake(deps, signal);
     await tick(deps, signal);
-    await this.ctx.storage.put(DECLARED, deps.declared?.hash);
+    await this.#storage.put(DECLARED, deps.declared?.hash);
   }
 
   /** Reads the settings here and not in the constructor. If that failed, the object would lose its alarm. */
   async #hasNewCode(): Promise<boolean> {
     const { config, declared } = getIsolate().runtime;
     this.#sweepMs = config.safetySweepMs;
-    return (await this.ctx.storage.get(DECLARED)) !== declared?.hash;
+    return (await this.#storage.get(DECLARED)) !== declared?.hash;
+  }
+}
+
+/** `runner-0`, `runner-1` and so on hold calls of the Worker open while they run jobs. They store only their alarm. */
+class Runner {
+  readonly #storage: AlarmStorage;
+  /** What this runner holds, or will hold when its alarm rings. */
+  #tasks: readonly Task[] = [];
+
+  constructor(storage: AlarmStorage) {
+    this.#storage = storage;
+  }
+
+  async run(tasks: readonly Task[]): Promise<boolean> {
+    if (this.#tasks.length > 0) return false;
+    this.#tasks = tasks;
+    await this.#storage.setAlarm(webClock.now());
+    return true;
+  }
+
+  async alarm(): Promise<void> {
+    const tasks = this.#tasks;
+    try {
+      const isolate = getIsolate();
+      // All calls begin now. A later one would count as part of the runner's newest request, and add to that one's depth.
+      const share = { deadline: webClock.now() + RUNNER_MS, lanes: tasks.length };
+      await Promise.all(tasks.map((task) => callWorker(isolate, task, share)));
+      // Without tasks, the alarm rings a second time, or the runner has restarted. The dispatcher finds what is left to do.
+      if (tasks.length === 0) await wakeSoon(isolate);
+    } finally {
+      if (this.#tasks === tasks) this.#tasks = [];
+    }
+  }
+}
+
+/**
+ * `feed` reads the event log for all viewers of the board, and caches the metrics. When it restarts, the viewers reconnect with
+ * their last cursor. While it has none, it mutes each isolate that sends a hint.
+ */
+class Feed {
+  readonly #storage: AlarmStorage;
+  readonly #startedAt = webClock.now();
+  #hub: FeedHub | undefined;
+  #metrics: MetricsCache | undefined;
+  /** Until then, an isolate may commit without a hint. */
+  #mutedUntil = 0;
+  #isPolling = false;
+
+  constructor(storage: AlarmStorage) {
+    this.#storage = storage;
+  }
+
+  async changed(): Promise<boolean> {
+    const hasViewers = Boolean(this.#hub?.viewers);
+    if (!hasViewers) this.#mutedUntil = webClock.now() + MUTE_MS;
+    this.#hub?.changed();
+    await this.#storedMetrics().changed();
+    return hasViewers;
+  }
+
+  async metrics(options: { readonly fresh: boolean }): Promise<MetricsResult> {
+    // A restart does not count here. Each scrape may start this object anew, and the database would never sleep.
+    const isMuted = webClock.now() < this.#mutedUntil;
+    const result = await toMetricsResult(() => this.#storedMetrics().read(options));
+    if (isMuted) await this.#storedMetrics().changed();
+    return result;
+  }
+
+  async open(url: URL): Promise<Response> {
+    const { createFeedHub } = await import('../../../shared/history/feed.ts');
+    this.#hub ??= createFeedHub(getIsolate().runtime.ports);
+    try {
+      const stream = await this.#hub.open(parseViewerUrl(url));
+      if (!this.#isPolling) void this.#pollWhileMuted(this.#hub);
+      return createStreamResponse(stream);
+    } catch (error) {
+      if (!(error instanceof LeaseholdError) || error.code !== 'feed_full') throw error;
+      return new Response(null, { status: FEED_FULL_STATUS });
+    }
+  }
+
+  /** The last read begins after all isolates send hints again, also those that were muted before a restart. */
+  async #pollWhileMuted(hub: FeedHub): Promise<void> {
+    this.#isPolling = true;
+    while (
+      hub.viewers > 0 &&
+      webClock.now() < Math.max(this.#mutedUntil, this.#startedAt + MUTE_MS)
+    ) {
+      await webTimer.sleep(MUTED_POLL_MS);
+      hub.changed();
+    }
+    this.#isPolling = false;
   }
 
   #storedMetrics(): MetricsCache {
-    this.#metrics ??= createStoredMetrics(getIsolate().runtime.ports, this.ctx.storage);
+    this.#metrics ??= createStoredMetrics(getIsolate().runtime.ports, this.#storage);
     return this.#metrics;
   }
 }
 
-/** Responds without a body if there is no such job. */
-async function watchJob({ search }: URL): Promise<Response> {
-  const { ports } = getIsolate().runtime;
-  const watch = JSON.parse(decodeURIComponent(search.slice(1))) as WatchRequest;
-  const { openWatch } = await import('../../../shared/output/reader.ts');
-  try {
-    const stream = await openWatch(ports, { ...watch, maxReads: watch.maxReads ?? WATCH_READS });
-    return stream ? createStreamResponse(stream) : new Response(null, { status: 204 });
-  } catch (error) {
-    ports.log.warn('watch_failed', { job_id: watch.jobId, ...errorFields(error) });
-    return new Response(null, { status: 503 });
+/** `watch-<job id>` reads the output of one job for all who watch it. It stores nothing. */
+class Watch {
+  /** Responds without a body if there is no such job. */
+  async open({ search }: URL): Promise<Response> {
+    const { ports } = getIsolate().runtime;
+    const watch = JSON.parse(decodeURIComponent(search.slice(1))) as WatchRequest;
+    const { openWatch } = await import('../../../shared/output/reader.ts');
+    try {
+      const stream = await openWatch(ports, { ...watch, maxReads: watch.maxReads ?? WATCH_READS });
+      return stream ? createStreamResponse(stream) : new Response(null, { status: 204 });
+    } catch (error) {
+      ports.log.warn('watch_failed', { job_id: watch.jobId, ...errorFields(error) });
+      return new Response(null, { status: 503 });
+    }
   }
 }
 

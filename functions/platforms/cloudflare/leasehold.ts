@@ -6,6 +6,7 @@ import type { Env } from '../../../shared/jobs/context.ts';
 import type { Job } from '../../../shared/jobs/define-job.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
+import { configError } from '../../../shared/lib/settings.ts';
 import { createAsyncStorage, webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
 import { mountedRequest, parseMount } from '../../http/mount.ts';
 import type { Jobs } from '../../jobs.ts';
@@ -28,6 +29,11 @@ export interface CloudflareOptions<
    * @example database: (env) => hyperdrive(env.HYPERDRIVE)
    */
   readonly database?: (env: Env) => Sql;
+  /**
+   * Your Workers plan, which a Worker can't find out. To stay within its subrequests, a job moves to a new invocation after 2
+   * to 10 steps on `'free'`, and after 400 to 2,000 on `'paid'`. Default: `'free'`.
+   */
+  readonly plan?: 'free' | 'paid';
 }
 
 /** A test in Node may pass an empty one. */
@@ -66,11 +72,13 @@ export interface CloudflareJobs<List extends readonly Job[]> extends Jobs<List> 
 export function leasehold<const List extends readonly Job[]>(
   options: CloudflareOptions<List>,
 ): CloudflareJobs<List> {
-  const { path = '/leasehold' } = options;
+  const { path = '/leasehold', plan = 'free' } = options;
+  if (plan !== 'free' && plan !== 'paid')
+    throw configError([{ path: 'plan', message: "must be 'free' or 'paid'" }]);
   const requests = createAsyncStorage<UserRequest>();
   const core = createCore(options, {
     mount: parseMount(path),
-    options: ['database'],
+    options: ['database', 'plan'],
     getInvocation: async () => {
       const isolate = await loadIsolate();
       const { runtime, workers } = isolate;
@@ -107,6 +115,8 @@ export function leasehold<const List extends readonly Job[]>(
       workerName: getWorkerName(`cloudflare/${webIds.uuidv7().slice(-8)}`, options, env),
       wakes: { waiting: undefined, sentAt: undefined },
       hints: { waiting: undefined, sentAt: undefined },
+      plan,
+      mutedUntil: 0,
     };
     return cached;
   };

@@ -30,6 +30,8 @@ export const TIME_LIMIT = {
 };
 export const CLOCK = 'clock';
 const FEED = 'feed';
+/** An isolate that hears that the feed has no viewer sends it no hints for this long. */
+export const MUTE_MS = 10_000;
 export const WATCH_URL = 'https://leasehold.internal/watch';
 /** Shows that Leasehold has responded to a call, and not other code of the app. */
 export const TASK_HEADER = 'leasehold-task';
@@ -37,8 +39,8 @@ export const TASK_HEADER = 'leasehold-task';
 const WAIT_UNTIL_MS = 30_000;
 /** The calls that share a runner. One of its six connections stays free. */
 const LANES = 5;
-/** The steps that fit into the free plan's subrequests, for all calls of a top-level request. A Worker can't ask for its plan. */
-const STEPS = 10;
+/** The steps that fit into a plan's subrequests, for all calls of a top-level request. A Worker can't ask for its plan. */
+const STEPS = { free: 10, paid: 2000 };
 /** A launch asks a runner out of so many. If that one is busy, it asks one out of four times as many. */
 const RUNNERS = [16, 64, 256, 1024, 4096, 16_384, 65_536];
 /** The rate limiting binding does not say how long to wait. Its window is one minute. */
@@ -71,8 +73,8 @@ export interface ClockStub extends Pick<Platform, 'wakeAt'> {
   check(): Promise<void>;
   /** Lets a runner start these tasks. False: it is busy, and has not taken them. */
   run(tasks: readonly Task[]): Promise<boolean>;
-  /** Reports that something was committed. */
-  changed(): Promise<void>;
+  /** Reports that something was committed. False: the feed has no viewer, and needs no hints for `MUTE_MS`. */
+  changed(): Promise<boolean>;
   metrics(options: { readonly fresh: boolean }): Promise<MetricsResult>;
   /** Opens a stream of events. */
   fetch(request: Request): Promise<Response>;
@@ -85,6 +87,9 @@ export interface Isolate {
   readonly workerName: string;
   readonly wakes: Batch<number>;
   readonly hints: Batch<true>;
+  readonly plan: keyof typeof STEPS;
+  /** Until then, the feed needs no hints. */
+  mutedUntil: number;
 }
 
 /** The request from outside in which the code runs. */
@@ -106,7 +111,13 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
   const deadline = (request?.respondedAt ?? clock.now()) + WAIT_UNTIL_MS;
   const send = async (time: number, keep?: boolean): Promise<void> =>
     await getObject(isolate, CLOCK).wakeAt(time, keep);
-  const notify = async (): Promise<void> => await getObject(isolate, FEED).changed();
+  const isMuted = (): boolean => clock.now() < isolate.mutedUntil;
+  const notify = async (): Promise<void> => {
+    // Count from before the call, so that the silence ends no later than the feed expects.
+    const until = clock.now() + MUTE_MS;
+    if (!isMuted() && !(await getObject(isolate, FEED).changed())) isolate.mutedUntil = until;
+  };
+  const batched = createBatchedEventFeed({ clock, timer, waitUntil, batch: hints, notify });
   const getSeconds = (task: Task): number =>
     task.task === 'work' ? (handlers.getQueue(task.queue)?.timeoutSeconds ?? 0) : Infinity;
   return {
@@ -138,7 +149,7 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
       await sendBatched(time, { clock, timer, ...pace, batch: wakes, combine: Math.min, send });
     },
     feed: createRemoteFeed(
-      createBatchedEventFeed({ clock, timer, waitUntil, batch: hints, notify }),
+      { changed: () => (isMuted() ? undefined : batched.changed()) },
       async (address) => await getObject(isolate, FEED).fetch(new Request(address)),
     ),
     openWatch: async (watch) => {
@@ -189,8 +200,8 @@ export async function callWorker(
   task: Task,
   { deadline, lanes }: { readonly deadline: number; readonly lanes: number },
 ): Promise<void> {
-  const { config, ports } = isolate.runtime;
-  const maxSteps = Math.max(Math.floor(STEPS / lanes), config.jobsPerInvocation ?? 1);
+  const { ports } = isolate.runtime;
+  const maxSteps = Math.floor(STEPS[isolate.plan] / lanes);
   try {
     const { headers } = await isolate.workers.exports
       .default({ props: { leasehold: { task, deadline, maxSteps } } })

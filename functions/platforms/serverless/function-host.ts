@@ -255,10 +255,15 @@ function track(invocation: Invocation, task: Promise<unknown>): Promise<unknown>
 }
 
 function parseMessage(body: unknown): Message | undefined {
-  const { task, queue, launch_id: id } = Object(body) as Record<string, unknown>;
+  const { task, queue, launch_id: id, alarm_at: at } = Object(body) as Record<string, unknown>;
   if (task === 'relay' || task === 'upkeep' || task === 'wake' || task === 'tick') return { task };
   if (task !== 'work' || typeof queue !== 'string') return undefined;
-  return { task, queue, launch_id: typeof id === 'string' && isUuid(id) ? id : undefined };
+  return {
+    task,
+    queue,
+    launch_id: typeof id === 'string' && isUuid(id) ? id : undefined,
+    alarm_at: typeof at === 'number' ? at : undefined,
+  };
 }
 
 async function hasSecret(request: Request, secret: string | undefined): Promise<boolean> {

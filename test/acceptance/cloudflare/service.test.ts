@@ -1,4 +1,5 @@
 /** The service as `wrangler deploy` uploads it, in workerd. */
+import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, inject, onTestFinished, test } from 'vitest';
 import { METRICS_CACHE_MS } from '../../../shared/lib/limits.ts';
 import { startBroker, stored } from '../../broker/support/broker.ts';
@@ -146,6 +147,8 @@ describe('without pokes and without a clock', { timeout: 60_000 }, () => {
     };
 
     await addFive(); // This also loads the schema.
+    // A new feed polls until no isolate can be muted. Then an open board lets the database sleep.
+    await expect.poll(() => countReads(() => sleep(1500)), PATIENCE).toBe(0);
     const alone = await countReads(addFive);
     const join = async () =>
       viewers.push(...(await Promise.all(Array.from({ length: 199 }, (_, at) => watch(at + 1)))));

@@ -145,13 +145,11 @@ describe('C.3 the request to EventBridge Scheduler', () => {
 });
 
 describe('B.1 the earliest wake-up counts', () => {
-  test('a producer asks for no later wake-up while an earlier one is pending', async () => {
-    const producer = await startProducer();
-    for (const seconds of [60, 3600, 30]) await producer.wakeAt(NOON + seconds * 1000);
-    expect(scheduled()).toEqual([30, 60]);
-    clock.jump(31_000);
-    await producer.wakeAt(NOON + 3_600_000);
-    expect(scheduled()).toEqual([30, 60, 3600]);
+  test('M.1 the jobs of a producer that fall due within ten seconds share one request', async () => {
+    const invocation = await startContainer();
+    for (let second = 51; second <= 70; second += 1)
+      await invocation().wakeAt(NOON + second * 1000);
+    expect([scheduled(), service.calls.length]).toEqual([[60, 70], 2]);
   });
 
   test('W.5: a dispatcher asks once for each time, and so replaces a schedule that got lost', async () => {
