@@ -71,6 +71,26 @@ test('M.5 a job of another queue starts while a backlog still runs', async () =>
   expect(await running).toMatchObject({ succeeded: 3 });
 });
 
+test.each([
+  ['plain', {}],
+  ['ordered', { orderingKey: () => 'k' }],
+  ['fair', { fairShare: () => 'k' }],
+])('M.5 a %s job of an unknown type rests until a version knows it', async (queue, options) => {
+  const known = defineJob({ ...options, queue, type: `${queue}.old`, run: () => undefined });
+  const added = defineJob({ ...options, queue, type: `${queue}.new`, run: () => undefined });
+  const listed = () => db.sql.query('select from leasehold.quarantined_jobs(10)', []);
+  const older = createJobs([known]);
+  await older.runDue();
+  await older.enqueueAll([added.job()]);
+  expect(await older.runDue()).toMatchObject({ failed: 1 });
+  expect(await listed()).toHaveLength(0);
+  await advanceAllClocks(db.pool, '30 min');
+  expect(await older.runDue()).toMatchObject({ failed: 0 });
+  expect(await listed()).toHaveLength(1);
+  expect(await createJobs([known, added]).runDue()).toMatchObject({ succeeded: 1 });
+  expect(await listed()).toHaveLength(0);
+});
+
 test('runs a cron that is due', async () => {
   const jobs = createJobs([defineJob({ type: 'yearly', cron: '0 0 1 1 *', run: () => undefined })]);
   expect(await jobs.runDue()).toMatchObject({ succeeded: 0 });

@@ -12,7 +12,7 @@
 --   p_seconds      how long it counts as running without another call; null: it stops now. Only calls of other
 --                  processes end this time, so an app that sleeps loses nothing
 --   p_environment  as for leasehold.claim
---   p_types        {type: queue} for the jobs that it runs
+--   p_types        {type: queue} for the jobs that it runs. Jobs that have waited for such a version become due
 --
 -- Returns no row if no version runs. fingerprint changes when the result must be applied again. recheck_ms is set while
 -- another version changes the result for the caller: by then, that version may be gone.
@@ -58,6 +58,9 @@ begin
       else '{}'
     end
   where v.app = v_app and (v.hash = v_hash or v.processes <> '{}');
+  perform leasehold.wake_declined(p_types, v.started_at)
+  from leasehold.code_versions v
+  where v.app = v_app and v.hash = v_hash and p_seconds is not null;
 
   select max(v.first_seen_at) into v_newest from leasehold.code_versions v where v.app = v_app and v.processes <> '{}';
   if v_newest is null then

@@ -1,6 +1,7 @@
 -- leasehold.decline: this worker does not know the type of the job, or the version of its payload. Another worker may
 -- know it, for example during a rolling deploy. So the job is released, and the attempt does not count. The job is due
--- again after 5 seconds, and later after a tenth of the time that it has waited, at most an hour.
+-- again after 5 seconds, and later after a tenth of the time that it has waited, at most an hour. If the apps that serve the
+-- queue declare their types, and no running version has this one, it waits the whole hour, or until leasehold.wake_declined.
 -- After ten minutes, leasehold.quarantined_jobs lists the job too, so that people learn of it. After seven days, the
 -- attempt fails as permanent: the job is not wanted any more.
 --
@@ -28,6 +29,7 @@ declare
   v_declined int;
   v_queue text := (select j.queue from leasehold.jobs j where j.id = p_job_id);
   v_ended_as text;
+  v_awaits_deploy boolean;
 begin
   if p_error ->> 'code' is null or p_error ->> 'message' is null or leasehold.json_problem(p_error, 8192) is not null then
     raise exception using errcode = 'LH001', message = 'error: give an object with code and message, up to 8 KiB';
@@ -65,12 +67,16 @@ begin
     return;
   end if;
 
+  v_awaits_deploy := p_error ->> 'code' = 'unknown_type'
+    and exists (select from leasehold.code_versions v, jsonb_each_text(v.types) t where v.processes <> '{}' and t.value = v_queue)
+    and not exists (select from leasehold.code_versions v where v.processes <> '{}' and v.types ? leasehold.declared_type(p_job_id));
   select g.outcome, g.run_at into outcome, run_at
   from leasehold.release_lease(p_job_id, p_owner, p_fencing_token, 'released',
-    (1000 * least(3600, 5 + extract(epoch from v_waited) / 10))::bigint, p_error ->> 'message', p_error) g;
-  if outcome = 'pending' and v_waited >= interval '10 minutes' then
+    (1000 * case when v_awaits_deploy then 3600 else least(3600, 5 + extract(epoch from v_waited) / 10) end)::bigint,
+    p_error ->> 'message', p_error) g;
+  if outcome = 'pending' and (v_awaits_deploy or v_waited >= interval '10 minutes') then
     insert into leasehold.quarantine as a (kind, id, queue, since, retry_at, failures, sqlstate, message)
-    values ('job', p_job_id::text, v_queue, v_first_at, run_at, v_declined, p_error ->> 'code',
+    values ('job', p_job_id::text, v_queue, coalesce(v_first_at, clock_timestamp()), run_at, v_declined, p_error ->> 'code',
       left(p_error ->> 'message', 500))
     on conflict (kind, id) do update
     set since = excluded.since,
@@ -84,3 +90,37 @@ begin
 end
 $$;
 comment on function leasehold.decline is 'roles: worker; front: job';
+
+-- leasehold.declared_type: the type under which an app declares the handler of this job. Internal.
+create or replace function leasehold.declared_type(p_job_id uuid) returns text
+language sql
+stable
+as $$
+  select regexp_replace(j.type, '[.]on(Dead|Cancel)$', '') from leasehold.jobs j where j.id = p_job_id
+$$;
+
+-- leasehold.wake_declined: makes up to 10,000 jobs due that have waited for a version with these types, {type: queue}. Each tick
+-- calls it through leasehold.resolve_declarations, so the next one finds a job that is locked or being declined now. Internal.
+--   p_started_at  when the version last started a process. A job that was declined well after that needs another version
+create or replace function leasehold.wake_declined(p_types jsonb, p_started_at timestamptz) returns void
+language plpgsql
+as $$
+declare
+  r record;
+begin
+  for r in
+    select s.job_id, s.queue, s.ordering_key
+    from leasehold.quarantine a
+    join leasehold.job_state s on s.job_id = case when a.kind = 'job' then a.id::uuid end and s.run_at = a.retry_at
+    where a.kind = 'job' and a.sqlstate = 'unknown_type' and a.retry_at > clock_timestamp()
+      and p_types ? leasehold.declared_type(s.job_id)
+      and (select max(e.at) from leasehold.job_events e where e.job_id = s.job_id and e.type = 'released')
+        < p_started_at + interval '10 seconds'
+    limit 10000
+    for no key update of s skip locked
+  loop
+    update leasehold.job_state s set run_at = clock_timestamp() where s.job_id = r.job_id;
+    perform leasehold.share_places_at_commit(r.queue, r.ordering_key);
+  end loop;
+end
+$$;

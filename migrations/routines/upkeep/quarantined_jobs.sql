@@ -23,6 +23,7 @@ as $$
   select a.id::uuid, a.queue, a.since, a.retry_at, a.failures, a.sqlstate, a.message
   from leasehold.quarantine a
   where a.kind = 'job' and leasehold.is_quarantined(a.id::uuid, a.since, a.retry_at)
+    and (a.sqlstate <> 'unknown_type' or a.since <= statement_timestamp() - interval '10 minutes') -- a deploy may be under way
   order by a.retry_at
   limit p_limit
 $$;
