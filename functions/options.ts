@@ -16,8 +16,8 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
   /** The settings of the queues of these jobs, by name. What you leave out keeps its value. */
   readonly queues?: Readonly<Record<string, QueueOptions>>;
   /**
-   * How many workers the dispatcher keeps running at the same time, 1 to 10,000. A process that adds jobs starts a few more:
-   * up to 5 per commit, and 10 per second. Only the `concurrency` of a queue is exact. Default: 100.
+   * How many handlers run at the same time in all processes together, per database, 1 to 10,000. Claims enforce it, and run one
+   * after another for that. Default: no exact limit. The dispatcher then launches up to 100 workers, and producers add their own.
    */
   readonly maxConcurrency?: number;
   /**

@@ -81,7 +81,6 @@ export async function runWork(
   if (launchId === undefined) await armBeforeClaim(deps, queue, task.alarm_at);
   const worker = createWorker(deps, {
     ...task,
-    worker_id: deps.ids.uuidv7(),
     concurrency: 1,
     deadline: platform.deadline(),
     invocation: new Invocation(
@@ -118,8 +117,6 @@ export interface SqlWorkerOptions extends Omit<
   readonly owner?: string;
   /** Its first claim says that this launch has arrived. */
   readonly launch_id?: string | undefined;
-  /** For the worker of an invocation: all its leases take one slot. */
-  readonly worker_id?: string;
   readonly onClaim?: (first: ClaimedJob) => void;
   /** Whether a job that has paused between two steps gets its next worker by a poke. */
   readonly handsOver?: () => boolean;
@@ -131,6 +128,7 @@ export interface SqlWorkerOptions extends Omit<
 /** Creates a worker on the app's database, for the queues that the app has handlers for. */
 export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Worker {
   const { handlers, platform } = deps;
+  const { maxConcurrency } = deps.config;
   return new Worker(
     { ...deps, fetch: guardedFetch(deps.outbound) },
     {
@@ -139,6 +137,8 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
       onClaimError: (error, queue) =>
         platform.waitUntil(onFailure(deps, { task: 'work', queue }, error)),
       ...options,
+      concurrency: Math.min(options.concurrency, maxConcurrency ?? Infinity),
+      sharesSlots: maxConcurrency !== undefined && !options.invocation,
       store: createStore(deps, options),
       getQueue: (queue) => handlers.getQueue(queue),
       onEnd: (job, outcome) => {
@@ -164,6 +164,7 @@ function createStore(deps: DispatchDeps, options: SqlWorkerOptions): Store {
   const sql = underLease(deps.sql);
   const owner = options.owner ?? deps.platform.workerName;
   const changed = (): void => deps.feed.changed();
+  const invocationId = options.invocation && deps.ids.uuidv7();
   let launchId = options.launch_id;
   return {
     owner,
@@ -173,15 +174,16 @@ function createStore(deps: DispatchDeps, options: SqlWorkerOptions): Store {
         await deps.declared.apply(deps, deps.platform.declarer).catch((error: unknown) => {
           deps.log.error('maintenance_failed', { part: 'declarations', ...errorFields(error) });
         });
-      const { worker_id } = options;
+      // All leases of an invocation take one slot, and so do those of one `runBatch`.
+      const isBatch = deps.handlers.getQueue(request.queue)?.jobsPerCall !== undefined;
+      const worker_id = invocationId ?? (isBatch ? request.claim_id : undefined);
       const { maxConcurrency } = deps.config;
-      const slots = maxConcurrency !== undefined &&
-        worker_id !== undefined && {
-          max_concurrency: maxConcurrency,
-          served: deps.handlers.queues,
-          // The dispatcher shares scarce slots. Otherwise the pokes of a busy queue would take each one first.
-          spare_only: launchId === undefined,
-        };
+      const slots = maxConcurrency !== undefined && {
+        max_concurrency: maxConcurrency,
+        served: deps.handlers.queues,
+        // The dispatcher shares scarce slots. Otherwise the pokes of a busy queue would take each one first.
+        spare_only: invocationId !== undefined && launchId === undefined,
+      };
       const args = { ...request, ...slots, owner, environment, worker_id, launch_id: launchId };
       const sentAt = clock.now();
       launchId = undefined;

@@ -53,6 +53,8 @@ const MAX_UNREPORTED = 1000;
 const RELEASES_AT_ONCE = 3;
 /** The signals of running jobs fire this long before the time of `stop` is over. */
 const STOP_NOTICE_MS = 1000;
+/** The dispatcher polls at least once a second while jobs are due. What it has seen holds for this long. */
+const SEEN_DUE_MS = 2000;
 /** Shown in the history of a released job. */
 const NOT_STARTED = 'It was claimed ahead, and got no slot in time.';
 
@@ -79,6 +81,11 @@ export interface WorkerOptions {
   readonly claimsUntil?: number;
   /** Only for a worker that fills one slot of the dispatcher. */
   readonly invocation?: Invocation | undefined;
+  /**
+   * The store may reject claims, because other processes use the same slots, and each lease takes one. So the worker claims
+   * nothing ahead, and a slot is free only after its report. It sends one claim at a time, so that the right queue gets it.
+   */
+  readonly sharesSlots?: boolean;
   /** How many steps its jobs may run together. Default: no limit. */
   readonly maxSteps?: number | undefined;
   /** For workers that share a process. Default: this worker has its own. */
@@ -105,6 +112,8 @@ interface Queue {
   readonly name: string;
   readonly jobs: QueueJobs;
   hints: QueueHints;
+  /** When the dispatcher last saw jobs that could start. */
+  seenDueAt?: number;
   /** Counts wake-ups, so that a short claim does not hide one that came while it was on its way. */
   wakes: number;
   claimsInFlight: number;
@@ -188,7 +197,10 @@ export class Worker {
   wake(name: string, hints?: QueueHints): void {
     const queue = this.#queues.get(name) ?? this.#open(name);
     if (queue === undefined) return;
-    if (hints !== undefined) queue.hints = hints;
+    if (hints !== undefined) {
+      queue.hints = hints;
+      queue.seenDueAt = this.#deps.clock.now();
+    }
     // A queue that was empty has not saved up claims.
     if (!this.#due.has(queue)) queue.virtualTime = Math.max(queue.virtualTime, this.#virtualTime);
     // Its next jobs may be slow, and those that were claimed ahead would take the slots of other queues.
@@ -255,9 +267,10 @@ export class Worker {
   /** Sends the claims that the free slots need. */
   #sendClaims(): void {
     const { clock, deadline, stepBudget, stopping } = this.#deps;
-    const { claimsUntil = Infinity } = this.#options;
+    const { claimsUntil = Infinity, sharesSlots } = this.#options;
+    const maxClaims = sharesSlots ? 1 : MAX_CLAIMS_IN_FLIGHT;
     if (stopping.aborted || stepBudget.left <= 0 || this.#unreported > MAX_UNREPORTED) return;
-    while (this.#claims.size < MAX_CLAIMS_IN_FLIGHT && clock.now() < claimsUntil) {
+    while (this.#claims.size < maxClaims && clock.now() < claimsUntil) {
       const queue = this.#pickQueue();
       if (queue === undefined) return;
       const neededMs = (queue.jobs.timeoutSeconds ?? 0) * 1000 + REPORT_MARGIN_MS;
@@ -290,17 +303,18 @@ export class Worker {
 
   /** Returns the queue's share of the free slots, plus what it may claim ahead. Zero or less: don't claim now. */
   #countCallsToClaim(queue: Queue): number {
-    const { concurrency, invocation } = this.#options;
+    const { concurrency, invocation, sharesSlots } = this.#options;
     const { batchSize = MAX_CLAIM_BATCH, jobsPerCall } = queue.jobs;
     let weights = 0;
-    let mayClaimAhead = true;
+    let mayClaimAhead = !sharesSlots;
     for (const other of this.#due) {
       weights += other.hints.weight;
       // Jobs that are claimed ahead could take the slot that a last attempt needs at once.
       if (other.hadLastAttempt) mayClaimAhead = false;
     }
+    const busy = this.#running + (sharesSlots ? this.#unreported : 0);
     // It is negative while calls are claimed ahead.
-    const free = concurrency - this.#running - this.#waiting.length - this.#asked;
+    const free = concurrency - busy - this.#waiting.length - this.#asked;
     const share = free > 0 ? Math.ceil((free * queue.hints.weight) / weights) : free;
     const calls = Math.min(
       share + (mayClaimAhead ? countAhead(queue, concurrency) : 0),
@@ -330,6 +344,7 @@ export class Worker {
     };
     // Reserve the worst case. So until this claim returns, other claims take fewer recovered jobs, or none.
     countInFlight(1);
+    const timesBefore = [this.#virtualTime, queue.virtualTime] as const;
     this.#virtualTime = queue.virtualTime;
     queue.virtualTime += 1 / queue.hints.weight;
     const request = {
@@ -349,6 +364,9 @@ export class Worker {
     countInFlight(-1);
     if (claimed === undefined) return;
     for (const job of claimed.jobs) if (job.recovered) held[getKind(job)] += 1;
+    // A queue that got no slot stays first in line.
+    if (this.#options.sharesSlots && claimed.jobs.length === 0)
+      [this.#virtualTime, queue.virtualTime] = timesBefore;
     const isShort = claimed.jobs.length < request.limit;
     queue.mayHaveRecovered = isShort && recovered !== 'any';
     if (claimed.jobs.length > 0) this.#accept(queue, toCalls(queue, claimed.jobs, claimed.sentAt));
@@ -515,9 +533,18 @@ export class Worker {
     this.#track(released);
   }
 
+  /** Lets all waiting queues compete for a shared slot, also those whose claims were rejected. */
+  #offerSlot(): void {
+    const since = this.#deps.clock.now() - SEEN_DUE_MS;
+    for (const { name, seenDueAt = since } of this.#queues.values())
+      if (seenDueAt > since) this.wake(name);
+    this.#claimSoon();
+  }
+
   /** Runs after the report of each job. */
   #end(queue: Queue, job: ClaimedJob, outcome: RunOutcome): void {
     this.#options.onEnd(job, outcome);
+    if (this.#options.sharesSlots) this.#offerSlot();
     if (!job.recovered) return;
     // Claims that had to skip recovered jobs may take them now.
     const left = (this.#recovered[getKind(job)] -= 1);

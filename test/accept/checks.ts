@@ -17,8 +17,6 @@ const PATIENCE_MS = 240_000;
 const POLL_MS = 1000;
 /** What "on time" allows, with a cold start of the function and of the database. */
 const LATE_MS = 10_000;
-/** What one producer may start on top of `maxConcurrency`. */
-const PRODUCER_LAUNCHES = 5;
 
 export interface Finding {
   /** Undefined: it cannot be checked here. */
@@ -140,7 +138,7 @@ async function checkBurst({ add, waitForEnd, isShort }: Shop): Promise<Finding> 
   const isDoneOnce =
     jobs.every(({ state }) => state === 'succeeded') && runs.length === jobs.length;
   return {
-    holds: isDoneOnce && peak >= MAX_CONCURRENCY && peak <= MAX_CONCURRENCY + PRODUCER_LAUNCHES,
+    holds: isDoneOnce && peak === MAX_CONCURRENCY,
     seen: `${jobs.length} jobs in ${runs.length} attempts, ${peak} at once with maxConcurrency ${MAX_CONCURRENCY}, at ${percent} % of the ideal rate`,
   };
 }

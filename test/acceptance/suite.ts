@@ -207,7 +207,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       expect(await shop.select(logs)).toEqual(['Answering']);
     });
 
-    test('W.1: a burst fills maxConcurrency, and only its producer adds to that', async () => {
+    test('W.1: a burst fills maxConcurrency, and no more', async () => {
       const shop = await deploy(usual);
       await shop.add(...many(30, { type: 'image.resize', name: 'burst' }));
       await fillSlots(shop);
@@ -215,7 +215,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       await refillSlots(shop);
       await shop.finish();
       expect(shop.observer.runs()).toHaveLength(30);
-      expect(shop.observer.peak()).toBeLessThanOrEqual(SLOTS + promises.producerLaunches);
+      expect(shop.observer.peak()).toBe(SLOTS);
     });
 
     test('W.1: jobs that fall due together fill maxConcurrency, and no more', async () => {
@@ -234,7 +234,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       await shop.add({ type: 'order.fulfil', name: 'order', count: 14 });
       await shop.observer.until(() => shop.observer.running('order/image').length >= SLOTS);
       await shop.finish();
-      expect(shop.observer.peak()).toBeLessThanOrEqual(SLOTS + promises.producerLaunches);
+      expect(shop.observer.peak()).toBe(SLOTS);
     });
 
     test('W.2: a job has all the time of its timeout, and no more than its host gives', async () => {

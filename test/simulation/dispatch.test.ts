@@ -25,7 +25,6 @@ import { prepareGround } from './world/ground.ts';
 import type { Ground } from './world/ground.ts';
 import { SeededRandom } from './world/random.ts';
 
-const MAX_CONCURRENCY = 4;
 const QUEUES = ['plain', 'keyed', 'narrow', 'steps', 'batch'] as const;
 const NARROW_LIMIT = 2;
 const JOBS = 40;
@@ -33,24 +32,34 @@ const SWEEP_MS = 120_000;
 const SEEDS = Array.from({ length: 16 }, (_, at) => at + 1);
 
 test.each(SEEDS)(
-  'seed %i: each job succeeds once, within all limits, and then the database may sleep',
+  'M.4 seed %i: each job succeeds once, within all limits, and then the database may sleep',
   async (seed) => {
     expect(await simulate(await prepare([]), seed)).toEqual([]);
   },
   120_000,
 );
 
-test.each<[string, Fault]>([
+const NO_LIMIT: Fault = { routine: 'claim', from: 'if v_slots <= 0', to: 'if false' };
+
+test.each<[string, number, ...Fault[]]>([
+  ['too many workers', 1, NO_LIMIT],
+  // Without pokes: a poll has missed a worker between two jobs.
+  ['too many workers', 7, NO_LIMIT],
   [
     'too many workers',
+    3,
+    NO_LIMIT,
     { routine: 'add_launches', from: 'make_interval(secs => p_seconds)', to: `interval '0'` },
   ],
   [
     'too many workers',
+    3,
+    NO_LIMIT,
     { routine: 'due_queues', from: 'running.workers, coalesce', to: '0, coalesce' },
   ],
   [
     'never sleeps',
+    1,
     {
       routine: 'next_wake',
       from: 'return least(',
@@ -58,9 +67,9 @@ test.each<[string, Fault]>([
     },
   ],
 ])(
-  'it finds "%s" in a broken routine',
-  async (finding, fault) => {
-    expect(await simulate(await prepare([fault]), 1)).toContain(finding);
+  'it finds "%s" in a broken routine, with seed %i',
+  async (finding, seed, ...faults) => {
+    expect(await simulate(await prepare(faults), seed)).toContain(finding);
   },
   120_000,
 );
@@ -91,6 +100,11 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
     (await client.query<{ at: Date }>('select at from virtual.start')).rows[0]?.at.getTime() ?? 0;
   const broken = new Set<string>();
   const log = new RecordingLog();
+  // Without pokes, no launch arrives twice either. Then only the dispatcher decides how many workers start.
+  const hasPokes = seed % 4 < 2;
+  // Then a poll often falls between a worker's report and its next claim, and misses that worker.
+  const hasSlowClaims = seed % 8 >= 6;
+  const slots = hasSlowClaims ? 1 : 4;
   const stayMs = seed % 2 === 0 ? 3000 : undefined;
 
   let now = start;
@@ -126,9 +140,7 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
     handling.set(invocation, jobs);
     const inQueue = (name: string) =>
       [...handling.values()].flat().filter(({ queue }) => queue === name);
-    // Producers send no pokes here, and no launch arrives twice. Decision 34 names one rare way beyond the limit, which other
-    // seeds can show: a poll between two jobs of one worker.
-    if (handling.size > MAX_CONCURRENCY) broken.add('too many workers');
+    if (handling.size > slots) broken.add('too many workers');
     if (inQueue('narrow').length > NARROW_LIMIT) broken.add('beyond the limit of a queue');
     if (inQueue('keyed').length > 1) broken.add('two jobs of one key');
     await invocation.timer.sleep(random.pick([0, 20, 400, 2500]));
@@ -156,7 +168,8 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
       query: (text, values) =>
         new Promise((resolve, reject) => {
           if (!isAlive) return;
-          schedule(random.pick([1, 3, 30]), async () => {
+          const isSlow = hasSlowClaims && text.includes('leasehold.claim(');
+          schedule(isSlow ? 250 : random.pick([1, 3, 30]), async () => {
             lastStatementAt = now;
             await client.query(
               `select setval('virtual.now_us', greatest((select last_value from virtual.now_us), $1) + 1)`,
@@ -192,12 +205,16 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
       workerName: `function/${random.below(1e9)}`,
       deadline: () => deadline,
       waitUntil: () => undefined,
-      jobsPerInvocation: random.pick([1, 5]),
+      jobsPerInvocation: hasSlowClaims ? 5 : random.pick([1, 5]),
       feed: { changed: () => undefined, open: () => Promise.reject(new Error('Nobody watches.')) },
       ...(stayMs && { stayMs }),
       launch: async (tasks) => {
         for (const task of tasks)
-          if (!happens(0.05))
+          for (
+            let copies = happens(0.05) ? 0 : hasPokes && happens(0.05) ? 2 : 1;
+            copies > 0;
+            copies -= 1
+          )
             schedule(random.pick([5, 50, 1500]), () => void invoke((next) => runTask(next, task)));
       },
       wakeAt: async (time) => void (happens(0.03) || setAlarm(time)),
@@ -208,7 +225,7 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
       timer,
       platform,
       feed: platform.feed,
-      config: parseConfig({}, { maxConcurrency: MAX_CONCURRENCY, insertPokes: false }),
+      config: parseConfig({}, { maxConcurrency: slots, insertPokes: hasPokes }),
       handlers: createRegistry(Object.values(jobs)),
       clock: { now: () => now },
       schema: { verified: true },

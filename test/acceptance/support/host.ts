@@ -28,8 +28,6 @@ export interface Promises {
   readonly longTimeout: { readonly given: `${number} s`; readonly rejected?: `${number} s` };
   /** A job can kill its process, and the stand-in then starts another (W.6). False on Cloudflare. */
   readonly hasProcesses: boolean;
-  /** How many jobs the producer of one commit may start on top of `maxConcurrency`. */
-  readonly producerLaunches: number;
 }
 
 export interface Installation<D extends Deployment = Deployment> {

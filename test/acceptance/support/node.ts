@@ -22,7 +22,6 @@ export const nodeHost: Host<NodeDeployment> = {
     defaultTimeoutMs: 900_000,
     longTimeout: { given: '7200 s' },
     hasProcesses: true,
-    producerLaunches: 0,
   },
   install: async () => {
     const main = readFileSync(new URL('../app/node.ts', import.meta.url), 'utf8');

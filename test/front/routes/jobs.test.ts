@@ -37,6 +37,27 @@ withFront('X.1 jobs in two databases', () => {
     });
   });
 
+  test('M.4 each database enforces maxConcurrency for its own queues', async () => {
+    const { sql } = cluster.front;
+    const queues = ['in-home', 'in-home', 'in-second', 'in-second'];
+    const claims = [];
+    for (const queue of queues) {
+      await addJob(sql, { queue, tags: ['slots'] });
+      const args = {
+        queue,
+        owner: 'w',
+        claim_id: randomUUID(),
+        max_concurrency: 1,
+        served: queues,
+      };
+      claims.push(await callSql(sql, 'claim', args));
+    }
+    expect(claims.map((jobs) => jobs.length)).toEqual([1, 0, 1, 0]);
+    for (const job of claims.flat())
+      await call(cluster.front, 'complete', job.job_id, 'w', job.fencing_token);
+    await callSql(sql, 'cancel_matching', { actor: 'tom', tag: 'slots' });
+  });
+
   test('K.6 a cancel by a tag reaches both databases', async () => {
     const { sql } = cluster.front;
     const queues = ['in-home', 'in-second'];

@@ -86,7 +86,6 @@ export const cloudflare: Host<CloudflareDeployment> = {
     defaultTimeoutMs: FREE_PLAN.waitUntilMs,
     longTimeout: { given: '840 s', rejected: '900 s' },
     hasProcesses: false,
-    producerLaunches: 5,
   },
   install: async () => {
     const app = await installShop(FILES, ['@neondatabase/serverless']);

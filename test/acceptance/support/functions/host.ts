@@ -123,7 +123,6 @@ export function functionHost(name: 'netlify' | 'supabase'): Host {
           ? { given: '50 s', rejected: '60 s' }
           : { given: '190 s', rejected: '200 s' },
       hasProcesses: true,
-      producerLaunches: 5,
     },
     install: async () => {
       const manifest = JSON.stringify({ type: 'module', allowScripts: { deno: true } });

@@ -71,7 +71,6 @@ export function lambdaHost(options: LambdaOptions = {}, other?: OtherApp): Host<
       defaultTimeoutMs: WORK_TIMEOUT_MS,
       longTimeout: { given: '240 s', rejected: '600 s' },
       hasProcesses: true,
-      producerLaunches: 5,
     },
     install: async () => {
       const packages = ['@aws-sdk/client-lambda', '@aws-sdk/client-scheduler', 'pg'];

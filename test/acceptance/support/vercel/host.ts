@@ -75,7 +75,6 @@ export function vercelHost(form: 'queues' | 'cron', other?: OtherApp): Host<Verc
       defaultTimeoutMs: MAX_DURATION_SECONDS * 1000,
       longTimeout: { given: '240 s', rejected: '400 s' },
       hasProcesses: true,
-      producerLaunches: 5,
     },
     install: async () => {
       users += 1;
