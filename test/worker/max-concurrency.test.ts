@@ -48,3 +48,11 @@ test('M.4 one slot is enough for a whole batch, and for a parent with its child'
   const { succeeded } = await createApp(1, [batch, child, parent]).runDue();
   expect([sizes, succeeded]).toEqual([[3], 5]);
 });
+
+test('M.4 no queue loses its slot to a report that is still on its way', async () => {
+  let order = '';
+  const jobs = ['a', 'b', 'c'].map((type) => defineJob({ type, run: () => void (order += type) }));
+  await add('abc'.repeat(12));
+  await createApp(1, jobs).runDue();
+  expect(order).toBe('abc'.repeat(12));
+});
