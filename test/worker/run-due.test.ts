@@ -63,7 +63,7 @@ test('M.5 a job of another queue starts while a backlog still runs', async () =>
   const running = jobs.runDue({ concurrency: 3 });
   try {
     await expect.poll(() => started).toHaveLength(2);
-    await db.pool.query(`select leasehold.enqueue(gen_random_uuid(), 'urgent', 'urgent', 'null')`);
+    await createJobs([urgent]).enqueueAll([urgent.job()]);
     await expect.poll(() => started, { timeout: 10_000 }).toContain('urgent');
   } finally {
     gate.resolve();
