@@ -77,7 +77,7 @@ export type WakeDeps = Pick<
  * @example afterCommit(deps, { queues: ['emails'] });
  */
 export function afterCommit(deps: WakeDeps, changed: Changed): void {
-  const { clock, config, handlers, log, platform, dispatcher } = deps;
+  const { clock, config, handlers, log, platform } = deps;
   const now = clock.now();
   const isOurs = (queue: string): boolean =>
     handlers.serves(queue) || platform.forward !== undefined;
@@ -102,15 +102,13 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
     return;
   }
 
+  const slots = getSlots(deps);
   const wanted: Task[] = changed.relay === true && deps.publisher ? [{ task: 'relay' }] : [];
   for (const [queue, jobs] of groupBy(due.filter(isOurs), (name) => name)) {
-    const calls = platform.worker ? 1 : jobs.length / (handlers.getQueue(queue)?.jobsPerCall ?? 1);
+    const calls = slots.countPokes(jobs.length / (handlers.getQueue(queue)?.jobsPerCall ?? 1));
     for (let call = 0; call < calls; call += 1) wanted.push({ task: 'work', queue });
   }
-  dispatcher.pokes = dispatcher.pokes.filter(({ until }) => until > now);
-  const allowed = Math.min(MAX_POKES_PER_COMMIT, MAX_POKED_WORKERS - dispatcher.pokes.length);
-  const pokes = wanted.slice(0, config.insertPokes ? (platform.worker ? Infinity : allowed) : 0);
-  if (!platform.worker) dispatcher.pokes.push(...pokes.map(() => ({ until: now + POKE_MS })));
+  const pokes = config.insertPokes ? slots.admitPokes(deps, wanted) : [];
 
   const wakeAt =
     changed.dispatch === true || pokes.length < wanted.length ? Math.min(now, firstAt) : firstAt;
@@ -309,6 +307,15 @@ function getSlots({ platform }: Pick<DispatchDeps, 'platform'>): Slots {
 /** On a serverless host, each slot is an invocation, which the dispatcher launches. */
 const INVOCATIONS: Slots = {
   pauseFactor: 0,
+  countPokes: (calls) => calls,
+  admitPokes: ({ clock, dispatcher }, wanted) => {
+    const now = clock.now();
+    dispatcher.pokes = dispatcher.pokes.filter(({ until }) => until > now);
+    const allowed = Math.min(MAX_POKES_PER_COMMIT, MAX_POKED_WORKERS - dispatcher.pokes.length);
+    const pokes = wanted.slice(0, allowed);
+    dispatcher.pokes.push(...pokes.map(() => ({ until: now + POKE_MS })));
+    return pokes;
+  },
   // Enough to fill all slots, also with calls of `runBatch`.
   countWanted: (deps) => getMaxConcurrency(deps) * deps.handlers.maxJobsPerCall,
   fill: async (deps, queues) => {

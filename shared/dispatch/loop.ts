@@ -88,6 +88,8 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions): Loop {
     // The worker fills its slots itself. It only needs to know where to claim, and spends at most a tenth of its time on polls.
     worker: {
       pauseFactor: 10,
+      countPokes: () => 1,
+      admitPokes: (_, wanted) => wanted,
       countWanted: () => 1,
       fill: async (_, queues) => {
         for (const queue of queues) if (queue.startable > 0) worker.wake(queue.queue, queue);

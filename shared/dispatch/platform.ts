@@ -93,6 +93,10 @@ export interface Platform {
 export interface Slots {
   /** The pause after a poll is at least this many times as long as the poll. */
   readonly pauseFactor: number;
+  /** How many pokes a queue needs for this many calls of its handlers. */
+  countPokes(calls: number): number;
+  /** Returns the pokes that a producer may send now. The dispatcher does the rest. */
+  admitPokes(deps: Pick<DispatchDeps, 'clock' | 'dispatcher'>, wanted: Task[]): Task[];
   /** Up to how many due jobs a poll counts per queue. */
   countWanted(deps: DispatchDeps): number;
   /** Gives the free slots to these queues. Returns the tasks that the dispatcher must launch for that. */
