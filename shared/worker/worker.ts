@@ -12,7 +12,6 @@
  * Three rules decide what it claims:
  * - Fairness. The next free slot goes to the queue that has the fewest slots for its weight. So no backlog starves another queue.
  * - Claiming ahead. Fast jobs would mostly wait for claims. So the worker also claims what will get a slot within about 25 ms.
- *   After many fast queues, it expects the same of the next one. One job of that queue then runs alone, as a trial.
  * - Recovered jobs. A job whose lease has expired before may be one that kills its process, and a crash costs each job of
  *   that process an attempt. So a recovered job on its last attempt shares the process with no other recovered job.
  *
@@ -45,8 +44,6 @@ import type { ClaimedJob, Store } from './store.ts';
 const AHEAD_MS = 25;
 /** A job that has waited this long for a slot is released. */
 const MAX_WAIT_MS = 1000;
-/** After this many queues in a row whose first call was fast, a new queue starts with their pace. */
-const MIN_FAST_QUEUES = 8;
 const MAX_CLAIMS_IN_FLIGHT = 3;
 /** A second claim from the same queue at the same time must be worth its round trip. */
 const MIN_SECOND_CLAIM = 30;
@@ -127,8 +124,6 @@ interface Queue {
   /** The moving average of the time of a call, and how many calls it has timed. */
   callMs: number;
   samples: number;
-  /** Set while it has claimed ahead with the pace of other queues, and no call has confirmed that pace. */
-  trial: 'claimed' | 'running' | undefined;
   /** Whether its latest claim had a job on its last attempt. The next one may have some too. */
   hadLastAttempt: boolean;
   /** The same for children. One that has waited for a slot must check for a cancel, which costs more than a claim. */
@@ -136,8 +131,6 @@ interface Queue {
   /** Whether its latest claim was short, and could not take all recovered jobs. */
   mayHaveRecovered: boolean;
 }
-
-type Pace = Pick<Queue, 'callMs' | 'samples'>;
 
 /** The jobs for one call of a handler. */
 interface Call {
@@ -184,8 +177,6 @@ export class Worker {
   #unreported = 0;
   /** The virtual time of the queue that claimed last. */
   #virtualTime = 0;
-  /** The pace of the first calls of queues, since one was slow or the worker was idle. */
-  readonly #firstCalls: Pace = { callMs: 0, samples: 0 };
   #willClaim = false;
   /** Counts what `idle` waits for. */
   #pending = 0;
@@ -245,7 +236,7 @@ export class Worker {
     const hints = { weight: 1, is_limited: true };
     const counts = { wakes: 0, claimsInFlight: 0, calls: 0, virtualTime: 0, callMs: 0, samples: 0 };
     const flags = { hadLastAttempt: false, hadChild: false, mayHaveRecovered: false };
-    const queue = { name, jobs, hints, trial: undefined, ...flags, ...counts };
+    const queue = { name, jobs, hints, ...flags, ...counts };
     this.#queues.set(name, queue);
     return queue;
   }
@@ -264,9 +255,7 @@ export class Worker {
 
   #untrack(): void {
     this.#pending -= 1;
-    if (this.#pending > 0) return;
-    this.#firstCalls.samples = 0;
-    for (const resolve of this.#whenIdle.splice(0)) resolve();
+    if (this.#pending === 0) for (const resolve of this.#whenIdle.splice(0)) resolve();
   }
 
   /** Makes `idle` wait for a task, which must not reject. */
@@ -291,7 +280,6 @@ export class Worker {
       }
       const calls = this.#countCallsToClaim(queue);
       if (calls <= 0) return;
-      if (queue.calls === 0) queue.trial = this.#mayGuess(queue) ? 'claimed' : undefined;
       const claim = this.#claim(queue, calls).then(() => {
         this.#claims.delete(claim);
         this.#claimSoon();
@@ -329,22 +317,13 @@ export class Worker {
     const free = concurrency - busy - this.#waiting.length - this.#asked;
     const share = free > 0 ? Math.ceil((free * queue.hints.weight) / weights) : free;
     const calls = Math.min(
-      share +
-        (mayClaimAhead
-          ? countAhead(queue, this.#mayGuess(queue) ? this.#firstCalls : queue, concurrency)
-          : 0),
+      share + (mayClaimAhead ? countAhead(queue, concurrency) : 0),
       // With `runBatch`, one claim fills one call.
       jobsPerCall === undefined ? batchSize : 1,
       (invocation?.callsLeft ?? Infinity) - this.#asked,
     );
     const isWorthIt = queue.claimsInFlight === 0 || calls >= Math.min(MIN_SECOND_CLAIM, batchSize);
     return isWorthIt ? calls : 0;
-  }
-
-  /** Whether the queue may claim ahead with the pace of other queues. Not if it has been slow, or could waste its limit. */
-  #mayGuess({ samples, calls, callMs, hints }: Queue): boolean {
-    const isNew = samples === 0 && calls === 0 && callMs < AHEAD_MS;
-    return isNew && !hints.is_limited && this.#firstCalls.samples >= MIN_FAST_QUEUES;
   }
 
   /** Never rejects. */
@@ -404,10 +383,7 @@ export class Worker {
     // A crash costs each claimed job an attempt. So a job on its last attempt starts at once, or is released.
     const last = calls.filter(({ jobs }) => jobs.some(isLastAttempt));
     const others = last.length === 0 ? calls : calls.filter((call) => !last.includes(call));
-    const freeSlots = Math.min(
-      this.#options.concurrency - this.#running,
-      queue.trial ? 1 : Infinity,
-    );
+    const freeSlots = this.#options.concurrency - this.#running;
     queue.hadLastAttempt = last.length > 0;
     queue.hadChild = calls.some(({ jobs }) => jobs.some(isChild));
     for (const call of last.slice(0, freeSlots)) this.#start(call);
@@ -431,10 +407,8 @@ export class Worker {
 
   #fillSlots(): void {
     while (this.#running < this.#options.concurrency) {
-      const call = this.#waiting.find(mayStart);
+      const call = this.#waiting.shift();
       if (call === undefined) break;
-      this.#waiting.splice(this.#waiting.indexOf(call), 1);
-      call.queue.trial &&= 'running';
       this.#start(call);
     }
     if (this.#waiting.length === 0 && this.#cancelWait !== undefined) this.#takeWaiting();
@@ -518,9 +492,9 @@ export class Worker {
 
   /** Frees the slot of a call. Returns what its report must wait for. */
   #free(queue: Queue, startedAt: number): Promise<unknown> | undefined {
-    const callMs = this.#deps.clock.now() - startedAt;
-    if (queue.samples === 0 || queue.trial) this.#endFirstCall(queue, callMs);
-    addSample(queue, callMs);
+    queue.samples += 1;
+    queue.callMs +=
+      (this.#deps.clock.now() - startedAt - queue.callMs) / Math.min(queue.samples, 8);
     queue.calls -= 1;
     this.#running -= 1;
     this.#fillSlots();
@@ -533,27 +507,12 @@ export class Worker {
     return this.#claims.size > 0 ? Promise.all(this.#claims) : undefined;
   }
 
-  /** After a slow trial, the jobs that were claimed with it go back. They would take the slots of other queues. */
-  #endFirstCall(queue: Queue, callMs: number): void {
-    const { trial } = queue;
-    queue.trial = undefined;
-    if (callMs < AHEAD_MS) return addSample(this.#firstCalls, callMs);
-    this.#firstCalls.samples = 0;
-    if (!trial) return;
-    this.#release(
-      this.#waiting.filter((call) => call.queue === queue),
-      NOT_STARTED,
-    );
-    this.#waiting = this.#waiting.filter((call) => call.queue !== queue);
-  }
-
   /** Releases calls that have not started. That spends no attempt. If it fails, the job is due again when its lease ends. */
   #release(calls: readonly Call[], reason: string): void {
     if (calls.length === 0) return;
     const jobs = calls.flatMap(({ queue, jobs: ofCall }) => {
       queue.calls -= 1;
-      queue.samples = this.#firstCalls.samples = 0;
-      queue.trial = undefined;
+      queue.samples = 0;
       return ofCall.map((job) => ({ job, queue }));
     });
     const released = inParallel(jobs, RELEASES_AT_ONCE, async ({ job, queue }) => {
@@ -601,25 +560,12 @@ function goesFirst(one: Queue, other: Queue): boolean {
   return lead === 0 ? one.virtualTime < other.virtualTime : lead < 0;
 }
 
-function mayStart({ queue }: Call): boolean {
-  return queue.trial !== 'running';
-}
-
-function addSample(pace: Pace, callMs: number): void {
-  pace.samples += 1;
-  pace.callMs += (callMs - pace.callMs) / Math.min(pace.samples, 8);
-}
-
 function isChild({ headers }: ClaimedJob): boolean {
   return 'parent_id' in headers;
 }
 
 /** How many calls of the queue may wait for a slot. */
-function countAhead(
-  { jobs, hadChild }: Queue,
-  { samples, callMs }: Pace,
-  concurrency: number,
-): number {
+function countAhead({ samples, callMs, jobs, hadChild }: Queue, concurrency: number): number {
   if (samples === 0 || hadChild || jobs.batchSize === 1) return 0;
   // How many calls the slots finish in that time, beyond those that they run now.
   const soon = Math.floor((concurrency * AHEAD_MS) / callMs) - concurrency;

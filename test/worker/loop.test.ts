@@ -366,27 +366,3 @@ test('W.3: a queue that was idle claims nothing ahead for the speed of its earli
   await time.advance(100);
   expect(calls.claims).toEqual([4]);
 });
-
-describe('many fast queues', () => {
-  const names = Array.from({ length: 100 }, (_, index) => `q${index}.x`);
-  const fast = Object.fromEntries(names.map((name) => [name, { run: () => undefined }]));
-
-  test('need about one claim each', async () => {
-    const { add, calls, finish } = setUp(10, fast);
-    for (const name of names) add(name, 20);
-    await finish();
-    expect(calls.completes.flat()).toHaveLength(2000);
-    expect(calls.claims.length).toBeLessThan(125);
-  });
-
-  test.each([200, 5000])('W.3: a queue of %i ms among them does not take all slots', async (ms) => {
-    const run = vi.fn<() => Promise<void>>(() => time.timer.sleep(ms));
-    const { add, calls, time } = setUp(10, { ...fast, slow: { run } });
-    for (const name of names.toSpliced(30, 0, 'slow')) add(name, 20);
-    await time.advance(500);
-    expect(calls.completes.flat().filter((id) => id.startsWith('q'))).toHaveLength(2000);
-    await time.advance(1000);
-    expect(run).toHaveBeenCalledTimes(1);
-    expect(calls.reports).toHaveLength(19);
-  });
-});
