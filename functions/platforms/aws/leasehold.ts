@@ -11,7 +11,6 @@ import type { TimeLimit } from '../../../shared/jobs/registry.ts';
 import { pause, waitAtMost, waitFields } from '../../../shared/lib/async.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import { OVERHEAD_SECONDS } from '../../../shared/lib/limits.ts';
-import type { Logger, Sql } from '../../../shared/lib/ports.ts';
 import { configError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
 import { mountedRequest, parseMount } from '../../http/mount.ts';
@@ -21,8 +20,8 @@ import type { Runtime } from '../../leasehold.ts';
 import { createJsonLogger } from '../../logger.ts';
 import type { LeaseholdOptions } from '../../options.ts';
 import { nodeOutbound } from '../node/outbound.ts';
-import { openPool } from '../node/pg.ts';
-import type { PgPool } from '../node/pg.ts';
+import { openDatabase } from '../node/pg.ts';
+import type { ChooseDatabase, PgPool } from '../node/pg.ts';
 import {
   httpEvent,
   streamResponse,
@@ -34,7 +33,6 @@ import type { HttpEvent, LambdaContext, StreamHandler } from './http.ts';
 import { createLaunchers, fitIntoQuota, parseWorkEvent } from './platform.ts';
 import type { WorkEvent } from './platform.ts';
 import { readSettings } from './settings.ts';
-import type { Variables } from './settings.ts';
 
 /** Longest stream on platforms that don't notice when a viewer leaves. There you pay for each stream until it ends. */
 const MAX_UNWATCHED_STREAM_MS = 60 * 1000;
@@ -48,9 +46,6 @@ export interface LambdaOptions<
    */
   readonly database?: PgPool | ChooseDatabase;
 }
-
-/** Chooses the database by the variables of the function. Undefined: a small pool for `DATABASE_URL`. */
-type ChooseDatabase = (variables: Variables, log: Logger) => Sql | undefined;
 
 /**
  * Each handler understands each event, so a small app can use one function for everything. A stack with two functions can use
@@ -152,7 +147,7 @@ export function leasehold<const List extends readonly Job[]>(
     const { env } = settings;
     const runtime = core.createRuntime({
       env,
-      sql: await connect(options.database, env, log),
+      sql: await openDatabase(options.database, env, log, { max: CONNECTIONS_PER_CONTAINER }),
       outbound: nodeOutbound,
       timeLimit: toTimeLimit(TIME_OUT_SECONDS.most),
       limitConfig: (config) => fitIntoQuota(config, settings.quota),
@@ -225,17 +220,6 @@ export function leasehold<const List extends readonly Job[]>(
     await handle(event, context, out);
   });
   return { ...core.jobs, api, work: api, stream };
-}
-
-async function connect(
-  chosen: LambdaOptions['database'],
-  env: Variables,
-  log: Logger,
-): Promise<Sql> {
-  const found = typeof chosen === 'function' ? chosen(env, log) : undefined;
-  const pool = typeof chosen === 'function' ? undefined : chosen;
-  const connectionString = env['DATABASE_URL'];
-  return found ?? (await openPool(pool, log, { connectionString, max: CONNECTIONS_PER_CONTAINER }));
 }
 
 /**

@@ -9,7 +9,7 @@ import { mountedRequest, parseMount } from '../../http/mount.ts';
 import { createCore } from '../../leasehold.ts';
 import type { Invocation } from '../../leasehold.ts';
 import { createHandler } from './handler.ts';
-import { openPool } from './pg.ts';
+import { openDatabase } from './pg.ts';
 import { createForward } from './wake-url.ts';
 import { createIdlePlatform } from '../../resident.ts';
 import { ensureSchema } from '../../../shared/database/schema.ts';
@@ -54,7 +54,7 @@ export async function startBoard({ connectionString, port, isReadOnly, app }: Bo
       getInvocation: async (): Promise<Invocation> => ({ runtime, platform }),
     },
   );
-  const sql = await openPool(undefined, core.log, { connectionString });
+  const sql = await openDatabase(undefined, { DATABASE_URL: connectionString }, core.log);
   const runtime = core.createRuntime({
     sql,
     env: { LEASEHOLD_AUTH_SECRET: app?.secret },

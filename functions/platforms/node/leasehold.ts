@@ -19,8 +19,8 @@ import type { Running, StartOptions } from '../../resident.ts';
 import { createHandler } from './handler.ts';
 import type { NodeHandler } from './handler.ts';
 import { nodeOutbound } from './outbound.ts';
-import { openPool } from './pg.ts';
-import type { PgPool } from './pg.ts';
+import { openDatabase } from './pg.ts';
+import type { ChooseDatabase, PgPool } from './pg.ts';
 import { createForward, FORWARDED } from './wake-url.ts';
 
 /**
@@ -39,8 +39,8 @@ export function leasehold<const List extends readonly Job[]>(
 export interface NodeOptions<
   List extends readonly Job[] = readonly Job[],
 > extends LeaseholdOptions<List> {
-  /** A `Pool` of `pg`. Default: a new one for `process.env.DATABASE_URL`. */
-  readonly database?: PgPool;
+  /** A `Pool` of `pg`, or `neonOverHttp` from `leasehold/neon`, which opens no connection. Default: a new pool for `process.env.DATABASE_URL`. */
+  readonly database?: PgPool | ChooseDatabase;
   /**
    * Where the jobs run: the URL of Leasehold in a worker process or on another host, such as `http://worker:3000/leasehold`.
    * A process that has not called `start` calls it after each commit. Both need the same `LEASEHOLD_AUTH_SECRET`.
@@ -122,10 +122,10 @@ export function createNodeJobs<const List extends readonly Job[]>(
   });
   const getProcess = lazy(async (): Promise<{ runtime: Runtime; idle: Platform }> => {
     const { timeLimit, environment, databaseUrl } = host?.getSettings() ?? {};
-    const connectionString = process.env['DATABASE_URL'] || databaseUrl;
+    const env = { ...process.env, DATABASE_URL: process.env['DATABASE_URL'] || databaseUrl };
     const runtime = core.createRuntime({
       env: process.env,
-      sql: await openPool(options.database, core.log, { connectionString, isShared: isDev }),
+      sql: await openDatabase(options.database, env, core.log, { isShared: isDev }),
       outbound: nodeOutbound,
       timeLimit,
       defaultEnvironment: environment ?? 'development', // as is usual without NODE_ENV

@@ -27,8 +27,12 @@ import type { Logger, Sql, Timer } from '../../../shared/lib/ports.ts';
 import { configError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds, webRandom, webTimer } from '../../../shared/lib/web-ports.ts';
 
+type Variables = Readonly<Record<string, string | undefined>>;
+
+/** Chooses the database by the app's variables, as `neonOverHttp` does. Undefined: a new pool for `DATABASE_URL`. */
+export type ChooseDatabase = (variables: Variables, log: Logger) => Sql | undefined;
+
 interface PoolOptions {
-  readonly connectionString?: string | undefined;
   readonly max?: number;
   /** Whether all copies of the app in this process use one pool, as they should after a hot reload. */
   readonly isShared?: boolean;
@@ -37,21 +41,28 @@ interface PoolOptions {
 const POOLS = Symbol.for('leasehold.pools');
 
 /**
- * Returns the database of the app: its own pool, or a new one for `DATABASE_URL`.
+ * Returns the database of the app: the one that it has chosen, or a new pool for `DATABASE_URL`.
  *
  * @throws {LeaseholdError} `config_invalid` when neither is there, or the variable is no URL of a Postgres
  */
-export async function openPool(
-  pool: PgPool | undefined,
+export async function openDatabase(
+  chosen: PgPool | ChooseDatabase | undefined,
+  env: Variables,
   log: Logger,
-  { connectionString = process.env['DATABASE_URL'], max, isShared }: PoolOptions = {},
+  { max, isShared }: PoolOptions = {},
 ): Promise<Sql> {
   const ports = { clock: webClock, timer: webTimer, random: webRandom, log };
-  if (pool !== undefined) {
-    if (typeof pool.connect === 'function') return createPgSql(pool, ports);
+  // The clients of postgres.js and Neon are functions too, but they have methods.
+  if (typeof chosen === 'function' && Object.keys(chosen).length === 0) {
+    const sql = chosen(env, log);
+    if (sql !== undefined) return sql;
+  } else if (chosen !== undefined) {
+    if (typeof chosen === 'object' && typeof chosen.connect === 'function')
+      return createPgSql(chosen, ports);
     const message = "must be a Pool of pg. For PGlite, use createTestQueue from 'leasehold/pglite'";
     throw configError([{ path: 'database', message }]);
   }
+  const connectionString = env['DATABASE_URL'];
   if (!connectionString) throw databaseMissing();
   // `pg` would take any other text for the name of a database. Unlike over HTTP, the URL needs no user and no password.
   if (!/^postgres(?:ql)?:$/.test(URL.parse(connectionString)?.protocol ?? '')) throw noPostgres();
