@@ -1,3 +1,4 @@
+import { bill } from './bill.ts';
 import { board } from './board.ts';
 import { burst } from './burst.ts';
 import { chatBench } from './chat.ts';
@@ -17,6 +18,7 @@ import { workerCost } from './worker-cost.ts';
 export const BENCHES: readonly Bench[] = [
   packageBench,
   burst,
+  bill,
   watchBench,
   chatBench,
   coldStart,

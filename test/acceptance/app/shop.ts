@@ -47,6 +47,8 @@ export interface Work {
   readonly count?: number;
   /** `order.fulfil`: the pause after its first step. */
   readonly sleep?: Duration;
+  /** `order.fulfil`: so many more steps come before its last one. */
+  readonly parcels?: number;
 }
 
 /** What the observer is told when a piece of work starts. */
@@ -252,7 +254,7 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
     defineJob({
       ...common,
       type: 'order.fulfil',
-      run: async ({ payload: { count = 0, sleep, ...payload }, attempt }, ctx) => {
+      run: async ({ payload: { count = 0, parcels = 0, sleep, ...payload }, attempt }, ctx) => {
         const part = (name: string | number) => ({ ...payload, name: `${payload.name}/${name}` });
         await ctx.step('charge', () => work(part('charge'), attempt, ctx));
         if (sleep !== undefined) await ctx.sleep('cool off', sleep);
@@ -261,6 +263,8 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
           await ctx.spawn('images', images);
           await ctx.join('images');
         }
+        for (let at = 0; at < parcels; at++)
+          await ctx.step(`pack ${at}`, () => work(part(`pack/${at}`), attempt, ctx));
         await ctx.step('ship', () => work(part('ship'), attempt, ctx));
       },
     }),

@@ -4,6 +4,7 @@ import { fileURLToPath } from 'node:url';
 import { format, resolveConfig } from 'prettier';
 
 import { commandTables } from './commands.ts';
+import { COST_TABLES } from './costs.ts';
 import { errorTable } from './errors.ts';
 import { limitTables } from './limits.ts';
 import { metricTable } from './metrics.ts';
@@ -17,6 +18,7 @@ const PLACE = /(<!-- ([a-z-]+) -->\n)[^]*?(<!-- end of \2 -->)/g;
 /** What the code can say about itself, by the name of its place. */
 export const TABLES: Readonly<Record<string, () => string>> = {
   commands: commandTables,
+  ...COST_TABLES,
   errors: errorTable,
   limits: limitTables,
   metrics: metricTable,
@@ -32,7 +34,7 @@ export interface ReferencePage {
 export function referencePages(): readonly ReferencePage[] {
   return readdirSync(FOLDER)
     .filter((name) => name.endsWith('.md'))
-    .concat('../guides/manage-jobs-in-code.md') // the only guide with such tables
+    .concat('../guides/manage-jobs-in-code.md', '../run/what-it-costs.md')
     .map((name) => join(FOLDER, name))
     .map((file) => ({ file, text: readFileSync(file, 'utf8') }));
 }

@@ -28,6 +28,8 @@ export interface LambdaOptions {
    * `COLD_START_MS` instead. Each keeps up to two connections, so Postgres needs a `max_connections` above twice this number.
    */
   readonly prestarted?: number;
+  /** Spares this machine: beyond so many containers of a function, invocations wait. Default: no limit. */
+  readonly containers?: number;
 }
 
 export interface LambdaDeployment extends MeteredDeployment {
@@ -101,6 +103,7 @@ async function deploy(folder: string, all: Settings & LambdaOptions): Promise<La
     quota = 1000,
     recursiveLoop = 'Allow',
     prestarted = 0,
+    containers = Infinity,
     copies = 1,
     withoutScheduler,
     ...settings
@@ -111,6 +114,7 @@ async function deploy(folder: string, all: Settings & LambdaOptions): Promise<La
   const lines: string[] = [];
   const common = {
     folder,
+    concurrency: containers,
     log: (line: string) => void lines.push(line),
     env: {
       LEASEHOLD_WORKER_FUNCTION: 'shop-work',

@@ -1,0 +1,244 @@
+/** Counts what hosts bill. Each load gets a deployment of its own. They take turns at the processor, and wait together. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { migrate } from '../../infra/migrate.ts';
+import type { Order } from '../acceptance/app/shop.ts';
+import { cloudflare } from '../acceptance/support/cloudflare/host.ts';
+import { startDatabaseProxy } from '../acceptance/support/database-proxy.ts';
+import { addJobs, startMeter } from '../acceptance/support/host.ts';
+import type { Host, Installation, MeteredDeployment, Usage } from '../acceptance/support/host.ts';
+import { lambdaHost } from '../acceptance/support/lambda/host.ts';
+import { vercelHost } from '../acceptance/support/vercel/host.ts';
+import { packedPackage } from '../package/support/packed-package.ts';
+import type { BenchDatabase } from './support/bench-database.ts';
+import type { Bench, BenchContext, BenchResult } from './support/bench.ts';
+
+/** Enough for 20 jobs a second. Dozens of cold starts at once would starve the other deployments. */
+const CONTAINERS = 6;
+const HOSTS: Readonly<Record<string, Host<MeteredDeployment>>> = {
+  cloudflare,
+  vercel: vercelHost('queues'),
+  lambda: lambdaHost({ containers: CONTAINERS }),
+};
+
+interface Load {
+  readonly name: string;
+  /** Requests per second. Without it, there is one request. */
+  readonly rate?: number;
+  readonly isBurst?: boolean;
+  readonly order?: Partial<Order>;
+}
+
+/** Those that need the processor come first, so that they disturb the others less. */
+const LOADS: readonly Load[] = [
+  { name: '20-per-second', rate: 20 },
+  { name: 'burst', isBurst: true },
+  { name: '1-per-second', rate: 1 },
+  { name: 'delayed', order: { options: { delay: '8 s' } } },
+  { name: 'alone' },
+  { name: 'five-steps', order: { type: 'order.fulfil', parcels: 3, ms: 20 } },
+];
+const JOB: Order = { type: 'image.resize', name: 'job', ms: 100 };
+
+/** A wake-up so soon after the last job belongs to the load: a lease, rounded up to the clock's period. */
+const LAST_WAKE_UP_MS = { exact: 70_000, coarse: 130_000 };
+/** Light loads begin so far apart, after all deployments have started. */
+const STAGGER_MS = 350;
+const QUIET_MS = 3000;
+const TIMEOUT_MS = 120_000;
+
+const TARGETS = [
+  ['cloudflare', 'objectRequests', 'object requests', 0.5],
+  ['cloudflare', 'storageWrites', 'storage writes', 0.3],
+  ['vercel', 'messages', 'messages', 1.2],
+] as const;
+
+interface Trial {
+  readonly host: Host<MeteredDeployment>;
+  readonly load: Load;
+  readonly roundTripMs: number;
+  readonly jobs: number;
+}
+type Measured = Trial & Usage & { readonly statements: number };
+type TakeTurn = <Value>(work: () => Promise<Value>) => Promise<Value>;
+
+const all = { hosts: Object.keys(HOSTS), loads: LOADS.map(({ name }) => name) };
+
+export const bill: Bench<{
+  hosts: readonly string[];
+  loads: readonly string[];
+  roundTripMs: readonly number[];
+  /** In a steady load, and in a burst. */
+  jobs: number;
+}> = {
+  name: 'bill',
+  summary: 'what a job uses of all that a host bills, from a lone job to a burst',
+  full: { ...all, roundTripMs: [5, 30], jobs: 60 },
+  short: { ...all, loads: ['1-per-second', 'five-steps'], roundTripMs: [5], jobs: 3 },
+  run: async (context, parameters) => {
+    const installations = new Map<Host<MeteredDeployment>, Installation<MeteredDeployment>>();
+    let last: Promise<unknown> = Promise.resolve();
+    const takeTurn: TakeTurn = (work) => {
+      const result = last.then(work);
+      last = result.catch(() => undefined);
+      return result;
+    };
+    const template = await context.server.database('bill');
+    try {
+      await migrate({ connectionString: template.url });
+      context.progress.show('installing the app');
+      const hosts = parameters.hosts.flatMap((name) => HOSTS[name] ?? []);
+      await packedPackage();
+      await Promise.all(hosts.map(async (host) => installations.set(host, await host.install())));
+      const trials = LOADS.filter(({ name }) => parameters.loads.includes(name)).flatMap((load) => {
+        const jobs = load.rate !== undefined || load.isBurst ? parameters.jobs : 1;
+        return [...installations].flatMap(([host, installation]) =>
+          parameters.roundTripMs.map((roundTripMs) =>
+            measure(context, installation, template, { host, load, roundTripMs, jobs }, takeTurn),
+          ),
+        );
+      });
+      await Promise.allSettled(trials); // Each stops its deployment, also if another one fails.
+      return report(await Promise.all(trials));
+    } finally {
+      for (const installation of installations.values()) installation.remove();
+      await template.drop();
+    }
+  },
+};
+
+async function measure(
+  { server, progress }: BenchContext,
+  installation: Installation<MeteredDeployment>,
+  template: BenchDatabase,
+  trial: Trial,
+  takeTurn: TakeTurn,
+): Promise<Measured> {
+  const { host, load, roundTripMs } = trial;
+  const label = `${host.name} ${load.name} ${roundTripMs} ms`;
+  const database = await takeTurn(() => server.database(label.toLowerCase(), template));
+  const proxy = await startDatabaseProxy(database.url);
+  let started: MeteredDeployment | undefined;
+  try {
+    const deployment = await takeTurn(async () => {
+      progress.show(`${label}: starting`);
+      const variables = { LEASEHOLD_SAFETY_SWEEP_MINUTES: 'off' };
+      started = await installation.start({
+        databaseUrl: proxy.url,
+        observerUrl: '',
+        roundTripMs,
+        variables,
+      });
+      await started.fireCron();
+      return started;
+    });
+    // The app remembers the wake-ups that it has set. So a clock may ring early only when no job follows.
+    const waitForRest = async (mayRingEarly: boolean): Promise<void> => {
+      const { clock } = host.promises;
+      const horizon = Date.now() + LAST_WAKE_UP_MS[clock];
+      for (;;) {
+        const next = Math.min(...(await deployment.wakeUps()));
+        if (clock === 'coarse' && next <= (mayRingEarly ? horizon : Date.now()))
+          await deployment.ringClock();
+        const seen = proxy.statements.length;
+        await sleep(QUIET_MS);
+        if (next > horizon && seen === proxy.statements.length) return;
+        if (Date.now() > horizon + TIMEOUT_MS) throw new Error(`${label}: the app never rests.`);
+      }
+    };
+    await waitForRest(false);
+    const readMeter = await startMeter(deployment);
+    proxy.statements.length = 0;
+    const run = async (): Promise<number> => {
+      progress.show(`${label}: running`);
+      return await runLoad(deployment, database, trial);
+    };
+    const isHeavy = load.isBurst === true || (load.rate ?? 0) > 1;
+    if (!isHeavy) await takeTurn(() => sleep(STAGGER_MS));
+    const requests = await (isHeavy ? takeTurn(run) : run());
+    await waitForRest(true);
+    const [violation] = await deployment.violations();
+    if (violation !== undefined) throw new Error(`${label} has run into a limit: ${violation}`);
+    const used = await readMeter();
+    return {
+      ...trial,
+      ...used,
+      invocations: used.invocations - requests,
+      statements: proxy.statements.length,
+    };
+  } finally {
+    await started?.stop();
+    proxy.close();
+    await database.drop();
+  }
+}
+
+/** Resolves with the number of requests when all jobs have succeeded. */
+async function runLoad(
+  deployment: MeteredDeployment,
+  { pool }: BenchDatabase,
+  { host, load, jobs }: Trial,
+): Promise<number> {
+  const orders = Array.from({ length: jobs }, () => ({ ...JOB, ...load.order }));
+  const requests = load.isBurst ? [orders] : orders.map((order) => [order]);
+  const gapMs = 1000 / (load.rate ?? 1);
+  await Promise.all(
+    requests.map((list, at) => sleep(at * gapMs).then(() => addJobs(deployment, list))),
+  );
+  const deadline = Date.now() + TIMEOUT_MS;
+  while ((await pool.query('select from leasehold.job_state limit 1')).rows.length > 0) {
+    if (Date.now() > deadline) throw new Error(`${host.name} did not finish ${load.name}.`);
+    await sleep(200);
+  }
+  return requests.length;
+}
+
+function report(results: readonly Measured[]): BenchResult {
+  return {
+    tables: [
+      {
+        title: 'Per job, with default settings',
+        columns: [
+          'host',
+          'load',
+          'ms per round trip',
+          'statements',
+          'invocations',
+          'object requests',
+          'storage writes',
+          'messages',
+          'Scheduler calls',
+        ],
+        rows: results
+          .toSorted((one, other) => one.host.name.localeCompare(other.host.name))
+          .map((one) => [
+            one.host.name,
+            one.load.name,
+            one.roundTripMs,
+            ...[
+              one.statements,
+              one.invocations,
+              one.objectRequests,
+              one.storageWrites,
+              one.messages,
+              one.schedulerCalls,
+            ].map((count) => count / one.jobs),
+          ]),
+      },
+    ],
+    targets: TARGETS.flatMap(([name, counter, words, bound]) =>
+      results
+        .filter(({ host, load }) => host === HOSTS[name] && load.rate === 1)
+        .map((one) => ({
+          name: `M.1 ${one.host.name}, 1 job a second, ${one.roundTripMs} ms: ${words} per job`,
+          measured: one[counter] / one.jobs,
+          bound,
+          kind: 'most' as const,
+        })),
+    ),
+    notes: [
+      'These are stand-ins on one machine, not the real clouds. Each load meets a new deployment after its first tick.',
+      `On Lambda, each function has at most ${CONTAINERS} containers, and further invocations wait.`,
+      'The counts include the wake-ups that follow the last job, but not the request that adds a job.',
+    ],
+  };
+}

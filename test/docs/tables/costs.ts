@@ -1,0 +1,116 @@
+/** The tables of docs/run/what-it-costs.md: the counts of `npm run bench -- bill`, times list prices. */
+import { readFileSync } from 'node:fs';
+import { markdownTable } from '../../../infra/site/markdown.ts';
+import type { Table } from '../../bench/support/bench.ts';
+
+const NOTED = 'December 2026';
+const SECOND_HAND = 'second hand';
+const OBJECTS = '[Cloudflare](https://developers.cloudflare.com/durable-objects/platform/pricing/)';
+
+/** What is sold, its price in US dollars, and where we have that from. */
+const PRICES = {
+  neon: ['Neon, Launch plan: one CU-hour', 0.106, '[Neon](https://neon.com/pricing)'],
+  objectRequest: ['Durable Objects: requests', 0.15, OBJECTS],
+  storageWrite: ['Durable Objects: rows written', 1, OBJECTS],
+  vercelInvocation: ['Vercel: invocations', 0.6, SECOND_HAND],
+  queueOperation: ['Vercel Queues: operations', 0.6, SECOND_HAND],
+  lambdaInvocation: ['Lambda: invocations', 0.2, SECOND_HAND],
+  lambdaSecond: ['Lambda: seconds with 512 MB', 8.33, SECOND_HAND],
+  schedule: ['EventBridge Scheduler: calls', 1, 'from memory'],
+  cloudflareQueues: ['Cloudflare Queues: jobs', 1.2, SECOND_HAND],
+  cloudflareWorkflows: ['Cloudflare Workflows: jobs of one step', 8.3, SECOND_HAND],
+  qstash: ['QStash: jobs', 10, SECOND_HAND],
+  trigger: ['Trigger.dev: jobs of 100 ms, with compute', 28, SECOND_HAND],
+  inngest: ['Inngest: executions', 50, SECOND_HAND],
+} as const;
+const price = (name: keyof typeof PRICES): number => PRICES[name][1];
+
+const FREE = { objectsPerDay: 100_000, queueOperationsPerMonth: 1_000_000, neonCuHours: 100 };
+/** Send, notify and delete. A send with an idempotency key counts twice: https://vercel.com/docs/queues/pricing */
+const OPERATIONS_PER_MESSAGE = 4;
+const MONTH_HOURS = 730;
+const MONTH_DAYS = MONTH_HOURS / 24;
+const ROUND_TRIP_MS = 5;
+const LOADS = {
+  alone: 'alone',
+  '1-per-second': '1 a second',
+  burst: 'in a burst',
+  'five-steps': 'five steps, alone',
+};
+
+export const COST_TABLES = {
+  'neon-hours': neonTable,
+  'job-costs': jobTable,
+  prices: () =>
+    markdownTable(
+      [`list price in ${NOTED}`, 'US dollars', 'source'],
+      Object.values(PRICES).map(([what, dollars, source]) => [what, String(dollars), source]),
+    ),
+};
+
+/** Neon sleeps if neither the hourly sweep nor a job came in the last 5 minutes. A job's crash alarm adds 32 s. Jobs are a Poisson process. */
+function neonTable(): string {
+  return markdownTable(
+    ['jobs an hour', 'hours awake', 'a month', `the free ${FREE.neonCuHours} CU-hours`],
+    [0, 1, 8, 60].map((jobs) => {
+      const hours = MONTH_HOURS * (1 - (55 / 60) * Math.exp((-jobs * 332) / 3600));
+      const cuHours = hours * 0.25;
+      const days = (FREE.neonCuHours / cuHours) * MONTH_DAYS;
+      return [
+        String(jobs),
+        hours.toFixed(0),
+        `$${(cuHours * price('neon')).toFixed(2)}`,
+        days >= MONTH_DAYS ? 'suffice' : `end on day ${Math.ceil(days)}`,
+      ];
+    }),
+  );
+}
+
+function jobTable(): string {
+  const text = readFileSync(new URL('../../../docs/benchmarks/bill.json', import.meta.url), 'utf8');
+  const [{ columns, rows }] = (JSON.parse(text) as { tables: [Table] }).tables;
+  // Cloudflare does not bill a Worker's calls of itself.
+  const hosts = {
+    Cloudflare: {
+      'object requests': price('objectRequest'),
+      'storage writes': price('storageWrite'),
+    },
+    'Vercel with Queues': {
+      invocations: price('vercelInvocation'),
+      messages: OPERATIONS_PER_MESSAGE * price('queueOperation'),
+    },
+    'AWS Lambda': { invocations: price('lambdaInvocation'), 'Scheduler calls': price('schedule') },
+  };
+  return markdownTable(
+    ['jobs', 'statements', 'billed calls', 'a million jobs', 'free jobs a day'],
+    Object.entries(hosts).flatMap(([host, billed]) => [
+      [`**${host}**`, '', Object.keys(billed).join(' + '), '', ''],
+      ...Object.entries(LOADS).map(([load, label]) => {
+        const row = rows.find(
+          (one) => one[0] === host && one[1] === load && one[2] === ROUND_TRIP_MS,
+        );
+        if (row === undefined) throw new Error(`bill.json has no row for ${load} on ${host}.`);
+        const count = (column: string): number => Number(row[columns.indexOf(column)]);
+        const dollars = Object.entries(billed).reduce(
+          (sum, [column, each]) => sum + count(column) * each,
+          0,
+        );
+        const freeJobs = Math.min(
+          FREE.objectsPerDay / Math.max(count('object requests'), count('storage writes')),
+          FREE.queueOperationsPerMonth / MONTH_DAYS / OPERATIONS_PER_MESSAGE / count('messages'),
+        );
+        return [
+          label,
+          round(count('statements')),
+          Object.keys(billed).map(count).map(round).join(' + '),
+          `$${dollars.toFixed(2)}`,
+          freeJobs < Infinity ? round(freeJobs) : '',
+        ];
+      }),
+    ]),
+  );
+}
+
+function round(value: number): string {
+  return value.toLocaleString('en-GB', { maximumSignificantDigits: 2 });
+}
