@@ -2,6 +2,7 @@
 import type { ChatTransport, UIMessage } from 'ai';
 
 import { watch } from '../../shared/client/watch.ts';
+import { webTimer } from '../../shared/lib/web-ports.ts';
 import { readTurn, toStream } from './turn.ts';
 import type { Turn } from './turn.ts';
 
@@ -75,7 +76,7 @@ export async function openChat<Message extends UIMessage = UIMessage>(
     },
     stop: async () => {
       // `sendMessage` awaits a few promises before it calls the transport.
-      await new Promise((resolve) => setTimeout(resolve));
+      await webTimer.sleep(0);
       await sending?.catch(() => undefined);
       await call('DELETE');
     },
