@@ -46,8 +46,8 @@ const NEVER = Number.POSITIVE_INFINITY;
  * A tick drops the times that were requested before it. Their work was committed earlier, so the tick sees it in the database
  * and requests the next time itself. That is not true of a claim that is still on its way, so its worker asks to `keep` its time.
  *
- * Durable objects drop an alarm after six failures of its handler. So the handler never fails: it sets the next alarm before
- * anything can go wrong, and again at its end. If an alarm is lost or stuck all the same, any call sets it again.
+ * Durable objects repeat an alarm whose handler fails or dies, but only six times. So a repeated ring sets a new alarm before
+ * anything can go wrong. A first ring saves that write. If an alarm is lost or stuck all the same, any call sets it again.
  */
 export class AlarmClock {
   readonly #options: AlarmClockOptions;
@@ -82,14 +82,13 @@ export class AlarmClock {
   }
 
   /** Handles the alarm. Rejects only when the storage fails; then the platform rings again. */
-  async ring(): Promise<void> {
+  async ring(isRetry: boolean): Promise<void> {
     const { storage, clock, timer, log, tick, sweepMs } = this.#options;
     const startedAt = clock.now();
     if (this.#askedMeanwhile !== undefined) return await this.wakeAt(startedAt);
     this.#askedMeanwhile = NEVER;
     try {
-      // If this process dies, this alarm starts the next tick.
-      await storage.setAlarm(startedAt + FAILED_TICK_MS);
+      if (isRetry) await storage.setAlarm(startedAt + FAILED_TICK_MS);
       const ticked = await waitAtMost(timer, MAX_TICK_MS, tick);
       if (ticked.kind !== 'value') log.error('poll_failed', waitFields(ticked));
       await this.#update((state) => {

@@ -30,7 +30,7 @@ beforeEach(() => {
   sweepMs = HOUR_MS;
   ticks = 0;
   onTick = async () => undefined;
-  alarm = new FakeAlarm({ now: () => time.now(), ring: () => clock.ring() });
+  alarm = new FakeAlarm({ now: () => time.now(), ring: (isRetry) => clock.ring(isRetry) });
   clock = newClock();
 });
 
@@ -162,7 +162,7 @@ describe('the alarm is set to the earliest requested time', () => {
     onTick = () => going.promise;
     await clock.wakeAt(time.now());
     const ringing = alarm.ringIfDue();
-    await clock.ring();
+    await clock.ring(false);
     expect(ticks).toBe(1);
     going.resolve();
     await ringing;
@@ -223,15 +223,27 @@ describe('the alarm is always set again', () => {
     expect(ringsIn()).toBe(FAILED_TICK_MS);
   });
 
-  test('an alarm remains when the process dies during a tick', async () => {
-    onTick = () => new Promise(() => undefined);
+  test.for([1, 20])(
+    'an alarm remains when the process dies during %i ticks in a row',
+    async (deaths) => {
+      onTick = () => new Promise(() => undefined);
+      await clock.wakeAt(time.now());
+      for (let death = 0; death < deaths; death += 1) {
+        void alarm.ringIfDue();
+        await time.advance(FAILED_TICK_MS);
+        alarm.failHandler();
+        clock = newClock();
+      }
+      onTick = async () => undefined;
+      await pass(WAKE_STUCK_MS);
+      expect(ticks).toBe(deaths + 1);
+    },
+  );
+
+  test('M.1 a ring sets the alarm once', async () => {
     await clock.wakeAt(time.now());
-    void alarm.ringIfDue();
-    await time.advance(0);
-    clock = newClock();
-    onTick = async () => undefined;
-    await pass(WAKE_STUCK_MS);
-    expect(ticks).toBe(2);
+    await pass(0);
+    expect([ticks, alarm.sets]).toEqual([1, 2]);
   });
 
   test('B.1 an overdue alarm is set again by the next request or by the cron', async () => {

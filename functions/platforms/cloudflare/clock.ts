@@ -70,8 +70,10 @@ export class LeaseholdClock extends DurableObject implements ClockStub {
     return this.#feed.metrics(options);
   }
 
-  override alarm(): Promise<void> {
-    return (this.ctx.id.name === CLOCK ? this.#clock : this.#runner).alarm();
+  override alarm(info?: { readonly isRetry: boolean }): Promise<void> {
+    if (this.ctx.id.name !== CLOCK) return this.#runner.alarm();
+    // A wrapper around this class may not pass the argument on.
+    return this.#clock.alarm(info?.isRetry ?? true);
   }
 
   /** Opens a stream for a viewer. Only the Worker can call this, after it has checked the viewer's access. */
@@ -110,8 +112,8 @@ class Clock {
     await ((await this.#hasNewCode()) ? this.#clock.wakeAt(webClock.now()) : this.#clock.check());
   }
 
-  async alarm(): Promise<void> {
-    await this.#clock.ring();
+  async alarm(isRetry: boolean): Promise<void> {
+    await this.#clock.ring(isRetry);
   }
 
   async #tick(signal: AbortSignal): Promise<void> {

@@ -5,6 +5,7 @@ import type { Table } from '../../bench/support/bench.ts';
 
 const NOTED = 'December 2026';
 const SECOND_HAND = 'second hand';
+const FROM_MEMORY = 'from memory';
 const OBJECTS = '[Cloudflare](https://developers.cloudflare.com/durable-objects/platform/pricing/)';
 
 /** What is sold, its price in US dollars, and where we have that from. */
@@ -12,11 +13,11 @@ const PRICES = {
   neon: ['Neon, Launch plan: one CU-hour', 0.106, '[Neon](https://neon.com/pricing)'],
   objectRequest: ['Durable Objects: requests', 0.15, OBJECTS],
   storageWrite: ['Durable Objects: rows written', 1, OBJECTS],
-  vercelInvocation: ['Vercel: invocations', 0.6, SECOND_HAND],
+  vercelInvocation: ['Vercel: invocations', 0.6, FROM_MEMORY],
   queueOperation: ['Vercel Queues: operations', 0.6, SECOND_HAND],
-  lambdaInvocation: ['Lambda: invocations', 0.2, SECOND_HAND],
-  lambdaSecond: ['Lambda: seconds with 512 MB', 8.33, SECOND_HAND],
-  schedule: ['EventBridge Scheduler: calls', 1, 'from memory'],
+  lambdaInvocation: ['Lambda: invocations', 0.2, FROM_MEMORY],
+  lambdaSecond: ['Lambda: seconds with 512 MB', 8.33, FROM_MEMORY],
+  schedule: ['EventBridge Scheduler: calls', 1, FROM_MEMORY],
   cloudflareQueues: ['Cloudflare Queues: jobs', 1.2, SECOND_HAND],
   cloudflareWorkflows: ['Cloudflare Workflows: jobs of one step', 8.3, SECOND_HAND],
   qstash: ['QStash: jobs', 10, SECOND_HAND],

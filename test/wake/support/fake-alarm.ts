@@ -6,7 +6,7 @@ const MAX_TRIES = 7;
 export interface FakeAlarmOptions {
   readonly now: () => number;
   /** What the object does when its alarm rings. */
-  readonly ring: () => Promise<void>;
+  readonly ring: (isRetry: boolean) => Promise<void>;
 }
 
 /**
@@ -56,15 +56,18 @@ export class FakeAlarm implements AlarmStorage {
   /** Rings the alarm if it is due. Returns true if it rang. */
   async ringIfDue(): Promise<boolean> {
     if (this.#alarm === null || this.#alarm > this.#options.now()) return false;
-    const at = this.#alarm;
     this.#alarm = null;
     this.rings += 1;
     const { ring } = this.#options;
-    await ring().catch(() => {
-      this.#failures += 1;
-      if (this.#alarm === null && this.#failures < MAX_TRIES) this.#alarm = at;
-    });
+    await ring(this.#failures > 0).catch(() => this.failHandler());
     return true;
+  }
+
+  /** What the platform does when the handler rejects, or its process dies. */
+  failHandler(): void {
+    if (this.#alarm !== null) return;
+    this.#failures += 1;
+    if (this.#failures < MAX_TRIES) this.#alarm = this.#options.now();
   }
 
   /** Deletes everything in the storage. */

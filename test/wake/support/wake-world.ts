@@ -61,7 +61,7 @@ export async function createWakeWorld(options: WakeWorldOptions): Promise<WakeWo
   await shareClock(pool);
   const counts = { ticks: 0, launches: 0 };
   const sweepMs = options.sweepMs === undefined ? 60 * MINUTE_MS : (options.sweepMs ?? undefined);
-  const alarm = new FakeAlarm({ now: webClock.now, ring: () => clock.ring() });
+  const alarm = new FakeAlarm({ now: webClock.now, ring: (isRetry) => clock.ring(isRetry) });
   const createPlatform = (wakes: number, launches: number): Partial<Platform> => ({
     deadline: () => webClock.now() + 30_000,
     wakeAt: async (time) => {
