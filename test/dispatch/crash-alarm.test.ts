@@ -72,6 +72,17 @@ test('M.2 W.5 a job without an alarm of its own runs again when its lease ends',
   expect((await lab.poll()).launches).toEqual({ a: 1 });
 });
 
+test('W.5 a job shares no alarm that rings after its own lease', async () => {
+  const short = defineJob({ queue: 'a', type: 't', lease: '15 s', run: () => undefined });
+  await producer().enqueue(job);
+  await work();
+  await lab.pass(2000);
+  const handlers = createRegistry([short]);
+  await producer({ handlers }).enqueue(short);
+  await work({ handlers });
+  expect(app.wakes).toEqual([clock.now() + 30_000, clock.now() + 17_000]);
+});
+
 test('W.5 nobody relies on an alarm that the clock has not confirmed', async () => {
   await producer({ platform: { wakeAt: () => Promise.reject(new Error('no')) } }).enqueue(job);
   await work();
