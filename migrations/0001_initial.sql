@@ -492,6 +492,8 @@ create table leasehold.stats (
   first_at timestamptz,
   last_at timestamptz,
   last_job_id uuid,
+  -- Attempts that ended in a wait or a snooze. They have not failed: see leasehold.failing_queues.
+  waited bigint not null default 0,
   primary key (step_seconds, at, queue, type, fingerprint)
 ) with (fillfactor = 80);
 

@@ -26,7 +26,7 @@ const LAYERS = {
 
 const SCHEMAS = ['leasehold', 'leasehold_front', ...Object.keys(LAYERS)];
 /** Internal routines that read no table, and that the front needs itself. */
-const HELPERS = ['apply_grants', 'is_served', 'iso', 'job_id_time', 'nearest_name'];
+const HELPERS = ['apply_grants', 'is_served', 'iso', 'job_id_time', 'nearest_name', 'worst_first'];
 
 /**
  * Writes the tables, functions and rights of a front.

@@ -81,6 +81,7 @@ export interface Routines {
   parked_event: { args: { consumer: string | null; aggregate_type: string | null; aggregate_id: string | null; sender?: string | null | undefined }; row: { event_id: string; version: string; event: unknown } };
   pause: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null }; row: { outcome: string; run_at: Date; more_due: boolean } };
   plan_request: { args: { actor: string | null; key: string | null; plan: unknown }; row: { plan_request: unknown } };
+  problems: { args: { queues?: unknown }; row: { problems: unknown } };
   publish_keyed_events: { args: { events: unknown; actor: string | null }; row: { publish_keyed_events: number } };
   put_schedule: { args: { schedule: unknown; next_slot_at: string | null; actor: string | null; must_exist?: boolean | null | undefined }; row: { put_schedule: unknown } };
   quarantine_broken: { args: { queue: string | null; limit?: number | null | undefined }; row: { job_id: string; error_code: string; message: string; retry_at: Date } };
@@ -201,6 +202,7 @@ export const PARAMETERS = {
   parked_event: 'consumer aggregate_type aggregate_id sender',
   pause: 'job_id owner fencing_token',
   plan_request: 'actor key plan*',
+  problems: 'queues*',
   publish_keyed_events: 'events* actor',
   put_schedule: 'schedule* next_slot_at actor must_exist',
   quarantine_broken: 'queue limit',

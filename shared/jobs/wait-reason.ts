@@ -51,7 +51,8 @@ export function describeWait(
 /** What to check after `no_worker`. */
 export const NO_WORKER_ADVICE = 'Check that a worker runs, and that its code has this job type';
 
-function roughly(ms: number): string {
+/** A length of time in one unit, such as `7 min`. */
+export function roughly(ms: number): string {
   const seconds = Math.max(1, Math.round(ms / 1000));
   if (seconds < 120) return `${seconds} s`;
   if (seconds < 7200) return `${Math.floor(seconds / 60)} min`;

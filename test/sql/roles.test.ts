@@ -83,6 +83,7 @@ const READER = [
   'outbox_metrics',
   'outbox_next_due',
   'overview',
+  'problems',
   'queue_document',
   'read_logs',
   'read_stats',

@@ -5,7 +5,7 @@
 -- Charts come from the history. roll_up_stats adds new events to the table stats, and stats_cursor remembers the last one.
 -- read_stats and list_errors read that table, and add up to 5,000 newer events. stats_gap says whether that was enough.
 --
--- list_workers reads worker_stats in the same way. wait_reasons.sql says why jobs do not start.
+-- list_workers reads worker_stats in the same way. wait_reasons.sql says why jobs do not start, and problems.sql what is wrong.
 --
 -- overview and metrics show the present. They count rows of job_state in the claim index, and stop each count at a cap.
 
@@ -52,7 +52,8 @@ begin
     select
       s.step, date_bin(make_interval(secs => s.step), n.at, 'epoch') as at, n.queue, n.type, n.fingerprint,
       sum(n.done) as done, sum(n.retried) as retried, sum(n.dead) as dead, sum(n.waits) as waits, sum(n.runs) as runs,
-      min(n.first_at) as first_at, max(n.last_at) as last_at, (array_agg(n.last_job_id order by n.last_at desc))[1] as last_job_id
+      min(n.first_at) as first_at, max(n.last_at) as last_at, (array_agg(n.last_job_id order by n.last_at desc))[1] as last_job_id,
+      sum(n.waited) as waited
     from leasehold.count_events(v_horizon, v_page) n
     join unnest(v_steps, v_retention) s (step, retention) on n.at >= now() - s.retention
     group by 1, 2, 3, 4, 5
@@ -77,13 +78,14 @@ begin
       case when p.has_room then p.type else '(other)' end,
       case when p.has_room or p.fingerprint = '' then p.fingerprint else '(other)' end,
       sum(p.done), sum(p.retried), sum(p.dead), sum(p.waits), sum(p.runs),
-      min(p.first_at), max(p.last_at), (array_agg(p.last_job_id order by p.last_at desc))[1]
+      min(p.first_at), max(p.last_at), (array_agg(p.last_job_id order by p.last_at desc))[1], sum(p.waited)
     from fitted p
     group by 1, 2, 3, 4, 5
     on conflict (step_seconds, at, queue, type, fingerprint) do update
     set done = s.done + excluded.done,
       retried = s.retried + excluded.retried,
       dead = s.dead + excluded.dead,
+      waited = s.waited + excluded.waited,
       waits = s.waits + excluded.waits,
       runs = s.runs + excluded.runs,
       first_at = least(s.first_at, excluded.first_at),
@@ -146,16 +148,16 @@ as $$
   with events as materialized (
     select
       date_bin('1 minute', e.at, 'epoch') as minute, j.queue, j.type, e.at, e.job_id, e.type as event,
-      e.next_state = 'pending' as is_retry,
+      e.next_state = 'pending' and e.type in ('failed', 'lease_expired') as is_retry,
       -- A last attempt is no retry, but its row tells later that the error is not new.
-      case when e.next_state in ('pending', 'dead') then coalesce(e.fingerprint, e.error ->> 'code', e.type) end as fingerprint,
+      case when e.type in ('failed', 'lease_expired') then coalesce(e.fingerprint, e.error ->> 'code', e.type) end as fingerprint,
       -- People take hours, which would hide the times of workers.
       case when e.since is not null and e.details ->> 'lane' is distinct from 'human' then
         ('1e' || 12 * round(4 * ln(greatest(least(e.run_ms, date_part('epoch', e.at - e.since) * 1000), 1)) / ln(2::float8))::int)::numeric
       end as histogram
     from leasehold.uncounted_events(p_before, p_limit) e
     join leasehold.jobs j on j.id = e.job_id
-    where e.type in ('claimed', 'dead') or e.next_state = 'succeeded'
+    where e.type in ('claimed', 'dead', 'suspended', 'snoozed') or e.next_state = 'succeeded'
       or (e.type in ('failed', 'lease_expired') and e.next_state in ('pending', 'dead'))
   )
   select
@@ -163,12 +165,12 @@ as $$
     count(*) filter (where e.event = 'completed'), count(*) filter (where e.is_retry), count(*) filter (where e.event = 'dead'),
     coalesce(sum(e.histogram) filter (where e.event = 'claimed'), 0),
     coalesce(sum(e.histogram) filter (where e.event = 'completed'), 0),
-    null, null, null
+    null, null, null, count(*) filter (where e.event in ('suspended', 'snoozed'))
   from events e
   group by e.minute, e.queue, e.type
   union all
   select 60, e.minute, e.queue, e.type, e.fingerprint, 0, count(*) filter (where e.is_retry), 0, 0, 0,
-    min(e.at), max(e.at), (array_agg(e.job_id order by e.at desc))[1]
+    min(e.at), max(e.at), (array_agg(e.job_id order by e.at desc))[1], 0
   from events e
   where e.fingerprint is not null
   group by e.minute, e.queue, e.type, e.fingerprint

@@ -67,6 +67,20 @@ returns jsonb language sql stable as $$
   from (select min(a.value ->> 'at'), bool_or((a.value ->> 'capped')::boolean) from jsonb_each(p_responses) a) b (at, capped)
 $$;
 
+create or replace function leasehold_front.merge_problems(p_responses jsonb)
+returns jsonb language sql stable as $$
+  select leasehold_front.left_out(p_responses) || jsonb_build_object(
+    'at', max(a.value ->> 'at'),
+    'check_at', min(a.value ->> 'check_at'),
+    'problems', leasehold.worst_first(array(
+      select p
+      from jsonb_each(p_responses) d, jsonb_array_elements(d.value -> 'problems') p
+      where d.key = case when p ->> 'queue' is null then 'home' else leasehold_front.database_of(p ->> 'queue') end
+    ))
+  )
+  from jsonb_each(p_responses) a
+$$;
+
 create or replace function leasehold_front.merge_overviews(p_responses jsonb, p_limit int)
 returns jsonb language plpgsql stable as $$
 declare

@@ -1,0 +1,119 @@
+/** The ways in which work fails to happen, in the words that all surfaces share. `leasehold.problems` defines them. */
+import { callValue } from '../database/call-sql.ts';
+import { NO_WORKER_ADVICE, roughly } from '../jobs/wait-reason.ts';
+import type { Sql } from '../lib/ports.ts';
+
+/** The worst comes first. */
+export const PROBLEM_KINDS = [
+  'failing',
+  'no_worker',
+  'missed_schedule',
+  'unknown_type',
+  'stuck_relay',
+  'quarantined',
+  'blocked_key',
+  'dead_children',
+  'dead',
+  'late',
+  'unanswered',
+] as const;
+
+/** One way in which work does not get done. There is at most one per kind and queue. */
+export interface Problem {
+  readonly kind: (typeof PROBLEM_KINDS)[number];
+  /** Null for the relay. */
+  readonly queue: string | null;
+  /** ISO 8601. It can move while the problem lasts, as when the oldest job is discarded. */
+  readonly since: string;
+  /** How many jobs, schedules, keys or events it concerns. */
+  readonly count: number;
+  /** There are more than `count`. */
+  readonly capped: boolean;
+  /** The job type that has had the problem longest. */
+  readonly type?: string | undefined;
+  /** The schedule that has had it longest. */
+  readonly schedule?: string | undefined;
+  /** A job whose page explains it. */
+  readonly job_id?: string | undefined;
+}
+
+export interface Problems {
+  readonly at: string;
+  readonly problems: readonly Problem[];
+  /** Before this time, only a write can begin or end a problem. Null: nothing waits for a time. */
+  readonly check_at: string | null;
+  /** Behind a front: the databases that are down. Their problems are unknown, not over. */
+  readonly databases_left_out?: readonly string[] | undefined;
+}
+
+/** @param queues only these queues, and not the relay */
+export async function readProblems(sql: Sql, queues?: readonly string[]): Promise<Problems> {
+  return await callValue(sql, 'problems', { queues });
+}
+
+/**
+ * Returns one sentence that names the queue, without a full stop.
+ *
+ * @example describeProblem(problem, Date.now()) // 'email.send has been failing for 10 min: 200 jobs are retrying'
+ */
+export function describeProblem(problem: Problem, nowMs: number): string {
+  const { kind, queue, count, capped, type, schedule } = problem;
+  const age = roughly(nowMs - Date.parse(problem.since));
+  const some = (one: string, many: string): string =>
+    `${count.toLocaleString('en-US')}${capped ? '+' : ''} ${count === 1 ? one : many}`;
+  const jobsAre = some('job is', 'jobs are');
+  const typeInQueue = type === queue ? type : `${type} in ${queue}`;
+  switch (kind) {
+    case 'failing':
+      return `${typeInQueue} has been failing for ${age}: ${jobsAre} retrying`;
+    case 'no_worker':
+      return `No job has started for ${age} in ${queue}`;
+    case 'missed_schedule':
+      return `The schedule ${schedule}${schedule === queue ? '' : ` of ${queue}`} is ${age} overdue${count > 1 ? `, and ${count - 1} more missed a run` : ''}`;
+    case 'unknown_type':
+      return `No worker has had a handler for ${typeInQueue} for ${age}`;
+    case 'stuck_relay':
+      return `${some('event is', 'events are')} unpublished, the oldest for ${age}`;
+    case 'quarantined':
+      return `${some('job has', 'jobs have')} broken rows in ${queue}`;
+    case 'blocked_key':
+      return `${some('ordering key is', 'ordering keys are')} blocked in ${queue}`;
+    case 'dead_children':
+      return `${some('job waits', 'jobs wait')} for dead children in ${queue}`;
+    case 'dead':
+      return `${jobsAre} dead in ${queue}`;
+    case 'late':
+      return `${queue} is ${age} behind: ${jobsAre} due`;
+    case 'unanswered':
+      return `${some('job needs', 'jobs need')} a person in ${queue}, the oldest for ${age}`;
+    default:
+      // The database may be newer than this code.
+      return `${queue ?? 'Leasehold'} has the problem ${String(kind)}`;
+  }
+}
+
+/** What a person can do about each kind, without a full stop. */
+export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
+  failing: 'Read its errors, and check the services that it calls',
+  no_worker: NO_WORKER_ADVICE,
+  missed_schedule: 'Check that the app or its cron runs, and that the schedule shows no error',
+  unknown_type: 'Deploy a worker that knows the type, or cancel its jobs',
+  stuck_relay: 'Check the relay and its receiver, and replay or skip quarantined events',
+  quarantined: 'Repair the rows that the doctor names, or cancel the jobs',
+  blocked_key: 'Retry, complete or discard the job in front',
+  dead_children: 'Retry or discard the children',
+  dead: 'Retry or discard the dead jobs',
+  late: 'Add workers, or raise the limits of the queue',
+  unanswered: 'Answer on the board, under Needs a person',
+};
+
+/** Returns the page on which a person can act, as a path after the board's address, such as `/errors?queue=emails`. */
+export function toBoardPath({ kind, queue, job_id }: Problem): string {
+  if (queue === null) return '/outbox';
+  if (job_id !== undefined) return `/jobs/${job_id}`;
+  const name = encodeURIComponent(queue);
+  if (kind === 'failing' || kind === 'dead') return `/errors?queue=${name}`;
+  if (kind === 'no_worker') return `/workers?queue=${name}`;
+  if (kind === 'unanswered') return `/needs-a-person?queue=${name}`;
+  return kind === 'missed_schedule' ? '/schedules' : `/queues/${name}`;
+}
