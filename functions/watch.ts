@@ -1,13 +1,11 @@
 /** `jobs.watch`: follows a job from the app's own server. It reads the database, where a browser reads `GET /v1/watch`. */
 import { append, NO_OUTPUT, toWatchedJob } from '../shared/client/watch.ts';
 import type { WatchedJob, WatchOptions } from '../shared/client/watch.ts';
-import { callValue } from '../shared/database/call-sql.ts';
 import { pause } from '../shared/lib/async.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
 import { isUuid } from '../shared/lib/names.ts';
 import type { Sql, Timer } from '../shared/lib/ports.ts';
-import { getPauseMs } from '../shared/output/reader.ts';
-import type { WatchPage } from '../shared/output/reader.ts';
+import { getPauseMs, readPage } from '../shared/output/reader.ts';
 
 /** No user returns to a tab here, which ends a browser's long pause. */
 const MAX_PAUSE_MS = 5000;
@@ -20,10 +18,8 @@ export async function* watchJob(
   const job_id = typeof job === 'string' ? job : job.id;
   let [output, resets, after, shown] = [NO_OUTPUT, -1, 0, ''];
   while (!signal.aborted) {
-    const page: WatchPage | null = isUuid(job_id)
-      ? await callValue(sql, 'watch_job', { job_id, resets, after })
-      : null;
-    if (page === null) throw new LeaseholdError('not_found', 'No job has this id.');
+    const page = isUuid(job_id) ? await readPage(sql, { job_id, resets, after }) : undefined;
+    if (page === undefined) throw new LeaseholdError('not_found', 'No job has this id.');
     [output, resets, after] = [append(output, page), page.resets, page.position];
     if (page.more) continue;
     const now = JSON.stringify([resets, after, page.state, page.waiting_for, page.progress]);

@@ -33,22 +33,7 @@ export async function writeBoard(): Promise<void> {
  * @throws with esbuild's report if the build fails
  */
 export async function buildBoard(): Promise<string> {
-  const { outputFiles } = await build({
-    absWorkingDir: ROOT,
-    entryPoints: ENTRIES,
-    outdir: ROOT,
-    bundle: true,
-    write: false,
-    format: 'esm',
-    charset: 'utf8',
-    target: TARGET,
-    minify: true,
-    legalComments: 'eof',
-    jsx: 'automatic',
-    jsxImportSource: 'preact',
-    define: { 'process.env.NODE_ENV': '"production"' },
-    logLevel: 'silent',
-  });
+  const { outputFiles } = await bundle();
   const files = outputFiles.map(({ path, text }) => [
     basename(path),
     {
@@ -62,6 +47,31 @@ export const BOARD_FILES: Readonly<
   Record<string, { readonly type: string; readonly etag: string; readonly text: string }>
 > = ${JSON.stringify(Object.fromEntries(files), null, 2)};
 `;
+}
+
+/** The files that the board is built from, relative to the root. */
+export async function listBoardInputs(): Promise<string[]> {
+  return Object.keys((await bundle()).metafile.inputs);
+}
+
+function bundle() {
+  return build({
+    absWorkingDir: ROOT,
+    entryPoints: ENTRIES,
+    outdir: ROOT,
+    bundle: true,
+    write: false,
+    metafile: true,
+    format: 'esm',
+    charset: 'utf8',
+    target: TARGET,
+    minify: true,
+    legalComments: 'eof',
+    jsx: 'automatic',
+    jsxImportSource: 'preact',
+    define: { 'process.env.NODE_ENV': '"production"' },
+    logLevel: 'silent',
+  });
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url)) await writeBoard();

@@ -22,6 +22,7 @@ import { PermanentError, TransientError } from '../../shared/jobs/errors.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { utf8Bytes } from '../../shared/lib/json.ts';
 import { MAX_STREAM_BYTES } from '../../shared/lib/limits.ts';
+import { createStreamMask } from '../../shared/lib/mask.ts';
 import { unchecked } from '../../shared/lib/standard-schema.ts';
 import { Agent } from './agent.ts';
 import { toDurable } from './durable.ts';
@@ -169,6 +170,7 @@ async function showAnswer(
   const ids = new Map<unknown, number>();
   const toNumber = (id: unknown) => ids.set(id, ids.get(id) ?? ids.size).get(id);
   let calls = 0;
+  const mask = createStreamMask();
   let resultBytes = 0;
   await readResult(agent, result, (part, call) => {
     if (part.type === 'start-step') calls += 1;
@@ -195,11 +197,21 @@ async function showAnswer(
     }
     // A result passes the app's transforms after its step is stored. A crash may come in between, so later attempts repeat it.
     if (call?.step === undefined && !isToolOutput(chunk)) return;
-    const line: Line = [calls, call?.step ? ctx.fencingToken : null, chunk];
+    const line: Line = [calls, call?.step ? ctx.fencingToken : null, maskDelta(chunk, mask)];
     // The first line break ends a line that a crash has cut.
     (call?.step ?? ctx).stream(`\n${JSON.stringify(line)}\n`, UI_STREAM);
   });
   return chunks;
+}
+
+/** A model repeats a signal URL in many deltas. Each gets a line of its own, where the reader of the stream could not find it. */
+function maskDelta(
+  chunk: UIMessageChunk,
+  mask: ReturnType<typeof createStreamMask>,
+): UIMessageChunk {
+  if (chunk.type === 'tool-input-delta')
+    return { ...chunk, inputTextDelta: mask(chunk.toolCallId, chunk.inputTextDelta) };
+  return 'delta' in chunk ? { ...chunk, delta: mask(chunk.type + chunk.id, chunk.delta) } : chunk;
 }
 
 /** An answer that was aborted, or that ends in calls of tools, as for an approval, has no output to check. */

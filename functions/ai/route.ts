@@ -10,7 +10,8 @@ import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { isJsonMediaType } from '../../shared/lib/http.ts';
 import { parseJsonString } from '../../shared/lib/json.ts';
 import { BODY_TIMEOUT_MS, MAX_KEY_CHARS, MAX_REASON_CHARS } from '../../shared/lib/limits.ts';
-import { webTimer } from '../../shared/lib/web-ports.ts';
+import { maskJson } from '../../shared/lib/mask.ts';
+import { webClock, webTimer } from '../../shared/lib/web-ports.ts';
 import type { Jobs } from '../jobs.ts';
 import { addAnswer, addInput, getMessageId, VERSION } from './messages.ts';
 import type { Input, TurnPayload } from './messages.ts';
@@ -20,6 +21,11 @@ import type { Turn } from './turn.ts';
 /** The message must fit into the payload of a job. */
 const MAX_MESSAGE_BYTES = 1_000_000;
 const CANCEL_AGAIN_MS = 3000;
+/** Each request loads the whole history, and one that stops a turn polls its job. So one user must not fill the pool. */
+const MAX_OPEN_PER_CHAT = 5;
+/** A request counts no longer than this, because a host may stop it without a word. */
+const MAX_OPEN_MS = 30_000;
+const OPEN = new WeakMap<ChatStore, Set<{ readonly chatId: string; readonly endsAt: number }>>();
 const HEADERS = { 'cache-control': 'no-store' };
 
 /** A row of the app's table. */
@@ -98,10 +104,24 @@ async function respond(route: Route, request: Request): Promise<object> {
     throw new Rejection(400, `The id of a chat has 1 to ${MAX_KEY_CHARS} characters.`);
   const verdict: unknown = await store.access({ chatId, env, request });
   if (verdict !== true) throw new Rejection(403, 'You may not open this chat.');
+  const open = OPEN.get(store) ?? new Set();
+  const own = { chatId, endsAt: webClock.now() + MAX_OPEN_MS };
+  for (const one of open) if (one.endsAt <= webClock.now()) open.delete(one);
+  if ([...open].filter((one) => one.chatId === chatId).length >= MAX_OPEN_PER_CHAT)
+    throw new Rejection(429, 'This chat has too many requests. Please try again.');
+  OPEN.set(store, open.add(own));
+  return await runMethod(route, request).finally(() => open.delete(own));
+}
+
+async function runMethod(route: Route, request: Request): Promise<object> {
   switch (request.method) {
     case 'GET': {
       const { messages, version, turn } = await readChat(route);
-      return { messages, version, turn: turn && (await toTurn(route, turn.id, turn)) };
+      return {
+        messages: maskJson(messages),
+        version,
+        turn: turn && (await toTurn(route, turn.id, turn)),
+      };
     }
     case 'POST':
       return await beginTurn(route, await readBody(request));

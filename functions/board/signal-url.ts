@@ -4,21 +4,34 @@
  */
 import { html } from 'hono/html';
 
+import { checkRate } from '../../shared/api/access.ts';
 import { callRow } from '../../shared/database/call-sql.ts';
 import { ensureSchema } from '../../shared/database/schema.ts';
 import { afterCommit } from '../../shared/dispatch/dispatcher.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { isJsonMediaType } from '../../shared/lib/http.ts';
-import { parseJsonBytes } from '../../shared/lib/json.ts';
+import { isExactJsonNumber, parseJsonString, utf8Bytes } from '../../shared/lib/json.ts';
 import { MAX_STEP_INPUT_BYTES } from '../../shared/lib/limits.ts';
 import { readToken } from '../../shared/output/tokens.ts';
 import type { SignalOutcome } from '../../shared/steps/types.ts';
 import { readBody, TOKEN_BODY } from '../http/body.ts';
-import type { Route, RouteContext } from '../http/route.ts';
+import type { HttpDeps, Route, RouteContext } from '../http/route.ts';
 import { boardPage } from './page.ts';
 
 const ACTOR = 'signal URL';
 const NOT_VALID = 'This link has expired, or is not complete.';
+const USED = 'This link was used several times in the last hour. Only the first answer counts.';
+/** How often one URL may reach the database in an hour, per process. It works only once, but is valid for up to 90 days. */
+const MAX_USES = 5;
+const HOUR_MS = 3_600_000;
+const MAX_COUNTED_URLS = 1000;
+const USES = new WeakMap<HttpDeps['config'], Map<string, Uses>>();
+
+interface Uses {
+  count: number;
+  readonly endsAt: number;
+}
+
 const route = {
   path: '/board/signal/:token',
   access: { kind: 'public' },
@@ -51,16 +64,32 @@ export const sendSignal: Route = {
       if (isPerson) return await showPage(context, 'Not valid', html`<p>${NOT_VALID}</p>`, 404);
       throw new LeaseholdError('not_found', NOT_VALID);
     }
+    await checkRate(deps, { actor: `signal:${claims.job}`, method: 'POST', route: route.path });
     const payload = await readPayload(context);
     await ensureSchema(deps.sql, deps.schema);
-    const sent: { outcome: SignalOutcome; queue: string } = await callRow(deps.sql, 'signal', {
-      job_id: claims.job,
-      step: claims.step,
-      name: claims.signal,
-      payload,
-      signal_id: deps.ids.uuidv7(),
-      actor: ACTOR,
-      autocommit: true,
+    const uses = getUses(deps, context.req.param('token') ?? '');
+    // Not "ended": only the database knows that, because a retry of the job can open the wait again.
+    if (uses.count >= MAX_USES) {
+      if (isPerson) return await showPage(context, 'Used already', html`<p>${USED}</p>`, 429);
+      const retryAfterSeconds = Math.ceil((uses.endsAt - deps.clock.now()) / 1000);
+      throw new LeaseholdError('rate_limited', USED, { retryAfterSeconds });
+    }
+    uses.count += 1;
+    const sent = await callRow<'signal', { outcome: SignalOutcome; queue: string }>(
+      deps.sql,
+      'signal',
+      {
+        job_id: claims.job,
+        step: claims.step,
+        name: claims.signal,
+        payload,
+        signal_id: deps.ids.uuidv7(),
+        actor: ACTOR,
+        autocommit: true,
+      },
+    ).catch((error: unknown) => {
+      uses.count -= 1; // An outage must not use up the sender's retries.
+      throw error;
     });
     const isTaken = sent.outcome === 'woken' || sent.outcome === 'buffered';
     if (isTaken) deps.feed.changed();
@@ -77,29 +106,54 @@ export const sendSignal: Route = {
   },
 };
 
-/** Returns the body as JSON text: JSON as it is, a form as an object, and anything else as a text. Undefined without a body. */
+function getUses({ config, clock }: HttpDeps, token: string): Uses {
+  const all = USES.get(config) ?? new Map<string, Uses>();
+  const known = all.get(token);
+  if (known !== undefined && clock.now() < known.endsAt) return known;
+  if (all.size >= MAX_COUNTED_URLS) all.clear();
+  const uses = { count: 0, endsAt: clock.now() + HOUR_MS };
+  USES.set(config, all.set(token, uses));
+  return uses;
+}
+
+/** Returns the body as JSON text. Undefined without a body. */
 async function readPayload(context: RouteContext): Promise<string | undefined> {
   context.set('bodyLimit', { ...TOKEN_BODY, maxBytes: MAX_STEP_INPUT_BYTES });
   const bytes = await readBody(context);
   if (bytes.length === 0) return undefined;
-  const type = context.req.header('content-type') ?? '';
-  if (isJsonMediaType(type)) {
-    const json = parseJsonBytes(bytes);
-    if (json.ok) return JSON.stringify(json.value);
-    throw new LeaseholdError('invalid_json', 'The body is not valid JSON.', {
-      problems: json.problems,
-    });
-  }
-  const text = new TextDecoder().decode(bytes);
-  const isForm = type.toLowerCase().startsWith('application/x-www-form-urlencoded');
-  return JSON.stringify(isForm ? Object.fromEntries(new URLSearchParams(text)) : text);
+  const text = new TextDecoder().decode(bytes).replaceAll('\0', '\ufffd');
+  const payload = JSON.stringify(parseCallback(text, context.req.header('content-type') ?? ''));
+  if (utf8Bytes(payload) <= MAX_STEP_INPUT_BYTES) return payload;
+  throw new LeaseholdError(
+    'body_too_large',
+    `As JSON, the body is larger than ${MAX_STEP_INPUT_BYTES} bytes.`,
+  );
+}
+
+/** The closing quote is optional, so that a text without it takes linear time. */
+const STRING_OR_NUMBER = /"(?:[^"\\]|\\.)*"?|-?\d[-+.\deE]*/gs;
+
+/**
+ * The app cannot change what a vendor sends, so nothing is rejected. A form becomes an object. In JSON, a number that would be
+ * rounded becomes a string. Anything else that cannot be stored exactly stays a text.
+ */
+function parseCallback(text: string, type: string): unknown {
+  if (type.toLowerCase().startsWith('application/x-www-form-urlencoded'))
+    return Object.fromEntries(new URLSearchParams(text.replaceAll('%00', '%EF%BF%BD')));
+  if (!isJsonMediaType(type)) return text;
+  const json = parseJsonString(
+    text.replace(STRING_OR_NUMBER, (part) =>
+      part.startsWith('"') || isExactJsonNumber(part) ? part : `"${part}"`,
+    ),
+  );
+  return json.ok ? json.value : text;
 }
 
 async function showPage(
   context: RouteContext,
   title: string,
   content: ReturnType<typeof html>,
-  status: 200 | 404 = 200,
+  status: 200 | 404 | 429 = 200,
 ): Promise<Response> {
   const body = html`<main class="door">
     <h1>${title}</h1>

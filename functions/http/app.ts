@@ -9,7 +9,7 @@
  * 4. If the route uses the database, the version of the schema is checked.
  * 5. idempotency.ts replays the response to an `Idempotency-Key` that it has seen.
  * 6. The route runs. For a call of the API, operations.ts parses the input (body.ts), checks the queue, calls the handler in
- *    shared/<subject>/api.ts, and sends the wake-ups for what has changed.
+ *    shared/<subject>/api.ts, and sends the wake-ups for what has changed. It masks signal URLs and watch tokens in the response.
  * 7. problems.ts turns any error into a problem document. Each response gets the security headers and a line in the log.
  *
  * Routes have fixed paths, `/v1/…` and `/board/…`. If an app serves Leasehold under a path, mount.ts translates.
@@ -18,12 +18,12 @@
 import { HonoBase } from 'hono/hono-base';
 import { TrieRouter } from 'hono/router/trie-router';
 
+import { checkRate } from '../../shared/api/access.ts';
 import { SUBJECTS } from '../../shared/api/subjects.ts';
 import { underLease } from '../../shared/database/call-sql.ts';
 import { ensureSchema } from '../../shared/database/schema.ts';
-import type { RateLimitedCall, RateVerdict } from '../../shared/dispatch/platform.ts';
 import { groupBy } from '../../shared/lib/collections.ts';
-import { errorFields, HttpError, LeaseholdError } from '../../shared/lib/errors.ts';
+import { HttpError, LeaseholdError } from '../../shared/lib/errors.ts';
 import { isSecureUrl } from '../../shared/lib/http.ts';
 import type { Ids } from '../../shared/lib/ports.ts';
 import { logWith, readTraceContext } from '../../shared/lib/tracing.ts';
@@ -233,26 +233,4 @@ function setTransportSecurity(context: RouteContext): void {
 
 function isHttps({ req }: RouteContext): boolean {
   return req.url.startsWith('https:');
-}
-
-/**
- * Checks the deployment's rate limit, if it has one.
- *
- * @throws {LeaseholdError} `rate_limited` with the seconds to wait
- */
-async function checkRate(
-  deps: Pick<HttpDeps, 'platform' | 'log'>,
-  call: RateLimitedCall,
-): Promise<void> {
-  const { rateLimit } = deps.platform;
-  if (rateLimit === undefined) return;
-  const verdict = await rateLimit.check(call).catch((error: unknown): RateVerdict => {
-    deps.log.warn('rate_limit_failed', { route: call.route, ...errorFields(error) });
-    return { outcome: 'allow' };
-  });
-  if (verdict.outcome === 'allow') return;
-  const seconds = Math.max(1, Math.ceil(verdict.retryAfterSeconds));
-  throw new LeaseholdError('rate_limited', `Too many requests. Try again in ${seconds} s.`, {
-    retryAfterSeconds: seconds,
-  });
 }

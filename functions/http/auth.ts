@@ -15,7 +15,7 @@ import { HttpError, LeaseholdError } from '../../shared/lib/errors.ts';
 import { parseBearerToken } from '../../shared/lib/http.ts';
 import { MAX_OWNER_CHARS } from '../../shared/lib/limits.ts';
 import { effectiveScopes, isValidName, SCOPES } from '../../shared/lib/names.ts';
-import type { Scope } from '../../shared/lib/names.ts';
+import type { RouteScope, Scope } from '../../shared/lib/names.ts';
 import { toAddress } from './mount.ts';
 import type { Access, Caller, HttpDeps, RouteContext, Visitor } from './route.ts';
 import { verifyToken } from './tokens.ts';
@@ -59,7 +59,7 @@ type AuthDeps = Pick<HttpDeps, 'config' | 'clock' | 'log' | 'identify' | 'devTok
 async function authoriseCaller(
   context: RouteContext,
   deps: AuthDeps,
-  oneOf: readonly Scope[] | undefined,
+  oneOf: readonly RouteScope[] | undefined,
 ): Promise<Caller> {
   const header = context.req.header('authorization');
   // With an `Authorization` header, the cookie does not count, even if the header holds no bearer token.
@@ -95,7 +95,7 @@ function authoriseVisitor(
   context: RouteContext,
   { log }: AuthDeps,
   visitor: Visitor,
-  oneOf: readonly Scope[] | undefined,
+  oneOf: readonly RouteScope[] | undefined,
 ): Caller {
   const problem = findVisitorProblem(visitor);
   if (problem !== undefined) {

@@ -1,3 +1,4 @@
+import { maySeeTokens } from '../../shared/api/access.ts';
 import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
 import { errorFields, invalidRequest, LeaseholdError } from '../../shared/lib/errors.ts';
 import { utf8Bytes } from '../../shared/lib/json.ts';
@@ -137,12 +138,14 @@ async function toStored(response: Response | undefined): Promise<StoredResponse 
 /**
  * Returns the SHA-256 of method, path, allowed queues and raw body. Only the body, which comes last, can hold a line break, so
  * two different requests never match. The queues are part of it because a replay skips the route's queue check. Otherwise a
- * token for other queues could read the response to a token with wider access.
+ * token for other queues could read the response to a token with wider access. The same holds for masking.
  */
 async function fingerprint(context: RouteContext): Promise<string> {
   const { pathname, search } = new URL(context.req.url);
   const queues = context.get('queues');
-  const limits = queues === undefined ? '' : JSON.stringify([...queues].toSorted(compareTexts));
+  const limits = maySeeTokens(context.get('scopes'), queues)
+    ? ''
+    : JSON.stringify(queues ? [...queues].toSorted(compareTexts) : 'masked');
   const head = new TextEncoder().encode(`${context.req.method}\n${pathname}${search}\n${limits}\n`);
   const body = await readBody(context);
   const bytes = new Uint8Array(head.length + body.length);

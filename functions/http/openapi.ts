@@ -114,14 +114,18 @@ const SECURITY_SCHEMES: JsonObject = {
     scheme: 'bearer',
     bearerFormat: 'JWT',
     description:
-      'A JWT with `sub`, `exp` and `scope`. The scopes are `enqueue`, `work`, `operate`, `read`, `human` and `signal`. `operate` includes `read`. An optional claim `queues` limits the token to certain queues.',
+      'A JWT with the `aud` `leasehold`, and with `sub`, `exp` and `scope`. The scopes are `enqueue`, `work`, `operate`, `read`, `human` and `signal`. `operate` includes `read`. An optional claim `queues` limits the token to certain queues. Responses mask signal URLs and watch tokens, unless the token has `read` and `signal` for all queues, or claims the job as a worker.',
   },
 };
 
 function security(access: DescribedCall['access']): JsonValue {
   if (access === 'public') return [];
   if (access === 'any_token') return [{ bearer: [] }];
-  return [access].flat().map((scope) => ({ bearer: [scope] }));
+  // Only `wakeUrl` signs tokens with `wake`, so clients get no promise about it.
+  return [access]
+    .flat()
+    .filter((scope) => scope !== 'wake')
+    .map((scope) => ({ bearer: [scope] }));
 }
 
 function withParameters(

@@ -1,14 +1,21 @@
 /** Turns the calls that the subjects define with `operation()` into routes. */
 import type * as z from 'zod';
 
-import { requireAllQueues, requireJob, requireQueue } from '../../shared/api/access.ts';
+import {
+  maySeeTokens,
+  requireAllQueues,
+  requireJob,
+  requireQueue,
+} from '../../shared/api/access.ts';
 import type { Call, Handled, Method, Operation } from '../../shared/api/operation.ts';
 import type { Changed } from '../../shared/dispatch/changed.ts';
 import { afterCommit } from '../../shared/dispatch/dispatcher.ts';
 import { defined } from '../../shared/lib/collections.ts';
+import { invalidRequest } from '../../shared/lib/errors.ts';
 import { isJsonObject } from '../../shared/lib/json.ts';
 import type { JsonObject, JsonValue } from '../../shared/lib/json.ts';
 import { MAX_BODY_BYTES } from '../../shared/lib/limits.ts';
+import { hasMaskedToken, maskTokens } from '../../shared/lib/mask.ts';
 import { readJson, readOptionalJson, readParam, readQuery } from './body.ts';
 import { toAddress } from './mount.ts';
 import type { Access, HttpDeps, Route, RouteContext } from './route.ts';
@@ -25,6 +32,8 @@ interface AnyReply {
   readonly status?: number;
   readonly location?: string;
   readonly changed?: Changed;
+  /** The body has the jobs that a worker has claimed. It needs their data whole. */
+  readonly isForWorker?: boolean;
 }
 type Handle = (
   input: object,
@@ -44,21 +53,32 @@ function toRoute(operation: Operation, handle: Handle): Route {
     handle: async (context, deps) => {
       const call = createCall(context, deps);
       const reply = await handle(await readInput(context, call, operation), call);
-      if (reply instanceof Response) return reply;
+      if (reply instanceof Response) return await maskResponse(reply);
       const { body, status = onlyStatus, location, changed } = reply;
       if (changed !== undefined) afterCommit(deps, changed);
       const headers = location === undefined ? {} : { location: toAddress(location, deps.mount) };
-      const init = { status, headers };
-      return body === undefined ? new Response(null, init) : Response.json(body, init);
+      if (body === undefined) return new Response(null, { status, headers });
+      const text = JSON.stringify(body);
+      const isWhole = reply.isForWorker === true || maySeeTokens(call.scopes, call.onlyQueues);
+      return new Response(isWhole ? text : maskTokens(text), {
+        status,
+        headers: { ...headers, 'content-type': 'application/json' },
+      });
     },
   };
+}
+
+/** The readers of a stream share its events, so each event is masked once, where it is encoded. */
+async function maskResponse(response: Response): Promise<Response> {
+  if (response.headers.get('content-type')?.startsWith('text/event-stream')) return response;
+  return new Response(maskTokens(await response.text()), response);
 }
 
 /** Runs cheap checks first. The check of the job's queue comes last, because it may query the database. */
 async function readInput(
   context: RouteContext,
   call: Call,
-  { params = {}, query, body, bodyOptional, queueCheck }: Operation,
+  { params = {}, query, body, bodyOptional, queueCheck, isUnderLease }: Operation,
 ): Promise<object> {
   const parts = Object.fromEntries(
     Object.entries(params).map(([name, schema]) => [name, readParam(context, name, schema)]),
@@ -71,8 +91,24 @@ async function readInput(
     ...(body === undefined ? {} : ((await read(context, body)) as object)),
     ...parts,
   });
+  // A report is never rejected for what it says.
+  if (!isUnderLease && context.get('bodyBytes')?.includes(ASTERISK)) rejectMasked(input);
   if (queueCheck === 'job') await requireJob(call, String(parts['id']));
   return input;
+}
+
+const ASTERISK = 0x2a;
+/** People may quote a masked text in these fields. */
+const QUOTING = new Set(['reason', 'note', 'filter']);
+
+/** A form that sends back what it has read would store a link that does not work. */
+function rejectMasked(input: object): void {
+  for (const [path, value] of Object.entries(input)) {
+    if (QUOTING.has(path) || !hasMaskedToken(JSON.stringify(value))) continue;
+    const message =
+      'has a masked signal URL or watch token, which would not work. Retry the original job, or read it with the scope "signal" for all queues';
+    throw invalidRequest([{ path, message }]);
+  }
 }
 
 function createCall(context: RouteContext, deps: HttpDeps): AppCall {

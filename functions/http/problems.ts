@@ -1,5 +1,6 @@
 import { getErrorCode, errorFields, HttpError, LeaseholdError } from '../../shared/lib/errors.ts';
 import type { ErrorCode } from '../../shared/lib/errors.ts';
+import { maskTokens } from '../../shared/lib/mask.ts';
 import type { Logger } from '../../shared/lib/ports.ts';
 
 interface ProblemKind {
@@ -219,7 +220,7 @@ export function problemResponse(thrown: unknown, requestId: string): Response {
   if (status === 429 || status === 503 || error.retryAfterSeconds !== undefined) {
     headers.set('retry-after', String(error.retryAfterSeconds ?? DEFAULT_RETRY_AFTER_SECONDS));
   }
-  return new Response(JSON.stringify(body), { status, headers });
+  return new Response(maskTokens(JSON.stringify(body)), { status, headers });
 }
 
 /** Returns a problem document (RFC 9457) with our extension members. The facts of the error come as further members. */

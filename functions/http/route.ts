@@ -4,7 +4,7 @@ import type { Context } from 'hono';
 import type { Call, Method, Waits } from '../../shared/api/operation.ts';
 import type { DispatchDeps } from '../../shared/dispatch/platform.ts';
 import type { LiveFeed } from '../../shared/history/log.ts';
-import type { Scope } from '../../shared/lib/names.ts';
+import type { RouteScope, Scope } from '../../shared/lib/names.ts';
 import type { TraceContext } from '../../shared/lib/tracing.ts';
 import type { MetricsSource } from '../../shared/stats/metrics.ts';
 import type { Mount } from './mount.ts';
@@ -66,7 +66,7 @@ export interface Route {
 export type Access =
   | { readonly kind: 'public' }
   /** A token with one of these scopes. */
-  | { readonly kind: 'token'; readonly scopes: readonly Scope[] }
+  | { readonly kind: 'token'; readonly scopes: readonly RouteScope[] }
   /** A token with any scope. The calls that the route makes for the caller check the scope. */
   | { readonly kind: 'any_token' };
 

@@ -4,7 +4,7 @@ import * as z from 'zod';
 import { queueName } from '../../shared/api/fields.ts';
 import type { Config } from '../../shared/lib/config.ts';
 import type { JsonObject } from '../../shared/lib/json.ts';
-import { verifyJwt } from '../../shared/lib/jwt.ts';
+import { AUDIENCE, isSameSecret, verifyJwt } from '../../shared/lib/jwt.ts';
 import {
   MAX_OWNER_CHARS,
   MAX_SESSION_SECONDS,
@@ -74,14 +74,13 @@ export async function verifyToken(token: string, deps: TokenDeps): Promise<Token
 
 /** Compares with the token of `leasehold dev`, in a time that does not tell how much is right. */
 export function isDevToken(token: string, { devToken }: Pick<TokenDeps, 'devToken'>): boolean {
-  if (devToken?.length !== token.length) return false;
-  let differences = 0;
-  for (let at = 0; at < token.length; at += 1) differences += Number(token[at] !== devToken[at]);
-  return differences === 0;
+  return devToken !== undefined && isSameSecret(token, devToken);
 }
 
 function checkClaims(claims: JsonObject, nowSeconds: number): TokenOutcome {
-  const { sub, scope, exp, nbf = 0 } = claims;
+  const { aud, sub, scope, exp, nbf = 0 } = claims;
+  if (![aud].flat().includes(AUDIENCE))
+    return reject(`The token must have the audience (aud) "${AUDIENCE}".`);
   if (typeof exp !== 'number' || typeof nbf !== 'number') return reject(INVALID);
   if (exp <= nowSeconds - CLOCK_TOLERANCE_SECONDS) return reject('The token has expired.');
   if (nbf > nowSeconds + CLOCK_TOLERANCE_SECONDS)

@@ -4,14 +4,16 @@
  * - `dist/esm/` has one bundle for each sub-path, and the chunks that they share or load on use. Names with `_` are private.
  * - `dist/cjs/` has the same files as CommonJS, for `require` and Jest. It also has the types of both. An app's
  *   emitted declarations may name any of them, so `types/` is exported.
+ * - `dist/THIRD_PARTY_NOTICES.txt` has the licence of each package in these bundles.
  *
- * All files lie two folders deep, as `infra/dev/state-folder.ts` does. So `ROOT` is the top of the package there too.
+ * All bundles lie two folders deep, as `infra/dev/state-folder.ts` does. So `ROOT` is the top of the package there too.
  */
 import { execFileSync } from 'node:child_process';
-import { globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { globSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { basename, join, posix } from 'node:path';
 import { build, transform } from 'esbuild';
 
+import { listBoardInputs } from '../build-board.ts';
 import { ROOT } from '../dev/state-folder.ts';
 
 const ESM = join(ROOT, 'dist/esm');
@@ -27,11 +29,12 @@ for (const folder of [ESM, CJS]) {
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
 }
-await buildCode();
+writeNotices([...(await buildCode()), ...(await listBoardInputs())]);
 buildTypes();
 
-async function buildCode(): Promise<void> {
-  const { outputFiles } = await build({
+/** @returns the files that it has bundled */
+async function buildCode(): Promise<string[]> {
+  const { outputFiles, metafile } = await build({
     absWorkingDir: ROOT,
     entryPoints: [...entries, { in: 'infra/cli/main.ts', out: '_cli' }],
     outdir: ESM,
@@ -44,6 +47,7 @@ async function buildCode(): Promise<void> {
     packages: 'external',
     external: ['cloudflare:*'],
     write: false,
+    metafile: true,
   });
   writeFileSync(join(CJS, 'package.json'), '{ "type": "commonjs", "sideEffects": false }\n');
   for (const { path, text: bundled } of outputFiles) {
@@ -63,6 +67,23 @@ async function buildCode(): Promise<void> {
     });
     writeFileSync(join(CJS, basename(path)), code);
   }
+  return Object.keys(metafile.inputs);
+}
+
+/** @throws if a bundled package has no licence file */
+function writeNotices(inputs: readonly string[]): void {
+  const folders = inputs.flatMap((file) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(file) ?? []);
+  const notices = [...new Set(folders)].toSorted().map((folder) => {
+    const read = (file: string): string => readFileSync(join(ROOT, folder, file), 'utf8').trim();
+    const { name, version } = JSON.parse(read('package.json')) as { name: string; version: string };
+    const files = readdirSync(join(ROOT, folder)).filter((file) =>
+      /^(?:licen[cs]e|notice)/i.test(file),
+    );
+    if (files.length === 0) throw new Error(`${name} is bundled, but has no licence file.`);
+    return [`=== ${name} ${version} ===`, ...files.map(read)].join('\n\n');
+  });
+  const text = ['Leasehold bundles code of these packages.', ...notices].join('\n\n');
+  writeFileSync(join(ROOT, 'dist/THIRD_PARTY_NOTICES.txt'), `${text}\n`);
 }
 
 /** An app's bundler keeps an unused `var LIMIT = 4 * 1024`, but drops `var LIMIT = 4096`. */

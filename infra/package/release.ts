@@ -22,7 +22,11 @@ for (const page of globSync(['README.md', 'docs/{*,*/*,examples/*/*}.md']))
 
 // npm rejects provenance unless the package names the repository that has built it.
 if (server && repository) {
-  const source = { repository: { type: 'git', url: `git+${server}/${repository}.git` } };
+  const home = `${server}/${repository}`;
+  const source = {
+    repository: { type: 'git', url: `git+${home}.git` },
+    bugs: { url: `${home}/issues` },
+  };
   writeFileSync('package.json', `${JSON.stringify({ ...manifest, ...source }, null, 2)}\n`);
 }
 console.log(`Ready to publish ${version}.`);

@@ -1,7 +1,8 @@
 import { callSql, callValue } from '../database/call-sql.ts';
+import type { DispatchDeps, RateLimitedCall, RateVerdict } from '../dispatch/platform.ts';
 import type { Job } from '../jobs/schemas.ts';
-import { HttpError, invalidRequest, LeaseholdError } from '../lib/errors.ts';
-import type { Scope } from '../lib/names.ts';
+import { errorFields, HttpError, invalidRequest, LeaseholdError } from '../lib/errors.ts';
+import type { RouteScope } from '../lib/names.ts';
 import type { Sql } from '../lib/ports.ts';
 import type { QueueDocument } from '../queues/schemas.ts';
 import type { Call } from './operation.ts';
@@ -106,7 +107,7 @@ export const CHALLENGE = 'Bearer realm="leasehold"';
  */
 export function requireScope(
   { scopes }: { readonly scopes: ReadonlySet<string> },
-  ...oneOf: readonly Scope[]
+  ...oneOf: readonly RouteScope[]
 ): void {
   if (oneOf.some((scope) => scopes.has(scope))) return;
   throw new HttpError('forbidden', `The token lacks the scope "${oneOf.join('" or "')}".`, {
@@ -160,4 +161,34 @@ export async function throwNotFound(
     kind === 'queue' ? ' Its first job creates it, or PUT /v1/queues/{queue}.' : '';
   const suggestion = similar === null ? howToCreate : ` Did you mean "${similar}"?`;
   throw new LeaseholdError('not_found', `There is no ${kind} "${name}".${suggestion}`);
+}
+
+/** Whether signal URLs and watch tokens would give the caller nothing new. One may belong to a job of any queue. */
+export function maySeeTokens(
+  scopes: ReadonlySet<string>,
+  onlyQueues: Iterable<string> | undefined,
+): boolean {
+  return scopes.has('signal') && scopes.has('read') && onlyQueues === undefined;
+}
+
+/**
+ * Checks the deployment's rate limit, if it has one. A public route with a token of its own calls it after it has checked that.
+ *
+ * @throws {LeaseholdError} `rate_limited` with the seconds to wait
+ */
+export async function checkRate(
+  deps: Pick<DispatchDeps, 'platform' | 'log'>,
+  call: RateLimitedCall,
+): Promise<void> {
+  const { rateLimit } = deps.platform;
+  if (rateLimit === undefined) return;
+  const verdict = await rateLimit.check(call).catch((error: unknown): RateVerdict => {
+    deps.log.warn('rate_limit_failed', { route: call.route, ...errorFields(error) });
+    return { outcome: 'allow' };
+  });
+  if (verdict.outcome === 'allow') return;
+  const seconds = Math.max(1, Math.ceil(verdict.retryAfterSeconds));
+  throw new LeaseholdError('rate_limited', `Too many requests. Try again in ${seconds} s.`, {
+    retryAfterSeconds: seconds,
+  });
 }

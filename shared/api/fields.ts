@@ -9,7 +9,7 @@ import {
   MAX_QUEUE_NAME_CHARS,
   MAX_TYPE_NAME_CHARS,
 } from '../lib/limits.ts';
-import { isValidName, nameRule } from '../lib/names.ts';
+import { isReservedType, isValidName, nameRule } from '../lib/names.ts';
 import { stating } from '../lib/parse.ts';
 import { hasFields } from '../lib/values.ts';
 import { utcInstant } from '../lib/time.ts';
@@ -127,6 +127,11 @@ function hasLength(value: string, min: number, max: number): boolean {
 
 export const queueName = name(MAX_QUEUE_NAME_CHARS);
 export const typeName = name(MAX_TYPE_NAME_CHARS);
+/** The type of a job that a caller adds. */
+export const newJobType = typeName.refine(
+  (type) => !isReservedType(type),
+  'is reserved: only Leasehold adds types that begin with "leasehold.", or end with ".onDead" or ".onCancel"',
+);
 export const scheduleName = name(MAX_SCHEDULE_NAME_CHARS);
 
 function name(maxChars: number) {

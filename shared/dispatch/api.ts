@@ -274,7 +274,7 @@ export const SERVICE_API = {
       summary: 'Wake the service after adding jobs by SQL',
       description:
         'Call this after the commit. A call without a body is always enough: the service then looks for all due work in the database. To start jobs faster, name their queues in `queues`. To save the query, set `next_due_at` to the time when the first delayed job is due, or to null when no job is delayed. Set `events` to true when there are events to publish. If the call is lost, the jobs start later.',
-      access: 'enqueue',
+      access: ['enqueue', 'wake'],
       queueCheck: 'handler',
       database: false,
       body: wakeRequest,

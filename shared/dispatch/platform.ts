@@ -188,7 +188,7 @@ export interface Declared {
 
 /** A call that a rate limit may reject. */
 export interface RateLimitedCall {
-  /** Subject of the token. */
+  /** Subject of the token. For a watch token or a signal URL: `watch:` or `signal:`, and the id of its job. */
   readonly actor: string;
   readonly method: string;
   /** Pattern of the path, such as `/v1/jobs/:id`. */

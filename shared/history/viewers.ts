@@ -14,6 +14,7 @@ import {
   MIN_RECONNECT_MS,
   STREAM_LINGER_MS,
 } from '../lib/limits.ts';
+import { maskTokens } from '../lib/mask.ts';
 import type { Random } from '../lib/ports.ts';
 import type { LogChanges } from './api.ts';
 import type { ViewerRequest } from './log.ts';
@@ -329,7 +330,7 @@ function sseMessage({ event, data, id, retryMs }: ServerSentEvent): Uint8Array {
   const lines = [`event: ${event}`];
   if (id !== undefined) lines.push(`id: ${id}`);
   if (retryMs !== undefined) lines.push(`retry: ${retryMs}`);
-  return ENCODER.encode(`${lines.join('\n')}\ndata: ${JSON.stringify(data)}\n\n`);
+  return ENCODER.encode(`${lines.join('\n')}\ndata: ${maskTokens(JSON.stringify(data))}\n\n`);
 }
 
 /** Formats a heartbeat: a comment, and the reader's current cursor. Without data, browsers dispatch no event. */

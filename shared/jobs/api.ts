@@ -38,6 +38,7 @@ import {
   jsonWithin,
   keyText,
   named,
+  newJobType,
   oneOf,
   pageLimit,
   queueName,
@@ -83,7 +84,7 @@ export const enqueueRequest = named(
       {
         id: jobId.optional(),
         queue: queueName.optional(),
-        type: typeName,
+        type: newJobType,
         payload: jsonWithin(MAX_PAYLOAD_BYTES),
         delay_seconds: seconds(0, MAX_DELAY_SECONDS).optional(),
         run_at: instant.optional(),

@@ -252,7 +252,7 @@ async function claimJobs(call: Call, request: ClaimRequest, queues: () => readon
     }
     return undefined;
   });
-  return toClaimResponse(claimId, claimed ?? []);
+  return { ...toClaimResponse(claimId, claimed ?? []), isForWorker: true };
 }
 
 function toClaimResponse(claimId: string, jobs: readonly LeaseRow[]) {

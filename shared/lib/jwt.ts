@@ -2,22 +2,27 @@
 import { isJsonObject } from './json.ts';
 import type { JsonObject, JsonValue } from './json.ts';
 
+/** The `aud` of every bearer token. Another system may sign its own tokens with the same secret. */
+export const AUDIENCE = 'leasehold';
+
 /** @example await signJwt({ sub: 'billing', scope: 'enqueue', exp: 1900000000 }, secret) */
 export async function signJwt(claims: object, secret: string): Promise<string> {
-  const signed = [{ alg: 'HS256', typ: 'JWT' }, claims]
-    .map((part) => toBase64Url(utf8(JSON.stringify(part))))
+  const signed = [
+    { alg: 'HS256', typ: 'JWT' },
+    { aud: AUDIENCE, ...claims },
+  ]
+    .map(encodePart)
     .join('.');
-  const signature = await crypto.subtle.sign('HMAC', await importKey(secret), utf8(signed));
-  return `${signed}.${toBase64Url(new Uint8Array(signature))}`;
+  return `${signed}.${toBase64Url(await hmac(signed, secret))}`;
 }
 
-/** Returns the claims if this secret has signed the token. The caller must check the claims, also `exp` and `nbf`. */
+/** Returns the claims if this secret has signed the token. The caller must check the claims, also `aud`, `exp` and `nbf`. */
 export async function verifyJwt(token: string, secret: string): Promise<JsonObject | undefined> {
   // A signature of 32 bytes has 43 characters.
   const [, signed = '', signature] = /^([\w-]+\.[\w-]+)\.([\w-]{43})$/.exec(token) ?? [];
   if (signature === undefined) return undefined;
-  const key = await importKey(secret);
-  const valid = await crypto.subtle.verify('HMAC', key, fromBase64Url(signature), utf8(signed));
+  // As text, because base64 has four spellings for the last character.
+  const valid = isSameSecret(signature, toBase64Url(await hmac(signed, secret)));
   const header = valid ? decodePart(token, 0) : undefined;
   // `crit` lists extensions that a reader must understand (RFC 7515, 4.1.11). We know none.
   return header?.['alg'] === 'HS256' && !('crit' in header) ? decodeJwt(token) : undefined;
@@ -28,7 +33,11 @@ export function decodeJwt(token: string): JsonObject | undefined {
   return token.split('.').length === 3 ? decodePart(token, 1) : undefined;
 }
 
-function decodePart(token: string, index: number): JsonObject | undefined {
+export function encodePart(part: object): string {
+  return toBase64Url(utf8(JSON.stringify(part)));
+}
+
+export function decodePart(token: string, index: number): JsonObject | undefined {
   try {
     const bytes = fromBase64Url(token.split('.')[index] ?? '');
     const value = JSON.parse(new TextDecoder().decode(bytes)) as JsonValue;
@@ -38,9 +47,17 @@ function decodePart(token: string, index: number): JsonObject | undefined {
   }
 }
 
-function importKey(secret: string): ReturnType<typeof crypto.subtle.importKey> {
+export async function hmac(text: string, secret: string): Promise<Uint8Array> {
   const algorithm = { name: 'HMAC', hash: 'SHA-256' };
-  return crypto.subtle.importKey('raw', utf8(secret), algorithm, false, ['sign', 'verify']);
+  const key = await crypto.subtle.importKey('raw', utf8(secret), algorithm, false, ['sign']);
+  return new Uint8Array(await crypto.subtle.sign('HMAC', key, utf8(text)));
+}
+
+/** Compares in a time that does not tell how much is right. */
+export function isSameSecret(sent: string, wanted: string): boolean {
+  let differences = Number(sent.length !== wanted.length);
+  for (let at = 0; at < wanted.length; at += 1) differences += Number(sent[at] !== wanted[at]);
+  return differences === 0;
 }
 
 function utf8(text: string): Uint8Array<ArrayBuffer> {

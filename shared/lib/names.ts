@@ -38,6 +38,11 @@ function countCodePoints(text: string, limit: number): number {
   return count;
 }
 
+/** Whether only Leasehold adds jobs of this type. Their handlers trust them. The test job is for everyone. */
+export function isReservedType(type: string): boolean {
+  return /^leasehold\.(?!test$)|\.on(?:Dead|Cancel)$/.test(type);
+}
+
 /** Whether Postgres can read a value as a UUID. Any other id belongs to no job. */
 export function isUuid(id: unknown): boolean {
   return typeof id === 'string' && /^[\da-f]{8}(?:-?[\da-f]{4}){4}[\da-f]{8}$/i.test(id);
@@ -49,6 +54,8 @@ export function isUuid(id: unknown): boolean {
  */
 export const SCOPES = ['enqueue', 'work', 'operate', 'read', 'human', 'signal'] as const;
 export type Scope = (typeof SCOPES)[number];
+/** `wake` is only in the tokens that `wakeUrl` signs. It allows `POST /v1/wake`, and nothing else. */
+export type RouteScope = Scope | 'wake';
 
 /** Adds `read` to `operate`: changes return what they have changed. */
 export function effectiveScopes(granted: readonly string[]): ReadonlySet<string> {

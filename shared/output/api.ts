@@ -1,7 +1,7 @@
 /** The HTTP calls for the output of a job: a worker adds to it, an operator reads its logs, and a user watches it. */
 import * as z from 'zod';
 
-import { CHALLENGE, noSuchJob } from '../api/access.ts';
+import { CHALLENGE, checkRate, noSuchJob } from '../api/access.ts';
 import {
   anyJson,
   bigIntText,
@@ -121,13 +121,13 @@ export const OUTPUT_API = {
       route: 'GET /v1/watch',
       summary: 'Watch one job',
       description:
-        'Send the `token` of `jobs.watchToken` as the bearer token; no other token opens this call. The data of each event is JSON with `state`, `waiting_for`, `progress`, `chunks` and `result`. Append each chunk, `{stream, value}`, to its stream; one without a value marks that something was dropped. With `reset`, forget all earlier chunks first. While `more` is true, you are catching up. The last event has the state `succeeded`, `cancelled` or `dead`, without `more`. If the response ends earlier, wait for its `retry`, and call again with `Last-Event-ID`. With `buffered=true`, a response ends after its first event, for a proxy that does not stream.',
+        'Send the `token` of `jobs.watchToken` as the bearer token; no other token opens this call. The data of each event is JSON with `state`, `waiting_for`, `progress`, `chunks` and `result`. Append each chunk, `{stream, value}`, to its stream; one without a value marks that something was dropped. With `reset`, forget all earlier chunks first. While `more` is true, you are catching up. The last event has the state `succeeded`, `cancelled` or `dead`, without `more`. If the response ends earlier, also without any event, wait for its `retry`, and call again with `Last-Event-ID`. With `buffered=true`, a response ends after its first event, for a proxy that does not stream.',
       access: 'public',
       queueCheck: 'none',
       database: false,
       query: z.strictObject({ buffered: oneOf(['true']).optional() }),
       responses: { 200: { description: 'Server-sent events.', mediaType: 'text/event-stream' } },
-      errors: ['unauthenticated', 'not_found', ...DATABASE_ERRORS],
+      errors: ['unauthenticated', 'not_found', 'rate_limited', ...DATABASE_ERRORS],
     },
     async (
       { buffered },
@@ -143,6 +143,7 @@ export const OUTPUT_API = {
           { 'www-authenticate': `${CHALLENGE}, error="invalid_token"` },
         );
       }
+      await checkRate(call, { actor: `watch:${token.job}`, method: 'GET', route: '/v1/watch' });
       await ensureSchema(call.sql, call.schema);
       const watch = {
         jobId: token.job,

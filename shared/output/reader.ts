@@ -6,11 +6,15 @@
  *
  * A response is short, because some hosts never notice that a browser has gone. It ends with a `retry`, and the browser comes
  * back with the id of its last event. So a job that waits holds no function, and soon lets the database sleep.
+ *
+ * End users choose the cursor, so sharing alone bounds nothing. Readers normally stand at the start, at a page that follows from
+ * there, or at the end. A read anywhere else is a seek, and each job has only a few. A reader that gets none comes back later.
  */
 import { callValue } from '../database/call-sql.ts';
 import type { Job } from '../jobs/schemas.ts';
 import { pause } from '../lib/async.ts';
 import { errorFields } from '../lib/errors.ts';
+import { createStreamMask, maskJson } from '../lib/mask.ts';
 import type { Sql, WaitPorts } from '../lib/ports.ts';
 
 const MIN_PAUSE_MS = 100;
@@ -26,6 +30,18 @@ const MAX_SHARED_MS = 1000;
 /** Beyond this many open responses in one process, each has one read, and its reader comes back after `BUSY_RETRY_MS`. */
 const MAX_OPEN = 2000;
 const BUSY_RETRY_MS = 1000;
+/** A job has up to this many seeks. It gets one back with each new end of its output, and after each `SEEK_EVERY_MS`. */
+const MAX_SEEKS = 5;
+const SEEK_EVERY_MS = 2000;
+/** Of all jobs together, so that seeks cannot fill the pool. */
+const MAX_OPEN_SEEKS = 4;
+/** Readers of a job that speaks are a few reads apart. */
+const KNOWN_ENDS = 4;
+/** A page with more bytes than this is shared for all of `MAX_SHARED_MS`. */
+const LARGE_PAGE_BYTES = 32_768;
+/** The pages of a job that has succeeded don't change. */
+const FINAL_SHARED_MS = 10_000;
+const START = '';
 
 export interface WatchRequest {
   readonly jobId: string;
@@ -56,8 +72,8 @@ export interface WatchUpdate {
   readonly result_types: unknown;
 }
 
-/** The result of `leasehold.watch_job`. */
-export type WatchPage = WatchUpdate & {
+/** The result of `leasehold.watch_job`, without `before`. */
+type WatchPage = WatchUpdate & {
   readonly resets: number;
   readonly position: number;
   readonly quiet_ms: number;
@@ -72,12 +88,24 @@ interface Read {
   readonly nextAt: number;
 }
 
+/** Where the readers of one job may read. */
+interface Budget {
+  /** The cursors of the pages that follow from the start. */
+  readonly pages: Set<string>;
+  /** The last cursors at which the output has ended. */
+  ends: readonly string[];
+  seeks: number;
+  usedAt: number;
+}
+
 /** What the readers of one database share in a process. */
 interface Shared {
   /** By job and cursor. Undefined: there is no such job. */
   readonly reads: Map<string, { readonly read: Promise<Read | undefined>; staleAt: number }>;
   /** They count until their time is over, because a host may stop one without a word. */
   readonly responses: Set<{ readonly endsAt: number }>;
+  readonly openSeeks: Set<{ readonly endsAt: number }>;
+  readonly budgets: Map<string, Budget>;
   sweptAt: number;
 }
 
@@ -93,7 +121,8 @@ export async function openWatch(
   ports: ReaderPorts,
   request: WatchRequest,
 ): Promise<ReadableStream<Uint8Array> | undefined> {
-  const first = await readShared(ports, request.jobId, request.cursor);
+  const cursor = /^\d{1,9}_\d{1,9}$/.exec(request.cursor ?? '')?.[0] ?? START;
+  const first = await readShared(ports, request.jobId, cursor);
   if (first === undefined) return undefined;
   const gone = new AbortController();
   const events = follow(ports, request, first, gone.signal);
@@ -115,7 +144,7 @@ export async function openWatch(
 async function* follow(
   ports: ReaderPorts,
   { jobId, maxReads = Infinity, ...request }: WatchRequest,
-  first: Read,
+  first: Read | 'busy',
   gone: AbortSignal,
 ): AsyncGenerator<Uint8Array, void> {
   const { clock, timer, log } = ports;
@@ -126,8 +155,8 @@ async function* follow(
   let retryMs = BUSY_RETRY_MS;
   let status: string | undefined;
   try {
-    let read: Read | undefined = first;
-    for (let reads = 1; read !== undefined; reads += 1) {
+    let read: Read | 'busy' | undefined = first;
+    for (let reads = 1; read !== undefined && read !== 'busy'; reads += 1) {
       const { state, waiting_for, progress, chunks, reset, more }: WatchUpdate = read.update;
       const before = status;
       status = JSON.stringify([state, waiting_for, progress]);
@@ -152,41 +181,99 @@ async function* follow(
 }
 
 /** @param plannedAt a timer can ring a moment early, and must not get the page again that it has slept on */
-function readShared(
+async function readShared(
   ports: ReaderPorts,
   jobId: string,
-  cursor: string | undefined,
+  cursor: string,
   plannedAt = 0,
-): Promise<Read | undefined> {
-  const { reads } = getShared(ports);
-  const key = `${jobId} ${cursor ?? ''}`;
+): Promise<Read | 'busy' | undefined> {
+  const { reads, budgets, openSeeks } = getShared(ports);
+  const key = `${jobId} ${cursor}`;
   const now = ports.clock.now();
   const known = reads.get(key);
-  if (known !== undefined && Math.max(now, plannedAt) < known.staleAt) return known.read;
-  const entry = { read: readPage(ports, jobId, cursor), staleAt: now + MAX_SHARED_MS };
+  if (known !== undefined && Math.max(now, plannedAt) < known.staleAt) return await known.read;
+
+  const budget = getBudget(budgets, jobId, now);
+  const seek = { endsAt: now + MAX_RESPONSE_MS };
+  if (!budget.pages.has(cursor) && !budget.ends.includes(cursor)) {
+    if (budget.seeks < 1 || openSeeks.size >= MAX_OPEN_SEEKS) return 'busy';
+    budget.seeks -= 1;
+    openSeeks.add(seek);
+  }
+  const entry = { read: readEvent(ports, jobId, cursor), staleAt: now + MAX_SHARED_MS };
   reads.set(key, entry);
-  entry.read.then(
-    (read) => (entry.staleAt = Math.min(entry.staleAt, read?.nextAt ?? 0)),
-    () => (entry.staleAt = 0),
-  );
-  return entry.read;
+  try {
+    const read = await entry.read;
+    if (read === undefined) return undefined;
+    if (read.update.state === 'succeeded') entry.staleAt = now + FINAL_SHARED_MS;
+    else if (read.event.length <= LARGE_PAGE_BYTES)
+      entry.staleAt = Math.min(entry.staleAt, read.nextAt);
+    addCursor(budget, cursor, read);
+    return read;
+  } catch (error) {
+    entry.staleAt = 0;
+    throw error;
+  } finally {
+    openSeeks.delete(seek);
+  }
 }
 
-async function readPage(
+function getBudget(budgets: Shared['budgets'], jobId: string, now: number): Budget {
+  const budget = budgets.get(jobId) ?? {
+    pages: new Set([START]),
+    ends: [],
+    seeks: MAX_SEEKS,
+    usedAt: now,
+  };
+  budgets.set(jobId, budget);
+  budget.seeks = Math.min(MAX_SEEKS, budget.seeks + (now - budget.usedAt) / SEEK_EVERY_MS);
+  budget.usedAt = now;
+  return budget;
+}
+
+/** Learns only cursors that a reader cannot choose. */
+function addCursor(budget: Budget, from: string, { cursor, update }: Read): void {
+  if (update.more) {
+    if (update.reset || budget.pages.has(from)) budget.pages.add(cursor);
+  } else if (!budget.ends.includes(cursor)) {
+    budget.ends = [...budget.ends, cursor].slice(-KNOWN_ENDS);
+    budget.seeks += 1;
+  }
+}
+
+async function readEvent(
   { sql, clock }: ReaderPorts,
   job_id: string,
-  after: string | undefined,
+  from: string,
 ): Promise<Read | undefined> {
   const sentAt = clock.now();
-  // Any other id reads from the start.
-  const [, ...numbers] = /^(\d{1,9})_(\d{1,9})$/.exec(after ?? '') ?? [];
-  const args = { job_id, resets: Number(numbers[0] ?? -1), after: Number(numbers[1] ?? 0) };
-  const page: WatchPage | null = await callValue(sql, 'watch_job', args);
-  if (page === null) return undefined;
+  const [known = -1, after = 0] = from === START ? [] : from.split('_').map(Number);
+  const page = await readPage(sql, { job_id, resets: known, after });
+  if (page === undefined) return undefined;
   const { resets, position, quiet_ms: _quiet, due_ms: _due, ...update } = page;
   const cursor = `${resets}_${position}`;
   const event = ENCODER.encode(`id: ${cursor}\ndata: ${JSON.stringify(update)}\n\n`);
   return { cursor, update, event, nextAt: sentAt + getPauseMs(page) };
+}
+
+/** Reads what an end user may see, so signal URLs and watch tokens are masked. Undefined: there is no such job. */
+export async function readPage(
+  sql: Sql,
+  from: { readonly job_id: string; readonly resets: number; readonly after: number },
+): Promise<WatchPage | undefined> {
+  const found: (WatchPage & { readonly before: Record<string, string> }) | null = await callValue(
+    sql,
+    'watch_job',
+    from,
+  );
+  if (found === null) return undefined;
+  const { before, ...page } = found;
+  const mask = createStreamMask(before);
+  const chunks = page.chunks.map(({ stream, value }) => ({
+    value: typeof value === 'string' ? mask(stream, value) : value,
+    stream,
+  }));
+  return maskJson({ ...page, chunks });
 }
 
 /** The time from one read to the next, in milliseconds. */
@@ -202,13 +289,22 @@ export function getPauseMs(
 
 /** Also forgets what is over, at most once per second. */
 function getShared({ sql, clock }: ReaderPorts): Shared {
-  const shared = SHARED.get(sql) ?? { reads: new Map(), responses: new Set(), sweptAt: 0 };
+  const shared = SHARED.get(sql) ?? {
+    reads: new Map(),
+    responses: new Set(),
+    openSeeks: new Set(),
+    budgets: new Map(),
+    sweptAt: 0,
+  };
   SHARED.set(sql, shared);
-  const { reads, responses, sweptAt }: Shared = shared;
+  const { reads, responses, openSeeks, budgets, sweptAt }: Shared = shared;
   const now = clock.now();
   if (now < sweptAt + MAX_SHARED_MS) return shared;
   shared.sweptAt = now;
   for (const [key, { staleAt }] of reads) if (staleAt <= now) reads.delete(key);
-  for (const response of responses) if (response.endsAt <= now) responses.delete(response);
+  for (const open of [responses, openSeeks])
+    for (const one of open) if (one.endsAt <= now) open.delete(one);
+  for (const [jobId, { usedAt }] of budgets)
+    if (usedAt + MAX_RESPONSE_MS <= now) budgets.delete(jobId);
   return shared;
 }

@@ -7,8 +7,9 @@
 import type { Config } from '../lib/config.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { plainUrl } from '../lib/http.ts';
-import { signJwt, verifyJwt } from '../lib/jwt.ts';
+import { decodePart, encodePart, hmac, isSameSecret } from '../lib/jwt.ts';
 import { MAX_TAG_CHARS, MAX_TOKEN_CHARS } from '../lib/limits.ts';
+import { SIGNATURE_DIGITS } from '../lib/mask.ts';
 import { isUuid, isValidName } from '../lib/names.ts';
 import type { Clock } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
@@ -100,7 +101,9 @@ export async function readToken<Purpose extends keyof Claims>(
   token: string,
 ): Promise<(Claims[Purpose] & { readonly expiresAtMs: number }) | undefined> {
   const key = getKey(deps, purpose);
-  const claims = key && token.length <= MAX_TOKEN_CHARS ? await verifyJwt(token, key) : undefined;
+  if (!key || token.length > MAX_TOKEN_CHARS) return undefined;
+  const wanted = await toToken(purpose, token.split('.')[1] ?? '', key);
+  const claims = isSameSecret(token, wanted) ? decodePart(token, 1) : undefined;
   const expiresAtMs = Number(claims?.['exp']) * 1000;
   // Only `sign` has this key, so the claims have its shape.
   return expiresAtMs > deps.clock.now()
@@ -129,7 +132,13 @@ async function sign<Purpose extends keyof Claims>(
     throw new LeaseholdError('invalid_request', message);
   }
   const exp = Math.ceil((deps.clock.now() + lifeMs) / 1000);
-  return { token: await signJwt({ ...claims, exp }, key), exp };
+  return { token: await toToken(purpose, encodePart({ ...claims, exp }), key), exp };
+}
+
+/** No JWT, because lib/mask.ts must recognise the signature, also in a part of the token. */
+async function toToken(purpose: keyof Claims, claims: string, key: string): Promise<string> {
+  const digits = Array.from(await hmac(claims, key), (byte) => byte.toString(16).padStart(2, '0'));
+  return `lh_${purpose}_${digits.join('').slice(0, SIGNATURE_DIGITS)}.${claims}`;
 }
 
 function getKey({ config, devToken }: TokenDeps, purpose: keyof Claims): string | undefined {

@@ -1,7 +1,7 @@
 /** What a caller may say about a schedule. The HTTP API and `jobs.schedules` check it with the same schema. */
 import * as z from 'zod';
 
-import { integer, jsonWithin, named, oneOf, queueName, typeName } from '../api/fields.ts';
+import { integer, jsonWithin, named, newJobType, oneOf, queueName } from '../api/fields.ts';
 import { jobOptions } from '../jobs/schemas.ts';
 import { MAX_MISSED_SLOTS, MAX_PAYLOAD_BYTES } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
@@ -24,7 +24,7 @@ export const scheduleRequest = named(
       cron: checkedText(CRON_RULE, cronProblem),
       time_zone: checkedText(ZONE_RULE, zoneProblem),
       queue: queueName.optional(),
-      type: typeName,
+      type: newJobType,
       payload: jsonWithin(MAX_PAYLOAD_BYTES),
       ...nullByDefault(jobOptions),
       missed: oneOf(MISSED_POLICIES).default('latest'),

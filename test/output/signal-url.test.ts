@@ -1,4 +1,5 @@
-import { expect, test } from 'vitest';
+import pg from 'pg';
+import { expect, onTestFinished, test, vi } from 'vitest';
 
 import { defineJob, unchecked } from '../../functions/package/index.ts';
 import type { JobContext } from '../../functions/package/index.ts';
@@ -49,12 +50,23 @@ test('V.5 a GET or a HEAD changes nothing, and the button answers the wait', asy
     by: 'signal URL',
   });
   expect(await click()).toContain('answered already');
-  expect(JSON.stringify(log)).not.toContain(first.split('.').at(-1));
+  expect(JSON.stringify(log)).not.toContain(/[\da-f]{40}/.exec(first)?.[0]);
 });
 
 test.concurrent.for([
   ['application/json', '{"paid":true}', { paid: true }],
   ['application/x-www-form-urlencoded', 'status=sent&to=%2B47', { status: 'sent', to: '+47' }],
+  [
+    'application/json',
+    '{"id":12345678901234567890,"n":1.5,"s":"\\"1e999"}',
+    { id: '12345678901234567890', n: 1.5, s: '"1e999' },
+  ],
+  ['application/json', '\ufeff{"paid":true}', { paid: true }],
+  ['application/json', '{"a":1,"a":2}', '{"a":1,"a":2}'],
+  ['application/json', '{"a":"\\u0000"}', '{"a":"\\u0000"}'],
+  ['application/json', '{', '{'],
+  ['application/x-www-form-urlencoded', 'a=%00', { a: '\ufffd' }],
+  ['text/plain', 'a\0b', 'a\ufffdb'],
   ['text/xml', '<ok/>', '<ok/>'],
 ] as const)(
   'V.5 the body of a callback is the payload: %s',
@@ -103,25 +115,23 @@ test('V.5 the URL of a round that has timed out does not answer the next round',
   await jobs.result(job);
 });
 
-test('V.5 a forged or expired URL, and a bad body, change nothing', async () => {
+test('V.5 a forged or expired URL, and too large a body, change nothing', async () => {
   const { job, urls, first } = await run(async (ctx, urls) => {
     urls.push(await ctx.signalUrl('reply'), await ctx.signalUrl('reply', { expiresIn: '1 ms' }));
     await ctx.waitFor('reply');
   });
-  const [head, claims = '', signature] = first.slice(`${url}/signal/`.length).split('.');
+  const [head, claims = ''] = first.slice(`${url}/signal/`.length).split('.');
   const changed = Buffer.from(claims, 'base64url')
     .toString()
     .replace('"signal":"reply"', '"signal":"other"');
-  const forged = `${url}/signal/${head}.${Buffer.from(changed).toString('base64url')}.${signature}`;
+  const forged = `${url}/signal/${head}.${Buffer.from(changed).toString('base64url')}`;
   const status = async (address = '', init: RequestInit = {}) =>
     (await fetch(address, { method: 'POST', ...init })).status;
   await expect.poll(() => status(urls[1], { method: 'GET' })).toBe(404);
   expect([await status(urls[1]), await status(forged), await status(first.slice(0, -1))]).toEqual([
     404, 404, 404,
   ]);
-  expect(await status(first, { body: '{', headers: { 'content-type': 'application/json' } })).toBe(
-    400,
-  );
+  expect(await status(first, { body: '"'.repeat(40_000) })).toBe(413);
   expect(await status(first, { body: 'x'.repeat(70_000) })).toBe(413);
   expect(
     (
@@ -131,6 +141,19 @@ test('V.5 a forged or expired URL, and a bad body, change nothing', async () => 
     ).status,
   ).toBe(401);
   expect(await countSignals(job.id)).toBe(0);
+});
+
+test('V.5 a used URL reaches the database five times in an hour', async () => {
+  const { first } = await run(approve);
+  const query = vi.spyOn(pg.Client.prototype, 'query');
+  onTestFinished(() => query.mockRestore());
+  const statuses = [];
+  for (let at = 0; at < 30; at += 1) statuses.push((await fetch(first, { method: 'POST' })).status);
+  expect(statuses).toEqual(Array.from({ length: 30 }, (_, at) => (at < 5 ? 200 : 429)));
+  expect(
+    query.mock.calls.filter(([call]) => JSON.stringify(call).includes('leasehold.signal(')),
+  ).toHaveLength(5);
+  expect(await post((await run(approve)).first)).toBe('accepted');
 });
 
 test('leasehold/testing gives a URL without any setting', async () => {

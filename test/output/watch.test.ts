@@ -8,8 +8,11 @@ import { watch } from '../../functions/package/client.ts';
 import type { WatchedJob, WatchOptions, WatchToken } from '../../functions/package/client.ts';
 import { defineJob, PermanentError, unchecked } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
+import { parseConfig } from '../../shared/lib/config.ts';
 import { signJwt } from '../../shared/lib/jwt.ts';
+import { webClock } from '../../shared/lib/web-ports.ts';
 import { getPauseMs } from '../../shared/output/reader.ts';
+import { createSignalUrl, createWatchToken } from '../../shared/output/tokens.ts';
 import { advanceClock } from '../support/clock.ts';
 import { startLoopbackServer } from '../support/loopback-server.ts';
 import { createGates, SECRET, startApp } from './support/app.ts';
@@ -31,8 +34,17 @@ const wait = defineJob({
   type: 'wait',
   run: async (_job, ctx) => (await ctx.waitFor('go'))?.signal,
 });
+const long = defineJob({
+  type: 'long',
+  schema: unchecked<string>(),
+  run: async ({ payload }, ctx) => {
+    for (let at = 0; at < 600; at += 1) ctx.stream(['x'.repeat(1000)], 'rows');
+    for (let at = 0; at < 600; at += 1) ctx.log.info('line');
+    await gates.wait(payload);
+  },
+});
 const ORIGIN = 'https://app.example.com';
-const app = await startApp([talk, wait], { watchOrigins: [ORIGIN] });
+const app = await startApp([talk, wait, long], { watchOrigins: [ORIGIN] });
 const { jobs, url, follow } = app;
 
 const get = (token: string, headers: object = {}, path = '/v1/watch') =>
@@ -52,10 +64,11 @@ async function last(
   return seen;
 }
 /** Counts the reads of watched jobs. */
-function countReads(): () => number {
-  const query = vi.spyOn(pg.Client.prototype, 'query');
+function countReads(jobId = ''): () => number {
+  const query = vi.spyOn(pg.Client.prototype, 'query').mockClear();
   return () =>
-    query.mock.calls.filter((call) => JSON.stringify(call[0]).includes('watch_job')).length;
+    query.mock.calls.filter((call) => new RegExp(`watch_job.*${jobId}`).test(JSON.stringify(call)))
+      .length;
 }
 
 describe('V.2 a watch token', () => {
@@ -86,17 +99,23 @@ describe('V.2 a watch token', () => {
 
   test('cannot be forged, or replaced by another kind of token', async () => {
     const [own, other] = await Promise.all([finished('b'), finished('c')]);
-    const [head, , signature] = (await jobs.watchToken(own)).token.split('.');
+    const [head] = (await jobs.watchToken(own)).token.split('.');
     const claims = { job: other.id, exp: 4_000_000_000 };
     const encode = (part: object) => Buffer.from(JSON.stringify(part)).toString('base64url');
+    const deps = (secret: string) => ({
+      config: parseConfig({ LEASEHOLD_URL: url }),
+      clock: webClock,
+      devToken: secret,
+    });
+    const link = await createSignalUrl(deps(SECRET), { job: other.id, step: 'a', signal: 'a' });
     const forged = [
       '',
       app.token,
-      `${head}.${encode(claims)}.${signature}`,
+      `${head}.${encode(claims)}`,
       `${encode({ alg: 'none' })}.${encode(claims)}.`,
       await signJwt(claims, SECRET),
-      await signJwt(claims, 'leasehold watch undefined'),
-      await signJwt(claims, `leasehold signal ${SECRET}`),
+      (await createWatchToken(deps('undefined'), other)).token,
+      link.replace(/.*lh_signal/, 'lh_watch'),
     ];
     for (const token of forged) expect((await get(token)).status).toBe(401);
   });
@@ -154,6 +173,57 @@ describe('V.2 a watch token', () => {
     await expect(open.watchToken(job)).rejects.toThrow('LEASEHOLD_AUTH_SECRET');
   });
 });
+
+describe.for(['succeeded', 'running'] as const)(
+  'V.2 600 requests for a job that is %s',
+  (state) => {
+    test.for([
+      ['mean nothing', (at: number) => `x${at}`],
+      ['lie in the stream', (at: number) => `0_${at}`],
+      ['lie after the stream', (at: number) => `0_${600 + at}`],
+      ['are of other attempts', (at: number) => `${at}_1`],
+    ] as const)(
+      'cause at most 20 reads if their cursors %s, and others still watch',
+      async ([name, toCursor]) => {
+        const gate = state + name;
+        if (state === 'succeeded') gates.open(gate);
+        const job = await jobs.enqueue(long, gate);
+        const stored = `select leasehold.watch_job($1, 0, 1200) ->> 'state' from leasehold.outputs where job_id = $1 and position >= 1200`;
+        await expect.poll(() => app.select(stored, job.id)).toEqual([state]);
+        const { token } = await jobs.watchToken(job);
+        const reads = countReads(job.id);
+        // The limits are per time. So that the machine's speed does not count, the flood takes one second.
+        let now = webClock.now() - 1000;
+        const clock = vi.spyOn(webClock, 'now').mockImplementation(() => now);
+        onTestFinished(() => clock.mockRestore());
+        const address = `${url}/v1/watch${state === 'running' ? '?buffered=true' : ''}`;
+        const read = async (cursor: string, bearer = token) => {
+          const headers = { authorization: `Bearer ${bearer}`, 'last-event-id': cursor };
+          const { body } = await jobs.fetch(new Request(address, { headers }));
+          let bytes = 0;
+          for await (const piece of body as ReadableStream<Uint8Array>) bytes += piece.length;
+          return bytes;
+        };
+        for (let from = 0; from < 600; from += 30, now += 50)
+          await Promise.all(Array.from({ length: 30 }, (_, at) => read(toCursor(from + at))));
+        expect(reads()).toBeGreaterThan(0);
+        expect(reads()).toBeLessThanOrEqual(20);
+        expect(await read('', (await jobs.watchToken(job, '1 h')).token)).toBeGreaterThan(400_000);
+        const other = await jobs.watchToken(
+          await jobs.enqueue(wait, undefined, { delay: '1 day' }),
+        );
+        expect(
+          await (
+            await get(other.token, { 'last-event-id': '0_0' }, '/v1/watch?buffered=true')
+          ).text(),
+        ).toContain('pending');
+        clock.mockRestore();
+        gates.open(gate);
+        expect((await app.readAll(job)).streams['rows']).toHaveLength(600);
+      },
+    );
+  },
+);
 
 describe('V.3 a reader', () => {
   test('continues at its cursor after a lost connection', async () => {

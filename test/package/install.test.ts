@@ -42,6 +42,18 @@ describe('the npm package', { timeout: LONG_MS }, () => {
     await app.run(TSC, [...TSC_OPTIONS, '--skipLibCheck', 'all.ts']);
   });
 
+  test('has the licence of each bundled package, and says where to report a vulnerability', () => {
+    const read = (path: string) =>
+      readFileSync(join(app.folder, 'node_modules/leasehold', path), 'utf8');
+    for (const name of ['preact', '@preact/signals', '@preact/signals-core', 'cronstrue']) {
+      const [, notice] = read('dist/THIRD_PARTY_NOTICES.txt').split(`=== ${name} `);
+      expect(notice).toContain(
+        readFileSync(join(ROOT, 'node_modules', name, 'LICENSE'), 'utf8').trim(),
+      );
+    }
+    expect(read('SECURITY.md')).toContain('Report a vulnerability');
+  });
+
   test('the package describes the same API as the docs', async () => {
     app.write({
       'docs.ts': `

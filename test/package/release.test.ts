@@ -62,6 +62,7 @@ test('a tag of another version is refused, and so is a version without a changel
 test('the package has each page of llms.txt and the skill, and no longer says that it is unpublished', () => {
   expect(prepare().status).toBe(0);
   expect(read('package.json')).toContain('git+https://github.com/someone/leasehold.git');
+  expect(read('package.json')).toContain('https://github.com/someone/leasehold/issues');
   const { stdout } = run('npm pack --dry-run --ignore-scripts --json');
   const [{ files }] = JSON.parse(stdout) as [{ files: { path: string }[] }];
   const paths = files.map(({ path }) => path);

@@ -52,7 +52,10 @@ test('W.11: enqueue does not wait for the wake-up, and those that come meanwhile
     body: { queues: ['mail'], next_due_at: null, events: false },
   });
   const { payload } = await jwtVerify(first.token, new TextEncoder().encode(SECRET));
-  expect(payload['scope']).toBe('enqueue');
+  expect(payload['scope']).toBe('wake');
+  const headers = { authorization: `Bearer ${first.token}` };
+  const misuse = new Request('http://localhost/leasehold/v1/jobs', { method: 'POST', headers });
+  expect((await jobs.fetch(misuse)).status).toBe(403);
   expect(Number(payload.exp) * 1000 - Date.now()).toBeLessThanOrEqual(60_000);
 
   await jobs.enqueue(report);

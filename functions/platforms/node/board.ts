@@ -5,6 +5,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { userInfo } from 'node:os';
 
+import { parseConfig } from '../../../shared/lib/config.ts';
 import { mountedRequest, parseMount } from '../../http/mount.ts';
 import { createCore } from '../../leasehold.ts';
 import type { Invocation } from '../../leasehold.ts';
@@ -57,12 +58,14 @@ export async function startBoard({ connectionString, port, isReadOnly, app }: Bo
   const sql = await openDatabase(undefined, { DATABASE_URL: connectionString }, core.log);
   const runtime = core.createRuntime({
     sql,
-    env: { LEASEHOLD_AUTH_SECRET: app?.secret },
+    // Without the app's secret, only the link opens this board: no bearer token, and no signal URL.
+    env: {},
     defaultEnvironment: 'development',
   });
   const platform = {
     ...createIdlePlatform(runtime, 'board'),
-    forward: app && createForward(app.url, runtime.config, core.log),
+    forward:
+      app && createForward(app.url, parseConfig({ LEASEHOLD_AUTH_SECRET: app.secret }), core.log),
   };
   await ensureSchema(sql, runtime.ports.schema);
 

@@ -83,9 +83,9 @@ async function post(url: URL, body: string, token: string): Promise<Response> {
   return response;
 }
 
-/** A JWT (RFC 7519) as `npx leasehold token` makes it. Without a secret it is empty, and the response says 401. */
+/** It may travel over plain http, so it can only wake. Without a secret it is empty, and the response says 401. */
 async function signToken({ authSecret }: Config): Promise<string> {
   if (authSecret === undefined) return '';
   const exp = Math.floor(webClock.now() / 1000) + TOKEN_SECONDS;
-  return await signJwt({ sub: 'wakeUrl', scope: 'enqueue', exp }, authSecret.reveal());
+  return await signJwt({ sub: 'wakeUrl', scope: 'wake', exp }, authSecret.reveal());
 }

@@ -18,11 +18,12 @@ import type { DispatchDeps, Platform, Task } from '../../../shared/dispatch/plat
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import type { Config } from '../../../shared/lib/config.ts';
 import { errorFields } from '../../../shared/lib/errors.ts';
+import { isSameSecret, signJwt, verifyJwt } from '../../../shared/lib/jwt.ts';
 import { REPORT_MARGIN_MS, WAKE_TIMEOUT_MS } from '../../../shared/lib/limits.ts';
 import { isUuid } from '../../../shared/lib/names.ts';
 import type { Logger, LogFields } from '../../../shared/lib/ports.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
-import type { MessageQueue } from '../../extension.ts';
+import type { MessageQueue, QueueMessage } from '../../extension.ts';
 
 interface FunctionSettings {
   /** Creates the ports for the current invocation, with `FunctionHost.platform`. */
@@ -46,7 +47,7 @@ interface FunctionHost {
   readonly platform: (config: Config) => Partial<Platform>;
   /** Serves the cron, and the app's own requests. It responds with 202 at once, or with 401. */
   readonly serveCron: (request: Request) => Promise<Response>;
-  /** Serves a delivery of the queue. Only the host may be able to call it. */
+  /** Serves a delivery of the queue. Without the secret, the queue is not used. */
   readonly serveQueue: (request: Request) => Promise<Response>;
 }
 
@@ -82,7 +83,8 @@ interface Invocation {
 }
 
 export function createFunctionHost(settings: FunctionSettings): FunctionHost {
-  const { deps, log, secret, queue } = settings;
+  const { deps, log, secret } = settings;
+  const queue = settings.queue && secret ? withSignatures(settings.queue, secret) : undefined;
   const invocations = new AsyncLocalStorage<Invocation>();
   const warned = new Set<string>();
   let nextSweep: number | undefined;
@@ -223,7 +225,10 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
   return {
     platform,
     serveCron: async (request) => {
-      if (!(await hasSecret(request, secret))) {
+      if (
+        !secret ||
+        !isSameSecret(request.headers.get('authorization') ?? '', `Bearer ${secret}`)
+      ) {
         const text = 'CRON_SECRET is not set, or differs from the one in the request.';
         return new Response(text, { status: 401 });
       }
@@ -266,10 +271,23 @@ function parseMessage(body: unknown): Message | undefined {
   };
 }
 
-async function hasSecret(request: Request, secret: string | undefined): Promise<boolean> {
-  const { timingSafeEqual } = await import('node:crypto');
-  const encoder = new TextEncoder();
-  const sent = encoder.encode(request.headers.get('authorization') ?? '');
-  const wanted = encoder.encode(`Bearer ${secret}`);
-  return Boolean(secret) && sent.length === wanted.length && timingSafeEqual(sent, wanted);
+/**
+ * Signs each message, and runs only signed ones: a host hides the queue's route only if its trigger is set up. A message returns
+ * to the deployment that has sent it, so a new secret loses none.
+ */
+function withSignatures(queue: MessageQueue, secret: string): MessageQueue {
+  const key = `leasehold queue ${secret}`;
+  const sign = async (message: QueueMessage): Promise<QueueMessage> => ({
+    ...message,
+    payload: await signJwt({ message: message.payload }, key),
+  });
+  return {
+    send: async (messages) => await queue.send(await Promise.all(messages.map(sign))),
+    receive: (request, run) =>
+      queue.receive(request, async (token) => {
+        const claims = typeof token === 'string' && (await verifyJwt(token, key));
+        if (!claims) throw new Error('The message is not signed with CRON_SECRET.');
+        await run(claims['message']);
+      }),
+  };
 }

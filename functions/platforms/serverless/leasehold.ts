@@ -41,7 +41,7 @@ export interface ServerlessOptions<
 export interface ServerlessJobs<
   List extends readonly Job[] = readonly Job[],
 > extends NodeJobs<List> {
-  /** The route that Vercel Queues call. It responds with 404 without `vercelQueues`. */
+  /** The route that Vercel Queues call. It responds with 404 without `vercelQueues` or `CRON_SECRET`. */
   readonly queueRoute: { readonly POST: (request: Request) => Promise<Response> };
 }
 

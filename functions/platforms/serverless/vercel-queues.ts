@@ -12,8 +12,8 @@ const MAX_DELAY_DAYS = 6;
 
 /**
  * Lets Vercel Queues wake your app. Then delays, retries and schedules are on time without a cron, and an idle database
- * can sleep. A message holds no job and no payload: it only starts a function. It needs the package `@vercel/queue` and a
- * route with a trigger (docs/run/deploy-serverless.md). Outside of Vercel, it does nothing.
+ * can sleep. A message holds no job and no payload: it only starts a function. It needs the package `@vercel/queue`, `CRON_SECRET`,
+ * and a route with a trigger (docs/run/deploy-serverless.md). Outside of Vercel, it does nothing.
  *
  * @example
  * export const jobs = leasehold({ jobs: [sendWelcome], use: [vercelQueues] }); // lib/jobs.ts

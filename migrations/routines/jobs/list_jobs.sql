@@ -261,7 +261,11 @@ stable
 as $$
   with tried as materialized (
     select s.job_id, (
-      select lower(concat_ws(': ', left(l.error ->> 'message', 500), left(leasehold.root_cause(l.error), 300)))
+      select regexp_replace(
+        lower(concat_ws(': ', left(l.error ->> 'message', 500), left(leasehold.root_cause(l.error), 300))),
+        -- Otherwise a search could guess a masked token digit by digit (shared/lib/mask.ts).
+        '(lh_(?:signal|watch)_[0-9a-f]{8})[0-9a-f]{1,32}', e'\\1' || repeat('*', 32), 'g'
+      )
       from coalesce(s.error, (select e.error from leasehold.newest_error(s.job_id) e)) l (error)
     ) as message
     from (

@@ -6,6 +6,7 @@
 -- All comes from one snapshot. So when the job has ended and "more" is false, the reader has every chunk.
 --   reset     true: forget all chunks. These begin at the start, because a step runs again or the reader is new
 --   chunks    {"stream", "value"}, in their order. One without a value marks that something was dropped
+--   before    by stream: the last 50 characters in the 1,000 chunks before these. A token to mask may begin there
 --   more      call again at once
 --   quiet_ms  for how long nothing has happened, and due_ms: when a pending job is due. They tell a reader when to call again
 -- Example: select leasehold.watch_job('…', 0, 17);
@@ -26,6 +27,9 @@ declare
   v_state text;
   v_waiting_for text;
   v_page record;
+  v_before jsonb := '{}';
+  v_short text[]; -- the streams of which v_before has too little
+  v_chunk record;
   f leasehold.finished_jobs;
   o leasehold.outputs;
   s leasehold.job_state;
@@ -50,9 +54,28 @@ begin
       order by c.position
     ) filter (where c.is_in_page), '[]') as chunks,
     max(c.position) filter (where c.is_in_page) as position,
+    array_agg(distinct c.name) filter (where jsonb_typeof(c.value) = 'string') as texts,
     bool_or(not c.is_in_page) is true as more
   into v_page
   from leasehold.output_page(p_job_id, 'stream', case when v_is_reset then 0 else p_after end) c;
+
+  v_short := v_page.texts;
+  if not v_is_reset and v_short is not null then
+    for v_chunk in
+      select x.name, x.value from leasehold.output_chunks x
+      where x.job_id = p_job_id and x.kind = 'stream' and x.position <= p_after
+      order by x.position desc
+      limit 1000
+    loop
+      continue when (v_chunk.name = any (v_short) and jsonb_typeof(v_chunk.value) = 'string') is not true;
+      v_before := v_before
+        || jsonb_build_object(v_chunk.name, right(concat(v_chunk.value #>> '{}', v_before ->> v_chunk.name), 50));
+      if char_length(v_before ->> v_chunk.name) = 50 then
+        v_short := array_remove(v_short, v_chunk.name);
+        exit when v_short = '{}';
+      end if;
+    end loop;
+  end if;
 
   return jsonb_build_object(
     'state', v_state,
@@ -60,11 +83,15 @@ begin
     'progress', leasehold.job_progress(o.progress, s.progress),
     'reset', v_is_reset,
     'chunks', v_page.chunks,
+    'before', v_before,
     'more', v_page.more,
     'result', case when v_state = 'succeeded' and not v_page.more then f.result end,
     'result_types', case when v_state = 'succeeded' and not v_page.more then f.result_types end,
     'resets', coalesce(o.resets, 0),
-    'position', coalesce(v_page.position, case when v_is_reset then 0 else p_after end),
+    'position', coalesce(v_page.position, (
+      -- Not p_after: all readers at the end get the same position, and so share their reads.
+      select x.position from leasehold.output_chunks x where x.job_id = p_job_id and x.kind = 'stream' order by x.position desc limit 1
+    ), 0),
     'due_ms', case when v_state = 'pending' and s.run_at > v_now and isfinite(s.run_at)
       then ceil(extract(epoch from s.run_at - v_now) * 1000) end,
     'quiet_ms', floor(1000 * extract(epoch from v_now - greatest(

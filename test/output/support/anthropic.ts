@@ -10,6 +10,8 @@ export interface ModelRequest {
 
 export interface Reply {
   readonly text?: string;
+  /** Where a stream splits the text. Default: after each space. */
+  readonly splitAt?: RegExp;
   /** Only in a stream: thoughts before the text, and a page that the text cites. */
   readonly reasoning?: string;
   readonly source?: { readonly url: string; readonly title: string };
@@ -111,7 +113,7 @@ async function respond(
     const found = { type: 'web_search_result_location', cited_text: '', encrypted_index: '1' };
     sendDelta({ type: 'citations_delta', citation: { ...found, ...reply.source } });
   }
-  for (const [at, word] of text.split(/(?<= )/).entries()) {
+  for (const [at, word] of text.split(reply.splitAt ?? /(?<= )/).entries()) {
     const fault = await reply.beforeWord?.(at);
     if (fault === 'error')
       send('error', { error: { type: 'overloaded_error', message: 'Overloaded' } });

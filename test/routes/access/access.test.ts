@@ -89,7 +89,7 @@ describe('S2.8 callers need a valid token', () => {
 
   test('a token that never expires is 401', async () => {
     const { SignJWT } = await import('jose');
-    const endless = await new SignJWT({ scope: 'read' })
+    const endless = await new SignJWT({ aud: 'leasehold', scope: 'read' })
       .setProtectedHeader({ alg: 'HS256' })
       .setSubject('a')
       .sign(new TextEncoder().encode(LEASEHOLD_AUTH_SECRET));

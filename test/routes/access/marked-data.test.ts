@@ -36,6 +36,10 @@ const CALLERS: readonly Caller[] = SCOPES.flatMap((scope) => [
 /** Whoever takes a job gets its payload. */
 const CLAIMS = new Set(['claimFromQueue', 'claimFromQueues', 'claim', 'claim_as_person']);
 
+/** The marks also hold the secret of a signal URL. No single scope may see it, except for a worker in its claim. */
+const SECRET = '0123456789abcdef'.repeat(2);
+const LINK = `/signal/lh_signal_00000000${SECRET}.e30`;
+
 const harness = await createMcpHarness();
 const { app } = harness;
 afterAll(() => harness.close());
@@ -138,7 +142,9 @@ async function findFaults(
       results.push(result);
       const showsOther = caller.queues !== undefined && result.text.includes('MARK-other');
       const showsUnread = !reads && !CLAIMS.has(name) && result.text.includes('MARK-');
-      if (showsOther || showsUnread) faults.push({ caller, input });
+      const isWorker = caller.scope === 'work' && CLAIMS.has(name);
+      const showsSecret = !isWorker && result.text.includes(SECRET);
+      if (showsOther || showsUnread || showsSecret) faults.push({ caller, input });
       if (/lacks the scope|Tool \w+ not found/.test(result.text)) break;
       // For a caller with all queues, only the scope matters.
       if (result.ok && caller.queues === undefined) break;
@@ -230,7 +236,7 @@ function fieldsFor({ id, queue, fencing_token = '1' }: Fields) {
 
 /** Adds a job in each state and a schedule, all with the mark of the queue. The parents have children in `other`. */
 async function fillQueue(queue: string): Promise<Fields[]> {
-  const mark = `MARK-${queue}`;
+  const mark = `MARK-${queue}${LINK}`;
   const fields = { payload: mark, headers: { mark }, tags: [mark] };
   const made: Fields[] = [];
   for (const end of ['die', 'escalate', 'ask', 'run', 'wait'] as const) {
@@ -243,8 +249,8 @@ async function fillQueue(queue: string): Promise<Fields[]> {
     const isParent = queue === 'mine' && (end === 'die' || end === 'wait');
     if (isParent) {
       await job.spawn('children', ['other', 'other']);
-      await report(app, await claimJob(app, 'other'), 'complete', { result: 'MARK-other' });
-      const error = { code: 'broken', message: 'MARK-other' };
+      await report(app, await claimJob(app, 'other'), 'complete', { result: `MARK-other${LINK}` });
+      const error = { code: 'broken', message: `MARK-other${LINK}` };
       await report(app, await claimJob(app, 'other'), 'fail', { error, class: 'permanent' });
       await job.join('children');
     }
@@ -265,7 +271,12 @@ async function fillQueue(queue: string): Promise<Fields[]> {
 
 /** Events belong to no queue, so a caller with limited queues sees none. */
 async function addEvent(): Promise<Fields> {
-  const body = { aggregate_type: 'order', aggregate_id: '1', type: 'paid', payload: 'MARK-other' };
+  const body = {
+    aggregate_type: 'order',
+    aggregate_id: '1',
+    type: 'paid',
+    payload: `MARK-other${LINK}`,
+  };
   const added = await app.call('POST', '/v1/outbox/events', { body });
   return { id: added.body['id'], queue: 'other' };
 }

@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import type { RateLimitedCall, RateVerdict } from '../../../shared/dispatch/platform.ts';
+import { createSignalUrl, createWatchToken } from '../../../shared/output/tokens.ts';
 import { createAppHarness } from '../support/app-harness.ts';
 import type { Answer, AppHarness, CallOptions } from '../support/app-harness.ts';
 
@@ -38,6 +39,23 @@ describe('the rate limit of a deployment', () => {
     };
     await call(count, 'GET', '/v1/jobs/01900000-0000-7000-8000-000000000001', { actor: 'agent-7' });
     expect(calls).toEqual([{ actor: 'agent-7', method: 'GET', route: '/v1/jobs/:id' }]);
+  });
+
+  test('counts watch tokens and signal URLs by their job, before any query', async () => {
+    const job = crypto.randomUUID();
+    const deps = { ...app.deps(), config: { ...app.deps().config, url: 'https://leasehold.test' } };
+    const headers = { authorization: `Bearer ${(await createWatchToken(deps, job)).token}` };
+    const { pathname } = new URL(await createSignalUrl(deps, { job, step: 'a', signal: 'a' }));
+    const actors: string[] = [];
+    const deny = async ({ actor }: RateLimitedCall): Promise<RateVerdict> => {
+      actors.push(actor);
+      return { outcome: 'deny', retryAfterSeconds: 1 };
+    };
+    const before = app.http.endpoint.requests;
+    expect((await call(deny, 'GET', '/v1/watch', { scope: null, headers })).status).toBe(429);
+    expect((await call(deny, 'POST', pathname, { scope: null })).status).toBe(429);
+    expect(actors).toEqual([`watch:${job}`, `signal:${job}`]);
+    expect(app.http.endpoint.requests).toBe(before);
   });
 
   test('does not apply to health checks and callers without a token', async () => {

@@ -22,7 +22,7 @@ async function call(token: string, deps = app.deps()) {
 
 const encode = (part: unknown) => Buffer.from(JSON.stringify(part)).toString('base64url');
 const now = () => Math.floor(Date.now() / 1000);
-const claims = () => ({ sub: 'Zoë', scope: 'read', exp: now() + 300 });
+const claims = () => ({ aud: 'leasehold', sub: 'Zoë', scope: 'read', exp: now() + 300 });
 
 function sign(header: unknown, payload: unknown, hash = 'sha256'): string {
   const text = `${encode(header)}.${encode(payload)}`;
@@ -39,6 +39,15 @@ describe('the form of a token', () => {
     ['expired 5 seconds ago', 401, () => sign(HS256, { ...claims(), exp: now() - 5 })],
     ['exp as text', 401, () => sign(HS256, { ...claims(), exp: String(now() + 300) })],
     ['nbf as text', 401, () => sign(HS256, { ...claims(), nbf: 'tomorrow' })],
+    ['no audience', 401, () => sign(HS256, { ...claims(), aud: undefined })],
+    ['another audience', 401, () => sign(HS256, { ...claims(), aud: 'leasehold-shop' })],
+    ['one of two audiences', 404, () => sign(HS256, { ...claims(), aud: ['shop', 'leasehold'] })],
+    [
+      'another spelling of the signature',
+      401,
+      () =>
+        sign(HS256, claims()).replace(/.$/, (last) => String.fromCharCode(last.charCodeAt(0) + 1)),
+    ],
     ['HS512', 401, () => sign({ alg: 'HS512' }, claims(), 'sha512')],
     ['another algorithm in the header', 401, () => sign({ alg: 'none' }, claims())],
     ['a critical extension', 401, () => sign({ ...HS256, crit: ['b64'], b64: false }, claims())],

@@ -196,7 +196,9 @@ export async function signToken(
   } = {},
 ): Promise<string> {
   const expiresAt = changes.expiresAt ?? Math.floor(webClock.now() / 1000) + TOKEN_SECONDS;
-  return await new SignJWT(defined({ scope, queues: changes.queues, ...changes.claims }))
+  return await new SignJWT(
+    defined({ aud: 'leasehold', scope, queues: changes.queues, ...changes.claims }),
+  )
     .setProtectedHeader({ alg: 'HS256' })
     .setSubject(changes.subject ?? 'route-tests')
     .setExpirationTime(expiresAt)

@@ -149,7 +149,7 @@ function fuzzDeps(sql: Sql): HttpDeps {
 /** These tokens are valid for ten years, because the skipped pauses add up. */
 async function makeTokens(): Promise<Readonly<Record<FuzzRequest['token'], string | undefined>>> {
   const sign = async (claims: Readonly<Record<string, unknown>>): Promise<string> =>
-    await new SignJWT({ ...claims })
+    await new SignJWT({ aud: 'leasehold', ...claims })
       .setProtectedHeader({ alg: 'HS256' })
       .setSubject('fuzz')
       .setExpirationTime(Math.floor(webClock.now() / 1000) + 3650 * DAY_SECONDS)

@@ -3,6 +3,7 @@ import { useRef } from 'preact/hooks';
 
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { NO_WORKER_ADVICE } from '../../../../../shared/jobs/wait-reason.ts';
+import { isReservedType } from '../../../../../shared/lib/names.ts';
 import { getTypeWarning } from '../../../../../shared/lib/suggest.ts';
 import { askAssign, askCancel, hasChildren } from '../../actions.ts';
 import {
@@ -390,7 +391,7 @@ function JobActions({ job }: { readonly job: Job }) {
           Send signal
         </Button>
       )}
-      {board.may('enqueue') && job.type !== 'leasehold.question' && (
+      {board.may('enqueue') && !isReservedType(job.type) && (
         <Link class="button" to={pathTo('new-job', { from: job.id })}>
           Run as new job
         </Link>
