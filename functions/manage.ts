@@ -222,11 +222,21 @@ export async function countJobs({ deps }: App, target: QueueTarget): Promise<Job
     queues: [toQueueName(target)],
   });
   const [queue] = (await explainMissingTables(reading)).queues;
-  const states = ['due', 'expired', 'delayed', 'parked', 'running', 'dead', 'escalated'] as const;
+  const states = [
+    'due',
+    'expired',
+    'delayed',
+    'retrying',
+    'parked',
+    'running',
+    'dead',
+    'escalated',
+  ] as const;
   const count = (state: (typeof states)[number]): number => queue?.[state].count ?? 0;
   return {
     due: count('due') + count('expired'),
     delayed: count('delayed'),
+    retrying: count('retrying'),
     parked: count('parked'),
     running: count('running'),
     dead: count('dead'),

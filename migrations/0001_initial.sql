@@ -283,7 +283,8 @@ create table leasehold.job_state (
   stop_reason text,
   stopped_at timestamptz,
   error jsonb,
-  -- Only for an error without a code of its own: see leasehold.error_fingerprint.
+  -- In lanes 6 to 8: only for an error without a code of its own (leasehold.error_fingerprint). In the others: the fingerprint
+  -- or the code of the error behind the last backoff (leasehold.is_retrying). If that was a step's, "error" is set too.
   fingerprint text,
   assignee text
 ) with (
@@ -354,7 +355,9 @@ create unlogged table leasehold.key_locks (
 
 -- For lists of dead and escalated jobs of all queues.
 create index job_state_stopped on leasehold.job_state (job_id) where stop_reason is not null;
-create index job_state_stopped_by_age on leasehold.job_state (lane, run_at, job_id) where stop_reason is not null;
+-- It also finds retrying jobs. Every write of a plain job would have to open an index of their own.
+create index job_state_stopped_by_age on leasehold.job_state (lane, run_at, job_id)
+  where stop_reason is not null or fingerprint is not null;
 
 -- What a claim returns.
 create type leasehold.claimed_job as (

@@ -99,7 +99,8 @@ const listJobs = tool({
   input: z.strictObject({
     ...pick(JOB_API.listJobs.query, {
       queue: 'Only jobs of this queue. Required if your token is limited to several queues.',
-      state: 'Only jobs in this state.',
+      state:
+        'Only jobs in this state. `retrying`: the pending jobs that wait in a backoff after a failure.',
       type: 'Only jobs of this type.',
       tag: 'Only jobs with this tag.',
       search:
@@ -118,7 +119,7 @@ const listErrors = tool({
   name: 'list_errors',
   title: 'List errors',
   description:
-    'Groups errors by queue, type and kind: how many jobs are dead now, how many attempts were retried in the last 24 hours, and ' +
+    'Groups errors by queue, type and kind: how many jobs are dead or retrying now, how many attempts were retried in the last 24 hours, and ' +
     'a sample with the message. Errors that began in that time are marked as new. Pass a `fingerprint` to `list_jobs` to find the jobs. Returns `{groups, left_out}`.',
   scope: 'read',
   hints: READ_ONLY,

@@ -253,7 +253,8 @@ function inWords(value: string): string {
   return WORDS[value] ?? value.replaceAll('_', ' ');
 }
 
-function stateText({ state, waiting_for: cause, last_error }: JobSummary): string {
-  if (cause === 'time') return last_error === null ? 'scheduled' : 'retrying';
+function stateText({ state, waiting_for: cause, retrying }: JobSummary): string {
+  if (retrying) return 'retrying';
+  if (cause === 'time') return 'scheduled';
   return cause === null ? inWords(state) : `${inWords(state)} (${inWords(cause)})`;
 }

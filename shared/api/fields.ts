@@ -312,6 +312,7 @@ export const JOB_SUMMARY: JsonObject = {
   type: 'email.welcome',
   state: 'pending',
   waiting_for: null,
+  retrying: false,
   priority: 'normal',
   run_at: CREATED_AT,
   attempt: 0,

@@ -7,6 +7,7 @@ export const CALLS = {
   listJobTypes: 'GET /v1/job-types',
   getJob: 'GET /v1/jobs/:id',
   editJob: 'PATCH /v1/jobs/:id',
+  runRetries: 'POST /v1/jobs/run-retries',
   cancelJob: 'POST /v1/jobs/:id/cancel',
   cancelMatching: 'POST /v1/jobs/cancel-matching',
   signalJob: 'POST /v1/jobs/:id/signals',

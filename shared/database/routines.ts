@@ -55,7 +55,7 @@ export interface Routines {
   list_changes: { args: { filter: unknown; limit: number | null; cursor: string | null }; row: { at: Date; id: string; cursor: string; change: unknown; is_last: boolean } };
   list_children: { args: { job_id: string | null; step: string | null }; row: { id: string; queue: string; type: string; state: string } };
   list_dead_jobs: { args: { queue: string | null; limit: number | null; after: string | null }; row: { list_dead_jobs: unknown } };
-  list_errors: { args: { step_seconds: number | null; from: string | null; queues: unknown; type: string | null; fingerprint: string | null; limit: number | null }; row: { queue: string; type: string; fingerprint: string; dead: string; retried: string; first_at: string; last_at: string; is_new: boolean; sample: unknown; trend: unknown; left_out: string } };
+  list_errors: { args: { step_seconds: number | null; from: string | null; queues: unknown; type: string | null; fingerprint: string | null; limit: number | null }; row: { queue: string; type: string; fingerprint: string; dead: string; retried: string; first_at: string; last_at: string; is_new: boolean; sample: unknown; trend: unknown; left_out: string; retrying: string; has_recovered: boolean } };
   list_escalations: { args: { queue: string | null; limit: number | null; after: string | null; only?: unknown }; row: { list_escalations: unknown } };
   list_jobs: { args: { filter: unknown; limit: number | null; before: string | null }; row: { list_jobs: unknown } };
   list_outbox_events: { args: { filter: unknown; limit: number | null; cursor: string | null }; row: { list_outbox_events: unknown } };
@@ -67,7 +67,7 @@ export interface Routines {
   load_steps: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; after?: string | number | null | undefined; after_position?: number | null | undefined }; row: { name: string; kind: string; state: string; result: string; result_types: string; count: number; position: number; id: string; backs_off: boolean; has_more: boolean; has_beside: boolean } };
   log_changes: { args: { cursor: string | null; seen: string | null; limit: number | null }; row: { log_changes: unknown } };
   log_end: { args: Record<string, never>; row: { xact_id: string } };
-  matching_dead_jobs: { args: { queue: string | null; type: string | null; reason: string | null; from: string | null; until: string | null; limit: number | null; fingerprint?: string | null | undefined; after_at?: string | null | undefined; after_id?: string | null | undefined }; row: { job_id: string; dead_at: Date; fingerprint: string } };
+  matching_dead_jobs: { args: { queue: string | null; type: string | null; reason: string | null; from: string | null; until: string | null; limit: number | null; fingerprint?: string | null | undefined; after_at?: string | null | undefined; after_id?: string | null | undefined }; row: { job_id: string; dead_at: Date; fingerprint: string; message: string } };
   metrics: { args: Record<string, never>; row: { metrics: unknown } };
   move_jobs: { args: { type: string | null; from: string | null; to: string | null }; row: { move_jobs: number } };
   new_job_id: { args: Record<string, never>; row: { new_job_id: string } };
@@ -103,6 +103,7 @@ export interface Routines {
   retention_backlog: { args: Record<string, never>; row: { kind: string; since: Date } };
   retry: { args: { job_ids: unknown; reason: string | null; actor: string | null; per_second?: number | null | undefined; from_step?: string | null | undefined; ahead?: number | null | undefined; request_id?: string | null | undefined }; row: { job_id: string; outcome: string; clash: string; queue: string } };
   roll_up_stats: { args: { limit: number | null; least?: number | null | undefined }; row: { roll_up_stats: number } };
+  run_retries: { args: { queue: string | null; actor: string | null; type?: string | null | undefined; fingerprint?: string | null | undefined; failed_before?: string | null | undefined; dry_run?: boolean | null | undefined }; row: { run_retries: unknown } };
   save_step: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; name: string | null; state: string | null; result?: string | null | undefined; failures?: number | null | undefined; took_ms?: number | null | undefined; raise?: boolean | null | undefined; result_types?: string | null | undefined; backoff_ms?: string | number | null | undefined }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date; name: string; position: number; due_ms: string } };
   save_steps: { args: { owner: string | null; steps: unknown }; row: { outcome: string; state: string; result: string; result_types: string; lease_remaining_ms: string; cancel_requested: boolean; run_at: Date; name: string; position: number; due_ms: string } };
   schema_version: { args: Record<string, never>; row: { version: number; oldest_code: number } };
@@ -224,6 +225,7 @@ export const PARAMETERS = {
   retention_backlog: '',
   retry: 'job_ids* reason actor per_second from_step ahead request_id',
   roll_up_stats: 'limit least',
+  run_retries: 'queue actor type fingerprint failed_before dry_run',
   save_step: 'job_id owner fencing_token name state result failures took_ms raise result_types backoff_ms',
   save_steps: 'owner steps*',
   schema_version: '',

@@ -73,7 +73,14 @@ import { PRIORITIES } from './options.ts';
 import type { NewJob } from './options.ts';
 import { applyDefinition } from './payload.ts';
 import { testJob } from './registry.ts';
-import { job, JOB_STATES, jobOptions, jobSearchPage } from './schemas.ts';
+import {
+  countMessages,
+  job,
+  JOB_STATES,
+  jobOptions,
+  jobSearchPage,
+  messageCounts,
+} from './schemas.ts';
 import type { Job, JobSearchPage, JobState } from './schemas.ts';
 
 /** One new job. Unknown fields are rejected, because a job with a misspelt `delay_second` would run at once. */
@@ -221,6 +228,33 @@ const editJobRequest = named(
     .meta({ minProperties: 1 }),
 );
 
+/** Selects retrying jobs of one queue. */
+const runRetriesRequest = named(
+  'RunRetriesRequest',
+  z.strictObject(
+    {
+      queue: queueName,
+      type: typeName.optional(),
+      fingerprint: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
+      failed_before: instant.optional(),
+      dry_run: z.boolean(stating('must be true or false')).optional(),
+    },
+    stating('must be an object with "queue"'),
+  ),
+);
+
+/** How many jobs can start now, or could after a dry run. Only a dry run has `messages`. */
+const retriesRun = named(
+  'RetriesRun',
+  z.object({
+    count,
+    more: z.boolean(),
+    failed_before: instantText,
+    messages: messageCounts.optional(),
+  }),
+);
+
+export type RetriesRun = z.infer<typeof retriesRun>;
 export type EnqueueRequest = z.infer<typeof enqueueRequest>;
 
 const MAX_SEARCH_CHARS = 300;
@@ -315,12 +349,12 @@ export const JOB_API = {
       route: 'GET /v1/jobs',
       summary: 'Find jobs',
       description:
-        'Newest first, without payloads and results. A page can be short or empty although more pages follow: continue until `next_cursor` is null. `search` has up to five words, and each must match: an id or its last 8 characters, a part of the type, a part of the first 500 characters of an unfinished job’s last error, a tag, a key, a whole value in the payload (`cus_4711`), or a field at any depth with its value (`customer.id:cus_4711`). Put a value with spaces in double quotes. In a payload that takes more than 128 KiB in Postgres, only top-level values and fields with their whole path are found, and nothing in arrays. `fingerprint` is that of `last_error`. `include=payload_preview` adds the first 120 characters of each payload of up to about 2 kB. `due` selects pending jobs whose time has come (`now`) or not (`later`).',
+        'Newest first, without payloads and results. A page can be short or empty although more pages follow: continue until `next_cursor` is null. `search` has up to five words, and each must match: an id or its last 8 characters, a part of the type, a part of the first 500 characters of an unfinished job’s last error, a tag, a key, a whole value in the payload (`cus_4711`), or a field at any depth with its value (`customer.id:cus_4711`). Put a value with spaces in double quotes. In a payload that takes more than 128 KiB in Postgres, only top-level values and fields with their whole path are found, and nothing in arrays. `fingerprint` is that of `last_error`. `include=payload_preview` adds the first 120 characters of each payload of up to about 2 kB. `state=retrying` selects the pending jobs that wait in a backoff. `due` selects the other pending jobs, whose time has come (`now`) or not (`later`).',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({
         queue: queueName.optional(),
-        state: oneOf(JOB_STATES).optional(),
+        state: oneOf([...JOB_STATES, 'retrying']).optional(),
         type: typeName.optional(),
         tag: keyText(MAX_TAG_CHARS).optional(),
         ordering_key: keyText(MAX_KEY_CHARS).optional(),
@@ -426,6 +460,32 @@ export const JOB_API = {
       // With fair share, the next job of its tenant may start now.
       const queues = job.ordering_key === null ? [] : [job.queue];
       return { body: job, changed: { queues, runAt: [due] } };
+    },
+  ),
+  runRetries: operation(
+    {
+      route: 'POST /v1/jobs/run-retries',
+      summary: 'Run retrying jobs now',
+      description:
+        'Ends the backoff of up to 1,000 retrying jobs, and of their steps. Delays, sleeps and snoozes stay as they are. While the response says `more`, repeat the call with its `failed_before`: jobs that have failed since then are left alone. A dry run counts up to 100,000 jobs. Pass its `failed_before` to run only those.',
+      access: 'operate',
+      queueCheck: 'handler',
+      body: runRetriesRequest,
+      example: { queue: 'emails' },
+      responses: {
+        200: { description: 'What this call has done, or would do.', body: retriesRun },
+      },
+      errors: ['not_found'],
+    },
+    async (request, call) => {
+      requireQueue(call, request.queue);
+      const { messages, ...body } = await callValue<
+        'run_retries',
+        Omit<RetriesRun, 'messages'> & { messages: string[] }
+      >(call.sql, 'run_retries', { ...request, actor: call.actor });
+      if (body.count === 0) await requireExisting(call, request.queue);
+      if (request.dry_run) return { body: { ...body, messages: countMessages(messages) } };
+      return { body, changed: { queues: [request.queue], dispatch: true } };
     },
   ),
   cancelJob: operation(

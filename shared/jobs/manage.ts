@@ -21,8 +21,8 @@ export interface JobFilter extends PageOptions {
   readonly queue?: string;
   /** The type of a job. If you pass the definition instead, you also get the payloads. */
   readonly type?: string;
-  /** `'pending'`, `'running'`, `'succeeded'`, `'dead'`, `'escalated'` or `'cancelled'`. */
-  readonly state?: JobState;
+  /** `'pending'`, `'running'`, `'succeeded'`, `'dead'`, `'escalated'` or `'cancelled'`. `'retrying'`: pending, in a backoff. */
+  readonly state?: JobState | 'retrying';
   /** One of the job's `tags`. */
   readonly tag?: string;
   /** The job's `orderingKey`. */
@@ -31,7 +31,7 @@ export interface JobFilter extends PageOptions {
   readonly dedupKey?: string;
   /** As the search of the board: up to five words, such as `'customerId:cus_4711'`. */
   readonly search?: string;
-  /** Pending jobs whose time has come (`'now'`), or has not (`'later'`). */
+  /** Pending jobs whose time has come (`'now'`), or has not (`'later'`). Retrying jobs are neither. */
   readonly due?: 'now' | 'later';
   /** Jobs that were added at this time or later. */
   readonly from?: Date;
@@ -136,8 +136,10 @@ export type AnswerOutcome = 'answered' | 'taken' | 'not_found';
 export interface JobCounts {
   /** Jobs that can start now, also after an expired lease. */
   readonly due: number;
-  /** Jobs that wait for a time, a retry, a signal or their children. */
+  /** Jobs that wait for a time, a signal or their children. */
   readonly delayed: number;
+  /** Jobs that wait in a backoff after a failure. */
+  readonly retrying: number;
   /** Jobs that wait for an earlier job of their key. */
   readonly parked: number;
   readonly running: number;

@@ -68,6 +68,12 @@ const summaryFields = {
   /** Why a pending job cannot start yet, or null when it can. */
   /** Of several open waits, this names one; `steps` has all. A step's own backoff counts as `sleep`. */
   waiting_for: openEnum(['time', 'ordering_key', 'dedup_key', 'pause', ...WAITS]).nullable(),
+  retrying: z
+    .boolean()
+    .meta({
+      description:
+        'is true while a pending job waits in a backoff, because it or one of its steps has failed',
+    }),
   priority: z.enum(PRIORITIES),
   run_at: instantText,
   attempt: count,
@@ -276,3 +282,25 @@ export type JobAttempt = z.infer<typeof jobAttempt>;
 export type JobStep = z.infer<typeof jobStep>;
 export type Job = z.infer<typeof job>;
 export type JobPage = z.infer<typeof jobPage>;
+
+/** How the error messages of up to 1,000 jobs differ, so that a person sees whether a group holds more than one problem. */
+export const messageCounts = z.object({
+  different: count.meta({
+    description: 'counts the different error messages of up to 1,000 of the jobs',
+  }),
+  most_common: z
+    .array(z.object({ message: z.string(), count }))
+    .meta({ description: 'has up to three of them' }),
+});
+
+export type MessageCounts = z.infer<typeof messageCounts>;
+
+export function countMessages(messages: readonly string[]): MessageCounts {
+  const counts = new Map<string, number>();
+  for (const message of messages) counts.set(message, (counts.get(message) ?? 0) + 1);
+  const sorted = [...counts].toSorted(([, left], [, right]) => right - left);
+  return {
+    different: counts.size,
+    most_common: sorted.slice(0, 3).map(([message, jobs]) => ({ message, count: jobs })),
+  };
+}

@@ -158,6 +158,9 @@ export const RESPONSE_BODY_MS = 2000;
 /** How much is stored of the response to a failed request of the relay. */
 export const MAX_FAILED_RESPONSE_CHARS = 1000;
 
+/** Queues, types or workers in one response about stats, and groups of errors in each of its sections. */
+export const MAX_STATS_GROUPS = 200;
+
 /** A scheduled time counts as missed if it is older than this. Ticks come once a minute, or a little later. */
 export const ON_TIME_SECONDS = 90;
 

@@ -38,7 +38,7 @@ import { operation } from '../api/operation.ts';
 import type { Call } from '../api/operation.ts';
 import { callSql, callValue } from '../database/call-sql.ts';
 import type { Changed } from '../dispatch/changed.ts';
-import { job, jobPage } from '../jobs/schemas.ts';
+import { countMessages, job, jobPage, messageCounts } from '../jobs/schemas.ts';
 import type { Job, JobPage, JobState } from '../jobs/schemas.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
@@ -213,6 +213,7 @@ const dryRun = named(
     sample: z.array(uuidText),
     /** The five most common errors of these jobs, each with the message of its newest job. */
     errors: z.array(z.object({ fingerprint: z.string(), message: z.string(), count })),
+    messages: messageCounts,
   }),
 );
 
@@ -425,7 +426,11 @@ async function resolveMatching(
   const queue = listedQueue(call, request.filter.queue, 'filter.queue');
   const { expected_count: expected, reason, dry_run: dryRun = false } = request;
   const cursor = dryRun ? undefined : request.cursor;
-  const { errors, ...page } = await findMatching(call.sql, { ...request.filter, queue }, cursor);
+  const { errors, messages, ...page } = await findMatching(
+    call.sql,
+    { ...request.filter, queue },
+    cursor,
+  );
   // If this request has run before, the jobs that it resolved then no longer match.
   const found = dryRun || call.keepPlan === undefined ? page : await call.keepPlan(page);
   const { ids, ahead } = found;
@@ -443,6 +448,7 @@ async function resolveMatching(
         more,
         sample,
         errors: await withMessages(call, errors),
+        messages: countMessages(messages),
       },
     };
   }
@@ -461,7 +467,7 @@ async function resolveMatching(
 
 // Times in cursors are microseconds since 1970.
 const MATCHING_JOBS = `with found as (
-    select m.job_id, m.fingerprint, (extract(epoch from m.dead_at) * 1000000)::bigint as at, row_number() over (order by m.dead_at, m.job_id) as n
+    select m.job_id, m.fingerprint, m.message, (extract(epoch from m.dead_at) * 1000000)::bigint as at, row_number() over (order by m.dead_at, m.job_id) as n
     from leasehold.matching_dead_jobs(
       $1::text, $2::text, $3::text, $4::timestamptz,
       least($5::timestamptz, timestamptz 'epoch' + $8::bigint * interval '1 microsecond'),
@@ -470,6 +476,7 @@ const MATCHING_JOBS = `with found as (
   )
   select
     coalesce(jsonb_agg(job_id order by n) filter (where n <= $11::int), '[]') as ids,
+    coalesce(jsonb_agg(message order by n) filter (where n <= $11::int), '[]') as messages,
     count(*)::int as count,
     (
       select coalesce(jsonb_agg(e order by e.count desc, e.fingerprint), '[]')
@@ -510,18 +517,20 @@ async function findMatching(sql: Sql, where: z.infer<typeof filter>, cursor: str
     ids: string[];
     count: number;
     errors: CountedError[];
+    messages: string[];
     rest: string;
   }>(
     MATCHING_JOBS,
     values.map((value) => value ?? null),
   );
   if (row === undefined) throw new TypeError('leasehold.matching_dead_jobs returned no row');
-  const { ids, count, errors, rest } = row;
+  const { ids, count, errors, messages, rest } = row;
   const ahead = Number(earlier ?? 0);
   return {
     ids,
     count,
     errors,
+    messages,
     ahead,
     nextCursor: count > limit ? `${ahead + limit}_${rest}` : null,
   };

@@ -145,6 +145,7 @@ const queueOverview = z.object({
   /** Jobs that can start now. */
   due: cappedCount,
   delayed: cappedCount,
+  retrying: cappedCount,
   /** Jobs that wait for an earlier job of their ordering key. */
   parked: cappedCount,
   running: cappedCount,

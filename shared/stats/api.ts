@@ -92,6 +92,15 @@ const errorGroup = z.object({
   is_new: z.boolean(),
   /** Jobs that are dead now, however long ago they died. */
   dead: count,
+  retrying: count.meta({
+    description: 'counts the jobs that wait in a backoff after this error now',
+  }),
+  has_recovered: z
+    .boolean()
+    .meta({
+      description:
+        'is true if no job is dead or retrying, and a job of this type has succeeded since the last failure',
+    }),
   /** Failed attempts in the range after which the job runs again. */
   retried: count,
   first_at: instantText,
@@ -164,7 +173,7 @@ export const STATS_API = {
       route: 'GET /v1/errors',
       summary: 'List errors by queue, type and kind',
       description:
-        'Errors are of one kind if they have the same code. Without a code, name and message count, but not the numbers, ids, addresses and quoted parts in it, except for an HTTP status. Counts the jobs that are dead now (the newest 100,000), and the automatic retries in the range (24 hours by default). Lists up to 200 groups, those with the most dead jobs first. If a queue has more than 100 groups in one step, the retries of the rest count as `(other)`.',
+        'Errors are of one kind if they have the same code. Without a code, the name, the function of the app that threw it and the message count, but not the ids, amounts and file names in it. Counts the jobs that are dead or retrying now (up to 100,000 each), and the automatic retries in the range (24 hours by default). Each database lists up to 200 groups with retrying jobs, 200 others with dead jobs, and 200 with neither. Those with the most dead jobs come first. If a queue has more than 100 groups in one step, the retries of the rest count as `(other)`.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({

@@ -184,6 +184,7 @@ export interface QueueMetrics {
   readonly oldest_escalated_at: string | null;
   readonly due: number;
   readonly delayed: number;
+  readonly retrying: number;
   readonly parked: number;
   readonly running: number;
   readonly close_to_expiry: number;

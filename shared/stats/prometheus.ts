@@ -152,6 +152,7 @@ const WINDOW_MS = 5 * 60_000;
 const STATES = [
   'due',
   'delayed',
+  'retrying',
   'parked',
   'running',
   'expired',

@@ -11,6 +11,7 @@
  * api.ts has the HTTP calls. The metrics for monitoring are separate: metrics.ts caches them, and prometheus.ts formats them.
  */
 import { callValue } from '../database/call-sql.ts';
+import { MAX_STATS_GROUPS } from '../lib/limits.ts';
 import type { Sql } from '../lib/ports.ts';
 
 /** Events that one call adds to the charts, and calls per scheduled pass and per read. */
@@ -19,8 +20,6 @@ export const MAX_ROLL_UP_CALLS_PER_PASS = 10;
 export const MAX_ROLL_UP_CALLS_PER_READ = 5;
 /** A read counts fewer new events than this without storing the result. */
 export const MIN_ROLL_UP_EVENTS_PER_READ = 1000;
-/** Groups of errors, or parts of a chart, per response. */
-const MAX_STATS_GROUPS = 200;
 
 /**
  * Adds new events to the numbers behind the charts. Safe to repeat, and to run several times at once.
@@ -176,13 +175,14 @@ function percentileMs(histogram: string, percent: number): number | null {
 
 const LIST_ERRORS = `${WITH_PERIOD},
   found as (
-    select e.queue, e.type, e.fingerprint, e.dead, e.retried, e.first_at, e.last_at, e.is_new, e.sample, e.trend, e.left_out
+    select e.queue, e.type, e.fingerprint, e.dead, e.retried, e.first_at, e.last_at, e.is_new, e.sample, e.trend, e.left_out,
+      e.retrying, e.has_recovered
     from period p, leasehold.list_errors($1::int, p.start, $3::jsonb, $4::text, $5::text, $6::int) e
   )
   select
     to_jsonb(p) as period,
     (select to_jsonb(min(g.since)) from leasehold.stats_gap() g) as gap,
-    (select jsonb_agg(to_jsonb(f) - 'left_out' order by dead desc, retried desc, queue, type, fingerprint) from found f) as groups,
+    (select jsonb_agg(to_jsonb(f) - 'left_out' order by dead desc, retrying desc, retried desc, queue, type, fingerprint) from found f) as groups,
     (select coalesce(sum(1 + left_out), 0)::int from found) as count
   from period p`;
 
@@ -199,9 +199,10 @@ export async function listErrors(sql: Sql, input: StatsFilter & { readonly finge
     }
   >(LIST_ERRORS, [...filterValues(input), input.fingerprint ?? null, MAX_STATS_GROUPS]);
   if (row === undefined) throw new TypeError('leasehold.list_errors returned no row');
-  const groups = (row.groups ?? [])
-    .slice(0, MAX_STATS_GROUPS)
-    .map((group) => ({ ...group, trend: fillSteps(input.range, group.trend, 0) }));
+  const groups = (row.groups ?? []).map((group) => ({
+    ...group,
+    trend: fillSteps(input.range, group.trend, 0),
+  }));
   return { ...toPeriod(input.range, row), groups, left_out: row.count - groups.length };
 }
 
@@ -210,6 +211,8 @@ interface ErrorGroupRow {
   readonly type: string;
   readonly fingerprint: string;
   readonly is_new: boolean;
+  readonly has_recovered: boolean;
+  readonly retrying: number;
   readonly dead: number;
   readonly retried: number;
   readonly first_at: string;

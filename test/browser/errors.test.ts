@@ -4,7 +4,8 @@ import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
-import { addDeadJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
+import { addDeadJobs, addJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
+import { withMouse } from './support/operator.ts';
 
 withBrowser('the Errors page', () => {
   let board: BoardHarness;
@@ -142,13 +143,75 @@ withBrowser('the Errors page', () => {
     expect(await axeFaults(page)).toEqual([]);
   });
 
+  test('O.7 the dialog says how many messages of a group differ', async () => {
+    await addDeadJobs(agent, 'videos', 1, 'Cannot open wedding.mov');
+    await addDeadJobs(agent, 'videos', 2, 'Cannot open holiday.mov');
+    await openLive(page, '/errors?queue=videos');
+    await press(page, 'Retry 3');
+    expect(await page.getByRole('dialog').innerText()).toMatch(
+      /2 different messages:\s+2 × Cannot open holiday.mov\s+1 × Cannot open wedding.mov/,
+    );
+  });
+
+  test('O.1 task 17: mail is back, and three clicks run exactly its retries', async () => {
+    const queue = 'smtp';
+    const planned = await addJobs(agent, queue, 1, { delay_seconds: 172_800 });
+    const fail = async (message: string): Promise<string> => {
+      await addJobs(agent, queue, 1, { max_unknown_attempts: 9 });
+      const job = await agent.claim(queue);
+      await job.fail('handler_error', message, 3600);
+      return job.id;
+    };
+    const held: string[] = [];
+    for (const n of [1, 2, 3, 4]) held.push(await fail(`connect ECONNREFUSED 10.0.0.${n}:587`));
+    const other = await fail('connect ECONNREFUSED 10.0.0.1:6379');
+    await openLive(page, '');
+    await page.locator('[data-label=Retrying]').getByText('5').waitFor();
+    const anna = withMouse(page);
+    const row = page.locator('.group').filter({ hasText: ':587' });
+    await anna.use(page.getByRole('navigation').getByRole('link', { name: 'Errors' }));
+    await anna.use(row.getByRole('button', { name: 'Run 4 now' }));
+    await page.getByText('4 different messages').waitFor();
+    expect(await axeFaults(page)).toEqual([]);
+    await anna.use(page.getByRole('button', { name: 'Run 4 jobs now' }));
+    await row.getByText('No success yet').waitFor();
+    expect(anna.count()).toBe(3);
+    expect(await listIds(agent, 'queue=smtp&due=now')).toEqual(held);
+    expect(await listIds(agent, 'queue=smtp&due=later')).toEqual(planned);
+    for (const _ of held) await (await agent.claim(queue)).complete();
+    await row.getByText('No action needed').waitFor();
+
+    await openLive(page, '/jobs?queue=smtp');
+    await page.getByRole('link', { name: /^Retrying/ }).click();
+    await expect.poll(() => page.getByRole('rowheader').count()).toBe(1);
+    await page.locator(`a[href$="${other}"]`).first().waitFor();
+  });
+
+  test('O.5 task 18: five clicks cancel a wrong campaign, and no other job', async () => {
+    const add = (campaign: string) =>
+      addJobs(agent, 'news', 20, { payload: { campaign }, delay_seconds: 3600 });
+    const [wrong, right] = [await add('spring'), await add('winter')];
+    await openLive(page, '');
+    const anna = withMouse(page);
+    await anna.use(page.getByRole('navigation').getByRole('link', { name: 'Jobs' }));
+    await anna.type(page.getByLabel('Add a filter'), 'campaign:spring\n');
+    await page.getByRole('button', { name: 'Remove campaign:spring' }).waitFor();
+    await anna.use(page.getByRole('checkbox').first());
+    await anna.use(page.getByRole('button', { name: 'Cancel jobs' }));
+    await anna.use(page.getByRole('button', { name: 'Cancel 20 jobs' }));
+    await page.getByText('20 jobs cancelled.').first().waitFor();
+    expect(anna.count()).toBeLessThanOrEqual(5);
+    expect(await listIds(agent, 'queue=news&state=cancelled')).toEqual(wrong);
+    expect(await listIds(agent, 'queue=news&state=pending')).toEqual(right);
+  });
+
   test('a person who may only read gets no actions', async () => {
     const [id] = await addDeadJobs(agent, 'audit', 1, 'The gateway said no');
     const reader = await board.person({ scopes: ['read'] });
     for (const path of ['/errors?queue=audit', '/jobs?queue=audit', `/jobs/${id}`]) {
       await openLive(reader.page, path);
       await reader.page.getByText('The gateway said no').first().waitFor();
-      expect(await reader.page.getByText(/^(Retry|Discard|Assign|New job|Run as)/).count()).toBe(0);
+      expect(await reader.page.getByText(/^(Retry\b|Discard|Assign|New job|Run as)/).count()).toBe(0);
       expect(await reader.page.getByRole('checkbox').count()).toBe(0);
     }
   });

@@ -186,6 +186,7 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await post(`/v1/jobs/${job.id}/signals`, { name: 'paid' });
     await post('/v1/queues/steps/signals', { dedup_key: 'k', name: 'paid' });
     expect((await post(`/v1/jobs/${job.id}/cancel`, {})).status).toBe(200);
+    await post('/v1/jobs/run-retries', { queue: 'steps', dry_run: true });
     await post('/v1/jobs/cancel-matching', { filter: { queue: 'steps' } });
   });
 

@@ -42,6 +42,7 @@ describe('a token for certain queues', () => {
     ['POST', '/v1/queues/theirs/resume', {}],
     ['GET', '/v1/queues/theirs/blocked-keys', undefined],
     ['GET', '/v1/dead-jobs?queue=theirs', undefined],
+    ['POST', '/v1/jobs/run-retries', { queue: 'theirs' }],
     ['POST', '/v1/jobs/cancel-matching', { filter: { queue: 'theirs', tag: 'none' } }],
     ['POST', '/v1/dead-jobs/retry-matching', { filter: { queue: 'theirs' }, dry_run: true }],
     ['POST', '/v1/dead-jobs/discard-matching', { filter: { queue: 'theirs' }, dry_run: true }],

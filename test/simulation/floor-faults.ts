@@ -143,7 +143,7 @@ export const FLOOR_FAULTS: readonly FloorFault[] = [
     name: 'an edited job is due in the past',
     faults: [
       {
-        routine: 'edit_job',
+        routine: 'edit_pending',
         from: 'run_at = greatest(coalesce(p_run_at, s.run_at), clock_timestamp()),',
         to: 'run_at = coalesce(p_run_at, s.run_at),',
       },

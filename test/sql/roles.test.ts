@@ -96,6 +96,7 @@ const OPERATOR = [
   ...READER,
   'cancel',
   'cancel_matching',
+  'run_retries',
   'continue_cancel',
   'answer',
   'claim_as_person',

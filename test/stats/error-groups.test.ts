@@ -1,6 +1,6 @@
 /**
  * Also covers leasehold.error_fingerprint, leasehold.root_cause, leasehold.message_kind, leasehold.constant_words,
- * leasehold.matching_messages and leasehold.newest_error.
+ * leasehold.app_function, leasehold.matching_messages and leasehold.newest_error.
  */
 import { afterAll, expect, test } from 'vitest';
 
@@ -79,6 +79,32 @@ const KINDS = [
   ['Failed query: select $1\nparams: Ada', 'Failed query: select $1\nparams: Grace'],
   ['Карта 17 отклонена', 'Карта 18 отклонена'],
   ['Сервер 17 недоступен'],
+  ['ffmpeg exited with code 137'],
+  ['ffmpeg exited with code 1'],
+  ["Cannot read properties of undefined (reading 'width')"],
+  ["Cannot read properties of undefined (reading 'email')"],
+  [
+    "Cannot read properties of null (reading 'cus_1')",
+    "Cannot read properties of null (reading 'cus_2')",
+  ],
+  ['connect ECONNREFUSED 10.0.0.5:6379', 'connect ECONNREFUSED ::1:6379'],
+  ['connect ECONNREFUSED 10.0.0.9:5432'],
+  ['getaddrinfo ENOTFOUND api.stripe.com'],
+  ['getaddrinfo ENOTFOUND api.twilio.com'],
+  ['Cannot find module "sharp"'],
+  ['Cannot find module "pg"'],
+  ["Cannot find module './chunk-ABCD.js'", "Cannot find module './chunk-WXYZ.js'"],
+  ['SMTP 550'],
+  ['SMTP 421'],
+  ['Rejected: 550 5.1.1'],
+  ['Rejected: 452 4.2.2'],
+  ['Twilio error 21211'],
+  ['Twilio error 21610'],
+  ['Import error: 12 rows', 'Import error: 13 rows'],
+  ['Unknown zip code 10115', 'Unknown zip code 90210'],
+  ['Cannot open holiday.mov', 'Cannot open uploads/Wedding.MOV', 'Cannot open cat.mp4'],
+  ['response.json is not a function'],
+  ['request.json is not a function'],
 ];
 
 test('O.7 ids, amounts, addresses and quoted parts split no group, but an HTTP status does', async () => {
@@ -89,6 +115,34 @@ test('O.7 ids, amounts, addresses and quoted parts split no group, but an HTTP s
     found.set(fingerprint, [...(found.get(fingerprint) ?? []), message]);
   }
   expect([...found.values()]).toEqual(KINDS);
+});
+
+/** The frames of one row are the same place in different builds. */
+const PLACES = [
+  [
+    'sendMail (/app/jobs/mail.js:12:3)',
+    'async sendMail (file:///releases/42/jobs/mail.js:40:9)',
+    'sendMail2 (/var/task/chunk-KQWZABCD.mjs:1:88211)',
+    'Xe.sendMail$1 [as run] (index-b3f9a1.js:1:2)',
+    'connect (/app/node_modules/smtp/index.js:1:2)\n    at emit (node:events:5:2)\n    at Array.map (<anonymous>)\n    at sendMail (a.js:1:2)',
+  ],
+  ['loadUser (/app/jobs/mail.js:12:3)\n    at sendMail (/app/jobs/mail.js:20:3)'],
+  [
+    'Xe (/app/.next/server/chunks/4821.js:1:2)',
+    'async aQt (/app/.next/server/chunks/977.js:1:9)',
+    '/app/a.js:1:2',
+    'Object.<anonymous> (b.js:1:2)',
+  ],
+];
+
+test('O.7 the function of the app splits a group, but a new build does not', async () => {
+  const found = new Map<unknown, string[]>();
+  for (const place of PLACES.flat()) {
+    const id = await failJob('places', { message: 'No', stack: `Error: No\n    at ${place}` });
+    const fingerprint = (await api.getJob({ id }))?.last_error?.fingerprint;
+    found.set(fingerprint, [...(found.get(fingerprint) ?? []), place]);
+  }
+  expect([...found.values()]).toEqual(PLACES);
 });
 
 test('O.7 the name of an error splits a group, and a code of its own joins one', async () => {

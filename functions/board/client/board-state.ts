@@ -239,6 +239,8 @@ export interface AskedAction {
   readonly title: string;
   /** What will happen, in a sentence. */
   readonly effect: string;
+  /** What the person should look at before they confirm. */
+  readonly list?: { readonly title: string; readonly items: readonly string[] } | undefined;
   readonly warning?: string | undefined;
   readonly confirm: string;
   readonly danger?: boolean;

@@ -18,6 +18,7 @@ import type { Terminal } from '../terminal.ts';
 const STATE_FILTERS = {
   waiting: { state: 'pending', due: 'now' },
   scheduled: { state: 'pending', due: 'later' },
+  retrying: { state: 'retrying' },
   pending: { state: 'pending' },
   running: { state: 'running' },
   'needs-a-person': { state: 'escalated' },

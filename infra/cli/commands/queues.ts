@@ -84,6 +84,7 @@ function columns({ terminal, paint }: Cli, { parts }: Stats): readonly Column<Qu
     },
     { title: 'WAITING', value: ({ due }) => countText(due) },
     { title: 'RUNNING', value: ({ running }) => countText(running) },
+    { title: 'RETRYING', value: ({ retrying }) => countText(retrying) },
     { title: 'SCHEDULED', value: ({ delayed }) => countText(delayed) },
     { title: 'BLOCKED', value: ({ parked }) => countText(parked) },
     {

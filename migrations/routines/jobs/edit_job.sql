@@ -43,6 +43,23 @@ begin
     return 'not_found';
   end if;
   v_old := jsonb_build_object('run_at', leasehold.iso(r.run_at), 'priority', leasehold.lane_priority(r.home_lane));
+  v_new := leasehold.edit_pending(r, p_run_at, v_lane, p_actor);
+  perform leasehold.log_job_action('edited', array[p_job_id], p_actor, null,
+    leasehold.changed_fields(v_old, case when p_run_at is null then v_old || (v_new - 'run_at') else v_new end));
+  return 'edited';
+end
+$$;
+comment on function leasehold.edit_job is 'roles: operator; front: job';
+
+-- leasehold.edit_pending: changes a pending job, and writes its event. A new time replaces the backoff of the job and of its
+-- steps, so the job is no longer retrying. The caller has locked its row. Returns {"run_at", "priority"}. Internal.
+create or replace function leasehold.edit_pending(r leasehold.job_state, p_run_at timestamptz, p_lane smallint, p_actor text)
+returns jsonb
+language plpgsql
+as $$
+declare
+  v_new jsonb;
+begin
   if p_run_at is not null and r.lane < leasehold.lane('parked') and r.ordering_key is not null then
     -- Not earlier than the rate limit of its ordering key allows.
     select leasehold.key_start_at(q, r.ordering_key, greatest(p_run_at, clock_timestamp()))
@@ -50,21 +67,23 @@ begin
     from leasehold.queues q
     where q.name = r.queue;
   end if;
+  if p_run_at is not null then
+    update leasehold.steps t set until = greatest(p_run_at, clock_timestamp()) where t.job_id = r.job_id and leasehold.is_in_backoff(t);
+  end if;
   update leasehold.job_state s
-  set home_lane = coalesce(v_lane, s.home_lane),
-    lane = case when s.lane = leasehold.lane('parked') then s.lane else coalesce(v_lane, s.lane) end,
+  set home_lane = coalesce(p_lane, s.home_lane),
+    lane = case when s.lane = leasehold.lane('parked') then s.lane else coalesce(p_lane, s.lane) end,
     run_at = greatest(coalesce(p_run_at, s.run_at), clock_timestamp()),
+    fingerprint = case when p_run_at is null then s.fingerprint end,
+    error = case when p_run_at is null then s.error end,
     expires_at = s.expires_at + greatest(interval '0', coalesce(p_run_at, s.run_at) - s.run_at),
     retry_until = s.retry_until + greatest(interval '0', coalesce(p_run_at, s.run_at) - s.run_at)
-  where s.job_id = p_job_id
+  where s.job_id = r.job_id
   returning s.* into r;
   perform leasehold.share_places_at_commit(r.queue, r.ordering_key);
   v_new := jsonb_build_object('run_at', leasehold.iso(r.run_at), 'priority', leasehold.lane_priority(r.home_lane));
   insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
-  values (p_job_id, 'edited', p_actor, r.fencing_token, case when p_priority is null then v_new - 'priority' else v_new end);
-  perform leasehold.log_job_action('edited', array[p_job_id], p_actor, null,
-    leasehold.changed_fields(v_old, case when p_run_at is null then v_old || (v_new - 'run_at') else v_new end));
-  return 'edited';
+  values (r.job_id, 'edited', p_actor, r.fencing_token, case when p_lane is null then v_new - 'priority' else v_new end);
+  return v_new;
 end
 $$;
-comment on function leasehold.edit_job is 'roles: operator; front: job';

@@ -161,6 +161,7 @@ as $$
       when s.job_id is not null and not (s.lane = leasehold.lane('leased') and s.run_at > clock_timestamp())
         and exists (select 1 from leasehold.queues q where q.name = j.queue and q.paused_at is not null) then 'pause'
     end,
+    'retrying', leasehold.is_retrying(s, clock_timestamp()),
     'priority', leasehold.lane_priority(coalesce(s.home_lane, j.home_lane)),
     'run_at', leasehold.iso(case when s.lane > leasehold.lane('leased') and s.stop_reason is null then s.run_at else j.run_at end),
     'attempt', coalesce(s.attempt, f.attempt),
@@ -267,7 +268,7 @@ as $$
 begin
   if s.stop_reason = 'question' then
     return null;
-  elsif s.stop_reason is null and s.fencing_token > 0 then
+  elsif s.stop_reason is null and s.error is null and s.fencing_token > 0 then
     select e.error, e.fingerprint into s.error, s.fingerprint from leasehold.newest_error(s.job_id) e;
   end if;
   return case when s.error is not null or s.stop_reason is not null then jsonb_build_object(

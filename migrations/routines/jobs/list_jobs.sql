@@ -1,8 +1,9 @@
 -- leasehold.list_jobs: jobs in pages, newest first.
 --
---   p_filter  a JSON object, any of: queue, type, state (pending, running, succeeded, dead, escalated, cancelled), tag,
+--   p_filter  a JSON object, any of: queue, type, state (pending, running, succeeded, dead, escalated, cancelled, or
+--             retrying: the pending jobs of leasehold.is_retrying), tag,
 --             ordering_key, dedup_key, from, until (times; they apply to the creation time in the job's id), fingerprint (of
---             leasehold.last_error), due (now or later: only pending jobs), search (up to 5 words that must all match:
+--             leasehold.last_error), due (now or later: pending, and not retrying), search (up to 5 words that must all match:
 --             the id of a job, a part of the last error's message, or see leasehold.matches_word), include (payload_preview:
 --             adds the first 120 characters of each payload that takes at most 2,000 bytes, with ids and names first)
 --   p_limit   1 to 200
@@ -59,10 +60,10 @@ begin
   if p_limit is null or p_limit not between 1 and 200 then
     raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 200';
   end if;
-  if v_state not in ('pending', 'running', 'succeeded', 'dead', 'escalated', 'cancelled') then
+  if v_state not in ('pending', 'retrying', 'running', 'succeeded', 'dead', 'escalated', 'cancelled') then
     raise exception using
       errcode = 'LH001',
-      message = 'state: must be pending, running, succeeded, dead, escalated or cancelled';
+      message = 'state: must be pending, retrying, running, succeeded, dead, escalated or cancelled';
   end if;
   if v_due not in ('now', 'later') then
     raise exception using errcode = 'LH001', message = 'due: must be now or later';
@@ -114,8 +115,10 @@ begin
             when v_state in ('succeeded', 'cancelled') and v_due is null and v_fingerprint is null then
               (select f.state = v_state from leasehold.job_end(x.id) f)
             else (
-              select (v_state is null or leasehold.live_state(s) = v_state)
-                and (v_due is null or leasehold.live_state(s) = 'pending' and (s.run_at > clock_timestamp()) = (v_due = 'later'))
+              select (v_state is null or leasehold.live_state(s) = v_state
+                  or v_state = 'retrying' and leasehold.is_retrying(s, clock_timestamp()))
+                and (v_due is null or leasehold.live_state(s) = 'pending' and (s.run_at > clock_timestamp()) = (v_due = 'later')
+                  and not leasehold.is_retrying(s, clock_timestamp()))
                 and (v_fingerprint is null or leasehold.last_error(s) ->> 'fingerprint' = v_fingerprint)
               from leasehold.job_state s
               where s.job_id = x.id
@@ -161,7 +164,7 @@ begin
         where j.id = v_last
       );
       -- The lease may have expired in the meantime. The job is then pending and no longer running.
-      if v_state is null or v_document ->> 'state' = v_state then
+      if v_state is null or v_document ->> 'state' = v_state or v_state = 'retrying' and v_document -> 'retrying' = 'true' then
         v_jobs := v_jobs || v_document;
       end if;
     end if;
@@ -202,7 +205,16 @@ declare
   end;
   v_ids uuid[];
 begin
-  if v_lanes is not null then
+  if v_state = 'retrying' then
+    -- "offset 0" keeps Postgres from reading all live jobs in the order of their ids.
+    return array(
+      select r.job_id
+      from (select s.job_id, s.queue from leasehold.job_state s where leasehold.is_retrying(s, v_now) offset 0) r
+      where (v_queue is null or r.queue = v_queue) and r.job_id >= p_low and r.job_id < p_high
+      order by 1 desc
+      limit p_limit
+    );
+  elsif v_lanes is not null then
     -- The claim index is not ordered by id, so it helps only if we can read all jobs of these lanes.
     v_ids := array(
       select s.job_id

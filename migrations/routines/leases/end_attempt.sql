@@ -68,14 +68,15 @@ $$;
 
 -- leasehold.requeue: ends the lease of a live job and returns the job to its lane, due at p_run_at. The caller has
 -- locked the row. A job with an ordering key keeps its position, so the later jobs of the key still wait for it. With fair
--- share, it gives up its place unless it is due at once. Internal.
+-- share, it gives up its place unless it is due at once. With p_fingerprint, it is retrying until then. Internal.
 create or replace function leasehold.requeue(
   p_job_id uuid,
   p_run_at timestamptz,
   p_attempt int,
   p_unknown_failures int,
   p_lease_expiries int,
-  p_waits_for text default null
+  p_waits_for text default null,
+  p_fingerprint text default null
 )
 returns void
 language sql
@@ -86,6 +87,8 @@ as $$
     set lane = case lane when leasehold.lane('with_person') then leasehold.lane('escalated') else home_lane end,
       run_at = coalesce(stopped_at, p_run_at), -- the job of a person gets its old position back
       waits_for = p_waits_for,
+      fingerprint = case when stop_reason is null then p_fingerprint else fingerprint end,
+      error = case when stop_reason is not null then error end,
       attempt = p_attempt,
       unknown_failures = p_unknown_failures,
       lease_expiries = p_lease_expiries,

@@ -120,7 +120,9 @@ begin
       else
         perform leasehold.end_cancelled(r, r.cancel_requested_by, r.cancel_reason);
       end if;
-    when 'pending' then perform leasehold.requeue(r.job_id, v_retry_at, r.attempt, v_unknown_failures, 0, v_waits_for);
+    when 'pending' then
+      perform leasehold.requeue(r.job_id, v_retry_at, r.attempt, v_unknown_failures, 0, v_waits_for,
+        (select coalesce(e.fingerprint, v_code) from leasehold.newest_error(r.job_id) e));
     else perform leasehold.bury(r, v_now, r.owner, v_reason, p_error, v_state);
   end case;
   return query select v_state, v_retry_at, leasehold.has_due(r.queue);

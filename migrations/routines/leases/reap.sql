@@ -150,7 +150,8 @@ begin
     when 'dead', 'escalated' then
       perform leasehold.bury(r, p_now, p_actor, v_reason, v_error, v_next);
     else
-      perform leasehold.requeue(r.job_id, v_retry_at, r.attempt, r.unknown_failures, r.lease_expiries + 1);
+      perform leasehold.requeue(r.job_id, v_retry_at, r.attempt, r.unknown_failures, r.lease_expiries + 1,
+        p_fingerprint => v_error ->> 'code');
   end case;
   return v_next;
 end

@@ -1,6 +1,6 @@
 -- leasehold.matching_dead_jobs: dead jobs that match a filter, oldest first, at most p_limit (up to 100,001). A null
 -- matches every job. Takes no locks, because retry and discard check each job again. Used for dry runs and for retrying
--- or discarding many jobs. To continue, pass the last row as p_after_at and p_after_id.
+-- or discarding many jobs. To continue, pass the last row as p_after_at and p_after_id. Only the first 1,000 have a message.
 -- Example: select * from leasehold.matching_dead_jobs('emails', null, 'attempts_used_up', null, null, 1000);
 create or replace function leasehold.matching_dead_jobs(
   p_queue text,
@@ -13,14 +13,15 @@ create or replace function leasehold.matching_dead_jobs(
   p_after_at timestamptz default null,
   p_after_id uuid default null
 )
-returns table (job_id uuid, dead_at timestamptz, fingerprint text)
+returns table (job_id uuid, dead_at timestamptz, fingerprint text, message text)
 language sql
 stable
 security definer
 set search_path = pg_catalog, pg_temp
 set jit = off
 as $$
-  select d.job_id, d.dead_at, d.fingerprint
+  select d.job_id, d.dead_at, d.fingerprint,
+    case when row_number() over (order by d.dead_at, d.job_id) <= 1000 then left(coalesce(d.error ->> 'message', ''), 200) end
   from leasehold.dead_jobs d
   join leasehold.jobs j on j.id = d.job_id
   where d.lane = leasehold.lane('dead')

@@ -1,8 +1,8 @@
 -- leasehold.error_fingerprint: what errors of one kind have in common, if they have no code of their own: 12 hex digits.
 -- Null for an error with its own code, which is then its fingerprint. Only a failure pays for this. Internal.
 --
--- It is a hash of the error's name, and of the kinds of its message and of its root cause. So leasehold.stats holds no text
--- of a message.
+-- It is a hash of the error's name, of the app's function that threw it, and of the kinds of its message and of its root cause.
+-- So leasehold.stats holds no text of a message.
 -- Example: select leasehold.error_fingerprint('{"code": "unknown", "message": "Gateway answered 401 for cus_4711"}');
 create or replace function leasehold.error_fingerprint(p_error jsonb) returns text
 language plpgsql
@@ -13,8 +13,30 @@ begin
     return null;
   end if;
   return left(encode(sha256(convert_to(concat_ws(
-    e'\n', p_error ->> 'name', leasehold.message_kind(p_error ->> 'message'), leasehold.message_kind(leasehold.root_cause(p_error))
+    e'\n', p_error ->> 'name', leasehold.message_kind(p_error ->> 'message'), leasehold.message_kind(leasehold.root_cause(p_error)),
+    leasehold.app_function(p_error ->> 'stack')
   ), 'utf8')), 'hex'), 12);
+end
+$$;
+
+-- leasehold.app_function: the name of the function in the app's first frame of a JavaScript stack, or null. It leaves out all
+-- that a build changes: file, line, class, the number in "send2" or "send$1", and names of up to three characters, which a
+-- minifier may have chosen. shared/jobs/read-error.ts folds the same foreign frames. Internal.
+create or replace function leasehold.app_function(p_stack text) returns text
+language plpgsql
+immutable
+strict
+as $$
+declare
+  v_line text collate "C";
+begin
+  foreach v_line in array string_to_array(p_stack, e'\n') loop
+    continue when v_line !~ e'^\\s+at .*:[0-9]+:[0-9]+\\)?$'
+      or v_line ~ e'node_modules[\\\\/]|[ (](?:node|ext|native|cloudflare(?:-internal)?):|[\\\\/]npm[\\\\/]|/var/runtime/';
+    v_line := rtrim(split_part(substring(v_line from e'^\\s+at (?:async |new )?(\\S+) [[(]'), '.', -1), '0123456789$');
+    return case when length(v_line) > 3 and v_line <> '<anonymous>' then v_line end;
+  end loop;
+  return null;
 end
 $$;
 
@@ -28,8 +50,8 @@ as $$
     then coalesce(p_error #>> '{causes,-1,message}', p_error #>> '{errors,0,message}') end
 $$;
 
--- leasehold.message_kind: the constant words of a message, the quoted parts that name what went wrong, and an HTTP status.
--- The status counts because 401 needs a new key, and 503 only patience. Internal.
+-- leasehold.message_kind: the constant words of a message, and the names and numbers that say what went wrong.
+-- An HTTP status counts because 401 needs a new key, and 503 only patience. Internal.
 create or replace function leasehold.message_kind(p_message text) returns text
 language plpgsql
 stable
@@ -57,6 +79,16 @@ begin
         v_message, e'(?:constraint |relation |column |"(?:code|error|type|reason|message|detail)": ?)"([^"''`\\\\]*)', 'g'
       ) with ordinality m (found, place)
     ),
+    -- Names in the messages of Node. The key of an object may be an id.
+    leasehold.constant_words(substring(v_message from e'(?:\\((?:reading|setting|evaluating)|property) [''"]([^''"]+)')),
+    substring(v_message from e'Cannot find (?:module|package) [''"]([@a-z][^''":]*)[''"]'),
+    -- Which service is down. Its address may change, but its name and port stay.
+    substring(v_message from e'getaddrinfo E[A-Z_]+ (\\S+)'),
+    substring(v_message from e'connect E[A-Z]+ \\S*:([0-9]+)'),
+    -- Exit codes, and the error numbers of vendors and of mail servers.
+    substring(regexp_replace(lower(v_message), '(?:zip|postal|area|promo|coupon|discount|product|verification) code', '', 'g')
+      from e'\\m(?:(?:code|errno|status|signal|smtp|exited with)[ :=("#]{1,3}|error [(#]?)(-?[0-9]{1,5})(?![.,:-]?\\w)'),
+    substring(v_message from e'\\m([45][0-9][0-9])[ -][45]\\.[0-9]\\.[0-9]'),
     coalesce(
       substring(v_message from e'^([45][0-2][0-9]):? (?:[A-Z{]|status)'),
       substring(v_message from e'[ (]([45][0-2][0-9])[ ):-]{1,3}[{<]'),
@@ -80,6 +112,9 @@ as $$
     || e'|\\m(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun|Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)\\M'
     -- Whatever has a digit, masked keys, mail addresses, URLs, hosts, paths, and values after "=".
     || e'|\\S*(?:[0-9@]|[*]{3}|://|::|\\.(?:com|net|org|io|dev|app|internal|local)\\M)\\S*|(?:^|\\s)/\\S+|=\\S+'
+    -- File names, but not "response.json is not a function".
+    || e'|\\S+\\.(?:mov|avi|mkv|webm|wav|ogg|flac|jpe?g|png|gif|webp|avif|heic|svg|tiff?|pdf|docx?|xlsx?|pptx?|[ct]sv|txt|md|xml|html?'
+    || e'|jsonl?|ya?ml|zip|gz|tar|tmp|[cm]?js|MOV|AVI|WAV|JPE?G|PNG|HEIC|PDF|CSV|TXT|XML|ZIP)\\M(?! is not a function)'
     -- Ids that happen to have no digit: cus_NffrFeUf, hex, and random letters.
     || e'|\\S*(?:[a-z]_[a-z]*[A-Z]|[a-f]{8}|(?:[a-z]{1,3}[A-Z]+){4})\\S*',
     ' ', 'g'

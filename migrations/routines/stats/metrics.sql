@@ -64,7 +64,7 @@ begin
         'oldest_escalated_at', leasehold.iso(v_heads.oldest_escalated_at),
         'peek_ms', case when q.name = any (v_claimed) then leasehold.peek_ms(q.name) end
       )
-      || to_jsonb(v_counts)
+      || to_jsonb(v_counts) - 'has_more_later'
     );
   end loop;
 

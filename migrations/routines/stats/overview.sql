@@ -5,7 +5,7 @@
 --
 -- Returns {"at", "queues": [...], "left_out": number of queues that are not shown}. Per queue:
 --   name, paused, delivery, concurrency
---   counts {"count", "capped"} that stop at 1,000: due, delayed, parked, running, leases_close_to_expiry, expired,
+--   counts {"count", "capped"} that stop at 1,000: due, delayed, retrying, parked, running, leases_close_to_expiry, expired,
 --     dead, escalated
 --   wait_reason: why its jobs do not start (leasehold.wait_reasons), or null
 --   times or null: oldest_due_at, next_due_at, oldest_expired_at, oldest_dead_at, oldest_escalated_at
@@ -84,7 +84,8 @@ begin
       'concurrency', q.concurrency,
       'wait_reason', (select r.by_queue -> q.name from reasons r),
       'due', leasehold.capped(c.due, v_cap),
-      'delayed', leasehold.capped(c.delayed, v_cap),
+      'delayed', leasehold.capped(c.delayed, v_cap, c.has_more_later),
+      'retrying', leasehold.capped(c.retrying, v_cap, c.has_more_later),
       'parked', leasehold.capped(c.parked, v_cap),
       'running', leasehold.capped(c.running, v_cap),
       'leases_close_to_expiry', leasehold.capped(c.close_to_expiry, v_cap),
@@ -253,6 +254,8 @@ $$;
 -- leasehold.queue_counts: how many jobs of one queue there are of each kind. Each count stops at p_cap + 1, which means
 -- "more than p_cap". Internal: overview and metrics call it.
 --   due, delayed      pending jobs that can be claimed now, or later
+--   retrying          see leasehold.is_retrying. These do not count as delayed
+--   has_more_later    delayed and retrying may be too low: they cover the next 5 * p_cap jobs of each lane
 --   parked            due jobs that wait behind their ordering key
 --   running, expired  jobs whose lease is valid, or has expired
 --   close_to_expiry   running jobs with less than a third of their lease left. Workers that send heartbeats renew
@@ -261,6 +264,8 @@ create or replace function leasehold.queue_counts(p_queue text, p_now timestampt
 returns table (
   due bigint,
   delayed bigint,
+  retrying bigint,
+  has_more_later boolean,
   parked bigint,
   running bigint,
   close_to_expiry bigint,
@@ -293,17 +298,9 @@ begin
         limit p_cap + 1
       ) one
     ),
-    (
-      select least(count(*), p_cap + 1)
-      from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low', 'parked')) l (lane)
-      cross join lateral (
-        select 1
-        from leasehold.job_state s
-        where s.queue = p_queue and s.lane = l.lane and s.run_at > p_now
-        order by s.run_at
-        limit p_cap + 1
-      ) one
-    ),
+    least(later.delayed, p_cap + 1)::bigint,
+    least(later.retrying, p_cap + 1)::bigint,
+    later.is_cut,
     (
       select count(*)
       from (
@@ -350,13 +347,26 @@ begin
       count(*) as running,
       count(*) filter (where lease.run_at < p_now + make_interval(secs => lease.lease_seconds / 3.0)) as close_to_expiry
     from (select l.run_at, l.lease_seconds from leasehold.running_leases(p_queue, p_now, f) l limit p_cap + 1) lease
-  ) leased;
+  ) leased, (
+    select sum(n.jobs - n.retrying) as delayed, sum(n.retrying) as retrying, max(n.jobs) > 5 * p_cap as is_cut
+    from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low', 'parked')) l (lane)
+    cross join lateral (
+      select count(*) as jobs, count(one.fingerprint) as retrying
+      from (
+        select s.fingerprint
+        from leasehold.job_state s
+        where s.queue = p_queue and s.lane = l.lane and s.run_at > p_now
+        order by s.run_at
+        limit 5 * p_cap + 1
+      ) one
+    ) n
+  ) later;
 end
 $$;
 
--- leasehold.capped: a count that was stopped at p_cap + 1, as the API shows it. Internal.
+-- leasehold.capped: a count that was stopped at p_cap + 1, or cut short, as the API shows it. Internal.
 -- Example: select leasehold.capped(1001, 1000); -- {"count": 1000, "capped": true}
-create or replace function leasehold.capped(p_count bigint, p_cap int) returns jsonb
+create or replace function leasehold.capped(p_count bigint, p_cap int, p_is_cut boolean default false) returns jsonb
 language sql
 immutable
-return jsonb_build_object('count', least(p_count, p_cap), 'capped', p_count > p_cap);
+return jsonb_build_object('count', least(p_count, p_cap), 'capped', p_count > p_cap or p_is_cut);

@@ -28,7 +28,8 @@ set jit = off
 set enable_bitmapscan = off
 as $$
 declare
-  -- Per queue and step: this many types, and as many pairs of type and fingerprint.
+  -- Per queue and step: this many types, and as many pairs of type and fingerprint. Errors that are retried have that room
+  -- for themselves.
   v_most_names constant int := 100;
   v_steps constant int[] := '{60, 1800, 7200}';
   -- A little more than twice the range of each chart, which is compared with the range before.
@@ -62,11 +63,14 @@ begin
     select
       f.*,
       k.is_known or v_most_names >= k.names + row_number() over (
-        partition by f.step, f.at, f.queue, f.fingerprint = '', k.is_known order by f.done + f.retried + f.dead desc
+        partition by f.step, f.at, f.queue, f.fingerprint = '', f.fingerprint <> '' and f.retried > 0, k.is_known
+        order by f.done + f.retried + f.dead desc
       ) as has_room
     from fresh f
     cross join lateral (
-      select count(*) as names, count(*) filter (where s.type = f.type and s.fingerprint = f.fingerprint) > 0 as is_known
+      select
+        count(*) filter (where f.fingerprint = '' or f.retried = 0 or s.retried > 0) as names,
+        count(*) filter (where s.type = f.type and s.fingerprint = f.fingerprint) > 0 as is_known
       from leasehold.stats s
       where s.step_seconds = f.step and s.at = f.at and s.queue = f.queue and (s.fingerprint = '') = (f.fingerprint = '')
     ) k

@@ -290,6 +290,7 @@ declare
   v_now constant timestamptz := clock_timestamp();
   a leasehold.step_result;
   r leasehold.job_state;
+  v_error jsonb;
 begin
   select s.* into r from leasehold.job_state s where s.job_id = p_job_id;
   if r.cancel_requested_by is not null then
@@ -302,7 +303,12 @@ begin
   a.run_at := greatest(v_now, least(p_until, v_now + interval '366 days'));
   perform leasehold.end_attempt(r, v_now, r.owner, 'suspended', 'pending', a.run_at, null, jsonb_build_object('name', p_name));
   perform leasehold.requeue(p_job_id, a.run_at, r.attempt - 1, r.unknown_failures, r.lease_expiries, p_name);
-  update leasehold.job_state s set retry_until = a.run_at + leasehold.retry_budget(p_job_id) where s.job_id = p_job_id;
+  v_error := leasehold.backoff_error(p_job_id);
+  update leasehold.job_state s
+  set retry_until = a.run_at + leasehold.retry_budget(p_job_id),
+    error = v_error,
+    fingerprint = coalesce(leasehold.error_fingerprint(v_error), v_error ->> 'code')
+  where s.job_id = p_job_id;
   return a;
 end
 $$;

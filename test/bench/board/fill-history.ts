@@ -20,16 +20,17 @@ const FILL = `with made as materialized (
   ),
   tags as (insert into leasehold.job_tags (tag, job_id, queue) select unnest(tags), id, queue from jobs),
   states as (
-    insert into leasehold.job_state (job_id, max_attempts, home_lane, run_at, lane, queue, stop_reason, stopped_at, error)
-    select id, 15, 3, case n % 107 when 3 then at + interval '8 days' else at end, lane, queue,
-      case when lane > 3 then 'attempts_used_up' end, case when lane > 3 then at end, case when lane > 3 then error end
+    insert into leasehold.job_state (job_id, max_attempts, home_lane, run_at, lane, queue, stop_reason, stopped_at, error, fingerprint)
+    select id, 15, 3, case when n % 107 in (3, 4) then at + interval '8 days' else at end, lane, queue,
+      case when lane > 3 then 'attempts_used_up' end, case when lane > 3 then at end, case when lane > 3 then error end,
+      case n % 107 when 4 then error ->> 'code' end
     from made where lane is not null
   )
   insert into leasehold.job_events (job_id, at, since, fencing_token, attempt, type, actor, next_state, error)
   select m.id, m.at + e.after, m.at + e.since, e.attempt, e.attempt, e.type, 'worker', e.state,
     case e.type when 'failed' then m.error end
   from made m,
-    lateral (select case lane when 8 then 'dead' when 7 then 'escalated' else 'pending' end, lane > 3 or lane is null and n % 19 = 0) f (state, fails),
+    lateral (select case lane when 8 then 'dead' when 7 then 'escalated' else 'pending' end, lane > 3 or n % 107 = 4 or lane is null and n % 19 = 0) f (state, fails),
     lateral (values
       (1, 'created', interval '0', null::interval, null::int, null, true),
       (2, 'claimed', wait, interval '0', 1, null, fails),
@@ -43,7 +44,7 @@ const FILL = `with made as materialized (
 
 /**
  * Writes the history of 6 queues and 30 types, evenly over the last `span`. Per 100 finished jobs, about 5 were retried once,
- * and there are 7 more: 2 dead, 1 that needs a person, 1 scheduled and 3 waiting.
+ * and there are 7 more: 2 dead, 1 that needs a person, 1 scheduled, 1 retrying and 2 waiting.
  */
 export async function fillHistory(pool: pg.Pool, finished: number, span: string): Promise<void> {
   await pool.query(FILL, [Math.round(finished * 1.07), span]);

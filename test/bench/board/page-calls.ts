@@ -18,6 +18,7 @@ export function pageCalls(jobId: string): Readonly<Record<string, readonly strin
       'jobs?include=payload_preview&limit=200',
       'jobs?state=pending&due=now',
       'jobs?state=pending&due=later',
+      'jobs?state=retrying',
       'jobs?state=succeeded',
       'jobs?state=cancelled',
       'jobs?state=dead',

@@ -58,6 +58,21 @@ withFront('X.1 jobs in two databases', () => {
     await callSql(sql, 'cancel_matching', { actor: 'tom', tag: 'slots' });
   });
 
+  test('retries run now in the database of their queue', async () => {
+    const { sql } = cluster.front;
+    const queue = 'in-second';
+    await addJob(sql, { queue, type: 'retried' });
+    await callSql(sql, 'fail', {
+      ...(await claimJob(sql, queue)),
+      error: 'Down',
+      retry_after_ms: 60_000,
+    });
+    expect(await callSql(sql, 'run_retries', { queue, actor: 'tom' })).toMatchObject([
+      { run_retries: { count: 1 } },
+    ]);
+    await callSql(sql, 'cancel_matching', { actor: 'tom', type: 'retried' });
+  });
+
   test('K.6 a cancel by a tag reaches both databases', async () => {
     const { sql } = cluster.front;
     const queues = ['in-home', 'in-second'];

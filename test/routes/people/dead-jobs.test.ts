@@ -184,6 +184,7 @@ describe('S1.11 retrying or discarding all jobs that match a filter', () => {
         more: false,
         sample: ids,
         errors: [{ fingerprint: 'broken', message: 'It is broken.', count: 3 }],
+        messages: { different: 1, most_common: [{ message: 'It is broken.', count: 3 }] },
       });
     }
     expect(await readJob(app, ids[0] ?? '')).toMatchObject({ state: 'dead' });

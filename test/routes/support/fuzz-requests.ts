@@ -83,6 +83,11 @@ const TEMPLATES: readonly Template[] = [
     body: { filter: { queue: 'fuzz' }, dry_run: true },
     optional: 'filter expected_count dry_run',
   },
+  {
+    path: '/run-retries',
+    body: { queue: 'fuzz' },
+    optional: 'type fingerprint failed_before dry_run',
+  },
   { path: '/cancel-matching', body: { filter: { tag: 'fuzz' } }, optional: 'filter reason' },
   { path: '/dead-jobs/:id', body: { note: 'n' }, optional: 'owner note' },
   { path: '/resolve-step', body: { name: 'n', happened: true }, optional: 'result' },

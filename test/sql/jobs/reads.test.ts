@@ -41,6 +41,7 @@ describe('leasehold.get_job and leasehold.job_document', () => {
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
       state: 'pending',
       waiting_for: null,
+      retrying: false,
       lease: null,
     });
   });

@@ -58,6 +58,7 @@ describe('S1.19 leasehold.metrics', () => {
       oldest_escalated_at: null,
       due: 1,
       delayed: 0,
+      retrying: 0,
       parked: 0,
       running: 1,
       close_to_expiry: 0,

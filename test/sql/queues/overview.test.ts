@@ -73,6 +73,7 @@ describe('S1.19 leasehold.overview', () => {
       concurrency: null,
       due: some(1),
       delayed: some(1),
+      retrying: some(0),
       parked: some(1),
       running: some(2),
       leases_close_to_expiry: some(1),

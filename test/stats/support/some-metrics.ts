@@ -18,6 +18,7 @@ export function someQueue(overrides: Partial<QueueMetrics> = {}): QueueMetrics {
     oldest_escalated_at: null,
     due: 0,
     delayed: 0,
+    retrying: 0,
     parked: 0,
     running: 0,
     close_to_expiry: 0,

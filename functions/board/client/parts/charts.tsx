@@ -405,7 +405,7 @@ export function useErrors(
   return useLive(
     'listErrors',
     { range, queue, type, fingerprint },
-    getEvents(['retried', 'discarded', ...FAILURES], queue),
+    getEvents(['retried', 'discarded', 'edited', 'cancelled', 'completed', ...FAILURES], queue),
   );
 }
 

@@ -47,7 +47,7 @@ export function getStateLook(state: string): Look {
 export function getLook(job: JobSummary, nowMs: number): Look {
   if (job.state !== 'pending') return getStateLook(job.state);
   if (Date.parse(job.run_at) <= nowMs || lacksHandler(job)) return 'waiting';
-  return job.last_error && !waitsInStep(job) ? 'retrying' : 'scheduled';
+  return job.retrying ? 'retrying' : 'scheduled';
 }
 
 /** The initials of a person in a circle, or of an agent in a square. */
@@ -96,15 +96,15 @@ export function waitingFor(job: JobSummary, now: number, reason?: WaitReason | n
     (reason?.cause === 'ordering_key') === (waiting_for === 'ordering_key');
   if (reason && isCurrent) return describeWait(reason, now, job);
   if (waiting_for === 'ordering_key') return `Waiting for an earlier job of ${job.ordering_key}`;
-  const runs = job.attempt > 0 ? 'Runs again' : 'Runs';
-  const later = `${waiting_for === 'sleep' ? 'Sleeping, continues' : runs} ${relative(run_at, now)}`;
+  const runs = job.attempt > 0 || job.retrying ? 'Runs again' : 'Runs';
+  const later = `${waiting_for === 'sleep' && !job.retrying ? 'Sleeping, continues' : runs} ${relative(run_at, now)}`;
   const isDue = waiting_for === null || Date.parse(run_at) <= now;
   return REASONS[waiting_for ?? ''] ?? (isDue ? 'Waiting for a worker' : later);
 }
 
 /** Whether the job's own handler waits. Its last error, if any, is then over. */
-export function waitsInStep({ waiting_for }: JobSummary): boolean {
-  return ['sleep', 'signal', 'join', 'question'].includes(waiting_for ?? '');
+export function waitsInStep({ waiting_for, retrying }: JobSummary): boolean {
+  return !retrying && ['sleep', 'signal', 'join', 'question'].includes(waiting_for ?? '');
 }
 
 /** Whether the last worker that claimed a pending job had no handler for its type. That is not a failed attempt. */

@@ -69,6 +69,16 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
           <p class="quiet" id="dialog-effect">
             {action.effect}
           </p>
+          {action.list && (
+            <div class="messages">
+              <p>{action.list.title}</p>
+              {action.list.items.map((item) => (
+                <p key={item} class="small quiet">
+                  {item}
+                </p>
+              ))}
+            </div>
+          )}
           {action.warning && (
             <p class="note watch">
               <Icon name="late" />

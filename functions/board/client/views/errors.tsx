@@ -1,5 +1,6 @@
 import { useEffect, useState } from 'preact/hooks';
 
+import { MAX_STATS_GROUPS } from '../../../../shared/lib/limits.ts';
 import type { ErrorGroup, ErrorGroups } from '../../../../shared/stats/api.ts';
 import { useBoard, useLoaded } from '../hooks.ts';
 import { getTitle, OTHER, Spark, useErrors } from '../parts/charts.tsx';
@@ -9,7 +10,7 @@ import { Icon } from '../parts/icon.tsx';
 import { Answer, Fresh, Head } from '../parts/page.tsx';
 import { Ago, Button, Failure, Link, Loading, Moment } from '../parts/parts.tsx';
 import { jobPath, pathTo, type Filters } from '../router.ts';
-import { askResolveGroup } from './job/actions.ts';
+import { askResolveGroup, askRunRetries } from './job/actions.ts';
 
 export function ErrorsView({ query }: { readonly query: Filters }) {
   const { go } = useBoard();
@@ -82,7 +83,7 @@ function Groups(props: {
           {members.map((group) => (
             <Group
               key={getKey(group)}
-              group={current.get(getKey(group)) ?? { ...group, dead: 0 }}
+              group={current.get(getKey(group)) ?? { ...group, dead: 0, retrying: 0, retried: 0 }}
               top={top}
               open={group === shown[0]}
             />
@@ -131,12 +132,15 @@ function Summary({
   /** Whether smaller groups are left out. */
   readonly isCut: boolean;
 }) {
-  const sum = (name: 'dead' | 'retried'): number =>
+  const sum = (name: 'dead' | 'retrying' | 'retried'): number =>
     groups.reduce((all, group) => all + group[name], 0);
   const reasons = groups
     .filter(({ dead }) => dead > 0)
     .toSorted((left, right) => right.dead - left.dead);
   const [worst] = reasons;
+  const retrying =
+    sum('retrying') > 0 &&
+    `${plural(sum('retrying'), 'job is', 'jobs are', isCut && groups.filter((group) => group.retrying > 0).length >= MAX_STATS_GROUPS)} retrying.`;
   if (worst === undefined) {
     const retried =
       groups.length > 0
@@ -144,12 +148,12 @@ function Summary({
         : 'Nothing was';
     return (
       <Answer>
-        <strong>No jobs are dead.</strong> {retried} retried automatically in the last {period}.
+        <strong>{retrying || 'No jobs are dead.'}</strong> {retried} retried automatically in the
+        last {period}.
       </Answer>
     );
   }
-  // Groups with dead jobs come first.
-  const hasMore = isCut && reasons.length === groups.length;
+  const hasMore = isCut && reasons.length >= MAX_STATS_GROUPS;
   return (
     <Answer>
       <strong>
@@ -157,7 +161,8 @@ function Summary({
         {plural(reasons.length, 'reason', 'reasons', hasMore)}.
       </strong>{' '}
       {reasons.length > 1 &&
-        `${wholeNumber(worst.dead)} of them failed with an error like ${quoted(getTitle(worst))}.`}
+        `${wholeNumber(worst.dead)} of them failed with an error like ${quoted(getTitle(worst))}. `}
+      {retrying}
     </Answer>
   );
 }
@@ -171,18 +176,16 @@ export function Group(props: {
 }) {
   const board = useBoard();
   const { group } = props;
-  const { dead, retried } = group;
+  const { dead, retrying, retried } = group;
   const [open, setOpen] = useState(props.open === true);
   const state = dead > 0 ? 'dead' : 'retrying';
   // Its own code, or else a name that says more than "Error".
   const kind = /^[0-9a-f]{12}$/.test(group.fingerprint)
     ? group.sample.name?.replace(/^Error$/, '')
     : group.fingerprint;
-  const counts = [
-    `${dead ? wholeNumber(dead) : 'none'} dead`,
-    `${retried ? wholeNumber(retried) : 'none'} retried`,
-  ];
-  if (dead === 0 && retried > 0) counts.reverse();
+  const [count = 'none dead', ...others] = Object.entries({ dead, retrying, retried })
+    .filter(([, jobs]) => jobs > 0)
+    .map(([name, jobs]) => `${wholeNumber(jobs)} ${name}`);
   return (
     <li class={open ? 'group is-open' : 'group'}>
       <div class="group-row">
@@ -209,8 +212,10 @@ export function Group(props: {
           <Spark values={group.trend} top={props.top ?? 0} bars={dead > 0 ? 'dead' : 'known'} />
         </div>
         <p class="group-count">
-          <b>{counts[0]}</b>
-          <small>{counts[1]}</small>
+          <b>{count}</b>
+          <small>
+            {others[0] ?? (dead > 0 || retrying + retried === 0 ? 'none retried' : 'none dead')}
+          </small>
         </p>
         <p class="group-seen">
           <Ago at={group.last_at} />
@@ -219,11 +224,20 @@ export function Group(props: {
           </small>
         </p>
         <div class="group-do">
-          {dead === 0 && retried > 0 && <span class="small quiet">No action needed</span>}
+          {dead + retrying === 0 && retried > 0 && (
+            <span class="small quiet">
+              {group.has_recovered ? 'No action needed' : 'No success yet'}
+            </span>
+          )}
           {dead > 0 && board.may('operate') && (
             <Button onClick={() => void askResolveGroup(board, 'retry', group)}>
               <Icon name="retry" />
               Retry {wholeNumber(dead)}
+            </Button>
+          )}
+          {retrying > 0 && board.may('operate') && (
+            <Button onClick={() => void askRunRetries(board, group)}>
+              Run {wholeNumber(retrying)} now
             </Button>
           )}
         </div>
@@ -235,12 +249,12 @@ export function Group(props: {
 
 function Details({ group }: { readonly group: ErrorGroup }) {
   const board = useBoard();
-  const { queue, type, fingerprint, dead } = group;
+  const { queue, type, fingerprint, dead, retrying } = group;
   const filter = { queue, type, fingerprint, state: dead > 0 ? 'dead' : undefined } as const;
   const { value, error, reload } = useLoaded('listJobs', { ...filter, limit: 3 });
   useEffect(() => {
     if (value) reload();
-  }, [group.last_at, dead]);
+  }, [group.last_at, dead, retrying, group.has_recovered]);
   return (
     <div class="group-open">
       {error !== undefined && <Failure error={error} retry={reload} />}
@@ -259,9 +273,14 @@ function Details({ group }: { readonly group: ErrorGroup }) {
         ))}
       </ul>
       <p class="group-more">
-        {type !== OTHER && fingerprint !== OTHER && (
+        {type !== OTHER && fingerprint !== OTHER && (dead > 0 || retrying === 0) && (
           <Link to={pathTo('jobs', filter)}>
-            Show {dead > 0 ? plural(dead, 'dead job') : 'jobs that are still retrying'}
+            Show {dead > 0 ? plural(dead, 'dead job') : 'unfinished jobs'}
+          </Link>
+        )}
+        {retrying > 0 && (
+          <Link to={pathTo('jobs', { ...filter, state: 'retrying' })}>
+            Show {plural(retrying, 'retrying job')}
           </Link>
         )}
         <Link to={jobPath(group.sample.job_id)}>Open the latest job</Link>

@@ -172,7 +172,7 @@ function QueueTable(props: {
           <th scope="col">
             <span class="unseen">Status</span>
           </th>
-          {['Longest wait', 'Waiting', 'Scheduled', 'Running'].map((name) => (
+          {['Longest wait', 'Waiting', 'Retrying', 'Scheduled', 'Running'].map((name) => (
             <th key={name} scope="col" class="num">
               {name}
             </th>
@@ -250,6 +250,11 @@ function Row(props: {
         label="Waiting"
         jobs={{ count: due.count + parked.count, capped: due.capped || parked.capped }}
         filter={{ queue: name, state: 'pending', due: 'now' }}
+      />
+      <CountCell
+        label="Retrying"
+        jobs={queue.retrying}
+        filter={{ queue: name, state: 'retrying' }}
       />
       <CountCell
         label="Scheduled"

@@ -1,9 +1,11 @@
 /** The dialogs that change jobs: one job, the selected ones, or a whole group of errors. */
 import type { SendOptions } from '../../../../../shared/client/connection.ts';
 import { resolveMatching } from '../../../../../shared/client/resolve-matching.ts';
-import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import type { RetriesRun } from '../../../../../shared/jobs/api.ts';
+import type { Job, JobSummary, MessageCounts } from '../../../../../shared/jobs/schemas.ts';
 import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
 import type { DryRun, Resolved } from '../../../../../shared/people/api.ts';
+import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
 import { nameOfJobs, REASON, stepsAfterRetry, theJobs } from '../../actions.ts';
 import type { AskedAction, Board } from '../../board-state.ts';
 import {
@@ -88,6 +90,7 @@ export async function askResolveGroup(
     ...words,
     title: `${sentence(decision)} ${plural(count, 'dead job')} ${fingerprint ? `with ${quoted(found.errors[0]?.message || fingerprint)}` : `of ${queue}`}?`,
     effect: `${type ? `Only ${type}${type === queue ? '' : ` in ${queue}`}. ` : errorsText(found)}${words.effect} If the number changes before you confirm, nothing happens.`,
+    list: fingerprint ? listMessages(found) : undefined,
     warning:
       typed && 'The number has changed, so nothing has happened yet. Confirm the new number.',
     fields: [{ ...words.fields[0], initial: typed ?? '' }],
@@ -115,6 +118,59 @@ export async function askResolveGroup(
     },
   };
   board.ask(action);
+}
+
+/** Counts the retrying jobs of a group first. Jobs that fail while the dialog is open are left alone. */
+export async function askRunRetries(
+  board: Board,
+  { queue, type, fingerprint, sample }: ErrorGroup,
+): Promise<void> {
+  const filter = { queue, type, fingerprint };
+  const found = await board
+    .call('runRetries', { ...filter, dry_run: true })
+    .catch((error: unknown) => board.notify(describe(error).what, true));
+  if (!found) return;
+  const { count, more, failed_before } = found;
+  if (count === 0) return board.notify('These jobs are no longer retrying.');
+  const once = repeatable<RetriesRun>(board);
+  let done = 0;
+  const action: AskedAction = {
+    title: `Run ${plural(count, 'retrying job', 'retrying jobs', more)} now?`,
+    effect: `Only ${type}${type === queue ? '' : ` in ${queue}`}, after ${quoted(sample.message || fingerprint)}. If the cause is still there, each job loses an attempt.`,
+    list: listMessages(found),
+    confirm: `Run ${more ? 'all' : theJobs(count)} now`,
+    async run(_values, progress) {
+      while (board.asked.peek() === action) {
+        const page = await once((options) =>
+          board.call('runRetries', { ...filter, failed_before }, options),
+        );
+        done += page.count;
+        if (!page.more)
+          return `${plural(done, 'job')} can start now.${skipped(count - done, 'started or changed in the meantime')}`;
+        progress(progressText(done, count));
+      }
+      return `${plural(done, 'job')} can start now.`;
+    },
+  };
+  board.ask(action);
+}
+
+function listMessages({
+  count,
+  messages,
+}: {
+  readonly count: number;
+  readonly messages?: MessageCounts | undefined;
+}): AskedAction['list'] {
+  if (!messages || count === 1) return undefined;
+  const { different, most_common } = messages;
+  const jobs =
+    count > MAX_RESOLVED_JOBS ? `The first ${plural(MAX_RESOLVED_JOBS, 'job')}` : 'The jobs';
+  if (different === 1) return { title: `${jobs} all have the same message.`, items: [] };
+  return {
+    title: `${jobs} have ${wholeNumber(different)} different messages${different > most_common.length ? ', such as' : ''}:`,
+    items: most_common.map((one) => `${one.count} × ${one.message}`),
+  };
 }
 
 function errorsText({ errors }: DryRun): string {
@@ -174,9 +230,14 @@ type Jobs = readonly JobSummary[];
 const HOUR_MS = 3_600_000;
 
 export function runNowAction(board: Board, jobs: Jobs): AskedAction {
+  const planned = jobs.filter(({ retrying }) => !retrying).length;
   return {
     title: `Run ${nameOfJobs(jobs)} now?`,
     effect: 'The scheduled time no longer applies.',
+    warning:
+      planned > 0 && planned < jobs.length
+        ? `${plural(planned, 'job is', 'jobs are')} not retrying, but scheduled for later.`
+        : undefined,
     confirm: `Run ${theJobs(jobs.length)} now`,
     run: edit(board, jobs, 'can start now', () => ({
       run_at: new Date(board.clock.peek()).toISOString(),

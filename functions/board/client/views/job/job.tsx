@@ -399,7 +399,7 @@ function JobActions({ job }: { readonly job: Job }) {
       {state === 'pending' && (
         <Button onClick={() => ask(rescheduleAction(board, [job]))}>Reschedule</Button>
       )}
-      {state && job.waiting_for === 'time' && (
+      {state && (job.waiting_for === 'time' || job.retrying) && (
         <Button class="primary" onClick={() => ask(runNowAction(board, [job]))}>
           Run now
         </Button>

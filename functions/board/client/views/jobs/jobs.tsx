@@ -25,6 +25,7 @@ import { MAX_FRESH_JOBS, useStillList, type ListState, type StillList } from './
 const TABS = [
   ['All', '', '', []],
   ['Waiting', 'pending', 'now', ['due', 'parked', 'expired']],
+  ['Retrying', 'retrying', '', ['retrying']],
   ['Scheduled', 'pending', 'later', ['delayed']],
   ['Running', 'running', '', ['running']],
   ['Needs a person', 'escalated', '', ['escalated']],
@@ -248,7 +249,11 @@ const ACTIONS: readonly BulkAction[] = [
     applies: isDead,
     dialog: (board, jobs) => resolveAction(board, 'discard', jobs),
   },
-  { name: 'Run now', applies: (job) => job.waiting_for === 'time', dialog: runNowAction },
+  {
+    name: 'Run now',
+    applies: (job) => job.waiting_for === 'time' || job.retrying,
+    dialog: runNowAction,
+  },
   { name: 'Run later', applies: isPending, dialog: rescheduleAction },
   { name: 'Priority', applies: isPending, dialog: priorityAction },
   {

@@ -61,16 +61,18 @@ function toInstant(text: string, now: number): string {
 
 /** Tests everything but `search`, for which the server must read payloads. */
 export function matches(filter: Filters, job: JobSummary, now: number): boolean {
-  const { tag, fingerprint, due, from, until } = filter;
+  const { state, tag, fingerprint, due, from, until } = filter;
   const created = Date.parse(job.created_at);
   const isLater = job.waiting_for !== null && Date.parse(job.run_at) > now;
+  const isRetrying = isLater && job.retrying;
   return (
-    (['queue', 'state', 'type', 'ordering_key', 'dedup_key'] as const).every(
+    (['queue', 'type', 'ordering_key', 'dedup_key'] as const).every(
       (name) => !filter[name] || filter[name] === job[name],
     ) &&
+    (!state || state === job.state || (state === 'retrying' && isRetrying)) &&
     (!tag || job.tags.includes(tag)) &&
     (!fingerprint || job.last_error?.fingerprint === fingerprint) &&
-    (!due || (job.state === 'pending' && isLater === (due === 'later'))) &&
+    (!due || (job.state === 'pending' && !isRetrying && isLater === (due === 'later'))) &&
     (!from || created >= Date.parse(from)) &&
     (!until || created < Date.parse(until))
   );

@@ -147,11 +147,17 @@ function Waiting({ queue }: { readonly queue: QueueOverview }) {
     },
     { name: 'Behind an earlier job of the same key', jobs: queue.parked, to: pending('now') },
     {
+      name: 'Retrying',
+      jobs: queue.retrying,
+      to: pathTo('jobs', { queue: queue.name, state: 'retrying' }),
+    },
+    {
       name: 'Scheduled',
       jobs: queue.delayed,
       to: pending('later'),
       note: 'Next',
-      at: queue.next_due_at,
+      // The next job may be a retry.
+      at: queue.retrying.count > 0 ? null : queue.next_due_at,
     },
     {
       name: 'Needs a person',

@@ -1,0 +1,109 @@
+-- leasehold.run_retries: ends the backoff of up to 1,000 retrying jobs of a queue. Skips jobs that someone else has locked.
+--
+--   p_actor                who does it, 1 to 200 characters
+--   p_type, p_fingerprint  only jobs of this type, or with this error; null: all
+--   p_failed_before        only jobs whose backoff began before this time; null: now. So neither a repeat nor the next page
+--                          runs a job that has failed again
+--   p_dry_run              changes nothing, and counts up to 100,000 jobs
+--
+-- Returns {"count", "more", "failed_before", "messages": in a dry run, those of up to 1,000 jobs}. Raises LH001.
+-- Example: select leasehold.run_retries('emails', 'maria');
+create or replace function leasehold.run_retries(
+  p_queue text,
+  p_actor text,
+  p_type text default null,
+  p_fingerprint text default null,
+  p_failed_before timestamptz default null,
+  p_dry_run boolean default false
+)
+returns jsonb
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  v_page constant int := 1000;
+  v_limit constant int := case when p_dry_run then 100000 else v_page end;
+  v_now constant timestamptz := clock_timestamp();
+  v_found uuid[];
+  v_tokens bigint[];
+  v_ids uuid[] := '{}';
+  v_messages text[] := '{}';
+  r leasehold.job_state;
+begin
+  if p_actor is null or char_length(p_actor) not between 1 and 200 then
+    raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
+  end if;
+  select coalesce(array_agg(f.job_id), '{}'), array_agg(f.fencing_token) into v_found, v_tokens
+  from (
+    select s.job_id, s.fencing_token
+    from leasehold.job_state s
+    where s.queue = p_queue and leasehold.is_retrying(s, v_now)
+      and (p_fingerprint is null or s.fingerprint = p_fingerprint)
+      and (p_type is null or p_type = (select j.type from leasehold.jobs j where j.id = s.job_id))
+      and (p_failed_before is null
+        or p_failed_before > (select a.ended_at from leasehold.attempts a where a.job_id = s.job_id order by a.event_id desc limit 1))
+    limit v_limit + 1
+  ) f;
+
+  if p_dry_run then
+    v_ids := v_found[:v_limit];
+    v_messages := array(select leasehold.last_error(s) ->> 'message' from leasehold.job_state s where s.job_id = any (v_ids[:v_page]));
+  else
+    for i in 1 .. least(cardinality(v_found), v_limit) loop
+      select s.* into r from leasehold.job_state s where s.job_id = v_found[i] for no key update skip locked;
+      if r.fencing_token = v_tokens[i] and leasehold.is_retrying(r, v_now) then
+        perform leasehold.edit_pending(r, v_now, null, p_actor);
+        v_ids := v_ids || r.job_id;
+      end if;
+    end loop;
+    perform leasehold.log_job_action('edited', v_ids, p_actor, 'Run the retries now');
+  end if;
+  return jsonb_build_object(
+    'count', cardinality(v_ids),
+    'more', cardinality(v_found) > v_limit,
+    -- Rounded up, because the text has only milliseconds.
+    'failed_before', leasehold.iso(coalesce(p_failed_before, v_now + interval '1 millisecond')),
+    'messages', v_messages
+  );
+end
+$$;
+comment on function leasehold.run_retries is 'roles: operator; front: queue';
+
+-- leasehold.is_retrying: whether a job waits in a backoff: after a failed attempt, a crash, or a failure of one of its steps. A
+-- delay, a sleep or a snooze is none, whatever came before it. The planner inlines it. Internal.
+create or replace function leasehold.is_retrying(s leasehold.job_state, p_now timestamptz) returns boolean
+language sql
+immutable
+as $$
+  select s.fingerprint is not null and s.lane = any (leasehold.lanes('urgent', 'high', 'normal', 'low', 'parked')) and s.run_at > p_now
+$$;
+
+-- leasehold.is_in_backoff: whether a step has failed, and waits for its next run. A step that snoozes has no error. Internal.
+create or replace function leasehold.is_in_backoff(t leasehold.steps) returns boolean
+language sql
+as $$
+  select t.state in ('begun', 'retrying') and t.result is not null and t.until > clock_timestamp()
+$$;
+
+-- leasehold.backoff_error: the error of the step whose backoff ends first, or null. Internal.
+create or replace function leasehold.backoff_error(p_job_id uuid) returns jsonb
+language plpgsql
+as $$
+declare
+  v_error text;
+begin
+  select t.result into v_error from leasehold.steps t where t.job_id = p_job_id and leasehold.is_in_backoff(t) order by t.until limit 1;
+  if not found then
+    return null;
+  end if;
+  begin
+    return leasehold.attempt_error(v_error::jsonb);
+  exception
+    -- A step may store JSON that jsonb rejects.
+    when data_exception then return leasehold.attempt_error(to_jsonb(v_error));
+  end;
+end
+$$;
