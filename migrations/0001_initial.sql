@@ -693,8 +693,9 @@ create table leasehold.outputs (
   stream_bytes int not null default 0,
   -- Whether a chunk has had an after_call.
   has_beside boolean not null default false,
-  -- {"fraction", "text"}
-  progress jsonb
+  -- {"fraction", "text"}, and when it last changed.
+  progress jsonb,
+  progress_at timestamptz
 ) with (fillfactor = 50);
 
 create table leasehold.output_chunks (

@@ -1,7 +1,12 @@
 /** Jobs as text: the page of one job, the columns of lists and logs, and the words for states. */
 import { readError } from '../../shared/jobs/read-error.ts';
 import type { Job, JobAttempt, JobStep, JobSummary } from '../../shared/jobs/schemas.ts';
-import { describeWait, NO_WORKER_ADVICE } from '../../shared/jobs/wait-reason.ts';
+import {
+  describeSetback,
+  describeStandstill,
+  describeWait,
+  NO_WORKER_ADVICE,
+} from '../../shared/jobs/wait-reason.ts';
 import { isJsonObject } from '../../shared/lib/json.ts';
 import type { LogLine } from '../../shared/output/api.ts';
 import type { Cli } from './cli.ts';
@@ -32,6 +37,7 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['id', job.id],
     ['queue', job.queue],
     ['type', job.type],
+    ['problem', setbackText(job, terminal.now())],
     ['not starting', whyNotStarting(job, terminal.now())],
     ['earlier job', job.wait_reason?.job_id],
     ['parent', ifSet(job.parent_id)],
@@ -41,7 +47,7 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['cancelled job', ifSet(job.cancelled_job_id)],
     ['priority', job.priority],
     ['attempt', `${job.attempt} of ${job.max_attempts}`],
-    ['due', when(job.run_at)],
+    ['due', DUE_AFTER[job.waiting_for ?? ''] ?? when(job.run_at)],
     ['created', `${when(job.created_at)} by ${job.created_by}`],
     ['ordering key', ifSet(job.ordering_key)],
     ['dedup key', ifSet(job.dedup_key)],
@@ -56,7 +62,7 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['snoozes', job.snoozes === null || job.snoozes === 0 ? undefined : job.snoozes],
     ['leased by', ifSet(lease?.owner)],
     ['lease ends', when(lease?.expires_at)],
-    ['progress', ifSet(lease?.progress)],
+    ['progress', progressText(job, terminal.now())],
     ['cancel requested', cancel === null ? undefined : `${when(cancel.at)} by ${cancel.by}`],
     ['ended', when(job.finished_at)],
     ['ended by', ifSet(job.finished_by)],
@@ -77,6 +83,28 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     stepsText(job, withPayload),
     bodyText(job, withPayload),
   ].join('');
+}
+
+/** The `run_at` of these waits is only a time-out, by default in a year. */
+const DUE_AFTER: Readonly<Record<string, string>> = {
+  join: 'after its children',
+  signal: 'after a signal',
+  question: 'after an answer',
+};
+
+function setbackText(job: JobSummary, nowMs: number): string | undefined {
+  return describeSetback(job, (instant) => relativeText(instant, nowMs));
+}
+
+function progressText(
+  { progress, progress_at, finished_at }: Job,
+  nowMs: number,
+): string | undefined {
+  if (progress === null || finished_at !== null) return undefined;
+  const percent = progress.fraction !== null && `${Math.floor(progress.fraction * 100)} %`;
+  return [percent, progress.text, describeStandstill(progress_at, nowMs)]
+    .filter(Boolean)
+    .join(', ');
 }
 
 function whyNotStarting(job: Job, nowMs: number): string | undefined {
@@ -107,20 +135,29 @@ function attemptsText({ terminal }: Cli, { attempts }: Job): string {
   if (attempts.length === 0) return '';
   const columns: readonly Column<JobAttempt>[] = [
     { title: '#', value: ({ attempt }) => attempt },
-    { title: 'OUTCOME', value: ({ outcome }) => inWords(outcome) },
+    { title: 'OUTCOME', value: outcomeText },
     { title: 'OWNER', value: ({ owner }) => owner, canShrink: true },
     { title: 'STARTED', value: ({ started_at }) => started_at },
     { title: 'TOOK', value: ({ run_ms }) => durationText(run_ms) },
-    { title: 'CLASS', value: ({ failure_class }) => failure_class },
     { title: 'ERROR', value: ({ error }) => errorText(error), canShrink: true },
   ];
   return `\nAttempts\n${table(columns, attempts, terminal.columns)}`;
 }
 
+function outcomeText({ outcome, failure_class: kind }: JobAttempt): string {
+  if (outcome === 'lease_expired') return 'stopped reporting';
+  return kind === null || kind === 'unknown'
+    ? inWords(outcome)
+    : `${inWords(outcome)} (${inWords(kind)})`;
+}
+
 function stepsText({ steps }: Job, withResults: boolean): string {
   if (steps.length === 0) return '';
   const columns: Column<JobStep>[] = [
-    { title: 'NAME', value: ({ name }) => name },
+    {
+      title: 'NAME',
+      value: ({ name, kind }) => (kind === 'join' ? name.replace(/\/joined$/, '') : name),
+    },
     { title: 'KIND', value: ({ kind }) => kind },
     { title: 'STATE', value: ({ state }) => state },
     { title: 'STARTED', value: ({ started_at }) => started_at },
@@ -182,7 +219,11 @@ export function jobColumns({ terminal, paint }: Cli): readonly Column<JobSummary
     { title: 'TYPE', value: ({ type }) => type, canShrink: true },
     { title: 'ATTEMPT', value: ({ attempt, max_attempts }) => `${attempt}/${max_attempts}` },
     { title: 'WHEN', value: (job) => whenText(job, terminal.now()) },
-    { title: 'LATEST', value: moreText, canShrink: true },
+    {
+      title: 'LATEST',
+      value: (job) => setbackText(job, terminal.now()) ?? moreText(job),
+      canShrink: true,
+    },
   ];
 }
 
@@ -202,7 +243,7 @@ function whenText(job: JobSummary, now: number): string {
   if (job.dead !== null) return `dead ${relativeText(job.dead.since, now)}`;
   if (job.escalated !== null) return `asked ${relativeText(job.escalated.since, now)}`;
   if (job.finished_at !== null) return `ended ${relativeText(job.finished_at, now)}`;
-  return `due ${relativeText(job.run_at, now)}`;
+  return DUE_AFTER[job.waiting_for ?? ''] ?? `due ${relativeText(job.run_at, now)}`;
 }
 
 function moreText(job: JobSummary): string | null {
@@ -218,17 +259,22 @@ function moreText(job: JobSummary): string | null {
   return reason ?? finished_by;
 }
 
-export const LOG_COLUMNS: readonly Column<LogLine>[] = [
-  { title: 'AT', value: ({ at }) => at },
-  { title: 'TOKEN', value: ({ fencing_token }) => fencing_token },
-  { title: 'STEP', value: ({ step }) => step, canShrink: true },
-  { title: 'LEVEL', value: ({ level }) => level },
-  {
-    title: 'MESSAGE',
-    value: ({ message }) => message ?? '(dropped: too large, or the log is full)',
-  },
-  { title: 'FIELDS', value: ({ fields }) => fieldsText(fields), canShrink: true },
-];
+/** The columns for the log of this job. */
+export function logColumns({ attempts, attempt, lease }: Job): readonly Column<LogLine>[] {
+  const numbers = new Map(attempts.map((one) => [one.fencing_token, one.attempt]));
+  if (lease !== null) numbers.set(lease.fencing_token, attempt);
+  return [
+    { title: 'AT', value: ({ at }) => at },
+    { title: 'ATTEMPT', value: ({ fencing_token }) => numbers.get(fencing_token) ?? null },
+    { title: 'STEP', value: ({ step }) => step, canShrink: true },
+    { title: 'LEVEL', value: ({ level }) => level },
+    {
+      title: 'MESSAGE',
+      value: ({ message }) => message ?? '(dropped: too large, or the log is full)',
+    },
+    { title: 'FIELDS', value: ({ fields }) => fieldsText(fields), canShrink: true },
+  ];
+}
 
 /** Writes the fields of a log line as `order=17 step=charge`. */
 function fieldsText(fields: LogLine['fields']): string {
@@ -242,6 +288,7 @@ function fieldsText(fields: LogLine['fields']): string {
 const WORDS: Readonly<Record<string, string>> = {
   pending: 'waiting',
   succeeded: 'done',
+  join: 'children',
   escalated: 'needs a person',
   attempts_used_up: 'out of attempts',
   failures_used_up: 'out of attempts',

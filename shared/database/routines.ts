@@ -53,7 +53,7 @@ export interface Routines {
   job_queues: { args: { job_ids: unknown }; row: { job_id: string; queue: string } };
   last_upkeep: { args: { name: string | null }; row: { last_upkeep: Date } };
   list_changes: { args: { filter: unknown; limit: number | null; cursor: string | null }; row: { at: Date; id: string; cursor: string; change: unknown; is_last: boolean } };
-  list_children: { args: { job_id: string | null; step: string | null }; row: { id: string; queue: string; type: string; state: string } };
+  list_children: { args: { job_id: string | null; step: string | null; state?: string | null | undefined }; row: { id: string; queue: string; type: string; state: string } };
   list_dead_jobs: { args: { queue: string | null; limit: number | null; after: string | null }; row: { list_dead_jobs: unknown } };
   list_errors: { args: { step_seconds: number | null; from: string | null; queues: unknown; type: string | null; fingerprint: string | null; limit: number | null }; row: { queue: string; type: string; fingerprint: string; dead: string; retried: string; first_at: string; last_at: string; is_new: boolean; sample: unknown; trend: unknown; left_out: string; retrying: string; has_recovered: boolean } };
   list_escalations: { args: { queue: string | null; limit: number | null; after: string | null; only?: unknown }; row: { list_escalations: unknown } };
@@ -175,7 +175,7 @@ export const PARAMETERS = {
   job_queues: 'job_ids*',
   last_upkeep: 'name',
   list_changes: 'filter* limit cursor',
-  list_children: 'job_id step',
+  list_children: 'job_id step state',
   list_dead_jobs: 'queue limit after',
   list_errors: 'step_seconds from queues* type fingerprint limit',
   list_escalations: 'queue limit after only*',

@@ -359,6 +359,9 @@ export const JOB_API = {
         tag: keyText(MAX_TAG_CHARS).optional(),
         ordering_key: keyText(MAX_KEY_CHARS).optional(),
         dedup_key: keyText(MAX_KEY_CHARS).optional(),
+        lease: oneOf(['expired'])
+          .optional()
+          .meta({ description: 'selects the jobs that have a `lost_worker`' }),
         search: keyText(MAX_SEARCH_CHARS).optional(),
         fingerprint: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
         include: oneOf(['payload_preview']).optional(),

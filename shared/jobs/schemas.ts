@@ -100,6 +100,13 @@ const summaryFields = {
       progress: z.string().nullable(),
     })
     .nullable(),
+  lost_worker: z.object({ owner: z.string(), last_report_at: instantText }).nullable().meta({
+    description:
+      'is the worker whose lease has expired, until a claim or the dispatcher has noticed it',
+  }),
+  dead_children: count.meta({
+    description: 'is how many dead children the job waits for. Retry or discard them',
+  }),
   finished_at: instantText.nullable(),
   finished_by: z.string().nullable(),
   /** Why it was cancelled, or null. */
@@ -134,6 +141,7 @@ const jobAttempt = named(
     attempt: count,
     owner: z.string(),
     started_at: instantText,
+    /** If its lease has expired: the time of its last report. */
     ended_at: instantText,
     run_ms: count.meta({
       description:
@@ -216,6 +224,10 @@ export const jobProgress = z.object({
   text: z.string().nullable(),
 });
 
+export const progressAt = instantText.nullable().meta({
+  description: 'is since when the running attempt has had this progress',
+});
+
 /** Everything about one job. */
 export const job = named(
   'Job',
@@ -249,6 +261,7 @@ export const job = named(
     /** No attempt starts after this time; null when the job cannot expire any more. */
     expires_at: instantText.nullable(),
     progress: jobProgress.nullable(),
+    progress_at: progressAt,
     result: anyJson,
     result_types: anyJson,
     /** Why a job that succeeded has no result, or null. */

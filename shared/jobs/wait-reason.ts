@@ -1,5 +1,5 @@
 /** Why jobs do not start, in the words that the board and the command line share. `leasehold.wait_reasons` finds the cause. */
-import type { WaitReason } from './schemas.ts';
+import type { JobSummary, WaitReason } from './schemas.ts';
 
 /** What is in front of a job with an ordering key, by its state. */
 const EARLIER_JOB: Readonly<Record<string, string>> = {
@@ -50,6 +50,28 @@ export function describeWait(
 
 /** What to check after `no_worker`. */
 export const NO_WORKER_ADVICE = 'Check that a worker runs, and that its code has this job type';
+
+/**
+ * What has gone wrong with a job that seems only to wait, without a full stop. Undefined: nothing.
+ *
+ * @param timeText puts a time into words, such as `at 21:14` or `5 min ago`
+ */
+export function describeSetback(
+  { lost_worker: lost, dead_children: dead }: JobSummary,
+  timeText: (instant: string) => string,
+): string | undefined {
+  if (lost) return `${lost.owner} stopped reporting ${timeText(lost.last_report_at)}`;
+  if (dead === 1) return '1 child is dead. Retry or discard it';
+  return dead > 1 ? `${dead} children are dead. Retry or discard them` : undefined;
+}
+
+const STANDSTILL_MS = 60_000;
+
+/** Such as `unchanged for 7 min`. Undefined while the progress of a job moves. */
+export function describeStandstill(progressAt: string | null, nowMs: number): string | undefined {
+  const ms = nowMs - Date.parse(progressAt ?? '');
+  return ms >= STANDSTILL_MS ? `unchanged for ${roughly(ms)}` : undefined;
+}
 
 /** A length of time in one unit, such as `7 min`. */
 export function roughly(ms: number): string {

@@ -24,7 +24,7 @@ import { callSql, callValue } from '../database/call-sql.ts';
 import { ensureSchema } from '../database/schema.ts';
 import type { DispatchDeps } from '../dispatch/platform.ts';
 import { createStreamResponse } from '../history/log.ts';
-import { jobProgress } from '../jobs/schemas.ts';
+import { jobProgress, progressAt } from '../jobs/schemas.ts';
 import { requireLease } from '../leases/api.ts';
 import { HttpError } from '../lib/errors.ts';
 import { parseBearerToken } from '../lib/http.ts';
@@ -90,6 +90,7 @@ const jobLogs = named(
     position: count,
     more: z.boolean(),
     progress: jobProgress.nullable(),
+    progress_at: progressAt,
   }),
 );
 

@@ -11,6 +11,7 @@ import {
   jsonWithin,
   keyText,
   named,
+  oneOf,
   openEnum,
   queueName,
   stepName,
@@ -159,12 +160,13 @@ export const STEP_API = {
       summary: 'List the children of a step',
       description: 'Children in queues that your token may not use are left out.',
       access: 'read',
-      query: z.strictObject({ step: stepName }),
+      query: z.strictObject({ step: stepName, state: oneOf(CHILD_STATES).optional() }),
       responses: { 200: { description: 'The children, in their order.', body: jobChildren } },
     },
-    async ({ id, step }, call) => ({
-      body: { children: await listVisibleChildren(call, id, step) },
-    }),
+    async ({ id: job_id, step, state }, call) => {
+      const all: JobChild[] = await callSql(call.sql, 'list_children', { job_id, step, state });
+      return { body: { children: all.filter(({ queue }) => allowsQueue(call, queue ?? '')) } };
+    },
   ),
   resolveStep: operation(
     {
@@ -229,10 +231,4 @@ export async function getVisibleJob(call: Call, jobId: string): Promise<Job | un
     step.result_left_out = true;
   }
   return job;
-}
-
-/** The children of a step, without those in queues that the caller may not use. */
-async function listVisibleChildren(call: Call, jobId: string, step: string): Promise<JobChild[]> {
-  const children: JobChild[] = await callSql(call.sql, 'list_children', { job_id: jobId, step });
-  return children.filter(({ queue }) => allowsQueue(call, queue ?? ''));
 }

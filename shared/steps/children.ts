@@ -47,7 +47,7 @@ export function toEndedChildren({ name, state }: StepRecord, list: readonly unkn
     const fail = (code: string, what: string) =>
       recordedError({
         code,
-        message: `Step "${name}": The child ${child.id} ${what}`,
+        message: `Step "${name.replace(/\/joined$/, '')}": The child ${child.id} ${what}`,
         fields: { childId: child.id },
       });
     if (problem !== null) throw fail('result_not_stored', `has no stored result: ${problem}`);

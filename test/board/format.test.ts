@@ -1,9 +1,11 @@
-import { describe, expect, test } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import {
   clockTime,
   counted,
   duration,
   localInput,
+  parseLocalInput,
+  stepTitle,
   plural,
   relative,
   span,
@@ -63,4 +65,19 @@ describe('counts and names', () => {
     expect(plural(1, 'job', 'jobs', true)).toBe('1+ jobs');
     expect(words('attempts_used_up')).toBe('attempts used up');
   });
+});
+
+test.each([
+  ['2030-10-27T00:30Z', '2030-10-27T02:45', '2030-10-27T00:45Z'],
+  ['2030-10-27T01:30Z', '2030-10-27T02:45', '2030-10-27T01:45Z'],
+  ['2030-10-27T01:30Z', '2030-10-26T02:45', '2030-10-26T00:45Z'],
+  ['2030-10-27T01:30Z', '', ''],
+])('in Berlin, an input that showed %s and now has "%s" means "%s"', (shown, text, meant) => {
+  vi.stubEnv('TZ', 'Europe/Berlin');
+  expect(parseLocalInput(text, Date.parse(shown))).toBe(Date.parse(meant));
+});
+
+test('a join gets a name for people, but a step that is called "joined" keeps its own', () => {
+  const own = ['joined', 'pages/7/joined'];
+  expect(['mails/joined', ...own].map(stepTitle)).toEqual(['Wait for mails', ...own]);
 });

@@ -77,7 +77,7 @@ withBrowser('parallel branches on the board', () => {
     await page.getByText('5 waits are open').waitFor();
     await row('render').getByRole('link', { name: 'contract.render' }).waitFor();
     const names = await page.locator('.entry-name').allTextContents();
-    expect(names[names.indexOf('render') + 1]).toBe('render/joined');
+    expect(names[names.indexOf('render') + 1]).toBe('Wait for render');
     expect(await axeFaults(page)).toEqual([]);
 
     for (const name of ['finance', 'legal']) {

@@ -6,7 +6,7 @@ import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
 import { withBrowser } from './support/chromium.ts';
-import { addJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
+import { addDeadJobs, addJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
 
 withBrowser('actions on one job', () => {
   let board: BoardHarness;
@@ -102,6 +102,32 @@ withBrowser('actions on one job', () => {
       run_at: expect.stringContaining(`${day}T03:30`) as unknown,
     });
     await ben.close();
+  });
+
+  test('O.10 a form that is saved unchanged changes nothing', async () => {
+    const exact = { expires_in_seconds: 3600.5 };
+    const [id] = await addJobs(agent, 'same', 1, { delay_seconds: 600, ...exact });
+    const [dead] = await addDeadJobs(agent, 'noted', 1, 'Down');
+    await agent.call('PATCH', `/v1/dead-jobs/${dead}`, { owner: 'ben', note: 'Asked the bank.\n' });
+    const readHistories = () => Promise.all([id, dead].map((one) => read(`${one}/events`)));
+    const before = await readHistories();
+    for (const [job, open, save] of [
+      [id, 'Reschedule', 'Reschedule the job'],
+      [id, 'Priority', 'Change the job'],
+      [dead, 'Assign', 'Save'],
+    ] as const) {
+      await openLive(page, `/jobs/${job}`);
+      await press(page, open);
+      await confirm(page, save);
+    }
+    expect(await readHistories()).toEqual(before);
+
+    await openLive(page, `/new-job?from=${id}`);
+    await press(page, 'Add job');
+    await page.getByText('Job added.').waitFor();
+    expect(
+      await read((await listIds(agent, 'queue=same')).find((one) => one !== id)),
+    ).toMatchObject(exact);
   });
 
   test('O.4 the command beside the form adds the same job', async () => {

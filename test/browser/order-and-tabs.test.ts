@@ -106,6 +106,9 @@ withBrowser('a board that is not alone', () => {
     const id = await add('moved', { delay_seconds: 600 });
     await page.goto(`/ops/jobs/${id}`);
     await page.getByRole('button', { name: 'Reschedule' }).click();
+    await page
+      .getByLabel('Run at')
+      .fill(new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 16));
     await page.getByRole('button', { name: 'Reschedule the job' }).click();
     const line = await page.getByRole('listitem').filter({ hasText: 'Changed' }).textContent();
     expect(line).toMatch(/due .+ \d\d:\d\d/);

@@ -134,7 +134,7 @@ withBrowser('steps on the board', () => {
     await page.getByText('Its unfinished children are cancelled').waitFor();
     expect(await axeFaults(page)).toEqual([]);
     await confirm('Cancel the job');
-    await row('mails/joined').getByText('Withdrawn').waitFor();
+    await row('Wait for mails').getByText('Withdrawn').waitFor();
     expect(await stepsOf(job)).toMatchObject([{ children: { cancelled: 2 } }, {}]);
   });
 

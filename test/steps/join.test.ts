@@ -95,7 +95,7 @@ test('K.8 child_failed names the child and its error', async () => {
   await run();
   expect((await jobs.get(id))?.error).toEqual({
     code: 'child_failed',
-    message: `Step "all/joined": The child ${ids[1]} is dead: Too small.`,
+    message: `Step "all": The child ${ids[1]} is dead: Too small.`,
   });
 });
 

@@ -1,11 +1,13 @@
 /** The changes that people can make to jobs and queues. Each dialog says beforehand what will happen. */
 import type { Job, JobSummary } from '../../../shared/jobs/schemas.ts';
 import type { Board } from './board-state.ts';
-import { plural, shortId } from './parts/format.ts';
+import { plural, shortId, stepTitle } from './parts/format.ts';
 
 export const REASON = { name: 'reason', label: 'Reason', required: true, lines: 2, max: 1000 };
 
-export function nameOfJob(job: JobSummary): string {
+export type NamedJob = Pick<JobSummary, 'id' | 'type'>;
+
+export function nameOfJob(job: NamedJob): string {
   return `${job.type} ${shortId(job.id)}`;
 }
 
@@ -46,7 +48,7 @@ export function hasChildren({ steps }: Partial<Job>): boolean {
 export function stepsAfterRetry(fromStep: string | undefined): string {
   return fromStep === undefined
     ? 'Finished steps do not run again.'
-    : `“${fromStep}” and all later steps run again, even if they have finished.`;
+    : `“${stepTitle(fromStep)}” and all later steps run again, even if they have finished.`;
 }
 
 export function askAssign(board: Board, job: JobSummary): void {
@@ -79,7 +81,7 @@ export function askAssign(board: Board, job: JobSummary): void {
   });
 }
 
-export function nameOfJobs(jobs: readonly JobSummary[]): string {
+export function nameOfJobs(jobs: readonly NamedJob[]): string {
   return jobs[0] && jobs.length === 1 ? nameOfJob(jobs[0]) : plural(jobs.length, 'job');
 }
 

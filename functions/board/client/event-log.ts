@@ -1,6 +1,6 @@
 /** The event log from the newest event down to a certain place. New events are added. */
 import type { LogEvent } from '../../../shared/history/api.ts';
-import { dayText, minuteText, words } from './parts/format.ts';
+import { dayText, minuteText, stepTitle, words } from './parts/format.ts';
 
 export interface LogList {
   /** Newest first, without duplicates. */
@@ -148,12 +148,13 @@ function getDetail(type: string, given: Details): string {
       : [
           number(given, 'attempt', 'attempt '),
           text(given, 'progress'),
-          nameAsWords(given, 'code'),
+          // These two stand for any error without a code.
+          /^(?:handler_error|unknown)$/.test(text(given, 'code')) ? '' : nameAsWords(given, 'code'),
           nameAsWords(given, 'reason'),
           text(given, 'question'),
           text(given, 'note'),
           text(given, 'owner', 'owner '),
-          text(given, 'name'),
+          stepTitle(text(given, 'name')),
           text(given, 'schedule'),
           text(given, 'from_step', 'from step '),
           nameAsWords(given, 'state'),

@@ -10,7 +10,7 @@ import { ERROR_HELP, findFingerprint, readPages, rejectTypos } from '../cli.ts';
 import type { Cli, PageOptions, Register } from '../cli.ts';
 import { EXIT, notFound, rejected, usageError } from '../errors.ts';
 import type { ExitCode } from '../errors.ts';
-import { jobColumns, jobText, LOG_COLUMNS } from '../job-text.ts';
+import { jobColumns, jobText, logColumns } from '../job-text.ts';
 import { pastTime, secondsWithin, SINCE_HELP, wholeNumber } from '../options.ts';
 import type { Terminal } from '../terminal.ts';
 
@@ -117,7 +117,9 @@ Example
         const page = await client.api.getJobLogs({ id, after: Number(after ?? 0) });
         return { items: page.lines, cursor: page.more ? String(page.position) : null };
       });
-      cli.rows({ lines: items }, LOG_COLUMNS, items, 'No log lines.');
+      const job = await client.api.getJob({ id });
+      if (job === undefined) throw notFound(`job ${id}`);
+      cli.rows({ lines: items }, logColumns(job), items, 'No log lines.');
     });
 
   program

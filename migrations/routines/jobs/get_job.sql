@@ -2,7 +2,7 @@
 -- has this id.
 --
 --   attempts  the newest 100 that have ended, newest last. If there are more, "earlier_attempts" is the path of the
---             full history, else null
+--             full history, else null. See leasehold.job_attempts
 --   replaced_by  see leasehold.last_replacement
 --   wait_reason  why a pending job does not start: see leasehold.job_wait_reason. That reads much, so p_explain = false
 --             leaves it null
@@ -51,6 +51,7 @@ as $$
         (select o.progress from leasehold.outputs o where o.job_id = j.id),
         (select s.progress from leasehold.job_state s where s.job_id = j.id)
       ),
+      'progress_at', leasehold.iso(leasehold.progress_at(j.id)),
       'result', f.result,
       'result_types', f.result_types,
       'result_problem', f.result_problem,
@@ -75,9 +76,7 @@ as $$
           ),
           '[]'
         )
-        from (
-          select * from leasehold.attempts x where x.job_id = j.id order by x.event_id desc limit 100
-        ) a
+        from leasehold.job_attempts(j.id, 100) a
       ),
       'earlier_attempts', case
         when exists (select 1 from leasehold.attempts x where x.job_id = j.id offset 100) then
@@ -130,6 +129,73 @@ as $$
   where j.id = p_job_id
 $$;
 comment on function leasehold.get_job is 'roles: reader; front: job';
+
+-- leasehold.job_attempts: the newest p_limit attempts in the history of a job, and one whose lease has expired since. The history
+-- learns of that one only when a worker comes, which may be hours later. So any attempt that has lost its lease ends with its last
+-- report. Internal.
+create or replace function leasehold.job_attempts(p_job_id uuid, p_limit int) returns setof leasehold.attempts
+language plpgsql
+stable
+as $$
+declare
+  a leasehold.attempts;
+  s leasehold.job_state;
+begin
+  select x.* into s from leasehold.job_state x where x.job_id = p_job_id and leasehold.is_lease_lost(x);
+  if found then
+    select s.job_id, s.fencing_token, s.attempt, s.owner, s.started_at, 'lease_expired', leasehold.live_state(s)
+    into a.job_id, a.fencing_token, a.attempt, a.owner, a.started_at, a.outcome, a.next_state;
+    if s.lane = leasehold.lane('leased') then
+      a.error := leasehold.expired_lease_error(s);
+      a.failure_class := 'transient';
+    end if;
+  end if;
+  for a in
+    select (a).* where s.job_id is not null
+    union all
+    (select x.* from leasehold.attempts x where x.job_id = p_job_id order by x.event_id desc limit p_limit)
+  loop
+    if a.outcome = 'lease_expired' then
+      a.ended_at := greatest(a.started_at, leasehold.last_report_at(p_job_id, a.fencing_token, a.event_id));
+      a.run_ms := round(date_part('epoch', a.ended_at - a.started_at) * 1000);
+    end if;
+    return next a;
+  end loop;
+end
+$$;
+
+-- leasehold.is_lease_lost: whether a lease has expired, and the history does not know it yet. Internal.
+create or replace function leasehold.is_lease_lost(s leasehold.job_state) returns boolean
+language sql
+as $$
+  select s.lane + 0 = any (leasehold.lanes('leased', 'with_person')) and s.run_at <= clock_timestamp() and s.owner <> 'quarantined'
+$$;
+
+-- leasehold.last_report_at: the time of an attempt's claim, or of its last heartbeat, step or log line. Internal.
+--   p_end_id  the event that has ended the attempt, if there is one
+create or replace function leasehold.last_report_at(p_job_id uuid, p_fencing_token bigint, p_end_id bigint) returns timestamptz
+language plpgsql
+stable
+as $$
+declare
+  v_max_id constant bigint := 9223372036854775807;
+begin
+  return greatest(
+    (
+      select e.at from leasehold.job_events e
+      where e.job_id = p_job_id and e.id < coalesce(p_end_id, v_max_id) and e.type in ('claimed', 'heartbeat', 'progressed', 'step')
+      order by e.id desc
+      limit 1
+    ),
+    (
+      select c.at from leasehold.output_chunks c
+      where c.job_id = p_job_id and c.kind = 'log' and c.fencing_token <= p_fencing_token
+      order by c.position desc
+      limit 1
+    )
+  );
+end
+$$;
 
 -- leasehold.job_document: one job as the API shows it, without its attempts. Ids, tokens and other 64-bit numbers are
 -- strings, and times carry an offset, so that clients cannot round or shift them.
@@ -188,6 +254,12 @@ as $$
         'progress', s.progress
       )
     end,
+    'lost_worker', case
+      when s.lane = leasehold.lane('leased') and leasehold.is_lease_lost(s) then jsonb_build_object(
+        'owner', s.owner, 'last_report_at', leasehold.iso(greatest(s.started_at, leasehold.last_report_at(j.id, s.fencing_token, null)))
+      )
+    end,
+    'dead_children', case when s.stop_reason is null and leasehold.is_suspended(s) then leasehold.count_awaited_dead(j.id) else 0 end,
     'finished_at', leasehold.iso(f.finished_at),
     'finished_by', f.finished_by,
     'reason', f.reason,
@@ -207,6 +279,29 @@ as $$
         and (select q.key_after_death from leasehold.queues q where q.name = s.queue) is distinct from 'continue'
     )
   ) a (side)
+$$;
+
+-- leasehold.count_awaited_dead: how many dead children keep a join of this job open. See leasehold.join_state. Internal.
+create or replace function leasehold.count_awaited_dead(p_job_id uuid) returns int
+language plpgsql
+stable
+as $$
+begin
+  -- A job can have thousands of steps, so look for a dead child first.
+  if not exists (
+    select from leasehold.children c where c.parent_id = p_job_id and c.state is distinct from 'succeeded' and c.state = 'dead'
+  ) then
+    return 0;
+  end if;
+  return (
+    select count(*)
+    from leasehold.children c
+    where c.parent_id = p_job_id and c.state is distinct from 'succeeded' and c.state = 'dead' and c.step_id = any (array(
+      select (t.options -> 'spawn')::bigint from leasehold.steps t
+      where t.job_id = p_job_id and t.kind = 'join' and t.state = 'open' and t.options ->> 'on_dead_child' = 'wait'
+    ))
+  );
+end
 $$;
 
 -- leasehold.job_end: how a job has ended for good; no row if it has not. Reads the history of the job from its end, so

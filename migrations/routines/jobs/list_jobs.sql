@@ -5,7 +5,8 @@
 --             ordering_key, dedup_key, from, until (times; they apply to the creation time in the job's id), fingerprint (of
 --             leasehold.last_error), due (now or later: pending, and not retrying), search (up to 5 words that must all match:
 --             the id of a job, a part of the last error's message, or see leasehold.matches_word), include (payload_preview:
---             adds the first 120 characters of each payload that takes at most 2,000 bytes, with ids and names first)
+--             adds the first 120 characters of each payload that takes at most 2,000 bytes, with ids and names first),
+--             lease (expired: only jobs with a lost_worker)
 --   p_limit   1 to 200
 --   p_before  next_cursor of the previous page, or null
 --
@@ -68,6 +69,9 @@ begin
   if v_due not in ('now', 'later') then
     raise exception using errcode = 'LH001', message = 'due: must be now or later';
   end if;
+  if p_filter ->> 'lease' <> 'expired' then
+    raise exception using errcode = 'LH001', message = 'lease: must be expired';
+  end if;
   if cardinality(v_words) > 5 then
     raise exception using errcode = 'LH001', message = 'search: must have at most 5 words';
   end if;
@@ -101,6 +105,9 @@ begin
           and (v_tag is null or v_tag = any (x.tags))
           and (v_ordering_key is null or x.ordering_key = v_ordering_key)
           and (v_dedup_key is null or x.dedup_key = v_dedup_key)
+          and (p_filter ->> 'lease' is null or (
+            select s.lane = leasehold.lane('leased') and leasehold.is_lease_lost(s) from leasehold.job_state s where s.job_id = x.id
+          ))
           -- The first word rules out most jobs without the cost of a subquery.
           and (v_words = '{}'
             or leasehold.matches_word(v_words[1], v_paths[1], x.id, x.type, x.tags, x.ordering_key, x.dedup_key, x.unique_key, x.payload) is true
@@ -196,7 +203,7 @@ declare
   v_due_after timestamptz := case when v_due = 'later' then v_now else '-infinity' end;
   v_due_until timestamptz := case when v_due = 'now' then v_now else 'infinity' end;
   v_lanes smallint[] := case
-    when v_state = 'running' then leasehold.lanes('leased')
+    when v_state = 'running' or p_filter ->> 'lease' is not null then leasehold.lanes('leased')
     when v_state = 'escalated' then leasehold.lanes('with_person', 'escalated')
     when v_state = 'dead' then leasehold.lanes('dead')
     when v_state = 'pending' or v_due is not null then leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'parked')

@@ -83,11 +83,7 @@ declare
   v_escalates_after int;
   v_reason text := 'lease_expired';
   q leasehold.queues;
-  v_error jsonb := jsonb_build_object(
-    'code', 'lease_expired',
-    'message', format('Attempt %s of %s sent no report before its lease expired at %s.', r.attempt, r.max_attempts,
-      leasehold.iso(r.run_at))
-  );
+  v_error jsonb := leasehold.expired_lease_error(r);
 begin
   -- This happens only if the row was restored from a backup. Running the job again could double its work.
   if r.fencing_token <= (
@@ -155,6 +151,18 @@ begin
   end case;
   return v_next;
 end
+$$;
+
+-- leasehold.expired_lease_error: the error of an attempt whose lease has expired. Internal.
+create or replace function leasehold.expired_lease_error(r leasehold.job_state) returns jsonb
+language sql
+stable
+as $$
+  select jsonb_build_object(
+    'code', 'lease_expired',
+    'message', format('Attempt %s of %s sent no report before its lease expired at %s.', r.attempt, r.max_attempts,
+      leasehold.iso(r.run_at))
+  )
 $$;
 
 -- leasehold.bury_orphans: moves due jobs of a deleted queue to the dead jobs, at most eight per call. Otherwise they

@@ -50,6 +50,7 @@ declare
   v_used int;
   v_limit int;
   v_bytes int;
+  v_progress jsonb;
   c jsonb;
   o leasehold.outputs;
 begin
@@ -88,7 +89,9 @@ begin
     continue when (c ->> 'seq')::int <= o.seq;
     o.seq := c ->> 'seq';
     if c ->> 'kind' = 'progress' then
-      o.progress := jsonb_build_object('fraction', c #> '{value,fraction}', 'text', c #> '{value,text}');
+      v_progress := jsonb_build_object('fraction', c #> '{value,fraction}', 'text', c #> '{value,text}');
+      o.progress_at := case when v_progress = o.progress then o.progress_at else o.at end;
+      o.progress := v_progress;
       continue;
     end if;
     v_used := case c ->> 'kind' when 'log' then o.log_bytes else o.stream_bytes end;
@@ -110,8 +113,8 @@ begin
   end loop;
 
   update leasehold.outputs x
-  set (fencing_token, seq, at, position, log_bytes, stream_bytes, progress, has_beside)
-    = (p_fencing_token, o.seq, o.at, o.position, o.log_bytes, o.stream_bytes, o.progress, o.has_beside)
+  set (fencing_token, seq, at, position, log_bytes, stream_bytes, progress, progress_at, has_beside)
+    = (p_fencing_token, o.seq, o.at, o.position, o.log_bytes, o.stream_bytes, o.progress, o.progress_at, o.has_beside)
   where x.job_id = p_job_id;
 end
 $$;

@@ -134,7 +134,8 @@ as $$
       'progress', leasehold.job_progress(
         (select o.progress from leasehold.outputs o where o.job_id = p_job_id),
         (select s.progress from leasehold.job_state s where s.job_id = p_job_id)
-      )
+      ),
+      'progress_at', leasehold.iso(leasehold.progress_at(p_job_id))
     )
     from leasehold.output_page(p_job_id, 'log', p_after) c
   )
@@ -167,4 +168,22 @@ language sql
 stable
 as $$
   select coalesce(p_output, case when p_heartbeat is not null then jsonb_build_object('fraction', null, 'text', p_heartbeat) end)
+$$;
+
+-- leasehold.progress_at: since when the running attempt has had its present progress. Null if the job does not run, or has no
+-- progress. Internal.
+create or replace function leasehold.progress_at(p_job_id uuid) returns timestamptz
+language plpgsql
+stable
+as $$
+begin
+  return (
+    select greatest(s.started_at, coalesce(o.progress_at, (
+      select e.at from leasehold.job_events e where e.job_id = p_job_id and e.type in ('claimed', 'progressed') order by e.id desc limit 1
+    )))
+    from leasehold.job_state s
+    left join leasehold.outputs o on o.job_id = s.job_id
+    where s.job_id = p_job_id and leasehold.live_state(s) = 'running' and (o.progress is not null or s.progress is not null)
+  );
+end
 $$;

@@ -43,7 +43,7 @@ export function pageCalls(jobId: string): Readonly<Record<string, readonly strin
     ],
     'New job': ['queues'],
     'Needs a person': ['escalations'],
-    Workers: ['workers', 'workers?queue=queue-1'],
+    Workers: ['workers', 'workers?queue=queue-1', 'jobs?lease=expired'],
     Schedules: ['schedules'],
     Outbox: [
       'outbox/events?limit=12',

@@ -6,6 +6,7 @@
 import type { ComponentChildren } from 'preact';
 import { useRef, useState } from 'preact/hooks';
 
+import type { JsonValue } from '../../../../shared/lib/json.ts';
 import { describe } from '../problem.ts';
 import { jsonText, readJson, type ReadJson } from './format.ts';
 import { Icon } from './icon.tsx';
@@ -58,13 +59,18 @@ export function useForm(
   const getSpec = (name: string): FieldSpec => fields[name] ?? { label: name };
   const startText = (name: string): string => toText(getSpec(name), (saved ?? initial)?.[name]);
   const text = (name: string): string => typed[name] ?? startText(name);
+  // Not every value can be typed, such as a fraction of a second. Untouched JSON still has numbers to check.
+  const read = (name: string, spec: FieldSpec): ReadJson =>
+    typed[name] === undefined && initial?.[name] && spec.kind !== 'json' && text(name) !== ''
+      ? { value: initial[name] as JsonValue }
+      : parseText(spec, text(name));
   const changes = Object.entries(fields)
     .filter(([name]) => !saved || typed[name] !== undefined)
     .map(([name, spec]) => ({
       name,
       spec,
       old: saved?.[name] ?? null,
-      ...parseText(spec, text(name)),
+      ...read(name, spec),
     }))
     .filter(({ value, old }) => JSON.stringify(value) !== JSON.stringify(old));
   const values = Object.fromEntries(changes.map(({ name, value }) => [name, value]));

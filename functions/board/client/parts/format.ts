@@ -80,6 +80,21 @@ export function localInput(ms: number): string {
   return `${date}T${[at.getHours(), at.getMinutes(), at.getSeconds()].map(two).join(':')}`;
 }
 
+/**
+ * Reads such an input, in milliseconds; NaN if it is empty. In the hour that autumn repeats, a text can mean two times. It then
+ * keeps the offset of the time that the input has shown.
+ */
+export function parseLocalInput(text: string, shownMs: number): number {
+  const withOffset = Date.parse(`${text}Z`) + new Date(shownMs).getTimezoneOffset() * MINUTE * 1000;
+  return localInput(withOffset).startsWith(text) ? withOffset : Date.parse(text);
+}
+
+/** The name of a step for people: "mails/joined" → "Wait for mails". */
+export function stepTitle(name: string): string {
+  // In a loop, "pages/7/joined" is a step that the handler has named so.
+  return name.split('/').length % 2 === 0 ? name.replace(/^(.*)\/joined$/, 'Wait for $1') : name;
+}
+
 /** The last characters of an id. They differ even between jobs of the same minute. */
 export function shortId(id: string): string {
   return id.slice(-8);

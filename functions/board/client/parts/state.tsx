@@ -1,8 +1,8 @@
 import type { ComponentChildren } from 'preact';
 
 import type { JobSummary, WaitReason } from '../../../../shared/jobs/schemas.ts';
-import { describeWait } from '../../../../shared/jobs/wait-reason.ts';
-import { relative } from './format.ts';
+import { describeSetback, describeWait } from '../../../../shared/jobs/wait-reason.ts';
+import { clockTime, relative } from './format.ts';
 import { Icon } from './icon.tsx';
 
 const LOOKS = {
@@ -100,6 +100,11 @@ export function waitingFor(job: JobSummary, now: number, reason?: WaitReason | n
   const later = `${waiting_for === 'sleep' && !job.retrying ? 'Sleeping, continues' : runs} ${relative(run_at, now)}`;
   const isDue = waiting_for === null || Date.parse(run_at) <= now;
   return REASONS[waiting_for ?? ''] ?? (isDue ? 'Waiting for a worker' : later);
+}
+
+/** Says that the worker of a pending job has gone, or that the job waits for dead children. */
+export function setbackText(job: JobSummary, now: number): string | undefined {
+  return describeSetback(job, (instant) => `at ${clockTime(instant, now)}`);
 }
 
 /** Whether the job's own handler waits. Its last error, if any, is then over. */

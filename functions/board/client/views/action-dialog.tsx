@@ -31,8 +31,12 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
 
   const confirm = async (run: AskedAction['run']): Promise<void> => {
     if (progress !== '') return;
+    // An untouched text stays as it is, so that it does not count as a change.
     const trimmed = Object.fromEntries(
-      Object.entries(values).map(([name, text]) => [name, text.trim()]),
+      fields.map(({ name, initial }) => {
+        const text = values[name] ?? '';
+        return [name, text === initial ? text : text.trim()];
+      }),
     );
     const empty = fields.find(({ name, required }) => required === true && trimmed[name] === '');
     setMissing(empty);

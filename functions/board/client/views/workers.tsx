@@ -1,12 +1,14 @@
 import type { WorkerList } from '../../../../shared/stats/api.ts';
-import { useBoard } from '../hooks.ts';
+import { getEvents, useBoard, useLive } from '../hooks.ts';
 import { useWorkers } from '../parts/charts.tsx';
-import { plural, secondsSince, wholeNumber } from '../parts/format.ts';
+import { plural, secondsSince, shortId, wholeNumber } from '../parts/format.ts';
 import { Answer, Head } from '../parts/page.tsx';
 import { Ago, Failure, Link, Loading, Moment } from '../parts/parts.tsx';
-import { pathTo, type Filters } from '../router.ts';
+import { setbackText } from '../parts/state.tsx';
+import { jobPath, pathTo, type Filters } from '../router.ts';
 
 const LATELY_SECONDS = 5 * 60;
+const MAX_LOST_JOBS = 20;
 
 type Row = WorkerList['workers'][number];
 
@@ -24,12 +26,12 @@ export function WorkersView({ query }: { readonly query: Filters }) {
         )}
       </Head>
       {error !== undefined && <Failure error={error} retry={reload} />}
-      {value ? <Lists list={value} /> : error === undefined && <Loading />}
+      {value ? <Lists list={value} queue={queue} /> : error === undefined && <Loading />}
     </>
   );
 }
 
-function Lists({ list }: { readonly list: WorkerList }) {
+function Lists({ list, queue }: { readonly list: WorkerList; readonly queue: string | undefined }) {
   const { workers, versions, left_out, complete_until } = list;
   const now = useBoard().clock.value;
   const active = workers.filter(
@@ -42,6 +44,7 @@ function Lists({ list }: { readonly list: WorkerList }) {
         <strong>{active === 0 ? 'No worker' : count} ran jobs in the last 5 minutes.</strong> A
         worker that has had no job is not listed.
       </Answer>
+      <LostJobs queue={queue} />
       <Table
         title="Workers of the last 24 hours"
         rows={workers.toSorted((left, right) => right.first_at.localeCompare(left.first_at))}
@@ -63,6 +66,39 @@ function Lists({ list }: { readonly list: WorkerList }) {
         </p>
       )}
     </>
+  );
+}
+
+/** What workers were doing when they stopped reporting. */
+function LostJobs({ queue }: { readonly queue: string | undefined }) {
+  const now = useBoard().clock.peek();
+  const { value, error, reload } = useLive(
+    'listJobs',
+    { queue, lease: 'expired', limit: MAX_LOST_JOBS },
+    getEvents(['lease_expired'], queue),
+  );
+  if (error !== undefined) return <Failure error={error} retry={reload} />;
+  if (!value?.jobs.length) return null;
+  return (
+    <section class="section" aria-labelledby="lost-title">
+      <div class="section-head">
+        <h2 id="lost-title">Jobs that have lost their worker</h2>
+        {value.next_cursor && <span class="small quiet">The newest {value.jobs.length}</span>}
+      </div>
+      <ul class="list">
+        {value.jobs.map((job) => (
+          <li key={job.id}>
+            <span class="clip">
+              <Link to={jobPath(job.id)} class="name">
+                {job.type}
+              </Link>{' '}
+              <code class="quiet">{shortId(job.id)}</code>
+              <small class="clip">{setbackText(job, now)}</small>
+            </span>
+          </li>
+        ))}
+      </ul>
+    </section>
   );
 }
 

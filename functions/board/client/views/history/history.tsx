@@ -14,7 +14,14 @@ import {
 } from '../../event-log.ts';
 import { useBoard, useResource, type Loaded } from '../../hooks.ts';
 import { FilterSelect, QueueSelect, STATES } from '../../parts/filters.tsx';
-import { clockTime, localInput, sentence, shortId, wholeNumber } from '../../parts/format.ts';
+import {
+  clockTime,
+  localInput,
+  parseLocalInput,
+  sentence,
+  shortId,
+  wholeNumber,
+} from '../../parts/format.ts';
 import { ActorFilter, Answer, Head, type TabProps } from '../../parts/page.tsx';
 import { Button, Empty, Failure, JobName, Link, Loading, Moment } from '../../parts/parts.tsx';
 import { getStateLook, State } from '../../parts/state.tsx';
@@ -79,7 +86,10 @@ function PastJobs({ query, change }: TabProps) {
             max={localInput(now)}
             value={localInput(Date.parse(at))}
             onChange={(event: Event) => {
-              const chosen = new Date((event.target as HTMLInputElement).value).getTime();
+              const chosen = parseLocalInput(
+                (event.target as HTMLInputElement).value,
+                Date.parse(at),
+              );
               if (!Number.isNaN(chosen)) choose(chosen);
             }}
           />

@@ -6,10 +6,11 @@ import type { Job, JobSummary, MessageCounts } from '../../../../../shared/jobs/
 import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
 import type { DryRun, Resolved } from '../../../../../shared/people/api.ts';
 import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
-import { nameOfJobs, REASON, stepsAfterRetry, theJobs } from '../../actions.ts';
+import { nameOfJobs, REASON, stepsAfterRetry, theJobs, type NamedJob } from '../../actions.ts';
 import type { AskedAction, Board } from '../../board-state.ts';
 import {
   localInput,
+  parseLocalInput,
   plural,
   quoted,
   readJson,
@@ -21,7 +22,7 @@ import { PRIORITY_NAMES } from '../../parts/job-fields.tsx';
 import { waitsInStep } from '../../parts/state.tsx';
 import { describe, isRejected, Problem } from '../../problem.ts';
 import { jobPath } from '../../router.ts';
-import { getAwaitedSignals } from './timeline-entries.ts';
+import { getAwaitedSignals, holdsUpJob } from './timeline-entries.ts';
 
 type Decision = 'retry' | 'discard';
 type Outcome = Resolved['jobs'][number];
@@ -29,7 +30,7 @@ type Outcome = Resolved['jobs'][number];
 export function resolveAction(
   board: Board,
   decision: Decision,
-  jobs: readonly JobSummary[],
+  jobs: readonly NamedJob[],
   fromStep?: string,
 ): AskedAction {
   const run = inParts<Outcome>(board, jobs, MAX_RESOLVED_JOBS);
@@ -173,6 +174,31 @@ function listMessages({
   };
 }
 
+/** Retries or discards the dead children that a job waits for. */
+export async function askResolveChildren(
+  board: Board,
+  decision: Decision,
+  job: Job,
+): Promise<void> {
+  const lists = await Promise.all(
+    job.steps
+      .filter((step) => holdsUpJob(job, step))
+      .map(({ name }) => board.call('listChildren', { id: job.id, step: name, state: 'dead' })),
+  ).catch((error: unknown) => board.notify(describe(error).what, true));
+  if (!lists) return;
+  const dead = lists.flatMap(({ children }) => children);
+  if (dead.length === 0) return board.notify('None of its children in your queues is dead.');
+  // Children with the same key are one job.
+  const jobs = new Map(dead.map(({ id, type }) => [id, { id, type: type ?? '' }]));
+  board.ask({
+    ...resolveAction(board, decision, [...jobs.values()]),
+    warning:
+      dead.length < job.dead_children
+        ? `These are ${wholeNumber(dead.length)} of ${wholeNumber(job.dead_children)}. The job still waits for the others.`
+        : undefined,
+  });
+}
+
 function errorsText({ errors }: DryRun): string {
   const parts = errors.map(
     ({ count, message, fingerprint }) => `${count} × ${quoted(message || fingerprint)}`,
@@ -246,9 +272,10 @@ export function runNowAction(board: Board, jobs: Jobs): AskedAction {
 }
 
 export function rescheduleAction(board: Board, jobs: Jobs): AskedAction {
-  const due = Date.parse(jobs[0]?.run_at ?? '');
+  const due = jobs[0]?.run_at ?? '';
   const now = board.clock.peek();
-  const initial = localInput(due > now ? due : now + HOUR_MS).slice(0, 16);
+  const shown = Date.parse(due) > now ? due : new Date(now + HOUR_MS).toISOString();
+  const initial = localInput(Date.parse(shown)).slice(0, 16);
   return {
     title: `Reschedule ${nameOfJobs(jobs)}?`,
     effect: `Enter the time in your time zone, ${viewerZone()}. A time in the past means now.`,
@@ -258,13 +285,15 @@ export function rescheduleAction(board: Board, jobs: Jobs): AskedAction {
     confirm: `Reschedule ${theJobs(jobs.length)}`,
     fields: [{ name: 'at', label: 'Run at', type: 'datetime-local', required: true, initial }],
     run: edit(board, jobs, 'rescheduled', ({ at = '' }) => ({
-      run_at: new Date(at).toISOString(),
+      run_at:
+        at === initial ? shown : new Date(parseLocalInput(at, Date.parse(shown))).toISOString(),
     })),
   };
 }
 
 export function priorityAction(board: Board, jobs: Jobs): AskedAction {
-  const initial = jobs[0]?.priority ?? '';
+  const [first = '', ...others] = new Set(jobs.map(({ priority }) => priority));
+  const initial = others.length === 0 ? first : '';
   return {
     title: `Change the priority of ${nameOfJobs(jobs)}?`,
     effect: 'Workers prefer jobs with a higher priority.',
@@ -276,6 +305,7 @@ export function priorityAction(board: Board, jobs: Jobs): AskedAction {
   };
 }
 
+/** Skips jobs that had the value already. A request would undo a colleague's change, and cost a due job its place in the queue. */
 function edit(
   board: Board,
   jobs: Jobs,
@@ -283,8 +313,17 @@ function edit(
   bodyOf: (values: Readonly<Record<string, string>>) => object,
 ): AskedAction['run'] {
   const run = oneByOne(board, jobs, done);
-  return (values, progress) =>
-    run((id) => board.call('editJob', { id, ...bodyOf(values) }), progress);
+  return async (values, progress) => {
+    const body = bodyOf(values);
+    const differs = (job: JobSummary): boolean =>
+      Object.entries(body).some(([name, value]) => job[name as keyof JobSummary] !== value);
+    const ids = new Set(jobs.filter(differs).map(({ id }) => id));
+    if (ids.size === 0) return 'Nothing was changed.';
+    return await run(
+      async (id) => ids.has(id) && (await board.call('editJob', { id, ...body })),
+      progress,
+    );
+  };
 }
 
 export function cancelAction(board: Board, jobs: Jobs): AskedAction {
@@ -345,10 +384,10 @@ type Progress = (text: string) => void;
  * Returns a function that calls `change` for each part of the jobs. It stops when the person closes the dialog. After an
  * error, the next call continues with the part that failed.
  */
-function inParts<T>(board: Board, jobs: readonly JobSummary[], size: number) {
+function inParts<T>(board: Board, jobs: readonly NamedJob[], size: number) {
   const results: T[] = [];
   return async (
-    change: (part: readonly JobSummary[]) => Promise<readonly T[]>,
+    change: (part: readonly NamedJob[]) => Promise<readonly T[]>,
     progress: Progress,
   ) => {
     const dialog = board.asked.peek();

@@ -37,11 +37,12 @@ import {
   Loading,
   Moment,
 } from '../../parts/parts.tsx';
-import { waitingFor, waitsInStep } from '../../parts/state.tsx';
+import { setbackText, waitingFor, waitsInStep } from '../../parts/state.tsx';
 import { isRejected } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
 import { EscalationActions } from '../people/decisions.tsx';
 import {
+  askResolveChildren,
   priorityAction,
   rescheduleAction,
   resolveAction,
@@ -225,18 +226,26 @@ function useJob(id: string): Loaded<Job> {
   const ticks = useRef(0);
   useTicks(() => {
     // No event of the job says that the reason for its wait has changed.
-    const isAsked = value?.state === 'pending' && !document.hidden && ++ticks.current % 5 === 0;
+    const isAsked = value !== undefined && !document.hidden && ++ticks.current % 5 === 0;
     const isSettled = ['pause', 'ordering_key', 'no_worker'].includes(
       value?.wait_reason?.cause ?? '',
     );
     const mayWait =
       !isSettled && Date.parse(value?.wait_reason?.until ?? value?.run_at ?? '') <= clock.peek();
-    if (stale.current || (isAsked && mayWait)) reload();
+    // Nor does one say that its lease has expired.
+    const isLost = Date.parse(value?.lease?.expires_at ?? '') <= clock.peek();
+    if (stale.current || (isAsked && (value.state === 'pending' ? mayWait : isLost))) reload();
     stale.current = false;
   });
   useChanges(({ jobs, events }) => {
     const types = events.filter((event) => event.job_id === id).map(({ type }) => type);
     if (types.includes('step') || jobs.some((one) => one.parent_id === id)) stale.current = true;
+    // A job that had the key of a child does not name this one as its parent.
+    if (
+      value?.dead_children &&
+      events.some(({ type }) => type === 'retried' || type === 'discarded')
+    )
+      stale.current = true;
     if (types.some((type) => !QUIET.has(type))) reload();
     else if (value?.wait_reason && events.some(({ queue }) => queue === value.queue))
       stale.current = true;
@@ -251,7 +260,7 @@ function JobAnswer({ job }: { readonly job: Job }) {
   const { queue, type, dead, last_error } = job;
   const known = useLoaded('listJobTypes', {}).value?.types ?? [];
   // A worker declines an unknown type only in a queue that it serves. In any other, the database sees just that none comes.
-  const isLeftAlone = /^(?:no_)?worker$/.test(job.wait_reason?.cause ?? '');
+  const isLeftAlone = !job.lost_worker && /^(?:no_)?worker$/.test(job.wait_reason?.cause ?? '');
   const warning = isLeftAlone && getTypeWarning(type.replace(/\.on(?:Dead|Cancel)$/, ''), known);
   const [first, ...rest] = [...toSentences(job, useBoard().clock.value), warning].flatMap((text) =>
     text ? text.replace(/[^.!?]$/, '$&.') : [],
@@ -261,7 +270,10 @@ function JobAnswer({ job }: { readonly job: Job }) {
   return (
     <>
       <Answer>
-        <strong class={dead ? 'act' : ''}>{first}</strong> {rest.join(' ')}{' '}
+        <strong class={dead || job.lost_worker || job.dead_children > 0 ? 'act' : ''}>
+          {first}
+        </strong>{' '}
+        {rest.join(' ')}{' '}
         {dead && last_error && (
           <Others group={{ queue, type, fingerprint: last_error.fingerprint }} />
         )}
@@ -300,8 +312,10 @@ function toSentences(job: Job, now: number): Sentence[] {
       stop && `Asked to stop by ${stop.by}${stop.reason ? `: ${stop.reason}` : ''}`,
     ];
   }
+  if (job.dead_children > 0) return [setbackText(job, now), 'Until then, this job waits'];
   if (job.finished_at === null)
     return [
+      setbackText(job, now),
       describeBranches(job) ?? waitingFor(job, now, job.wait_reason),
       isDebouncing(job) && 'Debounced: a newer job with its key would replace it',
       job.wait_reason?.cause === 'no_worker' && NO_WORKER_ADVICE,
@@ -358,6 +372,9 @@ function JobActions({ job }: { readonly job: Job }) {
   const { ask } = board;
   const state = board.may('operate') ? job.state : undefined;
   const isLive = job.state === 'pending' || job.state === 'running';
+  // The database rejects an edit while the job has its expired lease. With dead children, an edit would not help.
+  const mayEdit = state === 'pending' && !job.lost_worker && job.dead_children === 0;
+  const deadChildren = plural(job.dead_children, 'child', 'children');
   // The children of a job that has ended may still run.
   const mayCancel =
     isLive || (hasChildren(job) && (job.state === 'succeeded' || job.state === 'dead'));
@@ -378,7 +395,7 @@ function JobActions({ job }: { readonly job: Job }) {
           Discard
         </Button>
       )}
-      {state === 'pending' && (
+      {mayEdit && (
         <Button class="plain" onClick={() => ask(priorityAction(board, [job]))}>
           Priority
         </Button>
@@ -396,9 +413,7 @@ function JobActions({ job }: { readonly job: Job }) {
           Run as new job
         </Link>
       )}
-      {state === 'pending' && (
-        <Button onClick={() => ask(rescheduleAction(board, [job]))}>Reschedule</Button>
-      )}
+      {mayEdit && <Button onClick={() => ask(rescheduleAction(board, [job]))}>Reschedule</Button>}
       {state && (job.waiting_for === 'time' || job.retrying) && (
         <Button class="primary" onClick={() => ask(runNowAction(board, [job]))}>
           Run now
@@ -409,6 +424,17 @@ function JobActions({ job }: { readonly job: Job }) {
           <Icon name="retry" />
           Retry
         </Button>
+      )}
+      {state && job.dead_children > 0 && (
+        <>
+          <Button onClick={() => void askResolveChildren(board, 'discard', job)}>
+            Discard {deadChildren}
+          </Button>
+          <Button class="primary" onClick={() => void askResolveChildren(board, 'retry', job)}>
+            <Icon name="retry" />
+            Retry {deadChildren}
+          </Button>
+        </>
       )}
       {job.state === 'escalated' && <EscalationActions job={job} />}
     </>

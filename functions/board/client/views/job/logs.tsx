@@ -3,10 +3,11 @@ import { useEffect, useState } from 'preact/hooks';
 
 import type { ApiResult } from '../../../../../shared/client/connection.ts';
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
+import { describeStandstill } from '../../../../../shared/jobs/wait-reason.ts';
 import type { LogLine } from '../../../../../shared/output/api.ts';
 import { useBoard, useResource, useTicks, type Loaded } from '../../hooks.ts';
-import { plural } from '../../parts/format.ts';
-import { Button } from '../../parts/parts.tsx';
+import { plural, sentence } from '../../parts/format.ts';
+import { Button, Moment } from '../../parts/parts.tsx';
 import type { Entry } from './timeline-entries.ts';
 
 const SHOWN_LINES = 12;
@@ -82,13 +83,19 @@ function toFieldsText(fields: unknown): string {
   return text.length > 2000 ? `${text.slice(0, 2000)}…` : text;
 }
 
-export function JobProgress({ progress }: Pick<Logs, 'progress'>) {
+export function JobProgress({ progress, progress_at }: Logs) {
+  const standstill = describeStandstill(progress_at, useBoard().clock.value);
   if (progress === null) return null;
   const { fraction, text } = progress;
   return (
     <p class="job-progress small quiet">
       {fraction !== null && <progress value={fraction} aria-label="Progress" />}
       {[fraction !== null && `${Math.floor(fraction * 100)} %`, text].filter(Boolean).join(' · ')}
+      {standstill && progress_at && (
+        <b class="watch">
+          {sentence(standstill)}, since <Moment at={progress_at} />
+        </b>
+      )}
     </p>
   );
 }

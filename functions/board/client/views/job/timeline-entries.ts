@@ -2,6 +2,7 @@
 import type { LogEvent } from '../../../../../shared/history/api.ts';
 import type { Job, JobAttempt, JobStep } from '../../../../../shared/jobs/schemas.ts';
 import { describeEvent } from '../../event-log.ts';
+import { stepTitle } from '../../parts/format.ts';
 
 export interface Entry {
   readonly key: string;
@@ -79,7 +80,14 @@ export function toEntries(job: Job, events: readonly LogEvent[], allEvents: bool
         ? attempts.find((one) => one.fencing_token === step.fencing_token)
         : undefined;
     const ended_at = step.ended_at ?? stopped?.ended_at ?? job.finished_at;
-    entries.push({ ...step, key: `/${step.name}`, state, ended_at, step });
+    entries.push({
+      ...step,
+      key: `/${step.name}`,
+      name: stepTitle(step.name),
+      state,
+      ended_at,
+      step,
+    });
   }
   const position = ({ key, started_at }: Entry): number =>
     key === 'next' ? Infinity : Date.parse(started_at);
@@ -93,6 +101,19 @@ export function toEntries(job: Job, events: readonly LogEvent[], allEvents: bool
 /** Whether this is an open wait, or a step in its own backoff. */
 export function isWaiting({ kind, state, until }: JobStep): boolean {
   return state === 'open' ? kind !== 'loop' : state === 'retrying' && until !== null;
+}
+
+/** Whether this is a spawn whose dead children keep its join open. */
+export function holdsUpJob({ steps }: Job, spawn: JobStep): boolean {
+  return (
+    Boolean(spawn.children?.dead) &&
+    steps.some(
+      ({ name, state, options }) =>
+        name === `${spawn.name}/joined` &&
+        state === 'open' &&
+        options?.['on_dead_child'] === 'wait',
+    )
+  );
 }
 
 /** The names of the signals that would end this wait now. */

@@ -5,7 +5,15 @@ import type { LogEvent } from '../../../../../shared/history/api.ts';
 import type { Job, JobStep } from '../../../../../shared/jobs/schemas.ts';
 import type { LogLine } from '../../../../../shared/output/api.ts';
 import { useBoard, useLoaded, useResource } from '../../hooks.ts';
-import { answerText, duration, millis, plural, sentence, shortId } from '../../parts/format.ts';
+import {
+  answerText,
+  clockTime,
+  duration,
+  millis,
+  plural,
+  sentence,
+  shortId,
+} from '../../parts/format.ts';
 import { ErrorTrace, JsonTree } from '../../parts/json-tree.tsx';
 import { Ago, Button, errorText, Failure, Link, Moment } from '../../parts/parts.tsx';
 import { getStateLook, State } from '../../parts/state.tsx';
@@ -16,6 +24,7 @@ import { groupLines, JobProgress, LogLines, useLogs } from './logs.tsx';
 import {
   createAxis,
   getAwaitedSignals,
+  holdsUpJob,
   isWaiting,
   toEntries,
   type Axis,
@@ -96,7 +105,7 @@ export function Timeline({ job }: { readonly job: Job }) {
         <Failure error={history.error} retry={history.reload} />
       )}
       {logs.error === undefined ? null : <Failure error={logs.error} retry={logs.reload} />}
-      {job.finished_at === null && <JobProgress progress={logs.value?.progress ?? null} />}
+      {job.finished_at === null && logs.value && <JobProgress {...logs.value} />}
       {job.earlier_attempts && (
         <p class="quiet">Only the last {job.attempts.length} attempts have a bar.</p>
       )}
@@ -160,6 +169,7 @@ const WORDS: Readonly<Record<string, string>> = {
   succeeded: 'Done',
   escalated: 'Needs a person',
   suspended: 'Began to wait',
+  lease_expired: 'Stopped reporting',
 };
 const FAILED = new Set(['failed', 'lease_expired', 'retrying', 'uncertain']);
 
@@ -180,8 +190,10 @@ function BarRow(props: {
   const bar = (name: string, from: string, to: string) => (
     <i class={name} style={{ left: `${place(from)}%`, width: `${place(to) - place(from)}%` }} />
   );
-  const tone = getTone(entry);
-  const outcome = step ? stepSummary(step) : FAILED.has(state) ? errorText(attempt?.error) : '';
+  const tone = step && holdsUpJob(job, step) ? 'dead' : getTone(entry);
+  const outcome = step ? stepSummary(step) : attemptSummary(entry, Date.parse(props.now));
+  // A spawn is done once it has added its children, which says nothing about them.
+  const word = step?.kind === 'spawn' && outcome ? 'Children' : (WORDS[state] ?? sentence(state));
   return (
     <li class={step ? 'entry step' : 'entry main'}>
       <p title={entry.detail ?? entry.name}>
@@ -203,9 +215,9 @@ function BarRow(props: {
         {attempt && !entry.byPerson ? millis(attempt.run_ms) : duration(started_at, ended_at)}
       </span>
       <span class={`outcome clip ${tone === 'ok' && !outcome ? 'is-plain' : ''}`} title={outcome}>
-        <span class={tone === 'dead' ? 'act' : ''}>{WORDS[state] ?? sentence(state)}</span>
+        <span class={tone === 'dead' ? 'act' : ''}>{word}</span>
         {outcome && ' · '}
-        <span>{outcome}</span>
+        <span class={step && tone === 'dead' ? 'act' : ''}>{outcome}</span>
       </span>
       {step && <StepNeeds job={job} step={step} />}
       {step?.kind === 'spawn' && (open || props.hasPreview) && <Children job={job} step={step} />}
@@ -217,7 +229,9 @@ function BarRow(props: {
             {entry.detail && ` on ${entry.detail}`}
             {waited_from && `, after waiting ${duration(waited_from, started_at)}`}.{' '}
             {attempt?.version && `Version: ${attempt.version}. `}
-            {attempt?.failure_class && `Kind of error: ${attempt.failure_class}.`}
+            {attempt?.failure_class &&
+              attempt.failure_class !== 'unknown' &&
+              `Kind of error: ${attempt.failure_class}.`}
           </p>
           {step && <StepDetails job={job} step={step} />}
           {attempt?.error ? <ErrorTrace error={attempt.error} /> : null}
@@ -225,6 +239,11 @@ function BarRow(props: {
       )}
     </li>
   );
+}
+
+function attemptSummary({ attempt }: Entry, nowMs: number): string {
+  if (attempt?.outcome === 'lease_expired') return clockTime(attempt.ended_at, nowMs);
+  return attempt?.outcome === 'failed' ? errorText(attempt.error) : '';
 }
 
 function getTone({ state = '', attempt, step, byPerson }: Entry): string {
@@ -349,7 +368,9 @@ function Children({ job, step }: Props) {
   const { value, error, reload } = useLoaded('listChildren', { id: job.id, step: step.name });
   useEffect(reload, [stepSummary(step)]);
   const [isWhole, setWhole] = useState(false);
-  const all = value?.children ?? [];
+  const all = (value?.children ?? []).toSorted(
+    (left, right) => Number(right.state === 'dead') - Number(left.state === 'dead'),
+  );
   const shown = isWhole ? all : all.slice(0, PREVIEW.children);
   return (
     <div class="entry-children">

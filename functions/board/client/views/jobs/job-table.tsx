@@ -6,7 +6,14 @@ import { useBoard } from '../../hooks.ts';
 import { rowAfterKey, rowWindow } from '../../job-list.ts';
 import { clockTime, secondsSince, shortId, span } from '../../parts/format.ts';
 import { endedWhy, isQuestion, Link } from '../../parts/parts.tsx';
-import { getLook, lacksHandler, State, waitingFor, waitsInStep } from '../../parts/state.tsx';
+import {
+  getLook,
+  lacksHandler,
+  setbackText,
+  State,
+  waitingFor,
+  waitsInStep,
+} from '../../parts/state.tsx';
 import { jobPath } from '../../router.ts';
 import type { ListState, StillList } from './still-list.ts';
 
@@ -197,13 +204,18 @@ function JobCells({ job }: { readonly job: JobSummary }) {
   // A due job waits for what its queue waits for.
   const queue = overview.value?.queues.find(({ name }) => name === job.queue);
   const isShared = job.waiting_for === null && queue?.wait_reason?.cause !== 'no_handler';
-  const text = latest(job, now, isShared ? queue?.wait_reason : null);
+  const setback = setbackText(job, now);
+  const text = setback ?? latest(job, now, isShared ? queue?.wait_reason : null);
   const preview =
     stored('hide_payload').value === '' && job.payload_preview?.replace(/^\{|\}$|^null$|"/g, '');
   return (
     <>
       <td class="j-state">
-        <State look={getLook(job, now)} />
+        {job.dead_children > 0 ? (
+          <State look="late">Blocked</State>
+        ) : (
+          <State look={getLook(job, now)} />
+        )}
       </td>
       <th scope="row" class="clip">
         <Link class="name" to={jobPath(job.id)} tabindex={-1}>
@@ -213,7 +225,8 @@ function JobCells({ job }: { readonly job: JobSummary }) {
         {preview && <small class="j-payload quiet clip">{preview}</small>}
       </th>
       <td class="j-what clip" title={text}>
-        {hasCode && <code>{job.last_error?.code}</code>} {text}
+        {hasCode && !setback && <code>{job.last_error?.code}</code>}{' '}
+        <span class={setback && 'watch'}>{text}</span>
       </td>
       <td class="j-who clip quiet">{job.queue}</td>
       <td class="num j-tries quiet">
