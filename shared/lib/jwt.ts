@@ -21,8 +21,10 @@ export async function verifyJwt(token: string, secret: string): Promise<JsonObje
   // A signature of 32 bytes has 43 characters.
   const [, signed = '', signature] = /^([\w-]+\.[\w-]+)\.([\w-]{43})$/.exec(token) ?? [];
   if (signature === undefined) return undefined;
-  // As text, because base64 has four spellings for the last character.
-  const valid = isSameSecret(signature, toBase64Url(await hmac(signed, secret)));
+  const bytes = fromBase64Url(signature);
+  // Base64 has four spellings for the last character.
+  if (toBase64Url(bytes) !== signature) return undefined;
+  const valid = await crypto.subtle.verify('HMAC', await importKey(secret), bytes, utf8(signed));
   const header = valid ? decodePart(token, 0) : undefined;
   // `crit` lists extensions that a reader must understand (RFC 7515, 4.1.11). We know none.
   return header?.['alg'] === 'HS256' && !('crit' in header) ? decodeJwt(token) : undefined;
@@ -48,9 +50,12 @@ export function decodePart(token: string, index: number): JsonObject | undefined
 }
 
 export async function hmac(text: string, secret: string): Promise<Uint8Array> {
+  return new Uint8Array(await crypto.subtle.sign('HMAC', await importKey(secret), utf8(text)));
+}
+
+function importKey(secret: string): ReturnType<typeof crypto.subtle.importKey> {
   const algorithm = { name: 'HMAC', hash: 'SHA-256' };
-  const key = await crypto.subtle.importKey('raw', utf8(secret), algorithm, false, ['sign']);
-  return new Uint8Array(await crypto.subtle.sign('HMAC', key, utf8(text)));
+  return crypto.subtle.importKey('raw', utf8(secret), algorithm, false, ['sign', 'verify']);
 }
 
 /** Compares in a time that does not tell how much is right. */
