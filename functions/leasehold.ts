@@ -16,9 +16,10 @@ import type { SqlPorts } from '../shared/database/driver.ts';
 import type { SchemaGate } from '../shared/database/schema.ts';
 import { createDeclared } from '../shared/dispatch/declarations.ts';
 import { createDispatchState } from '../shared/dispatch/dispatcher.ts';
-import type { Declared, DispatchDeps, Platform } from '../shared/dispatch/platform.ts';
+import type { Declared, DispatchDeps, Platform, PollFacts } from '../shared/dispatch/platform.ts';
 import type { LiveFeed } from '../shared/history/log.ts';
 import type { Env, Hooks, OnError } from '../shared/jobs/context.ts';
+import { defineJob } from '../shared/jobs/define-job.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
 import { pickChain, pickEnqueueHooks } from '../shared/jobs/middleware.ts';
 import { checkFormat, createRegistry, testJob } from '../shared/jobs/registry.ts';
@@ -30,8 +31,10 @@ import { LeaseholdError } from '../shared/lib/errors.ts';
 import { guardLogger } from '../shared/lib/guard-logger.ts';
 import { isLoopback } from '../shared/lib/http.ts';
 import { MAX_OWNER_CHARS } from '../shared/lib/limits.ts';
+import { ALERT_TYPE } from '../shared/lib/names.ts';
 import type { Logger, Outbound, Sql } from '../shared/lib/ports.ts';
 import type { Variables } from '../shared/lib/settings.ts';
+import { unchecked } from '../shared/lib/standard-schema.ts';
 import { webClock, webIds, webOutbound, webRandom, webTimer } from '../shared/lib/web-ports.ts';
 import { createIsolateMetrics } from '../shared/stats/metrics.ts';
 import type { MetricsSource } from '../shared/stats/metrics.ts';
@@ -186,10 +189,20 @@ interface CoreParts {
 
 function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CoreParts): Runtime {
   const { sql, log, declared, hooks, timeLimit, outbound = webOutbound } = parts;
-  const { access, use = [] } = options;
+  const { access, onAlert, use = [] } = options;
   const variables: Variables = parts.env;
 
-  const jobs = [...options.jobs, testJob];
+  const jobs: Job[] = [...options.jobs, testJob];
+  if (onAlert)
+    jobs.push(
+      defineJob({
+        type: ALERT_TYPE,
+        schema: unchecked(),
+        run: async (job, ctx): Promise<void> => {
+          await onAlert((await loadAlerts()).toAlert(job, forDispatch), ctx);
+        },
+      }),
+    );
   checkTypes(jobs);
   const onError = options.onError ?? (isDevelopment(variables) ? logErrors(log) : undefined);
   const middleware = { enqueueHooks: pickEnqueueHooks(use, log), runHooks: pickChain(use, 'run') };
@@ -207,7 +220,11 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   const publisher = target?.createPublisher?.(parts.env, { ...ports, outbound });
   const forDispatch = {
     ...ports,
-    ...defined({ publisher, devToken: getDevToken(variables) }),
+    ...defined({
+      publisher,
+      watchProblems: onAlert && watchProblems,
+      devToken: getDevToken(variables),
+    }),
     mount: parts.mount,
     ids: webIds,
     config,
@@ -244,6 +261,12 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
       );
     },
   };
+}
+
+const loadAlerts = () => import('../shared/alerts/alerts.ts');
+
+async function watchProblems(deps: DispatchDeps, poll: PollFacts): Promise<number> {
+  return (await loadAlerts()).watchProblems(deps, poll);
 }
 
 /** Returns the platform's feed, which also tells this process's metrics of each change. Shared metrics hear of it from the host. */

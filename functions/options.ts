@@ -1,4 +1,5 @@
 import { configError } from '../shared/lib/settings.ts';
+import type { OnAlert } from '../shared/alerts/types.ts';
 import type { Env, OnError } from '../shared/jobs/context.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
 import type { EventRetention } from '../shared/lib/config.ts';
@@ -61,6 +62,8 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    * `leasehold dev` shows the error in your terminal.
    */
   readonly onError?: OnError;
+  /** Called once when a problem begins, such as a failing queue, and once when it is over. It runs as a job, so it is retried. */
+  readonly onAlert?: OnAlert;
   /** Your own logger, such as `console`. It gets all events. Default: only problems, as lines of JSON on the console. */
   readonly logger?: Logger;
   /**
@@ -85,6 +88,7 @@ const NAMES: Readonly<Record<keyof LeaseholdOptions, true>> = {
   access: true,
   watchOrigins: true,
   onError: true,
+  onAlert: true,
   logger: true,
   use: true,
 };
@@ -112,6 +116,8 @@ export function checkOptionNames(options: LeaseholdOptions, ofHost: readonly str
     throw configError([
       { path: 'watchOrigins', message: "takes a list such as ['https://app.example.com']" },
     ]);
+  if (options.onAlert && typeof options.onAlert !== 'function')
+    throw configError([{ path: 'onAlert', message: 'must be a function' }]);
   const known = [...Object.keys(NAMES), ...ofHost];
   const path = Object.keys(options).find((name) => !known.includes(name));
   if (path === undefined) return;

@@ -806,6 +806,24 @@ create table leasehold.upkeep_runs (
   taken_at timestamptz not null
 );
 
+-- What onAlert was told about each problem. See leasehold.record_alerts.
+create table leasehold.alerts (
+  kind text collate "C" not null,
+  -- Empty for a problem without a queue.
+  queue text collate "C" not null,
+  -- The entry of leasehold.problems, as it was at fired_at.
+  problem jsonb not null,
+  fired_at timestamptz,
+  -- What its latest job says, and when that was added.
+  status text not null default 'resolved'
+    constraint alert_status_is_known check (status in ('firing', 'resolved')),
+  sent_at timestamptz,
+  -- Since when the problem is gone, and how long it must stay so.
+  gone_at timestamptz,
+  quiet_for interval,
+  primary key (kind, queue)
+);
+
 -- Workers that a dispatcher has launched, and that have not claimed yet. See leasehold.add_launches.
 create table leasehold.launches (
   id uuid primary key,

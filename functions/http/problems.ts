@@ -167,6 +167,11 @@ export const PROBLEMS: Readonly<Record<ErrorCode, ProblemKind>> = {
     remedy:
       'Connect again after the time in Retry-After. GET /v1/events has the events that you miss meanwhile.',
   },
+  work_stalled: {
+    status: 503,
+    title: 'Work stands still',
+    remedy: 'Open the board, or run "npx leasehold status".',
+  },
   database_unavailable: {
     status: 503,
     title: 'The database cannot be reached',

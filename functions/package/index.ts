@@ -43,6 +43,7 @@ export type {
   OnDead,
 } from '../../shared/jobs/on-end.ts';
 export type { OnError } from '../../shared/jobs/context.ts';
+export type { Alert, OnAlert } from '../../shared/alerts/types.ts';
 export type { AddingJob } from '../../shared/jobs/middleware.ts';
 export { unchecked } from '../../shared/lib/standard-schema.ts';
 export type { StandardSchema } from '../../shared/lib/standard-schema.ts';

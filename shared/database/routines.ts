@@ -92,6 +92,7 @@ export interface Routines {
   read_logs: { args: { job_id: string | null; after?: number | null | undefined }; row: { read_logs: unknown } };
   read_stats: { args: { step_seconds: number | null; from: string | null; steps: number | null; queues: unknown; type: string | null; by_type: boolean | null }; row: { step: number; name: string; done: string; retried: string; dead: string; waits: string; runs: string } };
   reap: { args: { queue: string | null; limit: number | null; actor: string | null }; row: { reap: number } };
+  record_alerts: { args: { report: unknown }; row: { has_due: boolean; check_at: Date } };
   release: { args: { job_id: string | null; owner: string | null; fencing_token: string | number | null; reason?: string | null | undefined }; row: { outcome: string; run_at: Date } };
   renew_shard: { args: { shard: number | null; owner: string | null; fencing_token: string | number | null; lease_seconds?: number | null | undefined }; row: { outcome: string; leased_until: Date } };
   replay_events: { args: { event_ids: unknown; reason: string | null; actor: string | null }; row: { event_id: string; outcome: string } };
@@ -214,6 +215,7 @@ export const PARAMETERS = {
   read_logs: 'job_id after',
   read_stats: 'step_seconds from steps queues* type by_type',
   reap: 'queue limit actor',
+  record_alerts: 'report*',
   release: 'job_id owner fencing_token reason',
   renew_shard: 'shard owner fencing_token lease_seconds',
   replay_events: 'event_ids* reason actor',

@@ -1,6 +1,6 @@
 import * as z from 'zod';
 
-import { requireAllQueues, requireQueue } from '../api/access.ts';
+import { allowsQueue, requireAllQueues, requireQueue } from '../api/access.ts';
 import {
   count,
   instant,
@@ -18,7 +18,10 @@ import { waitAtMost } from '../lib/async.ts';
 import { defined } from '../lib/collections.ts';
 import { ERROR_CODES, errorFields, LeaseholdError } from '../lib/errors.ts';
 import { MAX_DELAY_SECONDS, MAX_WAKE_QUEUES, REPORT_MARGIN_MS } from '../lib/limits.ts';
+import { ALERT_TYPE } from '../lib/names.ts';
 import { stating } from '../lib/parse.ts';
+import { describeProblem, readProblems } from '../stats/problems.ts';
+import type { Problem } from '../stats/problems.ts';
 import type { DispatchDeps } from './platform.ts';
 import { runRelay, runWork } from './tasks.ts';
 
@@ -154,17 +157,20 @@ export const SERVICE_API = {
       route: 'GET /v1/ready',
       summary: 'Check that the service is ready',
       description:
-        'Checks that the database responds and that its schema fits the code. Each call wakes a sleeping database.',
+        'Checks that the database responds and that its schema fits the code. With `check=work`, it also fails while work stands still in any queue: use that for a monitor, not for a load balancer. The response names only queues that the token may use. Each call wakes a sleeping database.',
       access: 'read',
       queueCheck: 'none',
       database: false, // the handler checks the schema itself
       responses: { 200: { description: 'The service is ready.', body: ready } },
-      errors: DATABASE_ERRORS,
+      query: z.strictObject({ check: z.enum(['work'], stating('must be "work"')).optional() }),
+      errors: [...DATABASE_ERRORS, 'work_stalled'],
     },
-    async (_, { log, timer, sql }) => {
+    async ({ check }, call) => {
+      const { log, timer, sql } = call;
       const checked = await waitAtMost(timer, READY_TIMEOUT_MS, async (signal) => {
         const { version } = await checkSchema(sql, { signal });
         const lastTickAt = await callValue(sql, 'last_upkeep', { name: 'tick' }, { signal });
+        if (check === 'work') await checkWork(call);
         return { version, lastTickAt };
       });
       if (checked.kind !== 'value') {
@@ -305,6 +311,28 @@ export const SERVICE_API = {
 /** Shorter than the usual time-out of a probe. A cold database may need more than one probe. */
 const READY_TIMEOUT_MS = 8000;
 const READY_RETRY_SECONDS = 5;
+
+/** These can wait for a person for days. A monitor that is red for so long would hide the next outage. */
+const LASTING = new Set<Problem['kind']>([
+  'quarantined',
+  'dead',
+  'dead_children',
+  'blocked_key',
+  'unanswered',
+]);
+
+/** @throws {LeaseholdError} `work_stalled`, also if alerts don't get through; `database_unavailable` */
+async function checkWork(call: Call): Promise<void> {
+  const report = await readProblems(call.sql);
+  if (report.databases_left_out?.length) throw notReady(undefined);
+  const stalled = report.problems.filter(
+    ({ kind, queue }) => !LASTING.has(kind) || queue === ALERT_TYPE,
+  );
+  if (stalled.length === 0) return;
+  const named = stalled.find(({ queue }) => allowsQueue(call, queue ?? ''));
+  const message = named ? describeProblem(named, Date.parse(report.at)) : 'Work stands still';
+  throw new LeaseholdError('work_stalled', `${message}.`);
+}
 
 /** Says why a worker has taken no job. */
 function explainIdle({ clock, handlers, platform }: DispatchDeps, queue: string) {

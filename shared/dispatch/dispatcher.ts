@@ -27,6 +27,7 @@ import { inParallel, pause, waitAtMost, waitFields } from '../lib/async.ts';
 import { groupBy, weightedOrder } from '../lib/collections.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import {
+  ALERT_CHECK_MS,
   DEFAULT_MAX_CONCURRENCY,
   MAX_POKED_WORKERS,
   MAX_POKES_PER_COMMIT,
@@ -67,7 +68,15 @@ export function createDispatchState(): DispatchState {
 /** What the wake-ups after a commit need. They don't use the database. */
 export type WakeDeps = Pick<
   DispatchDeps,
-  'clock' | 'timer' | 'log' | 'config' | 'handlers' | 'platform' | 'dispatcher' | 'publisher'
+  | 'clock'
+  | 'timer'
+  | 'log'
+  | 'config'
+  | 'handlers'
+  | 'platform'
+  | 'dispatcher'
+  | 'publisher'
+  | 'watchProblems'
 >;
 
 /**
@@ -77,7 +86,7 @@ export type WakeDeps = Pick<
  * @example afterCommit(deps, { queues: ['emails'] });
  */
 export function afterCommit(deps: WakeDeps, changed: Changed): void {
-  const { clock, config, handlers, log, platform } = deps;
+  const { clock, config, dispatcher, handlers, log, platform } = deps;
   const now = clock.now();
   const isOurs = (queue: string): boolean =>
     handlers.serves(queue) || platform.forward !== undefined;
@@ -100,6 +109,12 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
     if (due.length > 0 || time < Infinity || relay)
       platform.waitUntil(platform.forward({ queues: due, time, relay }));
     return;
+  }
+
+  // Any commit can begin or end a problem, also in a queue whose jobs run elsewhere. The timer of a process keeps no time.
+  if (deps.watchProblems && (platform.worker || now >= (dispatcher.alertAlarmAt ?? 0))) {
+    dispatcher.alertAlarmAt = now + ALERT_CHECK_MS;
+    platform.waitUntil(setClock(deps, dispatcher.alertAlarmAt, true));
   }
 
   const slots = getSlots(deps);
@@ -170,9 +185,14 @@ export async function wake(deps: DispatchDeps, signal?: AbortSignal): Promise<vo
  * dispatches. In a database of another environment, it only logs that. Ticks may overlap, come late and stop anywhere.
  *
  * @param signal stops after the current transaction
+ * @param onPolled called when the database has said what is due. The tick may go on for long after that
  * @throws {Error} if the database or the clock fails. The caller should try again
  */
-export async function tick(deps: DispatchDeps, signal?: AbortSignal): Promise<void> {
+export async function tick(
+  deps: DispatchDeps,
+  signal?: AbortSignal,
+  onPolled?: () => void,
+): Promise<void> {
   const { clock, dispatcher, platform, log } = deps;
   await ensureSchema(deps.sql, deps.schema);
   try {
@@ -197,7 +217,9 @@ export async function tick(deps: DispatchDeps, signal?: AbortSignal): Promise<vo
     () => false,
   );
   platform.waitUntil(runUpkeep(deps, isHealthy));
-  await dispatch(deps, signal, await polling);
+  const poll = await polling;
+  onPolled?.();
+  await dispatch(deps, signal, poll);
   await declaring;
 }
 
@@ -296,7 +318,11 @@ async function readPoll(deps: DispatchDeps): Promise<Poll> {
   if (hasGrown || work.woken || (isBusy && !dispatcher.wasBusy)) dispatcher.changedAt = clock.now();
   dispatcher.logEnd = work.log_end ?? null;
   dispatcher.wasBusy = isBusy;
-  const nextAt = Math.min(toLocal(work.next_at), isRelayDue ? Infinity : toLocal(work.outbox_at));
+  const nextAt = Math.min(
+    toLocal(work.next_at),
+    isRelayDue ? Infinity : toLocal(work.outbox_at),
+    (await deps.watchProblems?.(deps, work)) ?? Infinity,
+  );
   return { ...work, ours, isRelayDue, isBusy, nextAt };
 }
 

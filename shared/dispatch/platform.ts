@@ -117,6 +117,15 @@ export type DueQueue = {
   readonly delivery: Delivery;
 };
 
+/** What the alerts need of a poll. */
+export interface PollFacts {
+  readonly queues: readonly DueQueue[];
+  readonly now: Date;
+  readonly log_end?: string | null;
+  readonly outbox_at?: Date | null;
+  readonly is_schedule_due?: boolean;
+}
+
 /** What the dispatcher and its tasks need. */
 export interface DispatchDeps extends WaitPorts, Pick<TokenDeps, 'devToken' | 'mount'> {
   readonly sql: Sql;
@@ -131,6 +140,8 @@ export interface DispatchDeps extends WaitPorts, Pick<TokenDeps, 'devToken' | 'm
   /** Sends the requests of handlers. */
   readonly outbound: Outbound;
   readonly declared?: Declared;
+  /** Only with `onAlert`. Each poll calls it, and learns the latest time for the next one (`shared/alerts/`). */
+  readonly watchProblems?: (deps: DispatchDeps, poll: PollFacts) => Promise<number>;
   /** The database must belong to this environment, or to none. Undefined: it is not checked. */
   readonly environment?: string;
   /** Where the relay publishes events of the outbox. Undefined: this deployment publishes none. */
@@ -154,6 +165,10 @@ export interface DispatchState {
   /** The shortest pause after the latest poll. */
   minPauseMs?: number;
   relayedAt: number;
+  /** The latest check for problems, with what its poll saw; the next one; and when an alert last got a worker of its own. */
+  alerts?: { checkedAt: number; activity: string; nextAt: number; pushedAt: number };
+  /** When the clock rings for a check, after a commit of this process. */
+  alertAlarmAt?: number;
   /** The poked workers that count against `MAX_POKED_WORKERS`, and until when. `isRunning`: in this process. */
   pokes: { until: number; isRunning?: true }[];
 }

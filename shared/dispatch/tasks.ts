@@ -4,6 +4,7 @@ import { ensureSchema, reportMismatch } from '../database/schema.ts';
 import { reportUnlisted } from '../jobs/registry.ts';
 import { errorFields } from '../lib/errors.ts';
 import { MAX_WAKE_QUEUES, PUBLISH_ATTEMPTS, RELAY_LEASE_SECONDS } from '../lib/limits.ts';
+import { ALERT_TYPE } from '../lib/names.ts';
 import type { RelayReport } from '../outbox/relay.ts';
 import { guardedFetch } from '../worker/guarded-fetch.ts';
 import { Invocation } from '../worker/invocation.ts';
@@ -178,12 +179,14 @@ function createStore(deps: DispatchDeps, options: SqlWorkerOptions): Store {
       const isBatch = deps.handlers.getQueue(request.queue)?.jobsPerCall !== undefined;
       const worker_id = invocationId ?? (isBatch ? request.claim_id : undefined);
       const { maxConcurrency } = deps.config;
-      const slots = maxConcurrency !== undefined && {
-        max_concurrency: maxConcurrency,
-        served: deps.handlers.queues,
-        // The dispatcher shares scarce slots. Otherwise the pokes of a busy queue would take each one first.
-        spare_only: invocationId !== undefined && launchId === undefined,
-      };
+      // An alert may be about the jobs that hold all slots.
+      const slots = maxConcurrency !== undefined &&
+        request.queue !== ALERT_TYPE && {
+          max_concurrency: maxConcurrency,
+          served: deps.handlers.queues,
+          // The dispatcher shares scarce slots. Otherwise the pokes of a busy queue would take each one first.
+          spare_only: invocationId !== undefined && launchId === undefined,
+        };
       const args = { ...request, ...slots, owner, environment, worker_id, launch_id: launchId };
       const sentAt = clock.now();
       launchId = undefined;

@@ -72,7 +72,6 @@ import type { EnqueuedJob } from './enqueue.ts';
 import { PRIORITIES } from './options.ts';
 import type { NewJob } from './options.ts';
 import { applyDefinition } from './payload.ts';
-import { testJob } from './registry.ts';
 import {
   countMessages,
   job,
@@ -398,7 +397,7 @@ export const JOB_API = {
     async (_input, call) => ({
       body: {
         types: call.handlers.jobs
-          .filter((job) => job !== testJob && allowsQueue(call, job.queue))
+          .filter((job) => !job.type.startsWith('leasehold.') && allowsQueue(call, job.queue))
           .map(({ type, queue }) => ({ type, queue }))
           .toSorted((one, other) => (one.type < other.type ? -1 : 1)),
       },

@@ -35,7 +35,7 @@ export const CORE_SETTINGS = {
       `must be at least ${MIN_AUTH_SECRET_BYTES} bytes`,
     ).optional(),
   ],
-  /** The public address of Leasehold in this app. Only `ctx.signalUrl` needs it, and checks it. */
+  /** The public address of Leasehold in this app. Alerts link to it. `ctx.signalUrl` needs it, and checks it. */
   url: ['LEASEHOLD_URL', textSetting(() => true, 'must be text').optional()],
   /** The shortest pause between two writes of a job's output. Undefined: that of each kind of output. */
   outputIntervalMs: ['LEASEHOLD_OUTPUT_INTERVAL_MS', integerSetting(100, 60_000).optional()],

@@ -51,6 +51,7 @@ export const ERROR_CODES = [
   'idempotency_key_reused',
   'rate_limited',
   'feed_full',
+  'work_stalled',
   'database_unavailable',
   'database_error',
   'response_too_large',

@@ -229,3 +229,6 @@ export const OVERHEAD_SECONDS = 5;
 
 /** How many handlers a process runs at the same time, unless the app sets a number. */
 export const DEFAULT_CONCURRENCY = 10;
+
+/** With `onAlert`, a process checks for problems this often while something happens. */
+export const ALERT_CHECK_MS = 60_000;

@@ -61,3 +61,6 @@ export type RouteScope = Scope | 'wake';
 export function effectiveScopes(granted: readonly string[]): ReadonlySet<string> {
   return new Set(granted.includes('operate') ? [...granted, 'read'] : granted);
 }
+
+/** The type and the queue of the jobs that call `onAlert`. */
+export const ALERT_TYPE = 'leasehold.alert';

@@ -418,6 +418,24 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       },
     );
 
+    test('O.12: onAlert hears of a dead job', async () => {
+      const shop = await deploy({ alerts: true });
+      const job = { type: 'email.send', options: { maxAttempts: 1 } } as const;
+      const dead = await shop.add({ ...job, name: 'failed', ms: 0, failures: 1 });
+      await expect
+        .poll(() => shop.select('select 1 from leasehold.dead_jobs'), PATIENCE)
+        .toEqual([1]);
+      // A process checks once a minute, and a new one at once.
+      await shop.host.kill();
+      const countRuns = async (): Promise<number> => {
+        await shop.api.call('POST', '/v1/wake');
+        return shop.observer.runs('firing/dead').length;
+      };
+      await expect.poll(countRuns, { ...PATIENCE, interval: 1000 }).toBeGreaterThan(0);
+      await shop.api.call('POST', '/v1/dead-jobs/discard', { job_ids: dead, reason: 'seen' });
+      await shop.finish();
+    });
+
     test('W.5 S3.3: the job also runs again if the worker dies before it hears of its claim', async () => {
       const shop = await deploy(shortLeases);
       const claimed = shop.proxy.holdResponse('unheard');

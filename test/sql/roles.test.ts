@@ -146,6 +146,7 @@ const SERVICE = [
   'free_keys',
   'acknowledge_events',
   'begin_upkeep',
+  'record_alerts',
   'wake_parents',
 ];
 

@@ -45,7 +45,7 @@ interface FunctionSettings {
 
 interface FunctionHost {
   readonly platform: (config: Config) => Partial<Platform>;
-  /** Serves the cron, and the app's own requests. It responds with 202 at once, or with 401. */
+  /** Serves the cron, and the app's own requests. It responds with 202 or 401. The cron gets 503 if its tick cannot poll. */
   readonly serveCron: (request: Request) => Promise<Response>;
   /** Serves a delivery of the queue. Without the secret, the queue is not used. */
   readonly serveQueue: (request: Request) => Promise<Response>;
@@ -155,7 +155,11 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
   };
 
   /** Never rejects. */
-  const run = async (invocation: Invocation, message: Message): Promise<void> => {
+  const run = async (
+    invocation: Invocation,
+    message: Message,
+    onPolled?: () => void,
+  ): Promise<void> => {
     const current = await invocations.run(invocation, deps);
     const { platform, handlers } = current;
     if (message.task === 'work') {
@@ -171,7 +175,11 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
     // The dispatcher leaves halfway, because it may have to run its workers here.
     const deadline = (): number => invocation.halfway + 2 * REPORT_MARGIN_MS;
     try {
-      await (task === 'tick' ? tick : wake)({ ...current, platform: { ...platform, deadline } });
+      await (task === 'tick' ? tick : wake)(
+        { ...current, platform: { ...platform, deadline } },
+        undefined,
+        onPolled,
+      );
     } catch (error) {
       log.error('poll_failed', errorFields(error));
       await setClock(current, webClock.now() + invocation.stayMs + RETRY_MS);
@@ -236,9 +244,19 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
       const invocation = open(true);
       await invocations.run(invocation, deps); // Wrong settings fail the request.
       // A process whose time counts from its start may be too old. The next wake-up finds the work again.
-      if (webClock.now() <= invocation.halfway)
-        keepAlive(track(invocation, run(invocation, parseMessage(body) ?? { task: 'tick' })));
-      return new Response(null, { status: 202 });
+      if (webClock.now() > invocation.halfway) return new Response(null, { status: 202 });
+      const message = parseMessage(body) ?? { task: 'tick' };
+      const status = await new Promise<number>((respond) => {
+        const running = run(invocation, message, () => respond(202));
+        keepAlive(
+          track(
+            invocation,
+            running.finally(() => respond(503)),
+          ),
+        );
+        if (message.task !== 'tick') respond(202);
+      });
+      return new Response(null, { status });
     },
     serveQueue: async (request) => {
       if (queue === undefined) return new Response('Not found', { status: 404 });

@@ -27,6 +27,7 @@ export const QUEUE_TABLES = {
   stats: 'queue = any ($1)',
   worker_stats: 'queue = any ($1)',
   queue_events: 'queue = any ($1)',
+  alerts: `'leasehold.alert' = any ($1)`,
   queues: 'name = any ($1)',
 };
 

@@ -10,13 +10,15 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { AskPerson, defineJob, unchecked } from 'leasehold';
-import type { Duration, Enqueue, Enqueued, EnqueueOptions } from 'leasehold';
+import type { Alert, Duration, Enqueue, Enqueued, EnqueueOptions } from 'leasehold';
 import type { HandlerJob, Job, JobContext, JobRequest, Schedules } from 'leasehold';
 
 /** The variable `SHOP_SETTINGS`, as JSON. */
 export interface ShopSettings {
   readonly maxConcurrency?: number;
   readonly jobsPerInvocation?: number;
+  /** Whether the observer hears of alerts, as `<status>/<kind>`. */
+  readonly alerts?: boolean;
   /** The `lease` of all jobs. */
   readonly lease?: Duration;
   /** The `timeout` of `video.export`. Without it, that job declares none. */
@@ -141,6 +143,10 @@ export function createShop(
       } as const,
       ...(maxConcurrency === undefined ? {} : { maxConcurrency }),
       ...(jobsPerInvocation === undefined ? {} : { jobsPerInvocation }),
+      ...(settings.alerts && {
+        onAlert: ({ status, kind }: Alert, ctx: JobContext) =>
+          work({ name: `${status}/${kind}`, ms: 0 }, 1, ctx),
+      }),
       ...settings.options,
     },
     /** Serves `POST /jobs`. Any other request gets a greeting, and does not touch Leasehold. */

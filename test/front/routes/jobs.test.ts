@@ -224,6 +224,17 @@ withFront('X.1 jobs in two databases', () => {
     expect([await hold(other), await hold(one)]).toEqual([[true], [false]]);
   });
 
+  test('X.1 the front records an alert once', async () => {
+    const problems = [{ kind: 'dead', queue: 'in-second' }];
+    const report = { at: new Date().toISOString(), problems };
+    await callSql(cluster.front.sql, 'record_alerts', { report });
+    await callSql(cluster.front.sql, 'record_alerts', { report });
+    const added = await cluster.home.pool.query(
+      `select from leasehold.jobs where type = 'leasehold.alert'`,
+    );
+    expect(added.rowCount).toBe(1);
+  });
+
   test('X.1 a stale connection does not fail the first call', async () => {
     await withClient(cluster.front.pgUrl, async (client) => {
       await client.query(`select leasehold.has_due('in-second')`);

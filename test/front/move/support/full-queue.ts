@@ -52,6 +52,7 @@ export async function rowsOf(database: TestDatabase): Promise<Record<string, str
   };
   const rows: Record<string, string[]> = {};
   for (const table of Object.keys({ ...JOB_TABLES, ...QUEUE_TABLES })) {
+    if (table === 'alerts') continue; // It moves only with the queue of the alerts.
     const query = special[table] ?? `table leasehold.${table}`;
     rows[table] = await valueOf(database, `array(select r::text from (${query}) r order by 1)`);
   }

@@ -1,0 +1,93 @@
+-- leasehold.record_alerts: compares the current problems with the table alerts, and adds a job of the type leasehold.alert for
+-- those that have begun or ended. Rows and jobs commit together, so each change gets one job, whoever calls and how often.
+--
+--   p_report  the result of leasehold.problems(). The caller passes it on, because behind a front it covers all databases
+--
+-- - A problem has ended when it was gone for 2 minutes. Each time that it returns within an hour of its end, it must be gone
+--   four times as long, up to an hour.
+-- - Problems of one kind share a job. Each kind gets at most one job for begins and one for ends in 2 minutes.
+-- - The queue of the alerts raises none, a report that lacks a database ends none, and an outdated report changes nothing.
+--
+-- Returns whether such a job needs a worker, and when to call again even if nothing happens; null: never.
+-- Example: select * from leasehold.record_alerts(leasehold.problems());
+create or replace function leasehold.record_alerts(p_report jsonb)
+returns table (has_due boolean, check_at timestamptz)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+  v_at constant timestamptz := p_report ->> 'at';
+  v_gap constant interval := '2 minutes';
+  v_is_partial constant boolean := p_report -> 'databases_left_out' -> 0 is not null;
+  v_has_added boolean := false;
+  r record;
+begin
+  if v_at is null or jsonb_typeof(p_report -> 'problems') is distinct from 'array' then
+    raise exception using errcode = 'LH001', message = 'report: give the result of leasehold.problems()';
+  end if;
+  check_at := least((p_report ->> 'check_at')::timestamptz, case when v_is_partial then v_at + v_gap end);
+  -- This row is also the lock.
+  insert into leasehold.upkeep_runs as t (name, taken_at) values ('alerts', v_at)
+  on conflict (name) do update set taken_at = v_at where t.taken_at <= v_at;
+
+  if found then
+    delete from leasehold.alerts a where a.status = 'resolved' and coalesce(a.sent_at < v_at - interval '1 hour', a.gone_at is not null);
+    with seen as (
+      select p ->> 'kind' as kind, coalesce(p ->> 'queue', '') as queue, p as problem
+      from jsonb_array_elements(p_report -> 'problems') p
+      where p ->> 'queue' is distinct from 'leasehold.alert'
+    ), gone as (
+      update leasehold.alerts a set gone_at = v_at
+      where a.gone_at is null and not v_is_partial and (a.kind, a.queue) not in (select s.kind, s.queue from seen s)
+    )
+    insert into leasehold.alerts as a (kind, queue, problem)
+    select s.kind, s.queue, s.problem from seen s
+    on conflict (kind, queue) do update
+    set gone_at = null, problem = case a.status when 'firing' then a.problem else excluded.problem end
+    where a.gone_at is not null or a.status = 'resolved';
+
+    for r in
+      select c.kind, c.status, (array_agg(c.queue order by c.queue))[:500] as queues
+      from leasehold.pending_alerts(v_gap) c
+      where c.send_at <= v_at and (c.status = 'firing' or not v_is_partial)
+      group by c.kind, c.status
+      order by c.status, c.kind
+    loop
+      update leasehold.alerts a
+      set status = r.status, sent_at = v_at, fired_at = case r.status when 'firing' then v_at else a.fired_at end,
+        quiet_for = case r.status when 'firing' then least(coalesce(a.quiet_for * 4, v_gap), interval '1 hour') else a.quiet_for end
+      where a.kind = r.kind and a.queue = any (r.queues);
+      -- With "declared", the queue fits even above the limit of queues. One key keeps the order, so retries must not take long.
+      insert into leasehold.queues (name, declared, key_after_death, max_attempts, backoff_max_ms)
+      values ('leasehold.alert', '{}', 'continue', 30, 300000)
+      on conflict do nothing;
+      perform leasehold.enqueue(leasehold.new_job_id(), 'leasehold.alert', 'leasehold.alert',
+        jsonb_build_object('status', r.status, 'queues', array_remove(r.queues, ''), 'problem', a.problem, 'fired_at', leasehold.iso(a.fired_at)),
+        p_actor => 'dispatcher', p_ordering_key => 'alerts')
+      from leasehold.alerts a
+      where a.kind = r.kind and a.queue = r.queues[1];
+      v_has_added := true;
+    end loop;
+  end if;
+  check_at := least(check_at, (select min(c.send_at) from leasehold.pending_alerts(v_gap) c));
+  -- Also after a lost response, or if the caller that added the job has crashed.
+  has_due := v_has_added or leasehold.has_due('leasehold.alert');
+  return next;
+end
+$$;
+comment on function leasehold.record_alerts is 'roles: service; front: queue of ''leasehold.alert''';
+
+-- leasehold.pending_alerts: the begins and ends that have no job yet, and when they may get one. Internal.
+create or replace function leasehold.pending_alerts(p_gap interval)
+returns table (kind text, queue text, status text, send_at timestamptz)
+language sql
+stable
+as $$
+  select a.kind, a.queue, case a.status when 'firing' then 'resolved' else 'firing' end,
+    greatest(a.gone_at + a.quiet_for, latest.sent_at + p_gap, 'epoch')
+  from leasehold.alerts a
+  left join (select b.kind, b.status, max(b.sent_at) as sent_at from leasehold.alerts b group by 1, 2) latest
+    on latest.kind = a.kind and latest.status <> a.status
+  where (a.status = 'firing') = (a.gone_at is not null)
+$$;

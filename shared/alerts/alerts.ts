@@ -1,0 +1,98 @@
+/**
+ * `onAlert`: tells the app when a problem begins, and when it is over. Only an app with that option loads this file.
+ *
+ * 1. Each poll of the dispatcher calls `watchProblems`. Once a minute, that reads the problems, in the background.
+ * 2. `leasehold.record_alerts` compares them with what the app was told, and adds a job for each change.
+ * 3. A worker runs that job like any other. `toAlert` turns its payload into what `onAlert` gets.
+ *
+ * The clock is set only if something has happened since the last check, or if time alone can change a problem. So an idle
+ * database sleeps, also with a problem that lasts.
+ */
+import { callRow } from '../database/call-sql.ts';
+import { setClock } from '../dispatch/dispatcher.ts';
+import type { DispatchDeps, PollFacts } from '../dispatch/platform.ts';
+import { runTask } from '../dispatch/tasks.ts';
+import { errorFields } from '../lib/errors.ts';
+import { ALERT_CHECK_MS } from '../lib/limits.ts';
+import { ALERT_TYPE } from '../lib/names.ts';
+import { describeProblem, readProblems, toBoardPath } from '../stats/problems.ts';
+import type { Problem } from '../stats/problems.ts';
+import type { Alert } from './types.ts';
+
+/** The shortest pause between two checks of one process. */
+const MIN_CHECK_MS = 15_000;
+/** An alert that has waited this long for a slot gets a worker of its own. */
+const SLOT_WAIT_MS = 10_000;
+/** A message names this many further queues. */
+const MAX_NAMED = 5;
+
+/** Starts a check if one is due. Returns when the dispatcher must poll again for the next one, in local milliseconds. */
+export function watchProblems(deps: DispatchDeps, poll: PollFacts): number {
+  const { clock, dispatcher, platform } = deps;
+  const now = clock.now();
+  const state = (dispatcher.alerts ??= { checkedAt: 0, nextAt: 0, pushedAt: 0, activity: '' });
+
+  // The problem may be that long jobs hold all slots.
+  const waiting = poll.queues.find(({ queue, startable }) => queue === ALERT_TYPE && startable > 0);
+  const waitedMs = Number(poll.now) - Number(waiting?.oldest_due_at ?? poll.now);
+  if (Math.min(waitedMs, now - state.pushedAt) >= SLOT_WAIT_MS) {
+    state.pushedAt = now;
+    const task = { task: 'work', queue: ALERT_TYPE } as const;
+    const starting = platform.worker ? runTask(deps, task) : platform.launch([task]);
+    platform.waitUntil(starting.catch((error: unknown) => logFailure(deps, error)));
+  }
+
+  const activity = JSON.stringify([poll.log_end, poll.outbox_at, poll.is_schedule_due]);
+  const dueAt = Math.min(state.nextAt, state.checkedAt + ALERT_CHECK_MS);
+  if (now < dueAt) return activity === state.activity ? state.nextAt : dueAt;
+  Object.assign(state, { activity, checkedAt: now, nextAt: Infinity });
+  platform.waitUntil(check(deps, state));
+  return Infinity;
+}
+
+/** Records the problems, and sets the clock. Never rejects. */
+async function check(deps: DispatchDeps, state: { nextAt: number }): Promise<void> {
+  const { sql, clock } = deps;
+  try {
+    const report = await readProblems(sql);
+    const { has_due: hasDue, check_at: checkAt } = await callRow(sql, 'record_alerts', { report });
+    const inMs = checkAt ? checkAt.getTime() - Date.parse(report.at) + 1 : Infinity;
+    state.nextAt = clock.now() + Math.max(inMs, MIN_CHECK_MS);
+    if (hasDue) await setClock(deps, clock.now());
+  } catch (error) {
+    logFailure(deps, error);
+    state.nextAt = clock.now() + ALERT_CHECK_MS;
+  }
+  if (state.nextAt < Infinity) await setClock(deps, state.nextAt);
+}
+
+function logFailure({ log }: DispatchDeps, error: unknown): void {
+  log.error('maintenance_failed', { part: 'alerts', ...errorFields(error) });
+}
+
+/** What `leasehold.record_alerts` stores. `problem` is that of the first queue, as it was at `fired_at`. */
+interface Payload extends Pick<Alert, 'status' | 'queues'> {
+  readonly problem: Problem;
+  readonly fired_at: string;
+}
+
+/** Returns what `onAlert` gets for a job. */
+export function toAlert(
+  { id, payload }: { readonly id: string; readonly payload: unknown },
+  { config, mount }: Pick<DispatchDeps, 'config' | 'mount'>,
+): Alert {
+  const { status, queues, problem, fired_at: firedAt } = payload as Payload;
+  const others = queues.slice(1);
+  const rest = others.length > MAX_NAMED ? ` and ${others.length - MAX_NAMED} more` : '';
+  const also = others.length > 0 ? ` Also in ${others.slice(0, MAX_NAMED).join(', ')}${rest}.` : '';
+  const sentence = `${describeProblem(problem, Date.parse(firedAt))}.${also}`;
+  const board = (config.url ?? mount?.api ?? '').replace(/\/+$/, '') + (mount ? '' : '/board');
+  return {
+    id,
+    status,
+    kind: problem.kind,
+    queues,
+    message: status === 'firing' ? sentence : `Resolved: ${sentence}`,
+    url: others.length > 0 ? board : board + toBoardPath(problem),
+  };
+}

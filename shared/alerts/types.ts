@@ -1,0 +1,25 @@
+import type { JobContext } from '../jobs/context.ts';
+import type { Problem } from '../stats/problems.ts';
+
+/** A problem that has begun, or is over. */
+export interface Alert {
+  /** The id of the job that delivers it. A retry has the same, so use it as an idempotency key. */
+  readonly id: string;
+  /** Each kind and queue gets `firing` once, and then `resolved` once. */
+  readonly status: 'firing' | 'resolved';
+  /** The same name as in `leasehold status` and in the metrics. */
+  readonly kind: Problem['kind'];
+  /** The queues in which it has begun or ended together. Empty for the relay. */
+  readonly queues: readonly string[];
+  /** Plain text for a person. At the end, it is the text of the begin after "Resolved: ". */
+  readonly message: string;
+  /** The page of the board. Without `LEASEHOLD_URL`, it is only a path. */
+  readonly url: string;
+}
+
+/**
+ * Sends an alert to a person. If it throws, it is retried for about an hour, and later alerts wait for it.
+ *
+ * @example const onAlert: OnAlert = ({ message, url }) => page(`${message} ${url}`);
+ */
+export type OnAlert = (alert: Alert, ctx: JobContext) => unknown;

@@ -1,0 +1,219 @@
+/** `onAlert` in an app: retries, deployments, full slots, and the clock. Also what a monitor sees. */
+import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+
+import { createCore } from '../../functions/leasehold.ts';
+import type { Runtime } from '../../functions/leasehold.ts';
+import { defineJob, PermanentError } from '../../functions/package/index.ts';
+import type { Alert } from '../../functions/package/index.ts';
+import { leasehold } from '../../functions/package/node.ts';
+import { leasehold as serverless } from '../../functions/package/serverless.ts';
+import { createIdlePlatform } from '../../functions/resident.ts';
+import { wake } from '../../shared/dispatch/dispatcher.ts';
+import type { Platform } from '../../shared/dispatch/platform.ts';
+import { runTask } from '../../shared/dispatch/tasks.ts';
+import { LEASEHOLD_AUTH_SECRET, signToken } from '../routes/support/app-harness.ts';
+import { claimJob } from '../sql/support/lease-core.ts';
+import { advanceClock, shareClock } from '../support/clock.ts';
+import { createTestDatabase } from '../support/database.ts';
+import type { TestDatabase } from '../support/database.ts';
+import { RecordingLog } from '../unit/support/recording-log.ts';
+
+let db: TestDatabase;
+let told: string[];
+beforeEach(async () => {
+  vi.stubEnv('LEASEHOLD_AUTH_SECRET', LEASEHOLD_AUTH_SECRET);
+  db = await createTestDatabase();
+  await shareClock(db.pool);
+  told = [];
+});
+afterEach(() => db.drop());
+
+const plain = defineJob({ type: 'plain', run: () => undefined });
+const remote = defineJob({ type: 'remote' });
+const dying = defineJob({
+  type: 'dying',
+  run: () => Promise.reject(new PermanentError('no', 'No.')),
+});
+const onAlert = ({ status, kind }: Alert): void => void told.push(`${status} ${kind}`);
+const getOptions = () => ({
+  jobs: [plain, remote, dying],
+  database: db.pool,
+  logger: new RecordingLog(),
+});
+
+async function work(minutes: number, ...apps: { runDue(): Promise<unknown> }[]): Promise<void> {
+  for (let minute = 0; minute < minutes; minute += 1) {
+    await Promise.all(apps.map((app) => app.runDue()));
+    await advanceClock(db.pool, '1 min');
+  }
+}
+
+function monitor(
+  app: { fetch(request: Request): Promise<Response> },
+  token: string,
+  query = '?check=work',
+) {
+  const headers = { authorization: `Bearer ${token}` };
+  return app.fetch(new Request(`https://app.test/leasehold/v1/ready${query}`, { headers }));
+}
+
+/** An app on a host with one alarm, which forgets all times when it rings. With `isCold`, each ring has a new process. */
+function createSleeper(isCold: boolean, more = {}) {
+  const tasks: Promise<unknown>[] = [];
+  let alarm = 0;
+  const core = createCore(
+    { jobs: [plain, remote, dying], logger: new RecordingLog(), onAlert, ...more },
+    { options: [], mount: undefined, getInvocation: async () => ({ runtime, platform }) },
+  );
+  const start = () => core.createRuntime({ env: {}, sql: db.sql });
+  let runtime: Runtime = start();
+  const platform: Platform = {
+    ...createIdlePlatform(runtime, 'test'),
+    waitUntil: (task) => void tasks.push(task),
+    launch: async (all) =>
+      void tasks.push(...all.map((task) => runTask(runtime.createDeps(platform), task))),
+    wakeAt: async (time) => void (alarm = Math.min(alarm, time)),
+  };
+  /** Rings until the alarm is off. Returns the minutes that this took, or Infinity after 20 rings. */
+  const ringAll = async (): Promise<number> => {
+    const from = Date.now();
+    for (let rings = 0; rings < 20; rings += 1) {
+      while (tasks.length > 0) await tasks.shift();
+      if (alarm === Infinity) return (Date.now() - from) / 60_000;
+      await advanceClock(db.pool, Math.max(alarm - Date.now(), 0) + 1000);
+      alarm = Infinity;
+      if (isCold) runtime = start();
+      await wake(await core.getDeps());
+    }
+    return Infinity;
+  };
+  return { jobs: core.jobs, ringAll };
+}
+
+test.for(['warm', 'cold'])(
+  'O.12 the clock of a %s host rings for alerts, and then lets the database sleep',
+  async (mode) => {
+    const { jobs, ringAll } = createSleeper(mode === 'cold');
+    expect(await ringAll()).toBeLessThan(0.1);
+    await jobs.enqueue(plain);
+    expect(await ringAll()).toBeLessThan(1.5);
+    await advanceClock(db.pool, '1 hour');
+    const dead = await jobs.enqueue(dying);
+    expect(await ringAll()).toBeLessThan(10);
+    expect(told.splice(0)).toEqual(['firing dead']);
+    await jobs.discard(dead.id);
+    expect(await ringAll()).toBeLessThan(5);
+    expect(told.splice(0)).toEqual(['resolved dead']);
+    // No worker of this app is poked for it.
+    await jobs.enqueue(remote);
+    expect(await ringAll()).toBeLessThan(10);
+    expect(told).toEqual(['firing no_worker']);
+  },
+);
+
+test('O.12 a failing onAlert is retried in order, and only the monitor reports it', async () => {
+  let isDown = true;
+  const jobs = leasehold({
+    ...getOptions(),
+    onAlert: (alert) => {
+      if (isDown) throw new Error('The chat is down.');
+      onAlert(alert);
+    },
+  });
+  const { id } = await jobs.enqueue(dying);
+  await work(2, jobs);
+  await jobs.discard(id);
+  await work(10, jobs);
+  expect(await (await monitor(jobs, await signToken('read'))).text()).toContain('leasehold.alert');
+  isDown = false;
+  await work(8, jobs);
+  expect(told).toEqual(['firing dead', 'resolved dead']);
+});
+
+test('O.12 a rolling deploy tells each change once, and code without onAlert never checks', async () => {
+  const old = leasehold(getOptions());
+  const deploy = () => leasehold({ ...getOptions(), onAlert });
+  const { id } = await old.enqueue(dying);
+  await work(2, old);
+  expect((await db.pool.query('table leasehold.alerts')).rows).toEqual([]);
+  await work(2, old, deploy(), deploy());
+  await old.discard(id);
+  await work(4, old, deploy(), deploy());
+  expect(told).toEqual(['firing dead', 'resolved dead']);
+});
+
+test('O.12 in a process, an alert needs no free slot', async () => {
+  const [started, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const long = defineJob({
+    type: 'long',
+    lease: '10 min',
+    run: () => {
+      started.resolve();
+      return ended.promise;
+    },
+  });
+  const jobs = leasehold({ ...getOptions(), jobs: [long], maxConcurrency: 1, onAlert });
+  await jobs.enqueueAll([long.job(), long.job()]);
+  const running = await jobs.start();
+  try {
+    await started.promise;
+    await advanceClock(db.pool, '5 min');
+    await expect.poll(() => jobs.countJobs('leasehold.alert')).toMatchObject({ due: 1 });
+    await advanceClock(db.pool, '11 s');
+    await expect.poll(() => told).toEqual(['firing late']);
+  } finally {
+    ended.resolve();
+    await running.stop();
+  }
+});
+
+test('O.12 in a function, an alert needs no free slot', async () => {
+  const web = leasehold({ ...getOptions(), environment: 'production' });
+  await web.enqueue(dying);
+  await web.runDue();
+  await web.enqueue(plain);
+  await claimJob(db.sql, 'plain', 'busy', 600);
+  const beside: unknown[] = [];
+  const count = async () => beside.push(await web.countJobs('plain'));
+  await createSleeper(false, { maxConcurrency: 1, onAlert: count }).ringAll();
+  expect(beside).toMatchObject([{ running: 1 }]);
+});
+
+test('O.12 a monitor learns only the names that its token allows, and a stranger causes no query', async () => {
+  const jobs = leasehold(getOptions());
+  await jobs.enqueue(plain);
+  await advanceClock(db.pool, '5 min');
+  const connect = vi.spyOn(db.pool, 'connect');
+  expect((await monitor(jobs, 'forged')).status).toBe(401);
+  expect(connect).not.toHaveBeenCalled();
+  const token = await signToken('read', { queues: ['monitor'] });
+  expect(await (await monitor(jobs, token)).json()).toMatchObject({
+    status: 503,
+    code: 'work_stalled',
+    detail: 'Work stands still.',
+  });
+  expect(connect).toHaveBeenCalled();
+  expect((await monitor(jobs, token, '')).status).toBe(200);
+});
+
+test('O.12 the cron route fails while the database is down', async () => {
+  vi.stubEnv('CRON_SECRET', 'secret');
+  const tasks: Promise<unknown>[] = [];
+  const host = { waitUntil: (task: Promise<unknown>) => void tasks.push(task), maxDuration: 60 };
+  const jobs = serverless({ ...getOptions(), ...host, url: false });
+  const callCron = async (): Promise<number> => {
+    const headers = { authorization: 'Bearer secret' };
+    const { status } = await jobs.fetch(
+      new Request('https://app.test/leasehold/cron', { headers }),
+    );
+    for (const task of tasks) await task;
+    return status;
+  };
+  expect(await callCron()).toBe(202);
+  const connect = vi
+    .spyOn(db.pool, 'connect')
+    .mockRejectedValue(new Error('The database is down.'));
+  expect(await callCron()).toBe(503);
+  connect.mockRestore();
+  expect(await callCron()).toBe(202);
+});
