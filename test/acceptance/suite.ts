@@ -428,7 +428,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       // A process checks once a minute, and a new one at once.
       await shop.host.kill();
       const countRuns = async (): Promise<number> => {
-        await shop.api.call('POST', '/v1/wake');
+        await shop.api.send('POST', '/v1/wake');
         return shop.observer.runs('firing/dead').length;
       };
       await expect.poll(countRuns, { ...PATIENCE, interval: 1000 }).toBeGreaterThan(0);
