@@ -6,9 +6,12 @@ import { integer, jobId, queueName } from '../../shared/api/fields.ts';
 import { JOB_API } from '../../shared/jobs/api.ts';
 import { LEASE_API } from '../../shared/leases/api.ts';
 import { CLAIM_API } from '../../shared/leases/claims.ts';
+import type { JsonObject } from '../../shared/lib/json.ts';
 import { MAX_PAGE_SIZE } from '../../shared/lib/limits.ts';
 import { DEAD_JOB_API } from '../../shared/people/api.ts';
+import type { Overview } from '../../shared/queues/schemas.ts';
 import { STATS_API } from '../../shared/stats/api.ts';
+import { describeProblem, PROBLEM_ADVICE } from '../../shared/stats/problems.ts';
 import { STEP_API } from '../../shared/steps/api.ts';
 import { FIELD_NOTES } from '../http/openapi.ts';
 import {
@@ -85,6 +88,28 @@ const listQueues = tool({
   hints: READ_ONLY,
   input: z.strictObject({ limit, cursor }),
   request: (query) => toCallRequest('listQueues', query),
+});
+
+const listProblems = tool({
+  name: 'list_problems',
+  title: 'List problems',
+  description:
+    'Says where work does not get done, the worst first: failing job types, missing workers, missed schedules, dead jobs and more. ' +
+    'Start here when you are asked whether all is well. Returns `{problems}`, each with `kind`, `queue` and a `message` that says what to do.',
+  scope: 'read',
+  hints: READ_ONLY,
+  input: z.strictObject({}),
+  request: () => toCallRequest('readOverview', {}),
+  toResult(body) {
+    const { at, problems, databases_left_out } = body as Overview;
+    return {
+      problems: problems.map((problem) => ({
+        ...(problem as JsonObject),
+        message: `${describeProblem(problem, Date.parse(at))}. ${PROBLEM_ADVICE[problem.kind]}.`,
+      })),
+      ...(databases_left_out && { databases_left_out }),
+    };
+  },
 });
 
 const listJobs = tool({
@@ -344,6 +369,7 @@ const sendBack = tool({
 export const TOOLS: readonly Tool[] = [
   ...WORKER_TOOLS,
   enqueue,
+  listProblems,
   listQueues,
   listJobs,
   listErrors,

@@ -1,39 +1,20 @@
-# Alert rules for Prometheus, based on GET /metrics (docs/run/be-told-when-something-is-wrong.md). They look at age, not at the
-# number of jobs: a thousand jobs that start within a second are fine, but one job that has waited for an hour is not.
+# Alert rules for Prometheus, based on GET /metrics (docs/run/be-told-when-something-is-wrong.md). The first two pass on
+# the problems that the board names. The others warn before work suffers.
 groups:
   - name: leasehold
     rules:
-      - alert: LeaseholdQueueWaits
-        expr: leasehold_oldest_due_age_seconds > 300 unless on (job, instance, queue) leasehold_queue_paused == 1
-        for: 2m
+      - alert: LeaseholdWorkHeldUp
+        expr: leasehold_problem_age_seconds{kind!~"dead|unanswered"}
         labels: { severity: critical }
         annotations:
-          summary: 'Queue {{ $labels.queue }}: a job that is due has waited for {{ $value | humanizeDuration }}.'
-          description: >-
-            Workers do not take jobs, or not fast enough. Look at leasehold_transitions_per_second{type="claimed"}. If it is
-            zero, no worker runs or wakes up: check the last tick, and worker_start_failed in the log. Otherwise add workers, or raise
-            the limits of the queue.
-      - alert: LeaseholdExpiredLeaseWaits
-        expr: leasehold_oldest_expired_lease_age_seconds > 120 unless on (job, instance, queue) leasehold_queue_paused == 1
-        for: 2m
+          summary: '{{ or $labels.queue "Outbox" }}: {{ $labels.kind }} for {{ $value | humanizeDuration }}.'
+          description: Open the board, or run leasehold doctor. Both say what to do.
+      - alert: LeaseholdPersonNeeded
+        expr: leasehold_problem_age_seconds{kind=~"dead|unanswered"}
         labels: { severity: warning }
         annotations:
-          summary: 'Queue {{ $labels.queue }}: a job whose worker died has waited for {{ $value | humanizeDuration }}.'
-          description: The next worker should take it. Either no worker takes jobs from this queue, or a limit prevents it.
-      - alert: LeaseholdDeadJobWaits
-        expr: leasehold_oldest_dead_age_seconds > 86400
-        for: 10m
-        labels: { severity: warning }
-        annotations:
-          summary: 'Queue {{ $labels.queue }}: a job has been dead for {{ $value | humanizeDuration }}.'
-          description: Retry or discard it, on the board or with the command line.
-      - alert: LeaseholdEscalationWaits
-        expr: leasehold_oldest_escalated_age_seconds > 14400
-        for: 10m
-        labels: { severity: warning }
-        annotations:
-          summary: 'Queue {{ $labels.queue }}: a job that needs a person has waited for {{ $value | humanizeDuration }}.'
-          description: Complete it, send it back with a note, or discard it. You need the scope human.
+          summary: 'Queue {{ $labels.queue }}: a job has been {{ $labels.kind }} for {{ $value | humanizeDuration }}.'
+          description: Retry, answer or discard it on the board.
       - alert: LeaseholdClaimsLate
         expr: leasehold_claim_latency_seconds{quantile="0.95"} > 60
         for: 10m
@@ -79,7 +60,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $value }} queues have no metrics, so no other alert covers them.'
+          summary: '{{ $value }} queues have no metrics, apart from their problems.'
           description: >-
             GET /metrics shows at most 1,000 queues. Look for a producer that invents queue names (leasehold api list-queues).
             Delete empty queues, and lower max_queues in leasehold.deployment_limits.
@@ -97,20 +78,6 @@ groups:
         annotations:
           summary: 'The database uses {{ $value | humanizePercentage }} of its connections.'
           description: Use the pooled connection string, or raise max_connections.
-      - alert: LeaseholdEventsUnpublished
-        expr: leasehold_outbox_oldest_unpublished_age_seconds > 300
-        for: 2m
-        labels: { severity: critical }
-        annotations:
-          summary: 'An event of the outbox has been unpublished for {{ $value | humanizeDuration }}.'
-          description: Either the relay does not run, or the receiver of its events fails (docs/guides/send-events.md).
-      - alert: LeaseholdEventQuarantined
-        expr: leasehold_outbox_oldest_quarantined_age_seconds > 3600
-        for: 10m
-        labels: { severity: warning }
-        annotations:
-          summary: 'An event of the outbox has been in quarantine for {{ $value | humanizeDuration }}.'
-          description: Later events of the same aggregate wait for it. Replay it or skip it.
       - alert: LeaseholdTicksStopped
         expr: time() - leasehold_last_tick_timestamp_seconds > 10800
         for: 10m

@@ -297,20 +297,15 @@ function filterChanges(filter: QueueFilter, { events, jobs }: LogChanges): LogCh
   };
 }
 
-/** Removes the rows of queues that the viewer may not see. */
+/** Removes the rows and problems of queues that the viewer may not see. */
 function filterOverview(filter: QueueFilter, overview: JsonObject): JsonObject {
-  const { queues } = overview;
-  if (!Array.isArray(queues)) return overview;
+  const only = (rows: JsonValue | undefined, field: string): JsonObject[] =>
+    ((rows ?? []) as JsonObject[]).filter((row) => filter.shows(row[field] as string | null));
   return {
     ...overview,
-    queues: queues.filter((row: JsonValue) => filter.shows(getQueueName(row))),
+    queues: only(overview['queues'], 'name'),
+    problems: only(overview['problems'], 'queue'),
   };
-}
-
-function getQueueName(row: JsonValue): string | null {
-  if (typeof row !== 'object' || row === null || Array.isArray(row)) return null;
-  const { name } = row as JsonObject;
-  return typeof name === 'string' ? name : null;
 }
 
 const ENCODER = new TextEncoder();

@@ -17,6 +17,7 @@ import {
 import { waitReason } from '../jobs/schemas.ts';
 import { MAX_REASON_CHARS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
+import { PROBLEM_KINDS } from '../stats/problems.ts';
 import { DELIVERIES, listSettings } from './settings.ts';
 import type { QueueSettings, SettingRule } from './settings.ts';
 
@@ -163,11 +164,25 @@ const queueOverview = z.object({
   oldest_escalated_at: instantText.nullable(),
 });
 
+const problem = cappedCount.extend({
+  kind: openEnum(PROBLEM_KINDS),
+  queue: z.string().nullable().meta({ description: 'is null for the relay' }),
+  since: instantText,
+  type: z.string().optional(),
+  schedule: z.string().optional(),
+  error: z.string().optional(),
+  job_id: uuidText.optional(),
+});
+
 /** The state of the queues. The queue whose jobs have waited longest comes first. */
 export const overview = named(
   'Overview',
   coverage.extend({
     at: instantText,
+    problems: z.array(problem).meta({ description: 'lists what is wrong, the worst first' }),
+    check_at: instantText
+      .nullable()
+      .meta({ description: 'is when time alone can next change `problems`' }),
     queues: z.array(queueOverview),
     /** The number of queues that the response leaves out. */
     left_out: count,

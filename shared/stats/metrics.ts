@@ -7,6 +7,7 @@ import type { SchemaGate } from '../database/schema.ts';
 import { MAX_METRICS_CACHE_MS, METRICS_CACHE_MS } from '../lib/limits.ts';
 import type { Clock, Sql } from '../lib/ports.ts';
 import type { Delivery } from '../queues/settings.ts';
+import type { Problems } from './problems.ts';
 
 /** Provides the metrics. */
 export interface MetricsSource {
@@ -71,7 +72,7 @@ const CHANGED = 'metrics_changed';
  * Caches metrics until something changes. So a monitor can ask every few seconds without waking a sleeping database.
  *
  * If a change was not reported, the metrics stay old until the next change is. Each scheduled check of the database counts as
- * a change.
+ * a change, and so does the time at which a problem can begin.
  *
  * @example const source = new MetricsCache({ store: state.storage, clock, read });
  */
@@ -98,7 +99,9 @@ export class MetricsCache implements MetricsSource {
     const cached = await store.get<Cached>(CACHED);
     if (cached !== undefined && !fresh) {
       const age = clock.now() - cached.readAt;
-      const changed = age >= METRICS_CACHE_MS && ((await store.get<boolean>(CHANGED)) ?? false);
+      const { at, check_at } = cached.metrics;
+      const isDue = check_at !== null && age >= Date.parse(check_at) - Date.parse(at);
+      const changed = age >= METRICS_CACHE_MS && (isDue || (await store.get<boolean>(CHANGED)));
       if (this.#isReading || (!changed && age < atMostMs)) return cached.metrics;
     }
     return await this.#refresh();
@@ -137,8 +140,7 @@ export function createMemoryStore(): MetricsStore {
 }
 
 /** All metrics at one moment. Times are ISO 8601; `shared/stats/prometheus.ts` converts them to ages. */
-export interface Metrics {
-  readonly at: string;
+export interface Metrics extends Problems {
   /** How long the database took to read the metrics. */
   readonly read_ms: number;
   /** Counts of jobs stop here. A count that is one higher means that there are more. */
@@ -146,7 +148,6 @@ export interface Metrics {
   readonly queues: readonly QueueMetrics[];
   /** The number of queues that are not listed. */
   readonly left_out: number;
-  readonly databases_left_out?: readonly string[];
   /** The last five minutes, or less when there were more events than the query reads. */
   readonly recent: {
     readonly from: string;

@@ -33,6 +33,8 @@ export interface Problem {
   readonly type?: string | undefined;
   /** The schedule that has had it longest. */
   readonly schedule?: string | undefined;
+  /** Why that schedule cannot add its job. */
+  readonly error?: string | undefined;
   /** A job whose page explains it. */
   readonly job_id?: string | undefined;
 }
@@ -57,7 +59,7 @@ export async function readProblems(sql: Sql, queues?: readonly string[]): Promis
  * @example describeProblem(problem, Date.now()) // 'email.send has been failing for 10 min: 200 jobs are retrying'
  */
 export function describeProblem(problem: Problem, nowMs: number): string {
-  const { kind, queue, count, capped, type, schedule } = problem;
+  const { kind, queue, count, capped, type, schedule, error } = problem;
   const age = roughly(nowMs - Date.parse(problem.since));
   const some = (one: string, many: string): string =>
     `${count.toLocaleString('en-US')}${capped ? '+' : ''} ${count === 1 ? one : many}`;
@@ -68,8 +70,11 @@ export function describeProblem(problem: Problem, nowMs: number): string {
       return `${typeInQueue} has been failing for ${age}: ${jobsAre} retrying`;
     case 'no_worker':
       return `No job has started for ${age} in ${queue}`;
-    case 'missed_schedule':
-      return `The schedule ${schedule}${schedule === queue ? '' : ` of ${queue}`} is ${age} overdue${count > 1 ? `, and ${count - 1} more missed a run` : ''}`;
+    case 'missed_schedule': {
+      const name = schedule === queue ? schedule : `${schedule} of ${queue}`;
+      const others = count > 1 ? `, and ${count - 1} more missed a run` : '';
+      return `The schedule ${name} ${error ? `fails: ${error}` : `is ${age} overdue`}${others}`;
+    }
     case 'unknown_type':
       return `No worker has had a handler for ${typeInQueue} for ${age}`;
     case 'stuck_relay':

@@ -41,6 +41,10 @@ const queue = ['queue'] as const;
 
 /** All metrics of `GET /metrics`, by name. */
 export const MEASURES = {
+  leasehold_problem_age_seconds: {
+    help: 'Age of each problem that the board names, such as failing. The relay has no queue.',
+    labels: ['queue', 'kind'],
+  },
   leasehold_oldest_due_age_seconds: {
     help: 'Time since the oldest job that could be claimed now came due.',
     labels: queue,
@@ -175,6 +179,9 @@ export function toSamples(metrics: Metrics, nowMs: number): readonly Sample[] {
     ? Math.max(1, (readMs - Date.parse(metrics.recent.from)) / 1000)
     : WINDOW_MS / 1000;
   return [
+    ...metrics.problems.map(({ queue, kind, since }) =>
+      sample('leasehold_problem_age_seconds', age(since, nowMs), { queue: queue ?? '', kind }),
+    ),
     ...metrics.queues.flatMap((queue) => queueSamples(queue, nowMs)),
     ...metrics.queues.flatMap(({ name }) =>
       recentSamples(name, isRecent ? metrics.recent.queues[name] : undefined, windowSeconds),

@@ -4,8 +4,6 @@ import { describeEvent } from '../../functions/board/client/event-log.ts';
 import {
   byNeed,
   hasFinishedLately,
-  getHealth,
-  LATE_SECONDS,
   total,
   withSwitches,
 } from '../../functions/board/client/health.ts';
@@ -29,19 +27,6 @@ const queue = (dueForSeconds: number | null, more: Partial<QueueOverview> = {}):
   }) as QueueOverview;
 
 describe('the health of a queue', () => {
-  test.each([
-    ['well', queue(null)],
-    ['well', queue(LATE_SECONDS - 1)],
-    ['dead', queue(LATE_SECONDS, { dead: count(1) })],
-    ['stalled', queue(120, { dead: count(1), wait_reason: { cause: 'no_worker' } })],
-    ['well', queue(120, { wait_reason: { cause: 'busy' } })],
-    ['person', queue(1, { escalated: count(1) })],
-    ['late', queue(LATE_SECONDS)],
-    ['paused', queue(LATE_SECONDS, { paused: { since: '', by: '', reason: null } })],
-  ])('%s', (health, seen) => {
-    expect(getHealth(seen, NOW)).toBe(health);
-  });
-
   test('a queue whose last attempt ended a minute ago is not idle', () => {
     const hour = {
       from: '2030-05-17T11:56:00Z',
@@ -52,7 +37,7 @@ describe('the health of a queue', () => {
     expect(hasFinishedLately(queue(null), hour, NOW + 5 * 60_000)).toBe(false);
   });
 
-  test('queues are sorted by need, then by a long wait, then by name', () => {
+  test('queues are sorted by their worst problem, then busy ones first, then by name', () => {
     const queues = [
       queue(null, { name: 'b' }),
       queue(5, { name: 'deep' }),
@@ -61,13 +46,16 @@ describe('the health of a queue', () => {
       queue(900, { name: 'older' }),
       queue(500, { name: 'old' }),
     ];
+    const seen = {
+      problems: ['dead', 'older', 'dead', 'old'].map((name) => ({ queue: name })),
+    } as Overview;
     expect(
       queues
-        .toSorted(byNeed(NOW, () => false))
+        .toSorted(byNeed(seen, () => false))
         .map(({ name }) => name)
         .join(' '),
     ).toBe('dead older old a b deep');
-    const withBusy = queues.toSorted(byNeed(NOW, ({ name }) => name === 'deep'));
+    const withBusy = queues.toSorted(byNeed(seen, ({ name }) => name === 'deep'));
     expect(withBusy.map(({ name }) => name).join(' ')).toBe('dead older old deep a b');
   });
 

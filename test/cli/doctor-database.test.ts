@@ -43,21 +43,14 @@ test('due work is fine only if a worker takes jobs of its queue', async () => {
     `select leasehold.enqueue(leasehold.new_job_id(), 'mails', 't', '{}') from generate_series(1, 2)`,
     'delete from leasehold.job_state',
   );
-  const noWorker = expect.stringMatching(/queue mails: 2 due.*no worker/) as string;
-  expect(await findingsOf('database.due_work')).toMatchObject([
-    { status: 'warn', found: noWorker, todo: expect.stringContaining('jobs.start()') as string },
-  ]);
-  // Passes run, so a worker may still come.
-  await pool.query(`select leasehold.begin_upkeep('tick', 1)`);
-  expect(await findingsOf('database.due_work')).toMatchObject([{ status: 'skipped' }]);
   await advanceClock(pool, '2 min');
-  expect(await findingsOf('database.due_work')).toMatchObject([
-    { status: 'warn', found: noWorker },
+  expect(await findingsOf('database.health')).toMatchObject([
+    { status: 'warn', found: 'No job has started for 2 min in mails' },
   ]);
   await pool.query(
     `select leasehold.complete(job_id, 'w', fencing_token) from leasehold.claim('mails', 'w', gen_random_uuid())`,
   );
-  expect(await findingsOf('database.due_work')).toMatchObject([{ status: 'ok' }]);
+  expect(await findingsOf('database.health')).toMatchObject([{ status: 'ok' }]);
 });
 
 test('names a published table whose rows Postgres cannot change', async () => {

@@ -63,9 +63,8 @@ describe('doctor', () => {
       'database.transaction_ids',
       'database.retention',
       'database.space',
-      'database.due_work',
+      'database.health',
       'database.quarantine',
-      'database.schedules',
     ]);
   });
 
@@ -213,11 +212,11 @@ describe('doctor', () => {
     const [finding] = await findingsWhile(
       `select test_clock.advance('3 hours')`,
       `select test_clock.advance('-3 hours')`,
-      'database.due_work',
+      'database.health',
     );
     await cli.client.cancel(id);
     expect(finding).toMatchObject({ status: 'warn' });
-    expect(finding?.found).toMatch(/queue left alone: 1 due, the oldest for 3 h/);
+    expect(finding?.found).toMatch(/No job has started for 3 h in left alone/);
   });
 
   test('names a job that cannot be processed, with its SQLSTATE', async () => {
@@ -238,11 +237,11 @@ describe('doctor', () => {
          '{"name": "broken", "cron": "* * * * *", "time_zone": "Mars/Base", "queue": "q", "type": "t"}', now(), 'test');
        select leasehold.quarantine_schedule('broken', decided_until, 'XX000', 'time_zone is not known') from leasehold.schedules`,
       `select leasehold.delete_schedule('broken')`,
-      'database.schedules',
+      'database.health',
     );
     expect(finding).toMatchObject({
       status: 'warn',
-      found: 'schedule broken fails: time_zone is not known',
+      found: 'The schedule broken of q fails: time_zone is not known',
     });
   });
 

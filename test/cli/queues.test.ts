@@ -51,9 +51,10 @@ describe('status', () => {
     expect(code).toBe(0);
     expect(out).toMatch(/^QUEUE +STATE +LONGEST WAIT +WAITING /);
     const line = out.split('\n').find((one) => one.startsWith('fares'));
-    expect(line).toContain('\u001b[31m1 h');
+    expect(line).toContain('\u001b[31mdead');
+    expect(line).toContain(' 1 h');
     const plain = await cli.run(['status']);
-    expect(plain.out).toMatch(/\nfares +active +\d+ m?s +1 +0 +0 +1 +0 +1 +0 +0 +1\n/);
+    expect(plain.out).toMatch(/\nfares +dead +\d+ m?s +1 +0 +0 +1 +0 +1 +0 +0 +1\n/);
     expect(await cli.json(['status'])).toMatchObject({ left_out: 0 });
   });
 });

@@ -179,7 +179,11 @@ describe('a feed with viewers', () => {
     const all = await feed.watch();
     const limited = await feed.watch({ queues: ['mine', 'ours'] });
     const narrow = await feed.watch({ queues: ['mine', 'ours'], queue: 'ours' });
-    await addAndNotify(feed, 'theirs');
+    const theirs = await addAndNotify(feed, 'theirs');
+    await world.database.pool.query(
+      `select leasehold.quarantine_job($1, 'theirs', '22000', 'broken')`,
+      [theirs],
+    );
     const mine = await addAndNotify(feed, 'mine');
     const ours = await addAndNotify(feed, 'ours');
     await Promise.all([all.sees(ours), limited.sees(ours), narrow.sees(ours)]);

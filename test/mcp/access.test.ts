@@ -38,6 +38,20 @@ describe('B.5 S2.8 an agent may do only what its token allows', () => {
     expect(await toolsOf(reader)).not.toContain('claim');
   });
 
+  test('it learns only the problems of its queues', async () => {
+    await board.app.database.pool.query(`
+      select leasehold.enqueue(leasehold.new_job_id(), q, 't', '{}') from unnest('{ours,theirs}'::text[]) q;
+      commit;
+      select leasehold.fail(job_id, 'w', fencing_token, 'No.', 'permanent')
+      from unnest('{ours,theirs}'::text[]) q, leasehold.claim(q, 'w', gen_random_uuid())`);
+    const agent = await board.agent('on call', { scope: 'read', queues: ['ours'] });
+    expect(await agent.done('list_problems')).toMatchObject({
+      problems: [
+        { kind: 'dead', message: '1 job is dead in ours. Retry or discard the dead jobs.' },
+      ],
+    });
+  });
+
   test('a token without a scope of this service is refused before the message is read', async () => {
     const answer = await board.app.call('POST', '/mcp', { scope: 'other', body: '{"broken' });
     expect(answer).toMatchObject({ status: 403, body: { code: 'forbidden' } });

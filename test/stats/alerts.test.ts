@@ -4,6 +4,7 @@ import { beforeAll, describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 
 import type { Metrics, QueueMetrics } from '../../shared/stats/metrics.ts';
+import type { Problem } from '../../shared/stats/problems.ts';
 import { MEASURES, toSamples } from '../../shared/stats/prometheus.ts';
 import type { Measure, Sample } from '../../shared/stats/prometheus.ts';
 import { firingAlerts, NO_PROMTOOL, promtool, promtoolBinary } from './support/promtool.ts';
@@ -103,33 +104,15 @@ const lost = (kind: string): Pick<Metrics, 'lost'> => ({
 const database = (more: Partial<Metrics['database']>): Pick<Metrics, 'database'> => ({
   database: { ...someMetrics().database, ...more },
 });
-const outbox = (more: Partial<Metrics['outbox']>): Pick<Metrics, 'outbox'> => ({
-  outbox: { ...someMetrics().outbox, ...more },
+const problem = (kind: Problem['kind']): Pick<Metrics, 'problems'> => ({
+  problems: [{ kind, queue: 'emails', since: secondsBefore(60), count: 1, capped: false }],
 });
 const ago = secondsBefore;
 
 /** For each rule: one situation in which only this rule fires, and a slightly better one in which none does. */
 const WORLDS: readonly [alert: string, worse: readonly Sample[], better: readonly Sample[]][] = [
-  [
-    'LeaseholdQueueWaits',
-    worldOf({ first_run_at: ago(301) }),
-    worldOf({ first_run_at: ago(300), due: 1000 }),
-  ],
-  [
-    'LeaseholdExpiredLeaseWaits',
-    worldOf({ first_lease_end_at: ago(121) }),
-    worldOf({ first_lease_end_at: ago(120) }),
-  ],
-  [
-    'LeaseholdDeadJobWaits',
-    worldOf({ oldest_dead_at: ago(86_401) }),
-    worldOf({ oldest_dead_at: ago(86_400), dead: 1000 }),
-  ],
-  [
-    'LeaseholdEscalationWaits',
-    worldOf({ oldest_escalated_at: ago(14_401) }),
-    worldOf({ oldest_escalated_at: ago(14_400) }),
-  ],
+  ['LeaseholdWorkHeldUp', worldOf({}, problem('dead_children')), worldOf({ due: 1000 })],
+  ['LeaseholdPersonNeeded', worldOf({}, problem('unanswered')), worldOf({ escalated: 1 })],
   [
     'LeaseholdClaimsLate',
     worldOf({}, { recent: recent(60_001) }),
@@ -157,16 +140,6 @@ const WORLDS: readonly [alert: string, worse: readonly Sample[], better: readonl
     'LeaseholdConnectionsNearLimit',
     worldOf({}, database({ connections: 81 })),
     worldOf({}, database({ connections: 80 })),
-  ],
-  [
-    'LeaseholdEventsUnpublished',
-    worldOf({}, outbox({ oldest_unpublished_at: ago(301) })),
-    worldOf({}, outbox({ oldest_unpublished_at: ago(300) })),
-  ],
-  [
-    'LeaseholdEventQuarantined',
-    worldOf({}, outbox({ oldest_quarantined_at: ago(3601) })),
-    worldOf({}, outbox({ oldest_quarantined_at: ago(3600) })),
   ],
   [
     'LeaseholdTicksStopped',

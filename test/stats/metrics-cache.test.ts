@@ -4,7 +4,7 @@ import { METRICS_CACHE_MS } from '../../shared/lib/limits.ts';
 import { createMemoryStore, MetricsCache } from '../../shared/stats/metrics.ts';
 import type { Metrics, MetricsStore } from '../../shared/stats/metrics.ts';
 import { ManualClock } from '../unit/support/manual-clock.ts';
-import { someMetrics } from './support/some-metrics.ts';
+import { secondsBefore, someMetrics } from './support/some-metrics.ts';
 
 const KEPT = { fresh: false };
 
@@ -48,6 +48,19 @@ describe('S1.19 metrics are cached until something changes', () => {
     time.jump(1);
     expect((await source.read(KEPT)).read_ms).toBe(2);
     time.jump(METRICS_CACHE_MS);
+    await source.read(KEPT);
+    expect(reads()).toBe(2);
+  });
+
+  test('they are read again when time alone can begin a problem', async () => {
+    const { time, source, reads } = kept({
+      read: async () => someMetrics({ check_at: secondsBefore(-120) }),
+    });
+    await source.read(KEPT);
+    time.jump(119_999);
+    await source.read(KEPT);
+    expect(reads()).toBe(1);
+    time.jump(1);
     await source.read(KEPT);
     expect(reads()).toBe(2);
   });

@@ -55,9 +55,9 @@ test('O.8 after two minutes without a start, the job, the status and the doctor 
   expect(await causeOf('alone')).toBe('backlog');
   await threeMinutesPass();
   expect(await print('get', id)).toContain('No job of its queue has started for 3 min');
-  expect(await print('status')).toContain('alone: No job has started for 3 min.');
+  expect(await print('status')).toContain('No job has started for 3 min in alone.');
   const { findings } = await askDoctor(cli, { env: { DATABASE_URL: '' } });
-  expect(findings.filter(({ check }) => check === 'service.due_work')).toMatchObject([
+  expect(findings.filter(({ check }) => check === 'service.health')).toMatchObject([
     { status: 'warn' },
   ]);
 

@@ -164,13 +164,17 @@ export function createBoard(session: Session, mount: PublicMount, theme: Signal<
     clock.value = nowMs() + aheadMs;
     stream.checkLeader();
     if (hasSent && overview.peek()?.live_database) renew();
+    // The outbox writes no event into the stream.
+    else if (hasSent && overview.peek()?.problems.some(({ queue }) => queue === null))
+      loadOverview();
     hasSent = false;
     // The stream sends the overview after events. When workers stop, no event says so.
     const seen = overview.peek();
     const now = clock.peek();
     if (document.hidden || !seen || now - Math.max(Date.parse(seen.at), polledAt) < POLL_MS) return;
     polledAt = now;
-    if (seen.queues.some((queue) => mayStall(queue, now))) loadOverview();
+    if (Date.parse(seen.check_at ?? '') <= now || seen.queues.some((queue) => mayStall(queue, now)))
+      loadOverview();
   });
   addEventListener('popstate', () => {
     asked.value = undefined;

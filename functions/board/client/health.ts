@@ -1,25 +1,17 @@
-/** The state of a queue. Age counts more than depth: a long queue that moves is fine, but one old job may mean trouble. */
+/** What the board derives from the overview. Whether a queue has a problem is decided by `leasehold.problems` alone. */
 import type { CappedCount } from '../../../shared/api/fields.ts';
 import type { LogEvent } from '../../../shared/history/api.ts';
 import type { Overview, QueueOverview } from '../../../shared/queues/schemas.ts';
 import type { Stats } from '../../../shared/stats/api.ts';
+import type { Problem } from '../../../shared/stats/problems.ts';
 import { secondsSince } from './parts/format.ts';
 
-/** In the order of how much a queue needs a person. */
-const HEALTHS = ['stalled', 'dead', 'late', 'person', 'paused', 'well'] as const;
-
-/** If a job has been due for this long, the queue is `late`. */
-export const LATE_SECONDS = 5 * 60;
 /** A queue that finished a job within this time is not idle. */
 export const BUSY_SECONDS = 5 * 60;
 
-export function getHealth(queue: QueueOverview, nowMs: number): (typeof HEALTHS)[number] {
-  const { oldest_due_at } = queue;
-  if (queue.paused === null && queue.wait_reason?.cause === 'no_worker') return 'stalled';
-  if (queue.dead.count > 0) return 'dead';
-  if (queue.paused !== null) return 'paused';
-  if (oldest_due_at && secondsSince(oldest_due_at, nowMs) >= LATE_SECONDS) return 'late';
-  return queue.escalated.count > 0 ? 'person' : 'well';
+/** The problems of one queue, the worst first. */
+export function getProblems(seen: Overview | undefined, name: string): readonly Problem[] {
+  return seen?.problems.filter(({ queue }) => queue === name) ?? [];
 }
 
 /** Whether a job has finished in the last few minutes. */
@@ -39,16 +31,15 @@ export function mayStall(queue: QueueOverview, nowMs: number): boolean {
 
 /** Sorts queues in trouble first, the worst on top, then busy ones, then idle ones. Equals stay in place, by name. */
 export function byNeed(
-  nowMs: number,
+  seen: Overview,
   isBusy: (queue: QueueOverview) => boolean,
 ): (left: QueueOverview, right: QueueOverview) => number {
-  const rank = (queue: QueueOverview): number => HEALTHS.indexOf(getHealth(queue, nowMs));
-  const wait = ({ oldest_due_at: since }: QueueOverview): number =>
-    Math.max(LATE_SECONDS, since === null ? 0 : secondsSince(since, nowMs));
+  const places = new Map(seen.problems.map(({ queue }, at) => [queue, at] as const).toReversed());
+  const rank = ({ name }: QueueOverview): number => places.get(name) ?? seen.problems.length;
   return (left, right) =>
     rank(left) - rank(right) ||
-    right.dead.count - left.dead.count ||
-    wait(right) - wait(left) ||
+    Math.sign(right.escalated.count) - Math.sign(left.escalated.count) ||
+    Number(right.paused !== null) - Number(left.paused !== null) ||
     Number(isBusy(right)) - Number(isBusy(left)) ||
     left.name.localeCompare(right.name);
 }

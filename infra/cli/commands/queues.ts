@@ -3,12 +3,10 @@ import type { CappedCount } from '../../../shared/api/fields.ts';
 import { describeWait } from '../../../shared/jobs/wait-reason.ts';
 import type { QueueOverview, SwitchedQueue } from '../../../shared/queues/schemas.ts';
 import type { Stats } from '../../../shared/stats/api.ts';
+import { describeProblem, type Problem } from '../../../shared/stats/problems.ts';
 import type { Cli, Register } from '../cli.ts';
 import { durationText, printable } from '../terminal.ts';
 import type { Column } from '../terminal.ts';
-
-/** Work that has been due for longer than this is shown in red. */
-const LONG_WAIT_MS = 10 * 60 * 1000;
 
 interface SwitchOptions {
   readonly reason?: string;
@@ -33,9 +31,12 @@ Example
         api.readOverview({}),
         api.readStats({ range: '1h' }),
       ]);
-      cli.rows(overview, columns(cli, hour), overview.queues, 'No queues.');
+      cli.rows(overview, columns(cli, hour, overview.problems), overview.queues, 'No queues.');
+      for (const problem of overview.problems)
+        cli.note(`${printable(describeProblem(problem, Date.parse(overview.at)))}.`);
       for (const { name, wait_reason: reason } of overview.queues) {
-        if (reason === null || ['pause', 'backlog', 'worker'].includes(reason.cause)) continue;
+        if (reason === null || ['pause', 'backlog', 'worker', 'no_worker'].includes(reason.cause))
+          continue;
         cli.note(`${printable(name)}: ${describeWait(reason, Date.parse(overview.at))}.`);
       }
       if (overview.left_out > 0) cli.note(`${overview.left_out} more queues are not shown.`);
@@ -65,7 +66,12 @@ Example
     });
 };
 
-function columns({ terminal, paint }: Cli, { parts }: Stats): readonly Column<QueueOverview>[] {
+function columns(
+  { terminal, paint }: Cli,
+  { parts }: Stats,
+  problems: readonly Problem[],
+): readonly Column<QueueOverview>[] {
+  const getWorst = ({ name }: QueueOverview) => problems.find(({ queue }) => queue === name)?.kind;
   const getLastHour = ({ name }: QueueOverview) =>
     parts.find((part) => part.name === name)?.total ?? { done: 0, retried: 0, dead: 0 };
   const ageMs = ({ oldest_due_at: at }: QueueOverview): number =>
@@ -74,13 +80,13 @@ function columns({ terminal, paint }: Cli, { parts }: Stats): readonly Column<Qu
     { title: 'QUEUE', value: ({ name }) => name, canShrink: true },
     {
       title: 'STATE',
-      value: ({ paused }) => (paused === null ? 'active' : 'paused'),
-      paint: (cell, { paused }) => (paused === null ? cell : paint(cell, 'yellow')),
+      value: (queue) => (queue.paused ? 'paused' : (getWorst(queue) ?? 'active')),
+      paint: (cell, queue) =>
+        queue.paused ? paint(cell, 'yellow') : getWorst(queue) ? paint(cell, 'red') : cell,
     },
     {
       title: 'LONGEST WAIT',
       value: (queue) => (queue.oldest_due_at === null ? null : durationText(ageMs(queue))),
-      paint: (cell, queue) => (ageMs(queue) > LONG_WAIT_MS ? paint(cell, 'red') : cell),
     },
     { title: 'WAITING', value: ({ due }) => countText(due) },
     { title: 'RUNNING', value: ({ running }) => countText(running) },

@@ -13,7 +13,7 @@ import type { DoctorDatabase } from './database.ts';
 import { fail, ok, skipped, warn } from './finding.ts';
 import type { Finding } from './finding.ts';
 import { checkReplication, checkRestore, checkRoles, checkSchema } from './schema.ts';
-import { checkDatabaseClock, checkService, checkWork } from './service.ts';
+import { checkDatabaseClock, checkHealth, checkService, checkWork } from './service.ts';
 import { checkPlans, checkRetention, checkSpace, checkVacuum } from './tables.ts';
 
 /**
@@ -41,11 +41,11 @@ export async function runChecks(
   );
   // The service and the database both know the last scheduled pass. Report it only once.
   const hasTick = service.some(({ check }) => check === 'service.tick');
-  // Both know the due jobs too. The database sees all queues, whatever the token allows.
-  const hasDueWork = database.some(({ check }) => check === 'database.due_work');
+  // Both know the problems too. The database sees all queues, whatever the token allows.
+  const hasHealth = database.some(({ check }) => check === 'database.health');
   return [
     ...checkConfig(settings),
-    ...service.filter(({ check }) => !hasDueWork || check !== 'service.due_work'),
+    ...service.filter(({ check }) => !hasHealth || check !== 'service.health'),
     ...database.filter(({ check }) => !hasTick || check !== 'database.tick'),
   ];
 }
@@ -79,7 +79,11 @@ async function databaseFindings(
   try {
     if ((await database.query(IS_FRONT).catch(() => [])).length > 0) {
       const front = await guarded('database.front', () => checkFrontDatabases(database));
-      return [ok(check, database.description), ...front];
+      return [
+        ok(check, database.description),
+        ...front,
+        ...(await guarded('database.health', () => checkHealth(database))),
+      ];
     }
     const schema = await guarded('database.schema', () => checkSchema(database));
     const first = [
@@ -101,6 +105,7 @@ async function databaseFindings(
       ...(await guarded('database.vacuum', () => checkVacuum(database))),
       ...(await guarded('database.retention', () => checkRetention(database))),
       ...(await guarded('database.space', () => checkSpace(database))),
+      ...(await guarded('database.health', () => checkHealth(database))),
       ...(await guarded('database.work', () => checkWork(database))),
     ];
   } finally {

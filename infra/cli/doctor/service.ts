@@ -1,15 +1,13 @@
 /** Checks whether the service responds, whether jobs and schedules run, and whether the clocks agree. */
-import type { ApiResult } from '../../../shared/client/connection.ts';
 import { SERVICE_API } from '../../../shared/dispatch/api.ts';
-import { describeWait } from '../../../shared/jobs/wait-reason.ts';
 import { decodeJwt } from '../../../shared/lib/jwt.ts';
-import { MAX_PAGE_SIZE, SIGNATURE_TOLERANCE_SECONDS } from '../../../shared/lib/limits.ts';
+import { SIGNATURE_TOLERANCE_SECONDS } from '../../../shared/lib/limits.ts';
 import { overview } from '../../../shared/queues/schemas.ts';
-import type { Overview } from '../../../shared/queues/schemas.ts';
-import type { ScheduleSummary } from '../../../shared/schedules/api.ts';
+import { describeProblem, PROBLEM_ADVICE } from '../../../shared/stats/problems.ts';
+import type { Problems } from '../../../shared/stats/problems.ts';
 import type { Connection } from '../connection.ts';
 import { durationText } from '../terminal.ts';
-import type { DoctorDatabase, Query } from './database.ts';
+import type { DoctorDatabase } from './database.ts';
 import { fail, ok, skipped, warn } from './finding.ts';
 import type { Finding } from './finding.ts';
 
@@ -113,7 +111,9 @@ async function readyFindings(
     return [
       ok(READY, `the code fits its database, schema ${schema}`),
       checkTick('service.tick', tick, now()),
-      ...(seen ? checkDueWork('service.due_work', seen, tick !== null) : []),
+      ...(seen
+        ? toFindings('service.health', seen)
+        : [fail('service.health', 'the service returns no overview', 'Read the log of the app.')]),
     ];
   }
   const { detail, code } = parseProblem(body);
@@ -153,11 +153,7 @@ async function tryFetch(
   }
 }
 
-const LONG_WAIT_MS = 10 * 60 * 1000;
-const MAX_QUEUES = 20;
 const MAX_JOBS = 20;
-
-type SchedulePage = ApiResult<'listSchedules'>;
 
 /** Compares the clock of the database with the clock of this machine. */
 export async function checkDatabaseClock(
@@ -174,94 +170,47 @@ export async function checkDatabaseClock(
   return [clockFinding('database.clock', 'the database', ahead, (after - before) / 2)];
 }
 
-/** Error codes of jobs that no worker knows. For other jobs, the code is the SQLSTATE. */
-const NO_WORKER_KNOWS = ['unknown_type', 'unsupported_schema_version'];
-
-/** Checks for due jobs that no worker takes, broken jobs, failing schedules, and scheduled passes that stopped. */
+/** Checks for scheduled passes that stopped, and for rows on which Postgres fails. */
 export async function checkWork({ query }: DoctorDatabase): Promise<readonly Finding[]> {
   const [tick] = await query<{ at: Date | null; now: Date }>(
     `select leasehold.last_upkeep('tick') as at, clock_timestamp() as now`,
   );
   const nowMs = tick?.now.getTime() ?? 0;
-  const [now] = await query<{ overview: Overview }>('select leasehold.overview() as overview');
   const broken = await query<{
     job_id: string;
     error_code: string;
     message: string;
     retry_at: Date;
-  }>('select job_id, error_code, message, retry_at from leasehold.quarantined_jobs($1)', [
-    MAX_JOBS,
-  ]);
+  }>(
+    // Jobs that no worker knows have no SQLSTATE. `checkHealth` names them.
+    'select job_id, error_code, message, retry_at from leasehold.quarantined_jobs(1000) where length(error_code) = 5 limit $1',
+    [MAX_JOBS],
+  );
   return [
     checkTick('database.tick', tick?.at?.toISOString() ?? null, nowMs),
-    ...(now ? checkDueWork('database.due_work', now.overview, Boolean(tick?.at)) : []),
     ...(broken.length === 0
-      ? [ok('database.quarantine', 'every job can be processed')]
+      ? [ok('database.quarantine', 'no job has broken rows')]
       : broken.map(({ job_id: id, error_code: code, message, retry_at: at }) =>
           warn(
             'database.quarantine',
             `job ${id} cannot be processed (${code}: ${message}); next attempt at ${at.toISOString()}`,
-            `${NO_WORKER_KNOWS.includes(code) ? 'Deploy a worker that knows it' : 'Repair its rows'}, or cancel the job: leasehold cancel ${id}`,
+            `Repair its rows, or cancel the job: leasehold cancel ${id}`,
           ),
         )),
-    ...(await checkSchedules(query)),
   ];
 }
 
-/** Due jobs are fine only if a worker takes jobs of their queue, and they have not waited long. */
-function checkDueWork(check: string, { at, queues }: Overview, hasTicked: boolean): Finding[] {
-  const nowMs = Date.parse(at);
-  const findings = queues.flatMap((queue) => {
-    const { name, due, expired, delivery, wait_reason: reason } = queue;
-    if (reason === null || reason.cause === 'pause') return [];
-    const why = describeWait(reason, nowMs);
-    if (reason.cause === 'no_handler') {
-      const todo = `Deploy a worker that knows it, or cancel it: leasehold list --queue '${name}'`;
-      return [warn(check, `queue ${name}: ${why}`, todo)];
-    }
-    const waitedMs = nowMs - Date.parse(queue.oldest_due_at ?? queue.oldest_expired_at ?? at);
-    const count = `${due.count + expired.count}${due.capped ? ' or more' : ''}`;
-    const found = `queue ${name}: ${count} due, the oldest for ${durationText(waitedMs)}`;
-    if (reason.cause === 'worker' && hasTicked) {
-      const todo = 'To see whether a worker takes them, run the doctor again in two minutes.';
-      return [skipped(check, found, todo)];
-    }
-    if (reason.cause === 'worker' || reason.cause === 'no_worker')
-      return [warn(check, `${found}, and no worker takes them`, remedyFor(delivery))];
-    const todo = `Add workers, or raise its limits: leasehold api get-queue '${name}'`;
-    return waitedMs > LONG_WAIT_MS ? [warn(check, `${found}. ${why}`, todo)] : [];
-  });
-  if (findings.length > 0) return findings.slice(0, MAX_QUEUES);
-  const isDue = queues.some(({ wait_reason }) => wait_reason !== null);
-  return [ok(check, isDue ? 'no due job lacks a worker' : 'no job is due')];
+/** Reports the problems that the board names. */
+export async function checkHealth({ query }: DoctorDatabase): Promise<readonly Finding[]> {
+  const rows = await query<{ problems: Problems }>('select leasehold.problems()');
+  return rows.flatMap(({ problems }) => toFindings('database.health', problems));
 }
 
-/** Checks for schedules that fail to add their jobs. */
-async function checkSchedules(query: Query): Promise<readonly Finding[]> {
-  const check = 'database.schedules';
-  const failing: ScheduleSummary[] = [];
-  let after: string | null = null;
-  do {
-    const [row]: readonly { page: SchedulePage }[] = await query<{ page: SchedulePage }>(
-      'select leasehold.list_schedules($1, $2) as page',
-      [after, MAX_PAGE_SIZE],
-    );
-    failing.push(...(row?.page.schedules ?? []).filter(({ failure }) => failure !== null));
-    after = row?.page.next_cursor ?? null;
-  } while (after !== null);
-  if (failing.length === 0) return [ok(check, 'no schedule fails')];
-  return failing.map(({ name, failure }) =>
-    warn(
-      check,
-      `schedule ${name} fails: ${failure?.message ?? ''}`,
-      `Show it with "leasehold api get-schedule '${name}'", and correct it with "leasehold api edit-schedule".`,
-    ),
+function toFindings(check: string, { at, problems }: Problems): Finding[] {
+  if (problems.length === 0) return [ok(check, 'no queue, schedule or relay has a problem')];
+  return problems.map((problem) =>
+    warn(check, describeProblem(problem, Date.parse(at)), `${PROBLEM_ADVICE[problem.kind]}.`),
   );
-}
-
-function remedyFor(delivery: string): string {
-  if (delivery === 'pull') return 'Check that its workers run.';
-  return 'Check that your app runs jobs (in Node: jobs.start()), and that its list of jobs has this one.';
 }
 
 /** Twice the default pause between two scheduled passes. */

@@ -5,6 +5,7 @@
 --   "queues": up to 1,000 (leasehold.chosen_queues), by name: name, paused, delivery, concurrency,
 --     first_run_at, first_lease_end_at, oldest_dead_at, oldest_escalated_at, the counts of leasehold.queue_counts, and
 --     leasehold.peek_ms, or null if nothing was claimed in the last five minutes,
+--   "problems", "check_at": as in leasehold.problems,
 --   "left_out": how many more queues there are,
 --   "recent": leasehold.recent_transitions of the last five minutes, from at most the newest 10,000 events,
 --   "lost": [{"queue", "kind", "count"}]: reports and heartbeats of the last five minutes whose lease had expired,
@@ -111,7 +112,7 @@ begin
     limit 1
   ) head;
 
-  return jsonb_build_object(
+  return leasehold.problems() || jsonb_build_object(
     'at', leasehold.iso(v_now),
     'counted_up_to', v_cap,
     'queues', to_jsonb(v_queues),

@@ -3,7 +3,8 @@
 --   p_limit   show 1 to 200 queues (default 200). If there are more, queues come first that a person has configured or
 --             that workers claimed from in the last hour, then those with the oldest work (leasehold.chosen_queues)
 --
--- Returns {"at", "queues": [...], "left_out": number of queues that are not shown}. Per queue:
+-- Returns {"at", "queues": [...], "left_out": number of queues that are not shown}, and the fields of
+-- leasehold.problems. Per queue:
 --   name, paused, delivery, concurrency
 --   counts {"count", "capped"} that stop at 1,000: due, delayed, retrying, parked, running, leases_close_to_expiry, expired,
 --     dead, escalated
@@ -104,7 +105,7 @@ begin
   from shown q
   cross join lateral leasehold.queue_counts(q.name, v_now, v_cap) c;
 
-  return jsonb_build_object(
+  return leasehold.problems(p_queues) || jsonb_build_object(
     'at', leasehold.iso(v_now),
     'queues', coalesce(v_queues, '[]'),
     'left_out', v_there - jsonb_array_length(coalesce(v_queues, '[]'))

@@ -18,7 +18,7 @@
 --   p_queues  a JSON array: only these queues, and not the relay; null: all
 --
 -- Returns {"at", "problems": [{"kind", "queue", "since", "count", "capped"}], "check_at"}. There is one problem per kind and queue.
--- Some name an example: "type", "schedule" or "job_id". `capped`: there may be more than `count`.
+-- Some name an example: "type", "job_id", or "schedule" with its "error". `capped`: there are more than `count`.
 -- Before `check_at`, only a write can begin or end a problem. It is null if nothing waits for a time.
 -- Example: select leasehold.problems('["emails"]');
 create or replace function leasehold.problems(p_queues jsonb default null)
@@ -66,7 +66,7 @@ end
 $$;
 comment on function leasehold.problems is 'roles: reader; front: merge by merge_problems()';
 
--- leasehold.worst_first: sorts problems by kind, and then by age. Internal.
+-- leasehold.worst_first: sorts problems by kind, dead jobs by their number, and then by age. Internal.
 create or replace function leasehold.worst_first(p_problems jsonb[]) returns jsonb
 language sql
 immutable
@@ -78,7 +78,7 @@ as $$
         '{failing,no_worker,missed_schedule,unknown_type,stuck_relay,quarantined,blocked_key,dead_children,dead,late,unanswered}',
         p ->> 'kind'
       ),
-      p ->> 'since', (p ->> 'queue') collate "C"
+      case p ->> 'kind' when 'dead' then p -> 'count' end desc, p ->> 'since', (p ->> 'queue') collate "C"
   ))
 $$;
 
@@ -355,14 +355,12 @@ language sql
 stable
 as $$
   select 'missed_schedule', s.queue, min(s.next_slot_at), min(s.begins_at), count(*) filter (where s.begins_at <= statement_timestamp()),
-    jsonb_build_object('schedule', (array_agg(s.name order by s.begins_at, s.name))[1])
+    jsonb_build_object('schedule', (array_agg(s.name order by s.begins_at, s.name))[1], 'error', (array_agg(s.message order by s.begins_at, s.name))[1])
   from (
-    select x.name, x.queue, x.next_slot_at, least(
-      -- A schedule that was resumed may still have a slot from its pause.
-      greatest(x.next_slot_at, upper(x.pauses)) + interval '2 minutes',
-      (select a.since from leasehold.quarantine a where a.kind = 'schedule' and a.id = x.name)
-    ) as begins_at
+    -- A schedule that was resumed may still have a slot from its pause.
+    select x.name, x.queue, x.next_slot_at, a.message, least(greatest(x.next_slot_at, upper(x.pauses)) + interval '2 minutes', a.since) as begins_at
     from leasehold.schedules x
+    left join leasehold.quarantine a on a.kind = 'schedule' and a.id = x.name
     where x.paused_at is null and x.next_slot_at is not null
     order by x.next_slot_at
     limit 1000

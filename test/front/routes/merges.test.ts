@@ -64,6 +64,7 @@ withFront('X.1 merged answers', () => {
     for (const [routine, ...given] of [
       ['metrics'],
       ['overview'],
+      ['problems'],
       ['list_jobs', {}, 1, null],
       ['board_at', new Date(), {}, 1, null],
     ] as const) {
@@ -83,6 +84,13 @@ withFront('X.1 merged answers', () => {
       queues: [{ name: 'in-second' }, { name: 'in-home' }],
       left_out: 1,
     });
+    expect((await read('problems'))['problems']).toEqual(
+      expect.arrayContaining(
+        ['in-home', 'in-second'].map((queue): unknown =>
+          expect.objectContaining({ kind: 'dead', queue, count: 3 }),
+        ),
+      ),
+    );
     const claimed = { transitions: { claimed: 6 } };
     expect(await read('metrics')).toMatchObject({
       queues: [{ dead: 3 }, { dead: 3 }, { dead: 1 }],

@@ -34,6 +34,8 @@ export function someQueue(overrides: Partial<QueueMetrics> = {}): QueueMetrics {
 export function someMetrics(overrides: Partial<Metrics> = {}): Metrics {
   return {
     at: secondsBefore(0),
+    problems: [],
+    check_at: null,
     read_ms: 4,
     counted_up_to: 1000,
     queues: [someQueue()],

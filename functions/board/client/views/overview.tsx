@@ -2,18 +2,10 @@ import { useRef } from 'preact/hooks';
 
 import type { CappedCount } from '../../../../shared/api/fields.ts';
 import type { LogEvent } from '../../../../shared/history/api.ts';
-import { describeWait } from '../../../../shared/jobs/wait-reason.ts';
 import type { Overview, QueueOverview } from '../../../../shared/queues/schemas.ts';
 import type { Stats } from '../../../../shared/stats/api.ts';
 import { describeEvent } from '../event-log.ts';
-import {
-  BUSY_SECONDS,
-  byNeed,
-  getHealth,
-  hasFinishedLately,
-  LATE_SECONDS,
-  total,
-} from '../health.ts';
+import { BUSY_SECONDS, byNeed, getProblems, hasFinishedLately, total } from '../health.ts';
 import { useBoard, useLive, useLoaded } from '../hooks.ts';
 import { Charts, Spark, useErrors, useStats } from '../parts/charts.tsx';
 import { getRange, RANGES, type Range } from '../parts/filters.tsx';
@@ -24,7 +16,7 @@ import { Failure, Link, Loading, Moment } from '../parts/parts.tsx';
 import { State, type Look } from '../parts/state.tsx';
 import { jobPath, pathTo, queuePath, type Filters } from '../router.ts';
 import { FirstRun, TEST_TYPE } from './first-run.tsx';
-import { getStatus, PauseButton, type Status } from './queue/status.tsx';
+import { getStatus, NO_PROBLEM, PauseButton, ProblemLink, type Status } from './queue/status.tsx';
 
 /** The board teaches the first job while it has fewer jobs than this, and all are test jobs. */
 const FIRST_JOBS = 20;
@@ -61,9 +53,10 @@ export function OverviewView({ query }: { readonly query: Filters }) {
         <Loading />
       ) : isNew ? (
         <>
+          {seen.problems.length > 0 && <Summary seen={seen} />}
           <FirstRun />
           {seen.queues.some(({ name }) => name !== TEST_TYPE) && (
-            <QueueTable queues={seen.queues} range={range} stats={undefined} />
+            <QueueTable seen={seen} range={range} stats={undefined} />
           )}
         </>
       ) : (
@@ -79,8 +72,8 @@ function Dashboard({ seen, range }: { readonly seen: Overview; readonly range: R
   return (
     <div class="split">
       <div>
-        <Summary queues={seen.queues} />
-        <QueueTable queues={seen.queues} range={range} stats={stats.value} />
+        <Summary seen={seen} />
+        <QueueTable seen={seen} range={range} stats={stats.value} />
         {seen.left_out > 0 && (
           <p class="section quiet">Not shown: {plural(seen.left_out, 'more queue')}.</p>
         )}
@@ -96,35 +89,26 @@ function Dashboard({ seen, range }: { readonly seen: Overview; readonly range: R
   );
 }
 
-function Summary({ queues }: { readonly queues: readonly QueueOverview[] }) {
-  const now = useBoard().clock.value;
-  const needy = queues.filter(
-    (queue) => queue.dead.count > 0 || ['stalled', 'late'].includes(getHealth(queue, now)),
-  ).length;
+function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Overview }) {
+  const needy = new Set(problems.flatMap(({ queue }) => queue ?? [])).size;
+  // The worst problem, and the worst of those that no row of the table shows.
+  const unlisted = problems.find(({ queue }) => !queues.some(({ name }) => name === queue));
+  const named = problems.filter((problem, at) => at === 0 || problem === unlisted);
   const paused = queues.filter((queue) => queue.paused !== null).length;
   const { count, capped } = total(queues, (queue) => queue.escalated);
-  const stalled = queues.filter((queue) => getHealth(queue, now) === 'stalled');
-  // The shortest of their silences is true of all of them.
-  const since = stalled
-    .map(({ wait_reason }) => wait_reason?.since ?? '')
-    .toSorted()
-    .at(-1);
+  const isNamed = named.some((each) => each.kind === 'unanswered' && each.count === count);
   return (
     <Answer>
-      {since && (
-        <>
-          <strong class="act">
-            {describeWait({ cause: 'no_worker', since }, now)} in{' '}
-            {stalled.length === 1 ? stalled[0]?.name : plural(stalled.length, 'queue')}.
-          </strong>{' '}
-        </>
+      {named.map((problem) => (
+        <ProblemLink key={`${problem.kind} ${problem.queue}`} problem={problem} />
+      ))}
+      {problems.length === 0 && <strong>{NO_PROBLEM}.</strong>}
+      {needy > 1 && (
+        <strong>
+          {needy} of {Math.max(needy, queues.length + left_out)} queues need you.
+        </strong>
       )}
-      <strong>
-        {needy === 0
-          ? 'No job is dead or late.'
-          : `${needy} of ${plural(queues.length, 'queue')} ${needy === 1 ? 'needs' : 'need'} you.`}
-      </strong>
-      {count > 0 && (
+      {count > 0 && !isNamed && (
         <>
           {' '}
           <Link to={pathTo('needs-a-person')}>{plural(count, 'job', 'jobs', capped)}</Link>{' '}
@@ -140,7 +124,7 @@ const IDLE: Status = { look: 'waiting', title: 'Idle' };
 const WELL: Status = { look: 'running', title: 'Keeps up' };
 
 function QueueTable(props: {
-  readonly queues: readonly QueueOverview[];
+  readonly seen: Overview;
   readonly range: Range;
   readonly stats: Stats | undefined;
 }) {
@@ -153,9 +137,11 @@ function QueueTable(props: {
   const places = useRef(new Map<string, number>());
   // A queue stays among the busy ones for some minutes, so that its row does not move with each job.
   const busyUntil = useRef(new Map<string, number>()).current;
-  for (const queue of props.queues)
+  for (const queue of props.seen.queues)
     if (calmStatus(queue, hour, now) !== IDLE) busyUntil.set(queue.name, now + BUSY_SECONDS * 1000);
-  const queues = props.queues.toSorted(byNeed(now, ({ name }) => (busyUntil.get(name) ?? 0) > now));
+  const queues = props.seen.queues.toSorted(
+    byNeed(props.seen, ({ name }) => (busyUntil.get(name) ?? 0) > now),
+  );
   // Rows keep their places while the pointer or the focus is in the table.
   if (table.current?.matches(':hover, :focus-within')) {
     const placeOf = ({ name }: QueueOverview): number =>
@@ -193,7 +179,10 @@ function QueueTable(props: {
             now={now}
             top={top}
             part={parts.find(({ name }) => name === queue.name)}
-            status={getStatus(queue, groups, now) ?? calmStatus(queue, hour, now)}
+            status={
+              getStatus(queue, getProblems(props.seen, queue.name), groups, now) ??
+              calmStatus(queue, hour, now)
+            }
           />
         ))}
       </tbody>
@@ -201,10 +190,11 @@ function QueueTable(props: {
   );
 }
 
-/** "Keeps up" needs a job that has started lately. */
+/** "Keeps up" needs a job that has succeeded lately. */
 function calmStatus(queue: QueueOverview, hour: Stats | undefined, now: number): Status {
-  if (queue.running.count > 0 || queue.wait_reason?.cause === 'backlog') return WELL;
   if (hour && hasFinishedLately(queue, hour, now)) return WELL;
+  if (queue.running.count > 0 || queue.wait_reason?.cause === 'backlog')
+    return { look: 'running', title: 'Running' };
   return queue.oldest_due_at === null ? IDLE : { look: 'waiting', title: 'Waiting for a worker' };
 }
 
@@ -283,10 +273,11 @@ function Row(props: {
 }
 
 function LongestWait({ queue, now }: { readonly queue: QueueOverview; readonly now: number }) {
+  const problems = getProblems(useBoard().overview.value, queue.name);
   if (queue.paused !== null) return <span class="quiet">paused</span>;
   if (queue.oldest_due_at === null) return <span class="quiet">–</span>;
   const seconds = secondsSince(queue.oldest_due_at, now);
-  return seconds < LATE_SECONDS ? (
+  return problems.every(({ kind }) => kind !== 'late' && kind !== 'no_worker') ? (
     <span>{span(seconds)}</span>
   ) : (
     <b class="watch">{span(seconds)}</b>

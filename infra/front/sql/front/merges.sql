@@ -91,9 +91,8 @@ declare
       (q ->> 'name') collate "C"
   );
 begin
-  return leasehold_front.left_out(p_responses) || (
+  return leasehold_front.merge_problems(p_responses) || (
     select jsonb_build_object(
-      'at', max(a.value ->> 'at'),
       'live_database', 'home',
       'queues', v_queues[:p_limit],
       'left_out', sum((a.value ->> 'left_out')::int) + greatest(cardinality(v_queues) - p_limit, 0)
@@ -104,8 +103,7 @@ end $$;
 
 create or replace function leasehold_front.merge_metrics(p_responses jsonb)
 returns jsonb language sql stable as $$
-  select leasehold_front.left_out(p_responses) || jsonb_build_object(
-    'at', max(m ->> 'at'),
+  select leasehold_front.merge_problems(p_responses) || jsonb_build_object(
     'counted_up_to', min((m ->> 'counted_up_to')::int),
     'queues', array(select q from leasehold_front.items(p_responses, 'queues') q order by (q ->> 'name') collate "C"),
     'left_out', sum((m ->> 'left_out')::int),

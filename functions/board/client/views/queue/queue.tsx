@@ -2,6 +2,7 @@ import { useRef } from 'preact/hooks';
 
 import type { QueueDocument, QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { ErrorGroup, Stats } from '../../../../../shared/stats/api.ts';
+import { getProblems } from '../../health.ts';
 import { getEvents, useBoard, useLive } from '../../hooks.ts';
 import { Charts, OTHER, useErrors, useStats } from '../../parts/charts.tsx';
 import { getRange, type Range } from '../../parts/filters.tsx';
@@ -22,7 +23,7 @@ import { isRejected } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, withQuery, type Filters, type Query } from '../../router.ts';
 import { Group } from '../errors.tsx';
 import { Settings } from './settings.tsx';
-import { getStatus, PauseButton, whyWaiting } from './status.tsx';
+import { getStatus, NO_PROBLEM, PauseButton, ProblemLink, whyWaiting } from './status.tsx';
 
 const SHOWN_GROUPS = 3;
 
@@ -95,13 +96,21 @@ function Summary({
   readonly queue: QueueOverview;
   readonly groups: readonly ErrorGroup[];
 }) {
-  const now = useBoard().clock.value;
-  const status = getStatus(queue, groups, now);
+  const { clock, overview } = useBoard();
+  const now = clock.value;
+  const problems = getProblems(overview.value, queue.name);
+  const status = getStatus(queue, problems, groups, now);
   const why = whyWaiting(queue, now);
-  const isSaid = `${status?.title} ${status?.detail}`.includes(why) || queue.paused !== null;
+  const isSaid =
+    `${status?.title} ${status?.detail}`.includes(why) ||
+    queue.paused !== null ||
+    problems.some(({ kind }) => kind === 'no_worker');
   return (
     <Answer>
-      <strong>{status?.title ?? 'No job is dead or late'}.</strong>{' '}
+      {problems.map((problem) => (
+        <ProblemLink key={problem.kind} problem={problem} />
+      ))}
+      {(problems.length === 0 || queue.paused) && <strong>{status?.title ?? NO_PROBLEM}. </strong>}
       {status?.detail || `${counted(queue.running)} running, ${counted(queue.due)} due now`}.
       {!isSaid && ` ${why}.`}
     </Answer>

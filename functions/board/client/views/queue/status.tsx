@@ -1,17 +1,22 @@
 /** The status of a queue in words, and the button that pauses it. */
-import { describeWait, NO_WORKER_ADVICE } from '../../../../../shared/jobs/wait-reason.ts';
+import { describeWait } from '../../../../../shared/jobs/wait-reason.ts';
 import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
+import {
+  describeProblem,
+  PROBLEM_ADVICE,
+  toBoardPath,
+  type Problem,
+} from '../../../../../shared/stats/problems.ts';
 import type { Board } from '../../board-state.ts';
-import { getHealth, LATE_SECONDS } from '../../health.ts';
 import { useBoard } from '../../hooks.ts';
 import { getTitle } from '../../parts/charts.tsx';
 import { plural, quoted, secondsSince, span } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
-import { Button } from '../../parts/parts.tsx';
+import { Button, Link } from '../../parts/parts.tsx';
 import type { Look } from '../../parts/state.tsx';
 import { describe } from '../../problem.ts';
-import { pathTo, queuePath } from '../../router.ts';
+import { pathTo } from '../../router.ts';
 
 /** A job that has only just become due says nothing about the workers. */
 const FRESH_SECONDS = 5;
@@ -26,9 +31,28 @@ export interface Status {
   readonly action?: string;
 }
 
+export const NO_PROBLEM = 'Nothing is failing, dead or late';
+
+/** What a row calls each kind of problem, and its button. */
+const WORDS: Readonly<Record<string, readonly [title: string, action: string]>> = {
+  failing: ['Failing', 'Open errors'],
+  no_worker: ['No worker', 'Open workers'],
+  missed_schedule: ['Missed schedule', 'Schedules'],
+  unknown_type: ['Unknown type', 'Open job'],
+  quarantined: ['Quarantined job', 'Open job'],
+  blocked_key: ['Blocked key', 'Open job'],
+  dead_children: ['Dead children', 'Open job'],
+  dead: ['Dead jobs', 'Open errors'],
+  late: ['Late', 'Open queue'],
+} satisfies Record<
+  Exclude<Problem['kind'], 'stuck_relay' | 'unanswered'>,
+  readonly [string, string]
+>;
+
 /** The most important fact about a queue, in words. Undefined: all is well. */
 export function getStatus(
   queue: QueueOverview,
+  problems: readonly Problem[],
   groups: readonly ErrorGroup[],
   nowMs: number,
 ): Status | undefined {
@@ -41,49 +65,56 @@ export function getStatus(
       detail: `By ${paused.by}${paused.reason === null ? '' : `: “${paused.reason}”`}`,
     };
   }
-  const wait = queue.oldest_due_at ? secondsSince(queue.oldest_due_at, nowMs) : 0;
   const why = whyWaiting(queue, nowMs);
-  switch (getHealth(queue, nowMs)) {
-    case 'stalled':
-      return {
-        look: 'dead',
-        title: `${why}${dead.count > 0 ? `, ${deadJobs}` : ''}`,
-        detail: NO_WORKER_ADVICE,
-        to: pathTo('workers', { queue: name }),
-        action: 'Open workers',
-      };
-    case 'dead':
-      return {
-        look: 'dead',
-        title: wait < LATE_SECONDS ? deadJobs : `${deadJobs}, ${span(wait - (wait % 60))} behind`,
-        detail: commonErrors(groups, name),
-        to: pathTo('errors', { queue: name }),
-        action: 'Open errors',
-      };
-    case 'late':
-      return {
-        look: 'late',
-        title: 'Falling behind',
-        detail: why,
-        to: queuePath(name),
-        action: 'Open queue',
-      };
-    case 'person':
-      return {
-        look: 'person',
-        title: `${plural(escalated.count, 'job needs', 'jobs need', escalated.capped)} a person`,
-        to: pathTo('needs-a-person', { queue: name }),
-        action: 'Review',
-      };
-    case 'paused':
-    case 'well':
-      return why === '' ? undefined : { look: 'waiting', title: why };
+  const faults = problems.filter(({ kind }) => kind !== 'unanswered');
+  const [worst] = faults;
+  if (worst !== undefined) {
+    const own = groups.filter((group) => group.queue === name);
+    const details: Partial<Record<Problem['kind'], string>> = {
+      failing: commonErrors(
+        own
+          .filter(({ type, last_at }) => type === worst.type && last_at >= worst.since)
+          .toSorted((left, right) => right.retried - left.retried),
+      ),
+      dead: commonErrors(own.filter((group) => group.dead > 0)),
+      late: why,
+    };
+    return {
+      look: worst.kind === 'late' ? 'late' : 'dead',
+      title: faults
+        .map(({ kind }) => (kind === 'dead' ? deadJobs : (WORDS[kind]?.[0] ?? kind)))
+        .map((title, at) => (at === 0 ? title : title.toLowerCase()))
+        .join(', '),
+      detail: details[worst.kind] || PROBLEM_ADVICE[worst.kind],
+      to: toBoardPath(worst),
+      action: WORDS[worst.kind]?.[1] ?? 'Open',
+    };
   }
+  if (escalated.count > 0) {
+    return {
+      look: 'person',
+      title: `${plural(escalated.count, 'job needs', 'jobs need', escalated.capped)} a person`,
+      to: pathTo('needs-a-person', { queue: name }),
+      action: 'Review',
+    };
+  }
+  return why === '' ? undefined : { look: 'waiting', title: why };
 }
 
-function commonErrors(groups: readonly ErrorGroup[], queue: string): string {
-  const dead = groups.filter((group) => group.queue === queue && group.dead > 0);
-  const [first, ...others] = new Map(dead.map((group) => [group.fingerprint, group])).values();
+/** A problem as a sentence of a headline, which leads to the page where a person can act. */
+export function ProblemLink({ problem }: { readonly problem: Problem }) {
+  const now = useBoard().clock.value;
+  return (
+    <>
+      <strong class={problem.kind === 'unanswered' ? undefined : 'act'}>
+        <Link to={toBoardPath(problem)}>{describeProblem(problem, now)}</Link>.
+      </strong>{' '}
+    </>
+  );
+}
+
+function commonErrors(groups: readonly ErrorGroup[]): string {
+  const [first, ...others] = new Map(groups.map((group) => [group.fingerprint, group])).values();
   if (first === undefined) return '';
   return `Failed with ${quoted(getTitle(first))}${others.length === 0 ? '' : ` and ${plural(others.length, 'other error')}`}`;
 }
