@@ -48,6 +48,7 @@ const RELEASE = [
   'test/jobs/largest-batches.test.ts',
   ...inFolders('sql/plans', 'simulation', 'broker', 'accept'),
   'test/apps/faults.test.ts',
+  'test/alerts/on-call.test.ts',
   'test/{acceptance/chat,acceptance/hints,output/long-chat}.test.ts',
   'test/examples/chat-providers.test.ts',
   // The package beside other tools and versions, which a change of behaviour rarely breaks.

@@ -1,0 +1,321 @@
+/** An app produces each kind of problem. The board, `status`, `doctor`, `onAlert` and a monitor must see it begin and end. */
+import type { Browser } from 'playwright-core';
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
+
+import { defineJob, PermanentError } from '../../functions/package/index.ts';
+import type { Alert, Job } from '../../functions/package/index.ts';
+import { leasehold } from '../../functions/package/node.ts';
+import { relay } from '../../functions/package/relay.ts';
+import { runCommandLine } from '../../infra/cli/program.ts';
+import { PROBLEM_KINDS } from '../../shared/stats/problems.ts';
+import { LEASEHOLD_AUTH_SECRET, signToken } from '../routes/support/app-harness.ts';
+import { advanceClock, shareClock } from '../support/clock.ts';
+import { createTestDatabase } from '../support/database.ts';
+import { startLoopbackServer } from '../support/loopback-server.ts';
+import { RecordingLog } from '../unit/support/recording-log.ts';
+import { launchChromium, withBrowser } from '../browser/support/chromium.ts';
+
+type App = Awaited<ReturnType<typeof createApp>>;
+
+interface Incident {
+  readonly words: RegExp;
+  /** Who tells a person. Without a worker, only the monitor can. */
+  readonly toldBy: 'onAlert' | 'monitor' | 'both';
+  /** Causes the problem, and returns its remedy. */
+  begin(app: App): Promise<() => unknown>;
+}
+
+let isDown = true;
+const run = (): void => undefined;
+const mail = defineJob({ type: 'mail', run });
+const charge = defineJob({
+  type: 'charge',
+  run: () => {
+    if (isDown) throw new PermanentError('declined', 'The card was declined.');
+  },
+});
+
+const INCIDENTS: Record<Alert['kind'], Incident> = {
+  failing: {
+    words: /sync has been failing/,
+    toldBy: 'both',
+    begin: async (app) => {
+      const sync = defineJob({
+        type: 'sync',
+        run: () => {
+          if (isDown) throw new Error('connect ECONNREFUSED');
+        },
+      });
+      const jobs = await app.deploy([sync]);
+      await jobs.enqueue(sync);
+      return () => jobs.enqueue(sync);
+    },
+  },
+  no_worker: {
+    words: /No job has started for .* in mail/,
+    toldBy: 'monitor',
+    begin: async (app) => {
+      await (await app.deploy([mail])).enqueue(mail);
+      return run;
+    },
+  },
+  missed_schedule: {
+    words: /schedule report is .* overdue/,
+    toldBy: 'monitor',
+    begin: async (app) => {
+      await app.deploy([defineJob({ type: 'report', cron: '* * * * *', run })]);
+      return run;
+    },
+  },
+  unknown_type: {
+    words: /handler for invite in mail/,
+    toldBy: 'both',
+    begin: async (app) => {
+      const invite = defineJob({ type: 'invite', queue: 'mail', run });
+      await (await app.deploy([mail])).enqueue(invite);
+      return () => app.deploy([mail, invite]);
+    },
+  },
+  stuck_relay: {
+    words: /1 event is unpublished/,
+    toldBy: 'both',
+    begin: async (app) => {
+      const receiver = await startLoopbackServer();
+      onTestFinished(() => receiver.close());
+      receiver.serve((_, response) => response.writeHead(isDown ? 503 : 204).end());
+      const secrets = [`whsec_${btoa(LEASEHOLD_AUTH_SECRET)}`];
+      await app.deploy([mail], {
+        use: [relay({ url: receiver.url('/'), secrets, allowHttp: true })],
+      });
+      await app.pool.query(
+        `select leasehold.append_event(leasehold.new_job_id(), 'order', '1', 'order.paid', '{}')`,
+      );
+      return run;
+    },
+  },
+  quarantined: {
+    words: /broken rows in mail/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      const jobs = await app.deploy([mail]);
+      const { id } = await jobs.enqueue(mail);
+      await app.pool.query(
+        `alter table leasehold.job_state add check (job_id <> '${id}' or claim_id is null)`,
+      );
+      return () => jobs.cancel(id);
+    },
+  },
+  blocked_key: {
+    words: /key is blocked in charge/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      const jobs = await app.deploy([charge]);
+      const { id } = await jobs.enqueue(charge, undefined, { orderingKey: 'ada' });
+      await jobs.enqueue(charge, undefined, { orderingKey: 'ada' });
+      return () => jobs.retry(id);
+    },
+  },
+  dead_children: {
+    words: /dead children in order/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      let children: string[] = [];
+      const order = defineJob({
+        type: 'order',
+        run: async (_, ctx) => {
+          children = await ctx.spawn('pay', [charge.job()]);
+          await ctx.join('pay', { onDeadChild: 'wait' });
+        },
+      });
+      const jobs = await app.deploy([order, charge]);
+      await jobs.enqueue(order);
+      return () => jobs.retry(children);
+    },
+  },
+  dead: {
+    words: /1 job is dead in charge/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      const jobs = await app.deploy([charge]);
+      const { id } = await jobs.enqueue(charge);
+      return () => jobs.discard(id);
+    },
+  },
+  late: {
+    words: /video is .* behind/,
+    toldBy: 'both',
+    begin: async (app) => {
+      const [started, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+      const video = defineJob({
+        type: 'video',
+        concurrency: 1,
+        lease: '10 min',
+        run: () => {
+          started.resolve();
+          return ended.promise;
+        },
+      });
+      await (await app.deploy([video])).enqueueAll([video.job(), video.job()]);
+      const busy = leasehold({ jobs: [video], database: app.pool }).runDue();
+      const finish = async (): Promise<void> => {
+        ended.resolve();
+        await busy;
+      };
+      onTestFinished(finish);
+      await started.promise;
+      return finish;
+    },
+  },
+  unanswered: {
+    words: /needs a person in refund/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      const refund = defineJob({ type: 'refund', run: (_, ctx) => ctx.askPerson('ok', 'Refund?') });
+      const jobs = await app.deploy([refund]);
+      const { id } = await jobs.enqueue(refund);
+      return () => jobs.answer(id, 'ok', 'yes');
+    },
+  },
+};
+
+withBrowser('on call', () => {
+  let browser: Browser;
+  beforeAll(async () => void (browser = await launchChromium()));
+  afterAll(() => browser.close());
+
+  test.for(PROBLEM_KINDS)(
+    'O.11 O.12 all surfaces name %s within 5 minutes, and its end',
+    async (kind) => {
+      const incident = INCIDENTS[kind];
+      const { words, toldBy } = incident;
+      const named: unknown = expect.stringMatching(words);
+      const app = await createApp(browser);
+      const told = () => app.alerts.filter((alert) => alert.kind === kind);
+      isDown = true;
+      const remedy = await incident.begin(app);
+      await (toldBy === 'monitor' ? advanceClock(app.pool, '5 min') : app.work());
+      expect(await app.readSurfaces()).toEqual({
+        headline: named,
+        status: named,
+        doctor: named,
+        doctorExit: 1,
+        monitor: toldBy === 'onAlert' ? 200 : 503,
+      });
+      const link: unknown = expect.stringContaining(`${app.url}/`);
+      const firing = toldBy === 'monitor' ? [] : [{ status: 'firing', message: named, url: link }];
+      expect(told()).toMatchObject(firing);
+
+      isDown = false;
+      await remedy();
+      await app.work();
+      const after = await app.readSurfaces();
+      expect(JSON.stringify(after)).not.toMatch(words);
+      expect(after).toEqual({ ...after, doctorExit: 0, monitor: 200 });
+      // A worker that returns may still see the problem, and then tells of it.
+      const statuses = told()
+        .map(({ status }) => status)
+        .join();
+      expect(statuses).toMatch(
+        toldBy === 'monitor' ? /^(?:firing,resolved)?$/ : /^firing,resolved$/,
+      );
+    },
+  );
+
+  test('O.11 O.12 a queue with 2 % of failed attempts raises nothing', async () => {
+    const app = await createApp(browser);
+    let attempts = 0;
+    const flaky = defineJob({
+      type: 'flaky',
+      run: () => {
+        attempts += 1;
+        if (attempts % 50 === 0) throw new Error('timeout');
+      },
+    });
+    const jobs = await app.deploy([flaky]);
+    await app.work(() => jobs.enqueueAll(Array.from({ length: 50 }, () => flaky.job())));
+    expect(attempts).toBeGreaterThan(500);
+    expect(await app.readSurfaces()).toMatchObject({ doctorExit: 0, monitor: 200 });
+    expect(app.alerts).toEqual([]);
+  });
+});
+
+async function createApp(browser: Browser) {
+  const db = await createTestDatabase();
+  const server = await startLoopbackServer();
+  onTestFinished(() => server.close().then(() => db.drop()));
+  const { pool } = db;
+  await shareClock(pool);
+  const url = server.url('/leasehold');
+  vi.stubEnv('LEASEHOLD_URL', url);
+  vi.stubEnv('LEASEHOLD_AUTH_SECRET', LEASEHOLD_AUTH_SECRET);
+  const alerts: Alert[] = [];
+  const create = (list: readonly Job[], more = {}) =>
+    leasehold({
+      ...more,
+      jobs: list,
+      database: pool,
+      logger: new RecordingLog(),
+      access: () => ({ name: 'ada', scopes: 'everything' }),
+      onAlert: (alert) => alerts.push(alert),
+    });
+  let jobs = create([]);
+  server.serve((request, response) => {
+    // Node would send the real time, and the doctor compares clocks.
+    response.setHeader('date', new Date().toUTCString());
+    jobs.handler(request, response);
+  });
+  return {
+    pool,
+    url,
+    alerts,
+    deploy: async (list: readonly Job[], more = {}) => {
+      jobs = create(list, more);
+      await jobs.runDue();
+      return jobs;
+    },
+    /** Lets 5 minutes pass while a worker runs. */
+    work: async (addJobs?: () => Promise<unknown>) => {
+      for (let seconds = 0; seconds <= 300; seconds += 30) {
+        if (seconds > 0) await advanceClock(pool, '30 s');
+        await addJobs?.();
+        await jobs.runDue();
+      }
+    },
+    readSurfaces: async () => {
+      const token = await signToken('read');
+      const env = { LEASEHOLD_URL: url, LEASEHOLD_TOKEN: token };
+      const headers = { authorization: `Bearer ${token}` };
+      const doctor = await runCommand(['doctor', '--strict'], env);
+      const page = await browser.newPage();
+      await page.goto(url);
+      await page.locator('.answer').first().waitFor();
+      const headline = (await page.locator('.answer').allInnerTexts()).join(' ');
+      await page.close();
+      return {
+        headline,
+        status: (await runCommand(['status'], env)).text,
+        doctor: doctor.text,
+        doctorExit: doctor.exit,
+        monitor: (await fetch(`${url}/v1/ready?check=work`, { headers })).status,
+      };
+    },
+  };
+}
+
+async function runCommand(args: readonly string[], env: Record<string, string>) {
+  let text = '';
+  const write = (piece: string): void => void (text += piece);
+  const exit = await runCommandLine(args, {
+    out: write,
+    err: write,
+    env,
+    columns: undefined,
+    colours: { out: false, err: false },
+    readStdin: async () => new Uint8Array(),
+    ask: undefined,
+    folder: '.',
+    now: () => Date.now(),
+    signal: new AbortController().signal,
+  });
+  return { exit, text };
+}
