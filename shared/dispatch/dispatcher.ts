@@ -239,7 +239,9 @@ export async function dispatch(
   const { sql, clock, timer, platform } = deps;
   const { stayMs } = platform;
   const wakeAt = async (runAt: number): Promise<void> => {
-    const time = Math.min(runAt, deps.dispatcher.recheckAt ?? Infinity);
+    // For a near time, a coarse clock starts a dispatcher at once. That one would ask for the same time again.
+    const { recheckAt = Infinity } = deps.dispatcher;
+    const time = Math.min(runAt, Math.max(recheckAt, clock.now() + 2 * (stayMs ?? 0)));
     if (time < Infinity) await platform.wakeAt(time);
   };
   await ensureSchema(sql, deps.schema);

@@ -147,6 +147,13 @@ describe('where the clock is coarse', () => {
     expect(await hold(webIds.uuidv7(), 60)).toBe(true);
   });
 
+  test('a near check of the declarations does not start one dispatcher after another', async () => {
+    const deps = app.deps({ platform: { stayMs: 50_000 } });
+    await dispatch({ ...deps, dispatcher: { ...deps.dispatcher, recheckAt: Date.now() + 1000 } });
+    expect(app.wakes).toHaveLength(1);
+    expect(app.wakes[0]).toBeGreaterThan(Date.now() + 50_000);
+  });
+
   test('at its deadline, a dispatcher asks for the next one', async () => {
     await add('a', 30);
     await dispatch(app.deps({ platform: { stayMs: 5000, deadline: () => Date.now() } }));
