@@ -221,6 +221,24 @@ withBrowser('on call', () => {
     },
   );
 
+  test('O.11 O.12 an outage shows also in a step with retries of its own', async () => {
+    const app = await createApp(browser);
+    const send = (): void => {
+      if (isDown) throw new Error('connect ECONNREFUSED');
+    };
+    const sync = defineJob({
+      type: 'sync',
+      run: (_, ctx) => ctx.step('send', send, { backoff: '20 s' }),
+    });
+    const jobs = await app.deploy([sync]);
+    isDown = true;
+    await app.work(() => jobs.enqueue(sync));
+    expect(app.alerts).toMatchObject([{ kind: 'failing', status: 'firing' }]);
+    isDown = false;
+    await app.work();
+    expect(app.alerts).toMatchObject([{ status: 'firing' }, { status: 'resolved' }]);
+  });
+
   test('O.11 O.12 a queue with 2 % of failed attempts raises nothing', async () => {
     const app = await createApp(browser);
     let attempts = 0;

@@ -106,6 +106,7 @@ withBrowser('jobs that are stuck', () => {
 
     await advanceClock(pool, '8 min');
     await openLive(page, '');
+    await see(/schedule stats.rollup is .* overdue/);
     const maria = withMouse(page);
     await maria.use(link('Workers'));
     await maria.use(
@@ -129,5 +130,6 @@ withBrowser('jobs that are stuck', () => {
     await openLive(page, `/jobs/${id}`);
     await agent.claim('pulled', 5);
     await see('Stopped reporting · ');
+    expect(await page.locator('.answer').innerText()).toContain('stopped reporting at');
   });
 });

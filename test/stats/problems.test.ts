@@ -2,6 +2,7 @@ import { afterAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
+import type { Duration } from '../../shared/lib/time.ts';
 import {
   describeProblem,
   PROBLEM_KINDS,
@@ -35,7 +36,7 @@ beforeEach(() => void (queue = `q${(queues += 1)}`));
 
 const read = () => readProblems(db.sql, [queue]);
 const kinds = async () => (await read()).problems.map(({ kind }) => kind);
-const pass = (time: string) => advanceClock(db.pool, time);
+const pass = (time: Duration) => advanceClock(db.pool, time);
 const add = (job: Partial<NewJob> = {}) => addJob(db.sql, { queue, ...job });
 const claim = () => claimJob(db.sql, queue);
 const start = (job: Partial<NewJob> = {}) => add(job).then(claim);

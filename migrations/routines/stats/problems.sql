@@ -132,11 +132,18 @@ language sql
 stable
 as $$
   with retrying as materialized (
-    select
-      t.queue, (select j.type from leasehold.jobs j where j.id = t.job_id) as type, t.job_id,
-      t.attempt - (t.lane = leasehold.lane('leased'))::int as failures
+    select t.queue, (select j.type from leasehold.jobs j where j.id = t.job_id) as type, t.job_id, n.failures
     from unnest(p_tried) t
-    where t.attempt > (t.lane = leasehold.lane('leased'))::int
+    cross join lateral (
+      -- A step with retries of its own spends no attempt of its job.
+      select greatest(t.attempt - (t.lane = leasehold.lane('leased'))::int, case
+        when t.fencing_token > t.attempt and (t.fingerprint is not null or t.lane = leasehold.lane('leased')) then (
+          select max(x.count) from leasehold.steps x where x.job_id = t.job_id and x.state in ('begun', 'retrying')
+        )
+      end) as failures
+      offset 0
+    ) n
+    where n.failures > 0
   ),
   outcomes (queue, type, until, ok, failed, own_failed, failed_at, jobs) as (
     select r.queue, r.type, 'infinity'::timestamptz, 0, 0, 0, null::timestamptz, count(*) from retrying r group by 1, 2
@@ -154,21 +161,21 @@ as $$
     select j.queue, j.type, date_bin('1 minute', e.at, 'epoch') + interval '1 minute', e.is_ok::int, (not e.is_ok)::int, 0,
       case when not e.is_ok then e.at end, 0
     from (
-      select x.job_id, x.at, x.type, x.type in ('completed', 'suspended', 'snoozed') as is_ok
+      select x.job_id, x.at, x.type, not leasehold.is_failure(x.type, x.details) as is_ok
       from leasehold.job_events x
       where (x.xact_id, x.id) > ((select c.xact_id from leasehold.stats_cursor c), (select c.event_id from leasehold.stats_cursor c))
       order by x.xact_id desc, x.id desc
       limit 5000
     ) e
     cross join lateral (select x.queue, x.type from leasehold.jobs x where x.id = e.job_id offset 0) j
-    where e.is_ok or e.type in ('failed', 'lease_expired')
+    where not e.is_ok or e.type in ('completed', 'suspended', 'snoozed')
     union all
     -- The stats may be far behind, or have forgotten. Then the jobs themselves still tell of their failures.
     select r.queue, r.type, date_bin('1 minute', e.at, 'epoch') + interval '1 minute', 0, 0, 1, e.at, 0
     from (select x.*, row_number() over (partition by x.queue, x.type order by x.failures desc, x.job_id) as rank from retrying x) r
     cross join lateral (
       select x.at from leasehold.job_events x
-      where x.job_id = r.job_id and x.type in ('failed', 'lease_expired')
+      where x.job_id = r.job_id and leasehold.is_failure(x.type, x.details)
       order by x.id desc
       limit r.failures
     ) e

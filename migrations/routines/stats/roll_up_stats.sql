@@ -137,6 +137,15 @@ end
 $$;
 comment on function leasehold.roll_up_stats is 'roles: service; front: sum';
 
+-- leasehold.is_failure: whether an event ends an attempt that has failed, has crashed, or waits for the retry of a step. The
+-- planner inlines it. Internal.
+create or replace function leasehold.is_failure(p_type text, p_details jsonb) returns boolean
+language sql
+immutable
+as $$
+  select p_type in ('failed', 'lease_expired') or p_type = 'suspended' and p_details ? 'backoff' is true
+$$;
+
 -- leasehold.count_events: turns leasehold.uncounted_events into rows like those of leasehold.stats, per minute. Changes
 -- nothing. Internal.
 create or replace function leasehold.count_events(p_before xid8, p_limit int)
@@ -152,7 +161,7 @@ as $$
   with events as materialized (
     select
       date_bin('1 minute', e.at, 'epoch') as minute, j.queue, j.type, e.at, e.job_id, e.type as event,
-      e.next_state = 'pending' and e.type in ('failed', 'lease_expired') as is_retry,
+      e.next_state = 'pending' and leasehold.is_failure(e.type, e.details) as is_retry,
       -- A last attempt is no retry, but its row tells later that the error is not new.
       case when e.type in ('failed', 'lease_expired') then coalesce(e.fingerprint, e.error ->> 'code', e.type) end as fingerprint,
       -- People take hours, which would hide the times of workers.
@@ -169,7 +178,7 @@ as $$
     count(*) filter (where e.event = 'completed'), count(*) filter (where e.is_retry), count(*) filter (where e.event = 'dead'),
     coalesce(sum(e.histogram) filter (where e.event = 'claimed'), 0),
     coalesce(sum(e.histogram) filter (where e.event = 'completed'), 0),
-    null, null, null, count(*) filter (where e.event in ('suspended', 'snoozed'))
+    null, null, null, count(*) filter (where e.event in ('suspended', 'snoozed') and not e.is_retry)
   from events e
   group by e.minute, e.queue, e.type
   union all

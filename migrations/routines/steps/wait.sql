@@ -301,9 +301,11 @@ begin
   end if;
   a.outcome := 'suspended';
   a.run_at := greatest(v_now, least(p_until, v_now + interval '366 days'));
-  perform leasehold.end_attempt(r, v_now, r.owner, 'suspended', 'pending', a.run_at, null, jsonb_build_object('name', p_name));
-  perform leasehold.requeue(p_job_id, a.run_at, r.attempt - 1, r.unknown_failures, r.lease_expiries, p_name);
   v_error := leasehold.backoff_error(p_job_id);
+  -- With `backoff`, the stats count the attempt as a retry, and not as one that has reached a wait.
+  perform leasehold.end_attempt(r, v_now, r.owner, 'suspended', 'pending', a.run_at, null,
+    jsonb_build_object('name', p_name) || case when v_error is null then '{}'::jsonb else '{"backoff": true}' end);
+  perform leasehold.requeue(p_job_id, a.run_at, r.attempt - 1, r.unknown_failures, r.lease_expiries, p_name);
   update leasehold.job_state s
   set retry_until = a.run_at + leasehold.retry_budget(p_job_id),
     error = v_error,

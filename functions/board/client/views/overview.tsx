@@ -195,7 +195,8 @@ function calmStatus(queue: QueueOverview, hour: Stats | undefined, now: number):
   if (hour && hasFinishedLately(queue, hour, now)) return WELL;
   if (queue.running.count > 0 || queue.wait_reason?.cause === 'backlog')
     return { look: 'running', title: 'Running' };
-  return queue.oldest_due_at === null ? IDLE : { look: 'waiting', title: 'Waiting for a worker' };
+  if (queue.oldest_due_at !== null) return { look: 'waiting', title: 'Waiting for a worker' };
+  return queue.retrying.count > 0 ? { look: 'waiting', title: 'Waiting for a retry' } : IDLE;
 }
 
 function Row(props: {
