@@ -68,12 +68,10 @@ const summaryFields = {
   /** Why a pending job cannot start yet, or null when it can. */
   /** Of several open waits, this names one; `steps` has all. A step's own backoff counts as `sleep`. */
   waiting_for: openEnum(['time', 'ordering_key', 'dedup_key', 'pause', ...WAITS]).nullable(),
-  retrying: z
-    .boolean()
-    .meta({
-      description:
-        'is true while a pending job waits in a backoff, because it or one of its steps has failed',
-    }),
+  retrying: z.boolean().meta({
+    description:
+      'is true while a pending job waits in a backoff, because it or one of its steps has failed',
+  }),
   priority: z.enum(PRIORITIES),
   run_at: instantText,
   attempt: count,

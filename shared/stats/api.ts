@@ -95,12 +95,10 @@ const errorGroup = z.object({
   retrying: count.meta({
     description: 'counts the jobs that wait in a backoff after this error now',
   }),
-  has_recovered: z
-    .boolean()
-    .meta({
-      description:
-        'is true if no job is dead or retrying, and a job of this type has succeeded since the last failure',
-    }),
+  has_recovered: z.boolean().meta({
+    description:
+      'is true if no job is dead or retrying, and a job of this type has succeeded since the last failure',
+  }),
   /** Failed attempts in the range after which the job runs again. */
   retried: count,
   first_at: instantText,

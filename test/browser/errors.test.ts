@@ -211,7 +211,9 @@ withBrowser('the Errors page', () => {
     for (const path of ['/errors?queue=audit', '/jobs?queue=audit', `/jobs/${id}`]) {
       await openLive(reader.page, path);
       await reader.page.getByText('The gateway said no').first().waitFor();
-      expect(await reader.page.getByText(/^(Retry\b|Discard|Assign|New job|Run as)/).count()).toBe(0);
+      expect(await reader.page.getByText(/^(Retry\b|Discard|Assign|New job|Run as)/).count()).toBe(
+        0,
+      );
       expect(await reader.page.getByRole('checkbox').count()).toBe(0);
     }
   });
