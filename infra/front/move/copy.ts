@@ -82,12 +82,12 @@ async function copyJobs(move: Move, ids: readonly string[]): Promise<void> {
 /** The counted events and those that are not counted yet, in the steps of `leasehold.roll_up_stats`. */
 const STATS = `
   select step_seconds, at, queue, type, fingerprint, sum(done), sum(retried), sum(dead), sum(waits), sum(runs),
-    min(first_at), max(last_at), (array_agg(last_job_id order by last_at desc))[1]
+    min(first_at), max(last_at), (array_agg(last_job_id order by last_at desc))[1], sum(waited)
   from (
     select * from leasehold.stats
     union all
     select step, date_bin(make_interval(secs => step), at, 'epoch'), queue, type, fingerprint, done, retried, dead, waits, runs,
-      first_at, last_at, last_job_id
+      first_at, last_at, last_job_id, waited
     from leasehold.count_events(pg_snapshot_xmax(leasehold.log_snapshot()), null), unnest('{60, 1800, 7200}'::int[]) step
   ) s
   where ${QUEUE_TABLES.stats}

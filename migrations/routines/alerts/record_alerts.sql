@@ -76,7 +76,10 @@ begin
   return next;
 end
 $$;
-comment on function leasehold.record_alerts is 'roles: service; front: queue of ''leasehold.alert''';
+comment on function leasehold.record_alerts is $$
+  roles: service;
+  front: queue of 'leasehold.alert'
+$$;
 
 -- leasehold.pending_alerts: the begins and ends that have no job yet, and when they may get one. Internal.
 create or replace function leasehold.pending_alerts(p_gap interval)
