@@ -197,7 +197,12 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       const expectSeen = (fields: Partial<WatchedJob>) =>
         expect.poll(() => seen.at(-1), PATIENCE).toMatchObject(fields);
       await expectSeen({ text: 'May I? ', waitingFor: 'signal' });
-      const { pathname } = new URL(String(seen.at(-1)?.texts['links']));
+      // Who only watches may not answer.
+      expect(seen.at(-1)?.texts['links']).toMatch(/lh_signal_\w{8}\*{32}/);
+      const [link] = await shop.select(
+        `select substring(value::text from 'http[^"]+') from leasehold.output_chunks where value::text like '%lh_signal_%'`,
+      );
+      const { pathname } = new URL(String(link));
       await fetch(shop.host.url + pathname, { method: 'POST', body: 'yes' });
       await expectSeen({ text: 'May I? Attempt 1 ', progress: { fraction: 0.5, text: null } });
       await shop.finish();
