@@ -92,7 +92,7 @@ export function toAlert(
     status,
     kind: problem.kind,
     queues,
-    message: status === 'firing' ? sentence : `Resolved: ${sentence}`,
+    message: status === 'firing' ? sentence : `Resolved. The problem was: ${sentence}`,
     url: others.length > 0 ? board : board + toBoardPath(problem),
   };
 }

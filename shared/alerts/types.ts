@@ -11,7 +11,7 @@ export interface Alert {
   readonly kind: Problem['kind'];
   /** The queues in which it has begun or ended together. Empty for the relay. */
   readonly queues: readonly string[];
-  /** Plain text for a person. At the end, it is the text of the begin after "Resolved: ". */
+  /** Plain text for a person. At the end, it is the text of the begin after "Resolved. The problem was: ". */
   readonly message: string;
   /** The page of the board. Without `LEASEHOLD_URL`, it is only a path. */
   readonly url: string;

@@ -3,7 +3,7 @@ import type { Browser } from 'playwright-core';
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
 
 import { defineJob, PermanentError } from '../../functions/package/index.ts';
-import type { Alert, Job } from '../../functions/package/index.ts';
+import type { Alert, Job, JobContext } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { relay } from '../../functions/package/relay.ts';
 import { runCommandLine } from '../../infra/cli/program.ts';
@@ -27,6 +27,9 @@ interface Incident {
 
 let isDown = true;
 const run = (): void => undefined;
+const send = (): void => {
+  if (isDown) throw new Error('connect ECONNREFUSED');
+};
 const mail = defineJob({ type: 'mail', run });
 const charge = defineJob({
   type: 'charge',
@@ -221,20 +224,32 @@ withBrowser('on call', () => {
     },
   );
 
-  test('O.11 O.12 an outage shows also in a step with retries of its own', async () => {
+  test.for<[string, number, (ctx: JobContext) => Promise<unknown>]>([
+    ['with retries of its own', Infinity, (ctx) => ctx.step('send', send, { backoff: '20 s' })],
+    [
+      'after many waits',
+      Infinity,
+      async (ctx) => {
+        for (const name of 'abcde') await ctx.call(name, mail, undefined);
+        await ctx.step('send', send);
+      },
+    ],
+    [
+      'beside a wait that ends',
+      4,
+      (ctx) => Promise.all([ctx.step('send', send), ctx.sleep('nap', '150 s')]),
+    ],
+  ])('O.11 O.12 an outage shows in a step %s', async ([, most, work]) => {
     const app = await createApp(browser);
-    const send = (): void => {
-      if (isDown) throw new Error('connect ECONNREFUSED');
-    };
-    const sync = defineJob({
-      type: 'sync',
-      run: (_, ctx) => ctx.step('send', send, { backoff: '20 s' }),
-    });
-    const jobs = await app.deploy([sync]);
+    const sync = defineJob({ type: 'sync', run: (_, ctx) => work(ctx) });
+    const jobs = await app.deploy([sync, mail]);
+    let added = 0;
     isDown = true;
-    await app.work(() => jobs.enqueue(sync));
+    await app.work(async () => (added += 1) <= most && jobs.enqueue(sync));
     expect(app.alerts).toMatchObject([{ kind: 'failing', status: 'firing' }]);
+    expect((await app.readSurfaces()).status).toMatch(/sync has been failing for [3-5] min/);
     isDown = false;
+    await app.work(() => jobs.enqueue(sync));
     await app.work();
     expect(app.alerts).toMatchObject([{ status: 'firing' }, { status: 'resolved' }]);
   });

@@ -99,5 +99,7 @@ test('O.12 a hundred queues share their alerts', async () => {
     { status: 'firing', queues: queues.slice(10) },
     { status: 'resolved', queues },
   ]);
-  expect(alerts[2]?.message).toMatch(/^Resolved: .*q100.*\. Also in q101, .* q105 and 94 more\.$/);
+  expect(alerts[2]?.message).toMatch(
+    /^Resolved. The problem was: .*q100.*\. Also in q101, .* q105 and 94 more\.$/,
+  );
 });

@@ -112,6 +112,19 @@ describe.each([
     expect(await kinds()).toEqual([]);
   });
 
+  test('is not hidden by waits while jobs fail again and again', async () => {
+    await configure({ backoff_max_ms: 36_000_000 });
+    for (const lease of [await start(), await start(), await start()])
+      await callRow(db.sql, 'fail', { ...lease, error });
+    await pass('2 min');
+    for (let i = 0; i < 3; i += 1) await failForHours(await claim());
+    for (let i = 0; i < 10; i += 1)
+      await callStep(db.sql, await start(), 'wait', 'nap', 'sleep', 86_400_000);
+    await count();
+    await pass('2 min');
+    expect(await kinds()).toEqual(['failing']);
+  });
+
   test('is not raised while most jobs reach a sleep, a wait or a snooze', async () => {
     await callStep(db.sql, await start(), 'wait', 'nap', 'sleep', 86_400_000);
     await callStep(db.sql, await start(), 'wait', 'paid', 'signal', null, { signals: ['paid'] });

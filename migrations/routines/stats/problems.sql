@@ -125,7 +125,8 @@ $$;
 -- leasehold.failing_queues: the suspects for `failing`. Internal.
 -- A minute is good for a job type if at least half of its attempts succeeded, or reached a wait. The type is failing if one of
 -- its jobs retries, and 3 attempts have failed since its last good minute, the first of them a minute ago. A minute without
--- attempts is not good, so an outage does not end when its retries get rare.
+-- attempts is not good, so an outage does not end when its retries get rare. Waits count for nothing once 3 jobs have failed twice
+-- in a row, because a workflow may pass many waits on its way to the step that fails.
 create or replace function leasehold.failing_queues(p_tried leasehold.job_state[])
 returns table (kind text, queue text, since timestamptz, begins_at timestamptz, count bigint, facts jsonb)
 language sql
@@ -145,10 +146,14 @@ as $$
     ) n
     where n.failures > 0
   ),
+  stuck as materialized (
+    select r.queue, r.type from retrying r where r.failures >= 2 group by 1, 2 having count(*) >= 3
+  ),
   outcomes (queue, type, until, ok, failed, own_failed, failed_at, jobs) as (
     select r.queue, r.type, 'infinity'::timestamptz, 0, 0, 0, null::timestamptz, count(*) from retrying r group by 1, 2
     union all
-    select s.queue, s.type, s.at + interval '1 minute', s.done + s.waited, s.retried + s.dead, 0, s.at + interval '1 minute', 0
+    select s.queue, s.type, s.at + interval '1 minute', s.done + s.waited * ((s.queue, s.type) not in (table stuck))::int,
+      s.retried + s.dead, 0, s.at + interval '1 minute', 0
     from leasehold.stats s
     where s.step_seconds = 60 and s.fingerprint = '' and s.queue = any (array(select distinct r.queue from retrying r))
     union all
@@ -156,7 +161,8 @@ as $$
     select s.queue, s.type, least(s.at + interval '2 hours', statement_timestamp() - interval '3 hours'), 1, 0, 0, null, 0
     from leasehold.stats s
     where s.step_seconds = 7200 and s.at < statement_timestamp() - interval '3 hours' and s.fingerprint = ''
-      and s.queue = any (array(select distinct r.queue from retrying r)) and s.done + s.waited >= greatest(s.retried + s.dead, 1)
+      and s.queue = any (array(select distinct r.queue from retrying r))
+      and s.done + s.waited * ((s.queue, s.type) not in (table stuck))::int >= greatest(s.retried + s.dead, 1)
     union all
     select j.queue, j.type, date_bin('1 minute', e.at, 'epoch') + interval '1 minute', e.is_ok::int, (not e.is_ok)::int, 0,
       case when not e.is_ok then e.at end, 0
@@ -168,7 +174,7 @@ as $$
       limit 5000
     ) e
     cross join lateral (select x.queue, x.type from leasehold.jobs x where x.id = e.job_id offset 0) j
-    where not e.is_ok or e.type in ('completed', 'suspended', 'snoozed')
+    where not e.is_ok or e.type = 'completed' or e.type in ('suspended', 'snoozed') and (j.queue, j.type) not in (table stuck)
     union all
     -- The stats may be far behind, or have forgotten. Then the jobs themselves still tell of their failures.
     select r.queue, r.type, date_bin('1 minute', e.at, 'epoch') + interval '1 minute', 0, 0, 1, e.at, 0
