@@ -5,8 +5,8 @@ import type { Sql } from '../lib/ports.ts';
 
 /** The worst comes first. */
 export const PROBLEM_KINDS = [
-  'failing',
   'no_worker',
+  'failing',
   'missed_schedule',
   'unknown_type',
   'stuck_relay',

@@ -2,8 +2,8 @@
 -- Nothing is stored for it: each call derives the problems from the live jobs and the stats.
 --
 --   kind             when                                                              count
---   failing          most attempts of a job type fail (leasehold.failing_queues)       jobs that retry
 --   no_worker        jobs are due, and no worker has come for 2 minutes                due jobs
+--   failing          most attempts of a job type fail (leasehold.failing_queues)       jobs that retry
 --   missed_schedule  a slot is 2 minutes overdue, or the schedule cannot add its job   schedules
 --   unknown_type     workers have declined a job for 2 minutes                         jobs
 --   stuck_relay      an event is unpublished after 4 minutes, or is quarantined        events
@@ -75,7 +75,7 @@ as $$
     select p from unnest(p_problems) p
     order by
       array_position(
-        '{failing,no_worker,missed_schedule,unknown_type,stuck_relay,quarantined,blocked_key,dead_children,dead,late,unanswered}',
+        '{no_worker,failing,missed_schedule,unknown_type,stuck_relay,quarantined,blocked_key,dead_children,dead,late,unanswered}',
         p ->> 'kind'
       ),
       case p ->> 'kind' when 'dead' then p -> 'count' end desc, p ->> 'since', (p ->> 'queue') collate "C"

@@ -89,11 +89,15 @@ function Dashboard({ seen, range }: { readonly seen: Overview; readonly range: R
   );
 }
 
+/** The headline names each of these kinds, so that one outage does not hide another. */
+const OUTAGES = ['no_worker', 'failing', 'missed_schedule'] as const;
+
 function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Overview }) {
   const needy = new Set(problems.flatMap(({ queue }) => queue ?? [])).size;
   // The worst problem, and the worst of those that no row of the table shows.
   const unlisted = problems.find(({ queue }) => !queues.some(({ name }) => name === queue));
-  const named = problems.filter((problem, at) => at === 0 || problem === unlisted);
+  const outages = OUTAGES.map((kind) => problems.find((problem) => problem.kind === kind));
+  const named = problems.filter((problem) => [problems[0], unlisted, ...outages].includes(problem));
   const paused = queues.filter((queue) => queue.paused !== null).length;
   const { count, capped } = total(queues, (queue) => queue.escalated);
   const isNamed = named.some((each) => each.kind === 'unanswered' && each.count === count);
