@@ -92,14 +92,20 @@ withBrowser('parallel branches on the board', () => {
     expect(await page.getByText(/Runs again|Send “/).count()).toBe(0);
   });
 
-  test('R.3 a step in its backoff says when it runs again', async () => {
+  test('R.3 a step in its backoff says when it runs again, and can run now', async () => {
     const { id } = await jobs.enqueue(poll, undefined);
     await runUntil(id, { 'ask the bank': 'retrying' });
     await openLive(page, `/jobs/${id}`);
     await row('ask the bank')
       .getByText(/Runs again in \d+\s?m/)
       .waitFor();
-    // That button would start an attempt, but not end the backoff.
-    expect(await page.getByRole('button', { name: 'Run now' }).count()).toBe(0);
+    await page.getByRole('button', { name: 'Run now' }).click();
+    await confirm('Run the job now');
+    const failures = `select count from leasehold.steps where job_id = $1`;
+    const run = async (): Promise<unknown> => {
+      await jobs.runDue();
+      return (await board.deployment.database.pool.query(failures, [id])).rows;
+    };
+    await expect.poll(run).toEqual([{ count: 2 }]);
   });
 });

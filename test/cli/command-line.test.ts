@@ -190,7 +190,7 @@ describe('token', () => {
   test('by default, it is for all queues and lasts 30 days', async () => {
     const { out } = await cli.run(['token', '--scope', 'operate', '--actor', 'maria'], { env });
     const { iat, exp, ...claims } = await claimsOf(out);
-    expect(claims).toEqual({ sub: 'maria', scope: 'operate' });
+    expect(claims).toEqual({ aud: 'leasehold', sub: 'maria', scope: 'operate' });
     expect(Number(exp) - Number(iat)).toBe(30 * 86_400);
   });
 

@@ -1,7 +1,9 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { createApp } from '../../functions/http/app.ts';
+import { callRow } from '../../shared/database/call-sql.ts';
 import { MEASURES } from '../../shared/stats/prometheus.ts';
+import { addJob, claimJob } from '../sql/support/lease-core.ts';
 import { parsePrometheus } from '../stats/support/parse-prometheus.ts';
 import type { ParsedSample } from '../stats/support/parse-prometheus.ts';
 import { createAppHarness } from './support/app-harness.ts';
@@ -37,6 +39,7 @@ describe('S1.19 GET /metrics', () => {
     const names = new Set(samples.map(({ name }) => name));
     // These have no samples until something happens.
     const absent = [
+      'leasehold_problem_age_seconds',
       'leasehold_claim_latency_seconds',
       'leasehold_run_seconds',
       'leasehold_completion_latency_seconds',
@@ -46,6 +49,17 @@ describe('S1.19 GET /metrics', () => {
       'leasehold_last_tick_timestamp_seconds',
     ];
     expect(Object.keys(MEASURES).filter((name) => !names.has(name))).toEqual(absent);
+  });
+
+  test('O.11 names a problem by its kind and queue', async () => {
+    await addJob(app.deps().sql, { queue: 'cards' });
+    const lease = await claimJob(app.deps().sql, 'cards');
+    const error = { code: 'declined', message: 'no' };
+    await callRow(app.deps().sql, 'fail', { ...lease, error, class: 'permanent' });
+    const samples = await scrape('/metrics?fresh=1');
+    expect(samples.filter(({ name }) => name === 'leasehold_problem_age_seconds')).toMatchObject([
+      { labels: { queue: 'cards', kind: 'dead' } },
+    ]);
   });
 
   test('queries the database once for many scrapes, and again with fresh=1', async () => {

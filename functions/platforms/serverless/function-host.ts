@@ -294,7 +294,7 @@ function parseMessage(body: unknown): Message | undefined {
  * to the deployment that has sent it, so a new secret loses none.
  */
 function withSignatures(queue: MessageQueue, secret: string): MessageQueue {
-  const key = `leasehold queue ${secret}`;
+  const key = `leasehold-queue ${secret}`;
   const sign = async (message: QueueMessage): Promise<QueueMessage> => ({
     ...message,
     payload: await signJwt({ message: message.payload }, key),

@@ -121,7 +121,7 @@ describe('without pokes and without a clock', { timeout: 60_000 }, () => {
   );
 
   test('S2.7 one durable object reads the log: 200 viewers cause as many reads as one, and it stops after the last', async () => {
-    const { api, host, select } = await deployQuiet();
+    const { api, host } = await deployQuiet();
     const countReads = async (during: () => Promise<unknown>): Promise<number> => {
       const before = host.endpoint.requests;
       await during();
@@ -166,7 +166,7 @@ describe('without pokes and without a clock', { timeout: 60_000 }, () => {
     await back.leave();
     viewers.length = 0;
     await expect.poll(() => countReads(addFive), PATIENCE).toBe(5);
-    await select('delete from leasehold.job_state');
+    // The jobs stay, so the next test gets a new deployment. It would count a late read of this feed.
   });
 
   test('S1.19 the durable object caches the metrics, until a change is old enough', async () => {

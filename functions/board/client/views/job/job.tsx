@@ -338,7 +338,7 @@ function toSentences(job: Job, now: number): Sentence[] {
 /** `waiting_for` names only one of several waits. */
 function describeBranches(job: Job): string | undefined {
   const { length } = job.steps.filter(isWaiting);
-  return length > 1 && waitsInStep(job) && !job.wait_reason
+  return length > 1 && (waitsInStep(job) || job.retrying) && !job.wait_reason
     ? `${length} waits are open`
     : undefined;
 }
