@@ -38,7 +38,9 @@ async function reachedAfter(ms: number): Promise<string> {
 test('D.9 a time, a child, a signal, an answer and a cancelled child each wake the job', async () => {
   const jobs = createJobs({ deps: async () => world.deps });
   const { id } = await jobs.enqueue(flow);
-  expect(await reachedAfter(3_600_000)).not.toBe('');
+  expect(await reachedAfter(3_599_000)).toBe('');
+  // The dispatcher rounds its alarm up to the next millisecond.
+  expect(await reachedAfter(1002)).not.toBe('');
   expect(await reachedAfter(6000)).toBe('joined');
   await reachedAfter(600_000);
   await jobs.sendSignal(id, 'go');

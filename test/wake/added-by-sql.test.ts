@@ -72,7 +72,8 @@ describe('a job that was added by plain SQL', () => {
     await addBySql('now');
     await addBySql('later', 5000);
     await client.api.wake({ queues: ['emails'] });
-    await world.pass(5000, { cron: false });
+    // The dispatcher rounds its alarm up to the next millisecond.
+    await world.pass(5002, { cron: false });
     expect(payloads).toEqual(['now', 'later']);
   });
 
