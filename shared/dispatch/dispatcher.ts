@@ -112,7 +112,9 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   }
 
   // Any commit can begin or end a problem, also in a queue whose jobs run elsewhere. The timer of a process keeps no time.
-  if (deps.watchProblems && (platform.worker || now >= (dispatcher.alertAlarmAt ?? 0))) {
+  // A clock may ring early, so a commit shares only an alarm that is well ahead.
+  const hasAlarm = (dispatcher.alertAlarmAt ?? 0) - now > ALERT_CHECK_MS / 4;
+  if (deps.watchProblems && (platform.worker || !hasAlarm)) {
     dispatcher.alertAlarmAt = now + ALERT_CHECK_MS;
     platform.waitUntil(setClock(deps, dispatcher.alertAlarmAt, true));
   }

@@ -310,9 +310,12 @@ withBrowser('the daily tasks', () => {
       await page.reload();
       await expect
         .poll(() => headline.innerText(), { timeout: 10_000 })
-        .toMatch(/^No job has started for 10\smin/);
+        .toMatch(/^No job has started for \d\d\smin/);
       expect(await page.getByText('Keeps up').count()).toBe(0);
       expect(await axeFaults(page)).toEqual([]);
+      // The headline names the longest silence, which includes the earlier tasks. That of the new job is exact.
+      await page.goto('/board/queues/email');
+      await headline.getByText(/^No job has started for 10\smin in email/).waitFor();
     });
   });
 });
