@@ -12,6 +12,7 @@ import {
   openEnum,
   uuidText,
 } from '../api/fields.ts';
+import { groupBy } from '../lib/collections.ts';
 import * as fields from '../api/fields.ts';
 import { FAILURE_CLASSES } from './errors.ts';
 import { createOptionSchemas, PRIORITIES } from './options.ts';
@@ -307,11 +308,8 @@ export const messageCounts = z.object({
 export type MessageCounts = z.infer<typeof messageCounts>;
 
 export function countMessages(messages: readonly string[]): MessageCounts {
-  const counts = new Map<string, number>();
-  for (const message of messages) counts.set(message, (counts.get(message) ?? 0) + 1);
-  const sorted = [...counts].toSorted(([, left], [, right]) => right - left);
-  return {
-    different: counts.size,
-    most_common: sorted.slice(0, 3).map(([message, jobs]) => ({ message, count: jobs })),
-  };
+  const counts = [...groupBy(messages, (message) => message)]
+    .map(([message, { length }]) => ({ message, count: length }))
+    .toSorted((left, right) => right.count - left.count);
+  return { different: counts.length, most_common: counts.slice(0, 3) };
 }

@@ -90,7 +90,7 @@ export async function askResolveGroup(
   const action: AskedAction = {
     ...words,
     title: `${sentence(decision)} ${plural(count, 'dead job')} ${fingerprint ? `with ${quoted(found.errors[0]?.message || fingerprint)}` : `of ${queue}`}?`,
-    effect: `${type ? `Only ${type}${type === queue ? '' : ` in ${queue}`}. ` : errorsText(found)}${words.effect} If the number changes before you confirm, nothing happens.`,
+    effect: `${type ? `${onlyType(type, queue)}. ` : errorsText(found)}${words.effect} If the number changes before you confirm, nothing happens.`,
     list: fingerprint ? listMessages(found) : undefined,
     warning:
       typed && 'The number has changed, so nothing has happened yet. Confirm the new number.',
@@ -137,7 +137,7 @@ export async function askRunRetries(
   let done = 0;
   const action: AskedAction = {
     title: `Run ${plural(count, 'retrying job', 'retrying jobs', more)} now?`,
-    effect: `Only ${type}${type === queue ? '' : ` in ${queue}`}, after ${quoted(sample.message || fingerprint)}. If the cause is still there, each job loses an attempt.`,
+    effect: `${onlyType(type, queue)}, after ${quoted(sample.message || fingerprint)}. If the cause is still there, each job loses an attempt.`,
     list: listMessages(found),
     confirm: `Run ${more ? 'all' : theJobs(count)} now`,
     async run(_values, progress) {
@@ -154,6 +154,10 @@ export async function askRunRetries(
     },
   };
   board.ask(action);
+}
+
+function onlyType(type: string, queue: string | undefined): string {
+  return type === queue ? `Only ${type}` : `Only ${type} in ${queue}`;
 }
 
 function listMessages({
