@@ -5,7 +5,7 @@ import { afterEach, describe, expect, test } from 'vitest';
 
 import { freePort } from '../../infra/dev/processes.ts';
 import { ROOT } from '../../infra/dev/state-folder.ts';
-import { OWN_INSPECTOR_PORT } from '../package/support/app.ts';
+import { OWN_INSPECTOR_PORT, WITHOUT_DEV_WAKE_UPS } from '../package/support/app.ts';
 import type { Program } from '../support/program.ts';
 import { openExample } from './support/example.ts';
 import type { Example } from './support/example.ts';
@@ -26,7 +26,7 @@ async function start(opened: Example, ready: string, ...flags: string[]): Promis
   example = opened;
   const port = await freePort();
   const args = ['run', 'dev', '--', '--port', String(port), ...flags];
-  const env = { DATABASE_URL: opened.databaseUrl, PORT: String(port) };
+  const env = { DATABASE_URL: opened.databaseUrl, PORT: String(port), ...WITHOUT_DEV_WAKE_UPS };
   server = opened.app.start('npm', args, env);
   await server.until(ready);
   return `http://127.0.0.1:${port}`;

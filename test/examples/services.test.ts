@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vit
 import { freePort } from '../../infra/dev/processes.ts';
 import { signingKey } from '../../infra/dev/secrets.ts';
 import { ROOT } from '../../infra/dev/state-folder.ts';
-import { OWN_INSPECTOR_PORT } from '../package/support/app.ts';
+import { OWN_INSPECTOR_PORT, WITHOUT_DEV_WAKE_UPS } from '../package/support/app.ts';
 import type { Program } from '../support/program.ts';
 import { startReceiver } from '../support/receiver.ts';
 import { openExample } from './support/example.ts';
@@ -43,7 +43,7 @@ beforeAll(async () => {
   const lines = Object.entries(settings).map(([name, value]) => `${name}=${value}\n`);
   app.write({ '.dev.vars': lines.join('') });
   const args = ['run', 'dev', '--', '--port', String(port), OWN_INSPECTOR_PORT];
-  server = app.start('npm', args, { DATABASE_URL: databaseUrl });
+  server = app.start('npm', args, { DATABASE_URL: databaseUrl, ...WITHOUT_DEV_WAKE_UPS });
   programs.push(server);
   await server.until('Ready on');
   const scopes = ['enqueue', 'work', 'operate', 'read'].flatMap((scope) => ['--scope', scope]);

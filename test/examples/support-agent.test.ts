@@ -8,7 +8,7 @@ import { freePort } from '../../infra/dev/processes.ts';
 import { ROOT } from '../../infra/dev/state-folder.ts';
 import { axeFaults } from '../browser/support/axe.ts';
 import { launchChromium, withBrowser } from '../browser/support/chromium.ts';
-import { OWN_INSPECTOR_PORT } from '../package/support/app.ts';
+import { OWN_INSPECTOR_PORT, WITHOUT_DEV_WAKE_UPS } from '../package/support/app.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { installAgent } from './support/agent-app.ts';
 import { readParts, send, waitUntilReady } from './support/chat-page.ts';
@@ -52,7 +52,10 @@ withBrowser('the support agent', () => {
     const url = `http://localhost:${port}`;
     const db = await createTestDatabase({ clock: 'running' });
     const args = ['run', 'dev', '--', '--port', port, OWN_INSPECTOR_PORT];
-    const dev = installed.app.start('npm', args, { DATABASE_URL: db.pgUrl });
+    const dev = installed.app.start('npm', args, {
+      DATABASE_URL: db.pgUrl,
+      ...WITHOUT_DEV_WAKE_UPS,
+    });
     const [page, board] = await Promise.all([browser.newPage(), browser.newPage()]);
     onTestFinished(async () => {
       dev.signal('SIGTERM');
@@ -72,7 +75,7 @@ withBrowser('the support agent', () => {
     const approved = page.waitForResponse(chatUrl);
     await page.getByRole('button', { name: 'Yes' }).click();
     const { token } = (await (await approved).json()) as { token: { jobId: string } };
-    await board.goto(/the board: (\S+)/.exec(dev.output())?.[1] ?? '');
+    await board.goto(`${url}${/\/leasehold\/sign-in\S+/.exec(dev.output())?.[0]}`);
     await board.goto(`${url}/leasehold/jobs/${token.jobId}`);
     await board.getByRole('button', { name: 'yes', exact: true }).click();
     await board.getByRole('button', { name: 'Send the answer' }).click();

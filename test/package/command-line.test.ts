@@ -63,6 +63,21 @@ console.log('a token for', (await jobs.watchToken(id)).jobId);
 createServer(jobs.handler).listen(process.env.PORT, '127.0.0.1');
 `;
 
+/** Like a dev server that loads the app at its first request. A time of the schedule has passed while it was down. */
+const LAZY = `
+import { createServer } from 'node:http';
+import { defineJob } from 'leasehold';
+import { leasehold } from 'leasehold/node';
+import pg from 'pg';
+const report = defineJob({ type: 'report', run: () => console.log('the report has run') });
+const jobs = leasehold({ jobs: [report] });
+await jobs.schedules.upsert('daily', report, { cron: '0 0 * * *' });
+await new pg.Pool({ connectionString: process.env.DATABASE_URL }).query(
+  "update leasehold.schedules set next_slot_at = next_slot_at - interval '24 h', decided_until = decided_until - interval '24 h'",
+);
+createServer((req, res) => jobs.start().then(() => jobs.handler(req, res))).listen(process.env.PORT, '127.0.0.1');
+`;
+
 const WORKER = `
 export default {
   fetch: (request, env) => Response.json({ names: Object.keys(env).sort(), url: env.DATABASE_URL }),
@@ -84,6 +99,7 @@ beforeAll(async () => {
     'server.js': SERVER,
     'board.js': BOARD,
     'forgetful.js': FORGETFUL,
+    'lazy.js': LAZY,
     'worker.js': WORKER,
     'wrangler.json': '{ "name": "app", "main": "worker.js", "compatibility_date": "2026-11-17" }',
     '.dev.vars': 'MAIL_KEY=secret',
@@ -166,6 +182,16 @@ describe('dev', { timeout: LONG_MS }, () => {
     run.signal('SIGTERM');
     await run.exit;
     expect(run.output().match(/(?<=jobs of ")\w+/g)).toEqual(['mail']);
+  });
+
+  test('a due schedule wakes an app that has had no request', async () => {
+    const run = start(['dev', '--fresh', '--', 'node', 'lazy.js'], {
+      PORT: String(await freePort()),
+    });
+    await run.until('the report has run');
+    run.signal('SIGTERM');
+    await run.exit;
+    expect(run.output()).not.toContain('nobody takes');
   });
 
   test('the printed link and the command line get in, and nobody else does', async () => {

@@ -96,13 +96,27 @@ test('E.9 AWS CDK: the stack has no cycle, and its functions run jobs', LONG, as
       log: (line) => void logs.push(line),
     });
   };
-  const [signup, api] = [deploy('signup'), deploy('api'), deploy('work')];
+  const [signup, api, work] = [deploy('signup'), deploy('api'), deploy('work')];
+
+  // Only the rules of EventBridge find a job that SQL has added.
+  const [hourly, ...others] = Object.values(template.Resources)
+    .filter(({ Type }) => Type === 'AWS::Events::Rule')
+    .flatMap(({ Properties }) => Properties?.['Targets'] as Node[]);
+  expect(others).toEqual([hourly]);
+  expect(hourly?.['Arn']).toEqual({ 'Fn::GetAtt': [expect.stringMatching(/^work/), 'Arn'] });
+  await db.pool.query('select leasehold.enqueue(leasehold.new_job_id(), $1, $1, $2)', [
+    'email.welcome',
+    { to: 'sql@example.com' },
+  ]);
+  await work.invoke(JSON.parse(hourly?.['Input'] as string));
+  await expect.poll(() => logs, { timeout: 60_000 }).toContain('Welcome, sql@example.com!');
+
   await signup.invoke(
     functionUrlEvent({ method: 'POST', path: '/', body: '{"email":"ada@example.com"}' }),
   );
   await expect
     .poll(() => logs.filter((line) => /!$|_failed/.test(line)), { timeout: 120_000 })
-    .toEqual(['Welcome, ada@example.com!', 'Step!', 'Awake!']);
+    .toEqual(['Welcome, sql@example.com!', 'Welcome, ada@example.com!', 'Step!', 'Awake!']);
   for (const page of ['v1/health', 'jobs', 'assets/board.js']) {
     const response = await api.invoke(
       functionUrlEvent({ method: 'GET', path: `/leasehold/${page}` }),

@@ -1,14 +1,15 @@
-/** Follows docs/start.md on each stack, with the Postgres of `leasehold dev`. Then builds the apps that have a server of their own. */
-import { readFileSync } from 'node:fs';
+/** Follows docs/start.md on each stack, with the Postgres of `leasehold dev`. Then builds the apps, and runs what was built. */
+import { globSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { expect, test, vi } from 'vitest';
+import { expect, test, vi, type TestContext } from 'vitest';
 import type { Change } from '../../infra/cli/init/plan.ts';
 import { localToken } from '../../infra/dev/secrets.ts';
+import { CRON_SECRET, startFunctions } from '../acceptance/support/functions/host.ts';
 import { AUTH_SECRET } from '../acceptance/support/host.ts';
 import { packedPackage } from '../package/support/packed-package.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { Program } from '../support/program.ts';
-import { readRecipe } from './support/recipe.ts';
+import { readRecipe, signUp } from './support/recipe.ts';
 import { TEMPLATES, type Template } from './support/templates.ts';
 import {
   addReminder,
@@ -21,6 +22,7 @@ import {
 } from './support/trial.ts';
 
 const PAGE = 'start-frameworks.md';
+const token = await localToken(AUTH_SECRET, { subject: 'ada', scopes: ['read'], days: 1 });
 
 vi.setConfig({ maxConcurrency: 5, testTimeout: 900_000 });
 
@@ -48,8 +50,8 @@ test.concurrent.for(Object.entries(TEMPLATES))(
         const { state, steps } = await read<Job>(`jobs/${jobs[0]?.id}`);
         expect(`${state}: ${steps.map(({ name }) => name).join(' ')}`).toBe(expected);
       }, PATIENCE);
-    const signUp = curl.replace(`localhost:${template.port}`, url);
-    expect(await app.run('sh', ['-c', `${signUp} -sS`])).toBe('Check your inbox.');
+    const request = curl.replace(`localhost:${template.port}`, url);
+    expect(await app.run('sh', ['-c', `${request} -sS`])).toBe('Check your inbox.');
     await expectTimeline('pending: welcome pause');
     await expectPrinted(first, 'Welcome, ada@example.com!');
     await interrupt(first);
@@ -126,28 +128,10 @@ test.concurrent.for(['SvelteKit', 'Nuxt', 'Astro', 'NestJS', 'TanStack Start', '
   'E.9 %s: the build runs no job, and the built server runs them without a request',
   async (name, context) => {
     const template = TEMPLATES[name] as Template;
-    const db = await createTestDatabase({ clock: 'running' });
-    context.onTestFinished(() => db.drop());
-    const trial = await createTrial(template, context);
-    await init(trial, template);
     const [, build, serve] = readRecipe(PAGE, name).commands;
-    const env = {
-      DATABASE_URL: db.pgUrl,
-      LEASEHOLD_AUTH_SECRET: AUTH_SECRET,
-      NODE_ENV: 'production',
-    };
-    await db.pool.query(`select leasehold.enqueue(leasehold.new_job_id(), $1, $1, $2)`, [
-      'email.welcome',
-      { to: 'early@example.com' },
-    ]);
-
-    expect(await trial.start(`exec ${build}`, env).exit).toBe(0);
-    const { rows } = await db.pool.query('select type from leasehold.job_events');
-    expect(rows).toEqual([{ type: 'created' }]);
-
+    const { trial, env } = await buildBesideDueJob(template, build, context);
     const server = trial.start(`exec ${serve}`, env);
     await expectPrinted(server, 'Welcome, early@example.com!');
-    const token = await localToken(AUTH_SECRET, { subject: 'ada', scopes: ['read'], days: 1 });
     await vi.waitFor(() => expectBoard(trial.url, { authorization: `Bearer ${token}` }), PATIENCE);
     await trial.signUp('ada@example.com');
     await expectPrinted(server, 'Tips for ada@example.com.');
@@ -157,6 +141,69 @@ test.concurrent.for(['SvelteKit', 'Nuxt', 'Astro', 'NestJS', 'TanStack Start', '
     await server.exit; // The worker must not keep the process alive.
   },
 );
+
+test.concurrent(
+  'E.9 Netlify: the build runs no job, and its archives run them on the stand-in',
+  async (context) => {
+    const template = TEMPLATES['Netlify'] as Template;
+    const { trial, env } = await buildBesideDueJob(
+      template,
+      'npx netlify build --offline',
+      context,
+    );
+    const { app } = trial;
+    // The functions have only what Netlify has packed.
+    for (const name of ['node_modules', 'src']) rmSync(join(app.folder, name), { recursive: true });
+    const unpack = async (name: string): Promise<string> => {
+      await app.run('python3', ['-m', 'zipfile', '-e', `.netlify/functions/${name}.zip`, name]);
+      return globSync(`${name}/**/functions/${name}.{js,mjs}`, { cwd: app.folder })[0] ?? '';
+    };
+    const host = await startFunctions('netlify', app.folder, await unpack('app'), env);
+    context.onTestFinished(() => host.stop());
+    const cron = `import('./${await unpack('cron')}').then((m) => m.default())`;
+
+    await signUp({ ...host, token }, 'ada@example.com');
+    await expectBoard(host.url, { authorization: `Bearer ${token}` });
+    await vi.waitFor(
+      async () => {
+        await app.run('node', ['-e', cron], { URL: host.url, CRON_SECRET });
+        expect(
+          host
+            .output()
+            .match(/(?:Welcome,|Tips for) \w+|Reminded/g)
+            ?.toSorted(),
+        ).toEqual(['Reminded', 'Tips for ada', 'Tips for early', 'Welcome, ada', 'Welcome, early']);
+      },
+      { ...PATIENCE, interval: 5000 },
+    );
+  },
+);
+
+/** Sets an app up, and builds it with the variables of production. The job that is due there must stay untouched. */
+async function buildBesideDueJob(
+  template: Template,
+  build: string | undefined,
+  context: TestContext,
+) {
+  const db = await createTestDatabase({ clock: 'running' });
+  context.onTestFinished(() => db.drop());
+  const trial = await createTrial(template, context);
+  await init(trial, template);
+  const env = {
+    DATABASE_URL: db.pgUrl,
+    LEASEHOLD_AUTH_SECRET: AUTH_SECRET,
+    NODE_ENV: 'production',
+  };
+  await db.pool.query(`select leasehold.enqueue(leasehold.new_job_id(), $1, $1, $2)`, [
+    'email.welcome',
+    { to: 'early@example.com' },
+  ]);
+
+  expect(await trial.start(`exec ${build}`, env).exit).toBe(0);
+  const { rows } = await db.pool.query('select type from leasehold.job_events');
+  expect(rows).toEqual([{ type: 'created' }]);
+  return { trial, env };
+}
 
 /** Runs `init`, and adds the second job. The sleep gets longer, so that a busy machine can stop in time. */
 async function init({ app }: Trial, { byHand }: Template) {

@@ -13,6 +13,9 @@ import { packedPackage } from './packed-package.ts';
 /** Pass this to `wrangler dev`. Otherwise two tests that start it together choose the same port for the debugger, and one fails. */
 export const OWN_INSPECTOR_PORT = '--inspector-port=0';
 
+/** Variables for `leasehold dev`. Nothing listens at this address, so `dev` cannot make up for a wake-up that the app has lost. */
+export const WITHOUT_DEV_WAKE_UPS = { LEASEHOLD_URL: 'http://127.0.0.1:2/leasehold' };
+
 /**
  * Test apps get only packages that were published before this day, at every depth. So a release of Next.js, or of something
  * that it needs, can't break a run. Move the day forward when you update a dependency.

@@ -1,6 +1,6 @@
 import { expect, onTestFinished } from 'vitest';
 import { freePort } from '../../../infra/dev/processes.ts';
-import type { App } from '../../package/support/app.ts';
+import { WITHOUT_DEV_WAKE_UPS, type App } from '../../package/support/app.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import { addDelayed, expectOutput, signUp, type Served } from './recipe.ts';
 
@@ -20,8 +20,7 @@ export async function startDevServer(
   const server = app.start(program, args, {
     DATABASE_URL: db.pgUrl,
     PORT: port,
-    // Nothing listens there, so `dev` cannot make up for a lost wake-up.
-    LEASEHOLD_URL: 'http://127.0.0.1:2/leasehold',
+    ...WITHOUT_DEV_WAKE_UPS,
     DENO_NO_UPDATE_CHECK: '1',
   });
   const stop = (): Promise<unknown> => {
