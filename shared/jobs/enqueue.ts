@@ -72,6 +72,8 @@ export async function createNewJob(job: AnyJob, args: readonly unknown[]): Promi
 
 /** Mistakes in JavaScript that the database would never see, because JSON drops them. */
 function findProblem(job: AnyJob, options: EnqueueOptions): string | undefined {
+  if (job === undefined)
+    return 'The job is undefined. Check its import, or restart your dev server.';
   if (typeof job?.job !== 'function')
     return 'enqueue takes the result of defineJob. For an event, use publish.';
   for (const [name, value] of Object.entries(options)) {

@@ -165,6 +165,13 @@ test("init doesn't hide a file or a route of the app", async () => {
   });
 });
 
+test('an app in TypeScript gets its jobs in TypeScript', async () => {
+  const app = createFolder(['@tanstack/react-start'], { 'tsconfig.json': '{}' });
+  await app.init();
+  expect(app.read()['src/jobs.ts']).toContain('defineJob');
+  expect(app.read()['src/server.js']).toContain("from './jobs';");
+});
+
 test('Next.js without TypeScript gets JavaScript', async () => {
   const app = createFolder(['next']);
   await app.init();

@@ -188,6 +188,12 @@ describe('J.1 the app does not start with', () => {
     await expect(leasehold({ jobs: [job], database: pool }).runDue()).rejects.toThrow(message);
   });
 
+  test('a job whose import is stale or circular is named as undefined', async () => {
+    const app = leasehold({ jobs: [sync], database: pool });
+    const missing = undefined as unknown as typeof sync;
+    await expect(app.enqueue(missing, { id: 'a' })).rejects.toThrow('restart your dev server');
+  });
+
   test.each([
     [{ uniqueKey: () => 'a' }, '"uniqueKey" is a function'],
     [{ debounce: '5 s' }, 'Write "debounce" like this'],

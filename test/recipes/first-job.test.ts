@@ -22,6 +22,8 @@ import {
 } from './support/trial.ts';
 
 const PAGE = 'start-frameworks.md';
+/** These would take the link to the board away. */
+const ERASE_TERMINAL = ['\u001Bc', '\u001B[3J'];
 const token = await localToken(AUTH_SECRET, { subject: 'ada', scopes: ['read'], days: 1 });
 
 vi.setConfig({ maxConcurrency: 5, testTimeout: 900_000 });
@@ -56,6 +58,7 @@ test.concurrent.for(Object.entries(TEMPLATES))(
     await expectPrinted(first, 'Welcome, ada@example.com!');
     await interrupt(first);
     expect(first.output()).not.toMatch(/Tips for|Reminded|cannot_call_itself/);
+    for (const code of ERASE_TERMINAL) expect(first.output()).not.toContain(code);
 
     let server = start(); // It gets no request from us until both jobs have run.
     await expectPrinted(server, 'Tips for ada@example.com.');
@@ -139,6 +142,17 @@ test.concurrent.for(['SvelteKit', 'Nuxt', 'Astro', 'NestJS', 'TanStack Start', '
     await expectOwnPage(trial, template);
     server.signal('SIGTERM');
     await server.exit; // The worker must not keep the process alive.
+  },
+);
+
+test.concurrent(
+  "E.9 NestJS: the app's own tests still start it without a database",
+  async (context) => {
+    const template = TEMPLATES['NestJS'] as Template;
+    const trial = await createTrial(template, context);
+    await init(trial, template);
+    const server = trial.start('npx nest build && exec node dist/main.js', { NODE_ENV: 'test' });
+    await expectPrinted(server, 'successfully started');
   },
 );
 

@@ -46,6 +46,8 @@ interface Draft {
 }
 
 const CREATES_JOBS = /\bleasehold\(\{/;
+/** Commands that compile TypeScript, and resolve an import without an extension. */
+const BUNDLES = / (?:vite|nuxt|astro|react-router) dev\b/;
 
 /**
  * Plans the set-up, or returns the file in which the app has done it already.
@@ -81,6 +83,7 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   const edits = stack.hosts.includes('cloudflare') ? fitWorker(draft, route, wranglerBlock) : [];
   if (stack.sign === 'next') fitNext(draft);
   if (stack.jobsFile) replace(draft, /^src\/jobs\.js$/g, stack.jobsFile);
+  if (BUNDLES.test(command) && existsSync(join(folder, 'tsconfig.json'))) fitTypeScript(draft);
   if (command.endsWith(' src/server.js')) fitServer(draft, manifest);
   return {
     stack: stack.headings.at(-1) ?? 'Next.js',
@@ -97,6 +100,12 @@ function fitServer(draft: Draft, { type }: Manifest): void {
   if (type !== 'module') replace(draft, /\.js\b/g, '.mjs');
   const file = draft.command.split(' ').at(-1);
   draft.notes.push(`${file} is a server of its own. If you have one, move its lines there later.`);
+}
+
+/** The app's own code will import the jobs. Without `allowJs`, they would have no types there. */
+function fitTypeScript(draft: Draft): void {
+  replace(draft, /\/jobs\.js'/g, "/jobs'");
+  replace(draft, /\/jobs\.js$/g, '/jobs.ts');
 }
 
 function fitNext(draft: Draft): void {

@@ -41,6 +41,7 @@ export interface Template {
 
 const REACT = [VITE, 'react@19.3.1', 'react-dom@19.3.1'];
 const HOME = "{ index: true, file: 'routes/home.jsx' },";
+const TYPED = { 'tsconfig.json': '{}' };
 const WITH_VITE = { port: 5173, flags: '--port $PORT --host 127.0.0.1' };
 
 /** By the name that `init` prints. */
@@ -59,7 +60,7 @@ export const TEMPLATES: Readonly<Record<string, Template>> = {
     packages: NEXT,
     manifest: { type: undefined },
     files: {
-      'tsconfig.json': '{}',
+      ...TYPED,
       'src/app/shop/route.ts': "export const GET = () => new Response('Shop');",
     },
     port: 3000,
@@ -95,7 +96,11 @@ export default defineCloudflareConfig();`,
   },
   SvelteKit: {
     packages: [...KIT, '@sveltejs/adapter-node@6.0.6'],
-    files: { ...createKitFiles('node'), 'src/routes/+page.js': 'export const prerender = true;' },
+    files: {
+      ...TYPED,
+      ...createKitFiles('node'),
+      'src/routes/+page.js': 'export const prerender = true;',
+    },
     ...WITH_VITE,
   },
   'Cloudflare Workers': {
@@ -136,6 +141,7 @@ export default { plugins: [cloudflare({ inspectorPort: false })] };`,
   'A framework that generates the Worker': {
     packages: [...KIT, WRANGLER, '@sveltejs/adapter-cloudflare@8.0.4'],
     files: {
+      ...TYPED,
       ...createKitFiles('cloudflare'),
       'wrangler.jsonc': JSON.stringify({
         name: 'shop',
@@ -150,6 +156,7 @@ export default { plugins: [cloudflare({ inspectorPort: false })] };`,
   Nuxt: {
     packages: ['nuxt@4.7.1'],
     files: {
+      ...TYPED,
       'nuxt.config.ts': `export default defineNuxtConfig({
   compatibilityDate: '2026-11-01', telemetry: false, devtools: { enabled: false }, routeRules: { '/': { prerender: true } },
 });`,
@@ -162,6 +169,7 @@ export default { plugins: [cloudflare({ inspectorPort: false })] };`,
   Astro: {
     packages: ['astro@7.5.3', '@astrojs/node@11.1.14'],
     files: {
+      ...TYPED,
       'astro.config.mjs': `import node from '@astrojs/node';
 export default { adapter: node({ mode: 'standalone' }) };`,
       'src/pages/index.astro': '<h1>Shop</h1>',
@@ -213,6 +221,7 @@ void NestFactory.create(AppModule).then((app) => app.enableShutdownHooks().liste
       'srvx@1.0.11',
     ],
     files: {
+      ...TYPED,
       'vite.config.js': `import { tanstackStart } from '@tanstack/react-start/plugin/vite';
 import react from '@vitejs/plugin-react';
 export default { plugins: [tanstackStart({ prerender: { enabled: true } }), react()] };`,
@@ -236,6 +245,7 @@ export const Route = createFileRoute('/')({ component: () => <h1>Shop</h1> });`,
       'isbot@5.2.5',
     ],
     files: {
+      ...TYPED,
       'vite.config.js': `import { reactRouter } from '@react-router/dev/vite';
 export default { plugins: [reactRouter()] };`,
       'react-router.config.ts': "export default { ssr: true, prerender: ['/'] };",
