@@ -275,8 +275,10 @@ create table leasehold.job_state (
   cancel_reason text,
   -- The note of a person. The next worker gets it with the claim.
   note text,
-  -- One of the waits that were open last; empty after a pause. The next claim is then no new start.
+  -- One of the waits that were open last; empty after a pause.
   waits_for text collate "C",
+  -- True after a wait or a pause: rate limits don't count the next claim. Otherwise null, also for a retry beside an open wait.
+  is_resuming boolean,
   -- True for a job that a parent awaits, that has asked a question or called a child, or that an event may cancel.
   is_linked boolean,
   -- Only in lanes 6 to 8: why and since when the job is there (always set), its last error, and who looks after it.
@@ -312,7 +314,7 @@ create index job_state_lease_priority on leasehold.job_state (queue, home_lane, 
 create index job_state_ordering_key on leasehold.job_state (queue, ordering_key, lane, key_seq)
   where ordering_key is not null;
 -- With fair share, the next job of a key is the one that is due first. See queues/fair_share.sql.
-create index job_state_parked on leasehold.job_state (queue, ordering_key, (waits_for is null), run_at)
+create index job_state_parked on leasehold.job_state (queue, ordering_key, (is_resuming is null), run_at)
   where ordering_key is not null and lane + 0 = 9 and after_job_id is null;
 -- At most one live job per dedup key, and one that waits for it.
 create unique index job_state_dedup_key on leasehold.job_state (queue, dedup_key, (after_job_id is null))

@@ -76,7 +76,8 @@ create or replace function leasehold.requeue(
   p_unknown_failures int,
   p_lease_expiries int,
   p_waits_for text default null,
-  p_fingerprint text default null
+  p_fingerprint text default null,
+  p_is_resuming boolean default null
 )
 returns void
 language sql
@@ -87,6 +88,7 @@ as $$
     set lane = case lane when leasehold.lane('with_person') then leasehold.lane('escalated') else home_lane end,
       run_at = coalesce(stopped_at, p_run_at), -- the job of a person gets its old position back
       waits_for = p_waits_for,
+      is_resuming = p_is_resuming,
       fingerprint = case when stop_reason is null then p_fingerprint else fingerprint end,
       error = case when stop_reason is not null then error end,
       attempt = p_attempt,
@@ -139,7 +141,7 @@ begin
     fingerprint = leasehold.error_fingerprint(p_error),
     step = 0,
     ordering_key = case when v_blocks then s.ordering_key end,
-    (dedup_key, after_job_id, replaced_by, snoozes, releases, waits_for) = (null, null, null, null, null, null),
+    (dedup_key, after_job_id, replaced_by, snoozes, releases, waits_for, is_resuming) = (null, null, null, null, null, null, null),
     (owner, claim_id, started_at, run_deadline_at, lease_seconds, progress) = (null, null, null, null, null, null),
     (cancel_requested_at, cancel_requested_by, cancel_reason) = (null, null, null)
   where s.job_id = r.job_id;

@@ -81,7 +81,7 @@ begin
       end if;
       continue when v_verdict <> 'claim';
       r.lease_expiries := 1;
-      r.waits_for := null; -- a start after a crash is no resume
+      r.is_resuming := null; -- a start after a crash is no resume
     elsif v_next.lane is not null then
       v_pending := leasehold.next_pending_job(p_queue, v_next.lane, v_next.since, v_next.until, v_seen, p_recovered);
       v_ctid := v_pending.tid;
@@ -127,7 +127,7 @@ begin
 
     -- 3. Skip it if its key has reached its rate limit. A job that resumes after a wait is no new start.
     v_seen := v_seen || r.job_id;
-    if q.key_rate_limit_jobs is not null and r.waits_for is null and not leasehold.take_key_start(q, r, clock_timestamp()) then
+    if q.key_rate_limit_jobs is not null and r.is_resuming is null and not leasehold.take_key_start(q, r, clock_timestamp()) then
       v_throttled := v_throttled + 1;
       continue;
     end if;
@@ -138,7 +138,7 @@ begin
     end if;
     v_taken := v_taken || r.job_id;
     v_first_expiry := least(v_first_expiry, r.expires_at);
-    v_starts := v_starts + (r.waits_for is null)::int;
+    v_starts := v_starts + (r.is_resuming is null)::int;
     v_bytes := v_bytes + r.response_bytes;
     ctids := ctids || v_ctid;
     run_ats := run_ats || r.run_at;

@@ -73,7 +73,7 @@ begin
     select s as job
     from leasehold.job_state s
     where s.queue = q.name and s.ordering_key = p_key and s.lane + 0 = leasehold.lane('parked') and s.after_job_id is null
-      and (s.waits_for is null) = kind.is_new and s.job_id <> all (p_skipped)
+      and (s.is_resuming is null) = kind.is_new and s.job_id <> all (p_skipped)
     order by s.run_at
     limit 1
   ) head

@@ -305,7 +305,7 @@ begin
   -- With `backoff`, the stats count the attempt as a retry, and not as one that has reached a wait.
   perform leasehold.end_attempt(r, v_now, r.owner, 'suspended', 'pending', a.run_at, null,
     jsonb_build_object('name', p_name) || case when v_error is null then '{}'::jsonb else '{"backoff": true}' end);
-  perform leasehold.requeue(p_job_id, a.run_at, r.attempt - 1, r.unknown_failures, r.lease_expiries, p_name);
+  perform leasehold.requeue(p_job_id, a.run_at, r.attempt - 1, r.unknown_failures, r.lease_expiries, p_name, p_is_resuming => true);
   update leasehold.job_state s
   set retry_until = a.run_at + leasehold.retry_budget(p_job_id),
     error = v_error,

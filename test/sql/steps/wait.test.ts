@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { addJob } from '../support/lease-core.ts';
 import { callStep, pause } from '../support/step-calls.ts';
 import { createStepLab } from '../support/step-lab.ts';
@@ -64,6 +65,39 @@ describe('leasehold.wait and leasehold.suspend', () => {
       await expect(lab.start({ ordering_key: 'a' })).rejects.toThrow(/nothing was due/);
     },
   );
+
+  describe.each([
+    { rate_limit_jobs: 2 },
+    { key_rate_limit_jobs: 2 },
+    { key_rate_limit_jobs: 2, key_mode: 'fair' },
+  ] as const)('with %j', (limit) => {
+    test.each(['fails', 'snoozes'])(
+      'a step that %s beside an open wait starts no more often',
+      async (how) => {
+        await lab.configure({ ...limit, backoff_initial_ms: 0, backoff_max_ms: 0 });
+        const waits = JSON.stringify([{ name: 'nap', kind: 'sleep', timeout_ms: 3_600_000 }]);
+        const error = { code: 'busy', message: 'M.' };
+        await addJob(db.sql, { queue: lab.queue, ordering_key: 'a' });
+        for (const failures of [1, 2]) {
+          const job = await lab.claim();
+          await lab.value(
+            'leasehold.wait($1, $2, $3, $4, false)',
+            job.job_id,
+            job.owner,
+            job.fencing_token,
+            waits,
+          );
+          await lab.save(job, 'send', 'retrying', '{}', failures);
+          if (how === 'fails') await callRow(db.sql, 'fail', { ...job, error, class: 'transient' });
+          else await callRow(db.sql, 'snooze', { ...job, delay_ms: 1 });
+          await advanceClock(db.pool, '1 s');
+        }
+        await expect(lab.claim()).rejects.toThrow(/nothing was due/);
+        await advanceClock(db.pool, '1 min');
+        await lab.claim();
+      },
+    );
+  });
 
   test('a job that starts too early sleeps again, until the time of the first call', async () => {
     const job = await lab.start();
