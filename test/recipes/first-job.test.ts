@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { expect, test, vi, type TestContext } from 'vitest';
 import type { Change } from '../../infra/cli/init/plan.ts';
 import { localToken } from '../../infra/dev/secrets.ts';
+import { startDatabaseProxy } from '../acceptance/support/database-proxy.ts';
 import { CRON_SECRET, startFunctions } from '../acceptance/support/functions/host.ts';
 import { AUTH_SECRET } from '../acceptance/support/host.ts';
 import { packedPackage } from '../package/support/packed-package.ts';
@@ -193,7 +194,7 @@ test.concurrent(
   },
 );
 
-/** Sets an app up, and builds it with the variables of production. The job that is due there must stay untouched. */
+/** Sets an app up, and builds it with the variables of production. The build must not connect to that database. */
 async function buildBesideDueJob(
   template: Template,
   build: string | undefined,
@@ -213,9 +214,11 @@ async function buildBesideDueJob(
     { to: 'early@example.com' },
   ]);
 
-  expect(await trial.start(`exec ${build}`, env).exit).toBe(0);
-  const { rows } = await db.pool.query('select type from leasehold.job_events');
-  expect(rows).toEqual([{ type: 'created' }]);
+  const proxy = await startDatabaseProxy(db.pgUrl);
+  context.onTestFinished(() => proxy.close());
+  expect(await trial.start(`exec ${build}`, { ...env, DATABASE_URL: proxy.url }).exit).toBe(0);
+  // A build may end before the first claim, so an untouched job would prove nothing.
+  expect(proxy.connections()).toBe(0);
   return { trial, env };
 }
 
