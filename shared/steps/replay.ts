@@ -33,8 +33,10 @@ export class Replay {
     beside: readonly OutputBeside[],
     write: (output: Output) => void,
   ) {
-    for (const { name, state } of steps)
-      if (state !== 'begun' && state !== 'retrying') this.#ahead.add(name);
+    // A backoff is on record like any other wait, also when it is over.
+    for (const { name, state, backs_off } of steps)
+      if ((state !== 'begun' && state !== 'retrying') || typeof backs_off === 'boolean')
+        this.#ahead.add(name);
     this.#beside = beside.map((chunk) => ({ ...chunk, text: toText(chunk.value) }));
     this.#write = write;
   }

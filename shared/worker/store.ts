@@ -221,6 +221,7 @@ export type LoadedStep = StepRecord & {
   readonly kind: 'spawn' | 'loop' | Wait['kind'];
   /** The failures of a step, the round of a loop, or the patience for a wait in milliseconds. */
   readonly count: number;
+  /** Whether the backoff of a step still lasts. Null if it has none. */
   readonly backs_off?: boolean | null;
 };
 

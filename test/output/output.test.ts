@@ -304,6 +304,18 @@ describe('R.5 what code says beside steps appears once', () => {
         ctx.step('early', async () => (await Promise.resolve(), say('A'), gates.open('beside'))),
       ]);
     },
+    'before a step whose backoff ends the attempt': async (ctx, say, fail) => {
+      say('A');
+      await ctx.step('flaky', () => (fail(), say('B')), { backoff: '5001 ms' });
+      say('C');
+    },
+    'before and beside such a step, after another one': async (ctx, say, fail) => {
+      await ctx.step('first', () => undefined);
+      say('A');
+      const flaky = ctx.step('flaky', () => (fail(), say('C')), { backoff: '5001 ms' });
+      say('B');
+      await flaky;
+    },
     'if a step runs again within its attempt': async (ctx, say, fail) => {
       say('A');
       await ctx.step(

@@ -151,8 +151,8 @@ $$;
 -- leasehold.drop_unfinished_streams: deletes the pieces of streams that the next attempt will write again, and makes readers
 -- start over. Logs stay. The caller has locked the job's row. Internal: requeue and revive call it.
 --
--- The piece of a step stays if that step has ended, or its round of a loop has. A piece from outside of steps stays if a step or
--- a wait was recorded after it, or if it stands beside the waits of a suspended job. shared/steps/replay.ts skips these pieces.
+-- The piece of a step stays if that step has ended, or its round of a loop has. A piece from outside of steps stays if a step, a
+-- wait or a backoff was recorded after it, or if it stands beside the waits of a suspended job. shared/steps/replay.ts skips these.
 create or replace function leasehold.drop_unfinished_streams(p_job_id uuid) returns void
 language plpgsql
 set enable_seqscan = off
@@ -168,8 +168,11 @@ begin
   end if;
   select e.at into v_recorded_at
   from leasehold.job_events e
-  where e.job_id = p_job_id and e.type = 'step' and e.details ->> 'state' not in ('begun', 'retrying')
-    and (select t.state not in ('begun', 'retrying') from leasehold.steps t where t.job_id = p_job_id and t.name = e.details ->> 'name')
+  where e.job_id = p_job_id and e.type = 'step' and (
+    select case when t.state in ('begun', 'retrying') then t.until is not null else e.details ->> 'state' not in ('begun', 'retrying') end
+    from leasehold.steps t
+    where t.job_id = p_job_id and t.name = e.details ->> 'name'
+  )
   order by e.id desc
   limit 1;
   v_unfinished := array(

@@ -6,7 +6,7 @@
 --   p_after_position  only the outcomes after this position
 --
 -- Returns one row per step; one row without a name if there is none; and no row if the lease is lost.
---   backs_off   the step's own backoff is not over
+--   backs_off   the step's own backoff is not over; null if it has none
 --   has_more    another step follows this one
 --   has_beside  leasehold.load_output_beside may return something
 -- Example: select * from leasehold.load_steps('…', 'worker-7', 3);
