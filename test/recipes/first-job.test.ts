@@ -143,6 +143,7 @@ test.concurrent.for(['SvelteKit', 'Nuxt', 'Astro', 'NestJS', 'TanStack Start', '
     await expectOwnPage(trial, template);
     server.signal('SIGTERM');
     await server.exit; // The worker must not keep the process alive.
+    expect(server.output().match(/Welcome, \w+/g)).toEqual(['Welcome, early', 'Welcome, ada']);
   },
 );
 
@@ -154,6 +155,7 @@ test.concurrent(
     await init(trial, template);
     const server = trial.start('npx nest build && exec node dist/main.js', { NODE_ENV: 'test' });
     await expectPrinted(server, 'successfully started');
+    expect(server.output()).not.toContain('DATABASE_URL');
   },
 );
 
