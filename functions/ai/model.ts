@@ -273,7 +273,7 @@ function append(parts: StreamPart[], part: StreamPart): void {
 async function endJob(agent: Agent, name: string, error: unknown): Promise<void> {
   const { code, message } = error as PermanentError;
   await agent.ctx.loop(agent.toUnique(name), 0, () =>
-    Promise.reject(new PermanentError(code, message)),
+    Promise.reject(Object.assign(new PermanentError('handler_error', message), { code })),
   );
 }
 

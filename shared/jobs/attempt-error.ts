@@ -11,7 +11,7 @@ import {
   MAX_ERROR_MESSAGE_CHARS,
   MAX_JSON_DEPTH,
 } from '../lib/limits.ts';
-import { ClassedError, errorCode } from './errors.ts';
+import { ClassedError, isErrorCode, NO_CODE, RECORDED_CODE } from './errors.ts';
 
 const MAX_CAUSES = 5;
 const MAX_MEMBERS = 5;
@@ -21,8 +21,10 @@ const MAX_STACK_CHARS = 2000;
 
 /** Describes why an attempt failed. It is small JSON and must not contain secrets or the payload. */
 export type AttemptError = JsonObject & {
-  /** A stable code in snake_case. */
+  /** The code of a `PermanentError` or a `TransientError`, or one of Leasehold. Any other error has `handler_error`. */
   code: string;
+  /** The `code` that any other error had, such as `ECONNRESET` or 11000. */
+  own_code?: string | number;
   message: string;
 };
 
@@ -37,7 +39,7 @@ export type AttemptError = JsonObject & {
  */
 export function describeError(thrown: unknown): AttemptError {
   return attemptError({
-    code: readCode(thrown),
+    ...readCodes(thrown),
     ...describeOne(thrown, MAX_ERROR_MESSAGE_CHARS),
     ...listed('causes', describeCauses(thrown)),
     ...describeMembers(thrown),
@@ -45,11 +47,24 @@ export function describeError(thrown: unknown): AttemptError {
   });
 }
 
-function readCode(thrown: unknown): string {
+/**
+ * Errors are grouped by `code`. That of a library says too little for this, because all services that are down have the same
+ * `ECONNRESET`. So it stands beside `code`, and the message decides about the group.
+ */
+function readCodes(thrown: unknown): { code: string; own_code?: string | number } {
+  if (!isObject(thrown)) return { code: NO_CODE };
+  const own = read(thrown, 'code');
+  const given = isClassed(thrown) ? (read(thrown, RECORDED_CODE) ?? own) : undefined;
+  const code = isErrorCode(given) ? given : NO_CODE;
+  const ownCode = isFiniteNumber(own) ? own : toText(own, MAX_ERROR_CODE_CHARS);
+  return ownCode === undefined || ownCode === code ? { code } : { code, own_code: ownCode };
+}
+
+function isClassed(thrown: object): boolean {
   try {
-    return errorCode(isKind(thrown, ClassedError) ? thrown.code : undefined);
+    return isKind(thrown, ClassedError);
   } catch {
-    return errorCode(undefined);
+    return false;
   }
 }
 
@@ -120,7 +135,7 @@ function isArray(value: unknown): value is readonly unknown[] {
 }
 
 /** A getter or a proxy may throw. Then the property counts as missing. */
-function read(object: object, key: string): unknown {
+function read(object: object, key: string | symbol): unknown {
   try {
     return Reflect.get(object, key);
   } catch {

@@ -4,6 +4,7 @@
  * An app may load two copies of this package. So we recognise an error by `ERROR_KIND`, and not with `instanceof`.
  */
 import { ERROR_KIND, LeaseholdError } from '../lib/errors.ts';
+import { MAX_ERROR_CODE_CHARS } from '../lib/limits.ts';
 import { delayMilliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 
@@ -23,14 +24,18 @@ interface HandlerErrorOptions {
  * has the class `unknown` and is retried too.
  */
 export abstract class ClassedError extends Error {
-  /** In snake_case, at most 64 characters. It is stored, counted and logged. */
+  /** Up to 100 letters, digits and `_ - . : /`, such as `card_declined` or `Stripe.Declined`. It is stored, counted and logged. */
   readonly code: string;
   abstract readonly failureClass: Exclude<FailureClass, 'unknown'>;
 
   constructor(code: string, message: string, options: HandlerErrorOptions = {}) {
-    // In JavaScript, people pass only a text, as to any other error.
-    super(message ?? code, options.cause === undefined ? undefined : { cause: options.cause });
-    this.code = errorCode(code);
+    // In JavaScript, people pass only a text, or a text and options, as to any other error.
+    const isOnlyText = message === undefined || message?.constructor === Object;
+    const { cause } = isOnlyText ? { ...options, ...(message as unknown as object) } : options;
+    super(isOnlyText ? code : message, cause === undefined ? undefined : { cause });
+    if (isErrorCode(code)) this.code = code;
+    else if (isOnlyText || code === undefined) this.code = NO_CODE;
+    else throw invalidCode(code, message);
   }
 
   get [ERROR_KIND]() {
@@ -38,10 +43,27 @@ export abstract class ClassedError extends Error {
   }
 }
 
-/** Returns the code if it is valid, otherwise `handler_error`. */
-export function errorCode(code: unknown): string {
-  return typeof code === 'string' && /^[a-z][a-z0-9_]{0,63}$/.test(code) ? code : 'handler_error';
+/** Stands for the code of an error that has none. */
+export const NO_CODE = 'handler_error';
+
+/** A code has no spaces, so that a message in its place, with data of the job, reaches no log and no metric. */
+export function isErrorCode(code: unknown): code is string {
+  return (
+    typeof code === 'string' && code.length <= MAX_ERROR_CODE_CHARS && /^[\w.:/-]+$/.test(code)
+  );
 }
+
+function invalidCode(code: unknown, message: string): LeaseholdError {
+  const given = typeof code === 'string' ? JSON.stringify(code.slice(0, 120)) : `a ${typeof code}`;
+  return new LeaseholdError(
+    'invalid_request',
+    `The code of an error must be a string of 1 to ${MAX_ERROR_CODE_CHARS} letters, digits and "_-.:/", such as "card_declined", but it is ${given}. The message comes second.`,
+    { cause: new Error(message) },
+  );
+}
+
+/** The key under which the recorded error of a step has its stored code. Its `code` may be that of a library's error. */
+export const RECORDED_CODE = Symbol.for('leasehold.v1.recordedCode');
 
 /** The key under which the recorded error of a step lists the subclasses of `PermanentError` that it had, by name. */
 export const RECORDED_CLASSES = Symbol.for('leasehold.v1.recordedClasses');
@@ -49,8 +71,9 @@ export const RECORDED_CLASSES = Symbol.for('leasehold.v1.recordedClasses');
 /**
  * Says that a retry cannot help: the job is dead at once.
  *
- * @param code in snake_case, at most 64 characters, without data of the job
+ * @param code up to 100 letters, digits and `_ - . : /`, without data of the job
  * @param message for people; stored with the attempt, never logged
+ * @throws {LeaseholdError} `invalid_request` for any other code
  * @example throw new PermanentError('card_declined', 'The bank said no.')
  */
 export class PermanentError extends ClassedError {
@@ -69,6 +92,7 @@ export class PermanentError extends ClassedError {
 /**
  * Says that the problem is temporary, such as a time-out, a 429 or a 5xx. The job is retried after the queue's backoff.
  *
+ * @throws {LeaseholdError} `invalid_request` for a code that `PermanentError` would reject
  * @example throw new TransientError('bank_unreachable', 'The bank did not respond.', { cause })
  */
 export class TransientError extends ClassedError {
@@ -83,7 +107,7 @@ export class TransientError extends ClassedError {
  * later than its longest backoff.
  *
  * @param after how long from now, or a date; a date in the past means now
- * @throws {LeaseholdError} `invalid_request` when it is not a duration or a valid date
+ * @throws {LeaseholdError} `invalid_request` when it is not a duration or a valid date, or for an invalid `code`
  * @example throw new RetryAfter('2 min', 'The mail service is busy.')
  */
 export class RetryAfter extends TransientError {

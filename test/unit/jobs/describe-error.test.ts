@@ -120,5 +120,4 @@ test('a PermanentError sets its own code', () => {
     name: 'PermanentError',
     message: 'The bank said no.',
   });
-  expect(new PermanentError('Not A Code', 'x').code).toBe('handler_error');
 });
