@@ -4,8 +4,15 @@ import type { Job } from '../../shared/jobs/define-job.ts';
 import type { JobInput } from '../../shared/jobs/enqueue.ts';
 import type { Cancellation } from '../../shared/jobs/on-end.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
+import { parseResult, toStepResult } from '../../shared/steps/result.ts';
 import { runOnce } from './run-once.ts';
 import type { Ran, TestContext } from './run-once.ts';
+
+/** Parts of what the handler gets. */
+type OnEndContext = TestContext & {
+  /** The results of the steps that the ended job has finished, by name. Default: none. */
+  readonly stepResults?: Readonly<Record<string, unknown>>;
+};
 
 /**
  * Runs the `onDead` of a job once, without a database, as `runOnce` does with `run`.
@@ -18,11 +25,11 @@ export async function runOnDeadOnce<J extends Job>(
   job: J,
   payload: JobInput<J>,
   thrown: unknown,
-  context: TestContext = {},
+  { stepResults = {}, ...context }: OnEndContext = {},
 ): Promise<Ran> {
   const { onDead } = job['~options'];
   if (!onDead) throw noHandler(job, 'onDead');
-  const death = { reason: 'attempts_used_up', hasValidPayload: true, rawPayload: payload };
+  const death = { reason: 'attempts_used_up', ...describeEnd(payload, stepResults) };
   const handler: Job = job.implement((dead, own): unknown =>
     onDead({ ...dead, ...death }, describeError(thrown), own),
   );
@@ -40,15 +47,26 @@ export async function runOnCancelOnce<J extends Job>(
   job: J,
   payload: JobInput<J>,
   cancellation: Partial<Cancellation> = {},
-  context: TestContext = {},
+  { stepResults = {}, ...context }: OnEndContext = {},
 ): Promise<Ran> {
   const { onCancel } = job['~options'];
   if (!onCancel) throw noHandler(job, 'onCancel');
   const why: Cancellation = { reason: 'cancelled', by: 'test', ...cancellation };
   const handler: Job = job.implement((ended, own): unknown =>
-    onCancel({ ...ended, hasValidPayload: true, rawPayload: payload }, why, own),
+    onCancel({ ...ended, ...describeEnd(payload, stepResults) }, why, own),
   );
   return await runOnce(handler, payload, context);
+}
+
+/** The results are stored and read again, so that the handler gets what it would get from the database. */
+function describeEnd(rawPayload: unknown, given: Readonly<Record<string, unknown>>) {
+  const stepResults = async () => {
+    const results = Object.create(null) as Record<string, unknown>;
+    for (const [name, value] of Object.entries(given))
+      results[name] = parseResult(toStepResult(name, value));
+    return results as never;
+  };
+  return { hasValidPayload: true, rawPayload, stepResults };
 }
 
 function noHandler({ type }: Job, name: string): LeaseholdError {

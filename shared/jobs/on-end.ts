@@ -5,9 +5,14 @@
  * of the type `<type>.onDead` or `<type>.onCancel` to the same queue (`leasehold.add_on_end_job`). The registry has a definition
  * for that type, which loads this file and calls `runOnEnd`. In all else it is an ordinary job.
  */
+import { callSql } from '../database/call-sql.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
+import type { Stored } from '../lib/values.ts';
+import { parseResult } from '../steps/result.ts';
+import { LeaseLost } from '../worker/ending.ts';
+import type { Lease } from '../worker/store.ts';
 import type { AttemptError } from './attempt-error.ts';
-import type { HandlerJob, JobContext } from './context.ts';
+import type { HandlerJob, Hooks, JobContext } from './context.ts';
 import { PermanentError } from './errors.ts';
 import { checkPayload } from './payload.ts';
 
@@ -19,6 +24,19 @@ export interface EndedJob<Payload> extends HandlerJob<Payload> {
   readonly hasValidPayload: boolean;
   /** The payload as it was added, unchecked. */
   readonly rawPayload: unknown;
+  /**
+   * Loads the results of the steps that the job has finished, by name, so that you can undo them. A step that has not finished
+   * has no key, so use `in` for one that returns nothing. Waits, children and the past rounds of a loop are left out.
+   *
+   * Once it has given you a result of a dead job, the error of its step counts as caught, and a plain Retry is refused.
+   *
+   * @throws {PermanentError} `job_retried` if a person has retried the dead job, which then goes on with these steps;
+   *   `result_not_stored` when you read a result that could not be stored
+   * @example const { charge } = await job.stepResults<{ charge: { id: string } }>();
+   */
+  readonly stepResults: <Results extends object = Record<string, unknown>>() => Promise<{
+    readonly [Name in keyof Results]?: Stored<Results[Name]>;
+  }>;
 }
 
 /** A job that has died. */
@@ -84,6 +102,7 @@ interface Definition {
 export async function runOnEnd(
   definition: Definition,
   handler: 'onDead' | 'onCancel',
+  hooks: Hooks,
   job: HandlerJob<unknown>,
   context: JobContext,
 ): Promise<unknown> {
@@ -91,7 +110,8 @@ export async function runOnEnd(
   const end = header as End | null | undefined;
   if (typeof end?.id !== 'string')
     throw new PermanentError('invalid_payload', `Only the end of a job adds "${job.type}".`);
-  const ended = await toEndedJob(definition, { ...job, headers }, end);
+  const stepResults = () => loadStepResults(hooks, context.lease) as Promise<never>;
+  const ended = await toEndedJob(definition, { ...job, headers, stepResults }, end);
   if (handler === 'onCancel')
     return await definition.onCancel?.(ended, toCancellation(end as Cancel), context);
   const { reason, error } = end as Death;
@@ -101,7 +121,7 @@ export async function runOnEnd(
 
 async function toEndedJob(
   { type, schema }: Definition,
-  job: HandlerJob<unknown>,
+  job: HandlerJob<unknown> & Pick<EndedJob<unknown>, 'stepResults'>,
   end: End,
 ): Promise<EndedJob<unknown>> {
   const rawPayload = job.payload ?? null;
@@ -127,6 +147,37 @@ async function toEndedJob(
   };
   // Not enumerable, so that the job can be copied and logged.
   return Object.defineProperty(ended, 'payload', { get, enumerable: false });
+}
+
+/** The database finds the ended job from the lease, because a producer can write any id into a header. */
+async function loadStepResults({ getSql }: Hooks, lease: Lease): Promise<object> {
+  const sql = await getSql?.();
+  if (sql === undefined) throw new PermanentError('invalid_step', 'Pull workers have no steps.');
+  const args = { job_id: lease.jobId, owner: lease.owner, fencing_token: lease.fencingToken };
+  // Without a prototype, a step may have any name, such as "constructor".
+  const results = Object.create(null) as Record<string, unknown>;
+  for (let after: string | undefined; ; ) {
+    const rows = await callSql(sql, 'load_ended_steps', { ...args, after });
+    for (const row of rows) {
+      if (row.outcome !== 'step') throw toLoadError(row.outcome);
+      const { name } = row;
+      const get = (): never => {
+        throw new PermanentError('result_not_stored', `Step "${name}" has no stored result: ${row.result_problem}`);
+      };
+      if (row.result_problem === null) results[name] = parseResult(row);
+      else Object.defineProperty(results, name, { get, enumerable: true });
+    }
+    const last = rows.at(-1);
+    if (last?.has_more !== true) return results;
+    after = last.id;
+  }
+}
+
+function toLoadError(outcome: string): Error {
+  if (outcome === 'lease_lost') return new LeaseLost('Another worker may have this job.');
+  return outcome === 'retried'
+    ? new PermanentError('job_retried', 'A person has retried the dead job, so its steps must not be undone. Discard this job.')
+    : new PermanentError('invalid_payload', 'This job was not added by the end of a job in this database, so it has no steps to read.');
 }
 
 /** A caller may give any text as the reason, also "expired" or "replaced". So the text alone decides nothing. */

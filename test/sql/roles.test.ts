@@ -39,6 +39,7 @@ const WORKER = [
   'quarantine_broken',
   'load_children',
   'load_steps',
+  'load_ended_steps',
   'load_output_beside',
   'resume',
   'save_step',

@@ -35,9 +35,10 @@ begin
   ));
   j.id := leasehold.new_job_id();
   insert into leasehold.jobs
-    (id, queue, type, payload, payload_types, headers, schema_version, home_lane, max_attempts, run_at, created_at, created_by)
+    (id, queue, type, payload, payload_types, headers, schema_version, home_lane, max_attempts, run_at, created_at, created_by,
+      ended_job_id)
   values (j.id, j.queue, j.type || '.' || p_handler, j.payload, j.payload_types, j.headers, j.schema_version, r.home_lane,
-    q.max_attempts, v_now, v_now, p_actor);
+    q.max_attempts, v_now, v_now, p_actor, r.job_id);
   insert into leasehold.job_state
     (job_id, queue, run_at, lane, home_lane, max_attempts, max_unknown_attempts, retry_until, response_bytes)
   values (j.id, r.queue, v_now, r.home_lane, r.home_lane, q.max_attempts, q.max_unknown_attempts,
@@ -47,3 +48,72 @@ begin
   return j.id;
 end
 $$;
+
+-- leasehold.load_ended_steps: for an onDead or onCancel job, a page of the finished steps of the job that has ended. A page has up
+-- to 4 MiB of results.
+--
+--   p_job_id, p_owner, p_fencing_token  the lease of the onDead or onCancel job, not expired
+--   p_after  "id" of the last row of the page before
+--
+-- Returns one row per step with the outcome "step", and no row if there is none. Or one row with another outcome:
+--   lease_lost
+--   not_found  the job was not added by the end of another one, or that one is in another database by now
+--   retried    a person has retried the dead job. It goes on with these steps, so they must not be undone
+--
+-- A handler that has got results may undo their steps. So the errors of a dead job count as caught from then on, as if its own
+-- code had built on them (job_state.built_on), and a plain retry is refused.
+-- Example: select * from leasehold.load_ended_steps('…', 'worker-7', 1);
+create or replace function leasehold.load_ended_steps(p_job_id uuid, p_owner text, p_fencing_token bigint, p_after bigint default 0)
+returns table (outcome text, id bigint, name text, result text, result_types text, result_problem text, has_more boolean)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  v_ended uuid;
+begin
+  select j.ended_job_id into v_ended
+  from leasehold.job_state s
+  join leasehold.jobs j on j.id = s.job_id
+  where s.job_id = p_job_id and s.fencing_token = p_fencing_token and s.owner = p_owner and s.run_at > clock_timestamp();
+  if not found then
+    outcome := 'lease_lost';
+  else
+    -- A retry locks this row too. So either it has committed by now, or it will see built_on.
+    perform from leasehold.job_state s where s.job_id = v_ended and s.lane = leasehold.lane('dead') for no key update;
+    if not exists (select from leasehold.jobs j where j.id = v_ended) then
+      outcome := 'not_found';
+    elsif exists (
+      select from leasehold.job_events e
+      where e.job_id = v_ended and e.type = 'retried'
+        and e.id > (select min(own.id) from leasehold.job_events own where own.job_id = p_job_id)
+    ) then
+      outcome := 'retried';
+    end if;
+  end if;
+  if outcome is not null then
+    return next;
+    return;
+  end if;
+
+  return query
+  select 'step', t.id, t.name::text, t.result, t.result_types, t.result_problem, t.has_more
+  from (
+    select x.*, lead(x.id) over so_far is not null as has_more, row_number() over so_far as place,
+      sum(coalesce(octet_length(x.result), 0) + coalesce(octet_length(x.result_types), 0)) over so_far as bytes
+    from leasehold.steps x
+    where x.job_id = v_ended and x.id > p_after and x.kind = 'step' and x.state = 'done'
+    window so_far as (order by x.id)
+  ) t
+  where t.bytes <= 4194304 or t.place = 1
+  order by t.id;
+  if found then
+    update leasehold.job_state s
+    set built_on = (select max(t.position) from leasehold.steps t where t.job_id = v_ended)
+    where s.job_id = v_ended and s.lane = leasehold.lane('dead');
+  end if;
+end
+$$;
+comment on function leasehold.load_ended_steps is 'roles: worker; front: job';

@@ -308,6 +308,7 @@ $$;
 -- leasehold.old_jobs: the next p_limit jobs after the id p_after that are older than the shortest retention of any queue.
 -- expires_at is when retention may delete the job. It is infinity while the job is unfinished, or is younger than the
 -- retention of its own queue. A child stays until its parent has finished, which may still read its result.
+-- Likewise, a job stays until its onDead or onCancel job has finished, which may still read its steps.
 -- Jobs of a deleted queue have the default of 7 days. The planner inlines this function, so it runs with the settings of
 -- its caller. Internal.
 create or replace function leasehold.old_jobs(p_after uuid, p_limit int, p_now timestamptz)
@@ -321,6 +322,11 @@ as $$
     case
       when j.created_at > p_now - k.retention then 'infinity'
       when (select true from leasehold.job_state s where s.job_id = j.id) then 'infinity'
+      when (
+        select true from leasehold.jobs h
+        where h.ended_job_id = j.id and (select true from leasehold.job_state s where s.job_id = h.id)
+        limit 1
+      ) then 'infinity'
       else greatest(
         k.retention + coalesce(
           (select f.finished_at from leasehold.finished_jobs f where f.job_id = j.id order by f.event_id desc limit 1),
