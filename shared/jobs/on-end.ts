@@ -156,13 +156,16 @@ async function loadStepResults({ getSql }: Hooks, lease: Lease): Promise<object>
   const args = { job_id: lease.jobId, owner: lease.owner, fencing_token: lease.fencingToken };
   // Without a prototype, a step may have any name, such as "constructor".
   const results = Object.create(null) as Record<string, unknown>;
-  for (let after: string | undefined; ; ) {
+  for (let after: string | undefined; ;) {
     const rows = await callSql(sql, 'load_ended_steps', { ...args, after });
     for (const row of rows) {
       if (row.outcome !== 'step') throw toLoadError(row.outcome);
       const { name } = row;
       const get = (): never => {
-        throw new PermanentError('result_not_stored', `Step "${name}" has no stored result: ${row.result_problem}`);
+        throw new PermanentError(
+          'result_not_stored',
+          `Step "${name}" has no stored result: ${row.result_problem}`,
+        );
       };
       if (row.result_problem === null) results[name] = parseResult(row);
       else Object.defineProperty(results, name, { get, enumerable: true });
@@ -176,8 +179,14 @@ async function loadStepResults({ getSql }: Hooks, lease: Lease): Promise<object>
 function toLoadError(outcome: string): Error {
   if (outcome === 'lease_lost') return new LeaseLost('Another worker may have this job.');
   return outcome === 'retried'
-    ? new PermanentError('job_retried', 'A person has retried the dead job, so its steps must not be undone. Discard this job.')
-    : new PermanentError('invalid_payload', 'This job was not added by the end of a job in this database, so it has no steps to read.');
+    ? new PermanentError(
+        'job_retried',
+        'A person has retried the dead job, so its steps must not be undone. Discard this job.',
+      )
+    : new PermanentError(
+        'invalid_payload',
+        'This job was not added by the end of a job in this database, so it has no steps to read.',
+      );
 }
 
 /** A caller may give any text as the reason, also "expired" or "replaced". So the text alone decides nothing. */

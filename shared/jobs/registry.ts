@@ -150,7 +150,11 @@ function withDefaultTimeout(definition: JobDefinition, seconds: number | undefin
 }
 
 /** The job that `leasehold.add_on_end_job` adds. It has no schema, because it must run also for an invalid payload. */
-function toOnEndJob(definition: JobDefinition, handler: 'onDead' | 'onCancel', hooks: Hooks): JobDefinition {
+function toOnEndJob(
+  definition: JobDefinition,
+  handler: 'onDead' | 'onCancel',
+  hooks: Hooks,
+): JobDefinition {
   const { type, timeout, lease, schemaVersions } = definition;
   return {
     type: `${type}.${handler}`,

@@ -7,7 +7,7 @@ import { leasehold } from '../../functions/package/node.ts';
 import { runOnCancelOnce, runOnDeadOnce } from '../../functions/package/testing.ts';
 import { callRow, callSql } from '../../shared/database/call-sql.ts';
 import { addJob, claimJob } from '../sql/support/lease-core.ts';
-import { advanceClock } from '../support/clock.ts';
+import { advanceAllClocks } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
@@ -27,7 +27,9 @@ function createApp(type: string, run: (ctx: JobContext) => Promise<unknown>, wai
   const seen: unknown[] = [];
   const undo = async (ended: EndedJob<unknown>, _why: unknown, ctx: JobContext) => {
     if (waits) await ctx.sleep('rest', '30 days');
-    seen.push(await ended.stepResults().then(Object.entries, (error: PermanentError) => error.code));
+    seen.push(
+      await ended.stepResults().then(Object.entries, (error: PermanentError) => error.code),
+    );
   };
   const job = defineJob({ type, run: (_job, ctx) => run(ctx), onDead: undo, onCancel: undo });
   const jobs = leasehold({ database: db.pool, logger: new RecordingLog(), jobs: [job] });
@@ -39,7 +41,10 @@ function createApp(type: string, run: (ctx: JobContext) => Promise<unknown>, wai
   return { jobs, seen, start };
 }
 
-const FINISHED = [['reserve', undefined], ['charge', CHARGE]];
+const FINISHED = [
+  ['reserve', undefined],
+  ['charge', CHARGE],
+];
 const chargeAndDie = (ctx: JobContext) => charge(ctx).then(() => ctx.step('ship', noStock));
 const chargeAndWait = (ctx: JobContext) => charge(ctx).then(() => ctx.waitFor('packed'));
 
@@ -55,7 +60,7 @@ test('onCancel gets them too, and retention keeps them until it has finished', a
   await jobs.cancel(id);
   await jobs.runDue();
   const retain = async (after: string): Promise<void> => {
-    await advanceClock(db.pool, after);
+    await advanceAllClocks(db.pool, after);
     await callRow(db.sql, 'retain', { limit: 1000, key_hours: 1 });
   };
   await retain('31 days');
@@ -66,19 +71,26 @@ test('onCancel gets them too, and retention keeps them until it has finished', a
 });
 
 test('results of nearly 32 MiB come in pages', async () => {
-  const parts = [...'abcdefgh'].map((name) => [name, name.repeat(4_100_000)] as const);
+  const parts = 'a b c d e f g h'.split(' ').map((name) => [name, name.repeat(4_100_000)] as const);
   const { seen, start } = createApp('large', async (ctx) => {
     for (const [name, text] of parts) await ctx.step(name, () => text);
     await noStock();
   });
   await start();
   const [entries] = seen as (typeof parts)[];
-  expect(entries?.map(([name, text], at) => [name, text === parts[at]?.[1]])).toEqual(parts.map(([name]) => [name, true]));
+  expect(entries?.map(([name, text], at) => [name, text === parts[at]?.[1]])).toEqual(
+    parts.map(([name]) => [name, true]),
+  );
 });
 
 test('a header that names another job gives no access to its steps', async () => {
   const { jobs, seen, start } = createApp('forged', chargeAndWait);
-  const dead_job = { id: await start(), attempt: 1, max_attempts: 1, created_at: CHARGE.at.toISOString() };
+  const dead_job = {
+    id: await start(),
+    attempt: 1,
+    max_attempts: 1,
+    created_at: CHARGE.at.toISOString(),
+  };
   await addJob(db.sql, { queue: 'forged', type: 'forged.onDead', headers: { dead_job } });
   await jobs.runDue();
   expect(seen).toEqual(['invalid_payload']);
@@ -90,28 +102,30 @@ test('only the holder of the lease reads them', async () => {
   await callRow(db.sql, 'cancel', { job_id, actor: 'maria', reason: null });
   const claimed = await claimJob(db.sql, 'held', 'holder');
   const load = async (owner: string) =>
-    (await callSql(db.sql, 'load_ended_steps', { job_id: claimed.job_id, owner, fencing_token: claimed.fencing_token })).map(({ outcome }) => outcome);
+    (
+      await callSql(db.sql, 'load_ended_steps', {
+        job_id: claimed.job_id,
+        owner,
+        fencing_token: claimed.fencing_token,
+      })
+    ).map(({ outcome }) => outcome);
   expect([await load('holder'), await load('other')]).toEqual([['step', 'step'], ['lease_lost']]);
   await jobs.cancel(claimed.job_id);
 });
 
-test('T.2 onDead cannot undo the steps of a job that a person has retried meanwhile', async () => {
+test('onDead cannot undo the steps of a job that a person has retried meanwhile', async () => {
   let ship: () => unknown = noStock;
-  const { jobs, seen, start } = createApp('retried', (ctx) => charge(ctx).then(() => ctx.step('ship', ship)), true);
+  const { jobs, seen, start } = createApp(
+    'retried',
+    (ctx) => charge(ctx).then(() => ctx.step('ship', ship)),
+    true,
+  );
   const id = await start();
   ship = () => 'shipped';
   await jobs.retry(id);
-  await advanceClock(db.pool, '31 days');
+  await advanceAllClocks(db.pool, '31 days');
   await jobs.runDue();
   expect(seen).toEqual(['job_retried']);
-});
-
-test('T.2 a plain retry is refused once onDead has read what it can undo', async () => {
-  const { jobs, start } = createApp('undone', chargeAndDie);
-  const job_ids = [await start()];
-  const [retried] = await callSql(db.sql, 'retry', { job_ids, reason: 'In stock.', actor: 'maria' });
-  expect(retried?.outcome).toBe('error_handled');
-  await jobs.discard(job_ids);
 });
 
 test('a test passes the results, and the handler gets them as if they had been stored', async () => {

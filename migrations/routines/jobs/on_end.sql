@@ -85,11 +85,7 @@ begin
     perform from leasehold.job_state s where s.job_id = v_ended and s.lane = leasehold.lane('dead') for no key update;
     if not exists (select from leasehold.jobs j where j.id = v_ended) then
       outcome := 'not_found';
-    elsif exists (
-      select from leasehold.job_events e
-      where e.job_id = v_ended and e.type = 'retried'
-        and e.id > (select min(own.id) from leasehold.job_events own where own.job_id = p_job_id)
-    ) then
+    elsif leasehold.is_retried_since(v_ended, p_job_id) then
       outcome := 'retried';
     end if;
   end if;
@@ -117,3 +113,17 @@ begin
 end
 $$;
 comment on function leasehold.load_ended_steps is 'roles: worker; front: job';
+
+-- leasehold.is_retried_since: whether a person has retried a dead job since its onDead job was added. Internal.
+create or replace function leasehold.is_retried_since(p_ended_job_id uuid, p_on_end_job_id uuid) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return exists (
+    select from leasehold.job_events e
+    where e.job_id = p_ended_job_id and e.type = 'retried'
+      and e.id > (select min(own.id) from leasehold.job_events own where own.job_id = p_on_end_job_id)
+  );
+end
+$$;
