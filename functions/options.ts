@@ -6,6 +6,7 @@ import type { EventRetention } from '../shared/lib/config.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
 import type { Logger } from '../shared/lib/ports.ts';
 import { didYouMean } from '../shared/lib/suggest.ts';
+import type { Duration } from '../shared/lib/time.ts';
 import type { QueueOptions } from '../shared/queues/settings.ts';
 import type { Visitor } from './http/route.ts';
 import type { Extension } from './extension.ts';
@@ -26,6 +27,11 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    * get a slot too. Default: 1 on Cloudflare and Lambda.
    */
   readonly jobsPerInvocation?: number;
+  /**
+   * How long an invocation stays after a job has stopped for a wait or a failed step, without a slot, up to 25 s. If code outside of
+   * steps goes on within this time, the job resumes. Default: 3 s; 1 s on Lambda and other function hosts that bill this time.
+   */
+  readonly suspendGrace?: Duration;
   /**
    * How many days the outbox keeps the payload of a published event and the event itself, and the inbox its id. Give all apps
    * of one database the same numbers. Default: `{ payloadDays: 30, eventDays: 90, inboxDays: 90 }`.
@@ -80,6 +86,7 @@ const NAMES: Readonly<Record<keyof LeaseholdOptions, true>> = {
   queues: true,
   maxConcurrency: true,
   jobsPerInvocation: true,
+  suspendGrace: true,
   eventRetention: true,
   name: true,
   version: true,

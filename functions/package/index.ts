@@ -59,8 +59,11 @@ export { StepNotDone } from '../../shared/steps/errors.ts';
 export type {
   EndedChild,
   JoinOptions,
+  LoopEnd,
   PersonAnswer,
+  RaceResult,
   ReceivedSignal,
+  Round,
   StepContext,
   StepOptions,
   Stream,

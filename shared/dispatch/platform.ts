@@ -63,6 +63,8 @@ export interface Platform {
   readonly maxConcurrency?: number;
   /** The default of `jobsPerInvocation`, if it is not 1. */
   readonly jobsPerInvocation?: number;
+  /** The default of `suspendGrace`, on a host that bills the time for which an invocation waits. */
+  readonly suspendGraceMs?: number;
   /** How many steps one invocation may run, on a host that limits subrequests. */
   readonly maxSteps?: number;
   /** The slots of this process's own worker (`loop.ts`). Default: each slot is an invocation. */

@@ -12,6 +12,7 @@ import {
   MAX_RETENTION_DAYS,
   MAX_SAFETY_SWEEP_MINUTES,
   MIN_AUTH_SECRET_BYTES,
+  MAX_SUSPEND_GRACE_MS,
 } from './limits.ts';
 import {
   checkCount,
@@ -23,6 +24,8 @@ import {
   textSetting,
 } from './settings.ts';
 import type { Variables } from './settings.ts';
+import { milliseconds } from './time.ts';
+import type { Duration } from './time.ts';
 
 export const CORE_SETTINGS = {
   /** Names this deployment, such as `staging`. Undefined: the host's variables do. */
@@ -70,6 +73,7 @@ export interface Switches {
 export interface ConfigOptions extends Switches {
   readonly maxConcurrency?: number;
   readonly jobsPerInvocation?: number;
+  readonly suspendGrace?: Duration;
   readonly eventRetention?: EventRetention;
 }
 
@@ -103,10 +107,22 @@ export function parseOptions(options: ConfigOptions) {
     maxConcurrency: checkCount('maxConcurrency', maxConcurrency, MAX_CONCURRENCY),
     /** Undefined: the default of the host. */
     jobsPerInvocation: checkCount('jobsPerInvocation', jobsPerInvocation, MAX_JOBS_PER_INVOCATION),
+    /** Undefined: the default of the host. */
+    suspendGraceMs: parseGrace(options.suspendGrace),
     eventRetention,
     insertPokes,
     timedWakes,
   };
+}
+
+function parseGrace(grace: Duration | undefined): number | undefined {
+  try {
+    const graceMs = grace === undefined ? undefined : milliseconds(grace);
+    if ((graceMs ?? 0) <= MAX_SUSPEND_GRACE_MS) return graceMs;
+  } catch {
+    // The message below also names the option.
+  }
+  throw configError([{ path: 'suspendGrace', message: "must be a duration from '0 s' to '25 s'" }]);
 }
 
 function isSweep(text: string): boolean {

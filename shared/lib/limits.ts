@@ -136,6 +136,14 @@ export const MAX_RESOLVED_JOBS = 1000;
 export const MAX_MATCHING_JOBS = 100_000;
 
 export const MAX_RETRIES_PER_SECOND = 1000;
+/** The limits of steps that a worker checks before a step begins. `leasehold.step_limit` has them too. */
+export const MAX_STEPS = 1000;
+export const MAX_STEP_NAME_CHARS = 500;
+/** The default of `suspendGrace`, and that on hosts that bill the time for which an invocation waits. */
+export const SUSPEND_GRACE_MS = 3000;
+export const BILLED_SUSPEND_GRACE_MS = 1000;
+/** Cloudflare keeps an invocation for 30 s after its response. */
+export const MAX_SUSPEND_GRACE_MS = 25_000;
 /** Size of what a job gets from outside, as JSON text: a signal's payload, or the result that a person gives a step. */
 export const MAX_STEP_INPUT_BYTES = 64 * 1024;
 

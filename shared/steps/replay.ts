@@ -35,7 +35,7 @@ export class Replay {
   ) {
     // A backoff is on record like any other wait, also when it is over.
     for (const { name, state, backs_off } of steps)
-      if ((state !== 'begun' && state !== 'retrying') || typeof backs_off === 'boolean')
+      if (['done', 'failed', 'open'].includes(state) || typeof backs_off === 'boolean')
         this.#ahead.add(name);
     this.#beside = beside.map((chunk) => ({ ...chunk, text: toText(chunk.value) }));
     this.#write = write;

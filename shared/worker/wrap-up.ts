@@ -2,7 +2,7 @@
  * The one way from an `Ending` to its stored report. The handler's work is over by then, so nothing here may cost the job its
  * lease, or turn a success into another run:
  *
- * 1. Middleware finishes, the rest of the output is stored, and the worker frees the slot. The report waits for these, but only
+ * 1. The functions of `ctx.defer` run, middleware finishes, the rest of the output is stored, and the worker frees the slot. The report waits for these, but only
  *    a moment once time is short: the attempt reaches its limit, heartbeats fail, or the process stops.
  * 2. The report is sent, and repeated until the database has it (`report.ts`).
  * 3. `onError`, and middleware that has asked, learn whether the job will run again.
@@ -11,7 +11,7 @@
  */
 import type { OnError } from '../jobs/context.ts';
 import { AskPerson, Snooze } from '../jobs/errors.ts';
-import { waitAtMost } from '../lib/async.ts';
+import { waitAtMost, waitFields } from '../lib/async.ts';
 import { errorFields, isKind } from '../lib/errors.ts';
 import { MIDDLEWARE_GRACE_MS } from '../lib/limits.ts';
 import type { OutputWriter } from '../output/writer.ts';
@@ -21,7 +21,7 @@ import { report } from './report.ts';
 import type { ReportInput, RunOutcome } from './report.ts';
 import type { Ended, OpenHooks } from './run-hooks.ts';
 
-interface WrapUpInput extends Omit<ReportInput, 'runMs'> {
+interface WrapUpInput extends Omit<ReportInput, 'runMs' | 'steps'> {
   /** Local milliseconds at which the platform ends this invocation. */
   readonly deadline: number;
   /** Fires when the worker stops. */
@@ -30,10 +30,11 @@ interface WrapUpInput extends Omit<ReportInput, 'runMs'> {
 }
 
 /** What an attempt has when its handler has ended. */
-interface Handled extends Ended {
+interface Handled extends Ended, Pick<ReportInput, 'steps'> {
   readonly runMs: number;
   /** How long the report still waits when time is short. */
   readonly graceMs: number;
+  readonly deferred: (() => unknown)[] | undefined;
   readonly hooks: OpenHooks | undefined;
   /** Middleware may write the first output. */
   readonly getOutput: () => OutputWriter | undefined;
@@ -61,7 +62,8 @@ export class WrapUp {
 
   async run(handled: Handled): Promise<RunOutcome> {
     const { clock, timer, log, job, store, complete, getUntil, stopping } = this.#input;
-    const { hooks, runMs, graceMs } = handled;
+    const { deferred, hooks, runMs, graceMs, steps } = handled;
+    if (deferred !== undefined) await this.#delayReport(this.cleanUp(deferred), graceMs);
     const hooksEndAt = hooks && this.#getGraceEnd();
     let { ending } = handled;
     if (hooks !== undefined || handled.getOutput() !== undefined) {
@@ -74,7 +76,7 @@ export class WrapUp {
     const leaving = handled.leave(keepsLease(final));
     await (leaving && this.#delayReport(leaving, graceMs));
 
-    const input = { clock, timer, log, job, store, complete, getUntil, runMs };
+    const input = { clock, timer, log, job, store, complete, getUntil, runMs, steps };
     const outcome = await report(input, final);
     handled.onReported();
 
@@ -87,6 +89,16 @@ export class WrapUp {
       log.warn('middleware_too_slow');
     if (tracking) await tracking;
     return outcome;
+  }
+
+  /** Calls the functions of `ctx.defer`, the last one first. One that hangs or throws keeps no other from running. */
+  async cleanUp(deferred: readonly (() => unknown)[]): Promise<void> {
+    const { clock, timer, log } = this.#input;
+    const endsAt = this.#getGraceEnd();
+    for (const run of deferred.toReversed()) {
+      const waited = await waitAtMost(timer, endsAt - clock.now(), async () => await run());
+      if (waited.kind !== 'value') log.warn('defer_failed', waitFields(waited));
+    }
   }
 
   /** Says that time is short. */

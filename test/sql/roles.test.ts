@@ -45,6 +45,7 @@ const WORKER = [
   'save_step',
   'save_steps',
   'next_round',
+  'end_race',
   'wait',
   'pause',
   'snooze',

@@ -13,13 +13,13 @@ const backOff = (ctx: JobContext) =>
     backoff: '1 hour',
   });
 
-test('R.3 a branch that comes after the suspension does not wait for the backoff of another', async () => {
+test('R.3 a branch that comes after the end of the attempt does not wait for the backoff of another', async () => {
   const read = Promise.withResolvers<void>();
   let runs = 0;
   await add((ctx) =>
     Promise.all([backOff(ctx), read.promise.then(() => ctx.step('late', () => (runs += 1)))]),
   );
-  expect(await run()).toMatchObject({ outcome: 'suspended' });
+  expect(await run()).toMatchObject({ outcome: 'retrying' });
   read.resolve();
   await read.promise;
   await app.backgroundDone();
@@ -49,12 +49,13 @@ test.each([
   expect(await runLater()).toMatchObject({ outcome: 'succeeded' });
 });
 
-test('R.3 a hand-over during a backoff spends no attempt', async () => {
-  await add((ctx) => Promise.all([backOff(ctx), ctx.step('next', () => 1)]));
+test('R.3 a step that a hand-over has put off does not wait for the backoff of another', async () => {
+  let runs = 0;
+  await add((ctx) => Promise.all([backOff(ctx), ctx.step('next', () => (runs += 1))]));
   await run({ platform: { maxSteps: 1 } });
-  expect((await pool.query('select attempt from leasehold.job_state')).rows).toEqual([
-    { attempt: 0 },
-  ]);
+  expect(runs).toBe(0);
+  expect(await run()).toMatchObject({ outcome: 'suspended' });
+  expect(runs).toBe(1);
 });
 
 test('R.1 the response to a commit may come after its round has ended', async () => {

@@ -282,7 +282,7 @@ test.each<[string, Script]>([
 });
 
 describe('R.3 the options of a step', () => {
-  test('a call that hangs times out, and short pauses pass within the attempt', async () => {
+  test('a call that hangs times out, and each retry is an attempt', async () => {
     const signals: AbortSignal[] = [];
     const hang = ({ signal }: StepContext) => (signals.push(signal), never());
     const id = await add(
@@ -290,14 +290,15 @@ describe('R.3 the options of a step', () => {
         ctx.step('call', hang, { timeout: '5 ms', attempts: 3, backoff: '1 ms' }).catch(codeOf),
       { maxAttempts: 1 },
     );
-    await run();
+    for (const outcome of ['retrying', 'retrying', 'succeeded'])
+      expect(await runLater()).toMatchObject({ outcome });
     expect(await resultOf(id)).toBe('step_timeout');
     expect(signals.map(({ reason }) => (reason as Error).name)).toEqual(
       Array(3).fill('TimeoutError'),
     );
   });
 
-  test('a long pause spends no attempt, doubles, and is not cut short by a signal', async () => {
+  test('a step with its own attempts outlasts those of its job. Its pause doubles, and is not cut short by a signal', async () => {
     const call = vi.fn<typeof away>(away);
     const id = await add(
       (ctx) =>
@@ -322,12 +323,13 @@ describe('R.3 the options of a step', () => {
     expect(await resultOf(id)).toMatchObject(['away', { signal: 'go' }]);
   });
 
-  test('a payment is checked before it runs again within the attempt', async () => {
+  test('a payment is checked before it runs again', async () => {
     const charge = vi.fn<typeof never>(never);
     const id = await add((ctx) =>
       ctx.step<string>('charge', charge, { timeout: '5 ms', backoff: '1 ms', check: () => 'ch_1' }),
     );
     await run();
+    await runLater();
     expect(await resultOf(id)).toBe('ch_1');
     expect(charge).toHaveBeenCalledOnce();
   });

@@ -53,9 +53,11 @@ test('D.8 steps that are added, removed and reordered between attempts each run 
   for (let attempt = 0; attempt < 20; attempt += 1) {
     // The second for which an attempt waits for a step that is gone passes at once here.
     let vainWaits = 0;
-    const after: Timer['after'] = (ms, ring) =>
-      ms === 1000 ? webTimer.after(0, () => ((vainWaits += 1), ring())) : webTimer.after(ms, ring);
-    expect(await runLater({ timer: { ...webTimer, after } })).toMatchObject({ code: 'away' });
+    const sleep: Timer['sleep'] = (ms, signal) =>
+      ms === 1000
+        ? webTimer.sleep(0, signal).then(() => void (vainWaits += 1))
+        : webTimer.sleep(ms, signal);
+    expect(await runLater({ timer: { ...webTimer, sleep } })).toMatchObject({ code: 'away' });
     delays.push(vainWaits);
   }
   expect(Math.max(...delays)).toBe(1);
@@ -147,6 +149,7 @@ describe('S1.12 a step that must not run twice', () => {
   test('is checked before its last attempt counts as failed', async () => {
     const id = await add((ctx) => ctx.step('charge', away, { check: () => 'ch_1', attempts: 1 }));
     await run();
+    await run();
     expect(await resultOf(id)).toBe('ch_1');
   });
 
@@ -213,7 +216,7 @@ test.each<[string, string, Script]>([
         .then(() => ctx.step('a', () => 2))
         .catch(codeOf),
   ],
-  ['returns no JSON from a step', 'invalid_step', (ctx) => ctx.step('a', () => 10n ** 1000n)],
+  ['returns no JSON from a step', 'result_not_stored', (ctx) => ctx.step('a', () => 10n ** 1000n)],
   ['joins without a spawn', 'invalid_step', (ctx) => ctx.join('a')],
 ])('a handler that %s is dead with %s', async (_what, code, script) => {
   await add(script);

@@ -43,9 +43,9 @@ test('steps renew the lease, and none begins after half of the time', async () =
   });
 });
 
-test('D.5 a step that is cut off spends an attempt only if it had all the time', async () => {
-  expect(await runSteps([40, 70])).toMatchObject({ outcome: 'suspended', begun: 2 });
-  expect(await runSteps([110])).toMatchObject({ code: 'run_deadline_exceeded' });
+test('T.1 a step that reaches the time limit has failed, also if others have used some of the time', async () => {
+  for (const seconds of [[40, 70], [110]])
+    expect(await runSteps(seconds)).toMatchObject({ code: 'run_deadline_exceeded' });
 });
 
 test('a worker without a store for steps says so', async () => {

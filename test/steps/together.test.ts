@@ -64,7 +64,12 @@ test.each([
 test('R.9 an invalid step fails no other job', async () => {
   const barrier = createBarrier(3);
   const { outcomes, ended } = await start(3, (ctx, index) =>
-    ctx.step(index === 1 ? '\n' : 'a', barrier),
+    // Only the database knows that this backoff is too long.
+    index === 1
+      ? ctx.step('a', () => barrier().then(() => Promise.reject(new Error('Busy.'))), {
+          backoff: '9999 days',
+        })
+      : ctx.step('a', barrier),
   );
   await ended;
   expect(outcomes.toSorted()).toEqual(['dead', 'succeeded', 'succeeded']);

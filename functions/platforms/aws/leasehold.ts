@@ -10,7 +10,7 @@ import { createRegistry } from '../../../shared/jobs/registry.ts';
 import type { TimeLimit } from '../../../shared/jobs/registry.ts';
 import { pause, waitAtMost, waitFields } from '../../../shared/lib/async.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
-import { OVERHEAD_SECONDS } from '../../../shared/lib/limits.ts';
+import { BILLED_SUSPEND_GRACE_MS, OVERHEAD_SECONDS } from '../../../shared/lib/limits.ts';
 import { configError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
 import { mountedRequest, parseMount } from '../../http/mount.ts';
@@ -137,6 +137,7 @@ export function leasehold<const List extends readonly Job[]>(
         feed,
         waitUntil,
         buffersResponses: !streams,
+        suspendGraceMs: BILLED_SUSPEND_GRACE_MS,
       };
       return { runtime, platform: { ...platform, deadline: () => deadline } };
     },

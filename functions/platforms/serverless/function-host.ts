@@ -19,7 +19,11 @@ import { runTask } from '../../../shared/dispatch/tasks.ts';
 import type { Config } from '../../../shared/lib/config.ts';
 import { errorFields } from '../../../shared/lib/errors.ts';
 import { isSameSecret, signJwt, verifyJwt } from '../../../shared/lib/jwt.ts';
-import { REPORT_MARGIN_MS, WAKE_TIMEOUT_MS } from '../../../shared/lib/limits.ts';
+import {
+  BILLED_SUSPEND_GRACE_MS,
+  REPORT_MARGIN_MS,
+  WAKE_TIMEOUT_MS,
+} from '../../../shared/lib/limits.ts';
 import { isUuid } from '../../../shared/lib/names.ts';
 import type { Logger, LogFields } from '../../../shared/lib/ports.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
@@ -218,6 +222,7 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
     }
     return {
       stayMs,
+      suspendGraceMs: BILLED_SUSPEND_GRACE_MS,
       waitUntil,
       deadline: () => invocation.deadline,
       detach: (call) =>

@@ -39,6 +39,7 @@ comment on function leasehold.release is 'roles: worker, operator; front: job';
 
 -- leasehold.release_lease: ends an attempt that does not count, for snooze, release and decline. Internal.
 --   p_error  stored with the attempt: why this worker could not do the job; null: no error
+--   p_step, p_has_work  as for leasehold.snooze
 create or replace function leasehold.release_lease(
   p_job_id uuid,
   p_owner text,
@@ -46,7 +47,9 @@ create or replace function leasehold.release_lease(
   p_outcome text,
   p_delay_ms bigint,
   p_reason text,
-  p_error jsonb default null
+  p_error jsonb default null,
+  p_step text default null,
+  p_has_work boolean default false
 )
 returns table (outcome text, run_at timestamptz)
 language plpgsql
@@ -93,8 +96,8 @@ begin
         v_run_at
       );
     end if;
-    if p_outcome = 'snoozed' and r.waits_for <> '' then
-      select k.run_at, k.waits_for into v_run_at, v_waits_for from leasehold.keep_waiting(r, v_run_at) k;
+    if p_step is not null then
+      select k.run_at, k.waits_for into v_run_at, v_waits_for from leasehold.keep_waiting(r.job_id, v_run_at, p_has_work, p_step) k;
     end if;
   end if;
   perform leasehold.end_attempt(r, v_now, r.owner, p_outcome, v_state, v_run_at, p_error,

@@ -4,6 +4,7 @@
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
 --   p_delay_ms  1 to 366 days in milliseconds
 --   p_reason    for people, up to 1,000 characters
+--   p_step, p_has_work  if only this step snoozes; as for leasehold.fail
 --
 -- Returns one row: pending, with the time when the job is due again; cancelled, if the job was cancelled while it was
 -- running; or lease_lost. A repeat returns the same.
@@ -15,7 +16,9 @@ create or replace function leasehold.snooze(
   p_owner text,
   p_fencing_token bigint,
   p_delay_ms bigint,
-  p_reason text default null
+  p_reason text default null,
+  p_step text default null,
+  p_has_work boolean default false
 )
 returns table (outcome text, run_at timestamptz)
 language plpgsql
@@ -45,7 +48,7 @@ begin
   end if;
   return query
   select g.outcome, g.run_at
-  from leasehold.release_lease(p_job_id, p_owner, p_fencing_token, 'snoozed', p_delay_ms, p_reason) g;
+  from leasehold.release_lease(p_job_id, p_owner, p_fencing_token, 'snoozed', p_delay_ms, p_reason, null, p_step, p_has_work) g;
 end
 $$;
 comment on function leasehold.snooze is 'roles: worker; front: job';

@@ -127,6 +127,8 @@ export async function createAppHarness(options: HarnessOptions = {}): Promise<Ap
     const host: Platform = {
       workerName: 'test-worker',
       deadline: () => endsAt,
+      // Tests wait for all background tasks. Those of late code set their own grace.
+      suspendGraceMs: 0,
       waitUntil: (task) => void background.push(task),
       launch: async (tasks) => void launched.push(...tasks),
       wakeAt: async (time) => void wakes.push(time),

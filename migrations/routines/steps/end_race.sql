@@ -1,0 +1,72 @@
+-- leasehold.end_race: records the winner of a race, and withdraws what the other branches have left unfinished. A step that is
+-- withdrawn can no longer be saved, a wait takes no signal, and questions and the children of calls are cancelled. Finished steps stay.
+--
+--   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
+--   p_winner  the name of the branch. It is the result of the step
+--   p_losers  the open calls of the other branches: an array of up to 1,000 {"name", "kind"}
+--
+-- The outcome is saved, or a rejection by leasehold.enter_step. A call that comes again changes nothing. Raises LH001.
+-- Example: select * from leasehold.end_race('…', 'worker-7', 3, 'quote', 'late', '[{"name": "ask", "kind": "step"}]');
+create or replace function leasehold.end_race(
+  p_job_id uuid,
+  p_owner text,
+  p_fencing_token bigint,
+  p_name text,
+  p_winner text,
+  p_losers jsonb
+)
+returns leasehold.step_result
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  v_now constant timestamptz := clock_timestamp();
+  v_withdrawn text[];
+  a leasehold.step_result;
+  e record;
+  r leasehold.job_state;
+  t leasehold.steps;
+begin
+  if p_winner is null then
+    raise exception using errcode = 'LH001', message = 'winner: give the name of a branch';
+  elsif jsonb_typeof(p_losers) is distinct from 'array' or jsonb_array_length(p_losers) > leasehold.step_limit('steps_per_job') or exists (
+    select from jsonb_to_recordset(p_losers) l (name text, kind text)
+    where (char_length(l.name) between 1 and leasehold.step_limit('name_length') and l.name <> p_name
+      and l.kind in ('step', 'race', 'spawn', 'sleep', 'signal', 'join', 'question')) is not true
+  ) then
+    raise exception using errcode = 'LH001', message = 'losers: give an array of up to 1000 steps, each with its name and kind';
+  end if;
+  e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, 'race', to_json(p_winner)::text);
+  r := e.job;
+  t := e.step;
+  if e.rejection is not null then
+    return leasehold.to_step_result(e.rejection, r, t);
+  end if;
+  -- A running step has no row yet. It gets one, so that a result that is on its way finds it.
+  with withdrawn as (
+    insert into leasehold.steps as x (job_id, name, kind, state, fencing_token, started_at, ended_at, options)
+    select distinct on (l.name) p_job_id, l.name, l.kind, 'withdrawn', p_fencing_token, v_now, v_now, jsonb_build_object('race', p_name)
+    from jsonb_to_recordset(p_losers) l (name text, kind text)
+    on conflict (job_id, name) do update
+    set (state, ended_at, until, options) = (excluded.state, v_now, null, coalesce(x.options, '{}') || excluded.options)
+    where x.position is null
+    returning x.name
+  )
+  select array_agg(w.name) into v_withdrawn from withdrawn w;
+  perform leasehold.drop_streams(p_job_id, v_withdrawn);
+  t.state := 'done';
+  t.result := to_json(p_winner);
+  a := leasehold.write_step(r, t);
+  if r.is_linked then
+    if leasehold.list_lost_calls(p_job_id, null, array(select l.name from jsonb_to_recordset(p_losers) l (name text))) then
+      perform leasehold.cancel_page(p_job_id);
+    end if;
+    perform leasehold.drop_children(p_job_id);
+  end if;
+  return a;
+end
+$$;
+comment on function leasehold.end_race is 'roles: worker; front: job';

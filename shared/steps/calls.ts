@@ -1,0 +1,101 @@
+/** The open calls of one attempt, by name and by state. `next-action.ts` explains the states. */
+import type { LoadedStep, Wait } from '../worker/store.ts';
+import type { Outcome } from './journal.ts';
+import type { CallState } from './next-action.ts';
+
+/** How a call gets its outcome. With neither a wait nor work, the outcome is on record already. */
+export interface Task {
+  readonly wait?: Wait | undefined;
+  /** Begins when `wait` is over. It stores the outcome, or returns a backoff. What it throws is an error of the job. */
+  readonly work?: (running: Running) => Promise<Backoff | void>;
+  /** The work only stores how a round or a race has ended. So it begins even in a pause, and is no decision of the handler. */
+  readonly isBookkeeping?: true;
+  /** Converts the outcome to the value for the handler, or throws. */
+  readonly read: (outcome: Outcome) => unknown;
+  /** Only for a provisional step: replaces its stored result by this error. */
+  readonly rejectResult?: ((error: object) => Promise<void>) | undefined;
+}
+
+/** A step has stored its error or its snooze, and runs again in a later attempt. */
+export interface Backoff {
+  readonly thrown: unknown;
+  /** Local milliseconds. */
+  readonly dueAt: number;
+}
+
+/** Work that has begun. */
+export interface Running {
+  /** Once it is no longer `running`, it must store nothing. */
+  readonly state: CallState;
+  /** The work sets this, to learn that it should stop. */
+  onAbort?: (reason?: unknown) => void;
+}
+
+/** One of the functions of a `ctx.race`. The calls that it makes belong to it. */
+export interface Branch {
+  readonly outer: Branch | undefined;
+  hasLost: boolean;
+}
+
+export interface Call extends Running, Pick<LoadedStep, 'name' | 'kind'> {
+  state: CallState;
+  readonly task: Task;
+  readonly branch: Branch | undefined;
+  /** The position of the last outcome that the handler had got before this call. */
+  readonly after: number;
+  readonly promise: Promise<unknown>;
+  readonly resolve: (value: unknown) => void;
+  readonly reject: (error: unknown) => void;
+  begin?: () => void;
+  /** Why it is blocked. Without `dueAt`, no step has counted that, so it is an error of the job. */
+  reason?: { readonly thrown: unknown; readonly dueAt?: number };
+}
+
+export class Calls {
+  readonly byName = new Map<string, Call>();
+  /** In the order in which they have entered the state. */
+  readonly byState: Readonly<Record<CallState, Set<Call>>> = {
+    recorded: new Set(),
+    waiting: new Set(),
+    ready: new Set(),
+    running: new Set(),
+    blocked: new Set(),
+    deferred: new Set(),
+    withdrawn: new Set(),
+  };
+
+  add(call: Call): void {
+    this.byName.set(call.name, call);
+    this.byState[call.state].add(call);
+  }
+
+  /** Does nothing for a call that was withdrawn, or whose outcome has overtaken the response of its own work. */
+  move(call: Call, state: CallState): void {
+    if (call.state === 'withdrawn' || !this.byState[call.state].delete(call)) return;
+    call.state = state;
+    this.byState[state].add(call);
+  }
+
+  remove(call: Call): void {
+    this.byName.delete(call.name);
+    this.byState[call.state].delete(call);
+  }
+
+  count(): Record<CallState, number> {
+    const { recorded, waiting, ready, running, blocked, deferred, withdrawn } = this.byState;
+    return {
+      recorded: recorded.size,
+      waiting: waiting.size,
+      ready: ready.size,
+      running: running.size,
+      blocked: blocked.size,
+      deferred: deferred.size,
+      withdrawn: withdrawn.size,
+    };
+  }
+}
+
+/** Whether this branch has lost its race, or one that it runs in has. */
+export function hasLost(branch: Branch | undefined): boolean {
+  return branch !== undefined && (branch.hasLost || hasLost(branch.outer));
+}

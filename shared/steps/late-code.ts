@@ -1,0 +1,65 @@
+/**
+ * Nobody can see whether a handler is still busy outside of steps, as with a query beside a wait. So when an attempt ends for its
+ * waits or for a backoff, the invocation stays for `suspendGrace`, without a slot. If the handler goes on, the job resumes, and from
+ * then on gives it twice that time before an attempt ends. A process that lives on also notices code that comes later.
+ */
+import { waitAtMost } from '../lib/async.ts';
+import type { JournalInput, StepJournal } from './journal.ts';
+
+/** The time that a handler gets under its lease, if there is a reason to think that it is busy. */
+export const MIN_IDLE_MS = 1000;
+
+const ADVICE = 'Beside a wait, put all that you await into steps.';
+
+export interface LateCodeInput extends JournalInput {
+  /** The signal of the handler. */
+  readonly signal: AbortSignal;
+  readonly hasReadSignal: () => boolean;
+}
+
+/** What the handler has done: it has made a call, or has ended in this way. */
+export type Activity = { readonly call: string } | { readonly handler: string };
+
+/** Watches a handler from the moment at which the scheduler takes it for idle. */
+export class LateCode {
+  readonly #input: LateCodeInput;
+  readonly #journal: StepJournal;
+  readonly #silentSince: number;
+  readonly #activity: Promise<Activity>;
+  /** Only the first call counts. */
+  note!: (activity: Activity) => void;
+
+  /** @param silentMs for how long the handler has done nothing already */
+  constructor(input: LateCodeInput, journal: StepJournal, silentMs: number) {
+    this.#input = input;
+    this.#journal = journal;
+    this.#silentSince = input.clock.now() - silentMs;
+    this.#activity = new Promise((resolve) => (this.note = resolve));
+  }
+
+  /**
+   * Call this after the report, because only then the job can resume.
+   *
+   * @param leftMs how long the invocation can stay
+   * @param fireSignal is called when the grace is over, or the handler has gone on
+   */
+  watch(leftMs: number, fireSignal: () => void): void {
+    const { timer, store } = this.#input;
+    const resumed = this.#activity.then((activity) => this.#resume(activity));
+    const graceMs = Math.min(store.lateCode?.graceMs ?? 0, leftMs);
+    const watching = waitAtMost(timer, graceMs, () => resumed).then(fireSignal);
+    store.lateCode?.keepAlive(watching);
+  }
+
+  #resume(activity: Activity): void {
+    const { clock, log, store, lease, signal, hasReadSignal, startedAt, deadlineAt } = this.#input;
+    const { idleMs, hasProgress } = this.#journal;
+    const fields = { ...activity, after_ms: clock.now() - this.#silentSince, advice: ADVICE };
+    // Code that waits for the signal goes on in each attempt, however long we wait. So resuming it would never end.
+    const mayBeResponse = signal.aborted && hasReadSignal();
+    const fitsNoAttempt = !hasProgress && idleMs > (deadlineAt - startedAt) / 2;
+    if (mayBeResponse || fitsNoAttempt) return log.error('branch_stalled', fields);
+    log.warn('handler_late', fields);
+    store.lateCode?.resume(lease, Math.round(MIN_IDLE_MS + 2 * fields.after_ms));
+  }
+}

@@ -1,0 +1,105 @@
+/**
+ * The policy of the scheduler: the states of a call and of an attempt, and what follows from them. `scheduler.ts` keeps these
+ * states, and carries out the actions.
+ */
+
+/** A call is a promise of a step or a wait that the handler has, and that is not settled. */
+export type CallState =
+  /** Its outcome is stored, and waits for its turn. */
+  | 'recorded'
+  /** A wait that is not over, or the backoff of a step that has failed in an earlier attempt. */
+  | 'waiting'
+  /** Its work may begin. */
+  | 'ready'
+  | 'running'
+  /** It has failed, snoozes or asks for a person. It stays pending, so that the handler never sees an error that a retry may mend. */
+  | 'blocked'
+  /** Its work is left to the next attempt, through no fault of its own. */
+  | 'deferred'
+  /** Nobody needs it any more. It does no work, but still gets an outcome that was stored before. */
+  | 'withdrawn';
+
+/** An attempt goes through these in this order, and may skip the two in the middle. */
+export type Phase =
+  | 'active'
+  /** Work was deferred. The handler gets no more outcomes, and what it is doing now may finish. */
+  | 'pausing'
+  /** The handler's signal has fired. */
+  | 'stopping'
+  /** The ending is decided. Steps that are running may finish, so that their work is recorded. */
+  | 'draining';
+
+export interface Situation {
+  readonly phase: Phase;
+  /** How many calls are in each state. */
+  readonly calls: Readonly<Record<CallState, number>>;
+  /** What stands before the first outcome that the handler has asked for. */
+  readonly outcome:
+    | 'none'
+    | 'next'
+    /** An outcome of an earlier attempt, which the handler has not asked for yet. */
+    | 'after_unclaimed'
+    /** An outcome that may be in a response that is on its way. */
+    | 'after_write'
+    /** An outcome of which no response has told us. */
+    | 'after_unknown';
+  /** What we know of the handler's code outside of steps. */
+  readonly handler:
+    /** It awaits one of our other functions, or a round of a loop does its own work. */
+    | 'busy'
+    /** An earlier attempt has come further. */
+    | 'behind'
+    /** It may be at work, and has not had its time yet. */
+    | 'silent'
+    | 'idle';
+  /** `again`: the last poll has found a wait that is over, and may have left others for the next one. */
+  readonly poll: 'due' | 'again' | 'later';
+}
+
+export type Action =
+  /** Settles one call with its outcome. */
+  | 'deliver'
+  /** Reads the outcomes that are missing. */
+  | 'catch_up'
+  /** Opens and decides the waits, and keeps the lease. */
+  | 'poll'
+  /** Begins the work of all calls that are ready. */
+  | 'begin'
+  | 'await_change'
+  /** Gives the handler some time to reach what is on record. After that, a deploy is taken to have removed it. */
+  | 'await_replay'
+  /** Gives the handler some time to go on. */
+  | 'await_idle'
+  /** Decides the waits, and ends the lease if none is over. */
+  | 'suspend'
+  /** Ends the attempt. Unless its ending is decided, the first call that is blocked or deferred gives the reason. */
+  | 'end';
+
+const FOR_OUTCOME = {
+  next: 'deliver',
+  after_unclaimed: 'await_replay',
+  after_write: 'await_change',
+  after_unknown: 'catch_up',
+} as const;
+
+/** Outcomes come before new work, so that a replay begins no step that has lost a race. The end of the attempt comes last. */
+export function nextAction({ phase, calls, outcome, handler, poll }: Situation): Action {
+  const { recorded, waiting, ready, running, blocked, deferred } = calls;
+  if (phase === 'draining') return running > 0 ? 'await_change' : 'end';
+  if (phase === 'active' && outcome !== 'none') return FOR_OUTCOME[outcome];
+  // Without an open call, the handler is sure to be running, and ends the attempt itself.
+  if (recorded + waiting + ready + running + blocked + deferred === 0) return 'await_change';
+  if (phase === 'stopping') return running > 0 ? 'await_change' : 'end';
+
+  const isBusy = ready + running > 0 || handler === 'busy';
+  if (phase === 'pausing') return ready > 0 ? 'begin' : isBusy ? 'await_change' : 'end';
+
+  // A suspension decides the waits too, so a lone wait costs one statement.
+  if (!isBusy && handler === 'idle' && blocked === 0) return 'suspend';
+  // Waits come before steps, so that they are open before a step asks for their answer.
+  if (waiting > 0 && (poll === 'due' || (poll === 'again' && !isBusy))) return 'poll';
+  if (ready > 0) return 'begin';
+  if (isBusy) return 'await_change';
+  if (handler === 'behind') return 'await_replay';
+  return handler === 'silent' ? 'await_idle' : 'end';
+}

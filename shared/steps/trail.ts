@@ -1,0 +1,80 @@
+/**
+ * What the handler has seen in one attempt, and what it has built on. An outcome may be forgotten only if the handler has made no
+ * call since it got it, because otherwise the next attempt could take another branch beside work that is done. Two things forget
+ * outcomes: a person's retry, for errors, and an error of the handler, for provisional results.
+ */
+import type { Call } from './calls.ts';
+import type { StepJournal } from './journal.ts';
+
+/** A handler may wrap an error several times. */
+const MAX_CAUSES = 5;
+
+export class Trail {
+  /** The position of the last outcome that the handler has got. */
+  position = 0;
+  /** The provisional steps whose results the handler has got since its last call. */
+  provisional: Call[] = [];
+  /** Whether the handler has called no step or wait since its last outcome or side effect. */
+  isSilent = false;
+  readonly #journal: StepJournal;
+  /** What `position` was at the handler's last call. */
+  #builtOn = 0;
+  /** The stored errors that the handler has got, with the names of their steps. */
+  #errors: WeakMap<object, string> | undefined;
+
+  constructor(journal: StepJournal) {
+    this.#journal = journal;
+  }
+
+  /** For the column `job_state.built_on`. If the replay is incomplete, an earlier attempt may have built on all that is stored. */
+  get builtOn(): number {
+    const { hasOpenedAll, loadedUpTo } = this.#journal;
+    return Math.max(this.#builtOn, hasOpenedAll ? 0 : loadedUpTo);
+  }
+
+  noteCall(): void {
+    this.#builtOn = this.position;
+    this.provisional = [];
+    this.isSilent = false;
+  }
+
+  /** The handler has done something that no step records, such as `ctx.enqueue`. */
+  noteEffect(): void {
+    this.#builtOn = this.position;
+    this.isSilent = true;
+  }
+
+  noteResult(call: Call, position: number): void {
+    const journal = this.#journal;
+    this.#noteOutcome(position);
+    if (call.task.rejectResult && (position > journal.loadedUpTo || journal.hasOpenedAll))
+      this.provisional.push(call);
+  }
+
+  noteError({ name }: Call, position: number, error: object): void {
+    this.#noteOutcome(position);
+    (this.#errors ??= new WeakMap()).set(error, name);
+  }
+
+  /** Returns the step whose stored error this is, or is a cause of it. `Promise.any` throws such errors as a list. */
+  findStep(thrown: unknown): string | undefined {
+    const errors = this.#errors;
+    try {
+      for (let [at, depth] = [thrown, 0]; errors && depth <= MAX_CAUSES; depth += 1) {
+        const { cause, errors: members } = Object(at) as Partial<AggregateError>;
+        const found = [at, Array.isArray(members) ? (members.at(-1) as unknown) : undefined];
+        const step = found.map((one) => errors.get(one as object)).find(Boolean);
+        if (step !== undefined) return step;
+        at = cause;
+      }
+    } catch {
+      // A property of the thrown error may be a getter that throws.
+    }
+    return undefined;
+  }
+
+  #noteOutcome(position: number): void {
+    this.position = Math.max(this.position, position);
+    this.isSilent = true;
+  }
+}
