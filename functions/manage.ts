@@ -25,6 +25,7 @@ import type {
   QueueList,
   QueueStatus,
   ReasonOption,
+  RerunResult,
   RescheduleOptions,
   RescheduleOutcome,
   RetryOptions,
@@ -124,6 +125,23 @@ export async function retry(app: App, ids: Ids, options: RetryOptions = {}): Pro
   return await resolve(ids, (job_ids) =>
     run(app, DEAD_JOB_API.retryDeadJobs, { ...input, job_ids }),
   );
+}
+
+export async function rerun(
+  app: App,
+  id: string,
+  options: ReasonOption = {},
+): Promise<RerunResult> {
+  const { reason = 'Run again by the app.', ...unknown } = options;
+  if (!isUuid(id)) return { outcome: 'not_dead' };
+  try {
+    const added = await run(app, DEAD_JOB_API.rerunJob, { ...unknown, reason }, { id });
+    return { outcome: 'added', id: added.id };
+  } catch (error) {
+    if (hasCode(error, 'not_found')) return { outcome: 'not_dead' };
+    if (hasCode(error, 'dedup_key_taken')) return { outcome: 'dedup_key_taken' };
+    throw error;
+  }
 }
 
 export async function discard(app: App, ids: Ids, options: ReasonOption = {}): Promise<unknown> {

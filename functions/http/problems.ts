@@ -114,6 +114,11 @@ export const PROBLEMS: Readonly<Record<ErrorCode, ProblemKind>> = {
     title: 'Another live job has the dedup key',
     remedy: 'Wait until the job in "clash" has ended, or complete or cancel this one.',
   },
+  error_handled: {
+    status: 409,
+    title: 'The handler has built on the error',
+    remedy: 'Rerun it as a new job. Or give "anyway", which does not take back an undo.',
+  },
   idempotency_key_in_flight: {
     status: 409,
     title: 'The first request with this key is still running',

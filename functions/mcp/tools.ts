@@ -206,7 +206,11 @@ const reason = DEAD_JOB_API.retryDeadJobs.body.shape.reason.describe(
 );
 
 const fromStep = LEASE_API.sendBackLease.body.shape.from_step.describe(
-  'This step and all later ones run again. Default: only the steps that failed.',
+  'This step and all later ones run again, so a charge or a mail may happen twice. Ask the person first.',
+);
+
+const anyway = LEASE_API.sendBackLease.body.shape.anyway.describe(
+  'Runs the failed step again after `error_handled`. Later steps stay done, so a refunded order may ship. Ask the person first.',
 );
 
 const signal = tool({
@@ -264,15 +268,17 @@ const resolveStep = tool({
 
 const retry = tool({
   name: 'retry',
-  title: 'Retry a dead job',
+  title: 'Retry a dead or escalated job',
   description:
-    'Gives a dead job all its attempts again. Finished steps do not run again, unless you name one in `from_step`.',
+    'Gives the job all its attempts again. `retry` in `get_job` says which steps run again. The outcome `error_handled` means that ' +
+    'the handler has built on the error, as with a refund, and nothing has changed: use `rerun`.',
   scope: 'operate',
   hints: CHANGES,
   input: z.strictObject({
     job_id: job,
     reason,
     from_step: fromStep,
+    anyway,
     idempotency_key: requestKey.describe(
       'A new text that you choose. If you lose the response, repeat the call with the same one.',
     ),
@@ -282,6 +288,19 @@ const retry = tool({
     ...toCallRequest('retryDeadJobs', { job_ids: [id], ...others }),
     idempotencyKey,
   }),
+});
+
+const rerun = tool({
+  name: 'rerun',
+  title: 'Run a job again as a new job',
+  description:
+    'Replaces a dead or escalated job by a new one with the same payload and keys. All steps run again, with new idempotency keys, ' +
+    'so use it only if the old job has undone its work. Returns the `id` of the new job.',
+  scope: 'operate',
+  hints: { ...REPEATABLE, destructiveHint: true },
+  input: z.strictObject({ job_id: job, reason }),
+  output: DEAD_JOB_API.rerunJob.responses[200].body,
+  request: (input) => requestOfJob('rerunJob', input),
 });
 
 const cancel = tool({
@@ -356,6 +375,7 @@ const sendBack = tool({
     ...leaseFields,
     note: LEASE_API.sendBackLease.body.shape.note.describe("The person's answer or advice."),
     from_step: fromStep,
+    anyway,
   }),
   output: leaseOutput(LEASE_API.sendBackLease.responses[200].body, [
     'pending',
@@ -382,5 +402,6 @@ export const TOOLS: readonly Tool[] = [
   signal,
   resolveStep,
   retry,
+  rerun,
   cancel,
 ];

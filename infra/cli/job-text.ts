@@ -73,6 +73,7 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['owner', ifSet(aside?.owner)],
     ['note', ifSet(aside?.note ?? job.note)],
     ['no result', ifSet(job.result_problem)],
+    ['a retry', retryText(job)],
   ]);
   const state = `${paint(printable(job.type), 'bold')}  ${paintState(paint, job.state, printable(stateText(job)))}\n\n`;
   return [
@@ -91,6 +92,18 @@ const DUE_AFTER: Readonly<Record<string, string>> = {
   signal: 'after a signal',
   question: 'after an answer',
 };
+
+function retryText({ id, retry }: Job): string | undefined {
+  if (retry === null) return undefined;
+  if (retry.refused) {
+    return `is refused, because the handler has gone on after the error of ${retry.failed_step}. Use: leasehold rerun ${id}`;
+  }
+  const parts = [
+    retry.runs_again.length > 0 && `runs again: ${retry.runs_again.join(', ')}`,
+    retry.kept_errors.length > 0 && `keeps the error of: ${retry.kept_errors.join(', ')}`,
+  ];
+  return parts.filter(Boolean).join('; ') || undefined;
+}
 
 function setbackText(job: JobSummary, nowMs: number): string | undefined {
   return describeSetback(job, (instant) => relativeText(instant, nowMs));
@@ -159,7 +172,7 @@ function stepsText({ steps }: Job, withResults: boolean): string {
       value: ({ name, kind }) => (kind === 'join' ? name.replace(/\/joined$/, '') : name),
     },
     { title: 'KIND', value: ({ kind }) => kind },
-    { title: 'STATE', value: ({ state }) => state },
+    { title: 'STATE', value: ({ state, caught }) => (caught ? `${state} (caught)` : state) },
     { title: 'STARTED', value: ({ started_at }) => started_at },
     { title: 'MORE', value: stepDetails },
   ];
@@ -180,6 +193,7 @@ function stepDetails({
   children,
   rounds,
   failures,
+  result_problem,
 }: JobStep): string | null {
   const signals = options?.['signals'];
   const counts = Object.entries({ ...children, rounds, failures }).filter(([, count]) => count);
@@ -190,6 +204,7 @@ function stepDetails({
       : [`question ${question_id}`]),
     ...(state === 'open' && until !== null ? [`until ${until}`] : []),
     ...(state === 'retrying' && until !== null ? [`runs again ${until}`] : []),
+    ...(result_problem === null ? [] : [`no result: ${result_problem}`]),
   ];
   return parts.join(', ') || null;
 }

@@ -25,7 +25,7 @@ import type { GlobalOptions, Register } from './cli.ts';
 import { enqueueCommand } from './commands/enqueue.ts';
 import { jobCommands } from './commands/jobs.ts';
 import { queueCommands } from './commands/queues.ts';
-import { retryCommand } from './commands/retry.ts';
+import { retryCommands } from './commands/retry.ts';
 import {
   adoptCommand,
   boardCommand,
@@ -42,7 +42,7 @@ import { painter, printable, printableJson } from './terminal.ts';
 import type { Terminal } from './terminal.ts';
 
 const GROUPS: readonly (readonly [heading: string, commands: readonly Register[]])[] = [
-  ['Jobs:', [enqueueCommand, jobCommands, retryCommand]],
+  ['Jobs:', [enqueueCommand, jobCommands, retryCommands]],
   ['Queues:', [queueCommands]],
   ['Everything else:', [apiCommand]],
   [

@@ -364,6 +364,7 @@ export const JOB: JsonObject = {
   result_problem: null,
   attempts: [],
   earlier_attempts: null,
+  retry: null,
   steps: [],
 };
 

@@ -42,6 +42,7 @@ export const CALLS = {
   getDeadJob: 'GET /v1/dead-jobs/:id',
   noteDeadJob: 'PATCH /v1/dead-jobs/:id',
   retryDeadJobs: 'POST /v1/dead-jobs/retry',
+  rerunJob: 'POST /v1/jobs/:id/rerun',
   discardDeadJobs: 'POST /v1/dead-jobs/discard',
   retryMatching: 'POST /v1/dead-jobs/retry-matching',
   discardMatching: 'POST /v1/dead-jobs/discard-matching',

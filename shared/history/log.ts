@@ -32,6 +32,7 @@ const SETTING_EVENT_TYPES = [
 export const CHANGE_TYPES = [
   ...SETTING_EVENT_TYPES,
   'retried',
+  'rerun',
   'discarded',
   'cancelled',
   'edited',

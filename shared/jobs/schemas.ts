@@ -160,12 +160,15 @@ const jobStep = named(
   'JobStep',
   z.object({
     name: z.string(),
-    kind: openEnum(['step', 'loop', 'spawn', ...WAITS]),
+    kind: openEnum(['step', 'loop', 'race', 'spawn', ...WAITS]),
     /**
-     * `open`: a wait or a loop that is not over; a job can have several. `withdrawn`: the job ended first, as when the wait has lost
-     * a race. `uncertain`: an attempt started the step, and did not report its end.
+     * `open`: a wait or a loop that is not over; a job can have several. `withdrawn`: its branch has lost a `ctx.race`, or the
+     * job ended first. `uncertain`: an attempt started the step, and did not report its end.
      */
     state: openEnum(['done', 'failed', 'open', 'retrying', 'running', 'uncertain', 'withdrawn']),
+    caught: z.boolean().meta({
+      description: 'is true for a failed step after whose error the handler has gone on',
+    }),
     fencing_token: bigIntText,
     started_at: instantText,
     ended_at: instantText.nullable(),
@@ -179,10 +182,33 @@ const jobStep = named(
     result_json: z.string().nullable(),
     /** True when `result_json` is null only because the response would be too large with it, or because it is a join of children that the caller may not read. */
     result_left_out: z.boolean(),
+    /** Why the result of a step that is done could not be stored, or null. */
+    result_problem: z.string().nullable(),
     /** The job that a person claims to answer the question. */
     question_id: uuidText.nullable(),
     /** The number of children per state. */
     children: z.partialRecord(z.enum(CHILD_STATES), count).nullable(),
+  }),
+);
+
+/** What a retry without `from_step` and `anyway` would do. */
+const retryPreview = named(
+  'RetryPreview',
+  z.object({
+    refused: z.boolean().meta({
+      description:
+        'is true if the handler has built on the error of `failed_step`, so that a plain retry has the outcome `error_handled`',
+    }),
+    failed_step: z
+      .string()
+      .nullable()
+      .meta({ description: 'is the step whose stored error has ended the job, if that is known' }),
+    runs_again: z
+      .array(z.string())
+      .meta({ description: 'has the recorded steps that a plain retry runs again' }),
+    kept_errors: z
+      .array(z.string())
+      .meta({ description: 'has the failed steps that throw their stored error again' }),
   }),
 );
 
@@ -269,6 +295,8 @@ export const job = named(
     attempts: z.array(jobAttempt),
     /** Path of the job's history, which has the earlier attempts; null when there are none. */
     earlier_attempts: z.string().nullable(),
+    /** Null unless the job is dead or escalated, and for a question. */
+    retry: retryPreview.nullable(),
     /** In the order in which they were first recorded. */
     steps: z.array(jobStep),
   }),

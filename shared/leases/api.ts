@@ -161,6 +161,7 @@ const sendBackRequest = named(
       fencing_token: fencingToken,
       note: textForPeople(1, MAX_NOTE_CHARS),
       from_step: stepName.optional(),
+      anyway: z.boolean(stating('must be true or false')).optional(),
     },
     stating('must be an object with "fencing_token" and "note"'),
   ),
@@ -506,19 +507,25 @@ export const LEASE_API = {
       access: 'human',
       summary: 'Send a job back to the workers',
       description:
-        'For a job that you have claimed as a person. It gets all its attempts again, and the worker gets your note.',
+        'For a job that you have claimed as a person. It gets all its attempts again, and the worker gets your note. The same steps run again as after `retryDeadJobs`.',
       body: sendBackRequest,
       example: example({ note: 'Use the address on the invoice.' }),
       responses: newState(requeueOutcome, {
         outcome: 'pending',
         run_at: '2030-01-31T13:00:00.000Z',
       }),
-      errors: [...lease.errors, 'dedup_key_taken'],
+      errors: [...lease.errors, 'dedup_key_taken', 'error_handled'],
     },
     async (request, call) => {
-      const end = requireLease<Requeued | { outcome: 'dedup_key_taken'; clash: string }>(
-        await callSql(call.sql, 'send_back', withLease(request, call)),
-      );
+      const end = requireLease<
+        Requeued | { outcome: 'dedup_key_taken'; clash: string } | { outcome: 'error_handled' }
+      >(await callSql(call.sql, 'send_back', withLease(request, call)));
+      if (end.outcome === 'error_handled') {
+        throw new LeaseholdError(
+          'error_handled',
+          'The handler has gone on after the error that ended the job, for example with an undo. You still hold the job.',
+        );
+      }
       if (end.outcome === 'dedup_key_taken') {
         throw new LeaseholdError(
           'dedup_key_taken',

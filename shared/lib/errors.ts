@@ -47,6 +47,7 @@ export const ERROR_CODES = [
   'queue_in_use',
   'count_mismatch',
   'dedup_key_taken',
+  'error_handled',
   'idempotency_key_in_flight',
   'idempotency_key_reused',
   'rate_limited',

@@ -113,6 +113,7 @@ const OPERATOR = [
   'note_dead_job',
   'put_schedule',
   'retry',
+  'rerun',
   'replay_events',
   'set_queue_paused',
   'set_schedule_paused',

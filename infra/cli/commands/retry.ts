@@ -1,4 +1,4 @@
-/** The command `retry`. */
+/** The commands `retry` and `rerun`. */
 import { resolveMatching } from '../../../shared/client/resolve-matching.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { MAX_MATCHING_JOBS, MAX_RETRIES_PER_SECOND } from '../../../shared/lib/limits.ts';
@@ -14,18 +14,33 @@ const HELP = `
 Pass the ids of the jobs, or a filter. With a filter, nothing changes unless the number of matching jobs is exactly the one
 that you give with --expect or confirm when asked. --yes accepts the current number without asking.
 
+A failed step runs again only if the handler has called nothing since. If it has, as with a refund, the job stays dead as
+error_handled: use "leasehold rerun". "leasehold job <id>" shows beforehand what would run again.
+
 Examples
   leasehold retry 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --reason 'the mail server is back'
   leasehold retry --error 'Gateway answered 401' --dry-run
   leasehold retry --queue emails --expect 42 --reason 'the mail server is back'`;
 
-export const retryCommand: Register = (program) => {
+const RERUN_HELP = `
+All steps run again, with new idempotency keys, so use it when the old job has undone its work. The new job takes over the
+dedup, unique and ordering keys. The old one ends as replaced.
+
+Example
+  leasehold rerun 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --reason 'the parcel service is back'`;
+
+const HANDLED_ADVICE = `
+error_handled: the handler has gone on after the error, for example with a refund.
+Start again as a new job with "leasehold rerun <id>", or run only the failed step with --anyway.
+`;
+
+export const retryCommands: Register = (program) => {
   program
     .command('retry')
-    .description('retry dead jobs, with a full set of attempts')
+    .description('retry dead or escalated jobs, with a full set of attempts')
     .argument('[jobs...]', 'their ids')
     .option('--reason <text>', 'the reason, for the log; required except with --dry-run')
-    .option('--queue <queue>', 'filter: jobs of this queue')
+    .option('--queue <queue>', 'filter: dead jobs of this queue')
     .option('--type <type>', 'filter: jobs of this type')
     .option('--error <error>', `filter: jobs with this error: ${ERROR_HELP}`)
     .option('--since <time>', `filter: jobs that died ${SINCE_HELP}`)
@@ -37,7 +52,11 @@ export const retryCommand: Register = (program) => {
     )
     .option('--dry-run', 'with a filter: only show which jobs match')
     .option('--yes', 'with a filter: do not ask for confirmation')
-    .option('--from-step <name>', 'with ids: run this step and all later ones again')
+    .option(
+      '--from-step <name>',
+      'with ids: run this step and all later ones again, even finished ones',
+    )
+    .option('--anyway', 'run the failed step again even after an undo, which stays done')
     .option(
       '--per-second <n>',
       'start at most this many jobs per second',
@@ -45,12 +64,20 @@ export const retryCommand: Register = (program) => {
     )
     .addHelpText('after', HELP)
     .runs(retry);
+  program
+    .command('rerun')
+    .description('run a dead or escalated job again as a new job')
+    .argument('<job>', 'its id')
+    .option('--reason <text>', 'the reason, for the log; required')
+    .addHelpText('after', RERUN_HELP)
+    .runs(rerun);
 };
 
 interface RetryOptions {
   readonly reason?: string;
   readonly perSecond?: number;
   readonly fromStep?: string;
+  readonly anyway?: boolean;
   readonly queue?: string;
   readonly type?: string;
   readonly error?: string;
@@ -76,7 +103,7 @@ async function retry(cli: Cli, ids: readonly string[], options: RetryOptions): P
   if (filtered === ids.length > 0)
     throw usageError('Pass either job ids or a filter such as --error or --queue.');
   const { api } = cli.client();
-  const pace = { per_second: options.perSecond };
+  const how = { per_second: options.perSecond, anyway: options.anyway };
   if (!filtered) {
     if ([expect, dryRun, yes].some((option) => option !== undefined)) {
       throw usageError('--expect, --dry-run and --yes need a filter.');
@@ -84,7 +111,8 @@ async function retry(cli: Cli, ids: readonly string[], options: RetryOptions): P
     const reason = requireReason(options);
     const job_ids: string[] = [];
     for (const id of ids) job_ids.push(await wholeId(cli, id));
-    report(cli, await api.retryDeadJobs({ job_ids, reason, from_step: options.fromStep, ...pace }));
+    warn(cli, options);
+    report(cli, await api.retryDeadJobs({ job_ids, reason, from_step: options.fromStep, ...how }));
     return;
   }
   if (options.fromStep !== undefined) throw usageError('--from-step needs job ids.');
@@ -99,8 +127,9 @@ async function retry(cli: Cli, ids: readonly string[], options: RetryOptions): P
     return;
   }
   const reason = requireReason(options);
+  warn(cli, options);
   const expected_count = expect ?? (await agreedCount(cli, yes, filter, countMatching));
-  const request = { filter, expected_count, reason, ...pace };
+  const request = { filter, expected_count, reason, ...how };
   const total: Resolved = { resolved: 0, jobs: [] };
   await resolveMatching(
     total,
@@ -111,6 +140,20 @@ async function retry(cli: Cli, ids: readonly string[], options: RetryOptions): P
     },
   );
   report(cli, total);
+}
+
+async function rerun(cli: Cli, id: string, options: { readonly reason?: string }): Promise<void> {
+  const reason = requireReason(options);
+  const added = await cli.client().api.rerunJob({ id: await wholeId(cli, id), reason });
+  cli.print(added, () => `Added the job ${added.id}, which replaces ${added.rerun_of}.\n`);
+}
+
+/** These two options are exempt from the rule that a retry changes no branch. */
+function warn(cli: Cli, { anyway, fromStep }: RetryOptions): void {
+  if (anyway === true)
+    cli.note('Warning: with --anyway, steps after the error stay done. A refunded order may ship.');
+  if (fromStep !== undefined)
+    cli.note('Warning: with --from-step, finished steps run again. A charge may happen twice.');
 }
 
 /** The number of matching jobs, confirmed by the person or by `--yes`. */
@@ -176,7 +219,8 @@ function report(cli: Cli, result: Resolved): void {
       { title: 'WHY', value: ({ outcome }) => outcome },
       { title: 'CONFLICTS WITH', value: ({ clash }) => clash },
     ];
-    return `${head}${table(columns, others, undefined)}`;
+    const advice = others.some(({ outcome }) => outcome === 'error_handled') ? HANDLED_ADVICE : '';
+    return `${head}${table(columns, others, undefined)}${advice}`;
   });
   if (others.length > 0) cli.endWith(EXIT.failed);
 }

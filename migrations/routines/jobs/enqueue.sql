@@ -1,7 +1,7 @@
 -- Jobs: how a job is added, changed and read.
 --
 -- A job has rows in three tables:
---   jobs        what the producer gave. Written once; only move_jobs changes its queue
+--   jobs        what the producer gave. Written once; only move_jobs changes its queue, and rerun takes its unique key
 --   job_state   what the job waits for: its lane, and a time (run_at). Deleted when the job has ended for good
 --   job_events  its history: one row per transition, in the transaction of that transition
 --
@@ -220,6 +220,7 @@ $$;
 --   p_key_seq         the position of the first job in its ordering key. The others follow it
 --   p_index           the index of the first job in its batch. Each job is due a microsecond after the one before it
 --   p_debounce_until, p_after_job_id  for a single job: see leasehold.add_job_with_keys
+--   p_details         for the event "created"
 create or replace function leasehold.store_jobs(
   p_jobs jsonb,
   p_queues text[],
@@ -228,7 +229,8 @@ create or replace function leasehold.store_jobs(
   p_key_seq bigint,
   p_index int default 0,
   p_debounce_until timestamptz default null,
-  p_after_job_id uuid default null
+  p_after_job_id uuid default null,
+  p_details jsonb default null
 )
 returns setof leasehold.enqueued_job
 language plpgsql
@@ -304,7 +306,7 @@ begin
   ),
   new_events as (
     insert into leasehold.job_events (job_id, at, type, actor, details)
-    select j.id, p_now, 'created', p_actor, case when p_after_job_id is not null then jsonb_build_object('after', p_after_job_id) end
+    select j.id, p_now, 'created', p_actor, case when p_after_job_id is not null then jsonb_build_object('after', p_after_job_id) else p_details end
     from new_jobs j
   )
   select n.id, 'created', n.queue, n.type, n.final_priority, n.final_attempts, n.final_run_at, p_now

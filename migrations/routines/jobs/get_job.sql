@@ -6,9 +6,12 @@
 --   replaced_by  see leasehold.last_replacement
 --   wait_reason  why a pending job does not start: see leasehold.job_wait_reason. That reads much, so p_explain = false
 --             leaves it null
+--   retry     for a dead or escalated job that is no question: see leasehold.retry_preview
 --   steps     in the order in which they were first recorded, each with:
 --     state        as stored, but a begun step is "running" while its attempt runs, and "uncertain" afterwards. A wait, a loop
 --                  or a backoff that was not over when the job ended is "withdrawn"
+--     caught       a stored error that the handler has built on. Where no worker has reported that: the job has succeeded, or a
+--                  step has begun after the error
 --     result_json  the result or the error as JSON text. Results and options are included up to 1 MiB in total: those of
 --                  open waits first, then the newest. A result that is larger by itself takes no room from the others
 --     children     for a spawn or a question: the number of children per state
@@ -82,6 +85,7 @@ as $$
         when exists (select 1 from leasehold.attempts x where x.job_id = j.id offset 100) then
           format('/v1/jobs/%s/events', j.id)
       end,
+      'retry', (select leasehold.retry_preview(s) from leasehold.job_state s where s.job_id = j.id and s.stop_reason <> 'question'),
       'steps', (
         select coalesce(jsonb_agg(jsonb_build_object(
           'name', t.name,
@@ -92,6 +96,8 @@ as $$
             when s.lane = leasehold.lane('leased') and s.run_at > clock_timestamp() and s.fencing_token = t.fencing_token then 'running'
             else 'uncertain'
           end,
+          'caught', t.state = 'failed'
+            and coalesce(t.position <= s.built_on, f.state = 'succeeded' or t.last_start_after >= t.ended_at, false),
           'fencing_token', t.fencing_token::text,
           'started_at', leasehold.iso(t.started_at),
           'ended_at', leasehold.iso(t.ended_at),
@@ -101,6 +107,7 @@ as $$
           'options', case when t.fits then t.options - 'spawn' end,
           'result_json', case when t.fits then t.result end,
           'result_left_out', t.result is not null and not t.fits,
+          'result_problem', t.result_problem,
           'question_id', case t.kind when 'question' then (
             select c.child_id from leasehold.children c where c.parent_id = p_job_id and c.step_id = t.id
           ) end,
@@ -115,6 +122,7 @@ as $$
           from (
             -- octet_length does not read the text. So of 32 MiB, only the results that may fit are read and escaped.
             select x.*, row_number() over by_need as rank,
+              max(x.started_at) over (order by x.id desc rows between unbounded preceding and 1 preceding) as last_start_after,
               n.bytes < 1048576 and sum(n.bytes) filter (where n.bytes < 1048576) over by_need <= 1048576 as may_fit
             from leasehold.steps x, coalesce(octet_length(x.result), 0) n (bytes)
             where x.job_id = p_job_id
