@@ -36,6 +36,14 @@ export async function createStepsHarness() {
   // With a clock that stands still, jobs are short on any machine.
   const run = async (overrides?: Overrides) =>
     (await harness.work('flow', { clock: new ManualClock(Date.now()), ...overrides })).body;
+  /** Lets the backoff, sleep or timeout of the job pass, and runs it. */
+  const runLater = async (overrides?: Overrides) => {
+    await advanceAllClocksTo(
+      pool,
+      `select run_at from leasehold.job_state where queue = 'flow' and lane between 1 and 4 union all select now()`,
+    );
+    return await run(overrides);
+  };
   return {
     ...harness,
     pool,
@@ -47,13 +55,13 @@ export async function createStepsHarness() {
       script = handler;
       return (await harness.jobs.enqueue(flow, undefined, options)).id;
     },
-    /** Lets the backoff, sleep or timeout of the job pass, and runs it. */
-    runLater: async (overrides?: Overrides) => {
-      await advanceAllClocksTo(
-        pool,
-        `select run_at from leasehold.job_state where queue = 'flow' and lane between 1 and 4 union all select now()`,
-      );
-      return await run(overrides);
+    runLater,
+    /** Runs the job whenever it is due, until it has ended. Returns the outcomes of its attempts. */
+    runToEnd: async (most = 20, overrides?: Overrides) => {
+      const outcomes: unknown[] = [];
+      do outcomes.push((await runLater(overrides))['outcome']);
+      while (outcomes.length < most && /retrying|suspended|snoozed/.test(String(outcomes.at(-1))));
+      return outcomes;
     },
     resultOf: async (id: string) => (await harness.jobs.get(id))?.result,
   };

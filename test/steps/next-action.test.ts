@@ -1,0 +1,72 @@
+/** The policy of the scheduler, as a table. */
+import { expect, test } from 'vitest';
+
+import { nextAction } from '../../shared/steps/next-action.ts';
+import type { Action, CallState, Situation } from '../../shared/steps/next-action.ts';
+
+const NO_CALLS = {
+  recorded: 0,
+  waiting: 0,
+  ready: 0,
+  running: 0,
+  blocked: 0,
+  deferred: 0,
+  withdrawn: 0,
+};
+const QUIET = { phase: 'active', outcome: 'none', handler: 'idle', poll: 'later' } as const;
+
+test.each<[string, CallState[], Partial<Situation>, Action]>([
+  ['a handler without calls ends the attempt itself', [], {}, 'await_change'],
+  ['withdrawn calls do not count', ['withdrawn'], {}, 'await_change'],
+  ['an outcome comes before new work', ['recorded', 'ready'], { outcome: 'next' }, 'deliver'],
+  ['a loser gets what it has finished', ['withdrawn'], { outcome: 'next' }, 'deliver'],
+  [
+    'outcomes keep their order in a replay',
+    ['ready'],
+    { outcome: 'after_unclaimed' },
+    'await_replay',
+  ],
+  ['a response may be overtaken', ['running'], { outcome: 'after_write' }, 'await_change'],
+  ['a response may be lost', ['recorded'], { outcome: 'after_unknown' }, 'catch_up'],
+  ['a step begins', ['ready'], {}, 'begin'],
+  ['a step begins beside one that has failed', ['ready', 'blocked'], {}, 'begin'],
+  ['waits open before a step begins', ['ready', 'waiting'], { poll: 'due' }, 'poll'],
+  ['waits are polled beside a step', ['running', 'waiting'], { poll: 'due' }, 'poll'],
+  ['but not twice in a row', ['running', 'waiting'], { poll: 'again' }, 'await_change'],
+  ['a lone wait takes one statement', ['waiting'], { poll: 'due' }, 'suspend'],
+  ['a busy handler keeps the lease', ['waiting'], { handler: 'busy' }, 'await_change'],
+  ['a replay gets time before a suspension', ['waiting'], { handler: 'behind' }, 'await_replay'],
+  ['so does a handler after a race', ['waiting'], { handler: 'silent' }, 'await_idle'],
+  ['whose waits are decided first', ['waiting'], { handler: 'silent', poll: 'again' }, 'poll'],
+  ['a failed step ends the attempt', ['blocked'], {}, 'end'],
+  ['after the steps beside it', ['blocked', 'running'], {}, 'await_change'],
+  ['and after the waits beside it are open', ['blocked', 'waiting'], { poll: 'due' }, 'poll'],
+  ['it is no suspension', ['blocked', 'waiting'], {}, 'end'],
+  [
+    'a pause delivers nothing',
+    ['deferred', 'recorded'],
+    { phase: 'pausing', outcome: 'next' },
+    'end',
+  ],
+  ['a pause polls nothing', ['deferred', 'waiting'], { phase: 'pausing', poll: 'due' }, 'end'],
+  [
+    'a pause lets a round finish',
+    ['deferred'],
+    { phase: 'pausing', handler: 'busy' },
+    'await_change',
+  ],
+  ['and store its end', ['deferred', 'ready'], { phase: 'pausing' }, 'begin'],
+  ['nothing begins after the signal', ['ready'], { phase: 'stopping', outcome: 'next' }, 'end'],
+  ['a step may end after the signal', ['running'], { phase: 'stopping' }, 'await_change'],
+  ['and so may a handler without calls', [], { phase: 'stopping' }, 'await_change'],
+  [
+    'a step is recorded after an error of the handler',
+    ['running'],
+    { phase: 'draining' },
+    'await_change',
+  ],
+  ['but none begins', ['ready', 'waiting'], { phase: 'draining', outcome: 'next' }, 'end'],
+])('%s', (_, states, rest, action) => {
+  const calls = { ...NO_CALLS, ...Object.fromEntries(states.map((state) => [state, 1])) };
+  expect(nextAction({ ...QUIET, calls, ...rest })).toBe(action);
+});
