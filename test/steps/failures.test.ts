@@ -1,13 +1,14 @@
 /** The rules by which steps fail, apart from a person's retry and from races. */
 import { setImmediate, setTimeout } from 'node:timers/promises';
-import { describe, expect, expectTypeOf, test, vi } from 'vitest';
+import { describe, expect, expectTypeOf, onTestFinished, test, vi } from 'vitest';
 
 import { PermanentError, TransientError } from '../../functions/package/index.ts';
 import type { JobContext, StepContext } from '../../functions/package/index.ts';
+import { callValue } from '../../shared/database/call-sql.ts';
 import { webClock } from '../../shared/lib/web-ports.ts';
 import { createStepsHarness, double } from './support/steps-harness.ts';
 
-const { add, run, runLater, runToEnd, resultOf, stored, errors, app, jobs, pool } =
+const { add, run, runToEnd, resultOf, stored, errors, app, jobs, pool, sql } =
   await createStepsHarness();
 const away = (): Promise<string> => Promise.reject(new TransientError('away', 'No answer.'));
 const never = (): Promise<never> => new Promise(() => undefined);
@@ -17,6 +18,15 @@ const rowsOf = async (query: string, ...values: unknown[]) =>
 const events = () => app.log.lines.map(({ event }) => event);
 /** The function has 2.5 s, of which 2 are the margin for the report. */
 const SHORT = { clock: webClock, invocationMs: 2500 };
+
+/** Changes the queue for one test. */
+async function configure(settings: object): Promise<void> {
+  const set = (to: object) => callValue(sql, 'configure_queue', { queue: 'flow', settings: to });
+  await set(settings);
+  onTestFinished(
+    async () => void (await set({ max_unknown_attempts: null, retry_budget_seconds: 604_800 })),
+  );
+}
 
 describe('T.1 each step counts its own errors', () => {
   test.each([
@@ -100,7 +110,8 @@ describe('T.1 each step counts its own errors', () => {
   test('errors without a class have their own limit, which others do not use up', async () => {
     const fail = ({ attempt }: StepContext) =>
       attempt <= 3 ? away() : Promise.reject(new Error('Bug.'));
-    await add((ctx) => ctx.step('a', fail), { maxUnknownAttempts: 2 });
+    await configure({ max_unknown_attempts: 2 });
+    await add((ctx) => ctx.step('a', fail));
     expect(await runToEnd()).toHaveLength(5);
     expect(await rowsOf('select stop_reason from leasehold.job_state')).toEqual([
       { stop_reason: 'unknown_failures_used_up' },
@@ -108,9 +119,8 @@ describe('T.1 each step counts its own errors', () => {
   });
 
   test('the retry budget ends a step with an error that the handler can catch', async () => {
-    const id = await add((ctx) => ctx.step('a', away, { backoff: '40 s' }).catch(codeOf), {
-      retryBudget: '1 min',
-    });
+    await configure({ retry_budget_seconds: 60 });
+    const id = await add((ctx) => ctx.step('a', away, { backoff: '40 s' }).catch(codeOf));
     expect(await runToEnd()).toEqual(['retrying', 'succeeded']);
     expect(await resultOf(id)).toBe('away');
   });

@@ -51,7 +51,7 @@ begin
     select distinct on (l.name) p_job_id, l.name, l.kind, 'withdrawn', p_fencing_token, v_now, v_now, jsonb_build_object('race', p_name)
     from jsonb_to_recordset(p_losers) l (name text, kind text)
     on conflict (job_id, name) do update
-    set (state, ended_at, until, options) = (excluded.state, v_now, null, coalesce(x.options, '{}') || excluded.options)
+    set (state, ended_at, until, needs_check, options) = (excluded.state, v_now, null, x.state = 'begun', coalesce(x.options, '{}') || excluded.options)
     where x.position is null
     returning x.name
   )
