@@ -95,6 +95,11 @@ export class Calls {
   }
 }
 
+/** Whether this branch is one of these, or runs in one. */
+export function isWithin(branch: Branch | undefined, outers: readonly Branch[]): boolean {
+  return branch !== undefined && (outers.includes(branch) || isWithin(branch.outer, outers));
+}
+
 /** Whether this branch has lost its race, or one that it runs in has. */
 export function hasLost(branch: Branch | undefined): boolean {
   return branch !== undefined && (branch.hasLost || hasLost(branch.outer));

@@ -1,8 +1,10 @@
 /** `ctx.race`, and the losers of `Promise.race`. */
+import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, expectTypeOf, test, vi } from 'vitest';
 
 import { PermanentError, TransientError } from '../../functions/package/index.ts';
 import type { JobContext, StepContext } from '../../functions/package/index.ts';
+import { ABORT_GRACE_MS } from '../../shared/lib/limits.ts';
 import { webClock } from '../../shared/lib/web-ports.ts';
 import { faultyPool } from '../transaction/support/faulty-pool.ts';
 import { createStepsHarness, double } from './support/steps-harness.ts';
@@ -27,6 +29,18 @@ test('T.4 a loser of Promise.race that hangs does not end its job', async () => 
   );
   expect((await runToEnd(10, { clock: webClock, invocationMs: 2500 })).at(-1)).toBe('succeeded');
   expect(await resultOf(id)).toBe('whole');
+});
+
+test('T.1 the handler gets the time limit as the last error of a step, even if storing that is slow', async () => {
+  const { sql } = app.deps();
+  const query = sql.query.bind(sql);
+  using _ = vi.spyOn(sql, 'query').mockImplementation(async (text, values) => {
+    if (text.includes('leasehold.save_step')) await sleep(ABORT_GRACE_MS);
+    return await query(text, values);
+  });
+  const id = await add((ctx) => ctx.step('hangs', never).catch(() => 'undone'), { maxAttempts: 1 });
+  await runToEnd(2, { clock: webClock, invocationMs: 5000 });
+  expect(await resultOf(id)).toBe('undone');
 });
 
 describe('T.4 ctx.race', () => {
@@ -146,6 +160,40 @@ describe('T.4 ctx.race', () => {
     expect(await count()).toBe(3);
     await runLater();
     expect(await count()).toBe(1);
+  });
+
+  test('withdraws the losers of an inner race that was decided, but not yet stored', async () => {
+    const id = await add(async (ctx) => {
+      const first = ctx.step('first', () => 1);
+      await ctx.race('outer', {
+        nested: () =>
+          ctx.race('inner', {
+            person: () => ctx.askPerson('approve', 'Fine?'),
+            quick: () => first,
+          }),
+        other: () => ctx.step('second', () => 2),
+      });
+      await ctx.sleep('rest', '1 day');
+    });
+    await run();
+    expect(await statesOf(id)).toMatchObject({ inner: 'withdrawn', approve: 'withdrawn' });
+  });
+
+  test('does not expect a later attempt to reach a withdrawn wait, and so keeps its output', async () => {
+    let isBroken = true;
+    const id = await add(async (ctx) => {
+      await ctx.race('first', {
+        paid: () => ctx.waitFor('paid'),
+        quick: () => ctx.step('a', () => 1),
+      });
+      if (isBroken) throw new TransientError('away', 'No answer.');
+      ctx.stream('done');
+    });
+    await run();
+    isBroken = false;
+    await runLater();
+    const query = `select value from leasehold.output_chunks where job_id = $1 and kind = 'stream'`;
+    expect((await pool.query(query, [id])).rows).toEqual([{ value: 'done' }]);
   });
 
   test('shows each attempt what a loser has finished', async () => {
