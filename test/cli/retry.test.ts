@@ -3,6 +3,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { claim, fail } from '../../shared/client/leases.ts';
 import { MAX_RESOLVED_JOBS } from '../../shared/lib/limits.ts';
+import { dieAfterUndo } from '../routes/support/steps.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
 import { createCliHarness } from './support/cli-harness.ts';
 import type { CliHarness } from './support/cli-harness.ts';
@@ -114,7 +115,28 @@ describe('retry', () => {
   test('passes --from-step on', async () => {
     const [id = ''] = await addDeadJobs('stepped', 1);
     const { err } = await cli.run(['retry', id, '--from-step', 'label', ...withReason]);
-    expect(err).toContain('no step');
+    expect(err).toMatch(/Warning: with --from-step.*no step/s);
+  });
+
+  test('T.2 after an undo, it says why it is refused, and both ways out work', async () => {
+    const [first, second] = [
+      await dieAfterUndo(cli.app, 'undone'),
+      await dieAfterUndo(cli.app, 'undone'),
+    ];
+    const shown = await cli.run(['get', first]);
+    expect(shown.out).toMatch(/a retry +is refused.* ship\..*ship +step +failed \(caught\)/s);
+    const refused = await cli.run(['retry', first, ...withReason]);
+    expect(refused.code).toBe(1);
+    expect(refused.out).toMatch(/error_handled.*leasehold rerun/s);
+
+    expect(await cli.run(['retry', first, '--anyway', ...withReason])).toEqual({
+      code: 0,
+      out: 'Retried 1 job.\n',
+      err: expect.stringContaining('Warning: with --anyway') as unknown,
+    });
+    const { out } = await cli.run(['rerun', second.slice(-8), ...withReason]);
+    const added = (await cli.client.api.getJob({ id: second }))?.replaced_by;
+    expect(out).toBe(`Added the job ${added}, which replaces ${second}.\n`);
   });
 
   test('a misspelt error code fails with a suggestion, although no job matches', async () => {

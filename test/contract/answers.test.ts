@@ -171,6 +171,7 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     });
     expect(body['resolved']).toBe(1);
     await post('/v1/dead-jobs/discard', { job_ids: [first, second], reason: 'r' });
+    await post(`/v1/jobs/${await makeDead('again')}/rerun`, { reason: 'r' });
     await makeDead('bulk');
     const all = { filter: { queue: 'bulk' }, expected_count: 1, reason: 'r' };
     await post('/v1/dead-jobs/discard-matching', all);

@@ -1,7 +1,7 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, expect, test } from 'vitest';
 
-import { signalsOf, startJob } from '../routes/support/steps.ts';
+import { dieAfterUndo, signalsOf, startJob } from '../routes/support/steps.ts';
 import { Agent, type HeldJob } from './support/agent.ts';
 import { createMcpHarness } from './support/mcp-harness.ts';
 
@@ -43,6 +43,19 @@ test('D.15 the agent of a person answers a question', async () => {
   expect(await maria.done('complete', { ...Agent.lease(job as HeldJob), result: 'yes' })).toEqual({
     outcome: 'succeeded',
   });
+});
+
+test('T.2 an agent whose retry is refused can retry anyway, or rerun the job', async () => {
+  const [one, other] = [
+    await dieAfterUndo(board.app, 'undone'),
+    await dieAfterUndo(board.app, 'undone'),
+  ];
+  const retry = (more = {}) => agent.done('retry', { job_id: one, reason: 'r', ...more });
+  expect(await agent.done('get_job', { job_id: one })).toMatchObject({ retry: { refused: true } });
+  expect(await retry()).toMatchObject({ jobs: [{ outcome: 'error_handled' }] });
+  expect(await retry({ anyway: true })).toMatchObject({ jobs: [{ outcome: 'retried' }] });
+  const { id } = await agent.done('rerun', { job_id: other, reason: 'r' });
+  expect(await agent.done('get_job', { job_id: other })).toMatchObject({ replaced_by: id });
 });
 
 test('an agent settles a step, retries from another, and cancels the job with its children', async () => {

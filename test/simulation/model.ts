@@ -220,7 +220,8 @@ export class Model {
   }
 
   retry(job: ModelJob): 'retried' | 'dedup_key_taken' | 'not_dead' {
-    if (job.state !== 'dead') return 'not_dead';
+    const isFree = job.state === 'escalated' && job.hold !== 'held';
+    if (job.state !== 'dead' && !isFree) return 'not_dead';
     if (job.dedup !== null && this.holderOfDedup(job.dedup) !== undefined) return 'dedup_key_taken';
     this.#revive(job, null);
     return 'retried';

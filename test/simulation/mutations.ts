@@ -189,7 +189,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'retry ignores the dedup key',
     rule: 'dedup_key',
     shownBy: 1,
-    faults: [{ routine: 'revive', from: 's.dedup_key = j.dedup_key', to: 'false' }],
+    faults: [{ routine: 'dedup_clash', from: 's.dedup_key = j.dedup_key', to: 'false' }],
     statements: 'drop index leasehold.job_state_dedup_key',
   },
   {

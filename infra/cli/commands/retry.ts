@@ -15,7 +15,7 @@ Pass the ids of the jobs, or a filter. With a filter, nothing changes unless the
 that you give with --expect or confirm when asked. --yes accepts the current number without asking.
 
 A failed step runs again only if the handler has called nothing since. If it has, as with a refund, the job stays dead as
-error_handled: use "leasehold rerun". "leasehold job <id>" shows beforehand what would run again.
+error_handled: use "leasehold rerun". "leasehold get <id>" shows beforehand what would run again.
 
 Examples
   leasehold retry 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --reason 'the mail server is back'

@@ -193,6 +193,15 @@ withFront('X.1 jobs in two databases', () => {
     ]);
   });
 
+  test('T.2 a dead job runs again as a new job of its database', async () => {
+    const id = await stoppedJob(cluster.front, 'in-second', 'dead');
+    const [added] = await call(cluster.front, 'rerun', id, 'fixed', 'maria');
+    expect(added).toMatchObject({ outcome: 'added', queue: 'in-second' });
+    expect(await call(cluster.front, 'cancel', added?.['new_job_id'], 'maria')).toEqual([
+      { cancel: 'cancelled' },
+    ]);
+  });
+
   test('X.1 a job that becomes due during the statement of the dispatcher is not missed', async () => {
     await addJob(cluster.front.sql, { queue: 'soon', delay_ms: 500 });
     const { rows } = await cluster.front.pool.query(

@@ -57,7 +57,8 @@ const TEMPLATES: readonly Template[] = [
   { path: '/release', body: held, optional: 'reason' },
   { path: '/snooze', body: { ...held, delay_seconds: 1 }, optional: 'delay_seconds reason' },
   { path: '/escalate', body: { ...held, question: 'q' }, optional: 'question' },
-  { path: '/send-back', body: { ...held, note: 'n' }, optional: 'note from_step' },
+  { path: '/send-back', body: { ...held, note: 'n' }, optional: 'note from_step anyway' },
+  { path: '/rerun', body: { reason: 'r' }, optional: 'reason' },
   { path: '/cancel', body: {}, optional: 'reason children' },
   {
     path: '/queues/:queue',
@@ -70,7 +71,7 @@ const TEMPLATES: readonly Template[] = [
   {
     path: '/retry',
     body: { job_ids: ids, reason: 'r' },
-    optional: 'job_ids per_second from_step',
+    optional: 'job_ids per_second from_step anyway',
   },
   { path: '/discard', body: { job_ids: ids, reason: 'r' }, optional: 'job_ids' },
   {

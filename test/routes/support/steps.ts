@@ -1,5 +1,6 @@
 import { uuidv7 } from 'uuidv7';
 
+import { callSql } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { toWaits } from '../../sql/support/step-calls.ts';
 import type { AppHarness } from './app-harness.ts';
@@ -47,6 +48,24 @@ export async function startJob(app: AppHarness, queue: string, fields = {}) {
       return (await read()).steps.at(-1)?.question_id ?? '';
     },
   };
+}
+
+/** Adds a job that is dead of the error of its step "ship", after it has run "refund". Returns its id. */
+export async function dieAfterUndo(app: AppHarness, queue: string): Promise<string> {
+  await addJob(app, queue);
+  const { id, fencing_token } = await claimJob(app, queue);
+  const { sql } = app.database;
+  const lease = { job_id: id, owner: 'route-tests', fencing_token };
+  const error = { code: 'no_parcels', message: 'No parcels today.' };
+  await callSql(sql, 'save_step', {
+    ...lease,
+    name: 'ship',
+    state: 'failed',
+    result: JSON.stringify(error),
+  });
+  await callSql(sql, 'save_step', { ...lease, name: 'refund', state: 'done' });
+  await callSql(sql, 'fail', { ...lease, error, class: 'permanent', step: 'ship', built_on: 1 });
+  return id;
 }
 
 /** The signals that a job has got, by name. */

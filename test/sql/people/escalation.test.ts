@@ -210,7 +210,7 @@ describe('a worker asks a person', () => {
 });
 
 describe('a job that needs a person is not dead', () => {
-  test('S2.4 listing, retrying and discarding dead jobs leaves it alone', async () => {
+  test('S2.4 listing, matching and discarding dead jobs leaves it alone', async () => {
     await createEscalatingQueue(db, 'not-dead');
     const jobId = await addEscalatedJob(db, { queue: 'not-dead' });
     const before = await snapshot(db.pool, jobId);
@@ -223,7 +223,6 @@ describe('a job that needs a person is not dead', () => {
     const filter = { queue: 'not-dead', type: null, reason: null, from: null, until: null };
     expect(await callSql(db.sql, 'matching_dead_jobs', { ...filter, limit: 10 })).toEqual([]);
     const order = { job_ids: [jobId], reason: 'all of them', actor: 'maria' };
-    expect(await callSql(db.sql, 'retry', order)).toMatchObject([{ outcome: 'not_dead' }]);
     expect(await callSql(db.sql, 'discard', order)).toMatchObject([{ outcome: 'not_dead' }]);
     expect(await snapshot(db.pool, jobId)).toBe(before);
     expect(await callValue(db.sql, 'cancel', { job_id: jobId, actor: 'maria' })).toBe('cancelled');

@@ -184,11 +184,14 @@ describe('a step with a check, as leasehold.get_job shows it', () => {
 
 describe('the steps of a job that a person retries', () => {
   test.each([
-    [null, ['a done', 'b done', 'charge begun', 'parts done']],
-    ['b', ['a done', 'charge begun']],
+    [null, 1, ['a done', 'b done', 'charge begun', 'parts done']],
+    [null, 2, ['a done', 'caught failed', 'b done', 'charge begun', 'parts done']],
+    [null, null, ['a done', 'caught failed', 'b done', 'charge failed', 'parts done']],
+    ['b', 1, ['a done', 'charge begun']],
+    ['b', null, ['a done', 'caught failed', 'charge begun']],
   ])(
-    'a retry from the step %s forgets errors, but never a step that may have happened',
-    async (from, left) => {
+    'T.2 a retry from the step %s forgets errors after the position %s, but never a step that may have happened',
+    async (from, built_on, left) => {
       const job = await lab.start();
       await lab.save(job, 'a');
       await lab.save(job, 'caught', 'failed');
@@ -196,7 +199,7 @@ describe('the steps of a job that a person retries', () => {
       await lab.save(job, 'charge', 'begun');
       await lab.save(job, 'charge', 'failed');
       await lab.spawn(job, [{}]);
-      await lab.kill(job);
+      await callRow(db.sql, 'fail', { ...job, error: {}, class: 'permanent', built_on });
       await expect(lab.retry(job, 'typo')).rejects.toThrow(/from_step: the job has no step/);
       await lab.retry(job, from);
       expect(await lab.steps(job)).toEqual(left);
