@@ -198,7 +198,17 @@ describe('running', () => {
     ['waits', (_job, ctx) => ctx.waitFor('go'), { outcome: 'waiting' }, {}],
     ['snoozes', () => Promise.reject(new Snooze('1 h')), { outcome: 'waiting' }, {}],
     ['throws', fail, boom, { state: 'dead' }],
-    ['throws in a step', (_job, ctx) => ctx.step('a', fail), boom, { state: 'dead' }],
+    [
+      'throws in a step',
+      (_job, ctx) => ctx.step('a', fail),
+      // The last error of a step is stored, and the handler gets that copy.
+      expect.objectContaining({
+        name: 'Error',
+        message: 'Boom.',
+        stack: expect.stringContaining('middleware.test.ts'),
+      }),
+      { state: 'dead' },
+    ],
     [
       'hangs',
       () => new Promise(() => undefined),
