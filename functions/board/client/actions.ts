@@ -89,3 +89,11 @@ export function nameOfJobs(jobs: readonly NamedJob[]): string {
 export function theJobs(count: number): string {
   return count === 1 ? 'the job' : plural(count, 'job');
 }
+
+/** A question gets an answer instead, and the person who holds a job sends it back. */
+export function canRetry({ state, escalated, lease }: JobSummary): boolean {
+  return (
+    state === 'dead' ||
+    (state === 'escalated' && escalated?.reason !== 'question' && lease === null)
+  );
+}

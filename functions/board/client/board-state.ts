@@ -249,8 +249,8 @@ export interface AskedAction {
   readonly confirm: string;
   readonly danger?: boolean;
   readonly fields?: readonly ActionField[];
-  /** A second way to confirm, such as "Try one first". */
-  readonly instead?: { readonly label: string; readonly run: AskedAction['run'] } | undefined;
+  /** Other ways to confirm, such as "Try one first". */
+  readonly instead?: readonly { readonly label: string; readonly run: AskedAction['run'] }[];
   /** Makes the change. Returns a message for the person, or an empty text. If it throws, the dialog shows the error. */
   readonly run: (
     values: Readonly<Record<string, string>>,

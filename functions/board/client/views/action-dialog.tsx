@@ -18,7 +18,7 @@ export function ActionDialog() {
 
 function OpenDialog({ action }: { readonly action: AskedAction }) {
   const { asked, notify } = useBoard();
-  const { fields = [], instead } = action;
+  const { fields = [], instead = [] } = action;
   const [values, setValues] = useState(
     Object.fromEntries(fields.map(({ name, initial = '' }) => [name, initial])),
   );
@@ -107,7 +107,11 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
           <Button onClick={close}>
             {action.title.startsWith('Cancel') ? 'Go back' : 'Cancel'}
           </Button>
-          {instead && <Button onClick={() => void confirm(instead.run)}>{instead.label}</Button>}
+          {instead.map(({ label, run }) => (
+            <Button key={label} onClick={() => void confirm(run)}>
+              {label}
+            </Button>
+          ))}
           <button
             type="submit"
             class={action.danger === true ? 'button danger' : 'button primary'}

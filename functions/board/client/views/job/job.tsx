@@ -5,7 +5,7 @@ import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { NO_WORKER_ADVICE } from '../../../../../shared/jobs/wait-reason.ts';
 import { isReservedType } from '../../../../../shared/lib/names.ts';
 import { getTypeWarning } from '../../../../../shared/lib/suggest.ts';
-import { askAssign, askCancel, hasChildren } from '../../actions.ts';
+import { askAssign, askCancel, canRetry, hasChildren } from '../../actions.ts';
 import {
   useBoard,
   useChanges,
@@ -46,6 +46,7 @@ import {
   priorityAction,
   rescheduleAction,
   resolveAction,
+  retryAction,
   runNowAction,
   signalAction,
 } from './actions.ts';
@@ -419,8 +420,11 @@ function JobActions({ job }: { readonly job: Job }) {
           Run now
         </Button>
       )}
-      {state === 'dead' && (
-        <Button class="primary" onClick={() => ask(resolveAction(board, 'retry', [job]))}>
+      {state && canRetry(job) && (
+        <Button
+          class={state === 'dead' ? 'primary' : ''}
+          onClick={() => ask(retryAction(board, job))}
+        >
           <Icon name="retry" />
           Retry
         </Button>

@@ -100,7 +100,9 @@ export function toEntries(job: Job, events: readonly LogEvent[], allEvents: bool
 
 /** Whether this is an open wait, or a step in its own backoff. */
 export function isWaiting({ kind, state, until }: JobStep): boolean {
-  return state === 'open' ? kind !== 'loop' : state === 'retrying' && until !== null;
+  return state === 'open'
+    ? kind !== 'loop' && kind !== 'race'
+    : state === 'retrying' && until !== null;
 }
 
 /** Whether this is a spawn whose dead children keep its join open. */

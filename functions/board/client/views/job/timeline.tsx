@@ -19,7 +19,7 @@ import { Ago, Button, errorText, Failure, Link, Moment } from '../../parts/parts
 import { getStateLook, State } from '../../parts/state.tsx';
 import { jobPath } from '../../router.ts';
 import { Answers, askResolveStep, askSendBack } from '../people/decisions.tsx';
-import { resolveAction, signalAction } from './actions.ts';
+import { retryAction, signalAction } from './actions.ts';
 import { groupLines, JobProgress, LogLines, useLogs } from './logs.tsx';
 import {
   createAxis,
@@ -183,7 +183,7 @@ function BarRow(props: {
   readonly hasPreview: boolean;
 }) {
   const { job, entry, axis, lines } = props;
-  const { started_at, waited_from, state = '', attempt, step } = entry;
+  const { started_at, waited_from, attempt, step } = entry;
   const ended_at = entry.ended_at ?? props.now;
   const [open, setOpen] = useState(false);
   const place = (at: string): number => axis.place(Date.parse(at));
@@ -192,8 +192,7 @@ function BarRow(props: {
   );
   const tone = step && holdsUpJob(job, step) ? 'dead' : getTone(entry);
   const outcome = step ? stepSummary(step) : attemptSummary(entry, Date.parse(props.now));
-  // A spawn is done once it has added its children, which says nothing about them.
-  const word = step?.kind === 'spawn' && outcome ? 'Children' : (WORDS[state] ?? sentence(state));
+  const word = getWord(entry, outcome);
   return (
     <li class={step ? 'entry step' : 'entry main'}>
       <p title={entry.detail ?? entry.name}>
@@ -241,17 +240,25 @@ function BarRow(props: {
   );
 }
 
+function getWord({ state = '', step }: Entry, outcome: string): string {
+  if (step?.caught) return 'Caught';
+  // A spawn is done once it has added its children, which says nothing about them.
+  return step?.kind === 'spawn' && outcome ? 'Children' : (WORDS[state] ?? sentence(state));
+}
+
 function attemptSummary({ attempt }: Entry, nowMs: number): string {
   if (attempt?.outcome === 'lease_expired') return clockTime(attempt.ended_at, nowMs);
   return attempt?.outcome === 'failed' ? errorText(attempt.error) : '';
 }
 
 function getTone({ state = '', attempt, step, byPerson }: Entry): string {
-  if (attempt?.next_state === 'dead') return 'dead';
+  if (attempt?.next_state === 'dead' || step?.result_problem) return 'dead';
   if (state === 'withdrawn') return 'idle withdrawn';
   if (FAILED.has(state)) return 'failed';
   if (byPerson || step?.kind === 'question') return 'ask';
-  const waits = step ? ['sleep', 'signal', 'join'].includes(step.kind) : state === 'waiting';
+  const waits = step
+    ? ['sleep', 'signal', 'join', 'race'].includes(step.kind)
+    : state === 'waiting';
   return waits ? 'idle' : 'ok';
 }
 
@@ -324,10 +331,13 @@ function StepDetails({ job, step }: Props) {
   const result = useMemo(() => getResult(step), [step]);
   const retry = (): void =>
     job.dead
-      ? board.ask(resolveAction(board, 'retry', [job], step.name))
-      : askSendBack(board, job, step.name);
+      ? board.ask(retryAction(board, job, step.name))
+      : askSendBack(board, job, { fromStep: step.name });
   return (
     <>
+      {step.caught && (
+        <p class="quiet">The code has gone on after this error, so a retry keeps it.</p>
+      )}
       {step.kind !== 'spawn' && result !== null && <JsonTree value={result} />}
       {(job.dead ? board.may('operate') : job.escalated && board.may('human')) && (
         <Button class="little" onClick={retry}>
@@ -350,6 +360,9 @@ function stepSummary(step: JobStep): string {
       .join(', ');
   if (kind === 'loop') return plural(rounds ?? 0, 'round');
   if (result_left_out) return 'Result is too large to show';
+  if (step.result_problem) return `Result not kept: ${step.result_problem}`;
+  if (kind === 'race' && state === 'done') return `Won by “${String(getResult(step))}”`;
+  if (kind === 'race') return state === 'failed' ? errorText(getResult(step)) : 'Race';
   if (kind === 'step') return state === 'done' ? '' : errorText(getResult(step));
   if (kind === 'sleep') return 'Sleep';
   if (state === 'open' || state === 'withdrawn')

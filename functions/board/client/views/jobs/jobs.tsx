@@ -1,6 +1,7 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 
 import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { canRetry } from '../../actions.ts';
 import type { AskedAction, Board } from '../../board-state.ts';
 import { total } from '../../health.ts';
 import { useBoard } from '../../hooks.ts';
@@ -243,7 +244,11 @@ const isDead = (job: JobSummary): boolean => job.state === 'dead';
 const isPending = (job: JobSummary): boolean => job.state === 'pending';
 
 const ACTIONS: readonly BulkAction[] = [
-  { name: 'Retry', applies: isDead, dialog: (board, jobs) => resolveAction(board, 'retry', jobs) },
+  {
+    name: 'Retry',
+    applies: canRetry,
+    dialog: (board, jobs) => resolveAction(board, 'retry', jobs),
+  },
   {
     name: 'Discard',
     applies: isDead,

@@ -1,13 +1,14 @@
 /** Dialogs for what only a person can decide. */
-import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import type { JsonValue } from '../../../../../shared/lib/json.ts';
 import { askAssign, askCancel, nameOfJob, stepsAfterRetry } from '../../actions.ts';
-import type { Board } from '../../board-state.ts';
+import type { AskedAction, Board } from '../../board-state.ts';
 import { useBoard } from '../../hooks.ts';
 import { readJson, secondsSince, span } from '../../parts/format.ts';
 import { Button } from '../../parts/parts.tsx';
 import { Ring } from '../../parts/state.tsx';
 import { describe } from '../../problem.ts';
+import { withSteps } from '../job/retry.ts';
 import { getHolder, LEASE_SECONDS, report, takeJob } from './lease-calls.ts';
 
 const RESULT = {
@@ -59,8 +60,13 @@ export function askComplete(board: Board, job: JobSummary): void {
   });
 }
 
-export function askSendBack(board: Board, job: JobSummary, fromStep?: string): void {
-  board.ask({
+/** @param typed the note from the form before */
+export function askSendBack(
+  board: Board,
+  job: JobSummary & Partial<Job>,
+  { fromStep, typed = '' }: { readonly fromStep?: string; readonly typed?: string } = {},
+): void {
+  const createAction = (anyway?: true): AskedAction => ({
     title: `Send ${nameOfJob(job)} back?`,
     effect: `The job goes back to “${job.queue}” with a full set of attempts. ${stepsAfterRetry(fromStep)}`,
     confirm: 'Send it back',
@@ -71,14 +77,16 @@ export function askSendBack(board: Board, job: JobSummary, fromStep?: string): v
         required: true,
         lines: 4,
         max: 4000,
+        initial: typed,
         hint: 'Agents read it: say what to do differently.',
       },
     ],
     async run({ note = '' }) {
-      await report(board, job, 'sendBack', { note, from_step: fromStep });
+      await report(board, job, 'sendBack', { note, from_step: fromStep, anyway });
       return 'The job is back in its queue.';
     },
   });
+  board.ask(withSteps(board, job, fromStep, createAction));
 }
 
 /** Records whether a step with an unknown outcome has happened. */

@@ -1,7 +1,7 @@
 import { useEffect, useMemo, useState } from 'preact/hooks';
 
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
-import { askAssign, askCancel } from '../../actions.ts';
+import { askAssign, askCancel, stepsAfterRetry } from '../../actions.ts';
 import { useBoard, useChanges, useLoaded, useResource, type Loaded } from '../../hooks.ts';
 import { EMPTY_LIST, waitingJobs, withChanges, withPage, type JobList } from '../../job-list.ts';
 import { QueueSelect } from '../../parts/filters.tsx';
@@ -22,7 +22,14 @@ import {
 import { Face } from '../../parts/state.tsx';
 import { describe } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
-import { askComplete, getQuestion, HolderBar, HolderLine, useHolder } from './decisions.tsx';
+import {
+  askComplete,
+  askSendBack,
+  getQuestion,
+  HolderBar,
+  HolderLine,
+  useHolder,
+} from './decisions.tsx';
 import { report, takeJob } from './lease-calls.ts';
 
 /** The jobs that need a person, with one of them open. */
@@ -164,7 +171,7 @@ function Question({ job }: { readonly job: JobSummary }) {
           <h2 id="question-title">{endedWhy(escalated)}</h2>
           {escalated.note && <p>Note: {escalated.note}</p>}
         </header>
-        <AnswerForm job={job} />
+        <AnswerForm job={job} retry={isStep ? null : (source?.retry ?? null)} />
       </article>
       <div class="evidence">
         {error !== undefined && <Failure error={error} retry={reload} />}
@@ -216,7 +223,7 @@ function Evidence({ job, source }: { readonly job: JobSummary; readonly source: 
 }
 
 /** Answers a question, or sends a job back with a note. Sending takes the job, if it is still free. */
-function AnswerForm({ job }: { readonly job: JobSummary }) {
+function AnswerForm({ job, retry }: { readonly job: JobSummary; readonly retry: Job['retry'] }) {
   const board = useBoard();
   const [text, setText] = useState('');
   const question = getQuestion(job);
@@ -224,6 +231,9 @@ function AnswerForm({ job }: { readonly job: JobSummary }) {
   const { problem, submit } = useSubmit(async () => {
     // Without a lease, `report` takes the job again. That also works after this person's time has run out.
     const free = { id: job.id, lease: null };
+    // The dialog explains which errors stay, and offers the other ways.
+    if (retry?.kept_errors.length)
+      return askSendBack(board, { ...job, ...free, retry }, { typed: text });
     if (question) await report(board, free, 'complete', { result: text });
     else await report(board, free, 'sendBack', { note: text });
     board.notify(question ? 'Answer sent. The job continues.' : 'The job is back in its queue.');
@@ -255,7 +265,9 @@ function AnswerForm({ job }: { readonly job: JobSummary }) {
           id="answer"
           label={question ? 'Your answer' : 'Note for the next worker'}
           hint={
-            question ? undefined : 'The job runs again with this note and a full set of attempts.'
+            question
+              ? undefined
+              : `The job runs again with this note and a full set of attempts. ${stepsAfterRetry(undefined)}`
           }
           rows={4}
           value={text}
