@@ -10,7 +10,7 @@ import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Stored } from '../lib/values.ts';
 import { parseResult } from '../steps/result.ts';
 import { LeaseLost } from '../worker/ending.ts';
-import type { Lease } from '../worker/store.ts';
+import type { Lease, StepResult } from '../worker/store.ts';
 import type { AttemptError } from './attempt-error.ts';
 import type { HandlerJob, Hooks, JobContext } from './context.ts';
 import { PermanentError } from './errors.ts';
@@ -149,6 +149,17 @@ async function toEndedJob(
   return Object.defineProperty(ended, 'payload', { get, enumerable: false });
 }
 
+/** A row of `leasehold.load_ended_steps`. */
+type EndedStep =
+  | { readonly outcome: 'lease_lost' | 'not_found' | 'retried' }
+  | (StepResult & {
+      readonly outcome: 'step';
+      readonly id: string;
+      readonly name: string;
+      readonly result_problem: string | null;
+      readonly has_more: boolean;
+    });
+
 /** The database finds the ended job from the lease, because a producer can write any id into a header. */
 async function loadStepResults({ getSql }: Hooks, lease: Lease): Promise<object> {
   const sql = await getSql?.();
@@ -157,7 +168,10 @@ async function loadStepResults({ getSql }: Hooks, lease: Lease): Promise<object>
   // Without a prototype, a step may have any name, such as "constructor".
   const results = Object.create(null) as Record<string, unknown>;
   for (let after: string | undefined; ;) {
-    const rows = await callSql(sql, 'load_ended_steps', { ...args, after });
+    const rows = await callSql<'load_ended_steps', EndedStep>(sql, 'load_ended_steps', {
+      ...args,
+      after,
+    });
     for (const row of rows) {
       if (row.outcome !== 'step') throw toLoadError(row.outcome);
       const { name } = row;
@@ -171,7 +185,7 @@ async function loadStepResults({ getSql }: Hooks, lease: Lease): Promise<object>
       else Object.defineProperty(results, name, { get, enumerable: true });
     }
     const last = rows.at(-1);
-    if (last?.has_more !== true) return results;
+    if (last?.outcome !== 'step' || !last.has_more) return results;
     after = last.id;
   }
 }

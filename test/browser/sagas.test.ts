@@ -3,6 +3,7 @@ import type { Locator, Page } from 'playwright-core';
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest';
 import { AskPerson, defineJob, PermanentError, unchecked } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
+import { callValue } from '../../shared/database/call-sql.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 import { axeFaults } from './support/axe.ts';
 import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
@@ -90,13 +91,13 @@ withBrowser('caught errors on the board', () => {
   async function runWithout(
     names: string[],
     added: Promise<{ id: string }>,
-    path = 'jobs',
+    path = '/jobs/',
   ): Promise<string> {
     const { id } = await added;
     for (const name of names) down.add(name);
     await jobs.runDue();
     down.clear();
-    await openLive(page, `/${path}/${id}`);
+    await openLive(page, path + id);
     return id;
   }
 
@@ -108,7 +109,6 @@ withBrowser('caught errors on the board', () => {
     expect(await dialog().innerText()).toMatch(
       /Runs again: “receipt”\.\s+Keeps its error.*: “card”\./,
     );
-    await page.screenshot({ path: '/tmp/board-1.png' }); // SHOT
     expect(await dialog().getByRole('button').allInnerTexts()).toEqual(['Cancel', 'Retry the job']);
     await confirm('Retry the job');
     expect(done).toEqual(['wallet', 'receipt']);
@@ -121,7 +121,6 @@ withBrowser('caught errors on the board', () => {
       'refused: your code has gone on after the error of “ship”',
     );
     expect(await axeFaults(page)).toEqual([]);
-    await page.screenshot({ path: '/tmp/board-2.png' }); // SHOT
     await confirm('Run again as a new job');
     expect(done).toEqual(['charge', 'refund', 'charge', 'ship']);
     const newId = page.url().split('/').at(-1) ?? '';
@@ -130,7 +129,6 @@ withBrowser('caught errors on the board', () => {
     expect(await page.getByRole('link', { name: 'Open that job' }).getAttribute('href')).toContain(
       newId,
     );
-    await page.screenshot({ path: '/tmp/board-3.png' }); // SHOT
   });
 
   test('T.2 "Retry anyway" and "Retry from this step" warn', async () => {
@@ -165,8 +163,11 @@ withBrowser('caught errors on the board', () => {
   });
 
   test('T.2 sending back follows the same rule', async () => {
-    await board.worker.call('PUT', '/v1/queues/order.place', { on_exhausted: 'escalate' });
-    await runWithout(['ship'], jobs.enqueue(order), 'people');
+    await callValue(board.deployment.database.sql, 'configure_queue', {
+      queue: 'order.place',
+      settings: { on_exhausted: 'escalate' },
+    });
+    await runWithout(['ship'], jobs.enqueue(order), '/needs-a-person?job=');
     await page.getByText('Payload', { exact: true }).waitFor();
     await page.getByLabel('Note for the next worker').fill('Ship it.');
     await press('Send it back');
@@ -178,9 +179,10 @@ withBrowser('caught errors on the board', () => {
 
   test('the timeline shows the winner of a race, its loser, and a result that was not kept', async () => {
     await runWithout([], jobs.enqueue(quote));
-    await page.screenshot({ path: '/tmp/board-4.png' }); // SHOT
     expect(await outcome('quote')).toBe('Done · Won by “live”');
     expect(await outcome('limit')).toBe('Withdrawn · Sleep');
     expect(await outcome('render')).toMatch(/^Done · Result not kept: \w/);
+    await press('Retry');
+    expect(await dialog().locator('.note').innerText()).toContain('“render” was not kept');
   });
 });

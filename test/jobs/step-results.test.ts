@@ -28,7 +28,10 @@ function createApp(type: string, run: (ctx: JobContext) => Promise<unknown>, wai
   const undo = async (ended: EndedJob<unknown>, _why: unknown, ctx: JobContext) => {
     if (waits) await ctx.sleep('rest', '30 days');
     seen.push(
-      await ended.stepResults().then(Object.entries, (error: PermanentError) => error.code),
+      await ended
+        .stepResults()
+        .then(Object.entries)
+        .catch((error: PermanentError) => error.code),
     );
   };
   const job = defineJob({ type, run: (_job, ctx) => run(ctx), onDead: undo, onCancel: undo });
@@ -126,6 +129,45 @@ test('onDead cannot undo the steps of a job that a person has retried meanwhile'
   await advanceAllClocks(db.pool, '31 days');
   await jobs.runDue();
   expect(seen).toEqual(['job_retried']);
+});
+
+test('a plain retry is refused once onDead has read what it can undo', async () => {
+  const { jobs, start } = createApp('undone', chargeAndDie);
+  const job_ids = [await start()];
+  const [retried] = await callSql(db.sql, 'retry', {
+    job_ids,
+    reason: 'In stock.',
+    actor: 'maria',
+  });
+  expect(retried?.outcome).toBe('error_handled');
+  await jobs.discard(job_ids);
+});
+
+test('an onDead job that runs again as a new job reads the same steps', async () => {
+  let refund: (results: object) => unknown = noStock;
+  const job = defineJob({
+    type: 'again',
+    run: (_job, ctx) => chargeAndDie(ctx),
+    onDead: async (dead) => await refund(await dead.stepResults()),
+  });
+  const jobs = leasehold({ database: db.pool, logger: new RecordingLog(), jobs: [job] });
+  await jobs.enqueue(job);
+  await jobs.runDue();
+  const { rows } = await db.pool.query<{ id: string }>(
+    `select id from leasehold.jobs where type = 'again.onDead'`,
+  );
+  refund = Object.keys;
+  const { id = '' } = await jobs.rerun(rows[0]?.id ?? '');
+  await jobs.runDue();
+  expect((await jobs.get(id))?.result).toEqual(['reserve', 'charge']);
+});
+
+test('a result that could not be stored is not mistaken for a step that never ran', async () => {
+  const { seen, start } = createApp('lost', (ctx) =>
+    ctx.step('charge', () => 'x'.repeat(5_000_000)),
+  );
+  await start();
+  expect(seen).toEqual(['result_not_stored']);
 });
 
 test('a test passes the results, and the handler gets them as if they had been stored', async () => {

@@ -100,6 +100,7 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   dead: ['Dead', 'bad'],
   escalated: ['Needs a person', 'warn'],
   retried: ['Retried', 'plain'],
+  rerun: ['Run again as a new job', 'plain'],
   discarded: ['Discarded', 'plain'],
   cancelled: ['Cancelled', 'plain'],
   cancel_requested: ['Asked to stop', 'warn'],

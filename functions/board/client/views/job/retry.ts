@@ -36,16 +36,12 @@ export function withSteps(
   ].filter((item) => item !== false);
   const list = items.length > 0 ? { title: 'Steps', items } : undefined;
   // If no step is to blame, a stored error may still be why the handler has thrown.
-  const mayNotHelp = failed_step === null && runs_again.length === 0 && kept_errors.length > 0;
-  if (!refused && !mayNotHelp) {
-    const mayBeUndone =
-      job.dead && job.on_dead_job_id && job.steps?.some(({ state }) => state === 'done');
-    return {
-      ...plain,
-      list,
-      warning: mayBeUndone ? 'Check that its onDead job has not undone them.' : undefined,
-    };
-  }
+  const mayNotHelp =
+    failed_step === null &&
+    runs_again.length === 0 &&
+    kept_errors.length > 0 &&
+    job.escalated?.reason !== 'asked_for_human';
+  if (!refused && !mayNotHelp) return { ...plain, list, warning: warnOfFinishedSteps(job) };
 
   const failed = failed_step === null ? 'the step that failed last' : listSteps([failed_step]);
   const anyway = { label: 'Retry anyway', run: createAction(true).run };
@@ -53,7 +49,7 @@ export function withSteps(
   const mayRerun = board.may('operate');
   const warning = `“Retry anyway” runs ${failed} again, and keeps all finished steps. If the job has undone some of them, it goes on as if it had not: a refunded order would ship.`;
   const aboutRerun = mayRerun
-    ? ' A new job starts from the first step, with its own idempotency keys, and replaces this one.'
+    ? ' A new job replaces this one. It runs all steps again, with new idempotency keys.'
     : '';
   if (!refused) {
     const effect = plain.effect + aboutRerun;
@@ -70,6 +66,19 @@ export function withSteps(
     instead: mayRerun ? [anyway] : [],
     run: first.run,
   };
+}
+
+function warnOfFinishedSteps({
+  steps = [],
+  dead,
+  on_dead_job_id,
+}: Partial<Job>): string | undefined {
+  const lost = steps.filter((step) => step.result_problem !== null).map(({ name }) => name);
+  if (lost.length > 0)
+    return `The result of ${listSteps(lost)} was not kept, so the job would end again. To run that step again, open it and choose “Retry from this step”.`;
+  return dead && on_dead_job_id && steps.some(({ state }) => state === 'done')
+    ? 'First check that its onDead job has not undone a finished step.'
+    : undefined;
 }
 
 /** A repeat of the call returns the same new job. */
