@@ -98,7 +98,7 @@ export function replay(events: readonly LoggedEvent[]): ReplayedState {
         state = 'cancelled';
         break;
       case 'retried':
-        expect(state === 'dead', event);
+        expect(state === 'dead' || state === 'escalated', event);
         state = 'pending';
         manualRetries += 1;
         break;

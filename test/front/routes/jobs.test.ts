@@ -198,7 +198,7 @@ withFront('X.1 jobs in two databases', () => {
     const [added] = await call(cluster.front, 'rerun', id, 'fixed', 'maria');
     expect(added).toMatchObject({ outcome: 'added', queue: 'in-second' });
     expect(await call(cluster.front, 'cancel', added?.['new_job_id'], 'maria')).toEqual([
-      { cancel: 'cancelled' },
+      'cancelled',
     ]);
   });
 

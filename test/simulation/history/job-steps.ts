@@ -37,7 +37,7 @@ export const STEPS: Readonly<Record<string, Step>> = {
   escalated: { from: ['pending'], to: 'escalated' },
   // A job that was cancelled while it ran ends as cancelled, even if its attempt succeeded or asked a person.
   cancelled: { from: ['pending', 'succeeded', 'escalated'], to: 'cancelled' },
-  retried: { from: ['dead'], to: 'pending' },
+  retried: { from: ['dead', 'escalated'], to: 'pending' },
   discarded: { from: ['dead'], to: 'cancelled' },
   noted: { from: ['dead', 'escalated', 'held'] },
   unparked: { from: ['pending'] },
