@@ -169,6 +169,34 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       ]);
     });
 
+    test('T.1: a saga refunds once, after the last attempt of a step with an ordinary error', async () => {
+      const shop = await deploy(usual);
+      const ids = await shop.add({ type: 'order.pay', name: 'saga' });
+      await expect
+        .poll(() => shop.select('select 1 from leasehold.dead_jobs'), PATIENCE)
+        .toEqual([1]);
+      expect(shop.observer.runs().map(({ name }) => name)).toEqual(
+        ['charge', 'ship', 'ship', 'ship', 'refund'].map((part) => `saga/${part}`),
+      );
+      await shop.api.call('POST', '/v1/dead-jobs/discard', { job_ids: ids, reason: 'refunded' });
+      await shop.finish();
+    });
+
+    test('T.3: beside a wait, a lookup of 500 ms outside of steps is followed by its mail, in 20 of 20 jobs', async () => {
+      const shop = await deploy(usual);
+      const offers = many(20, { type: 'offer.send', name: 'offer', ms: 500 });
+      // A lone job has no other one that keeps its invocation alive.
+      const ids = await shop.add(...offers.slice(0, 1));
+      const mails = () => shop.observer.runs('mail').map(({ name }) => name);
+      await expect.poll(mails, PATIENCE).toHaveLength(1);
+      ids.push(...(await shop.add(...offers.slice(1))));
+      await expect.poll(mails, PATIENCE).toHaveLength(20);
+      for (const id of ids)
+        await shop.api.call('POST', `/v1/jobs/${id}/signals`, { name: 'accepted' });
+      await shop.finish();
+      expect(mails().toSorted()).toEqual(offers.map(({ name }) => `mail/${name}`).toSorted());
+    });
+
     httpSuite(() => deploy(usual));
 
     test('J.2: a request waits for the result of the job that it has added', async () => {

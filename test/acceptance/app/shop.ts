@@ -77,6 +77,8 @@ export type JobType =
   | 'partner.call'
   | 'video.export'
   | 'order.fulfil'
+  | 'order.pay'
+  | 'offer.send'
   | 'contract.close'
   | 'page.crawl'
   | 'list.import'
@@ -138,6 +140,7 @@ export function createShop(
       queues: {
         email: { backoff: { initial: '500 ms', max: '500 ms' } },
         'chat.answer': { backoff: { initial: '500 ms', max: '500 ms' } },
+        'order.pay': QUICK_RETRIES,
         'partner.call': { rateLimit: { jobs: 2, per: '1 s' } },
         ...(release && TRADE_QUEUES),
       } as const,
@@ -272,6 +275,36 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
         for (let at = 0; at < parcels; at++)
           await ctx.step(`pack ${at}`, () => work(part(`pack/${at}`), attempt, ctx));
         await ctx.step('ship', () => work(part('ship'), attempt, ctx));
+      },
+    }),
+    defineJob({
+      ...common,
+      type: 'order.pay',
+      maxAttempts: 3,
+      run: async ({ payload: { name }, attempt }, ctx) => {
+        const call = (part: string) => work({ name: `${name}/${part}`, ms: 0 }, attempt, ctx);
+        await ctx.step('charge', () => call('charge'));
+        try {
+          await ctx.step('ship', async () => {
+            await call('ship');
+            throw new Error('The carrier is down.');
+          });
+        } catch (error) {
+          await ctx.step('refund', () => call('refund'));
+          throw error;
+        }
+      },
+    }),
+    defineJob({
+      ...common,
+      type: 'offer.send',
+      run: async ({ payload: { name, ms = 0 }, attempt }, ctx) => {
+        const sendOffer = async (): Promise<void> => {
+          // The guide says that this belongs in a step. People forget that.
+          await work({ name: `lookup/${name}`, ms }, attempt, ctx);
+          await ctx.step('mail', () => work({ name: `mail/${name}`, ms: 0 }, attempt, ctx));
+        };
+        await Promise.all([ctx.waitFor('accepted'), sendOffer()]);
       },
     }),
     defineJob({

@@ -68,7 +68,12 @@ declare global {
 
   // What its jobs call
   const ctx: leaseholdCore.JobContext;
-  const shop: { recipients(orderId: string): Promise<string[]> };
+  const shop: {
+    recipients(orderId: string): Promise<string[]>;
+    ship(orderId: string): Promise<void>;
+    quote(orderId: string, signal: AbortSignal): Promise<number>;
+    importPage(page: number): Promise<number>;
+  };
   function sendMail(key: string | undefined, to: string, options?: object): Promise<void>;
   function updateIndex(ids: string[], options: object): Promise<{ missing: string[] }>;
   function createAccount(): Promise<void>;

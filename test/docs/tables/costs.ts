@@ -14,11 +14,15 @@ const PRICES = {
   neon: ['Neon, Launch plan: one CU-hour', 0.106, '[Neon](https://neon.com/pricing)'],
   objectRequest: ['Durable Objects: requests', 0.15, OBJECTS],
   storageWrite: ['Durable Objects: rows written', 1, OBJECTS],
+  // $12.50 per million GB-seconds, and each object counts as 128 MB.
+  objectSecond: ['Durable Objects: seconds', 1.6, OBJECTS],
   vercelInvocation: [
     'Vercel: invocations',
     0.6,
     '[Vercel](https://vercel.com/docs/fluid-compute/pricing), from a mirror',
   ],
+  // $0.0106 per GB-hour. Processor time is billed apart, and a function that waits uses none.
+  vercelSecond: ['Vercel: idle seconds with 2 GB', 5.89, SECOND_HAND],
   queueOperation: ['Vercel Queues: operations', 0.6, SECOND_HAND],
   lambdaInvocation: ['Lambda: invocations', 0.2, LAMBDA],
   lambdaSecond: ['Lambda: seconds with 512 MB', 8.33, LAMBDA],
@@ -51,6 +55,7 @@ const LOADS = {
 export const COST_TABLES = {
   'neon-hours': neonTable,
   'job-costs': jobTable,
+  'wait-costs': waitTable,
   prices: () =>
     markdownTable(
       [`list price, noted in ${NOTED}`, 'US dollars', 'source'],
@@ -117,6 +122,23 @@ function jobTable(): string {
           freeJobs < Infinity ? round(freeJobs) : '',
         ];
       }),
+    ]),
+  );
+}
+
+/** On Cloudflare, only a runner is billed for the time in which it waits. A request of a user is not. */
+function waitTable(): string {
+  const hosts = [
+    ['Cloudflare', 3, 'objectSecond'],
+    ['Vercel', 1, 'vercelSecond'],
+    ['AWS Lambda', 1, 'lambdaSecond'],
+  ] as const;
+  return markdownTable(
+    ['host', 'default', 'a million waits, at most'],
+    hosts.map(([host, seconds, each]) => [
+      host,
+      `${seconds} s`,
+      `$${(seconds * price(each)).toFixed(2)}`,
     ]),
   );
 }
