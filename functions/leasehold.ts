@@ -41,7 +41,7 @@ import type { MetricsSource } from '../shared/stats/metrics.ts';
 import type { Mount } from './http/mount.ts';
 import { createJobHooks, createJobs } from './jobs.ts';
 import type { Jobs } from './jobs.ts';
-import { createJsonLogger } from './logger.ts';
+import { createJsonLogger, createTerminalLogger } from './logger.ts';
 import { checkOptionNames, checkQueueNames } from './options.ts';
 import type { LeaseholdOptions } from './options.ts';
 
@@ -157,7 +157,10 @@ export function createCore<List extends readonly Job[]>(
         declared,
         mount: host.mount,
         // Without a logger of the app, show only problems of Leasehold itself. What jobs write is shown in any case.
-        log: options.logger === undefined ? { ...log, info: () => undefined } : log,
+        log:
+          options.logger === undefined
+            ? { ...(isDevelopment(given.env) ? createTerminalLogger() : log), info: () => undefined }
+            : log,
         hooks: {
           ...createJobHooks({
             ...jobsPorts,

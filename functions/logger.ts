@@ -21,6 +21,20 @@ export function createJsonLogger(clock: Clock, print: PrintLine = toConsole): Lo
   };
 }
 
+/** Writes text for the terminal under `leasehold dev`: the event with its fields, and below them its `advice`, if it has any. */
+export function createTerminalLogger(print: PrintLine = toConsole): Logger {
+  const write =
+    (level: LogLevel) =>
+    (event: string, { advice, ...fields }: LogFields = {}): void => {
+      const pairs = Object.entries(JSON.parse(toLine({}, fields)) as LogFields).map(
+        ([name, value]) => ` ${name}=${JSON.stringify(value)}`,
+      );
+      const below = typeof advice === 'string' ? `\n  ${advice}` : '';
+      print(level, `leasehold ${level}: ${event}${pairs.join('')}${below}`);
+    };
+  return { info: write('info'), warn: write('warn'), error: write('error') };
+}
+
 /** A handler in JavaScript can pass any fields, such as a circular object. That must not fail its job. */
 function toLine(head: LogFields, fields: LogFields): string {
   try {
