@@ -159,7 +159,10 @@ export function createCore<List extends readonly Job[]>(
         // Without a logger of the app, show only problems of Leasehold itself. What jobs write is shown in any case.
         log:
           options.logger === undefined
-            ? { ...(isDevelopment(given.env) ? createTerminalLogger() : log), info: () => undefined }
+            ? {
+                ...(isDevelopment(given.env) ? createTerminalLogger() : log),
+                info: () => undefined,
+              }
             : log,
         hooks: {
           ...createJobHooks({

@@ -93,6 +93,7 @@ describe('the time-out with a fallback', () => {
   test('T.4 falls back if the step keeps failing', async () => {
     const script = withQuote(() => Promise.reject(new Error('The carrier is down.')));
     expect(await finish(await steps.add(script))).toMatchObject({ result: 499 });
+    expect(await rehearseRecipe(script)).toMatchObject({ result: 499 });
   });
 
   test('T.4 falls back if the step hangs, and stops it', async () => {
@@ -105,7 +106,6 @@ describe('the time-out with a fallback', () => {
     await running;
     expect(await steps.resultOf(id)).toBe(499);
     expect(signal.aborted).toBe(true);
-    expect((await rehearseRecipe(script)).result).toBe(499);
   });
 });
 

@@ -1,10 +1,11 @@
-import { setImmediate } from 'node:timers/promises';
+import { once } from 'node:events';
+import { setImmediate, setTimeout } from 'node:timers/promises';
 import { promiseHooks, setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { afterAll, expect, onTestFinished, test } from 'vitest';
 import { fulfilOrder } from '../../docs/examples/steps/order.ts';
 import { PermanentError, defineJob } from '../../functions/package/index.ts';
-import type { JobContext } from '../../functions/package/index.ts';
+import type { JobContext, StepContext } from '../../functions/package/index.ts';
 import { rehearse, runBatchOnce, runOnce } from '../../functions/package/testing.ts';
 import { startServices } from './support/services.ts';
 import type { Script } from './support/steps-harness.ts';
@@ -12,6 +13,8 @@ import type { Script } from './support/steps-harness.ts';
 const services = await startServices();
 afterAll(() => services.close());
 const jobOf = (script: Script) => defineJob({ type: 'flow', run: (_job, ctx) => script(ctx) });
+const never = (): Promise<never> => new Promise(() => undefined);
+const down = (): Promise<never> => Promise.reject(new Error('Down.'));
 
 test.each([
   [{ approve: 'ship' }, 100, ['list recipients', 'notify', 'notify/joined']],
@@ -89,13 +92,216 @@ test('a step in runBatch fails all jobs of the call, and none hangs', async () =
   ]);
 });
 
-test('rehearse retries a step, so that a test reaches the catch after its last attempt', async () => {
-  const failing = (options: { attempts?: number }) =>
-    jobOf((ctx) =>
-      ctx.step('mail', () => Promise.reject(new Error('Down.')), options).catch(() => 'caught'),
-    );
-  expect(await rehearse(failing({ attempts: 3 }))).toMatchObject({ result: 'caught' });
-  await expect(rehearse(failing({}))).rejects.toThrow('Down.');
+test.each([
+  ['the default of a queue', {}, {}, 15],
+  ['the maxAttempts of its job', { maxAttempts: 3 }, {}, 3],
+  ['its own attempts', { maxAttempts: 3 }, { attempts: 4 }, 4],
+])('T.1 a test reaches the catch of a step after %s', async (_limit, ofJob, ofStep, last) => {
+  const attempts: number[] = [];
+  const mail = ({ attempt }: StepContext): never => {
+    attempts.push(attempt);
+    throw new Error('Down.');
+  };
+  const job = defineJob({
+    type: 'flow',
+    ...ofJob,
+    run: (_job, ctx) => ctx.step('mail', mail, ofStep).catch(() => 'caught'),
+  });
+  const reset = () => attempts.splice(0);
+  expect(await rehearse(job, undefined, { reset })).toMatchObject({ result: 'caught' });
+  expect(attempts).toEqual(Array.from({ length: last }, (_, at) => at + 1));
+
+  reset();
+  await expect(runOnce(job, undefined, { attempt: last - 1 })).rejects.toThrow('Down.');
+  expect(await runOnce(job, undefined, { attempt: last })).toMatchObject({ result: 'caught' });
+  expect(attempts).toEqual([last - 1, last]);
+});
+
+test('T.1 in rehearse, each step has its own attempts, also beyond 100 in all', async () => {
+  const job = jobOf(async (ctx) => {
+    let caught = 0;
+    for (let at = 0; at < 2; at += 1)
+      await ctx.step(`mail ${at}`, down, { attempts: 60 }).catch(() => (caught += 1));
+    return caught;
+  });
+  expect(await rehearse(job)).toMatchObject({ result: 2 });
+});
+
+test('rehearse gives up on a step with unlimited attempts', async () => {
+  const job = jobOf((ctx) => ctx.step('mail', down, { attempts: Infinity }));
+  await expect(rehearse(job)).rejects.toThrow('Down.');
+});
+
+test('T.1 rehearse also cuts off a saga that dies, and finds an undo outside of steps', async () => {
+  let refunds = 0;
+  const job = jobOf(async (ctx) => {
+    try {
+      await ctx.step('ship', down);
+    } catch (error) {
+      refunds += 1;
+      await ctx.step('apologize', () => 1);
+      throw error;
+    }
+  });
+  const fakes = { reset: () => (refunds = 0), observe: () => refunds };
+  await expect(rehearse(job, undefined, fakes)).rejects.toThrow(
+    'Cut off after "apologize", "observed" was 2 instead of 1',
+  );
+});
+
+test('T.4 in a test, a branch that has lost ctx.race stops and takes no signal, also in a later attempt', async () => {
+  const job = jobOf(async (ctx) => {
+    const { winner } = await ctx.race('first', {
+      reply: async () => {
+        await ctx.sleep('remind', '1 h');
+        return await ctx.waitFor('early', { signals: ['paid'] });
+      },
+      late: () => ctx.sleep('limit', '1 min'),
+    });
+    await ctx.sleep('pause', '1 day');
+    return [winner, (await ctx.waitFor('paid', { timeout: '1 day' }))?.signal];
+  });
+  const replies = { signals: [{ signal: 'paid' }] };
+  const result = ['late', 'paid'];
+  expect(await runOnce(job, undefined, replies)).toMatchObject({ result });
+  expect(await rehearse(job, undefined, replies)).toMatchObject({
+    result,
+    steps: ['limit', 'first', 'pause', 'paid'],
+  });
+});
+
+test.each([
+  ['the default of a queue', {}, 'late'],
+  ['that of its job', { backoff: { initial: '1 s', max: '2 s' } }, 'live'],
+] as const)('T.4 in rehearse, a time-out runs during a backoff: %s', async (_, ofJob, winner) => {
+  const job = defineJob({
+    type: 'flow',
+    ...ofJob,
+    run: (_job, ctx) =>
+      ctx.race('quote', {
+        live: () => ctx.step('ask', ({ attempt }) => (attempt < 3 ? down() : 350)),
+        late: () => ctx.sleep('limit', '10 s'),
+      }),
+  });
+  expect(await rehearse(job)).toMatchObject({ result: { winner } });
+});
+
+test('T.5 in a test, deferred functions run after a failed step, the last first, also if one throws', async () => {
+  const calls: string[] = [];
+  const job = jobOf(async (ctx) => {
+    ctx.defer(() => calls.push('first'));
+    ctx.defer(() => Promise.reject(new Error(`Stuck after ${calls.push('second')}.`)));
+    await ctx.step('a', down);
+  });
+  await expect(runOnce(job)).rejects.toThrow('Down.');
+  expect(calls).toEqual(['second', 'first']);
+});
+
+test.each<[string, (ctx: JobContext, items: number[]) => unknown]>([
+  ['its result', (_ctx, items) => items.length],
+  ['the result of a step', (ctx, items) => ctx.step('save', () => items.length)],
+  ['what the fakes see', (ctx, items) => ctx.step('save', () => void (mails = items.length))],
+])('T.5 rehearse finds paging into an outer array, by %s', async (_by, use) => {
+  const job = jobOf(async (ctx) => {
+    const items: number[] = [];
+    await ctx.loop('pages', 1, async (page, round) => {
+      items.push(...(await round.step('read', () => [page, page])));
+      return page < 3 ? page + 1 : undefined;
+    });
+    return await use(ctx, items);
+  });
+  const fakes = { reset: () => (mails = 0), observe: () => mails };
+  await expect(rehearse(job, undefined, fakes)).rejects.toThrow(
+    /^Cut off after "pages\/0", .* 4 instead of 6\..* round\.end\.$/,
+  );
+});
+
+const lookUpAndMail = (ctx: JobContext, ms: number) =>
+  setTimeout(ms).then(() => ctx.step('mail', () => 1));
+test.each<[string, string, Script]>([
+  [
+    'a sleep',
+    'called "mail"',
+    (ctx) => Promise.all([ctx.sleep('a', '1 day'), lookUpAndMail(ctx, 20)]),
+  ],
+  [
+    'a signal, also if it is slow',
+    'called "mail"',
+    (ctx) => Promise.all([ctx.waitFor('go'), lookUpAndMail(ctx, 1000)]),
+  ],
+  [
+    'a signal, after a step',
+    'called "mail"',
+    (ctx) =>
+      Promise.all([ctx.waitFor('go'), ctx.step('a', () => 1).then(() => lookUpAndMail(ctx, 20))]),
+  ],
+  [
+    'a long sleep, after a short one',
+    'called "mail"',
+    (ctx) =>
+      Promise.all([
+        ctx.sleep('a', '7 days'),
+        ctx.sleep('b', '1 day').then(() => lookUpAndMail(ctx, 20)),
+      ]),
+  ],
+  [
+    'a sleep that wins in the test',
+    'called "mail"',
+    (ctx) => Promise.race([ctx.sleep('a', '1 day'), lookUpAndMail(ctx, 100)]),
+  ],
+  [
+    'a wait that has lost',
+    'returned',
+    (ctx) =>
+      Promise.race([ctx.sleep('a', '1 day'), ctx.step('b', () => 1)]).then(() => setTimeout(20)),
+  ],
+  [
+    'a backoff',
+    'called "enqueue"',
+    (ctx) =>
+      Promise.all([
+        ctx.step('a', ({ attempt }) => attempt > 1 || down()),
+        setTimeout(20).then(() => ctx.enqueue(jobOf(() => 1))),
+      ]),
+  ],
+])('T.3 rehearse reports code outside of steps beside %s', async (_wait, then, script) => {
+  await expect(rehearse(jobOf(script), undefined, { signals: [{ signal: 'go' }] })).rejects.toThrow(
+    `the job awaited something outside of steps, and then ${then}.`,
+  );
+});
+
+test.each<[string, Script]>([
+  ['before a wait', (ctx) => lookUpAndMail(ctx, 20).then(() => ctx.sleep('a', '1 day'))],
+  ['after a wait', (ctx) => ctx.sleep('a', '1 day').then(() => lookUpAndMail(ctx, 20))],
+  [
+    'in a step beside a wait',
+    (ctx) => Promise.all([ctx.waitFor('go'), ctx.step('a', () => setTimeout(20))]),
+  ],
+  [
+    'after ctx.race',
+    (ctx) =>
+      ctx
+        .race('r', { a: () => ctx.sleep('a', '1 day'), b: () => ctx.step('b', () => 1) })
+        .then(() => lookUpAndMail(ctx, 20)),
+  ],
+  [
+    'in ctx.fetch beside a wait',
+    (ctx) =>
+      Promise.all([
+        ctx.waitFor('go'),
+        ctx.fetch('https://shop.test').then(() => ctx.step('a', () => 1)),
+      ]),
+  ],
+  [
+    'that only responds to the signal',
+    (ctx) => Promise.race([ctx.sleep('a', '1 day'), once(ctx.signal, 'abort').then(down)]),
+  ],
+])('T.3 rehearse accepts slow code %s', async (_where, script) => {
+  const fetch = () => setTimeout(20, new Response());
+  const job = jobOf(async (ctx) => void (await script(ctx)));
+  await expect(
+    rehearse(job, undefined, { signals: [{ signal: 'go' }], fetch }),
+  ).resolves.toBeDefined();
 });
 
 test('a test finds a nested step, also after an await', async () => {
@@ -127,8 +333,6 @@ test('a loop beside a long step keeps no promises of finished rounds', async () 
   expect(kept).toBeLessThan(500);
 });
 
-const never = (): Promise<never> => new Promise(() => undefined);
-const down = (): Promise<never> => Promise.reject(new Error('Down.'));
 test.each<[string, Script]>([
   [
     'a quick step against a slow one',
