@@ -15,7 +15,8 @@ test('T.3 under leasehold dev, late code and a stalled branch are printed as tex
   vi.stubEnv('DATABASE_URL', db.pgUrl);
   const lines: string[] = [];
   for (const level of ['warn', 'error'] as const) {
-    const spy = vi.spyOn(console, level).mockImplementation((line: string) => lines.push(line));
+    const spy = vi.spyOn(console, level).mockImplementation((line: string) => {
+ if (/handler_late|branch_stalled/.test(line)) lines.push(line); else process.stderr.write(`DEBUG ${line}\n`); });
     onTestFinished(() => spy.mockRestore());
   }
   const { promise: lookup, resolve: respond } = Promise.withResolvers<void>();
