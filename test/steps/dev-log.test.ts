@@ -16,7 +16,8 @@ test('T.3 under leasehold dev, late code and a stalled branch are printed as tex
   const lines: string[] = [];
   for (const level of ['warn', 'error'] as const) {
     const spy = vi.spyOn(console, level).mockImplementation((line: string) => {
- if (/handler_late|branch_stalled/.test(line)) lines.push(line); else process.stderr.write(`DEBUG ${line}\n`); });
+      if (/handler_late|branch_stalled/.test(line)) lines.push(line);
+    });
     onTestFinished(() => spy.mockRestore());
   }
   const { promise: lookup, resolve: respond } = Promise.withResolvers<void>();
@@ -43,7 +44,7 @@ test('T.3 under leasehold dev, late code and a stalled branch are printed as tex
   await jobs.enqueue(stalled);
   await expect.poll(() => lines, PATIENCE).toHaveLength(2);
 
-  expect(lines[0]).toMatch(/^leasehold warn: handler_late .*type="offer.late".* call="mail"/);
+  expect(lines[0]).toMatch(/^leasehold warn: handler_late call="mail" .*type="offer.late"/);
   expect(lines[0]).toContain(id);
   expect(lines[1]).toMatch(/^leasehold error: branch_stalled .*type="offer.stalled"/);
   for (const line of lines) expect(line).toContain(ADVICE);
