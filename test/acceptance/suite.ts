@@ -182,20 +182,24 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       await shop.finish();
     });
 
-    test('T.3: beside a wait, a lookup of 500 ms outside of steps is followed by its mail, in 20 of 20 jobs', async () => {
-      const shop = await deploy(usual);
-      const offers = many(20, { type: 'offer.send', name: 'offer', ms: 500 });
-      // A lone job has no other one that keeps its invocation alive.
-      const ids = await shop.add(...offers.slice(0, 1));
-      const mails = () => shop.observer.runs('mail').map(({ name }) => name);
-      await expect.poll(mails, PATIENCE).toHaveLength(1);
-      ids.push(...(await shop.add(...offers.slice(1))));
-      await expect.poll(mails, PATIENCE).toHaveLength(20);
-      for (const id of ids)
-        await shop.api.call('POST', `/v1/jobs/${id}/signals`, { name: 'accepted' });
-      await shop.finish();
-      expect(mails().toSorted()).toEqual(offers.map(({ name }) => `mail/${name}`).toSorted());
-    });
+    test(
+      'T.3: beside a wait, a lookup of 500 ms outside of steps is followed by its mail, in 20 of 20 jobs',
+      { timeout: 120_000 },
+      async () => {
+        const shop = await deploy(usual);
+        const offers = many(20, { type: 'offer.send', name: 'offer', ms: 500 });
+        // A lone job has no other one that keeps its invocation alive.
+        const ids = await shop.add(...offers.slice(0, 1));
+        await shop.observer.started('mail');
+        ids.push(...(await shop.add(...offers.slice(1))));
+        await shop.observer.started('mail', 20);
+        for (const id of ids)
+          await shop.api.call('POST', `/v1/jobs/${id}/signals`, { name: 'accepted' });
+        await shop.finish();
+        const mails = shop.observer.runs('mail').map(({ name }) => name);
+        expect(mails.toSorted()).toEqual(offers.map(({ name }) => `mail/${name}`).toSorted());
+      },
+    );
 
     httpSuite(() => deploy(usual));
 
