@@ -1,5 +1,6 @@
 /** Steps on a platform where the jobs of one function share their subrequests. */
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
+import { TransientError } from '../../functions/package/index.ts';
 import { createStepsHarness } from './support/steps-harness.ts';
 
 const { add, run, app } = await createStepsHarness();
@@ -51,4 +52,21 @@ test('D.5 a job that was claimed ahead spends no attempt when the steps are used
     { attempt: 0, releases: 1 },
     { attempt: 0, releases: 1 },
   ]);
+});
+
+test('a backoff that ends during an attempt leaves the budget to its step', async () => {
+  const ask = vi.fn<() => Promise<number>>(async () => 1);
+  ask.mockRejectedValueOnce(new TransientError('away', 'No answer.'));
+  await add((ctx) => ctx.step('ask', ask, { backoff: '1 min' }));
+  await run();
+  const { pool } = app.database;
+  await pool.query('update leasehold.job_state set run_at = clock_timestamp()');
+  const { sql } = app.deps();
+  const query = sql.query.bind(sql);
+  using _ = vi.spyOn(sql, 'query').mockImplementation(async (text, values) => {
+    if (text.includes('leasehold.wait('))
+      await pool.query('update leasehold.steps set until = clock_timestamp()');
+    return await query(text, values);
+  });
+  expect(await run({ platform: { maxSteps: 1 } })).toMatchObject({ outcome: 'succeeded' });
 });

@@ -43,6 +43,19 @@ test('T.1 the handler gets the time limit as the last error of a step, even if s
   expect(await resultOf(id)).toBe('undone');
 });
 
+test('T.1 a last error at the time limit does not wait for the backoff of another step', async () => {
+  const undo = vi.fn<() => void>();
+  await add((ctx) =>
+    Promise.all([
+      ctx.step('last', never, { attempts: 1 }).catch(() => ctx.step('undo', undo)),
+      ctx.step('other', never, { backoff: '1 hour' }),
+    ]),
+  );
+  await run({ clock: webClock, invocationMs: 5000 });
+  await run();
+  expect(undo).toHaveBeenCalledOnce();
+});
+
 describe('T.4 ctx.race', () => {
   test('stops a step that has lost, and no later attempt runs it', async () => {
     const signals: AbortSignal[] = [];
@@ -194,6 +207,24 @@ describe('T.4 ctx.race', () => {
     await runLater();
     const query = `select value from leasehold.output_chunks where job_id = $1 and kind = 'stream'`;
     expect((await pool.query(query, [id])).rows).toEqual([{ value: 'done' }]);
+  });
+
+  test('keeps what another branch streams while the race is being stored', async () => {
+    let isBroken = true;
+    const id = await add(async (ctx) => {
+      await Promise.all([
+        ctx.race('first', { only: () => ctx.step('a', () => 1) }),
+        ctx.step('b', () => 2).then(() => ctx.stream('beside')),
+      ]);
+      if (isBroken) throw new TransientError('away', 'No answer.');
+    });
+    await run();
+    // As after a crash that came before the output was stored.
+    await pool.query('delete from leasehold.output_chunks');
+    isBroken = false;
+    await runLater();
+    const query = `select value from leasehold.output_chunks where job_id = $1 and kind = 'stream'`;
+    expect((await pool.query(query, [id])).rows).toEqual([{ value: 'beside' }]);
   });
 
   test('shows each attempt what a loser has finished', async () => {
