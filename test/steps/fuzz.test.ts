@@ -1,5 +1,6 @@
 /** The first few of `npm run prove -- steps`. */
 import { afterAll, expect, test } from 'vitest';
+import { FAULTS, readSource } from '../prove/steps/faults.ts';
 import { Trial } from '../prove/steps/trial.ts';
 import { createTestDatabase } from '../support/database.ts';
 
@@ -11,13 +12,14 @@ async function findFault(start = ''): Promise<string | undefined> {
   for (let seed = 1; seed <= 60; seed += 1) {
     const trial = new Trial(db.pool, seed);
     await trial.run();
-    if (trial.faults.some((fault) => fault.startsWith(start)))
-      return [`seed ${seed}`, ...trial.faults, ...trial.lines].join('\n');
+    const { faults, lines } = trial.witness;
+    if (faults.some((fault) => fault.startsWith(start)))
+      return [`seed ${seed}`, ...faults, ...lines].join('\n');
   }
   return undefined;
 }
 
-test('R.1 random handlers keep their winners, steps, wake-ups and streams through crashes', async () => {
+test('R.1 T.1 T.2 T.3 T.4 random handlers keep their branches, steps, signals and streams through errors, crashes and Retry', async () => {
   expect(await findFault()).toBeUndefined();
 }, 120_000);
 
@@ -48,3 +50,7 @@ test.each([
   },
   120_000,
 );
+
+test.each(FAULTS)('the proof can still plant the fault that $name', (fault) => {
+  expect(readSource(fault)).toContain(fault.from);
+});

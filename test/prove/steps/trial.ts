@@ -2,7 +2,8 @@
  * Runs one program to its end, on the real worker and the real SQL. Each attempt gets a process of its own, whose statements are
  * late, come twice or lose their response. The process may crash, shut down, or run out of steps or time.
  *
- * The trial also plays the world. It sends signals, answers questions, ends children, and starts a worker when the job is due.
+ * The trial also plays the world. It sends signals, answers questions, ends children, starts a worker when the job is due, and
+ * retries the job when it is dead.
  */
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
@@ -20,36 +21,42 @@ import type { Sql, SqlRow, Timer } from '../../../shared/lib/ports.ts';
 import '../../../shared/steps/steps.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 import { seededRandom } from '../../unit/support/seeded-random.ts';
-import { child, describeProgram, drawProgram, hasReads, runProgram } from './program.ts';
-import type { Draw, Program, Scene, Witness } from './program.ts';
+import { child, JOB_ATTEMPTS, runProgram, Trace } from './handler.ts';
+import type { Scene } from './handler.ts';
+import { describeProgram, drawProgram, sumReadMs } from './program.ts';
+import type { Draw, Program } from './program.ts';
 import { VirtualTime } from './time.ts';
+import { toCall, Witness } from './witness.ts';
 
-const LIMIT_MS = 3_600_000;
-const MAX_ATTEMPTS = 100;
-/** More in a row would make the job dead. */
+const LIMIT_MS = 7_200_000;
+const MAX_ATTEMPTS = 150;
 const MAX_CRASHES = 2;
-
-export type Counts = Record<string, number>;
+const MAX_RETRIES = 2;
+const QUEUE = { timeout_seconds: 30, backoff_initial_ms: 4000, backoff_max_ms: 20_000 };
 
 interface JobState {
   readonly due_ms: number;
-  readonly is_suspended: boolean;
-  readonly error: object | null;
-  readonly finished: string[];
-  /** The waits whose time ends no earlier than the job is due. */
-  readonly waiting: string[];
-  readonly recorded: string[];
-  readonly has_failed: boolean;
+  readonly is_leased: boolean;
+  /** Only of a dead job. */
+  readonly error: { readonly code: string; readonly message: string } | null;
+  readonly steps: readonly StepRow[];
+  /** The steps whose question or child has not ended. */
+  readonly children: readonly string[];
 }
 
-export class Trial implements Witness {
-  readonly faults: string[] = [];
-  readonly outcomes = new Map<string, string>();
-  readonly finished = new Set<string>();
-  readonly runs = new Map<string, number>();
-  readonly words = new Set<string>();
-  readonly lines: string[] = [];
-  readonly counts: Counts = {};
+interface StepRow {
+  readonly name: string;
+  readonly state: string;
+  readonly is_over: boolean;
+  /** Whether it is a wait or a backoff whose time ends no earlier than the job is due. */
+  readonly is_waiting: boolean;
+}
+
+/** What became of the process of an attempt. */
+type Fate = 'ended' | 'shut down' | 'crashed';
+
+export class Trial {
+  readonly witness = new Witness(() => this.#time.elapsedMs);
   readonly #id = uuidv7();
   readonly #pool: pg.Pool;
   readonly #sql: Sql;
@@ -59,12 +66,17 @@ export class Trial implements Witness {
   /** The waits for which the world has been asked, and those for which it has committed its part. */
   readonly #requested = new Set<string>();
   readonly #served = new Set<string>();
-  /** Signals that are sent beside the next statement that may suspend the job. */
+  /** Each signal is sent once. */
+  readonly #sent = new Set<string>();
+  /** Signals that are sent beside the next statement that stores a step or decides waits. */
   readonly #besideWait: string[] = [];
+  /** Signals that are sent when the next result is stored, and its response is still on its way. */
+  readonly #afterResult = new Set<string>();
   /** Ends the transactions that are open. */
   readonly #rollbacks = new Set<() => Promise<void>>();
-  #pending = new Set<string>();
-  #hasCrashed = false;
+  /** Of the last attempt. */
+  #trace = new Trace();
+  #fate: Fate = 'ended';
   #wake = (): void => undefined;
 
   /** @param pool of a database with a paused clock, which nothing else uses meanwhile */
@@ -74,50 +86,43 @@ export class Trial implements Witness {
     this.#time = new VirtualTime(pool);
     this.#random = seededRandom(seed);
     this.#program = drawProgram(this.#draw);
-    this.log(describeProgram(this.#program));
+    this.witness.log(describeProgram(this.#program));
   }
 
   readonly #draw: Draw = (...values) => values[Math.floor(this.#random() * values.length)] as never;
 
-  log(line: string): void {
-    this.lines.push(`${String(Math.round(this.#time.elapsedMs)).padStart(7)} ${line}`);
-  }
-
   async run(): Promise<void> {
+    const { witness } = this;
     await this.#pool.query(`create table if not exists effects (name text, result text);
       delete from leasehold.job_state; delete from effects;
       select test_clock.advance(real_clock_timestamp() - clock_timestamp())`);
-    const job = { id: this.#id, queue: 'program', type: 'program', payload: {}, max_attempts: 50 };
-    await callSql(this.#sql, 'enqueue', job);
-    if (!(await this.#time.run(this.#dispatch(), LIMIT_MS)))
-      this.faults.push('no end: the job hangs');
+    await callSql(this.#sql, 'configure_queue', { queue: 'program', settings: QUEUE });
+    const job = { id: this.#id, queue: 'program', type: 'program', payload: {} };
+    await callSql(this.#sql, 'enqueue', { ...job, max_attempts: JOB_ATTEMPTS });
+    if (!(await this.#time.run(this.#dispatch(), LIMIT_MS))) witness.fault('no end: the job hangs');
     await Promise.all([...this.#rollbacks].map((rollBack) => rollBack()));
-    if (this.faults.length === 0) await this.#checkEnd();
-    if (hasReads(this.#program)) this.#count('programs with reads');
-    this.counts['races'] = [...this.outcomes.keys()].filter((name) =>
-      /(race|any)\d+$/.test(name),
-    ).length;
-  }
-
-  #count(what: string): number {
-    this.log(`(${what})`);
-    return (this.counts[what] = (this.counts[what] ?? 0) + 1);
+    if (witness.faults.length === 0) await this.#checkEnd();
+    if (sumReadMs(this.#program) > 0) witness.count('programs with reads');
   }
 
   async #dispatch(): Promise<void> {
-    while (this.faults.length === 0) {
+    const { witness } = this;
+    while (witness.faults.length === 0) {
       const state = await this.#time.freeze(() => this.#readState());
       if (state === undefined) return;
-      for (const name of state.finished) this.finished.add(name);
-      if (state.error !== null) this.faults.push(`no end: ${JSON.stringify(state.error)}`);
-      else if (state.due_ms > 0) {
-        if (state.is_suspended) this.#checkSuspension(state);
+      this.#checkSteps(state.steps);
+      for (const name of state.children)
+        if (witness.hasLost(name)) this.#findOpenLoser(name, 'is not cancelled');
+      if (state.error !== null) {
+        if (!(await this.#retry(state.error, state.steps))) return;
+      } else if (state.due_ms > 0) {
+        if (!state.is_leased) this.#checkRest(state.steps);
         await new Promise<void>((resolve) => {
           this.#wake = resolve;
           // Round up, because even a paused clock creeps.
           this.#time.timer.after(Math.ceil(state.due_ms / 500) * 500, resolve);
         });
-      } else if (this.#count('attempts') > MAX_ATTEMPTS) this.faults.push('no end: the job spins');
+      } else if (witness.count('attempts') > MAX_ATTEMPTS) witness.fault('no end: the job spins');
       else await this.#runProcess();
     }
   }
@@ -125,77 +130,155 @@ export class Trial implements Witness {
   async #readState(): Promise<JobState | undefined> {
     const { rows } = await this.#pool.query<JobState>({
       name: 'state',
-      text: `select date_part('epoch', s.run_at - clock_timestamp()) * 1000 as due_ms, leasehold.is_suspended(s),
+      text: `select date_part('epoch', s.run_at - clock_timestamp()) * 1000 as due_ms,
+          s.lane = leasehold.lane('leased') as is_leased,
           case when s.stop_reason is not null then s.error end as error,
-          array(select name from leasehold.steps where job_id = $1 and position is not null) as finished,
-          exists (select from leasehold.ended_attempt($1, 'worker', s.fencing_token, 'failed')) as has_failed,
-          array(select name from leasehold.steps where job_id = $1 and (state = 'open' or until is not null)) as recorded,
-          array(select name from leasehold.steps where job_id = $1 and position is null
-            and coalesce(until >= s.run_at, state = 'open')) as waiting
+          array(
+            select json_build_object('name', name, 'state', state, 'is_over', position is not null,
+              'is_waiting', position is null and coalesce(until >= s.run_at, state = 'open'))
+            from leasehold.steps where job_id = $1
+          ) as steps,
+          array(
+            select j.payload ->> 'step' from leasehold.job_state c join leasehold.jobs j on j.id = c.job_id
+            where c.job_id <> $1 and c.lane <> leasehold.lane('dead')
+          ) as children
         from leasehold.job_state s where s.job_id = $1`,
       values: [this.#id],
     });
     return rows[0];
   }
 
-  /** A job may only rest while all that its handler needs is a wait that is not over. */
-  #checkSuspension({ waiting, recorded, has_failed }: JobState): void {
-    for (const name of this.#pending) {
-      const isIn = (names: string[]) => names.includes(name) || names.includes(`${name}/joined`);
-      // Only the process knows of a call that came after the suspension. If it crashes before `resume`, the call waits for the others.
-      if (this.#hasCrashed && !isIn(recorded)) continue;
-      // A step for which a failed attempt had no room has no record. It waits for the next attempt.
-      if (has_failed && !isIn(recorded)) continue;
-      if (this.#served.has(name) || !isIn(waiting)) this.faults.push(`lost wake-up: ${name}`);
+  /** The rows between two attempts. */
+  #checkSteps(steps: readonly StepRow[]): void {
+    const { witness } = this;
+    const { succeeding, pending } = this.#trace;
+    for (const { name, state, is_over } of steps) {
+      if (is_over) witness.finished.add(name);
+      if (!witness.hasLost(name)) continue;
+      if (!is_over && state !== 'withdrawn') this.#findOpenLoser(name, `is ${state}`);
+      if (state === 'done' && name.endsWith('-early') && this.#hasLostItself(name))
+        witness.fault(`lost signal: ${name} has taken it`);
+    }
+    if (this.#fate !== 'ended') return;
+    for (const name of succeeding)
+      if (pending.has(name) && !witness.finished.has(name)) witness.fault(`not recorded: ${name}`);
+    succeeding.clear();
+  }
+
+  /** A race withdraws only the calls that its attempt has made. The others never run or take a signal, but their rows stay open. */
+  #findOpenLoser(name: string, what: string): void {
+    const { witness } = this;
+    if (witness.unreached.has(toCall(name)))
+      witness.counts['programs with reads, and a loser that stays open'] = 1;
+    else witness.fault(`not withdrawn: ${name} ${what}`);
+  }
+
+  /** Whether a wait has lost its own race. It may also have won that, inside of a branch that has lost another one. */
+  #hasLostItself(name: string): boolean {
+    const { losers, branches } = this.witness;
+    return losers.has(branches.get(name)?.at(-1) ?? '');
+  }
+
+  /** A job may only rest while all that its handler needs is a wait or a backoff that is not over. */
+  #checkRest(steps: readonly StepRow[]): void {
+    for (const name of this.#trace.pending) {
+      const rows = steps.filter((row) => row.name === name || row.name === `${name}/joined`);
+      // The limit of T.3: only the process knows of code outside of steps. After a crash, that code waits for the other branches.
+      if (this.#fate === 'crashed' && !rows.some(({ is_waiting }) => is_waiting)) {
+        if (rows.every(({ name: other, is_over }) => is_over && other === name)) continue;
+      }
+      if (this.#served.has(name.replace(/-early$/, '')))
+        this.witness.fault(`lost wake-up: ${name}`);
+      else if (!rows.some(({ is_waiting }) => is_waiting)) this.witness.fault(`stall: ${name}`);
     }
   }
 
+  /** Plays the person who finds the dead job. Returns whether it lives again. */
+  async #retry(error: NonNullable<JobState['error']>, steps: readonly StepRow[]): Promise<boolean> {
+    const { witness } = this;
+    const { source = '', message } = this.#trace.thrown ?? {};
+    const isThrown = error.message === message;
+    const deaths = witness.count('deaths');
+    if (!isThrown && error.code !== 'lease_expired')
+      witness.fault(`unplanned death: ${JSON.stringify(error)}`);
+    if (deaths > MAX_RETRIES) return false;
+    const request = { job_ids: [this.#id], reason: 'It is mended.', actor: 'person' };
+    const [row] = await this.#time.freeze(() => callSql(this.#sql, 'retry', request));
+    const outcome = String(row?.outcome);
+    witness.count(`Retry: ${outcome}`);
+    // If the handler threw before it had replayed all that is on record, its worker cannot know what earlier attempts have called.
+    const { called } = this.#trace;
+    const isReplayed = steps.every(
+      ({ name, state }) => called.has(toCall(name)) || state === 'withdrawn',
+    );
+    const mayRunAgain = isThrown && isReplayed && !witness.followed.has(source);
+    if (outcome !== 'retried') {
+      if (outcome !== 'error_handled' || mayRunAgain) witness.fault(`Retry refused: ${outcome}`);
+      return false;
+    }
+    const failed = steps.filter(({ state }) => state === 'failed');
+    witness.retry(failed.map(({ name }) => toCall(name)));
+    const after = await this.#time.freeze(() => this.#readState());
+    if (isThrown && after?.steps.some(({ name, state }) => name === source && state === 'failed'))
+      witness.fault(`Retry in vain: ${source} keeps its error`);
+    this.#trace = new Trace();
+    return true;
+  }
+
   async #checkEnd(): Promise<void> {
+    const { witness } = this;
     const { rows } = await this.#pool.query<{
-      result: string[];
+      result: string[] | null;
       text: string | null;
       effects: [string, string][];
     }>(
-      `select result, array(select array[name, result] from effects) as effects,
-         (select string_agg(value #>> '{}', '' order by position) from leasehold.output_chunks where job_id = $1 and kind = 'stream') as text
-       from leasehold.job_end($1)`,
+      `select (select result from leasehold.job_end($1)), array(select array[name, result] from effects) as effects,
+         (select string_agg(value #>> '{}', '' order by position) from leasehold.output_chunks where job_id = $1 and kind = 'stream') as text`,
       [this.#id],
     );
     const { result, text, effects } = rows[0] as (typeof rows)[number];
     const streamed = text?.trim().split(' ') ?? [];
-    for (const word of new Set([...streamed, ...this.words, ...result])) {
+    for (const word of new Set([...streamed, ...witness.words, ...(result ?? [])])) {
       const times = streamed.filter((other) => other === word).length;
       if (times === 1) continue;
-      if (hasReads(this.#program))
-        this.counts['programs with reads, and a piece lost or doubled'] = 1;
-      else this.faults.push(`stream: ${word} appears ${times} times`);
+      if (sumReadMs(this.#program) > 0)
+        witness.counts['programs with reads, and a piece lost or doubled'] = 1;
+      // A Retry deletes rows, by which a replay knows what it has written before.
+      else if (witness.isMended && times > 1)
+        witness.counts['programs with a Retry, and a piece doubled'] = 1;
+      else witness.fault(`stream: ${word} appears ${times} times`);
     }
-    for (const name of this.runs.keys()) {
+    for (const name of witness.runs.keys()) {
       if (!/transaction\d+$/.test(name)) continue;
       const results = effects.filter(([step]) => step === name).map(([, value]) => value);
-      if (results.length > 1 || (this.outcomes.get(name) ?? results[0]) !== results[0])
-        this.faults.push(`transaction: ${name} has committed [${results.join()}]`);
+      if (results.length > 1 || (witness.outcomes.get(name) ?? results[0]) !== results[0])
+        witness.fault(`transaction: ${name} has committed [${results.join()}]`);
     }
   }
 
   /** Runs one attempt. */
   async #runProcess(): Promise<void> {
-    const [time, draw] = [this.#time, this.#draw];
+    const [time, draw, witness] = [this.#time, this.#draw, this.witness];
+    const trace = (this.#trace = new Trace());
+    this.#fate = 'ended';
     const crashed = Promise.withResolvers<void>();
     let isAlive = true;
     const timer = time.createTimer(() => isAlive);
-    const mayCrash = (): void => {
-      if (!isAlive || this.#random() > 0.025 || this.counts['crashes'] === MAX_CRASHES) return;
-      this.#count('crashes');
+    const crash = (what: string): void => {
+      witness.count(what);
+      this.#fate = 'crashed';
       isAlive = false;
       crashed.resolve();
     };
+    const mayCrash = (): void => {
+      if (isAlive && this.#random() < 0.025 && witness.counts['crashes'] !== MAX_CRASHES)
+        crash('crashes');
+    };
     const scene: Scene = {
-      witness: this,
+      witness,
       draw,
       timer,
       pool: this.#createAppPool(timer, mayCrash),
-      pending: (this.#pending = new Set()),
       request: (kind, name) => void this.#serve(kind, name),
     };
     const background: Promise<unknown>[] = [];
@@ -211,7 +294,7 @@ export class Trial implements Witness {
     };
     const job = defineJob({
       type: 'program',
-      run: (_job, ctx) => runProgram(this.#program, scene, ctx),
+      run: (_job, ctx) => runProgram(this.#program, scene, trace, ctx),
     });
     const core = createCore(
       { jobs: [job, child], logger: NODE_PORTS.log },
@@ -225,24 +308,30 @@ export class Trial implements Witness {
         concurrency: 1,
         invocation: new Invocation(time, 1),
         maxSteps: draw(1, 3, Infinity, Infinity, Infinity),
-        deadline: time.now() + draw(10_000, Infinity, Infinity),
+        // Each attempt repeats the reads, so it needs time for them.
+        deadline: time.now() + 2 * sumReadMs(this.#program) + draw(10_000, Infinity, Infinity),
       },
     );
     if (this.#random() < 0.1)
       timer.after(draw(20, 100, 1000), () => {
-        this.#count('shutdowns');
+        this.witness.count('shutdowns');
+        this.#fate = 'shut down';
         void worker.stop(draw(100, 5000));
+        // A step that hangs keeps its process alive, until the host ends that.
+        timer.after(10_000, () => crash('kills after a shutdown'));
       });
     worker.wake('program');
-    // The handler may go on with a read after its attempt.
-    const ended = worker
-      .idle()
-      .then(() => timer.sleep(100))
-      .then(() => Promise.all(background));
+    // As on a function host, nothing runs after the invocation and the work that it has announced.
+    const ended = worker.idle().then(async () => {
+      while (background.length > 0) await Promise.all(background.splice(0));
+    });
     await Promise.race([ended, crashed.promise]);
-    this.#hasCrashed = !isAlive;
+    if (isAlive && trace.deferred !== 0) witness.fault(`defer: ${trace.deferred} have not run`);
     isAlive = false;
     await Promise.all([...this.#rollbacks].map((rollBack) => rollBack()));
+    if (this.#fate !== 'ended') return;
+    for (const step of trace.failing)
+      witness.failures.set(step, (witness.failures.get(step) ?? 0) + 1);
   }
 
   /** A statement that was sent arrives, even if its process has crashed since. */
@@ -256,9 +345,9 @@ export class Trial implements Witness {
           await time.timer.sleep(lagMs);
           const query = () => this.#sql.query<Row>(text, values);
           const rows = await time.freeze(() =>
-            routine === 'wait' ? this.#signalBeside(query) : query(),
+            /^(wait|save_steps?)$/.test(routine ?? '') ? this.#signalBeside(query) : query(),
           );
-          this.log(`${routine} ${toText(values)} -> ${toText(rows)}`);
+          this.witness.log(`${routine} ${toText(values)} -> ${toText(rows)}`);
           this.#wake();
           return rows;
         };
@@ -266,12 +355,22 @@ export class Trial implements Witness {
         await timer.sleep(0);
         if (this.#random() < 0.06) {
           // The driver repeats a statement that gets no response. The first one may even arrive after the second.
-          this.#count('lost responses');
+          this.witness.count('lost responses');
           void send(routine === 'claim' ? 0 : this.#draw(0, 0, 500));
           await timer.sleep(100);
         }
         const rows = await send(drawLagMs());
-        if (routine === 'pause') this.#count('hand-overs');
+        if (
+          routine === 'save_steps' &&
+          rows[0]?.['state'] === 'done' &&
+          this.#afterResult.size > 0
+        ) {
+          for (const name of this.#afterResult)
+            await time.freeze(() => this.#signal(name, this.#pool));
+          this.witness.count('signals before a response');
+          await timer.sleep(600);
+        }
+        if (routine === 'pause') this.witness.count('hand-overs');
         mayCrash();
         await timer.sleep(drawLagMs());
         return rows;
@@ -297,7 +396,7 @@ export class Trial implements Witness {
         const send = () => client.query(statement, values);
         const result = await (statement === 'commit' ? time.track(send()) : time.freeze(send));
         if (result.command !== 'COMMIT') return result;
-        this.#count('transactions');
+        this.witness.count('transactions');
         mayCrash();
         await timer.sleep(this.#draw(0, 30, 200));
         if (this.#random() < 0.1) throw new Error('The connection broke.');
@@ -314,13 +413,14 @@ export class Trial implements Witness {
     this.#requested.add(name);
     if (kind === 'signal' && this.#draw(true, false, false))
       return void this.#besideWait.push(name);
+    if (kind === 'signal' && this.#draw(true, false)) this.#afterResult.add(name);
     do {
       await this.#time.timer.sleep(this.#draw(10, 200, 1000, 5000, 40_000));
       await this.#time.freeze(() =>
         kind === 'signal' ? this.#signal(name, this.#pool) : this.#endChild(kind),
       );
       this.#wake();
-    } while (!this.#served.has(name) && this.#pending.has(name));
+    } while (!this.#served.has(name) && this.#trace.pending.has(name));
     if (!this.#served.has(name)) this.#requested.delete(name);
   }
 
@@ -328,7 +428,7 @@ export class Trial implements Witness {
   async #signalBeside<Rows>(query: () => Promise<Rows>): Promise<Rows> {
     const names = this.#besideWait.splice(0);
     if (names.length === 0) return await query();
-    this.#count('signals beside a wait');
+    this.witness.count('signals beside a statement');
     if (this.#draw(true, false))
       return (
         await Promise.all([query(), ...names.map((name) => this.#signal(name, this.#pool))])
@@ -345,13 +445,16 @@ export class Trial implements Witness {
   }
 
   async #signal(name: string, database: pg.Pool | pg.PoolClient): Promise<void> {
+    this.#afterResult.delete(name);
+    if (this.#sent.has(name)) return;
+    this.#sent.add(name);
     await database.query('select leasehold.signal($1, $2, p_autocommit => $3)', [
       this.#id,
       name,
       database === this.#pool,
     ]);
     this.#served.add(name);
-    this.log(`the world serves ${name}`);
+    this.witness.log(`the world serves ${name}`);
   }
 
   /** Ends the oldest question or child, if there is one. */
@@ -362,7 +465,7 @@ export class Trial implements Witness {
     if (job === undefined) return;
     const { step } = job.payload as { step: string };
     const lease = { job_id: job.job_id, fencing_token: job.fencing_token, owner: 'world' };
-    if (this.#served.has(step)) this.faults.push(`ran again: ${step}`);
+    if (this.#served.has(step)) this.witness.fault(`ran again: ${step}`);
     if (kind === 'child' && this.#draw(true, false, false))
       await callSql(sql, 'fail', {
         ...lease,
@@ -376,7 +479,7 @@ export class Trial implements Witness {
       });
     await callSql(sql, 'wake_parents', {});
     this.#served.add(step);
-    this.log(`the world serves ${step}`);
+    this.witness.log(`the world serves ${step}`);
   }
 }
 
