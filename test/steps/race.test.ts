@@ -138,6 +138,33 @@ describe('T.4 ctx.race', () => {
     expect(await resultOf(id)).toMatchObject(['booked', { payload: 7 }]);
   });
 
+  test('gives a wait no signal while the replay is on its way to the winner', async () => {
+    const id = await add(async (ctx) => {
+      const { winner } = await ctx.race('first', {
+        paid: () => ctx.waitFor('paid'),
+        booked: () => lookup.then(() => ctx.step('book', () => 1)),
+      });
+      await ctx.sleep('rest', '1 min');
+      return [winner, await ctx.waitFor('paid later', { signals: ['paid'], timeout: '0 s' })];
+    });
+    let lookup: Promise<unknown> = Promise.resolve();
+    await run();
+    // As after a crash between the step and the end of the race.
+    await pool.query(`delete from leasehold.steps where name <> 'book'`);
+    await jobs.sendSignal(id, 'paid', 7);
+    const { sql } = app.deps();
+    const query = sql.query.bind(sql);
+    const polled = Promise.withResolvers<void>();
+    lookup = polled.promise;
+    using _ = vi.spyOn(sql, 'query').mockImplementation(async (text, values) => {
+      const rows = await query(text, values);
+      if (text.includes('leasehold.wait(')) polled.resolve();
+      return rows;
+    });
+    await runToEnd();
+    expect(await resultOf(id)).toMatchObject(['booked', { payload: 7 }]);
+  });
+
   test('rolls back the transaction of a loser', async () => {
     await pool.query('create table if not exists bookings (n int)');
     const [begun, decided] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
