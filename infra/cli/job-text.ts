@@ -96,7 +96,11 @@ const DUE_AFTER: Readonly<Record<string, string>> = {
 function retryText({ id, retry }: Job): string | undefined {
   if (retry === null) return undefined;
   if (retry.refused) {
-    return `is refused, because the handler has gone on after the error of ${retry.failed_step}. Use: leasehold rerun ${id}`;
+    const why =
+      retry.failed_step === null
+        ? 'onDead may have undone its steps'
+        : `the handler has gone on after the error of ${retry.failed_step}`;
+    return `is refused, because ${why}. Use: leasehold rerun ${id}`;
   }
   const parts = [
     retry.runs_again.length > 0 && `runs again: ${retry.runs_again.join(', ')}`,

@@ -28,7 +28,7 @@ export interface EndedJob<Payload> extends HandlerJob<Payload> {
    * Loads the results of the steps that the job has finished, by name, so that you can undo them. A step that has not finished
    * has no key, so use `in` for one that returns nothing. Waits, children and the past rounds of a loop are left out.
    *
-   * Once it has given you a result of a dead job, the error of its step counts as caught, and a plain Retry is refused.
+   * Once it has given you a result of a dead job, a plain Retry is refused.
    *
    * @throws {PermanentError} `job_retried` if a person has retried the dead job, which then goes on with these steps;
    *   `result_not_stored` when you read a result that could not be stored

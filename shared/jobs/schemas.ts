@@ -197,7 +197,7 @@ const retryPreview = named(
   z.object({
     refused: z.boolean().meta({
       description:
-        'is true if the handler has built on the error of `failed_step`, so that a plain retry has the outcome `error_handled`',
+        'is true if the handler has built on the error of `failed_step`, or `onDead` has read the results of steps, so that a plain retry has the outcome `error_handled`',
     }),
     failed_step: z
       .string()

@@ -10,6 +10,8 @@ export interface Task {
   readonly work?: (running: Running) => Promise<Backoff | void>;
   /** The work only stores how a round or a race has ended. So it begins even in a pause, and is no decision of the handler. */
   readonly isBookkeeping?: true;
+  /** It is the second half of a call that the handler has made earlier, so it follows from no error that has come since. */
+  readonly isContinuation?: boolean;
   /** Converts the outcome to the value for the handler, or throws. */
   readonly read: (outcome: Outcome) => unknown;
   /** Only for a provisional step: replaces its stored result by this error. */

@@ -33,6 +33,8 @@ export interface Situation {
   readonly phase: Phase;
   /** How many calls are in each state. */
   readonly calls: Readonly<Record<CallState, number>>;
+  /** Whether the handler has made a call after an error, and the database does not know that yet. */
+  readonly hasErrorsToKeep: boolean;
   /** What stands before the first outcome that the handler has asked for. */
   readonly outcome:
     | 'none'
@@ -57,6 +59,8 @@ export interface Situation {
 }
 
 export type Action =
+  /** Records that the handler builds on errors. */
+  | 'keep_errors'
   /** Settles one call with its outcome. */
   | 'deliver'
   /** Reads the outcomes that are missing. */
@@ -83,8 +87,11 @@ const FOR_OUTCOME = {
 } as const;
 
 /** Outcomes come before new work, so that a replay begins no step that has lost a race. The end of the attempt comes last. */
-export function nextAction({ phase, calls, outcome, handler, poll }: Situation): Action {
+export function nextAction(situation: Situation): Action {
+  const { phase, calls, hasErrorsToKeep, outcome, handler, poll } = situation;
   const { recorded, waiting, ready, running, blocked, deferred } = calls;
+  // Before an undo begins, so that no crash can leave it beside an error that a retry would forget.
+  if (hasErrorsToKeep) return 'keep_errors';
   if (phase === 'draining') return running > 0 ? 'await_change' : 'end';
   if (phase === 'active' && outcome !== 'none') return FOR_OUTCOME[outcome];
   // Without an open call, the handler is sure to be running, and ends the attempt itself.

@@ -34,8 +34,12 @@ export class Replay {
     write: (output: Output) => void,
   ) {
     // A backoff is on record like any other wait, also when it is over.
-    for (const { name, state, backs_off } of steps)
-      if (['done', 'failed', 'open'].includes(state) || typeof backs_off === 'boolean')
+    for (const { name, kind, state, position, backs_off } of steps)
+      if (
+        position !== null ||
+        (state === 'open' && kind !== 'race') ||
+        typeof backs_off === 'boolean'
+      )
         this.#ahead.add(name);
     this.#beside = beside.map((chunk) => ({ ...chunk, text: toText(chunk.value) }));
     this.#write = write;

@@ -3,7 +3,7 @@
  * call since it got it, because otherwise the next attempt could take another branch beside work that is done. Two things forget
  * outcomes: a person's retry, for errors, and an error of the handler, for provisional results.
  */
-import type { Call } from './calls.ts';
+import type { Call, Task } from './calls.ts';
 import type { StepJournal } from './journal.ts';
 
 /** A handler may wrap an error several times. */
@@ -16,9 +16,11 @@ export class Trail {
   provisional: Call[] = [];
   /** Whether the handler has called no step or wait since its last outcome or side effect. */
   isSilent = false;
+  /** The steps whose errors the handler has built on, as long as the database does not know that. */
+  readonly errorsToKeep: string[] = [];
   readonly #journal: StepJournal;
-  /** What `position` was at the handler's last call. */
-  #builtOn = 0;
+  /** The steps whose errors the handler has got since its last call. */
+  #newErrors: string[] = [];
   /** The stored errors that the handler has got, with the names of their steps. */
   #errors: WeakMap<object, string> | undefined;
 
@@ -26,22 +28,21 @@ export class Trail {
     this.#journal = journal;
   }
 
-  /** For the column `job_state.built_on`. If the replay is incomplete, an earlier attempt may have built on all that is stored. */
-  get builtOn(): number {
-    const { hasOpenedAll, loadedUpTo } = this.#journal;
-    return Math.max(this.#builtOn, hasOpenedAll ? 0 : loadedUpTo);
-  }
-
-  noteCall(): void {
-    this.#builtOn = this.position;
+  noteCall({ isContinuation }: Task): void {
+    if (!isContinuation) this.noteEffect();
     this.provisional = [];
     this.isSilent = false;
   }
 
   /** The handler has done something that no step records, such as `ctx.enqueue`. */
   noteEffect(): void {
-    this.#builtOn = this.position;
+    if (this.#newErrors.length > 0) this.errorsToKeep.push(...this.#newErrors.splice(0));
     this.isSilent = true;
+  }
+
+  /** The end of a round deletes its errors. */
+  forget(prefix: string): void {
+    this.#newErrors = this.#newErrors.filter((name) => !name.startsWith(prefix));
   }
 
   noteResult(call: Call, position: number): void {
@@ -53,6 +54,7 @@ export class Trail {
 
   noteError({ name }: Call, position: number, error: object): void {
     this.#noteOutcome(position);
+    if (this.#journal.loaded.get(name)?.is_built_on !== true) this.#newErrors.push(name);
     (this.#errors ??= new WeakMap()).set(error, name);
   }
 

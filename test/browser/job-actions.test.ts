@@ -68,7 +68,7 @@ withBrowser('actions on one job', () => {
     };
     const [id] = await addJobs(agent, 'copies', 1, { ...options, payload: { cents: 1 } });
     await openLive(page, `/jobs/${id}`);
-    await page.getByRole('link', { name: 'Run as new job' }).click();
+    await page.getByRole('link', { name: 'Copy and edit' }).click();
     const payload = page.getByRole('textbox', { name: 'Payload' });
     await payload.fill((await payload.inputValue()).replace('1', '2'));
     await press(page, 'Add job');

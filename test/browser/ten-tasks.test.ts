@@ -192,7 +192,7 @@ const TASKS: readonly (readonly [
     5,
     async (maria) => {
       await find(maria, 'cus_4711');
-      await maria.use(link('Run as new job'));
+      await maria.use(link('Copy and edit'));
       expect(await addJob(maria)).toMatchObject({
         type: 'payment.charge',
         tags: ['shop-oslo'],

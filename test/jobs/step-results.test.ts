@@ -2,7 +2,7 @@
 import { afterAll, expect, expectTypeOf, test } from 'vitest';
 
 import { defineJob, PermanentError } from '../../functions/package/index.ts';
-import type { EndedJob, JobContext } from '../../functions/package/index.ts';
+import type { Duration, EndedJob, JobContext } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { runOnCancelOnce, runOnDeadOnce } from '../../functions/package/testing.ts';
 import { callRow, callSql } from '../../shared/database/call-sql.ts';
@@ -62,7 +62,7 @@ test('onCancel gets them too, and retention keeps them until it has finished', a
   const id = await start();
   await jobs.cancel(id);
   await jobs.runDue();
-  const retain = async (after: string): Promise<void> => {
+  const retain = async (after: Duration): Promise<void> => {
     await advanceAllClocks(db.pool, after);
     await callRow(db.sql, 'retain', { limit: 1000, key_hours: 1 });
   };
@@ -94,7 +94,7 @@ test('a header that names another job gives no access to its steps', async () =>
     max_attempts: 1,
     created_at: CHARGE.at.toISOString(),
   };
-  await addJob(db.sql, { queue: 'forged', type: 'forged.onDead', headers: { dead_job } });
+  await addJob(db.sql, { queue: 'forged', type: 'forged.onDead', headers: { dead_job } as never });
   await jobs.runDue();
   expect(seen).toEqual(['invalid_payload']);
 });
@@ -131,17 +131,23 @@ test('onDead cannot undo the steps of a job that a person has retried meanwhile'
   expect(seen).toEqual(['job_retried']);
 });
 
-test('a plain retry is refused once onDead has read what it can undo', async () => {
-  const { jobs, start } = createApp('undone', chargeAndDie);
-  const job_ids = [await start()];
-  const [retried] = await callSql(db.sql, 'retry', {
-    job_ids,
-    reason: 'In stock.',
-    actor: 'maria',
-  });
-  expect(retried?.outcome).toBe('error_handled');
-  await jobs.discard(job_ids);
-});
+test.each([
+  ['of a step', chargeAndDie],
+  ['of its own code', (ctx: JobContext) => ctx.step('charge', () => CHARGE).then(noStock)],
+])(
+  'T.2 a plain retry is refused once onDead has read what it can undo, after an error %s',
+  async (why, run) => {
+    const { jobs, start } = createApp(`undone-${why.length}`, run);
+    const job_ids = [await start()];
+    const [retried] = await callSql(db.sql, 'retry', {
+      job_ids,
+      reason: 'In stock.',
+      actor: 'maria',
+    });
+    expect(retried?.outcome).toBe('error_handled');
+    await jobs.discard(job_ids);
+  },
+);
 
 test('an onDead job that runs again as a new job reads the same steps', async () => {
   let refund: (results: object) => unknown = noStock;

@@ -5,8 +5,7 @@
  * - Every attempt sees the same outcomes, so no branch changes. A Retry forgets only errors that no call has followed.
  * - No finished step runs again, a transaction commits once, and a step that ends beside an error is recorded.
  * - A step that keeps failing or hanging runs as often as its attempts say, and the handler gets its last error.
- * - The losers of `ctx.race` are withdrawn, and take no signal. A row stays open if its branch was in a read, on its way back to
- *   that call, when the race ended. The proof counts these.
+ * - The losers of `ctx.race` are withdrawn, and take no signal.
  * - No job stalls: it rests only for waits and backoffs that are not over. The exception is a crash in code outside of steps (T.3).
  * - The job succeeds, or dies of what its handler has thrown, or of crashes.
  * - What the handler streams outside of steps appears once. That does not hold if parallel branches also read outside of steps

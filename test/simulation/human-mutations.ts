@@ -56,9 +56,9 @@ export const HUMAN_MUTATIONS: readonly Mutation[] = [
     shownBy: 1,
     faults: [
       {
-        routine: 'fail',
-        from: 'r.attempt >= v_escalates_after',
-        to: 'r.attempt > v_escalates_after',
+        routine: 'why_no_retry',
+        from: 'p_failures >= v_escalates_after',
+        to: 'p_failures > v_escalates_after',
       },
     ],
   },

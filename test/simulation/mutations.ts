@@ -133,7 +133,11 @@ export const MUTATIONS: readonly Mutation[] = [
     rule: 'attempt_budget',
     shownBy: 4,
     faults: [
-      { routine: 'fail', from: 'r.attempt >= r.max_attempts', to: 'r.attempt > r.max_attempts' },
+      {
+        routine: 'why_no_retry',
+        from: 'p_failures >= r.max_attempts',
+        to: 'p_failures > r.max_attempts',
+      },
     ],
   },
   {

@@ -46,6 +46,7 @@ const WORKER = [
   'save_steps',
   'next_round',
   'end_race',
+  'keep_errors',
   'wait',
   'pause',
   'snooze',

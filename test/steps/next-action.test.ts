@@ -13,7 +13,13 @@ const NO_CALLS = {
   deferred: 0,
   withdrawn: 0,
 };
-const QUIET = { phase: 'active', outcome: 'none', handler: 'idle', poll: 'later' } as const;
+const QUIET = {
+  phase: 'active',
+  hasErrorsToKeep: false,
+  outcome: 'none',
+  handler: 'idle',
+  poll: 'later',
+} as const;
 
 test.each<[string, CallState[], Partial<Situation>, Action]>([
   ['a handler without calls ends the attempt itself', [], {}, 'await_change'],
@@ -28,6 +34,8 @@ test.each<[string, CallState[], Partial<Situation>, Action]>([
   ],
   ['a response may be overtaken', ['running'], { outcome: 'after_write' }, 'await_change'],
   ['a response may be lost', ['recorded'], { outcome: 'after_unknown' }, 'catch_up'],
+  ['an undo waits until its reason is kept', ['ready'], { hasErrorsToKeep: true }, 'keep_errors'],
+  ['and so does a death', [], { phase: 'draining', hasErrorsToKeep: true }, 'keep_errors'],
   ['a step begins', ['ready'], {}, 'begin'],
   ['a step begins beside one that has failed', ['ready', 'blocked'], {}, 'begin'],
   ['waits open before a step begins', ['ready', 'waiting'], { poll: 'due' }, 'poll'],

@@ -94,8 +94,8 @@ describe('T.2 a retry stays on the branch that the handler has taken', () => {
     });
     expect(await caughtSteps(id)).toEqual(['card']);
     expect(await jobs.retry(id)).toBe('retried');
-    const facts = await pool.query('select built_on, failed_step from leasehold.job_state');
-    expect(facts.rows).toEqual([{ built_on: null, failed_step: null }]);
+    const facts = await pool.query('select failed_step from leasehold.job_state');
+    expect(facts.rows).toEqual([{ failed_step: null }]);
     expect(await run()).toEqual(['receipt']);
     expect(await stored(id)).toMatchObject({ state: 'succeeded', retry: null });
     expect(await caughtSteps(id)).toEqual(['card']);
@@ -111,7 +111,7 @@ describe('T.2 a retry stays on the branch that the handler has taken', () => {
     expect(await run()).toEqual(['receipt']);
   });
 
-  test('nor after a crash, where no worker has said what the handler built on', async () => {
+  test('nor after a crash', async () => {
     const waiting: Script = async (ctx) => {
       await pay(ctx, null);
       await ctx.sleep('cool off', '1 s');

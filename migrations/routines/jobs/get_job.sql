@@ -96,8 +96,7 @@ as $$
             when s.lane = leasehold.lane('leased') and s.run_at > clock_timestamp() and s.fencing_token = t.fencing_token then 'running'
             else 'uncertain'
           end,
-          'caught', t.state = 'failed'
-            and coalesce(t.position <= s.built_on, f.state = 'succeeded' or t.last_start_after >= t.ended_at, false),
+          'caught', t.state = 'failed' and (t.is_built_on or f.state = 'succeeded') is true,
           'fencing_token', t.fencing_token::text,
           'started_at', leasehold.iso(t.started_at),
           'ended_at', leasehold.iso(t.ended_at),
@@ -122,7 +121,6 @@ as $$
           from (
             -- octet_length does not read the text. So of 32 MiB, only the results that may fit are read and escaped.
             select x.*, row_number() over by_need as rank,
-              max(x.started_at) over (order by x.id desc rows between unbounded preceding and 1 preceding) as last_start_after,
               n.bytes < 1048576 and sum(n.bytes) filter (where n.bytes < 1048576) over by_need <= 1048576 as may_fit
             from leasehold.steps x, coalesce(octet_length(x.result), 0) n (bytes)
             where x.job_id = p_job_id

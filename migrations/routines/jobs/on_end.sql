@@ -60,8 +60,7 @@ $$;
 --   not_found  the job was not added by the end of another one, or that one is in another database by now
 --   retried    a person has retried the dead job. It goes on with these steps, so they must not be undone
 --
--- A handler that has got results may undo their steps. So the errors of a dead job count as caught from then on, as if its own
--- code had built on them (job_state.built_on), and a plain retry is refused.
+-- A handler that has got results may undo their steps. So from then on, a plain retry of a dead job is refused.
 -- Example: select * from leasehold.load_ended_steps('…', 'worker-7', 1);
 create or replace function leasehold.load_ended_steps(p_job_id uuid, p_owner text, p_fencing_token bigint, p_after bigint default 0)
 returns table (outcome text, id bigint, name text, result text, result_types text, result_problem text, has_more boolean)
@@ -81,7 +80,7 @@ begin
   if not found then
     outcome := 'lease_lost';
   else
-    -- A retry locks this row too. So either it has committed by now, or it will see built_on.
+    -- A retry locks this row too. So either it has committed by now, or it will see may_be_undone.
     perform from leasehold.job_state s where s.job_id = v_ended and s.lane = leasehold.lane('dead') for no key update;
     if not exists (select from leasehold.jobs j where j.id = v_ended) then
       outcome := 'not_found';
@@ -106,9 +105,7 @@ begin
   where t.bytes <= 4194304 or t.place = 1
   order by t.id;
   if found then
-    update leasehold.job_state s
-    set built_on = (select max(t.position) from leasehold.steps t where t.job_id = v_ended)
-    where s.job_id = v_ended and s.lane = leasehold.lane('dead');
+    update leasehold.job_state s set may_be_undone = true where s.job_id = v_ended and s.lane = leasehold.lane('dead');
   end if;
 end
 $$;

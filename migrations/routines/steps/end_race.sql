@@ -3,7 +3,7 @@
 --
 --   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
 --   p_winner  the name of the branch. It is the result of the step
---   p_losers  the open calls of the other branches: an array of up to 1,000 {"name", "kind"}
+--   p_losers  the open calls of the other branches: an array of up to 1,000 {"name", "kind"}. A loop stands for the steps of its round
 --
 -- The outcome is saved, or a rejection by leasehold.enter_step. A call that comes again changes nothing. Raises LH001.
 -- Example: select * from leasehold.end_race('…', 'worker-7', 3, 'quote', 'late', '[{"name": "ask", "kind": "step"}]');
@@ -24,6 +24,7 @@ set jit = off
 as $$
 declare
   v_now constant timestamptz := clock_timestamp();
+  v_names text[];
   v_withdrawn text[];
   a leasehold.step_result;
   e record;
@@ -35,7 +36,7 @@ begin
   elsif jsonb_typeof(p_losers) is distinct from 'array' or jsonb_array_length(p_losers) > leasehold.step_limit('steps_per_job') or exists (
     select from jsonb_to_recordset(p_losers) l (name text, kind text)
     where (char_length(l.name) between 1 and leasehold.step_limit('name_length') and l.name <> p_name
-      and l.kind in ('step', 'race', 'spawn', 'sleep', 'signal', 'join', 'question')) is not true
+      and l.kind in ('step', 'loop', 'race', 'spawn', 'sleep', 'signal', 'join', 'question')) is not true
   ) then
     raise exception using errcode = 'LH001', message = 'losers: give an array of up to 1000 steps, each with its name and kind';
   end if;
@@ -46,22 +47,30 @@ begin
     return leasehold.to_step_result(e.rejection, r, t);
   end if;
   -- A running step has no row yet. It gets one, so that a result that is on its way finds it.
-  with withdrawn as (
+  with losers as (
+    select l.name, l.kind from jsonb_to_recordset(p_losers) l (name text, kind text) where l.kind <> 'loop'
+    union all
+    select x.name collate "default", x.kind
+    from jsonb_to_recordset(p_losers) l (name text, kind text)
+    join leasehold.steps x on x.job_id = p_job_id and starts_with(x.name, l.name || '/') and x.kind <> 'loop'
+    where l.kind = 'loop'
+  ),
+  withdrawn as (
     insert into leasehold.steps as x (job_id, name, kind, state, fencing_token, started_at, ended_at, options)
     select distinct on (l.name) p_job_id, l.name, l.kind, 'withdrawn', p_fencing_token, v_now, v_now, jsonb_build_object('race', p_name)
-    from jsonb_to_recordset(p_losers) l (name text, kind text)
+    from losers l
     on conflict (job_id, name) do update
     set (state, ended_at, until, needs_check, options) = (excluded.state, v_now, null, x.state = 'begun', coalesce(x.options, '{}') || excluded.options)
-    where x.position is null
+    where x.position is null and x.state <> 'withdrawn'
     returning x.name
   )
-  select array_agg(w.name) into v_withdrawn from withdrawn w;
+  select array(select l.name from losers l), array(select w.name from withdrawn w) into v_names, v_withdrawn;
   perform leasehold.drop_streams(p_job_id, v_withdrawn);
   t.state := 'done';
   t.result := to_json(p_winner);
   a := leasehold.write_step(r, t);
   if r.is_linked then
-    if leasehold.list_lost_calls(p_job_id, null, array(select l.name from jsonb_to_recordset(p_losers) l (name text))) then
+    if leasehold.list_lost_calls(p_job_id, null, v_names) then
       perform leasehold.cancel_page(p_job_id);
     end if;
     perform leasehold.drop_children(p_job_id);

@@ -52,7 +52,7 @@ export const FAULTS: readonly Fault[] = [
   {
     name: 'Retry forgets errors that the handler has built on',
     routine: 'steps_to_run_again',
-    from: 't.position > d.built_on',
+    from: 'not t.is_built_on',
     to: 'true',
     shows: 'ran again',
     seed: 5,
@@ -60,8 +60,8 @@ export const FAULTS: readonly Fault[] = [
   {
     name: 'Retry keeps errors that nothing has followed',
     file: 'shared/steps/trail.ts',
-    from: 'Math.max(this.#builtOn,',
-    to: 'Math.max(this.position,',
+    from: 'this.#newErrors.push(name)',
+    to: 'this.errorsToKeep.push(name)',
     shows: 'Retry refused',
     seed: 4,
   },
@@ -77,7 +77,7 @@ export const FAULTS: readonly Fault[] = [
     name: 'the losers of a race go on',
     file: 'shared/steps/scheduler.ts',
     from: 'for (const branch of losers) branch.hasLost = true;',
-    to: 'return [];',
+    to: 'losers = [];',
     shows: 'not withdrawn',
     seed: 8,
   },

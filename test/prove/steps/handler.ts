@@ -34,7 +34,6 @@ export interface Scene {
 export class Trace {
   /** The calls and reads that it has begun, and still needs. */
   readonly pending = new Set<string>();
-  readonly called = new Set<string>();
   /** The outcomes that it has seen, in their order. */
   readonly seen: string[] = [];
   /** The steps whose function it has begun: those that fail, and those that succeed well before the time limit. */
@@ -44,8 +43,6 @@ export class Trace {
   readonly signals = new Map<string, AbortSignal>();
   /** For each error, the leaf that threw it. */
   readonly sources = new Map<unknown, string>();
-  /** How many reads are on their way. */
-  reading = 0;
   /** How many of its `ctx.defer` have yet to run. */
   deferred = 0;
   /** Set if it has thrown. */
@@ -127,9 +124,7 @@ async function read(name: string, mostMs: number, scope: Scope): Promise<void> {
   const ms = scope.draw(1, mostMs, mostMs);
   witness.log(`reads ${ms} ms for ${name}`);
   need(name, scope);
-  trace.reading += 1;
   await scope.timer.sleep(ms);
-  trace.reading -= 1;
   trace.pending.delete(name);
 }
 
@@ -143,7 +138,6 @@ function call(name: string, scope: Scope): () => void {
   const { witness, trace } = scope;
   const before = [...trace.seen];
   witness.log(`calls ${name}`);
-  trace.called.add(name);
   witness.branches.set(name, scope.branches);
   for (const outcome of before) witness.followed.add(outcome);
   return () => before.forEach((outcome) => witness.builtOn.add(outcome));
@@ -340,8 +334,6 @@ async function runRace(
     } catch (error) {
       errors.set(error, key);
       throw error;
-    } finally {
-      if (trace.reading > 0) noteUnreached(name, scope);
     }
   };
   const keys = Object.keys(branches);
@@ -365,10 +357,4 @@ async function runRace(
       if (witness.hasLost(step) && !signal.aborted)
         witness.fault(`not withdrawn: the signal of ${step} has not fired`);
   }
-}
-
-function noteUnreached(race: string, { witness, trace }: Scope): void {
-  for (const [name, branches] of witness.branches)
-    if (!trace.called.has(name) && branches.some((branch) => branch.startsWith(`${race}:`)))
-      witness.unreached.add(name);
 }

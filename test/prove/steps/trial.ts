@@ -112,7 +112,7 @@ export class Trial {
       if (state === undefined) return;
       this.#checkSteps(state.steps);
       for (const name of state.children)
-        if (witness.hasLost(name)) this.#findOpenLoser(name, 'is not cancelled');
+        if (witness.hasLost(name)) witness.fault(`not withdrawn: ${name} is not cancelled`);
       if (state.error !== null) {
         if (!(await this.#retry(state.error, state.steps))) return;
       } else if (state.due_ms > 0) {
@@ -155,7 +155,7 @@ export class Trial {
     for (const { name, state, is_over } of steps) {
       if (is_over) witness.finished.add(name);
       if (!witness.hasLost(name)) continue;
-      if (!is_over && state !== 'withdrawn') this.#findOpenLoser(name, `is ${state}`);
+      if (!is_over && state !== 'withdrawn') witness.fault(`not withdrawn: ${name} is ${state}`);
       if (state === 'done' && name.endsWith('-early') && this.#hasLostItself(name))
         witness.fault(`lost signal: ${name} has taken it`);
     }
@@ -163,14 +163,6 @@ export class Trial {
     for (const name of succeeding)
       if (pending.has(name) && !witness.finished.has(name)) witness.fault(`not recorded: ${name}`);
     succeeding.clear();
-  }
-
-  /** A race withdraws only the calls that its attempt has made. The others never run or take a signal, but their rows stay open. */
-  #findOpenLoser(name: string, what: string): void {
-    const { witness } = this;
-    if (witness.unreached.has(toCall(name)))
-      witness.counts['programs with reads, and a loser that stays open'] = 1;
-    else witness.fault(`not withdrawn: ${name} ${what}`);
   }
 
   /** Whether a wait has lost its own race. It may also have won that, inside of a branch that has lost another one. */
@@ -206,12 +198,7 @@ export class Trial {
     const [row] = await this.#time.freeze(() => callSql(this.#sql, 'retry', request));
     const outcome = String(row?.outcome);
     witness.count(`Retry: ${outcome}`);
-    // If the handler threw before it had replayed all that is on record, its worker cannot know what earlier attempts have called.
-    const { called } = this.#trace;
-    const isReplayed = steps.every(
-      ({ name, state }) => called.has(toCall(name)) || state === 'withdrawn',
-    );
-    const mayRunAgain = isThrown && isReplayed && !witness.followed.has(source);
+    const mayRunAgain = isThrown && !witness.followed.has(source);
     if (outcome !== 'retried') {
       if (outcome !== 'error_handled' || mayRunAgain) witness.fault(`Retry refused: ${outcome}`);
       return false;

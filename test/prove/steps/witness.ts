@@ -23,8 +23,6 @@ export class Witness {
   /** The branches of `ctx.race` in which each call stands, and the branches that have lost. */
   readonly branches = new Map<string, readonly string[]>();
   readonly losers = new Set<string>();
-  /** The calls of earlier attempts that a branch had not reached again, because of a read, when its race was decided. */
-  readonly unreached = new Set<string>();
   /** The words that the job's stream must have in the end. */
   readonly words = new Set<string>();
   /** Whether a person has retried the job. From then on, its steps work. */

@@ -63,8 +63,9 @@ export async function dieAfterUndo(app: AppHarness, queue: string): Promise<stri
     state: 'failed',
     result: JSON.stringify(error),
   });
+  await callSql(sql, 'keep_errors', { ...lease, names: ['ship'] });
   await callSql(sql, 'save_step', { ...lease, name: 'refund', state: 'done' });
-  await callSql(sql, 'fail', { ...lease, error, class: 'permanent', step: 'ship', built_on: 1 });
+  await callSql(sql, 'fail', { ...lease, error, class: 'permanent', step: 'ship' });
   return id;
 }
 

@@ -184,14 +184,18 @@ describe('a step with a check, as leasehold.get_job shows it', () => {
 
 describe('the steps of a job that a person retries', () => {
   test.each([
-    [null, 1, ['a done', 'b done', 'charge begun', 'parts done']],
-    [null, 2, ['a done', 'caught failed', 'b done', 'charge begun', 'parts done']],
-    [null, null, ['a done', 'caught failed', 'b done', 'charge failed', 'parts done']],
-    ['b', 1, ['a done', 'charge begun']],
-    ['b', null, ['a done', 'caught failed', 'charge begun']],
+    [null, [], ['a done', 'b done', 'charge begun', 'parts done']],
+    [null, ['caught'], ['a done', 'caught failed', 'b done', 'charge begun', 'parts done']],
+    [
+      null,
+      ['caught', 'charge'],
+      ['a done', 'caught failed', 'b done', 'charge failed', 'parts done'],
+    ],
+    ['b', [], ['a done', 'charge begun']],
+    ['b', ['caught', 'charge'], ['a done', 'caught failed', 'charge begun']],
   ])(
-    'T.2 a retry from the step %s forgets errors after the position %s, but never a step that may have happened',
-    async (from, built_on, left) => {
+    'T.2 a retry from the step %s keeps the errors of %j, and each step that may have happened',
+    async (from, names, left) => {
       const job = await lab.start();
       await lab.save(job, 'a');
       await lab.save(job, 'caught', 'failed');
@@ -199,7 +203,8 @@ describe('the steps of a job that a person retries', () => {
       await lab.save(job, 'charge', 'begun');
       await lab.save(job, 'charge', 'failed');
       await lab.spawn(job, [{}]);
-      await callRow(db.sql, 'fail', { ...job, error: {}, class: 'permanent', built_on });
+      await callRow(db.sql, 'keep_errors', { ...job, names });
+      await callRow(db.sql, 'fail', { ...job, error: {}, class: 'permanent' });
       await expect(lab.retry(job, 'typo')).rejects.toThrow(/from_step: the job has no step/);
       await lab.retry(job, from);
       expect(await lab.steps(job)).toEqual(left);

@@ -414,7 +414,7 @@ function JobActions({ job }: { readonly job: Job }) {
       )}
       {board.may('enqueue') && !isReservedType(job.type) && (
         <Link class="button" to={pathTo('new-job', { from: job.id })}>
-          Run as new job
+          Copy and edit
         </Link>
       )}
       {mayEdit && <Button onClick={() => ask(rescheduleAction(board, [job]))}>Reschedule</Button>}

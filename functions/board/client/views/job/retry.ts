@@ -47,7 +47,12 @@ export function withSteps(
   const anyway = { label: 'Retry anyway', run: createAction(true).run };
   const rerun = { label: 'Run again as a new job', run: runAsNewJob(board, job) };
   const mayRerun = board.may('operate');
-  const warning = `“Retry anyway” runs ${failed} again, and keeps all finished steps. If the job has undone some of them, it goes on as if it had not: a refunded order would ship.`;
+  // Only an onDead handler that has read the steps leads to a refusal without a step to blame.
+  const isUndone = refused && failed_step === null;
+  const why = isUndone
+    ? 'its onDead handler has read the results of its steps, and may have undone them.'
+    : `your code has gone on after the error of ${failed}, for example with an undo. That error stays, and would end the job again.`;
+  const warning = `“Retry anyway” ${isUndone ? '' : `runs ${failed} again, and `}keeps all finished steps. If the job has undone some of them, it goes on as if it had not: a refunded order would ship.`;
   const aboutRerun = mayRerun
     ? ' A new job replaces this one. It runs all steps again, with new idempotency keys.'
     : '';
@@ -59,7 +64,7 @@ export function withSteps(
   return {
     ...plain,
     title: `Run ${nameOfJob(job)} again?`,
-    effect: `A plain retry is refused: your code has gone on after the error of ${failed}, for example with an undo. That error stays, and would end the job again.${aboutRerun}`,
+    effect: `A plain retry is refused: ${why}${aboutRerun}`,
     warning,
     confirm: first.label,
     danger: !mayRerun,

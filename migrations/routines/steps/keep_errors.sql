@@ -1,0 +1,23 @@
+-- leasehold.keep_errors: records that the handler builds on the stored errors of these steps, so that a person's retry keeps them.
+-- A worker calls it when the handler makes its first call after an error, before the work of that call begins. So it holds after a
+-- crash too, and in whatever order a later attempt makes its calls.
+--
+--   p_job_id, p_owner, p_fencing_token  the lease, not expired
+--   p_names  a JSON array with the names of steps. Those that have not failed are ignored
+--
+-- Returns false if the lease is lost. Safe to repeat. Example: select leasehold.keep_errors('…', 'worker-7', 3, '["charge card"]');
+create or replace function leasehold.keep_errors(p_job_id uuid, p_owner text, p_fencing_token bigint, p_names jsonb) returns boolean
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  r constant leasehold.job_state := leasehold.lock_for_steps(p_job_id, p_owner, p_fencing_token);
+begin
+  update leasehold.steps t set is_built_on = true where t.job_id = r.job_id and t.state = 'failed' and not t.is_built_on and p_names ? t.name;
+  return r.job_id is not null;
+end
+$$;
+comment on function leasehold.keep_errors is 'roles: worker; front: job';
