@@ -163,7 +163,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
         'ada/mail done 1',
         'ada/remind done 1',
         'bob/mail cut 1',
-        'bob/mail done 1',
+        'bob/mail done 2',
         'bob/remind done 1',
         'poll cut 1',
       ]);

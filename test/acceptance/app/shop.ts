@@ -207,8 +207,11 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
     defineJob({
       ...common,
       type: 'contract.close',
-      run: async ({ payload, attempt }, ctx) => {
-        const visit = (name: string, { signal }: Pick<JobContext, 'signal'>) =>
+      run: async ({ payload }, ctx) => {
+        const visit = (
+          name: string,
+          { signal, attempt }: { signal: AbortSignal; attempt: number },
+        ) =>
           work({ name }, attempt, {
             env: ctx.env,
             idempotencyKey: ctx.idempotencyKey,
