@@ -1,7 +1,7 @@
 import { callRow, callSql, callValue } from '../database/call-sql.ts';
 import { errorFields } from '../lib/errors.ts';
 import { MAX_RETENTION_CALLS, MAX_RETENTION_ROWS } from '../lib/limits.ts';
-import { MAX_ROLL_UP_CALLS_PER_PASS, rollUpStats } from '../stats/stats.ts';
+import { MAX_ROLL_UP_CALLS_PER_PASS, rollUpStats } from '../stats/roll-up.ts';
 import type { DispatchDeps } from './platform.ts';
 
 /** Log lines per tick about jobs that were quarantined. */

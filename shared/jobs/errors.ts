@@ -54,12 +54,9 @@ export function isErrorCode(code: unknown): code is string {
 }
 
 function invalidCode(code: unknown, message: string): LeaseholdError {
-  const given = typeof code === 'string' ? JSON.stringify(code.slice(0, 120)) : `a ${typeof code}`;
-  return new LeaseholdError(
-    'invalid_request',
-    `The code of an error must be a string of 1 to ${MAX_ERROR_CODE_CHARS} letters, digits and "_-.:/", such as "card_declined", but it is ${given}. The message comes second.`,
-    { cause: new Error(message) },
-  );
+  const given = typeof code === 'string' ? `"${code.slice(0, 100)}"` : `A ${typeof code}`;
+  const rule = `${given} is no error code. Use up to 100 letters, digits and _-.:/`;
+  return new LeaseholdError('invalid_request', rule, { cause: message });
 }
 
 /** The key under which the recorded error of a step has its stored code. Its `code` may be that of a library's error. */

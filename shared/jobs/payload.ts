@@ -12,7 +12,6 @@ import { exceededJsonBound, formatJsonPath, parseJsonString, utf8Bytes } from '.
 import type { JsonPath, JsonValue } from '../lib/json.ts';
 import { MAX_PAYLOAD_DEPTH, MAX_RESULT_BYTES } from '../lib/limits.ts';
 import { isUuid } from '../lib/names.ts';
-import { toFieldProblems } from '../lib/parse.ts';
 import type { ParseOutcome } from '../lib/parse.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import { decode, encode, explainUnstorable, toComparable } from '../lib/values.ts';
@@ -86,9 +85,10 @@ export async function checkPayload(
 ): Promise<ParseOutcome<unknown>> {
   if (schema === undefined) return { ok: true, value: stored ?? undefined };
   const checked = await schema['~standard'].validate(stored);
-  return checked.issues === undefined
-    ? { ok: true, value: checked.value }
-    : { ok: false, problems: toFieldProblems(checked.issues, inside) };
+  if (checked.issues === undefined) return { ok: true, value: checked.value };
+  // Most payloads fit, so a module that only defines jobs does not carry this code.
+  const { toFieldProblems } = await import('../lib/parse.ts');
+  return { ok: false, problems: toFieldProblems(checked.issues, inside) };
 }
 
 /**

@@ -19,14 +19,8 @@ import type { Call } from '../api/operation.ts';
 import { defined } from '../lib/collections.ts';
 import { getErrorCode, errorFields } from '../lib/errors.ts';
 import { MAX_ERROR_CODE_CHARS } from '../lib/limits.ts';
-import {
-  listErrors,
-  listWorkers,
-  MAX_ROLL_UP_CALLS_PER_READ,
-  MIN_ROLL_UP_EVENTS_PER_READ,
-  readStats,
-  rollUpStats,
-} from './stats.ts';
+import { listErrors, listWorkers, readStats } from './stats.ts';
+import { MAX_ROLL_UP_CALLS_PER_READ, MIN_ROLL_UP_EVENTS_PER_READ, rollUpStats } from './roll-up.ts';
 
 const range = oneOf(['1h', '24h', '7d']);
 const filter = { range: range.optional(), queue: queueName.optional(), type: typeName.optional() };

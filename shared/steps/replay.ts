@@ -34,12 +34,8 @@ export class Replay {
     write: (output: Output) => void,
   ) {
     // A backoff is on record like any other wait, also when it is over.
-    for (const { name, kind, state, position, backs_off } of steps)
-      if (
-        position !== null ||
-        (state === 'open' && kind !== 'race') ||
-        typeof backs_off === 'boolean'
-      )
+    for (const { name, state, position, backs_off } of steps)
+      if (position !== null || state === 'open' || typeof backs_off === 'boolean')
         this.#ahead.add(name);
     this.#beside = beside.map((chunk) => ({ ...chunk, text: toText(chunk.value) }));
     this.#write = write;

@@ -2,7 +2,7 @@ import pg from 'pg';
 
 import { leasehold } from '../../functions/package/node.ts';
 import { migrate } from '../../infra/migrate.ts';
-import { MAX_ROLL_UP_EVENTS } from '../../shared/stats/stats.ts';
+import { MAX_ROLL_UP_EVENTS } from '../../shared/stats/roll-up.ts';
 import { fillHistory } from './board/fill-history.ts';
 import { pageCalls } from './board/page-calls.ts';
 import { openBackendTime } from './job-cost/backend-time.ts';

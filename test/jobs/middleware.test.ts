@@ -205,7 +205,7 @@ describe('running', () => {
       expect.objectContaining({
         name: 'Error',
         message: 'Boom.',
-        stack: expect.stringContaining('middleware.test.ts'),
+        stack: expect.stringContaining('middleware.test.ts') as string,
       }),
       { state: 'dead' },
     ],

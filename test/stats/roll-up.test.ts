@@ -1,6 +1,7 @@
 import { afterAll, expect, test } from 'vitest';
 
-import { listErrors, readStats, rollUpStats } from '../../shared/stats/stats.ts';
+import { rollUpStats } from '../../shared/stats/roll-up.ts';
+import { listErrors, readStats } from '../../shared/stats/stats.ts';
 import { addJob } from '../sql/support/lease-core.ts';
 import { advanceClock, shareClock } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';

@@ -4,7 +4,7 @@ import { callRow } from '../../shared/database/call-sql.ts';
 import { tick } from '../../shared/dispatch/dispatcher.ts';
 import { runTask } from '../../shared/dispatch/tasks.ts';
 import { STATS_API } from '../../shared/stats/api.ts';
-import { MAX_ROLL_UP_CALLS_PER_PASS, MAX_ROLL_UP_EVENTS } from '../../shared/stats/stats.ts';
+import { MAX_ROLL_UP_CALLS_PER_PASS, MAX_ROLL_UP_EVENTS } from '../../shared/stats/roll-up.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import type { CallOptions } from '../routes/support/app-harness.ts';
 import { addJob, claimJob, expireLease, makeDue } from '../sql/support/lease-core.ts';

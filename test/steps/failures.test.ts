@@ -14,7 +14,7 @@ const away = (): Promise<string> => Promise.reject(new TransientError('away', 'N
 const never = (): Promise<never> => new Promise(() => undefined);
 const codeOf = (error: unknown): string => (error as PermanentError).code;
 const rowsOf = async (query: string, ...values: unknown[]) =>
-  (await pool.query(query, values)).rows;
+  (await pool.query<Record<string, unknown>>(query, values)).rows;
 const events = () => app.log.lines.map(({ event }) => event);
 /** The function has 2.5 s, of which 2 are the margin for the report. */
 const SHORT = { clock: webClock, invocationMs: 2500 };
@@ -97,7 +97,7 @@ describe('T.1 each step counts its own errors', () => {
     );
     expect(await runToEnd()).toEqual(['retrying', 'succeeded']);
     expect(
-      (await rowsOf(`select max(count) from leasehold.steps where name = 'poll'`))[0].max,
+      (await rowsOf(`select max(count) from leasehold.steps where name = 'poll'`))[0]?.['max'],
     ).toBeLessThan(10);
   });
 

@@ -322,8 +322,17 @@ describe('T.2 a job runs again as a new job', () => {
     expect(await harness.wakeUps()).not.toEqual([]);
     const { payload, payload_types, headers } = before;
     expect(await stored(id)).toMatchObject({
-      ...{ payload, payload_types, headers, tags: ['vip'], priority: 'high', max_attempts: 7 },
-      ...{ ordering_key: 'ada', dedup_key: 'd', unique_key: 'u', state: 'pending', steps: [] },
+      payload,
+      payload_types,
+      headers,
+      tags: ['vip'],
+      priority: 'high',
+      max_attempts: 7,
+      ordering_key: 'ada',
+      dedup_key: 'd',
+      unique_key: 'u',
+      state: 'pending',
+      steps: [],
     });
     expect((await jobs.enqueue(order, 1, { dedupKey: 'd' })).id).toBe(id);
     expect((await jobs.enqueue(order, 1, { uniqueKey: 'u' })).id).toBe(id);

@@ -4,6 +4,7 @@
 --   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
 --   p_winner  the name of the branch. It is the result of the step
 --   p_losers  the open calls of the other branches: an array of up to 1,000 {"name", "kind"}. A loop stands for the steps of its round
+--   p_has_thrown  the winner has ended with an error: see leasehold.revive
 --
 -- The outcome is saved, or a rejection by leasehold.enter_step. A call that comes again changes nothing. Raises LH001.
 -- Example: select * from leasehold.end_race('…', 'worker-7', 3, 'quote', 'late', '[{"name": "ask", "kind": "step"}]');
@@ -13,7 +14,8 @@ create or replace function leasehold.end_race(
   p_fencing_token bigint,
   p_name text,
   p_winner text,
-  p_losers jsonb
+  p_losers jsonb,
+  p_has_thrown boolean default false
 )
 returns leasehold.step_result
 language plpgsql
@@ -43,7 +45,7 @@ begin
   e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, 'race', to_json(p_winner)::text);
   r := e.job;
   t := e.step;
-  if e.rejection is not null then
+  if e.rejection is not null and (e.rejection <> 'exists' or t.position is not null) then
     return leasehold.to_step_result(e.rejection, r, t);
   end if;
   -- A running step has no row yet. It gets one, so that a result that is on its way finds it.
@@ -61,13 +63,14 @@ begin
     from losers l
     on conflict (job_id, name) do update
     set (state, ended_at, until, needs_check, options) = (excluded.state, v_now, null, x.state = 'begun', coalesce(x.options, '{}') || excluded.options)
-    where x.position is null and x.state <> 'withdrawn'
+    where x.position is null and x.state not in ('done', 'withdrawn')
     returning x.name
   )
   select array(select l.name from losers l), array(select w.name from withdrawn w) into v_names, v_withdrawn;
   perform leasehold.drop_streams(p_job_id, v_withdrawn);
   t.state := 'done';
   t.result := to_json(p_winner);
+  t.options := case when p_has_thrown then '{"has_thrown": true}'::jsonb end;
   a := leasehold.write_step(r, t);
   if r.is_linked then
     if leasehold.list_lost_calls(p_job_id, null, v_names) then

@@ -1,7 +1,7 @@
 import { readRoutines } from '../../../infra/routines.ts';
 import { callRow } from '../../../shared/database/call-sql.ts';
 import { MAX_RETENTION_ROWS as JOBS } from '../../../shared/lib/limits.ts';
-import { rollUpStats } from '../../../shared/stats/stats.ts';
+import { rollUpStats } from '../../../shared/stats/roll-up.ts';
 import type { BenchDatabase } from '../support/bench-database.ts';
 import type { Variant } from '../support/rounds.ts';
 import { plainSql } from '../support/systems/leasehold-calls.ts';

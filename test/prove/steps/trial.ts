@@ -155,7 +155,8 @@ export class Trial {
     for (const { name, state, is_over } of steps) {
       if (is_over) witness.finished.add(name);
       if (!witness.hasLost(name)) continue;
-      if (!is_over && state !== 'withdrawn') witness.fault(`not withdrawn: ${name} is ${state}`);
+      if (!is_over && state !== 'withdrawn' && state !== 'done')
+        witness.fault(`not withdrawn: ${name} is ${state}`);
       if (state === 'done' && name.endsWith('-early') && this.#hasLostItself(name))
         witness.fault(`lost signal: ${name} has taken it`);
     }

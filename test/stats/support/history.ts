@@ -1,6 +1,6 @@
 import type pg from 'pg';
 
-import { rollUpStats } from '../../../shared/stats/stats.ts';
+import { rollUpStats } from '../../../shared/stats/roll-up.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 
