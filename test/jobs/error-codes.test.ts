@@ -41,9 +41,7 @@ test.for(['The card was declined', '', 'x'.repeat(101), 'a\n', 402])(
   'T.7 the code %j is rejected at once',
   (code) => {
     for (const create of CONSTRUCTORS)
-      expect(() => create(code as string)).toThrow(
-        /^The code of an error must be a string of 1 to 100/,
-      );
+      expect(() => create(code as string)).toThrow(/is no error code\. Use up to 100 letters/);
   },
 );
 
