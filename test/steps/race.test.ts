@@ -99,6 +99,20 @@ describe('T.4 ctx.race', () => {
     expect([await resultOf(id), ask.mock.calls.length]).toEqual(['late', 2]);
   });
 
+  test('does not wait for a request that a loser has left hanging', async () => {
+    await add(async (ctx) => {
+      await ctx.step('first', () => 1);
+      await ctx.race('quote', {
+        live: () => ctx.fetch('https://bank.example/quote'),
+        late: () => ctx.sleep('limit', '0 s'),
+      });
+      await ctx.sleep('rest', '1 day');
+    });
+    await run({ outbound: { fetch: never }, clock: webClock, invocationMs: 6000 });
+    const { rows } = await pool.query('select waits_for from leasehold.job_state');
+    expect(rows).toEqual([{ waits_for: 'rest' }]);
+  });
+
   test('leaves a signal to the next wait', async () => {
     const id = await add(async (ctx) => {
       await ctx.race('first', {
