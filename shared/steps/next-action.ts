@@ -35,6 +35,8 @@ export interface Situation {
   readonly calls: Readonly<Record<CallState, number>>;
   /** Whether the handler has made a call after an error, and the database does not know that yet. */
   readonly hasErrorsToKeep: boolean;
+  /** Whether the handler wants to do something new, and `branch-guard.ts` holds that back. */
+  readonly isOffBranch: boolean;
   /** What stands before the first outcome that the handler has asked for. */
   readonly outcome:
     | 'none'
@@ -72,6 +74,8 @@ export type Action =
   | 'await_change'
   /** Gives the handler some time to reach what is on record. After that, a deploy is taken to have removed it. */
   | 'await_replay'
+  /** The same, but after that the job is dead. */
+  | 'await_branch'
   /** Gives the handler some time to go on. */
   | 'await_idle'
   /** Decides the waits, and ends the lease if none is over. */
@@ -88,11 +92,13 @@ const FOR_OUTCOME = {
 
 /** Outcomes come before new work, so that a replay begins no step that has lost a race. The end of the attempt comes last. */
 export function nextAction(situation: Situation): Action {
-  const { phase, calls, hasErrorsToKeep, outcome, handler, poll } = situation;
+  const { phase, calls, hasErrorsToKeep, isOffBranch, outcome, handler, poll } = situation;
   const { recorded, waiting, ready, running, blocked, deferred } = calls;
   // Before an undo begins, so that no crash can leave it beside an error that a retry would forget.
   if (hasErrorsToKeep) return 'keep_errors';
   if (phase === 'draining') return running > 0 ? 'await_change' : 'end';
+  if (isOffBranch && phase !== 'active') return running > 0 ? 'await_change' : 'end';
+  if (isOffBranch && outcome !== 'next') return 'await_branch';
   if (phase === 'active' && outcome !== 'none') return FOR_OUTCOME[outcome];
   // Without an open call, the handler is sure to be running, and ends the attempt itself.
   if (recorded + waiting + ready + running + blocked + deferred === 0) return 'await_change';

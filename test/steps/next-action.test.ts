@@ -16,6 +16,7 @@ const NO_CALLS = {
 const QUIET = {
   phase: 'active',
   hasErrorsToKeep: false,
+  isOffBranch: false,
   outcome: 'none',
   handler: 'idle',
   poll: 'later',
@@ -36,6 +37,15 @@ test.each<[string, CallState[], Partial<Situation>, Action]>([
   ['a response may be lost', ['recorded'], { outcome: 'after_unknown' }, 'catch_up'],
   ['an undo waits until its reason is kept', ['ready'], { hasErrorsToKeep: true }, 'keep_errors'],
   ['and so does a death', [], { phase: 'draining', hasErrorsToKeep: true }, 'keep_errors'],
+  ['no step begins on another branch', ['ready'], { isOffBranch: true }, 'await_branch'],
+  ['nor does the job end there', [], { isOffBranch: true }, 'await_branch'],
+  [
+    'but the replay goes on',
+    ['recorded', 'ready'],
+    { isOffBranch: true, outcome: 'next' },
+    'deliver',
+  ],
+  ['until the signal fires', [], { isOffBranch: true, phase: 'stopping' }, 'end'],
   ['a step begins', ['ready'], {}, 'begin'],
   ['a step begins beside one that has failed', ['ready', 'blocked'], {}, 'begin'],
   ['waits open before a step begins', ['ready', 'waiting'], { poll: 'due' }, 'poll'],

@@ -48,7 +48,7 @@ test('D.8 steps that are added, removed and reordered between attempts each run 
     };
     if (random() < 0.5) await Promise.all(names.map(step));
     else for (const name of names) await step(name);
-    throw AWAY;
+    await ctx.step('last', away);
   });
   for (let attempt = 0; attempt < 20; attempt += 1) {
     // The second for which an attempt waits for a step that is gone passes at once here.

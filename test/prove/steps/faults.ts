@@ -66,6 +66,14 @@ export const FAULTS: readonly Fault[] = [
     seed: 4,
   },
   {
+    name: 'a replay may leave its branch after an error outside of steps',
+    routine: 'load_steps',
+    from: 'when s.keeps_branch then',
+    to: 'when false then',
+    shows: 'another branch',
+    seed: 1,
+  },
+  {
     name: 'nobody watches the handler after a suspension',
     file: 'shared/steps/late-code.ts',
     from: 'store.lateCode?.keepAlive(watching);',

@@ -14,6 +14,7 @@ import type { Draw, Part, Program } from './program.ts';
 import type { Witness } from './witness.ts';
 
 export const JOB_ATTEMPTS = 3;
+export const OUTAGE = 'A query outside of steps has failed.';
 /** In `pending`, the code between the root and the end of the handler. */
 const THE_END = 'the end';
 const ROUNDS = 2;
@@ -68,7 +69,7 @@ export const child = defineJob({
 
 /** Returns the words that it has streamed outside of loops. */
 export async function runProgram(
-  { root, catches, readMs }: Program,
+  { root, catches, readMs, outage }: Program,
   scene: Scene,
   trace: Trace,
   ctx: JobContext,
@@ -79,13 +80,24 @@ export async function runProgram(
   trace.deferred += 1;
   ctx.defer(() => void (trace.deferred -= 1));
   const [end] = await Promise.allSettled([run(root, scope)]);
+  const goesOn = end.status === 'fulfilled' || catches;
+  const [last] = goesOn ? await Promise.allSettled([runOutage(outage, scope)]) : [end];
   await read(THE_END, readMs, scope);
   isOver = true;
-  if (end.status === 'fulfilled' || catches) return [...words];
-  const error = end.reason as Error;
+  if (last.status === 'fulfilled') return [...words];
+  const error = last.reason as Error;
   scene.witness.log(`throws ${String(error)}`);
   trace.thrown = { source: trace.sources.get(error), message: error.message };
   throw error;
+}
+
+async function runOutage(outage: Program['outage'], scope: Scope): Promise<void> {
+  if (outage === 'none') return;
+  const step = (name: string) =>
+    run({ kind: 'step', name, parts: [], ms: 0, readMs: 0, streams: false }, scope);
+  if (scope.witness.isOutageOver) return void (await step('ship'));
+  if (outage === 'undo') await step('refund');
+  throw new (scope.draw(TransientError, PermanentError))('outage', OUTAGE);
 }
 
 async function run(part: Part, scope: Scope): Promise<unknown> {

@@ -62,6 +62,8 @@ export interface Program {
   readonly root: Part;
   /** Whether the handler catches what the root throws. Otherwise the job dies, and a person retries it. */
   readonly catches: boolean;
+  /** After the root, code outside of steps throws until an attempt has failed of it. With `undo`, a `catch` runs a step first. */
+  readonly outage: 'none' | 'plain' | 'undo';
   /** The read before the handler returns or throws. */
   readonly readMs: number;
 }
@@ -85,7 +87,12 @@ export function drawProgram(draw: Draw): Program {
       streams: draw(true, false),
     };
   };
-  return { root: drawPart(draw(2, 3, 3)), catches: draw(true, false, false), readMs: drawReadMs() };
+  return {
+    root: drawPart(draw(2, 3, 3)),
+    catches: draw(true, false, false),
+    readMs: drawReadMs(),
+    outage: draw('none', 'none', 'none', 'plain', 'plain', 'undo'),
+  };
 }
 
 /** The sum of its reads, without the repeats in loops. */
@@ -94,8 +101,8 @@ export function sumReadMs({ root, readMs }: Program): number {
   return readMs + sum(root);
 }
 
-export function describeProgram({ root, catches, readMs }: Program): string {
-  return `${describePart(root)}${catches ? ' catch' : ''}${readMs > 0 ? ` read:${readMs}` : ''}`;
+export function describeProgram({ root, catches, readMs, outage }: Program): string {
+  return `${describePart(root)}${catches ? ' catch' : ''}${readMs > 0 ? ` read:${readMs}` : ''} outage:${outage}`;
 }
 
 function describePart({ name, parts, ms, readMs, streams }: Part): string {

@@ -21,7 +21,7 @@ import type { Sql, SqlRow, Timer } from '../../../shared/lib/ports.ts';
 import '../../../shared/steps/steps.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 import { seededRandom } from '../../unit/support/seeded-random.ts';
-import { child, JOB_ATTEMPTS, runProgram, Trace } from './handler.ts';
+import { child, JOB_ATTEMPTS, OUTAGE, runProgram, Trace } from './handler.ts';
 import type { Scene } from './handler.ts';
 import { describeProgram, drawProgram, sumReadMs } from './program.ts';
 import type { Draw, Program } from './program.ts';
@@ -37,6 +37,7 @@ const QUEUE = { timeout_seconds: 30, backoff_initial_ms: 4000, backoff_max_ms: 2
 interface JobState {
   readonly due_ms: number;
   readonly is_leased: boolean;
+  readonly had_outage: boolean;
   /** Only of a dead job. */
   readonly error: { readonly code: string; readonly message: string } | null;
   readonly steps: readonly StepRow[];
@@ -110,13 +111,16 @@ export class Trial {
     while (witness.faults.length === 0) {
       const state = await this.#time.freeze(() => this.#readState());
       if (state === undefined) return;
+      witness.isOutageOver = state.had_outage;
       this.#checkSteps(state.steps);
       for (const name of state.children)
         if (witness.hasLost(name)) witness.fault(`not withdrawn: ${name} is not cancelled`);
       if (state.error !== null) {
         if (!(await this.#retry(state.error, state.steps))) return;
       } else if (state.due_ms > 0) {
-        if (!state.is_leased) this.#checkRest(state.steps);
+        // A handler that has failed of the outage needs none of its calls until the job's backoff is over.
+        const backsOff = state.had_outage && this.#trace.thrown?.message === OUTAGE;
+        if (!state.is_leased && !backsOff) this.#checkRest(state.steps);
         await new Promise<void>((resolve) => {
           this.#wake = resolve;
           // Round up, because even a paused clock creeps.
@@ -132,6 +136,7 @@ export class Trial {
       name: 'state',
       text: `select date_part('epoch', s.run_at - clock_timestamp()) * 1000 as due_ms,
           s.lane = leasehold.lane('leased') as is_leased,
+          exists (select from leasehold.attempts where job_id = $1 and error_code = 'outage') as had_outage,
           case when s.stop_reason is not null then s.error end as error,
           array(
             select json_build_object('name', name, 'state', state, 'is_over', position is not null,
@@ -154,6 +159,8 @@ export class Trial {
     const { succeeding, pending } = this.#trace;
     for (const { name, state, is_over } of steps) {
       if (is_over) witness.finished.add(name);
+      // The handler may have thrown before it heard that this step has lost its race.
+      if (state === 'withdrawn' && this.#trace.thrown) succeeding.delete(name);
       if (!witness.hasLost(name)) continue;
       if (!is_over && state !== 'withdrawn' && state !== 'done')
         witness.fault(`not withdrawn: ${name} is ${state}`);
@@ -192,6 +199,10 @@ export class Trial {
     const { source = '', message } = this.#trace.thrown ?? {};
     const isThrown = error.message === message;
     const deaths = witness.count('deaths');
+    if (error.code === 'branch_changed' && witness.finished.has('refund')) {
+      witness.count('stopped on another branch');
+      return false;
+    }
     if (!isThrown && error.code !== 'lease_expired')
       witness.fault(`unplanned death: ${JSON.stringify(error)}`);
     if (deaths > MAX_RETRIES) return false;

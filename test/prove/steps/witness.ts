@@ -27,6 +27,7 @@ export class Witness {
   readonly words = new Set<string>();
   /** Whether a person has retried the job. From then on, its steps work. */
   isMended = false;
+  isOutageOver = false;
   readonly #getElapsedMs: () => number;
 
   constructor(getElapsedMs: () => number) {
@@ -63,6 +64,7 @@ export class Witness {
     this.runs.set(step, count);
     this.log(`runs ${step}`);
     if (this.finished.has(step) || this.outcomes.has(step)) this.fault(`ran again: ${step}`);
+    if (step === 'ship' && this.finished.has('refund')) this.fault('another branch: ship runs');
     if (this.hasLost(step)) this.fault(`not withdrawn: ${step} runs`);
     if ((this.failures.get(step) ?? 0) >= attempts)
       this.fault(`too many runs: ${step} has ${attempts} attempts`);

@@ -1,0 +1,38 @@
+/**
+ * An error outside of steps is not stored, so a replay may not get it again. If `catch` has refunded an order, the replay would
+ * then pass the `try`, and ship. So after such an error, and after a person's retry, the handler must reach the work that is on
+ * record before it begins new work or ends the job. It may leave out a step if it reaches a later one, as when a list has shrunk.
+ *
+ * Other attempts have no guard, because there the same thing is usually a deploy that has added or renamed a step.
+ */
+import type { LoadedStep } from '../worker/store.ts';
+
+export class BranchGuard {
+  /** The work that the handler has yet to reach, with the positions of its outcomes. */
+  readonly #ahead = new Map<string, number>();
+  /** What the handler wants to do next, although no earlier attempt has. */
+  readonly #held: (() => void)[] = [];
+
+  constructor(steps: Iterable<LoadedStep>) {
+    for (const { name, kind, state, position } of steps)
+      if (['step', 'spawn', 'loop'].includes(kind) && (position !== null || state === 'begun'))
+        this.#ahead.set(name, position ?? Infinity);
+  }
+
+  /** The step for which new work is held back, if any is. */
+  get awaited(): string | undefined {
+    return this.#held.length > 0 ? this.#ahead.keys().next().value : undefined;
+  }
+
+  /** The handler wants to do something new. Returns a promise if it must wait. */
+  hold(): Promise<void> | undefined {
+    return this.#ahead.size > 0 ? new Promise((resolve) => this.#held.push(resolve)) : undefined;
+  }
+
+  /** The handler has reached these steps, or has come past them. */
+  pass(isPassed: (name: string, position: number) => boolean): void {
+    for (const [name, position] of this.#ahead)
+      if (isPassed(name, position)) this.#ahead.delete(name);
+    if (this.#ahead.size === 0) for (const release of this.#held.splice(0)) release();
+  }
+}
