@@ -54,3 +54,9 @@ test.each([
 test.each(FAULTS)('the proof can still plant the fault that $name', (fault) => {
   expect(readSource(fault)).toContain(fault.from);
 });
+
+test('T.4 a call that comes after the function of its branch has ended loses with that branch', async () => {
+  const trial = new Trial(db.pool, 2532);
+  await trial.run();
+  expect(trial.witness.faults).toEqual([]);
+});

@@ -346,6 +346,11 @@ async function runRace(
     } catch (error) {
       errors.set(error, key);
       throw error;
+    } finally {
+      // The other branches are stopped now, even if the handler ends before the race returns.
+      const isRival = (other: string) => other.startsWith(`${name}:`) && other !== branch;
+      for (const step of trace.succeeding)
+        if (witness.branches.get(step)?.some(isRival)) trace.succeeding.delete(step);
     }
   };
   const keys = Object.keys(branches);

@@ -159,8 +159,6 @@ export class Trial {
     const { succeeding, pending } = this.#trace;
     for (const { name, state, is_over } of steps) {
       if (is_over) witness.finished.add(name);
-      // The handler may have thrown before it heard that this step has lost its race.
-      if (state === 'withdrawn' && this.#trace.thrown) succeeding.delete(name);
       if (!witness.hasLost(name)) continue;
       if (!is_over && state !== 'withdrawn' && state !== 'done')
         witness.fault(`not withdrawn: ${name} is ${state}`);
