@@ -6,6 +6,7 @@ import {
   describeStandstill,
   describeWait,
   NO_WORKER_ADVICE,
+  UNDONE_BY,
 } from '../../shared/jobs/wait-reason.ts';
 import { isJsonObject } from '../../shared/lib/json.ts';
 import type { LogLine } from '../../shared/output/api.ts';
@@ -97,8 +98,8 @@ function retryText({ id, retry }: Job): string | undefined {
   if (retry === null) return undefined;
   if (retry.refused) {
     const why =
-      retry.failed_step === null
-        ? 'onDead may have undone its steps'
+      retry.undone_by !== null
+        ? UNDONE_BY[retry.undone_by]
         : `the handler has gone on after the error of ${retry.failed_step}`;
     return `is refused, because ${why}. Use: leasehold rerun ${id}`;
   }

@@ -28,10 +28,10 @@ export interface EndedJob<Payload> extends HandlerJob<Payload> {
    * Loads the results of the steps that the job has finished, by name, so that you can undo them. A step that has not finished
    * has no key, so use `in` for one that returns nothing. Waits, children and the past rounds of a loop are left out.
    *
-   * Once it has given you a result of a dead job, a plain Retry is refused.
+   * In the current round, the name is `<loop>/<round>/<step>`.
    *
    * @throws {PermanentError} `job_retried` if a person has retried the dead job, which then goes on with these steps;
-   *   `result_not_stored` when you read a result that could not be stored
+   *   `result_not_stored` when you read a result that could not be stored, or that of a step with a `check` that was cut short
    * @example const { charge } = await job.stepResults<{ charge: { id: string } }>();
    */
   readonly stepResults: <Results extends object = Record<string, unknown>>() => Promise<{

@@ -197,7 +197,10 @@ const retryPreview = named(
   z.object({
     refused: z.boolean().meta({
       description:
-        'is true if the handler has built on the error of `failed_step`, or `onDead` has read the results of steps, so that a plain retry has the outcome `error_handled`',
+        'is true if the handler has built on the error of `failed_step`, or `undone_by` is set, so that a plain retry has the outcome `error_handled`',
+    }),
+    undone_by: z.enum(['handler', 'on_dead', 'parent']).nullable().meta({
+      description: 'says who may have undone the work of the job, or gone on without it',
     }),
     failed_step: z
       .string()

@@ -82,3 +82,10 @@ export function roughly(ms: number): string {
     ? `${Math.floor(seconds / 3600)} h`
     : `${Math.floor(seconds / 86_400)} days`;
 }
+
+/** Why a plain retry is refused, by `retry.undone_by`. */
+export const UNDONE_BY = {
+  handler: 'its handler has taken another branch than before',
+  on_dead: 'its onDead handler may have undone its steps',
+  parent: 'its parent has got its error, and may have refunded or fallen back',
+};

@@ -22,6 +22,6 @@ export function bindSteps<Context>(withSteps: WithSteps<Context>): Steps<Context
     join: (...args) => call((steps) => steps.join(...args)),
     call: (name, job, ...args) => call((steps) => steps.call(name, job, ...args)),
     race: (...args) => call((steps) => steps.race(...args)),
-    loop: (...args) => call((steps) => steps.loop(...args)),
+    loop: ((...args: [never, never, never]) => call((steps) => steps.loop(...args))) as never,
   };
 }

@@ -14,6 +14,8 @@ export interface Task {
   readonly isContinuation?: boolean;
   /** Converts the outcome to the value for the handler, or throws. */
   readonly read: (outcome: Outcome) => unknown;
+  /** Throws if the step may have happened, although its branch has lost a race. */
+  readonly checkLoser?: () => Promise<void>;
   /** Only for a provisional step: replaces its stored result by this error. */
   readonly rejectResult?: ((error: object) => Promise<void>) | undefined;
 }
@@ -29,6 +31,8 @@ export interface Backoff {
 export interface Running {
   /** Once it is no longer `running`, it must store nothing. */
   readonly state: CallState;
+  /** The position of the last outcome that the handler had got before this call. */
+  readonly after: number;
   /** The work sets this, to learn that it should stop. */
   onAbort?: (reason?: unknown) => void;
 }
@@ -43,8 +47,6 @@ export interface Call extends Running, Pick<LoadedStep, 'name' | 'kind'> {
   state: CallState;
   readonly task: Task;
   readonly branch: Branch | undefined;
-  /** The position of the last outcome that the handler had got before this call. */
-  readonly after: number;
   readonly promise: Promise<unknown>;
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
@@ -83,6 +85,10 @@ export class Calls {
     this.byState[call.state].delete(call);
   }
 
+  within(branches: readonly Branch[]): Call[] {
+    return [...this.byName.values()].filter(({ branch }) => isWithin(branch, branches));
+  }
+
   count(): Record<CallState, number> {
     const { recorded, waiting, ready, running, blocked, deferred, withdrawn } = this.byState;
     return {
@@ -98,7 +104,7 @@ export class Calls {
 }
 
 /** Whether this branch is one of these, or runs in one. */
-export function isWithin(branch: Branch | undefined, outers: readonly Branch[]): boolean {
+function isWithin(branch: Branch | undefined, outers: readonly Branch[]): boolean {
   return branch !== undefined && (outers.includes(branch) || isWithin(branch.outer, outers));
 }
 

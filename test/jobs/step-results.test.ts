@@ -73,6 +73,15 @@ test('onCancel gets them too, and retention keeps them until it has finished', a
   expect(await jobs.get(id)).toBeFalsy();
 });
 
+test('a payment with an unknown outcome is not mistaken for one that never began', async () => {
+  const { jobs, seen, start } = createApp('unknown', (ctx) =>
+    ctx.step('charge', () => Promise.reject(new Error('No answer.')), { check: () => null }),
+  );
+  await jobs.cancel(await start());
+  await jobs.runDue();
+  expect(seen).toEqual(['result_not_stored']);
+});
+
 test('results of nearly 32 MiB come in pages', async () => {
   const parts = 'a b c d e f g h'.split(' ').map((name) => [name, name.repeat(4_100_000)] as const);
   const { seen, start } = createApp('large', async (ctx) => {
@@ -125,7 +134,8 @@ test('onDead cannot undo the steps of a job that a person has retried meanwhile'
   );
   const id = await start();
   ship = () => 'shipped';
-  await jobs.retry(id);
+  expect(await jobs.retry(id)).toBe('error_handled');
+  await jobs.retry(id, { anyway: true });
   await advanceAllClocks(db.pool, '31 days');
   await jobs.runDue();
   expect(seen).toEqual(['job_retried']);

@@ -352,3 +352,10 @@ describe('T.6 no finished work is thrown away', () => {
     );
   });
 });
+
+test('T.5 a round that forgets to return the next value does not compile', () => {
+  const page = (ctx: JobContext) =>
+    // @ts-expect-error -- it would end the loop after its first page
+    ctx.loop('pages', 0, (at, round) => (at > 9 ? round.end(at) : undefined));
+  expectTypeOf(page).toBeFunction();
+});

@@ -349,3 +349,25 @@ describe('T.4 ctx.race', () => {
     expect(await run()).toMatchObject({ outcome: 'dead', code: 'invalid_step' });
   });
 });
+
+describe.each([
+  ['runs', never],
+  ['backs off', away],
+])('T.4 a payment that loses while it %s gets its check', (_, pay) => {
+  test.each([
+    [null, 'succeeded', 1],
+    ['ch_1', 'escalated', 0],
+  ])('with the answer %s, the job has %s', async (found, end, fallbacks) => {
+    const wallet = vi.fn<() => void>();
+    const id: string = await add(async (ctx) => {
+      const card = () => jobs.sendSignal(id, 'late').then(pay);
+      await ctx.race('pay', {
+        card: () => ctx.step('card', card, { check: () => found, backoff: { initial: '1 day' } }),
+        late: () => ctx.waitFor('late'),
+      });
+      await ctx.step('wallet', wallet);
+    });
+    expect((await runToEnd()).at(-1)).toBe(end);
+    expect(wallet).toHaveBeenCalledTimes(fallbacks);
+  });
+});

@@ -88,6 +88,7 @@ describe('T.2 a retry stays on the branch that the handler has taken', () => {
     const id = await start(pay, ['card', 'receipt']);
     expect((await stored(id)).retry).toEqual({
       refused: false,
+      undone_by: null,
       failed_step: 'receipt',
       runs_again: ['receipt'],
       kept_errors: ['card'],
@@ -99,6 +100,42 @@ describe('T.2 a retry stays on the branch that the handler has taken', () => {
     expect(await run()).toEqual(['receipt']);
     expect(await stored(id)).toMatchObject({ state: 'succeeded', retry: null });
     expect(await caughtSteps(id)).toEqual(['card']);
+  });
+
+  test('nor if it is declined only after the handler has gone on without it', async () => {
+    const id = await start(
+      async (ctx) => {
+        const [shipping, declined] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+        const card = ctx.step('card', (own) => shipping.promise.then(() => work('card')(own)));
+        card.then(() => declined.resolve(), declined.resolve);
+        await Promise.any([card, step(ctx, 'wallet')]);
+        await ctx.step(
+          'ship',
+          (own) => (shipping.resolve(), declined.promise.then(() => work('ship')(own))),
+        );
+      },
+      ['card', 'ship'],
+    );
+    await jobs.retry(id);
+    expect(await run()).toEqual(['ship']);
+  });
+
+  test.each([
+    ['has fallen back', true, 'error_handled'],
+    ['has only died of it', false, 'retried'],
+  ])('the retry of a dead child whose parent %s', async (_, fallsBack, outcome) => {
+    let childId = '';
+    await start(
+      async (ctx, payload) => {
+        if (payload === 'child') return await step(ctx, 'card');
+        return await ctx.call('pay', order, 'child').catch((error: Error & { childId: string }) => {
+          childId = error.childId;
+          return fallsBack ? step(ctx, 'wallet') : Promise.reject(error);
+        });
+      },
+      ['card'],
+    );
+    expect(await jobs.retry(childId)).toBe(outcome);
   });
 
   test('nor after a second death, before the handler has reached its steps', async () => {

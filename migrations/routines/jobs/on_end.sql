@@ -45,12 +45,17 @@ begin
     v_now + q.retry_budget_seconds * interval '1 second',
     leasehold.response_bytes(j.payload) + leasehold.response_bytes(j.payload_types) + leasehold.response_bytes(j.headers));
   insert into leasehold.job_events (job_id, at, type, actor) values (j.id, v_now, 'created', p_actor);
+  -- We cannot see what the handler does, so a plain retry must not build on steps that it may undo.
+  update leasehold.job_state s set undone_by = 'on_dead'
+  where s.job_id = r.job_id and exists (
+    select from leasehold.steps t where t.job_id = r.job_id and t.kind in ('step', 'spawn', 'loop') and t.state in ('done', 'open', 'begun')
+  );
   return j.id;
 end
 $$;
 
 -- leasehold.load_ended_steps: for an onDead or onCancel job, a page of the finished steps of the job that has ended. A page has up
--- to 4 MiB of results.
+-- to 4 MiB of results. A step with a check whose outcome is unknown has a result_problem.
 --
 --   p_job_id, p_owner, p_fencing_token  the lease of the onDead or onCancel job, not expired
 --   p_after  "id" of the last row of the page before
@@ -59,8 +64,6 @@ $$;
 --   lease_lost
 --   not_found  the job was not added by the end of another one, or that one is in another database by now
 --   retried    a person has retried the dead job. It goes on with these steps, so they must not be undone
---
--- A handler that has got results may undo their steps. So from then on, a plain retry of a dead job is refused.
 -- Example: select * from leasehold.load_ended_steps('…', 'worker-7', 1);
 create or replace function leasehold.load_ended_steps(p_job_id uuid, p_owner text, p_fencing_token bigint, p_after bigint default 0)
 returns table (outcome text, id bigint, name text, result text, result_types text, result_problem text, has_more boolean)
@@ -79,14 +82,10 @@ begin
   where s.job_id = p_job_id and s.fencing_token = p_fencing_token and s.owner = p_owner and s.run_at > clock_timestamp();
   if not found then
     outcome := 'lease_lost';
-  else
-    -- A retry locks this row too. So either it has committed by now, or it will see may_be_undone.
-    perform from leasehold.job_state s where s.job_id = v_ended and s.lane = leasehold.lane('dead') for no key update;
-    if not exists (select from leasehold.jobs j where j.id = v_ended) then
-      outcome := 'not_found';
-    elsif leasehold.is_retried_since(v_ended, p_job_id) then
-      outcome := 'retried';
-    end if;
+  elsif not exists (select from leasehold.jobs j where j.id = v_ended) then
+    outcome := 'not_found';
+  elsif leasehold.is_retried_since(v_ended, p_job_id) then
+    outcome := 'retried';
   end if;
   if outcome is not null then
     return next;
@@ -94,19 +93,17 @@ begin
   end if;
 
   return query
-  select 'step', t.id, t.name::text, t.result, t.result_types, t.result_problem, t.has_more
+  select 'step', t.id, t.name::text, t.result, t.result_types,
+    case t.state when 'begun' then 'It was cut short, and may have happened. Check that by hand.' else t.result_problem end, t.has_more
   from (
     select x.*, lead(x.id) over so_far is not null as has_more, row_number() over so_far as place,
       sum(coalesce(octet_length(x.result), 0) + coalesce(octet_length(x.result_types), 0)) over so_far as bytes
     from leasehold.steps x
-    where x.job_id = v_ended and x.id > p_after and x.kind = 'step' and x.state = 'done'
+    where x.job_id = v_ended and x.id > p_after and x.kind = 'step' and x.state in ('done', 'begun')
     window so_far as (order by x.id)
   ) t
   where t.bytes <= 4194304 or t.place = 1
   order by t.id;
-  if found then
-    update leasehold.job_state s set may_be_undone = true where s.job_id = v_ended and s.lane = leasehold.lane('dead');
-  end if;
 end
 $$;
 comment on function leasehold.load_ended_steps is 'roles: worker; front: job';

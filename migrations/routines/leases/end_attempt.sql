@@ -113,7 +113,7 @@ $$;
 -- leasehold.bury: moves a live job to the lane of dead or escalated jobs, as p_state says. The caller
 -- has locked its row. The queue's setting key_after_death decides whether the job blocks its
 -- ordering key. The job keeps the note of a person who sent it back earlier. Every death goes through here.
--- It stores the attempt and failed_step of r, which the caller may have set. Internal.
+-- It stores the attempt, failed_step and undone_by of r, which the caller may have set. Internal.
 create or replace function leasehold.bury(
   r leasehold.job_state,
   p_now timestamptz,
@@ -141,7 +141,7 @@ begin
     error = p_error,
     fingerprint = leasehold.error_fingerprint(p_error),
     step = 0,
-    (attempt, failed_step) = (r.attempt, r.failed_step),
+    (attempt, failed_step, undone_by) = (r.attempt, r.failed_step, r.undone_by),
     ordering_key = case when v_blocks then s.ordering_key end,
     (dedup_key, after_job_id, replaced_by, snoozes, releases, waits_for, is_resuming) = (null, null, null, null, null, null, null),
     (owner, claim_id, started_at, run_deadline_at, lease_seconds, progress) = (null, null, null, null, null, null),

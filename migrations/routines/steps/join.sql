@@ -43,6 +43,19 @@ declare
   v_spawn_id constant bigint := t.options -> 'spawn';
   v_max_step_bytes constant int := 65536;
 begin
+  -- The handler is about to get the error of these children, and may refund or fall back. The lock keeps a retry from slipping in.
+  if t.options ->> 'on_dead_child' = 'fail' then
+    update leasehold.job_state s set undone_by = coalesce(s.undone_by, 'parent')
+    where s.job_id = any (array(
+      select d.job_id from leasehold.job_state d
+      where d.stop_reason is not null and d.job_id = any (array(
+        select c.awaited_id from leasehold.children c
+        where c.parent_id = t.job_id and c.step_id = v_spawn_id and c.state is distinct from 'succeeded' and c.state = 'dead'
+      ))
+      order by d.job_id
+      for no key update
+    ));
+  end if;
   -- One statement, so that all fits together, even while a person retries a dead child. Only the outcome of a dead child can
   -- still change, so the join keeps a copy of it.
   with decided as materialized (

@@ -3,6 +3,7 @@
  * ended it. The database decides which steps run again (`job.retry`); this file only puts that into words.
  */
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { UNDONE_BY } from '../../../../../shared/jobs/wait-reason.ts';
 import { nameOfJob } from '../../actions.ts';
 import type { AskedAction, Board } from '../../board-state.ts';
 import { stepTitle, wholeNumber } from '../../parts/format.ts';
@@ -28,7 +29,7 @@ export function withSteps(
     return { ...plain, warning };
   }
   if (!job.retry) return plain;
-  const { refused, failed_step, runs_again, kept_errors } = job.retry;
+  const { refused, undone_by, failed_step, runs_again, kept_errors } = job.retry;
   const items = [
     runs_again.length > 0 && `Runs again: ${listSteps(runs_again)}.`,
     kept_errors.length > 0 &&
@@ -41,16 +42,15 @@ export function withSteps(
     runs_again.length === 0 &&
     kept_errors.length > 0 &&
     job.escalated?.reason !== 'asked_for_human';
-  if (!refused && !mayNotHelp) return { ...plain, list, warning: warnOfFinishedSteps(job) };
+  if (!refused && !mayNotHelp) return { ...plain, list, warning: warnOfLostResults(job) };
 
   const failed = failed_step === null ? 'the step that failed last' : listSteps([failed_step]);
   const anyway = { label: 'Retry anyway', run: createAction(true).run };
   const rerun = { label: 'Run again as a new job', run: runAsNewJob(board, job) };
   const mayRerun = board.may('operate');
-  // Only an onDead handler that has read the steps leads to a refusal without a step to blame.
-  const isUndone = refused && failed_step === null;
+  const isUndone = undone_by !== null;
   const why = isUndone
-    ? 'its onDead handler has read the results of its steps, and may have undone them.'
+    ? `${UNDONE_BY[undone_by]}.`
     : `your code has gone on after the error of ${failed}, for example with an undo. That error stays, and would end the job again.`;
   const warning = `“Retry anyway” ${isUndone ? '' : `runs ${failed} again, and `}keeps all finished steps. If the job has undone some of them, it goes on as if it had not: a refunded order would ship.`;
   const aboutRerun = mayRerun
@@ -73,17 +73,10 @@ export function withSteps(
   };
 }
 
-function warnOfFinishedSteps({
-  steps = [],
-  dead,
-  on_dead_job_id,
-}: Partial<Job>): string | undefined {
+function warnOfLostResults({ steps = [] }: Partial<Job>): string | undefined {
   const lost = steps.filter((step) => step.result_problem !== null).map(({ name }) => name);
-  if (lost.length > 0)
-    return `The result of ${listSteps(lost)} was not kept, so the job would end again. To run that step again, open it and choose “Retry from this step”.`;
-  return dead && on_dead_job_id && steps.some(({ state }) => state === 'done')
-    ? 'First check that its onDead job has not undone a finished step.'
-    : undefined;
+  if (lost.length === 0) return undefined;
+  return `The result of ${listSteps(lost)} was not kept, so the job would end again. To run that step again, open it and choose “Retry from this step”.`;
 }
 
 /** A repeat of the call returns the same new job. */
