@@ -172,6 +172,21 @@ export const fencingToken = z
   .refine((value) => /^[1-9][0-9]{0,18}$/.test(value) && BigInt(value) <= MAX_TOKEN, TOKEN_RULE)
   .meta({ pattern: '^[1-9][0-9]{0,18}$', description: TOKEN_RULE });
 
+const chunkSeq = integer(1, 999_999_999).optional();
+
+/** What each write of a worker says about its lease. `migrations/routines/leases/fence.sql` explains it. */
+export const leaseFields = {
+  fencing_token: fencingToken,
+  claim_id: claimId.optional().meta({
+    description:
+      'should be that of the claim, because after a failover another claim can get the same fencing token',
+  }),
+  seen: z.strictObject({ stream: chunkSeq, log: chunkSeq }).optional().meta({
+    description:
+      'has `seq` of the last chunk of each kind that should be stored by now; if it is not, the output is marked as truncated',
+  }),
+};
+
 /**
  * Any JSON value up to a certain size. It is a custom schema that returns the value as it came, because other zod schemas
  * build a new object and drop a key named `__proto__`.

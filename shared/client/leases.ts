@@ -12,7 +12,7 @@ import type {
 } from './connection.ts';
 
 /** Identifies a lease by job id and fencing token. You can also pass the whole leased job. */
-export type LeaseName = Pick<LeasedJob, 'id' | 'fencing_token'>;
+export type LeaseName = Pick<LeasedJob, 'id' | 'fencing_token'> & { readonly claim_id?: string };
 
 /** The fields of a report without those of the lease. */
 type Report<Name extends CallName> = Omit<ApiInput<Name>, keyof LeaseName>;
@@ -48,7 +48,12 @@ export async function claimBatch(
 ): Promise<ApiResult<'claimFromQueue'> & Sent> {
   const input = { claim_id: ids.uuidv7(), ...request, queue };
   const { value, sentAt } = await send('claimFromQueue', input, { signal });
-  return { ...value, sentAt };
+  // Reports send it back, so that they cannot hit the lease of another claim after a failover.
+  return {
+    ...value,
+    jobs: value.jobs.map((job) => ({ ...job, claim_id: value.claim_id })),
+    sentAt,
+  };
 }
 
 /** Renews a lease. Prove progress with a higher `step` or a new `progress`, or the lease is not extended. */
@@ -125,11 +130,11 @@ export async function snooze(
 async function report<Name extends CallName>(
   { '~connection': { send } }: Connected,
   name: Name,
-  { id, fencing_token }: LeaseName,
+  { id, fencing_token, claim_id }: LeaseName,
   body: Report<Name>,
   options?: SendOptions,
 ): Promise<(ApiResult<Name> & Sent) | LeaseLost> {
-  const input = { ...body, id, fencing_token } as unknown as ApiInput<Name>;
+  const input = { claim_id, ...body, id, fencing_token } as unknown as ApiInput<Name>;
   const call = send(name, input, options).then(({ value, sentAt }) =>
     Object.assign(value as ApiResult<Name> & object, { sentAt }),
   );

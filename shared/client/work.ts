@@ -207,8 +207,8 @@ function createStore(
       return (await toRow(sent)) as Heartbeat;
     },
     output: {
-      append: async ({ job_id: id, fencing_token }, chunks) => {
-        const input = { id, fencing_token, chunks } as ApiInput<'appendOutput'>;
+      append: async ({ job_id: id, fencing_token, claim_id, seen }, chunks) => {
+        const input = { id, fencing_token, claim_id, seen, chunks } as ApiInput<'appendOutput'>;
         const sent = orOn(
           'lease_lost',
           undefined,
@@ -238,12 +238,15 @@ function createStore(
         reason,
         question,
         run_ms,
+        min_delay_ms,
+        claim_id,
       } = fields;
-      const lease = { id, fencing_token };
+      const lease = { id, fencing_token, claim_id };
       const failure = {
         error,
         class: kind,
         run_ms,
+        min_delay_ms,
         retry_after_seconds: afterMs && afterMs / 1000,
       };
       const send = {
@@ -259,8 +262,11 @@ function createStore(
 }
 
 /** The arguments of all reports. Each has only its own. */
-type ReportFields = Record<'job_id' | 'fencing_token' | 'reason' | 'question', string> &
-  Pick<Parameters<typeof fail>[2], 'error' | 'class' | 'run_ms'> & {
+type ReportFields = Record<
+  'job_id' | 'fencing_token' | 'claim_id' | 'reason' | 'question',
+  string
+> &
+  Pick<Parameters<typeof fail>[2], 'error' | 'class' | 'run_ms' | 'min_delay_ms'> & {
     retry_after_ms?: number;
     delay_ms: number;
   };

@@ -136,7 +136,9 @@ const ACTIVE_TRANSACTION = '25001';
 const FAILED_TRANSACTION = '25P02';
 
 const ONLY_MARK: Library['first'] = (mark) => [mark];
-const CHECK_AND_MARK: Library['first'] = (mark) => [`${REQUIRE_NEW}; ${mark}`];
+const CHECK_AND_MARK: Library['first'] = (mark) => [
+  `${REQUIRE_NEW}; ${mark}; show transaction_read_only`,
+];
 
 /** The marks of running callbacks. Two copies of this module can share a pool, so all versions must keep this key. */
 const MARKS = ((globalThis as Record<symbol, Set<number>>)[Symbol.for('leasehold.v1.marks')] ??=
@@ -159,7 +161,7 @@ export function createOpener<Db>(
   const open = limit === undefined ? openAnyTime : limitWait(openAnyTime, db, limit);
   return async (run) => {
     for (let discards = 0; discards < MAX_DISCARDS; discards += 1) {
-      let isForeign = false;
+      let isUnusable = false;
       try {
         return await open(async (tx, adapter) => {
           // `set` takes no parameters. Small numbers keep its texts few, for pg_stat_statements.
@@ -170,14 +172,15 @@ export function createOpener<Db>(
           try {
             try {
               for (const text of first(`set local leasehold.transaction = ${mark}`)) {
-                await adapter.run({ text, values: [] });
+                isUnusable = retireIfReadOnly(tx, await adapter.run({ text, values: [] }));
               }
             } catch (error) {
-              isForeign = [ACTIVE_TRANSACTION, FAILED_TRANSACTION].some((state) =>
+              isUnusable = [ACTIVE_TRANSACTION, FAILED_TRANSACTION].some((state) =>
                 errorWithState(error, state),
               );
               throw error;
             }
+            if (isUnusable) throw rolledBack();
             return await run(tx as TransactionClient<Db>, {
               run: (statement) => {
                 const running = runMarked(adapter, statement, mark);
@@ -192,7 +195,7 @@ export function createOpener<Db>(
         });
       } catch (error) {
         // The library has rolled the app's transaction back, and the callback has not run.
-        if (!isForeign) throw error;
+        if (!isUnusable) throw error;
       }
     }
     throw new LeaseholdError(
@@ -200,6 +203,19 @@ export function createOpener<Db>(
       `${LEFT_OPEN} Run no query between begin and the callback.`,
     );
   };
+}
+
+/**
+ * After a failover, old connections still lead to the server that has become read-only. This makes a pool of `pg` close such a
+ * connection at its release, as after `maxUses`, and returns true. A new one stays, because the next would be no better.
+ */
+function retireIfReadOnly(tx: unknown, results: unknown): boolean {
+  type Client = { _poolUseCount?: number; session?: { client?: Client } };
+  const client = (tx as Client).session?.client ?? (tx as Client);
+  const shown = (results as { rows?: Record<string, unknown>[] }[]).at?.(-1)?.rows?.[0];
+  if (!client._poolUseCount || shown?.['transaction_read_only'] !== 'on') return false;
+  client._poolUseCount = Infinity;
+  return true;
 }
 
 export type PoolLimit = Pick<WaitPorts, 'timer' | 'log'>;
@@ -237,10 +253,15 @@ function limitWait(
  * `commit` into a rollback, and most libraries report success.
  */
 export async function checkOpen(adapter: Transaction): Promise<void> {
-  await adapter.run(NO_OP);
+  await adapter.run(BEFORE_COMMIT);
 }
 
 const NO_OP: Statement = { text: 'select 1', values: [] };
+/** If the network swallows the commit, the transaction would keep its jobs and keys locked until TCP gives up. */
+const BEFORE_COMMIT: Statement = {
+  text: `select pg_catalog.set_config('idle_in_transaction_session_timeout', '30s', true)`,
+  values: [],
+};
 
 /** Postgres checks a condition without columns once, before it calls any function of the statement. */
 async function runMarked(
@@ -317,7 +338,7 @@ function detectLibrary(db: unknown): Library {
   if (isPool(db)) {
     return {
       open: (run) => withPool(db, run),
-      first: (mark) => [`begin; ${REQUIRE_NEW}; ${mark}`],
+      first: (mark) => [`begin; ${CHECK_AND_MARK(mark).join()}`],
     };
   }
   throw new LeaseholdError(

@@ -27,6 +27,7 @@ import {
   integer,
   JOB_ID,
   jobId,
+  leaseFields,
   named,
   oneOf,
   openEnum,
@@ -69,7 +70,7 @@ const heartbeatRequest = named(
   'HeartbeatRequest',
   z.strictObject(
     {
-      fencing_token: fencingToken,
+      ...leaseFields,
       step: integer(0, Number.MAX_SAFE_INTEGER),
       progress: reportedText(MAX_PROGRESS_CHARS).optional(),
       lease_seconds: integer(MIN_LEASE_SECONDS, MAX_LEASE_SECONDS).optional(),
@@ -107,9 +108,15 @@ const failRequest = named(
   'FailRequest',
   z.strictObject(
     {
-      fencing_token: fencingToken,
+      ...leaseFields,
       error: reportedError,
       run_ms: runMs,
+      min_delay_ms: integer(0, 3_600_000)
+        .optional()
+        .meta({
+          description:
+            'is the shortest pause before the retry, for a handler that is still running',
+        }),
       class: oneOf(FAILURE_CLASSES).default('unknown'),
       // Workers pass on what another service asked for, so a value outside the range is adjusted, not rejected.
       retry_after_seconds: z
@@ -126,7 +133,7 @@ const failRequest = named(
 const releaseRequest = named(
   'ReleaseRequest',
   z.strictObject(
-    { fencing_token: fencingToken, reason: reportedText(MAX_REASON_CHARS).optional() },
+    { ...leaseFields, reason: reportedText(MAX_REASON_CHARS).optional() },
     stating('must be an object with "fencing_token"'),
   ),
 );
@@ -136,7 +143,7 @@ const snoozeRequest = named(
   'SnoozeRequest',
   z.strictObject(
     {
-      fencing_token: fencingToken,
+      ...leaseFields,
       delay_seconds: seconds(MIN_SNOOZE_SECONDS, MAX_DELAY_SECONDS),
       reason: reportedText(MAX_REASON_CHARS).optional(),
     },
@@ -148,7 +155,7 @@ const snoozeRequest = named(
 const escalateRequest = named(
   'EscalateRequest',
   z.strictObject(
-    { fencing_token: fencingToken, question: reportedText(MAX_NOTE_CHARS) },
+    { ...leaseFields, question: reportedText(MAX_NOTE_CHARS) },
     stating('must be an object with "fencing_token" and "question"'),
   ),
 );
@@ -220,7 +227,7 @@ const reportedResult = z
   });
 
 const successFields = {
-  fencing_token: fencingToken,
+  ...leaseFields,
   result: reportedResult,
   result_types: anyJson.optional(),
   result_problem: reportedText(MAX_RESULT_PROBLEM_CHARS).optional(),

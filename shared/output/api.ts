@@ -6,13 +6,13 @@ import {
   anyJson,
   bigIntText,
   count,
-  fencingToken,
   instantText,
   integer,
   integerText,
   jobId,
   jsonWithin,
   keyText,
+  leaseFields,
   named,
   oneOf,
   openEnum,
@@ -43,7 +43,7 @@ const outputRequest = named(
   'OutputRequest',
   z.strictObject(
     {
-      fencing_token: fencingToken,
+      ...leaseFields,
       chunks: z
         .array(
           z.strictObject(

@@ -5,7 +5,8 @@
  *                               this file   under the lease    reader.ts      api.ts             shared/client/
  *
  * Three rules make a reader end with exactly the right text:
- * 1. Output is stored before its step or its job is. The journal and the attempt call `flush` first.
+ * 1. Output is stored before its step or its job is. The journal and the attempt call `flush` first. If they cannot wait for it,
+ *    it is marked as truncated.
  * 2. When an attempt ends, the database deletes what the next one will write again, and readers start over.
  * 3. A later attempt runs the code between finished steps again. What that code says is on record, so `steps/replay.ts` skips it.
  *
@@ -24,7 +25,8 @@ import {
 import type { LogFields, Logger, WaitPorts } from '../lib/ports.ts';
 import type { StepContext } from '../steps/types.ts';
 import { sendUntilKnown } from '../worker/lease.ts';
-import type { Chunk, OutputStored } from '../worker/store.ts';
+import { noteSeen } from '../worker/store.ts';
+import type { Chunk, LeaseArgs, OutputStored } from '../worker/store.ts';
 
 /** How long a chunk waits for others at least, in milliseconds. Streams wait only if they have just been sent. */
 const PAUSE_MS = { stream: 120, progress: 500, log: 1000 };
@@ -37,7 +39,7 @@ const CALL_CHARS = 256_000;
 const ROW_BYTES = 100;
 
 /** One call of `log`, `stream` or `progress`. A value that cannot be stored is undefined. */
-export type Output = Partial<Pick<Chunk, 'step' | 'after_call'>> &
+export type Output = Partial<Pick<Chunk, 'step' | 'after_call' | 'is_alone'>> &
   (
     | {
         readonly kind: 'log';
@@ -80,6 +82,7 @@ interface WriterInput extends WaitPorts {
   /** Local milliseconds after which a call is not repeated. */
   readonly getUntil: () => number;
   readonly onCancel: () => void;
+  readonly lease: LeaseArgs;
 }
 
 interface Buffered extends Omit<Chunk, 'seq' | 'value'> {
@@ -138,10 +141,21 @@ export class OutputWriter {
   close(): void {
     this.#isClosed = true;
     this.#cancelTimer?.();
+    this.expect();
+  }
+
+  /** The next write under the lease does not wait for these chunks. If the database lacks them then, it marks the output as truncated. */
+  expect(chunks = this.#buffer): void {
+    for (const chunk of chunks) {
+      chunk.seq ??= this.#seq += 1;
+      const { lease } = this.#input;
+      const { kind, seq } = chunk;
+      if (kind !== 'progress' && seq > (lease.seen?.[kind] ?? 0)) noteSeen(lease, { [kind]: seq });
+    }
   }
 
   /** @param value undefined marks that something was dropped */
-  #add({ kind, name, step, after_call }: Output, value: JsonValue | undefined): void {
+  #add({ kind, name, step, after_call, is_alone }: Output, value: JsonValue | undefined): void {
     const { clock, timer, intervalMs = 0 } = this.#input;
     const limit = LIMITS[kind];
     if (this.#isClosed || this.#used[kind] > limit) return;
@@ -158,7 +172,7 @@ export class OutputWriter {
       [last.value, value].every((one) => typeof one === 'string') &&
       last.chars + chars <= MAX_TEXT_CHARS;
     this.#used[kind] += chars + (joins ? 0 : ROW_BYTES);
-    const chunk = { kind, step, name, value, chars, at: now, after_call };
+    const chunk = { kind, step, name, value, chars, at: now, after_call, is_alone };
     if (this.#used[kind] > limit) this.#buffer.push({ ...chunk, value: undefined, chars: 0 });
     else if (isOpen && kind === 'progress') last.value = value;
     else if (joins) {
@@ -187,16 +201,16 @@ export class OutputWriter {
       );
       const taken = due.splice(0, end < 0 ? due.length : end);
       const chunks: Chunk[] = [];
-      for (const { seq = 0, kind, step, name, value, at, after_call } of taken) {
+      for (const { seq = 0, kind, step, name, value, at, after_call, is_alone } of taken) {
         const age_ms = kind === 'log' ? Math.max(0, Math.round(clock.now() - at)) : undefined;
-        chunks.push({ seq, kind, step, after_call, name, value, age_ms });
+        chunks.push({ seq, kind, step, after_call, is_alone, name, value, age_ms });
       }
       // The report waits for output, so renewals of the lease do not prolong these repeats.
       const until = getUntil();
       const send = () => append(chunks);
       try {
         const stored = await sendUntilKnown(this.#input, () => until, send);
-        if (stored.outcome === 'unknown') return;
+        if (stored.outcome === 'unknown') return this.expect();
         if (stored.cancel_requested === true) onCancel();
         if (stored.outcome === 'lease_lost') {
           this.#buffer = [];
@@ -205,7 +219,7 @@ export class OutputWriter {
       } catch (error) {
         log.warn('output_rejected', errorFields(error));
       }
-      this.#buffer.splice(0, taken.length);
+      this.expect(this.#buffer.splice(0, taken.length));
     }
   }
 }

@@ -3,7 +3,8 @@
  *
  * 1. Until the handler has called all steps and waits that are on record, an earlier attempt has come this way. Nothing is written.
  * 2. Code that runs beside a step or a wait also writes after the last such call. Its chunks are stored with a mark, the name of
- *    the call before them in their round. A later attempt loads them, and skips each once.
+ *    the call before them in their round. A later attempt loads them, and skips each once. After a hand-over, that
+ *    also holds for the other log lines, because the step that follows them is not on record.
  *
  * `leasehold.drop_unfinished_streams` deletes the pieces that neither rule skips.
  *
@@ -75,8 +76,10 @@ export class Replay {
     const mark = this.#lastCalls.get(prefix) ?? prefix;
     const rest = this.#skipStored(output, mark);
     if (rest === undefined) return;
-    if (!this.isBehind) this.#write(isBeside ? { ...rest, after_call: mark } : rest);
-    else if (rest.kind === 'log' && rest.name !== 'info') this.#held.push(rest);
+    if (this.isBehind) {
+      if (rest.kind === 'log' && rest.name !== 'info') this.#held.push(rest);
+    } else if (isBeside) this.#write({ ...rest, after_call: mark });
+    else this.#write(rest.kind === 'log' ? { ...rest, after_call: mark, is_alone: true } : rest);
   }
 
   /** Returns what is new. Texts may be stored in other pieces than those in which they come. */

@@ -2,6 +2,7 @@
 import { utf8Bytes } from '../lib/json.ts';
 import type { Timer } from '../lib/ports.ts';
 import { createBatcher, MAX_SHARED_BYTES } from '../worker/batcher.ts';
+import { toLeaseArgs } from '../worker/store.ts';
 import type { StepStore } from '../worker/store.ts';
 
 type Writer = StepStore['write'];
@@ -27,9 +28,9 @@ function createWriter(store: StepStore, timer: Timer): Writer {
     const bytes = utf8Bytes((write.result ?? '') + (write.result_types ?? ''));
     if (bytes > MAX_SHARED_BYTES) return await store.write(lease, write);
 
-    const { job_id, fencing_token } = lease;
+    const { job_id } = lease;
     for (;;) {
-      const response = await saveTogether({ job_id, fencing_token, ...write }, bytes);
+      const response = await saveTogether(Object.assign(toLeaseArgs(lease), write), bytes);
       if (response.outcome !== 'locked') return response;
       // One step waits for the lock, and the others for that step. So a locked job takes only one connection.
       if (!blocked.has(job_id)) break;

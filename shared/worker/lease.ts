@@ -18,7 +18,7 @@ import {
   MIN_LEASE_SECONDS,
   REPORT_RETRY_MS,
 } from '../lib/limits.ts';
-import type { Clock, WaitPorts } from '../lib/ports.ts';
+import type { Clock, Timer, WaitPorts } from '../lib/ports.ts';
 import type { Heartbeat, JobProgress } from './store.ts';
 
 /** Shortest pause between two heartbeats, even for a very short lease. */
@@ -190,7 +190,7 @@ async function beat(
   for (;;) {
     const sentAt = clock.now();
     const stopAt = Math.min(local.stopAt, input.deadlineAt);
-    const response = await waitAtMost(
+    const response = await sendHedged(
       timer,
       stopAt - sentAt,
       (signal) => input.heartbeat(evidence, signal),
@@ -210,6 +210,28 @@ async function beat(
     if (clock.now() >= input.deadlineAt) return 'run_deadline_exceeded';
     if (clock.now() >= local.stopAt) return 'lease_expired';
   }
+}
+
+/**
+ * A connection can go silent without closing, and the driver would wait longer than the lease lasts. So a renewal is sent again
+ * after each quarter of its time. Earlier tries go on, because the database may only be slow.
+ */
+function sendHedged<Value>(
+  timer: Timer,
+  timeoutMs: number,
+  send: (signal: AbortSignal) => Promise<Value>,
+  ended?: AbortSignal,
+) {
+  let cancel: (() => void) | undefined;
+  const sendAll = (signal: AbortSignal): Promise<Value> =>
+    new Promise((resolve, reject) => {
+      cancel = timer.after(
+        timeoutMs / 4 + MIN_BEAT_INTERVAL_MS,
+        () => void sendAll(signal).then(resolve, reject),
+      );
+      send(signal).then(resolve, reject);
+    });
+  return waitAtMost(timer, timeoutMs, sendAll, ended).finally(() => cancel?.());
 }
 
 interface ConfirmLeaseInput extends WaitPorts {
@@ -234,7 +256,7 @@ export async function confirmLease(input: ConfirmLeaseInput): Promise<boolean> {
   let endsAt = Math.min(clock.now() + local.lengthMs, input.until);
   while (clock.now() < endsAt) {
     const sentAt = clock.now();
-    const response = await waitAtMost(timer, endsAt - sentAt, input.renew);
+    const response = await sendHedged(timer, endsAt - sentAt, input.renew);
     if (response.kind !== 'value') {
       log.warn('lease_not_confirmed', waitFields(response));
       if (!(await pause(timer, Math.min(REPORT_RETRY_MS, endsAt - clock.now())))) return false;

@@ -363,7 +363,10 @@ export class Worker {
     });
     countInFlight(-1);
     if (claimed === undefined) return;
-    for (const job of claimed.jobs) if (job.recovered) held[getKind(job)] += 1;
+    for (const job of claimed.jobs) {
+      job.claim_id = request.claim_id;
+      if (job.recovered) held[getKind(job)] += 1;
+    }
     // A queue that got no slot stays first in line.
     if (this.#options.sharesSlots && claimed.jobs.length === 0)
       [this.#virtualTime, queue.virtualTime] = timesBefore;

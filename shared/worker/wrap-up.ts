@@ -30,8 +30,10 @@ interface WrapUpInput extends Omit<ReportInput, 'runMs' | 'steps'> {
 }
 
 /** What an attempt has when its handler has ended. */
-interface Handled extends Ended, Pick<ReportInput, 'steps'> {
+interface Handled extends Ended, Pick<ReportInput, 'steps' | 'minDelayMs'> {
   readonly runMs: number;
+  /** Only if the attempt has failed because the worker stopped it. */
+  readonly stopError: Error | undefined;
   /** How long the report still waits when time is short. */
   readonly graceMs: number;
   readonly deferred: (() => unknown)[] | undefined;
@@ -62,7 +64,9 @@ export class WrapUp {
 
   async run(handled: Handled): Promise<RunOutcome> {
     const { clock, timer, log, job, store, complete, getUntil, stopping } = this.#input;
-    const { deferred, hooks, runMs, graceMs, steps } = handled;
+    const { deferred, hooks, runMs, graceMs, steps, minDelayMs } = handled;
+    // A handler that hangs, or returns on its signal, has thrown nothing.
+    if (this.#tracking === undefined && handled.stopError) this.track(handled.stopError);
     if (deferred !== undefined) await this.#delayReport(this.cleanUp(deferred), graceMs);
     const hooksEndAt = hooks && this.#getGraceEnd();
     let { ending } = handled;
@@ -76,7 +80,7 @@ export class WrapUp {
     const leaving = handled.leave(keepsLease(final));
     await (leaving && this.#delayReport(leaving, graceMs));
 
-    const input = { clock, timer, log, job, store, complete, getUntil, runMs, steps };
+    const input = { clock, timer, log, job, store, complete, getUntil, runMs, steps, minDelayMs };
     const outcome = await report(input, final);
     handled.onReported();
 

@@ -76,6 +76,8 @@ export async function openDatabase(
     connectionString,
     max,
     allowExitOnIdle: true,
+    keepAlive: true,
+    keepAliveInitialDelayMillis: 10_000,
     // Otherwise a connection that never opens keeps its slot in the pool for good.
     connectionTimeoutMillis: FIRST_TRY_TIMEOUT_MS,
   }));

@@ -1,6 +1,7 @@
 -- leasehold.complete: ends the attempt and the job as succeeded.
 --
 --   p_job_id, p_owner, p_fencing_token  the lease of a worker, not expired. That of a person counts as lost
+--   p_claim_id, p_seen  for a failover: see leases/fence.sql
 --   p_result          any JSON value up to 256 KiB and 60 levels, or null
 --   p_result_problem  why there is no result, if the caller could not store it
 --   p_raise           for a call in the handler's own transaction: raise an error unless this call ends the attempt, so
@@ -29,6 +30,8 @@ create or replace function leasehold.complete(
   p_raise boolean default false,
   p_run_ms int default null,
   p_result_types jsonb default null,
+  p_claim_id uuid default null,
+  p_seen jsonb default null,
   out outcome text,
   out keyed_queue text,
   out wakes_parent boolean
@@ -45,6 +48,12 @@ declare
   v_attempt int;
   v_started_at timestamptz;
 begin
+  if p_raise then
+    perform leasehold.limit_idle_time(p_job_id);
+  end if;
+  if p_seen is not null then
+    p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);
+  end if;
   if p_result is not null then
     if coalesce(leasehold.json_problem(p_result, 262144), leasehold.types_problem(p_result_types, p_result, 262144)) is not null then
       p_result := null;
@@ -60,6 +69,7 @@ begin
   where s.job_id = p_job_id
     and s.fencing_token = p_fencing_token
     and s.owner = p_owner
+    and (s.claim_id <> p_claim_id) is not true
     and s.stop_reason is null
     and s.is_linked is null
     and s.run_at > clock_timestamp()
@@ -74,6 +84,7 @@ begin
       p_result_types, left(p_result_problem, 200));
     outcome := 'succeeded';
   else
+    p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, null);
     select e.outcome, e.keyed_queue, e.wakes_parent into outcome, keyed_queue, wakes_parent
     from leasehold.end_succeeded(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, p_raise, leasehold.lane('leased'),
       p_run_ms, p_result_types) e;

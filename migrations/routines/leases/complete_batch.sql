@@ -1,8 +1,8 @@
 -- leasehold.complete_batch: ends up to 100 jobs of one worker as succeeded, in one commit.
 --
 --   p_owner    the worker
---   p_reports  a JSON array of {"job_id", "fencing_token", "result", "result_types", "result_problem", "run_ms"}. The last four
---              are optional
+--   p_reports  a JSON array of {"job_id", "fencing_token", "result", "result_types", "result_problem", "run_ms", "claim_id",
+--              "seen"}, as for leasehold.complete. The last six are optional
 --   p_wait     false: a job whose row another transaction has locked gets the outcome "locked", and stays
 --              as it is. The caller tries again. So an open transaction delays no other job, and blocks no connection
 --
@@ -25,7 +25,8 @@ as $$
 declare
   v_ids uuid[];
   v_tokens bigint[];
-  -- Null for a report whose result breaks a rule. leasehold.complete takes that one.
+  v_claim_ids uuid[];
+  -- Null for a report whose result breaks a rule, or that has seen more than is stored. leasehold.complete takes that one.
   v_plain_tokens bigint[];
   v_ended int[];
   v_locked uuid[];
@@ -34,16 +35,17 @@ begin
   if jsonb_typeof(p_reports) is distinct from 'array' or jsonb_array_length(p_reports) not between 1 and 100 then
     raise exception using errcode = 'LH001', message = 'reports: give an array of 1 to 100 reports';
   end if;
-  select array_agg(i.job_id), array_agg(i.fencing_token) into v_ids, v_tokens
-  from jsonb_to_recordset(p_reports) i (job_id uuid, fencing_token bigint);
+  select array_agg(i.job_id), array_agg(i.fencing_token), array_agg(i.claim_id) into v_ids, v_tokens, v_claim_ids
+  from jsonb_to_recordset(p_reports) i (job_id uuid, fencing_token bigint, claim_id uuid);
   if coalesce(array_position(v_ids, null), array_position(v_tokens, null)) is not null then
     raise exception using errcode = 'LH001', message = 'reports: give job_id and fencing_token in each report';
   end if;
 
   v_plain_tokens := v_tokens;
-  if p_reports @? '$[*].result' then
+  if p_reports @? '$[*].result' or p_reports @? '$[*].seen' then
     select array_agg(case
       when coalesce(leasehold.json_problem(r['result'], 262144), leasehold.types_problem(r['result_types'], r['result'], 262144)) is null
+        and (not r ? 'seen' or leasehold.has_outcome(v_ids[i.ord], r['seen']) and leasehold.has_output(v_ids[i.ord], v_tokens[i.ord], r['seen']))
         then v_tokens[i.ord]
     end)
     into v_plain_tokens
@@ -62,6 +64,7 @@ begin
       where s.job_id = any (v_ids)
         and s.fencing_token = v_plain_tokens[array_position(v_ids, s.job_id)]
         and s.owner = p_owner
+        and (s.claim_id <> v_claim_ids[array_position(v_ids, s.job_id)]) is not true
         and s.stop_reason is null
         and s.is_linked is null
         and s.run_at > clock_timestamp()
@@ -111,7 +114,7 @@ begin
       return query
       select v_ids[i], c.outcome, c.keyed_queue, c.wakes_parent
       from leasehold.complete(v_ids[i], p_owner, v_tokens[i], p_reports[i - 1]['result'], p_reports[i - 1] ->> 'result_problem',
-        false, (p_reports[i - 1] ->> 'run_ms')::int, p_reports[i - 1]['result_types']) c;
+        false, (p_reports[i - 1] ->> 'run_ms')::int, p_reports[i - 1]['result_types'], v_claim_ids[i], p_reports[i - 1]['seen']) c;
     end if;
   end loop;
 end

@@ -6,6 +6,7 @@
 -- attempt fails as permanent: the job is not wanted any more.
 --
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
+--   p_claim_id, p_seen  for a failover: see leases/fence.sql
 --   p_error  what is not known: {"code": …, "message": …}, up to 8 KiB
 --
 -- The time begins when a worker first declines the job. It begins again after another worker has tried the job.
@@ -15,7 +16,9 @@ create or replace function leasehold.decline(
   p_job_id uuid,
   p_owner text,
   p_fencing_token bigint,
-  p_error jsonb
+  p_error jsonb,
+  p_claim_id uuid default null,
+  p_seen jsonb default null
 )
 returns table (outcome text, run_at timestamptz, more_due boolean)
 language plpgsql
@@ -31,6 +34,7 @@ declare
   v_ended_as text;
   v_awaits_deploy boolean;
 begin
+  p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);
   if p_error ->> 'code' is null or p_error ->> 'message' is null or leasehold.json_problem(p_error, 8192) is not null then
     raise exception using errcode = 'LH001', message = 'error: give an object with code and message, up to 8 KiB';
   end if;

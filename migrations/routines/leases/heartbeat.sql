@@ -1,6 +1,7 @@
 -- leasehold.heartbeat: renews a lease if the worker has made progress, or reports that the lease is lost.
 --
 --   p_job_id, p_owner, p_fencing_token  the lease
+--   p_claim_id, p_seen  for a failover: see leases/fence.sql
 --   p_step           a step number, counted by the worker. A higher number renews the lease
 --   p_progress       the progress for people, up to 200 characters. A changed text also renews the lease
 --   p_lease_seconds  1 to 3600 from now (default: as claimed)
@@ -16,7 +17,9 @@ create or replace function leasehold.heartbeat(
   p_fencing_token bigint,
   p_step bigint,
   p_progress text default null,
-  p_lease_seconds int default null
+  p_lease_seconds int default null,
+  p_claim_id uuid default null,
+  p_seen jsonb default null
 )
 returns table (outcome text, lease_expires_at timestamptz, lease_remaining_ms bigint, cancel_requested boolean)
 language plpgsql
@@ -32,6 +35,7 @@ declare
   r leasehold.job_state;
   v_moved boolean;
 begin
+  p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);
   if char_length(p_progress) > 200 then
     raise exception using errcode = 'LH001', message = 'progress: give at most 200 characters';
   end if;

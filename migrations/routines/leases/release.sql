@@ -2,6 +2,7 @@
 -- Workers can release a job 1,000 times. At the next release it needs a person, who starts the count again.
 --
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
+--   p_claim_id, p_seen  for a failover: see leases/fence.sql
 --   p_reason  for people, up to 1,000 characters
 --
 -- Returns one row: pending; escalated, if a person had the job or needs to check it;
@@ -11,7 +12,9 @@ create or replace function leasehold.release(
   p_job_id uuid,
   p_owner text,
   p_fencing_token bigint,
-  p_reason text default null
+  p_reason text default null,
+  p_claim_id uuid default null,
+  p_seen jsonb default null
 )
 returns table (outcome text, run_at timestamptz)
 language plpgsql
@@ -21,6 +24,7 @@ as $$
 declare
   v_question constant text := 'Workers have released this job 1,000 times. Its history has their reasons.';
 begin
+  p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);
   -- The count changes only when a lease ends, and leasehold.escalate checks the lease. The second case is a repeated call.
   if p_fencing_token > 1000 and (
     exists (select from leasehold.job_state s where s.job_id = p_job_id and s.fencing_token = p_fencing_token
@@ -107,7 +111,9 @@ begin
   else
     perform leasehold.requeue(r.job_id, greatest(v_run_at, clock_timestamp()), r.attempt - 1, r.unknown_failures,
       r.lease_expiries, v_waits_for);
-    if p_delay_ms > 0 then
+    if p_delay_ms = 0 then
+      perform leasehold.hand_over_logs(r.job_id);
+    else
       -- The requested delay must not use up the retry budget, so the budget ends later by the same time. A job could
       -- postpone its end forever this way, so the number of snoozes is limited: see leasehold.snooze.
       update leasehold.job_state s

@@ -2,6 +2,7 @@
 -- budget.
 --
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
+--   p_claim_id, p_seen  for a failover: see leases/fence.sql
 --   p_delay_ms  1 to 366 days in milliseconds
 --   p_reason    for people, up to 1,000 characters
 --   p_step, p_has_work  if only this step snoozes; as for leasehold.fail
@@ -18,7 +19,9 @@ create or replace function leasehold.snooze(
   p_delay_ms bigint,
   p_reason text default null,
   p_step text default null,
-  p_has_work boolean default false
+  p_has_work boolean default false,
+  p_claim_id uuid default null,
+  p_seen jsonb default null
 )
 returns table (outcome text, run_at timestamptz)
 language plpgsql
@@ -28,6 +31,7 @@ as $$
 declare
   v_limit int;
 begin
+  p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);
   if p_delay_ms is null or p_delay_ms not between 1 and 31622400000 then
     raise exception using errcode = 'LH001', message = 'delay_ms: must be between 1 and 31622400000';
   end if;

@@ -13,6 +13,7 @@
 -- leasehold.append_output: adds log lines, pieces of streams and progress to the output of a job.
 --
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
+--   p_claim_id, p_seen  for a failover: see leases/fence.sql
 --   p_chunks  a JSON array of 1 to 500 objects:
 --     seq     counts the chunks of this attempt, from 1. A chunk is ignored unless its seq is higher than all before it, so a
 --             call that comes again or late changes nothing
@@ -21,7 +22,9 @@
 --     value   up to 256 KiB. log: {"message", "fields"}. stream: any JSON. progress: {"fraction", "text"}. Without a value, the
 --             chunk tells readers that something was dropped here. So does one whose value is too large or too deep
 --     step    the step that wrote it, if any
---     after_call  only if code beside an unfinished step or wait wrote it: the name that the handler had called last
+--     after_call  for a log line outside of steps, and for all that code beside an unfinished step or wait wrote: the name that
+--             the handler had called last
+--     is_alone  nothing was unfinished beside it, so a later attempt needs it only after a hand-over
 --     age_ms  log: how long ago it was written
 --
 -- A job keeps 1 MiB of logs and 4 MiB of streams, where each chunk counts 100 bytes more. The first chunk beyond that is
@@ -33,6 +36,8 @@ create or replace function leasehold.append_output(
   p_owner text,
   p_fencing_token bigint,
   p_chunks jsonb,
+  p_claim_id uuid default null,
+  p_seen jsonb default null,
   out outcome text,
   out cancel_requested boolean
 )
@@ -54,6 +59,7 @@ declare
   c jsonb;
   o leasehold.outputs;
 begin
+  p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);
   if jsonb_typeof(p_chunks) is distinct from 'array' or jsonb_array_length(p_chunks) not between 1 and 500 then
     raise exception using errcode = 'LH001', message = 'chunks: give an array of 1 to 500 chunks';
   end if;
@@ -100,7 +106,7 @@ begin
     v_bytes := 100 + coalesce(octet_length(c ->> 'step'), 0) + coalesce(octet_length(c ->> 'after_call'), 0)
       + coalesce(octet_length((c -> 'value')::text), 0);
     o.position := o.position + 1;
-    o.has_beside := o.has_beside or c ? 'after_call';
+    o.has_beside := o.has_beside or c ? 'after_call' and not c ? 'is_alone';
     insert into leasehold.output_chunks (job_id, kind, position, fencing_token, at, bytes, step, after_call, name, value)
     values (p_job_id, c ->> 'kind', o.position, p_fencing_token,
       o.at - case c ->> 'kind' when 'log' then coalesce((c ->> 'age_ms')::int, 0) else 0 end * interval '1 millisecond',
@@ -203,6 +209,16 @@ begin
       stream_bytes = (select coalesce(sum(c.bytes), 0) from leasehold.output_chunks c where c.job_id = p_job_id and c.kind = 'stream')
     where o.job_id = p_job_id;
   end if;
+end
+$$;
+
+-- leasehold.hand_over_logs: an attempt ends before a step that has no row yet. So the next one cannot tell from the steps that the
+-- code before it has run, and must compare its log lines. Internal.
+create or replace function leasehold.hand_over_logs(p_job_id uuid) returns void
+language plpgsql
+as $$
+begin
+  update leasehold.outputs o set has_beside = true where o.job_id = p_job_id and o.log_bytes > 0 and not o.has_beside;
 end
 $$;
 

@@ -2,6 +2,7 @@
 -- withdrawn can no longer be saved, a wait takes no signal, and questions and the children of calls are cancelled. Finished steps stay.
 --
 --   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
+--   p_claim_id, p_seen  for a failover: see leases/fence.sql
 --   p_winner  the name of the branch. It is the result of the step
 --   p_losers  the open calls of the other branches: an array of up to 1,000 {"name", "kind"}. A loop stands for the steps of its round
 --   p_has_thrown  the winner has ended with an error: see leasehold.revive
@@ -15,7 +16,9 @@ create or replace function leasehold.end_race(
   p_name text,
   p_winner text,
   p_losers jsonb,
-  p_has_thrown boolean default false
+  p_has_thrown boolean default false,
+  p_claim_id uuid default null,
+  p_seen jsonb default null
 )
 returns leasehold.step_result
 language plpgsql
@@ -33,6 +36,7 @@ declare
   r leasehold.job_state;
   t leasehold.steps;
 begin
+  p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);
   if p_winner is null then
     raise exception using errcode = 'LH001', message = 'winner: give the name of a branch';
   elsif jsonb_typeof(p_losers) is distinct from 'array' or jsonb_array_length(p_losers) > leasehold.step_limit('steps_per_job') or exists (

@@ -3,10 +3,19 @@
 -- crash too, and in whatever order a later attempt makes its calls.
 --
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
+--   p_claim_id, p_seen  for a failover: see leases/fence.sql
 --   p_names  a JSON array with the names of steps. Those that have not failed are ignored
 --
 -- Returns false if the lease is lost. Safe to repeat. Example: select leasehold.keep_errors('…', 'worker-7', 3, '["charge card"]');
-create or replace function leasehold.keep_errors(p_job_id uuid, p_owner text, p_fencing_token bigint, p_names jsonb) returns boolean
+create or replace function leasehold.keep_errors(
+  p_job_id uuid,
+  p_owner text,
+  p_fencing_token bigint,
+  p_names jsonb,
+  p_claim_id uuid default null,
+  p_seen jsonb default null
+)
+returns boolean
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
@@ -14,8 +23,10 @@ set enable_seqscan = off
 set jit = off
 as $$
 declare
-  r constant leasehold.job_state := leasehold.lock_for_steps(p_job_id, p_owner, p_fencing_token);
+  r leasehold.job_state;
 begin
+  p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);
+  r := leasehold.lock_for_steps(p_job_id, p_owner, p_fencing_token);
   update leasehold.steps t set is_built_on = true where t.job_id = r.job_id and t.state = 'failed' and not t.is_built_on and p_names ? t.name;
   return r.job_id is not null;
 end

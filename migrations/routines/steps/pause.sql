@@ -3,9 +3,16 @@
 -- that a step that never fits into a function does not repeat forever.
 --
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
+--   p_claim_id, p_seen  for a failover: see leases/fence.sql
 --
 -- Returns one row, as leasehold.fail does. A repeat returns the same. Example: select * from leasehold.pause('…', 'worker-7', 3);
-create or replace function leasehold.pause(p_job_id uuid, p_owner text, p_fencing_token bigint)
+create or replace function leasehold.pause(
+  p_job_id uuid,
+  p_owner text,
+  p_fencing_token bigint,
+  p_claim_id uuid default null,
+  p_seen jsonb default null
+)
 returns table (outcome text, run_at timestamptz, more_due boolean)
 language plpgsql
 security definer
@@ -14,12 +21,15 @@ set enable_seqscan = off
 set jit = off
 as $$
 declare
-  r leasehold.job_state := leasehold.take_lease(p_job_id, p_owner, p_fencing_token, leasehold.lanes('leased'));
+  r leasehold.job_state;
 begin
+  p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);
+  r := leasehold.take_lease(p_job_id, p_owner, p_fencing_token, leasehold.lanes('leased'));
   if exists (
     select from leasehold.steps t
     where t.job_id = r.job_id and t.fencing_token = r.fencing_token and (t.state not in ('begun', 'retrying') or t.until is not null)
   ) then
+    perform leasehold.hand_over_logs(p_job_id);
     perform leasehold.suspend(p_job_id, '', clock_timestamp());
   end if;
   return query

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 
-import { completeStatement, stepStatement } from '../../../functions/jobs.ts';
+import { completeStatement, stepStatement } from '../../../shared/jobs/commit.ts';
 import { withClient } from '../../../infra/front/addresses.ts';
 import { readSignatures } from '../../../infra/front/signatures.ts';
 import { appendStatement, enqueueStatement } from '../../../shared/jobs/transaction.ts';

@@ -1,7 +1,7 @@
 /** Runs several jobs in one invocation, one after the other. */
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
-import { completeIn } from '../../../functions/jobs.ts';
+import { completeStatement } from '../../../shared/jobs/commit.ts';
 import { pgTransaction } from '../../support/pg-transaction.ts';
 import { ManualClock } from '../../unit/support/manual-clock.ts';
 import { addJobs, countRunning, fine, workOnce } from '../support/counted-work.ts';
@@ -84,7 +84,7 @@ describe('a function that may take several jobs', () => {
     scripted.behaviours.set('commits', async ({ lease }) => {
       const client = await scripted.app.database.pool.connect();
       await client.query('begin');
-      await completeIn(pgTransaction(client), lease, 'of the transaction');
+      await pgTransaction(client).run(completeStatement(lease, 'of the transaction'));
       await client.query('commit');
       client.release();
       return 'of the handler';

@@ -1,0 +1,88 @@
+-- Failover: a standby that is promoted may lack commits that a worker has already built on. It may even lack the worker's claim,
+-- and then gives the same fencing token out again. So each write of a holder can take two more arguments:
+--
+--   p_claim_id  that of its claim
+--   p_seen      what it takes to be stored; all fields are optional
+--                 {"position", "name"}  the newest outcome of a step that it knows
+--                 {"stream", "log"}     "seq" of its last chunk of each kind: see leasehold.append_output
+--
+-- If the lease is of another claim, or the outcome is missing, the answer is lease_lost. The lease then expires, and the next
+-- attempt runs the missing steps again. Missing output fails no job: it is marked as truncated.
+
+-- leasehold.fence: returns the fencing token, or 0, which no lease has. Each write of a holder calls it first. Internal.
+create or replace function leasehold.fence(p_job_id uuid, p_owner text, p_fencing_token bigint, p_claim_id uuid, p_seen jsonb)
+returns bigint
+language plpgsql
+as $$
+declare
+  s record;
+begin
+  if p_claim_id is null and p_seen is null then
+    return p_fencing_token;
+  end if;
+  select x.fencing_token, x.claim_id into s from leasehold.job_state x where x.job_id = p_job_id;
+  if s.fencing_token < p_fencing_token then
+    -- Another claim could get this token before the caller has its lock.
+    return 0;
+  elsif s.claim_id is null or s.fencing_token > p_fencing_token then
+    -- The attempt has ended, so this may be the repeat of its report.
+    return p_fencing_token;
+  elsif s.claim_id <> p_claim_id or not leasehold.has_outcome(p_job_id, p_seen) then
+    return 0;
+  elsif not leasehold.has_output(p_job_id, p_fencing_token, p_seen) then
+    perform leasehold.append_output(p_job_id, p_owner, p_fencing_token, jsonb_agg(
+      jsonb_build_object('seq', p_seen -> k.kind, 'kind', k.kind, 'name', k.name) order by p_seen -> k.kind
+    ))
+    from (values ('stream', 'text'), ('log', 'warn')) k (kind, name)
+    where p_seen ? k.kind;
+  end if;
+  return p_fencing_token;
+end
+$$;
+
+-- leasehold.has_outcome: whether the job has the outcome of p_seen. The name counts too, because a step that ran beside the lost
+-- one may have got its position. If the end of a round has deleted the row, the loop has a later position. Internal.
+create or replace function leasehold.has_outcome(p_job_id uuid, p_seen jsonb) returns boolean
+language plpgsql
+stable
+as $$
+declare
+  v_position constant int := p_seen -> 'position';
+  v_name constant text := p_seen ->> 'name';
+begin
+  if v_position is null then
+    return true;
+  end if;
+  perform from leasehold.steps t
+  where t.job_id = p_job_id and t.position >= v_position and (t.name = v_name or t.kind = 'loop' and starts_with(v_name, t.name || '/'));
+  return found;
+end
+$$;
+
+-- leasehold.has_output: whether the job has the chunks of p_seen. Internal.
+create or replace function leasehold.has_output(p_job_id uuid, p_fencing_token bigint, p_seen jsonb) returns boolean
+language plpgsql
+stable
+as $$
+declare
+  v_seq constant int := greatest(p_seen -> 'stream', p_seen -> 'log');
+begin
+  if v_seq is null then
+    return true;
+  end if;
+  perform from leasehold.outputs o where o.job_id = p_job_id and o.fencing_token = p_fencing_token and o.seq >= v_seq;
+  return found;
+end
+$$;
+
+-- leasehold.limit_idle_time: the app's transaction is about to lock the job, and then only has to commit. If the network swallows
+-- that commit, Postgres ends the session after one lease, and not when TCP gives up. Internal.
+create or replace function leasehold.limit_idle_time(p_job_id uuid) returns void
+language plpgsql
+as $$
+begin
+  perform set_config('idle_in_transaction_session_timeout', s.lease_seconds || 's', true)
+  from leasehold.job_state s
+  where s.job_id = p_job_id and s.lease_seconds is not null;
+end
+$$;

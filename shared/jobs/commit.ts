@@ -1,0 +1,128 @@
+/** `ctx.transaction` and `ctx.finish`: a step, or the end of the job, commits with the app's rows. It loads on first use. */
+import { errorWithState, isList } from '../database/transaction.ts';
+import type { NeonHttp, Statement } from '../database/transaction.ts';
+import { waitAtMost } from '../lib/async.ts';
+import { webTimer } from '../lib/web-ports.ts';
+import { toStepResult } from '../steps/result.ts';
+import { LeaseLost } from '../worker/ending.ts';
+import { NEVER_STORED, noteSeen } from '../worker/store.ts';
+import type { Lease } from '../worker/store.ts';
+import { JobStopped } from './errors.ts';
+import { toStorableResult } from './payload.ts';
+import { runTransaction, runTransactionList } from './transaction.ts';
+import type { TransactionHooks, Work } from './transaction.ts';
+
+/** The SQLSTATEs that `leasehold.complete` raises with `p_raise`. */
+const LEASE_LOST = 'LH004';
+const ALREADY_COMPLETED = 'LH005';
+const CANCEL_REQUESTED = 'LH008';
+
+const FLUSH_BESIDE_MS = 2000;
+
+/** `Hooks.extendContext` explains the functions for output. */
+interface Holder {
+  readonly lease: Lease;
+  readonly flush: (isEnd?: true) => Promise<void> | undefined;
+  readonly skipOutput: () => void;
+  readonly getHooks: () => Promise<TransactionHooks>;
+}
+
+/** The leases under which `finish` was called before. */
+const FINISHING = new WeakSet<Lease>();
+
+/** Afterwards, the step reads its row or saves its error. The response tells it whether the transaction has committed. */
+export async function commitStep(
+  holder: Holder,
+  db: unknown,
+  work: Work,
+  name: string,
+): Promise<unknown> {
+  await holder.flush();
+  return await commit(holder, db, work, (result) => stepStatement(holder.lease, name, result));
+}
+
+/** Runs a transaction that ends the job, so its changes are never saved twice. */
+export async function finish(
+  holder: Holder,
+  db: unknown,
+  work: Work,
+  resultOfList: unknown,
+): Promise<never> {
+  const { lease } = holder;
+  const isRepeat = FINISHING.has(lease);
+  FINISHING.add(lease);
+  let value = resultOfList;
+  await holder.flush(true);
+  try {
+    await commit(holder, db, work, (result = resultOfList) =>
+      completeStatement(lease, (value = result)),
+    );
+  } catch (error) {
+    if (errorWithState(error, CANCEL_REQUESTED)) throw new JobStopped('cancelled');
+    const isCompleted = errorWithState(error, ALREADY_COMPLETED) !== undefined;
+    if (!isCompleted && !errorWithState(error, LEASE_LOST)) throw error;
+    // In a repeat, an earlier call has committed, and only its response was lost.
+    if (!isCompleted || !isRepeat)
+      throw new LeaseLost('Another worker may have this job. Your changes were rolled back.');
+  }
+  // If a failover loses this commit, the worker's own report must not end the job without the app's rows.
+  const job = lease['~getJob']?.();
+  if (job) noteSeen(job, NEVER_STORED);
+  return value as never;
+}
+
+async function commit(
+  { flush, skipOutput, getHooks }: Holder,
+  db: unknown,
+  work: Work,
+  getLast: (result?: unknown) => Statement,
+): Promise<unknown> {
+  const hooks = await getHooks();
+  if (isList(work)) return await runTransactionList(db as NeonHttp, work, hooks, getLast());
+  return await runTransaction(db, work, hooks, async (tx, result) => {
+    // The transaction may hold the last connection of the pool, so the wait for the output has a limit.
+    const flushing = flush();
+    if (flushing && (await waitAtMost(webTimer, FLUSH_BESIDE_MS, () => flushing)).kind !== 'value')
+      skipOutput();
+    await tx.run(getLast(result));
+  });
+}
+
+/**
+ * Creates the last statement of a transaction that ends the job. It fails when the job
+ * cannot be completed, so that the whole transaction rolls back.
+ *
+ * @example const { text, values } = completeStatement(lease, { sent: true });
+ */
+export function completeStatement(lease: Lease, result?: unknown): Statement {
+  const storable = toStorableResult(result);
+  return {
+    text: 'select outcome from leasehold.complete($1::text::uuid, $2::text, $3::text::bigint, $4::text::jsonb, $5::text, true, p_result_types => $6::text::jsonb, p_claim_id => $7::text::uuid, p_seen => $8::text::jsonb)',
+    values: [
+      lease.jobId,
+      lease.owner,
+      lease.fencingToken,
+      storable.result === undefined ? null : JSON.stringify(storable.result),
+      storable.resultProblem ?? null,
+      storable.resultTypes === undefined ? null : JSON.stringify(storable.resultTypes),
+      ...toFence(lease),
+    ],
+  };
+}
+
+/**
+ * Creates the last statement of a transaction that is a step. It fails if the step exists, the lease is lost or the job was
+ * cancelled, so that the whole transaction rolls back.
+ */
+export function stepStatement(lease: Lease, name: string, result?: unknown): Statement {
+  const { result: text, result_types: types = null } = toStepResult(name, result);
+  return {
+    text: "select outcome from leasehold.save_step($1::text::uuid, $2::text, $3::text::bigint, $4::text, 'done', $5::text, 0, 0, true, $6::text, p_claim_id => $7::text::uuid, p_seen => $8::text::jsonb)",
+    values: [lease.jobId, lease.owner, lease.fencingToken, name, text, types, ...toFence(lease)],
+  };
+}
+
+function toFence(lease: Lease): (string | null)[] {
+  const { claim_id = null, seen } = lease['~getJob']?.() ?? {};
+  return [claim_id, seen ? JSON.stringify(seen) : null];
+}
