@@ -140,6 +140,7 @@ export async function rerun(
   } catch (error) {
     if (hasCode(error, 'not_found')) return { outcome: 'not_dead' };
     if (hasCode(error, 'dedup_key_taken')) return { outcome: 'dedup_key_taken' };
+    if (hasCode(error, 'error_handled')) return { outcome: 'error_handled' };
     throw error;
   }
 }

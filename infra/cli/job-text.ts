@@ -101,7 +101,8 @@ function retryText({ id, retry }: Job): string | undefined {
       retry.undone_by !== null
         ? UNDONE_BY[retry.undone_by]
         : `the handler has gone on after the error of ${retry.failed_step}`;
-    return `is refused, because ${why}. Use: leasehold rerun ${id}`;
+    const command = retry.undone_by === 'parent' ? 'retry --anyway' : 'rerun';
+    return `is refused, because ${why}. Use: leasehold ${command} ${id}`;
   }
   const parts = [
     retry.runs_again.length > 0 && `runs again: ${retry.runs_again.join(', ')}`,

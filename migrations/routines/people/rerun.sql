@@ -12,6 +12,7 @@
 -- Returns one row. A repeat returns the same.
 --   added            with new_job_id, and its queue, so that the caller can wake it
 --   dedup_key_taken  another live job, named in clash, has the same dedup key. Nothing changed
+--   error_handled    its parent has got its error, and may have refunded or fallen back. Nothing changed
 --   not_dead         as for leasehold.retry
 -- Raises LH001. Example: select * from leasehold.rerun('…', 'the parcel service is back', 'maria');
 create or replace function leasehold.rerun(
@@ -50,6 +51,9 @@ begin
     from leasehold.job_events e
     where e.job_id = p_job_id and e.type = 'discarded' and e.details ? 'by';
     outcome := coalesce(outcome, 'not_dead');
+    return;
+  elsif leasehold.who_may_have_undone(d) = 'parent' then
+    outcome := 'error_handled';
     return;
   end if;
   clash := leasehold.dedup_clash(j);

@@ -47,7 +47,7 @@ export function withSteps(
   const failed = failed_step === null ? 'the step that failed last' : listSteps([failed_step]);
   const anyway = { label: 'Retry anyway', run: createAction(true).run };
   const rerun = { label: 'Run again as a new job', run: runAsNewJob(board, job) };
-  const mayRerun = board.may('operate');
+  const mayRerun = board.may('operate') && undone_by !== 'parent';
   const isUndone = undone_by !== null;
   const why = isUndone
     ? `${UNDONE_BY[undone_by]}.`

@@ -232,7 +232,7 @@ function AnswerForm({ job, retry }: { readonly job: JobSummary; readonly retry: 
     // Without a lease, `report` takes the job again. That also works after this person's time has run out.
     const free = { id: job.id, lease: null };
     // The dialog explains which errors stay, and offers the other ways.
-    if (retry?.kept_errors.length)
+    if (retry?.refused || retry?.kept_errors.length)
       return askSendBack(board, { ...job, ...free, retry }, { typed: text });
     if (question) await report(board, free, 'complete', { result: text });
     else await report(board, free, 'sendBack', { note: text });
