@@ -433,6 +433,7 @@ function createCall({ deps }: App): Call {
   const call: Omit<Call, 'request' | 'waits'> = {
     ...deps,
     ...APP,
+    isApp: true,
     scopes: new Set(SCOPES),
     onlyQueues: undefined,
     expiresAtMs: undefined,

@@ -23,7 +23,6 @@ import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { utf8Bytes } from '../../shared/lib/json.ts';
 import { MAX_STREAM_BYTES } from '../../shared/lib/limits.ts';
 import { createStreamMask } from '../../shared/lib/mask.ts';
-import { unchecked } from '../../shared/lib/standard-schema.ts';
 import { Agent } from './agent.ts';
 import { toDurable } from './durable.ts';
 import type { Durable } from './durable.ts';
@@ -31,7 +30,7 @@ import { addAnswer, addInput, getMessageId, toPrompt, VERSION } from './messages
 import type { TurnPayload } from './messages.ts';
 import { readResult } from './model.ts';
 import type { StreamResult } from './model.ts';
-import { NEW_CHAT, serveChat } from './route.ts';
+import { fits, NEW_CHAT, serveChat, TURN } from './route.ts';
 import type { ChatJobs, ChatStore } from './route.ts';
 import { isToolOutput, toStartChunk, UI_STREAM } from './turn.ts';
 import type { Line } from './turn.ts';
@@ -98,7 +97,8 @@ export function defineChat(options: ChatOptions): Chat {
     maxAttempts: 5,
     backoff: { initial: '1 s', max: '10 s' },
     ...settings,
-    schema: unchecked<TurnPayload>(),
+    internal: true,
+    schema: TURN,
     dedupKey: ({ chatId }) => chatId,
     run: (turn, ctx) => runTurn(options, turn, ctx),
   });
@@ -123,6 +123,8 @@ async function runTurn(
     const { turn } = Object(stored.messages.at(-1)?.metadata) as { turn?: string };
     return turn === id ? 'other' : undefined;
   }
+  if (!('approvals' in input) && !fits(stored.messages, input, true))
+    throw new PermanentError('invalid_payload', 'A message may replace only one of the user.');
   const history = addInput(stored.messages, input);
   await ctx.step('save the input', async () => {
     await options.save({ ...chat, messages: history, version: version + VERSION.withInput });

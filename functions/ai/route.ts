@@ -11,6 +11,7 @@ import { isJsonMediaType } from '../../shared/lib/http.ts';
 import { parseJsonString } from '../../shared/lib/json.ts';
 import { BODY_TIMEOUT_MS, MAX_KEY_CHARS, MAX_REASON_CHARS } from '../../shared/lib/limits.ts';
 import { maskJson } from '../../shared/lib/mask.ts';
+import type { StandardSchema } from '../../shared/lib/standard-schema.ts';
 import { webClock, webTimer } from '../../shared/lib/web-ports.ts';
 import type { Jobs } from '../jobs.ts';
 import { addAnswer, addInput, getMessageId, VERSION } from './messages.ts';
@@ -136,9 +137,9 @@ async function runMethod(route: Route, request: Request): Promise<object> {
 async function readChat(route: Route): Promise<ChatState> {
   const { store, jobs, job, chatId, env } = route;
   // First the job, then the history: if the job ends in between, the history has its answer.
-  const [last] = (await jobs.list(job, { dedupKey: chatId, limit: 1 })).jobs;
+  const [last] = (await jobs.list(job, { queue: job.queue, dedupKey: chatId, limit: 1 })).jobs;
   const { messages, version } = (await store.load({ chatId, env })) ?? NEW_CHAT;
-  if (!last?.payload || last.state === 'succeeded') return { messages, version };
+  if (last?.payload?.chatId !== chatId || last.state === 'succeeded') return { messages, version };
   const { id, payload, state } = last;
   const activeJobId = state === 'dead' || state === 'cancelled' ? undefined : id;
   const isOpen = version === payload.version || version === payload.version + VERSION.withInput;
@@ -216,7 +217,7 @@ async function beginTurn(route: Route, body: unknown): Promise<Turn> {
  * A message may replace only one of the user's own. That deletes all after it, so neither an old tab nor a repeated request may.
  * Approvals must respond to all that the last message asks.
  */
-function fits(history: readonly UIMessage[], input: Input, isUpToDate: boolean): boolean {
+export function fits(history: readonly UIMessage[], input: Input, isUpToDate: boolean): boolean {
   if (!('approvals' in input))
     return history.every(({ id, role }) => id !== input.id || (role === 'user' && isUpToDate));
   const asks = (messages: readonly UIMessage[]): boolean =>
@@ -295,15 +296,27 @@ const APPROVAL = z.object({
   reason: z.string().max(MAX_REASON_CHARS).optional(),
 });
 
+const USER_MESSAGE = z.object({
+  id: ID,
+  role: z.literal('user'),
+  parts: z.array(USER_PART).min(1).max(100),
+  metadata: z.unknown().optional(),
+});
+
+/** The job checks its input too. Otherwise whoever can add it could put an approved call of a tool into the history. */
+export const TURN: StandardSchema<TurnPayload, TurnPayload> = z.object({
+  chatId: ID,
+  version: z.int(),
+  input: z.union([
+    USER_MESSAGE,
+    z.object({ id: ID, approvals: z.array(APPROVAL.extend({ approved: z.boolean() })) }),
+  ]),
+});
+
 const MESSAGE = z.discriminatedUnion(
   'role',
   [
-    z.object({
-      id: ID,
-      role: z.literal('user'),
-      parts: z.array(USER_PART).min(1).max(100),
-      metadata: z.unknown().optional(),
-    }),
+    USER_MESSAGE,
     z.object({
       id: ID,
       role: z.literal('assistant'),

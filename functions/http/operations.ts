@@ -6,12 +6,13 @@ import {
   requireAllQueues,
   requireJob,
   requireQueue,
+  requirePublicJob,
 } from '../../shared/api/access.ts';
 import type { Call, Handled, Method, Operation } from '../../shared/api/operation.ts';
 import type { Changed } from '../../shared/dispatch/changed.ts';
 import { afterCommit } from '../../shared/dispatch/dispatcher.ts';
 import { defined } from '../../shared/lib/collections.ts';
-import { invalidRequest } from '../../shared/lib/errors.ts';
+import { invalidRequest, LeaseholdError } from '../../shared/lib/errors.ts';
 import { isJsonObject } from '../../shared/lib/json.ts';
 import type { JsonObject, JsonValue } from '../../shared/lib/json.ts';
 import { MAX_BODY_BYTES } from '../../shared/lib/limits.ts';
@@ -83,6 +84,12 @@ async function readInput(
   const parts = Object.fromEntries(
     Object.entries(params).map(([name, schema]) => [name, readParam(context, name, schema)]),
   );
+  // The history has this actor for an expiry, and `onCancel` tells by it.
+  if (call.actor === 'leasehold')
+    throw new LeaseholdError(
+      'forbidden',
+      'The name "leasehold" is reserved. Give the caller another one.',
+    );
   if (queueCheck === 'all') requireAllQueues(call);
   if (queueCheck === 'path') requireQueue(call, String(parts['queue']));
   const read = bodyOptional === true ? readOptionalJson : readJson;
@@ -94,6 +101,10 @@ async function readInput(
   // A report is never rejected for what it says.
   if (!isUnderLease && context.get('bodyBytes')?.includes(ASTERISK)) rejectMasked(input);
   if (queueCheck === 'job') await requireJob(call, String(parts['id']));
+  // A caller may be named like a worker of the app, whose names all have a slash. Other callers pay nothing for this check.
+  if (isUnderLease && call.actor.includes('/'))
+    for (const { id } of (input as { reports?: { id: string }[] }).reports ?? [parts])
+      await requirePublicJob(call, String(id));
   return input;
 }
 

@@ -2,6 +2,7 @@ import { callSql, callValue } from '../database/call-sql.ts';
 import type { DispatchDeps, RateLimitedCall, RateVerdict } from '../dispatch/platform.ts';
 import type { Job } from '../jobs/schemas.ts';
 import { errorFields, HttpError, invalidRequest, LeaseholdError } from '../lib/errors.ts';
+import { ALERT_TYPE } from '../lib/names.ts';
 import type { RouteScope } from '../lib/names.ts';
 import type { Sql } from '../lib/ports.ts';
 import type { QueueDocument } from '../queues/schemas.ts';
@@ -86,6 +87,62 @@ export function listedQueue(
   const [only, ...others] = caller.onlyQueues;
   if (only !== undefined && others.length === 0) return only;
   throw invalidRequest([{ path, message: 'is required: the token is limited to certain queues' }]);
+}
+
+/**
+ * The handlers of internal jobs trust their input, and any job in their queue could take their keys. So no caller of the API may
+ * add, copy, edit or claim one there. This checks what the code of this deployment defines, at no cost. The database checks the
+ * rest: see `migrations/routines/queues/internal.sql`.
+ *
+ * @throws {LeaseholdError} `forbidden`
+ */
+export function requirePublic({ handlers, isApp }: Call, { queue, type }: Target): void {
+  const isInternal =
+    queue === ALERT_TYPE ||
+    handlers.jobs.some(
+      (job) => job['~options'].internal && (job.queue === queue || job.type === type),
+    );
+  if (isInternal && !isApp) throw internal();
+}
+
+type Target = { readonly queue: string; readonly type?: string };
+
+/** The same for a claim. */
+export function requireClaimable(call: Call, queue: string): void {
+  if (!isClaimable(call, queue)) throw internal();
+}
+
+/** A claim cannot choose its type, so it could also get the job of an `onDead` or `onCancel`. */
+export function isClaimable({ handlers }: Call, queue: string): boolean {
+  return (
+    queue !== ALERT_TYPE &&
+    !handlers.jobs.some(
+      ({ queue: own, '~options': options }) =>
+        own === queue && (options.internal || options.onDead || options.onCancel),
+    )
+  );
+}
+
+/** The same for a call whose routine does not check the declarations. */
+export async function requirePublicInDatabase(call: Call, target: Target): Promise<void> {
+  requirePublic(call, target);
+  if (!call.isApp && (await callValue(call.sql, 'is_internal_queue', target))) throw internal();
+}
+
+/** The same for a stored job. An unknown id passes, and so does a question. */
+export async function requirePublicJob(call: Call, job_id: string): Promise<void> {
+  if (call.isApp) return;
+  const job: Job | null = await callValue(call.sql, 'get_job', { job_id, explain: false });
+  if (job === null || job.escalated?.reason === 'question') return;
+  if (job.dead_job_id ?? job.cancelled_job_id) throw internal();
+  await requirePublicInDatabase(call, job);
+}
+
+function internal(): LeaseholdError {
+  return new LeaseholdError(
+    'forbidden',
+    'This concerns internal jobs, such as a chat, an alert or an onDead. Only the code of the app can add, copy, edit or claim them.',
+  );
 }
 
 export function noSuchJob(): LeaseholdError {

@@ -14,6 +14,7 @@ import { isUuid } from '../lib/names.ts';
 import { toSeconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 import type { JsonForm, PayloadFields } from '../lib/values.ts';
+import { createNonce } from '../lib/web-ports.ts';
 import type { SignalOutcome } from '../steps/types.ts';
 import { connect, createApi, orOn } from './connection.ts';
 import type {
@@ -124,21 +125,28 @@ export function buildClient<App, Values extends ValueKind>(
   const toNewJob = ({ type, payload, ...options }: Request): NewJob => {
     const { id = ids.uuidv7(), delay_ms: delayMs, ...fields } = toJobFields(options);
     const delay = { delay_seconds: delayMs && delayMs / 1000 };
-    return { ...fields, id, type, ...encode(payload ?? null), ...delay } as NewJob;
+    return {
+      ...fields,
+      id,
+      nonce: createNonce(),
+      type,
+      ...encode(payload ?? null),
+      ...delay,
+    } as NewJob;
   };
   return {
     enqueue: async (type, ...[payload, options]) => {
       const { value } = await add([toNewJob({ ...options, type, payload })], ([job]) =>
         send('enqueueJob', job as NewJob, { keyed: false }),
       );
-      return toEnqueued(value, options?.id);
+      return toEnqueued(value);
     },
     enqueueAll: async (requests: readonly Request[]) => {
       if (requests.length === 0) return [];
       const { value } = await add(requests.map(toNewJob), (jobs) =>
         send('enqueueJobs', { jobs: jobs as NewJob[] }, { keyed: false }),
       );
-      return value.jobs.map((job, at) => toEnqueued(job, requests[at]?.id));
+      return value.jobs.map((job) => toEnqueued(job));
     },
     get: async (job: Enqueued | string, second?: string | GetOptions, third?: GetOptions) => {
       const isTyped = typeof second === 'string';
@@ -201,13 +209,8 @@ function encodeJson(payload: unknown): PayloadFields {
   return { payload: payload as JsonValue };
 }
 
-/** Only this call knows an id that it created. If the job exists, an earlier attempt has created it, and its response was lost. */
-function toEnqueued<J>(
-  { id, outcome, run_at: runAt }: AddedJob,
-  usersId: string | undefined,
-): Enqueued<J> {
-  const isOurs = outcome === 'exists' && usersId === undefined;
-  return { id, outcome: isOurs ? 'created' : outcome, runAt: new Date(runAt) };
+function toEnqueued<J>({ id, outcome, run_at: runAt }: AddedJob): Enqueued<J> {
+  return { id, outcome, runAt: new Date(runAt) };
 }
 
 /** What `createClient` needs of an app: `typeof jobs`. */

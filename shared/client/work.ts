@@ -275,6 +275,7 @@ function toClaimedJob(leased: LeasedJob): ClaimedJob {
   return {
     ...leased,
     job_id: leased.id,
+    origin: leased.origin ?? null,
     lease_remaining_ms: String(leased.lease_remaining_ms),
     run_remaining_ms: String(leased.run_remaining_ms),
     run_deadline_at: new Date(leased.run_deadline_at),

@@ -1,6 +1,6 @@
 import * as z from 'zod';
 
-import { allowsQueue, requireAllQueues, requireQueue } from '../api/access.ts';
+import { allowsQueue, requireAllQueues, requireQueue, isClaimable } from '../api/access.ts';
 import {
   count,
   instant,
@@ -252,7 +252,9 @@ export const SERVICE_API = {
       // Only the worker of a process knows whether it has a free slot.
       if (call.platform.worker)
         return { body: { outcome: 'woken', queue }, changed: { queues: [queue] } };
-      const ended = await runWork(call, { queue, owner: call.actor });
+      // The owner of a lease could report on it while the handler runs.
+      const owner = isClaimable(call, queue) ? call.actor : call.platform.workerName;
+      const ended = await runWork(call, { queue, owner });
       const last = ended.at(-1);
       if (last === undefined)
         return {

@@ -170,9 +170,12 @@ function withDefinedLimits(queues: Declarations['queues'], jobs: readonly Job[])
 
 function getOnEnd({ type, queue, '~options': options }: Job): NonNullable<Declarations['onEnd']> {
   if ((options.run ?? options.runBatch) === undefined) return [];
-  return Object.entries({ on_dead: options.onDead, on_cancel: options.onCancel }).flatMap(
-    ([name, handler]) =>
-      handler === undefined ? [] : { queue, key: `${name}:${type}`, isSet: handler !== null },
+  return Object.entries({
+    on_dead: options.onDead,
+    on_cancel: options.onCancel,
+    internal: options.internal,
+  }).flatMap(([name, handler]) =>
+    handler === undefined ? [] : { queue, key: `${name}:${type}`, isSet: Boolean(handler) },
   );
 }
 
@@ -240,7 +243,7 @@ export interface Declarations {
   readonly queues: Readonly<Record<string, QueueOptions>>;
   /** The queue of each type that the app runs. */
   readonly types?: Readonly<Record<string, string>>;
-  /** The types that have an `onDead` or `onCancel`, or say that they have none. They are stored, merged and removed like limits. */
+  /** The types that have an `onDead`, an `onCancel` or `internal`, or say that they have not. They are stored, merged and removed like limits. */
   readonly onEnd?: readonly { queue: string; key: string; isSet: boolean }[];
 }
 

@@ -23,6 +23,9 @@ import {
   requireOperatorOrLease,
   requireQueue,
   requireExisting,
+  requirePublic,
+  requirePublicJob,
+  requireScope,
 } from '../api/access.ts';
 import {
   count,
@@ -92,6 +95,14 @@ export const enqueueRequest = named(
         queue: queueName.optional(),
         type: newJobType,
         payload: jsonWithin(MAX_PAYLOAD_BYTES),
+        slot_at: instant.optional().meta({
+          description:
+            'runs the job as if a schedule had added it for this time; needs the scope `operate`',
+        }),
+        nonce: z.int32(stating('must be an integer of 32 bits')).optional().meta({
+          description:
+            'is a random number; a repeat with the same `id` and `nonce` has the outcome `created` again',
+        }),
         delay_seconds: seconds(0, MAX_DELAY_SECONDS).optional(),
         run_at: instant.optional(),
         ...z.object(jobOptions).partial().shape,
@@ -450,7 +461,14 @@ export const JOB_API = {
       errors: ['not_found', 'job_not_pending'],
     },
     async ({ id, run_at = null, priority = null }, call) => {
-      const edit = { job_id: id, run_at, priority, actor: call.actor };
+      await requirePublicJob(call, id);
+      const edit = {
+        job_id: id,
+        request_id: call.ids.uuidv7(),
+        run_at,
+        priority,
+        actor: call.actor,
+      };
       const outcome = await callValue(call.sql, 'edit_job', edit);
       if (outcome === 'not_found') throw noSuchJob();
       if (outcome === 'not_pending')
@@ -484,7 +502,7 @@ export const JOB_API = {
       const { messages, ...body } = await callValue<
         'run_retries',
         Omit<RetriesRun, 'messages'> & { messages: string[] }
-      >(call.sql, 'run_retries', { ...request, actor: call.actor });
+      >(call.sql, 'run_retries', { ...request, request_id: call.ids.uuidv7(), actor: call.actor });
       if (body.count === 0) await requireExisting(call, request.queue);
       if (request.dry_run) return { body: { ...body, messages: countMessages(messages) } };
       return { body, changed: { queues: [request.queue], dispatch: true } };
@@ -588,10 +606,12 @@ async function requireVisibleJob(call: Call, id: string): Promise<Job> {
 
 /** @throws {LeaseholdError} `forbidden` if the caller may not use the queue; `invalid_request` as `applyDefinition` */
 async function toNewJob(request: EnqueueRequest, call: Call, inside?: JsonPath): Promise<NewJob> {
-  const { delay_seconds: delay, ...fields } = request;
+  const { delay_seconds: delay, slot_at, ...fields } = request;
   const definition = call.handlers.definition(request.type);
   const { queue = definition?.queue ?? request.type } = request;
   requireQueue(call, queue);
+  requirePublic(call, { queue, type: request.type });
+  if (slot_at !== undefined) requireScope(call, 'operate');
   if (queue !== definition?.queue) await requireKnownQueue(call, queue);
   const checked = await applyDefinition(definition, request, inside, fields);
   return defined({
@@ -602,6 +622,8 @@ async function toNewJob(request: EnqueueRequest, call: Call, inside?: JsonPath):
     payload: checked.payload,
     payload_types: checked.payload_types,
     defaults: checked.defaults,
+    origin: slot_at === undefined ? undefined : { slot_at },
+    by_token: true as const,
     delay_ms: delay === undefined ? undefined : Math.round(delay * 1000),
     schema_version: checked.schemaVersion,
     // Headers in the request win over the trace context of the HTTP call.

@@ -1,6 +1,7 @@
 import { LeaseholdError } from '../lib/errors.ts';
 import { utf8Bytes } from '../lib/json.ts';
 import { MAX_COMMIT_BYTES, MAX_COMMIT_JOBS } from '../lib/limits.ts';
+import { createNonce } from '../lib/web-ports.ts';
 
 /** A unit of a JavaScript string takes at most this many bytes. So only a long text needs the exact count. */
 const MAX_UNIT_BYTES = 3;
@@ -18,4 +19,9 @@ export function toBatchJson(items: readonly unknown[], field = 'jobs'): string {
   if (text.length * MAX_UNIT_BYTES > MAX_COMMIT_BYTES && utf8Bytes(text) > MAX_COMMIT_BYTES)
     throw tooMuch('one call takes 32 MiB of JSON');
   return text;
+}
+
+/** The same with a nonce for each job. By it, the database tells the repeat of a lost statement from a second call with that id. */
+export function toJobsJson(jobs: readonly object[]): string {
+  return toBatchJson(jobs.map((job) => ({ nonce: createNonce(), ...job })));
 }

@@ -7,6 +7,7 @@ import { AUTOCOMMIT, callRow, callValue } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
 import { pause } from '../lib/async.ts';
 import type { Sql, SqlOptions, SqlRow, SqlValue, WaitPorts } from '../lib/ports.ts';
+import { webIds } from '../lib/web-ports.ts';
 import type { CancelOutcome } from './job-status.ts';
 
 /** One call sends at most this many pages, and begins none after this time. Both fit into a request on every host. */
@@ -20,7 +21,10 @@ type Page = { count: number; more: boolean };
 
 /** Cancels a job and its descendants. */
 export async function cancelJob(ports: Ports, args: Args<'cancel'>): Promise<CancelOutcome> {
-  const outcome = await callValue<'cancel', CancelOutcome>(ports.sql, 'cancel', args);
+  const outcome = await callValue<'cancel', CancelOutcome>(ports.sql, 'cancel', {
+    ...args,
+    request_id: webIds.uuidv7(),
+  });
   if (outcome !== 'not_found' && outcome !== 'already_ended')
     await sendPages(ports, () => callRow(ports.sql, 'continue_cancel', { job_id: args.job_id }));
   return outcome;
@@ -28,7 +32,9 @@ export async function cancelJob(ports: Ports, args: Args<'cancel'>): Promise<Can
 
 /** Cancels the jobs that match a filter. While `more` is true, the caller must repeat it. */
 export function cancelMatching(ports: Ports, args: Args<'cancel_matching'>): Promise<Page> {
-  return sendPages(ports, () => callRow(ports.sql, 'cancel_matching', args));
+  return sendPages(ports, () =>
+    callRow(ports.sql, 'cancel_matching', { ...args, request_id: webIds.uuidv7() }),
+  );
 }
 
 async function sendPages({ clock, timer }: Ports, send: () => Promise<Page>): Promise<Page> {

@@ -73,14 +73,14 @@ export function withDefinedOptions(
   const debounce = call.dedup_key === undefined ? definition.debounce : undefined;
   const debounceKey = call.debounce_key ?? key('debounce.key', debounce?.key);
   const waits = debounceKey === undefined ? undefined : debounce;
-  let { tags } = call;
+  let cancel_on: string[] | undefined;
   for (const on of definition.cancelOn ?? []) {
     const value = key('cancelOn', on.key);
-    if (value !== undefined) tags = [...(tags ?? []), `cancel:${formatTopic(on.event, value)}`];
+    if (value !== undefined) (cancel_on ??= []).push(formatTopic(on.event, value));
   }
   return defined({
     ...call,
-    tags,
+    cancel_on,
     priority: call.priority ?? definition.priority,
     max_attempts: call.max_attempts ?? definition.maxAttempts,
     ordering_key:

@@ -17,7 +17,7 @@ import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
 import { createAsyncScope } from '../lib/web-ports.ts';
 import { toEventError } from '../outbox/events.ts';
-import { toBatchJson } from './batch.ts';
+import { toJobsJson } from './batch.ts';
 import type { EnqueueOptions, NewJob, Priority } from './options.ts';
 
 /** The result of adding a job. */
@@ -160,7 +160,7 @@ export async function enqueueBatch(
   sql: Sql,
   { jobs, actor }: { readonly jobs: readonly NewJob[]; readonly actor: string },
 ): Promise<EnqueuedJob[]> {
-  const values = [toBatchJson(jobs), actor];
+  const values = [toJobsJson(jobs), actor];
   if (jobs.length < GROUPED_FROM) {
     const text = `select ${selectList(ENQUEUED_COLUMNS)} from ${CALL} ${AUTOCOMMIT}`;
     return (await sql.query<EnqueuedJob<string>>(text, values)).map(parseTimes);

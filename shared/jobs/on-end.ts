@@ -76,7 +76,7 @@ export type OnCancel<Output> = (
   // oxlint-disable-next-line typescript/no-explicit-any -- as for `OnDead`
 ) => any;
 
-/** The header `dead_job` or `cancelled_job`. */
+/** `dead_job` or `cancelled_job` in the job's origin. */
 type End = {
   readonly id: string;
   readonly attempt: number;
@@ -106,12 +106,13 @@ export async function runOnEnd(
   job: HandlerJob<unknown>,
   context: JobContext,
 ): Promise<unknown> {
-  const { [handler === 'onDead' ? 'dead_job' : 'cancelled_job']: header, ...headers } = job.headers;
-  const end = header as End | null | undefined;
+  const origin = context.lease['~getJob']?.().origin;
+  const end = origin?.[handler === 'onDead' ? 'dead_job' : 'cancelled_job'] as
+    End | null | undefined;
   if (typeof end?.id !== 'string')
     throw new PermanentError('invalid_payload', `Only the end of a job adds "${job.type}".`);
   const stepResults = () => loadStepResults(hooks, context.lease) as Promise<never>;
-  const ended = await toEndedJob(definition, { ...job, headers, stepResults }, end);
+  const ended = await toEndedJob(definition, { ...job, stepResults }, end);
   if (handler === 'onCancel')
     return await definition.onCancel?.(ended, toCancellation(end as Cancel), context);
   const { reason, error } = end as Death;
@@ -160,7 +161,7 @@ type EndedStep =
       readonly has_more: boolean;
     });
 
-/** The database finds the ended job from the lease, because a producer can write any id into a header. */
+/** The database finds the ended job from the lease, because a producer could name any job. */
 async function loadStepResults({ getSql }: Hooks, lease: Lease): Promise<object> {
   const sql = await getSql?.();
   if (sql === undefined) throw new PermanentError('invalid_step', 'Pull workers have no steps.');

@@ -174,7 +174,20 @@ export interface NewJob extends Options {
   readonly delay_ms?: number;
   /** ISO 8601 with an offset. */
   readonly run_at?: string;
+  readonly origin?: Origin;
+  readonly cancel_on?: readonly string[];
+  readonly nonce?: number;
+  readonly by_token?: true;
 }
+
+/** What has added a job. Unlike a header, no caller of the API can write it. */
+export type Origin = {
+  readonly parent_id?: string;
+  readonly event?: { readonly type: string; readonly id: string };
+  readonly slot_at?: string;
+  readonly dead_job?: JsonValue;
+  readonly cancelled_job?: JsonValue;
+};
 
 /** A value that the schema of a job has filled in. */
 export interface PayloadDefault {

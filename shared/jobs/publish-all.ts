@@ -2,7 +2,7 @@
 import { AUTOCOMMIT } from '../database/call-sql.ts';
 import type { Sql } from '../lib/ports.ts';
 import { newEventValues, toEventError } from '../outbox/events.ts';
-import { toBatchJson } from './batch.ts';
+import { toBatchJson, toJobsJson } from './batch.ts';
 import type { EventRequest, Published } from './define-event.ts';
 import { explainMissingTables, GROUPED, readGroups, toEnqueued } from './enqueue.ts';
 import type { EnqueuedGroup } from './enqueue.ts';
@@ -17,7 +17,7 @@ const PUBLISH_ALL = `select
   (select json_agg(json_build_object('outcome', a.outcome, 'version', a.version) order by i.ord)
    from jsonb_array_elements($3::jsonb) with ordinality i (v, ord),
      leasehold.append_event((v ->> 0)::uuid, v ->> 1, v ->> 2, v ->> 3, (v ->> 4)::jsonb, (v ->> 5)::bigint, (v ->> 6)::int,
-       (v ->> 7)::jsonb, (v ->> 8)::timestamptz, v ->> 9) a) as appended`;
+       (v ->> 7)::jsonb, (v ->> 8)::timestamptz, v ->> 9, (v ->> 10)::int) a) as appended`;
 /**
  * It comes last, so that an event can cancel the jobs of an earlier one. The empty call comes first, so that a front rejects the
  * statement before it has committed a job.
@@ -39,7 +39,7 @@ export async function publishAll(
   const newJobs = events.flatMap(({ jobs }) => jobs);
   const dispatch = events.some(({ keyed }) => keyed);
   const [row] = await addThrough(hooks.enqueueHooks, newJobs, async (jobs) => {
-    const values = [toBatchJson(jobs), APP.actor, toBatchJson(toAppend, 'events')];
+    const values = [toJobsJson(jobs), APP.actor, toBatchJson(toAppend, 'events')];
     if (dispatch)
       values.push(
         toBatchJson(

@@ -78,13 +78,17 @@ export async function createPublication(
       : undefined;
   const link = {
     tags: [`event:${eventId}`],
-    headers: { ...headers, event: type, event_id: eventId },
+    ...defined({ headers }),
   };
   const listeners = jobs.filter((job) => job['~options'].on?.some((one) => one.type === type));
   const newJobs = listeners.map(async (listener) => {
     const jobId = await toJobId(eventId, listener.type);
     const job = await listener.job(readPayload(checked), { id: jobId, ...link })['~newJob']();
-    return { ...job, defaults: [...defaults, ...(job.defaults ?? [])] };
+    return {
+      ...job,
+      origin: { event: { type, id: eventId } },
+      defaults: [...defaults, ...(job.defaults ?? [])],
+    };
   });
   return {
     id: eventId,

@@ -193,6 +193,7 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   onDead: true,
   onCancel: true,
   batchSize: true,
+  internal: true,
 };
 
 function checkOptionNames(job: Job): void {

@@ -1,7 +1,7 @@
 import { LeaseholdError } from '../lib/errors.ts';
 
 /**
- * Names the events of one type and key, for publishers and waits. After `cancel:`, it must fit into a tag.
+ * Names the events of one type and key, for publishers and waits.
  *
  * @throws {LeaseholdError} `invalid_request` if the event has no `key`, or the key is no short text
  */
@@ -10,14 +10,14 @@ export function toTopic(
   key: unknown,
 ): string {
   const topic = formatTopic(event, String(key));
-  if (event.key && typeof key === 'string' && /^[^\p{Cc}\p{Cs}]{1,93}$/u.test(topic)) return topic;
+  if (event.key && typeof key === 'string' && /^[^\p{Cc}\p{Cs}]{1,100}$/u.test(topic)) return topic;
   const rule = event.key
-    ? 'must be a text without control characters. Type and key may have 92 characters together'
+    ? 'must be a text without control characters. Type and key may have 99 characters together'
     : 'is missing in defineEvent';
   throw new LeaseholdError('invalid_request', `The key of "${event.type}" ${rule}.`);
 }
 
-/** The same without checks, for which the entry `leasehold` has no room. The database checks tags. */
+/** The same without checks, for which the entry `leasehold` has no room. The database checks them. */
 export function formatTopic(event: { readonly type: string }, key: string): string {
   return `${event.type}=${key}`;
 }

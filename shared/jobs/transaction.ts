@@ -32,7 +32,7 @@ import { LeaseholdError } from '../lib/errors.ts';
 import { newEventValues } from '../outbox/events.ts';
 import type { NewEvent } from '../outbox/events.ts';
 import type { ScheduleWrite, ScheduleWriter, Upsert } from '../schedules/write.ts';
-import { toBatchJson } from './batch.ts';
+import { toJobsJson } from './batch.ts';
 import {
   createNewJob,
   ENQUEUED_COLUMNS,
@@ -383,7 +383,7 @@ export async function enqueueIn(
 export function enqueueStatement(jobs: readonly NewJob[], producer: Producer): Statement {
   return {
     text: `select ${selectList(ENQUEUED_COLUMNS)} from leasehold.enqueue_batch($1::text::jsonb, $2::text)`,
-    values: [toBatchJson(jobs), producer.actor],
+    values: [toJobsJson(jobs), producer.actor],
   };
 }
 
@@ -421,7 +421,7 @@ function oneOf<Word extends string>(row: ResultRow, column: string, words: reado
  */
 export function appendStatement(event: NewEvent, producer: { readonly actor: string }): Statement {
   return {
-    text: `select ${selectList(COLUMNS)} from leasehold.append_event($1::text::uuid, $2::text, $3::text, $4::text, $5::text::jsonb, $6::text::bigint, $7::text::int, $8::text::jsonb, $9::text::timestamptz, $10::text)`,
+    text: `select ${selectList(COLUMNS)} from leasehold.append_event($1::text::uuid, $2::text, $3::text, $4::text, $5::text::jsonb, $6::text::bigint, $7::text::int, $8::text::jsonb, $9::text::timestamptz, $10::text, $11::text::int)`,
     values: newEventValues(event, producer.actor),
   };
 }

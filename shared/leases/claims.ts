@@ -1,7 +1,7 @@
 /** Claims over HTTP: a worker or a person takes jobs and gets a lease on each. See `api.ts` for an overview. */
 import * as z from 'zod';
 
-import { requireJob, requireQueue, requireScope } from '../api/access.ts';
+import { requireClaimable, requireJob, requireQueue, requireScope } from '../api/access.ts';
 import {
   anyJson,
   anyObject,
@@ -130,6 +130,9 @@ export const leasedJob = named(
     payload: anyJson,
     payload_types: anyJson,
     headers: anyObject,
+    origin: anyObject
+      .optional()
+      .meta({ description: 'says what has added the job: `parent_id`, `event` or `slot_at`' }),
     schema_version: count,
     priority: z.enum(PRIORITIES),
     ordering_key: z.string().nullable(),
@@ -233,9 +236,10 @@ export const CLAIM_API = {
 async function claimJobs(call: Call, request: ClaimRequest, queues: () => readonly string[]) {
   const claimId = request.claim_id ?? call.ids.uuidv7();
   const { sql, actor: owner, environment } = call;
-  const args = { ...request, owner, claim_id: claimId, environment };
+  const args = { ...request, owner, claim_id: claimId, environment, by_token: true };
   const claimed = await waitForCaller(call, request.wait ?? 0, async () => {
     const names = queues();
+    for (const queue of names) requireClaimable(call, queue);
     let skipped = 0;
     for (const queue of names) {
       // Skip a queue whose database is down, unless all other queues were skipped too.
@@ -278,6 +282,7 @@ function toLeasedJob(job: LeaseRow) {
     payload: job.payload,
     payload_types: job.payload_types ?? null,
     headers: job.headers,
+    ...(job.origin && { origin: job.origin }),
     schema_version: job.schema_version,
     priority: job.priority,
     ordering_key: job.ordering_key,

@@ -64,9 +64,12 @@ export function checkTarget(text: string, policy: TargetPolicy): TargetCheck {
     return reject(`must not have port ${port}, which fetch blocks`);
   if (isListed) return { ok: true, url, listed: true };
   if (allowedHosts !== undefined) {
-    return allowedHosts.includes(host)
+    // A private host runs other services too, so a name without a port opens only the default one.
+    return url.port === '' && allowedHosts.includes(host)
       ? { ok: true, url, listed: true }
-      : reject('must have a host that allowedHosts lists');
+      : reject(
+          'must have a host that allowedHosts lists, with its port unless that is the default',
+        );
   }
   if (host.startsWith('[') || isIpv4(host)) {
     return isPublicAddress(host.replace(/^\[|\]$/g, ''))

@@ -125,3 +125,8 @@ export function createAsyncScope<Entry extends object>() {
     },
   };
 }
+
+/** A random number that fits into an `int` of Postgres. It is no secret. */
+export function createNonce(): number {
+  return Math.floor(Math.random() * 1e9);
+}

@@ -40,6 +40,7 @@ import {
   MAX_SCHEMA_VERSION,
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
+import { createNonce } from '../lib/web-ports.ts';
 import { OUTBOX_STATES, toEventError } from './events.ts';
 
 /** An aggregate is the thing that an event is about, such as `order` 42. Type and id name it. */
@@ -292,6 +293,7 @@ export const OUTBOX_API = {
         id,
         headers,
         actor,
+        nonce: createNonce(),
       });
       const row = await appending.catch((error: unknown) => {
         throw toEventError(error);

@@ -19,7 +19,7 @@
 import { checkStorable } from '../jobs/payload.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { JsonObject, JsonValue } from '../lib/json.ts';
-import { webIds } from '../lib/web-ports.ts';
+import { createNonce, webIds } from '../lib/web-ports.ts';
 
 /** One event for the outbox. Append it in the transaction of the change that it describes. */
 export interface NewEvent {
@@ -93,6 +93,7 @@ export function newEventValues(event: NewEvent, actor: string): (string | null)[
     JSON.stringify(event.headers ?? {}),
     event.occurredAt ?? null,
     actor,
+    String(createNonce()),
   ];
 }
 

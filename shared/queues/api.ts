@@ -15,7 +15,7 @@
  */
 import * as z from 'zod';
 
-import { throwNotFound, requireExisting } from '../api/access.ts';
+import { throwNotFound, requireExisting, requirePublicInDatabase } from '../api/access.ts';
 import { keyText, pageLimit, queueName } from '../api/fields.ts';
 import { operation } from '../api/operation.ts';
 import type { Call } from '../api/operation.ts';
@@ -123,7 +123,12 @@ export const QUEUE_API = {
       errors: ['not_found', 'queue_in_use'],
     },
     async ({ queue }, call) => {
-      const outcome = await callValue(call.sql, 'delete_queue', { queue, actor: call.actor });
+      await requirePublicInDatabase(call, { queue });
+      const outcome = await callValue(call.sql, 'delete_queue', {
+        queue,
+        request_id: call.ids.uuidv7(),
+        actor: call.actor,
+      });
       if (outcome === 'not_found') return await throwNotFound(call, 'queue', queue);
       if (outcome !== 'deleted') {
         const reason =
@@ -193,6 +198,7 @@ async function setPaused(
   await requireExisting(call, queue);
   const changed: boolean = await callValue(call.sql, 'set_queue_paused', {
     ...change,
+    request_id: call.ids.uuidv7(),
     actor: call.actor,
   });
   return { ...(await requireExisting(call, queue)), changed };

@@ -17,7 +17,13 @@
  */
 import * as z from 'zod';
 
-import { allowsQueue, requireQueue, requireScope, throwNotFound } from '../api/access.ts';
+import {
+  allowsQueue,
+  requireQueue,
+  requireScope,
+  throwNotFound,
+  requirePublicInDatabase,
+} from '../api/access.ts';
 import {
   anyJson,
   anyObject,
@@ -176,6 +182,7 @@ export const SCHEDULE_API = {
       const definition = call.handlers.definition(request.type);
       const { queue = definition?.queue ?? request.type } = request;
       requireQueue(call, queue);
+      await requirePublicInDatabase(call, { queue, type: request.type });
       await requireOwnName(call, name);
       // The defaults are not stored here: each job of the schedule gets its own.
       const { schemaVersion = null } = await applyDefinition(definition, request);
@@ -205,6 +212,11 @@ export const SCHEDULE_API = {
       const stored = await getAllowedSchedule(call, name);
       const { cron, time_zone } = stored;
       if (edit.queue !== undefined) requireQueue(call, edit.queue);
+      await requirePublicInDatabase(call, stored);
+      await requirePublicInDatabase(call, {
+        queue: edit.queue ?? stored.queue,
+        type: edit.type ?? stored.type,
+      });
       const version = await checkEditedJob(call, stored, edit);
       // Store both together. Then the next slot fits them, even if another request changes one of them meanwhile.
       const times = { cron: edit.cron ?? cron, time_zone: edit.time_zone ?? time_zone };
@@ -225,7 +237,7 @@ export const SCHEDULE_API = {
       responses: { 204: { description: 'The schedule is deleted.' } },
     },
     async ({ name }, call) => {
-      await getAllowedSchedule(call, name);
+      await requirePublicInDatabase(call, await getAllowedSchedule(call, name));
       await callValue(call.sql, 'delete_schedule', { name, actor: call.actor });
       return { status: 204 };
     },
@@ -331,11 +343,12 @@ async function getAllowedSchedule(call: Call, name: string): Promise<Schedule> {
   return await throwNotFound(call, 'schedule', name);
 }
 
-/** Stops a limited token from replacing the schedule of another queue. Only limited tokens need this query. */
+/** Stops a token from replacing the schedule of an internal queue, or of one that it may not use. */
 async function requireOwnName(call: Call, name: string): Promise<void> {
-  if (call.onlyQueues === undefined) return;
   const existing: Schedule | null = await callValue(call.sql, 'get_schedule', { name });
-  if (existing !== null) requireQueue(call, existing.queue);
+  if (existing === null) return;
+  requireQueue(call, existing.queue);
+  await requirePublicInDatabase(call, existing);
 }
 
 /** Throws if another request has deleted the schedule since we read it. */

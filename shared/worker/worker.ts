@@ -563,8 +563,8 @@ function goesFirst(one: Queue, other: Queue): boolean {
   return lead === 0 ? one.virtualTime < other.virtualTime : lead < 0;
 }
 
-function isChild({ headers }: ClaimedJob): boolean {
-  return 'parent_id' in headers;
+function isChild({ origin }: ClaimedJob): boolean {
+  return origin?.parent_id !== undefined;
 }
 
 /** How many calls of the queue may wait for a slot. */

@@ -351,7 +351,7 @@ describe('T.4 ctx.race', () => {
 });
 
 describe.each([
-  ['runs', never],
+  ['runs', ({ signal }: StepContext) => sleep(60_000, '', { signal })],
   ['backs off', away],
 ])('T.4 a payment that loses while it %s gets its check', (_, pay) => {
   test.each([
@@ -360,7 +360,7 @@ describe.each([
   ])('with the answer %s, the job has %s', async (found, end, fallbacks) => {
     const wallet = vi.fn<() => void>();
     const id: string = await add(async (ctx) => {
-      const card = () => jobs.sendSignal(id, 'late').then(pay);
+      const card = (step: StepContext) => jobs.sendSignal(id, 'late').then(() => pay(step));
       await ctx.race('pay', {
         card: () => ctx.step('card', card, { check: () => found, backoff: { initial: '1 day' } }),
         late: () => ctx.waitFor('late'),
@@ -370,4 +370,15 @@ describe.each([
     expect((await runToEnd()).at(-1)).toBe(end);
     expect(wallet).toHaveBeenCalledTimes(fallbacks);
   });
+});
+
+test('T.4 a payment that loses and does not stop needs a person, whatever its check says', async () => {
+  const id: string = await add((ctx) =>
+    ctx.race('pay', {
+      card: () =>
+        ctx.step('card', () => jobs.sendSignal(id, 'late').then(never), { check: () => null }),
+      late: () => ctx.waitFor('late'),
+    }),
+  );
+  expect(await run()).toMatchObject({ outcome: 'escalated' });
 });

@@ -13,6 +13,13 @@ import { fail, ok, skipped, warn } from './finding.ts';
 import type { Finding } from './finding.ts';
 
 const MIGRATE = 'Run: npx leasehold migrate';
+const TIMEOUTS = [
+  'statement_timeout',
+  'lock_timeout',
+  'transaction_timeout',
+  'idle_in_transaction_session_timeout',
+];
+const MIN_TIMEOUT_MS = 5000;
 
 /** Checks whether the schema of the database fits this code. */
 export async function checkSchema({ query }: DoctorDatabase): Promise<readonly Finding[]> {
@@ -60,6 +67,7 @@ export async function checkSchema({ query }: DoctorDatabase): Promise<readonly F
         )
       : ok('database.version', `Postgres ${server.name}`),
     await settingsFinding(query),
+    ...(await operationFindings(query)),
     versionFinding(version, oldest),
     await routineFinding(query),
     await indexFinding(query),
@@ -80,6 +88,52 @@ async function settingsFinding(query: DoctorDatabase['query']): Promise<Finding>
   }
   const lossy = row?.lossy ? `. With ${row.lossy} off, a crash can lose committed jobs` : '';
   return ok(check, `DateStyle, isolation level and encoding fit${lossy}`);
+}
+
+/** What docs/run/database-needs.md advises. The defaults of Postgres work, so they get a remark, and no warning. */
+async function operationFindings(query: Query): Promise<Finding[]> {
+  // `reset_val`, because the doctor sets its own time-outs.
+  const rows = await query<{ name: string; value: string }>(
+    `select name, reset_val as value from pg_settings
+     union all select 'in_use', sum(numbackends)::text from pg_stat_database
+     union all select 'standbys', count(*)::text from pg_stat_replication`,
+  );
+  const settings = new Map(rows.map(({ name, value }) => [name, value]));
+  const get = (name: string): number => Number(settings.get(name) ?? 0);
+  const short = TIMEOUTS.filter((name) => get(name) > 0 && get(name) < MIN_TIMEOUT_MS);
+  const unset = ['idle_in_transaction_session_timeout', 'tcp_keepalives_idle'].filter(
+    (name) => get(name) === 0,
+  );
+  const remark =
+    unset.length > 0
+      ? `. Without ${unset.join(' and ')}, a client that vanishes can hold locks for hours`
+      : '';
+  const connections = `${get('in_use')} of ${get('max_connections')} are in use`;
+  const waitsForStandby =
+    settings.get('synchronous_standby_names') !== '' &&
+    !/^(off|local)$/.test(settings.get('synchronous_commit') ?? '');
+  return [
+    short.length > 0
+      ? warn(
+          'database.timeouts',
+          `${short.join(' and ')} can cancel ordinary work`,
+          'Allow at least 5 s.',
+        )
+      : ok('database.timeouts', `none is too short${remark}`),
+    get('in_use') >= 0.9 * get('max_connections')
+      ? warn(
+          'database.connections',
+          connections,
+          'Use a pooler or smaller pools, so that heartbeats get a connection.',
+        )
+      : ok('database.connections', connections),
+    ok(
+      'database.failover',
+      waitsForStandby
+        ? 'commits wait for a standby'
+        : `commits wait for none of ${get('standbys')} standbys. Unless the storage is replicated, a failover can lose the last ones`,
+    ),
+  ];
 }
 
 function versionFinding(version: number, oldest: number): Finding {

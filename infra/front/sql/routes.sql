@@ -49,7 +49,7 @@ declare
 begin
   select sum((a.response).count), bool_or((a.response).more), min(a.database) filter (where a.is_left_out)
   into v_row.count, v_row.more, v_left_out
-  from leasehold_all.cancel_matching(p_actor, p_reason, p_queue, p_type, p_tag, p_only) a;
+  from leasehold_all.cancel_matching(p_actor, p_reason, p_queue, p_type, p_tag, p_only, p_request_id) a;
   perform leasehold_front.raise_unavailable(v_left_out);
   return v_row;
 end;
@@ -71,7 +71,7 @@ begin
   end if;
   foreach v_job in array
     leasehold_queue.claim(p_queue, p_queue, p_owner, p_claim_id, p_lease_seconds, p_lease_at_most, p_limit, p_seconds_per_job, p_environment, p_launch_id,
-      p_recovered, p_worker_id, p_max_concurrency, p_served, p_spare_only)
+      p_recovered, p_worker_id, p_max_concurrency, p_served, p_spare_only, p_by_token)
   loop
     v_unused := leasehold_front.remember_job(v_job.job_id, v_job.queue);
     return next v_job;

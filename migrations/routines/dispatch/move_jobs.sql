@@ -30,7 +30,11 @@ begin
     select s.job_id, s.ordering_key
     from leasehold.job_state s
     where s.queue = p_from
-      and (select j.type from leasehold.jobs j where j.id = s.job_id) in (p_type, p_type || '.onDead', p_type || '.onCancel')
+      and (
+        select j.type = p_type or leasehold.is_on_end_job(j) and j.type in (p_type || '.onDead', p_type || '.onCancel')
+        from leasehold.jobs j
+        where j.id = s.job_id
+      )
     order by s.key_seq, s.run_at
   loop
     continue when v_job.ordering_key = any (v_held_keys);

@@ -31,8 +31,15 @@
 -- After the commit, no descendant starts. Dead ones are discarded. This call ends the first 1,000, and leasehold.continue_cancel
 -- the others. A job that a spawn has returned as a duplicate is no descendant. Safe to repeat.
 -- It locks running jobs, so end your transaction soon. If that outlasts a lease and then rolls back, the job runs again.
+-- A repeat with the same p_request_id returns the same.
 -- Example: select leasehold.cancel('…', 'maria', 'ordered twice');
-create or replace function leasehold.cancel(p_job_id uuid, p_actor text, p_reason text default null, p_only jsonb default null)
+create or replace function leasehold.cancel(
+  p_job_id uuid,
+  p_actor text,
+  p_reason text default null,
+  p_only jsonb default null,
+  p_request_id uuid default null
+)
 returns text
 language plpgsql
 security definer
@@ -44,7 +51,11 @@ declare
   v_outcome text := 'already_ended';
   c leasehold.jobs_to_cancel := leasehold.new_cancel(p_job_id, p_actor, p_reason, p_only);
   r leasehold.job_state;
+  v_first constant jsonb := leasehold.first_response(p_request_id);
 begin
+  if v_first is not null then
+    return v_first #>> '{}';
+  end if;
   -- This waits for a spawn that is under way, so the next statements see its children.
   select s.* into r from leasehold.job_state s where s.job_id = p_job_id and s.lane <> leasehold.lane('dead') for update;
   if found then
@@ -57,7 +68,7 @@ begin
   end if;
   -- A job that has never run has no children.
   if r.fencing_token = 0 then
-    return v_outcome;
+    return leasehold.keep_response(p_request_id, v_outcome);
   end if;
   c.job_id := p_job_id;
   if leasehold.list_children_to_cancel(c) > 0 then
@@ -65,7 +76,7 @@ begin
     into v_outcome
     from leasehold.continue_cancel(p_job_id) p;
   end if;
-  return v_outcome;
+  return leasehold.keep_response(p_request_id, v_outcome);
 end
 $$;
 comment on function leasehold.cancel is 'roles: operator; front: job';
@@ -78,6 +89,7 @@ comment on function leasehold.cancel is 'roles: operator; front: job';
 -- Returns how many jobs it has ended or asked to stop, and whether there is more to do. Repeat it, each time in a new
 -- transaction, until "more" is false. Then it has also cancelled what these jobs have added meanwhile, if that matches.
 -- Dead jobs do not match. Nor do onDead and onCancel jobs, unless p_type names them. Raises LH001.
+-- A repeat with the same p_request_id returns the same.
 -- Example: select * from leasehold.cancel_matching('maria', p_tag => 'import:17');
 create or replace function leasehold.cancel_matching(
   p_actor text,
@@ -86,6 +98,7 @@ create or replace function leasehold.cancel_matching(
   p_type text default null,
   p_tag text default null,
   p_only jsonb default null,
+  p_request_id uuid default null,
   out count int,
   out more boolean
 )
@@ -102,7 +115,12 @@ declare
   v_id constant uuid := encode(substr(sha256(convert_to(jsonb_build_array(p_queue, p_type, p_tag, p_only)::text, 'utf8')), 1, 16), 'hex');
   c constant leasehold.jobs_to_cancel := leasehold.new_cancel(v_id, p_actor, p_reason, p_only);
   v_found uuid[];
+  v_first constant jsonb := leasehold.first_response(p_request_id);
 begin
+  if v_first is not null then
+    select v_first -> 0, v_first -> 1 into count, more;
+    return;
+  end if;
   if num_nonnulls(p_queue, p_type, p_tag) = 0 then
     raise exception using errcode = 'LH001', message = 'filter: give a queue, a type or a tag';
   end if;
@@ -119,7 +137,7 @@ begin
       where s.lane <> leasehold.lane('dead') and s.cancel_requested_at is null
         and (p_queue is null or j.queue = p_queue)
         and (p_only is null or p_only ? j.queue)
-        and coalesce(j.type = p_type, j.type !~ '[.]on(Dead|Cancel)$')
+        and coalesce(j.type = p_type, not leasehold.is_on_end_job(j))
       order by s.job_id
       limit v_most
     );
@@ -131,6 +149,7 @@ begin
   -- A job that has run may have added another one since the search. So only a search without such jobs is the last.
   more := more or v_found is null or cardinality(v_found) = v_most
     or exists (select from leasehold.job_events e where e.job_id = any (v_found) and e.type = 'claimed');
+  perform leasehold.keep_response(p_request_id, jsonb_build_array(count, more));
 end
 $$;
 comment on function leasehold.cancel_matching is 'roles: operator; front: queue of p_queue or else by hand';

@@ -6,12 +6,14 @@
 --   p_actor     who changes it, 1 to 200 characters
 --
 -- Returns one word: edited, not_pending (it is running or has ended) or not_found. Raises LH001.
+-- A repeat with the same p_request_id returns the same.
 -- Example: select leasehold.edit_job('…', now() + interval '1 hour', null, 'maria');
 create or replace function leasehold.edit_job(
   p_job_id uuid,
   p_run_at timestamptz,
   p_priority text,
-  p_actor text
+  p_actor text,
+  p_request_id uuid default null
 )
 returns text
 language plpgsql
@@ -23,7 +25,11 @@ declare
   r leasehold.job_state;
   v_old jsonb;
   v_new jsonb;
+  v_first constant jsonb := leasehold.first_response(p_request_id);
 begin
+  if v_first is not null then
+    return v_first #>> '{}';
+  end if;
   if p_actor is null or char_length(p_actor) not between 1 and 200 then
     raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
   end if;
@@ -46,7 +52,7 @@ begin
   v_new := leasehold.edit_pending(r, p_run_at, v_lane, p_actor);
   perform leasehold.log_job_action('edited', array[p_job_id], p_actor, null,
     leasehold.changed_fields(v_old, case when p_run_at is null then v_old || (v_new - 'run_at') else v_new end));
-  return 'edited';
+  return leasehold.keep_response(p_request_id, text 'edited');
 end
 $$;
 comment on function leasehold.edit_job is 'roles: operator; front: job';

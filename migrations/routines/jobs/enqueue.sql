@@ -129,6 +129,10 @@ comment on function leasehold.enqueue is 'roles: producer; front: after require_
 --              max_wait_seconds  with these: the last job is due no later than this after the first one was added
 --              expires_in_seconds  no attempt starts later than this after the job was first due (see expire.sql)
 --              tags            up to 20 texts of 1 to 100 characters
+--              cancel_on       up to 20 topics, "<type>=<key>": such an event cancels the job (steps/keyed_events.sql)
+--              nonce           a random integer. A repeat with the same id and nonce has the outcome created again
+--              origin          see the column of leasehold.jobs
+--              by_token        true: a caller of the API adds it, so an internal queue is an error (queues/internal.sql)
 --   p_actor  who adds them, 1 to 200 characters
 --
 -- The result is the same as if the jobs were added one after another. So a later job may replace an earlier one of the
@@ -266,7 +270,7 @@ begin
     insert into leasehold.jobs
       (id, queue, type, payload, payload_types, headers, schema_version, home_lane, max_attempts, max_unknown_attempts,
         retry_budget_seconds, escalate_after, ordering_key, dedup_key, unique_key, debounce_until, expires_in_seconds,
-        key_seq, tags, run_at, created_at, created_by)
+        key_seq, tags, run_at, created_at, created_by, origin, cancel_on, nonce)
     select
       n.id, n.queue, n.type, coalesce(n.payload, 'null'), n.payload_types,
       coalesce(n.headers, '{}'), coalesce(n.schema_version, 1),
@@ -274,13 +278,13 @@ begin
       n.escalate_after, n.ordering_key, n.dedup_key, n.unique_key, p_debounce_until, n.expires_in_seconds,
       case when n.ordering_key is not null then p_key_seq + n.ordinality - 1 end,
       case when n.tags is not null then array(select distinct jsonb_array_elements_text(n.tags) order by 1) end,
-      n.final_run_at, p_now, p_actor
+      n.final_run_at, p_now, p_actor, n.origin, n.cancel_on, n.nonce
     from input n
     order by n.id, n.ordinality
     on conflict do nothing
     returning id, expires_in_seconds, queue, run_at, max_attempts, max_unknown_attempts, retry_budget_seconds, home_lane, ordering_key,
-      dedup_key, key_seq, tags, leasehold.response_bytes(payload) + leasehold.response_bytes(payload_types)
-        + leasehold.response_bytes(nullif(headers, '{}')) as response_bytes
+      dedup_key, key_seq, tags, cancel_on, leasehold.response_bytes(payload) + leasehold.response_bytes(payload_types)
+        + leasehold.response_bytes(nullif(headers, '{}')) + leasehold.response_bytes(origin) as response_bytes
   ),
   new_state as (
     insert into leasehold.job_state
@@ -295,7 +299,7 @@ begin
       j.home_lane, j.queue, j.ordering_key, j.dedup_key, j.key_seq, j.run_at + j.expires_in_seconds * interval '1 second',
       p_after_job_id, j.response_bytes,
       -- An event may cancel it, so a claim must look into jobs_to_cancel.
-      nullif(strpos(j.tags::text, 'cancel:') > 0, false)
+      nullif(j.cancel_on is not null, false)
     from new_jobs j
   ),
   new_tags as (
@@ -347,9 +351,9 @@ begin
   end if;
 
   return query
-  select j.id, case when v_new ? j.id::text then 'created' else 'exists' end, j.queue, j.type, leasehold.lane_priority(j.home_lane),
+  select j.id, case when v_new ? j.id::text or j.nonce = i.nonce then 'created' else 'exists' end, j.queue, j.type, leasehold.lane_priority(j.home_lane),
     j.max_attempts, j.run_at, j.created_at
-  from rows from (jsonb_to_recordset(p_jobs) as (id uuid)) with ordinality as i (id, ord)
+  from rows from (jsonb_to_recordset(p_jobs) as (id uuid, nonce int)) with ordinality as i (id, nonce, ord)
   join leasehold.jobs j on j.id = i.id
   order by i.ord;
 end

@@ -36,11 +36,11 @@ as $$
       'on_dead_job_id', (
         select e.details -> 'on_dead_job_id' from leasehold.job_events e where e.job_id = j.id and e.type = 'dead' order by e.id desc limit 1
       ),
-      'dead_job_id', case when leasehold.is_uuid(j.headers #>> '{dead_job,id}') then j.headers #>> '{dead_job,id}' end,
+      'dead_job_id', j.origin #>> '{dead_job,id}',
       'on_cancel_job_id', (
         select e.details -> 'on_cancel_job_id' from leasehold.job_events e where e.job_id = j.id and e.id = f.event_id
       ),
-      'cancelled_job_id', case when leasehold.is_uuid(j.headers #>> '{cancelled_job,id}') then j.headers #>> '{cancelled_job,id}' end,
+      'cancelled_job_id', j.origin #>> '{cancelled_job,id}',
       'replaced_by', case when f.replaced_by is not null then leasehold.last_replacement(j.id) end,
       'unique_key', j.unique_key,
       'debounce', case when j.debounce_until is not null then jsonb_build_object('latest_at', leasehold.iso(j.debounce_until)) end,

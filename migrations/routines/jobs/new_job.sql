@@ -53,7 +53,10 @@ begin
         when num_nonnulls(i.debounce_key, i.debounce_seconds, i.max_wait_seconds) > 0 and leasehold.debounce_problem(i.value) is not null
           then leasehold.debounce_problem(i.value)
         when i.tags is not null and leasehold.tags_problem(i.tags) is not null then leasehold.tags_problem(i.tags)
+        when i.cancel_on is not null and leasehold.tags_problem(to_jsonb(i.cancel_on)) is not null
+          then 'cancel_on: give at most 20 topics of 1 to 100 characters'
       end as problem,
+      bool_or(i.by_token) as by_token,
       min(i.ordinality) as ord,
       count(i.ordering_key) > 0 as has_ordering_keys,
       array_agg(leasehold.key_lock_id('dedup', i.queue, i.dedup_key)) filter (where i.dedup_key is not null)
@@ -65,7 +68,8 @@ begin
     group by 1, 2, 3
     order by 4
   loop
-    v_problem := coalesce(g.problem, leasehold.name_problem('queue', g.queue), leasehold.name_problem('type', g.type));
+    v_problem := coalesce(g.problem, leasehold.name_problem('queue', g.queue), leasehold.name_problem('type', g.type),
+      case when g.by_token is true and leasehold.is_internal_queue(g.queue) then 'queue: is internal, so only the app may add jobs to it' end);
     if v_problem is not null then
       raise exception using errcode = 'LH001', message = format('jobs[%s].%s', g.ord - 1, v_problem);
     end if;

@@ -8,13 +8,15 @@
 --
 -- Returns {"count", "more", "failed_before", "messages": in a dry run, those of up to 1,000 jobs}. Raises LH001.
 -- Example: select leasehold.run_retries('emails', 'maria');
+-- A repeat with the same p_request_id returns the same.
 create or replace function leasehold.run_retries(
   p_queue text,
   p_actor text,
   p_type text default null,
   p_fingerprint text default null,
   p_failed_before timestamptz default null,
-  p_dry_run boolean default false
+  p_dry_run boolean default false,
+  p_request_id uuid default null
 )
 returns jsonb
 language plpgsql
@@ -32,7 +34,11 @@ declare
   v_ids uuid[] := '{}';
   v_messages text[] := '{}';
   r leasehold.job_state;
+  v_first constant jsonb := leasehold.first_response(p_request_id);
 begin
+  if v_first is not null then
+    return v_first;
+  end if;
   if p_actor is null or char_length(p_actor) not between 1 and 200 then
     raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
   end if;
@@ -61,13 +67,13 @@ begin
     end loop;
     perform leasehold.log_job_action('edited', v_ids, p_actor, 'Run the retries now');
   end if;
-  return jsonb_build_object(
+  return leasehold.keep_response(case when not p_dry_run then p_request_id end, jsonb_build_object(
     'count', cardinality(v_ids),
     'more', cardinality(v_found) > v_limit,
     -- Rounded up, because the text has only milliseconds.
     'failed_before', leasehold.iso(coalesce(p_failed_before, v_now + interval '1 millisecond')),
     'messages', v_messages
-  );
+  ));
 end
 $$;
 comment on function leasehold.run_retries is 'roles: operator; front: queue';

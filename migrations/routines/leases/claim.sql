@@ -42,6 +42,7 @@
 --   p_max_concurrency  1 or more: how many slots the queues of p_served have together (default: no limit)
 --   p_served           a JSON array with the queues that share these slots (default: all)
 --   p_spare_only       true: take only slots that the due jobs of the other queues don't need
+--   p_by_token         true: the worker is a caller of the API, so a queue with internal jobs is an error
 --
 -- Returns the jobs, or no row: nothing is due, the queue is paused, or a limit is reached. note comes from a person who sent
 -- the job back. Raises LH001. An error of class 22, 23, 54, P0 or XX comes from the data of one job: call
@@ -63,7 +64,8 @@ create or replace function leasehold.claim(
   p_worker_id uuid default null,
   p_max_concurrency int default null,
   p_served jsonb default null,
-  p_spare_only boolean default null
+  p_spare_only boolean default null,
+  p_by_token boolean default null
 )
 returns setof leasehold.claimed_job
 language plpgsql
@@ -88,6 +90,7 @@ declare
     when p_seconds_per_job not between 0.001 and 3600 then 'seconds_per_job: must be between 0.001 and 3600'
     when p_recovered not in ('none', 'not_last', 'any') then 'recovered: must be none, not_last or any'
     when p_max_concurrency < 1 then 'max_concurrency: must be 1 or more'
+    when p_by_token is true and leasehold.is_internal_queue(p_queue, true) then 'queue: has internal jobs, which only the app may claim'
   end;
   -- A claim reads up to this many entries of the claim index per job, although vacuum keeps it clean.
   v_entries_per_job constant int := 4;
@@ -206,7 +209,7 @@ begin
       return query
       select j.id, j.queue, j.type, j.payload, j.payload_types, j.headers, j.schema_version, 'normal', r.token, r.attempt, j.max_attempts,
         q.lease_seconds, v_until, q.lease_seconds * 1000::bigint, v_deadline, q.timeout_seconds * 1000::bigint, j.created_at,
-        j.ordering_key, r.manual_retries, r.note, r.lease_expiries > 0
+        j.ordering_key, r.manual_retries, r.note, r.lease_expiries > 0, j.origin
       from leasehold.jobs j
       where j.id = r.job_id;
     end if;
@@ -265,7 +268,7 @@ as $$
     s.fencing_token, s.attempt, s.max_attempts, s.lease_seconds, s.run_at,
     floor(extract(epoch from s.run_at - clock_timestamp()) * 1000)::bigint, s.run_deadline_at,
     floor(extract(epoch from s.run_deadline_at - clock_timestamp()) * 1000)::bigint, j.created_at, j.ordering_key, s.manual_retries,
-    s.note, s.lease_expiries > 0
+    s.note, s.lease_expiries > 0, j.origin
   from leasehold.job_state s
   join leasehold.jobs j on j.id = s.job_id
   where s.claim_id = p_claim_id and s.owner = p_owner and s.lane + 0 = p_lane and s.run_at > clock_timestamp()
@@ -310,7 +313,7 @@ begin
   )
   select j.id, j.queue, j.type, j.payload, j.payload_types, j.headers, j.schema_version, leasehold.lane_priority(t.home_lane),
     t.fencing_token, t.attempt, j.max_attempts, p_lease_seconds, v_until, p_lease_seconds * 1000::bigint, v_deadline,
-    p_run_seconds * 1000::bigint, j.created_at, j.ordering_key, t.manual_retries, t.note, t.lease_expiries > 0
+    p_run_seconds * 1000::bigint, j.created_at, j.ordering_key, t.manual_retries, t.note, t.lease_expiries > 0, j.origin
   from taken t
   join leasehold.jobs j on j.id = t.job_id;
 end

@@ -26,6 +26,7 @@
 --   p_schema_version   of the payload, 1 and up (default 1)
 --   p_headers          a small JSON object, e.g. {"traceparent": "…"} (default {})
 --   p_occurred_at      when it happened (default: now)
+--   p_nonce           a random integer. A repeat with the same id and nonce has the outcome appended again
 --   p_actor            who adds it, 1 to 200 characters
 --
 -- Returns one row: appended, or exists when the same event is already stored. The aggregate's row stays locked until
@@ -45,7 +46,8 @@ create or replace function leasehold.append_event(
   p_schema_version int default 1,
   p_headers jsonb default '{}',
   p_occurred_at timestamptz default null,
-  p_actor text default session_user
+  p_actor text default session_user,
+  p_nonce int default null
 )
 returns table (outcome text, event_id uuid, version bigint, created_at timestamptz)
 language plpgsql
@@ -107,7 +109,7 @@ begin
     update leasehold.aggregates a
     set version = v_version - 1
     where a.aggregate_type = p_aggregate_type and a.aggregate_id = p_aggregate_id;
-    return query select 'exists', e.id, e.version, e.created_at;
+    return query select case when e.nonce = p_nonce then 'appended' else 'exists' end, e.id, e.version, e.created_at;
     return;
   end if;
 
@@ -125,10 +127,10 @@ begin
   v_shard := leasehold.outbox_shard(p_aggregate_type, p_aggregate_id);
   insert into leasehold.outbox_events
     (id, position, aggregate_type, aggregate_id, version, type, schema_version, payload, headers, occurred_at, created_at,
-      created_by)
+      created_by, nonce)
   values
     (p_id, v_position, p_aggregate_type, p_aggregate_id, v_version, p_type, p_schema_version, p_payload, p_headers,
-      coalesce(p_occurred_at, v_now), v_now, p_actor)
+      coalesce(p_occurred_at, v_now), v_now, p_actor, p_nonce)
   on conflict (id) do nothing;
   if not found then
     -- A concurrent call has just used this id for another aggregate.

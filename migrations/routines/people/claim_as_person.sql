@@ -7,7 +7,8 @@
 --   p_job_id             only this job. If the person has it already, they get the same lease
 --   p_lease_seconds      1 to 86400 (default 900). Heartbeats can extend it to a day
 --
--- Returns one row as leasehold.claim does, or none. Pauses and limits of a queue do not apply to people. Raises LH001.
+-- Returns one row as leasehold.claim does, or none. Pauses and limits of a queue do not apply to people. Of an internal job
+-- they get only the questions. Raises LH001.
 -- Example: select * from leasehold.claim_as_person('maria', gen_random_uuid(), '["refunds"]');
 create or replace function leasehold.claim_as_person(
   p_owner text,
@@ -62,6 +63,8 @@ begin
     from leasehold.job_state s
     where s.stop_reason is not null and s.lane = leasehold.lane('escalated')
       and (p_job_id is null or s.job_id = p_job_id) and (p_queues is null or s.queue = any (v_queues))
+      and (s.stop_reason = 'question' or not leasehold.is_internal_queue(s.queue)
+        and not (select leasehold.is_on_end_job(j) from leasehold.jobs j where j.id = s.job_id))
     order by s.run_at
     limit 1
     for no key update skip locked;

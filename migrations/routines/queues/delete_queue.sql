@@ -9,13 +9,23 @@
 -- A job that is added at the same moment may lose its queue. The next claim then moves it to the dead jobs
 -- (queue_deleted).
 -- Raises LH001. Example: select leasehold.delete_queue('emails', 'maria');
-create or replace function leasehold.delete_queue(p_queue text, p_actor text)
+-- A repeat with the same p_request_id returns the same.
+create or replace function leasehold.delete_queue(
+  p_queue text,
+  p_actor text,
+  p_request_id uuid default null
+)
 returns text
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
 as $$
+declare
+  v_first constant jsonb := leasehold.first_response(p_request_id);
 begin
+  if v_first is not null then
+    return v_first #>> '{}';
+  end if;
   if p_actor is null or char_length(p_actor) not between 1 and 200 then
     raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
   end if;
@@ -29,7 +39,7 @@ begin
   end if;
   delete from leasehold.queues where name = p_queue;
   insert into leasehold.queue_events (queue, type, actor) values (p_queue, 'deleted', p_actor);
-  return 'deleted';
+  return leasehold.keep_response(p_request_id, text 'deleted');
 end
 $$;
 comment on function leasehold.delete_queue is 'roles: operator; front: queue';

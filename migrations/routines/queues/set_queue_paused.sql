@@ -8,11 +8,13 @@
 --
 -- Returns whether anything changed. Raises LH007 when there is no such queue.
 -- Example: select leasehold.set_queue_paused('emails', true, 'maria', 'provider is down');
+-- A repeat with the same p_request_id returns the same.
 create or replace function leasehold.set_queue_paused(
   p_queue text,
   p_paused boolean,
   p_actor text,
-  p_reason text default null
+  p_reason text default null,
+  p_request_id uuid default null
 )
 returns boolean
 language plpgsql
@@ -22,7 +24,11 @@ as $$
 declare
   v_problem text := leasehold.name_problem('queue', p_queue);
   v_meant text;
+  v_first constant jsonb := leasehold.first_response(p_request_id);
 begin
+  if v_first is not null then
+    return v_first;
+  end if;
   if v_problem is not null then
     raise exception using errcode = 'LH001', message = v_problem;
   end if;
@@ -50,7 +56,7 @@ begin
   insert into leasehold.queue_events (queue, type, actor, details)
   values (p_queue, case when p_paused then 'paused' else 'resumed' end, p_actor,
     jsonb_build_object('reason', left(p_reason, 1000)));
-  return true;
+  return leasehold.keep_response(p_request_id, true);
 end
 $$;
 comment on function leasehold.set_queue_paused is 'roles: operator; front: queue';

@@ -77,11 +77,10 @@ begin
         'type', s.type,
         'payload', leasehold.with_defaults(s.payload, v_slot.defaults),
         'payload_types', coalesce(v_slot.options -> 'payload_types', s.options -> 'payload_types'),
-        'tags', coalesce(nullif(s.options -> 'tags', 'null') || coalesce(v_slot.options -> 'tags', '[]'), v_slot.options -> 'tags'),
         'priority', coalesce(s.priority, v_slot.options ->> 'priority'),
         'max_attempts', coalesce(s.max_attempts, (v_slot.options ->> 'max_attempts')::int),
-        'headers', coalesce(nullif(s.options -> 'headers', 'null'), '{}')
-          || jsonb_build_object('schedule', p_name, 'slot_at', leasehold.iso(v_slot.at))
+        'headers', coalesce(nullif(s.options -> 'headers', 'null'), '{}') || jsonb_build_object('schedule', p_name),
+        'origin', jsonb_build_object('slot_at', leasehold.iso(v_slot.at))
       )),
       left('schedule:' || p_name, 200)
     ) b;

@@ -1,12 +1,12 @@
 -- Events with a key: they wake the jobs that wait for them, and cancel jobs. Type and key form a topic: "order.paid=42".
 --
--- The publisher stores the event, and lists the jobs with the tag "cancel:<topic>" in jobs_to_cancel. It locks no job.
+-- The publisher stores the event, and lists the jobs that have the topic in cancel_on in jobs_to_cancel. It locks no job.
 -- A wait for an event is a wait for the signal "<topic>". Under the job's lock, collect_events copies events into its signals.
 -- That happens at each call of leasehold.wait, and for a suspended job after announce_events has found its wait.
 
 -- leasehold.publish_keyed_events: stores events for the jobs that wait for them, and cancels the jobs that have asked for it.
 --
---   p_events  an array of {"id", "topic": up to 93 characters, "payload": JSON as text, up to 1 MiB, "payload_types"}.
+--   p_events  an array of {"id", "topic": up to 100 characters, "payload": JSON as text, up to 1 MiB, "payload_types"}.
 --             An entry without a topic only takes its place in the order: no event cancels a job that it, or a later one, starts
 --   p_actor   who publishes them, 1 to 200 characters
 --
@@ -40,8 +40,8 @@ begin
       jsonb_to_record(i.event) x (id uuid, topic text, payload text, payload_types jsonb, defaults boolean)
     where x.topic is not null
   loop
-    if e.id is null or leasehold.tags_problem(jsonb_build_array('cancel:' || e.topic)) is not null then
-      raise exception using errcode = 'LH001', message = 'events: give each an id, and a topic of up to 93 characters';
+    if e.id is null or leasehold.tags_problem(jsonb_build_array(e.topic)) is not null then
+      raise exception using errcode = 'LH001', message = 'events: give each an id, and a topic of up to 100 characters';
     elsif greatest(octet_length(e.payload), octet_length(e.payload_types::text)) > 1048576 then
       raise exception using errcode = 'LH001', message = 'payload: must be at most 1048576 bytes';
     end if;
@@ -51,12 +51,10 @@ begin
     if found then
       v_new := v_new + 1;
       insert into leasehold.jobs_to_cancel (cancel_id, job_id, actor, reason)
-      select e.id, t.job_id, c.actor, 'event ' || e.topic
-      from leasehold.job_tags t
-      join leasehold.job_state s on s.job_id = t.job_id
-      join leasehold.jobs j on j.id = t.job_id
-      where t.tag = 'cancel:' || e.topic and s.lane <> leasehold.lane('dead') and j.type !~ '[.]on(Dead|Cancel)$'
-        and coalesce((v_places -> (j.headers ->> 'event_id'))::int, 0) < e.place;
+      select e.id, j.id, c.actor, 'event ' || e.topic
+      from leasehold.jobs j
+      where j.cancel_on @> array[e.topic] and (select s.lane from leasehold.job_state s where s.job_id = j.id) <> leasehold.lane('dead')
+        and coalesce((v_places -> (j.origin #>> '{event,id}'))::int, 0) < e.place;
     elsif exists (
       -- "defaults" says that a schema has filled in values. These may differ in a repeat.
       select from leasehold.keyed_events x
@@ -125,14 +123,14 @@ begin
   if v_topics = '{}' then
     return;
   end if;
-  -- No joins, because a plan from a small database would read all events. An app may put any text into the header.
-  select j.created_at, substring(j.headers ->> 'event_id' from '^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$')::uuid
+  -- No joins, because a plan from a small database would read all events.
+  select j.created_at, substring(j.origin #>> '{event,id}' from '^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$')::uuid
   into v_created_at, v_event_id
   from leasehold.jobs j
   where j.id = p_job_id;
   select e.topic, e.at into s from leasehold.keyed_events e where e.id = v_event_id;
-  insert into leasehold.signals (job_id, id, name, payload, payload_types, actor, at, woke)
-  select p_job_id, e.id, e.topic, e.payload, e.payload_types, e.actor, e.at, false
+  insert into leasehold.signals (job_id, id, name, payload, payload_types, actor, at, woke, is_event)
+  select p_job_id, e.id, e.topic, e.payload, e.payload_types, e.actor, e.at, false, true
   from leasehold.keyed_events e
   where e.topic = any (v_topics) and e.at >= v_created_at and (s.topic = e.topic and s.at >= e.at) is not true
   order by e.at

@@ -65,7 +65,7 @@ begin
     perform from leasehold.job_state s where s.job_id = p_job_id for no key update;
   end if;
   select s.* into r from leasehold.job_state s where s.job_id = p_job_id;
-  select g.woke into v_woke from leasehold.signals g where g.job_id = p_job_id and g.id = p_signal_id;
+  select g.woke into v_woke from leasehold.signals g where g.job_id = p_job_id and g.id = p_signal_id and not g.is_event;
   if not found and p_step is not null and (
     exists (select from leasehold.signals g where g.job_id = p_job_id and g.step = p_step and not g.taken)
     or exists (
@@ -85,14 +85,14 @@ begin
     v_woke := leasehold.is_suspended(r) and exists (
       select from leasehold.steps t
       where t.job_id = p_job_id and t.state = 'open' and t.name = coalesce(p_step, t.name) and t.options -> 'signals' ? p_name
-        and v_now <= coalesce(t.until, 'infinity')
+        and not t.options ? 'topic' and v_now <= coalesce(t.until, 'infinity')
     );
     insert into leasehold.signals (job_id, id, name, step, payload, payload_types, actor, at, woke)
     values (p_job_id, p_signal_id, p_name, p_step, p_payload, p_payload_types, p_actor, v_now, v_woke)
     on conflict do nothing;
     if not found then
       -- The first call with this id has committed meanwhile.
-      select g.woke into v_woke from leasehold.signals g where g.job_id = p_job_id and g.id = p_signal_id;
+      select g.woke into v_woke from leasehold.signals g where g.job_id = p_job_id and g.id = p_signal_id and not g.is_event;
     else
       insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
       values (p_job_id, 'signalled', p_actor, r.fencing_token, jsonb_build_object('name', p_name, 'woke', v_woke));

@@ -79,7 +79,7 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
   const { rows } = await pool.query<Omit<StoredJob, 'planned'>>({
     name: 'jobs',
     text: `
-      select j.id, j.queue, j.type, j.payload ->> 'name' as name, j.headers ->> 'parent_id' as "parentId",
+      select j.id, j.queue, j.type, j.payload ->> 'name' as name, j.origin ->> 'parent_id' as "parentId",
         j.ordering_key as "orderingKey", j.dedup_key as "dedupKey",
         array(select t.name from leasehold.steps t where t.job_id = j.id and t.state = 'open') as waits,
         (select coalesce(json_agg(json_build_object(

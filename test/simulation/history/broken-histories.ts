@@ -211,7 +211,7 @@ export const BROKEN: readonly (readonly [rule: HistoryRule, what: string, sql: s
   [
     'on_dead_once',
     'an onDead job without a death',
-    `update leasehold.jobs set type = 'x.onDead', headers = '{"dead_job": {"id": "$done"}}' where id = '$waiting'`,
+    `update leasehold.jobs set type = 'x.onDead', origin = '{"dead_job": {"id": "$done"}}' where id = '$waiting'`,
   ],
   [
     'on_dead_is_free',

@@ -4,7 +4,7 @@ import { streamRows } from './rows.ts';
 
 /** The `onDead` jobs, with the job that they name and the commit that added them. */
 const ADDED = `
-  select o.*, (o.headers #>> '{dead_job,id}')::uuid as dead_id, c.xact_id from leasehold.jobs o
+  select o.*, (o.origin #>> '{dead_job,id}')::uuid as dead_id, c.xact_id from leasehold.jobs o
   join leasehold.job_events c on c.job_id = o.id and c.type = 'created'
   where o.type like '%.onDead'`;
 
@@ -32,7 +32,7 @@ const CHECKS: readonly (readonly [rule: HistoryRule, text: string, query: string
     'on_dead_is_free',
     'has a key or a parent, or runs for another onDead job',
     `select o.id as job_id from (${ADDED}) o
-     where num_nonnulls(o.ordering_key, o.dedup_key) > 0 or o.headers ? 'parent_id' or o.type like '%.onDead.onDead'`,
+     where num_nonnulls(o.ordering_key, o.dedup_key) > 0 or o.origin ? 'parent_id' or o.type like '%.onDead.onDead'`,
   ],
 ];
 

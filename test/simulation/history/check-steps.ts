@@ -43,9 +43,9 @@ const CHECKS: readonly (readonly [rule: HistoryRule, text: string, query: string
     'children_match',
     'was not added in one commit with a step of its parent',
     `select j.id as job_id from leasehold.jobs j
-     join leasehold.jobs parent on parent.id::text = j.headers ->> 'parent_id'
+     join leasehold.jobs parent on parent.id::text = j.origin ->> 'parent_id'
      join leasehold.job_events c on c.job_id = j.id and c.type = 'created'
-     where j.headers ? 'parent_id' and not exists (
+     where j.origin ? 'parent_id' and not exists (
        select from leasehold.job_events e where e.job_id = parent.id and e.type = 'step' and e.xact_id = c.xact_id)`,
   ],
   [

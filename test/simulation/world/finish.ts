@@ -72,7 +72,7 @@ async function workOff(actor: Actor): Promise<void> {
       if (!(await runAlone(runSteps(actor, lease)))) continue;
       await session.begin();
       const error = { code: 'simulated', message: 'M.', fencing_token: lease.fencing_token };
-      const isDyingChild = 'parent_id' in taken.headers && actor.random.chance(0.4);
+      const isDyingChild = taken.origin?.parent_id !== undefined && actor.random.chance(0.4);
       // Two kinds of death are too rare by chance: that of an onDead job, and a second one.
       const mustDie =
         isDyingChild ||

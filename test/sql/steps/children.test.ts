@@ -21,7 +21,7 @@ describe('leasehold.spawn', () => {
     expect(
       await lab.value('select count(*)::int from leasehold.jobs where queue = $1', lab.queue),
     ).toBe(3);
-    expect((await lab.claim()).headers).toEqual({ parent_id: job.job_id });
+    expect((await lab.claim()).origin).toEqual({ parent_id: job.job_id });
   });
 
   test.each([

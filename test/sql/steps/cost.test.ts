@@ -70,7 +70,7 @@ test('R.6 events read only their own topic, even with plans from a small databas
       `insert into leasehold.keyed_events (id, topic, actor, is_new, at) select gen_random_uuid(), 'other=' || n, 'ada', false, now() + interval '1 hour'`,
       `insert into leasehold.steps (job_id, name, kind, state, fencing_token, started_at, options)
        select gen_random_uuid(), 'a', 'signal', 'open', 1, now(), jsonb_build_object('topic', 'other=' || n)`,
-      `select leasehold.enqueue(leasehold.new_job_id(), 'other', 't', '1', p_tags => array['cancel:other=' || n])`,
+      `select leasehold.enqueue_batch(jsonb_build_array(jsonb_build_object('id', leasehold.new_job_id(), 'queue', 'other', 'type', 't', 'cancel_on', array['other=' || n])), 'test')`,
     ]) {
       await sql.query(`${statement} from generate_series(1, 2000) n`, []);
     }
@@ -85,8 +85,8 @@ test('R.6 events read only their own topic, even with plans from a small databas
 /** A job that an event has started waits, and this many events wake it. They cancel another job. */
 async function useEvents(sql: Sql, topic: string, count: number): Promise<void> {
   const { queue } = lab;
-  await addJob(sql, { queue, headers: { event_id: crypto.randomUUID() } });
-  await addJob(sql, { queue: 'other', tags: [`cancel:${topic}`] });
+  await addJob(sql, { queue, origin: { event: { type: 't', id: crypto.randomUUID() } } });
+  await addJob(sql, { queue: 'other', cancel_on: [topic] });
   const wait = async () =>
     await callRow(sql, 'wait', {
       ...(await claimJob(sql, queue)),

@@ -77,6 +77,7 @@ export async function createJobsHarness(
         () => undefined,
         () => undefined,
         (work) => work,
+        () => undefined,
       );
     },
   };

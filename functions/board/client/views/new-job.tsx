@@ -48,8 +48,8 @@ function CopyOf({ id }: { readonly id: string }) {
 
 const WHEN = { '0': 'Now', '600': 'In 10 min', '3600': 'In 1 h', at: 'Other time' };
 const RUN_AT: Fields = { run_at: { label: 'Run at', kind: 'time', required: true } };
-/** These headers tie a job to its trace and its parent. A copy belongs to neither. */
-const UNCOPIED_HEADERS = new Set(['traceparent', 'tracestate', 'parent_id']);
+/** These headers tie a job to its trace, to which a copy does not belong. */
+const UNCOPIED_HEADERS = new Set(['traceparent', 'tracestate']);
 
 function JobForm({
   source,

@@ -190,8 +190,15 @@ function toJob(schedule: ScheduleAnswer, atMs: number): ApiInput<'enqueueJob'> {
   const options = Object.entries(schedule).filter(
     ([key, value]) => key in JOB_OPTIONS && value !== null,
   );
-  const headers = { ...schedule.headers, schedule: name, slot_at: new Date(atMs).toISOString() };
-  return { ...Object.fromEntries(options), queue, type, payload, headers };
+  const headers = { ...schedule.headers, schedule: name };
+  return {
+    ...Object.fromEntries(options),
+    queue,
+    type,
+    payload,
+    headers,
+    slot_at: new Date(atMs).toISOString(),
+  };
 }
 
 function askDelete(board: Board, { name }: ScheduleAnswer, done: () => void): void {

@@ -1,0 +1,26 @@
+-- A statement whose response is lost is sent again. Most routines then find their first outcome in what they have written. Those
+-- that cannot, such as cancel, take a p_request_id, and keep their response beside the idempotency keys of HTTP requests.
+
+-- leasehold.first_response: what an earlier call with this id has returned, or null. It waits if that call still runs. Internal.
+create or replace function leasehold.first_response(p_request_id uuid) returns jsonb
+language plpgsql
+as $$
+begin
+  if p_request_id is null then
+    return null;
+  end if;
+  perform pg_advisory_xact_lock(uuid_hash_extended(p_request_id, 0));
+  return (select k.body from leasehold.idempotency_keys k where k.actor = '' and k.key = p_request_id::text);
+end
+$$;
+
+-- leasehold.keep_response: stores a response for leasehold.first_response, and returns it. No caller has the empty name. Internal.
+create or replace function leasehold.keep_response(p_request_id uuid, p_response anyelement) returns anyelement
+language plpgsql
+as $$
+begin
+  insert into leasehold.idempotency_keys (actor, key, fingerprint, seed, body)
+  select '', p_request_id, '', p_request_id, to_jsonb(p_response) where p_request_id is not null;
+  return p_response;
+end
+$$;
