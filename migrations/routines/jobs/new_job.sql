@@ -66,7 +66,7 @@ begin
         as key_locks
     from rows from (jsonb_populate_recordset(null::leasehold.new_job, p_jobs), jsonb_array_elements(p_jobs)) with ordinality i
     group by 1, 2, 3
-    order by 4
+    order by ord
   loop
     v_problem := coalesce(g.problem, leasehold.name_problem('queue', g.queue), leasehold.name_problem('type', g.type),
       case when g.by_token is true and leasehold.is_internal_queue(g.queue) then 'queue: is internal, so only the app may add jobs to it' end);

@@ -113,7 +113,8 @@ begin
       r.lease_expiries, v_waits_for);
     if p_delay_ms = 0 then
       perform leasehold.hand_over_logs(r.job_id);
-    else
+    end if;
+    if p_delay_ms > 0 then
       -- The requested delay must not use up the retry budget, so the budget ends later by the same time. A job could
       -- postpone its end forever this way, so the number of snoozes is limited: see leasehold.snooze.
       update leasehold.job_state s
