@@ -65,6 +65,7 @@ const READER = [
   'job_events_before',
   'job_events_since',
   'job_history',
+  'is_internal_queue',
   'job_queues',
   'quarantined_jobs',
   'last_upkeep',

@@ -33,6 +33,7 @@ export async function createJobsHarness(
   onError: OnError = () => undefined,
 ): Promise<JobsHarness> {
   const app = await createAppHarness({ jobs: list });
+  const leases = new WeakMap<HeldLease, JobContext['lease']>();
   const seen: Promise<number>[] = [];
   const countJobs = async (): Promise<number> => {
     const { rows } = await app.database.pool.query<{ n: number }>(
@@ -70,7 +71,9 @@ export async function createJobsHarness(
         await app.request('POST', '/v1/work', { body: { queue } }),
       ),
     holderOf: (held) => {
-      const lease = toContextLease(held);
+      // An attempt has one lease, however often it calls `finish`.
+      const lease = leases.get(held) ?? toContextLease(held);
+      leases.set(held, lease);
       const extend = hooks.extendContext as NonNullable<typeof hooks.extendContext>;
       return extend(
         { lease, attempt: 1 } as unknown as JobContext,
