@@ -73,8 +73,7 @@ export interface JobOptions<
   /** The most jobs that a worker takes at once, 1 to 100. 1 turns batches off. The smallest value in a queue counts. Default: 50 with `runBatch`, else 100. */
   readonly batchSize?: number;
   /**
-   * Only the app's code may add this job, so its handler can trust the payload. No token can add, copy, edit or claim a job of its
-   * queue. `operate` can still retry, cancel and pause. Default: false.
+   * No token can add, copy, edit or claim a job of its queue, so the handler can trust its payload. Default: false.
    */
   readonly internal?: boolean;
 }

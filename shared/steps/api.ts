@@ -4,7 +4,12 @@
  */
 import * as z from 'zod';
 
-import { allowedJobs, allowsQueue, requireOperatorOrLease } from '../api/access.ts';
+import {
+  allowedJobs,
+  allowsQueue,
+  requireOperatorOrLease,
+  requirePublicJob,
+} from '../api/access.ts';
 import {
   JOB_ID,
   jobId,
@@ -183,6 +188,7 @@ export const STEP_API = {
     },
     async ({ id: job_id, name, happened, result }, call) => {
       await requireOperatorOrLease(call, job_id);
+      if (result !== undefined) await requirePublicJob(call, job_id);
       const step = { job_id, name, happened };
       const outcome: 'resolved' | 'running' | 'known' | 'not_found' = await callValue(
         call.sql,

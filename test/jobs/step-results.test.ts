@@ -95,7 +95,7 @@ test('results of nearly 32 MiB come in pages', async () => {
   );
 });
 
-test('a header that names another job gives no access to its steps', async () => {
+test('an origin that names another job gives no access to its steps', async () => {
   const { jobs, seen, start } = createApp('forged', chargeAndWait);
   const dead_job = {
     id: await start(),
@@ -103,7 +103,7 @@ test('a header that names another job gives no access to its steps', async () =>
     max_attempts: 1,
     created_at: CHARGE.at.toISOString(),
   };
-  await addJob(db.sql, { queue: 'forged', type: 'forged.onDead', headers: { dead_job } as never });
+  await addJob(db.sql, { queue: 'forged', type: 'forged.onDead', origin: { dead_job } });
   await jobs.runDue();
   expect(seen).toEqual(['invalid_payload']);
 });

@@ -242,7 +242,7 @@ test('R.6 runOnce and rehearse take events', async () => {
 });
 
 test('R.6 what cannot work gets a clear error', async () => {
-  await expect(jobs.publish(paid, { key: 'x'.repeat(89) })).rejects.toThrow('92 characters');
+  await expect(jobs.publish(paid, { key: 'x'.repeat(96) })).rejects.toThrow('99 characters');
   script = (ctx) => ctx.waitFor(defineEvent({ type: 'plain' }), { key });
   await expect(runOnce(flow)).rejects.toThrow('missing in defineEvent');
   const behindFront = jobs.transaction(pool, async (tx, _add, publish) => {

@@ -3,6 +3,7 @@ import { afterAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { AskPerson, defineJob, PermanentError, unchecked } from '../../functions/package/index.ts';
 import type { EnqueueOptions, JobContext, StepContext } from '../../functions/package/index.ts';
+import { claimJob } from '../sql/support/lease-core.ts';
 import { advanceAllClocks } from '../support/clock.ts';
 import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
 import { ManualClock } from '../unit/support/manual-clock.ts';
@@ -155,7 +156,7 @@ describe('T.2 a retry stays on the branch that the handler has taken', () => {
     };
     const id = await start(waiting, ['card'], { maxAttempts: 1 });
     await advanceAllClocks(pool, 2000);
-    expect((await post('queues/order/claims', {})).status).toBe(200);
+    await claimJob(app.database.sql, 'order');
     await advanceAllClocks(pool, 3_600_000);
     await pool.query(`select leasehold.reap('order', 1, 'test')`);
     expect(await stored(id)).toMatchObject({
@@ -262,7 +263,9 @@ describe('T.2 a retry stays on the branch that the handler has taken', () => {
     const slow = async (context: StepContext) => {
       if (broken.size === 0) return work('slow')(context);
       begun();
-      return await new Promise<never>(() => undefined);
+      return await new Promise<never>((_, reject) =>
+        context.signal.addEventListener('abort', reject),
+      );
     };
     const handler: Script = async (ctx) => {
       await ctx.race('quote', {

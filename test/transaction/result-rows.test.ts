@@ -68,12 +68,12 @@ describe('the answer of a driver', () => {
 
 test('the statement has its values as text, each used once and in order', () => {
   const { text, values } = enqueueStatement(
-    [{ id: ID, queue: 'q', type: 't', payload: ['a', []], tags: ['x'] }],
+    [{ id: ID, queue: 'q', type: 't', payload: ['a', []], tags: ['x'], nonce: 7 }],
     { actor: 'shop' },
   );
   expect(text.match(/\$\d+/g)).toEqual(['$1', '$2']);
   expect(values).toEqual([
-    `[{"id":"${ID}","queue":"q","type":"t","payload":["a",[]],"tags":["x"]}]`,
+    `[{"nonce":7,"id":"${ID}","queue":"q","type":"t","payload":["a",[]],"tags":["x"]}]`,
     'shop',
   ]);
 });

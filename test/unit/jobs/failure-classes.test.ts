@@ -209,15 +209,13 @@ describe('a job that is cancelled while it runs', () => {
     expect(run.log.events).toEqual(['handler_stopped', 'job_cancelled']);
   });
 
-  test('the result is stored if the handler finishes anyway', async () => {
+  test('the result is stored if a handler that has not read its signal finishes anyway', async () => {
     const run = scriptedRun();
     cancelAtHeartbeat(run);
     const end = deferred<string>();
-    const ended = run.start(({ signal }) => {
-      signal.addEventListener('abort', () => end.resolve('nearly done'));
-      return end.promise;
-    });
+    const ended = run.start(() => end.promise);
     await run.time.advance(10_000);
+    end.resolve('nearly done');
     expect(await ended).toEqual({ outcome: 'cancelled', moreDue: true });
     expect(run.calls.complete).toMatchObject([{ result: 'nearly done' }]);
     expect(run.calls.fail).toHaveLength(0);

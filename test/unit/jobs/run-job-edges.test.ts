@@ -140,7 +140,7 @@ describe('the lease of an attempt', () => {
     expect(await ended).toMatchObject({ code: 'lease_expired' });
   });
 
-  test('that ends without progress stops the run, but a result still counts', async () => {
+  test('that ends without progress stops the run, and a return on that signal is no success', async () => {
     const run = scriptedRun();
     const ended = run.start(
       async ({ signal }) => {
@@ -151,8 +151,8 @@ describe('the lease of an attempt', () => {
       { progressEverySeconds: 5 },
     );
     await run.time.advance(30_000);
-    expect(await ended).toMatchObject({ outcome: 'succeeded' });
-    expect(run.calls.complete).toMatchObject([{ result: 'done' }]);
+    expect(await ended).toMatchObject({ outcome: 'retrying', code: 'no_progress' });
+    expect(run.calls.complete).toEqual([]);
   });
 });
 

@@ -221,7 +221,7 @@ describe('a heartbeat that fails', () => {
     await run.time.advance(30_000);
     expect(await ended).toMatchObject({ outcome: 'retrying', code: 'lease_expired' });
     expect(abortedAt - startedAt).toBe(29_000);
-    expect(run.calls.heartbeat).toHaveLength(1);
+    expect(run.calls.heartbeat).toHaveLength(4);
   });
 });
 
