@@ -3,6 +3,7 @@ import pg from 'pg';
 import { checkHistory } from '../simulation/history/check-history.ts';
 import { SeededRandom } from '../simulation/world/random.ts';
 import { every, breakAnswers, type LostAnswers } from './chaos/disturb.ts';
+import { proveFailovers } from './chaos/failovers.ts';
 import { JobLedger } from './chaos/job-ledger.ts';
 import { measureSizes, type Sizes } from './chaos/measure-sizes.ts';
 import { planFor, type Plan } from './chaos/plan.ts';
@@ -15,6 +16,8 @@ import type { Experiment, Lab } from './experiment.ts';
 
 const DEFAULT_MINUTES = 20;
 const SHORT_MINUTES = 1.5;
+const DEFAULT_FAILOVERS = 50;
+const SHORT_FAILOVERS = 3;
 const SETTLE_PATIENCE_MS = 3 * 60_000;
 const MOST_OVERTIME = 2;
 const LOOK_EVERY_MS = 5000;
@@ -23,23 +26,36 @@ const MINUTE = 60_000;
 export const chaos: Experiment = {
   name: 'chaos',
   summary:
-    'Kills Workers, Postgres and PgBouncer at random and drops answers, while producers add jobs: no job is lost or ends twice; --minutes N (20), --seed S, --crashes off (spares Postgres); --short: 1.5 minutes',
+    'Kills Workers, Postgres and PgBouncer at random and drops answers, while producers add jobs: no job is lost or ends twice. Then promotes standbys that lag: each success is whole; --minutes N (20), --failovers N (50; without --minutes, only this part), --seed S, --crashes off (spares Postgres); --short: 1.5 minutes, 3 failovers',
   run: async (lab) => {
     const minutes = Number(lab.options['minutes'] ?? (lab.short ? SHORT_MINUTES : DEFAULT_MINUTES));
     if (!(minutes >= 1 && minutes <= 24 * 60)) return ['--minutes must be from 1 to 1440'];
     const crashes = lab.options['crashes'] ?? 'on';
     if (crashes !== 'on' && crashes !== 'off') return ['--crashes must be on or off'];
     const plan = planFor(minutes, Number(lab.options['seed'] ?? 1), crashes === 'on');
-    const random = new SeededRandom(plan.seed);
-    lab.print(`  ${minutes} minutes, seed ${plan.seed}`);
-    const stage = await setStage(plan, random);
-    try {
-      return await play(lab, plan, stage, random);
-    } finally {
-      await stage.close();
-    }
+    const asked = lab.options['failovers'];
+    const failovers = Number(asked ?? (lab.short ? SHORT_FAILOVERS : DEFAULT_FAILOVERS));
+    if (!Number.isInteger(failovers) || failovers < SHORT_FAILOVERS)
+      return [`--failovers must be a whole number, at least ${SHORT_FAILOVERS}`];
+    const faults: string[] = [];
+    if (asked === undefined || 'minutes' in lab.options)
+      faults.push(...(await proveKills(lab, plan)));
+    if (asked !== undefined || crashes === 'on')
+      faults.push(...(await proveFailovers(lab, failovers, new SeededRandom(plan.seed))));
+    return faults;
   },
 };
+
+async function proveKills(lab: Lab, plan: Plan): Promise<readonly string[]> {
+  const random = new SeededRandom(plan.seed);
+  lab.print(`  ${plan.minutes} minutes, seed ${plan.seed}`);
+  const stage = await setStage(plan, random);
+  try {
+    return await play(lab, plan, stage, random);
+  } finally {
+    await stage.close();
+  }
+}
 
 /** Runs one action at a time: a check, which needs Postgres to stay up, or a kill of Postgres. */
 class Turns {

@@ -46,7 +46,16 @@ const EXPERIMENTS: readonly Experiment[] = [
 ];
 const CONNECTIONS = 24;
 /** Options with a value. Each experiment reads those that it knows. */
-const VALUE_OPTIONS = ['minutes', 'seed', 'seeds', 'from', 'crashes', 'features', 'without'];
+const VALUE_OPTIONS = [
+  'minutes',
+  'seed',
+  'seeds',
+  'from',
+  'crashes',
+  'failovers',
+  'features',
+  'without',
+];
 /** Options without a value. */
 const FLAGS = ['faults', 'no-shrink'];
 
