@@ -5,7 +5,7 @@ import { waitAtMost } from '../lib/async.ts';
 import { webTimer } from '../lib/web-ports.ts';
 import { toStepResult } from '../steps/result.ts';
 import { LeaseLost } from '../worker/ending.ts';
-import { NEVER_STORED, noteSeen } from '../worker/store.ts';
+import { COMMITTING, NEVER_STORED, noteSeen } from '../worker/store.ts';
 import type { Lease } from '../worker/store.ts';
 import { JobStopped } from './errors.ts';
 import { toStorableResult } from './payload.ts';
@@ -72,20 +72,22 @@ export async function finish(
 }
 
 async function commit(
-  { flush, skipOutput, getHooks }: Holder,
+  { lease, flush, skipOutput, getHooks }: Holder,
   db: unknown,
   work: Work,
   getLast: (result?: unknown) => Statement,
 ): Promise<unknown> {
   const hooks = await getHooks();
   if (isList(work)) return await runTransactionList(db as NeonHttp, work, hooks, getLast());
+  const job = lease['~getJob']?.() ?? lease;
   return await runTransaction(db, work, hooks, async (tx, result) => {
     // The transaction may hold the last connection of the pool, so the wait for the output has a limit.
     const flushing = flush();
     if (flushing && (await waitAtMost(webTimer, FLUSH_BESIDE_MS, () => flushing)).kind !== 'value')
       skipOutput();
     await tx.run(getLast(result));
-  });
+    COMMITTING.add(job);
+  }).finally(() => COMMITTING.delete(job));
 }
 
 /**
