@@ -27,7 +27,7 @@ import {
 import type { Tool } from './tool.ts';
 import { oneJob, WORKER_TOOLS } from './worker-tools.ts';
 
-const { id: _id, ...fields } = JOB_API.enqueueJob.body.shape;
+const { id: _id, nonce: _nonce, slot_at: _slotAt, ...fields } = JOB_API.enqueueJob.body.shape;
 
 const requestKey = z
   .string()

@@ -24,7 +24,7 @@ import type { StateFolder } from './state-folder.ts';
 const DEFAULT_PORT = 8787;
 const START_POLL_MS = 200;
 const CRON_MS = 60_000;
-const THIS_MACHINE = '127.0.0.1 localhost [::1]';
+const THIS_MACHINE = '127.0.0.1:* localhost:* [::1]:*';
 
 const HELP = `Runs a small shop with Leasehold on this machine: Postgres, a Cloudflare Worker and its cron.
 

@@ -86,7 +86,7 @@ export function toAlert(
   const rest = others.length > MAX_NAMED ? ` and ${others.length - MAX_NAMED} more` : '';
   const also = others.length > 0 ? ` Also in ${others.slice(0, MAX_NAMED).join(', ')}${rest}.` : '';
   // Any producer can choose a type, and the message may go to a chat that shows mentions and links.
-  const type = problem.type?.replaceAll(/[^\p{L}\d._/-]/gu, '_') ?? null;
+  const type = problem.type?.replaceAll(/[^\p{L}\d._/-]/gu, '_');
   const shown = problem.type === problem.queue ? problem : { ...problem, type };
   const sentence = `${describeProblem(shown, Date.parse(firedAt))}.${also}`;
   const board = (config.url ?? mount?.api ?? '').replace(/\/+$/, '') + (mount ? '' : '/board');

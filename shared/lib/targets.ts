@@ -3,7 +3,7 @@ import { isSecureUrl } from './http.ts';
 
 /** Which URLs a request may go to. Default: public hosts, over https. */
 export interface TargetPolicy {
-  /** The only hosts that are allowed, each as `host` or `host:port`. A listed host may be private, because you have chosen it. */
+  /** The only hosts that are allowed, each as `host` (its default port), `host:port` or `host:*`. A listed host may be private, because you have chosen it. */
   readonly allowedHosts?: readonly string[] | undefined;
   /** Allows URLs with `http://`. A listed host on this machine doesn't need it. */
   readonly allowHttp?: boolean | undefined;
@@ -65,7 +65,7 @@ export function checkTarget(text: string, policy: TargetPolicy): TargetCheck {
   if (isListed) return { ok: true, url, listed: true };
   if (allowedHosts !== undefined) {
     // A private host runs other services too, so a name without a port opens only the default one.
-    return url.port === '' && allowedHosts.includes(host)
+    return allowedHosts.includes(`${host}:*`) || (url.port === '' && allowedHosts.includes(host))
       ? { ok: true, url, listed: true }
       : reject(
           'must have a host that allowedHosts lists, with its port unless that is the default',
@@ -101,7 +101,8 @@ export function isHostList(value: unknown): value is readonly string[] {
 
 /** Normalises `host` or `host:port` as the URL parser does; undefined if the text is neither. */
 function plainHost(text: string): string | undefined {
-  const [, host, port = ''] = /^(\[[0-9a-f:.]+\]|[^:/?#@*[\]\\]+)(:\d{1,5})?$/i.exec(text) ?? [];
+  const [, host, port = ''] =
+    /^(\[[0-9a-f:.]+\]|[^:/?#@*[\]\\]+)(:\d{1,5}|:\*)?$/i.exec(text) ?? [];
   const url = host === undefined ? null : URL.parse(`http://${host}/`);
   return url === null ? undefined : `${url.hostname}${port}`;
 }

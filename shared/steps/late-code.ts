@@ -3,11 +3,13 @@
  * waits or for a backoff, the invocation stays for `suspendGrace`, without a slot. If the handler goes on, the job resumes, and from
  * then on gives it twice that time before an attempt ends. A process that lives on also notices code that comes later.
  */
+import type { JobStopped } from '../jobs/errors.ts';
 import { waitAtMost } from '../lib/async.ts';
 import type { JournalInput, StepJournal } from './journal.ts';
 
 /** The time that a handler gets under its lease, if there is a reason to think that it is busy. */
 export const MIN_IDLE_MS = 1000;
+const BRIEF_TRIES = 10;
 
 const ADVICE = 'Beside a wait, put all that you await into steps.';
 
@@ -56,10 +58,17 @@ export class LateCode {
     const { idleMs, hasProgress } = this.#journal;
     const fields = { ...activity, after_ms: clock.now() - this.#silentSince, advice: ADVICE };
     // Code that waits for the signal goes on in each attempt, however long we wait. So resuming it would never end.
-    const mayBeResponse = signal.aborted && hasReadSignal();
-    const fitsNoAttempt = !hasProgress && idleMs > (deadlineAt - startedAt) / 2;
+    // That holds only for the signal at the end of the grace: a time limit may just have met the suspension.
+    const mayBeResponse =
+      hasReadSignal() && (signal.reason as JobStopped | undefined)?.why === 'interrupted';
+    // Under a short time limit, one slow query can make even brief code late. So that gets a few tries, which `idleMs` counts.
+    const leastMs = fields.after_ms < MIN_IDLE_MS ? BRIEF_TRIES * MIN_IDLE_MS : 0;
+    const fitsNoAttempt = !hasProgress && idleMs > Math.max((deadlineAt - startedAt) / 2, leastMs);
     if (mayBeResponse || fitsNoAttempt) return log.error('branch_stalled', fields);
     log.warn('handler_late', fields);
-    store.lateCode?.resume(lease, Math.round(MIN_IDLE_MS + 2 * fields.after_ms));
+    store.lateCode?.resume(
+      lease,
+      Math.round(MIN_IDLE_MS + Math.max(2 * fields.after_ms, hasProgress ? 0 : idleMs)),
+    );
   }
 }

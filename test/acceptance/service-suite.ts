@@ -36,7 +36,7 @@ export async function useReceiver(): Promise<Receiver> {
   const variables = {
     EVENTS_URL: server.url(EVENTS_PATH),
     EVENTS_SECRETS: EVENTS_KEY,
-    WEBHOOK_HOSTS: '127.0.0.1',
+    WEBHOOK_HOSTS: '127.0.0.1:*',
     WEBHOOK_SECRETS: SIGNING_KEY,
   };
   const receiver: Receiver = { url, variables, received: [], respond };

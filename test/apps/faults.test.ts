@@ -10,7 +10,8 @@ test('K.10 the check of each rule notices a deliberate fault', async () => {
   await using stage = await openStage(testServer().url, 5);
   const verdicts = await Promise.all(FAULTS.map((fault) => showFault(stage, fault)));
   const shown = FAULTS.filter((_, index) => verdicts[index] !== undefined);
-  expect(shown.map(({ rule }) => rule)).toEqual(RULES.map((_, index) => index + 1));
+  expect(shown).toEqual(FAULTS);
+  expect([...new Set(shown.map(({ rule }) => rule))]).toEqual(RULES.map((_, index) => index + 1));
 }, 600_000);
 
 test('K.10 a failure shrinks to the features that it needs', async () => {

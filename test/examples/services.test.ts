@@ -19,7 +19,7 @@ const EXAMPLES = join(ROOT, 'docs/examples');
 const WEBHOOK_KEY = signingKey();
 const WEBHOOK_JOB = `
   import { httpRequest } from 'leasehold/http-request';
-  const sendWebhook = httpRequest((env) => ({ secrets: [env.WEBHOOK_KEY], allowedHosts: ['127.0.0.1'] }));
+  const sendWebhook = httpRequest((env) => ({ secrets: [env.WEBHOOK_KEY], allowedHosts: ['127.0.0.1:*'] }));
 `;
 
 let example: Example;

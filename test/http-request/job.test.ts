@@ -25,7 +25,7 @@ const HEADERS: Readonly<Record<number, Record<string, string>>> = {
 };
 
 const [KEY, OLD_KEY] = [signingKey(), signingKey()];
-const OPTIONS = { secrets: [KEY, OLD_KEY], allowedHosts: ['127.0.0.1', '127.0.0.1:2'] };
+const OPTIONS = { secrets: [KEY, OLD_KEY], allowedHosts: ['127.0.0.1:*', '127.0.0.1:2'] };
 
 const app = await createAppHarness({
   jobs: [

@@ -89,13 +89,12 @@ describe('requests cannot reach private networks', () => {
 describe('a list of allowed hosts', () => {
   const LISTED = {
     allowHttp: true,
-    allowedHosts: ['hooks.example.com', '127.0.0.1:8080', '[::1]'],
+    allowedHosts: ['hooks.example.com', '127.0.0.1:8080', '[::1]:*'],
   };
 
   test.each([
     'https://hooks.example.com/a',
     'https://HOOKS.example.com./a',
-    'https://hooks.example.com:9000/a',
     'http://127.0.0.1:8080/',
     'http://0x7f.1:8080/',
     'http://[::1]:1234/',
@@ -107,6 +106,7 @@ describe('a list of allowed hosts', () => {
   test.each([
     'https://example.com/',
     'https://a.hooks.example.com/',
+    'https://hooks.example.com:9000/a',
     'https://hooks.example.com.evil.test/',
     'http://127.0.0.1/',
     'http://127.0.0.1:8081/',
@@ -122,7 +122,7 @@ describe('a list of allowed hosts', () => {
   });
 
   test('allows plain http to a listed host on this machine, and to no other private one', () => {
-    const policy = { allowedHosts: ['localhost', '10.0.0.5'] };
+    const policy = { allowedHosts: ['localhost:4000', '10.0.0.5'] };
     expect(checkTarget('http://localhost:4000/', policy).ok).toBe(true);
     expect(checkTarget('http://10.0.0.5/', policy).ok).toBe(false);
   });

@@ -1,11 +1,11 @@
 /**
- * Random apps on the packed package, against ten rules that hold for any combination of features.
+ * Random apps on the packed package, against eleven rules that hold for any combination of features.
  *
  *     seed ─▶ features.ts ─▶ plan.ts ─▶ app.ts, run.ts ─▶ evidence.ts ─▶ rules.ts
  *
  * A seed fixes the app, but not the order in which its parts meet. So a failure that needs a race may take several runs.
  */
-import { describeRun } from './apps/evidence.ts';
+import { describeRun, getNotes } from './apps/evidence.ts';
 import { FAULTS } from './apps/faults.ts';
 import { drawFeatures, FEATURE_NAMES } from './apps/features.ts';
 import type { FeatureName } from './apps/features.ts';
@@ -16,6 +16,7 @@ import type { Stage, Verdict } from './apps/stage.ts';
 import type { Experiment, Lab } from './experiment.ts';
 
 const APPS = 2000;
+const FUNCTION_APPS = 500;
 const SHORT_APPS = 200;
 /** Apps mostly wait. */
 const AT_ONCE = 12;
@@ -23,10 +24,11 @@ const PRINT_EVERY = 200;
 
 export const apps: Experiment = {
   name: 'apps',
-  summary: `${APPS} random apps on the packed package keep ten rules; --seeds N --from M; --features a,b or --without a,b; --faults: each check can fire; --no-shrink; --short: ${SHORT_APPS}`,
+  summary: `${APPS} random apps on the packed package keep eleven rules; --functions: ${FUNCTION_APPS} as functions, under kills and lost responses; --seeds N --from M; --features a,b or --without a,b; --faults: each check can fire; --no-shrink; --at-once N; --short: ${SHORT_APPS}`,
   run: async (lab) => {
     const server = new URL('/', lab.pool.options.connectionString).href.slice(0, -1);
-    await using stage = await openStage(server, lab.options['seeds'] === '1' ? 3 : AT_ONCE);
+    const usual = lab.options['seeds'] === '1' ? 3 : AT_ONCE;
+    await using stage = await openStage(server, Number(lab.options['at-once'] ?? usual));
     return 'faults' in lab.options ? await showFaults(lab, stage) : await runApps(lab, stage);
   },
 };
@@ -34,22 +36,29 @@ export const apps: Experiment = {
 async function runApps(lab: Lab, stage: Stage): Promise<string[]> {
   const { options, print } = lab;
   const from = Number(options['from'] ?? 1);
-  const count = Number(options['seeds'] ?? (lab.short ? SHORT_APPS : APPS));
+  const isFunctions = 'functions' in options;
+  const all = isFunctions ? FUNCTION_APPS : APPS;
+  const count = Number(options['seeds'] ?? (lab.short ? SHORT_APPS : all));
   const [only, without] = [parseFeatures(options['features']), parseFeatures(options['without'])];
+  if (isFunctions) only?.push('functions');
+  const faultCounts = { killed: 0, lost: 0, cron: 0 };
   const failed: Verdict[] = [];
   const startedAt = performance.now();
   let [done, jobs] = [0, 0];
   await Promise.all(
     Array.from({ length: count }, async (_, index) => {
       const seed = from + index;
+      const features = only ?? drawFeatures(seed, isFunctions);
       const verdict = await stage.run(
         seed,
-        (only ?? drawFeatures(seed)).filter((name) => !without?.includes(name)),
+        features.filter((name) => !without?.includes(name)),
       );
       const firsts = verdict.violations.filter(({ rule }, at, all) => all[at - 1]?.rule !== rule);
       for (const { rule, text } of firsts) print(`  seed ${seed}, rule ${rule}: ${text}`);
       if (firsts.length > 0) failed.push(verdict);
       jobs += verdict.evidence.jobs.length;
+      for (const kind of ['killed', 'lost', 'cron'] as const)
+        faultCounts[kind] += getNotes(verdict.evidence.notes, kind).length;
       done += 1;
       (done % PRINT_EVERY === 0 ? print : lab.progress)(
         `  ${done} of ${count} apps, ${failed.length} break a rule`,
@@ -58,6 +67,8 @@ async function runApps(lab: Lab, stage: Stage): Promise<string[]> {
   );
   const seconds = Math.round((performance.now() - startedAt) / 1000);
   print(`  ${failed.length} of ${count} apps break a rule (${jobs} jobs, ${seconds} s)`);
+  const { killed, lost, cron } = faultCounts;
+  print(`  ${killed} kills, ${lost} lost responses, ${cron} calls of the cron after a stall`);
 
   const byRule = RULES.map(({ text }, index) => ({
     rule: index + 1,
@@ -91,9 +102,9 @@ function parseFeatures(list: string | undefined): FeatureName[] | undefined {
 
 async function showFaults({ print }: Lab, stage: Stage): Promise<string[]> {
   const verdicts = await Promise.all(FAULTS.map((fault) => showFault(stage, fault)));
-  return FAULTS.flatMap(({ rule, name }, index) => {
+  return FAULTS.flatMap(({ rule, name, says = '' }, index) => {
     const { evidence, violations = [] } = verdicts[index] ?? {};
-    const found = violations.find((one) => one.rule === rule);
+    const found = violations.find((one) => one.rule === rule && one.text.includes(says));
     if (found === undefined) return [`rule ${rule} does not notice that ${name}`];
     print(`  rule ${rule}, ${name}. Seed ${evidence?.plan.seed}: ${found.text}`);
     return [];

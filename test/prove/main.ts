@@ -53,11 +53,12 @@ const VALUE_OPTIONS = [
   'from',
   'crashes',
   'failovers',
+  'at-once',
   'features',
   'without',
 ];
 /** Options without a value. */
-const FLAGS = ['faults', 'no-shrink'];
+const FLAGS = ['faults', 'functions', 'no-shrink'];
 
 const { short, help, names, options, unknown } = readArguments(process.argv.slice(2));
 
@@ -70,11 +71,12 @@ if (help || names.length === 0 || unknown.length > 0) {
   const folder = mkdtempSync(join(tmpdir(), 'leasehold-prove-'));
   const postgres = await startPostgres({
     dataDir: folder,
-    settings: { max_connections: '200', max_wal_size: '4GB', track_commit_timestamp: 'on' },
+    settings: { max_connections: '500', max_wal_size: '4GB', track_commit_timestamp: 'on' },
   });
   const stop = (): void => void postgres.stop().then(() => process.exit(130));
-  process.once('SIGINT', stop);
-  process.once('SIGTERM', stop);
+  // npm passes a signal on, so it comes twice. The second one must not skip the listeners of `exit`.
+  process.on('SIGINT', stop);
+  process.on('SIGTERM', stop);
   try {
     for (const experiment of EXPERIMENTS.filter((one) => names.includes(one.name))) {
       await prove(experiment);

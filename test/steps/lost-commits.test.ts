@@ -16,15 +16,23 @@ const { add, run, runToEnd, app, jobs, pool, errors } = await createStepsHarness
 await pool.query('create table ledger (entry text)');
 beforeEach(() => pool.query('delete from ledger'));
 
-const write = (entry: string) => async (tx: pg.ClientBase) => void (await tx.query('insert into ledger values ($1)', [entry]));
+const write = (entry: string) => async (tx: pg.ClientBase) =>
+  void (await tx.query('insert into ledger values ($1)', [entry]));
 const book = (ctx: JobContext, entry: string) => ctx.transaction(entry, pool, write(entry));
-const column = async (text: string, ...values: string[]) => (await pool.query<[unknown]>({ text, values, rowMode: 'array' })).rows.flat();
+const column = async (text: string, ...values: string[]) =>
+  (await pool.query<[unknown]>({ text, values, rowMode: 'array' })).rows.flat();
 const LOSE_STEPS = 'delete from leasehold.steps; delete from ledger';
 
 describe.each([
   ['its debit', LOSE_STEPS],
-  ['its debit, whose position another step has taken', `update leasehold.steps set name = 'other ' || id; delete from ledger`],
-  ['its claim, whose token it has given out again', 'update leasehold.job_state set claim_id = gen_random_uuid(); delete from ledger'],
+  [
+    'its debit, whose position another step has taken',
+    `update leasehold.steps set name = 'other ' || id; delete from ledger`,
+  ],
+  [
+    'its claim, whose token it has given out again',
+    'update leasehold.job_state set claim_id = gen_random_uuid(); delete from ledger',
+  ],
 ])('G.2 if the database has lost %s', (_, loss) => {
   test.each<[string, Script]>([
     ['finish', (ctx) => ctx.finish(pool, write('credit'))],
@@ -45,7 +53,12 @@ describe.each([
       return await next(ctx);
     });
     expect(await run()).toMatchObject({ outcome: 'lease_lost' });
-    expect(await column(`table ledger union all select name from leasehold.steps where job_id = $1 and name = 'next'`, id)).toEqual([]);
+    expect(
+      await column(
+        `table ledger union all select name from leasehold.steps where job_id = $1 and name = 'next'`,
+        id,
+      ),
+    ).toEqual([]);
   });
 });
 
@@ -75,21 +88,24 @@ test('G.2 the report of the worker does not stand in for a finish that was lost'
   expect(await column('select job_id from leasehold.job_state')).toEqual([id]);
 });
 
-test.each([completeStatement, stepStatement])('G.3 Postgres ends a transaction whose commit never comes, after %o', async (toStatement) => {
-  let code: unknown;
-  await add(async ({ lease }) => {
-    await pool.query('update leasehold.job_state set lease_seconds = 1');
-    const client = await pool.connect();
-    const ended = new Promise<pg.DatabaseError | Error>((resolve) => client.on('error', resolve));
-    const { text, values } = toStatement(lease, 'book');
-    await client.query('begin');
-    await client.query(text, [...values]);
-    ({ code } = (await ended) as pg.DatabaseError);
-    client.release(true);
-  });
-  expect(await run()).toMatchObject({ outcome: 'succeeded' });
-  expect(code).toBe('25P03');
-});
+test.each([completeStatement, stepStatement])(
+  'G.3 Postgres ends a transaction whose commit never comes, after %o',
+  async (toStatement) => {
+    let code: unknown;
+    await add(async ({ lease }) => {
+      await pool.query('update leasehold.job_state set lease_seconds = 1');
+      const client = await pool.connect();
+      const ended = new Promise<pg.DatabaseError | Error>((resolve) => client.on('error', resolve));
+      const { text, values } = toStatement(lease, 'book');
+      await client.query('begin');
+      await client.query(text, [...values]);
+      ({ code } = (await ended) as pg.DatabaseError);
+      client.release(true);
+    });
+    expect(await run()).toMatchObject({ outcome: 'succeeded' });
+    expect(code).toBe('25P03');
+  },
+);
 
 test.each([
   ['pg', (own: pg.Pool) => own],
@@ -97,8 +113,14 @@ test.each([
 ])('G.3 transactions of %s leave connections that have become read-only', async (_, wrap) => {
   const own = new pg.Pool({ connectionString: pool.options.connectionString, max: 5 });
   onTestFinished(() => own.end());
-  await Promise.all(Array.from({ length: 5 }, () => own.query('set default_transaction_read_only = on')));
-  const added = await Promise.all(Array.from({ length: 20 }, () => jobs.transaction(wrap(own), (_tx, enqueue) => enqueue(double, 1))));
+  await Promise.all(
+    Array.from({ length: 5 }, () => own.query('set default_transaction_read_only = on')),
+  );
+  const added = await Promise.all(
+    Array.from({ length: 20 }, () =>
+      jobs.transaction(wrap(own), (_tx, enqueue) => enqueue(double, 1)),
+    ),
+  );
   expect(new Set(added.map(({ outcome }) => outcome))).toEqual(new Set(['created']));
 });
 
@@ -114,8 +136,12 @@ test('G.5 a success that overtakes its last words is marked as truncated', async
     await ctx.step('greet', ({ stream }) => stream('Hello '));
     ctx.stream('world');
   });
-  expect(await run({ clock: webClock, invocationMs: 8000 })).toMatchObject({ outcome: 'succeeded' });
-  expect((await Array.fromAsync(jobs.watch(id))).at(-1)).toMatchObject({ text: 'Hello ', truncated: true });
+  expect(await run({ clock: webClock, invocationMs: 8000 })).toMatchObject({
+    outcome: 'succeeded',
+  });
+  let last: unknown;
+  for await (const watched of jobs.watch(id)) last = watched;
+  expect(last).toMatchObject({ text: 'Hello ', truncated: true });
 });
 
 test('G.5 a hand-over repeats no log line', async () => {
@@ -148,10 +174,13 @@ const hang = (): Promise<never> => new Promise(() => undefined);
 test.each<[string, Script]>([
   ['handler', hang],
   ['step', (ctx) => ctx.step('hangs', hang)],
-])('G.6 a %s that hangs reaches onError, and its retry waits beyond the longest backoff', async (_, script) => {
-  await add(script);
-  await jobs.configureQueue('flow', { backoff: { initial: '1 s', max: '1 s' } });
-  const { run_at: runAt } = await run({ clock: webClock, invocationMs: 5000 });
-  expect(errors).toMatchObject([{ code: 'run_deadline_exceeded' }]);
-  expect(Date.parse(String(runAt)) - Number(await readClock(pool))).toBeGreaterThan(29_000);
-});
+])(
+  'G.6 a %s that hangs reaches onError, and its retry waits beyond the longest backoff',
+  async (_, script) => {
+    await add(script);
+    await jobs.configureQueue('flow', { backoff: { initial: '1 s', max: '1 s' } });
+    const { run_at: runAt } = await run({ clock: webClock, invocationMs: 5000 });
+    expect(errors).toMatchObject([{ code: 'run_deadline_exceeded' }]);
+    expect(Date.parse(String(runAt)) - Number(await readClock(pool))).toBeGreaterThan(29_000);
+  },
+);

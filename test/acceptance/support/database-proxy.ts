@@ -10,10 +10,14 @@ export interface DatabaseProxy {
   connections(): number;
   /** Holds back the next response that contains this text. Resolves then, with the function that delivers it. */
   holdResponse(text: string): Promise<() => void>;
+  /** Asks for each routine and each `commit`. If it says yes, the statement runs, and the connection closes instead of responding. */
+  loseResponses(isLost: (name: string) => boolean): void;
   /** While the database is away, each connection is closed. */
   setAway(isAway: boolean): void;
   close(): void;
 }
+
+const READY_FOR_QUERY = Buffer.from([0x5a, 0, 0, 0, 5]);
 
 /** @param delayMs how long all that the app sends is on its way */
 export async function startDatabaseProxy(databaseUrl: string, delayMs = 0): Promise<DatabaseProxy> {
@@ -24,6 +28,7 @@ export async function startDatabaseProxy(databaseUrl: string, delayMs = 0): Prom
   let connections = 0;
   let isAway = false;
   let hold: { readonly text: string; resolve(deliver: () => void): void } | undefined;
+  let isLost: ((name: string) => boolean) | undefined;
   const server = createServer({ noDelay: true }, (app) => {
     connections += 1;
     if (isAway) return void app.destroy();
@@ -37,10 +42,18 @@ export async function startDatabaseProxy(databaseUrl: string, delayMs = 0): Prom
         database.destroy();
       });
     }
-    app.on('data', readStatements(statements));
+    let isLosing = false;
+    app.on(
+      'data',
+      readStatements((name) => {
+        if (name !== 'commit') statements.push(name);
+        isLosing ||= isLost?.(name) === true;
+      }),
+    );
     if (delayMs === 0) app.pipe(database);
     else app.on('data', (bytes) => setTimeout(() => database.write(bytes), delayMs));
     database.on('data', (bytes) => {
+      if (isLosing) return void (bytes.includes(READY_FOR_QUERY) && app.destroy());
       if (hold === undefined || !bytes.includes(hold.text)) return void app.write(bytes);
       database.pause();
       hold.resolve(() => app.write(bytes, () => database.resume()));
@@ -55,6 +68,7 @@ export async function startDatabaseProxy(databaseUrl: string, delayMs = 0): Prom
     statements,
     connections: () => connections,
     holdResponse: (text) => new Promise((resolve) => (hold = { text, resolve })),
+    loseResponses: (choose) => void (isLost = choose),
     setAway: (away) => {
       isAway = away;
       if (away) disconnect();
@@ -75,7 +89,7 @@ export async function delayDatabase(
 }
 
 /** Reads what one client sends. See "Message Formats" in the manual of Postgres. */
-function readStatements(statements: string[]): (bytes: Buffer) => void {
+function readStatements(onStatement: (name: string) => void): (bytes: Buffer) => void {
   const prepared = new Map<string, string>();
   let unread = Buffer.alloc(0);
   let typeBytes = 0; // The first message has no type.
@@ -90,7 +104,8 @@ function readStatements(statements: string[]): (bytes: Buffer) => void {
       const text = { Q: first, B: prepared.get(second) }[type];
       // A poll calls several functions, and the search comes last.
       const name = [...(text ?? '').matchAll(/\bleasehold\.(\w+)/g)].at(-1)?.[1];
-      if (name !== undefined) statements.push(name);
+      if (name !== undefined) onStatement(name);
+      else if (/^commit/i.test(text ?? '')) onStatement('commit');
       unread = unread.subarray(end);
       typeBytes = 1;
     }

@@ -1,5 +1,7 @@
 /** Turns a plan into an app, with nothing but the public API. The app takes a note of all that it does and sees. */
 import { randomUUID } from 'node:crypto';
+import { appendFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { defineEvent, defineJob, PermanentError, Snooze, unchecked } from 'leasehold';
@@ -14,11 +16,14 @@ import type {
   StepContext,
 } from 'leasehold';
 import { leasehold } from 'leasehold/node';
-import type { NodeJobs, Running } from 'leasehold/node';
+import type { NodeJobs, NodeOptions, Running } from 'leasehold/node';
+import { leasehold as serverless } from 'leasehold/serverless';
 import type pg from 'pg';
 
 import type { Answer, Fact } from './evidence.ts';
+import type { Deployment } from './functions.ts';
 import {
+  CRON_SECRET,
   findAction,
   getAdded,
   getExclusiveKeys,
@@ -40,6 +45,8 @@ export interface Scope {
   readonly note: (fact: Fact) => void;
   /** How often each place that fails on purpose was reached. */
   readonly visits: Map<string, number>;
+  /** Only for an app that runs as functions. */
+  readonly host?: Pick<Deployment, 'url' | 'folder' | 'waitUntil'> | undefined;
 }
 
 export interface App {
@@ -73,6 +80,7 @@ export function createApp(scope: Scope, prefix = ''): App {
     const options = {
       type,
       queue: prefix + queue,
+      ...plan.limits[type],
       on: [defineEventFor(type)],
       schema: unchecked<Payload>(),
       cancelOn: [{ event: withdrawn, key: ({ name }: Payload) => getJob(plan, name).cancelKey }],
@@ -104,12 +112,14 @@ export function createApp(scope: Scope, prefix = ''): App {
   };
   const log = (event: string, fields: unknown): void =>
     note({ kind: 'logged', line: `${event} ${JSON.stringify(fields)}` });
-  const jobs = leasehold({
+  const jobs = createJobs(scope, {
     jobs: Object.values(definitions),
     queues: Object.fromEntries(
       Object.entries(plan.queues).map(([queue, settings]) => [prefix + queue, settings]),
     ),
     database: scope.database,
+    // Node and functions have different defaults, and use the same databases.
+    environment: 'production',
     use: plan.middleware.map((name) => MIDDLEWARE[name](scope)),
     logger: { info: () => undefined, warn: log, error: log },
   });
@@ -154,6 +164,18 @@ export function createApp(scope: Scope, prefix = ''): App {
     },
   };
   return app;
+}
+
+function createJobs({ plan, host }: Scope, options: NodeOptions): NodeJobs {
+  if (host === undefined || plan.maxDuration === undefined) return leasehold(options);
+  process.env['CRON_SECRET'] = CRON_SECRET;
+  return serverless({
+    ...options,
+    url: host.url,
+    waitUntil: host.waitUntil,
+    maxDuration: plan.maxDuration,
+    ...(plan.slots !== undefined && { maxConcurrency: plan.slots }),
+  });
 }
 
 /** Its data is the id of the job that waits. */
@@ -208,7 +230,12 @@ const MIDDLEWARE: Record<Plan['middleware'][number], (scope: Scope) => Middlewar
   }),
 };
 
-function visit({ visits }: Scope, place: string): number {
+function visit({ visits, host }: Scope, place: string): number {
+  if (host !== undefined) {
+    const file = join(host.folder, place);
+    appendFileSync(file, '.');
+    return statSync(file).size;
+  }
   const count = (visits.get(place) ?? 0) + 1;
   visits.set(place, count);
   return count;
@@ -237,6 +264,19 @@ async function runScript(
     note({ kind: 'closed', by, isCommitted: true });
   };
 
+  const noteFinished = (part: string, mayRepeat = false): void =>
+    note({ kind: 'finished', id, part, mayRepeat: mayRepeat || ctx.timeLeftMs() === 0 });
+  const runStep = (part: string, run?: () => void, options?: { attempts: number }) =>
+    ctx.step(
+      part,
+      () => {
+        note({ kind: 'began', id, part });
+        run?.();
+        noteFinished(part);
+      },
+      options,
+    );
+
   const act = async (action: Action, place: string): Promise<unknown> => {
     switch (action.do) {
       case 'work':
@@ -255,16 +295,41 @@ async function runScript(
             if (action.nests === true && run === 1) await ctx.step('inner', () => undefined);
             if (action.hangs === true && run === 1) await hang(step);
             if (action.ms > 0) await sleep(action.ms);
-            if (run <= (action.failures ?? 0)) throw new Error(PLANNED);
+            if (run <= (action.failures ?? 0)) throw createError(action);
             if (isProvisional && run === 1) return PLANNED;
             // Any error of the handler may reject a provisional result.
-            if (!isProvisional) note({ kind: 'finished', id, part: action.name });
+            noteFinished(action.name, isProvisional);
             return `${job.name} ${action.name}`;
           },
           action.options,
         );
         if (value === PLANNED) throw new Error(PLANNED);
         return value;
+      }
+      case 'saga': {
+        const ship = (): void => {
+          if (visit(scope, place) <= (action.isPermanent ? 1 : 2)) throw createError(action);
+        };
+        try {
+          return await runStep('ship', ship, { attempts: 2 });
+        } catch (error) {
+          await runStep('undo');
+          if (action.rethrows) throw error;
+          return undefined;
+        }
+      }
+      case 'copy': {
+        const copy = async ({ signal }: Pick<StepContext, 'signal'>): Promise<void> => {
+          let rowsLeft = action.stalls === true && visit(scope, place) === 1 ? Infinity : 5;
+          while (!signal.aborted && rowsLeft > 0) rowsLeft -= await sleep(20, 1);
+          if (rowsLeft === 0) note({ kind: 'copied', id });
+        };
+        return await (action.isStep ? ctx.step('copy', copy) : copy(ctx));
+      }
+      case 'lookup': {
+        note({ kind: 'looking', id });
+        const found = sleep(action.ms).then(() => runStep('found'));
+        return await Promise.race([found, ctx.waitFor('nudge').then(() => found)]);
       }
       case 'transaction':
         return await commit('transaction', action.writes, (run) =>
@@ -311,9 +376,7 @@ async function runScript(
         return ctx.stream(action.text);
       case 'fail':
         if (visit(scope, place) > action.times) return undefined;
-        throw action.isPermanent === true
-          ? new PermanentError(PLANNED, PLANNED)
-          : new Error(PLANNED);
+        throw createError(action);
       case 'snooze':
         if (visit(scope, place) > 1) return undefined;
         throw new Snooze(action.time, PLANNED);
@@ -321,13 +384,21 @@ async function runScript(
   };
 
   const start = (action: Action, place: string): Promise<unknown> => {
-    const winner = act(action, place);
-    if (action.race === undefined) return winner;
-    const loser =
-      action.race.loser === 'step'
-        ? ctx.step(`loser ${place}`, hang)
+    const { race } = action;
+    if (race === undefined) return act(action, place);
+    // The last error of a step that hangs would win against a long wait.
+    const lose = (): Promise<unknown> =>
+      race.loser === 'step'
+        ? ctx
+            .step(`loser ${place}`, hang, race.attempts ? { attempts: race.attempts } : {})
+            .catch(() => ctx.sleep(`rest ${place}`, LONG))
         : ctx.sleep(`loser ${place}`, LONG);
-    if (action.race.with === 'race') return Promise.race([winner, loser]);
+    if (race.with === 'ctx.race')
+      return ctx
+        .race(`race ${place}`, { act: () => act(action, place), lose })
+        .then(({ value }) => value);
+    const [winner, loser] = [act(action, place), lose()];
+    if (race.with === 'race') return Promise.race([winner, loser]);
     return Promise.any([Promise.allSettled([winner]), loser]).then(() => winner);
   };
 
@@ -345,8 +416,13 @@ async function runScript(
       ctx.finish(pool, (tx, enqueue) => run(tx, enqueue).then(() => result)),
     );
   }
-  note({ kind: 'finished', id, part: 'handler' });
+  // Only a handler that has read its signal anyway, because reading it changes how an attempt ends.
+  noteFinished('handler', findAction(job, 'copy') !== undefined && ctx.signal.aborted);
   return result;
+}
+
+function createError({ isPermanent }: { readonly isPermanent?: boolean }): Error {
+  return isPermanent === true ? new PermanentError(PLANNED, PLANNED) : new Error(PLANNED);
 }
 
 function hang({ signal }: StepContext): Promise<void> {

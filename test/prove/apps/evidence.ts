@@ -17,7 +17,9 @@ export interface Evidence {
 
 /** `by` names one call that adds jobs, or one transaction. `part` is the name of a step, or `handler`. */
 export type Fact =
-  | { kind: 'began' | 'finished'; id: string; part: string }
+  | { kind: 'began'; id: string; part: string }
+  /** `mayRepeat`: it was told to stop before it returned, or its result is provisional. */
+  | { kind: 'finished'; id: string; part: string; mayRepeat: boolean }
   | { kind: 'opened'; by: string; job?: string; keys: string[]; pid?: number }
   | { kind: 'added'; by: string; id: string; isCreated: boolean; isUndone?: boolean }
   | { kind: 'closed'; by: string; isCommitted: boolean }
@@ -34,6 +36,12 @@ export type Fact =
   | { kind: 'told'; id: string; hook: string }
   | { kind: 'cancelling' | 'rescheduling' | 'stalled'; id: string }
   | { kind: 'cancelled'; id: string; since: number; isByTag: boolean }
+  /** `copied`: a loop has done all its rounds. `looking`: code outside of steps begins beside a wait. */
+  | { kind: 'copied' | 'looking'; id: string }
+  | { kind: 'killed' }
+  | { kind: 'lost'; routine: string }
+  /** No invocation was open, although these jobs could go on. */
+  | { kind: 'cron'; names: readonly string[] }
   | { kind: 'logged'; line: string };
 
 /** `at` is `Date.now()`. The database runs on the same machine. */

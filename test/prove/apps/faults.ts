@@ -1,5 +1,5 @@
 /**
- * One deliberate fault for each rule, to show that its check can fire. Each is a trigger in the app's database. So it does not
+ * Deliberate faults for each rule, to show that its checks can fire. Each is a trigger in the app's database. So it does not
  * depend on the text of a routine.
  */
 import type { FeatureName } from './features.ts';
@@ -7,6 +7,8 @@ import type { FeatureName } from './features.ts';
 export interface Fault {
   readonly rule: number;
   readonly name: string;
+  /** A part of the violation's text, if the fault is meant for one of the rule's checks. */
+  readonly says?: string;
   /** An app with these features shows it. */
   readonly features: readonly FeatureName[];
   /** When the trigger fires, and on which table of the schema `leasehold`. */
@@ -14,6 +16,9 @@ export interface Fault {
   /** Its statements. They may change `new`. */
   readonly body: string;
 }
+
+const ERROR_AS_RESULT = `if new.state = 'retrying' then
+  new.state := 'done'; new.result := 'null'; new.position := leasehold.next_position(new.job_id); end if`;
 
 export const FAULTS: readonly Fault[] = [
   {
@@ -44,6 +49,14 @@ export const FAULTS: readonly Fault[] = [
     on: ['before insert', 'job_state'],
     body: `new.run_at := greatest(new.run_at,
       (select max(run_at) from leasehold.job_state where queue = new.queue and lane <> leasehold.lane('leased')))`,
+  },
+  {
+    rule: 4,
+    name: 'a sleep ends too late for the function that stays',
+    says: 'cron',
+    features: ['functions', 'sleeps'],
+    on: ['before update', 'job_state'],
+    body: `if old.lane = leasehold.lane('leased') and new.lane <> old.lane then new.run_at := now() + interval '1 hour'; end if`,
   },
   {
     rule: 5,
@@ -86,6 +99,30 @@ export const FAULTS: readonly Fault[] = [
     features: ['concurrency', 'enqueueAll'],
     on: ['before insert or update', 'queues'],
     body: 'new.concurrency := null',
+  },
+  {
+    rule: 11,
+    name: "a step's error is stored as its result",
+    says: 'succeeded without',
+    features: ['undos'],
+    on: ['before insert', 'steps'],
+    body: ERROR_AS_RESULT,
+  },
+  {
+    rule: 11,
+    name: 'a step that has returned at the time limit counts as done',
+    says: 'cut short',
+    features: ['codeBesideWaits', 'loopsUntilSignal', 'timeLimits'],
+    on: ['before insert', 'steps'],
+    body: ERROR_AS_RESULT,
+  },
+  {
+    rule: 11,
+    name: 'Retry forgets an error that the handler has caught',
+    says: 'after its undo',
+    features: ['undos', 'retriedSteps'],
+    on: ['before insert', 'job_events'],
+    body: `delete from leasehold.steps where job_id = new.job_id and new.type = 'retried'`,
   },
 ];
 

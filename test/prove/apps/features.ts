@@ -33,6 +33,8 @@ import type {
 interface Feature {
   /** The share of apps that have it. Default: `USUAL_SHARE`. */
   readonly share?: number;
+  /** The same among apps that run as functions. Default: `share`. */
+  readonly functionShare?: number;
   /** Changes the app. */
   readonly app?: (plan: Plan, random: SeededRandom) => unknown;
   /** Changes a job. It is called for about half of them. */
@@ -43,9 +45,13 @@ interface Feature {
 
 const USUAL_SHARE = 0.25;
 const LAST_LEVEL = 2;
+const SHORT_LIMIT = '1 s';
+const RACES = ['race', 'any', 'ctx.race'] as const;
 const TAG = 'import';
 
 const FEATURES = {
+  functions: { share: 0, functionShare: 1, app: (plan) => (plan.maxDuration = 300) },
+
   // More jobs
   batches: {
     share: 0.15,
@@ -164,6 +170,48 @@ const FEATURES = {
     job: (job, random) =>
       insertStep(job, random, { do: 'step', name: 'outer', ms: 0, nests: true }),
   },
+  undos: {
+    job: (job, random) =>
+      insertStep(job, random, {
+        do: 'saga',
+        isPermanent: random.chance(0.5),
+        rethrows: random.chance(0.3),
+      }),
+  },
+  // The job dies of its last step, after all errors that it has caught, and a person retries it.
+  retriedSteps: {
+    app: (plan) => (plan.retriesDeadJobs = true),
+    job: ({ type, script }) =>
+      type !== 'bulk' &&
+      script.push({ do: 'step', name: 'receipt', ms: 0, failures: 1, isPermanent: true }),
+  },
+  codeBesideWaits: {
+    share: 0.15,
+    job: (job, random) => insertStep(job, random, { do: 'lookup', ms: random.between(5, 400) }),
+  },
+  loopsUntilSignal: {
+    job: (job, random) => {
+      const action = { do: 'copy', isStep: random.chance(0.3) } as const;
+      if (job.type !== 'bulk' && random.chance(0.5)) job.script.push(action);
+      else insertStep(job, random, action);
+    },
+  },
+  timeLimits: {
+    job: (job, random, { limits }) => {
+      limits[job.type].timeout = SHORT_LIMIT;
+      // After half of its time, an attempt hands over to the next one.
+      if (!stallCopy(job) && random.chance(0.4))
+        insertStep(job, random, { do: 'step', name: 'long', ms: 550 });
+    },
+  },
+  progressEvery: {
+    share: 0.4,
+    job: (job, _random, plan) => {
+      if (!stallCopy(job)) return;
+      plan.limits[job.type].progressEvery = SHORT_LIMIT;
+      shortenLeases(plan);
+    },
+  },
   parallelWaits: {
     job: (job, random) => {
       if (job.type === 'bulk') return;
@@ -183,18 +231,24 @@ const FEATURES = {
   races: {
     job: ({ script }, random) => {
       for (const action of script.filter(isQuietStep))
-        action.race = random.pick<NonNullable<Action['race']>>([
-          { with: 'race', loser: 'sleep' },
-          { with: 'any', loser: 'sleep' },
-          // A step that never ends would keep the job from waiting.
-          {
-            with: 'race',
-            loser:
-              action === script.at(-1) && action.do === 'sleep' && !action.isParallel
-                ? 'step'
-                : 'sleep',
-          },
-        ]);
+        action.race = { with: random.pick(RACES), loser: 'sleep' };
+    },
+  },
+  hangingLosers: {
+    share: 0.15,
+    job: ({ type, script }, random, { limits }) => {
+      const quiet = script.filter(isQuietStep);
+      const action = quiet.length > 0 ? random.pick(quiet) : undefined;
+      if (action === undefined) return;
+      action.race = {
+        with: random.pick(RACES),
+        loser: 'step',
+        ...(random.chance(0.8) && { attempts: 2 }),
+      };
+      // A running step keeps its slot until the time limit, also while the job waits for others. The default is 15 minutes.
+      const isStopped = action.race.with === 'ctx.race' || action === script.at(-1);
+      if (!isStopped || action.do !== 'sleep' || action.isParallel)
+        limits[type].timeout = SHORT_LIMIT;
     },
   },
   largeResults: { share: 0.08, job: (job) => (job.resultBytes = 70_000) },
@@ -286,7 +340,7 @@ const FEATURES = {
   watch: { app: (plan) => (plan.watches = true) },
 
   // Processes
-  twoWorkers: { app: (plan) => (plan.workers = 2) },
+  twoWorkers: { functionShare: 0, app: (plan) => (plan.workers = 2) },
   fewSlots: { app: (plan, random) => (plan.slots = random.between(1, 3)) },
   sharedPool: { share: 0.15, app: (plan) => (plan.sharesPool = true) },
   changedQueues: { share: 0.15, app: (plan) => (plan.hasChangedQueues = true) },
@@ -336,16 +390,30 @@ const FEATURES = {
       disturb(plan, random, { do: 'configure', queue, ms: random.below(300), during, after });
     },
   },
-  restart: { share: 0.15, app: (plan, random) => disturb(plan, random, { do: 'restart' }) },
+  restart: {
+    share: 0.15,
+    functionShare: 0,
+    app: (plan, random) => disturb(plan, random, { do: 'restart' }),
+  },
   kill: {
     share: 0.04,
+    functionShare: 0.35,
     app: (plan, random) => {
-      for (const settings of Object.values(plan.queues)) settings.lease = '3 s';
+      shortenLeases(plan);
       disturb(plan, random, { do: 'kill' });
+    },
+  },
+  lostResponses: {
+    share: 0,
+    functionShare: 0.5,
+    app: (plan) => {
+      shortenLeases(plan);
+      plan.losesResponses = true;
     },
   },
   // A worker hears of other processes only by its polls.
   noPolls: {
+    functionShare: 0,
     app: (plan) =>
       (plan.hasNoPolls =
         plan.workers === 1 &&
@@ -366,10 +434,10 @@ export type FeatureName = keyof typeof FEATURES;
 export const FEATURE_NAMES = Object.keys(FEATURES) as FeatureName[];
 
 /** The features of the app with this seed. */
-export function drawFeatures(seed: number): FeatureName[] {
+export function drawFeatures(seed: number, isFunctions = false): FeatureName[] {
   return FEATURE_NAMES.filter((name) => {
-    const { share = USUAL_SHARE }: Feature = FEATURES[name];
-    return createRandom(seed, 'has', name).chance(share);
+    const { share = USUAL_SHARE, functionShare = share }: Feature = FEATURES[name];
+    return createRandom(seed, 'has', name).chance(isFunctions ? functionShare : share);
   });
 }
 
@@ -388,7 +456,17 @@ export function createPlan(seed: number, features: readonly FeatureName[]): Plan
       if (random.chance(0.5)) feature.producer?.(producer, random, plan);
     }
   }
+  for (const job of plan.jobs) putSlowCodeIntoStep(job);
   return plan;
+}
+
+/** Beside a wait, such as the loser of `Promise.race`, code outside of steps may take only as long as `suspendGrace` (T.3). */
+function putSlowCodeIntoStep({ script }: PlannedJob): void {
+  let isBesideWait = false;
+  for (const action of script) {
+    if (action.do === 'copy' && action.stalls && isBesideWait) action.isStep = true;
+    isBesideWait ||= action.do === 'lookup' || ['race', 'any'].includes(action.race?.with ?? '');
+  }
 }
 
 /** Two rounds of two producers, each with one or two jobs that only work. */
@@ -404,6 +482,7 @@ function createPlainApp(seed: number, features: readonly FeatureName[]): Plan {
     disturbances: [],
     hooks: [],
     middleware: [],
+    limits: { mail: {}, sync: {}, report: {}, bulk: {} },
     workers: 1,
   };
   const createProducer = (): Producer => ({
@@ -444,6 +523,17 @@ function createWrites(job: PlannedJob, suffix: string, random: SeededRandom, pla
     writes.splice(random.pick([0, writes.length]), 0, { add });
   }
   return writes;
+}
+
+/** Returns whether the job has such a loop. */
+function stallCopy(job: PlannedJob): boolean {
+  const copy = findAction(job, 'copy');
+  return copy !== undefined && (copy.stalls = true);
+}
+
+/** For an app that has to wait until a lease ends. */
+function shortenLeases({ queues }: Plan): void {
+  for (const settings of Object.values(queues)) settings.lease = '3 s';
 }
 
 /** A child cannot replace another job. */

@@ -14,6 +14,11 @@ export interface Plan {
   readonly disturbances: Disturbance[];
   readonly hooks: ('onDead' | 'onCancel')[];
   readonly middleware: ('passes' | 'throwsBefore' | 'throwsAfter' | 'asksWillRetry')[];
+  /** The limits in the definitions. */
+  readonly limits: Record<Type, { timeout?: Duration; progressEvery?: Duration }>;
+  /** If it is set, the app runs as functions that live for this many seconds. */
+  maxDuration?: number;
+  losesResponses?: boolean;
   workers: number;
   /** The slots of each worker. */
   slots?: number;
@@ -53,7 +58,11 @@ export type Action = Deed & {
   /** It begins together with the action before it. */
   isParallel?: boolean;
   /** It races a call that never ends. */
-  race?: { readonly with: 'race' | 'any'; readonly loser: 'sleep' | 'step' };
+  race?: {
+    readonly with: 'race' | 'any' | 'ctx.race';
+    readonly loser: 'sleep' | 'step';
+    readonly attempts?: number;
+  };
 };
 
 type Deed =
@@ -63,6 +72,7 @@ type Deed =
       readonly name: string;
       readonly ms: number;
       failures?: number;
+      isPermanent?: boolean;
       speaks?: boolean;
       options?: {
         readonly backoff?: Duration;
@@ -76,6 +86,12 @@ type Deed =
       /** Its first run calls a step, which ends the job. */
       nests?: boolean;
     }
+  /** The step `ship` fails for good, and `catch` runs the step `undo`. If `ship` ran once more, it would succeed. */
+  | { readonly do: 'saga'; readonly isPermanent: boolean; readonly rethrows: boolean }
+  /** A loop that returns early when its signal fires. With `stalls`, its first run gets nowhere until then. */
+  | { readonly do: 'copy'; isStep: boolean; stalls?: boolean }
+  /** Code outside of steps and then a step, beside a wait that nobody ends. */
+  | { readonly do: 'lookup'; readonly ms: number }
   | { readonly do: 'transaction'; readonly writes: Write[] }
   | { readonly do: 'sleep'; readonly time: Duration }
   | { readonly do: 'waitFor'; readonly timeout?: Duration; isEvent?: boolean }
@@ -120,6 +136,7 @@ export type Disturbance = { readonly afterNotes: number } & (
 export const LONG = '1 hour';
 /** The message of each error that the plan asks for. */
 export const PLANNED = 'planned';
+export const CRON_SECRET = 'only-for-random-apps';
 export const ROWS = 2;
 const FAIR_PLACES = 10;
 

@@ -1,10 +1,10 @@
-/** Ten rules that hold for any app, whatever its features. Each check returns what breaks its rule, in words. */
+/** Eleven rules that hold for any app, whatever its features. Each check returns what breaks its rule, in words. */
 import { milliseconds } from '../../../shared/lib/time.ts';
 import type { Duration } from '../../../shared/lib/time.ts';
 import { getEnd, getEvents, getNotes, getState } from './evidence.ts';
 import type { Answer, Evidence, JobEvent, Note, StoredJob } from './evidence.ts';
 import { findAction, getExclusiveKeys, getExpected, getKeyConcurrency, PLANNED } from './plan.ts';
-import type { Plan, PlannedJob, Queue } from './plan.ts';
+import type { Action, Plan, PlannedJob, Queue } from './plan.ts';
 
 export const RULES: readonly {
   readonly text: string;
@@ -20,10 +20,11 @@ export const RULES: readonly {
   { text: 'After a cancel, nothing new starts in that tree', check: checkCancels },
   { text: '`onDead` and `onCancel` are added once per end', check: checkHooks },
   { text: 'Order and limits hold', check: checkOrderAndLimits },
+  { text: 'A job ends whole, or loudly', check: checkWholeness },
 ];
 
 export interface Violation {
-  /** 1 to 10. */
+  /** 1 to 11. */
   readonly rule: number;
   readonly text: string;
 }
@@ -35,13 +36,23 @@ export function judge(evidence: Evidence): Violation[] {
 }
 
 function* checkFinishedWork({ plan, jobs, notes, effects }: Evidence): Iterable<string> {
-  const hasKill = plan.features.includes('kill');
+  // Only an app that plans to lose leases has short ones.
+  const losesLeases = plan.queues.main.lease !== undefined;
   for (const job of jobs) {
-    if (hasKill && getEvents(job, 'lease_expired').length > 0) continue;
+    const crashes = job.events.filter(
+      ({ type, error }) =>
+        losesLeases && (type === 'lease_expired' || error?.code === 'lease_expired'),
+    );
+    const began = new Map<string, number>();
     const finished = new Set<string>();
     for (const note of notes) {
-      if (note.kind === 'finished' && note.id === job.id) finished.add(note.part);
-      if (note.kind === 'began' && note.id === job.id && finished.has(note.part))
+      if (note.kind === 'finished' && note.id === job.id && !note.mayRepeat)
+        finished.add(note.part);
+      if (note.kind !== 'began' || note.id !== job.id) continue;
+      const since = began.get(note.part) ?? 0;
+      began.set(note.part, note.at);
+      if (crashes.some(({ at }) => since <= at && at <= note.at + 1)) finished.delete(note.part);
+      if (finished.has(note.part))
         yield `${job.name} has finished "${note.part}", and ran it again`;
     }
   }
@@ -115,6 +126,10 @@ function* checkStarts({ jobs, notes }: Evidence): Iterable<string> {
     const job = jobs.find((one) => one.id === id);
     yield `${job?.name} (${job?.type}) did not go on, and nothing held it back`;
   }
+  // A killed function takes its wake-ups with it. Otherwise the cron is only for what is due much later.
+  if (getNotes(notes, 'killed').length > 0) return;
+  for (const { names } of getNotes(notes, 'cron'))
+    yield `nothing but the cron woke ${names.join(', ')}`;
 }
 
 function* checkDrops({ plan, jobs, notes }: Evidence): Iterable<string> {
@@ -156,6 +171,7 @@ function getAncestry(jobs: readonly StoredJob[], job: StoredJob): StoredJob[] {
   return parent === undefined ? [job] : [job, ...getAncestry(jobs, parent)];
 }
 
+const CONNECTION_LOST = 'Connection terminated unexpectedly';
 const EXPECTED_CODES = ['lease_expired', 'child_failed', 'cancelled'];
 /** A job in a batch passes on what its `finish` throws after a cancel. */
 const EXPECTED_MESSAGES = [PLANNED, 'The job must stop: cancelled.'];
@@ -163,19 +179,30 @@ const EXPECTED_MESSAGES = [PLANNED, 'The job must stop: cancelled.'];
 /** Whether a step of the job fails with this code on purpose. `ctx.call` passes on the error of a child, or of its duplicate. */
 function isPlanned(plan: Plan, job: PlannedJob | undefined, code: string): boolean {
   if (job === undefined) return false;
-  const actions = findAction(job, 'call') ? plan.jobs.flatMap(({ script }) => script) : job.script;
-  return actions.some(
-    (action) =>
-      action.do === 'step' &&
-      ((action.hangs && code === 'step_timeout') || (action.nests && code === 'nested_step')),
-  );
+  const sources = findAction(job, 'call') ? plan.jobs : [job];
+  if (code === 'run_deadline_exceeded')
+    return sources.some(({ type }) => plan.limits[type].timeout);
+  if (code === 'no_progress') return sources.some(({ type }) => plan.limits[type].progressEvery);
+  return sources
+    .flatMap(({ script }) => script)
+    .some(
+      (action) =>
+        action.do === 'step' &&
+        ((action.hangs && code === 'step_timeout') || (action.nests && code === 'nested_step')),
+    );
 }
 
-function* checkOutput({ plan, jobs, outputs, effects }: Evidence): Iterable<string> {
+function* checkOutput({ plan, jobs, notes, outputs, effects }: Evidence): Iterable<string> {
   for (const job of jobs) {
     const { name, planned, events } = job;
-    for (const { error } of events) {
+    for (const { error, at } of events) {
       if (error === null || EXPECTED_MESSAGES.includes(error.message) || isDeadlock(error.message))
+        continue;
+      // The app's own transaction fails with its connection.
+      if (
+        error.message === CONNECTION_LOST &&
+        getNotes(notes, 'lost').some((lost) => lost.at <= at)
+      )
         continue;
       if (!EXPECTED_CODES.includes(error.code) && !isPlanned(plan, planned, error.code))
         yield `${name} has failed: ${error.code}, ${error.message}`;
@@ -194,7 +221,8 @@ function* checkOutput({ plan, jobs, outputs, effects }: Evidence): Iterable<stri
       yield `${name} has streamed "${text}" instead of "${expected.text}"`;
     // An attempt that broke off keeps its lines, and the next one does that work again.
     const breaks = events.filter(
-      ({ type, endsAttempt }) => endsAttempt && !['suspended', 'completed'].includes(type),
+      ({ type, endsAttempt }) =>
+        endsAttempt && !['suspended', 'released', 'completed'].includes(type),
     );
     for (const line of expected.lines) {
       const copies = count(lines, line);
@@ -230,7 +258,10 @@ function* checkAnswers({ plan, jobs, notes }: Evidence): Iterable<string> {
         yield `the join of ${name} says that ${child} is ${describe(answer)}`;
     }
   }
-  for (const { id, since, willRetry } of getNotes(notes, 'asked')) {
+  for (const { id, since, at, willRetry } of getNotes(notes, 'asked')) {
+    // Without its lease, a worker only knows whether attempts were left (docs/guides/middleware.md).
+    const logged = getNotes(notes, 'logged').filter((note) => since <= note.at && note.at <= at);
+    if (logged.some(({ line }) => line.startsWith('job_lease_lost') && line.includes(id))) continue;
     const end = find(id)?.events.find((event) => event.endsAttempt && event.at >= since);
     if (willRetry !== (end?.nextState === 'pending'))
       yield `willRetry of ${find(id)?.name} is ${willRetry}, but the job was ${end?.nextState}`;
@@ -422,6 +453,34 @@ function* checkDelays({ jobs, notes }: Evidence): Iterable<string> {
     if (start.at < (job.events[0]?.at ?? 0) + milliseconds(delay))
       yield `${job.name} has started before its delay of ${delay}`;
   }
+}
+
+function* checkWholeness({ jobs, notes }: Evidence): Iterable<string> {
+  for (const job of jobs) {
+    const { name, planned } = job;
+    if (planned === undefined) continue;
+    const own = notes.filter((note) => 'id' in note && note.id === job.id);
+    const begun = getNotes(own, 'began').map(({ part }) => part);
+    const finished = getNotes(own, 'finished').map(({ part }) => part);
+    const isUndone = begun.includes('undo');
+    if (isUndone && begun.lastIndexOf('ship') > begun.indexOf('undo'))
+      yield `${name} has run "ship" again after its undo`;
+    if (getState(job) !== 'succeeded') continue;
+    for (const action of planned.script) {
+      const part = getLastStep(action, isUndone);
+      if (part !== undefined && !finished.includes(part))
+        yield `${name} has succeeded without "${part}"`;
+      if (action.do === 'copy' && getNotes(own, 'copied').length === 0)
+        yield `${name} has succeeded, although its loop was cut short`;
+    }
+  }
+}
+
+/** The step with which an action ends in a job that succeeds. */
+function getLastStep(action: Action, isUndone: boolean): string | undefined {
+  if (action.do === 'saga') return isUndone && !action.rethrows ? 'undo' : 'ship';
+  if (action.do === 'lookup') return 'found';
+  return action.do === 'step' ? action.name : undefined;
 }
 
 function findNote<Kind extends 'opened' | 'closed'>(

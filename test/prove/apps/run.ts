@@ -2,7 +2,8 @@
  * Runs one app: starts its workers, lets its producers and disturbances work, and then brings every job to its end.
  *
  * No verdict depends on the speed of the machine. A transaction waits for another if Postgres says so while that one is idle.
- * A job is stalled if the app has nothing to do for many rounds, and a slow machine has slow rounds.
+ * A job is stalled if the app has nothing to do for many rounds, and a slow machine has slow rounds. Functions get the cron
+ * once at the start, and then only if a job could go on while no invocation is open.
  */
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
@@ -16,12 +17,14 @@ import { createApp, getPid, toAnswer, replied, withdrawn } from './app.ts';
 import type { App, Scope } from './app.ts';
 import { getEvents, getNotes, getState, readEvidence, readJobs } from './evidence.ts';
 import type { Evidence, Note, StoredJob } from './evidence.ts';
+import type { Deployment, FunctionHost } from './functions.ts';
 import { findAction, getAdded, getChildren, getExclusiveKeys, getJob, LONG } from './plan.ts';
 import type { Disturbance, Plan, Producer } from './plan.ts';
 
 /** An empty database. Apps use it one after another, because a new connection costs more than a whole app. */
 export interface Database {
   readonly url: string;
+  readonly host: FunctionHost;
   readonly appPool: pg.Pool;
   readonly leaseholdPool: pg.Pool;
   readonly observer: pg.Pool;
@@ -29,6 +32,7 @@ export interface Database {
 
 interface Run extends Scope {
   readonly app: App;
+  readonly host: Deployment | undefined;
   readonly observer: pg.Pool;
   readonly notes: readonly Note[];
 }
@@ -36,6 +40,10 @@ interface Run extends Scope {
 const ROUND_MS = 80;
 /** Longer than any short wait of a plan, than a lease after a kill, and than two polls. */
 const IDLE_ROUNDS = 100;
+/** A launch whose function was killed is repeated only after 10 s. */
+const IDLE_FUNCTION_ROUNDS = 250;
+/** The pause after a call of the cron that has moved nothing, as while a killed dispatcher still has its lease. */
+const CRON_ROUNDS = 12;
 /** The limit if a statement never ends. */
 const MAX_ROUNDS = 1500;
 const HOLD_MS = 40;
@@ -43,21 +51,28 @@ const ROLLBACK = new Error('The producer rolls back.');
 
 export async function runApp(plan: Plan, database: Database): Promise<Evidence> {
   const notes: Note[] = [];
+  const host = plan.maxDuration === undefined ? undefined : database.host.deploy(plan, notes);
   const scope: Scope = {
     plan,
     pool: database.appPool,
-    database: plan.sharesPool === true ? database.appPool : database.leaseholdPool,
+    database: plan.sharesPool === true ? database.appPool : (host?.pool ?? database.leaseholdPool),
     note: (fact) => void notes.push({ ...fact, at: Date.now() }),
     visits: new Map(),
   };
-  const run: Run = { ...scope, app: createApp(scope), observer: database.observer, notes };
+  const run: Run = {
+    ...scope,
+    host,
+    app: createApp({ ...scope, host }),
+    observer: database.observer,
+    notes,
+  };
   const rounds = [...plan.rounds.entries()];
   if (plan.hasChangedQueues === true) {
     const app = createApp(scope, 'old-');
     await (await app.start()).stop();
     await produce({ ...run, app }, rounds.splice(0, 1));
   }
-  const workers = await startWorkers(run, database.url, notes);
+  const workers = await (host ? startFunctions(host) : startWorkers(run, database.url, notes));
   const watching = new AbortController();
   try {
     const produced = produce(run, rounds);
@@ -88,6 +103,13 @@ async function call({ note }: Run, by: string, work: () => Promise<unknown>): Pr
 }
 
 type Workers = Record<'restart' | 'kill' | 'stop', () => Promise<void>>;
+
+/** The first tick writes the settings of the queues. */
+async function startFunctions(host: Deployment): Promise<Workers> {
+  await host.cron();
+  host.beginLosses();
+  return { ...host, restart: async () => undefined };
+}
 
 /** If the plan has a kill, the first worker begins in a process of its own. */
 async function startWorkers(run: Run, url: string, notes: Note[]): Promise<Workers> {
@@ -298,8 +320,10 @@ async function disturb(run: Run, workers: Workers, disturbance: Disturbance): Pr
       await sleep(disturbance.ms);
       return await jobs.configureQueue(disturbance.queue, disturbance.after);
     case 'restart':
+      return await workers.restart();
     case 'kill':
-      return await workers[disturbance.do]();
+      await workers.kill();
+      return note({ kind: 'killed' });
   }
 }
 
@@ -353,8 +377,16 @@ function findHolds(run: Run, job: StoredJob): Hold[] {
   const isSnoozed = last?.type === 'snoozed' && findAction(planned, 'snooze')?.time === LONG;
   if (isDelayed || isSnoozed) return hold('reschedule', () => makeDue(run, id));
   if (last?.type !== 'suspended') return [];
+  if (job.waits.includes('nudge') && wasKilledInLookup(run, id))
+    return hold('nudge', () => jobs.sendSignal(id, 'nudge'));
   if (job.waits.includes('question')) return hold('answer', () => jobs.answer(id, 'question', id));
   return job.waits.includes('signal') ? hold('signal', () => reply(run, planned.name, id)) : [];
+}
+
+/** The one exception of rule 11 (T.3): a crash in code outside of steps can stall its branch until the wait beside it ends. */
+function wasKilledInLookup({ notes }: Run, id: string): boolean {
+  const last = getNotes(notes, 'looking').findLast((note) => note.id === id);
+  return last !== undefined && getNotes(notes, 'killed').some(({ at }) => at >= last.at);
 }
 
 function reply({ app: { jobs }, plan }: Run, name: string, id: string): Promise<unknown> {
@@ -364,26 +396,40 @@ function reply({ app: { jobs }, plan }: Run, name: string, id: string): Promise<
 }
 
 async function waitForRest(
-  { observer, plan, pool, database }: Run,
+  { observer, plan, pool, database, host, note }: Run,
   isHeld: (job: StoredJob) => boolean,
 ): Promise<{ jobs: StoredJob[]; stalled: StoredJob[] }> {
   let jobs: StoredJob[] = [];
   let stalled: StoredJob[] = [];
   let count: string | undefined;
-  let [rounds, idleRounds] = [0, 0];
-  while (idleRounds < IDLE_ROUNDS && rounds < MAX_ROUNDS) {
-    const { rows } = await observer.query<{ count: string }>({
+  let [rounds, idleRounds, cronRound] = [0, 0, 0];
+  const maxIdleRounds = host ? IDLE_FUNCTION_ROUNDS : IDLE_ROUNDS;
+  while (idleRounds < maxIdleRounds && rounds < MAX_ROUNDS) {
+    const wasAsleep = host?.isAsleep() === true && idleRounds >= cronRound;
+    const { rows } = await observer.query<{ count: string; pauses: boolean }>({
       name: 'events',
-      text: 'select count(*) from leasehold.job_events',
+      // If a handler outlives its attempt, as on a slow machine, its job pauses for 30 s (G.6).
+      text: `select count(*), exists (
+          select from leasehold.job_state s join leasehold.job_events e using (job_id)
+          where e.error ->> 'code' in ('run_deadline_exceeded', 'no_progress', 'lease_expired')
+            and s.run_at between now() and e.at + interval '31 s') as pauses
+        from leasehold.job_events`,
     });
     rounds += 1;
-    if (rows[0]?.count !== count) [count, rounds, idleRounds] = [rows[0]?.count, 0, 0];
-    else if (rounds === 1) {
+    if (rows[0]?.count !== count)
+      [count, rounds, idleRounds, cronRound] = [rows[0]?.count, 0, 0, 0];
+    else if (rounds === 1 || wasAsleep) {
       jobs = await readJobs(observer, plan);
       stalled = findUnexplained(plan, jobs, isHeld);
       if (stalled.length === 0) break;
+      if (wasAsleep) {
+        note({ kind: 'cron', names: stalled.map(({ name, type }) => `${name} (${type})`) });
+        await host.cron();
+        cronRound = idleRounds + CRON_ROUNDS;
+      }
     }
-    if ([pool, database].every((one) => one.idleCount === one.totalCount)) idleRounds += 1;
+    const isIdle = [pool, database].every((one) => one.idleCount === one.totalCount);
+    if (isIdle && rows[0]?.pauses === false) idleRounds += 1;
     await sleep(ROUND_MS);
   }
   return { jobs, stalled };

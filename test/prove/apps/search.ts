@@ -33,12 +33,15 @@ export async function shrink(
 export async function showFault(stage: Stage, fault: Fault): Promise<Verdict | undefined> {
   for (let seed = 1; seed <= FAULT_SEEDS; seed += 1) {
     const faulty = await stage.run(seed, fault.features, fault);
-    if (breaks(faulty, fault.rule) && !breaks(await stage.run(seed, fault.features), fault.rule))
+    if (
+      breaks(faulty, fault.rule, fault.says) &&
+      !breaks(await stage.run(seed, fault.features), fault.rule)
+    )
       return faulty;
   }
   return undefined;
 }
 
-export function breaks({ violations }: Verdict, rule: number): boolean {
-  return violations.some((violation) => violation.rule === rule);
+export function breaks({ violations }: Verdict, rule: number, says = ''): boolean {
+  return violations.some((violation) => violation.rule === rule && violation.text.includes(says));
 }

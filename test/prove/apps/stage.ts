@@ -11,6 +11,7 @@ import { toSql } from './faults.ts';
 import type { Fault } from './faults.ts';
 import { createPlan } from './features.ts';
 import type { FeatureName } from './features.ts';
+import { openFunctionHost } from './functions.ts';
 import { ROWS } from './plan.ts';
 import { judge } from './rules.ts';
 import type { Violation } from './rules.ts';
@@ -30,14 +31,20 @@ const POOL_SIZE = 4;
 
 /**
  * @param server `postgres://user:password@host:port` of a superuser
- * @param atOnce how many apps run at the same time. Each needs up to 15 connections
+ * @param atOnce how many apps run at the same time. Each needs up to 15 connections, or 24 as functions
  */
 export async function openStage(server: string, atOnce: number): Promise<Stage> {
   await using cleanup = new AsyncDisposableStack();
   const app = await createApp({}, ['pg']);
   cleanup.defer(() => app.remove());
   await build({
-    entryPoints: ['run.ts', 'worker-process.ts'].map((file) => join(import.meta.dirname, file)),
+    entryPoints: [
+      'run.ts',
+      'worker-process.ts',
+      'function-process.ts',
+      '../../acceptance/support/functions/runtime.ts',
+    ].map((file) => join(import.meta.dirname, file)),
+    entryNames: '[name]',
     outdir: app.folder,
     bundle: true,
     external: ['leasehold', 'pg'],
@@ -76,7 +83,8 @@ export async function openStage(server: string, atOnce: number): Promise<Stage> 
       observer: createPool(url, 1),
     };
     for (const pool of Object.values(pools)) cleanup.defer(() => pool.end());
-    free.push({ url, ...pools });
+    const host = cleanup.use(await openFunctionHost(app.folder, url));
+    free.push({ url, host, ...pools });
   }
 
   const disposal = cleanup.move();

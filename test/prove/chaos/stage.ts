@@ -88,7 +88,7 @@ export async function setStage(plan: Plan, random: SeededRandom): Promise<Stage>
       DATABASE_URL: `postgres://${user}:-@127.0.0.1:${endpoint.port}/${DATABASE}`,
       LEASEHOLD_AUTH_SECRET: authSecret,
       WEBHOOK_SECRETS: signingKey(),
-      WEBHOOK_HOSTS: '127.0.0.1',
+      WEBHOOK_HOSTS: '127.0.0.1:*',
       EVENTS_URL: receiver.url('/events'),
       EVENTS_SECRETS: eventKey,
       TUNING: JSON.stringify({ timedWakes: false, jobsPerInvocation: 50 }),

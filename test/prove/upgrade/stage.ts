@@ -76,7 +76,7 @@ export async function setStage(): Promise<Stage> {
   const env = {
     LEASEHOLD_AUTH_SECRET: authSecret,
     WEBHOOK_SECRETS: signingKey(),
-    WEBHOOK_HOSTS: '127.0.0.1',
+    WEBHOOK_HOSTS: '127.0.0.1:*',
     EVENTS_URL: receiver.url('/events'),
     EVENTS_SECRETS: eventKey,
     TUNING: JSON.stringify({ timedWakes: false, jobsPerInvocation: 10 }),
