@@ -361,6 +361,7 @@ export const JOB: JsonObject = {
   dead_job_id: null,
   on_cancel_job_id: null,
   cancelled_job_id: null,
+  event: null,
   replaced_by: null,
   payload: { to: 'ada@example.com' },
   payload_types: null,

@@ -281,6 +281,10 @@ export const job = named(
     payload: anyJson,
     payload_types: anyJson,
     headers: anyObject,
+    event: z
+      .object({ type: z.string(), id: z.string() })
+      .nullable()
+      .meta({ description: 'is the event that has started the job' }),
     ...shownJobOptions,
     unique_key: z.string().nullable(),
     /** Set for a debounced job. Later jobs put off the start no further than `latest_at`; null: no such limit. */

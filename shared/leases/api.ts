@@ -111,12 +111,9 @@ const failRequest = named(
       ...leaseFields,
       error: reportedError,
       run_ms: runMs,
-      min_delay_ms: integer(0, 3_600_000)
-        .optional()
-        .meta({
-          description:
-            'is the shortest pause before the retry, for a handler that is still running',
-        }),
+      min_delay_ms: integer(0, 3_600_000).optional().meta({
+        description: 'is the shortest pause before the retry, for a handler that is still running',
+      }),
       class: oneOf(FAILURE_CLASSES).default('unknown'),
       // Workers pass on what another service asked for, so a value outside the range is adjusted, not rejected.
       retry_after_seconds: z

@@ -2,7 +2,12 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, expect, test, vi } from 'vitest';
 
-import { defineEvent, defineJob, PermanentError, unchecked } from '../../functions/package/index.ts';
+import {
+  defineEvent,
+  defineJob,
+  PermanentError,
+  unchecked,
+} from '../../functions/package/index.ts';
 import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
 
 type State = 'new' | 'dead' | 'retrying' | 'waiting' | 'asking';
@@ -37,7 +42,11 @@ const CALLS: [string, State, (id: string) => Promise<unknown>][] = [
   ['enqueue with an id', 'new', () => jobs.enqueue(order, 'new', { id: uuidv7() })],
   ['enqueue with an old id', 'new', (id) => jobs.enqueue(order, 'new', { id })],
   ['enqueue of a duplicate', 'new', () => jobs.enqueue(order, 'new', { dedupKey: 'key' })],
-  ['enqueue that replaces', 'new', () => jobs.enqueue(order, 'new', { dedupKey: 'key', onDuplicate: 'replace' })],
+  [
+    'enqueue that replaces',
+    'new',
+    () => jobs.enqueue(order, 'new', { dedupKey: 'key', onDuplicate: 'replace' }),
+  ],
   ['enqueueAll', 'new', () => jobs.enqueueAll(Array.from({ length: 30 }, () => order.job('new')))],
   ['publish', 'new', () => jobs.publish(placed, 'new')],
   ['publishAll', 'new', () => jobs.publishAll([placed.event('new')])],
@@ -46,7 +55,11 @@ const CALLS: [string, State, (id: string) => Promise<unknown>][] = [
   ['cancelAll', 'new', () => jobs.cancelAll({ type: order })],
   ['reschedule', 'new', (id) => jobs.reschedule(id, { delay: '1 hour' })],
   ['sendSignal', 'waiting', (id) => jobs.sendSignal(id, 'go')],
-  ['sendSignal by key', 'waiting', () => jobs.sendSignal({ queue: 'order', dedupKey: 'key' }, 'go')],
+  [
+    'sendSignal by key',
+    'waiting',
+    () => jobs.sendSignal({ queue: 'order', dedupKey: 'key' }, 'go'),
+  ],
   ['answer', 'asking', (id) => jobs.answer(id, 'go', 'yes')],
   ['retry', 'dead', (id) => jobs.retry(id)],
   ['rerun', 'dead', (id) => jobs.rerun(id)],
@@ -54,47 +67,90 @@ const CALLS: [string, State, (id: string) => Promise<unknown>][] = [
   ['pauseQueue', 'new', () => jobs.pauseQueue(order)],
   ['resumeQueue', 'new', () => jobs.pauseQueue(order).then(() => jobs.resumeQueue(order))],
   ['configureQueue', 'new', () => jobs.configureQueue(order, { concurrency: 3 })],
-  ['schedules', 'new', async () => [
-    await jobs.schedules.upsert('daily', order, DAILY),
-    await jobs.schedules.pause('daily'),
-    await jobs.schedules.resume('daily'),
-    await jobs.schedules.delete('daily'),
-  ]],
+  [
+    'schedules',
+    'new',
+    async () => [
+      await jobs.schedules.upsert('daily', order, DAILY),
+      await jobs.schedules.pause('daily'),
+      await jobs.schedules.resume('daily'),
+      await jobs.schedules.delete('daily'),
+    ],
+  ],
   ['POST jobs', 'new', () => http('POST', 'jobs', { type: 'order', payload: 'new' })],
   ['POST run-retries', 'retrying', () => http('POST', 'jobs/run-retries', { queue: 'order' })],
-  ['POST retry-matching', 'dead', () => http('POST', 'dead-jobs/retry-matching', { filter: { queue: 'order' }, expected_count: 1, reason: 'Mended.' })],
-  ['POST discard-matching', 'dead', () => http('POST', 'dead-jobs/discard-matching', { filter: { queue: 'order' }, expected_count: 1, reason: 'Old.' })],
-  ['POST events', 'new', () => http('POST', 'outbox/events', { aggregate_type: 'order', aggregate_id: uuidv7(), type: 'placed' })],
-  ['DELETE queue', 'new', () => http('PUT', 'queues/empty', {}).then(() => http('DELETE', 'queues/empty'))],
+  [
+    'POST retry-matching',
+    'dead',
+    () =>
+      http('POST', 'dead-jobs/retry-matching', {
+        filter: { queue: 'order' },
+        expected_count: 1,
+        reason: 'Mended.',
+      }),
+  ],
+  [
+    'POST discard-matching',
+    'dead',
+    () =>
+      http('POST', 'dead-jobs/discard-matching', {
+        filter: { queue: 'order' },
+        expected_count: 1,
+        reason: 'Old.',
+      }),
+  ],
+  [
+    'POST events',
+    'new',
+    () =>
+      http('POST', 'outbox/events', {
+        aggregate_type: 'order',
+        aggregate_id: uuidv7(),
+        type: 'placed',
+      }),
+  ],
+  [
+    'DELETE queue',
+    'new',
+    () => http('PUT', 'queues/empty', {}).then(() => http('DELETE', 'queues/empty')),
+  ],
 ];
 
 /** These only read, or run the app's code. If the app's own commit gets no response, its driver throws. */
 const OTHERS = /^(?:~|get|list|count|watch|result$|wake$|runDue$|transaction$)/;
 
 test('G.4 the table has every call that writes', () => {
-  const missing = Object.keys(jobs).filter((name) => !OTHERS.test(name) && !CALLS.some(([one]) => one === name));
+  const missing = Object.keys(jobs).filter(
+    (name) => !OTHERS.test(name) && !CALLS.some(([one]) => one === name),
+  );
   expect(missing).toEqual([]);
 });
 
-test.each(CALLS)('G.4 %s gives the same answer and wake-ups after a lost response', async (_, state, call) => {
-  const observe = async (isLost: boolean): Promise<string> => {
-    await app.database.pool.query('delete from leasehold.job_state');
-    await jobs.resumeQueue(order);
-    const { id } = await jobs.enqueue(order, state, { dedupKey: 'key' });
-    if (state !== 'new') await harness.work('order');
-    await harness.wakeUps();
-    const { sql, dispatcher } = app.deps();
-    dispatcher.pokes.length = app.launched.length = app.wakes.length = 0;
-    const query = sql.query.bind(sql);
-    using _spy = vi.spyOn(sql, 'query').mockImplementation((...args) => {
-      if (isLost) app.http.endpoint.faults.next({ kind: 'drop_after_commit' });
-      return query(...args);
-    });
-    const answer = await call(id);
-    const wakeUps = (await harness.wakeUps()).length + app.launched.length + app.wakes.length;
-    return JSON.stringify({ answer, wakeUps }).replaceAll(/[\da-f-]{36}|\d{4}-[\d-]+T[\d:.]+Z/g, '');
-  };
-  const undisturbed = await observe(false);
-  expect(undisturbed).not.toMatch(/"answer":\[[45]\d\d,/);
-  expect(await observe(true)).toBe(undisturbed);
-});
+test.each(CALLS)(
+  'G.4 %s gives the same answer and wake-ups after a lost response',
+  async (_, state, call) => {
+    const observe = async (isLost: boolean): Promise<string> => {
+      await app.database.pool.query('delete from leasehold.job_state');
+      await jobs.resumeQueue(order);
+      const { id } = await jobs.enqueue(order, state, { dedupKey: 'key' });
+      if (state !== 'new') await harness.work('order');
+      await harness.wakeUps();
+      const { sql, dispatcher } = app.deps();
+      dispatcher.pokes.length = app.launched.length = app.wakes.length = 0;
+      const query = sql.query.bind(sql);
+      using _spy = vi.spyOn(sql, 'query').mockImplementation((...args) => {
+        if (isLost) app.http.endpoint.faults.next({ kind: 'drop_after_commit' });
+        return query(...args);
+      });
+      const answer = await call(id);
+      const wakeUps = (await harness.wakeUps()).length + app.launched.length + app.wakes.length;
+      return JSON.stringify({ answer, wakeUps }).replaceAll(
+        /[\da-f-]{36}|\d{4}-[\d-]+T[\d:.]+Z/g,
+        '',
+      );
+    };
+    const undisturbed = await observe(false);
+    expect(undisturbed).not.toMatch(/"answer":\[[45]\d\d,/);
+    expect(await observe(true)).toBe(undisturbed);
+  },
+);

@@ -29,7 +29,10 @@ const CAUSES: Record<StopReason, Cause> = {
   no_progress: { progressEvery: '1 s', reports: ['fail no_progress'] },
   lease_expired: { heartbeat: never, reports: ['fail lease_expired'] },
   lease_lost: { heartbeat: async () => ({ ...HELD, outcome: 'lease_lost' }), reports: [] },
-  cancelled: { heartbeat: async () => ({ ...HELD, cancel_requested: true }), reports: ['fail cancelled'] },
+  cancelled: {
+    heartbeat: async () => ({ ...HELD, cancel_requested: true }),
+    reports: ['fail cancelled'],
+  },
   shutdown: { interrupts: true, reports: ['release'] },
 };
 
@@ -39,22 +42,44 @@ const ENDS: Record<string, () => unknown> = {
   'throws for good': () => Promise.reject(new PermanentError('aborted', 'Aborted.')),
   snoozes: () => Promise.reject(new Snooze('1 min')),
   'asks a person': () => Promise.reject(new AskPerson('And now?')),
-  'hangs, and throws much later': () => webTimer.sleep(60_000).then(() => Promise.reject(new Error('Late.'))),
+  'hangs, and throws much later': () =>
+    webTimer.sleep(60_000).then(() => Promise.reject(new Error('Late.'))),
 };
 
-async function runAttempt({ heartbeat = async () => HELD, progressEvery, interrupts }: Partial<Cause>, run: (ctx: JobContext) => unknown) {
+async function runAttempt(
+  { heartbeat = async () => HELD, progressEvery, interrupts }: Partial<Cause>,
+  run: (ctx: JobContext) => unknown,
+) {
   const seen = { reports: [] as string[], errors: 0, minDelayMs: undefined as unknown };
-  const report = async (name: string, sent: { error?: { code: string }; min_delay_ms?: number }) => {
+  const report = async (
+    name: string,
+    sent: { error?: { code: string }; min_delay_ms?: number },
+  ) => {
     seen.reports.push(`${name} ${sent.error?.code ?? ''}`.trim());
     seen.minDelayMs = sent.min_delay_ms;
     return { outcome: 'pending' } as const;
   };
   const ports = { clock: webClock, timer: webTimer, log: new RecordingLog(), fetch: never };
   const attempt = new Attempt(
-    { ...ports, deadline: Infinity, stepBudget: { left: Infinity }, stopping: new AbortController().signal },
     {
-      job: { payload: null, schema_version: 1, lease_seconds: 30, lease_remaining_ms: '30000', run_remaining_ms: '120000' } as ClaimedJob,
-      definition: { type: 'copy', ...(progressEvery && { progressEvery }), run: (_job, ctx) => run(ctx) },
+      ...ports,
+      deadline: Infinity,
+      stepBudget: { left: Infinity },
+      stopping: new AbortController().signal,
+    },
+    {
+      job: {
+        payload: null,
+        schema_version: 1,
+        lease_seconds: 30,
+        lease_remaining_ms: '30000',
+        run_remaining_ms: '120000',
+      } as ClaimedJob,
+      definition: {
+        type: 'copy',
+        ...(progressEvery && { progressEvery }),
+        run: (_job, ctx) => run(ctx),
+      },
       queue: { hooks: { onError: () => void (seen.errors += 1) } },
       store: { heartbeat, report } as unknown as Store,
       complete: () => report('complete', {}),
@@ -69,14 +94,20 @@ async function runAttempt({ heartbeat = async () => HELD, progressEvery, interru
 }
 
 describe.each(Object.entries(CAUSES))('after the signal for %s', (reason, cause) => {
-  test.each(Object.entries(ENDS))('G.1 G.6 a handler that %s has not succeeded', async (how, end) => {
-    const seen = await runAttempt(cause, ({ signal }) =>
-      new Promise((resolve) => signal.addEventListener('abort', resolve)).then(end),
-    );
-    const hasFailed = !['lease_lost', 'cancelled', 'shutdown'].includes(reason);
-    const minDelayMs = how.startsWith('hangs') ? HANDLER_GRACE_MS : undefined;
-    expect(seen).toMatchObject({ reports: cause.reports, ...(hasFailed && { errors: 1, minDelayMs }) });
-  });
+  test.each(Object.entries(ENDS))(
+    'G.1 G.6 a handler that %s has not succeeded',
+    async (how, end) => {
+      const seen = await runAttempt(cause, ({ signal }) =>
+        new Promise((resolve) => signal.addEventListener('abort', resolve)).then(end),
+      );
+      const hasFailed = !['lease_lost', 'cancelled', 'shutdown'].includes(reason);
+      const minDelayMs = how.startsWith('hangs') ? HANDLER_GRACE_MS : undefined;
+      expect(seen).toMatchObject({
+        reports: cause.reports,
+        ...(hasFailed && { errors: 1, minDelayMs }),
+      });
+    },
+  );
 });
 
 test.each<[string, (count: number) => Promise<unknown>]>([

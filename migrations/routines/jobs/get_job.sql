@@ -30,6 +30,7 @@ as $$
       'payload', j.payload,
       'payload_types', j.payload_types,
       'headers', j.headers,
+      'event', j.origin -> 'event',
       'max_unknown_attempts', j.max_unknown_attempts,
       'retry_budget_seconds', j.retry_budget_seconds,
       'escalate_after', j.escalate_after,

@@ -93,7 +93,7 @@ export function JobView({ id }: { readonly id: string }) {
 function Facts({ job }: { readonly job: Job }) {
   const { queue, ordering_key, dedup_key, manual_retries, snoozes } = job;
   const ended = job.finished_at ?? job.dead?.since;
-  const { event, event_id: eventId } = job.headers;
+  const { type: event, id: eventId } = job.event ?? {};
   const eventTag = job.tags.find(
     (tag) => typeof eventId === 'string' && tag === `event:${eventId}`,
   );
