@@ -129,11 +129,11 @@ export async function requirePublicInDatabase(call: Call, target: Target): Promi
   if (!call.isApp && (await callValue(call.sql, 'is_internal_queue', target))) throw internal();
 }
 
-/** The same for a stored job. An unknown id passes, and so does a question. */
+/** The same for a stored job. An unknown id passes, and so does a question, which no handler runs. */
 export async function requirePublicJob(call: Call, job_id: string): Promise<void> {
   if (call.isApp) return;
   const job: Job | null = await callValue(call.sql, 'get_job', { job_id, explain: false });
-  if (job === null || job.escalated?.reason === 'question') return;
+  if (job === null || job.type === 'leasehold.question') return;
   if (job.dead_job_id ?? job.cancelled_job_id) throw internal();
   await requirePublicInDatabase(call, job);
 }

@@ -29,6 +29,17 @@ test('the plans are fine in a small table, in which Postgres prefers a sort', as
   expect(await findingsOf('database.plans')).toMatchObject([{ status: 'ok' }]);
 });
 
+test('warns of a time-out that cancels ordinary work', async () => {
+  const database = new URL(pgUrl).pathname.slice(1);
+  await changeForNow(
+    `alter database ${database} set lock_timeout = '2s'`,
+    `alter database ${database} reset lock_timeout`,
+  );
+  expect(await findingsOf('database.timeouts')).toMatchObject([
+    { status: 'warn', found: 'lock_timeout can cancel ordinary work' },
+  ]);
+});
+
 test('takes a URL without a password', async () => {
   const url = new URL(pgUrl);
   vi.stubEnv('PGPASSWORD', url.password);

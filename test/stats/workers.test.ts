@@ -157,13 +157,13 @@ test('O.9 workers and versions count once, and a caller sees only those of its q
     class: 'permanent',
     error: { code: 'no', message: 'No' },
   });
-  await run('shop', 'web/2@v2');
+  await run('shop', 'web#2@v2');
 
   const limited = { queues: ['shop'] };
   const before = await readWorkers('', limited);
   expect(before).toMatchObject({
     workers: [
-      { name: 'web/2@v2', version: 'v2', running: 1, done: 0 },
+      { name: 'web#2@v2', version: 'v2', running: 1, done: 0 },
       { name: 'web/1@v1', queues: ['shop'], running: 0, done: 1, failed: 1 },
       { name: 'bot@example.com', version: null },
     ],
@@ -190,7 +190,7 @@ test('O.9 workers and versions count once, and a caller sees only those of its q
 
   // A worker is forgotten after a day. Its version stays, as the mark of a deployment.
   await advanceClock(pool, '26 h');
-  await run('shop', 'web/2@v2');
+  await run('shop', 'web#2@v2');
   await rollUpAll(app.database);
   const { rows } = await pool.query(
     `select worker from leasehold.worker_stats where version = 'v3'`,

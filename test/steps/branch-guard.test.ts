@@ -1,12 +1,12 @@
 /** A handler that has built on an error outside of steps, which its replay does not get. */
-import { beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test, vi } from 'vitest';
 
 import { PermanentError } from '../../functions/package/index.ts';
 import type { JobContext } from '../../functions/package/index.ts';
 import { createStepsHarness, double } from './support/steps-harness.ts';
 import type { Script } from './support/steps-harness.ts';
 
-const { add, run, runLater, runToEnd, jobs, pool } = await createStepsHarness();
+const { add, run, runLater, runToEnd, jobs, pool, sql } = await createStepsHarness();
 const CHANGED = { outcome: 'dead', code: 'branch_changed' };
 let ran: string[] = [];
 beforeEach(() => void (ran = []));
@@ -70,4 +70,16 @@ test.each([
   });
   expect((await runToEnd()).at(-1)).toBe('succeeded');
   expect(ran).toEqual(['a', 'b', 'c']);
+});
+
+test('the retry of a job without steps reads none before its finish', async () => {
+  await add((ctx) =>
+    ctx.fencingToken === '1' ? Promise.reject(new Error('No.')) : ctx.finish(pool, async () => 1),
+  );
+  await run();
+  const query = vi.spyOn(sql, 'query');
+  expect(await runLater({ sql })).toMatchObject({ outcome: 'succeeded' });
+  const routines = query.mock.calls.map(([text]) => /leasehold\.(\w+)/.exec(text)?.[1]);
+  expect(routines).toContain('claim');
+  expect(routines).not.toContain('load_steps');
 });

@@ -71,12 +71,12 @@ language sql
 immutable
 return p_since is not null and p_type <> 'lease_expired' and p_details ->> 'lane' is distinct from 'human';
 
--- leasehold.worker_version: the version in a name such as web-1/42@3f9c2ab. Empty for other names, such as bot@example.com.
--- Internal.
+-- leasehold.worker_version: the version in a name such as web-1/42@3f9c2ab or mailer#1@v42. Empty for other names, such as
+-- bot@example.com. Internal.
 create or replace function leasehold.worker_version(p_worker text) returns text
 language sql
 immutable
-return coalesce(substring(p_worker from '^[^@]*/[^@]*@(.+)$'), '');
+return coalesce(substring(p_worker from '^[^@]*[/#][^@]*@(.+)$'), '');
 
 -- leasehold.running_workers: who holds leases now, per queue. Counts at most 10,000 leases. Internal.
 create or replace function leasehold.running_workers(p_queues jsonb)

@@ -251,6 +251,7 @@ const FEATURES = {
         limits[type].timeout = SHORT_LIMIT;
     },
   },
+  internal: { job: ({ type }, _random, { limits }) => (limits[type].internal = true) },
   largeResults: { share: 0.08, job: (job) => (job.resultBytes = 70_000) },
   onDead: { share: 0.4, app: ({ hooks }) => hooks.push('onDead') },
   onCancel: { share: 0.4, app: ({ hooks }) => hooks.push('onCancel') },

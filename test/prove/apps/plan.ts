@@ -15,7 +15,7 @@ export interface Plan {
   readonly hooks: ('onDead' | 'onCancel')[];
   readonly middleware: ('passes' | 'throwsBefore' | 'throwsAfter' | 'asksWillRetry')[];
   /** The limits in the definitions. */
-  readonly limits: Record<Type, { timeout?: Duration; progressEvery?: Duration }>;
+  readonly limits: Record<Type, { timeout?: Duration; progressEvery?: Duration; internal?: true }>;
   /** If it is set, the app runs as functions that live for this many seconds. */
   maxDuration?: number;
   losesResponses?: boolean;

@@ -36,7 +36,12 @@ const report = defineJob({
   run: ({ event, scheduledAt }) => ({ event, scheduledAt }),
 });
 const order = defineJob({ type: 'order', run: (_job, ctx) => ctx.waitFor(paid, { key: '42' }) });
-const list = [chat.job, refund, ship, report, order];
+const review = defineJob({
+  type: 'review',
+  internal: true,
+  run: (_job, ctx) => ctx.askPerson('ok', 'Is it right?'),
+});
+const list = [chat.job, review, refund, ship, report, order];
 const harness = await createJobsHarness(list);
 const { app, jobs } = harness;
 const { pool, sql } = app.database;
@@ -122,6 +127,17 @@ describe.each([
     expect(await send('POST', 'queues/refund/pause', {})).toMatchObject({ changed: true });
     await jobs.resumeQueue(refund);
   });
+});
+
+test('G.4 a person whose name has a slash can repeat the answer to a question of an internal job', async () => {
+  await jobs.enqueue(review);
+  await harness.work('review');
+  const actor = 'support/ann';
+  const claimed = await app.call('POST', '/v1/claims', { body: { as_person: true }, actor });
+  const [{ id, fencing_token }] = claimed.body['jobs'] as [{ id: string; fencing_token: string }];
+  const body = { fencing_token, result: 'yes' };
+  const answer = () => app.call('POST', `/v1/leases/${id}/complete`, { body, actor });
+  expect([await answer(), await answer()]).toMatchObject([{ status: 200 }, { status: 200 }]);
 });
 
 test('G.8 no token adds an internal type to another queue, from which it would move', async () => {
