@@ -5,6 +5,10 @@
  *
  * A seed fixes the app, but not the order in which its parts meet. So a failure that needs a race may take several runs.
  */
+import { writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+
 import { describeRun, getNotes } from './apps/evidence.ts';
 import { FAULTS } from './apps/faults.ts';
 import { drawFeatures, FEATURE_NAMES } from './apps/features.ts';
@@ -55,7 +59,14 @@ async function runApps(lab: Lab, stage: Stage): Promise<string[]> {
       );
       const firsts = verdict.violations.filter(({ rule }, at, all) => all[at - 1]?.rule !== rule);
       for (const { rule, text } of firsts) print(`  seed ${seed}, rule ${rule}: ${text}`);
-      if (firsts.length > 0) failed.push(verdict);
+      if (firsts.length > 0) {
+        failed.push(verdict);
+        // A failure that needs a race may not come again.
+        const file = join(tmpdir(), `leasehold-app-${process.pid}-${seed}.log`);
+        const { evidence } = verdict;
+        writeFileSync(file, [JSON.stringify(evidence.plan), ...describeRun(evidence)].join('\n'));
+        print(`  Its history is in ${file}`);
+      }
       jobs += verdict.evidence.jobs.length;
       for (const kind of ['killed', 'lost', 'cron'] as const)
         faultCounts[kind] += getNotes(verdict.evidence.notes, kind).length;

@@ -35,6 +35,8 @@ export function judge(evidence: Evidence): Violation[] {
   );
 }
 
+const LATE_RETURN = 'handler_late {"handler":"returned"';
+
 function* checkFinishedWork({ plan, jobs, notes, effects }: Evidence): Iterable<string> {
   // Only an app that plans to lose leases has short ones.
   const losesLeases = plan.queues.main.lease !== undefined;
@@ -48,6 +50,9 @@ function* checkFinishedWork({ plan, jobs, notes, effects }: Evidence): Iterable<
     for (const note of notes) {
       if (note.kind === 'finished' && note.id === job.id && !note.mayRepeat)
         finished.add(note.part);
+      // T.3: a handler that returns just after its suspension is replayed, and the log says so.
+      if (note.kind === 'logged' && note.line.startsWith(LATE_RETURN) && note.line.includes(job.id))
+        finished.delete('handler');
       if (note.kind !== 'began' || note.id !== job.id) continue;
       const since = began.get(note.part) ?? 0;
       began.set(note.part, note.at);
@@ -266,8 +271,19 @@ function* checkAnswers({ plan, jobs, notes }: Evidence): Iterable<string> {
     if (willRetry !== (end?.nextState === 'pending'))
       yield `willRetry of ${find(id)?.name} is ${willRetry}, but the job was ${end?.nextState}`;
   }
+  // A cancel also reaches the question of a dead job, which a person may then retry.
+  const hasLostQuestion = (job: StoredJob | undefined): boolean =>
+    job !== undefined &&
+    getEvents(job, 'retried').length > 0 &&
+    getAncestry(jobs, job).some((one) =>
+      getNotes(notes, 'cancelling').some(({ id }) => id === one.id),
+    );
   for (const { id, reply } of getNotes(notes, 'heard'))
-    if ((reply as { answer?: unknown } | null)?.answer !== id)
+    if (
+      reply === null
+        ? !hasLostQuestion(find(id))
+        : (reply as { answer?: unknown } | null)?.answer !== id
+    )
       yield `${find(id)?.name} has got the answer ${JSON.stringify(reply)}`;
   for (const { id, answer, text } of getNotes(notes, 'watched')) {
     const job = find(id);
