@@ -14,14 +14,15 @@
 import { Waits } from '../shared/api/operation.ts';
 import type { SqlPorts } from '../shared/database/driver.ts';
 import type { SchemaGate } from '../shared/database/schema.ts';
-import { createDeclared } from '../shared/dispatch/declarations.ts';
+import { createDeclared, hashCode } from '../shared/dispatch/declarations.ts';
 import { createDispatchState } from '../shared/dispatch/dispatcher.ts';
 import type { Declared, DispatchDeps, Platform, PollFacts } from '../shared/dispatch/platform.ts';
 import type { LiveFeed } from '../shared/history/log.ts';
 import type { Env, Hooks, OnError } from '../shared/jobs/context.ts';
 import { defineJob } from '../shared/jobs/define-job.ts';
 import type { Job } from '../shared/jobs/define-job.ts';
-import { pickChain, pickEnqueueHooks } from '../shared/jobs/middleware.ts';
+import { pickChain } from '../shared/jobs/middleware.ts';
+import type { Chain } from '../shared/jobs/middleware.ts';
 import { checkFormat, createRegistry, testJob } from '../shared/jobs/registry.ts';
 import type { JobRegistry, TimeLimit } from '../shared/jobs/registry.ts';
 import { defined } from '../shared/lib/collections.ts';
@@ -142,7 +143,6 @@ export function createCore<List extends readonly Job[]>(
   };
   const jobsPorts = {
     deps: getDeps,
-    enqueueHooks: pickEnqueueHooks(options.use, log),
     ...defined({ flush: host.flush }),
   };
   const replaceHost: ReplaceHost = (create) => void (replaced = create?.(core.createRuntime));
@@ -211,7 +211,13 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
     );
   checkTypes(jobs);
   const onError = options.onError ?? (isDevelopment(variables) ? logErrors(log) : undefined);
-  const middleware = { enqueueHooks: pickEnqueueHooks(use, log), runHooks: pickChain(use, 'run') };
+  const build = hashCode([getWorkerName('', options, variables), options.jobs]);
+  const enqueueHooks: Chain = {
+    hooks: pickChain(use, 'enqueue'),
+    log,
+    stamp: (job) => ({ build, declared: declared.forJobs?.get(job.queue), ...job }),
+  };
+  const middleware = { enqueueHooks, runHooks: pickChain(use, 'run') };
   const handlers = createRegistry(jobs, defined({ timeLimit, onError, ...middleware, ...hooks }));
   const wanted = parseConfig(variables, {
     ...options,
@@ -236,6 +242,8 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
     config,
     handlers,
     declared,
+    build,
+    enqueueHooks,
     outbound,
     use,
     environment: named || (parts.defaultEnvironment ?? 'production'),

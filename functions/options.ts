@@ -37,7 +37,7 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    * of one database the same numbers. Default: `{ payloadDays: 30, eventDays: 90, inboxDays: 90 }`.
    */
   readonly eventRetention?: EventRetention;
-  /** Names this app in the database. With a name, schedules and limits that leave the code are removed. Without one, they stay. */
+  /** Names this app in the database. Without a name, deleted limits and the schedules of deleted jobs stay, and are logged. */
   readonly name?: string;
   /**
    * The version of your app. It stands in the name of each worker, so the history shows which code ran a job. Default: the

@@ -259,7 +259,10 @@ async function createProcessWorker(
 
 /** Checks the schema, and writes the schedules and limits of the code. Returns false if the clock has to try again. */
 async function prepare(
-  deps: Pick<DispatchDeps, 'sql' | 'schema' | 'declared' | 'environment' | keyof WaitPorts>,
+  deps: Pick<
+    DispatchDeps,
+    'sql' | 'schema' | 'declared' | 'environment' | 'build' | keyof WaitPorts
+  >,
   declarer: Platform['declarer'],
 ): Promise<boolean> {
   const done = await waitAtMost(deps.timer, START_MS, async () => {

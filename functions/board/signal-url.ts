@@ -75,25 +75,24 @@ export const sendSignal: Route = {
       throw new LeaseholdError('rate_limited', USED, { retryAfterSeconds });
     }
     uses.count += 1;
-    const sent = await callRow<'signal', { outcome: SignalOutcome; queue: string }>(
-      deps.sql,
+    const sent = await callRow<
       'signal',
-      {
-        job_id: claims.job,
-        step: claims.step,
-        name: claims.signal,
-        payload,
-        signal_id: deps.ids.uuidv7(),
-        actor: ACTOR,
-        autocommit: true,
-      },
-    ).catch((error: unknown) => {
+      { outcome: SignalOutcome; queue: string; is_due: boolean }
+    >(deps.sql, 'signal', {
+      job_id: claims.job,
+      step: claims.step,
+      name: claims.signal,
+      payload,
+      signal_id: deps.ids.uuidv7(),
+      actor: ACTOR,
+      autocommit: true,
+    }).catch((error: unknown) => {
       uses.count -= 1; // An outage must not use up the sender's retries.
       throw error;
     });
     const isTaken = sent.outcome === 'woken' || sent.outcome === 'buffered';
     if (isTaken) deps.feed.changed();
-    if (sent.outcome === 'woken') afterCommit(deps, { queues: [sent.queue] });
+    if (sent.is_due) afterCommit(deps, { queues: [sent.queue] });
     // A sender repeats a callback until it gets a success. So one that comes again or late gets a 200 too.
     if (!isPerson) return context.json({ outcome: isTaken ? 'accepted' : 'ended' });
     return await (isTaken

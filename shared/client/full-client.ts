@@ -3,7 +3,7 @@ import type { Middleware } from '../jobs/context.ts';
 import type { Enqueued } from '../jobs/enqueue.ts';
 import { toJobStatus } from '../jobs/job-status.ts';
 import type { JobResult, ResultOptions } from '../jobs/job-status.ts';
-import { addThrough, pickEnqueueHooks } from '../jobs/middleware.ts';
+import { addThrough, pickChain } from '../jobs/middleware.ts';
 import { waitForResult } from '../jobs/result.ts';
 import type { ReadJob } from '../jobs/result.ts';
 import type { Logger } from '../lib/ports.ts';
@@ -47,7 +47,7 @@ export interface FullClient<App = AnyApp> extends Client<App, 'stored'> {
  */
 export function createFullClient<App = AnyApp>(options: FullClientOptions): FullClient<App> {
   const connection = { ...connect(options), use: options.use };
-  const hooks = pickEnqueueHooks(options.use, options.logger);
+  const hooks = { hooks: pickChain(options.use, 'enqueue'), log: options.logger };
   const read: ReadJob = (id, waitMs, signal) =>
     readJob(connection, id, Math.floor(waitMs / 1000), signal);
   return {

@@ -1,6 +1,6 @@
 /**
  * The schedules and the settings of queues that stand in an app's code. `createDeclared` collects them from the options of
- * `leasehold()`, and each tick calls its `apply`. The database merges what all running versions of the code declare
+ * `leasehold()`, and a process's first claim and each tick call its `apply`. The database merges what all running versions of the code declare
  * (`resolve_declarations`), and writes only what has changed (`apply_declarations`).
  */
 import { isDatabaseDown } from '../database/errors.ts';
@@ -20,6 +20,10 @@ import type { Declared, Declarer } from './platform.ts';
 
 /** A version of the code counts as gone when its next tick is this late. */
 export const GONE_AFTER_SECONDS = 120;
+/** A function has a tick every minute. */
+const FUNCTION: Declarer = { seconds: 60 + GONE_AFTER_SECONDS };
+const MAX_HASHED_OBJECTS = 20_000;
+const COPIED_SETTING = /^(?:max_\w*attempts|retry_budget)/;
 /** The pause between two pages of jobs that move to another queue. */
 const NEXT_MOVE_MS = 1000;
 
@@ -53,12 +57,31 @@ export function createDeclared({
   const twice = names.find((one, index) => names.indexOf(one) < index);
   if (twice !== undefined) throw invalid(`cron of "${twice}"`, 'is defined twice: change its name');
   let applied: string | undefined;
+  let hasChanged = false;
   let onCancel =
     declarations.onEnd?.filter(({ key, isSet }) => isSet && key.startsWith('on_cancel:')) ?? [];
-  return {
-    hash: hashDeclarations(declarations),
-    mustApplyBefore: (queue) =>
-      applied === undefined && declarations.onEnd?.some((one) => one.queue === queue) === true,
+  const stored = toStoredForm(declarations);
+  const hasSettings = (queue: string): boolean => Object.hasOwn(stored.queues, queue);
+  const declared: Declared = {
+    hash: hashCode(stored),
+    hasSettings,
+    forJobs: new Map(
+      Object.entries(stored.queues).flatMap(([queue, settings]) => {
+        const copied = Object.entries(settings).filter(([key]) => COPIED_SETTING.test(key));
+        return copied.length > 0 ? [[queue, Object.fromEntries(copied)]] : [];
+      }),
+    ),
+    applyBeforeClaim: async (deps, queue, declarer = FUNCTION) => {
+      if (applied !== undefined) return false;
+      const recheckMs = await declared
+        .apply(deps, { ...declarer, ifNew: true })
+        .catch((error: unknown) => {
+          // Behind a front, the databases that are up have got their share.
+          if (hasSettings(queue) && !isDatabaseDown(error)) throw error;
+          deps.log.error('maintenance_failed', { part: 'declarations', ...errorFields(error) });
+        });
+      return hasChanged || Boolean(recheckMs);
+    },
     applyOnCancel: async ({ sql, log, environment = null }) => {
       if (applied !== undefined || onCancel.length === 0) return;
       const { queues: keys } = toStoredForm({ schedules: [], queues: {}, onEnd: onCancel });
@@ -76,17 +99,20 @@ export function createDeclared({
         });
       onCancel = [];
     },
-    apply: async ({ sql, log, environment }, declarer = { seconds: 60 + GONE_AFTER_SECONDS }) => {
+    apply: async ({ sql, log, environment, build }, declarer = FUNCTION) => {
       // Once they are written, a database that is down behind a front must not fail each tick.
       const failIfDown = applied !== undefined;
       try {
         const done = await applyDeclared(
           sql,
           declarations,
-          { ...declarer, environment, applied },
+          { ...declarer, environment, applied, build },
           { failIfDown },
         );
-        applied = done.fingerprint;
+        if (done.leftOver && done.fingerprint !== applied)
+          log.warn('declaration_left_over', { what: done.leftOver.join(', ') });
+        applied = done.fingerprint ?? '';
+        hasChanged = done.changed;
         for (const schedule of done.notApplied) log.warn('schedule_not_applied', { schedule });
         const hasMoved =
           done.moves && (await (await import('./move-jobs.ts')).moveJobs(sql, log, done.moves));
@@ -97,6 +123,7 @@ export function createDeclared({
       }
     },
   };
+  return declared;
 }
 
 /** Checks what the rules of single settings cannot see. The API has the same rule for `delivery`. */
@@ -236,7 +263,7 @@ export interface DeclaredSchedule {
 
 /** The schedules and the limits that stand in the code of an app. */
 export interface Declarations {
-  /** Names the app. With a name, schedules and limits that leave the code are removed. Without one, they stay. */
+  /** Names the app. With a name, all schedules and limits that leave the code are removed. */
   readonly app?: string;
   readonly schedules: readonly DeclaredSchedule[];
   /** By the name of the queue. */
@@ -250,6 +277,7 @@ export interface Declarations {
 /** The arguments of `leasehold.resolve_declarations` that describe the caller. */
 interface ApplyOptions extends Declarer {
   readonly environment?: string | undefined;
+  readonly build?: number | undefined;
   /** The `fingerprint` of its last call. While that stays the same, what people have deleted stays deleted. */
   readonly applied?: string | undefined;
 }
@@ -262,7 +290,8 @@ interface DeclarationsOutcome {
   readonly fingerprint?: string;
   /** Set while another version of the code has a say: call again after this many milliseconds, when it may be gone. */
   readonly recheckMs?: number | null;
-  readonly moves?: readonly Move[];
+  readonly moves?: readonly Move[] | null;
+  readonly leftOver?: readonly string[] | null;
 }
 
 /**
@@ -277,7 +306,7 @@ interface DeclarationsOutcome {
 export async function applyDeclared(
   sql: Sql,
   declarations: Declarations,
-  { process = '', seconds = 0, environment, applied }: ApplyOptions = {},
+  { process = '', seconds = 0, environment, applied, build = 0, ifNew }: ApplyOptions = {},
   options?: SqlOptions,
 ): Promise<DeclarationsOutcome> {
   const { app, schedules, queues, types } = toStoredForm(declarations);
@@ -285,11 +314,12 @@ export async function applyDeclared(
     fingerprint: string;
     recheck_ms: number | null;
     moves: Move[] | null;
+    left_over: string[] | null;
     done: { changed: boolean; not_applied: readonly string[] } | null;
   }>(
-    `select fingerprint, recheck_ms, moves, case when fingerprint is distinct from $7::text
+    `select fingerprint, recheck_ms, moves, left_over, case when fingerprint is distinct from $7::text
        then (select to_jsonb(a) from leasehold.apply_declarations($1::text, schedules, queues) a) end as done
-     from leasehold.resolve_declarations($1::text, $2::jsonb, $3::jsonb, $4::text, $5::int, $6::text, $8::jsonb)`,
+     from leasehold.resolve_declarations($1::text, $2::jsonb, $3::jsonb, $4::text, $5::int, $6::text, $8::jsonb, $9::int, $10::boolean)`,
     [
       app,
       JSON.stringify(schedules),
@@ -299,35 +329,51 @@ export async function applyDeclared(
       environment ?? null,
       applied ?? null,
       JSON.stringify(types),
+      build,
+      ifNew === true,
     ],
     options,
   );
   return {
     changed: row?.done?.changed ?? false,
     notApplied: row?.done?.not_applied ?? [],
-    ...(row && { fingerprint: row.fingerprint, recheckMs: row.recheck_ms }),
-    ...(row?.moves && { moves: row.moves }),
+    ...(row && {
+      fingerprint: row.fingerprint,
+      recheckMs: row.recheck_ms,
+      moves: row.moves,
+      leftOver: row.left_over,
+    }),
   };
 }
 
 /**
- * Returns a short text that changes when the declarations change, so that a clock can skip the database. The order of schedules,
- * queues and limits does not matter.
- *
- * @throws {LeaseholdError} `config_invalid` naming what is wrong
+ * Returns 32 bits that change with a value: with its fields in any order, the source of its functions, and the rules of its
+ * schemas. It is FNV-1a, because Web Crypto would be asynchronous, and an attacker gains nothing by forging it.
  */
-export function hashDeclarations(declarations: Declarations): string {
-  const text = JSON.stringify(toStoredForm(declarations), (_key, value: unknown) =>
-    typeof value === 'object' && value !== null && !Array.isArray(value)
-      ? Object.entries(value).toSorted(([a], [b]) => (a < b ? -1 : 1))
-      : value,
-  );
-  // FNV-1a with 64 bits. Web Crypto would be asynchronous, and an attacker gains nothing by forging this.
-  let hash = 0xcbf29ce484222325n;
-  for (const byte of new TextEncoder().encode(text)) {
-    hash = BigInt.asUintN(64, (hash ^ BigInt(byte)) * 0x100000001b3n);
+export function hashCode(value: unknown, hash = 0x811c9dc5, seen = new Set<unknown>()): number {
+  if (seen.has(value) || seen.size > MAX_HASHED_OBJECTS) return hash;
+  try {
+    if (typeof value !== 'object' || value === null || value instanceof RegExp) {
+      const text = `${String(value)} `;
+      for (let at = 0; at < text.length; at += 1)
+        hash = Math.imul(hash ^ text.charCodeAt(at), 0x1000193);
+      return hash;
+    }
+    seen.add(value);
+    // A schema of zod 3 or 4 has its rules in one field, beside many methods and caches. Reading a default would compute it.
+    const { _zod, _def, shape } = value as {
+      _zod?: { def: object };
+      _def?: object;
+      shape?: unknown;
+    };
+    const fields = (_zod?.def ?? _def ?? value) as Record<string, unknown>;
+    for (const key of Object.keys(fields).toSorted())
+      if (fields === value || key !== 'defaultValue')
+        hash = hashCode((key === 'shape' && shape) || fields[key], hashCode(key, hash, seen), seen);
+  } catch {
+    // A getter of a schema may throw. The hash then only misses that part.
   }
-  return hash.toString(36);
+  return hash;
 }
 
 function toStoredForm({ app, schedules, queues, onEnd = [], types = {} }: Declarations) {

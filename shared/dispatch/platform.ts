@@ -1,6 +1,7 @@
 import type { SchemaGate } from '../database/schema.ts';
 import type { LiveFeed } from '../history/log.ts';
 import type { EnqueueTogether } from '../jobs/enqueue-together.ts';
+import type { Chain } from '../jobs/middleware.ts';
 import type { JobRegistry } from '../jobs/registry.ts';
 import type { Config } from '../lib/config.ts';
 import type { EventFeed, Ids, Outbound, Random, Sql, WaitPorts } from '../lib/ports.ts';
@@ -142,6 +143,9 @@ export interface DispatchDeps extends WaitPorts, Pick<TokenDeps, 'devToken' | 'm
   /** Sends the requests of handlers. */
   readonly outbound: Outbound;
   readonly declared?: Declared;
+  /** A hash of the app's version, handlers and schemas. */
+  readonly build?: number;
+  readonly enqueueHooks?: Chain;
   /** Only with `onAlert`. Each poll calls it, and learns the latest time for the next one (`shared/alerts/`). */
   readonly watchProblems?: (deps: DispatchDeps, poll: PollFacts) => Promise<number>;
   /** The database must belong to this environment, or to none. Undefined: it is not checked. */
@@ -181,26 +185,34 @@ export interface Declarer {
   readonly process?: string;
   /** How long it counts as running without another call. Null: it stops now. Default: 0, so the next version replaces it. */
   readonly seconds?: number | null;
+  /** Nothing happens if the database knows that it runs. */
+  readonly ifNew?: true;
 }
+
+export type DeclareDeps = Pick<DispatchDeps, 'sql' | 'log' | 'environment' | 'build'>;
 
 /** The schedules and limits that stand in the code. */
 export interface Declared {
   /** Changes when they change, so that a clock can compare without a query. */
-  readonly hash: string;
-  /** Whether a job of this queue has an `onDead` or `onCancel` that the database may not know yet. Then a claim must not wait for a tick. */
-  mustApplyBefore?(queue: string): boolean;
+  readonly hash: number;
+  hasSettings?(queue: string): boolean;
+  /** The settings that a job copies when it is added, by its queue. */
+  readonly forJobs?: ReadonlyMap<string | undefined, object>;
+  /**
+   * Calls `apply` unless this process has, so that the limits hold from the first job on. Returns whether that leaves work for the dispatcher.
+   *
+   * @throws {LeaseholdError} if that fails, and the code has settings for this queue
+   */
+  applyBeforeClaim?(deps: DeclareDeps, queue: string, declarer?: Declarer): Promise<boolean>;
   /** Tells the database which types have an `onCancel`, once per process: a cancel or a replacement may come before any claim. */
-  applyOnCancel?(deps: Pick<DispatchDeps, 'sql' | 'log' | 'environment'>): Promise<void>;
+  applyOnCancel?(deps: DeclareDeps): Promise<void>;
   /**
    * Tells the database that this code runs, and writes what has changed. Each tick calls it.
    *
    * @param declarer default: a function with a tick every minute
    * @returns in how many milliseconds to call it again, because another version of the code may be gone by then
    */
-  apply(
-    deps: Pick<DispatchDeps, 'sql' | 'log' | 'environment'>,
-    declarer?: Declarer,
-  ): Promise<number | null | undefined>;
+  apply(deps: DeclareDeps, declarer?: Declarer): Promise<number | null | undefined>;
 }
 
 /** A call that a rate limit may reject. */

@@ -624,6 +624,8 @@ async function toNewJob(request: EnqueueRequest, call: Call, inside?: JsonPath):
     defaults: checked.defaults,
     origin: slot_at === undefined ? undefined : { slot_at },
     by_token: true as const,
+    build: definition && call.build,
+    declared: call.declared?.forJobs?.get(queue),
     delay_ms: delay === undefined ? undefined : Math.round(delay * 1000),
     schema_version: checked.schemaVersion,
     // Headers in the request win over the trace context of the HTTP call.

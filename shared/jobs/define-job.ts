@@ -46,7 +46,7 @@ export interface JobOptions<
   readonly progressEvery?: Duration;
   /** How long a job stays taken when its function dies. Default: the setting of the queue, 30 s. */
   readonly lease?: Duration;
-  /** Versions of the payload that this code understands. New jobs get the highest. Jobs with another one wait for other code. Default: all. */
+  /** Versions of the payload that this code understands. New jobs get the highest. Jobs with another one wait for other code. Default: `[1]`. */
   readonly schemaVersions?: readonly number[];
   /** How many jobs of its queue may run at the same time, 1 to 10,000. Default: no limit. */
   readonly concurrency?: number;

@@ -38,17 +38,14 @@ interface Addable {
   readonly headers?: object | undefined;
 }
 
-/** The middleware with an `enqueue` hook, outermost first. Undefined: there is none, and the caller takes its plain way. */
-export type Chain =
-  (readonly EnqueueMiddleware[] & { readonly log?: Logger | undefined }) | undefined;
-
-/** @param log gets what a hook throws after its job is written */
-export function pickEnqueueHooks(
-  use: readonly EnqueueMiddleware[] | undefined,
-  log: Logger | undefined,
-): Chain {
-  const chain = pickChain(use, 'enqueue');
-  return chain && Object.assign(chain, { log });
+/** What a new job goes through. */
+export interface Chain {
+  /** The middleware with an `enqueue` hook, outermost first. */
+  readonly hooks: readonly EnqueueMiddleware[] | undefined;
+  /** Gets what a hook throws after its job is written. */
+  readonly log?: Logger | undefined;
+  /** Adds what the app sends with each job. */
+  readonly stamp?: <Job extends Addable>(job: Job) => Job;
 }
 
 /** Returns the entries of `use` that have this hook, or undefined if none has. */
@@ -62,15 +59,16 @@ export function pickChain<Entry>(
 
 /** Passes each job through the `enqueue` hooks, and calls `store` once with all of them. Without hooks, it only calls `store`. */
 export function addThrough<Job extends Addable, Stored>(
-  chain: Chain,
+  chain: Chain | undefined,
   jobs: readonly Job[],
   store: (jobs: readonly Job[]) => Promise<Stored>,
 ): Promise<Stored> {
-  return chain === undefined ? store(jobs) : addWithHooks(chain, jobs, store);
+  const all = chain?.stamp ? jobs.map(chain.stamp) : jobs;
+  return chain?.hooks ? addWithHooks(chain, all, store) : store(all);
 }
 
 async function addWithHooks<Job extends Addable, Stored>(
-  chain: NonNullable<Chain>,
+  { hooks: chain = [], log }: Chain,
   jobs: readonly Job[],
   store: (jobs: readonly Job[]) => Promise<Stored>,
 ): Promise<Stored> {
@@ -103,7 +101,7 @@ async function addWithHooks<Job extends Addable, Stored>(
             )
               throw error;
             // The job is written. A caller that got this error would add it again.
-            chain.log?.warn('middleware_failed', { job_id: id, type, ...errorFields(error) });
+            log?.warn('middleware_failed', { job_id: id, type, ...errorFields(error) });
           }
           if (inner === undefined) throw missingNext('enqueue');
           // A hook cannot hide that the job was not added.

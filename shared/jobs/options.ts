@@ -178,6 +178,8 @@ export interface NewJob extends Options {
   readonly cancel_on?: readonly string[];
   readonly nonce?: number;
   readonly by_token?: true;
+  readonly build?: number;
+  readonly declared?: object | undefined;
 }
 
 /** What has added a job. Unlike a header, no caller of the API can write it. */

@@ -143,7 +143,7 @@ export async function applyDefinition(
   const newest = rules && newestVersion(rules);
   const schemaVersion = job.schema_version ?? newest;
   const types = job.payload_types ?? undefined;
-  if (rules === undefined || (schemaVersion ?? 1) > (newest ?? Infinity)) {
+  if (rules === undefined || (schemaVersion ?? 1) > (newest ?? 1)) {
     // Key functions need a payload that they know.
     const always = defined({
       type: '',

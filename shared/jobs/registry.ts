@@ -79,7 +79,10 @@ export function createRegistry(
   for (const job of jobs) {
     checkOptionNames(job);
     if (job['~options'].run === undefined && job['~options'].runBatch === undefined) continue;
-    const definition = withDefaultTimeout(job['~options'], timeLimit?.defaultTimeoutSeconds);
+    const definition = withDefaultTimeout(
+      { ...job['~options'], schemaVersions: job['~options'].schemaVersions ?? [1] },
+      timeLimit?.defaultTimeoutSeconds,
+    );
     const byType = byQueue.get(job.queue) ?? new Map<string, JobDefinition>();
     const problem = findProblem(definition, timeLimit);
     if (problem !== undefined) throw invalidJob(job, problem);

@@ -68,7 +68,7 @@ export type Start = (changed: Changed) => Promise<void>;
 /** How the app takes part in a transaction. */
 export interface TransactionHooks {
   readonly start: Start;
-  readonly enqueueHooks?: Chain;
+  readonly enqueueHooks?: Chain | undefined;
   /** Where `publish` looks for listeners. Undefined: the app is not known, so `publish` throws. */
   readonly jobs?: readonly Listener[];
   /** Undefined: the transaction waits for a connection as long as its library does. */

@@ -245,6 +245,8 @@ async function claimJobs(call: Call, request: ClaimRequest, queues: () => readon
       // Skip a queue whose database is down, unless all other queues were skipped too.
       const failIfDown = skipped < names.length - 1;
       try {
+        if (call.declared?.hasSettings?.(queue))
+          await call.declared.applyBeforeClaim?.(call, queue);
         const claim = (): Promise<LeaseRow[]> =>
           callSql(sql, 'claim', { ...args, queue }, { failIfDown });
         const jobs = await queryClaim(sql, queue, claim);

@@ -213,11 +213,11 @@ export const STEP_API = {
   ),
 };
 
-type SignalRow = { outcome: SignalOutcome; job_id: string; queue: string };
+type SignalRow = { outcome: SignalOutcome; job_id: string; queue: string; is_due: boolean };
 
-function toSignalResponse({ outcome, job_id, queue }: SignalRow, notFound: string) {
+function toSignalResponse({ outcome, job_id, queue, is_due }: SignalRow, notFound: string) {
   if (outcome === 'not_found') throw new LeaseholdError('not_found', notFound);
-  return { body: { job_id, outcome }, changed: { queues: outcome === 'woken' ? [queue] : [] } };
+  return { body: { job_id, outcome }, changed: { queues: is_due ? [queue] : [] } };
 }
 
 /**

@@ -31,7 +31,7 @@ export type Ending =
       /** The wait that the other service asked for, in milliseconds from now. */
       readonly retryAfterMs?: number;
     }
-  /** This deployment has no handler for the job's type or schema version. Another deployment may have one. */
+  /** This deployment has no handler for the job's type, schema version or payload. Another deployment may have one. */
   | { readonly kind: 'declined'; readonly error: AttemptError }
   | { readonly kind: 'snoozed'; readonly delayMs: number; readonly reason: string | undefined }
   /** The job goes back to its queue, and no attempt is spent. */
@@ -60,31 +60,19 @@ export function failed(code: string, message: string, failureClass: FailureClass
   return { kind: 'failed', error: { code, message }, failureClass };
 }
 
-/** Turns the problems of a payload into a permanent failure, because a retry would get the same payload. */
+/** Only the database knows whether another build runs, which might accept the payload. Otherwise the failure is permanent. */
 export function invalidPayload(problems: readonly FieldProblem[]): Ending {
   const listed = problems.map(({ path, message }) => ({
     path: safeText(path, 200),
     message: safeText(message, 200),
   }));
   return {
-    kind: 'failed',
-    failureClass: 'permanent',
+    kind: 'declined',
     error: {
       code: 'invalid_payload',
       message: "The payload does not match the handler's schema.",
       problems: listed,
     },
-  };
-}
-
-/** A job with steps has passed its schema before, so the schema has changed. Its work is half done, and a person must decide. */
-export function outgrownPayload(problems: readonly FieldProblem[]): Ending {
-  const listed = problems
-    .slice(0, 5)
-    .map(({ path, message }) => safeText(`${path}: ${message}`, 400));
-  return {
-    kind: 'asked',
-    question: `The job has recorded steps, but its payload no longer fits the schema (${listed.join('; ')}). Deploy a schema that accepts it, and send the job back.`,
   };
 }
 

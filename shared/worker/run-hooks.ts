@@ -107,7 +107,7 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
         return own;
       }
       if (thrown === before.thrown) return before;
-      if (isFailed(before.ending) && !isSealed) return own;
+      if (isFailed(before.ending) && before.ending.kind !== 'declined' && !isSealed) return own;
       log.warn('middleware_failed', errorFields(thrown));
       return before;
     }
@@ -138,8 +138,8 @@ function toAttemptEnd({ ending, thrown }: Ended): AttemptEnd {
   return { outcome: isWaiting ? 'waiting' : 'stopped' };
 }
 
-function isFailed(ending: Ending): ending is Extract<Ending, { kind: 'failed' }> {
-  return ending.kind === 'failed' && ending !== CANCELLED;
+function isFailed(ending: Ending): ending is Extract<Ending, { error: object }> {
+  return 'error' in ending && ending !== CANCELLED;
 }
 
 function toError({ code, message }: Extract<Ending, { kind: 'failed' }>['error']): Error {

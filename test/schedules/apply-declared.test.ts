@@ -1,8 +1,9 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../shared/database/call-sql.ts';
-import { applyDeclared, hashDeclarations } from '../../shared/dispatch/declarations.ts';
+import { applyDeclared, createDeclared } from '../../shared/dispatch/declarations.ts';
 import type { Declarations, DeclaredSchedule } from '../../shared/dispatch/declarations.ts';
+import { defineJob } from '../../shared/jobs/define-job.ts';
 import { queueSettings } from '../../shared/queues/schemas.ts';
 import type { QueueDocument } from '../../shared/queues/schemas.ts';
 import type { QueueOptions } from '../../shared/queues/settings.ts';
@@ -168,7 +169,7 @@ describe('a schedule in the code', () => {
     expect(await schedule()).toBeNull();
   });
 
-  test('is never deleted by an app without a name', async () => {
+  test('is not deleted by an app without a name that does not run its type', async () => {
     const { app: _app, ...nameless } = SHOP;
     await applyDeclared(world.database.sql, nameless);
     await applyDeclared(world.database.sql, { ...nameless, schedules: [] });
@@ -298,20 +299,17 @@ describe('a limit in the code', () => {
 });
 
 test('the hash changes with the declarations, but not with their order', () => {
-  const hash = hashDeclarations(SHOP);
-  expect(hash).toMatch(/^[0-9a-z]{1,13}$/);
-  const other = { ...NIGHTLY, name: 'weekly' };
-  expect(hashDeclarations({ ...SHOP, schedules: [other, NIGHTLY] })).toBe(
-    hashDeclarations({ ...SHOP, schedules: [NIGHTLY, other] }),
-  );
-  const hashes = [
+  const job = (type: string, cron = '0 2 * * *') => defineJob({ type, cron, run: () => 1 });
+  const app = { name: 'shop', jobs: [job('a'), job('b')], queues: SHOP.queues };
+  const [hash, reordered, ...others] = [
     {},
-    { app: 'office' },
-    { schedules: [] },
-    { schedules: [{ ...NIGHTLY, cron: '1 2 * * *' }] },
+    { jobs: app.jobs.toReversed() },
+    { name: 'office' },
+    { jobs: [] },
+    { jobs: [job('a', '1 2 * * *'), job('b')] },
     { queues: {} },
     { queues: { emails: { concurrency: 6 } } },
-  ].map((changes) => hashDeclarations({ ...SHOP, ...changes }));
-  expect(hashes[0]).toBe(hash);
-  expect(new Set(hashes).size).toBe(hashes.length);
+  ].map((changes) => createDeclared({ ...app, ...changes }).hash);
+  expect(reordered).toBe(hash);
+  expect(new Set([hash, ...others]).size).toBe(others.length + 1);
 });

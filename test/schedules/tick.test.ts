@@ -80,7 +80,7 @@ describe('a tick', () => {
   test('is asked for again when another version of the code may be gone, also after an earlier wake-up', async () => {
     const now = Date.now();
     const clock = { now: () => now };
-    await world.tick({ clock, declared: { hash: '', apply: async () => 30_000 } });
+    await world.tick({ clock, declared: { hash: 0, apply: async () => 30_000 } });
     await dispatch(world.deps({ clock }));
     expect(world.wakes).toEqual([now + 30_000, now + 30_000]);
     await world.tick({ clock });

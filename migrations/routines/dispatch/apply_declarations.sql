@@ -46,7 +46,7 @@ begin
   end loop;
   update leasehold.schedules s
   set declared_by = s.declared_by || p_app
-  where p_schedules ? s.name and s.declared is not null and not p_app = any (s.declared_by);
+  where p_schedules ? s.name and s.declared is not null and p_app is not null and not p_app = any (s.declared_by);
 
   for v_name in
     with dropped as (
@@ -80,6 +80,10 @@ begin
     select v_name, '{}' where leasehold.name_problem('queue', v_name) is null
     on conflict do nothing;
     perform leasehold.configure_queue(v_name, coalesce(v_settings, '{}'), v_actor);
+    perform leasehold.adopt_settings(q)
+    from leasehold.queues q
+    where q.name = v_name
+      and v_settings - array(select jsonb_object_keys(q.declared)) ?| '{max_attempts,max_unknown_attempts,retry_budget_seconds}';
     update leasehold.queues set declared = coalesce(declared, '{}') || v_declared where name = v_name;
     changed := true;
   end loop;
@@ -91,3 +95,24 @@ begin
 end
 $$;
 comment on function leasehold.apply_declarations is 'roles: service; front: by hand';
+
+-- leasehold.adopt_settings: the code has declared a setting that jobs copy, for the first time. Plain SQL and other apps may have
+-- added jobs before, so up to 10,000 that have not started copy them again. Internal.
+create or replace function leasehold.adopt_settings(q leasehold.queues) returns void
+language sql
+as $$
+  with adopted as (
+    update leasehold.jobs j
+    set max_attempts = case when j.has_own_attempts then j.max_attempts else q.max_attempts end
+    where j.id = any (array(
+      select s.job_id from leasehold.job_state s where s.queue = q.name and s.fencing_token = 0 limit 10000 for no key update skip locked
+    ))
+    returning j.id, j.max_attempts, j.max_unknown_attempts, j.retry_budget_seconds
+  )
+  update leasehold.job_state s
+  set max_attempts = j.max_attempts,
+    max_unknown_attempts = coalesce(j.max_unknown_attempts, q.max_unknown_attempts),
+    retry_until = s.run_at + coalesce(j.retry_budget_seconds, q.retry_budget_seconds) * interval '1 second'
+  from adopted j
+  where s.job_id = j.id
+$$;

@@ -98,3 +98,50 @@ begin
   return true;
 end
 $$;
+
+-- leasehold.share_keys: while a type has jobs in its old and its new queue, the two share their ordering keys, so that those jobs
+-- keep their order (leasehold.unpark). That lasts until the old version is gone, and its jobs with a key have moved. Internal.
+--   p_is_new  a process has started. Otherwise only queues that share their keys are searched for such jobs
+create or replace function leasehold.share_keys(p_is_new boolean) returns void
+language plpgsql
+as $$
+declare
+  c record;
+begin
+  for c in
+    with places as (
+      select v.app, t.key as type, t.value as queue, bool_or(v.processes <> '{}') as is_running
+      from leasehold.code_versions v, jsonb_each_text(v.types) t
+      group by 1, 2, 3
+    ),
+    pairs as materialized (
+      select o.*, n.queue as other from places o join places n using (app, type) where n.is_running and n.queue <> o.queue
+    ),
+    stored as (select q.name, q.shares_keys_with from leasehold.queues q where q.shares_keys_with is not null),
+    wanted as (
+      select e.name, array_agg(distinct e.other) as others
+      from pairs p, lateral (values (p.queue, p.other), (p.other, p.queue)) e (name, other)
+      where p.is_running or (p_is_new or p.queue in (select name from stored)) and exists (
+        select from leasehold.job_state s join leasehold.jobs j on j.id = s.job_id
+        where s.queue = p.queue and s.ordering_key is not null and j.type = p.type
+        offset 0
+      )
+      group by 1
+    )
+    select name, others from wanted full join stored using (name) where others is distinct from shares_keys_with order by 1
+  loop
+    insert into leasehold.queues (name, declared, shares_keys_with, free_keys_after) values (c.name, '{}', c.others, '')
+    on conflict (name) do update set shares_keys_with = c.others, free_keys_after = '';
+    continue when c.others is null;
+    -- Producers of the new code have released jobs before this call, or are doing so now. Those go back behind their key.
+    perform pg_advisory_xact_lock(hashtextextended('leasehold.ordering', 0) # i) from generate_series(0, 255) i;
+    update leasehold.job_state s set lane = leasehold.lane('parked')
+    where s.job_id = any (array(
+      select x.job_id from leasehold.job_state x
+      where x.queue = c.name and x.ordering_key is not null and x.fencing_token = 0 and x.lane <= leasehold.lane('low')
+        and exists (select from leasehold.job_state o where o.queue = any (c.others) and o.ordering_key = x.ordering_key)
+      for no key update skip locked
+    ));
+  end loop;
+end
+$$;

@@ -4,7 +4,7 @@
 --
 -- - Where versions disagree, the one that the database saw later wins. After a rollback, it loses when it is gone.
 -- - A version that starts again while a newer one runs has been replaced, and brings nothing back.
--- - A limit that only versions that are gone declared returns to its default.
+-- - A limit that only versions that are gone declared returns to its default, unless the app has left its queue.
 -- The last two need the name of the app. Without one, the versions may be different apps.
 --
 --   p_app, p_schedules, p_queues  as for leasehold.apply_declarations
@@ -13,11 +13,14 @@
 --                  processes end this time, so an app that sleeps loses nothing
 --   p_environment  as for leasehold.claim
 --   p_types        {type: queue} for the jobs that it runs. Jobs that have waited for such a version become due
+--   p_build        a hash of its handlers and schemas: see leasehold.decline
+--   p_if_new       true: do nothing if this process has been noted. So the cold starts of a burst don't wait for each other
 --
 -- Returns no row if no version runs. fingerprint changes when the result must be applied again. recheck_ms is set while
--- another version changes the result for the caller: by then, that version may be gone.
+-- another version changes the result for the caller: by then, that version may be gone. It is also set if jobs have to wake.
 -- moves lists the types that had another queue in a version that is gone, as [{"type", "from", "to"}], or is null. The caller
 -- passes each to leasehold.move_jobs. A queue in which another app has run the type is left alone.
+-- left_over names the schedules and settings that stay although no running version declares them.
 -- Example: select * from leasehold.resolve_declarations('shop', '{}', '{}', 'process-7', 180);
 create or replace function leasehold.resolve_declarations(
   p_app text,
@@ -26,9 +29,11 @@ create or replace function leasehold.resolve_declarations(
   p_process text,
   p_seconds int,
   p_environment text default null,
-  p_types jsonb default '{}'
+  p_types jsonb default '{}',
+  p_build int default 0,
+  p_if_new boolean default false
 )
-returns table (schedules jsonb, queues jsonb, fingerprint text, recheck_ms int, moves jsonb)
+returns table (schedules jsonb, queues jsonb, fingerprint text, recheck_ms int, moves jsonb, left_over jsonb)
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
@@ -36,12 +41,25 @@ as $$
 declare
   v_app constant text := coalesce(p_app, '');
   v_hash constant bigint := hashtextextended(p_schedules::text || p_queues::text || p_types::text, 0);
+  -- Behind a front, this database has only some of the queues, and apply_declarations commits apart.
+  v_is_whole constant boolean := to_regnamespace('leasehold_part') is null;
   v_now timestamptz;
   v_newest timestamptz;
+  v_before text[];
+  v_has_changed boolean;
+  v_left text[];
 begin
+  p_process := p_build || ' ' || p_process;
   perform leasehold.check_environment(p_environment, true) where p_environment is not null;
+  if p_if_new and v_is_whole and exists (
+    select from leasehold.code_versions v
+    where v.app = v_app and v.hash = v_hash and to_timestamp((v.processes -> p_process)::numeric) > clock_timestamp()
+  ) then
+    return;
+  end if;
   perform pg_advisory_xact_lock(hashtextextended('leasehold.apply_declarations', 0));
   v_now := clock_timestamp();
+  v_before := leasehold.running_processes(v_app);
 
   delete from leasehold.code_versions v where v.app = v_app and v.seen_at < v_now - interval '90 days' and v.hash <> v_hash;
   insert into leasehold.code_versions as v (app, hash, schedules, queues, types, first_seen_at, started_at, seen_at)
@@ -61,6 +79,13 @@ begin
   perform leasehold.wake_declined(p_types, v.started_at)
   from leasehold.code_versions v
   where v.app = v_app and v.hash = v_hash and p_seconds is not null;
+  v_has_changed := v_before <> leasehold.running_processes(v_app);
+  if v_has_changed then
+    insert into leasehold.parents_to_wake (parent_id)
+    select s.job_id from leasehold.job_state s
+    where s.job_id = any (array(select distinct g.job_id from leasehold.signals g where not g.taken)) and leasehold.has_stray_signal(s);
+    recheck_ms := case when found then 1000 end;
+  end if;
 
   select max(v.first_seen_at) into v_newest from leasehold.code_versions v where v.app = v_app and v.processes <> '{}';
   if v_newest is null then
@@ -75,27 +100,6 @@ begin
   from leasehold.code_versions v, jsonb_each(v.schedules) s
   where v.app = v_app and v.processes <> '{}' and not v.is_replaced;
 
-  -- Of equal keys, jsonb_object_agg keeps the last.
-  with limits (queue, settings, rank) as (
-    select q.key, q.value, v.first_seen_at
-    from leasehold.code_versions v, jsonb_each(v.queues) q
-    where v.app = v_app and v.processes <> '{}' and not v.is_replaced
-    union all
-    select q.key, jsonb_build_object(k, leasehold.default_setting(k)), '-infinity'
-    from leasehold.code_versions v, jsonb_each(v.queues) q, jsonb_object_keys(q.value) k
-    where v.app = p_app and v.processes = '{}'
-      and not exists (select from leasehold.code_versions o where o.app <> p_app and o.queues -> q.key ? k)
-  )
-  select coalesce(jsonb_object_agg(m.queue, m.settings), '{}') into queues
-  from (
-    select l.queue, coalesce(jsonb_object_agg(s.key, s.value order by l.rank) filter (where s.key is not null), '{}') as settings
-    from limits l
-    left join jsonb_each(l.settings) s on true
-    group by l.queue
-  ) m;
-  -- Their limits are reset only once.
-  update leasehold.code_versions v set queues = '{}' where v.app = p_app and v.processes = '{}' and v.queues <> '{}';
-
   with queues_of_types as (
     select t.key as type, t.value as queue, bool_or(v.app = v_app and v.processes <> '{}') as is_ours,
       bool_or(v.app <> v_app) as is_theirs, max(v.first_seen_at) as since
@@ -107,6 +111,49 @@ begin
   cross join lateral (select x.queue from queues_of_types x where x.type = o.type and x.is_ours order by x.since desc limit 1) n
   where not o.is_ours and not o.is_theirs;
 
+  -- The queues that the app has left keep their settings, because jobs may still wait there.
+  v_left := array(
+    select m ->> 'from' from jsonb_array_elements(moves) m
+    except
+    select t.value from leasehold.code_versions v, jsonb_each_text(v.types) t where v.app = v_app and v.processes <> '{}'
+  );
+
+  -- Of equal keys, jsonb_object_agg keeps the last.
+  with limits (queue, settings, rank) as (
+    select q.key, q.value, v.first_seen_at
+    from leasehold.code_versions v, jsonb_each(v.queues) q
+    where v.app = v_app and v.processes <> '{}' and not v.is_replaced
+    union all
+    select q.key, jsonb_build_object(k, leasehold.default_setting(k)), '-infinity'
+    from leasehold.code_versions v, jsonb_each(v.queues - v_left) q, jsonb_object_keys(q.value) k
+    where v.app = p_app and v.processes = '{}'
+      and not exists (select from leasehold.code_versions o where o.app <> p_app and o.queues -> q.key ? k)
+    union all
+    -- These belong to a type, so they also hold for its jobs that have not moved yet.
+    select m ->> 'from', jsonb_build_object(k, v.queues -> (m ->> 'to') -> k), v.first_seen_at
+    from jsonb_array_elements(moves) m
+    cross join unnest(array['on_dead:', 'on_cancel:']) h
+    cross join concat(h, m ->> 'type') k
+    join leasehold.code_versions v on v.app = v_app and v.processes <> '{}'
+    where (v.queues -> (m ->> 'to') ? k or (select q.declared -> k from leasehold.queues q where q.name = m ->> 'from') = 'true')
+      and (not v_is_whole or exists (select from leasehold.queues q where q.name = m ->> 'from'))
+  )
+  select coalesce(jsonb_object_agg(m.queue, m.settings), '{}') into queues
+  from (
+    select l.queue, coalesce(jsonb_object_agg(s.key, s.value order by l.rank) filter (where s.key is not null), '{}') as settings
+    from limits l
+    left join jsonb_each(l.settings) s on true
+    group by l.queue
+  ) m;
+  -- Their limits are reset only once.
+  update leasehold.code_versions v set queues = v.queues - array(select jsonb_object_keys(v.queues - v_left))
+  where v.app = p_app and v.processes = '{}' and v.queues - v_left <> '{}';
+
+  if v_is_whole then
+    perform leasehold.share_keys(v_has_changed);
+    left_over := leasehold.drop_undeclared(p_types);
+  end if;
+
   -- A version may have come and gone since the caller's last call, so each start counts.
   select hashtextextended(resolve_declarations.schedules::text || resolve_declarations.queues::text || extract(epoch from max(v.started_at)), 0)
   into fingerprint
@@ -117,7 +164,7 @@ begin
       select from leasehold.code_versions v, jsonb_each(v.types) t where v.app = v_app and v.processes <> '{}' and t.value <> p_types -> t.key
     )
   then
-    select ceil((min(o.until) - extract(epoch from v_now)) * 1000) into recheck_ms
+    select least(recheck_ms, ceil((min(o.until) - extract(epoch from v_now)) * 1000)) into recheck_ms
     from (
       select max(p.value::numeric) as until
       from leasehold.code_versions v, jsonb_each(v.processes) p
@@ -129,6 +176,47 @@ begin
 end
 $$;
 comment on function leasehold.resolve_declarations is 'roles: service; front: home';
+
+-- leasehold.running_processes: one text for each process of an app that counts as running. Internal.
+create or replace function leasehold.running_processes(p_app text) returns text[]
+language sql
+stable
+as $$
+  select array(select v.hash || ' ' || jsonb_object_keys(v.processes) from leasehold.code_versions v where v.app = p_app order by 1)
+$$;
+
+-- leasehold.drop_undeclared: deals with what code without a name has declared, and no running version declares. A cron line
+-- belongs to its type, so its schedule is deleted if a running version has that type. All else may belong to another app that sleeps,
+-- and is only returned, as a list of texts. Internal.
+create or replace function leasehold.drop_undeclared(p_types jsonb) returns jsonb
+language plpgsql
+as $$
+declare
+  v_left text[];
+  s record;
+begin
+  for s in
+    select x.name, x.declared ->> 'type' as type
+    from leasehold.schedules x
+    where x.declared is not null and x.declared_by = '{}' and x.paused_at is null and x.name = any (array(
+      select n from leasehold.code_versions v, jsonb_object_keys(v.schedules) n group by 1 having bool_and(v.processes = '{}')
+    ))
+  loop
+    if exists (select from leasehold.code_versions v where v.processes <> '{}' and v.types ? s.type) then
+      perform leasehold.delete_schedule(s.name, 'code');
+    else
+      v_left := v_left || format('schedule "%s"', s.name);
+    end if;
+  end loop;
+  return to_jsonb(nullif(v_left || array(
+    select format('%s of queue "%s"', d.key, q.name)
+    from leasehold.queues q, jsonb_each(q.declared) d
+    where q.name in (select t.value from jsonb_each_text(p_types) t) and d.value not in ('null', 'false')
+      and (select bool_and(v.app = '' and v.processes = '{}') from leasehold.code_versions v where v.queues -> q.name ? d.key)
+      and d.value = coalesce(to_jsonb(q) -> d.key, d.value)
+  ), '{}'));
+end
+$$;
 
 -- leasehold.default_setting: the value that this setting has in a new queue. Internal.
 create or replace function leasehold.default_setting(p_name text) returns jsonb

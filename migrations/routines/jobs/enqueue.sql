@@ -1,7 +1,7 @@
 -- Jobs: how a job is added, changed and read.
 --
 -- A job has rows in three tables:
---   jobs        what the producer gave. Written once; only move_jobs changes its queue, and rerun takes its unique key
+--   jobs        what the producer gave. Written once; only a deployment changes its queue or attempts, and rerun its unique key
 --   job_state   what the job waits for: its lane, and a time (run_at). Deleted when the job has ended for good
 --   job_events  its history: one row per transition, in the transaction of that transition
 --
@@ -133,6 +133,8 @@ comment on function leasehold.enqueue is 'roles: producer; front: after require_
 --              nonce           a random integer. A repeat with the same id and nonce has the outcome created again
 --              origin          see the column of leasehold.jobs
 --              by_token        true: a caller of the API adds it, so an internal queue is an error (queues/internal.sql)
+--              build           of the app that adds it: see leasehold.decline
+--              declared        what that app's code says of the queue: see leasehold.with_declared
 --   p_actor  who adds them, 1 to 200 characters
 --
 -- The result is the same as if the jobs were added one after another. So a later job may replace an earlier one of the
@@ -187,6 +189,9 @@ begin
   perform pg_current_xact_id();
   v_now := clock_timestamp();
 
+  if p_jobs @? '$[*].declared' then
+    p_jobs := leasehold.with_declared(p_jobs);
+  end if;
   v_needs := leasehold.check_new_jobs(p_jobs, v_now);
   if v_needs.key_locks is not null then
     perform leasehold.lock_keys(v_needs.key_locks);
@@ -270,7 +275,7 @@ begin
     insert into leasehold.jobs
       (id, queue, type, payload, payload_types, headers, schema_version, home_lane, max_attempts, max_unknown_attempts,
         retry_budget_seconds, escalate_after, ordering_key, dedup_key, unique_key, debounce_until, expires_in_seconds,
-        key_seq, tags, run_at, created_at, created_by, origin, cancel_on, nonce)
+        key_seq, tags, run_at, created_at, created_by, origin, cancel_on, nonce, build, has_own_attempts)
     select
       n.id, n.queue, n.type, coalesce(n.payload, 'null'), n.payload_types,
       coalesce(n.headers, '{}'), coalesce(n.schema_version, 1),
@@ -278,7 +283,7 @@ begin
       n.escalate_after, n.ordering_key, n.dedup_key, n.unique_key, p_debounce_until, n.expires_in_seconds,
       case when n.ordering_key is not null then p_key_seq + n.ordinality - 1 end,
       case when n.tags is not null then array(select distinct jsonb_array_elements_text(n.tags) order by 1) end,
-      n.final_run_at, p_now, p_actor, n.origin, n.cancel_on, n.nonce
+      n.final_run_at, p_now, p_actor, n.origin, n.cancel_on, n.nonce, n.build, n.max_attempts > 0
     from input n
     order by n.id, n.ordinality
     on conflict do nothing

@@ -80,6 +80,26 @@ begin
 end
 $$;
 
+-- leasehold.with_declared: a job copies some settings of its queue, but may come before any worker has stored those of a new
+-- deployment. So it brings them along, and they count as its own. Those that are stored are left out, because a person may have
+-- changed them since. Internal.
+create or replace function leasehold.with_declared(p_jobs jsonb) returns jsonb
+language plpgsql
+stable
+as $$
+begin
+  return (
+    select jsonb_agg(i.job || (
+      select coalesce(jsonb_object_agg(d.key, d.value), '{}')
+      from jsonb_each(i.job -> 'declared') d
+      where i.job ->> d.key is null and d.value is distinct from q.declared -> d.key
+    ) order by i.ord)
+    from jsonb_array_elements(p_jobs) with ordinality i (job, ord)
+    left join leasehold.queues q on q.name = i.job ->> 'queue'
+  );
+end
+$$;
+
 -- leasehold.new_job_options: the names of the fields of the type leasehold.new_job. Internal.
 -- It is declared immutable, so Postgres reads the catalogue once per plan. Only a migration changes the type, and that discards
 -- all plans.

@@ -5,9 +5,13 @@
 -- After ten minutes, leasehold.quarantined_jobs lists the job too, so that people learn of it. After seven days, the
 -- attempt fails as permanent: the job is not wanted any more.
 --
+-- With the code invalid_payload, the job waits for at most an hour, and only while another build of the app runs. After that it is
+-- dead. If it has steps, its work is half done, so it needs a person instead.
+--
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
 --   p_claim_id, p_seen  for a failover: see leases/fence.sql
---   p_error  what is not known: {"code": …, "message": …}, up to 8 KiB
+--   p_error  what is not known: {"code": …, "message": …}, up to 8 KiB, and "problems"
+--   p_build  of the worker
 --
 -- The time begins when a worker first declines the job. It begins again after another worker has tried the job.
 -- Returns one row, as leasehold.fail does. A repeat returns the same row.
@@ -18,7 +22,8 @@ create or replace function leasehold.decline(
   p_fencing_token bigint,
   p_error jsonb,
   p_claim_id uuid default null,
-  p_seen jsonb default null
+  p_seen jsonb default null,
+  p_build int default null
 )
 returns table (outcome text, run_at timestamptz, more_due boolean)
 language plpgsql
@@ -27,6 +32,7 @@ set search_path = pg_catalog, pg_temp
 as $$
 #variable_conflict use_column
 declare
+  v_is_invalid constant boolean := p_error ->> 'code' = 'invalid_payload';
   v_first_at timestamptz;
   v_waited interval;
   v_declined int;
@@ -35,7 +41,7 @@ declare
   v_awaits_deploy boolean;
 begin
   p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);
-  if p_error ->> 'code' is null or p_error ->> 'message' is null or leasehold.json_problem(p_error, 8192) is not null then
+  if p_error ->> 'code' is null or p_error ->> 'message' is null or leasehold.json_problem(p_error - 'problems', 8192) is not null then
     raise exception using errcode = 'LH001', message = 'error: give an object with code and message, up to 8 KiB';
   end if;
 
@@ -61,13 +67,23 @@ begin
   select a.outcome into v_ended_as
   from leasehold.attempts a
   where a.job_id = p_job_id and a.fencing_token = p_fencing_token;
-  if coalesce(v_ended_as = 'failed', v_waited >= interval '7 days') then
-    return query
-    select f.outcome, f.run_at, f.more_due
-    from leasehold.fail(p_job_id, p_owner, p_fencing_token,
-      p_error || jsonb_build_object('message', format('%s For %s days, no worker could run the job.',
-        p_error ->> 'message', floor(extract(epoch from v_waited) / 86400))),
-      'permanent') f;
+  if coalesce(v_ended_as in ('failed', 'escalated'), case
+    when v_is_invalid then v_waited >= interval '1 hour' or not leasehold.has_other_build(p_job_id, p_build)
+    else v_waited >= interval '7 days'
+  end) then
+    if v_is_invalid and leasehold.has_steps(p_job_id) then
+      return query
+      select e.outcome, null::timestamptz, e.more_due
+      from leasehold.escalate(p_job_id, p_owner, p_fencing_token, format(
+        'The job has recorded steps, but its payload no longer fits the schema (%s). Deploy a schema that accepts it, and send the job back.',
+        (select left(string_agg(p.path || ': ' || p.message, '; '), 2000) from jsonb_to_recordset(p_error -> 'problems') p (path text, message text))
+      )) e;
+      return;
+    elsif not v_is_invalid then
+      p_error := p_error || jsonb_build_object('message', format('%s For %s days, no worker could run the job.',
+        p_error ->> 'message', floor(extract(epoch from v_waited) / 86400)));
+    end if;
+    return query select f.outcome, f.run_at, f.more_due from leasehold.fail(p_job_id, p_owner, p_fencing_token, p_error, 'permanent') f;
     return;
   end if;
 
@@ -77,7 +93,7 @@ begin
   select g.outcome, g.run_at into outcome, run_at
   from leasehold.release_lease(p_job_id, p_owner, p_fencing_token, 'released',
     (1000 * case when v_awaits_deploy then 3600 else least(3600, 5 + extract(epoch from v_waited) / 10) end)::bigint,
-    p_error ->> 'message', p_error) g;
+    p_error ->> 'message', p_error - 'problems') g;
   if outcome = 'pending' and (v_awaits_deploy or v_waited >= interval '10 minutes') then
     insert into leasehold.quarantine as a (kind, id, queue, since, retry_at, failures, sqlstate, message)
     values ('job', p_job_id::text, v_queue, coalesce(v_first_at, clock_timestamp()), run_at, v_declined, p_error ->> 'code',
@@ -94,6 +110,19 @@ begin
 end
 $$;
 comment on function leasehold.decline is 'roles: worker; front: job';
+
+-- leasehold.has_other_build: whether other code might understand the job's payload. A producer declares nothing, and its workers
+-- may start later. So its build counts as running for ten minutes after it has added the job. Internal.
+create or replace function leasehold.has_other_build(p_job_id uuid, p_build int) returns boolean
+language sql
+as $$
+  select (j.build <> p_build and j.created_at > clock_timestamp() - interval '10 minutes') is true or exists (
+    select from leasehold.code_versions v, jsonb_each(v.processes) p
+    where v.types ? j.type and split_part(p.key, ' ', 1) <> p_build::text and to_timestamp(p.value::numeric) > clock_timestamp()
+  )
+  from leasehold.jobs j
+  where j.id = p_job_id
+$$;
 
 -- leasehold.declared_type: the type under which an app declares the handler of this job. Internal.
 create or replace function leasehold.declared_type(p_job_id uuid) returns text

@@ -141,14 +141,21 @@ language plpgsql
 set search_path = pg_catalog, pg_temp
 as $$
 declare
+  v_queues text[];
   v_open int;
   v_gone int := 0;
   q leasehold.queues;
   r leasehold.job_state;
 begin
   select * into q from leasehold.queues where name = p_queue;
+  v_queues := p_queue || case q.key_mode when 'ordered' then q.shares_keys_with end;
+  for i in 2 .. cardinality(v_queues) loop
+    if not leasehold.lock_ordering_key(v_queues[i], p_key, false) then
+      return null;
+    end if;
+  end loop;
   if q.key_after_death is distinct from 'continue'
-    and exists (select 1 from leasehold.job_state s where s.queue = p_queue and s.ordering_key = p_key
+    and exists (select 1 from leasehold.job_state s where s.queue = any (v_queues) and s.ordering_key = p_key
       and s.lane between leasehold.lane('with_person') and leasehold.lane('dead'))
   then
     return 0;
@@ -156,15 +163,20 @@ begin
   select count(*)
   into v_open
   from leasehold.job_state s
-  where s.queue = p_queue and s.ordering_key = p_key and s.lane <= leasehold.lane('low');
+  where s.queue = any (v_queues) and s.ordering_key = p_key and s.lane <= leasehold.lane('low');
   if q.key_mode = 'fair' then
     return leasehold.share_places(q, p_key, q.key_concurrency - v_open);
   end if;
   while v_open + v_gone < coalesce(q.key_concurrency, 1) loop
     select s.*
     into r
-    from leasehold.job_state s
-    where s.queue = p_queue and s.ordering_key = p_key and s.lane = leasehold.lane('parked')
+    from unnest(v_queues) n (name)
+    cross join lateral (
+      select * from leasehold.job_state x
+      where x.queue = n.name and x.ordering_key = p_key and x.lane = leasehold.lane('parked')
+      order by x.key_seq
+      limit 1
+    ) s
     order by s.key_seq
     limit 1;
     exit when r.job_id is null or r.after_job_id is not null;

@@ -34,7 +34,7 @@ declare
   ];
   v_options constant text[] := array(
     select o from unnest(leasehold.new_job_options()) o
-    where o not in ('id', 'delay_ms', 'run_at', 'defaults', 'origin', 'cancel_on', 'nonce', 'by_token')
+    where o not in ('id', 'delay_ms', 'run_at', 'defaults', 'origin', 'cancel_on', 'nonce', 'by_token', 'build', 'declared')
   );
   v_problem text := leasehold.unknown_name(p_schedule, v_fields || v_options);
   v_old leasehold.schedules;

@@ -12,7 +12,7 @@
 --   p_autocommit  true only if this call is a transaction of its own. It then locks the job, and makes it due itself. The outcome
 --                is exact then; otherwise the job may move on before the commit
 --
--- Returns the job, its queue and the outcome:
+-- Returns the job, its queue, whether it needs a wake-up (is_due), and the outcome:
 --   woken      the job waited for this signal, and continues
 --   buffered   a later wait of the job will find it. A wait whose time is over does not
 --   ended      the job has succeeded or was cancelled. With p_step also: the wait is over, or has its signal already
@@ -30,7 +30,8 @@ create or replace function leasehold.signal(
   p_autocommit boolean default false,
   out outcome text,
   out job_id uuid,
-  out queue text
+  out queue text,
+  out is_due boolean
 )
 language plpgsql
 security definer
@@ -99,12 +100,28 @@ begin
       if p_autocommit is not true then
         -- Also for a job that does not wait yet, because it may begin to before the commit.
         insert into leasehold.parents_to_wake (parent_id) values (p_job_id);
-      elsif v_woke then
+      elsif v_woke or leasehold.has_stray_signal(r) then
         perform leasehold.make_due(r);
       end if;
     end if;
   end if;
   outcome := case v_woke when true then 'woken' when false then 'buffered' else 'ended' end;
+  is_due := v_woke is true or leasehold.has_stray_signal(r);
 end
 $$;
 comment on function leasehold.signal is 'roles: signaler; front: job';
+
+-- leasehold.has_stray_signal: whether a job waits for signals, and has one that it has not taken. A deployment may have added that
+-- name to the wait, and only the handler can tell. So such a job is replayed after each signal and each deployment. Internal.
+create or replace function leasehold.has_stray_signal(r leasehold.job_state) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return leasehold.is_suspended(r) and exists (
+    select from leasehold.steps t, leasehold.signals g
+    where t.job_id = r.job_id and t.state = 'open' and t.kind = 'signal' and not t.options ? 'topic'
+      and g.job_id = r.job_id and not g.taken and not g.is_event and t.name = coalesce(g.step, t.name)
+  );
+end
+$$;

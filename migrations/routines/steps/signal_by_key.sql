@@ -13,7 +13,7 @@ create or replace function leasehold.signal_by_key(
   p_payload_types jsonb default null,
   p_autocommit boolean default false
 )
-returns table (outcome text, job_id uuid, queue text)
+returns table (outcome text, job_id uuid, queue text, is_due boolean)
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
@@ -26,7 +26,7 @@ begin
     perform leasehold.lock_keys(array[leasehold.key_lock_id('dedup', p_queue, p_dedup_key)]);
   end if;
   return query
-  select a.outcome, a.job_id, a.queue
+  select a.outcome, a.job_id, a.queue, a.is_due
   from leasehold.signal(
     coalesce(
       (

@@ -29,7 +29,7 @@ begin
     begin
       perform leasehold.link_children(r.job_id);
       perform leasehold.collect_events(r.job_id);
-      if leasehold.is_suspended(r) and exists (
+      if leasehold.has_stray_signal(r) or leasehold.is_suspended(r) and exists (
         select from leasehold.steps t
         where t.job_id = r.job_id and t.state = 'open' and t.kind not in ('loop', 'sleep') and leasehold.wait_over_at(t) is not null
       ) then
