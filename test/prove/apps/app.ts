@@ -30,10 +30,11 @@ import {
   getExpected,
   getJob,
   LONG,
+  OLD_PREFIX,
   PLANNED,
   QUEUE_BY_TYPE,
 } from './plan.ts';
-import type { Action, Plan, Result, Type, Write } from './plan.ts';
+import type { Action, Change, Plan, Result, Type, Write } from './plan.ts';
 
 /** What the instances of an app in one process share. */
 export interface Scope {
@@ -45,6 +46,10 @@ export interface Scope {
   readonly note: (fact: Fact) => void;
   /** How often each place that fails on purpose was reached. */
   readonly visits: Map<string, number>;
+  /** This is the version before the `changes` of the plan. */
+  readonly isOld?: true;
+  /** Where it shares its visits with the functions of the new version. */
+  readonly folder?: string | undefined;
   /** Only for an app that runs as functions. */
   readonly host?: Pick<Deployment, 'url' | 'folder' | 'waitUntil'> | undefined;
 }
@@ -69,12 +74,17 @@ export interface App {
 
 interface Payload {
   readonly name: string;
+  /** Only the new version of a changed schema has it. */
+  readonly currency?: string;
 }
 type Context = JobContext | BatchJob<Payload>['context'];
 
-/** @param prefix stands before the name of each queue */
-export function createApp(scope: Scope, prefix = ''): App {
-  const { plan, note } = scope;
+export function createApp(scope: Scope): App {
+  const { plan, note, isOld } = scope;
+  const has = (change: Change): boolean => plan.changes.includes(change);
+  const prefix = isOld && has('queue') ? OLD_PREFIX : '';
+  const toPayload = (name: string): Payload =>
+    !isOld && (has('schema') || has('version')) ? { name, currency: 'jpy' } : { name };
   const define = (type: Type) => {
     const queue = QUEUE_BY_TYPE[type];
     const options = {
@@ -82,7 +92,9 @@ export function createApp(scope: Scope, prefix = ''): App {
       queue: prefix + queue,
       ...plan.limits[type],
       on: [defineEventFor(type)],
-      schema: unchecked<Payload>(),
+      schema: isOld && has('schema') ? NARROW : unchecked<Payload>(),
+      ...(!isOld && has('version') && { schemaVersions: [1, 2] }),
+      ...(isOld && has('cron') && { cron: { pattern: '0 0 29 2 *', payload: { name: 'j0' } } }),
       cancelOn: [{ event: withdrawn, key: ({ name }: Payload) => getJob(plan, name).cancelKey }],
       ...(queue === plan.fairQueue && {
         fairShare: ({ name }: Payload) => getJob(plan, name).tenant ?? '',
@@ -113,6 +125,7 @@ export function createApp(scope: Scope, prefix = ''): App {
   const log = (event: string, fields: unknown): void =>
     note({ kind: 'logged', line: `${event} ${JSON.stringify(fields)}` });
   const jobs = createJobs(scope, {
+    ...(plan.name !== undefined && { name: plan.name }),
     jobs: Object.values(definitions),
     queues: Object.fromEntries(
       Object.entries(plan.queues).map(([queue, settings]) => [prefix + queue, settings]),
@@ -132,18 +145,20 @@ export function createApp(scope: Scope, prefix = ''): App {
       }),
     enqueue: (name, through = jobs.enqueue) => {
       const { type, options } = getJob(plan, name);
-      return through(definitions[type], { name }, options);
+      return through(definitions[type], toPayload(name), options);
     },
     request: (name) => {
       const { type, options } = getJob(plan, name);
-      return definitions[type].job({ name }, options);
+      return definitions[type].job(toPayload(name), options);
     },
     call: (ctx, name) => {
       const { type, options } = getJob(plan, name);
-      return ctx.call('child', definitions[type], { name }, options);
+      return ctx.call('child', definitions[type], toPayload(name), options);
     },
     publishAll: async (names) => {
-      const events = names.map((name) => defineEventFor(getJob(plan, name).type).event({ name }));
+      const events = names.map((name) =>
+        defineEventFor(getJob(plan, name).type).event(toPayload(name)),
+      );
       return (await jobs.publishAll(events)).flatMap((event) => event.jobs);
     },
     write: async (by, tx, enqueue, writes, job) => {
@@ -165,6 +180,17 @@ export function createApp(scope: Scope, prefix = ''): App {
   };
   return app;
 }
+
+const NARROW: ReturnType<typeof unchecked<Payload>> = {
+  '~standard': {
+    version: 1,
+    vendor: 'test',
+    validate: (value) =>
+      'currency' in (value as Payload)
+        ? { issues: [{ message: 'has a currency' }] }
+        : { value: value as Payload },
+  },
+};
 
 function createJobs({ plan, host }: Scope, options: NodeOptions): NodeJobs {
   if (host === undefined || plan.maxDuration === undefined) return leasehold(options);
@@ -230,9 +256,9 @@ const MIDDLEWARE: Record<Plan['middleware'][number], (scope: Scope) => Middlewar
   }),
 };
 
-function visit({ visits, host }: Scope, place: string): number {
-  if (host !== undefined) {
-    const file = join(host.folder, place);
+function visit({ visits, host, folder = host?.folder }: Scope, place: string): number {
+  if (folder !== undefined) {
+    const file = join(folder, place);
     appendFileSync(file, '.');
     return statSync(file).size;
   }
@@ -344,7 +370,10 @@ async function runScript(
             name: 'signal',
             ...(action.timeout && { timeout: action.timeout }),
           });
-        return await ctx.waitFor('signal', action.timeout && { timeout: action.timeout });
+        return await ctx.waitFor('signal', {
+          signals: [scope.isOld && plan.changes.includes('wait') ? 'earlier' : 'signal'],
+          ...(action.timeout && { timeout: action.timeout }),
+        });
       case 'askPerson':
         return note({ kind: 'heard', id, reply: await ctx.askPerson('question', 'Who are you?') });
       case 'spawn': {
@@ -403,6 +432,7 @@ async function runScript(
   };
 
   note({ kind: 'began', id, part: 'handler' });
+  if (scope.isOld && payload.currency !== undefined) note({ kind: 'misread', id });
   const started: Promise<unknown>[] = [];
   for (const [index, action] of job.script.entries()) {
     if (action.isParallel !== true) await Promise.all(started);

@@ -1,7 +1,7 @@
 /** What is known of a run: the notes that the app has taken, and what the database says. The rules read only this. */
 import type pg from 'pg';
 
-import { getJob } from './plan.ts';
+import { getJob, OLD_PREFIX } from './plan.ts';
 import type { Plan, PlannedJob } from './plan.ts';
 
 export interface Evidence {
@@ -13,6 +13,7 @@ export interface Evidence {
   readonly outputs: readonly { id: string; text: string; lines: string[] }[];
   /** How many starts the rate limit of each queue has counted. */
   readonly countedStarts: Readonly<Record<string, number>>;
+  readonly schedules: readonly string[];
 }
 
 /** `by` names one call that adds jobs, or one transaction. `part` is the name of a step, or `handler`. */
@@ -38,6 +39,8 @@ export type Fact =
   | { kind: 'cancelled'; id: string; since: number; isByTag: boolean }
   /** `copied`: a loop has done all its rounds. `looking`: code outside of steps begins beside a wait. */
   | { kind: 'copied' | 'looking'; id: string }
+  /** Old code has run a job with a field that it doesn't know. */
+  | { kind: 'misread'; id: string }
   | { kind: 'killed' }
   | { kind: 'lost'; routine: string }
   /** No invocation was open, although these jobs could go on. */
@@ -55,7 +58,10 @@ export interface Answer {
 
 export interface StoredJob {
   readonly id: string;
+  /** The name that the new version gives it. */
   readonly queue: string;
+  readonly isInOldQueue: boolean;
+  readonly maxAttempts: number;
   readonly type: string;
   readonly name: string;
   readonly parentId: string | null;
@@ -77,7 +83,13 @@ export interface JobEvent {
   readonly since: number | null;
   readonly endsAttempt: boolean;
   readonly nextState: string | null;
-  readonly details: { name?: string; reason?: string; by?: string; state?: string } | null;
+  readonly details: {
+    name?: string;
+    reason?: string;
+    by?: string;
+    state?: string;
+    queue?: string;
+  } | null;
   readonly error: { code: string; message: string } | null;
   readonly succeeded: boolean | null;
 }
@@ -88,7 +100,7 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
     name: 'jobs',
     text: `
       select j.id, j.queue, j.type, j.payload ->> 'name' as name, j.origin ->> 'parent_id' as "parentId",
-        j.ordering_key as "orderingKey", j.dedup_key as "dedupKey",
+        j.ordering_key as "orderingKey", j.dedup_key as "dedupKey", j.max_attempts as "maxAttempts",
         array(select t.name from leasehold.steps t where t.job_id = j.id and t.state = 'open') as waits,
         (select coalesce(json_agg(json_build_object(
            'id', e.id, 'type', e.type, 'at', date_part('epoch', e.at) * 1000, 'since', date_part('epoch', e.since) * 1000,
@@ -99,6 +111,8 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
   });
   return rows.map((row) => ({
     ...row,
+    queue: row.queue.replace(OLD_PREFIX, ''),
+    isInOldQueue: row.queue.startsWith(OLD_PREFIX),
     planned: row.type.includes('.on') ? undefined : getJob(plan, row.name),
   }));
 }
@@ -108,10 +122,12 @@ export async function readEvidence(
   plan: Plan,
   notes: readonly Note[],
 ): Promise<Evidence> {
-  const { rows } = await pool.query<Pick<Evidence, 'effects' | 'outputs' | 'countedStarts'>>({
+  const { rows } = await pool.query<
+    Pick<Evidence, 'effects' | 'outputs' | 'countedStarts' | 'schedules'>
+  >({
     name: 'evidence',
     text: `
-      select array(select name from effects) as effects,
+      select array(select name from effects) as effects, array(select name from leasehold.schedules) as schedules,
         array(select json_build_object('id', o.job_id,
             'text', (select coalesce(string_agg(c ->> 'value', ''), '')
                      from jsonb_array_elements(leasehold.watch_job(o.job_id) -> 'chunks') c),
@@ -120,8 +136,16 @@ export async function readEvidence(
         (select coalesce(json_object_agg(queue, count), '{}')
          from (select queue, count(*) from leasehold.rate_starts where key = '' group by queue) s) as "countedStarts"`,
   });
-  const { effects = [], outputs = [], countedStarts = {} } = rows[0] ?? {};
-  return { plan, notes, jobs: await readJobs(pool, plan), effects, outputs, countedStarts };
+  const { effects = [], outputs = [], countedStarts = {}, schedules = [] } = rows[0] ?? {};
+  return {
+    plan,
+    notes,
+    jobs: await readJobs(pool, plan),
+    effects,
+    outputs,
+    countedStarts,
+    schedules,
+  };
 }
 
 export function getNotes<Kind extends Fact['kind']>(

@@ -306,6 +306,7 @@ const FEATURES = {
     app: ({ queues }, random) =>
       (queues[pickQueue(random)].keyRateLimit = { jobs: random.between(1, 2), per: '100 ms' }),
   },
+  queueAttempts: { app: ({ queues }, random) => (queues[pickQueue(random)].maxAttempts = 20) },
   keyConcurrency: { share: 0.1, app: ({ queues }) => (queues.side.keyConcurrency = 2) },
 
   // Middleware
@@ -344,7 +345,21 @@ const FEATURES = {
   twoWorkers: { functionShare: 0, app: (plan) => (plan.workers = 2) },
   fewSlots: { app: (plan, random) => (plan.slots = random.between(1, 3)) },
   sharedPool: { share: 0.15, app: (plan) => (plan.sharesPool = true) },
-  changedQueues: { share: 0.15, app: (plan) => (plan.hasChangedQueues = true) },
+
+  // Deployments
+  coldStart: { share: 0.5, app: (plan) => (plan.isCold = true) },
+  appName: { share: 0.5, app: (plan) => (plan.name = 'shop') },
+  changedQueues: { share: 0.15, app: ({ changes }) => changes.push('queue') },
+  changedSchema: {
+    share: 0.1,
+    app: ({ changes }, random) => changes.push(random.pick(['schema', 'version'] as const)),
+  },
+  changedWait: { share: 0.15, app: ({ changes }) => changes.push('wait') },
+  changedCron: { share: 0.1, app: ({ changes }) => changes.push('cron') },
+  rollingDeploy: {
+    share: 0.7,
+    app: (plan, random) => plan.changes.length > 0 && disturb(plan, random, { do: 'retire' }),
+  },
 
   // Disturbances
   cancel: {
@@ -418,7 +433,7 @@ const FEATURES = {
     app: (plan) =>
       (plan.hasNoPolls =
         plan.workers === 1 &&
-        !plan.disturbances.some((one) => ['restart', 'kill'].includes(one.do))),
+        !plan.disturbances.some((one) => ['restart', 'kill', 'retire'].includes(one.do))),
   },
 
   // It comes last, because the job of an event has no options.
@@ -481,6 +496,7 @@ function createPlainApp(seed: number, features: readonly FeatureName[]): Plan {
     jobs: [],
     rounds: [],
     disturbances: [],
+    changes: [],
     hooks: [],
     middleware: [],
     limits: { mail: {}, sync: {}, report: {}, bulk: {} },

@@ -5,6 +5,7 @@ import type { NodeOptions } from 'leasehold/node';
 export interface Plan {
   readonly seed: number;
   readonly features: readonly string[];
+  name?: string;
   readonly queues: Record<Queue, QueueSettings>;
   /** The queue whose jobs name a tenant instead of an ordering key. */
   fairQueue?: Queue;
@@ -28,9 +29,15 @@ export interface Plan {
   retriesDeadJobs?: boolean;
   /** The app follows the jobs of its producers with `jobs.watch`. */
   watches?: boolean;
-  /** An earlier version of the app, whose types had other queues, adds the first round. */
-  hasChangedQueues?: boolean;
+  /** The first round is added before any worker has started. Functions always begin like that. */
+  isCold?: boolean;
+  /** If there are any, an earlier version adds the first round. Its worker runs until the disturbance `retire`, if the plan has one. */
+  readonly changes: Change[];
 }
+
+/** What the earlier version has: other queues, a narrower schema, only payload version 1, other signals, or a cron line. */
+export type Change = 'queue' | 'schema' | 'version' | 'wait' | 'cron';
+export const OLD_PREFIX = 'old-';
 
 export const QUEUE_BY_TYPE = { mail: 'main', sync: 'main', report: 'side', bulk: 'side' } as const;
 export type Type = keyof typeof QUEUE_BY_TYPE;
@@ -129,7 +136,7 @@ export type Disturbance = { readonly afterNotes: number } & (
       readonly during: QueueSettings;
       readonly after: QueueSettings;
     }
-  | { readonly do: 'retry' | 'restart' | 'kill' }
+  | { readonly do: 'retry' | 'restart' | 'kill' | 'retire' }
 );
 
 /** A wait of this length ends only when the app ends it. It does so when all else has come to rest. */

@@ -3,8 +3,15 @@ import { milliseconds } from '../../../shared/lib/time.ts';
 import type { Duration } from '../../../shared/lib/time.ts';
 import { getEnd, getEvents, getNotes, getState } from './evidence.ts';
 import type { Answer, Evidence, JobEvent, Note, StoredJob } from './evidence.ts';
-import { findAction, getExclusiveKeys, getExpected, getKeyConcurrency, PLANNED } from './plan.ts';
-import type { Action, Plan, PlannedJob, Queue } from './plan.ts';
+import {
+  findAction,
+  getExclusiveKeys,
+  getExpected,
+  getKeyConcurrency,
+  OLD_PREFIX,
+  PLANNED,
+} from './plan.ts';
+import type { Action, Change, Plan, PlannedJob, Queue } from './plan.ts';
 
 export const RULES: readonly {
   readonly text: string;
@@ -176,6 +183,10 @@ function getAncestry(jobs: readonly StoredJob[], job: StoredJob): StoredJob[] {
   return parent === undefined ? [job] : [job, ...getAncestry(jobs, parent)];
 }
 
+const DECLINED: Partial<Record<Change, string>> = {
+  schema: 'invalid_payload',
+  version: 'unsupported_schema_version',
+};
 const CONNECTION_LOST = 'Connection terminated unexpectedly';
 const EXPECTED_CODES = ['lease_expired', 'child_failed', 'cancelled'];
 /** A job in a batch passes on what its `finish` throws after a cancel. */
@@ -200,7 +211,9 @@ function isPlanned(plan: Plan, job: PlannedJob | undefined, code: string): boole
 function* checkOutput({ plan, jobs, notes, outputs, effects }: Evidence): Iterable<string> {
   for (const job of jobs) {
     const { name, planned, events } = job;
-    for (const { error, at } of events) {
+    for (const { type, error, at } of events) {
+      if (type === 'released' && plan.changes.some((one) => DECLINED[one] === error?.code))
+        continue;
       if (error === null || EXPECTED_MESSAGES.includes(error.message) || isDeadlock(error.message))
         continue;
       // The app's own transaction fails with its connection.
@@ -362,28 +375,57 @@ function* checkOrderAndLimits(evidence: Evidence): Iterable<string> {
   const { plan, jobs, countedStarts } = evidence;
   for (const queue of Object.keys(plan.queues) as Queue[]) {
     const isFair = queue === plan.fairQueue;
-    const { concurrency, rateLimit, keyRateLimit } = plan.queues[queue];
+    const { concurrency, rateLimit, keyRateLimit, maxAttempts } = plan.queues[queue];
     const places = getKeyConcurrency(plan, queue);
-    const inQueue = jobs.filter((job) => job.queue === queue);
-    yield* checkConcurrency(`queue ${queue}`, inQueue, concurrency);
-    yield* checkRate(`queue ${queue}`, inQueue, rateLimit);
-    const starts = inQueue.flatMap(getStarts).length;
+    const inBoth = jobs.filter((job) => job.queue === queue);
+    // While a type changes its queue, each queue has its own limits and keys. They share only the order (docs/run/versioning.md).
+    for (const inQueue of [true, false].map((isOld) => inBoth.map((job) => getPart(job, isOld)))) {
+      yield* checkConcurrency(`queue ${queue}`, inQueue, concurrency);
+      yield* checkRate(`queue ${queue}`, inQueue, rateLimit);
+      for (const [key, ofKey] of Map.groupBy(inQueue, (job) => job.orderingKey)) {
+        if (key === null) continue;
+        yield* checkConcurrency(`key ${key}`, ofKey, places);
+        yield* checkRate(`key ${key}`, ofKey, keyRateLimit);
+      }
+      for (const [key, ofKey] of Map.groupBy(inQueue, (job) => job.dedupKey))
+        if (key !== null) yield* checkConcurrency(`dedup key ${key}`, ofKey, 1);
+    }
+    const starts = inBoth.flatMap(getStarts).length;
     if ((countedStarts[queue] ?? 0) > starts)
       yield `the rate of ${queue} has counted ${countedStarts[queue]} of ${starts} starts`;
-    for (const [key, ofKey] of Map.groupBy(inQueue, (job) => job.orderingKey)) {
-      if (key === null) continue;
+    for (const [key, ofKey] of Map.groupBy(inBoth, (job) => job.orderingKey)) {
+      if (key === null || isFair) continue;
       yield* checkConcurrency(`key ${key}`, ofKey, places);
-      yield* checkRate(`key ${key}`, ofKey, keyRateLimit);
-      if (!isFair && places === 1) yield* checkOrder(evidence, ofKey);
+      if (places === 1) yield* checkOrder(evidence, ofKey);
     }
-    for (const [key, ofKey] of Map.groupBy(inQueue, (job) => job.dedupKey))
-      if (key !== null) yield* checkConcurrency(`dedup key ${key}`, ofKey, 1);
+    for (const job of inBoth) {
+      const wanted = job.planned && (job.planned.options.maxAttempts ?? maxAttempts);
+      if (wanted !== undefined && job.maxAttempts !== wanted)
+        yield `${job.name} has ${job.maxAttempts} attempts instead of ${wanted}`;
+    }
   }
-  const unique = jobs.flatMap(({ type, planned }) =>
-    planned?.options.uniqueKey ? [`${type} ${planned.options.uniqueKey}`] : [],
-  );
+  for (const name of evidence.schedules) yield `the schedule ${name} has outlived its cron line`;
+  const unique = jobs.flatMap((job) => {
+    const key = job.planned?.options.uniqueKey;
+    return key ? [`${getMoveId(job) > 0 ? OLD_PREFIX : ''}${job.type} ${key}`] : [];
+  });
   for (const key of unique) if (count(unique, key) > 1) yield `two jobs have the unique key ${key}`;
   yield* checkDelays(evidence);
+}
+
+/** The id of the event with which a job has left its old queue. 0: it never was there. */
+function getMoveId(job: StoredJob): number {
+  if (job.isInOldQueue) return Infinity;
+  return getEvents(job, 'edited').find(({ details }) => details?.queue)?.id ?? 0;
+}
+
+/** A job with only its claims in the old queue, or only those in the new one. */
+function getPart(job: StoredJob, isOld: boolean): StoredJob {
+  const moveId = getMoveId(job);
+  return {
+    ...job,
+    events: job.events.filter(({ type, id }) => type !== 'claimed' || id < moveId === isOld),
+  };
 }
 
 function* checkConcurrency(
@@ -478,6 +520,7 @@ function* checkWholeness({ jobs, notes }: Evidence): Iterable<string> {
     const own = notes.filter((note) => 'id' in note && note.id === job.id);
     const begun = getNotes(own, 'began').map(({ part }) => part);
     const finished = getNotes(own, 'finished').map(({ part }) => part);
+    if (getNotes(own, 'misread').length > 0) yield `old code has misread the payload of ${name}`;
     const isUndone = begun.includes('undo');
     if (isUndone && begun.lastIndexOf('ship') > begun.indexOf('undo'))
       yield `${name} has run "ship" again after its undo`;

@@ -3,7 +3,7 @@
  *
  * No verdict depends on the speed of the machine. A transaction waits for another if Postgres says so while that one is idle.
  * A job is stalled if the app has nothing to do for many rounds, and a slow machine has slow rounds. Functions get the cron
- * once at the start, and then only if a job could go on while no invocation is open.
+ * when an old version has stopped, and otherwise only if a job could go on while no invocation is open.
  */
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
@@ -67,12 +67,12 @@ export async function runApp(plan: Plan, database: Database): Promise<Evidence> 
     notes,
   };
   const rounds = [...plan.rounds.entries()];
-  if (plan.hasChangedQueues === true) {
-    const app = createApp(scope, 'old-');
-    await (await app.start()).stop();
-    await produce({ ...run, app }, rounds.splice(0, 1));
-  }
+  const stopOld = plan.changes.length > 0 ? await startOldVersion(run, scope, rounds) : undefined;
+  if (plan.isCold === true && host === undefined) await produce(run, rounds.splice(0, 1));
   const workers = await (host ? startFunctions(host) : startWorkers(run, database.url, notes));
+  // Functions learn only from their cron that a process of Node has left them its jobs.
+  const retire = async (): Promise<void> => await stopOld?.().then(() => host?.cron());
+  if (!isRolling(plan)) await retire();
   const watching = new AbortController();
   try {
     const produced = produce(run, rounds);
@@ -81,7 +81,7 @@ export async function runApp(plan: Plan, database: Database): Promise<Evidence> 
       produced,
       ...plan.disturbances.map(async (disturbance) => {
         await waitForNotes(notes, disturbance.afterNotes);
-        await call(run, disturbance.do, () => disturb(run, workers, disturbance));
+        await call(run, disturbance.do, () => disturb(run, { ...workers, retire }, disturbance));
       }),
     ]);
     const jobs = await endAllJobs(run);
@@ -104,9 +104,25 @@ async function call({ note }: Run, by: string, work: () => Promise<unknown>): Pr
 
 type Workers = Record<'restart' | 'kill' | 'stop', () => Promise<void>>;
 
-/** The first tick writes the settings of the queues. */
+function isRolling({ disturbances }: Plan): boolean {
+  return disturbances.some((one) => one.do === 'retire');
+}
+
+/** Lets the earlier version add the first round. Returns the function that stops its worker. */
+async function startOldVersion(
+  run: Run,
+  scope: Scope,
+  rounds: [number, Producer[]][],
+): Promise<() => Promise<void>> {
+  const app = createApp({ ...scope, isOld: true, folder: run.host?.folder });
+  const running = await app.start();
+  const stop = () => running.stop({ timeout: '2 min' });
+  if (!isRolling(run.plan)) await stop();
+  await produce({ ...run, app }, rounds.splice(0, 1));
+  return stop;
+}
+
 async function startFunctions(host: Deployment): Promise<Workers> {
-  await host.cron();
   host.beginLosses();
   return { ...host, restart: async () => undefined };
 }
@@ -257,7 +273,11 @@ async function waitForNotes(notes: readonly Note[], count: number): Promise<void
   }
 }
 
-async function disturb(run: Run, workers: Workers, disturbance: Disturbance): Promise<unknown> {
+async function disturb(
+  run: Run,
+  workers: Workers & { retire(): Promise<void> },
+  disturbance: Disturbance,
+): Promise<unknown> {
   const { app, observer, plan, note } = run;
   const { jobs } = app;
   const find = async (name: string): Promise<string[]> => {
@@ -320,7 +340,8 @@ async function disturb(run: Run, workers: Workers, disturbance: Disturbance): Pr
       await sleep(disturbance.ms);
       return await jobs.configureQueue(disturbance.queue, disturbance.after);
     case 'restart':
-      return await workers.restart();
+    case 'retire':
+      return await workers[disturbance.do]();
     case 'kill':
       await workers.kill();
       return note({ kind: 'killed' });
