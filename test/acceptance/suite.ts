@@ -90,6 +90,23 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
   };
 
   describe(`the shop on ${host.name}`, { timeout: 60_000 }, () => {
+    test('U.1 the first eight jobs of a deployment respect its concurrency, rate and attempts', async () => {
+      const limits = { concurrency: 1, rateLimit: { jobs: 2, per: '600 ms' }, maxAttempts: 1 };
+      const shop = await deploy({ isCold: true, options: { queues: { 'partner.call': limits } } });
+      const orders = many(8, { type: 'partner.call', name: 'first', ms: 50, failures: 9 });
+      await Promise.all(orders.map((order) => shop.add(order)));
+      await expect
+        .poll(() => shop.select('select 1 from leasehold.dead_jobs'), PATIENCE)
+        .toHaveLength(8);
+      expect(shop.observer.runs('first')).toHaveLength(8);
+      expect(shop.observer.peak('first')).toBe(1);
+      // Only a claim that knows the limit counts its start.
+      const gaps = await shop.select<boolean | null>(
+        `select at - lag(at, 2) over (order by at) >= '600 ms' from leasehold.rate_starts`,
+      );
+      expect(gaps.slice(2)).toEqual(Array(6).fill(true));
+    });
+
     test('runs steps, batches, a cron, jobs that fetch, and a long chain of jobs that add jobs', async () => {
       const shop = await deploy(usual);
       // The first tick of a deployment writes its schedules.

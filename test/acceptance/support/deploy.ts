@@ -26,6 +26,8 @@ export interface Shop<D extends Deployment = Deployment> {
 export interface DeploySettings extends Partial<Settings> {
   /** The database is away while the shop starts, until `proxy.setAway(false)`. */
   readonly databaseAway?: boolean;
+  /** The cron has not fired yet. */
+  readonly isCold?: boolean;
 }
 
 /**
@@ -70,7 +72,7 @@ export function useHost<D extends Deployment>(
 
 async function startShop<D extends Deployment>(
   installation: Installation<D>,
-  { databaseAway = false, ...settings }: DeploySettings,
+  { databaseAway = false, isCold = false, ...settings }: DeploySettings,
 ): Promise<Shop<D>> {
   const db = await createTestDatabase({ clock: 'running' });
   const [observer, proxy] = await Promise.all([startObserver(), startDatabaseProxy(db.pgUrl)]);
@@ -79,7 +81,7 @@ async function startShop<D extends Deployment>(
   try {
     const urls = { databaseUrl: proxy.url, observerUrl: observer.url };
     host = await installation.start({ ...urls, ...settings });
-    if (!databaseAway) await host.fireCron();
+    if (!databaseAway && !isCold) await host.fireCron();
   } catch (error) {
     await host?.stop();
     await closeServices({ db, observer, proxy });
