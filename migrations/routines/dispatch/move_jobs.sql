@@ -86,8 +86,10 @@ begin
   update leasehold.job_state s
   set queue = p_to,
     lane = case
-      when r.ordering_key is not null and r.lane <= leasehold.lane('low') and not leasehold.has_begun(r) then leasehold.lane('parked')
-      else r.lane
+      when r.ordering_key is null or r.lane not between leasehold.lane('urgent') and leasehold.lane('low') then r.lane
+      -- It keeps its place in an ordering key. A tenant's places count per queue, so there it must get one again.
+      when leasehold.has_begun(r) and (select q.key_mode from leasehold.queues q where q.name = p_to) = 'ordered' then r.lane
+      else leasehold.lane('parked')
     end,
     -- An earlier time could lie below a claim floor of the new queue.
     run_at = case when r.stop_reason is null then greatest(r.run_at, clock_timestamp()) else r.run_at end

@@ -62,6 +62,8 @@ export interface StoredJob {
   readonly queue: string;
   readonly isInOldQueue: boolean;
   readonly maxAttempts: number;
+  /** The unfinished jobs with its dedup key. */
+  readonly rivals: readonly string[];
   readonly type: string;
   readonly name: string;
   readonly parentId: string | null;
@@ -101,6 +103,7 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
     text: `
       select j.id, j.queue, j.type, j.payload ->> 'name' as name, j.origin ->> 'parent_id' as "parentId",
         j.ordering_key as "orderingKey", j.dedup_key as "dedupKey", j.max_attempts as "maxAttempts",
+        array(select s.job_id from leasehold.job_state s where s.dedup_key = j.dedup_key order by 1) as rivals,
         array(select t.name from leasehold.steps t where t.job_id = j.id and t.state = 'open') as waits,
         (select coalesce(json_agg(json_build_object(
            'id', e.id, 'type', e.type, 'at', date_part('epoch', e.at) * 1000, 'since', date_part('epoch', e.since) * 1000,

@@ -394,6 +394,12 @@ function findHolds(run: Run, job: StoredJob): Hold[] {
     });
   }
   if (state !== 'open' || planned === undefined) return [];
+  // A job whose dedup key is taken in its new queue moves with a later tick.
+  if (job.isInOldQueue && job.dedupKey !== null)
+    return hold(
+      `move ${job.rivals.join()}`,
+      () => run.host?.cron() ?? jobs.runDue({ stopAfter: '0 s' }),
+    );
   const isDelayed = last === undefined && planned.options.delay === LONG;
   const isSnoozed = last?.type === 'snoozed' && findAction(planned, 'snooze')?.time === LONG;
   if (isDelayed || isSnoozed) return hold('reschedule', () => makeDue(run, id));
