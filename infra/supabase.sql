@@ -38,7 +38,7 @@ $$;
 create or replace function leasehold_supabase.is_awake() returns boolean
 language sql
 set search_path = pg_catalog, pg_temp
-as $$ select exists (select from leasehold.dispatchers where expires_at > clock_timestamp()) $$;
+as $$ select exists (select from leasehold.maintenance where kind = 'dispatcher' and at > clock_timestamp()) $$;
 
 -- At most one request per transaction. It is only a hint, so its failure must not fail the insert.
 create or replace function leasehold_supabase.after_insert() returns trigger

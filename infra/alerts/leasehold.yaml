@@ -63,7 +63,7 @@ groups:
           summary: '{{ $value }} queues have no metrics, apart from their problems.'
           description: >-
             GET /metrics shows at most 1,000 queues. Look for a producer that invents queue names (leasehold api list-queues).
-            Delete empty queues, and lower max_queues in leasehold.deployment_limits.
+            Delete empty queues, and lower max_queues in leasehold.installation.
       - alert: LeaseholdLockWaits
         expr: leasehold_lock_waits > 10
         for: 5m

@@ -11,7 +11,6 @@ const GUARDED_WRITES = {
   job_state: ALL_WRITES,
   job_events: 'insert',
   queue_events: 'insert',
-  lost_reports: 'insert',
   steps: 'insert or update',
   children: 'insert or update',
   parents_to_wake: 'delete',
@@ -107,7 +106,7 @@ begin
   end if;
   case tg_table_name
     when 'job_state' then v_queue := new.queue; v_job_id := new.job_id;
-    when 'job_events', 'steps', 'lost_reports', 'jobs_to_cancel' then v_job_id := new.job_id;
+    when 'job_events', 'steps', 'jobs_to_cancel' then v_job_id := new.job_id;
     when 'children', 'parents_to_wake' then v_job_id := new.parent_id;
     when 'jobs' then v_queue := new.queue; v_job_id := new.id;
     when 'queues' then v_queue := new.name;

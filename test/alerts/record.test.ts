@@ -10,7 +10,7 @@ const db = await createTestDatabase();
 afterAll(() => db.drop());
 beforeEach(() =>
   db.pool.query(
-    'delete from leasehold.alerts; delete from leasehold.upkeep_runs; delete from leasehold.job_state',
+    `delete from leasehold.alerts; delete from leasehold.maintenance where kind = 'run'; delete from leasehold.job_state`,
   ),
 );
 

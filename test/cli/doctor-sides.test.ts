@@ -126,7 +126,7 @@ describe('the service and its variables', () => {
   });
 
   test('warnings exit with 1 only with --strict', async () => {
-    await cli.app.database.pool.query('delete from leasehold.upkeep_runs');
+    await cli.app.database.pool.query(`delete from leasehold.maintenance where kind = 'run'`);
     const env = { DATABASE_URL: cli.app.database.pgUrl };
     expect(await cli.run(['doctor'], { env })).toMatchObject({ code: 0 });
     expect(await cli.run(['doctor', '--strict'], { env })).toMatchObject({ code: 1 });

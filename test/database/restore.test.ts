@@ -94,7 +94,7 @@ test('the relay finds an event that a transaction of the old server committed be
 
 test('after a second move, cursors of the second server continue too', async () => {
   await moved.query('select leasehold.roll_up_stats(100)');
-  await moved.query('vacuum (full, freeze) pg_constraint, leasehold.log_generation');
+  await moved.query('vacuum (full, freeze) pg_constraint, leasehold.installation');
   const cursor = await value<string>(
     moved,
     `(select cursor from leasehold.events_since(null, 9) where type = 'new')`,

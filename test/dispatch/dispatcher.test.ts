@@ -24,7 +24,7 @@ await shareClock(pool);
 afterAll(() => app.close());
 beforeEach(async () => {
   await app.backgroundDone();
-  await pool.query(`delete from leasehold.job_state; delete from leasehold.launches; delete from leasehold.dispatchers;
+  await pool.query(`delete from leasehold.job_state; delete from leasehold.launches; delete from leasehold.maintenance where kind = 'dispatcher';
     delete from leasehold.rate_starts; update leasehold.queues set weight = 1, concurrency = null, rate_limit_jobs = null`);
   app.launched.length = 0;
   app.wakes.length = 0;

@@ -13,7 +13,8 @@ const { app, pool, clock, add } = lab;
 
 const STAY_MS = 5000;
 const isHeld = async () =>
-  (await pool.query('select from leasehold.dispatchers where expires_at > now()')).rowCount === 1;
+  (await pool.query(`select from leasehold.maintenance where kind = 'dispatcher' and at > now()`))
+    .rowCount === 1;
 const asked = () => app.wakes.map((time) => time - clock.now());
 
 /** Runs a dispatcher. Each of its pauses lasts as long as `duringPause` runs. Returns their lengths. */

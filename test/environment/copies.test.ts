@@ -150,8 +150,8 @@ test('a preview that points at the database of production cannot take it', async
 
 test('only production names a database by itself, whoever connects first', async () => {
   const database = await createCopy();
-  await database.pool.query('update leasehold.environment set name = null');
-  const name = () => database.value('select name from leasehold.environment');
+  await database.pool.query('update leasehold.installation set environment = null');
+  const name = () => database.value('select environment as name from leasehold.installation');
   await startApp(database, 'development');
   await expect.poll(() => effects.toSorted(), PATIENTLY).toEqual(ALL_EFFECTS);
   expect(await name()).toBeNull();

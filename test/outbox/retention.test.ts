@@ -22,8 +22,10 @@ beforeAll(async () => {
 });
 beforeEach(async () => {
   await clearOutbox(db.pool);
-  await db.pool.query(`truncate leasehold.inbox_events, leasehold.outbox_retention`);
-  await db.pool.query('insert into leasehold.outbox_retention default values');
+  await db.pool.query(`truncate leasehold.inbox_events`);
+  await db.pool
+    .query(`update leasehold.maintenance set at = '-infinity', payload_days = null, event_days = null, inbox_days = null
+     where kind = 'cursor' and name = 'outbox'`);
 });
 afterAll(() => db.drop());
 
@@ -210,7 +212,9 @@ describe('leasehold.retain_outbox', () => {
   test('two passes at the same time do not wait for each other', async () => {
     const client = await db.pool.connect();
     await client.query('begin');
-    await client.query('select 1 from leasehold.outbox_retention for update');
+    await client.query(
+      `select 1 from leasehold.maintenance where kind = 'cursor' and name = 'outbox' for update`,
+    );
     expect(await callRow(db.sql, 'retain_outbox', { limit: 10, ...DAYS })).toEqual({
       removed: 0,
       more: false,

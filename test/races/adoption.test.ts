@@ -12,6 +12,8 @@ test('a check that overlaps the adoption of its database records no rejection', 
     (sql) => sql.query(`select leasehold.check_environment('preview')`, []),
     () => lab.untilBlocked(() => 1),
   );
-  const { rows } = await pool.query('select name, rejected from leasehold.environment');
+  const { rows } = await pool.query(
+    'select environment as name, rejected from leasehold.installation',
+  );
   expect(rows).toEqual([{ name: 'preview', rejected: null }]);
 });

@@ -80,7 +80,7 @@ describe('leasehold.create_queues_at_commit, leasehold.create_queues_now and lea
   test('leasehold.require_room_for_queues rejects the job, and not only the commit', async () => {
     await lab.inTransaction(async (on) => {
       await on.query(
-        'update leasehold.deployment_limits set max_queues = (select count(*) + 1 from leasehold.queues)',
+        'update leasehold.installation set max_queues = (select count(*) + 1 from leasehold.queues)',
         [],
       );
       await addJob(on, { queue: `${lab.queue}/a` });

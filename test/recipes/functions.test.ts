@@ -62,7 +62,9 @@ test.for([
         { URL: host.url, CRON_SECRET },
       );
     await expectOutput(served, 'Welcome, sql@example.com!');
-    expect(await db.pool.query('select name from leasehold.environment')).toMatchObject({
+    expect(
+      await db.pool.query('select environment as name from leasehold.installation'),
+    ).toMatchObject({
       rows: [{ name: 'production' }],
     });
     expect(host.output()).not.toMatch(/cannot_call_itself|self_call_failed|no_wait_until/);

@@ -13,7 +13,7 @@ beforeAll(async () => {
 afterAll(() => app.close());
 beforeEach(async () => {
   await app.database.pool.query(
-    'delete from leasehold.schedules; delete from leasehold.upkeep_runs',
+    `delete from leasehold.schedules; delete from leasehold.maintenance where kind = 'run'`,
   );
 });
 

@@ -10,7 +10,7 @@ beforeAll(async () => {
   database = await createTestDatabase();
 });
 afterAll(() => database.drop());
-beforeEach(() => database.pool.query('delete from leasehold.upkeep_runs'));
+beforeEach(() => database.pool.query(`delete from leasehold.maintenance where kind = 'run'`));
 
 const turn = { name: 'retention', every_seconds: 3600 } as const;
 

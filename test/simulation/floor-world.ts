@@ -25,7 +25,7 @@ export async function createFloorDatabase(faults: readonly Fault[] = []): Promis
   // The steps decide when dead rows are removed, not autovacuum.
   await db.pool.query('alter table leasehold.job_state set (autovacuum_enabled = off)');
   // Each world has a queue of its own.
-  await db.pool.query('update leasehold.deployment_limits set max_queues = 100000');
+  await db.pool.query('update leasehold.installation set max_queues = 100000');
   const client = await db.pool.connect();
   await installFaults(client, faults).finally(() => client.release());
   return db;

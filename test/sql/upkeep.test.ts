@@ -13,8 +13,8 @@ beforeEach(() =>
   db.pool.query(`
     drop function if exists cancel_large_write cascade;
     delete from leasehold.job_state; delete from leasehold.jobs; delete from leasehold.job_events;
-    delete from leasehold.queues; delete from leasehold.upkeep_timeouts; truncate leasehold.idempotency_keys;
-    truncate leasehold.retention_cursor; insert into leasehold.retention_cursor default values`),
+    delete from leasehold.queues; delete from leasehold.maintenance where kind = 'timeout'; truncate leasehold.idempotency_keys;
+    delete from leasehold.maintenance where kind = 'cursor' and name = 'jobs'; insert into leasehold.maintenance (kind, name) values ('cursor', 'jobs')`),
 );
 
 const RETAIN = 'select leasehold.retain(100, 24)';

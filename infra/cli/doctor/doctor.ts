@@ -176,14 +176,14 @@ export async function checkEnvironment(
   settings: Settings,
 ): Promise<readonly Finding[]> {
   const canRead = await query(
-    `select where has_table_privilege('leasehold.environment', 'select')`,
+    `select where has_table_privilege('leasehold.installation', 'select')`,
   );
   if (canRead.length === 0)
     return [skipped(ENVIRONMENT_CHECK, 'only the owner of the tables can read it')];
   const [row] = await query<{ name: string | null; rejected: string | null; is_used: boolean }>(
-    `select name, used_on = leasehold.database_instance() as is_used,
+    `select environment as name, used_on = leasehold.database_instance() as is_used,
        case when rejected_at > now() - interval '2 hours' then rejected end as rejected
-     from leasehold.environment`,
+     from leasehold.installation`,
   );
   if (!row?.name) {
     return [

@@ -374,7 +374,7 @@ export async function checkRestore({ query }: DoctorDatabase): Promise<readonly 
     `select where pg_snapshot_xmax(leasehold.log_snapshot()) <= greatest(
        (select e.xact_id::xid8 from leasehold.log_end() e),
        (select max(xact_id) from leasehold.outbox_events),
-       (select xact_id from leasehold.stats_cursor))`,
+       (select xact_id from leasehold.maintenance where kind = 'cursor' and name = 'stats'))`,
   );
   // No index has the highest number. The newest rows have it, or else the oldest row is above a sequence that began again.
   const behind = await query<{ name: string; stored: string }>(
@@ -395,7 +395,7 @@ export async function checkRestore({ query }: DoctorDatabase): Promise<readonly 
       fail(
         check,
         'stored transaction ids are ahead of this server, so the history and the outbox feed skip events',
-        'Stop the app, and run: update leasehold.log_generation set generation = generation + 1; Then run "npx leasehold migrate". If the app has run here already, start your readers again without a cursor.',
+        'Stop the app, and run: update leasehold.installation set generation = generation + 1; Then run "npx leasehold migrate". If the app has run here already, start your readers again without a cursor.',
       ),
     ),
     ...behind.map(({ name, stored }) =>

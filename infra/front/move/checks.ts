@@ -106,10 +106,10 @@ async function checkTarget({ source, target, queues }: Move): Promise<void> {
   rejectAny(
     await source.value(
       'array(select name from leasehold.queues where name = any ($1) and retention_days > $2)',
-      [queues, await target.value('select max_retention_days from leasehold.deployment_limits')],
+      [queues, await target.value('select max_retention_days from leasehold.installation')],
     ),
     `These queues keep their jobs longer than "${target.name}" allows`,
-    'Raise max_retention_days in its table leasehold.deployment_limits.',
+    'Raise max_retention_days in its table leasehold.installation.',
   );
 }
 

@@ -8,7 +8,7 @@ import { JOB_TABLES, NEW_VALUES, QUEUE_TABLES, SEQUENCES } from './tables.ts';
 export async function copyHistory(move: Move): Promise<void> {
   const { source, target, queues } = move;
   // The source has counted the copied events, so the charts of the target must start after transaction 0.
-  await target.rows(`update leasehold.stats_cursor set xact_id = '1' where xact_id = '0'`);
+  await target.rows(`update leasehold.maintenance set xact_id = '1' where xact_id = '0'`);
   let count = 0;
   for await (const ids of jobPages(source, queues)) {
     await source.transaction(async () => {
@@ -247,7 +247,9 @@ export async function deleteQueues(
     await onPage(count);
   }
   // A roll-up may have counted the last events of these jobs meanwhile. Wait for it, and delete its rows.
-  await database.rows('select from leasehold.stats_cursor for update');
+  await database.rows(
+    `select from leasehold.maintenance where kind = 'cursor' and name = 'stats' for update`,
+  );
   await database.rows(`delete from leasehold.stats where ${tables.stats}`, [queues]);
   await database.rows(`delete from leasehold.worker_stats where ${tables.worker_stats}`, [queues]);
 }

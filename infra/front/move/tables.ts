@@ -12,7 +12,6 @@ export const JOB_TABLES = {
   children: 'parent_id = any ($1)',
   parents_to_wake: 'parent_id = any ($1)',
   jobs_to_cancel: 'job_id = any ($1)',
-  lost_reports: 'job_id = any ($1)',
 };
 
 /** The tables that move with the queue itself, each with the condition for the rows of the queues `$1`. */
@@ -36,12 +35,8 @@ export const STAYING_TABLES = [
   // These describe one database.
   'migrations',
   'schema_version',
-  'environment',
-  'deployment_limits',
-  'log_generation',
-  'stats_cursor',
-  'retention_cursor',
-  'upkeep_timeouts',
+  'installation',
+  'maintenance',
   'claim_floors',
   'launches',
   'key_locks',
@@ -49,8 +44,6 @@ export const STAYING_TABLES = [
   // These belong to no queue.
   'idempotency_keys',
   'keyed_events',
-  'upkeep_runs',
-  'dispatchers',
   'code_versions',
   'aggregates',
   'outbox_events',
@@ -58,7 +51,6 @@ export const STAYING_TABLES = [
   'outbox_shards',
   'outbox_holds',
   'outbox_published',
-  'outbox_retention',
   'outbox_log',
   'inbox_events',
   'inbox_versions',

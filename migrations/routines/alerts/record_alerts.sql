@@ -28,8 +28,8 @@ begin
   end if;
   check_at := least((p_report ->> 'check_at')::timestamptz, case when v_is_partial then v_at + v_gap end);
   -- This row is also the lock.
-  insert into leasehold.upkeep_runs as t (name, taken_at) values ('alerts', v_at)
-  on conflict (name) do update set taken_at = v_at where t.taken_at <= v_at;
+  insert into leasehold.maintenance as t (kind, name, at) values ('run', 'alerts', v_at)
+  on conflict (kind, name) do update set at = v_at where t.at <= v_at;
 
   if found then
     delete from leasehold.alerts a where a.status = 'resolved' and coalesce(a.sent_at < v_at - interval '1 hour', a.gone_at is not null);

@@ -30,17 +30,17 @@ declare
   v_problem constant text := leasehold.name_problem('environment', p_environment);
   v_ids uuid[];
   v_id uuid;
-  e leasehold.environment;
+  e leasehold.installation;
   r leasehold.job_state;
 begin
   if v_problem is not null then
     raise exception using errcode = 'LH001', message = v_problem;
   end if;
-  select * into e from leasehold.environment for update;
-  select e.name, 0, 0, 0 into previous, jobs, events, schedules;
+  select * into e from leasehold.installation for update;
+  select e.environment, 0, 0, 0 into previous, jobs, events, schedules;
   outcome := case
-    when e.name = p_environment then 'unchanged'
-    when e.used_on = leasehold.database_instance() and (e.name is not null or p_discard) and not p_force then 'in_use'
+    when e.environment = p_environment then 'unchanged'
+    when e.used_on = leasehold.database_instance() and (e.environment is not null or p_discard) and not p_force then 'in_use'
   end;
   if outcome is not null then
     return;
@@ -77,7 +77,7 @@ begin
   end if;
   -- The processes of the original don't run here.
   update leasehold.code_versions v set processes = '{}' where v.processes <> '{}';
-  update leasehold.environment x set name = p_environment, used_on = null, rejected = null, rejected_at = null where x.only_row;
+  update leasehold.installation x set environment = p_environment, used_on = null, rejected = null, rejected_at = null where x.only_row;
   outcome := 'adopted';
 end
 $$;

@@ -20,30 +20,32 @@ as $$
 declare
   v_here constant text := leasehold.database_instance();
   v_problem text;
-  e leasehold.environment;
+  e leasehold.installation;
 begin
-  select * into e from leasehold.environment;
-  if e.name is null and p_environment = 'production' or coalesce(e.name = p_environment, true) and e.used_on is distinct from v_here then
-    update leasehold.environment x
-    set name = coalesce(x.name, case when p_environment = 'production' then p_environment end),
-      used_on = case when coalesce(x.name = p_environment, true) then v_here else x.used_on end
+  select * into e from leasehold.installation;
+  if e.environment is null and p_environment = 'production'
+    or coalesce(e.environment = p_environment, true) and e.used_on is distinct from v_here
+  then
+    update leasehold.installation x
+    set environment = coalesce(x.environment, case when p_environment = 'production' then p_environment end),
+      used_on = case when coalesce(x.environment = p_environment, true) then v_here else x.used_on end
     where x.only_row
     returning * into e;
   end if;
-  if coalesce(e.name = p_environment, true) then
+  if coalesce(e.environment = p_environment, true) then
     return null;
   end if;
   v_problem := format(
     'This app is "%1$s", but its database belongs to "%2$s", so the app runs no jobs and publishes no events. '
     'If the app is wrong, correct DATABASE_URL, or LEASEHOLD_ENVIRONMENT (on Node also NODE_ENV). '
-    'Only if the database is a copy, run: npx leasehold adopt %1$s --discard (or --keep).', p_environment, e.name
+    'Only if the database is a copy, run: npx leasehold adopt %1$s --discard (or --keep).', p_environment, e.environment
   );
   if p_raise then
     raise exception using errcode = 'LH0E1', message = v_problem;
   end if;
   -- The database may have been adopted since it was read.
-  update leasehold.environment x set rejected = p_environment, rejected_at = clock_timestamp()
-  where x.only_row and x.name <> p_environment;
+  update leasehold.installation x set rejected = p_environment, rejected_at = clock_timestamp()
+  where x.only_row and x.environment <> p_environment;
   return v_problem;
 end
 $$;

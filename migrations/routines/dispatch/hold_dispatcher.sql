@@ -14,10 +14,10 @@ security definer
 set search_path = pg_catalog, pg_temp
 as $$
   with held as (
-    insert into leasehold.dispatchers as d (served_hash, holder, expires_at)
-    values (jsonb_hash_extended(p_served, 0), p_holder, clock_timestamp() + make_interval(secs => p_seconds))
-    on conflict (served_hash) do update set holder = excluded.holder, expires_at = excluded.expires_at
-    where d.holder = excluded.holder or d.expires_at <= clock_timestamp()
+    insert into leasehold.maintenance as d (kind, name, holder, at)
+    values ('dispatcher', jsonb_hash_extended(p_served, 0)::text, p_holder, clock_timestamp() + make_interval(secs => p_seconds))
+    on conflict (kind, name) do update set holder = excluded.holder, at = excluded.at
+    where d.holder = excluded.holder or d.at <= clock_timestamp()
     returning 1
   )
   select exists (select from held)

@@ -51,7 +51,7 @@ begin
         and (v_queues is null or v_queues ? x.queue)
         and (v_actor is null or x.actor = v_actor) as matches
     from leasehold.queue_events x
-    where (x.at, x.id) < (v_at, v_id) and x.at >= v_since
+    where (x.at, x.id) < (v_at, v_id) and x.at >= v_since and x.type <> 'lost_report'
     order by x.at desc, x.id desc
     limit v_scan
   ) e

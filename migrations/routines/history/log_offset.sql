@@ -17,7 +17,7 @@ set jit = off
 as $$
 begin
   return coalesce(
-    (select (g.generation + (g.mark <> leasehold.installation_mark())::int)::bigint << 48 from leasehold.log_generation g where g.only_row),
+    (select (g.generation + (g.mark <> leasehold.installation_mark())::int)::bigint << 48 from leasehold.installation g where g.only_row),
     0
   );
 end
@@ -39,7 +39,7 @@ begin
   return (
     select format('%s:%s:%s', v_server, c.oid, c.xmin)
     from pg_constraint c
-    where c.conrelid = 'leasehold.log_generation'::regclass and c.conname = 'log_generation_has_one_row'
+    where c.conrelid = 'leasehold.installation'::regclass and c.conname = 'installation_has_one_row'
   );
 end
 $$;
@@ -49,7 +49,7 @@ $$;
 create or replace function leasehold.record_generation() returns void
 language sql
 as $$
-  update leasehold.log_generation g
+  update leasehold.installation g
   set generation = g.generation + 1, mark = leasehold.installation_mark()
   where g.only_row and g.mark <> leasehold.installation_mark()
 $$;

@@ -218,7 +218,7 @@ as $$
 $$;
 
 -- leasehold.note_lost_report: records that a report or heartbeat came after its lease had expired, once per lease and
--- kind. Metrics show these. Such a call changes nothing, so the event log has no row for it. Leases that never existed,
+-- kind. Only metrics show these: such a call changes nothing, so its row has no xact_id. Leases that never existed,
 -- or that their worker has ended, are not recorded. Internal.
 --   p_kind  heartbeat, complete, fail, snooze, release or escalate
 create or replace function leasehold.note_lost_report(
@@ -231,8 +231,8 @@ returns void
 language sql
 set search_path = pg_catalog, pg_temp
 as $$
-  insert into leasehold.lost_reports (job_id, fencing_token, kind, queue, at)
-  select j.id, p_fencing_token, p_kind, j.queue, clock_timestamp()
+  insert into leasehold.queue_events (queue, xact_id, type, actor, details)
+  select j.queue, null, 'lost_report', p_owner, jsonb_build_object('job_id', j.id, 'fencing_token', p_fencing_token, 'kind', p_kind)
   from leasehold.jobs j
   where j.id = p_job_id
     and (

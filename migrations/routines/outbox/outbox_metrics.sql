@@ -165,7 +165,7 @@ begin
         select leasehold.iso(leasehold.job_id_time(e.id)) from leasehold.outbox_events e order by e.id limit 1
       ),
       'payloads_dropped_until', (
-        select leasehold.iso(r.payloads_until) from leasehold.outbox_retention r where isfinite(r.payloads_until)
+        select leasehold.iso(r.at) from leasehold.maintenance r where r.kind = 'cursor' and r.name = 'outbox' and isfinite(r.at)
       )
     )
   );

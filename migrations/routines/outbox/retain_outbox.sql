@@ -29,7 +29,7 @@ declare
   v_problem text;
   v_counts int[];
   v_count int;
-  r leasehold.outbox_retention;
+  r leasehold.maintenance;
 begin
   v_problem := case
     when p_payload_days < 1 then 'payload_days: must be 1 or more'
@@ -41,13 +41,14 @@ begin
   end if;
 
   -- If the row is locked, another pass is already doing the same work.
-  select * into r from leasehold.outbox_retention for no key update skip locked;
-  if r.only_row is null then
+  select * into r from leasehold.maintenance where kind = 'cursor' and name = 'outbox' for no key update skip locked;
+  if not found then
     return query select 0, false;
     return;
   end if;
   if (r.payload_days, r.event_days, r.inbox_days) is distinct from (p_payload_days, p_event_days, p_inbox_days) then
-    update leasehold.outbox_retention set payload_days = p_payload_days, event_days = p_event_days, inbox_days = p_inbox_days;
+    update leasehold.maintenance set payload_days = p_payload_days, event_days = p_event_days, inbox_days = p_inbox_days
+    where kind = 'cursor' and name = 'outbox';
   end if;
 
   if p_payload_days is not null then
@@ -55,7 +56,7 @@ begin
     with done as materialized (
       select p.event_id, p.at
       from leasehold.outbox_published p
-      where (p.at, p.event_id) > (r.payloads_until, r.payloads_until_id) and p.at < v_before
+      where (p.at, p.event_id) > (r.at, r.after_id) and p.at < v_before
       order by p.at, p.event_id
       limit v_page
     ),
@@ -66,11 +67,10 @@ begin
       where e.id = d.event_id and e.payload is not null
     )
     select count(*), max(d.at), (array_agg(d.event_id order by d.at desc, d.event_id desc))[1]
-    into v_count, r.payloads_until, r.payloads_until_id
+    into v_count, r.at, r.after_id
     from done d;
     if v_count > 0 then
-      update leasehold.outbox_retention
-      set payloads_until = r.payloads_until, payloads_until_id = r.payloads_until_id;
+      update leasehold.maintenance set at = r.at, after_id = r.after_id where kind = 'cursor' and name = 'outbox';
     end if;
     v_counts := v_counts || v_count;
   end if;

@@ -32,7 +32,7 @@
 --     escalate_after 1 to 100 (3): with on_exhausted = escalate, a job needs a person after this many failed attempts
 --     max_snoozes 1 to 100000 (1000): how often one job may be snoozed
 --     delivery handler or pull (handler)
---     retention_days 1 to 3650 (7), at most max_retention_days of leasehold.deployment_limits (365)
+--     retention_days 1 to 3650 (7), at most max_retention_days of leasehold.installation (365)
 --   p_actor     who changes it, 1 to 200 characters
 --
 -- shared/queues/settings.ts lists the same settings for the API and for an app's code.
@@ -56,7 +56,7 @@ declare
   v_name text;
   v_value jsonb;
   v_problem text := leasehold.name_problem('queue', p_queue);
-  v_most_days int := (select l.max_retention_days from leasehold.deployment_limits l);
+  v_most_days int := (select l.max_retention_days from leasehold.installation l);
   v_is_new boolean;
   v_before leasehold.queues;
   q leasehold.queues;
@@ -86,7 +86,7 @@ begin
   end if;
   if v_problem is null and (p_settings ->> 'retention_days')::int > v_most_days then
     v_problem := format('retention_days: must be at most %s in this deployment. Ask the owner of the database to raise '
-      'max_retention_days in leasehold.deployment_limits', v_most_days);
+      'max_retention_days in leasehold.installation', v_most_days);
   end if;
   if v_problem is not null then
     raise exception using errcode = 'LH001', message = v_problem;

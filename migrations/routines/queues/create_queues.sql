@@ -82,7 +82,7 @@ end
 $$;
 
 -- leasehold.check_queue_limit: the trigger that limits the number of queues to max_queues in
--- leasehold.deployment_limits, no matter which routine creates them. Queues that the code of an app declares always fit, or
+-- leasehold.installation, no matter which routine creates them. Queues that the code of an app declares always fit, or
 -- whoever fills the limit could keep the next deployment from starting. Raises LH001.
 create or replace function leasehold.check_queue_limit() returns trigger
 language plpgsql
@@ -116,14 +116,14 @@ create or replace function leasehold.require_room_for_queues(p_queue text) retur
 language plpgsql
 as $$
 declare
-  v_most int := (select l.max_queues from leasehold.deployment_limits l);
+  v_most int := (select l.max_queues from leasehold.installation l);
 begin
   if (select count(*) from (select name from leasehold.queues union select name from leasehold.queues_to_create) q) > v_most then
     raise exception using
       errcode = 'LH001',
       message = format(
         'queue: "%s" cannot be created, because this deployment is limited to %s queues. Use an existing queue, delete an '
-          'empty one, or ask the owner of the database to raise max_queues in leasehold.deployment_limits', p_queue, v_most);
+          'empty one, or ask the owner of the database to raise max_queues in leasehold.installation', p_queue, v_most);
   end if;
 end
 $$;

@@ -74,9 +74,9 @@ begin
   from (
     select r.queue, r.kind, count(*) as n
     from (
-      select x.queue, x.kind
-      from leasehold.lost_reports x
-      where x.at >= v_now - v_window
+      select x.queue, x.details ->> 'kind' as kind
+      from leasehold.queue_events x
+      where x.type = 'lost_report' and x.at >= v_now - v_window
       order by x.at desc
       limit v_most_events
     ) r
@@ -121,7 +121,7 @@ begin
     'lost', v_lost,
     'database', v_database,
     'outbox', v_outbox,
-    'last_tick_at', (select leasehold.iso(t.taken_at) from leasehold.upkeep_runs t where t.name = 'tick'),
+    'last_tick_at', (select leasehold.iso(t.at) from leasehold.maintenance t where t.kind = 'run' and t.name = 'tick'),
     'read_ms', round(extract(epoch from clock_timestamp() - v_began) * 1000, 3)
   );
 end

@@ -170,7 +170,7 @@ as $$
     from (
       select x.job_id, x.at, x.type, not leasehold.is_failure(x.type, x.details) as is_ok
       from leasehold.job_events x
-      where (x.xact_id, x.id) > ((select c.xact_id from leasehold.stats_cursor c), (select c.event_id from leasehold.stats_cursor c))
+      where (x.xact_id, x.id) > (select c.xact_id, c.event_id from leasehold.maintenance c where c.kind = 'cursor' and c.name = 'stats')
       order by x.xact_id desc, x.id desc
       limit 5000
     ) e

@@ -2,7 +2,7 @@
 --
 -- A job writes no counter, because all workers would wait for that row. Every number is derived, and every read is bounded.
 --
--- Charts come from the history. roll_up_stats adds new events to the table stats, and stats_cursor remembers the last one.
+-- Charts come from the history. roll_up_stats adds new events to the table stats, and a cursor remembers the last one.
 -- read_stats and list_errors read that table, and add up to 5,000 newer events. stats_gap says whether that was enough.
 --
 -- list_workers reads worker_stats in the same way. wait_reasons.sql says why jobs do not start, and problems.sql what is wrong.
@@ -46,7 +46,7 @@ begin
   if (select count(*) from leasehold.uncounted_events(v_horizon, p_least)) < p_least then
     return 0;
   end if;
-  perform from leasehold.stats_cursor c where c.only_row for update;
+  perform from leasehold.maintenance c where c.kind = 'cursor' and c.name = 'stats' for update;
 
   -- One statement counts and moves the cursor, so both see the same events even if retention deletes some.
   with fresh as (
@@ -108,10 +108,10 @@ begin
   page as (
     select e.xact_id, e.id from leasehold.uncounted_events(v_horizon, v_page) e
   )
-  update leasehold.stats_cursor c
+  update leasehold.maintenance c
   set xact_id = newest.xact_id, event_id = newest.id
   from (select p.xact_id, p.id from page p order by p.xact_id desc, p.id desc limit 1) newest
-  where c.only_row
+  where c.kind = 'cursor' and c.name = 'stats'
   returning (select count(*) from page) into v_count;
 
   -- An event adds at most two rows per length of step, so deleting keeps up.
@@ -201,7 +201,7 @@ stable
 as $$
   select e.xact_id, e.id, e.job_id, e.at, e.since, e.type, e.next_state, e.details, e.error, e.run_ms, e.actor, e.fingerprint
   from leasehold.job_events e
-  where (e.xact_id, e.id) > ((select c.xact_id from leasehold.stats_cursor c), (select c.event_id from leasehold.stats_cursor c))
+  where (e.xact_id, e.id) > (select c.xact_id, c.event_id from leasehold.maintenance c where c.kind = 'cursor' and c.name = 'stats')
     and e.xact_id < p_before
   order by e.xact_id, e.id
   limit p_limit

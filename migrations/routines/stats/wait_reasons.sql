@@ -124,7 +124,7 @@ as $$
   with events as materialized (
     select e.job_id, e.at, e.actor, leasehold.is_by_worker(e.type, e.since, e.details) as is_by_worker
     from leasehold.job_events e
-    where (e.xact_id, e.id) > ((select c.xact_id from leasehold.stats_cursor c), (select c.event_id from leasehold.stats_cursor c))
+    where (e.xact_id, e.id) > (select c.xact_id, c.event_id from leasehold.maintenance c where c.kind = 'cursor' and c.name = 'stats')
     order by e.xact_id desc, e.id desc
     limit 5000
   )

@@ -21,15 +21,15 @@ begin
   if p_every_seconds is null or p_every_seconds not between 0 and 86400 then
     raise exception using errcode = 'LH001', message = 'every_seconds: must be between 0 and 86400';
   elsif p_every_seconds = 0 then
-    delete from leasehold.upkeep_runs t where t.name = p_name;
+    delete from leasehold.maintenance t where t.kind = 'run' and t.name = p_name;
     return false;
   end if;
-  if exists (select 1 from leasehold.upkeep_runs t where t.name = p_name and t.taken_at > v_before) then
+  if exists (select 1 from leasehold.maintenance t where t.kind = 'run' and t.name = p_name and t.at > v_before) then
     return false;
   end if;
-  insert into leasehold.upkeep_runs as t (name, taken_at)
-  values (p_name, clock_timestamp())
-  on conflict (name) do update set taken_at = excluded.taken_at where t.taken_at <= v_before;
+  insert into leasehold.maintenance as t (kind, name, at)
+  values ('run', p_name, clock_timestamp())
+  on conflict (kind, name) do update set at = excluded.at where t.at <= v_before;
   return found;
 end
 $$;

@@ -7,6 +7,6 @@ stable
 security definer
 set search_path = pg_catalog, pg_temp
 as $$
-  select t.taken_at from leasehold.upkeep_runs t where t.name = p_name
+  select t.at from leasehold.maintenance t where t.kind = 'run' and t.name = p_name
 $$;
 comment on function leasehold.last_upkeep is 'roles: reader; front: merge select max(response) from responses';

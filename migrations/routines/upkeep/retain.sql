@@ -11,9 +11,9 @@
 --
 -- Jobs that ended longer ago than the retention of their queue are deleted with their history (leasehold.retain_jobs).
 -- Live and dead jobs stay, and so do their children. A job that cannot be deleted is quarantined, and a locked row waits.
--- The records of leasehold.log_job_action have the retention of their queue too.
--- Idempotency keys are deleted after p_key_hours, the slots of schedules after 30 days, starts of rate limits and lost
--- reports after two days, claim floors after ten minutes, and launches and leases of dispatchers when they have expired.
+-- The records of leasehold.log_job_action and leasehold.note_lost_report have the retention of their queue too.
+-- Idempotency keys are deleted after p_key_hours, the slots of schedules after 30 days, starts of rate limits
+-- after two days, claim floors after ten minutes, and launches and leases of dispatchers when they have expired.
 -- After a time-out, the call deletes nothing and asks for more. The next one takes fewer rows (leasehold.upkeep_page).
 --
 --   p_limit      1 to 10,000 rows of each kind
@@ -40,14 +40,14 @@ begin
   -- The limit of the deployment may be lower now than when the queue was configured.
   update leasehold.queues q
   set retention_days = l.max_retention_days
-  from leasehold.deployment_limits l
+  from leasehold.installation l
   where q.retention_days > l.max_retention_days;
 
   select j.removed, j.more into removed, more from leasehold.retain_jobs(v_page, v_now) j;
   delete from leasehold.quarantine a
   where a.kind = 'job' and not leasehold.is_quarantined(a.id::uuid, a.since, a.retry_at);
   delete from leasehold.launches l where l.id = any (array(select o.id from leasehold.launches o where o.expires_at < v_now limit v_page));
-  delete from leasehold.dispatchers d where d.expires_at < v_now;
+  delete from leasehold.maintenance d where d.kind = 'dispatcher' and d.at < v_now;
 
   delete from leasehold.queue_events e
   where e.id = any (
@@ -127,20 +127,6 @@ begin
   get diagnostics v_count = row_count;
   v_counts := v_counts || v_count;
 
-  delete from leasehold.lost_reports r
-  where r.ctid = any (
-    array(
-      select o.ctid
-      from leasehold.lost_reports o
-      where o.at < v_now - interval '2 days'
-      order by o.at
-      limit v_page
-      for update skip locked
-    )
-  );
-  get diagnostics v_count = row_count;
-  v_counts := v_counts || v_count;
-
   -- The slot of the last job stays, because leasehold.put_schedule reads it.
   delete from leasehold.schedule_slots l
   where l.ctid = any (
@@ -188,7 +174,7 @@ comment on function leasehold.retain is 'roles: service; front: retained';
 
 -- leasehold.retain_jobs: deletes the next expired jobs (leasehold.old_jobs) with their history. Internal: retain calls it.
 --
--- A sweep goes through the old jobs in the order of their ids, and leasehold.retention_cursor remembers where it stands. One call
+-- A sweep goes through the old jobs in the order of their ids, and a cursor remembers where it stands. One call
 -- deletes at most p_page jobs. It reads at most ten times as many jobs, and deletes at most ten times as many rows of
 -- history, where a chunk of output or 2 kB of payload count as a row. A longer history takes several calls.
 --
@@ -217,13 +203,13 @@ declare
   v_is_long boolean;
   v_locked int := 0;
   v_job_id uuid;
-  c leasehold.retention_cursor;
+  c leasehold.maintenance;
   r record;
 begin
   removed := 0;
   more := false;
   -- If the row is locked, another pass is already doing the same work.
-  select * into c from leasehold.retention_cursor x where x.only_row for no key update skip locked;
+  select * into c from leasehold.maintenance x where x.kind = 'cursor' and x.name = 'jobs' for no key update skip locked;
   if not found then
     return;
   end if;
@@ -234,7 +220,7 @@ begin
       array(select x.ctid from leasehold.job_events x where x.job_id = c.history_of order by x.id desc limit v_budget)
     );
     get diagnostics v_rows = row_count;
-    update leasehold.retention_cursor x set history_of = null where x.only_row and v_rows < v_budget;
+    update leasehold.maintenance x set history_of = null where x.kind = 'cursor' and x.name = 'jobs' and v_rows < v_budget;
     more := true;
     return;
   end if;
@@ -297,9 +283,9 @@ begin
   if not more then
     c.restart_at := coalesce(c.restart_at, p_now + least(c.passed / 10000, 24) * interval '1 hour');
   end if;
-  update leasehold.retention_cursor x
+  update leasehold.maintenance x
   set after_id = c.after_id, passed = c.passed, restart_at = c.restart_at, settings = v_settings, history_of = c.history_of
-  where x.only_row;
+  where x.kind = 'cursor' and x.name = 'jobs';
   -- The next page would wait for locks again, so leave it to the next pass.
   more := more and v_locked < 5;
 end
@@ -402,8 +388,8 @@ stable
 as $$
   select least(p_limit, (
     select t.page * 2 ^ least(greatest(floor(date_part('epoch', now() - t.at) / 60), 0), 16)
-    from leasehold.upkeep_timeouts t
-    where t.task = p_task
+    from leasehold.maintenance t
+    where t.kind = 'timeout' and t.name = p_task
   ))::int
 $$;
 
@@ -418,9 +404,9 @@ begin
   if p_page = 1 then
     return false;
   end if;
-  insert into leasehold.upkeep_timeouts (task, page, at)
-  values (p_task, greatest(p_page / 4, 1), clock_timestamp())
-  on conflict (task) do update set page = excluded.page, at = excluded.at;
+  insert into leasehold.maintenance (kind, name, page, at)
+  values ('timeout', p_task, greatest(p_page / 4, 1), clock_timestamp())
+  on conflict (kind, name) do update set page = excluded.page, at = excluded.at;
   raise warning 'leasehold.% was cancelled with a page of % rows. The next call takes fewer.', p_task, p_page;
   return true;
 end

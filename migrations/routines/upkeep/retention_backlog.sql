@@ -17,8 +17,8 @@ set enable_hashjoin = off
 set enable_mergejoin = off
 as $$
   select b.kind, b.since
-  from leasehold.retention_cursor c
-  cross join leasehold.outbox_retention r
+  from leasehold.maintenance c
+  cross join leasehold.maintenance r
   cross join lateral (
     values
       ('jobs', least(
@@ -29,14 +29,14 @@ as $$
       ('event payloads', make_interval(days => r.payload_days) + (
         select p.at
         from leasehold.outbox_published p
-        where (p.at, p.event_id) > (r.payloads_until, r.payloads_until_id)
+        where (p.at, p.event_id) > (r.at, r.after_id)
         order by p.at, p.event_id
         limit 1
       )),
       ('events', (select min(p.at) from leasehold.outbox_published p) + make_interval(days => r.event_days)),
       ('inbox records', (select min(i.at) from leasehold.inbox_events i) + make_interval(days => r.inbox_days))
   ) b (kind, since)
-  where b.since < now()
+  where c.kind = 'cursor' and c.name = 'jobs' and r.kind = 'cursor' and r.name = 'outbox' and b.since < now()
 $$;
 comment on function leasehold.retention_backlog is $$
   roles: reader;

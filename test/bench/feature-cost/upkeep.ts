@@ -19,7 +19,9 @@ export async function upkeepVariants(database: BenchDatabase): Promise<Variant<F
     pool.query('select leasehold.configure_queue($1, $2)', [queue, { retention_days: days }]);
   const retention = async (days: number, expected: number): Promise<FullCost> => {
     await keepFor('bench', days);
-    await pool.query('update leasehold.retention_cursor set settings = null'); // begins a sweep
+    await pool.query(
+      `update leasehold.maintenance set settings = null where kind = 'cursor' and name = 'jobs'`,
+    ); // begins a sweep
     return await meter(JOBS, async () => {
       const removed = (await callRow(sql, 'retain', { limit: JOBS, key_hours: 24 })).removed ?? 0;
       if (Math.floor(removed / JOBS) * JOBS !== expected)

@@ -2,7 +2,7 @@
 -- hour has just passed. A dead job only moves. Each stays on its side of the deployment, 50 minutes ago.
 -- A copy differs from its job only in its id and its times.
 set local session_replication_role = replica; -- The log rejects deletes.
-select from leasehold.stats_cursor for update;
+select from leasehold.maintenance where kind = 'cursor' and name = 'stats' for update;
 select setseed(0.47);
 
 create temporary table originals on commit drop as
@@ -78,4 +78,4 @@ delete from leasehold.job_state where job_id in (select id from originals);
 delete from leasehold.jobs where id in (select id from originals);
 delete from leasehold.stats;
 delete from leasehold.worker_stats;
-update leasehold.stats_cursor set xact_id = '0', event_id = 0;
+update leasehold.maintenance set xact_id = '0', event_id = 0 where kind = 'cursor' and name = 'stats';

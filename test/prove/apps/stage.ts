@@ -120,11 +120,11 @@ async function prepareTemplate(url: string): Promise<string> {
       create table accounts (id int primary key, writes int not null default 0);
       insert into accounts select generate_series(0, ${ROWS - 1});
       create table effects (name text not null)`);
-    // The times of the upkeep stay, or each app would begin with all of it.
     const { rows } = await pool.query<{ name: string }>(
-      `select format('leasehold.%I', tablename) as name from pg_tables where schemaname = 'leasehold' and tablename <> 'upkeep_runs'`,
+      `select format('leasehold.%I', tablename) as name from pg_tables where schemaname = 'leasehold'`,
     );
-    const empty = ['effects'];
+    // The times of the upkeep stay, or each app would begin with all of it.
+    const empty = ['effects', `leasehold.maintenance where kind in ('dispatcher', 'timeout')`];
     for (const { name } of rows)
       if ((await pool.query(`select from ${name}`)).rowCount === 0) empty.push(name);
     // As a replica, the session passes the triggers that protect the history.

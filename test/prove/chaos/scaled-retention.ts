@@ -41,7 +41,9 @@ export async function scaleRetention(pool: pg.Pool): Promise<void> {
 /** Runs retention once, as the scheduled pass does. */
 export async function retainOnce(pool: pg.Pool): Promise<void> {
   // A sweep rests for hours if it has passed many jobs.
-  await pool.query('update leasehold.retention_cursor set settings = null');
+  await pool.query(
+    `update leasehold.maintenance set settings = null where kind = 'cursor' and name = 'jobs'`,
+  );
   for (let more = true; more;) {
     const { rows } = await pool.query<{ more: boolean }>(
       `select jobs.more or events.more as more

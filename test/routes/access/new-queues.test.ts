@@ -54,7 +54,7 @@ test('the code, the list of a caller and an operator can each name a new queue',
 
 test('a deployment with new limits and a new cron starts when the limit of queues is reached', async () => {
   await db.pool.query(`select leasehold.configure_queue('junk', '{}');
-    update leasehold.deployment_limits set max_queues = 1`);
+    update leasehold.installation set max_queues = 1`);
   const nightly = defineJob({ type: 'nightly', cron: '0 3 1 1 *', run: () => undefined });
   const report = defineJob({ type: 'report' });
   const jobs = leasehold({

@@ -119,9 +119,9 @@ export async function createTickWorld(): Promise<TickWorld> {
     reset: async () => {
       http.endpoint.faults.clear();
       await pool.query(
-        `delete from leasehold.schedules; delete from leasehold.schedule_slots; delete from leasehold.upkeep_runs;
+        `delete from leasehold.schedules; delete from leasehold.schedule_slots; delete from leasehold.maintenance where kind = 'run';
          delete from leasehold.job_state; delete from leasehold.jobs; delete from leasehold.launches;
-         update leasehold.retention_cursor set settings = null; delete from leasehold.upkeep_timeouts`,
+         update leasehold.maintenance set settings = null where kind = 'cursor' and name = 'jobs'; delete from leasehold.maintenance where kind = 'timeout'`,
       );
       await advanceClockTo(pool, `select date_trunc('minute', now()) + interval '90 s'`);
       Object.assign(deps().dispatcher, createDispatchState());

@@ -86,7 +86,7 @@ describe('the number of pages that a claim reads', () => {
   test('is the same with 10,000 queues as with one', async () => {
     const before = await claimPages('shallow');
     const beforeEnqueue = await enqueuePages('shallow');
-    await db.pool.query('update leasehold.deployment_limits set max_queues = 20000');
+    await db.pool.query('update leasehold.installation set max_queues = 20000');
     await db.pool.query(
       `insert into leasehold.queues (name) select 'one of ' || i from generate_series(1, 10000) i`,
     );

@@ -31,7 +31,7 @@ async function expectAllLost(lease: Lease): Promise<void> {
 
 async function kindsOf(jobId: string): Promise<string[]> {
   const { rows } = await db.pool.query<{ kind: string }>(
-    'select kind from leasehold.lost_reports where job_id = $1 order by kind',
+    `select details ->> 'kind' as kind from leasehold.queue_events where details ->> 'job_id' = $1 order by kind`,
     [jobId],
   );
   return rows.map(({ kind }) => kind);
@@ -50,12 +50,13 @@ describe('leasehold.note_lost_report', () => {
     await expectAllLost(lease);
     expect(await kindsOf(jobId)).toHaveLength(6);
     const { rows } = await db.pool.query<{ token: string; queue: string }>(
-      'select fencing_token::text as token, queue from leasehold.lost_reports where job_id = $1',
+      `select details ->> 'fencing_token' as token, queue from leasehold.queue_events where details ->> 'job_id' = $1`,
       [jobId],
     );
     expect(new Set(rows.map(({ token, queue }) => `${token} ${queue}`))).toEqual(
       new Set(['1 emails']),
     );
+    expect((await db.pool.query(`select from leasehold.list_changes('{}')`)).rows).toEqual([]);
   });
 
   test('stores nothing for an unknown lease, for the lease of another worker, or for one that its worker has ended', async () => {
@@ -72,13 +73,13 @@ describe('leasehold.note_lost_report', () => {
     expect(await kindsOf(jobId)).toEqual([]);
   });
 
-  test('retention deletes them after two days', async () => {
+  test('retention deletes them with the retention of their queue', async () => {
     const jobId = await addJob(db.sql, { queue: 'old' });
     const { owner, fencing_token: fencingToken } = await claimJob(db.sql, 'old');
     await expireLease(db.pool, jobId);
     const lease = { job_id: jobId, owner, fencing_token: fencingToken };
     await callRow(db.sql, 'complete', lease);
-    await advanceAllClocks(db.pool, '2 days');
+    await advanceAllClocks(db.pool, '8 days');
     await callRow(db.sql, 'heartbeat', { ...lease, step: 1 });
     await callRow(db.sql, 'retain', { limit: 100, key_hours: 24 });
     expect(await kindsOf(jobId)).toEqual(['heartbeat']);

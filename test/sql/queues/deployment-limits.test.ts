@@ -16,7 +16,7 @@ beforeAll(async () => {
 afterAll(() => db.drop());
 
 async function setLimit(name: 'max_queues' | 'max_retention_days', value: number): Promise<void> {
-  await db.pool.query(`update leasehold.deployment_limits set ${name} = $1`, [value]);
+  await db.pool.query(`update leasehold.installation set ${name} = $1`, [value]);
 }
 
 async function queueCount(): Promise<number> {

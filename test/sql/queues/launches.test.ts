@@ -11,7 +11,7 @@ const { sql, pool } = db;
 afterAll(() => db.drop());
 beforeEach(async () => {
   await pool.query(
-    `delete from leasehold.job_state; delete from leasehold.launches; delete from leasehold.dispatchers;
+    `delete from leasehold.job_state; delete from leasehold.launches; delete from leasehold.maintenance where kind = 'dispatcher';
      delete from leasehold.queues`,
   );
 });
@@ -54,7 +54,9 @@ describe('W.1 leasehold.add_launches', () => {
     }
     expect(await readQueue()).toMatchObject({ launching: 1 });
     await pool.query('select leasehold.retain(100, 24)');
-    expect([await count('launches'), await count('dispatchers')]).toEqual([1, 1]);
+    expect([await count('launches'), await count(`maintenance where kind = 'dispatcher'`)]).toEqual(
+      [1, 1],
+    );
   });
 });
 

@@ -126,8 +126,8 @@ describe('S1.19 leasehold.metrics', () => {
 
   test('counts late reports by kind, for five minutes', async () => {
     await db.pool.query(
-      `insert into leasehold.lost_reports (job_id, fencing_token, kind, queue, at)
-       select leasehold.new_job_id(), 1, kind, 'lost', now() - age
+      `insert into leasehold.queue_events (xact_id, type, actor, details, queue, at)
+       select null, 'lost_report', 'w', jsonb_build_object('job_id', leasehold.new_job_id(), 'kind', kind), 'lost', now() - age
        from (values
          ('complete', interval '1 second'), ('complete', '2 minutes'), ('heartbeat', '4 minutes'), ('fail', '6 minutes')
        ) r (kind, age)`,
@@ -169,7 +169,7 @@ describe('S1.19 leasehold.metrics', () => {
       const read = statements
         .flatMap(({ plan }) => nodes(plan))
         .filter((node) =>
-          /job_state|job_events|attempts|dead_jobs|lost_reports|outbox_pending|^jobs$/.test(
+          /job_state|job_events|attempts|dead_jobs|queue_events|outbox_pending|^jobs$/.test(
             node['Relation Name'] ?? '',
           ),
         );

@@ -31,7 +31,8 @@ export async function fillQueue({ pool }: TestDatabase): Promise<void> {
       insert into leasehold.schedule_slots values ('nightly', now(), j.job_id), ('deleted', now() - interval '1 day', j.job_id);
       insert into leasehold.jobs_to_cancel (cancel_id, job_id, actor) values (parent.job_id, j.job_id, 'maria');
       insert into leasehold.keys_to_check (xact_id, queue, kind, key, actor) values ('0', 'emails', 'ordering', 'k', 'shop');
-      insert into leasehold.lost_reports values (j.job_id, 1, 'heartbeat', 'emails', now());
+      insert into leasehold.queue_events (queue, xact_id, type, actor, details)
+      values ('emails', null, 'lost_report', 'w', jsonb_build_object('job_id', j.job_id, 'fencing_token', 1, 'kind', 'heartbeat'));
     end $$`);
 }
 
