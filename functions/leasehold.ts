@@ -58,9 +58,12 @@ export type ReplaceHost = (
   create?: (createRuntime: Core<Job[]>['createRuntime']) => Invocation,
 ) => void;
 
+/** What an invocation is needed for: a call that only reads, any other call, or a request to the board or the API. */
+export type Purpose = 'read' | 'write' | Request;
+
 /** What a platform's `leasehold()` tells the core. */
 interface Host {
-  getInvocation(): Promise<Invocation>;
+  getInvocation(purpose: Purpose): Promise<Invocation>;
   /** The names of the options that only this platform has. */
   readonly options: readonly string[];
   /** Where the app serves the board and the API. Undefined: Leasehold is a service of its own. */
@@ -136,9 +139,10 @@ export function createCore<List extends readonly Job[]>(
   parseOptions(options);
   const declared = createDeclared(options);
   let replaced: Invocation | undefined;
-  const getInvocation = async (): Promise<Invocation> => replaced ?? (await host.getInvocation());
-  const getDeps = async (): Promise<DispatchDeps> => {
-    const { runtime, platform } = await getInvocation();
+  const getInvocation = async (purpose: Purpose): Promise<Invocation> =>
+    replaced ?? (await host.getInvocation(purpose));
+  const getDeps = async (purpose: Purpose = 'write'): Promise<DispatchDeps> => {
+    const { runtime, platform } = await getInvocation(purpose);
     return runtime.createDeps(platform);
   };
   const jobsPorts = {
@@ -175,7 +179,7 @@ export function createCore<List extends readonly Job[]>(
     serve: async (request, mount) => {
       if (request === undefined) return new Response('Not found', { status: 404 });
       try {
-        const { runtime, platform } = await getInvocation();
+        const { runtime, platform } = await getInvocation(request);
         return await runtime.serve(request, platform, mount);
       } catch (error) {
         const { failureResponse } = await import('./http/problems.ts');

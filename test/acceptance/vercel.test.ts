@@ -1,12 +1,52 @@
 import { QueueClient } from '@vercel/queue';
 import { afterAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import type { App } from '../package/support/app.ts';
+import { addJob } from '../sql/support/lease-core.ts';
+import { createTestDatabase } from '../support/database.ts';
 import { acceptanceSuite, expectNoTenants, many, SLOTS } from './suite.ts';
 import { PATIENCE } from './support/deploy.ts';
 import { vercelHost } from './support/vercel/host.ts';
 import { OIDC_TOKEN } from './support/vercel/vercel.ts';
 
-const withQueues = acceptanceSuite(vercelHost('queues'));
-const withCron = acceptanceSuite(vercelHost('cron'));
+const PRERENDERED = {
+  'app/built/layout.js': `export default ({ children }) => <html><body>{children}</body></html>;`,
+  'app/built/page.js': `import { defineJob } from 'leasehold';
+import { leasehold } from 'leasehold/next';
+export default async function Page() {
+  const job = defineJob({ type: 'built', run: () => {} });
+  const jobs = leasehold({ jobs: [job] });
+  await jobs.start();
+  await jobs.enqueue(job).catch((error) => console.log('enqueue: ' + error.message));
+  console.log('due: ' + (await jobs.countJobs(job)).due);
+  return null;
+}`,
+};
+let built: { output: string; jobs: unknown[] };
+
+/** All tests share one build, which also prerenders a page beside a waiting job. */
+async function build(app: App): Promise<void> {
+  const db = await createTestDatabase();
+  try {
+    await addJob(db.sql, { queue: 'built', type: 'built' });
+    app.write(PRERENDERED);
+    const output = await app.run('npx', ['next', 'build'], { DATABASE_URL: db.pgUrl });
+    const { rows } = await db.pool.query(
+      'select s.attempt from leasehold.jobs j left join leasehold.job_state s on s.job_id = j.id',
+    );
+    built = { output, jobs: rows };
+  } finally {
+    await db.drop();
+  }
+}
+
+const withQueues = acceptanceSuite(vercelHost('queues', undefined, build));
+const withCron = acceptanceSuite(vercelHost('cron', undefined, build));
+
+test('U.2: a page that next build prerenders adds and claims nothing, and learns why', () => {
+  expect(built.output).toContain('enqueue: A build cannot add, change or run jobs');
+  expect(built.output).toContain('due: 1');
+  expect(built.jobs).toEqual([{ attempt: 0 }]);
+});
 
 describe('with Queues', { timeout: 60_000 }, () => {
   test('a new deployment takes over the clock and the crons, with no request and no cron', async () => {
@@ -103,7 +143,7 @@ describe('with only a cron', { timeout: 90_000 }, () => {
 });
 
 describe('the stand-in enforces the limits of Vercel', async () => {
-  const installation = await vercelHost('cron').install();
+  const installation = await vercelHost('cron', undefined, build).install();
   afterAll(() => installation.remove());
 
   async function startProbe(variables = {}) {

@@ -84,3 +84,20 @@ test.each([
     database.pool.query('select leasehold.begin_upkeep($1, $2)', [name, seconds]),
   ).rejects.toMatchObject({ code: 'LH001' });
 });
+
+test('U.7: a task that holds its cursor blocks no dispatcher, no pass and no time-out', async () => {
+  const task = await database.pool.connect();
+  try {
+    await task.query(`begin; select leasehold.retain(10, 24);
+      select from leasehold.maintenance where kind = 'cursor' for update`);
+    const { rows } = await database.pool.query(
+      `select set_config('lock_timeout', '1s', true), leasehold.check_environment('production') is null
+         and leasehold.hold_dispatcher('["q"]', gen_random_uuid(), 5) and leasehold.begin_upkeep('stats', 60)
+         and leasehold.shrink_upkeep_page('roll_up_stats', 8) as is_done`,
+    );
+    expect(rows).toMatchObject([{ is_done: true }]);
+  } finally {
+    await task.query('rollback');
+    task.release();
+  }
+});

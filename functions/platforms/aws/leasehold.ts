@@ -19,6 +19,7 @@ import { createCore, getWorkerName, lazy } from '../../leasehold.ts';
 import type { Runtime } from '../../leasehold.ts';
 import { createJsonLogger } from '../../logger.ts';
 import type { LeaseholdOptions } from '../../options.ts';
+import { rejectWriteInBuild } from '../node/build.ts';
 import { nodeOutbound } from '../node/outbound.ts';
 import { openDatabase } from '../node/pg.ts';
 import type { ChooseDatabase, PgPool } from '../node/pg.ts';
@@ -118,7 +119,8 @@ export function leasehold<const List extends readonly Job[]>(
     options: ['database'],
     defaultLogger: lambdaLogger,
     flush,
-    getInvocation: async () => {
+    getInvocation: async (purpose) => {
+      rejectWriteInBuild(purpose);
       const { event, streams, deadline = Infinity } = current ?? {};
       const { runtime, createLauncher, workerName } = await getContainer();
       // Lambda does not notice when a reader disconnects, and a stream costs money until it ends. So keep it short.

@@ -84,7 +84,8 @@ export function leasehold<const List extends readonly Job[]>(
       const { runtime, workers } = isolate;
       if (workers.DurableObject !== undefined)
         return { runtime, platform: createPlatform(isolate, requests?.getStore()) };
-      resident.startSoon();
+      // A build may prerender pages with the same stand-in as the dev server.
+      if (globals['process']?.env['NODE_ENV'] !== 'production') resident.startSoon();
       return {
         runtime,
         platform: resident.getWorker()?.platform ?? createIdlePlatform(runtime, isolate.workerName),
@@ -194,6 +195,11 @@ export function leasehold<const List extends readonly Job[]>(
   };
 }
 
+const globals = globalThis as unknown as Record<
+  string | symbol,
+  { env: Record<string, unknown> } | undefined
+>;
+
 /** Imports on use, so that tests in Node can import the file that mounts the jobs. */
 async function importWorkers(): Promise<Workers> {
   try {
@@ -201,7 +207,6 @@ async function importWorkers(): Promise<Workers> {
     return (await import(/* webpackIgnore: true */ 'cloudflare:workers')) as unknown as Workers;
   } catch (cause) {
     // Not every dev server has a stand-in for the module. Under `next dev`, OpenNext has the bindings.
-    const globals = globalThis as unknown as Record<string | symbol, { env: object } | undefined>;
     const env: Record<string, unknown> = {
       ...globals['process']?.env,
       ...globals[Symbol.for('__cloudflare-context__')]?.env,

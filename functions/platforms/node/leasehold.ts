@@ -16,6 +16,7 @@ import type { Runtime } from '../../leasehold.ts';
 import type { LeaseholdOptions } from '../../options.ts';
 import { createIdlePlatform, createResident } from '../../resident.ts';
 import type { Running, StartOptions } from '../../resident.ts';
+import { isBuild, rejectWriteInBuild } from './build.ts';
 import { createHandler } from './handler.ts';
 import type { NodeHandler } from './handler.ts';
 import { nodeOutbound } from './outbound.ts';
@@ -51,7 +52,7 @@ export interface NodeOptions<
 export interface NodeJobs<List extends readonly Job[] = readonly Job[]> extends Jobs<List> {
   /**
    * Runs jobs in this process until `stop`. Without it, this process only adds jobs, and others run them. If the database is
-   * away, it resolves within 5 s and keeps trying. A second call returns the same worker.
+   * away, it resolves within 5 s and keeps trying. A second call returns the same worker. During `next build`, it does nothing.
    *
    * @throws {LeaseholdError} `config_invalid` for a wrong option, `schema_mismatch` if the database is not migrated
    */
@@ -72,8 +73,9 @@ export interface NodeJobs<List extends readonly Job[] = readonly Job[]> extends 
 interface NodeHost {
   /** The names of its own options. */
   readonly options: readonly string[];
-  /** Whether a dev server runs the app. It then gets a worker without `start`. */
+  /** Whether a dev server runs the app. A request then starts a worker without `start`. */
   readonly isDev: boolean;
+  isInRequest(): boolean;
   /** Called once, on first use. */
   getSettings(): {
     readonly timeLimit: TimeLimit | undefined;
@@ -82,7 +84,7 @@ interface NodeHost {
     readonly databaseUrl: string | undefined;
   };
   /** Replaces parts of the platform for the current invocation, unless a worker runs. */
-  platform(config: Config): Partial<Platform>;
+  platform(config: Config, hasRequest: boolean): Partial<Platform>;
   /** Serves the host's own routes below `path`. */
   serve(request: Request, path: string): Promise<Response> | undefined;
 }
@@ -110,13 +112,20 @@ export function createNodeJobs<const List extends readonly Job[]>(
     // Also at the root, a proxy may have ended TLS. So a process can never insist on https.
     mount: parseMount(path) ?? AT_ROOT,
     options: ['database', 'wakeUrl', ...(host?.options ?? [])],
-    getInvocation: async () => {
+    getInvocation: async (purpose) => {
+      rejectWriteInBuild(purpose);
       const { runtime, idle } = await getProcess();
-      // The first polls of this worker find the job that the current request adds.
-      const needsWorker = host?.isDev === true && !wakeUrl;
+      if (isBuild()) return { runtime, platform: idle };
+      const hasRequest = typeof purpose !== 'string';
+      // The first polls of this worker find the job that the current request adds. `leasehold dev` has asked for a worker.
+      const needsWorker =
+        host?.isDev === true &&
+        !wakeUrl &&
+        (hasRequest || isDevelopment(process.env) || host.isInRequest());
       if (needsWorker) resident.startSoon();
       const parts =
-        resident.getWorker()?.platform ?? (needsWorker ? {} : host?.platform(runtime.config));
+        resident.getWorker()?.platform ??
+        (needsWorker ? {} : host?.platform(runtime.config, hasRequest));
       return { runtime, platform: { ...idle, ...parts } };
     },
   });
@@ -155,7 +164,8 @@ export function createNodeJobs<const List extends readonly Job[]>(
     getDeps: core.getDeps,
     jobs: {
       ...core.jobs,
-      start: resident.start,
+      start: async (given) =>
+        isBuild() ? { stop: async () => undefined } : await resident.start(given),
       fetch: (request) => serve(request, path),
       handler: createHandler(serve, path),
     },

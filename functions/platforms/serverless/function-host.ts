@@ -7,6 +7,7 @@
  * 1. Through a message queue. That can also delay a message, so it is the clock.
  * 2. As a request to its own cron route. Then the cron is the clock, and a dispatcher stays for what is due soon.
  * 3. Not at all, if it has neither or if sending fails. Then the current invocation does the work, in the first half of its time.
+ *    Outside of a request, the work waits instead: a script or a build has code that is not deployed, and may end at any time.
  *
  * Requests go to the newest deployment. Messages of a queue return to their sender, so that passes each wake-up on by a
  * request. Otherwise old code would wake itself for ever.
@@ -35,6 +36,7 @@ interface FunctionSettings {
   readonly log: Logger;
   /** Keeps the current request's invocation alive. Undefined: the host has no way. */
   readonly waitUntil: Platform['waitUntil'] | undefined;
+  readonly isInRequest: () => boolean;
   /** When the time of the current request's invocation has begun and will end, in local milliseconds. */
   readonly getLifetime: () => { readonly start: number; readonly deadline: number };
   /** The cron route of the newest deployment. It gets the secret, so never take it from a request. False: the app wants none. */
@@ -48,7 +50,9 @@ interface FunctionSettings {
 }
 
 interface FunctionHost {
-  readonly platform: (config: Config) => Partial<Platform>;
+  readonly isInRequest: () => boolean;
+  /** @param hasRequest the caller serves a request, whatever the host says */
+  readonly platform: (config: Config, hasRequest: boolean) => Partial<Platform>;
   /** Serves the cron, and the app's own requests. It responds with 202 or 401. The cron gets 503 if its tick cannot poll. */
   readonly serveCron: (request: Request) => Promise<Response>;
   /** Serves a delivery of the queue. Without the secret, the queue is not used. */
@@ -78,6 +82,7 @@ interface Invocation {
   readonly inRequest: NonNullable<Platform['detach']>;
   /** Whether Leasehold has sent the request. Then handlers may see its context, because that has nothing of a user. */
   readonly isOurs: boolean;
+  readonly isRequest: boolean;
   hasFailedToSend?: boolean;
   /**
    * Its open tasks. 0: it had some, and is over. Deno's `node:http` lets a request inherit the context of an earlier one, and the
@@ -104,10 +109,10 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
       if (settings.waitUntil === undefined) warnOnce('no_wait_until', { advice });
       else settings.waitUntil(task);
     } catch (error) {
-      warnOnce('wait_until_failed', errorFields(error)); // Some throw outside of a request.
+      warnOnce('wait_until_failed', errorFields(error));
     }
   };
-  const open = (isOurs: boolean): Invocation => {
+  const open = (isOurs: boolean, isRequest = true): Invocation => {
     const { start, deadline } = settings.getLifetime();
     const halfway = (start + deadline) / 2;
     const leftMs = Math.max(0, halfway - webClock.now());
@@ -115,7 +120,7 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
     const snapshot = AsyncLocalStorage.snapshot();
     const inRequest: Invocation['inRequest'] = (call) =>
       invocation.tasks === 0 ? call() : snapshot(call);
-    const invocation: Invocation = { deadline, halfway, stayMs, isOurs, inRequest };
+    const invocation: Invocation = { deadline, halfway, stayMs, isOurs, isRequest, inRequest };
     return invocation;
   };
 
@@ -190,16 +195,25 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
     }
   };
 
-  const platform: FunctionHost['platform'] = (config) => {
+  const platform: FunctionHost['platform'] = (config, hasRequest) => {
     const current = invocations.getStore();
-    const invocation = current === undefined || current.tasks === 0 ? open(false) : current;
-    const { inRequest, halfway, stayMs } = invocation;
+    const invocation =
+      current === undefined || current.tasks === 0
+        ? open(false, hasRequest || settings.isInRequest())
+        : current;
+    const { isRequest, inRequest, halfway, stayMs } = invocation;
     const waitUntil: Platform['waitUntil'] = (task) =>
-      inRequest(() => keepAlive(track(invocation, task)));
+      isRequest && inRequest(() => keepAlive(track(invocation, task)));
     /** @param neededAt when the messages' work begins */
     const start = async (messages: readonly Message[], neededAt = 0): Promise<void> => {
       const left = invocation.hasFailedToSend ? messages : await inRequest(() => send(messages));
-      if (left.length > 0) invocation.hasFailedToSend = true;
+      if (left.length === 0) return;
+      invocation.hasFailedToSend = true;
+      if (!isRequest) {
+        const advice =
+          'Jobs wait for the next wake-up of your app. To run them here, call jobs.runDue() or jobs.start().';
+        return warnOnce('outside_of_request', { advice });
+      }
       // Without the time for it, the work waits for the next wake-up.
       if (Math.max(webClock.now(), neededAt) > halfway) return;
       for (const message of left) waitUntil(run(invocation, message));
@@ -237,6 +251,7 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
 
   return {
     platform,
+    isInRequest: () => invocations.getStore()?.isRequest === true || settings.isInRequest(),
     serveCron: async (request) => {
       if (
         !secret ||

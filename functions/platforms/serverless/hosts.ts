@@ -3,11 +3,12 @@ import { webClock } from '../../../shared/lib/web-ports.ts';
 
 type WaitUntil = (task: Promise<unknown>) => void;
 
-/** What a host would otherwise need as options. Its functions are called within a request. */
+/** What a host would otherwise need as options. */
 export interface KnownHost {
   /** Begins the names of its workers. */
   readonly name: string;
   readonly waitUntil: WaitUntil;
+  isInRequest(): boolean;
   /** The default of `maxDuration`. */
   readonly seconds: number;
   /** Only if those seconds count for the life of the process, and not per request: when that began. */
@@ -55,6 +56,7 @@ function vercel(env: NodeJS.ProcessEnv): KnownHost | undefined {
   return {
     name: 'vercel',
     seconds: 300,
+    isInRequest: () => getContext()?.waitUntil !== undefined,
     waitUntil: (task) => getContext()?.waitUntil?.(task),
     getDeadline: () => Date.parse(getContext()?.deadline ?? ''),
     getUrl: () => domain && `https://${domain}`,
@@ -69,6 +71,7 @@ function netlify(): KnownHost | undefined {
   return {
     name: 'netlify',
     seconds: 60,
+    isInRequest: () => getContext() !== undefined,
     waitUntil: (task) => getContext()?.waitUntil(task),
     getUrl: () => {
       const { deploy, site } = getContext() ?? {};
@@ -85,6 +88,7 @@ function supabase(env: NodeJS.ProcessEnv): KnownHost | undefined {
   return {
     name: 'supabase',
     seconds: 150,
+    isInRequest: () => true, // Only a request starts this runtime.
     startedAt: importedAt,
     waitUntil: (task) => host.EdgeRuntime?.waitUntil?.(task),
     getUrl: () => env['SUPABASE_URL'] && `${env['SUPABASE_URL']}/functions/v1`,

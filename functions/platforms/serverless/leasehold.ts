@@ -15,6 +15,7 @@ import type { RecoveredJobs } from '../../../shared/worker/worker.ts';
 import { parseMount } from '../../http/mount.ts';
 import { getDevToken, getWorkerName } from '../../leasehold.ts';
 import { createJsonLogger } from '../../logger.ts';
+import { isBuild } from '../node/build.ts';
 import { createNodeJobs, isDevServer } from '../node/leasehold.ts';
 import type { NodeJobs, NodeOptions } from '../node/leasehold.ts';
 import { createFunctionHost } from './function-host.ts';
@@ -23,7 +24,7 @@ import { detectHost } from './hosts.ts';
 export interface ServerlessOptions<
   List extends readonly Job[] = readonly Job[],
 > extends NodeOptions<List> {
-  /** Keeps the current invocation alive until the task ends. It needs `maxDuration`. Default: that of Vercel, Netlify or Supabase. */
+  /** Keeps the current invocation alive until the task ends. It needs `maxDuration`, and should throw outside of a request. Default: that of Vercel, Netlify or Supabase. */
   readonly waitUntil?: (task: Promise<unknown>) => void;
   /**
    * How many seconds a function may run. A job's `timeout` must be at least 5 s shorter; on Supabase, than half of it. Default: 300
@@ -69,7 +70,7 @@ export function leasehold<const List extends readonly Job[]>(
   return createServerlessJobs(options);
 }
 
-/** @param ofFramework the `waitUntil` of a framework, which also works on a server */
+/** @param ofFramework the `waitUntil` of a framework, which also works on a server, and throws outside of a request */
 export function createServerlessJobs<const List extends readonly Job[]>(
   options: ServerlessOptions<List>,
   ofFramework?: Platform['waitUntil'],
@@ -97,7 +98,15 @@ export function createServerlessJobs<const List extends readonly Job[]>(
   const functions = createFunctionHost({
     deps: () => getDeps(),
     log: guardLogger(options.logger, createJsonLogger(webClock)),
-    waitUntil: options.waitUntil ?? ofFramework ?? host?.waitUntil,
+    waitUntil:
+      options.waitUntil ??
+      (ofFramework
+        ? (task) => accepts(ofFramework, task) || host?.waitUntil(task)
+        : host?.waitUntil),
+    isInRequest: () =>
+      host
+        ? host.isInRequest() || accepts(ofFramework)
+        : accepts(ofFramework ?? options.waitUntil) || hasClient(),
     getLifetime: () => {
       const start = host?.startedAt ?? webClock.now();
       return { start, deadline: host?.getDeadline?.() || start + seconds * 1000 };
@@ -126,6 +135,7 @@ export function createServerlessJobs<const List extends readonly Job[]>(
   const { jobs, getDeps } = createNodeJobs<List>(options, {
     options: ['waitUntil', 'maxDuration', 'url'],
     isDev,
+    isInRequest: functions.isInRequest,
     getSettings: () => ({
       timeLimit:
         usable < Infinity && !isDev
@@ -134,8 +144,8 @@ export function createServerlessJobs<const List extends readonly Job[]>(
       environment: host ? host.getEnvironment() : isFunction ? 'production' : undefined,
       databaseUrl: host?.databaseUrl,
     }),
-    platform: (config) =>
-      shared.platform ?? { ...functions.platform(config), ...name, recovered: shared.recovered },
+    platform: (...args) =>
+      shared.platform ?? { ...functions.platform(...args), ...name, recovered: shared.recovered },
     serve: (request, path) =>
       new URL(request.url).pathname === toCron(path) ? functions.serveCron(request) : undefined,
   });
@@ -143,10 +153,31 @@ export function createServerlessJobs<const List extends readonly Job[]>(
     ...jobs,
     queueRoute: { POST: functions.serveQueue },
     start: async (startOptions) => {
-      if (isFunction) return { stop: async () => undefined };
+      if (isFunction || isBuild()) return { stop: async () => undefined };
       const running = await jobs.start(startOptions);
       if (!isDev) shared.platform = (await getDeps()).platform;
       return running;
     },
   };
+}
+
+function accepts(
+  waitUntil?: Platform['waitUntil'],
+  task: Promise<unknown> = Promise.resolve(),
+): boolean {
+  try {
+    waitUntil?.(task);
+    return waitUntil !== undefined;
+  } catch {
+    return false;
+  }
+}
+
+/**
+ * Returns whether a client is connected to a server of this process. Plain Node and Next's Pages Router give a request no
+ * context, so only this tells them from a script. A diagnostics channel would miss the request that imports the app.
+ */
+function hasClient(): boolean {
+  const node = process as { _getActiveHandles?(): { server?: unknown }[] };
+  return node['_getActiveHandles']?.().some(({ server }) => server) ?? false;
 }

@@ -29,18 +29,10 @@ export interface NextJobs<
 export function leasehold<const List extends readonly Job[]>(
   options: ServerlessOptions<List>,
 ): NextJobs<List> {
-  const jobs = createServerlessJobs(options, waitUntil);
+  const jobs = createServerlessJobs(options, (task) => void after(task));
   const { fetch } = jobs;
   return {
     ...jobs,
     route: { GET: fetch, POST: fetch, PUT: fetch, PATCH: fetch, DELETE: fetch, OPTIONS: fetch },
   };
-}
-
-function waitUntil(task: Promise<unknown>): void {
-  try {
-    after(task);
-  } catch {
-    // There is no request, as in a script. That process stays alive anyway.
-  }
 }

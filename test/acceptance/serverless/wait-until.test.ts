@@ -4,7 +4,6 @@ import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/serverless.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import { RecordingLog } from '../../unit/support/recording-log.ts';
 
 const db = await createTestDatabase({ clock: 'running' });
 afterAll(() => db.drop());
@@ -15,25 +14,6 @@ test.for([
   [{ url: 'example.com' }, 'url must be a URL'],
 ] as const)('a wrong option is rejected at once: %o', ([options, message]) => {
   expect(() => leasehold({ jobs: [], ...options })).toThrow(message);
-});
-
-test('if waitUntil throws, the job still runs, and the log says so once', async () => {
-  const job = defineJob({ type: 'mail', run: () => undefined });
-  const logger = new RecordingLog();
-  const waitUntil = (): never => {
-    throw new Error('There is no request.');
-  };
-  const jobs = leasehold({
-    jobs: [job],
-    database: db.pool,
-    logger,
-    waitUntil,
-    maxDuration: 60,
-    url: false,
-  });
-  const { id } = await jobs.enqueue(job);
-  await expect.poll(() => jobs.get(id), { timeout: 20_000 }).toMatchObject({ state: 'succeeded' });
-  expect(logger.events.filter((event) => /fail/.test(event))).toEqual(['wait_until_failed']);
 });
 
 test('a request that inherits the context of a finished one uses its own waitUntil', async () => {
@@ -68,5 +48,6 @@ test('a request that inherits the context of a finished one uses its own waitUnt
       }),
     ),
   );
-  expect(await inOldContext?.(() => invoke(() => jobs.enqueue(job)))).toBeGreaterThan(0);
+  // The first task only asks whether there is a request.
+  expect(await inOldContext?.(() => invoke(() => jobs.enqueue(job)))).toBeGreaterThan(1);
 });

@@ -56,7 +56,9 @@ describe('leasehold.note_lost_report', () => {
     expect(new Set(rows.map(({ token, queue }) => `${token} ${queue}`))).toEqual(
       new Set(['1 emails']),
     );
-    expect((await db.pool.query(`select from leasehold.list_changes('{}')`)).rows).toEqual([]);
+    expect(
+      (await db.pool.query(`select from leasehold.list_changes('{}', 50, null)`)).rows,
+    ).toEqual([]);
   });
 
   test('stores nothing for an unknown lease, for the lease of another worker, or for one that its worker has ended', async () => {

@@ -65,7 +65,11 @@ let built: Promise<App> | undefined;
 let users = 0;
 
 /** A deployment's `options.maxDuration` is also the one that the stand-in enforces, unless the variable `MAX_DURATION` differs. */
-export function vercelHost(form: 'queues' | 'cron', other?: OtherApp): Host<VercelDeployment> {
+export function vercelHost(
+  form: 'queues' | 'cron',
+  other?: OtherApp,
+  build = (app: App): Promise<unknown> => app.run('npx', ['next', 'build']),
+): Host<VercelDeployment> {
   const hasQueues = form === 'queues';
   return {
     name: hasQueues ? 'Vercel with Queues' : 'Vercel with a cron',
@@ -78,7 +82,10 @@ export function vercelHost(form: 'queues' | 'cron', other?: OtherApp): Host<Verc
     },
     install: async () => {
       users += 1;
-      const app = await (built ??= build(other));
+      const app = await (built ??= installShop(FILES, PACKAGES, other).then(async (installed) => {
+        await build(installed);
+        return installed;
+      }));
       return {
         start: (settings) => start(app, hasQueues, settings),
         remove: () => {
@@ -89,12 +96,6 @@ export function vercelHost(form: 'queues' | 'cron', other?: OtherApp): Host<Verc
       };
     },
   };
-}
-
-async function build(other: OtherApp | undefined): Promise<App> {
-  const app = await installShop(FILES, PACKAGES, other);
-  await app.run('npx', ['next', 'build']);
-  return app;
 }
 
 async function start(app: App, hasQueues: boolean, settings: Settings): Promise<VercelDeployment> {

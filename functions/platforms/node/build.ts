@@ -1,0 +1,21 @@
+/** A framework's build runs the app's code to prerender pages, often with the database of production. It may only read. */
+import { LeaseholdError } from '../../../shared/lib/errors.ts';
+import type { Purpose } from '../../leasehold.ts';
+
+/** Returns whether Next.js, TanStack Start or React Router builds the app. */
+export function isBuild(): boolean {
+  const { NEXT_PHASE, TSS_PRERENDERING, IS_RR_BUILD_REQUEST } = process.env;
+  return (
+    NEXT_PHASE === 'phase-production-build' || Boolean(TSS_PRERENDERING || IS_RR_BUILD_REQUEST)
+  );
+}
+
+/** @throws {LeaseholdError} `config_invalid` during a build, unless the call only reads */
+export function rejectWriteInBuild(purpose: Purpose): void {
+  const isRead = typeof purpose === 'string' ? purpose === 'read' : purpose.method === 'GET';
+  if (isRead || !isBuild()) return;
+  throw new LeaseholdError(
+    'config_invalid',
+    'A build cannot add, change or run jobs, because its code is not deployed yet. Move this call out of prerendered pages and the top level of modules. In Next.js, use a Server Action, or "await connection()" first.',
+  );
+}
