@@ -251,7 +251,7 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
     outbound,
     use,
     environment: named || (parts.defaultEnvironment ?? 'production'),
-    dispatcher: createDispatchState(),
+    ...createDispatchState(),
   };
   const identify = access && (async (request: Request) => await access(request, parts.env));
   const forHttp = {

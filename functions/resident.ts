@@ -5,10 +5,11 @@
  * A dev server evaluates the app's code again after each edit, and so calls `leasehold()` again in the same process. Copies with
  * the same `name` and a common job type count as versions of one app. Only the newest runs a worker, and older ones use that.
  */
+import { callSql } from '../shared/database/call-sql.ts';
 import { isDatabaseDown } from '../shared/database/errors.ts';
 import { ensureSchema, reportMismatch } from '../shared/database/schema.ts';
 import { GONE_AFTER_SECONDS } from '../shared/dispatch/declarations.ts';
-import { getPollInterval, wake } from '../shared/dispatch/dispatcher.ts';
+import { nextPassAt, wake } from '../shared/dispatch/dispatcher.ts';
 import { createLoop } from '../shared/dispatch/loop.ts';
 import type { DispatchDeps, Platform } from '../shared/dispatch/platform.ts';
 import { createLazyFeed } from '../shared/history/log.ts';
@@ -211,6 +212,13 @@ async function createProcessWorker(
     // In development, each edit ends the old process without a word.
     seconds: isDev ? 0 : Math.ceil(tickMs / 1000) + GONE_AFTER_SECONDS,
   };
+  // The first claims need not wait for the first tick. Claims of all queues would offer slots to empty ones.
+  const served = idle.handlers.queues;
+  const finding = callSql(idle.sql, 'due_queues', {
+    limit: served.length,
+    per_queue: 1,
+    served,
+  }).catch(() => []);
   // Until the schema is checked and the limits of the code are written, only the dispatcher wakes the worker.
   let isPrepared = await prepare(idle, declarer);
 
@@ -219,7 +227,7 @@ async function createProcessWorker(
   // Polls go on after a failure. But the tick is repeated, and logged, with a backoff.
   const poll = async (deps: DispatchDeps, stopping: AbortSignal): Promise<number> => {
     const isRetry = clock.now() >= retryAt;
-    if (isRetry) [retryAt, dispatcher.tickAt] = [Infinity, 0];
+    if (isRetry) [retryAt, dispatcher.tick] = [Infinity, { state: 'due' }];
     await wake(deps, stopping).then(
       () => (isPrepared = true),
       (error: unknown) => {
@@ -231,8 +239,9 @@ async function createProcessWorker(
           log.error('poll_failed', errorFields(error));
       },
     );
-    const pauseMs = pollMs === undefined ? config.safetySweepMs : getPollInterval(deps, pollMs);
-    return Math.min(retryAt, clock.now() + (pauseMs ?? Infinity));
+    if (pollMs === undefined)
+      return Math.min(retryAt, clock.now() + (config.safetySweepMs ?? Infinity));
+    return Math.min(retryAt, nextPassAt(dispatcher.activity, clock.now(), pollMs));
   };
   const enqueueTogether = createEnqueueTogether(idle, defer);
   const loop = createLoop(
@@ -240,8 +249,9 @@ async function createProcessWorker(
     { concurrency, defer, poll, takesPokes: () => isPrepared },
   );
   const { platform } = loop;
-  // The first claims need not wait for the first tick.
-  void platform.launch(idle.handlers.queues.map((queue) => ({ task: 'work', queue })));
+  void finding.then((due) =>
+    platform.launch(due.map(({ queue }) => ({ task: 'work', queue: String(queue) }))),
+  );
   void platform.wakeAt(0);
 
   return {

@@ -7,7 +7,7 @@ import { html } from 'hono/html';
 import { checkRate } from '../../shared/api/access.ts';
 import { callRow } from '../../shared/database/call-sql.ts';
 import { ensureSchema } from '../../shared/database/schema.ts';
-import { afterCommit } from '../../shared/dispatch/dispatcher.ts';
+import { afterCommit } from '../../shared/dispatch/wake-ups.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { isJsonMediaType } from '../../shared/lib/http.ts';
 import { isExactJsonNumber, parseJsonString, utf8Bytes } from '../../shared/lib/json.ts';

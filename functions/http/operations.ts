@@ -10,7 +10,7 @@ import {
 } from '../../shared/api/access.ts';
 import type { Call, Handled, Method, Operation } from '../../shared/api/operation.ts';
 import type { Changed } from '../../shared/dispatch/changed.ts';
-import { afterCommit } from '../../shared/dispatch/dispatcher.ts';
+import { afterCommit } from '../../shared/dispatch/wake-ups.ts';
 import { defined } from '../../shared/lib/collections.ts';
 import { invalidRequest, LeaseholdError } from '../../shared/lib/errors.ts';
 import { isJsonObject } from '../../shared/lib/json.ts';

@@ -9,7 +9,7 @@
  * database sleeps, also with a problem that lasts.
  */
 import { callRow } from '../database/call-sql.ts';
-import { setClock } from '../dispatch/dispatcher.ts';
+import { setClock } from '../dispatch/wake-ups.ts';
 import type { DispatchDeps, PollFacts } from '../dispatch/platform.ts';
 import { runTask } from '../dispatch/tasks.ts';
 import { errorFields } from '../lib/errors.ts';
@@ -26,11 +26,18 @@ const SLOT_WAIT_MS = 10_000;
 /** A message names this many further queues. */
 const MAX_NAMED = 5;
 
+/** Per process: the latest check, with what its poll saw; the next one; and when an alert last got a worker of its own. */
+const WATCHES = new WeakMap<
+  object,
+  Record<'checkedAt' | 'nextAt' | 'pushedAt', number> & { activity: string }
+>();
+
 /** Starts a check if one is due. Returns when the dispatcher must poll again for the next one, in local milliseconds. */
 export function watchProblems(deps: DispatchDeps, poll: PollFacts): number {
-  const { clock, dispatcher, platform } = deps;
+  const { clock, sent, platform } = deps;
   const now = clock.now();
-  const state = (dispatcher.alerts ??= { checkedAt: 0, nextAt: 0, pushedAt: 0, activity: '' });
+  const state = WATCHES.get(sent) ?? { checkedAt: 0, nextAt: 0, pushedAt: 0, activity: '' };
+  WATCHES.set(sent, state);
 
   // The problem may be that long jobs hold all slots.
   const waiting = poll.queues.find(({ queue, startable }) => queue === ALERT_TYPE && startable > 0);

@@ -7,8 +7,8 @@
  */
 import type { NewJob } from '../jobs/options.ts';
 import { waitAtMost } from '../lib/async.ts';
-import { setClock } from './dispatcher.ts';
-import type { WakeDeps } from './dispatcher.ts';
+import { setClock } from './wake-ups.ts';
+import type { WakeDeps } from './wake-ups.ts';
 
 const DEFAULT_LEASE_SECONDS = 30;
 /** A job waits at most this long for the clock. */
@@ -26,7 +26,7 @@ export function armBesideEnqueue(
   deps: WakeDeps,
   jobs: readonly NewJob[],
 ): Promise<number | undefined> | undefined {
-  const { clock, config, dispatcher, handlers, platform } = deps;
+  const { clock, config, sent, handlers, platform } = deps;
   if (platform.worker || platform.forward || !config.insertPokes) return undefined;
   const due = jobs.find(
     (job) => handlers.serves(job.queue) && !job.delay_ms && !job.run_at && !job.debounce_key,
@@ -34,8 +34,8 @@ export function armBesideEnqueue(
   if (due === undefined) return undefined;
   const { time, shared } = planAlarm(deps, due.queue);
   // The requests of a burst don't all ask the clock.
-  if (shared || clock.now() < dispatcher.armedAt + WAIT_MS) return Promise.resolve(shared);
-  dispatcher.armedAt = clock.now();
+  if (shared || clock.now() < sent.armedAt + WAIT_MS) return Promise.resolve(shared);
+  sent.armedAt = clock.now();
   return waitForClock(deps, setAlarm(deps, time));
 }
 
@@ -77,8 +77,8 @@ function toAlarmTime({ clock, platform }: WakeDeps, inMs: number): number {
   return clock.now() + Math.max(inMs, 2 * (platform.stayMs ?? 0));
 }
 
-function findAlarm({ dispatcher }: WakeDeps, after: number, until: number): number | undefined {
-  return dispatcher.crashAlarms.findLast((time) => time > after && time <= until);
+function findAlarm({ sent }: WakeDeps, after: number, until: number): number | undefined {
+  return sent.crashAlarms.findLast((time) => time > after && time <= until);
 }
 
 async function setAlarm(deps: WakeDeps, time: number): Promise<number | undefined> {
@@ -87,9 +87,9 @@ async function setAlarm(deps: WakeDeps, time: number): Promise<number | undefine
   return time;
 }
 
-function remember({ clock, dispatcher }: WakeDeps, time: number): void {
-  const others = dispatcher.crashAlarms.filter((other) => other > clock.now() && other !== time);
-  dispatcher.crashAlarms = [...others, time];
+function remember({ clock, sent }: WakeDeps, time: number): void {
+  const others = sent.crashAlarms.filter((other) => other > clock.now() && other !== time);
+  sent.crashAlarms = [...others, time];
 }
 
 async function waitForClock({ timer }: WakeDeps, setting: Promise<number | undefined>) {

@@ -11,7 +11,7 @@ import type { WatchRequest } from '../output/reader.ts';
 import type { TokenDeps } from '../output/tokens.ts';
 import type { Delivery } from '../queues/settings.ts';
 import type { MetricsSource } from '../stats/metrics.ts';
-import type { RecoveredJobs } from '../worker/worker.ts';
+import type { RecoveredJobs } from '../worker/policy.ts';
 
 /** What one invocation is started for. A task is only a hint: it may get lost, or arrive twice. */
 export type Task =
@@ -99,7 +99,7 @@ export interface Slots {
   /** How many pokes a queue needs for this many calls of its handlers. */
   countPokes(calls: number): number;
   /** Returns the pokes that a producer may send now. The dispatcher does the rest. */
-  admitPokes(deps: Pick<DispatchDeps, 'clock' | 'dispatcher'>, wanted: Task[]): Task[];
+  admitPokes(deps: Pick<DispatchDeps, 'clock' | 'sent'>, wanted: Task[]): Task[];
   /** Up to how many due jobs a poll counts per queue. */
   countWanted(deps: DispatchDeps): number;
   /** Gives the free slots to these queues. Returns the tasks that the dispatcher must launch for that. */
@@ -123,7 +123,9 @@ export type DueQueue = {
 /** What the alerts need of a poll. */
 export interface PollFacts {
   readonly queues: readonly DueQueue[];
+  /** The time of the database's clock. */
   readonly now: Date;
+  /** Changes when the event log grows. */
   readonly log_end?: string | null;
   readonly outbox_at?: Date | null;
   readonly is_schedule_due?: boolean;
@@ -138,6 +140,7 @@ export interface DispatchDeps extends WaitPorts, Pick<TokenDeps, 'devToken' | 'm
   readonly handlers: JobRegistry;
   readonly platform: Platform;
   readonly dispatcher: DispatchState;
+  readonly sent: SentHints;
   readonly schema: SchemaGate;
   readonly feed: EventFeed;
   /** Sends the requests of handlers. */
@@ -155,28 +158,40 @@ export interface DispatchDeps extends WaitPorts, Pick<TokenDeps, 'devToken' | 'm
   readonly use: readonly { readonly relayPass?: typeof relayPass }[];
 }
 
-/** What a process remembers between invocations. All of it may be lost. */
+/** What the dispatcher remembers between the invocations of a process. All of it may be lost. Times are local milliseconds. */
 export interface DispatchState {
-  /** When the next wake-up is a full tick. */
-  tickAt: number;
-  /** When a tick is needed even if no job is due, because another version of the code may be gone by then. */
-  recheckAt?: number;
+  tick:
+    | { readonly state: 'due' }
+    /** Until then, a wake-up only dispatches. */
+    | { readonly state: 'done'; readonly until: number }
+    /** Another version of the code may be gone at `recheckAt`, so a tick is needed then even if no job is due. */
+    | { readonly state: 'deploying'; readonly until: number; readonly recheckAt: number };
+  activity: Activity;
+}
+
+/** The top of `dispatcher.ts` explains these. */
+export type Load = 'idle' | 'maintenance' | 'backlog';
+
+/** What the latest pass has seen. The pause before the next one follows from it. */
+export interface Activity {
+  readonly load: Load;
+  readonly logEnd?: string | null;
+  /** When the event log last grew, or work fell due. */
+  readonly changedAt: number;
+  readonly minPauseMs: number;
+}
+
+/** The hints that a process has sent lately, so that it does not repeat them for each job. All of it may be lost. */
+export interface SentHints {
+  /** The poked workers that count against `MAX_POKED_WORKERS`, and until when. `isRunning`: in this process. */
+  pokes: { until: number; isRunning?: true }[];
   /** When the crash alarms ring that the clock has confirmed, and when a producer last asked for one. */
   crashAlarms: readonly number[];
   armedAt: number;
-  /** When the event log last grew, or work fell due. */
-  changedAt: number;
-  logEnd?: string | null;
-  wasBusy?: boolean;
-  /** The shortest pause after the latest poll. */
-  minPauseMs?: number;
-  relayedAt: number;
-  /** The latest check for problems, with what its poll saw; the next one; and when an alert last got a worker of its own. */
-  alerts?: { checkedAt: number; activity: string; nextAt: number; pushedAt: number };
-  /** When the clock rings for a check, after a commit of this process. */
-  alertAlarmAt?: number;
-  /** The poked workers that count against `MAX_POKED_WORKERS`, and until when. `isRunning`: in this process. */
-  pokes: { until: number; isRunning?: true }[];
+  /** When the clock rings for a check of problems. */
+  alertAlarmAt: number;
+  /** When the dispatcher last launched the relay. */
+  relayAt: number;
 }
 
 /** The process that declares schedules and limits. */

@@ -3,9 +3,10 @@ import { checkEnvironment, ensureSchema } from '../database/schema.ts';
 import { DEFAULT_CONCURRENCY } from '../lib/limits.ts';
 import { delayMilliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
-import { getPollInterval, setClock, wake } from './dispatcher.ts';
+import { nextPassAt, wake } from './dispatcher.ts';
+import { setClock } from './wake-ups.ts';
 import { createLoop } from './loop.ts';
-import type { DispatchDeps } from './platform.ts';
+import type { DispatchDeps, DispatchState } from './platform.ts';
 
 export interface RunDueOptions {
   /** How many handlers run at the same time, 1 to 10,000. Default: `maxConcurrency` if you set it, or 10. */
@@ -45,7 +46,7 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
   const counts = { succeeded: 0, failed: 0, other: 0 };
   let nextAt = Infinity;
   let quietPolls = 0;
-  const dispatcher = { ...outer.dispatcher, tickAt: 0 };
+  const dispatcher: DispatchState = { ...outer.dispatcher, tick: { state: 'due' } };
   const loop = createLoop(
     { ...outer, dispatcher },
     {
@@ -56,7 +57,7 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
         nextAt = Infinity;
         // Also after a failed poll, no handler may outlive this call.
         await wake(deps).catch((error: unknown) => errors.push(error));
-        return clock.now() + getPollInterval(deps, POLL_MS);
+        return nextPassAt(dispatcher.activity, clock.now(), POLL_MS);
       },
       onWakeAt: (time) => (nextAt = Math.min(nextAt, time)),
       onClaimError: (error) => errors.push(error),
@@ -69,8 +70,10 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
   );
   while (quietPolls < QUIET_POLLS && errors.length === 0) {
     quietPolls += 1;
-    dispatcher.recheckAt = Infinity;
-    dispatcher.relayedAt = 0;
+    // `nextRunAt` is about jobs, and not about another version of the code.
+    if (dispatcher.tick.state === 'deploying')
+      dispatcher.tick = { ...dispatcher.tick, state: 'done' };
+    outer.sent.relayAt = 0;
     await loop.drain();
   }
   await loop.stop(0); // Don't wait for handlers that have ignored their signal.

@@ -10,7 +10,7 @@ import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 
 import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import { readSchemaVersion } from '../../shared/database/schema.ts';
-import { dueQueues } from '../../shared/dispatch/dispatcher.ts';
+import { readPoll } from '../../shared/dispatch/poll.ts';
 import { enqueue, enqueueBatch } from '../../shared/jobs/enqueue.ts';
 import type { Job, JobSearchPage } from '../../shared/jobs/schemas.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
@@ -256,7 +256,7 @@ describe('operations work the same with both drivers', () => {
           before: null,
         }),
       async (sql: Sql) =>
-        (await dueQueues(sql, { limit: 10, perQueue: 10 })).queues.map((row) => ({
+        (await readPoll(sql, { limit: 10, perQueue: 10 })).queues.map((row) => ({
           ...row,
           now: null,
         })),

@@ -21,10 +21,7 @@ const producer = (overrides?: Overrides) =>
 async function work(overrides?: Overrides): Promise<void> {
   await app.backgroundDone();
   for (const task of app.launched.splice(0))
-    await runTask(
-      lab.deps({ dispatcher: createDispatchState(), invocationMs: 60_000, ...overrides }),
-      task,
-    );
+    await runTask(lab.deps({ ...createDispatchState(), invocationMs: 60_000, ...overrides }), task);
   await app.backgroundDone();
 }
 

@@ -5,7 +5,8 @@ import { afterAll, beforeEach, describe, expect, test } from 'vitest';
 import { defineJob } from '../../functions/package/index.ts';
 import { describeRoutines, ROUTINES_FILE } from '../../infra/write-routines.ts';
 import { callSql } from '../../shared/database/call-sql.ts';
-import { afterCommit, createDispatchState, dispatch } from '../../shared/dispatch/dispatcher.ts';
+import { createDispatchState, dispatch } from '../../shared/dispatch/dispatcher.ts';
+import { afterCommit } from '../../shared/dispatch/wake-ups.ts';
 import type { Task } from '../../shared/dispatch/platform.ts';
 import { runTask } from '../../shared/dispatch/tasks.ts';
 import { MAX_POKED_WORKERS, MAX_POKES_PER_COMMIT } from '../../shared/lib/limits.ts';
@@ -149,7 +150,8 @@ describe('where the clock is coarse', () => {
 
   test('a near check of the declarations does not start one dispatcher after another', async () => {
     const deps = app.deps({ platform: { stayMs: 50_000 } });
-    await dispatch({ ...deps, dispatcher: { ...deps.dispatcher, recheckAt: Date.now() + 1000 } });
+    const tick = { state: 'deploying', until: 0, recheckAt: Date.now() + 1000 } as const;
+    await dispatch({ ...deps, dispatcher: { ...deps.dispatcher, tick } });
     expect(app.wakes).toHaveLength(1);
     expect(app.wakes[0]).toBeGreaterThan(Date.now() + 50_000);
   });
@@ -181,7 +183,7 @@ describe('a producer', () => {
       const { rows } = await pool.query('select attempt from leasehold.job_state');
       seen.push([Math.round((time - Date.now()) / 10_000), rows]);
     };
-    await runTask(app.deps({ platform: { wakeAt }, dispatcher: createDispatchState() }), {
+    await runTask(app.deps({ platform: { wakeAt }, ...createDispatchState() }), {
       task: 'work',
       queue: 'a',
     });

@@ -231,22 +231,29 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
     expect(app.launched).toHaveLength(1);
   });
 
-  test.each([
-    'queues_to_free',
-    'wake_parents',
-    'continue_cancel',
-    'log_end',
-    'due_schedules',
-    'fire_schedule',
-  ])('if %s fails, jobs start, and it is tried again after ever longer pauses', async (routine) => {
-    await add('a');
-    if (routine.includes('schedule')) await lab.addDueSchedule('yearly');
-    lab.breakRoutine(routine);
-    expect(await launched()).toEqual({ a: 1 });
-    expect(app.log.text).toContain('42501');
-    await lab.work();
-    expect(await pauseAfter(HOUR_MS)).toBe(HOUR_MS / 10);
-  });
+  test.each(['queues_to_free', 'wake_parents', 'continue_cancel'])(
+    'if %s fails, jobs start',
+    async (routine) => {
+      await add('a');
+      await pool.query(`update leasehold.queues set free_keys_after = ''`);
+      lab.breakRoutine(routine);
+      expect(await launched()).toEqual({ a: 1 });
+      expect(app.log.text).toContain(routine);
+    },
+  );
+
+  test.each(['has_deferred_work', 'log_end', 'due_schedules', 'fire_schedule'])(
+    'if %s fails, jobs start, and it is tried again after ever longer pauses',
+    async (routine) => {
+      await add('a');
+      if (routine.includes('schedule')) await lab.addDueSchedule('yearly');
+      lab.breakRoutine(routine);
+      expect(await launched()).toEqual({ a: 1 });
+      expect(app.log.text).toContain('42501');
+      await lab.work();
+      expect(await pauseAfter(HOUR_MS)).toBe(HOUR_MS / 10);
+    },
+  );
 
   test('a broken schedule waits for its next attempt, and the others fire', async () => {
     await lab.addDueSchedule('broken');

@@ -2,7 +2,7 @@
 import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
-import { afterCommit } from '../../shared/dispatch/dispatcher.ts';
+import { afterCommit } from '../../shared/dispatch/wake-ups.ts';
 import { runTask } from '../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
 import { createRegistry } from '../../shared/jobs/registry.ts';

@@ -5,7 +5,7 @@ import { z } from 'zod';
 
 import { leasehold } from '../../functions/package/node.ts';
 import type { NodeJobs } from '../../functions/package/node.ts';
-import { dueQueues } from '../../shared/dispatch/dispatcher.ts';
+import { readPoll } from '../../shared/dispatch/poll.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
 import { FEED_PACE_MS } from '../../shared/lib/limits.ts';
 import { view } from './support/viewer.ts';
@@ -67,7 +67,7 @@ test('B.1 a process that runs no jobs polls for the board, and tells the board s
 });
 
 test('leasehold.log_end notices a change of a queue, also after an action on a job', async () => {
-  const logEnd = async () => (await dueQueues(db.sql, { limit: 1, perQueue: 1 })).log_end;
+  const logEnd = async () => (await readPoll(db.sql, { limit: 1, perQueue: 1 })).log_end;
   // Actions on jobs leave such rows, which are not part of the stream.
   await db.pool.query(
     `insert into leasehold.queue_events (xact_id, queue, type, actor, at) values (null, 'q', 'retried', 'sam', now())`,

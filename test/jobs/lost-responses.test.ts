@@ -135,8 +135,8 @@ test.each(CALLS)(
       const { id } = await jobs.enqueue(order, state, { dedupKey: 'key' });
       if (state !== 'new') await harness.work('order');
       await harness.wakeUps();
-      const { sql, dispatcher } = app.deps();
-      dispatcher.pokes.length = app.launched.length = app.wakes.length = 0;
+      const { sql, sent } = app.deps();
+      sent.pokes.length = app.launched.length = app.wakes.length = 0;
       const query = sql.query.bind(sql);
       using _spy = vi.spyOn(sql, 'query').mockImplementation((...args) => {
         if (isLost) app.http.endpoint.faults.next({ kind: 'drop_after_commit' });

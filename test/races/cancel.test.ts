@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
-import { dueQueues } from '../../shared/dispatch/dispatcher.ts';
+import { runDeferredWork } from '../../shared/dispatch/poll.ts';
 import { unlessCancelled } from '../../shared/jobs/cancel.ts';
 import { addJob } from '../sql/support/lease-core.ts';
 import type { Lease } from '../sql/support/lease-core.ts';
@@ -101,7 +101,7 @@ test('K.6 the dispatcher finishes a cancel, also for a dead child that is being 
   });
   await lab.wakes();
   expect(await lab.value(`leasehold.next_wake('[]') < statement_timestamp() + '1 s'`)).toBe(true);
-  await dueQueues(db.sql, { limit: 1, perQueue: 1 });
+  await runDeferredWork(db.sql);
   expect(await states()).toEqual(['stopping', 'cancelled']);
 });
 

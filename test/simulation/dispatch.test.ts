@@ -231,10 +231,11 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
       schema: { verified: true },
       random: { next: () => random.below(1000) / 1000 },
       ids: { uuidv7: () => random.uuidv7(now) },
-      dispatcher: { ...createDispatchState(), tickAt: Infinity },
+      ...createDispatchState(),
       outbound: webOutbound,
       use: [],
     };
+    deps.dispatcher.tick = { state: 'done', until: Infinity };
     return main(deps, jobs).catch((error: unknown) => {
       if (!(error instanceof LeaseholdError && error.code === 'database_unavailable'))
         broken.add(String(error));

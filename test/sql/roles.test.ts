@@ -147,6 +147,7 @@ const SERVICE = [
   'retain_outbox',
   'quarantine_schedule',
   'reap',
+  'has_deferred_work',
   'queues_to_free',
   'free_keys',
   'acknowledge_events',

@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
-import { afterCommit } from '../../shared/dispatch/dispatcher.ts';
+import { afterCommit } from '../../shared/dispatch/wake-ups.ts';
 import { defineJob } from '../../shared/jobs/define-job.ts';
 import { Snooze, TransientError } from '../../shared/jobs/errors.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
@@ -38,7 +38,7 @@ async function forget(): Promise<void> {
   await app.backgroundDone();
   app.wakes.length = 0;
   app.launched.length = 0;
-  app.deps().dispatcher.crashAlarms = [];
+  app.deps().sent.crashAlarms = [];
 }
 
 /** The times requested since the last call, in seconds from now, earliest first. */

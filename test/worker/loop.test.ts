@@ -7,7 +7,6 @@ import { createRegistry } from '../../shared/jobs/registry.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { HANDLER_GRACE_MS, MAX_RESULT_BYTES } from '../../shared/lib/limits.ts';
 import { webIds } from '../../shared/lib/web-ports.ts';
-import { Invocation } from '../../shared/worker/invocation.ts';
 import type { ClaimedJob, Store } from '../../shared/worker/store.ts';
 import { Worker } from '../../shared/worker/worker.ts';
 import { ManualClock } from '../unit/support/manual-clock.ts';
@@ -65,7 +64,7 @@ function setUp(
     { clock: time, timer: time.timer, log, ids: webIds, fetch },
     {
       concurrency,
-      invocation: budget === undefined ? undefined : new Invocation(time, budget),
+      ...(budget !== undefined && { mode: 'invocation', maxCalls: budget }),
       store,
       getQueue: (queue) => registry.getQueue(queue) ?? { find: () => undefined },
       onEnd: () => undefined,

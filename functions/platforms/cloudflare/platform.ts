@@ -9,7 +9,7 @@
  *
  * The call goes through the runtime, because a Worker can't `fetch` its own hostname.
  */
-import { setClock } from '../../../shared/dispatch/dispatcher.ts';
+import { setClock } from '../../../shared/dispatch/wake-ups.ts';
 import type { Platform, Task } from '../../../shared/dispatch/platform.ts';
 import type { Env } from '../../../shared/jobs/context.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';

@@ -14,7 +14,8 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 
-import { setClock, tick, wake } from '../../../shared/dispatch/dispatcher.ts';
+import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
+import { setClock } from '../../../shared/dispatch/wake-ups.ts';
 import type { DispatchDeps, Platform, Task } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import type { Config } from '../../../shared/lib/config.ts';

@@ -11,7 +11,7 @@ import { guardLogger } from '../../../shared/lib/guard-logger.ts';
 import { OVERHEAD_SECONDS } from '../../../shared/lib/limits.ts';
 import { checkCount, configError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds } from '../../../shared/lib/web-ports.ts';
-import type { RecoveredJobs } from '../../../shared/worker/worker.ts';
+import type { RecoveredJobs } from '../../../shared/worker/policy.ts';
 import { parseMount } from '../../http/mount.ts';
 import { getDevToken, getWorkerName } from '../../leasehold.ts';
 import { createJsonLogger } from '../../logger.ts';

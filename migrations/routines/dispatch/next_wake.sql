@@ -8,9 +8,7 @@
 --     sets a timer for them
 --   - when a lease ends, in any queue
 --   - when a queue that has reached its rate limit may start its due jobs
---   - in a moment, if a child has ended and leasehold.wake_parents has not checked its parent yet, or if a commit has left a
---     key to leasehold.free_keys
---   - in a moment, if a cancel is not finished
+--   - in a moment, while leasehold.has_deferred_work
 --   - when a child expires, and then at growing intervals until it has ended. The claim that ends it wakes nobody
 --   - when the floors of a queue are a minute old. The next poll then reads without them, so they hide no job for longer
 --   - the next slot of a schedule, and the next try of a schedule that failed
@@ -32,10 +30,7 @@ declare
   v_now constant timestamptz := statement_timestamp();
 begin
   return least(
-    (select v_now + interval '500 milliseconds' from leasehold.parents_to_wake order by parent_id limit 1),
-    (select v_now + interval '500 milliseconds' from leasehold.keyed_events e where e.is_new order by e.at limit 1),
-    (select v_now + interval '500 milliseconds' from leasehold.keys_to_check c where c.xact_id = '0' limit 1),
-    (select v_now + interval '500 milliseconds' from leasehold.jobs_to_cancel order by cancel_id limit 1),
+    case when leasehold.has_deferred_work() then v_now + interval '500 milliseconds' end,
     (select min(c.expires_at) from leasehold.children c where c.state = 'open' and c.expires_at > v_now),
     (
       select v_now + interval '1 second' + (v_now - max(c.expires_at)) / 4
@@ -94,3 +89,28 @@ begin
 end
 $$;
 comment on function leasehold.next_wake is 'roles: reader; front: by hand';
+
+-- leasehold.has_deferred_work: whether a commit has left work to the dispatcher, because doing it at once would have waited for a
+-- lock, or taken too long. Each list names the routine that works it off.
+-- Example: select leasehold.has_deferred_work();
+create or replace function leasehold.has_deferred_work() returns boolean
+language plpgsql
+stable
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+as $$
+begin
+  -- With "order by", Postgres reads the index, and not the dead rows of the table.
+  return coalesce(
+    (select true from leasehold.parents_to_wake order by parent_id limit 1), -- wake_parents
+    (select true from leasehold.keyed_events e where e.is_new order by e.at limit 1), -- wake_parents
+    (select true from leasehold.jobs_to_cancel order by cancel_id limit 1), -- continue_cancel
+    (select true from leasehold.keys_to_check c where c.xact_id = '0' limit 1), -- free_keys
+    exists (select from leasehold.queues q where q.free_keys_after is not null) -- free_keys
+  );
+end
+$$;
+comment on function leasehold.has_deferred_work is 'roles: service; front: merge select bool_or(response) from responses';

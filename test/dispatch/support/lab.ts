@@ -49,7 +49,9 @@ export async function createLab() {
       'job_state launches dispatchers rate_starts schedule_slots schedules quarantine queues';
     await pool.query(tables.replaceAll(/\w+/g, 'delete from leasehold.$&;'));
     for (const list of [ran, app.launched, app.wakes, app.log.lines]) list.length = 0;
-    Object.assign(deps().dispatcher, createDispatchState(), { wasBusy: false });
+    const { dispatcher, sent } = createDispatchState();
+    Object.assign(deps().dispatcher, dispatcher);
+    Object.assign(deps().sent, sent);
     // The job of an old slot has the current millisecond in its id. The paused clock could give two tests the same one.
     await advanceClock(pool, 1);
     clock.jump(Date.now() - clock.now());

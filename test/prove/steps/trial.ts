@@ -15,7 +15,6 @@ import { createPgSql } from '../../../functions/platforms/node/pg.ts';
 import { callSql } from '../../../shared/database/call-sql.ts';
 import type { Platform } from '../../../shared/dispatch/platform.ts';
 import { createWorker } from '../../../shared/dispatch/tasks.ts';
-import { Invocation } from '../../../shared/worker/invocation.ts';
 import type { Sql, SqlRow, Timer } from '../../../shared/lib/ports.ts';
 // Time would run away while the first step loads these.
 import '../../../shared/jobs/commit.ts';
@@ -304,7 +303,8 @@ export class Trial {
       { ...runtime.createDeps(platform), clock: time, timer },
       {
         concurrency: 1,
-        invocation: new Invocation(time, 1),
+        mode: 'invocation',
+        maxCalls: 1,
         maxSteps: draw(1, 3, Infinity, Infinity, Infinity),
         // Each attempt repeats the reads, so it needs time for them.
         deadline: time.now() + 2 * sumReadMs(this.#program) + draw(10_000, Infinity, Infinity),

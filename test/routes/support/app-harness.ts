@@ -113,7 +113,7 @@ export async function createAppHarness(options: HarnessOptions = {}): Promise<Ap
     ids: webIds,
     log,
     handlers: createRegistry(options.jobs ?? []),
-    dispatcher: createDispatchState(),
+    ...createDispatchState(),
     schema,
     metrics: createIsolateMetrics({ sql: http.sql, clock: webClock, schema }),
     waits: new Waits(),
@@ -136,7 +136,7 @@ export async function createAppHarness(options: HarnessOptions = {}): Promise<Ap
       ...platform,
     };
     // Tests add jobs faster than a process may send pokes.
-    isolate.dispatcher.pokes = [];
+    isolate.sent.pokes = [];
     return {
       ...isolate,
       platform: host,

@@ -133,7 +133,7 @@ function fuzzDeps(sql: Sql): HttpDeps {
     waits: new Waits(),
     outbound: webOutbound,
     use: [],
-    dispatcher: createDispatchState(),
+    ...createDispatchState(),
     feed,
     platform: {
       workerName: 'fuzz',

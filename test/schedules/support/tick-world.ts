@@ -124,7 +124,9 @@ export async function createTickWorld(): Promise<TickWorld> {
          update leasehold.maintenance set settings = null where kind = 'cursor' and name = 'jobs'; delete from leasehold.maintenance where kind = 'timeout'`,
       );
       await advanceClockTo(pool, `select date_trunc('minute', now()) + interval '90 s'`);
-      Object.assign(deps().dispatcher, createDispatchState());
+      const { dispatcher, sent } = createDispatchState();
+      Object.assign(deps().dispatcher, dispatcher);
+      Object.assign(deps().sent, sent);
       launched.length = 0;
       wakes.length = 0;
       log.lines.length = 0;

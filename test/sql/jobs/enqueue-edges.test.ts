@@ -2,7 +2,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
+import { readPoll } from '../../../shared/dispatch/poll.ts';
 import { enqueue, enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import { MAX_DELAY_SECONDS } from '../../../shared/lib/limits.ts';
 import { readClock } from '../../support/clock.ts';
@@ -91,7 +91,7 @@ test('leasehold.due_queues: the limit per queue counts all priorities together',
   for (const priority of ['high', 'high', 'low', 'low'] as const) {
     await addJob(db.sql, { queue: 'capped', priority });
   }
-  const { queues: due } = await dueQueues(db.sql, { limit: 100, perQueue: 3 });
+  const { queues: due } = await readPoll(db.sql, { limit: 100, perQueue: 3 });
   expect(due.find(({ queue }) => queue === 'capped')?.due).toBe(3);
 });
 

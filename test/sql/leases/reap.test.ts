@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
-import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
+import { readPoll } from '../../../shared/dispatch/poll.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
@@ -139,16 +139,16 @@ describe('leasehold.due_queues', () => {
     await expireLease(db.pool, expired);
     await addJob(db.sql, { queue: 'running' });
     await claimJob(db.sql, 'running');
-    const { queues: due } = await dueQueues(db.sql, { limit: 10, perQueue: 3 });
+    const { queues: due } = await readPoll(db.sql, { limit: 10, perQueue: 3 });
     expect(due.map((one) => [one.queue, one.due, one.expired])).toEqual([
       ['old', 1, 0],
       ['busy', 3, 0],
       ['crashed', 1, 1],
       ['running', 0, 0],
     ]);
-    expect((await dueQueues(db.sql, { limit: 1, perQueue: 3 })).queues).toHaveLength(1);
+    expect((await readPoll(db.sql, { limit: 1, perQueue: 3 })).queues).toHaveLength(1);
     await db.pool.query('delete from leasehold.job_state');
-    expect((await dueQueues(db.sql, { limit: 10, perQueue: 3 })).queues).toEqual([]);
+    expect((await readPoll(db.sql, { limit: 10, perQueue: 3 })).queues).toEqual([]);
   });
 });
 

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
-import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
+import { runDeferredWork } from '../../../shared/dispatch/poll.ts';
 import type { QueueSettings } from '../../../shared/queues/settings.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
@@ -18,9 +18,9 @@ const updateQueue = (queue: string, settings: QueueSettings): Promise<unknown> =
 const freeWaitingJobs = (queue: string, limit = 200) =>
   callRow(db.sql, 'free_keys', { queue, limit, actor: 'drain' });
 const queuesToFree = async (): Promise<readonly string[]> =>
-  (await dueQueues(db.sql, { limit: 10, perQueue: 1 })).keys_to_free ?? [];
+  (await runDeferredWork(db.sql)).keys_to_free ?? [];
 
-// dueQueues gets these names from leasehold.queues_to_free.
+// runDeferredWork gets these names from leasehold.queues_to_free.
 describe('changed settings free waiting jobs', () => {
   test('a higher key_concurrency: in steps, and each call continues after the last one', async () => {
     const queue = 'more at a time';

@@ -3,7 +3,7 @@ import { uuidv7 } from 'uuidv7';
 import { beforeEach, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
-import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
+import { readPoll, runDeferredWork } from '../../../shared/dispatch/poll.ts';
 import { enqueue, enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
@@ -19,8 +19,9 @@ const nextId = async () =>
 
 /** Does what the dispatcher does for keys that a commit has left to it. */
 async function dispatch(): Promise<void> {
-  const work = await dueQueues(sql, { limit: 10, perQueue: 1 });
-  expect(work.keys_to_free).toContain(lab.queue);
+  const work = await readPoll(sql, { limit: 10, perQueue: 1 });
+  expect(work.has_deferred_work).toBe(true);
+  expect((await runDeferredWork(sql)).keys_to_free).toContain(lab.queue);
   expect(Number(work.next_at) - Number(work.now)).toBeLessThanOrEqual(500);
   await callRow(sql, 'free_keys', { queue: lab.queue, limit: 200, actor: 'drain' });
 }

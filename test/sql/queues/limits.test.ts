@@ -2,7 +2,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
-import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
+import { readPoll } from '../../../shared/dispatch/poll.ts';
 import type { QueueSettings } from '../../../shared/queues/settings.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
@@ -207,7 +207,7 @@ describe('leasehold.set_queue_paused', () => {
     ).toBe(true);
     expect(await claimOne('paused')).toBeUndefined();
     expect(
-      (await dueQueues(db.sql, { limit: 100, perQueue: 1 })).queues.find(
+      (await readPoll(db.sql, { limit: 100, perQueue: 1 })).queues.find(
         ({ queue }) => queue === 'paused',
       ),
     ).toMatchObject({ due: 0, startable: 0, workers: 1 });

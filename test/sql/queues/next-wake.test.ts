@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { dueQueues } from '../../../shared/dispatch/dispatcher.ts';
+import { readPoll } from '../../../shared/dispatch/poll.ts';
 import { advanceClock, readClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
@@ -23,7 +23,7 @@ beforeEach(async () => {
 
 /** Seconds until the next wake-up, rounded. null: none is needed. */
 async function nextIn(served: readonly string[] = SERVED): Promise<number | null> {
-  const { next_at: nextAt, now } = await dueQueues(db.sql, { limit: 10, perQueue: 10, served });
+  const { next_at: nextAt, now } = await readPoll(db.sql, { limit: 10, perQueue: 10, served });
   return nextAt === null ? null : Math.round((nextAt.getTime() - now.getTime()) / 1000);
 }
 

@@ -1,0 +1,204 @@
+/** Keeps the state from which `policy.ts` decides. The worker tells it each event, in the order of the methods below. */
+import type { QueueJobs } from '../jobs/registry.ts';
+import type { Clock } from '../lib/ports.ts';
+import { MAX_UNREPORTED, nextClaim } from './policy.ts';
+import type { Claim, Mode, QueueState, RecoveredJobs } from './policy.ts';
+import type { ClaimedJob } from './store.ts';
+
+/** An invocation claims for this long after its first job. */
+const CLAIMING_MS = 1000;
+/** The dispatcher polls at least once a second while jobs are due. What it has seen holds for this long. */
+const SEEN_DUE_MS = 2000;
+const AVERAGED_CALLS = 8;
+
+export interface LedgerOptions {
+  /** How many handlers run at the same time. */
+  readonly concurrency: number;
+  /** Default: `own`. */
+  readonly mode?: Mode;
+  /** Undefined: the worker has no handler for the queue, and never claims from it. */
+  readonly getQueue: (queue: string) => QueueJobs | undefined;
+  /** Local milliseconds at which the platform ends this invocation. Default: never. */
+  readonly deadline?: number;
+  /** The worker claims for at most this many calls, and nothing from this time on. Default: no limits. */
+  readonly maxCalls?: number;
+  readonly claimsUntil?: number;
+  /** For workers that share a process. Default: this worker has its own. */
+  readonly recovered?: RecoveredJobs | undefined;
+}
+
+/** What a poll has seen of a queue. `is_limited`: it has a concurrency limit, so the end of a job lets another one start. */
+export type QueueHints = { readonly weight: number; readonly is_limited: boolean };
+
+export interface Queue extends QueueState {
+  readonly name: string;
+  readonly jobs: QueueJobs;
+  /** Undefined until the dispatcher sees jobs that could start. */
+  polled?: { readonly at: number; readonly isLimited: boolean };
+  /** Counts wake-ups, so that a short claim does not hide one that came while it was in flight. */
+  wakes: number;
+  /** How many calls `callMs` is the average of. */
+  samples: number;
+}
+
+export type SentClaim = Claim<Queue> & { readonly wakes: number; readonly limit: number };
+
+export class Ledger {
+  readonly #clock: Clock;
+  readonly #options: LedgerOptions;
+  readonly #queues = new Map<string, Queue>();
+  readonly #state;
+  #claimsUntil: number;
+  /** That of the queue that claimed last. */
+  #virtualTime = 0;
+
+  constructor(clock: Clock, options: LedgerOptions) {
+    this.#clock = clock;
+    this.#options = options;
+    this.#claimsUntil = options.claimsUntil ?? Infinity;
+    this.#state = {
+      mode: options.mode ?? 'own',
+      slots: options.concurrency,
+      due: [] as Queue[],
+      inFlight: [] as SentClaim[],
+      calls: 0,
+      unreported: 0,
+      recovered: options.recovered ?? { last: 0, others: 0 },
+      hasReturnedSlots: false,
+      callsLeft: options.maxCalls ?? Infinity,
+      timeLeftMs: Infinity,
+    };
+  }
+
+  /** A queue may have due jobs. */
+  wake(name: string, hints?: QueueHints): void {
+    const queue = this.#queues.get(name) ?? this.#open(name);
+    if (queue === undefined) return;
+    if (hints !== undefined) {
+      queue.weight = hints.weight;
+      queue.polled = { at: this.#clock.now(), isLimited: hints.is_limited };
+    }
+    queue.wakes += 1;
+    if (this.#state.due.includes(queue)) return;
+    this.#state.due.push(queue);
+    // An idle queue rejoins at the current virtual time. Otherwise it would win every tie until it had caught up.
+    queue.virtualTime = Math.max(queue.virtualTime, this.#virtualTime);
+    // Its next jobs may be slow, and prefetched ones would then take the slots of other queues.
+    if (queue.calls === 0) queue.callMs = undefined;
+  }
+
+  /** Returns the next claim, and reserves all that it may return. */
+  beginClaim(): SentClaim | undefined {
+    const state = this.#state;
+    const now = this.#clock.now();
+    state.timeLeftMs = (this.#options.deadline ?? Infinity) - now;
+    const next = now < this.#claimsUntil && nextClaim(state);
+    if (!next) return undefined;
+    const claim = {
+      wakes: next.queue.wakes,
+      limit: next.queue.jobs.jobsPerCall ?? next.calls,
+      ...next,
+    };
+    state.inFlight.push(claim);
+    state.hasReturnedSlots = false;
+    this.#reserve(claim, 1);
+    return claim;
+  }
+
+  /** Replaces the reservation by what the claim has returned. @param jobs undefined if it has failed */
+  endClaim(claim: SentClaim, jobs: readonly ClaimedJob[] | undefined, calls: number): void {
+    const state = this.#state;
+    const { queue } = claim;
+    state.inFlight = state.inFlight.filter((other) => other !== claim);
+    this.#reserve(claim, -1);
+    this.#reserve({ queue, calls, recovered: 'none' }, 1);
+    // Large payloads shorten a claim too. Then the dispatcher, which polls while jobs are due, wakes the queue again.
+    const isShort = (jobs?.length ?? 0) < claim.limit;
+    if (jobs === undefined || (isShort && queue.wakes === claim.wakes)) {
+      state.due = state.due.filter((other) => other !== queue);
+      state.hasReturnedSlots = state.due.length > 0;
+    }
+    queue.mayHaveRecovered = isShort && claim.recovered !== 'any';
+    // A queue that got no shared slot stays first in line.
+    if (calls === 0 && state.mode === 'shared') return;
+    this.#virtualTime = queue.virtualTime;
+    queue.virtualTime += 1 / queue.weight;
+    if (!jobs?.length) return;
+    for (const job of jobs) if (job.recovered) state.recovered[getKind(job)] += 1;
+    queue.lastJobs = jobs.some(isLastAttempt)
+      ? 'last_attempts'
+      : jobs.some(isChild)
+        ? 'children'
+        : 'plain';
+    this.retire(CLAIMING_MS);
+  }
+
+  /** An invocation stops claiming within this time. Other workers go on. */
+  retire(afterMs = -Infinity): void {
+    if (this.#state.mode === 'invocation')
+      this.#claimsUntil = Math.min(this.#claimsUntil, this.#clock.now() + afterMs);
+  }
+
+  /** The handler of a job has ended, or will never start. */
+  beginReport(): void {
+    this.#state.unreported += 1;
+  }
+
+  /** A call needs its slot no more. @param tookMs undefined if it never got one, which shows that `callMs` is wrong */
+  endCall(queue: Queue, tookMs?: number): void {
+    queue.calls -= 1;
+    this.#state.calls -= 1;
+    const { callMs = 0 } = queue;
+    queue.samples = queue.callMs === undefined ? 1 : Math.min(queue.samples + 1, AVERAGED_CALLS);
+    queue.callMs = tookMs === undefined ? undefined : callMs + (tookMs - callMs) / queue.samples;
+  }
+
+  /** Wakes the queues whose jobs this one may have held back. Returns whether a claim may have become possible. */
+  endReport(queue: Queue, job: ClaimedJob): boolean {
+    const { mode, recovered, unreported } = this.#state;
+    this.#state.unreported -= 1;
+    const wasLimiting =
+      queue.polled?.isLimited !== false || job.ordering_key !== null || job.recovered;
+    if (wasLimiting) this.wake(queue.name);
+    if (job.recovered && (recovered[getKind(job)] -= 1) === 0)
+      this.#wakeAll(({ mayHaveRecovered }) => mayHaveRecovered);
+    // All waiting queues compete for a shared slot, also those whose claims the database has rejected.
+    if (mode === 'shared')
+      this.#wakeAll(({ polled }) => polled && polled.at > this.#clock.now() - SEEN_DUE_MS);
+    return wasLimiting || mode === 'shared' || unreported > MAX_UNREPORTED;
+  }
+
+  #open(name: string): Queue | undefined {
+    const jobs = this.#options.getQueue(name);
+    if (jobs === undefined) return undefined;
+    const counts = { weight: 1, calls: 0, virtualTime: 0, wakes: 0, samples: 0, callMs: undefined };
+    const queue: Queue = { name, jobs, lastJobs: 'plain', mayHaveRecovered: false, ...counts };
+    this.#queues.set(name, queue);
+    return queue;
+  }
+
+  /** A claim in flight counts as one recovered job of the worst kind that it may take. */
+  #reserve({ queue, calls, recovered }: Claim<Queue>, sign: 1 | -1): void {
+    queue.calls += sign * calls;
+    this.#state.calls += sign * calls;
+    this.#state.callsLeft -= sign * calls;
+    if (recovered !== 'none')
+      this.#state.recovered[recovered === 'any' ? 'last' : 'others'] += sign;
+  }
+
+  #wakeAll(isMeant: (queue: Queue) => boolean | undefined): void {
+    for (const queue of this.#queues.values()) if (isMeant(queue)) this.wake(queue.name);
+  }
+}
+
+export function isChild({ origin }: ClaimedJob): boolean {
+  return origin?.parent_id !== undefined;
+}
+
+export function isLastAttempt(job: ClaimedJob): boolean {
+  return job.attempt >= job.max_attempts;
+}
+
+function getKind(recovered: ClaimedJob): keyof RecoveredJobs {
+  return isLastAttempt(recovered) ? 'last' : 'others';
+}
