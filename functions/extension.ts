@@ -1,4 +1,4 @@
-import type { Env, Middleware } from '../shared/jobs/context.ts';
+import type { Env, Middleware } from '../shared/handlers/context.ts';
 import type { Switches } from '../shared/lib/config.ts';
 import type { Clock, Outbound, Timer } from '../shared/lib/ports.ts';
 import type { Publisher } from '../shared/outbox/publish.ts';

@@ -4,9 +4,9 @@
  */
 import * as z from 'zod';
 
-import type { HandlerJob, JobContext } from '../shared/jobs/context.ts';
-import { defineJob } from '../shared/jobs/define-job.ts';
-import type { Job, JobOptions } from '../shared/jobs/define-job.ts';
+import type { HandlerJob, JobContext } from '../shared/handlers/context.ts';
+import { defineJob } from '../shared/handlers/define-job.ts';
+import type { Job, JobOptions } from '../shared/handlers/define-job.ts';
 import { ClassedError, PermanentError, RetryAfter, TransientError } from '../shared/jobs/errors.ts';
 import { isKind } from '../shared/lib/errors.ts';
 import {

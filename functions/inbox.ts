@@ -14,19 +14,19 @@ import type {
 } from '../shared/inbox/inbox.ts';
 import { isOrdered, receiveSignedEvent as readSignedEvent } from '../shared/inbox/receive.ts';
 import type { SignedEventOutcome } from '../shared/inbox/receive.ts';
-import { explainMissingTables } from '../shared/jobs/enqueue.ts';
 import type { Publish } from '../shared/jobs/define-event.ts';
+import { explainMissingTables } from '../shared/jobs/enqueue.ts';
 import type { Enqueue } from '../shared/jobs/enqueue.ts';
-import { runTransactionList, runTransaction } from '../shared/jobs/transaction.ts';
+import { LeaseholdError } from '../shared/lib/errors.ts';
+import { MAX_BODY_BYTES } from '../shared/lib/limits.ts';
+import { webClock } from '../shared/lib/web-ports.ts';
+import { runTransactionList, runTransaction } from '../shared/transaction/transaction.ts';
 import type {
   ListResults,
   InTransaction,
   TransactionHooks,
   Work,
-} from '../shared/jobs/transaction.ts';
-import { LeaseholdError } from '../shared/lib/errors.ts';
-import { MAX_BODY_BYTES } from '../shared/lib/limits.ts';
-import { webClock } from '../shared/lib/web-ports.ts';
+} from '../shared/transaction/transaction.ts';
 import { readAtMost } from './http/body.ts';
 import type { Jobs } from './jobs.ts';
 

@@ -8,11 +8,29 @@ import * as z from 'zod';
 
 import type { Call, Handled, Operation, ResponseBody } from '../shared/api/operation.ts';
 import { callValue } from '../shared/database/call-sql.ts';
-import type { Changed } from '../shared/dispatch/changed.ts';
 import type { DispatchDeps } from '../shared/dispatch/platform.ts';
+import type { Job } from '../shared/handlers/define-job.ts';
+import { reportUnlisted } from '../shared/handlers/registry.ts';
 import { JOB_API } from '../shared/jobs/api.ts';
-import type { Job } from '../shared/jobs/define-job.ts';
-import { explainMissingTables, isInCallback } from '../shared/jobs/enqueue.ts';
+import type { Changed } from '../shared/jobs/changed.ts';
+import { APP, explainMissingTables, isInCallback } from '../shared/jobs/enqueue.ts';
+import { checkPayload, checkStorable, readPayload } from '../shared/jobs/payload.ts';
+import type { JobSummary } from '../shared/jobs/schemas.ts';
+import { defined } from '../shared/lib/collections.ts';
+import { LeaseholdError } from '../shared/lib/errors.ts';
+import type { ErrorCode } from '../shared/lib/errors.ts';
+import type { JsonValue } from '../shared/lib/json.ts';
+import { isUuid, SCOPES } from '../shared/lib/names.ts';
+import { delayMilliseconds } from '../shared/lib/time.ts';
+import { DEAD_JOB_API } from '../shared/people/api.ts';
+import { QUEUE_API } from '../shared/queues/api.ts';
+import type { Overview, QueueDocument } from '../shared/queues/schemas.ts';
+import { listSettings, toQueueSettings } from '../shared/queues/settings.ts';
+import type { QueueOptions } from '../shared/queues/settings.ts';
+import { SCHEDULE_API, storeSchedule, wakeAtNextSlot } from '../shared/schedules/api.ts';
+import type { Schedule, ScheduleSummary } from '../shared/schedules/api.ts';
+import { parseOptions, parseSchedule } from '../shared/schedules/write.ts';
+import type { Start } from '../shared/transaction/transaction.ts';
 import type {
   AnswerOutcome,
   JobCounts,
@@ -31,26 +49,7 @@ import type {
   RetryOptions,
   ScheduleList,
   ScheduleStatus,
-} from '../shared/jobs/manage.ts';
-import { checkPayload, checkStorable, readPayload } from '../shared/jobs/payload.ts';
-import { reportUnlisted } from '../shared/jobs/registry.ts';
-import type { JobSummary } from '../shared/jobs/schemas.ts';
-import { APP } from '../shared/jobs/transaction.ts';
-import type { Start } from '../shared/jobs/transaction.ts';
-import { defined } from '../shared/lib/collections.ts';
-import { LeaseholdError } from '../shared/lib/errors.ts';
-import type { ErrorCode } from '../shared/lib/errors.ts';
-import type { JsonValue } from '../shared/lib/json.ts';
-import { isUuid, SCOPES } from '../shared/lib/names.ts';
-import { delayMilliseconds } from '../shared/lib/time.ts';
-import { DEAD_JOB_API } from '../shared/people/api.ts';
-import { QUEUE_API } from '../shared/queues/api.ts';
-import type { Overview, QueueDocument } from '../shared/queues/schemas.ts';
-import { listSettings, toQueueSettings } from '../shared/queues/settings.ts';
-import type { QueueOptions } from '../shared/queues/settings.ts';
-import { SCHEDULE_API, storeSchedule, wakeAtNextSlot } from '../shared/schedules/api.ts';
-import type { Schedule, ScheduleSummary } from '../shared/schedules/api.ts';
-import { parseOptions, parseSchedule } from '../shared/schedules/write.ts';
+} from './manage-types.ts';
 
 /** The ports of the current invocation. */
 export interface App {

@@ -1,15 +1,15 @@
-import { configError } from '../shared/lib/settings.ts';
 import type { OnAlert } from '../shared/alerts/types.ts';
-import type { Env, OnError } from '../shared/jobs/context.ts';
-import type { Job } from '../shared/jobs/define-job.ts';
+import type { Env, OnError } from '../shared/handlers/context.ts';
+import type { Job } from '../shared/handlers/define-job.ts';
 import type { EventRetention } from '../shared/lib/config.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
 import type { Logger } from '../shared/lib/ports.ts';
+import { configError } from '../shared/lib/settings.ts';
 import { didYouMean } from '../shared/lib/suggest.ts';
 import type { Duration } from '../shared/lib/time.ts';
 import type { QueueOptions } from '../shared/queues/settings.ts';
-import type { Visitor } from './http/route.ts';
 import type { Extension } from './extension.ts';
+import type { Visitor } from './http/route.ts';
 
 /** The options of `leasehold()` on every platform. */
 export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> {

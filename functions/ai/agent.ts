@@ -1,7 +1,7 @@
 /** What the models and tools of one attempt share. `durable.ts` has the overview. */
 import type { ToolSet } from 'ai';
 
-import type { JobContext } from '../../shared/jobs/context.ts';
+import type { JobContext } from '../../shared/handlers/context.ts';
 import { createAsyncScope } from '../../shared/lib/web-ports.ts';
 import type { StepContext } from '../../shared/steps/types.ts';
 

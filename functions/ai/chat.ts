@@ -15,9 +15,9 @@
 import { toUIMessageChunk } from 'ai';
 import type { FinishReason, ModelMessage, ToolSet, UIMessage, UIMessageChunk } from 'ai';
 
-import type { Env, HandlerJob, JobContext } from '../../shared/jobs/context.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
-import type { Job, JobDefinition } from '../../shared/jobs/define-job.ts';
+import type { Env, HandlerJob, JobContext } from '../../shared/handlers/context.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
+import type { Job, JobDefinition } from '../../shared/handlers/define-job.ts';
 import { PermanentError, TransientError } from '../../shared/jobs/errors.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { utf8Bytes } from '../../shared/lib/json.ts';

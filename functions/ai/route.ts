@@ -3,8 +3,8 @@ import { isToolUIPart } from 'ai';
 import type { UIMessage, UIMessageChunk } from 'ai';
 import * as z from 'zod';
 
-import type { Env } from '../../shared/jobs/context.ts';
-import type { Job } from '../../shared/jobs/define-job.ts';
+import type { Env } from '../../shared/handlers/context.ts';
+import type { Job } from '../../shared/handlers/define-job.ts';
 import { waitAtMost } from '../../shared/lib/async.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { isJsonMediaType } from '../../shared/lib/http.ts';

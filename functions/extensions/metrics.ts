@@ -1,4 +1,4 @@
-import { METRICS_API } from '../../shared/stats/prometheus.ts';
+import { METRICS_API } from '../../shared/metrics/api.ts';
 import type { Extension } from '../extension.ts';
 import { toRoutes } from '../http/operations.ts';
 

@@ -12,8 +12,8 @@ import {
 } from '@opentelemetry/api';
 import type { Attributes, Context, Span } from '@opentelemetry/api';
 
+import type { Middleware } from '../../shared/handlers/context.ts';
 import { describeError } from '../../shared/jobs/attempt-error.ts';
-import type { Middleware } from '../../shared/jobs/context.ts';
 import type { AddingJob } from '../../shared/jobs/middleware.ts';
 
 /** Baggage comes from outside. A longer value is left out, so that it cannot make a job's headers too large. */

@@ -1,7 +1,6 @@
 /** Builds the OpenAPI document from the operations and their schemas. Only the extension `apiDocs` loads this file. */
 import * as z from 'zod';
 
-import { NAMED_SCHEMAS } from '../../shared/api/fields.ts';
 import { DATABASE_ERRORS } from '../../shared/api/operation.ts';
 import type { OperationResponse } from '../../shared/api/operation.ts';
 import { OPERATIONS } from '../../shared/api/operations.ts';
@@ -10,6 +9,7 @@ import { CONTRACT_VERSION } from '../../shared/api/subjects.ts';
 import { groupBy } from '../../shared/lib/collections.ts';
 import { ERROR_CODES } from '../../shared/lib/errors.ts';
 import type { ErrorCode } from '../../shared/lib/errors.ts';
+import { NAMED_SCHEMAS } from '../../shared/lib/fields.ts';
 import { isJsonObject } from '../../shared/lib/json.ts';
 import type { JsonObject, JsonValue } from '../../shared/lib/json.ts';
 import { MAX_IDEMPOTENCY_KEY_CHARS } from '../../shared/lib/limits.ts';

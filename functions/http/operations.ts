@@ -9,8 +9,8 @@ import {
   requirePublicJob,
 } from '../../shared/api/access.ts';
 import type { Call, Handled, Method, Operation } from '../../shared/api/operation.ts';
-import type { Changed } from '../../shared/dispatch/changed.ts';
 import { afterCommit } from '../../shared/dispatch/wake-ups.ts';
+import type { Changed } from '../../shared/jobs/changed.ts';
 import { defined } from '../../shared/lib/collections.ts';
 import { invalidRequest, LeaseholdError } from '../../shared/lib/errors.ts';
 import { isJsonObject } from '../../shared/lib/json.ts';

@@ -6,7 +6,7 @@ import type { DispatchDeps } from '../../shared/dispatch/platform.ts';
 import type { LiveFeed } from '../../shared/history/log.ts';
 import type { RouteScope, Scope } from '../../shared/lib/names.ts';
 import type { TraceContext } from '../../shared/lib/tracing.ts';
-import type { MetricsSource } from '../../shared/stats/metrics.ts';
+import type { MetricsSource } from '../../shared/metrics/metrics.ts';
 import type { Mount } from './mount.ts';
 
 /** What the HTTP app needs for one invocation. It includes the dispatcher's ports, because calls wake workers and run jobs. */

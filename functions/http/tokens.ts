@@ -1,8 +1,8 @@
 /** The tokens of `npx leasehold token` and `leasehold dev`. Tokens of other issuers go to the app's `access`. */
 import * as z from 'zod';
 
-import { queueName } from '../../shared/api/fields.ts';
 import type { Config } from '../../shared/lib/config.ts';
+import { queueName } from '../../shared/lib/fields.ts';
 import type { JsonObject } from '../../shared/lib/json.ts';
 import { AUDIENCE, isSameSecret, verifyJwt } from '../../shared/lib/jwt.ts';
 import {

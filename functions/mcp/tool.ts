@@ -4,8 +4,8 @@ import * as z from 'zod';
 
 import { toCallRequest } from '../../shared/api/calls.ts';
 import type { CallName } from '../../shared/api/calls.ts';
-import { fencingToken, jobId } from '../../shared/api/fields.ts';
 import { invalidRequest } from '../../shared/lib/errors.ts';
+import { fencingToken, jobId } from '../../shared/lib/fields.ts';
 import { utf8Bytes } from '../../shared/lib/json.ts';
 import type { JsonObject } from '../../shared/lib/json.ts';
 import { MAX_AGENT_TEXT_BYTES } from '../../shared/lib/limits.ts';

@@ -2,16 +2,16 @@
 import * as z from 'zod';
 
 import { toCallRequest } from '../../shared/api/calls.ts';
-import { integer, jobId, queueName } from '../../shared/api/fields.ts';
+import { CLAIM_API } from '../../shared/claims/api.ts';
+import { describeProblem, PROBLEM_ADVICE } from '../../shared/health/problems.ts';
 import { JOB_API } from '../../shared/jobs/api.ts';
 import { LEASE_API } from '../../shared/leases/api.ts';
-import { CLAIM_API } from '../../shared/leases/claims.ts';
+import { integer, jobId, queueName } from '../../shared/lib/fields.ts';
 import type { JsonObject } from '../../shared/lib/json.ts';
 import { MAX_PAGE_SIZE } from '../../shared/lib/limits.ts';
 import { DEAD_JOB_API } from '../../shared/people/api.ts';
 import type { Overview } from '../../shared/queues/schemas.ts';
 import { STATS_API } from '../../shared/stats/api.ts';
-import { describeProblem, PROBLEM_ADVICE } from '../../shared/stats/problems.ts';
 import { STEP_API } from '../../shared/steps/api.ts';
 import { FIELD_NOTES } from '../http/openapi.ts';
 import {

@@ -2,10 +2,10 @@
 import * as z from 'zod';
 
 import { toCallRequest } from '../../shared/api/calls.ts';
-import { integer, queueName, reportedText, uuidText } from '../../shared/api/fields.ts';
+import { claimFields, leasedJob } from '../../shared/claims/api.ts';
 import { LEASE_API } from '../../shared/leases/api.ts';
-import { claimFields, leasedJob } from '../../shared/leases/claims.ts';
 import { invalidRequest } from '../../shared/lib/errors.ts';
+import { integer, queueName, reportedText, uuidText } from '../../shared/lib/fields.ts';
 import type { JsonObject } from '../../shared/lib/json.ts';
 import {
   MAX_CLAIM_QUEUES,

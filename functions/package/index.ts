@@ -1,6 +1,6 @@
 /** `leasehold`: what jobs are made of. It holds no platform, so any code can import it. */
-export { defineJob } from '../../shared/jobs/define-job.ts';
-export type { Job, JobOptions, Run } from '../../shared/jobs/define-job.ts';
+export { defineJob } from '../../shared/handlers/define-job.ts';
+export type { Job, JobOptions, Run } from '../../shared/handlers/define-job.ts';
 export { defineEvent } from '../../shared/jobs/define-event.ts';
 export type {
   EventDefinition,
@@ -18,8 +18,8 @@ export type {
   HandlerJob,
   Middleware,
   MiddlewareContext,
-} from '../../shared/jobs/context.ts';
-export type { Env, JobContext } from '../../shared/jobs/context.ts';
+} from '../../shared/handlers/context.ts';
+export type { Env, JobContext } from '../../shared/handlers/context.ts';
 export type { Debounce, EnqueueOptions } from '../../shared/jobs/options.ts';
 export type {
   JobCounts,
@@ -30,9 +30,14 @@ export type {
   ListedSchedule,
   Schedules,
   ScheduleStatus,
-} from '../../shared/jobs/manage.ts';
+} from '../manage-types.ts';
 export type { ScheduleOptions, ScheduleWriter } from '../../shared/schedules/write.ts';
-export type { JobResult, JobStatus, ResultOptions } from '../../shared/jobs/job-status.ts';
+export type {
+  JobProgress,
+  JobResult,
+  JobStatus,
+  ResultOptions,
+} from '../../shared/jobs/job-status.ts';
 export { JobFailedError, ResultTimeoutError } from '../../shared/jobs/result-errors.ts';
 export type {
   Cancellation,
@@ -41,8 +46,8 @@ export type {
   EndedJob,
   OnCancel,
   OnDead,
-} from '../../shared/jobs/on-end.ts';
-export type { OnError } from '../../shared/jobs/context.ts';
+} from '../../shared/handlers/on-end.ts';
+export type { OnError } from '../../shared/handlers/context.ts';
 export type { Alert, OnAlert } from '../../shared/alerts/types.ts';
 export type { AddingJob } from '../../shared/jobs/middleware.ts';
 export { unchecked } from '../../shared/lib/standard-schema.ts';
@@ -66,13 +71,12 @@ export type {
   Round,
   StepContext,
   StepOptions,
-  Stream,
 } from '../../shared/steps/types.ts';
 export type { SignalUrlOptions, WatchToken } from '../../shared/output/tokens.ts';
 export type { Jobs } from '../jobs.ts';
-export type { JobProgress } from '../../shared/worker/store.ts';
 export type { Stored } from '../../shared/lib/values.ts';
 export type { RunDueOptions, RunDueResult } from '../../shared/dispatch/run-due.ts';
 export { LeaseholdError } from '../../shared/lib/errors.ts';
 export type { Duration } from '../../shared/lib/time.ts';
 export type { Logger } from '../../shared/lib/ports.ts';
+export type { Stream } from '../../shared/output/writer.ts';

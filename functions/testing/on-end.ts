@@ -1,8 +1,8 @@
 /** `runOnDeadOnce` and `runOnCancelOnce` of `leasehold/testing`. */
+import type { Job } from '../../shared/handlers/define-job.ts';
+import type { Cancellation } from '../../shared/handlers/on-end.ts';
 import { describeError } from '../../shared/jobs/attempt-error.ts';
-import type { Job } from '../../shared/jobs/define-job.ts';
 import type { JobInput } from '../../shared/jobs/enqueue.ts';
-import type { Cancellation } from '../../shared/jobs/on-end.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { parseResult, toStepResult } from '../../shared/steps/result.ts';
 import { runOnce } from './run-once.ts';

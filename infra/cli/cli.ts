@@ -1,7 +1,7 @@
 /** What every command works with: the `Cli`, the class of commands, paged lists, short ids and misspelt names. */
 import { Command } from 'commander';
 
-import type { Coverage } from '../../shared/api/fields.ts';
+import type { Coverage } from '../../shared/lib/fields.ts';
 import { createClient } from '../../shared/client/client.ts';
 import type { Client } from '../../shared/client/client.ts';
 import { LeaseholdApiError } from '../../shared/client/connection.ts';

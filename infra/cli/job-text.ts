@@ -7,7 +7,7 @@ import {
   describeWait,
   NO_WORKER_ADVICE,
   UNDONE_BY,
-} from '../../shared/jobs/wait-reason.ts';
+} from '../../shared/health/wait-reason.ts';
 import { isJsonObject } from '../../shared/lib/json.ts';
 import type { LogLine } from '../../shared/output/api.ts';
 import type { Cli } from './cli.ts';

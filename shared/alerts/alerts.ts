@@ -9,14 +9,14 @@
  * database sleeps, also with a problem that lasts.
  */
 import { callRow } from '../database/call-sql.ts';
-import { setClock } from '../dispatch/wake-ups.ts';
 import type { DispatchDeps, PollFacts } from '../dispatch/platform.ts';
 import { runTask } from '../dispatch/tasks.ts';
+import { setClock } from '../dispatch/wake-ups.ts';
+import { describeProblem, readProblems, toBoardPath } from '../health/problems.ts';
+import type { Problem } from '../health/problems.ts';
 import { errorFields } from '../lib/errors.ts';
 import { ALERT_CHECK_MS } from '../lib/limits.ts';
 import { ALERT_TYPE } from '../lib/names.ts';
-import { describeProblem, readProblems, toBoardPath } from '../stats/problems.ts';
-import type { Problem } from '../stats/problems.ts';
 import type { Alert } from './types.ts';
 
 /** The shortest pause between two checks of one process. */

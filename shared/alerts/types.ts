@@ -1,5 +1,5 @@
-import type { JobContext } from '../jobs/context.ts';
-import type { Problem } from '../stats/problems.ts';
+import type { JobContext } from '../handlers/context.ts';
+import type { Problem } from '../health/problems.ts';
 
 /** A problem that has begun, or is over. */
 export interface Alert {

@@ -1,15 +1,15 @@
+import { CLAIM_API } from '../claims/api.ts';
 import { SERVICE_API } from '../dispatch/api.ts';
 import { CHANGE_API, LOG_API } from '../history/api.ts';
 import { JOB_API } from '../jobs/api.ts';
 import { LEASE_API } from '../leases/api.ts';
-import { CLAIM_API } from '../leases/claims.ts';
+import type { METRICS_API } from '../metrics/api.ts';
 import { OUTBOX_API } from '../outbox/api.ts';
 import { OUTPUT_API } from '../output/api.ts';
 import { DEAD_JOB_API, ESCALATION_API } from '../people/api.ts';
 import { QUEUE_API } from '../queues/api.ts';
 import { SCHEDULE_API } from '../schedules/api.ts';
 import { STATS_API } from '../stats/api.ts';
-import type { METRICS_API } from '../stats/prometheus.ts';
 import { STEP_API } from '../steps/api.ts';
 
 /** The calls that every deployment has, under their headings in the OpenAPI document. Those for beginners come first. */

@@ -2,7 +2,7 @@
  * The client. `createClient` here is that of `leasehold/client`, which has at most 5 KB and so knows only plain JSON.
  * full-client.ts passes other `Parts` to the same `buildClient`, for `leasehold/worker`.
  */
-import type { Job } from '../jobs/define-job.ts';
+import type { Job } from '../handlers/define-job.ts';
 import type { Enqueued, JobInput, PayloadArgs } from '../jobs/enqueue.ts';
 import { toJsonStatus } from '../jobs/job-status.ts';
 import type { CancelOutcome, JobResult, JobStatus } from '../jobs/job-status.ts';

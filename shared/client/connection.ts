@@ -15,7 +15,7 @@ import type { CallName, CallRequest } from '../api/calls.ts';
 import type { CallInput, ResponseBody } from '../api/operation.ts';
 import { CALLS } from '../api/routes.ts';
 import type { Contract } from '../api/subjects.ts';
-import type { Middleware } from '../jobs/context.ts';
+import type { Middleware } from '../handlers/context.ts';
 import { waitAtMost } from '../lib/async.ts';
 import type { WaitOutcome } from '../lib/async.ts';
 import type { ErrorFacts, FieldProblem } from '../lib/errors.ts';

@@ -1,5 +1,5 @@
 /** The client of `leasehold/worker`: that of client.ts, with the parts that do not fit into its 5 KB. */
-import type { Middleware } from '../jobs/context.ts';
+import type { Middleware } from '../handlers/context.ts';
 import type { Enqueued } from '../jobs/enqueue.ts';
 import { toJobStatus } from '../jobs/job-status.ts';
 import type { JobResult, ResultOptions } from '../jobs/job-status.ts';

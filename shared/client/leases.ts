@@ -1,6 +1,6 @@
 import type { CallName } from '../api/calls.ts';
+import type { LeasedJob } from '../claims/api.ts';
 import { attemptError } from '../jobs/attempt-error.ts';
-import type { LeasedJob } from '../leases/claims.ts';
 import { orOn } from './connection.ts';
 import type {
   ApiInput,

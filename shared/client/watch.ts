@@ -1,10 +1,9 @@
 /** Follows one job with a watch token, in a browser or anywhere else. shared/output/reader.ts is the other end. */
-import type { JobResult } from '../jobs/job-status.ts';
+import type { JobProgress, JobResult } from '../jobs/job-status.ts';
 import { decode } from '../lib/values.ts';
 import { webRandom, webTimer } from '../lib/web-ports.ts';
 import type { WatchUpdate } from '../output/reader.ts';
 import type { WatchToken } from '../output/tokens.ts';
-import type { JobProgress } from '../worker/store.ts';
 
 /** All that is known of a job so far. Each one replaces the last, so show it as it is. */
 export interface WatchedJob<Result = unknown> {

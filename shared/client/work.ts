@@ -1,9 +1,10 @@
 /** The worker of `shared/worker/` over the HTTP API. */
-import type { AttemptContext, HandlerJob } from '../jobs/context.ts';
-import type { JobDefinition } from '../jobs/define-job.ts';
+import type { LeasedJob } from '../claims/api.ts';
+import type { AttemptContext, HandlerJob } from '../handlers/context.ts';
+import type { JobDefinition } from '../handlers/define-job.ts';
 import { pickChain } from '../jobs/middleware.ts';
 import { readPayload } from '../jobs/payload.ts';
-import type { LeasedJob } from '../leases/claims.ts';
+import type { ClaimedJob, Heartbeat, Reported, Store } from '../leases/store.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { defined } from '../lib/collections.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
@@ -14,7 +15,6 @@ import { milliseconds, toSeconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 import { toHandlerJob } from '../worker/attempt.ts';
 import type { RunOutcome } from '../worker/report.ts';
-import type { ClaimedJob, Heartbeat, Reported, Store } from '../worker/store.ts';
 import { Worker } from '../worker/worker.ts';
 import { isRetryable, LeaseholdApiError, orOn } from './connection.ts';
 import type { ApiInput, Connected } from './connection.ts';

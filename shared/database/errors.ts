@@ -293,3 +293,16 @@ export function createRedactor(connectionString: string): (text: string) => stri
     return clean.replaceAll(/postgres(?:ql)?:\/\/\S*/gi, REDACTED).slice(0, MAX_TEXT_CHARS);
   };
 }
+
+/** Replaces the error codes of the SQL function with the ones for events: `event_id_conflict` and `version_conflict`. */
+export function toEventError(error: unknown): unknown {
+  if (!(error instanceof LeaseholdError)) return error;
+  const { message, problems } = error;
+  if (error.code === 'job_id_conflict') {
+    return new LeaseholdError('event_id_conflict', message, { cause: error, problems });
+  }
+  const expected = /^version: the next version of .+ is (\d{1,16}), not \d+$/s.exec(message)?.[1];
+  if (error.code !== 'invalid_request' || expected === undefined) return error;
+  const facts = { expected_version: Number(expected) };
+  return new LeaseholdError('version_conflict', message, { cause: error, problems, facts });
+}

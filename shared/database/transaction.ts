@@ -6,7 +6,7 @@
  * - Neon over HTTP has no open transactions. It sends a list of queries at once: see `toQuery` and `sendList`.
  * - Libraries differ in how they return rows and errors. `resultRows` and `errorWithState` read all their forms.
  *
- * `shared/jobs/transaction.ts` builds `jobs.transaction` on this.
+ * `shared/transaction/transaction.ts` builds `jobs.transaction` on this.
  */
 import { LeaseholdError } from '../lib/errors.ts';
 import type { WaitPorts } from '../lib/ports.ts';

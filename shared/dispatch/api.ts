@@ -1,6 +1,15 @@
 import * as z from 'zod';
 
 import { allowsQueue, requireAllQueues, requireQueue, isClaimable } from '../api/access.ts';
+import { DATABASE_ERRORS, operation } from '../api/operation.ts';
+import type { Call } from '../api/operation.ts';
+import { callValue } from '../database/call-sql.ts';
+import { checkSchema, SCHEMA_VERSION } from '../database/schema.ts';
+import { describeProblem, readProblems } from '../health/problems.ts';
+import type { Problem } from '../health/problems.ts';
+import { waitAtMost } from '../lib/async.ts';
+import { defined } from '../lib/collections.ts';
+import { ERROR_CODES, errorFields, LeaseholdError } from '../lib/errors.ts';
 import {
   count,
   instant,
@@ -9,19 +18,10 @@ import {
   openEnum,
   queueName,
   uuidText,
-} from '../api/fields.ts';
-import { DATABASE_ERRORS, operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
-import { callValue } from '../database/call-sql.ts';
-import { checkSchema, SCHEMA_VERSION } from '../database/schema.ts';
-import { waitAtMost } from '../lib/async.ts';
-import { defined } from '../lib/collections.ts';
-import { ERROR_CODES, errorFields, LeaseholdError } from '../lib/errors.ts';
+} from '../lib/fields.ts';
 import { MAX_DELAY_SECONDS, MAX_WAKE_QUEUES, REPORT_MARGIN_MS } from '../lib/limits.ts';
 import { ALERT_TYPE } from '../lib/names.ts';
 import { stating } from '../lib/parse.ts';
-import { describeProblem, readProblems } from '../stats/problems.ts';
-import type { Problem } from '../stats/problems.ts';
 import type { DispatchDeps } from './platform.ts';
 import { runRelay, runWork } from './tasks.ts';
 

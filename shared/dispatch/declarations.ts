@@ -4,7 +4,7 @@
  * (`resolve_declarations`), and writes only what has changed (`apply_declarations`).
  */
 import { isDatabaseDown } from '../database/errors.ts';
-import type { CronOptions, Job } from '../jobs/define-job.ts';
+import type { CronOptions, Job } from '../handlers/define-job.ts';
 import { encodePayload, newestVersion, readPayload } from '../jobs/payload.ts';
 import { defined } from '../lib/collections.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';

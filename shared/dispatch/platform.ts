@@ -2,16 +2,15 @@ import type { SchemaGate } from '../database/schema.ts';
 import type { LiveFeed } from '../history/log.ts';
 import type { EnqueueTogether } from '../jobs/enqueue-together.ts';
 import type { Chain } from '../jobs/middleware.ts';
-import type { JobRegistry } from '../jobs/registry.ts';
-import type { Config } from '../lib/config.ts';
-import type { EventFeed, Ids, Outbound, Random, Sql, WaitPorts } from '../lib/ports.ts';
+import type { Ids, Outbound, Random } from '../lib/ports.ts';
+import type { MetricsSource } from '../metrics/metrics.ts';
 import type { Publisher } from '../outbox/publish.ts';
 import type { relayPass } from '../outbox/relay.ts';
 import type { WatchRequest } from '../output/reader.ts';
 import type { TokenDeps } from '../output/tokens.ts';
 import type { Delivery } from '../queues/settings.ts';
-import type { MetricsSource } from '../stats/metrics.ts';
 import type { RecoveredJobs } from '../worker/policy.ts';
+import type { SqlStoreDeps } from '../worker/sql-store.ts';
 
 /** What one invocation is started for. A task is only a hint: it may get lost, or arrive twice. */
 export type Task =
@@ -132,27 +131,19 @@ export interface PollFacts {
 }
 
 /** What the dispatcher and its tasks need. */
-export interface DispatchDeps extends WaitPorts, Pick<TokenDeps, 'devToken' | 'mount'> {
-  readonly sql: Sql;
+export interface DispatchDeps extends SqlStoreDeps, Pick<TokenDeps, 'devToken' | 'mount'> {
   readonly ids: Ids;
   readonly random: Random;
-  readonly config: Config;
-  readonly handlers: JobRegistry;
   readonly platform: Platform;
   readonly dispatcher: DispatchState;
   readonly sent: SentHints;
   readonly schema: SchemaGate;
-  readonly feed: EventFeed;
   /** Sends the requests of handlers. */
   readonly outbound: Outbound;
   readonly declared?: Declared;
-  /** A hash of the app's version, handlers and schemas. */
-  readonly build?: number;
   readonly enqueueHooks?: Chain;
   /** Only with `onAlert`. Each poll calls it, and learns the latest time for the next one (`shared/alerts/`). */
   readonly watchProblems?: (deps: DispatchDeps, poll: PollFacts) => Promise<number>;
-  /** The database must belong to this environment, or to none. Undefined: it is not checked. */
-  readonly environment?: string;
   /** Where the relay publishes events of the outbox. Undefined: this deployment publishes none. */
   readonly publisher?: Publisher;
   readonly use: readonly { readonly relayPass?: typeof relayPass }[];

@@ -1,10 +1,10 @@
 /** The producer's half: after a commit, it pokes a few workers, and sets the clock so that the dispatcher does the rest. */
+import type { Changed } from '../jobs/changed.ts';
 import type { EnqueuedJob } from '../jobs/enqueue.ts';
 import { waitAtMost, waitFields } from '../lib/async.ts';
 import { groupBy } from '../lib/collections.ts';
 import { errorFields } from '../lib/errors.ts';
 import { ALERT_CHECK_MS, WAKE_TIMEOUT_MS } from '../lib/limits.ts';
-import type { Changed } from './changed.ts';
 import { getSlots } from './launches.ts';
 import type { DispatchDeps, Platform, Task } from './platform.ts';
 

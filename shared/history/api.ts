@@ -4,6 +4,12 @@
 import * as z from 'zod';
 
 import { noSuchJob, requireQueue } from '../api/access.ts';
+import { DATABASE_ERRORS, operation } from '../api/operation.ts';
+import type { Call } from '../api/operation.ts';
+import { callValue } from '../database/call-sql.ts';
+import type { Args } from '../database/call-sql.ts';
+import { JOB_STATES, jobSummary } from '../jobs/schemas.ts';
+import { defined } from '../lib/collections.ts';
 import {
   anyJson,
   bigIntText,
@@ -21,13 +27,7 @@ import {
   pageLimit,
   queueName,
   uuidText,
-} from '../api/fields.ts';
-import { DATABASE_ERRORS, operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
-import { callValue } from '../database/call-sql.ts';
-import type { Args } from '../database/call-sql.ts';
-import { JOB_STATES, jobSummary } from '../jobs/schemas.ts';
-import { defined } from '../lib/collections.ts';
+} from '../lib/fields.ts';
 import { MAX_OWNER_CHARS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import type { Sql } from '../lib/ports.ts';

@@ -27,6 +27,11 @@ import {
   requirePublicJob,
   requireScope,
 } from '../api/access.ts';
+import { operation, waitForCaller } from '../api/operation.ts';
+import type { Call } from '../api/operation.ts';
+import { callValue } from '../database/call-sql.ts';
+import { defined } from '../lib/collections.ts';
+import { LeaseholdError } from '../lib/errors.ts';
 import {
   count,
   ENQUEUE,
@@ -50,12 +55,7 @@ import {
   seconds,
   typeName,
   uuidText,
-} from '../api/fields.ts';
-import { operation, waitForCaller } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
-import { callValue } from '../database/call-sql.ts';
-import { defined } from '../lib/collections.ts';
-import { LeaseholdError } from '../lib/errors.ts';
+} from '../lib/fields.ts';
 import type { JsonPath } from '../lib/json.ts';
 import {
   MAX_BATCH_JOBS,

@@ -2,14 +2,13 @@
  * Jobs that a process adds to one queue in the same turn of its event loop share a statement. None waits for an earlier statement.
  * If the database rejects one job, the batcher sends each alone.
  */
+import { createBatcher, MAX_SHARED_BYTES } from '../lib/batcher.ts';
+import type { Batcher } from '../lib/batcher.ts';
 import { utf8Bytes } from '../lib/json.ts';
 import type { Sql, Timer } from '../lib/ports.ts';
-import { createBatcher, MAX_SHARED_BYTES } from '../worker/batcher.ts';
-import type { Batcher } from '../worker/batcher.ts';
-import { enqueue, enqueueBatch } from './enqueue.ts';
+import { APP, enqueue, enqueueBatch } from './enqueue.ts';
 import type { EnqueuedJob } from './enqueue.ts';
 import type { NewJob } from './options.ts';
-import { APP } from './transaction.ts';
 
 /** A job with one of these goes alone. A key can wait for another transaction, and a batch adds microseconds to `run_at`. */
 const ALONE = ['ordering_key', 'dedup_key', 'unique_key', 'debounce_key', 'run_at'] as const;
@@ -40,7 +39,6 @@ export function createEnqueueTogether(
       return enqueue(sql, { job, ...APP });
     const batcher = batchers.get(job.queue) ?? createBatcher(timer, endTurn, send);
     batchers.set(job.queue, batcher);
-    // The database returns a row for each job.
-    return batcher(job, bytes) as Promise<EnqueuedJob>;
+    return batcher(job, bytes);
   };
 }

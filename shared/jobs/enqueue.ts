@@ -11,14 +11,16 @@
  * The caller creates the id of a job. So a call whose response was lost can be repeated, and adds the job only once.
  */
 import { AUTOCOMMIT, selectList } from '../database/call-sql.ts';
-import { NO_GRANT } from '../database/errors.ts';
+import { NO_GRANT, toEventError } from '../database/errors.ts';
 import { errorWithState } from '../database/transaction.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
 import { createAsyncScope } from '../lib/web-ports.ts';
-import { toEventError } from '../outbox/events.ts';
 import { toJobsJson } from './batch.ts';
 import type { EnqueueOptions, NewJob, Priority } from './options.ts';
+
+/** The actor in the log for everything that the app's own code does. */
+export const APP = { actor: 'app' };
 
 /** The result of adding a job. */
 export interface Enqueued<J = unknown> {

@@ -1,9 +1,15 @@
 import type { Duration } from '../lib/time.ts';
 import { decode } from '../lib/values.ts';
 import type { Stored } from '../lib/values.ts';
-import type { JobProgress } from '../worker/store.ts';
 import type { Returned } from './enqueue.ts';
 import type { Job, JobState } from './schemas.ts';
+
+/** What a handler has said with `ctx.progress`. */
+export interface JobProgress {
+  /** From 0 to 1. */
+  readonly fraction: number | null;
+  readonly text: string | null;
+}
 
 /**
  * The result of a job as it is stored: what its `run` returns, with undefined for null. It is `unknown` for a job without `run`.

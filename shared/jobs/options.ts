@@ -9,7 +9,7 @@
  */
 import type * as Zod from 'zod';
 
-import type * as Fields from '../api/fields.ts';
+import type * as Fields from '../lib/fields.ts';
 import { defined } from '../lib/collections.ts';
 import type { JsonValue } from '../lib/json.ts';
 import {

@@ -44,7 +44,7 @@ interface DefinedPayload extends Omit<NewPayload, 'value'> {
 }
 
 /** What the definition of a job says about its payload. */
-interface PayloadRules extends DefinedOptions<never> {
+export interface PayloadRules extends DefinedOptions<never> {
   readonly type: string;
   readonly schema?: Schema;
   readonly schemaVersions?: readonly number[];

@@ -1,5 +1,6 @@
 import * as z from 'zod';
 
+import { groupBy } from '../lib/collections.ts';
 import {
   anyJson,
   anyObject,
@@ -11,9 +12,8 @@ import {
   nextCursor,
   openEnum,
   uuidText,
-} from '../api/fields.ts';
-import { groupBy } from '../lib/collections.ts';
-import * as fields from '../api/fields.ts';
+} from '../lib/fields.ts';
+import * as fields from '../lib/fields.ts';
 import { FAILURE_CLASSES } from './errors.ts';
 import { createOptionSchemas, PRIORITIES } from './options.ts';
 

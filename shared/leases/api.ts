@@ -1,7 +1,7 @@
 /**
  * Leases over HTTP: how a worker in another process, or a person, holds a job and reports its end.
  *
- * A claim (`claims.ts`) gives the caller a lease: the right to work on one job until a certain time. Job, owner and fencing token
+ * A claim (`shared/claims/api.ts`) gives the caller a lease: the right to work on one job until a certain time. Job, owner and fencing token
  * name the lease. The owner is always the caller, and the token grows with each claim of the job. So a worker whose lease has
  * expired cannot overwrite the work of the next one: it gets `lease_lost`, and nothing changes.
  *
@@ -20,6 +20,14 @@
 import * as z from 'zod';
 
 import { allowedJobs } from '../api/access.ts';
+import { operation } from '../api/operation.ts';
+import type { Call } from '../api/operation.ts';
+import { callSql, callValue } from '../database/call-sql.ts';
+import { attemptError } from '../jobs/attempt-error.ts';
+import { FAILURE_CLASSES } from '../jobs/errors.ts';
+import { toStorableResult } from '../jobs/payload.ts';
+import type { Job } from '../jobs/schemas.ts';
+import { LeaseholdError } from '../lib/errors.ts';
 import {
   anyJson,
   fencingToken,
@@ -36,15 +44,7 @@ import {
   stepName,
   textForPeople,
   uuidText,
-} from '../api/fields.ts';
-import { operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
-import { callSql, callValue } from '../database/call-sql.ts';
-import { attemptError } from '../jobs/attempt-error.ts';
-import { FAILURE_CLASSES } from '../jobs/errors.ts';
-import { toStorableResult } from '../jobs/payload.ts';
-import type { Job } from '../jobs/schemas.ts';
-import { LeaseholdError } from '../lib/errors.ts';
+} from '../lib/fields.ts';
 import type { JsonObject, JsonValue } from '../lib/json.ts';
 import {
   MAX_CLAIM_BATCH,
@@ -63,7 +63,7 @@ import {
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import { decode } from '../lib/values.ts';
-import type { Heartbeat } from '../worker/store.ts';
+import type { Heartbeat } from './store.ts';
 
 /** Renews a lease. The worker proves progress with a higher `step` or a new `progress`. */
 const heartbeatRequest = named(

@@ -189,3 +189,11 @@ export class HttpError extends LeaseholdError {
     this.headers = headers;
   }
 }
+
+/** Whether the database rejected the call and changed nothing. After any other error, it may have changed something. */
+export function isRejection(error: unknown): boolean {
+  return (
+    error instanceof LeaseholdError &&
+    (error.code === 'database_error' || error.code === 'invalid_request')
+  );
+}

@@ -3,6 +3,11 @@
  */
 import * as z from 'zod';
 
+import { operation } from '../api/operation.ts';
+import type { Call } from '../api/operation.ts';
+import { callRow, callSql, callValue } from '../database/call-sql.ts';
+import { toEventError } from '../database/errors.ts';
+import { LeaseholdError } from '../lib/errors.ts';
 import {
   anyJson,
   anyObject,
@@ -26,11 +31,7 @@ import {
   textForPeople,
   typeName,
   uuidText,
-} from '../api/fields.ts';
-import { operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
-import { callRow, callSql, callValue } from '../database/call-sql.ts';
-import { LeaseholdError } from '../lib/errors.ts';
+} from '../lib/fields.ts';
 import type { JsonObject, JsonValue } from '../lib/json.ts';
 import {
   MAX_AGGREGATE_ID_CHARS,
@@ -41,7 +42,7 @@ import {
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import { createNonce } from '../lib/web-ports.ts';
-import { OUTBOX_STATES, toEventError } from './events.ts';
+import { OUTBOX_STATES } from './events.ts';
 
 /** An aggregate is the thing that an event is about, such as `order` 42. Type and id name it. */
 const aggregateType = typeName;

@@ -17,7 +17,6 @@
  * not bundle them. The receiving side is shared/inbox.
  */
 import { checkStorable } from '../jobs/payload.ts';
-import { LeaseholdError } from '../lib/errors.ts';
 import type { JsonObject, JsonValue } from '../lib/json.ts';
 import { createNonce, webIds } from '../lib/web-ports.ts';
 
@@ -95,17 +94,4 @@ export function newEventValues(event: NewEvent, actor: string): (string | null)[
     actor,
     String(createNonce()),
   ];
-}
-
-/** Replaces the error codes of the SQL function with the ones for events: `event_id_conflict` and `version_conflict`. */
-export function toEventError(error: unknown): unknown {
-  if (!(error instanceof LeaseholdError)) return error;
-  const { message, problems } = error;
-  if (error.code === 'job_id_conflict') {
-    return new LeaseholdError('event_id_conflict', message, { cause: error, problems });
-  }
-  const expected = /^version: the next version of .+ is (\d{1,16}), not \d+$/s.exec(message)?.[1];
-  if (error.code !== 'invalid_request' || expected === undefined) return error;
-  const facts = { expected_version: Number(expected) };
-  return new LeaseholdError('version_conflict', message, { cause: error, problems, facts });
 }

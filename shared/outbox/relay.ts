@@ -11,6 +11,7 @@
  */
 import { callRow } from '../database/call-sql.ts';
 import { attemptError } from '../jobs/attempt-error.ts';
+import { confirmLease, leaseAtMost, LocalLease } from '../leases/lease.ts';
 import { inParallel, pause, waitAtMost, waitFields } from '../lib/async.ts';
 import { groupBy } from '../lib/collections.ts';
 import { errorFields } from '../lib/errors.ts';
@@ -24,7 +25,6 @@ import {
   REPORT_RETRY_MS,
 } from '../lib/limits.ts';
 import type { Ids, Sql, WaitPorts } from '../lib/ports.ts';
-import { confirmLease, leaseAtMost, LocalLease } from '../worker/lease.ts';
 import type { PublishedEvent } from './events.ts';
 import type { Publisher, PublishOutcome } from './publish.ts';
 

@@ -2,6 +2,16 @@
 import * as z from 'zod';
 
 import { CHALLENGE, checkRate, noSuchJob } from '../api/access.ts';
+import { DATABASE_ERRORS, operation } from '../api/operation.ts';
+import type { Call } from '../api/operation.ts';
+import { callSql, callValue } from '../database/call-sql.ts';
+import { ensureSchema } from '../database/schema.ts';
+import type { DispatchDeps } from '../dispatch/platform.ts';
+import { createStreamResponse } from '../history/log.ts';
+import { jobProgress, progressAt } from '../jobs/schemas.ts';
+import { requireLease } from '../leases/api.ts';
+import type { OutputStored } from '../leases/store.ts';
+import { HttpError } from '../lib/errors.ts';
 import {
   anyJson,
   bigIntText,
@@ -17,20 +27,10 @@ import {
   oneOf,
   openEnum,
   stepName,
-} from '../api/fields.ts';
-import { DATABASE_ERRORS, operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
-import { callSql, callValue } from '../database/call-sql.ts';
-import { ensureSchema } from '../database/schema.ts';
-import type { DispatchDeps } from '../dispatch/platform.ts';
-import { createStreamResponse } from '../history/log.ts';
-import { jobProgress, progressAt } from '../jobs/schemas.ts';
-import { requireLease } from '../leases/api.ts';
-import { HttpError } from '../lib/errors.ts';
+} from '../lib/fields.ts';
 import { parseBearerToken } from '../lib/http.ts';
 import { MAX_CHUNKS_PER_CALL, MAX_RESULT_BYTES, MAX_TAG_CHARS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import type { OutputStored } from '../worker/store.ts';
 import { openWatch } from './reader.ts';
 import { readToken } from './tokens.ts';
 

@@ -12,8 +12,11 @@
  *
  * Output never fails a job. tokens.ts decides who may read it, and functions/ai/ writes the answers of a model to it.
  */
-import { errorFields } from '../lib/errors.ts';
 import { toStorableResult } from '../jobs/payload.ts';
+import { sendUntilKnown } from '../leases/lease.ts';
+import { noteSeen } from '../leases/store.ts';
+import type { Chunk, LeaseArgs, OutputStored } from '../leases/store.ts';
+import { errorFields } from '../lib/errors.ts';
 import { errorsToText, safeText } from '../lib/json.ts';
 import type { JsonValue } from '../lib/json.ts';
 import {
@@ -23,10 +26,20 @@ import {
   MAX_TAG_CHARS,
 } from '../lib/limits.ts';
 import type { LogFields, Logger, WaitPorts } from '../lib/ports.ts';
-import type { StepContext } from '../steps/types.ts';
-import { sendUntilKnown } from '../worker/lease.ts';
-import { noteSeen } from '../worker/store.ts';
-import type { Chunk, LeaseArgs, OutputStored } from '../worker/store.ts';
+
+/**
+ * Adds to a stream of the job, and returns at once. Readers join the strings of each `name`, which may have any length. Of other
+ * values they get a list: any JSON up to 256 KiB each. A job keeps 4 MiB; readers are told if more was dropped. If a step or an attempt runs
+ * again, readers drop what it has written before.
+ *
+ * @example
+ * ctx.stream('Hello ');
+ * ctx.stream({ title, url }, 'sources');
+ */
+export interface Stream {
+  (text: string): void;
+  (value: unknown, name: string): void;
+}
 
 /** How long a chunk waits for others at least, in milliseconds. Streams wait only if they have just been sent. */
 const PAUSE_MS = { stream: 120, progress: 500, log: 1000 };
@@ -55,9 +68,10 @@ export type Output = Partial<Pick<Chunk, 'step' | 'after_call' | 'is_alone'>> &
   );
 
 /** Returns the `stream` and the `log` of a context. They pass a copy of their arguments to `write`. */
-export function createOutputFunctions(
-  write: (output: Output) => void,
-): Pick<StepContext, 'stream' | 'log'> {
+export function createOutputFunctions(write: (output: Output) => void): {
+  stream: Stream;
+  log: Logger;
+} {
   return {
     stream: (given: unknown, name = 'text') => {
       const value =

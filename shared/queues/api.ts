@@ -16,11 +16,11 @@
 import * as z from 'zod';
 
 import { throwNotFound, requireExisting, requirePublicInDatabase } from '../api/access.ts';
-import { keyText, pageLimit, queueName } from '../api/fields.ts';
 import { operation } from '../api/operation.ts';
 import type { Call } from '../api/operation.ts';
 import { callSql, callValue } from '../database/call-sql.ts';
 import { invalidRequest, LeaseholdError } from '../lib/errors.ts';
+import { keyText, pageLimit, queueName } from '../lib/fields.ts';
 import { MAX_KEY_CHARS } from '../lib/limits.ts';
 import {
   blockedKeyPage,

@@ -1,6 +1,8 @@
 /** The settings and the state of queues, as the API accepts and returns them. See `api.ts` for an overview. */
 import * as z from 'zod';
 
+import { PROBLEM_KINDS } from '../health/problems.ts';
+import { waitReason } from '../jobs/schemas.ts';
 import {
   cappedCount,
   count,
@@ -13,11 +15,9 @@ import {
   openEnum,
   textForPeople,
   uuidText,
-} from '../api/fields.ts';
-import { waitReason } from '../jobs/schemas.ts';
+} from '../lib/fields.ts';
 import { MAX_REASON_CHARS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import { PROBLEM_KINDS } from '../stats/problems.ts';
 import { DELIVERIES, listSettings } from './settings.ts';
 import type { QueueSettings, SettingRule } from './settings.ts';
 

@@ -5,7 +5,7 @@
  * `QUEUE_SETTINGS` lists them with their units and ranges. The schema of the API derives from it (schemas.ts), and so does
  * `toQueueSettings`, the only conversion. This file imports no zod, because each function loads it at a cold start.
  */
-import type { Backoff, RateLimit } from '../jobs/define-job.ts';
+import type { Backoff, RateLimit } from '../handlers/define-job.ts';
 import {
   MAX_ATTEMPTS,
   MAX_DELAY_SECONDS,

@@ -24,6 +24,15 @@ import {
   throwNotFound,
   requirePublicInDatabase,
 } from '../api/access.ts';
+import { operation } from '../api/operation.ts';
+import type { Call } from '../api/operation.ts';
+import { callValue } from '../database/call-sql.ts';
+import type { Changed } from '../jobs/changed.ts';
+import { PRIORITIES } from '../jobs/options.ts';
+import { applyDefinition } from '../jobs/payload.ts';
+import { shownJobOptions } from '../jobs/schemas.ts';
+import { defined } from '../lib/collections.ts';
+import { LeaseholdError } from '../lib/errors.ts';
 import {
   anyJson,
   anyObject,
@@ -37,16 +46,7 @@ import {
   SCHEDULE,
   scheduleName,
   uuidText,
-} from '../api/fields.ts';
-import { operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
-import { callValue } from '../database/call-sql.ts';
-import type { Changed } from '../dispatch/changed.ts';
-import { PRIORITIES } from '../jobs/options.ts';
-import { applyDefinition } from '../jobs/payload.ts';
-import { shownJobOptions } from '../jobs/schemas.ts';
-import { defined } from '../lib/collections.ts';
-import { LeaseholdError } from '../lib/errors.ts';
+} from '../lib/fields.ts';
 import { editScheduleRequest, scheduleRequest } from './request.ts';
 import { cronProblem, MISSED_POLICIES, OVERLAP_POLICIES, slotTimes, zoneProblem } from './slots.ts';
 

@@ -1,11 +1,10 @@
 /** Adds the jobs of due schedules. See `api.ts` for an overview. */
 import { callSql, callValue } from '../database/call-sql.ts';
-import type { DispatchDeps } from '../dispatch/platform.ts';
-import type { Job } from '../jobs/define-job.ts';
 import { applyDefinition } from '../jobs/payload.ts';
+import type { PayloadRules } from '../jobs/payload.ts';
 import { inParallel } from '../lib/async.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
-import type { Sql } from '../lib/ports.ts';
+import type { Logger, Random, Sql } from '../lib/ports.ts';
 import type { Schedule, ScheduleSummary } from './api.ts';
 import { slotJobId, slotsToFire, slotTimes } from './slots.ts';
 import type { SchedulePause } from './slots.ts';
@@ -21,6 +20,15 @@ const MAX_ID_ROUNDS = 3;
 
 /** SQLSTATE classes that mean invalid data: data exception, integrity violation, program limit exceeded. */
 const DATA_ERROR_CLASSES = ['22', '23', '54'];
+
+type Definition = { readonly type: string; readonly '~options': PayloadRules };
+
+interface FireDeps {
+  readonly sql: Sql;
+  readonly random: Random;
+  readonly log: Logger;
+  readonly handlers: { definition(type: string): Definition | undefined };
+}
 
 /** What one tick did with schedules. */
 export interface SchedulesReport {
@@ -50,7 +58,7 @@ export type DueSchedule = {
  * @throws {Error} when the query for due schedules fails
  */
 export async function fireSchedules(
-  deps: Pick<DispatchDeps, 'sql' | 'random' | 'log' | 'handlers'>,
+  deps: FireDeps,
   signal?: AbortSignal,
 ): Promise<SchedulesReport> {
   const { sql, log, random } = deps;
@@ -121,7 +129,7 @@ async function tryQuarantine(
 
 /** @returns the number of new jobs, or undefined when another tick has handled the schedule */
 async function fireOne(
-  { sql, log, handlers }: Pick<DispatchDeps, 'sql' | 'log' | 'handlers'>,
+  { sql, log, handlers }: FireDeps,
   { schedule, now }: DueSchedule,
 ): Promise<number | undefined> {
   const times = slotTimes(schedule.cron, schedule.time_zone);
@@ -155,7 +163,12 @@ async function fireOne(
  * Applies the definition once per job, so that each has its own defaults and keys. If the payload no longer fits, the job is added
  * all the same: other code may know it, and otherwise its attempt shows the problem to people.
  */
-async function defaultsPerJob(sql: Sql, definition: Job | undefined, name: string, jobs: number) {
+async function defaultsPerJob(
+  sql: Sql,
+  definition: Definition | undefined,
+  name: string,
+  jobs: number,
+) {
   if (definition === undefined || jobs === 0) return [];
   const stored: Schedule | null = await callValue(sql, 'get_schedule', { name });
   if (stored?.type !== definition.type) return [];

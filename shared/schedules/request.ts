@@ -1,8 +1,8 @@
 /** What a caller may say about a schedule. The HTTP API and `jobs.schedules` check it with the same schema. */
 import * as z from 'zod';
 
-import { integer, jsonWithin, named, newJobType, oneOf, queueName } from '../api/fields.ts';
 import { jobOptions } from '../jobs/schemas.ts';
+import { integer, jsonWithin, named, newJobType, oneOf, queueName } from '../lib/fields.ts';
 import { MAX_MISSED_SLOTS, MAX_PAYLOAD_BYTES } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import {

@@ -6,14 +6,14 @@
  */
 import * as z from 'zod';
 
-import { scheduleName } from '../api/fields.ts';
 import type { Statement } from '../database/transaction.ts';
-import type { Changed } from '../dispatch/changed.ts';
+import type { Changed } from '../jobs/changed.ts';
 import { createNewJob } from '../jobs/enqueue.ts';
 import type { AnyJob, JobInput } from '../jobs/enqueue.ts';
 import { toJobFields } from '../jobs/options.ts';
 import type { EnqueueOptions, NewJob } from '../jobs/options.ts';
 import { invalidRequest } from '../lib/errors.ts';
+import { scheduleName } from '../lib/fields.ts';
 import { valueAt } from '../lib/json.ts';
 import { parseWith } from '../lib/parse.ts';
 import { webClock } from '../lib/web-ports.ts';

@@ -4,6 +4,10 @@
 import * as z from 'zod';
 
 import { requireExisting, requireQueue } from '../api/access.ts';
+import { operation } from '../api/operation.ts';
+import type { Call } from '../api/operation.ts';
+import { defined } from '../lib/collections.ts';
+import { getErrorCode, errorFields } from '../lib/errors.ts';
 import {
   count,
   instantText,
@@ -13,14 +17,10 @@ import {
   reportedTextFilter,
   typeName,
   uuidText,
-} from '../api/fields.ts';
-import { operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
-import { defined } from '../lib/collections.ts';
-import { getErrorCode, errorFields } from '../lib/errors.ts';
+} from '../lib/fields.ts';
 import { MAX_ERROR_CODE_CHARS } from '../lib/limits.ts';
-import { listErrors, listWorkers, readStats } from './stats.ts';
 import { MAX_ROLL_UP_CALLS_PER_READ, MIN_ROLL_UP_EVENTS_PER_READ, rollUpStats } from './roll-up.ts';
+import { listErrors, listWorkers, readStats } from './stats.ts';
 
 const range = oneOf(['1h', '24h', '7d']);
 const filter = { range: range.optional(), queue: queueName.optional(), type: typeName.optional() };

@@ -10,6 +10,12 @@ import {
   requireOperatorOrLease,
   requirePublicJob,
 } from '../api/access.ts';
+import { operation } from '../api/operation.ts';
+import type { Call } from '../api/operation.ts';
+import { callRow, callSql, callValue } from '../database/call-sql.ts';
+import { CHILD_STATES } from '../jobs/schemas.ts';
+import type { Job } from '../jobs/schemas.ts';
+import { LeaseholdError } from '../lib/errors.ts';
 import {
   JOB_ID,
   jobId,
@@ -22,13 +28,7 @@ import {
   stepName,
   typeMarks,
   uuidText,
-} from '../api/fields.ts';
-import { operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
-import { callRow, callSql, callValue } from '../database/call-sql.ts';
-import { CHILD_STATES } from '../jobs/schemas.ts';
-import type { Job } from '../jobs/schemas.ts';
-import { LeaseholdError } from '../lib/errors.ts';
+} from '../lib/fields.ts';
 import { MAX_KEY_CHARS, MAX_STEP_INPUT_BYTES, MAX_TAG_CHARS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import type { SignalOutcome } from './types.ts';

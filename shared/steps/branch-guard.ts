@@ -5,7 +5,7 @@
  *
  * Other attempts have no guard, because there the same thing is usually a deploy that has added or renamed a step.
  */
-import type { LoadedStep } from '../worker/store.ts';
+import type { LoadedStep } from '../leases/store.ts';
 
 export class BranchGuard {
   /** The work that the handler has yet to reach, with the positions of its outcomes. */

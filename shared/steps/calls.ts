@@ -1,5 +1,5 @@
 /** The open calls of one attempt, by name and by state. `next-action.ts` explains the states. */
-import type { LoadedStep, Wait } from '../worker/store.ts';
+import type { LoadedStep, Wait } from '../leases/store.ts';
 import type { Outcome } from './journal.ts';
 import type { CallState } from './next-action.ts';
 

@@ -1,9 +1,9 @@
 /** Reads what `spawn`, `join` and `call` return. */
-import type { StepRecord } from '../worker/store.ts';
+import type { StepRecord } from '../leases/store.ts';
 import { misuse, recordedError } from './errors.ts';
 import type { ErrorRecord } from './errors.ts';
-import { parseResult } from './result.ts';
 import type { StepJournal } from './journal.ts';
+import { parseResult } from './result.ts';
 
 /** A join holds all results in memory, beside the other jobs of its process. */
 const MAX_JOINED_BYTES = 256 * 1024 * 1024;

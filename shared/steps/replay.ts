@@ -10,11 +10,11 @@
  *
  * Both rules rely on the order of calls. If a parallel branch awaits I/O outside of steps, a piece can be lost or doubled.
  */
+import type { LoadedStep, OutputBeside } from '../leases/store.ts';
 import { safeText } from '../lib/json.ts';
 import type { JsonValue } from '../lib/json.ts';
 import { MAX_MESSAGE_CHARS } from '../output/writer.ts';
 import type { Output } from '../output/writer.ts';
-import type { LoadedStep, OutputBeside } from '../worker/store.ts';
 
 /** What one attempt knows of the earlier ones. */
 export class Replay {

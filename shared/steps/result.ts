@@ -1,6 +1,6 @@
 /** How the result of a step is stored. */
+import type { StepResult } from '../leases/store.ts';
 import { decode, encode, explainUnstorable } from '../lib/values.ts';
-import type { StepResult } from '../worker/store.ts';
 import { misuse } from './errors.ts';
 
 /** Converts the result of a step to the texts that are stored. Undefined becomes null. */

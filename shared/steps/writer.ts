@@ -1,9 +1,9 @@
 /** Steps that end together share a call of `save_steps`, whichever jobs of a worker they belong to. */
+import { LEASE_LOST, toLeaseArgs } from '../leases/store.ts';
+import type { StepStore } from '../leases/store.ts';
+import { createBatcher, MAX_SHARED_BYTES } from '../lib/batcher.ts';
 import { utf8Bytes } from '../lib/json.ts';
 import type { Timer } from '../lib/ports.ts';
-import { createBatcher, MAX_SHARED_BYTES } from '../worker/batcher.ts';
-import { toLeaseArgs } from '../worker/store.ts';
-import type { StepStore } from '../worker/store.ts';
 
 type Writer = StepStore['write'];
 
@@ -18,7 +18,7 @@ export function getWriter(store: StepStore, timer: Timer): Writer {
 
 function createWriter(store: StepStore, timer: Timer): Writer {
   const defer = (run: () => void): void => void (timer.turn?.() ?? timer.sleep(0)).then(run);
-  const saveTogether = store.saveAll && createBatcher(timer, defer, store.saveAll);
+  const saveTogether = store.saveAll && createBatcher(timer, defer, store.saveAll, LEASE_LOST);
   /** By job: the write that waits for its lock. */
   const blocked = new Map<string, Promise<unknown>>();
 

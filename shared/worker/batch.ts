@@ -5,7 +5,13 @@
  * the batch call and waits. When the last job has joined, `runBatch` starts. `succeed` and `fail` then end the wait of one
  * job, just as if its `run` had returned or thrown.
  */
-import type { BatchContext, BatchJob, HandlerJob, JobContext, RunBatch } from '../jobs/context.ts';
+import type {
+  BatchContext,
+  BatchJob,
+  HandlerJob,
+  JobContext,
+  RunBatch,
+} from '../handlers/context.ts';
 
 /** One call of `runBatch`. It starts when each of its jobs has joined or left. */
 export interface BatchCall {

@@ -1,9 +1,9 @@
 /** Keeps the state from which `policy.ts` decides. The worker tells it each event, in the order of the methods below. */
-import type { QueueJobs } from '../jobs/registry.ts';
+import type { QueueJobs } from '../handlers/registry.ts';
+import type { ClaimedJob } from '../leases/store.ts';
 import type { Clock } from '../lib/ports.ts';
 import { MAX_UNREPORTED, nextClaim } from './policy.ts';
 import type { Claim, Mode, QueueState, RecoveredJobs } from './policy.ts';
-import type { ClaimedJob } from './store.ts';
 
 /** An invocation claims for this long after its first job. */
 const CLAIMING_MS = 1000;

@@ -9,7 +9,7 @@
  *
  * These rules share the slots of one process. Limits that hold across processes, per queue or per key, are in `leasehold.claim`.
  */
-import type { QueueJobs } from '../jobs/registry.ts';
+import type { QueueJobs } from '../handlers/registry.ts';
 import { MAX_CLAIM_BATCH, REPORT_MARGIN_MS } from '../lib/limits.ts';
 
 const PREFETCH_MS = 25;

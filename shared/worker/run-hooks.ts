@@ -12,12 +12,12 @@ import type {
   JobContext,
   Middleware,
   MiddlewareContext,
-} from '../jobs/context.ts';
+} from '../handlers/context.ts';
 import { missingNext } from '../jobs/middleware.ts';
+import { CANCELLED, thrownEnding } from '../leases/ending.ts';
+import type { Ending } from '../leases/ending.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { Clock, Logger } from '../lib/ports.ts';
-import { CANCELLED, thrownEnding } from './ending.ts';
-import type { Ending } from './ending.ts';
 
 /** An ending, and the error behind it if code has thrown one. */
 export interface Ended {

@@ -12,8 +12,12 @@
  * This file is the mechanism. Which queue, and how many jobs, is decided in `policy.ts`, from the counts of `ledger.ts`.
  * A long-lived process has one worker with many slots. A serverless invocation has its own, with one slot and a deadline.
  */
-import type { JobDefinition } from '../jobs/define-job.ts';
-import type { QueueJobs } from '../jobs/registry.ts';
+import type { JobDefinition } from '../handlers/define-job.ts';
+import type { GuardedFetch } from '../handlers/guarded-fetch.ts';
+import type { QueueJobs } from '../handlers/registry.ts';
+import { Interruption, SHUTTING_DOWN } from '../leases/ending.ts';
+import { leaseAtMost } from '../leases/lease.ts';
+import type { ClaimedJob, Store } from '../leases/store.ts';
 import { inParallel, waitAtMost } from '../lib/async.ts';
 import { HANDLER_GRACE_MS, MAX_CLAIM_BATCH, MIN_SECONDS_PER_JOB } from '../lib/limits.ts';
 import type { Ids, WaitPorts } from '../lib/ports.ts';
@@ -21,14 +25,10 @@ import { Attempt, createJobLog } from './attempt.ts';
 import type { AttemptDeps, AttemptInput } from './attempt.ts';
 import { createBatchCall } from './batch.ts';
 import type { BatchCall } from './batch.ts';
-import { Interruption, SHUTTING_DOWN } from './ending.ts';
-import type { GuardedFetch } from './guarded-fetch.ts';
-import { leaseAtMost } from './lease.ts';
 import { isChild, isLastAttempt, Ledger } from './ledger.ts';
 import type { LedgerOptions, Queue, QueueHints, SentClaim } from './ledger.ts';
 import { createCompleter, report } from './report.ts';
 import type { Completer, RunOutcome } from './report.ts';
-import type { ClaimedJob, Store } from './store.ts';
 
 /** A job that has waited this long for a slot is released. */
 const MAX_WAIT_MS = 1000;

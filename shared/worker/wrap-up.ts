@@ -9,14 +9,14 @@
  *
  * The heartbeats go on until the report is stored.
  */
-import type { OnError } from '../jobs/context.ts';
+import type { OnError } from '../handlers/context.ts';
 import { AskPerson, Snooze } from '../jobs/errors.ts';
+import { Interruption, keepsLease, LeaseLost, SHUTTING_DOWN } from '../leases/ending.ts';
+import type { Ending } from '../leases/ending.ts';
 import { waitAtMost, waitFields } from '../lib/async.ts';
 import { errorFields, isKind } from '../lib/errors.ts';
 import { MIDDLEWARE_GRACE_MS } from '../lib/limits.ts';
 import type { OutputWriter } from '../output/writer.ts';
-import { Interruption, LeaseLost, SHUTTING_DOWN } from './ending.ts';
-import type { Ending } from './ending.ts';
 import { report } from './report.ts';
 import type { ReportInput, RunOutcome } from './report.ts';
 import type { Ended, OpenHooks } from './run-hooks.ts';
@@ -168,11 +168,6 @@ export class WrapUp {
     const { clock, timer } = this.#input;
     return (await waitAtMost(timer, endsAt - clock.now(), () => work)).kind !== 'timeout';
   }
-}
-
-/** Whether the worker still holds the lease after this ending, and has to report. */
-export function keepsLease({ kind }: Ending): boolean {
-  return kind !== 'suspended' && kind !== 'cancelled' && kind !== 'lease_lost';
 }
 
 /** @param hasAttempts decides if the database has not taken the report */

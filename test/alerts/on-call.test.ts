@@ -7,7 +7,7 @@ import type { Alert, Job, JobContext } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { relay } from '../../functions/package/relay.ts';
 import { runCommandLine } from '../../infra/cli/program.ts';
-import { PROBLEM_KINDS } from '../../shared/stats/problems.ts';
+import { PROBLEM_KINDS } from '../../shared/health/problems.ts';
 import { LEASEHOLD_AUTH_SECRET, signToken } from '../routes/support/app-harness.ts';
 import { advanceClock, shareClock } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';

@@ -6,7 +6,7 @@ import type { Browser, Page, Route } from 'playwright-core';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 
 import { applyDeclared } from '../../shared/dispatch/declarations.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
 import { signToken } from '../routes/support/app-harness.ts';
 import { startLoopbackServer } from '../support/loopback-server.ts';

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import type { ApiResult } from '../../shared/client/connection.ts';
 import { claim, claimBatch, complete, fail } from '../../shared/client/leases.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import type { Job, JobPage } from '../../shared/jobs/schemas.ts';
 import { startJob } from '../routes/support/steps.ts';
 import { createCliHarness } from './support/cli-harness.ts';

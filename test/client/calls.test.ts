@@ -11,7 +11,7 @@ import {
   snooze,
 } from '../../shared/client/leases.ts';
 import type { LeaseName } from '../../shared/client/leases.ts';
-import type { LeasedJob } from '../../shared/leases/claims.ts';
+import type { LeasedJob } from '../../shared/claims/api.ts';
 import { webIds } from '../../shared/lib/web-ports.ts';
 import { createClientHarness } from './support/client-harness.ts';
 import type { ClientHarness } from './support/client-harness.ts';

@@ -4,7 +4,7 @@ import { z } from 'zod';
 
 import type { Client } from '../../shared/client/client.ts';
 import { claimBatch } from '../../shared/client/leases.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import { signToken } from '../routes/support/app-harness.ts';
 import { readClock } from '../support/clock.ts';
 import { createClientHarness } from './support/client-harness.ts';

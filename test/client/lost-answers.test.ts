@@ -2,7 +2,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 
 import { LeaseholdApiError, MAX_SEND_ATTEMPTS, pauseMs } from '../../shared/client/connection.ts';
 import { claim, complete, fail, heartbeat, release, snooze } from '../../shared/client/leases.ts';
-import type { LeasedJob } from '../../shared/leases/claims.ts';
+import type { LeasedJob } from '../../shared/claims/api.ts';
 import { createClientHarness } from './support/client-harness.ts';
 import type { ClientHarness } from './support/client-harness.ts';
 

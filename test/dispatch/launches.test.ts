@@ -5,7 +5,7 @@ import { callValue } from '../../shared/database/call-sql.ts';
 import { tick } from '../../shared/dispatch/dispatcher.ts';
 import type { JobPage } from '../../shared/jobs/schemas.ts';
 import { MIN_POLL_MS } from '../../shared/lib/limits.ts';
-import type { Metrics } from '../../shared/stats/metrics.ts';
+import type { Metrics } from '../../shared/metrics/metrics.ts';
 import { claimJob } from '../sql/support/lease-core.ts';
 import { advanceClock, advanceClockTo } from '../support/clock.ts';
 import { waitForStableLog } from '../support/stable-log.ts';

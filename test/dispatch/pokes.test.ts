@@ -4,8 +4,8 @@ import { z } from 'zod';
 
 import { afterCommit } from '../../shared/dispatch/wake-ups.ts';
 import { runTask } from '../../shared/dispatch/tasks.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
-import { createRegistry } from '../../shared/jobs/registry.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
+import { createRegistry } from '../../shared/handlers/registry.ts';
 import { MAX_POKED_WORKERS, MAX_POKES_PER_COMMIT } from '../../shared/lib/limits.ts';
 import type { Overrides } from '../routes/support/app-harness.ts';
 import { BATCH_SIZE, createLab, MAX_CONCURRENCY } from './support/lab.ts';

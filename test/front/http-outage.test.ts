@@ -3,7 +3,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 
 import { dispatch, tick } from '../../shared/dispatch/dispatcher.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import { createCliHarness } from '../cli/support/cli-harness.ts';
 import type { CliHarness } from '../cli/support/cli-harness.ts';
 import type { AppHarness } from '../routes/support/app-harness.ts';

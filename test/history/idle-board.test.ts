@@ -6,7 +6,7 @@ import { z } from 'zod';
 import { leasehold } from '../../functions/package/node.ts';
 import type { NodeJobs } from '../../functions/package/node.ts';
 import { readPoll } from '../../shared/dispatch/poll.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import { FEED_PACE_MS } from '../../shared/lib/limits.ts';
 import { view } from './support/viewer.ts';
 import { createTestDatabase } from '../support/database.ts';

@@ -3,8 +3,8 @@ import { afterAll, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { httpRequest } from '../../functions/package/http-request.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
-import type { Job } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
+import type { Job } from '../../shared/handlers/define-job.ts';
 import type { Outbound } from '../../shared/lib/ports.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import { SIGNING_KEY } from '../support/receiver.ts';

@@ -7,7 +7,7 @@ import { callSql, callValue } from '../../shared/database/call-sql.ts';
 import { processOnceIn } from '../../shared/inbox/inbox.ts';
 import type { Receipt } from '../../shared/inbox/inbox.ts';
 import type { Job } from '../../shared/jobs/schemas.ts';
-import { enqueueIn } from '../../shared/jobs/transaction.ts';
+import { enqueueIn } from '../../shared/transaction/transaction.ts';
 import { claimJob, expireLease, newJob } from '../sql/support/lease-core.ts';
 import { callStep } from '../sql/support/step-calls.ts';
 import { createTestDatabase } from '../support/database.ts';

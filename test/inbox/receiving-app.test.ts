@@ -6,7 +6,7 @@ import { z } from 'zod';
 
 import { processInOrder, processOnce, receiveSignedEvent } from '../../functions/package/inbox.ts';
 import type { OrderedEvent } from '../../functions/package/inbox.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import { MAX_BODY_BYTES } from '../../shared/lib/limits.ts';
 import { createEventRequest } from '../../shared/outbox/publish.ts';
 import { publishedEvent } from '../broker/support/published-event.ts';

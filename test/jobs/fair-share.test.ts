@@ -5,7 +5,7 @@ import { z } from 'zod';
 import { leasehold } from '../../functions/package/node.ts';
 import type { NodeOptions } from '../../functions/package/node.ts';
 import { callValue } from '../../shared/database/call-sql.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';

@@ -9,7 +9,7 @@ import type { Job, Middleware } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { rehearse, runBatchOnce, runOnce } from '../../functions/package/testing.ts';
 import { createFullClient, work } from '../../functions/package/worker.ts';
-import type { JobOptions } from '../../shared/jobs/define-job.ts';
+import type { JobOptions } from '../../shared/handlers/define-job.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import { createHttpSql } from '../support/http-sql.ts';

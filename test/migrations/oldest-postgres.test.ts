@@ -11,7 +11,7 @@ import type { Postgres } from '../../infra/dev/postgres.ts';
 import { migrate, OLDEST_POSTGRES } from '../../infra/migrate.ts';
 import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import type { JobHistory } from '../../shared/history/api.ts';
-import { createRegistry } from '../../shared/jobs/registry.ts';
+import { createRegistry } from '../../shared/handlers/registry.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
 import { append, pendingCount, relay } from '../outbox/support/outbox.ts';

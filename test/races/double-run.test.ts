@@ -4,8 +4,8 @@ import { z } from 'zod';
 
 import { callValue } from '../../shared/database/call-sql.ts';
 import { runWork } from '../../shared/dispatch/tasks.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
-import { createRegistry } from '../../shared/jobs/registry.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
+import { createRegistry } from '../../shared/handlers/registry.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import { addJob, tryClaim } from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';

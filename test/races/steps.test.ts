@@ -1,7 +1,7 @@
 import { uuidv7 } from 'uuidv7';
 import { expect, test } from 'vitest';
 
-import { completeStatement, stepStatement } from '../../shared/jobs/commit.ts';
+import { completeStatement, stepStatement } from '../../shared/transaction/commit.ts';
 import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 import { addJob, expireLease, toContextLease } from '../sql/support/lease-core.ts';

@@ -2,7 +2,7 @@
 import { afterAll, expect, test } from 'vitest';
 
 import { applyDeclared } from '../../shared/dispatch/declarations.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import { createAppHarness } from './support/app-harness.ts';
 
 const app = await createAppHarness({

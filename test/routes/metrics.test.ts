@@ -2,10 +2,10 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { createApp } from '../../functions/http/app.ts';
 import { callRow } from '../../shared/database/call-sql.ts';
-import { MEASURES } from '../../shared/stats/prometheus.ts';
+import { MEASURES } from '../../shared/metrics/api.ts';
 import { addJob, claimJob } from '../sql/support/lease-core.ts';
-import { parsePrometheus } from '../stats/support/parse-prometheus.ts';
-import type { ParsedSample } from '../stats/support/parse-prometheus.ts';
+import { parsePrometheus } from '../metrics/support/parse-prometheus.ts';
+import type { ParsedSample } from '../metrics/support/parse-prometheus.ts';
 import { createAppHarness } from './support/app-harness.ts';
 import type { AppHarness, CallOptions } from './support/app-harness.ts';
 

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import { callValue } from '../../shared/database/call-sql.ts';
 import { applyDeclared, createDeclared } from '../../shared/dispatch/declarations.ts';
 import type { Declarations, DeclaredSchedule } from '../../shared/dispatch/declarations.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import { queueSettings } from '../../shared/queues/schemas.ts';
 import type { QueueDocument } from '../../shared/queues/schemas.ts';
 import type { QueueOptions } from '../../shared/queues/settings.ts';

@@ -6,7 +6,7 @@ import { afterAll, expect, test } from 'vitest';
 
 import { callRow } from '../../shared/database/call-sql.ts';
 import { describeError } from '../../shared/jobs/attempt-error.ts';
-import { invalidPayload } from '../../shared/worker/ending.ts';
+import { invalidPayload } from '../../shared/leases/ending.ts';
 import { createCliHarness } from '../cli/support/cli-harness.ts';
 import { addJob, claimJob } from '../sql/support/lease-core.ts';
 import { advanceClock, shareClock } from '../support/clock.ts';

@@ -5,7 +5,7 @@ import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 
 import { AskPerson, Snooze } from '../../functions/package/index.ts';
 import type { JobContext } from '../../functions/package/index.ts';
-import { completeStatement, stepStatement } from '../../shared/jobs/commit.ts';
+import { completeStatement, stepStatement } from '../../shared/transaction/commit.ts';
 import { webClock } from '../../shared/lib/web-ports.ts';
 import { expireLease } from '../sql/support/lease-core.ts';
 import { readClock } from '../support/clock.ts';

@@ -3,7 +3,7 @@ import { expect, test, vi } from 'vitest';
 
 import { createMemorySteps } from '../../functions/testing/memory-steps.ts';
 import { TransientError } from '../../shared/jobs/errors.ts';
-import type { StepStore } from '../../shared/worker/store.ts';
+import type { StepStore } from '../../shared/leases/store.ts';
 import { scriptedRun } from '../unit/support/scripted-run.ts';
 
 function store(): StepStore {

@@ -3,7 +3,7 @@ import { expect, test, vi } from 'vitest';
 import { createWorker } from '../../shared/dispatch/tasks.ts';
 import { defineJob, unchecked } from '../../functions/package/index.ts';
 import type { JobContext } from '../../functions/package/index.ts';
-import { createRegistry } from '../../shared/jobs/registry.ts';
+import { createRegistry } from '../../shared/handlers/registry.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 import { addJob } from '../sql/support/lease-core.ts';
 import { createStepsHarness } from './support/steps-harness.ts';

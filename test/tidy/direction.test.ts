@@ -19,6 +19,29 @@ const LAYERS = [
   'shared/database',
   'shared/lib',
 ];
+/** The subjects of `shared/`, from top to bottom. Only an `api.ts` may import upwards: its handlers use the whole app. */
+const SUBJECTS = [
+  'api',
+  'alerts',
+  'dispatch',
+  'worker',
+  'metrics',
+  'stats',
+  'history',
+  'people',
+  'queues',
+  'health',
+  'handlers',
+  'transaction',
+  'schedules',
+  'steps',
+  'output',
+  'outbox',
+  'inbox',
+  'claims',
+  'leases',
+  'jobs',
+];
 /** Packages that `shared/` can use, because they run on every platform. */
 const SHARED_PACKAGES = /^(?:@neondatabase\/serverless|croner|jsonc-parser|zod)(?:\/|$)/;
 const COMMENT_OR_REEXPORT = /\/\*[^]*?\*\/|export (?:type )?\{[^}]*\} from '[^']+';/g;
@@ -42,6 +65,21 @@ describe('the direction of imports', () => {
           target !== undefined &&
           !(path.startsWith('test/') && target.startsWith('migrations/')) &&
           (getLayer(path) < 0 || getLayer(target) < getLayer(path)),
+      ),
+    ).toEqual([]);
+  });
+
+  test('no subject imports a higher one, apart from its api.ts', () => {
+    const isSubject = (path: string) => LAYERS[getLayer(path)] === 'shared';
+    const getRank = (path: string) => SUBJECTS.indexOf(path.split('/')[1] ?? '');
+    expect(find(({ path }) => isSubject(path) && getRank(path) < 0)).toEqual([]);
+    expect(
+      find(
+        ({ path, target = '' }) =>
+          isSubject(path) &&
+          isSubject(target) &&
+          !path.endsWith('/api.ts') &&
+          getRank(target) < getRank(path),
       ),
     ).toEqual([]);
   });

@@ -4,8 +4,8 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../shared/database/call-sql.ts';
-import type { JobContext } from '../../shared/jobs/context.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import type { JobContext } from '../../shared/handlers/context.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
 import { unchecked } from '../../shared/lib/standard-schema.ts';
 import type { OutboxEventDetails } from '../../shared/outbox/api.ts';

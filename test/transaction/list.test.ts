@@ -8,9 +8,9 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import { z } from 'zod';
 
 import { callValue } from '../../shared/database/call-sql.ts';
-import type { JobContext } from '../../shared/jobs/context.ts';
+import type { JobContext } from '../../shared/handlers/context.ts';
 import { defineEvent } from '../../shared/jobs/define-event.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import { expireLease } from '../sql/support/lease-core.ts';
 import { createJobsHarness } from './support/jobs-harness.ts';
 import type { JobsHarness } from './support/jobs-harness.ts';

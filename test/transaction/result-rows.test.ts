@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 
-import { enqueueStatement, readEnqueued } from '../../shared/jobs/transaction.ts';
+import { enqueueStatement, readEnqueued } from '../../shared/transaction/transaction.ts';
 
 const ID = '0193a1b2-c3d4-7e5f-8a6b-0123456789ab';
 const JOB = {

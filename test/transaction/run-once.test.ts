@@ -3,8 +3,8 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { runOnce } from '../../functions/package/testing.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
-import type { Run } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
+import type { Run } from '../../shared/handlers/define-job.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
 import { officialDriver } from '../endpoint/support/official-driver.ts';
 import { createTestDatabase } from '../support/database.ts';

@@ -4,7 +4,7 @@ import { drizzle as drizzleOverHttp } from 'drizzle-orm/neon-http';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 import { z } from 'zod';
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import type { Enqueue } from '../../shared/jobs/enqueue.ts';
 import { createTestDatabase, type TestDatabase } from '../support/database.ts';
 import { openDriver } from './support/drivers.ts';

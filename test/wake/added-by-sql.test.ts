@@ -9,7 +9,7 @@ import { createApp } from '../../functions/http/app.ts';
 import { createJobs } from '../../functions/jobs.ts';
 import { createClient } from '../../shared/client/client.ts';
 import type { Client } from '../../shared/client/client.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import { signToken } from '../routes/support/app-harness.ts';
 import { startLoopbackServer } from '../support/loopback-server.ts';
 import { createWakeWorld } from './support/wake-world.ts';

@@ -1,7 +1,7 @@
 import { afterEach, expect, test } from 'vitest';
 import { z } from 'zod';
 
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
 import { createWakeWorld } from './support/wake-world.ts';
 import type { WakeWorld } from './support/wake-world.ts';

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from 'vit
 import { z } from 'zod';
 
 import { afterCommit } from '../../shared/dispatch/wake-ups.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import { Snooze, TransientError } from '../../shared/jobs/errors.ts';
 import { createAppHarness } from '../routes/support/app-harness.ts';
 import type { AppHarness } from '../routes/support/app-harness.ts';

@@ -7,7 +7,7 @@ import { z } from 'zod';
 
 import { callValue } from '../../shared/database/call-sql.ts';
 import { tick } from '../../shared/dispatch/dispatcher.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import { TransientError } from '../../shared/jobs/errors.ts';
 import { findDoubleLeases } from '../support/lease-log.ts';
 import { createWakeWorld } from './support/wake-world.ts';

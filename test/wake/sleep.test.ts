@@ -2,7 +2,7 @@
 import { afterEach, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import { createWakeWorld } from './support/wake-world.ts';
 import type { WakeWorld, WakeWorldOptions } from './support/wake-world.ts';
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 
-import type { HandlerJob, JobContext, RunBatch } from '../../shared/jobs/context.ts';
+import type { HandlerJob, JobContext, RunBatch } from '../../shared/handlers/context.ts';
 import { createBatchCall } from '../../shared/worker/batch.ts';
 
 test('a job that is stopped before the others have joined does not stop their batch', async () => {

@@ -3,11 +3,11 @@ import { describe, expect, test, vi } from 'vitest';
 
 import { defineJob } from '../../functions/package/index.ts';
 import type { Job, JobContext, JobOptions, Middleware } from '../../functions/package/index.ts';
-import { createRegistry } from '../../shared/jobs/registry.ts';
+import { createRegistry } from '../../shared/handlers/registry.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { HANDLER_GRACE_MS, MAX_RESULT_BYTES } from '../../shared/lib/limits.ts';
 import { webIds } from '../../shared/lib/web-ports.ts';
-import type { ClaimedJob, Store } from '../../shared/worker/store.ts';
+import type { ClaimedJob, Store } from '../../shared/leases/store.ts';
 import { Worker } from '../../shared/worker/worker.ts';
 import { ManualClock } from '../unit/support/manual-clock.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';

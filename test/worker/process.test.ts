@@ -12,7 +12,7 @@ import { z } from 'zod';
 import { leasehold } from '../../functions/package/node.ts';
 import type { NodeJobs, Running, StartOptions } from '../../functions/package/node.ts';
 import { ROOT } from '../../infra/dev/state-folder.ts';
-import { defineJob } from '../../shared/jobs/define-job.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
 import { webClock, webTimer } from '../../shared/lib/web-ports.ts';
 import { createTestDatabase } from '../support/database.ts';

@@ -7,7 +7,7 @@ import type { StopReason } from '../../shared/jobs/errors.ts';
 import { HANDLER_GRACE_MS } from '../../shared/lib/limits.ts';
 import { webClock, webTimer } from '../../shared/lib/web-ports.ts';
 import { Attempt } from '../../shared/worker/attempt.ts';
-import type { ClaimedJob, Heartbeat, Store } from '../../shared/worker/store.ts';
+import type { ClaimedJob, Heartbeat, Store } from '../../shared/leases/store.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
 beforeEach(() => void vi.useFakeTimers());

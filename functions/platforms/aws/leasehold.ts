@@ -4,10 +4,10 @@ import type { Writable } from 'node:stream';
 
 import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
+import type { Job } from '../../../shared/handlers/define-job.ts';
+import { createRegistry } from '../../../shared/handlers/registry.ts';
+import type { TimeLimit } from '../../../shared/handlers/registry.ts';
 import { createLazyFeed } from '../../../shared/history/log.ts';
-import type { Job } from '../../../shared/jobs/define-job.ts';
-import { createRegistry } from '../../../shared/jobs/registry.ts';
-import type { TimeLimit } from '../../../shared/jobs/registry.ts';
 import { pause, waitAtMost, waitFields } from '../../../shared/lib/async.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import { BILLED_SUSPEND_GRACE_MS, OVERHEAD_SECONDS } from '../../../shared/lib/limits.ts';

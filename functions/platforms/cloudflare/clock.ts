@@ -4,13 +4,13 @@ import { AlarmClock } from '../../../shared/dispatch/alarm-clock.ts';
 import type { AlarmStorage } from '../../../shared/dispatch/alarm-clock.ts';
 import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { Task } from '../../../shared/dispatch/platform.ts';
-import { createStreamResponse } from '../../../shared/history/log.ts';
 import type { FeedHub } from '../../../shared/history/feed.ts';
+import { createStreamResponse } from '../../../shared/history/log.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
+import { createStoredMetrics } from '../../../shared/metrics/metrics.ts';
+import type { MetricsCache } from '../../../shared/metrics/metrics.ts';
 import type { WatchRequest } from '../../../shared/output/reader.ts';
-import { createStoredMetrics } from '../../../shared/stats/metrics.ts';
-import type { MetricsCache } from '../../../shared/stats/metrics.ts';
 import { createJsonLogger } from '../../logger.ts';
 import {
   callWorker,

@@ -9,9 +9,9 @@
  *
  * The call goes through the runtime, because a Worker can't `fetch` its own hostname.
  */
-import { setClock } from '../../../shared/dispatch/wake-ups.ts';
 import type { Platform, Task } from '../../../shared/dispatch/platform.ts';
-import type { Env } from '../../../shared/jobs/context.ts';
+import { setClock } from '../../../shared/dispatch/wake-ups.ts';
+import type { Env } from '../../../shared/handlers/context.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import { REPORT_MARGIN_MS, WAKE_BATCH_MS } from '../../../shared/lib/limits.ts';
 import type { Runtime } from '../../leasehold.ts';

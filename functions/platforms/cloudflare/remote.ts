@@ -10,7 +10,7 @@ import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { ErrorCode } from '../../../shared/lib/errors.ts';
 import { FEED_BATCH_MS, FEED_HINT_TIMEOUT_MS } from '../../../shared/lib/limits.ts';
 import type { Clock, EventFeed, Timer } from '../../../shared/lib/ports.ts';
-import type { Metrics, MetricsSource } from '../../../shared/stats/metrics.ts';
+import type { Metrics, MetricsSource } from '../../../shared/metrics/metrics.ts';
 
 /** Messages that one request sends on behalf of other requests of its isolate. */
 const MAX_WAKE_BATCHES = 8;

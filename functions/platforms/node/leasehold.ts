@@ -6,8 +6,8 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { hostname } from 'node:os';
 
 import type { DispatchDeps, Platform } from '../../../shared/dispatch/platform.ts';
-import type { Job } from '../../../shared/jobs/define-job.ts';
-import type { TimeLimit } from '../../../shared/jobs/registry.ts';
+import type { Job } from '../../../shared/handlers/define-job.ts';
+import type { TimeLimit } from '../../../shared/handlers/registry.ts';
 import type { Config } from '../../../shared/lib/config.ts';
 import { AT_ROOT, mountedRequest, parseMount } from '../../http/mount.ts';
 import type { Jobs } from '../../jobs.ts';

@@ -6,7 +6,7 @@
  * - Under a dev server, the newest code starts a worker by itself.
  */
 import type { Platform } from '../../../shared/dispatch/platform.ts';
-import type { Job } from '../../../shared/jobs/define-job.ts';
+import type { Job } from '../../../shared/handlers/define-job.ts';
 import { guardLogger } from '../../../shared/lib/guard-logger.ts';
 import { OVERHEAD_SECONDS } from '../../../shared/lib/limits.ts';
 import { checkCount, configError } from '../../../shared/lib/settings.ts';

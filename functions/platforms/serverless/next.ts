@@ -1,7 +1,7 @@
 /** Next.js is `leasehold/serverless` with `after` as its `waitUntil`, and with the exports of a route. */
 import { after } from 'next/server';
 
-import type { Job } from '../../../shared/jobs/define-job.ts';
+import type { Job } from '../../../shared/handlers/define-job.ts';
 import { createServerlessJobs } from './leasehold.ts';
 import type { ServerlessJobs, ServerlessOptions } from './leasehold.ts';
 

@@ -2,7 +2,7 @@
 import { Option } from 'commander';
 import * as z from 'zod';
 
-import * as fields from '../../../shared/api/fields.ts';
+import * as fields from '../../../shared/lib/fields.ts';
 import type { ApiResult } from '../../../shared/client/connection.ts';
 import { createOptionSchemas } from '../../../shared/jobs/options.ts';
 import { defined } from '../../../shared/lib/collections.ts';

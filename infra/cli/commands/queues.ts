@@ -1,9 +1,9 @@
 /** The commands for queues: `status`, `pause` and `resume`. */
-import type { CappedCount } from '../../../shared/api/fields.ts';
-import { describeWait } from '../../../shared/jobs/wait-reason.ts';
+import type { CappedCount } from '../../../shared/lib/fields.ts';
+import { describeWait } from '../../../shared/health/wait-reason.ts';
 import type { QueueOverview, SwitchedQueue } from '../../../shared/queues/schemas.ts';
 import type { Stats } from '../../../shared/stats/api.ts';
-import { describeProblem, type Problem } from '../../../shared/stats/problems.ts';
+import { describeProblem, type Problem } from '../../../shared/health/problems.ts';
 import type { Cli, Register } from '../cli.ts';
 import { durationText, printable } from '../terminal.ts';
 import type { Column } from '../terminal.ts';

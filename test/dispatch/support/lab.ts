@@ -4,7 +4,7 @@ import { z } from 'zod';
 import type { HttpDeps } from '../../../functions/http/route.ts';
 import { createDispatchState, dispatch } from '../../../shared/dispatch/dispatcher.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
-import { defineJob } from '../../../shared/jobs/define-job.ts';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import { createAppHarness } from '../../routes/support/app-harness.ts';

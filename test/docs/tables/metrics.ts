@@ -1,4 +1,4 @@
-import { MEASURES } from '../../../shared/stats/prometheus.ts';
+import { MEASURES } from '../../../shared/metrics/api.ts';
 import { markdownTable } from '../../../infra/site/markdown.ts';
 
 export function metricTable(): string {

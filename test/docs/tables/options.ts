@@ -9,12 +9,12 @@ const TARGET = ['functions/extensions/event-target.ts', 'TargetOptions'] as cons
 /** Interfaces whose members the pages list, by the name of their place. */
 const INTERFACES = {
   'job-options': [
-    'shared/jobs/define-job.ts',
+    'shared/handlers/define-job.ts',
     'JobOptions',
     'shared/jobs/defined-options.ts',
     'DefinedOptions',
   ],
-  'cron-options': ['shared/jobs/define-job.ts', 'CronOptions'],
+  'cron-options': ['shared/handlers/define-job.ts', 'CronOptions'],
   'event-options': ['shared/jobs/define-event.ts', 'EventOptions'],
   'publish-options': ['shared/jobs/define-event.ts', 'PublishOptions'],
   'enqueue-options': ['shared/jobs/options.ts', 'EnqueueOptions'],
@@ -23,12 +23,22 @@ const INTERFACES = {
   'nats-options': ['functions/extensions/nats.ts', 'NatsOptions', ...TARGET],
   'start-options': ['functions/resident.ts', 'StartOptions'],
   'serverless-options': ['functions/platforms/serverless/leasehold.ts', 'ServerlessOptions'],
-  context: ['shared/jobs/context.ts', 'JobContext', 'shared/jobs/context.ts', 'AttemptContext'],
+  context: [
+    'shared/handlers/context.ts',
+    'JobContext',
+    'shared/handlers/context.ts',
+    'AttemptContext',
+  ],
   steps: ['shared/steps/types.ts', 'Steps'],
   'step-options': ['shared/steps/types.ts', 'StepOptions'],
   'schedule-options': ['shared/schedules/write.ts', 'ScheduleTimes'],
-  'schedule-functions': ['shared/jobs/manage.ts', 'Schedules'],
-  'job-filter': ['shared/jobs/manage.ts', 'JobFilter', 'shared/jobs/manage.ts', 'PageOptions'],
+  'schedule-functions': ['functions/manage-types.ts', 'Schedules'],
+  'job-filter': [
+    'functions/manage-types.ts',
+    'JobFilter',
+    'functions/manage-types.ts',
+    'PageOptions',
+  ],
   functions: ['functions/jobs.ts', 'Jobs'],
 } as const;
 

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest';
 
-import { completeStatement, stepStatement } from '../../../shared/jobs/commit.ts';
+import { completeStatement, stepStatement } from '../../../shared/transaction/commit.ts';
 import { withClient } from '../../../infra/front/addresses.ts';
 import { readSignatures } from '../../../infra/front/signatures.ts';
-import { appendStatement, enqueueStatement } from '../../../shared/jobs/transaction.ts';
+import { appendStatement, enqueueStatement } from '../../../shared/transaction/transaction.ts';
 import { append } from '../../outbox/support/outbox.ts';
 import { addJob, claimJob, newJob, toContextLease } from '../../sql/support/lease-core.ts';
 import { call, useCluster } from '../support/sql-front.ts';

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 
-import { defineJob } from '../../../shared/jobs/define-job.ts';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { prepareDelete, prepareUpsert } from '../../../shared/schedules/write.ts';
 import { call, useCluster } from '../support/sql-front.ts';
 import type { Row } from '../support/sql-front.ts';

@@ -2,7 +2,7 @@ import { onTestFinished } from 'vitest';
 import { z } from 'zod';
 
 import { leasehold } from '../../../functions/package/node.ts';
-import { defineJob } from '../../../shared/jobs/define-job.ts';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { RecordingLog } from '../../unit/support/recording-log.ts';
 

@@ -1,6 +1,6 @@
 import { resultRows } from '../../../shared/database/transaction.ts';
 import type { Transaction } from '../../../shared/database/transaction.ts';
-import { appendStatement } from '../../../shared/jobs/transaction.ts';
+import { appendStatement } from '../../../shared/transaction/transaction.ts';
 import type { NewEvent } from '../../../shared/outbox/events.ts';
 
 export interface AppendedEvent {

@@ -2,10 +2,10 @@ import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 
 import { callRow } from '../../../shared/database/call-sql.ts';
+import { toEventError } from '../../../shared/database/errors.ts';
 import type { JsonValue } from '../../../shared/lib/json.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
-import { toEventError } from '../../../shared/outbox/events.ts';
 import { defineEvent } from '../../../shared/jobs/define-event.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { unchecked } from '../../../shared/lib/standard-schema.ts';

@@ -2,7 +2,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 
-import { enqueueIn } from '../../../shared/jobs/transaction.ts';
+import { enqueueIn } from '../../../shared/transaction/transaction.ts';
 import { appendIn } from '../../outbox/support/append-in.ts';
 import type { SeededRandom } from '../../simulation/world/random.ts';
 import { pgTransaction } from '../../support/pg-transaction.ts';

@@ -17,7 +17,7 @@ import type { Platform } from '../../../shared/dispatch/platform.ts';
 import { createWorker } from '../../../shared/dispatch/tasks.ts';
 import type { Sql, SqlRow, Timer } from '../../../shared/lib/ports.ts';
 // Time would run away while the first step loads these.
-import '../../../shared/jobs/commit.ts';
+import '../../../shared/transaction/commit.ts';
 import '../../../shared/steps/steps.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 import { seededRandom } from '../../unit/support/seeded-random.ts';

@@ -12,7 +12,7 @@ import {
 } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { toAlert } from '../../../shared/alerts/alerts.ts';
-import { createRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { addJob, claimJob } from '../../sql/support/lease-core.ts';
 import { createJobsHarness } from '../../transaction/support/jobs-harness.ts';
 

@@ -2,7 +2,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { work } from '../../../shared/client/work.ts';
-import { defineJob } from '../../../shared/jobs/define-job.ts';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { AskPerson } from '../../../shared/jobs/errors.ts';
 import { createClientHarness } from '../../client/support/client-harness.ts';
 import type { ClientHarness } from '../../client/support/client-harness.ts';

@@ -1,7 +1,7 @@
 import { afterAll, describe, expect, test } from 'vitest';
 
 import { dispatch } from '../../../shared/dispatch/dispatcher.ts';
-import type { Claim } from '../../../shared/leases/claims.ts';
+import type { Claim } from '../../../shared/claims/api.ts';
 import { createAppHarness } from '../support/app-harness.ts';
 import type { CallOptions } from '../support/app-harness.ts';
 import { addJob, claimJob, readJob, report } from '../support/pull.ts';

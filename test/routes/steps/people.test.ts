@@ -1,6 +1,6 @@
 import { afterAll, expect, test } from 'vitest';
 
-import type { Claim } from '../../../shared/leases/claims.ts';
+import type { Claim } from '../../../shared/claims/api.ts';
 import { createAppHarness } from '../support/app-harness.ts';
 import type { CallOptions } from '../support/app-harness.ts';
 import { addJob, claimJob, claimJobs, readJob } from '../support/pull.ts';

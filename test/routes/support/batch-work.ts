@@ -1,6 +1,6 @@
-import type { Job } from '../../../shared/jobs/define-job.ts';
+import type { Job } from '../../../shared/handlers/define-job.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
-import { createRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/handlers/registry.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { addJob } from '../../sql/support/lease-core.ts';
 import type { AppHarness, Overrides } from './app-harness.ts';

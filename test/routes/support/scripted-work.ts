@@ -1,7 +1,7 @@
 import { z } from 'zod';
 
-import type { JobContext } from '../../../shared/jobs/context.ts';
-import { defineJob } from '../../../shared/jobs/define-job.ts';
+import type { JobContext } from '../../../shared/handlers/context.ts';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
 import { ManualClock } from '../../unit/support/manual-clock.ts';
 import { createAppHarness } from './app-harness.ts';

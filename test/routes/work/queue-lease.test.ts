@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { defineJob } from '../../../shared/jobs/define-job.ts';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { createAppHarness } from '../support/app-harness.ts';
 
 test.each([

@@ -2,9 +2,9 @@ import { afterAll, expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { runBatchOnce, runOnce } from '../../../functions/package/testing.ts';
-import { defineJob } from '../../../shared/jobs/define-job.ts';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { PermanentError, Snooze } from '../../../shared/jobs/errors.ts';
-import { createRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { makeDue } from '../../sql/support/lease-core.ts';
 import { ManualClock } from '../../unit/support/manual-clock.ts';
 import { createAppHarness } from '../support/app-harness.ts';

@@ -1,7 +1,7 @@
 /** Runs several jobs in one invocation, one after the other. */
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
-import { completeStatement } from '../../../shared/jobs/commit.ts';
+import { completeStatement } from '../../../shared/transaction/commit.ts';
 import { pgTransaction } from '../../support/pg-transaction.ts';
 import { ManualClock } from '../../unit/support/manual-clock.ts';
 import { addJobs, countRunning, fine, workOnce } from '../support/counted-work.ts';

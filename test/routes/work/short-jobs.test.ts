@@ -2,8 +2,8 @@ import { afterAll, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { callRow } from '../../../shared/database/call-sql.ts';
-import { defineJob } from '../../../shared/jobs/define-job.ts';
-import type { Run } from '../../../shared/jobs/define-job.ts';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
+import type { Run } from '../../../shared/handlers/define-job.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { readClock } from '../../support/clock.ts';

@@ -1,9 +1,9 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
-import { defineJob } from '../../../shared/jobs/define-job.ts';
-import type { Job } from '../../../shared/jobs/define-job.ts';
-import { createRegistry } from '../../../shared/jobs/registry.ts';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
+import type { Job } from '../../../shared/handlers/define-job.ts';
+import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { addJob, expireLease, makeDue } from '../../sql/support/lease-core.ts';
 import { createScriptedWork } from '../support/scripted-work.ts';
 import type { ScriptedWork } from '../support/scripted-work.ts';

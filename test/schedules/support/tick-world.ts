@@ -4,7 +4,7 @@ import type { HttpDeps } from '../../../functions/http/route.ts';
 import { callValue } from '../../../shared/database/call-sql.ts';
 import { createDispatchState, tick } from '../../../shared/dispatch/dispatcher.ts';
 import type { Task } from '../../../shared/dispatch/platform.ts';
-import { defineJob } from '../../../shared/jobs/define-job.ts';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
 import type { Schedule } from '../../../shared/schedules/api.ts';
 import type { scheduleRequest } from '../../../shared/schedules/request.ts';
 import { slotTimes } from '../../../shared/schedules/slots.ts';

@@ -8,7 +8,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
-import type { Metrics } from '../../../shared/stats/metrics.ts';
+import type { Metrics } from '../../../shared/metrics/metrics.ts';
 import { median } from '../../bench/support/stats.ts';
 import { advanceClock, beginAtClock, pauseClock, resumeClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { Overview } from '../../../shared/queues/schemas.ts';
-import type { Metrics } from '../../../shared/stats/metrics.ts';
+import type { Metrics } from '../../../shared/metrics/metrics.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';

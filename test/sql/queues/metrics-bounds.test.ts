@@ -2,7 +2,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { Overview } from '../../../shared/queues/schemas.ts';
-import type { Metrics } from '../../../shared/stats/metrics.ts';
+import type { Metrics } from '../../../shared/metrics/metrics.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { addJob } from '../support/lease-core.ts';

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
-import type { Metrics, QueueMetrics } from '../../../shared/stats/metrics.ts';
+import type { Metrics, QueueMetrics } from '../../../shared/metrics/metrics.ts';
 import { advanceClock, pauseClock, resumeClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';

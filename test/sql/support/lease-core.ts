@@ -5,9 +5,9 @@ import { callSql, queryClaim } from '../../../shared/database/call-sql.ts';
 import type { Args } from '../../../shared/database/call-sql.ts';
 import { enqueue, enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
-import type { LeaseRow } from '../../../shared/leases/claims.ts';
+import type { LeaseRow } from '../../../shared/claims/api.ts';
 import type { Sql, SqlOptions } from '../../../shared/lib/ports.ts';
-import type { Lease as ContextLease } from '../../../shared/worker/store.ts';
+import type { Lease as ContextLease } from '../../../shared/leases/store.ts';
 import { advanceClockTo } from '../../support/clock.ts';
 
 /** A row of `leasehold.claim`. */

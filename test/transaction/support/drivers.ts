@@ -23,7 +23,7 @@ import type {
   Transactional,
   TransactionClient,
 } from '../../../shared/database/transaction.ts';
-import type { JobContext } from '../../../shared/jobs/context.ts';
+import type { JobContext } from '../../../shared/handlers/context.ts';
 import type { Enqueue } from '../../../shared/jobs/enqueue.ts';
 import type { Publish } from '../../../shared/jobs/define-event.ts';
 import { createPrismaClient } from './prisma-client.ts';

@@ -2,8 +2,8 @@ import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { JOB_API } from '../../../shared/jobs/api.ts';
-import { defineJob } from '../../../shared/jobs/define-job.ts';
-import { createRegistry } from '../../../shared/jobs/registry.ts';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
+import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import {
   DEFAULT_PAGE_SIZE,
@@ -21,7 +21,7 @@ import {
   MIN_LEASE_SECONDS,
 } from '../../../shared/lib/limits.ts';
 import { parseWith } from '../../../shared/lib/parse.ts';
-import { Progress } from '../../../shared/worker/lease.ts';
+import { Progress } from '../../../shared/leases/lease.ts';
 import { ManualClock } from '../support/manual-clock.ts';
 
 const JOB = { queue: 'q', type: 't', payload: null };

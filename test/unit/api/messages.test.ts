@@ -3,7 +3,7 @@ import type { z } from 'zod';
 
 import { JOB_API } from '../../../shared/jobs/api.ts';
 import { LEASE_API } from '../../../shared/leases/api.ts';
-import { CLAIM_API } from '../../../shared/leases/claims.ts';
+import { CLAIM_API } from '../../../shared/claims/api.ts';
 import {
   MAX_CLAIM_BATCH,
   MAX_CLAIM_QUEUES,

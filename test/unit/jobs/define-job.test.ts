@@ -2,10 +2,10 @@ import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { runOnce } from '../../../functions/package/testing.ts';
-import { defineJob } from '../../../shared/jobs/define-job.ts';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { createNewJob } from '../../../shared/jobs/enqueue.ts';
 import type { EnqueueOptions } from '../../../shared/jobs/options.ts';
-import { createRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { unchecked } from '../../../shared/lib/standard-schema.ts';
 import type { StandardSchema } from '../../../shared/lib/standard-schema.ts';

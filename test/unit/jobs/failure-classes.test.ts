@@ -1,12 +1,12 @@
 import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
-import { defineJob } from '../../../shared/jobs/define-job.ts';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { PermanentError, RetryAfter, Snooze, TransientError } from '../../../shared/jobs/errors.ts';
-import { createRegistry } from '../../../shared/jobs/registry.ts';
+import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Duration } from '../../../shared/lib/time.ts';
-import { thrownEnding } from '../../../shared/worker/ending.ts';
+import { thrownEnding } from '../../../shared/leases/ending.ts';
 import { deferred, JOB_ID, scriptedRun } from '../support/scripted-run.ts';
 
 const NOW = Date.UTC(2030, 0, 1);

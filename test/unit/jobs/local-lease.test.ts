@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 
-import { LocalLease } from '../../../shared/worker/lease.ts';
+import { LocalLease } from '../../../shared/leases/lease.ts';
 
 test('the worker counts a lease from the moment it sent the request, minus a margin', () => {
   const lease = new LocalLease(1000, 30_000);

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 
-import type { OnError } from '../../../shared/jobs/context.ts';
+import type { OnError } from '../../../shared/handlers/context.ts';
 import { AskPerson, PermanentError, Snooze } from '../../../shared/jobs/errors.ts';
 import { JOB_ID, scriptedRun } from '../support/scripted-run.ts';
 

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
-import type { JobContext } from '../../../shared/jobs/context.ts';
+import type { JobContext } from '../../../shared/handlers/context.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import {
   ABORT_GRACE_MS,

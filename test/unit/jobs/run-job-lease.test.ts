@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 
-import type { JobContext } from '../../../shared/jobs/context.ts';
+import type { JobContext } from '../../../shared/handlers/context.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { settle } from '../support/manual-clock.ts';
 import { deferred, JOB_ID, scriptedRun } from '../support/scripted-run.ts';

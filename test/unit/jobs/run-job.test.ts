@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
-import type { JobContext } from '../../../shared/jobs/context.ts';
+import type { JobContext } from '../../../shared/handlers/context.ts';
 import { PermanentError } from '../../../shared/jobs/errors.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { deferred, JOB_ID, scriptedRun } from '../support/scripted-run.ts';

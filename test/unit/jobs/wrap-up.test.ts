@@ -1,9 +1,9 @@
 /** What may come between the end of a handler and its report, with a fake database and a clock that the test moves. */
 import { describe, expect, test, vi } from 'vitest';
 
-import type { JobContext, Middleware } from '../../../shared/jobs/context.ts';
+import type { JobContext, Middleware } from '../../../shared/handlers/context.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
-import type { Chunk, LoadedStep, StepStore } from '../../../shared/worker/store.ts';
+import type { Chunk, LoadedStep, StepStore } from '../../../shared/leases/store.ts';
 import { scriptedRun } from '../support/scripted-run.ts';
 
 const never = (): Promise<never> => new Promise(() => undefined);

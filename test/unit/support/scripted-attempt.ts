@@ -1,13 +1,13 @@
 import type { Args, Columns, RoutineName } from '../../../shared/database/call-sql.ts';
 import type { AttemptError } from '../../../shared/jobs/attempt-error.ts';
 import type { FailureClass } from '../../../shared/jobs/errors.ts';
-import type { QueueJobs } from '../../../shared/jobs/registry.ts';
-import type { LeaseRow } from '../../../shared/leases/claims.ts';
+import type { QueueJobs } from '../../../shared/handlers/registry.ts';
+import type { LeaseRow } from '../../../shared/claims/api.ts';
 import type { WaitPorts } from '../../../shared/lib/ports.ts';
 import { Attempt } from '../../../shared/worker/attempt.ts';
 import { createCompleter } from '../../../shared/worker/report.ts';
 import type { RunOutcome } from '../../../shared/worker/report.ts';
-import type { ClaimedJob as ClaimedRow, StepStore, Store } from '../../../shared/worker/store.ts';
+import type { ClaimedJob as ClaimedRow, StepStore, Store } from '../../../shared/leases/store.ts';
 
 type CamelCase<Name> = Name extends `${infer Head}_${infer Rest}`
   ? `${Head}${Capitalize<CamelCase<Rest> & string>}`

@@ -1,12 +1,12 @@
 import { z } from 'zod';
 
-import type { JobContext, Middleware, OnError } from '../../../shared/jobs/context.ts';
-import { defineJob } from '../../../shared/jobs/define-job.ts';
-import { createRegistry } from '../../../shared/jobs/registry.ts';
+import type { JobContext, Middleware, OnError } from '../../../shared/handlers/context.ts';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
+import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import type { Duration } from '../../../shared/lib/time.ts';
 import type { RunOutcome } from '../../../shared/worker/report.ts';
-import type { StepStore, Store } from '../../../shared/worker/store.ts';
+import type { StepStore, Store } from '../../../shared/leases/store.ts';
 import { ManualClock } from './manual-clock.ts';
 import { RecordingLog } from './recording-log.ts';
 import { runAttempt, scriptedStore } from './scripted-attempt.ts';

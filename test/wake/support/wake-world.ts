@@ -3,7 +3,7 @@ import { AlarmClock } from '../../../shared/dispatch/alarm-clock.ts';
 import { wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { Platform } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
-import type { Job } from '../../../shared/jobs/define-job.ts';
+import type { Job } from '../../../shared/handlers/define-job.ts';
 import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
 import { createAppHarness } from '../../routes/support/app-harness.ts';
 import type { Answer, AppHarness, CallOptions } from '../../routes/support/app-harness.ts';

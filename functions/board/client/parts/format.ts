@@ -1,5 +1,5 @@
 /** Formats times and counts. The texts are short; the exact value is in the title next to them. */
-import type { CappedCount } from '../../../../shared/api/fields.ts';
+import type { CappedCount } from '../../../../shared/lib/fields.ts';
 import { isExactJsonNumber, type JsonValue } from '../../../../shared/lib/json.ts';
 
 const MINUTE = 60;

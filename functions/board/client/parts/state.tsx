@@ -1,7 +1,7 @@
 import type { ComponentChildren } from 'preact';
 
+import { describeSetback, describeWait } from '../../../../shared/health/wait-reason.ts';
 import type { JobSummary, WaitReason } from '../../../../shared/jobs/schemas.ts';
-import { describeSetback, describeWait } from '../../../../shared/jobs/wait-reason.ts';
 import { clockTime, relative } from './format.ts';
 import { Icon } from './icon.tsx';
 

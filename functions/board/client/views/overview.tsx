@@ -1,7 +1,7 @@
 import { useRef } from 'preact/hooks';
 
-import type { CappedCount } from '../../../../shared/api/fields.ts';
 import type { LogEvent } from '../../../../shared/history/api.ts';
+import type { CappedCount } from '../../../../shared/lib/fields.ts';
 import type { Overview, QueueOverview } from '../../../../shared/queues/schemas.ts';
 import type { Stats } from '../../../../shared/stats/api.ts';
 import { describeEvent } from '../event-log.ts';

@@ -1,8 +1,8 @@
 import type { ComponentChildren } from 'preact';
 import { useRef } from 'preact/hooks';
 
+import { NO_WORKER_ADVICE } from '../../../../../shared/health/wait-reason.ts';
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
-import { NO_WORKER_ADVICE } from '../../../../../shared/jobs/wait-reason.ts';
 import { isReservedType } from '../../../../../shared/lib/names.ts';
 import { getTypeWarning } from '../../../../../shared/lib/suggest.ts';
 import { askAssign, askCancel, canRetry, hasChildren } from '../../actions.ts';

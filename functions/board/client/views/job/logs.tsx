@@ -2,8 +2,8 @@
 import { useEffect, useState } from 'preact/hooks';
 
 import type { ApiResult } from '../../../../../shared/client/connection.ts';
+import { describeStandstill } from '../../../../../shared/health/wait-reason.ts';
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
-import { describeStandstill } from '../../../../../shared/jobs/wait-reason.ts';
 import type { LogLine } from '../../../../../shared/output/api.ts';
 import { useBoard, useResource, useTicks, type Loaded } from '../../hooks.ts';
 import { plural, sentence } from '../../parts/format.ts';

@@ -2,8 +2,8 @@
  * What the dialogs of Retry and of sending back say about one job, and what they offer if its handler has built on the error that
  * ended it. The database decides which steps run again (`job.retry`); this file only puts that into words.
  */
+import { UNDONE_BY } from '../../../../../shared/health/wait-reason.ts';
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
-import { UNDONE_BY } from '../../../../../shared/jobs/wait-reason.ts';
 import { nameOfJob } from '../../actions.ts';
 import type { AskedAction, Board } from '../../board-state.ts';
 import { stepTitle, wholeNumber } from '../../parts/format.ts';

@@ -1,13 +1,13 @@
 /** The status of a queue in words, and the button that pauses it. */
-import { describeWait } from '../../../../../shared/jobs/wait-reason.ts';
-import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
-import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
 import {
   describeProblem,
   PROBLEM_ADVICE,
   toBoardPath,
   type Problem,
-} from '../../../../../shared/stats/problems.ts';
+} from '../../../../../shared/health/problems.ts';
+import { describeWait } from '../../../../../shared/health/wait-reason.ts';
+import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
+import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
 import type { Board } from '../../board-state.ts';
 import { useBoard } from '../../hooks.ts';
 import { getTitle } from '../../parts/charts.tsx';

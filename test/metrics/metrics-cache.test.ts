@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
 
 import { METRICS_CACHE_MS } from '../../shared/lib/limits.ts';
-import { createMemoryStore, MetricsCache } from '../../shared/stats/metrics.ts';
-import type { Metrics, MetricsStore } from '../../shared/stats/metrics.ts';
+import { createMemoryStore, MetricsCache } from '../../shared/metrics/metrics.ts';
+import type { Metrics, MetricsStore } from '../../shared/metrics/metrics.ts';
 import { ManualClock } from '../unit/support/manual-clock.ts';
 import { secondsBefore, someMetrics } from './support/some-metrics.ts';
 

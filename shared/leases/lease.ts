@@ -8,8 +8,9 @@
  * - `sendUntilKnown` repeats a write while it lasts.
  */
 import type { StopReason } from '../jobs/errors.ts';
+import type { JobProgress } from '../jobs/job-status.ts';
 import { pause, waitAtMost, waitFields } from '../lib/async.ts';
-import { errorFields, LeaseholdError } from '../lib/errors.ts';
+import { errorFields, isRejection } from '../lib/errors.ts';
 import { safeText } from '../lib/json.ts';
 import {
   LEASE_MARGIN_MS,
@@ -19,7 +20,7 @@ import {
   REPORT_RETRY_MS,
 } from '../lib/limits.ts';
 import type { Clock, Timer, WaitPorts } from '../lib/ports.ts';
-import type { Heartbeat, JobProgress } from './store.ts';
+import type { Heartbeat } from './store.ts';
 
 /** Shortest pause between two heartbeats, even for a very short lease. */
 const MIN_BEAT_INTERVAL_MS = 200;
@@ -348,12 +349,4 @@ export async function sendUntilKnown<Outcome>(
       if (!again || !(await pause(timer, REPORT_RETRY_MS))) return { outcome: 'unknown' };
     }
   }
-}
-
-/** Whether the database rejected the call and changed nothing. After any other error, it may have changed something. */
-export function isRejection(error: unknown): boolean {
-  return (
-    error instanceof LeaseholdError &&
-    (error.code === 'database_error' || error.code === 'invalid_request')
-  );
 }

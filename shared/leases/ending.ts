@@ -2,8 +2,8 @@
  * The ways in which an attempt can end. Three words follow each other:
  *
  * - A `StopReason` says why the worker tells a running handler to stop. Most attempts have none.
- * - An `Ending` is what the worker has seen: the handler returned, threw, or had to stop. `attempt.ts` decides it.
- * - A `RunOutcome` is what the database made of that: `failed` becomes `retrying` or `dead`. `report.ts` returns it.
+ * - An `Ending` is what the worker has seen: the handler returned, threw, or had to stop. `worker/attempt.ts` decides it.
+ * - A `RunOutcome` is what the database made of that: `failed` becomes `retrying` or `dead`. `worker/report.ts` returns it.
  */
 import { describeError } from '../jobs/attempt-error.ts';
 import type { AttemptError } from '../jobs/attempt-error.ts';
@@ -149,4 +149,9 @@ export class Interruption extends Error {
   get [ERROR_KIND]() {
     return 'interruption' as const;
   }
+}
+
+/** Whether the worker still holds the lease after this ending, and has to report. */
+export function keepsLease({ kind }: Ending): boolean {
+  return kind !== 'suspended' && kind !== 'cancelled' && kind !== 'lease_lost';
 }

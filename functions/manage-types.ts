@@ -1,11 +1,11 @@
 /** The types of `jobs.list`, `jobs.retry`, `jobs.schedules` and the other calls that do in code what the board can. */
-import type { Duration } from '../lib/time.ts';
-import type { QueueOptions } from '../queues/settings.ts';
-import type { ScheduleTimes, Upsert } from '../schedules/write.ts';
-import type { Job } from './define-job.ts';
-import type { Priority } from './options.ts';
-import type { JobState } from './schemas.ts';
-import type { ScheduleQuery } from './transaction.ts';
+import type { Job } from '../shared/handlers/define-job.ts';
+import type { Priority } from '../shared/jobs/options.ts';
+import type { JobState } from '../shared/jobs/schemas.ts';
+import type { Duration } from '../shared/lib/time.ts';
+import type { QueueOptions } from '../shared/queues/settings.ts';
+import type { ScheduleTimes, Upsert } from '../shared/schedules/write.ts';
+import type { ScheduleQuery } from '../shared/transaction/transaction.ts';
 
 /** Which page of a list to read. */
 export interface PageOptions {

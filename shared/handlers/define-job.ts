@@ -1,16 +1,16 @@
+import type { EventDefinition, EventInput, EventOutput } from '../jobs/define-event.ts';
+import { withDefinedOptions } from '../jobs/defined-options.ts';
+import type { DefinedOptions } from '../jobs/defined-options.ts';
+import type { JobRequest, PayloadArgs } from '../jobs/enqueue.ts';
+import { ENQUEUE_OPTIONS, toJobFields } from '../jobs/options.ts';
+import { checkStorable, encodePayload, newestVersion, parseNewPayload } from '../jobs/payload.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Duration } from '../lib/time.ts';
 import { webIds } from '../lib/web-ports.ts';
 import type { HandlerJob, JobContext, RunBatch } from './context.ts';
-import type { EventDefinition, EventInput, EventOutput } from './define-event.ts';
-import { withDefinedOptions } from './defined-options.ts';
-import type { DefinedOptions } from './defined-options.ts';
-import type { JobRequest, PayloadArgs } from './enqueue.ts';
 import type { OnCancel, OnDead } from './on-end.ts';
-import { ENQUEUE_OPTIONS, toJobFields } from './options.ts';
-import { checkStorable, encodePayload, newestVersion, parseNewPayload } from './payload.ts';
 
 /** Raise it when a copy of an earlier version could no longer add or run a `Job` of this one. */
 export const JOB_FORMAT = 1;

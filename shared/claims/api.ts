@@ -1,7 +1,16 @@
-/** Claims over HTTP: a worker or a person takes jobs and gets a lease on each. See `api.ts` for an overview. */
+/** Claims over HTTP: a worker or a person takes jobs and gets a lease on each. See `shared/leases/api.ts` for an overview. */
 import * as z from 'zod';
 
 import { requireClaimable, requireJob, requireQueue, requireScope } from '../api/access.ts';
+import { operation, waitForCaller } from '../api/operation.ts';
+import type { Call } from '../api/operation.ts';
+import { callSql, queryClaim } from '../database/call-sql.ts';
+import { isDatabaseDown } from '../database/errors.ts';
+import { checkEnvironment } from '../database/schema.ts';
+import { PRIORITIES } from '../jobs/options.ts';
+import type { Priority } from '../jobs/options.ts';
+import type { ClaimedJob } from '../leases/store.ts';
+import { weightedOrder } from '../lib/collections.ts';
 import {
   anyJson,
   anyObject,
@@ -17,15 +26,7 @@ import {
   queueName,
   seconds,
   uuidText,
-} from '../api/fields.ts';
-import { operation, waitForCaller } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
-import { callSql, queryClaim } from '../database/call-sql.ts';
-import { isDatabaseDown } from '../database/errors.ts';
-import { checkEnvironment } from '../database/schema.ts';
-import { PRIORITIES } from '../jobs/options.ts';
-import type { Priority } from '../jobs/options.ts';
-import { weightedOrder } from '../lib/collections.ts';
+} from '../lib/fields.ts';
 import {
   MAX_CLAIM_BATCH,
   MAX_CLAIM_QUEUES,
@@ -38,7 +39,6 @@ import {
   MIN_SECONDS_PER_JOB,
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import type { ClaimedJob } from '../worker/store.ts';
 
 /** The fields that every claim over HTTP can have. */
 export const claimFields = {

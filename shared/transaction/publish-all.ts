@@ -1,14 +1,14 @@
 /** `jobs.publishAll`: many events in one statement, with the jobs of their listeners. Only an app that calls it loads this file. */
 import { AUTOCOMMIT } from '../database/call-sql.ts';
+import { toEventError } from '../database/errors.ts';
+import { toBatchJson, toJobsJson } from '../jobs/batch.ts';
+import type { EventRequest, Published } from '../jobs/define-event.ts';
+import { APP, explainMissingTables, GROUPED, readGroups, toEnqueued } from '../jobs/enqueue.ts';
+import type { EnqueuedGroup } from '../jobs/enqueue.ts';
+import { addThrough } from '../jobs/middleware.ts';
 import type { Sql } from '../lib/ports.ts';
-import { newEventValues, toEventError } from '../outbox/events.ts';
-import { toBatchJson, toJobsJson } from './batch.ts';
-import type { EventRequest, Published } from './define-event.ts';
-import { explainMissingTables, GROUPED, readGroups, toEnqueued } from './enqueue.ts';
-import type { EnqueuedGroup } from './enqueue.ts';
-import { addThrough } from './middleware.ts';
+import { newEventValues } from '../outbox/events.ts';
 import { createPublication } from './publish.ts';
-import { APP } from './transaction.ts';
 import type { TransactionHooks } from './transaction.ts';
 
 /** Each entry of `$3` has the arguments of one call. Events of one aggregate get their versions in the order of the list. */

@@ -1,13 +1,13 @@
 /**
- * Reads the metrics, and caches them until something changes. prometheus.ts formats them.
+ * Reads the metrics, and caches them until something changes. api.ts formats them.
  */
 import { callValue } from '../database/call-sql.ts';
 import { ensureSchema } from '../database/schema.ts';
 import type { SchemaGate } from '../database/schema.ts';
+import type { Problems } from '../health/problems.ts';
 import { MAX_METRICS_CACHE_MS, METRICS_CACHE_MS } from '../lib/limits.ts';
 import type { Clock, Sql } from '../lib/ports.ts';
 import type { Delivery } from '../queues/settings.ts';
-import type { Problems } from './problems.ts';
 
 /** Provides the metrics. */
 export interface MetricsSource {
@@ -139,7 +139,7 @@ export function createMemoryStore(): MetricsStore {
   };
 }
 
-/** All metrics at one moment. Times are ISO 8601; `shared/stats/prometheus.ts` converts them to ages. */
+/** All metrics at one moment. Times are ISO 8601; `shared/metrics/api.ts` converts them to ages. */
 export interface Metrics extends Problems {
   /** How long the database took to read the metrics. */
   readonly read_ms: number;

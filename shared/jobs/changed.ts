@@ -1,4 +1,4 @@
-import type { EnqueuedJob } from '../jobs/enqueue.ts';
+import type { EnqueuedJob } from './enqueue.ts';
 
 /** What a commit changed, as far as wake-ups need it. */
 export interface Changed {

@@ -1,4 +1,4 @@
-/** `GET /metrics` in the text format of Prometheus. It has its own file, so that only apps with the extension bundle it. */
+/** `GET /metrics` in the text format of Prometheus. Only apps with the extension bundle it. */
 import * as z from 'zod';
 
 import { DATABASE_ERRORS, operation } from '../api/operation.ts';

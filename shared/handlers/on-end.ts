@@ -6,15 +6,15 @@
  * for that type, which loads this file and calls `runOnEnd`. In all else it is an ordinary job.
  */
 import { callSql } from '../database/call-sql.ts';
+import type { AttemptError } from '../jobs/attempt-error.ts';
+import { PermanentError } from '../jobs/errors.ts';
+import { checkPayload } from '../jobs/payload.ts';
+import { LeaseLost } from '../leases/ending.ts';
+import type { Lease, StepResult } from '../leases/store.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Stored } from '../lib/values.ts';
 import { parseResult } from '../steps/result.ts';
-import { LeaseLost } from '../worker/ending.ts';
-import type { Lease, StepResult } from '../worker/store.ts';
-import type { AttemptError } from './attempt-error.ts';
 import type { HandlerJob, Hooks, JobContext } from './context.ts';
-import { PermanentError } from './errors.ts';
-import { checkPayload } from './payload.ts';
 
 /** A job that has ended, as it was in its last attempt. If it never started, `attempt` is 0. */
 export interface EndedJob<Payload> extends HandlerJob<Payload> {

@@ -1,7 +1,7 @@
 /** The ways in which work fails to happen, in the words that all surfaces share. `leasehold.problems` defines them. */
 import { callValue } from '../database/call-sql.ts';
-import { NO_WORKER_ADVICE, roughly } from '../jobs/wait-reason.ts';
 import type { Sql } from '../lib/ports.ts';
+import { NO_WORKER_ADVICE, roughly } from './wait-reason.ts';
 
 /** The worst comes first. */
 export const PROBLEM_KINDS = [

@@ -2,36 +2,34 @@
  * Lets writes share a statement: new jobs, successes and steps. Writes that come while a statement is on its way share the next
  * one. So batches come by themselves, and a lone write never waits.
  */
-import { MAX_CLAIM_BATCH, MAX_RESULT_BYTES } from '../lib/limits.ts';
-import type { Timer } from '../lib/ports.ts';
-import { isRejection } from './lease.ts';
+import { isRejection } from './errors.ts';
+import { MAX_CLAIM_BATCH, MAX_RESULT_BYTES } from './limits.ts';
+import type { Timer } from './ports.ts';
 
 /** A write waits at most this long for the batch before it. */
 const MAX_WAIT_MS = 50;
 /** A larger step or new job goes alone. In a batch it would keep the others waiting. */
 export const MAX_SHARED_BYTES = 65_536;
-const LEASE_LOST = { outcome: 'lease_lost' } as const;
 
 /** Sends a write of this size with others, and returns its own response. */
-export type Batcher<Write, Response> = (
-  write: Write,
-  bytes: number,
-) => Promise<Response | typeof LEASE_LOST>;
+export type Batcher<Write, Response> = (write: Write, bytes: number) => Promise<Response>;
 
 /**
  * A batch has up to 100 writes. Together they are never larger than the result of one job may be.
  *
  * @param defer runs a function when the writes that are coming now have come
  * @param send returns the responses in the order of the writes. `isLone`: it gets one write, and no batch is on its way
+ * @param missing the response to a write that `send` has left out, if it can do so
  */
 export function createBatcher<Write, Response>(
   timer: Timer,
   defer: (run: () => void) => void,
   send: (writes: Write[], isLone: boolean) => Promise<readonly Response[]>,
+  missing?: NoInfer<Response>,
 ): Batcher<Write, Response> {
   interface Waiting {
     readonly write: Write;
-    readonly resolve: (response: Response | typeof LEASE_LOST) => void;
+    readonly resolve: (response: Response) => void;
     readonly reject: (error: unknown) => void;
   }
   let waiting: Waiting[] = [];
@@ -44,7 +42,8 @@ export function createBatcher<Write, Response>(
       batch.map(({ write }) => write),
       isLone,
     ).then(
-      (responses) => batch.forEach((one, at) => one.resolve(responses[at] ?? LEASE_LOST)),
+      (responses) =>
+        batch.forEach((one, at) => one.resolve((responses[at] ?? missing) as Response)),
       (error: unknown) => {
         // One write may have caused a rejection, so each then goes alone.
         for (const one of batch)

@@ -4,17 +4,18 @@
  * The context has three parts: `AttemptContext` comes from the worker, `Steps` from `shared/steps/`, and the rest from the app.
  */
 import type { NeonHttp, Transactional } from '../database/transaction.ts';
+import type { Publish } from '../jobs/define-event.ts';
+import type { Enqueue } from '../jobs/enqueue.ts';
+import type { Chain, EnqueueMiddleware } from '../jobs/middleware.ts';
+import type { Lease } from '../leases/store.ts';
 import type { JsonObject } from '../lib/json.ts';
 import type { Clock, Logger, Sql } from '../lib/ports.ts';
 import type { IfStorable, Stored } from '../lib/values.ts';
+import type { Stream } from '../output/writer.ts';
 import type { ScheduleWriter } from '../schedules/write.ts';
-import type { SignalUrlPort, StepOptions, Steps, Stream } from '../steps/types.ts';
-import type { GuardedFetch } from '../worker/guarded-fetch.ts';
-import type { Lease } from '../worker/store.ts';
-import type { Publish } from './define-event.ts';
-import type { Enqueue } from './enqueue.ts';
-import type { Chain, EnqueueMiddleware } from './middleware.ts';
-import type { InTransaction } from './transaction.ts';
+import type { SignalUrlPort, StepOptions, Steps } from '../steps/types.ts';
+import type { InTransaction } from '../transaction/transaction.ts';
+import type { GuardedFetch } from './guarded-fetch.ts';
 
 /** The job, as its handler gets it. */
 export interface HandlerJob<Payload> {

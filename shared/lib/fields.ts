@@ -1,18 +1,18 @@
 import * as z from 'zod';
 
-import { jsonTextBytes, safeText } from '../lib/json.ts';
-import type { JsonObject, JsonValue } from '../lib/json.ts';
+import { jsonTextBytes, safeText } from './json.ts';
+import type { JsonObject, JsonValue } from './json.ts';
 import {
   DEFAULT_PAGE_SIZE,
   MAX_JOB_HEADERS_BYTES,
   MAX_PAGE_SIZE,
   MAX_QUEUE_NAME_CHARS,
   MAX_TYPE_NAME_CHARS,
-} from '../lib/limits.ts';
-import { isReservedType, isValidName, nameRule } from '../lib/names.ts';
-import { stating } from '../lib/parse.ts';
-import { hasFields } from '../lib/values.ts';
-import { utcInstant } from '../lib/time.ts';
+} from './limits.ts';
+import { isReservedType, isValidName, nameRule } from './names.ts';
+import { stating } from './parse.ts';
+import { utcInstant } from './time.ts';
+import { hasFields } from './values.ts';
 
 const MAX_SCHEDULE_NAME_CHARS = 128;
 

@@ -1,5 +1,5 @@
 /** Why jobs do not start, in the words that the board and the command line share. `leasehold.wait_reasons` finds the cause. */
-import type { JobSummary, WaitReason } from './schemas.ts';
+import type { JobSummary, WaitReason } from '../jobs/schemas.ts';
 
 /** What is in front of a job with an ordering key, by its state. */
 const EARLIER_JOB: Readonly<Record<string, string>> = {

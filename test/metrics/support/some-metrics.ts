@@ -1,4 +1,4 @@
-import type { Metrics, QueueMetrics } from '../../../shared/stats/metrics.ts';
+import type { Metrics, QueueMetrics } from '../../../shared/metrics/metrics.ts';
 
 export const READ_AT = Date.UTC(2030, 0, 1);
 

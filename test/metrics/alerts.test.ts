@@ -3,10 +3,10 @@ import { resolve } from 'node:path';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 
-import type { Metrics, QueueMetrics } from '../../shared/stats/metrics.ts';
-import type { Problem } from '../../shared/stats/problems.ts';
-import { MEASURES, toSamples } from '../../shared/stats/prometheus.ts';
-import type { Measure, Sample } from '../../shared/stats/prometheus.ts';
+import type { Metrics, QueueMetrics } from '../../shared/metrics/metrics.ts';
+import type { Problem } from '../../shared/health/problems.ts';
+import { MEASURES, toSamples } from '../../shared/metrics/api.ts';
+import type { Measure, Sample } from '../../shared/metrics/api.ts';
 import { firingAlerts, NO_PROMTOOL, promtool, promtoolBinary } from './support/promtool.ts';
 import { READ_AT, secondsBefore, someMetrics, someQueue } from './support/some-metrics.ts';
 

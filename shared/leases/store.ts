@@ -1,7 +1,7 @@
 /**
  * All that a worker asks of the database, as types. Fields have their SQL names.
  *
- * There are two stores: `shared/dispatch/tasks.ts` calls the SQL functions, and `shared/client/work.ts` calls the HTTP API.
+ * There are two stores: `shared/worker/sql-store.ts` calls the SQL functions, and `shared/client/work.ts` calls the HTTP API.
  */
 import type { Args } from '../database/call-sql.ts';
 import type { FailureClass } from '../jobs/errors.ts';
@@ -94,6 +94,8 @@ export type Reported = {
   readonly keyed_queue?: string | null;
 };
 
+export const LEASE_LOST = { outcome: 'lease_lost' } as const;
+
 /** Another transaction holds the row of the job, and nothing has changed. */
 export type Locked = { readonly outcome: 'locked' };
 
@@ -105,13 +107,6 @@ export type Heartbeat = {
   readonly lease_remaining_ms: string;
   readonly cancel_requested: boolean;
 };
-
-/** What a handler has said with `ctx.progress`. */
-export interface JobProgress {
-  /** From 0 to 1. */
-  readonly fraction: number | null;
-  readonly text: string | null;
-}
 
 /** A piece of a job's output. `leasehold.append_output` explains the fields. */
 export interface Chunk {

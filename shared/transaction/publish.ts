@@ -3,18 +3,18 @@
  * define-event.ts for an overview. Only an app that publishes loads this file.
  */
 import type { Statement } from '../database/transaction.ts';
+import type { EventRequest } from '../jobs/define-event.ts';
+import type { DefinedOptions } from '../jobs/defined-options.ts';
+import type { JobRequest } from '../jobs/enqueue.ts';
+import type { EnqueueOptions, NewJob } from '../jobs/options.ts';
+import { checkStorable, encodePayload, parseNewPayload, readPayload } from '../jobs/payload.ts';
+import { toTopic } from '../jobs/topic.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { MAX_TYPE_NAME_CHARS } from '../lib/limits.ts';
 import { isValidName, TYPE_NAME_RULE } from '../lib/names.ts';
 import { webIds } from '../lib/web-ports.ts';
 import type { NewEvent } from '../outbox/events.ts';
-import type { EventRequest } from './define-event.ts';
-import type { DefinedOptions } from './defined-options.ts';
-import type { JobRequest } from './enqueue.ts';
-import type { EnqueueOptions, NewJob } from './options.ts';
-import { checkStorable, encodePayload, parseNewPayload, readPayload } from './payload.ts';
-import { toTopic } from './topic.ts';
 
 /** What `publish` needs of the result of `defineJob`. */
 export interface Listener {

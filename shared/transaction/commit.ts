@@ -1,14 +1,14 @@
 /** `ctx.transaction` and `ctx.finish`: a step, or the end of the job, commits with the app's rows. It loads on first use. */
 import { errorWithState, isList } from '../database/transaction.ts';
 import type { NeonHttp, Statement } from '../database/transaction.ts';
+import { JobStopped } from '../jobs/errors.ts';
+import { toStorableResult } from '../jobs/payload.ts';
+import { LeaseLost } from '../leases/ending.ts';
+import { COMMITTING, NEVER_STORED, noteSeen } from '../leases/store.ts';
+import type { Lease } from '../leases/store.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { webTimer } from '../lib/web-ports.ts';
 import { toStepResult } from '../steps/result.ts';
-import { LeaseLost } from '../worker/ending.ts';
-import { COMMITTING, NEVER_STORED, noteSeen } from '../worker/store.ts';
-import type { Lease } from '../worker/store.ts';
-import { JobStopped } from './errors.ts';
-import { toStorableResult } from './payload.ts';
 import { runTransaction, runTransactionList } from './transaction.ts';
 import type { TransactionHooks, Work } from './transaction.ts';
 

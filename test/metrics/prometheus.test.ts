@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
 
-import type { Metrics } from '../../shared/stats/metrics.ts';
-import { MEASURES, prometheusText, toSamples } from '../../shared/stats/prometheus.ts';
-import type { Sample } from '../../shared/stats/prometheus.ts';
+import type { Metrics } from '../../shared/metrics/metrics.ts';
+import { MEASURES, prometheusText, toSamples } from '../../shared/metrics/api.ts';
+import type { Sample } from '../../shared/metrics/api.ts';
 import { parsePrometheus } from './support/parse-prometheus.ts';
 import { READ_AT, secondsBefore, someMetrics, someQueue } from './support/some-metrics.ts';
 

@@ -27,29 +27,27 @@ import type {
   Transaction,
   TransactionClient,
 } from '../database/transaction.ts';
-import type { Changed } from '../dispatch/changed.ts';
-import { LeaseholdError } from '../lib/errors.ts';
-import { newEventValues } from '../outbox/events.ts';
-import type { NewEvent } from '../outbox/events.ts';
-import type { ScheduleWrite, ScheduleWriter, Upsert } from '../schedules/write.ts';
-import { toJobsJson } from './batch.ts';
+import { toJobsJson } from '../jobs/batch.ts';
+import type { Changed } from '../jobs/changed.ts';
+import type { EventRequest, Publish, Published } from '../jobs/define-event.ts';
 import {
+  APP,
   createNewJob,
   ENQUEUED_COLUMNS,
   explainMissingTables,
   runCallback,
   toEnqueued,
-} from './enqueue.ts';
-import type { EventRequest, Publish, Published } from './define-event.ts';
-import type { Enqueue, Enqueued, EnqueuedJob, JobRequest } from './enqueue.ts';
-import { addThrough } from './middleware.ts';
-import type { Chain } from './middleware.ts';
-import { PRIORITIES } from './options.ts';
-import type { NewJob } from './options.ts';
+} from '../jobs/enqueue.ts';
+import type { Enqueue, Enqueued, EnqueuedJob, JobRequest } from '../jobs/enqueue.ts';
+import { addThrough } from '../jobs/middleware.ts';
+import type { Chain } from '../jobs/middleware.ts';
+import { PRIORITIES } from '../jobs/options.ts';
+import type { NewJob } from '../jobs/options.ts';
+import { LeaseholdError } from '../lib/errors.ts';
+import { newEventValues } from '../outbox/events.ts';
+import type { NewEvent } from '../outbox/events.ts';
+import type { ScheduleWrite, ScheduleWriter, Upsert } from '../schedules/write.ts';
 import type { Listener, Publication } from './publish.ts';
-
-/** The actor in the log for everything that the app's own code does. */
-export const APP = { actor: 'app' };
 
 /** The callback of `jobs.transaction`. */
 export type InTransaction<Db, Value> = (

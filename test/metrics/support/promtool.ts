@@ -6,7 +6,7 @@ import { delimiter, join } from 'node:path';
 import { promisify } from 'node:util';
 import { stringify } from 'yaml';
 
-import type { Sample } from '../../../shared/stats/prometheus.ts';
+import type { Sample } from '../../../shared/metrics/api.ts';
 
 export const NO_PROMTOOL =
   'There is no promtool on this machine. On Debian: apt-get install prometheus';

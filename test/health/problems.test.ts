@@ -8,7 +8,7 @@ import {
   PROBLEM_KINDS,
   readProblems,
   toBoardPath,
-} from '../../shared/stats/problems.ts';
+} from '../../shared/health/problems.ts';
 import { fillQueue } from '../sql/support/backlog.ts';
 import { explain, nodes } from '../sql/support/explained.ts';
 import {

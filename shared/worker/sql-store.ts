@@ -1,0 +1,158 @@
+/** The SQL functions as a worker's store. After each call, the live feed learns that something has changed. */
+import { callRow, callSql, callValue, queryClaim, underLease } from '../database/call-sql.ts';
+import { reportUnlisted } from '../handlers/registry.ts';
+import type { JobRegistry } from '../handlers/registry.ts';
+import type { Changed } from '../jobs/changed.ts';
+import { LEASE_LOST, toLeaseArgs } from '../leases/store.ts';
+import type {
+  ClaimedJob,
+  Completed,
+  Heartbeat,
+  LeaseArgs,
+  Locked,
+  Reported,
+  StepWritten,
+  StillOpen,
+  Store,
+} from '../leases/store.ts';
+import type { Config } from '../lib/config.ts';
+import { errorFields } from '../lib/errors.ts';
+import { MAX_WAKE_QUEUES } from '../lib/limits.ts';
+import { ALERT_TYPE } from '../lib/names.ts';
+import type { EventFeed, Sql, WaitPorts } from '../lib/ports.ts';
+
+export interface SqlStoreDeps extends WaitPorts {
+  readonly sql: Sql;
+  readonly config: Config;
+  readonly handlers: JobRegistry;
+  readonly feed: EventFeed;
+  /** A hash of the app's version, handlers and schemas. */
+  readonly build?: number;
+  /** The database must belong to this environment, or to none. Undefined: it is not checked. */
+  readonly environment?: string;
+}
+
+interface SqlStoreOptions {
+  readonly owner: string;
+  /** Undefined in a resident process. */
+  readonly invocationId: string | undefined;
+  readonly launchId: string | undefined;
+  readonly suspendGraceMs: number;
+  /** Stores what the code declares, before a claim. Returns whether that has changed anything. */
+  readonly declare: (queue: string) => Promise<boolean> | undefined;
+  readonly onClaim: ((first: ClaimedJob) => void) | undefined;
+  /** Starts the work that a commit has made due. */
+  readonly wake: (changed: Changed) => void;
+  readonly keepAlive: (task: Promise<unknown>) => void;
+}
+
+export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): Store {
+  const { clock, environment, build } = deps;
+  const sql = underLease(deps.sql);
+  const { owner, invocationId, wake, keepAlive } = options;
+  const changed = (): void => deps.feed.changed();
+  let { launchId } = options;
+  const held = <Args>(lease: LeaseArgs, args: Args) => ({ ...args, ...toLeaseArgs(lease), owner });
+  return {
+    owner,
+    claim: async (request) => {
+      // New settings may free ordering keys, and new schedules need their first time.
+      if (await options.declare(request.queue)) wake({ dispatch: true });
+      // All leases of an invocation take one slot, and so do those of one `runBatch`.
+      const isBatch = deps.handlers.getQueue(request.queue)?.jobsPerCall !== undefined;
+      const worker_id = invocationId ?? (isBatch ? request.claim_id : undefined);
+      const { maxConcurrency } = deps.config;
+      // An alert may be about the jobs that hold all slots.
+      const slots = maxConcurrency !== undefined &&
+        request.queue !== ALERT_TYPE && {
+          max_concurrency: maxConcurrency,
+          served: deps.handlers.queues,
+          // The dispatcher shares scarce slots. Otherwise the pokes of a busy queue would take each one first.
+          spare_only: invocationId !== undefined && launchId === undefined,
+        };
+      const args = { ...request, ...slots, owner, environment, worker_id, launch_id: launchId };
+      const sentAt = clock.now();
+      launchId = undefined;
+      // A full pool should slow claims down. Behind a front, a database that is down must not hold the slots of other queues.
+      const claim = (): Promise<ClaimedJob[]> =>
+        callSql(deps.sql, 'claim', args, { failIfDown: true });
+      const jobs = await queryClaim(deps.sql, args.queue, claim);
+      if (jobs[0] !== undefined) {
+        changed();
+        options.onClaim?.(jobs[0]);
+      }
+      return { jobs, sentAt };
+    },
+    heartbeat: async (request, signal) => {
+      const beat = callSql<'heartbeat', Heartbeat>(
+        sql,
+        'heartbeat',
+        { ...request, owner },
+        signal && { signal },
+      );
+      return (await beat.finally(changed))[0] ?? (LEASE_LOST as Heartbeat);
+    },
+    complete: (reports, mayWait) => {
+      const [only] = reports;
+      const ends: Promise<Completed[]> =
+        only && mayWait
+          ? callSql(sql, 'complete', { ...only, owner })
+          : callSql(sql, 'complete_batch', { reports, owner, wait: false });
+      return ends.finally(changed);
+    },
+    report: async (name, request) => {
+      const rows = await callSql(sql, name, { ...request, owner, build } as never).finally(changed);
+      return (rows[0] as Reported | undefined) ?? LEASE_LOST;
+    },
+    output: {
+      intervalMs: deps.config.outputIntervalMs,
+      append: (lease, chunks) => callRow(sql, 'append_output', held(lease, { chunks })),
+    },
+    steps: {
+      load: (lease, page) => callSql(sql, 'load_steps', held(lease, page)),
+      loadChildren: (lease, page) => callSql(sql, 'load_children', held(lease, page)),
+      loadOutputBeside: (lease) => callSql(sql, 'load_output_beside', held(lease, {})),
+      wait: (lease, waits, suspend, known) => {
+        const args = held(lease, { waits, suspend, known });
+        return callSql<'wait', StepWritten | StillOpen>(sql, 'wait', args).finally(changed);
+      },
+      keepErrors: (lease, names) => callValue(sql, 'keep_errors', held(lease, { names })),
+      lateCode: {
+        graceMs: options.suspendGraceMs,
+        keepAlive,
+        resume: ({ job_id, fencing_token }, idle_ms) =>
+          keepAlive(
+            callValue(sql, 'resume', { job_id, fencing_token, idle_ms })
+              .then((isDue) => wake({ dispatch: isDue === true }))
+              .catch((error: unknown) =>
+                deps.log.error('branch_stalled', { job_id, ...errorFields(error) }),
+              ),
+          ),
+      },
+      saveAll: (steps) =>
+        callSql<'save_steps', StepWritten | Locked>(sql, 'save_steps', { owner, steps }).finally(
+          changed,
+        ),
+      write: async (lease, write) => {
+        const args = held(lease, write);
+        const rows: Promise<StepWritten[]> = callSql(sql, write.routine, args);
+        const [written = LEASE_LOST] = await rows.finally(changed);
+        if (write.routine === 'spawn') {
+          reportUnlisted(deps, write.jobs);
+          const queues = [...new Set(write.jobs.map(({ queue }) => queue))].slice(
+            0,
+            MAX_WAKE_QUEUES,
+          );
+          wake({ queues, dispatch: true });
+        }
+        // A child that was cancelled may have an `onCancel`, or hold up its ordering key.
+        if (
+          write.routine === 'end_race' &&
+          write.losers.some(({ kind }) => ['spawn', 'join', 'loop'].includes(kind))
+        )
+          wake({ dispatch: true });
+        return written;
+      },
+    },
+  };
+}
