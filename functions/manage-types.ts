@@ -4,8 +4,8 @@ import type { Priority } from '../shared/jobs/options.ts';
 import type { JobState } from '../shared/jobs/schemas.ts';
 import type { Duration } from '../shared/lib/time.ts';
 import type { QueueOptions } from '../shared/queues/settings.ts';
+import type { ScheduleQuery } from '../shared/schedules/queries.ts';
 import type { ScheduleTimes, Upsert } from '../shared/schedules/write.ts';
-import type { ScheduleQuery } from '../shared/transaction/transaction.ts';
 
 /** Which page of a list to read. */
 export interface PageOptions {

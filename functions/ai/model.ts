@@ -102,7 +102,7 @@ export async function readResult(
 }
 
 /** One call of `streamText` to its model. */
-export class StreamCall {
+class StreamCall {
   /** Undefined if an earlier attempt has stored the answer, and has shown it. */
   step: StepContext | undefined;
   /** The error with which a stored abort is repeated. */

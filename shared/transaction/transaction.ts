@@ -46,7 +46,9 @@ import type { NewJob } from '../jobs/options.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { newEventValues } from '../outbox/events.ts';
 import type { NewEvent } from '../outbox/events.ts';
-import type { ScheduleWrite, ScheduleWriter, Upsert } from '../schedules/write.ts';
+import type { ScheduleQuery } from '../schedules/queries.ts';
+import { deleteQuery, upsertQuery } from '../schedules/queries.ts';
+import type { ScheduleWriter } from '../schedules/write.ts';
 import type { Listener, Publication } from './publish.ts';
 
 /** The callback of `jobs.transaction`. */
@@ -185,21 +187,6 @@ function hasEnded(): LeaseholdError {
     'This transaction has ended. Await every call inside of the callback.',
   );
 }
-
-/** A change of a schedule that is stored if its list commits. */
-export interface ScheduleQuery {
-  /** @internal Checks the options. */
-  readonly '~schedule': () => Promise<ScheduleWrite>;
-}
-
-export const upsertQuery: Upsert<ScheduleQuery> = (...args) => ({
-  '~schedule': async () =>
-    await (await import('../schedules/write.ts')).prepareUpsert(APP.actor, ...args),
-});
-
-export const deleteQuery = (name: string): ScheduleQuery => ({
-  '~schedule': async () => (await import('../schedules/write.ts')).prepareDelete(APP.actor, name),
-});
 
 /** The results of a list of queries, in its order. */
 export type ListResults<Queries extends readonly unknown[]> = {

@@ -1,0 +1,16 @@
+import { APP } from '../jobs/enqueue.ts';
+import type { ScheduleWrite, Upsert } from './write.ts';
+
+/** A change of a schedule that is stored if its list commits. */
+export interface ScheduleQuery {
+  /** @internal Checks the options. */
+  readonly '~schedule': () => Promise<ScheduleWrite>;
+}
+
+export const upsertQuery: Upsert<ScheduleQuery> = (...args) => ({
+  '~schedule': async () => await (await import('./write.ts')).prepareUpsert(APP.actor, ...args),
+});
+
+export const deleteQuery = (name: string): ScheduleQuery => ({
+  '~schedule': async () => (await import('./write.ts')).prepareDelete(APP.actor, name),
+});
