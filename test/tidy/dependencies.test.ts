@@ -41,7 +41,7 @@ describe('dependencies', () => {
   test.each([
     ['@neondatabase/serverless', 'shared/database'],
     ['hono/hono-base', 'functions'],
-    ['zod', 'shared/api'],
+    ['zod', 'shared/lib'],
     ['@aws-sdk/client-scheduler', 'functions/platforms/aws'],
     ['miniflare', 'test/support'],
     ['vitest', 'test'],
