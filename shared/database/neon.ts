@@ -86,10 +86,7 @@ function checkTarget(connectionString: string): 'local' | 'remote' {
   const { host, port } = parseConnectionString(connectionString);
   if (!isLoopback(host)) return 'remote';
   if (port === '') {
-    const message = 'has a local host without the port of its SQL endpoint';
-    throw new LeaseholdError('config_invalid', `DATABASE_URL ${message}.`, {
-      problems: [{ path: 'DATABASE_URL', message }],
-    });
+    throw invalid(['has a local host without the port of its SQL endpoint']);
   }
   return 'local';
 }

@@ -10,6 +10,7 @@
  */
 import { LeaseholdError } from '../lib/errors.ts';
 import type { WaitPorts } from '../lib/ports.ts';
+import { hasFields } from '../lib/values.ts';
 import { LEFT_OPEN, MAX_DISCARDS } from './call-sql.ts';
 import { isInUse, isPoolTimeout, POOL_WAIT_MS, poolExhausted } from './pool.ts';
 import type { PoolClients } from './pool.ts';
@@ -465,7 +466,7 @@ export interface ResultRow {
  * @throws {LeaseholdError} `database_error` when it is not the result of this statement
  */
 export function resultRows(result: unknown, columns: readonly string[]): ResultRow[] {
-  const rows: unknown = isRecord(result) && !Array.isArray(result) ? result['rows'] : result;
+  const rows: unknown = hasFields(result) && !Array.isArray(result) ? result['rows'] : result;
   if (!Array.isArray(rows)) throw unreadable('no rows');
   return rows.map((row: unknown) => resultRow(row, columns));
 }
@@ -497,7 +498,7 @@ function resultRow(row: unknown, columns: readonly string[]): ResultRow {
 
 function valuesByColumn(row: unknown, columns: readonly string[]): (column: string) => unknown {
   if (Array.isArray(row)) return (column) => row[columns.indexOf(column)] as unknown;
-  if (!isRecord(row)) throw unreadable('a row of an unknown form');
+  if (!hasFields(row)) throw unreadable('a row of an unknown form');
   const values = new Map(Object.entries(row).map(([name, value]) => [normalizeName(name), value]));
   return (column) => values.get(normalizeName(column));
 }
@@ -513,10 +514,6 @@ const TIME = /^(\d{4,}-\d\d-\d\d)[ T](\d\d:\d\d:\d\d)(\.\d{1,3})?\d*(?:Z|([+-]\d
 function parseTime(text: string): Date | undefined {
   const [, day, time, fraction = '', hours = '+00', minutes = '00'] = TIME.exec(text) ?? [];
   return day === undefined ? undefined : new Date(`${day}T${time}${fraction}${hours}:${minutes}`);
-}
-
-function isRecord(value: unknown): value is Record<string, unknown> {
-  return typeof value === 'object' && value !== null;
 }
 
 function reject(column: string, wanted: string): never {

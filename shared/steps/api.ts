@@ -118,15 +118,12 @@ export const STEP_API = {
       body: signalRequest,
       example: { name: 'accepted', payload: { by: 'ada' } },
     },
-    async ({ id: job_id, name, payload, payload_types, signal_id }, { sql, ids, actor }) => {
-      const signal = {
-        name,
-        payload: JSON.stringify(payload),
-        payload_types,
-        signal_id: signal_id ?? ids.uuidv7(),
-        autocommit: true,
-      };
-      const sent: SignalRow = await callRow(sql, 'signal', { ...signal, job_id, actor });
+    async ({ id: job_id, ...signal }, call) => {
+      const sent: SignalRow = await callRow(
+        call.sql,
+        'signal',
+        toArgs({ ...signal, job_id }, call),
+      );
       return toSignalResponse(sent, 'No job has this id.');
     },
   ),
@@ -141,20 +138,8 @@ export const STEP_API = {
       example: { dedup_key: 'order-17', name: 'accepted' },
       errors: ['not_found'],
     },
-    async ({ queue, dedup_key, name, payload, payload_types, signal_id }, { sql, ids, actor }) => {
-      const signal = {
-        name,
-        payload: JSON.stringify(payload),
-        payload_types,
-        signal_id: signal_id ?? ids.uuidv7(),
-        autocommit: true,
-      };
-      const sent: SignalRow = await callRow(sql, 'signal_by_key', {
-        ...signal,
-        queue,
-        dedup_key,
-        actor,
-      });
+    async (signal, call) => {
+      const sent: SignalRow = await callRow(call.sql, 'signal_by_key', toArgs(signal, call));
       return toSignalResponse(sent, 'No waiting or running job has this key.');
     },
   ),
@@ -212,6 +197,14 @@ export const STEP_API = {
     },
   ),
 };
+
+function toArgs<Signal extends z.infer<typeof signalRequest>>(
+  { payload, signal_id, ...rest }: Signal,
+  { ids, actor }: Call,
+) {
+  const id = signal_id ?? ids.uuidv7();
+  return { ...rest, payload: JSON.stringify(payload), signal_id: id, autocommit: true, actor };
+}
 
 type SignalRow = { outcome: SignalOutcome; job_id: string; queue: string; is_due: boolean };
 
