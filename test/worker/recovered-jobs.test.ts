@@ -88,9 +88,12 @@ describe('W.6: a recovered job on its last attempt', () => {
 
   test('gets its turn, also if the claim of another queue always comes first', async () => {
     await addRecovered('b', 2, ['last']);
-    const worker = startWorker({ last: 0, others: 0 }, 'a', 'b');
+    // As while the claim of the other queue is in flight.
+    const ofProcess = { last: 1, others: 0 };
+    const worker = startWorker(ofProcess, 'b');
     await worker.idle();
     expect(begun).toEqual([]);
+    ofProcess.last = 0;
     for (const queue of ['a', 'b']) worker.wake(queue);
     expect(await next(1)).toEqual(['last']);
     end('last');
