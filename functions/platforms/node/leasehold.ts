@@ -22,7 +22,6 @@ import type { NodeHandler } from './handler.ts';
 import { nodeOutbound } from './outbound.ts';
 import { openDatabase } from './pg.ts';
 import type { ChooseDatabase, PgPool } from './pg.ts';
-import { createForward, FORWARDED } from './wake-url.ts';
 
 /**
  * Runs jobs in a server process: Node, Bun or Deno.
@@ -92,6 +91,8 @@ interface NodeHost {
 /** Runs a function in the context in which Leasehold was imported. So it sees no `AsyncLocalStorage` of a request. */
 const detach = AsyncLocalStorage.snapshot();
 
+const loadWakeUrl = () => import('./wake-url.ts');
+
 /** Returns whether a dev server runs this process. A test may want several workers in one. */
 export function isDevServer(): boolean {
   const { env, execArgv } = process;
@@ -143,7 +144,9 @@ export function createNodeJobs<const List extends readonly Job[]>(
     const idle: Platform = {
       ...createIdlePlatform(runtime, workerName, () => resident.getWorker()?.pollsOften !== true),
       detach,
-      ...(wakeUrl && { forward: createForward(wakeUrl, runtime.config, runtime.ports.log) }),
+      ...(wakeUrl && {
+        forward: (await loadWakeUrl()).createForward(wakeUrl, runtime.config, runtime.ports.log),
+      }),
     };
     return { runtime, idle };
   });
@@ -155,7 +158,11 @@ export function createNodeJobs<const List extends readonly Job[]>(
   });
 
   const serve = async (request: Request, at: string): Promise<Response> => {
-    if (wakeUrl && resident.getWorker() === undefined && request.headers.has(FORWARDED))
+    if (
+      wakeUrl &&
+      resident.getWorker() === undefined &&
+      request.headers.has((await loadWakeUrl()).FORWARDED)
+    )
       return new Response('This process runs no jobs.', { status: 503 });
     return await (host?.serve(request, at) ??
       core.serve(mountedRequest(request, at), parseMount(at)));
