@@ -45,9 +45,9 @@ export async function createLab() {
   beforeEach(async () => {
     await app.backgroundDone();
     app.http.endpoint.faults.clear();
-    const tables =
-      'job_state launches dispatchers rate_starts schedule_slots schedules quarantine queues';
+    const tables = 'job_state launches rate_starts schedule_slots schedules quarantine queues';
     await pool.query(tables.replaceAll(/\w+/g, 'delete from leasehold.$&;'));
+    await pool.query(`delete from leasehold.maintenance where kind = 'dispatcher'`);
     for (const list of [ran, app.launched, app.wakes, app.log.lines]) list.length = 0;
     const { dispatcher, sent } = createDispatchState();
     Object.assign(deps().dispatcher, dispatcher);
