@@ -1,43 +1,40 @@
 /**
- * Updates the schema of a database: runs each new migration once, and then replaces all SQL functions.
+ * Updates the schema of a database, in three phases. It may be cut off anywhere, and the next run goes on from there.
+ *
+ * 1. One transaction changes tables and routines: see `migration-sql.ts`.
+ * 2. Missing and invalid indexes are built concurrently.
+ * 3. Retired functions are dropped, once their running calls have ended.
  *
  * Several migrators may start at the same time. Each transaction takes an advisory lock, so one works, and the others wait
- * and then find nothing to do. The session has no state of its own, so the connection may go through a transaction pooler.
- * If the database has migrations that this code does not know, nothing is changed: old code must not replace newer functions.
+ * and then find nothing to do. No lock belongs to the session, so the connection may go through a transaction pooler.
  */
-import { readdir, readFile } from 'node:fs/promises';
-import { join, parse } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
 
 import { getRemedy, READ_ONLY, WRONG_SETTING } from '../shared/database/errors.ts';
-import { migrationsFolder } from './migrations-folder.ts';
-import { readRoutineFiles, readRoutines } from './routines.ts';
+import {
+  buildStatement,
+  DROP_RETIRED,
+  MIGRATE_LOCK_ID,
+  OLDEST_POSTGRES,
+  readRelease,
+  RETIRED,
+} from './migration-sql.ts';
+import type { Release } from './migration-sql.ts';
 
-/** The oldest major version of Postgres that has all that the SQL functions use. */
-export const OLDEST_POSTGRES = 15;
-/** Returns a row if the database is a front for other databases. */
-export const IS_FRONT = "select from pg_namespace where nspname = 'leasehold_front'";
-const FRONT_ADVICE = 'This is a front. Migrate each of its databases, then run: leasehold front';
-const MIGRATION_FILE = /^\d{4}_[a-z0-9_]+\.sql$/;
-/** An arbitrary number that all migrators of this schema use. */
-const MIGRATE_LOCK_ID = 5_147_301_922;
-/**
- * If the arguments or the result of a function change, its old version is renamed with the prefix `retired_` instead of dropped, so that
- * running calls can finish. It is dropped when no such call can be left.
- */
-const DROP_RETIRED = `select format('drop function if exists %s', oid::regprocedure) as statement from pg_proc
-    where pronamespace = 'leasehold'::regnamespace and starts_with(proname, 'retired_')`;
-const CREATE_MIGRATIONS = `create schema if not exists leasehold;
-create table leasehold.migrations (id serial primary key, name varchar(255) not null, run_on timestamp not null);`;
-const AFTER_ROUTINES = `revoke all on all functions in schema leasehold from public;
-select leasehold.apply_grants();
-select leasehold.record_generation();`;
+export { migrationSql } from './migration-sql.ts';
+
+/** Those of the user or the database are meant for the app. */
+const SETTINGS = ['search_path = pg_catalog, pg_temp', 'statement_timeout = 0', 'lock_timeout = 0'];
+const SET_LOCAL = SETTINGS.map((setting) => `set local ${setting};`).join(' ');
 /** How long to wait for running calls of old functions. After that, the next migration drops these functions. */
-const RETIRED_PATIENCE_MS = 5000;
-const RETIRED_POLL_MS = 50;
-/** Pause between two attempts to get the lock. No transaction is open meanwhile. */
-const LOCK_POLL_MS = 250;
+const RETIRED_TIMEOUT_MS = 5000;
+/** Pause while waiting for another session. No transaction is open meanwhile. */
+const POLL_MS = 250;
+/** The SQLSTATEs of two migrators that begin with one index at the same moment: a deadlock, it exists, or it is gone. */
+const INDEX_RACES = ['40P01', '42P07', '42704', '42P01'];
+
+type Log = (line: string) => void;
 
 export interface MigrateOptions {
   /** A `postgres://` URL, direct or pooled. Its user must be allowed to create the schema `leasehold`. */
@@ -73,77 +70,40 @@ export async function migrate(options: MigrateOptions): Promise<MigrateResult> {
     // After a failed login the server may still wait for a password, so the connection is closed then too.
     await client.connect();
     await checkDatabase(client);
-    if ((await client.query(IS_FRONT)).rowCount !== 0) {
-      throw new Error(FRONT_ADVICE);
-    }
-    const applied = await withMigrateLock(client, log, (before) =>
-      applyNumbered(client, log, before),
+    const release = readRelease();
+    const steps = await runLocked(client, log, buildStatement(release));
+    for (const line of steps.length > 0 ? steps : ['the tables are up to date']) log(line);
+    const [found] = await read<{ version: number; oldest: number }>(
+      client,
+      'select max(version) as version, max(oldest_code) as oldest from leasehold.migrations',
     );
-    const routines = await withMigrateLock(client, log, () => applyRoutines(client));
-    await dropRetired(client, log);
-    const tables =
-      applied.length === 0 ? 'the tables are up to date' : `applied ${applied.length} migration(s)`;
-    log(`${tables}; wrote ${routines} SQL functions`);
+    if (found && found.oldest > release.version) {
+      throw new Error(
+        `The database needs code for schema ${found.oldest} or later, and this code has schema ${release.version}. Deploy a newer release.`,
+      );
+    }
+    if (found?.version === release.version) {
+      await buildIndexes(client, log, release);
+      await dropRetired(client, log);
+    }
     await warnOfSettings(client, log);
-    return { applied, routines };
+    const applied = steps.flatMap((line) => /^applied (.+)/.exec(line)?.[1] ?? []);
+    return { applied, routines: release.routines.size };
   } finally {
     await client.end();
   }
 }
 
-/**
- * Returns all that `migrate` does as one SQL statement, for a migration tool of your own. It installs the schema, or updates it
- * from any earlier version, with the grants. It is safe to repeat, and leaves a newer schema alone.
- *
- * @example await db.query(await migrationSql());
- */
-export async function migrationSql(): Promise<string> {
-  const names = await migrationNames();
-  const execute = (text: string): string =>
-    `execute $leasehold_sql$\n${text.trim()}\n$leasehold_sql$;`;
-  const steps = names.map(async (name) => {
-    const text = await readFile(join(migrationsFolder(), `${name}.sql`), 'utf8');
-    return `  if not exists (select from leasehold.migrations where name = '${name}') then
-    ${execute(text)}
-    insert into leasehold.migrations (name, run_on) values ('${name}', now());
-  end if;`;
-  });
-  return `-- The schema of Leasehold, up to ${names.at(-1)}. Written by: npx leasehold migrate --print
--- One statement installs it, or updates it from any earlier version. After each update of the package, print a new file.
-do $leasehold$
-declare
-  v_checks constant text := current_setting('check_function_bodies');
-  v_drop text;
-begin
-  if current_setting('server_version_num')::int < ${OLDEST_POSTGRES}0000 or current_setting('server_encoding') <> 'UTF8' then
-    raise exception 'Leasehold needs Postgres ${OLDEST_POSTGRES} or later, and a database with the encoding UTF8.';
-  elsif exists (${IS_FRONT}) then
-    raise exception '${FRONT_ADVICE}';
-  end if;
-  perform pg_advisory_xact_lock(${MIGRATE_LOCK_ID});
-  if to_regclass('leasehold.migrations') is null then
-    ${execute(CREATE_MIGRATIONS)}
-  end if;
-  if exists (select from leasehold.migrations where name not in ('${names.join("', '")}')) then
-    raise notice 'The schema of Leasehold is newer than this file, so nothing was changed.';
-    return;
-  end if;
-${(await Promise.all(steps)).join('\n')}
-  for v_drop in ${DROP_RETIRED}
-  loop
-    execute v_drop;
-  end loop;
-  perform set_config('check_function_bodies', 'off', true);
-  ${execute([...readRoutineFiles(), AFTER_ROUTINES].join('\n'))}
-  perform set_config('check_function_bodies', v_checks, true);
-end
-$leasehold$;
-`;
+/** Runs a query with our settings, which end with it. */
+async function read<Row = unknown>(client: pg.Client, text: string): Promise<Row[]> {
+  const results = (await client.query(`${SET_LOCAL} ${text}`)) as unknown as { rows: Row[] }[];
+  return results.at(-1)?.rows ?? [];
 }
 
 /** Rejects a database that Leasehold cannot live in, before anything changes. */
 async function checkDatabase(client: pg.Client): Promise<void> {
-  const { rows } = await client.query<DatabaseFacts>(
+  const rows = await read<DatabaseFacts>(
+    client,
     `select current_setting('server_version') as version, current_setting('server_encoding') as encoding,
        current_setting('transaction_read_only') = 'on' as is_read_only,
        quote_ident(current_user) as user, quote_ident(current_database()) as database,
@@ -185,7 +145,7 @@ function findProblem(facts: DatabaseFacts): string | undefined {
 }
 
 /** The app may connect as another user with other settings, so wrong ones do not fail the migration. */
-async function warnOfSettings(client: pg.Client, log: (line: string) => void): Promise<void> {
+async function warnOfSettings(client: pg.Client, log: Log): Promise<void> {
   try {
     await client.query('select leasehold.schema_version()');
   } catch (error) {
@@ -194,15 +154,13 @@ async function warnOfSettings(client: pg.Client, log: (line: string) => void): P
   }
 }
 
-/** Does the work in one transaction. The lock makes sure that no other migrator works at the same time. */
-async function withMigrateLock<Result>(
-  client: pg.Client,
-  log: (line: string) => void,
-  work: (applied: readonly string[] | undefined) => Promise<Result>,
-): Promise<Result> {
+/** Runs a statement while no other migrator works, and returns the steps that it has reported. */
+async function runLocked(client: pg.Client, log: Log, statement: string): Promise<string[]> {
   let reportedPid: number | undefined;
   for (;;) {
-    await client.query('begin isolation level read committed');
+    await client.query(
+      `begin isolation level read committed; ${SET_LOCAL} set local client_min_messages = error`,
+    );
     const { rows } = await client.query<{ locked: boolean }>(
       'select pg_try_advisory_xact_lock($1) as locked',
       [MIGRATE_LOCK_ID],
@@ -217,19 +175,14 @@ async function withMigrateLock<Result>(
       );
       reportedPid = holder.pid;
     }
-    await pause(LOCK_POLL_MS);
+    await pause(POLL_MS);
   }
-  try {
-    await client.query('set local client_min_messages = warning');
-    const applied = await appliedNames(client);
-    await rejectUnknownMigrations(applied);
-    const result = await work(applied);
-    await client.query('commit');
-    return result;
-  } catch (error) {
-    await client.query('rollback').catch(() => undefined);
-    throw error;
-  }
+  const steps: string[] = [];
+  client.on('notice', ({ message = '' }) => steps.push(message));
+  // The commit is part of the message. Otherwise a client that hangs now would keep the tables locked.
+  await client.query(`${statement} commit`);
+  client.removeAllListeners('notice');
+  return steps;
 }
 
 interface LockHolder {
@@ -253,98 +206,64 @@ async function lockHolder(client: pg.Client): Promise<LockHolder | undefined> {
   return rows[0];
 }
 
-async function rejectUnknownMigrations(applied: readonly string[] = []): Promise<void> {
-  const known = await migrationNames();
-  const unknown = applied.filter((name) => !known.includes(name));
-  if (unknown.length > 0) {
-    throw new Error(
-      `The database is newer than this code: it has ${unknown.join(', ')}. Deploy a release that contains it, then migrate.`,
+/** Looks at the catalogue before each statement, because no lock keeps other migrators away outside of a transaction. */
+async function buildIndexes(client: pg.Client, log: Log, { indexes }: Release): Promise<void> {
+  // A concurrent build cannot have local settings. A pooler would pass those of the session on to the app; it shows itself by
+  // an invented process id.
+  const [session] = await read<{ pid: number }>(client, 'select pg_backend_pid() as pid');
+  if ('processID' in client && client.processID === session?.pid)
+    await client.query(SETTINGS.map((setting) => `set ${setting};`).join(' '));
+  let reportedPid: number | undefined;
+  for (let races = 0; ;) {
+    const found = await read<FoundIndex>(
+      client,
+      `select c.relname as name, i.indisvalid as is_valid, (
+         select min(b.pid) from pg_stat_progress_create_index b join pg_locks l on l.pid = b.pid
+         where b.datname = current_database() and l.relation = i.indrelid) as builder
+       from pg_index i join pg_class c on c.oid = i.indexrelid where c.relnamespace = 'leasehold'::regnamespace`,
     );
+    const statement = nextIndexStatement(indexes, found);
+    if (statement === undefined) return;
+    // An index is also invalid while it is being built, and the build of a killed migrator goes on in the server.
+    const builder = found.find((one) => one.builder !== null)?.builder;
+    if (builder) {
+      if (builder !== reportedPid) log(`Waiting for process ${builder}, which builds an index.`);
+      reportedPid = builder;
+      await pause(POLL_MS);
+      continue;
+    }
+    log(statement);
+    await client.query(statement).catch((error: pg.DatabaseError) => {
+      if (!INDEX_RACES.includes(error.code ?? '') || (races += 1) > 10) throw error;
+    });
   }
 }
 
-async function applyNumbered(
-  client: pg.Client,
-  log: (line: string) => void,
-  before: readonly string[] | undefined,
-): Promise<readonly string[]> {
-  const applied = before ?? (await createMigrationsTable(client));
-  const names = await migrationNames();
-  const skipped = names.slice(0, applied.length).find((name) => !applied.includes(name));
-  if (skipped !== undefined) {
-    throw new Error(
-      `${skipped} was never applied, but the database already has later migrations. Give it the next free number.`,
-    );
+interface FoundIndex {
+  readonly name: string;
+  readonly is_valid: boolean;
+  /** A process that builds an index on the same table. */
+  readonly builder: number | null;
+}
+
+function nextIndexStatement(wanted: Release['indexes'], found: FoundIndex[]): string | undefined {
+  const invalid = found.filter((one) => !one.is_valid).map(({ name }) => name);
+  // An interrupted `reindex` leaves such a copy behind.
+  const copy = invalid.find((name) => /^\w+_cc(new|old)\d*$/.test(name));
+  if (copy !== undefined) return `drop index concurrently leasehold.${copy}`;
+  for (const [name, index] of wanted) {
+    if (invalid.includes(name)) return `reindex index concurrently leasehold.${name}`;
+    if (!found.some((one) => one.name === name)) return index.create('concurrently');
   }
-  const missing = names.slice(applied.length);
-  for (const name of missing) {
-    await client.query(await readFile(join(migrationsFolder(), `${name}.sql`), 'utf8'));
-    await client.query('insert into leasehold.migrations (name, run_on) values ($1, now())', [
-      name,
-    ]);
-    log(`applied ${name}`);
+  return undefined;
+}
+
+async function dropRetired(client: pg.Client, log: Log): Promise<void> {
+  const until = performance.now() + RETIRED_TIMEOUT_MS;
+  while ((await read(client, `select from ${RETIRED}`)).length > 0) {
+    if (performance.now() > until)
+      return log('Functions named retired_* are still in use. A later migration drops them.');
+    await pause(POLL_MS);
+    await runLocked(client, log, `do $$ ${DROP_RETIRED} $$;`);
   }
-  return missing;
-}
-
-/** Returns the names of all applied migrations. Undefined: the database has no Leasehold tables yet. */
-async function appliedNames(client: pg.Client): Promise<readonly string[] | undefined> {
-  const { rows: tables } = await client.query<{ exists: boolean }>(
-    "select to_regclass('leasehold.migrations') is not null as exists",
-  );
-  if (tables[0]?.exists !== true) return undefined;
-  const { rows } = await client.query<{ name: string }>(
-    'select name from leasehold.migrations order by id',
-  );
-  return rows.map(({ name }) => name);
-}
-
-async function createMigrationsTable(client: pg.Client): Promise<readonly string[]> {
-  await client.query(CREATE_MIGRATIONS);
-  return [];
-}
-
-async function applyRoutines(client: pg.Client): Promise<number> {
-  // The functions call each other. So Postgres must check their bodies only when they run, where it can.
-  await client.query('set local check_function_bodies = off');
-  for (const drop of await retiredRoutines(client)) await client.query(drop);
-  for (const text of readRoutineFiles()) await client.query(text);
-  await client.query(AFTER_ROUTINES);
-  return readRoutines().size;
-}
-
-/** Returns the statements that drop the renamed old functions. */
-async function retiredRoutines(client: pg.Client): Promise<string[]> {
-  const { rows } = await client.query<{ statement: string }>(DROP_RETIRED);
-  return rows.map(({ statement }) => statement);
-}
-
-/** Waits for running calls of old functions, and then drops them. Sessions that it cannot inspect count as such calls. */
-async function dropRetired(client: pg.Client, log: (line: string) => void): Promise<void> {
-  const drops = await retiredRoutines(client);
-  if (drops.length === 0) return;
-  const exchanged = await client.query<{ at: string }>('select clock_timestamp()::text as at');
-  const until = performance.now() + RETIRED_PATIENCE_MS;
-  for (;;) {
-    const { rowCount } = await client.query(
-      `select from pg_stat_activity
-       where datname = current_database() and pid <> pg_backend_pid() and coalesce(backend_type, 'client backend') = 'client backend'
-         and (xact_start <= $1::timestamptz or state is null)
-       limit 1`,
-      [exchanged.rows[0]?.at],
-    );
-    if (rowCount === 0) break;
-    if (performance.now() > until) return;
-    await pause(RETIRED_POLL_MS);
-  }
-  await withMigrateLock(client, log, () => client.query(drops.join('; ')));
-}
-
-/** Returns the names of all migrations of this code, in order. */
-async function migrationNames(): Promise<readonly string[]> {
-  const files = await readdir(migrationsFolder());
-  return files
-    .filter((file) => MIGRATION_FILE.test(file))
-    .map((file) => parse(file).name)
-    .toSorted();
 }

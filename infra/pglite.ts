@@ -14,7 +14,7 @@ import type { Sql } from '../shared/lib/ports.ts';
 import { delayMilliseconds } from '../shared/lib/time.ts';
 import type { Duration } from '../shared/lib/time.ts';
 import { webClock, webRandom, webTimer } from '../shared/lib/web-ports.ts';
-import { migrationSql } from './migrate.ts';
+import { migrationSql } from './migration-sql.ts';
 
 /** What we use of `PGlite` from `@electric-sql/pglite`. */
 export interface PGliteDatabase {

@@ -19,12 +19,12 @@ export interface RoutineAccess {
 }
 
 /** Returns the text of each file, sorted by path. */
-export function readRoutineFiles(): string[] {
+function readRoutineFiles(): string[] {
   const folder = join(migrationsFolder(), 'routines');
   return readdirSync(folder, { recursive: true, encoding: 'utf8' })
     .filter((file) => file.endsWith('.sql'))
     .toSorted()
-    .map((file) => readFileSync(join(folder, file), 'utf8'));
+    .map((file) => readFileSync(join(folder, file), 'utf8').replaceAll('\r\n', '\n'));
 }
 
 /** Returns the text of each function with its comments, by name. Functions of the same name share one text. */

@@ -132,8 +132,8 @@ export function classifyError(error: unknown, context: FailureContext = {}): Fai
 /** The endpoint's status for a response over its size limit: 10 MiB, in some deployments 64 MiB. */
 const RESPONSE_TOO_LARGE = 507;
 
-/** Serialization failure, deadlock, lock not available: rolled back, so a retry may succeed. */
-const CONTENTION: readonly string[] = ['40001', '40P01', '55P03'];
+/** Serialization failure, deadlock, lock not available, or a migration has changed a type under the call: rolled back, so a retry may succeed. */
+const CONTENTION: readonly string[] = ['40001', '40P01', '55P03', '42804'];
 /** The write reached a read-only standby: nothing changed, and it will work after the failover. */
 export const READ_ONLY = '25006';
 /** Too many connections, out of memory or disk full: not executed, and usually temporary. */

@@ -3,7 +3,7 @@ import { LeaseholdError } from '../lib/errors.ts';
 import type { Clock, Logger, Sql, SqlOptions } from '../lib/ports.ts';
 import { callSql } from './call-sql.ts';
 
-/** The newest migration that this code knows. */
+/** The newest migration that this code knows. It also stands for the routines, because each release that changes one has a migration. */
 export const SCHEMA_VERSION = 1;
 
 const RETRY_AFTER_SECONDS = 30;
@@ -105,5 +105,6 @@ interface SchemaVersion {
  */
 export async function readSchemaVersion(sql: Sql, options?: SqlOptions): Promise<SchemaVersion> {
   const [row] = await callSql(sql, 'schema_version', {}, options);
-  return { version: row?.version ?? 0, oldestCode: row?.oldest_code ?? 0 };
+  // Routines without a hash are older than every release.
+  return { version: row?.routines_hash ? row.version : 0, oldestCode: row?.oldest_code ?? 0 };
 }

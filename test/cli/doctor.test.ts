@@ -116,15 +116,15 @@ describe('doctor', () => {
       'database.schema',
       'fail',
       /npx leasehold migrate/,
-      `update leasehold.schema_version set version = ${SCHEMA_VERSION - 1}`,
-      `update leasehold.schema_version set version = ${SCHEMA_VERSION}`,
+      `update leasehold.migrations set version = ${SCHEMA_VERSION - 1}`,
+      `update leasehold.migrations set version = ${SCHEMA_VERSION}`,
     ],
     [
       'database.schema',
       'fail',
       /Use code for schema 99/,
-      'update leasehold.schema_version set version = 99, oldest_code = 99',
-      `update leasehold.schema_version set version = ${SCHEMA_VERSION}, oldest_code = 1`,
+      'update leasehold.migrations set version = 99, oldest_code = 99',
+      `update leasehold.migrations set version = ${SCHEMA_VERSION}, oldest_code = 1`,
     ],
     [
       'database.routines',
@@ -136,7 +136,7 @@ describe('doctor', () => {
     [
       'database.indexes',
       'fail',
-      /migrations\//,
+      /npx leasehold migrate/,
       'alter index leasehold.job_state_claim rename to away',
       'alter index leasehold.away rename to job_state_claim',
     ],

@@ -292,9 +292,9 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
 
   test('it launches nothing when the schema is too new for its code', async () => {
     await add('a');
-    await pool.query('update leasehold.schema_version set version = 99, oldest_code = 99');
+    await pool.query('update leasehold.migrations set version = 99, oldest_code = 99');
     const failure = await poll({ schema: { verified: false } }).catch((error: unknown) => error);
-    await pool.query('update leasehold.schema_version set version = 1, oldest_code = 1');
+    await pool.query('update leasehold.migrations set version = 1, oldest_code = 1');
     expect([failure, app.launched]).toMatchObject([{ code: 'schema_mismatch' }, []]);
   });
 });

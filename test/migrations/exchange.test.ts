@@ -55,7 +55,7 @@ test('a running call ends in the old routine, and the next call uses the new one
   );
 
   const migrated = nextRelease.migrate({ connectionString: url });
-  await untilTrue(`select to_regproc('leasehold.retired_complete') is not null`);
+  await untilTrue(`select exists (select from pg_proc where proname like 'retired%complete')`);
   const next = await pool.query<{ outcome: string }>(
     `select * from leasehold.complete(gen_random_uuid(), 'me', 1)`,
   );
@@ -70,7 +70,7 @@ test('a running call ends in the old routine, and the next call uses the new one
 
 test('when a call outlasts the migration, the next migration drops the old routine', async () => {
   const open = await pool.connect();
-  await open.query('begin');
+  await open.query('begin isolation level repeatable read');
   await open.query('select 1');
   await nextRelease.migrate({ connectionString: url });
   expect(await retiredRoutines()).toEqual(['retired_claim', 'retired_complete']);
@@ -82,7 +82,7 @@ test('when a call outlasts the migration, the next migration drops the old routi
 
 async function retiredRoutines(): Promise<string[]> {
   const { rows } = await pool.query<{ name: string }>(
-    `select proname::text as name from pg_proc
+    `select regexp_replace(proname, '_[0-9]+', '') as name from pg_proc
      where pronamespace = 'leasehold'::regnamespace and proname like 'retired%' order by 1`,
   );
   return rows.map((row) => row.name);

@@ -169,11 +169,11 @@ describe('npm run migrate', () => {
     expect(await query(url, 'select queue from leasehold.jobs')).toEqual([{ queue: 'kept' }]);
   });
 
-  test('old code refuses to migrate a newer schema, and says what to do', async () => {
+  test('old code refuses a newer schema that it cannot run on, and says what to do', async () => {
     await migrate({ connectionString: url });
     await query(
       url,
-      `insert into leasehold.migrations (name, run_on) values ('9999_from_the_future', now())`,
+      `insert into leasehold.migrations (version, name, hash, oldest_code) values (9999, '9999_from_the_future', '', 9999)`,
     );
     await query(
       url,
@@ -181,16 +181,15 @@ describe('npm run migrate', () => {
     );
     const refused = await runMigration('old-code');
     expect(refused.exit).toBe(1);
-    expect(refused.output).toContain('newer than this code: it has 9999_from_the_future');
+    expect(refused.output).toContain('needs code for schema 9999 or later');
     expect(await query(url, 'select leasehold.iso(now()) as iso')).toEqual([{ iso: 'newer' }]);
   });
 
   test('refuses a Postgres that is too old, and names the oldest one that works', async () => {
-    // The search path puts this function before the one of Postgres.
     await query(
       url,
-      `create function public.current_setting(text) returns text language sql return '14.12 (Debian 14.12-1)';
-       alter database ${name} set search_path = public, pg_catalog`,
+      `alter function pg_catalog.current_setting(text) rename to real_setting;
+       create function pg_catalog.current_setting(text) returns text language sql return '14.12 (Debian 14.12-1)'`,
     );
     await expect(migrate({ connectionString: url })).rejects.toThrow(
       'This database runs Postgres 14.12 (Debian 14.12-1). Leasehold needs Postgres 15 or later.',

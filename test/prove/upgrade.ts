@@ -16,21 +16,22 @@ import {
   producePrepared,
   PULL_QUEUE,
 } from './upgrade/produce.ts';
-import { helpOut, pullJobs, pullPrepared, readAround } from './upgrade/pull.ts';
+import { failToMigrate, migrateToNext, rollBack } from './upgrade/pipeline.ts';
+import { helpOut, NEW_CLAIM, pullJobs, pullPrepared, readAround } from './upgrade/pull.ts';
 import { report } from './upgrade/report.ts';
 import { setStage } from './upgrade/stage.ts';
 import type { Stage } from './upgrade/stage.ts';
 import { watchLocks } from './upgrade/watch-locks.ts';
 import { watchedClient } from './upgrade/watched-client.ts';
 
-const PLAN = { history: 150_000, phaseMs: 30_000 };
+const PLAN = { history: 1_000_000, phaseMs: 30_000 };
 const SHORT_PLAN = { history: 20_000, phaseMs: 7000 };
 const SETTLE_PATIENCE_MS = 120_000;
 
 export const upgrade: Experiment = {
   name: 'upgrade',
   summary:
-    'Migrates the database of the previous release while it works, then runs both releases together, then only the new one: every error can be retried, and no job is lost',
+    'Migrates the database of the previous release while it works, then runs both releases together, and rolls back, with migrate killed in each phase: no statement fails, and no job is lost',
   run: async (lab) => {
     const stage = await setStage();
     try {
@@ -97,10 +98,8 @@ async function play(lab: Lab, stage: Stage): Promise<readonly string[]> {
 
   await pause(plan.phaseMs);
   const statements = { before: old.statements, after: 0 };
-  receiver.hold();
-  await checkRefusedMigration(lab, stage, ledger);
-  await migrateToNew(lab, stage, ledger);
-  receiver.letGo();
+  await failToMigrate(lab, stage, ledger);
+  await migrateToNext(lab, stage, ledger);
   const onNewSchema = old.statements;
   ledger.phase = 'old on new';
   await pause(plan.phaseMs / 2);
@@ -113,7 +112,10 @@ async function play(lab: Lab, stage: Stage): Promise<readonly string[]> {
   const newAgent = { ...pull, work: workOn, client: newClient, queue: HARD_QUEUE };
   const asked = new AbortController();
   const asking = pullJobs({ ...newAgent, handler: ask, signal: asked.signal });
-  await pause(plan.phaseMs);
+  work.push(pullPrepared(pool, ledger, receiver, working.signal, NEW_CLAIM));
+  await pause(plan.phaseMs / 2);
+  await stage.patch.migrate({ connectionString: stage.migratorUrl });
+  await pause(plan.phaseMs / 2);
   statements.after = old.statements - onNewSchema;
 
   ledger.phase = 'new alone';
@@ -124,6 +126,11 @@ async function play(lab: Lab, stage: Stage): Promise<readonly string[]> {
   await Promise.all([givingUp, asking, old.stop()]);
   const stop = { beganAt, endedAt: new Date() };
   work.push(pullJobs({ ...newAgent, handler: fail }));
+  await pause(plan.phaseMs / 2);
+
+  await rollBack(stage, ledger);
+  const back = await stage.startFleet(release.worker);
+  fleets = [back];
   await pause(plan.phaseMs / 2);
   producing.abort();
   await Promise.all(produce);
@@ -148,50 +155,13 @@ async function play(lab: Lab, stage: Stage): Promise<readonly string[]> {
   }
   if (receiver.held === 0) faults.push('no job was running during the migration');
   if (statements.after === 0) faults.push('the old release did nothing on the new schema');
+  if (back.statements === 0 || back.failedTicks > 0)
+    faults.push('the old release did not work after the rollback');
+  const { rows } = await pool.query<{ kept: number }>(
+    `select count(*)::int as kept from leasehold.jobs where queue = 'history'`,
+  );
+  if (rows[0]?.kept !== plan.history + 1) faults.push(`only ${rows[0]?.kept} ended jobs are left`);
   return faults;
-}
-
-/** Starts a migration while a long transaction is open. The migration must give up and leave the schema unchanged. */
-async function checkRefusedMigration(
-  lab: Lab,
-  { pool, migratorUrl, next }: Stage,
-  ledger: Ledger,
-): Promise<void> {
-  ledger.phase = 'migration refused';
-  const reader = await pool.connect();
-  try {
-    await reader.query('begin');
-    await reader.query('select count(*) from leasehold.jobs where false');
-    const began = performance.now();
-    const failed = await next.migrate({ connectionString: migratorUrl }).then(
-      () => undefined,
-      (error: unknown) => error,
-    );
-    if (failed === undefined) ledger.fault('a migration succeeded despite an open transaction');
-    lab.print(`  with a transaction open, the migration gave up after ${since(began)} ms`);
-  } finally {
-    await reader.query('rollback');
-    reader.release();
-  }
-}
-
-async function migrateToNew(lab: Lab, { migratorUrl, next }: Stage, ledger: Ledger): Promise<void> {
-  ledger.phase = 'migration';
-  const began = performance.now();
-  const marks: string[] = [];
-  for (let tries = 1; ; tries += 1) {
-    try {
-      await next.migrate({
-        connectionString: migratorUrl,
-        log: (line) => marks.push(`${line} after ${since(began)} ms`),
-      });
-      break;
-    } catch (error) {
-      if (tries === 5) throw error;
-      ledger.retry(`migrate: ${error instanceof Error ? error.message : 'unknown'}`);
-    }
-  }
-  for (const mark of marks) lab.print(`  ${mark}`);
 }
 
 async function settled({ pool }: Stage): Promise<boolean> {
@@ -208,8 +178,4 @@ function fail(): void {
 
 function ask(): void {
   throw new AskPerson('Which of the two addresses?');
-}
-
-function since(began: number): number {
-  return Math.round(performance.now() - began);
 }

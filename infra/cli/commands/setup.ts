@@ -253,7 +253,7 @@ Example
 
 async function adopt(url: string, environment: string, options: Options): Promise<Adoption> {
   const { withClient } = await import('../../front/addresses.ts');
-  const { IS_FRONT } = await import('../../migrate.ts');
+  const { IS_FRONT } = await import('../../migration-sql.ts');
   return await withClient(url, async (client) => {
     if ((await client.query(IS_FRONT)).rows.length > 0)
       throw usageError('DATABASE_URL is a front. Adopt each of its databases instead.');

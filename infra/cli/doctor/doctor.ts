@@ -3,7 +3,7 @@ import { DatabaseFailure, getRemedy } from '../../../shared/database/errors.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { checkFrontDatabases } from '../../front/status.ts';
-import { IS_FRONT } from '../../migrate.ts';
+import { IS_FRONT } from '../../migration-sql.ts';
 import type { Cli } from '../cli.ts';
 import { readSettings } from '../connection.ts';
 import type { Connection, Settings } from '../connection.ts';

@@ -1,12 +1,8 @@
 /** Checks the schema and its roles, and whether the database is replicated or restored. */
-import { readdirSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
-
 import { getRemedy, READ_ONLY, WRONG_SETTING } from '../../../shared/database/errors.ts';
-import { SCHEMA_VERSION } from '../../../shared/database/schema.ts';
-import { OLDEST_POSTGRES } from '../../migrate.ts';
-import { migrationsFolder } from '../../migrations-folder.ts';
-import { readRoutines } from '../../routines.ts';
+import type { Routines } from '../../../shared/database/routines.ts';
+import { CATALOG_HASH, OLDEST_POSTGRES, readRelease, START_AGAIN } from '../../migration-sql.ts';
+import type { Release } from '../../migration-sql.ts';
 import { getSqlState } from './database.ts';
 import type { DoctorDatabase, Query } from './database.ts';
 import { fail, ok, skipped, warn } from './finding.ts';
@@ -20,6 +16,8 @@ const TIMEOUTS = [
   'idle_in_transaction_session_timeout',
 ];
 const MIN_TIMEOUT_MS = 5000;
+
+type Installed = Routines['schema_version']['row'];
 
 /** Checks whether the schema of the database fits this code. */
 export async function checkSchema({ query }: DoctorDatabase): Promise<readonly Finding[]> {
@@ -35,7 +33,7 @@ export async function checkSchema({ query }: DoctorDatabase): Promise<readonly F
        coalesce(has_schema_privilege(n.oid, 'usage'), false) as open
      from (values ('leasehold')) wanted (name)
      left join pg_namespace n on n.nspname = wanted.name
-     left join pg_class c on c.relnamespace = n.oid and c.relname = 'schema_version'`,
+     left join pg_class c on c.relnamespace = n.oid and c.relname = 'migrations'`,
   );
   if (server === undefined || !server.there) {
     return [fail('database.schema', 'there is no schema "leasehold" in this database', MIGRATE)];
@@ -49,15 +47,19 @@ export async function checkSchema({ query }: DoctorDatabase): Promise<readonly F
       ),
     ];
   }
-  let found: { version: number; oldest_code: number } | undefined;
+  let found: Installed | undefined;
   try {
-    [found] = await query<NonNullable<typeof found>>('select * from leasehold.schema_version()');
+    [found] = await query<Installed>('select * from leasehold.schema_version()');
   } catch (error) {
     if (getSqlState(error) !== WRONG_SETTING) throw error;
     const { message } = error as Error;
     return [fail('database.settings', 'no job can run with the settings of this user', message)];
   }
-  const { version = 0, oldest_code: oldest = 0 } = found ?? {};
+  if (found?.routines_hash === undefined)
+    return [fail('database.schema', 'it belongs to no release', START_AGAIN)];
+  const release = readRelease();
+  // A newer release may have removed routines and indexes that this code knows.
+  const isNewer = found.version > release.version;
   return [
     server.number < OLDEST_POSTGRES * 10_000
       ? warn(
@@ -68,9 +70,9 @@ export async function checkSchema({ query }: DoctorDatabase): Promise<readonly F
       : ok('database.version', `Postgres ${server.name}`),
     await settingsFinding(query),
     ...(await operationFindings(query)),
-    versionFinding(version, oldest),
-    await routineFinding(query),
-    await indexFinding(query),
+    versionFinding(found, release.version),
+    await routineFinding(query, found, isNewer ? undefined : release),
+    await indexFinding(query, isNewer ? [] : [...release.indexes.keys()]),
     await logFinding(query),
   ];
 }
@@ -136,39 +138,44 @@ async function operationFindings(query: Query): Promise<Finding[]> {
   ];
 }
 
-function versionFinding(version: number, oldest: number): Finding {
+function versionFinding({ version, oldest_code: oldest }: Installed, wanted: number): Finding {
   const check = 'database.schema';
-  if (oldest > SCHEMA_VERSION) {
+  if (oldest > wanted) {
     return fail(
       check,
-      `the database has schema ${version}, but this code only knows schema ${SCHEMA_VERSION}`,
+      `the database has schema ${version}, but this code only knows schema ${wanted}`,
       `Use code for schema ${oldest} or later.`,
     );
   }
-  if (version < SCHEMA_VERSION) {
+  if (version < wanted) {
     return fail(
       check,
-      `the database has schema ${version}, but this code needs schema ${SCHEMA_VERSION}`,
+      `the database has schema ${version}, but this code needs schema ${wanted}`,
       MIGRATE,
     );
   }
   return ok(check, `schema ${version} fits this code`);
 }
 
-async function routineFinding(query: DoctorDatabase['query']): Promise<Finding> {
+async function routineFinding(query: Query, found: Installed, release?: Release): Promise<Finding> {
   const check = 'database.routines';
-  const wanted = [...readRoutines().keys()];
+  const wanted = [...(release?.routines.keys() ?? [])];
   const rows = await query<{ name: string }>(
     `select distinct proname::text as name from pg_proc where pronamespace = 'leasehold'::regnamespace`,
   );
   const there = new Set(rows.map(({ name }) => name));
   const missing = wanted.filter((name) => !there.has(name));
   if (missing.length > 0) return fail(check, `missing: ${missing.join(', ')}`, MIGRATE);
-  return ok(check, `all ${wanted.length} SQL functions exist`);
+  if (release && release.hash !== found.routines_hash)
+    return fail(check, 'the SQL functions are outdated: they are not those of this code', MIGRATE);
+  const [now] = await query<{ hash: string }>(`select ${CATALOG_HASH} as hash`);
+  return now?.hash === found.catalog_hash
+    ? ok(check, `the SQL functions are those of schema ${found.version}`)
+    : warn(check, 'SQL functions were changed, by hand or by an upgrade of Postgres', MIGRATE);
 }
 
 /** An index may be missing after a manual repair, or invalid because building it concurrently was interrupted. */
-async function indexFinding(query: DoctorDatabase['query']): Promise<Finding> {
+async function indexFinding(query: Query, wanted: readonly string[]): Promise<Finding> {
   const check = 'database.indexes';
   const rows = await query<{ name: string; valid: boolean }>(
     `select c.relname::text as name, i.indisvalid and i.indisready as valid
@@ -176,37 +183,14 @@ async function indexFinding(query: DoctorDatabase['query']): Promise<Finding> {
      where c.relnamespace = 'leasehold'::regnamespace`,
   );
   const there = new Set(rows.map(({ name }) => name));
-  const missing = wantedIndexes().filter((name) => !there.has(name));
+  const missing = wanted.filter((name) => !there.has(name));
   const invalid = rows.filter(({ valid }) => !valid).map(({ name }) => name);
-  if (missing.length > 0) {
-    return fail(
-      check,
-      `missing: ${missing.join(', ')}`,
-      'Create them again. Their definitions are in migrations/.',
-    );
-  }
+  if (missing.length > 0) return fail(check, `missing: ${missing.join(', ')}`, MIGRATE);
   if (invalid.length > 0) {
     const again = invalid.map((name) => `reindex index concurrently leasehold.${name};`);
-    return fail(check, `invalid: ${invalid.join(', ')}`, again.join(' '));
+    return fail(check, `invalid: ${invalid.join(', ')}`, `${MIGRATE}, or else: ${again.join(' ')}`);
   }
   return ok(check, `all ${rows.length} indexes are valid`);
-}
-
-function wantedIndexes(): readonly string[] {
-  const names = new Set<string>();
-  const folder = migrationsFolder();
-  for (const file of readdirSync(folder)
-    .filter((name) => name.endsWith('.sql'))
-    .sort()) {
-    const text = readFileSync(join(folder, file), 'utf8');
-    for (const [, created, dropped] of text.matchAll(
-      /^\s*(?:create (?:unique )?index (\w+) on|drop index (?:if exists )?leasehold\.(\w+))/gm,
-    )) {
-      if (created !== undefined) names.add(created);
-      if (dropped !== undefined) names.delete(dropped);
-    }
-  }
-  return [...names];
 }
 
 /** Triggers protect the event log: each of its tables must reject update, delete and truncate. */
@@ -395,7 +379,7 @@ export async function checkRestore({ query }: DoctorDatabase): Promise<readonly 
       fail(
         check,
         'stored transaction ids are ahead of this server, so the history and the outbox feed skip events',
-        'Stop the app, and run: update leasehold.installation set generation = generation + 1; Then run "npx leasehold migrate". If the app has run here already, start your readers again without a cursor.',
+        'Stop the app, and run: update leasehold.installation set generation = generation + 1; update leasehold.migrations set catalog_hash = null; Then run "npx leasehold migrate". If the app has run here already, start your readers again without a cursor.',
       ),
     ),
     ...behind.map(({ name, stored }) =>

@@ -40,7 +40,7 @@ export async function checkSchemas({ source, target }: Move): Promise<void> {
     'Use the version that has migrated the databases.',
   );
   const shape = `
-    select (select version from leasehold.schema_version) || string_agg(
+    select (select max(version) from leasehold.migrations) || string_agg(
       concat_ws(' ', c.relname, a.attname, a.atttypid::regtype), ',' order by c.relname, a.attnum)
     from pg_class c join pg_attribute a on a.attrelid = c.oid
     where c.relnamespace = 'leasehold'::regnamespace and c.relkind = 'r' and a.attnum > 0 and not a.attisdropped`;

@@ -34,7 +34,6 @@ export const QUEUE_TABLES = {
 export const STAYING_TABLES = [
   // These describe one database.
   'migrations',
-  'schema_version',
   'installation',
   'maintenance',
   'claim_floors',

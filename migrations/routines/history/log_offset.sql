@@ -7,7 +7,8 @@
 
 -- leasehold.log_offset: what is added to the transaction ids of this server.
 -- It is declared immutable, because the generation does not change while the database is in use. So Postgres calls it once
--- per plan, and a job pays nothing for it. After changing the generation by hand, run migrate, which discards all plans.
+-- per plan, and a job pays nothing for it. After changing the generation by hand, clear migrations.catalog_hash and run
+-- migrate, which then writes the routines again, and so discards all plans.
 create or replace function leasehold.log_offset() returns bigint
 language plpgsql
 immutable

@@ -203,11 +203,13 @@ begin
   end if;
 
   if v_needs.key_locks is null then
-    return query select * from leasehold.store_jobs(p_jobs, v_needs.queues, v_now, p_actor, v_key_seq);
+    return query select e.job_id, e.outcome, e.queue, e.type, e.priority, e.max_attempts, e.run_at, e.created_at
+    from leasehold.store_jobs(p_jobs, v_needs.queues, v_now, p_actor, v_key_seq) e;
   else
     begin
       for i in 0 .. jsonb_array_length(p_jobs) - 1 loop
-        return query select * from leasehold.add_job_with_keys(p_jobs -> i, i, v_now, p_actor, v_key_seq + i);
+        return query select e.job_id, e.outcome, e.queue, e.type, e.priority, e.max_attempts, e.run_at, e.created_at
+        from leasehold.add_job_with_keys(p_jobs -> i, i, v_now, p_actor, v_key_seq + i) e;
       end loop;
     exception
       -- Only above read committed. Apps and their libraries repeat a transaction after this error.
@@ -323,7 +325,8 @@ begin
   where (select count(*) from new_jobs) = jsonb_array_length(p_jobs);
 
   if not found then
-    return query select * from leasehold.repeated_jobs(p_jobs, p_index, v_event_id);
+    return query select e.job_id, e.outcome, e.queue, e.type, e.priority, e.max_attempts, e.run_at, e.created_at
+    from leasehold.repeated_jobs(p_jobs, p_index, v_event_id) e;
   end if;
 end
 $$;

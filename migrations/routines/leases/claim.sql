@@ -154,7 +154,10 @@ begin
   if not found and leasehold.create_noted_queues() then
     -- This transaction has added the first job itself.
     return query
-    select * from leasehold.claim(p_queue, p_owner, p_claim_id, p_lease_seconds, p_lease_at_most, p_limit, p_seconds_per_job,
+    select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
+      lease_seconds, lease_expires_at, lease_remaining_ms, run_deadline_at, run_remaining_ms, created_at, ordering_key, manual_retries,
+      note, recovered, origin, has_steps
+    from leasehold.claim(p_queue, p_owner, p_claim_id, p_lease_seconds, p_lease_at_most, p_limit, p_seconds_per_job,
       null, null, p_recovered, p_worker_id, p_max_concurrency, p_served, p_spare_only);
     return;
   end if;
@@ -164,7 +167,11 @@ begin
   perform from leasehold.job_state s where s.claim_id = p_claim_id;
   if found then
     -- If the leases are of another queue, return nothing. A caller that tries several queues must not get a second job.
-    return query select * from leasehold.claimed_leases(p_claim_id, p_owner, leasehold.lane('leased')) l where l.queue = p_queue;
+    return query
+    select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
+      lease_seconds, lease_expires_at, lease_remaining_ms, run_deadline_at, run_remaining_ms, created_at, ordering_key, manual_retries,
+      note, recovered, origin, has_steps
+    from leasehold.claimed_leases(p_claim_id, p_owner, leasehold.lane('leased')) l where l.queue = p_queue;
     if found or exists (select from leasehold.claimed_leases(p_claim_id, p_owner, leasehold.lane('leased'))) then
       return;
     end if;
@@ -240,7 +247,11 @@ begin
   end if;
   if v_ctids is not null then
     return query
-    select * from leasehold.start_leases(
+    -- The columns are named, because a call that has waited for a migration goes on with the helpers of the new release.
+    select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
+      lease_seconds, lease_expires_at, lease_remaining_ms, run_deadline_at, run_remaining_ms, created_at, ordering_key, manual_retries,
+      note, recovered, origin, has_steps
+    from leasehold.start_leases(
       v_ctids, v_run_ats, leasehold.lane('leased'), p_owner, p_claim_id, q.lease_seconds, q.timeout_seconds, p_worker_id
     );
     if q.plain_from is distinct from '-infinity' or q.has_floors then

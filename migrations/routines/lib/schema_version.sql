@@ -1,7 +1,8 @@
--- leasehold.schema_version: the newest migration applied, and the oldest code version that can run on it.
+-- leasehold.schema_version: the newest migration applied, the oldest code version that can run on it, and the hashes of its
+-- routines (see infra/migration-sql.ts).
 -- Each process calls it before its first work, so it also checks the settings that Leasehold cannot work without.
 -- Raises LH0S1 with each wrong setting and its remedy.
-create or replace function leasehold.schema_version(out version int, out oldest_code int)
+create or replace function leasehold.schema_version(out version int, out oldest_code int, out routines_hash text, out catalog_hash text)
 language plpgsql
 stable
 security definer
@@ -30,10 +31,15 @@ begin
   if v_problems is not null then
     raise exception using errcode = 'LH0S1', message = v_problems;
   end if;
-  select v.version, v.oldest_code into version, oldest_code from leasehold.schema_version v;
+  select m.version, max(m.oldest_code) over (), m.routines_hash, m.catalog_hash
+  into version, oldest_code, routines_hash, catalog_hash
+  from leasehold.migrations m
+  order by m.version desc
+  limit 1;
 end
 $$;
 comment on function leasehold.schema_version is $$
   roles: reader;
-  front: merge select min((response).version), max((response).oldest_code) from responses
+  front: merge select min((response).version), max((response).oldest_code), min((response).routines_hash),
+    min((response).catalog_hash) from responses
 $$;

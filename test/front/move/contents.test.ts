@@ -116,7 +116,7 @@ test('X.2 parents and children move only together, also if a child is added duri
 });
 
 test.for([
-  ['different versions', 'second', 'update leasehold.schema_version set version = version + 1'],
+  ['different versions', 'second', 'update leasehold.migrations set version = version + 1'],
   ['cannot move these tables: later', 'home', 'create table leasehold.later ()'],
   ['keep their jobs longer', 'second', 'update leasehold.installation set max_retention_days = 6'],
   ['its own queues', 'second', `set local leasehold.is_move = on; ${ENQUEUE}`],

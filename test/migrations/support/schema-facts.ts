@@ -16,3 +16,21 @@ export async function describeSchema(pool: pg.Pool): Promise<string[]> {
     order by 1`);
   return rows.map(({ fact }) => fact);
 }
+
+/** Returns a text that changes with each write to the functions, relations and migrations, also one of the same values. */
+export async function rowVersions(pool: pg.Pool): Promise<string | undefined> {
+  const { rows } = await pool.query<{ hash: string }>(`
+    select md5(string_agg(id, ' ' order by id)) as hash from (
+      select xmin::text from pg_proc where pronamespace = 'leasehold'::regnamespace
+      union all select xmin::text from pg_class where relnamespace = 'leasehold'::regnamespace
+      union all select xmin::text from pg_namespace where nspname = 'leasehold'
+      union all select xmin::text from leasehold.migrations
+    ) versions (id)`);
+  return rows[0]?.hash;
+}
+
+/** Lets an autovacuum of the jobs begin soon, and take as long as one of a huge table. */
+export const SLOW_AUTOVACUUM = `alter table leasehold.jobs set (autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1,
+  autovacuum_vacuum_insert_threshold = 1, autovacuum_vacuum_insert_scale_factor = 0)`;
+/** Has a row while it runs. */
+export const AUTOVACUUM = `select from pg_stat_progress_vacuum where datname = current_database() and relid = 'leasehold.jobs'::regclass`;

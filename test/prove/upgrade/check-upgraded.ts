@@ -125,7 +125,9 @@ export async function shapeOf(pool: pg.Pool): Promise<ReadonlySet<string>> {
     select format('%s.%s %s %s', c.relname, a.attname, format_type(a.atttypid, a.atttypmod), a.attnotnull) as line
     from pg_attribute a join pg_class c on c.oid = a.attrelid
     where c.relnamespace = to_regnamespace('leasehold') and a.attnum > 0 and not a.attisdropped
-      and c.relkind in ('r', 'v', 'i', 'S')
+      and c.relkind in ('r', 'v', 'i', 'S', 'c')
+    union all
+    select format('%s is invalid', indexrelid::regclass) from pg_index where not indisvalid
     union all
     select format('%s %s', conname, pg_get_constraintdef(oid)) from pg_constraint
     where connamespace = to_regnamespace('leasehold')

@@ -1,5 +1,7 @@
 import type pg from 'pg';
 
+import { SLOW_AUTOVACUUM } from '../../migrations/support/schema-facts.ts';
+
 const QUEUE = 'history';
 
 /**
@@ -34,8 +36,7 @@ export async function fillHistory(pool: pg.Pool, count: number): Promise<void> {
       key: 'job_id',
       kept: ['id', 'xact_id'],
     });
-    await client.query('commit');
-    await client.query('vacuum (analyze) leasehold.job_events, leasehold.jobs');
+    await client.query(`analyze leasehold.job_events, leasehold.jobs; ${SLOW_AUTOVACUUM}; commit`);
   } finally {
     client.release();
   }

@@ -3,9 +3,11 @@ export const PHASES = [
   'old alone',
   'migration refused',
   'migration',
+  'index',
   'old on new',
   'side by side',
   'new alone',
+  'rollback',
 ] as const;
 export type Phase = (typeof PHASES)[number];
 

@@ -12,6 +12,8 @@ import type { Library } from './previous-release.ts';
 import { codeOf, messageOf, SQL_QUEUE, untilKept } from './produce.ts';
 import type { Receiver } from './receiver.ts';
 
+const OLD_CLAIM = `select job_id, fencing_token from leasehold.claim($1::text, 'script', $2::uuid, 60)`;
+export const NEW_CLAIM = `select job_id, fencing_token, rehearsal from leasehold.claim($1::text, 'script', $2::uuid, 60, p_rehearsal => 1)`;
 const IDLE_MS = 100;
 const LOOK_AGAIN_MS = 500;
 
@@ -59,6 +61,7 @@ export async function pullPrepared(
   ledger: Ledger,
   receiver: Receiver,
   signal: AbortSignal,
+  claim = OLD_CLAIM,
 ): Promise<void> {
   const client = await pool.connect();
   try {
@@ -68,7 +71,7 @@ export async function pullPrepared(
       await untilKept(ledger, 'claim in SQL', async () => {
         const { rows } = await client.query<{ job_id: string; fencing_token: string }>({
           name: 'take',
-          text: `select job_id, fencing_token from leasehold.claim($1::text, 'script', $2::uuid, 60)`,
+          text: claim,
           values: [SQL_QUEUE, claimId],
         });
         [taken] = rows;

@@ -38,6 +38,8 @@ export function report(lab: Lab, { stage, ledger, locks, fleets, statements }: F
     ];
     lab.print(`  ${cells.join(' ')}`);
   }
+  for (const [phase, { query }] of locks)
+    if (query) lab.print(`  longest wait in "${phase}": ${query}`);
   for (const [what, times] of ledger.retried) lab.print(`  retried ${times} × ${what}`);
   for (const what of stage.errors.all) lab.print(`  the server reported ${what}`);
   for (const [name, fleet] of Object.entries({ old, new: young })) {

@@ -1,8 +1,8 @@
-import { CONTENTION } from './ledger.ts';
-
 const ERROR = /^(\S{5}) (ERROR|FATAL|PANIC): {2}(.*)$/;
 /** The caller of a statement is gone, or its connection ended with a stopped Worker or migrator (FATAL). */
 const CALLER_GONE = ['57014', '08006', '08003', '57P01'];
+/** The refused migration, and a statement that the driver then sends unprepared. The ledger has it if a caller sees that. */
+const EXPECTED = /^(A long transaction holds|cached plan must not change result type)/;
 
 /** Collects all errors from the log of the server, including those that a caller did not report. */
 export class ServerErrors {
@@ -15,7 +15,7 @@ export class ServerErrors {
     if (code === undefined || message === undefined) return;
     const key = `${code} ${message}`;
     this.#seen.set(key, (this.#seen.get(key) ?? 0) + 1);
-    const expected = CONTENTION.includes(code) || CALLER_GONE.includes(code);
+    const expected = EXPECTED.test(message) || CALLER_GONE.includes(code);
     if (!expected) this.#faults.add(key);
   }
 
@@ -23,7 +23,7 @@ export class ServerErrors {
     return [...this.#seen].map(([what, times]) => `${times} × ${what}`);
   }
 
-  /** Errors that a caller cannot simply retry. */
+  /** Failed statements, also those that a driver has repeated with success. */
   get faults(): readonly string[] {
     return [...this.#faults];
   }

@@ -8,7 +8,7 @@ import { createPgSql } from '../../../functions/platforms/node/pg.ts';
 import { startPostgres } from '../../../infra/dev/postgres.ts';
 import { localToken, signingKey } from '../../../infra/dev/secrets.ts';
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { createNextRelease } from '../../migrations/support/next-release.ts';
+import { createNextRelease, createPatchRelease } from '../../migrations/support/next-release.ts';
 import type { NextRelease } from '../../migrations/support/next-release.ts';
 import type { WorkerBuild } from '../../support/build-worker.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
@@ -30,8 +30,9 @@ const WORKERS = 2;
 export interface Stage {
   readonly release: PreviousRelease;
   readonly next: NextRelease & { readonly worker: WorkerBuild };
+  readonly patch: NextRelease;
   readonly pool: pg.Pool;
-  /** Another database, in which the next release was installed from scratch. */
+  /** Another database, in which the patch release was installed from scratch. */
   readonly freshPool: pg.Pool;
   /** A direct connection for migrators, with its own application name. */
   readonly migratorUrl: string;
@@ -50,6 +51,7 @@ export async function setStage(): Promise<Stage> {
     dataDir: folder,
     settings: {
       max_connections: '90',
+      autovacuum_naptime: '2s',
       max_wal_size: '2GB',
       log_line_prefix: '%e ',
       track_commit_timestamp: 'on',
@@ -63,10 +65,11 @@ export async function setStage(): Promise<Stage> {
   const next = { ...(await createNextRelease()), worker: checkout.worker };
   const freshPool = new pg.Pool({ connectionString: `${server}/postgres` });
   freshPool.on('error', () => undefined);
-  await next.migrate({ connectionString: `${server}/postgres` });
+  const patch = await createPatchRelease();
+  await patch.migrate({ connectionString: `${server}/postgres` });
   await freshPool.query(`create database ${DATABASE}`);
   await release.library.migrate({ connectionString: `${server}/${DATABASE}` });
-  const pool = new pg.Pool({ connectionString: `${server}/${DATABASE}`, max: 24 });
+  const pool = new pg.Pool({ connectionString: `${server}/${DATABASE}`, max: 28 });
   pool.on('error', () => undefined); // the stopping server closes idle connections
 
   const eventKey = signingKey();
@@ -85,6 +88,7 @@ export async function setStage(): Promise<Stage> {
   return {
     release,
     next,
+    patch,
     pool,
     freshPool,
     migratorUrl: `${server}/${DATABASE}?application_name=migrator`,
@@ -114,6 +118,7 @@ export async function setStage(): Promise<Stage> {
       await postgres.stop();
       release.remove();
       next.remove();
+      patch.remove();
       rmSync(postgres.cluster, { recursive: true, force: true });
       rmSync(folder, { recursive: true, force: true });
     },

@@ -9,6 +9,8 @@ export interface LockWait {
   longestMs: number;
   /** Maximum number of statements that waited at the same time. */
   mostWaiting: number;
+  /** The lock and the statement of the longest wait. */
+  query?: string | undefined;
 }
 
 /**
@@ -25,18 +27,27 @@ export async function watchLocks(
   try {
     while (!signal.aborted) {
       const { phase } = ledger;
-      const { rows } = await client.query<{ ms: number; waiting: number }>({
+      const { rows } = await client.query<{
+        ms: number;
+        waiting: number;
+        for_index: boolean;
+        query: string;
+      }>({
         name: 'look',
         text: `
           select coalesce(extract(epoch from max(clock_timestamp() - l.waitstart)) * 1000, 0)::float8 as ms,
-            count(*)::int as waiting
+            count(*)::int as waiting, (array_agg(l.mode || ' on ' || l.relation::regclass || ': ' || left(a.query, 60) order by l.waitstart))[1] as query,
+            bool_or(pg_blocking_pids(l.pid) && array(select pid from pg_stat_progress_create_index)) as for_index
           from pg_locks l
           join pg_stat_activity a on a.pid = l.pid
-          where not l.granted and l.locktype = 'relation' and a.application_name <> 'migrator'`,
+          where not l.granted and l.locktype = 'relation' and a.application_name <> 'migrator'
+            and a.backend_type = 'client backend'`,
       });
+      if (rows[0]?.for_index) ledger.fault(`${phase}: a statement waited for an index to be built`);
       const [{ ms, waiting } = { ms: 0, waiting: 0 }] = rows;
       const so = waits.get(phase) ?? { longestMs: 0, mostWaiting: 0 };
       waits.set(phase, {
+        query: ms > so.longestMs ? rows[0]?.query : so.query,
         longestMs: Math.max(so.longestMs, ms),
         mostWaiting: Math.max(so.mostWaiting, waiting),
       });

@@ -45,7 +45,7 @@ const CLEARING = `
   begin
     for t in select c.relname from pg_class c
       where c.relnamespace = 'leasehold'::regnamespace and c.relkind = 'r'
-        and c.relname <> 'schema_version'
+        and c.relname <> 'migrations'
     loop
       execute format('create table fresh.%I as table leasehold.%I', t.relname, t.relname);
     end loop;
@@ -61,7 +61,7 @@ const CLEARING = `
       from pg_class c
       left join pg_class f on f.relname = c.relname and f.relnamespace = 'fresh'::regnamespace
       where c.relnamespace in ('leasehold'::regnamespace, 'app'::regnamespace) and c.relkind = 'r'
-        and c.relname not in ('schema_version', 'pgmigrations')
+        and c.relname <> 'migrations'
     loop
       execute format('select exists (select from %s)', t.place) into v_has_rows;
       continue when not v_has_rows;

@@ -33,7 +33,8 @@ test('the clock reports the schedules again after a minute, because the database
   const query = async (text: string): Promise<object[]> => {
     if (text.includes('due_queues')) return [{ queue: null, next_at: null, now: new Date() }];
     if (text.includes('check_environment')) return [];
-    if (text.includes('schema_version')) return [{ version: SCHEMA_VERSION, oldest_code: 1 }];
+    if (text.includes('schema_version'))
+      return [{ version: SCHEMA_VERSION, oldest_code: 1, routines_hash: 'any' }];
     if (!text.includes('apply_declarations')) throw new Error('This test has no database.');
     declared += 1;
     return [];
