@@ -2,6 +2,7 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
+import { isDeepStrictEqual } from 'node:util';
 import type pg from 'pg';
 
 import { AUTOVACUUM, rowVersions } from '../../migrations/support/schema-facts.ts';
@@ -39,7 +40,7 @@ export async function failToMigrate(lab: Lab, stage: Stage, ledger: Ledger): Pro
       waitsFor(`locktype in ('transactionid', 'object')`),
     );
   }
-  if (before.symmetricDifference(await shapeOf(pool)).size > 0)
+  if (!isDeepStrictEqual(before, await shapeOf(pool)))
     ledger.fault('a migration that was cut off has changed the schema');
 }
 
