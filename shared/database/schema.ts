@@ -106,5 +106,8 @@ interface SchemaVersion {
 export async function readSchemaVersion(sql: Sql, options?: SqlOptions): Promise<SchemaVersion> {
   const [row] = await callSql(sql, 'schema_version', {}, options);
   // Routines without a hash are older than every release.
-  return { version: row?.routines_hash ? Number(row.version) : 0, oldestCode: row?.oldest_code ?? 0 };
+  return {
+    version: row?.routines_hash ? Number(row.version) : 0,
+    oldestCode: row?.oldest_code ?? 0,
+  };
 }

@@ -5,7 +5,7 @@ import { work as workOn } from '../../shared/client/work.ts';
 import { AskPerson } from '../../shared/jobs/errors.ts';
 import type { Experiment, Lab } from './experiment.ts';
 import { checkUpgraded, shapeOf } from './upgrade/check-upgraded.ts';
-import { fillHistory } from './upgrade/fill-history.ts';
+import { fillHistory, removeHistory } from './upgrade/fill-history.ts';
 import type { Fleet } from './upgrade/fleet.ts';
 import { Ledger } from './upgrade/ledger.ts';
 import {
@@ -141,6 +141,8 @@ async function play(lab: Lab, stage: Stage): Promise<readonly string[]> {
   watching.abort();
   report(lab, { stage, ledger, locks: await locks, fleets: { old, young }, statements });
 
+  const kept = await removeHistory(pool);
+  if (kept !== plan.history + 1) ledger.fault(`only ${kept} ended jobs are left`);
   const faults = [...ledger.faults, ...(await checkUpgraded(pool, ledger, receiver, stop))];
   for (const error of stage.errors.faults) faults.push(`the server reported ${error}`);
   const fresh = await shapeOf(stage.freshPool);
@@ -157,10 +159,6 @@ async function play(lab: Lab, stage: Stage): Promise<readonly string[]> {
   if (statements.after === 0) faults.push('the old release did nothing on the new schema');
   if (back.statements === 0 || back.failedTicks > 0)
     faults.push('the old release did not work after the rollback');
-  const { rows } = await pool.query<{ kept: number }>(
-    `select count(*)::int as kept from leasehold.jobs where queue = 'history'`,
-  );
-  if (rows[0]?.kept !== plan.history + 1) faults.push(`only ${rows[0]?.kept} ended jobs are left`);
   return faults;
 }
 

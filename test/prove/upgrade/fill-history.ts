@@ -37,9 +37,19 @@ export async function fillHistory(pool: pg.Pool, count: number): Promise<void> {
       kept: ['id', 'xact_id'],
     });
     await client.query(`analyze leasehold.job_events, leasehold.jobs; ${SLOW_AUTOVACUUM}; commit`);
+    // A real history was counted for the charts as it grew. Otherwise each tick would work on that backlog.
+    await client.query(`update leasehold.stats_cursor set (xact_id, event_id) =
+      (select e.xact_id, e.id from leasehold.job_events e order by e.xact_id desc, e.id desc limit 1)`);
   } finally {
     client.release();
   }
+}
+
+/** Deletes these jobs, so that the check of the log need not read equal copies. Returns how many there still were. */
+export async function removeHistory(pool: pg.Pool): Promise<number | null> {
+  await pool.query(`set local session_replication_role = replica;
+    delete from leasehold.job_events e where e.job_id <= (select id from leasehold.jobs where queue = '${QUEUE}' order by id desc limit 1)`);
+  return (await pool.query('delete from leasehold.jobs where queue = $1', [QUEUE])).rowCount;
 }
 
 /** Copies the rows of one job. Columns in `kept` get their default values. */

@@ -49,6 +49,8 @@ export async function migrateToNext(lab: Lab, stage: Stage, ledger: Ledger): Pro
   await until(pool, AUTOVACUUM);
   ledger.phase = 'migration';
   receiver.hold();
+  const deadline = performance.now() + TIMEOUT_MS;
+  while (receiver.held === 0 && performance.now() < deadline) await pause(15);
   const committed = until(pool, 'select from leasehold.migrations where version = 9000').then(
     () => {
       receiver.letGo();
@@ -74,9 +76,6 @@ export async function migrateToNext(lab: Lab, stage: Stage, ledger: Ledger): Pro
     );
   }
   await next.migrate({ connectionString: migratorUrl });
-  await pool.query(
-    'alter table leasehold.jobs reset (autovacuum_vacuum_cost_delay, autovacuum_vacuum_cost_limit)',
-  );
 }
 
 /** The pipeline of each earlier release must succeed, and write nothing. */
