@@ -22,12 +22,13 @@ export interface LateCodeInput extends JournalInput {
 /** What the handler has done: it has made a call, or has ended in this way. */
 export type Activity = { readonly call: string } | { readonly handler: string };
 
+type TimedActivity = Activity & { readonly after_ms: number };
+
 /** Watches a handler from the moment at which the scheduler takes it for idle. */
 export class LateCode {
   readonly #input: LateCodeInput;
   readonly #journal: StepJournal;
-  readonly #silentSince: number;
-  readonly #activity: Promise<Activity>;
+  readonly #activity: Promise<TimedActivity>;
   /** Only the first call counts. */
   note!: (activity: Activity) => void;
 
@@ -35,8 +36,11 @@ export class LateCode {
   constructor(input: LateCodeInput, journal: StepJournal, silentMs: number) {
     this.#input = input;
     this.#journal = journal;
-    this.#silentSince = input.clock.now() - silentMs;
-    this.#activity = new Promise((resolve) => (this.note = resolve));
+    const since = input.clock.now() - silentMs;
+    // Timed at once, because otherwise a slow report would make brief code look too long for any attempt.
+    this.#activity = new Promise((resolve) => {
+      this.note = (activity) => resolve({ ...activity, after_ms: input.clock.now() - since });
+    });
   }
 
   /**
@@ -53,10 +57,10 @@ export class LateCode {
     store.lateCode?.keepAlive(watching);
   }
 
-  #resume(activity: Activity): void {
-    const { clock, log, store, lease, signal, hasReadSignal, startedAt, deadlineAt } = this.#input;
+  #resume(activity: TimedActivity): void {
+    const { log, store, lease, signal, hasReadSignal, startedAt, deadlineAt } = this.#input;
     const { idleMs, hasProgress } = this.#journal;
-    const fields = { ...activity, after_ms: clock.now() - this.#silentSince, advice: ADVICE };
+    const fields = { ...activity, advice: ADVICE };
     // Code that waits for the signal goes on in each attempt, however long we wait. So resuming it would never end.
     // That holds only for the signal at the end of the grace: a time limit may just have met the suspension.
     const mayBeResponse =

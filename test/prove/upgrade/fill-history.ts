@@ -38,8 +38,9 @@ export async function fillHistory(pool: pg.Pool, count: number): Promise<void> {
     });
     await client.query(`analyze leasehold.job_events, leasehold.jobs; ${SLOW_AUTOVACUUM}; commit`);
     // A real history was counted for the charts as it grew. Otherwise each tick would work on that backlog.
-    await client.query(`update leasehold.stats_cursor set (xact_id, event_id) =
-      (select e.xact_id, e.id from leasehold.job_events e order by e.xact_id desc, e.id desc limit 1)`);
+    await client.query(`update leasehold.maintenance set (xact_id, event_id) =
+      (select e.xact_id, e.id from leasehold.job_events e order by e.xact_id desc, e.id desc limit 1)
+      where kind = 'cursor' and name = 'stats'`);
   } finally {
     client.release();
   }
