@@ -350,7 +350,8 @@ export async function applyDeclared(
  * Returns 32 bits that change with a value: with its fields in any order, the source of its functions, and the rules of its
  * schemas. It is FNV-1a, because Web Crypto would be asynchronous, and an attacker gains nothing by forging it.
  */
-export function hashCode(value: unknown, hash = 0x811c9dc5, seen = new Set<unknown>()): number {
+export function hashCode(value: unknown, from = 0x811c9dc5, seen = new Set<unknown>()): number {
+  let hash = from;
   if (seen.has(value) || seen.size > MAX_HASHED_OBJECTS) return hash;
   try {
     if (typeof value !== 'object' || value === null || value instanceof RegExp) {

@@ -134,11 +134,12 @@ export async function dispatch(
 /** Runs passes under the leader's lease, and returns the time of the next one. If another invocation has the lease, that does all. */
 async function lead(
   deps: DispatchDeps,
-  work: Work,
+  first: Work,
   stayMs: number,
   signal?: AbortSignal,
 ): Promise<number | 'follower'> {
   const { sql, clock, timer, platform } = deps;
+  let work = first;
   // For an alarm on the log. While a backlog lasts, the standby wake-up below brings a dispatcher here again and again.
   const runAt = work.ours.map(({ due, oldest_due_at: at }) => Number((due > 0 && at) || work.now));
   const waitedMs = Number(work.now) - Math.min(Number(work.now), ...runAt);

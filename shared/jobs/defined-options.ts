@@ -30,7 +30,7 @@ export interface DefinedOptions<Payload> {
   readonly expiresIn?: Duration;
   /** Returns the tenant of a job, 1 to 200 characters. Tenants take turns, each with up to 10 jobs at once (`keyConcurrency`). */
   readonly fairShare?: (payload: Payload) => string;
-  /** Cancels the job when one of these events is published with the key that `key` returns for the payload. Each takes one of the job's 20 tags. */
+  /** Cancels the job when one of these events is published with the key that `key` returns for the payload. Up to 20. */
   readonly cancelOn?: readonly {
     readonly event: { readonly type: string; readonly '~options': { readonly key?: unknown } };
     readonly key: KeyFunction<Payload>;

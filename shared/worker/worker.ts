@@ -186,9 +186,9 @@ export class Worker {
       seconds_per_job: MIN_SECONDS_PER_JOB,
       recovered,
     };
-    const claimed = await store
-      .claim(request, stopping)
-      .catch((error: unknown) => void onClaimError(error, queue.name));
+    const claimed = await store.claim(request, stopping).catch((error: unknown): undefined => {
+      onClaimError(error, queue.name);
+    });
     for (const job of claimed?.jobs ?? []) job.claim_id = request.claim_id;
     const calls = claimed?.jobs.length ? toCalls(queue, claimed.jobs, claimed.sentAt) : [];
     this.#ledger.endClaim(claim, claimed?.jobs, calls.length);
@@ -307,7 +307,10 @@ export class Worker {
     this.#ledger.endCall(queue, this.#deps.clock.now() - startedAt);
     this.#running -= 1;
     this.#fillSlots();
-    if (this.#options.mode !== 'invocation') return void this.#claimSoon();
+    if (this.#options.mode !== 'invocation') {
+      this.#claimSoon();
+      return undefined;
+    }
     // The dispatcher counts workers by their leases. So take the next lease before the last one ends.
     this.#sendClaims();
     return this.#claims.size > 0 ? Promise.all(this.#claims) : undefined;

@@ -6,6 +6,7 @@ import { PermanentError, TransientError } from '../../functions/package/index.ts
 import type { JobContext, StepContext } from '../../functions/package/index.ts';
 import { callValue } from '../../shared/database/call-sql.ts';
 import { webClock } from '../../shared/lib/web-ports.ts';
+import { ManualClock } from '../unit/support/manual-clock.ts';
 import { createStepsHarness, double } from './support/steps-harness.ts';
 
 const { add, run, runToEnd, resultOf, stored, errors, app, jobs, pool, sql } =
@@ -205,6 +206,27 @@ describe('T.3 code outside of steps', () => {
     expect(signal.aborted).toBe(true);
     expect(events()).toContain('handler_late');
     expect(await run()).toMatchObject({ outcome });
+  });
+
+  test('is timed without the response to the suspension, which may be slow', async () => {
+    const lookup = Promise.withResolvers<void>();
+    await add((ctx) => Promise.race([ctx.waitFor('never'), lookup.promise]));
+    const clock = new ManualClock(Date.now());
+    const { sql } = app.deps();
+    const query = async (...args: Parameters<typeof sql.query>) => {
+      const rows = await sql.query(...args);
+      if (!args[0].includes('leasehold.wait(')) return rows;
+      lookup.resolve();
+      await setTimeout();
+      clock.jump(2000);
+      return rows;
+    };
+    app.log.lines.length = 0;
+    await run({ ...GRACE, clock, sql: { query } as typeof sql });
+    await app.backgroundDone();
+    expect(app.log.lines.find(({ event }) => event === 'handler_late')?.fields).toMatchObject({
+      after_ms: 0,
+    });
   });
 
   test('gets its time under the lease in later attempts', async () => {

@@ -5,7 +5,8 @@ import { afterAll, describe, expect, test } from 'vitest';
 import { defineJob } from '../../functions/package/index.ts';
 import { work } from '../../shared/client/work.ts';
 import { createWorker } from '../../shared/dispatch/tasks.ts';
-import type { RecoveredJobs, Worker } from '../../shared/worker/policy.ts';
+import type { RecoveredJobs } from '../../shared/worker/policy.ts';
+import type { Worker } from '../../shared/worker/worker.ts';
 import { createClientHarness } from '../client/support/client-harness.ts';
 import { advanceClock } from '../support/clock.ts';
 

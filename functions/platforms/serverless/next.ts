@@ -29,7 +29,7 @@ export interface NextJobs<
 export function leasehold<const List extends readonly Job[]>(
   options: ServerlessOptions<List>,
 ): NextJobs<List> {
-  const jobs = createServerlessJobs(options, (task) => void after(task));
+  const jobs = createServerlessJobs(options, (task) => after(task));
   const { fetch } = jobs;
   return {
     ...jobs,

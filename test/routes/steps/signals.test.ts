@@ -23,7 +23,9 @@ test('D.3 a signal pokes the queue of the job that waits for it, and so does its
   expect((await post(`jobs/${job.id}/signals`, { name: 'other' })).body['outcome']).toBe(
     'buffered',
   );
-  expect((await job.read()).waiting_for).toBe('signal');
+  // U.4: only a replay shows whether the code waits for that name too.
+  await app.backgroundDone();
+  expect(app.launched.splice(0)).toHaveLength(1);
   const signal = { name: 'paid', payload: { card: 'secret-4111' }, signal_id: uuidv7() };
   for (const pokes of [1, 2]) {
     expect((await post(`jobs/${job.id}/signals`, signal)).body).toEqual({
