@@ -193,7 +193,7 @@ begin
   if q.plain_from = '-infinity' and p_limit = 1 then
     -- The most frequent case has statements of its own. Without arrays and joins, a job costs 7 % less.
     select s.ctid as tid, s.job_id, s.run_at, s.fencing_token + 1 as token, s.attempt + 1 as attempt, s.manual_retries, s.note,
-      s.lease_expiries, s.expires_at, s.is_linked
+      s.lease_expiries, s.expires_at, s.is_linked, s.has_steps
     into r
     from leasehold.job_state s
     where s.queue = p_queue and s.lane = leasehold.lane('normal') and s.run_at <= v_now and leasehold.may_take(s, p_recovered)
@@ -216,7 +216,7 @@ begin
       return query
       select j.id, j.queue, j.type, j.payload, j.payload_types, j.headers, j.schema_version, 'normal', r.token, r.attempt, j.max_attempts,
         q.lease_seconds, v_until, q.lease_seconds * 1000::bigint, v_deadline, q.timeout_seconds * 1000::bigint, j.created_at,
-        j.ordering_key, r.manual_retries, r.note, r.lease_expiries > 0, j.origin, r.token > 1 and leasehold.has_steps(j.id)
+        j.ordering_key, r.manual_retries, r.note, r.lease_expiries > 0, j.origin, r.has_steps is true
       from leasehold.jobs j
       where j.id = r.job_id;
     end if;
@@ -269,17 +269,6 @@ end
 $$;
 comment on function leasehold.claim is 'roles: worker; front: by hand';
 
--- leasehold.has_steps: whether an attempt has recorded a step. A claim tells the worker, so that the retry of a plain job needs no
--- statement to find out. Internal.
-create or replace function leasehold.has_steps(p_job_id uuid) returns boolean
-language plpgsql
-stable
-as $$
-begin
-  return exists (select from leasehold.steps t where t.job_id = p_job_id);
-end
-$$;
-
 -- leasehold.claimed_leases: the leases that a claim has given out and that have not ended, for its repeat. Internal.
 -- "lane + 0" keeps Postgres from reading every lease in the claim index.
 create or replace function leasehold.claimed_leases(p_claim_id uuid, p_owner text, p_lane int)
@@ -290,7 +279,7 @@ as $$
     s.fencing_token, s.attempt, s.max_attempts, s.lease_seconds, s.run_at,
     floor(extract(epoch from s.run_at - clock_timestamp()) * 1000)::bigint, s.run_deadline_at,
     floor(extract(epoch from s.run_deadline_at - clock_timestamp()) * 1000)::bigint, j.created_at, j.ordering_key, s.manual_retries,
-    s.note, s.lease_expiries > 0, j.origin, s.fencing_token > 1 and leasehold.has_steps(j.id)
+    s.note, s.lease_expiries > 0, j.origin, s.has_steps is true
   from leasehold.job_state s
   join leasehold.jobs j on j.id = s.job_id
   where s.claim_id = p_claim_id and s.owner = p_owner and s.lane + 0 = p_lane and s.run_at > clock_timestamp()
@@ -327,7 +316,7 @@ begin
       worker_id = p_worker_id
     from (select unnest(p_ctids), unnest(p_run_ats)) l (tid, run_at)
     where s.ctid = l.tid
-    returning s.job_id, s.fencing_token, s.attempt, s.home_lane, s.manual_retries, s.note, s.lease_expiries, l.run_at as since
+    returning s.job_id, s.fencing_token, s.attempt, s.home_lane, s.manual_retries, s.note, s.lease_expiries, s.has_steps, l.run_at as since
   ),
   logged as (
     insert into leasehold.job_events (job_id, at, since, run_at, fencing_token, attempt, type, actor, details)
@@ -336,7 +325,7 @@ begin
   select j.id, j.queue, j.type, j.payload, j.payload_types, j.headers, j.schema_version, leasehold.lane_priority(t.home_lane),
     t.fencing_token, t.attempt, j.max_attempts, p_lease_seconds, v_until, p_lease_seconds * 1000::bigint, v_deadline,
     p_run_seconds * 1000::bigint, j.created_at, j.ordering_key, t.manual_retries, t.note, t.lease_expiries > 0, j.origin,
-    t.fencing_token > 1 and leasehold.has_steps(j.id)
+    t.has_steps is true
   from taken t
   join leasehold.jobs j on j.id = t.job_id;
 end

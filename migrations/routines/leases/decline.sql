@@ -71,7 +71,7 @@ begin
     when v_is_invalid then v_waited >= interval '1 hour' or not leasehold.has_other_build(p_job_id, p_build)
     else v_waited >= interval '7 days'
   end) then
-    if v_is_invalid and leasehold.has_steps(p_job_id) then
+    if v_is_invalid and exists (select from leasehold.steps t where t.job_id = p_job_id) then
       return query
       select e.outcome, null::timestamptz, e.more_due
       from leasehold.escalate(p_job_id, p_owner, p_fencing_token, format(
