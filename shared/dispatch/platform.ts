@@ -191,8 +191,6 @@ export interface Declarer {
   readonly process?: string;
   /** How long it counts as running without another call. Null: it stops now. Default: 0, so the next version replaces it. */
   readonly seconds?: number | null;
-  /** Nothing happens if the database knows that it runs. */
-  readonly ifNew?: true;
 }
 
 export type DeclareDeps = Pick<DispatchDeps, 'sql' | 'log' | 'environment' | 'build'>;

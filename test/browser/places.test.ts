@@ -5,7 +5,7 @@ import { pipeline } from 'node:stream';
 import type { Browser, Page, Route } from 'playwright-core';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 
-import { applyDeclared } from '../../shared/dispatch/declarations.ts';
+import { declare } from '../schedules/support/declare.ts';
 import { defineJob } from '../../shared/handlers/define-job.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
 import { signToken } from '../routes/support/app-harness.ts';
@@ -159,11 +159,7 @@ withBrowser('the board where people put it', () => {
       queue: 'q',
       type: 'crm.sync',
     };
-    await applyDeclared(
-      app.leasehold.deps().sql,
-      { schedules: [schedule], queues: {} },
-      { seconds: 60 },
-    );
+    await declare(app.leasehold.deps().sql, { schedules: [schedule], queues: {} }, { seconds: 60 });
     const page = await signInAt(`${app.url}/leasehold/schedules?edit=sync`);
     await page.getByText("This schedule comes from the app's code.").waitFor();
     for (const path of ['schedules?edit=sync', 'new-job']) {

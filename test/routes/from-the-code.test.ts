@@ -1,7 +1,7 @@
 /** What the API says about the things that the app declares in its code. */
 import { afterAll, expect, test } from 'vitest';
 
-import { applyDeclared } from '../../shared/dispatch/declarations.ts';
+import { declare } from '../schedules/support/declare.ts';
 import { defineJob } from '../../shared/handlers/define-job.ts';
 import { createAppHarness } from './support/app-harness.ts';
 
@@ -20,6 +20,6 @@ test('a caller sees only the types of its queues', async () => {
 
 test('a schedule says that it comes from the code', async () => {
   const schedule = { name: 'coded', cron: '0 3 * * *', timeZone: 'UTC', queue: 'q', type: 't' };
-  await applyDeclared(app.deps().sql, { schedules: [schedule], queues: {} }, { seconds: 60 });
+  await declare(app.deps().sql, { schedules: [schedule], queues: {} }, { seconds: 60 });
   expect((await app.call('GET', '/v1/schedules/coded')).body).toMatchObject({ from_code: true });
 });

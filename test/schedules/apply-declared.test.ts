@@ -1,14 +1,15 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../shared/database/call-sql.ts';
-import { applyDeclared, createDeclared } from '../../shared/dispatch/declarations.ts';
-import type { Declarations, DeclaredSchedule } from '../../shared/dispatch/declarations.ts';
+import { createDeclared } from '../../shared/dispatch/declarations.ts';
 import { defineJob } from '../../shared/handlers/define-job.ts';
 import { queueSettings } from '../../shared/queues/schemas.ts';
 import type { QueueDocument } from '../../shared/queues/schemas.ts';
 import type { QueueOptions } from '../../shared/queues/settings.ts';
 import type { Schedule } from '../../shared/schedules/api.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
+import { declare } from './support/declare.ts';
+import type { Declarations, DeclaredSchedule } from './support/declare.ts';
 import { createTickWorld } from './support/tick-world.ts';
 import type { TickWorld } from './support/tick-world.ts';
 
@@ -38,7 +39,7 @@ const SHOP: Declarations = {
 };
 
 const apply = async (changes: Partial<Declarations> = {}) => {
-  const { changed, notApplied } = await applyDeclared(world.database.sql, { ...SHOP, ...changes });
+  const { changed, notApplied } = await declare(world.database.sql, { ...SHOP, ...changes });
   return { changed, notApplied };
 };
 const schedule = async (name = 'nightly') =>
@@ -88,7 +89,7 @@ describe('schedules and limits in the code', () => {
       {},
       { emails: { concurrency: 5 } },
     ]);
-    const second = applyDeclared(sql, {
+    const second = declare(sql, {
       app: 'shop',
       schedules: [],
       queues: { emails: { concurrency: 5 } },
@@ -171,8 +172,8 @@ describe('a schedule in the code', () => {
 
   test('is not deleted by an app without a name that does not run its type', async () => {
     const { app: _app, ...nameless } = SHOP;
-    await applyDeclared(world.database.sql, nameless);
-    await applyDeclared(world.database.sql, { ...nameless, schedules: [] });
+    await declare(world.database.sql, nameless);
+    await declare(world.database.sql, { ...nameless, schedules: [] });
     expect(await schedule()).toMatchObject({ created_by: 'code' });
   });
 
