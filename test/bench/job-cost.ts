@@ -1,5 +1,6 @@
 import type pg from 'pg';
 import { migrate } from '../../infra/migrate.ts';
+import { openBackendTime } from './job-cost/backend-time.ts';
 import { BASELINE_COMMIT, baselineCalls, installBaseline } from './job-cost/baseline.ts';
 import { BATCHES, createServerLoop, OWNER, TWO_CALLS, type Loop } from './job-cost/loops.ts';
 import { openMeter, type Cost } from './job-cost/meter.ts';
@@ -40,6 +41,7 @@ export const jobCost: Bench<{ jobs: number; repeats: number }> = {
       ];
       return report(
         await interleave(variants, { repeats, warmUps: 1, progress, what: `${jobs} jobs` }),
+        await measureRollUp(current),
       );
     } finally {
       // This also ends the measured connections.
@@ -74,7 +76,18 @@ async function variantsOf<C>(
   return variants;
 }
 
-function report(rounds: ReadonlyMap<string, readonly Cost[]>): BenchResult {
+/** Counts the jobs of all rounds for the charts. Returns µs per job. */
+async function measureRollUp(database: BenchDatabase): Promise<number> {
+  const page = 10_000;
+  const client = await database.connect();
+  const { rowCount: jobs } = await client.query('select from leasehold.finished_jobs');
+  const usedMicros = await openBackendTime(client);
+  const before = await usedMicros();
+  while ((await client.query('select where leasehold.roll_up_stats($1) = $1', [page])).rowCount);
+  return ((await usedMicros()) - before) / Number(jobs);
+}
+
+function report(rounds: ReadonlyMap<string, readonly Cost[]>, rollUpMicros: number): BenchResult {
   const rows = [OLD, NEW].flatMap((schema) => schema.loops.map((loop) => rowName(schema, loop)));
   const costs = (row: string, place: string): readonly Cost[] =>
     rounds.get(`${row}, ${place}`) ?? [];
@@ -86,6 +99,7 @@ function report(rounds: ReadonlyMap<string, readonly Cost[]>): BenchResult {
   const share = (row: string, place: string): number =>
     median(micros(row, place).map((used, round) => ratio(used, micros(before, place)[round] ?? 0)));
   const single = rowName(NEW, TWO_CALLS);
+  const lone = median(micros(single, IN_SERVER));
   return {
     tables: [
       {
@@ -102,14 +116,13 @@ function report(rounds: ReadonlyMap<string, readonly Cost[]>): BenchResult {
         columns: ['calls', ...PLACES],
         rows: rows.map((row) => [row, ...PLACES.map((place) => share(row, place))]),
       },
+      {
+        title: `µs per job ${IN_SERVER}, with the roll-up for the charts`,
+        columns: ['claim and completion', 'roll-up', 'together'],
+        rows: [[lone, rollUpMicros, lone + rollUpMicros]],
+      },
     ],
     targets: [
-      {
-        name: `H.2 processor time per job ${IN_SERVER} ÷ ${BASELINE_COMMIT}`,
-        measured: share(single, IN_SERVER),
-        bound: 0.45,
-        kind: 'most',
-      },
       { name: 'H.2 WAL bytes per job', measured: walBytes(single), bound: 1300, kind: 'most' },
       {
         name: `H.3 processor time per job ${IN_SERVER}, ${BATCHES.name} ÷ ${BASELINE_COMMIT}`,

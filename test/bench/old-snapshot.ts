@@ -1,9 +1,13 @@
+import { uuidv7 } from 'uuidv7';
+
+import { enqueue } from '../../shared/jobs/enqueue.ts';
 import type { Bench, BenchContext, BenchResult, Target } from './support/bench.ts';
 import { offer } from './support/offered-load.ts';
 import { holdSnapshot } from './support/old-snapshot-holder.ts';
 import { sampleWork, type WorkSample } from './support/sample-work.ts';
-import { percentile, ratio } from './support/stats.ts';
+import { median, percentile, ratio } from './support/stats.ts';
 import { openGraphile } from './support/systems/graphile-worker.ts';
+import { leaseholdCalls, plainSql, QUEUE } from './support/systems/leasehold-calls.ts';
 import { openLeasehold } from './support/systems/leasehold.ts';
 import { openWithoutFloors } from './support/systems/no-floors.ts';
 import { openPgBoss } from './support/systems/pg-boss.ts';
@@ -17,6 +21,10 @@ type OldSnapshotParameters = {
   clients: number;
   cleanSeconds: number;
   sampleSeconds: number;
+  /** `rate`, `hot-key`, or both. */
+  loads: readonly string[];
+  /** How many jobs have the hot key. */
+  keyJobs: number;
 };
 
 /** Samples of one system, before the snapshot was opened and while it was open. */
@@ -32,14 +40,34 @@ const OPENERS: readonly ((server: BenchContext['server']) => Promise<QueueSystem
   openPgBoss,
 ];
 const OURS = 0;
+const LOADS = ['rate', 'hot-key'];
 
 export const oldSnapshot: Bench<OldSnapshotParameters> = {
   name: 'old-snapshot',
   summary:
     'jobs per second, added at a fixed rate, while one transaction keeps an old snapshot open',
-  full: { minutes: 10, rate: 200, clients: 8, cleanSeconds: 60, sampleSeconds: 5 },
-  short: { minutes: 0.1, rate: 200, clients: 4, cleanSeconds: 4, sampleSeconds: 1 },
+  full: {
+    minutes: 10,
+    rate: 200,
+    clients: 8,
+    cleanSeconds: 60,
+    sampleSeconds: 5,
+    loads: LOADS,
+    keyJobs: 3000,
+  },
+  short: {
+    minutes: 0.1,
+    rate: 200,
+    clients: 4,
+    cleanSeconds: 4,
+    sampleSeconds: 1,
+    loads: LOADS,
+    keyJobs: 300,
+  },
   run: async (context, parameters) => {
+    const { loads, keyJobs } = parameters;
+    const hotKey = loads.includes('hot-key') ? [await measureHotKey(context, keyJobs)] : [];
+    if (!loads.includes('rate')) return { tables: hotKey, targets: [] };
     const phases = new Map<string, PhaseSamples>();
     for (const open of OPENERS) {
       const system = await open(context.server);
@@ -49,9 +77,55 @@ export const oldSnapshot: Bench<OldSnapshotParameters> = {
         await system.close();
       }
     }
-    return report(phases, parameters);
+    const result = report(phases, parameters);
+    return { ...result, tables: [...result.tables, ...hotKey] };
   },
 };
+
+/** Floors don't help the indexes of keys, where each job steps over the dead entries of all earlier ones with its key. */
+async function measureHotKey(
+  { server }: BenchContext,
+  jobs: number,
+): Promise<BenchResult['tables'][number]> {
+  const tenth = Math.ceil(jobs / 10);
+  const rows = [];
+  for (const key of ['no key', 'dedup_key', 'ordering_key']) {
+    const system = await openLeasehold(server);
+    const release = await holdSnapshot(system.database);
+    try {
+      const client = await system.database.connect();
+      const calls = leaseholdCalls(client, 'bench');
+      const job = {
+        queue: QUEUE,
+        type: 'bench',
+        payload: {},
+        ...(key !== 'no key' && { [key]: 'hot' }),
+      };
+      const times: number[] = [];
+      while (times.length < jobs) {
+        const begun = performance.now();
+        await enqueue(plainSql(system.database.pool), {
+          job: { ...job, id: uuidv7() },
+          actor: 'bench',
+        });
+        const claimed = await calls.claim();
+        if (claimed === undefined) throw new Error('The job with the hot key was not claimed.');
+        await calls.complete(claimed);
+        times.push(performance.now() - begun);
+      }
+      const [first, last] = [median(times.slice(0, tenth)), median(times.slice(-tenth))];
+      rows.push([key, first, last, (1000 * (last - first)) / (jobs - tenth)]);
+    } finally {
+      await release();
+      await system.close();
+    }
+  }
+  return {
+    title: `One hot key behind the snapshot: ms to add, claim and complete a job, median, of ${jobs} in a row`,
+    columns: ['key', 'first tenth', 'last tenth', 'more per 1,000 earlier jobs'],
+    rows,
+  };
+}
 
 /** Adds jobs and runs the workers all the time, and opens the snapshot in between. */
 async function measurePhases(

@@ -99,15 +99,15 @@ describe('M.4 jobs that are added one by one', () => {
   });
 
   test('count against the pokes of their process for as long as they run in it', async () => {
-    const dispatcher = { ...lab.deps().dispatcher, pokes: [] };
-    const deps = lab.deps({ dispatcher });
+    const sent = { ...lab.deps().sent, pokes: [] };
+    const deps = lab.deps({ sent });
     const countPokes = (commits: number): number => {
       for (let commit = 0; commit < commits; commit += 1) afterCommit(deps, { queues: ['a'] });
       return app.launched.splice(0).length;
     };
     const end = Promise.withResolvers<void>();
     countPokes(1);
-    const { done } = await startJob(end.promise, { dispatcher });
+    const { done } = await startJob(end.promise, { sent });
     clock.jump(2000);
     const meanwhile = countPokes(99);
     end.resolve();

@@ -74,10 +74,12 @@ describe.each(Object.entries(WAYS))('K.2 %s in an open transaction', (_name, sen
   });
 });
 
-test('K.2 a signal wakes no job that waits for another one', async () => {
+test('K.2 a job that waits for another signal is replayed once, and goes on waiting', async () => {
   const job = await lab.start();
   await lab.waitFor(job);
   await callRow(db.sql, 'signal', { job_id: job.job_id, name: 'other' });
+  expect(await lab.wakes()).toBe(true);
+  expect(await lab.waitFor(await lab.claim())).toMatchObject({ outcome: 'suspended' });
   expect(await lab.wakes()).toBe(false);
 });
 

@@ -79,8 +79,8 @@ export const FLOOR_FAULTS: readonly FloorFault[] = [
     faults: [
       {
         routine: 'refresh_claim_floors',
-        from: 'select 1 from unnest(p.suspects) u (xid) where',
-        to: 'select 1 from unnest(p.suspects) u (xid) where false and',
+        from: 'leasehold.may_hide_jobs(p)',
+        to: 'false',
       },
     ],
     shownBy: [...LATE, commit, enqueue(0, job())],
@@ -92,14 +92,14 @@ export const FLOOR_FAULTS: readonly FloorFault[] = [
   },
   {
     name: 'a plain claim ignores suspects that have ended',
-    faults: [{ routine: 'plain_floor', from: 'u (xid) where', to: 'u (xid) where false and' }],
+    faults: [{ routine: 'lock_oldest', from: 'not leasehold.may_hide_jobs(v_floors)', to: 'true' }],
     shownBy: [...LATE, commit, claim()],
   },
   {
     name: 'a claim keeps a row with a time in the future',
     faults: [
       {
-        routine: 'refresh_old_floors',
+        routine: 'maintain_floors',
         from: 'between v_now - v_max_age and v_now',
         to: '>= v_now - v_max_age',
       },

@@ -58,14 +58,14 @@ export const MUTATIONS: readonly Mutation[] = [
     shownBy: 8,
     faults: [
       {
-        routine: 'claim',
-        from: 'for no key update skip locked;',
-        to: ';',
+        routine: 'lock_oldest',
+        from: 'for no key update skip locked',
+        to: '',
       },
       {
-        routine: 'claim',
-        from: 'where s.ctid = r.tid',
-        to: `where s.job_id in (select i.job_id from leasehold.job_state i where i.job_id = r.job_id limit 1)`,
+        routine: 'start_leases',
+        from: 'where s.ctid = l.tid',
+        to: `where s.job_id = (select i.job_id from leasehold.job_state i where i.ctid = l.tid)`,
       },
     ],
   },
@@ -91,7 +91,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'claim does not count the attempt',
     rule: 'attempt_budget',
     shownBy: 1,
-    faults: [{ routine: 'claim', from: 's.attempt + 1', to: 's.attempt' }],
+    faults: [{ routine: 'start_leases', from: 's.attempt + 1', to: 's.attempt' }],
   },
   {
     name: 'claim keeps the token of a lease that ran out',

@@ -88,7 +88,7 @@ const STATS = `
     union all
     select step, date_bin(make_interval(secs => step), at, 'epoch'), queue, type, fingerprint, done, retried, dead, waits, runs,
       first_at, last_at, last_job_id, waited
-    from leasehold.count_events(pg_snapshot_xmax(leasehold.log_snapshot()), null), unnest('{60, 1800, 7200}'::int[]) step
+    from leasehold.count_events((leasehold.tally_events(pg_snapshot_xmax(leasehold.log_snapshot()), null)).tallies), unnest('{60, 1800, 7200}'::int[]) step
   ) s
   where ${QUEUE_TABLES.stats}
   group by 1, 2, 3, 4, 5`;
@@ -99,7 +99,7 @@ const WORKER_STATS = `
   from (
     select * from leasehold.worker_stats
     union all
-    select * from leasehold.count_workers(pg_snapshot_xmax(leasehold.log_snapshot()), null)
+    select * from leasehold.count_workers((leasehold.tally_events(pg_snapshot_xmax(leasehold.log_snapshot()), null)).tallies)
   ) w
   where ${QUEUE_TABLES.worker_stats}
   group by 1, 2, 3`;

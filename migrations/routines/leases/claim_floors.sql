@@ -86,39 +86,24 @@ begin
     or p.floors is null
     or p.at < v_at - interval '60 seconds'
     or v_at > p.full_at + make_interval(secs => greatest(10, p.full_entries * 50e-6))
-    or (
-      v_at > p.full_at + make_interval(secs => p.full_entries * 50e-6)
-      and exists (
-        select 1 from unnest(p.suspects) u (xid) where pg_visible_in_snapshot(u.xid, leasehold.log_snapshot())
-      )
-    );
+    or v_at > p.full_at + make_interval(secs => p.full_entries * 50e-6) and leasehold.may_hide_jobs(p);
   v_from := case when v_full then v_none else p.floors end;
-  v_entries := pg_stat_get_xact_tuples_returned('leasehold.job_state_claim'::regclass);
+  v_entries := leasehold.claim_entries_read();
   v_pages := pg_stat_get_xact_blocks_fetched('leasehold.job_state_claim'::regclass);
   select
     leasehold.log_snapshot(),
-    array[
-      least(p.at, (select s.run_at from leasehold.job_state s
-        where s.queue = p_queue and s.lane = leasehold.lane('leased') and s.run_at >= v_from[1] and s.run_at < p.at
-          order by s.run_at limit 1)),
-      least(p.at, (select s.run_at from leasehold.job_state s
-        where s.queue = p_queue and s.lane = leasehold.lane('urgent') and s.run_at >= v_from[2] and s.run_at < p.at
-          order by s.run_at limit 1)),
-      least(p.at, (select s.run_at from leasehold.job_state s
-        where s.queue = p_queue and s.lane = leasehold.lane('high') and s.run_at >= v_from[3] and s.run_at < p.at
-          order by s.run_at limit 1)),
-      least(p.at, (select s.run_at from leasehold.job_state s
-        where s.queue = p_queue and s.lane = leasehold.lane('normal') and s.run_at >= v_from[4] and s.run_at < p.at
-          order by s.run_at limit 1)),
-      least(p.at, (select s.run_at from leasehold.job_state s
-        where s.queue = p_queue and s.lane = leasehold.lane('low') and s.run_at >= v_from[5] and s.run_at < p.at
-          order by s.run_at limit 1)),
-      least(p.at, (select s.run_at from leasehold.job_state s
-        where s.queue = p_queue and s.lane = leasehold.lane('parked') and s.run_at >= v_from[6] and s.run_at < p.at
-          order by s.run_at limit 1))
-    ]
+    array(
+      select least(p.at, (
+        select s.run_at from leasehold.job_state s
+        where s.queue = p_queue and s.lane = l.lane and s.run_at >= v_from[l.n] and s.run_at < p.at
+        order by s.run_at
+        limit 1
+      ))
+      from unnest(leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'parked')) with ordinality l (lane, n)
+      order by l.n
+    )
   into v_snapshot, v_floors;
-  v_entries := pg_stat_get_xact_tuples_returned('leasehold.job_state_claim'::regclass) - v_entries;
+  v_entries := leasehold.claim_entries_read() - v_entries;
   v_pages := pg_stat_get_xact_blocks_fetched('leasehold.job_state_claim'::regclass) - v_pages;
 
   if v_full and v_entries < v_many and v_pages < v_many_pages then
@@ -170,17 +155,38 @@ immutable
 parallel safe
 return 200;
 
--- leasehold.refresh_old_floors: after a claim, refreshes the floors of its queue unless they are fresh. Internal.
---   p_was_slow  the claim has read many dead entries
-create or replace function leasehold.refresh_old_floors(p_queue text, p_was_slow boolean, p_lease_seconds int) returns void
+-- leasehold.claim_entries_read: a counter of the entries of the claim index that this session reads. Internal.
+create or replace function leasehold.claim_entries_read() returns bigint
+language sql
+as $$ select pg_stat_get_xact_tuples_returned('leasehold.job_state_claim'::regclass) $$;
+
+-- leasehold.has_met_dead_entries: whether a claim has read many more since p_before than the four per job of a clean index. Internal.
+create or replace function leasehold.has_met_dead_entries(p_before bigint, p_jobs int) returns boolean
+language sql
+as $$ select leasehold.claim_entries_read() - p_before - 4 * p_jobs > leasehold.many_entries() $$;
+
+-- leasehold.maintain_floors: what a claim does for the floors of its queue. Internal.
+--   p_was_slow   it has read many dead entries
+--   p_leased_at  when it began, if it has got any job
+create or replace function leasehold.maintain_floors(q leasehold.queues, p_was_slow boolean, p_lease_seconds int, p_leased_at timestamptz)
+returns void
 language plpgsql
 as $$
 declare
   v_max_age constant interval := case when p_was_slow then interval '100 milliseconds' else interval '500 milliseconds' end;
   v_now constant timestamptz := clock_timestamp();
+  v_until constant timestamptz := p_leased_at + p_lease_seconds * interval '1 second';
 begin
-  if not exists (select from leasehold.usable_floors(p_queue, v_now) u where u.at between v_now - v_max_age and v_now) then
-    perform leasehold.refresh_claim_floors(p_queue, false, p_lease_seconds);
+  -- Its leases must not end before the lease floor: see leasehold.running_leases.
+  insert into leasehold.claim_floors
+    (queue, at, floors, next_xid, suspects, full_at, full_entries, lease_seconds, lease_floor, early_leases)
+  select n.queue, n.at, n.floors, n.next_xid, n.suspects, n.full_at, n.full_entries, least(n.lease_seconds, p_lease_seconds),
+    v_until, n.early_leases
+  from (select f.* from leasehold.claim_floors f where f.queue = q.name order by f.id desc limit 1) n
+  where v_until is not null and n.lease_floor > v_until;
+  if q.has_floors or p_was_slow then
+    perform leasehold.refresh_claim_floors(q.name, false, p_lease_seconds)
+    where not exists (select from leasehold.usable_floors(q.name, v_now) u where u.at between v_now - v_max_age and v_now);
   end if;
 end
 $$;
@@ -228,28 +234,6 @@ as $$
   from leasehold.usable_floors(p_queue, p_now) f
   where f.floors is not null
     and not exists (select from unnest(f.suspects) u (xid) where pg_visible_in_snapshot(u.xid, leasehold.log_snapshot()))
-$$;
-
--- leasehold.plain_floor: for a queue with floors, where a claim starts to read the jobs of normal priority. Null if the claim
--- must also search elsewhere: another lane has due jobs, or a suspect has ended. Internal: claim calls it.
-create or replace function leasehold.plain_floor(p_queue text, p_now timestamptz) returns timestamptz
-language plpgsql
-as $$
-begin
-  return (
-    select f.floors[4]
-    from leasehold.usable_floors(p_queue, p_now) f
-    where not exists (select from unnest(f.suspects) u (xid) where pg_visible_in_snapshot(u.xid, leasehold.log_snapshot()))
-      and not exists (
-        select from unnest(leasehold.lanes('leased', 'urgent', 'high', 'low')) l (lane)
-        cross join lateral (
-          select from leasehold.job_state s
-          where s.queue = p_queue and s.lane = l.lane and s.run_at >= f.floors[l.lane + 1] and s.run_at <= p_now
-          limit 1
-        ) head
-      )
-  );
-end
 $$;
 
 -- leasehold.lane_starts: where a claim starts to read each lane, in the order of "floors". p_floors may be null. Internal.
@@ -320,21 +304,4 @@ as $$
     order by s.run_at
     limit p_limit
   )
-$$;
-
--- leasehold.lower_lease_floor: if leases that start at p_now end before the lease floor, copies the newest row of floors with
--- a lower one. Internal: claim calls it.
-create or replace function leasehold.lower_lease_floor(p_queue text, p_now timestamptz, p_lease_seconds int) returns void
-language plpgsql
-as $$
-declare
-  v_until constant timestamptz := p_now + p_lease_seconds * interval '1 second';
-begin
-  insert into leasehold.claim_floors
-    (queue, at, floors, next_xid, suspects, full_at, full_entries, lease_seconds, lease_floor, early_leases)
-  select n.queue, n.at, n.floors, n.next_xid, n.suspects, n.full_at, n.full_entries, least(n.lease_seconds, p_lease_seconds),
-    v_until, n.early_leases
-  from (select f.* from leasehold.claim_floors f where f.queue = p_queue order by f.id desc limit 1) n
-  where n.lease_floor > v_until;
-end
 $$;

@@ -28,7 +28,7 @@ as $$
     ) w
     union all
     select n.*, 0
-    from leasehold.count_workers(pg_snapshot_xmax(leasehold.log_snapshot()), 5000) n
+    from leasehold.count_workers((leasehold.tally_events(pg_snapshot_xmax(leasehold.log_snapshot()), 5000)).tallies) n
     where (p_queues is null or p_queues ? n.queue) and (n.worker = '' or n.last_at >= now() - interval '24 hours')
     union all
     select r.queue, w.name, leasehold.worker_version(r.worker), r.first_at, r.last_at, 0, 0, r.jobs
@@ -40,28 +40,20 @@ comment on function leasehold.list_workers is $$
   front: rows and leasehold_front.database_of((response).queue) = database
 $$;
 
--- leasehold.count_workers: turns leasehold.uncounted_events into rows like those of leasehold.worker_stats. Changes nothing.
--- Internal.
-create or replace function leasehold.count_workers(p_before xid8, p_limit int)
+-- leasehold.count_workers: turns the result of leasehold.tally_events into rows like those of leasehold.worker_stats. Internal.
+create or replace function leasehold.count_workers(p_tallies leasehold.event_tally[])
 returns setof leasehold.worker_stats
 language sql
 stable
-set enable_seqscan = off
-set jit = off
-set enable_bitmapscan = off
-set enable_hashjoin = off
-set enable_mergejoin = off
 as $$
-  select c.queue, w.name, leasehold.worker_version(c.actor), min(c.first_at), max(c.last_at), sum(c.done)::bigint, sum(c.failed)::bigint
+  select c.queue, w.name, leasehold.worker_version(c.worker), min(c.first_at), max(c.last_at), sum(c.done)::bigint, sum(c.failed)::bigint
   from (
-    select
-      j.queue, e.actor, min(e.at) as first_at, max(e.at) as last_at, count(*) filter (where e.type = 'completed') as done,
-      count(*) filter (where e.type = 'failed') as failed
-    from leasehold.uncounted_events(p_before, p_limit) e
-    join leasehold.jobs j on j.id = e.job_id
-    where leasehold.is_by_worker(e.type, e.since, e.details)
+    select e.queue, e.worker, min(e.first_at) as first_at, max(e.last_at) as last_at,
+      sum(e.events * (e.event = 'completed')::int) as done, sum(e.events * (e.event = 'failed')::int) as failed
+    from unnest(p_tallies) e
+    where e.worker is not null
     group by 1, 2
-  ) c, lateral (values (c.actor), ('')) w (name)
+  ) c, lateral (values (c.worker), ('')) w (name)
   group by 1, 2, 3
 $$;
 

@@ -49,7 +49,7 @@ as $$
   from (
     select * from leasehold.stats o where o.step_seconds = p_step_seconds
     union all
-    select * from leasehold.count_events(pg_snapshot_xmax(leasehold.log_snapshot()), 5000)
+    select * from leasehold.count_events((leasehold.tally_events(pg_snapshot_xmax(leasehold.log_snapshot()), 5000)).tallies)
   ) s
   where s.at >= p_from and (p_queues is null or p_queues ? s.queue) and (p_type is null or s.type = p_type)
 $$;

@@ -26,6 +26,7 @@ set search_path = pg_catalog, pg_temp
 set enable_seqscan = off
 set jit = off
 set enable_bitmapscan = off
+set plan_cache_mode = force_generic_plan
 as $$
 declare
   -- Per queue and step: this many types, and as many pairs of type and fingerprint. Errors that are retried have that room
@@ -36,7 +37,7 @@ declare
   v_retention constant interval[] := '{3 hours, 50 hours, 340 hours}';
   v_horizon constant xid8 := pg_snapshot_xmin(leasehold.log_snapshot());
   v_page constant int := leasehold.upkeep_page('roll_up_stats', p_limit);
-  v_count int;
+  v_read record;
 begin
   if p_limit is null or p_limit not between 1 and 50000 then
     raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 50000';
@@ -48,14 +49,14 @@ begin
   end if;
   perform from leasehold.maintenance c where c.kind = 'cursor' and c.name = 'stats' for update;
 
-  -- One statement counts and moves the cursor, so both see the same events even if retention deletes some.
+  v_read := leasehold.tally_events(v_horizon, v_page);
   with fresh as (
     select
       s.step, date_bin(make_interval(secs => s.step), n.at, 'epoch') as at, n.queue, n.type, n.fingerprint,
       sum(n.done) as done, sum(n.retried) as retried, sum(n.dead) as dead, sum(n.waits) as waits, sum(n.runs) as runs,
       min(n.first_at) as first_at, max(n.last_at) as last_at, (array_agg(n.last_job_id order by n.last_at desc))[1] as last_job_id,
       sum(n.waited) as waited
-    from leasehold.count_events(v_horizon, v_page) n
+    from leasehold.count_events(v_read.tallies) n
     join unnest(v_steps, v_retention) s (step, retention) on n.at >= now() - s.retention
     group by 1, 2, 3, 4, 5
   ),
@@ -98,21 +99,16 @@ begin
   ),
   workers as (
     insert into leasehold.worker_stats as w
-    select * from leasehold.count_workers(v_horizon, v_page)
+    select * from leasehold.count_workers(v_read.tallies)
     on conflict (queue, worker, version) do update
     set first_at = least(w.first_at, excluded.first_at),
       last_at = greatest(w.last_at, excluded.last_at),
       done = w.done + excluded.done,
       failed = w.failed + excluded.failed
-  ),
-  page as (
-    select e.xact_id, e.id from leasehold.uncounted_events(v_horizon, v_page) e
   )
   update leasehold.maintenance c
-  set xact_id = newest.xact_id, event_id = newest.id
-  from (select p.xact_id, p.id from page p order by p.xact_id desc, p.id desc limit 1) newest
-  where c.kind = 'cursor' and c.name = 'stats'
-  returning (select count(*) from page) into v_count;
+  set xact_id = v_read.xact_id, event_id = v_read.event_id
+  where c.kind = 'cursor' and c.name = 'stats' and v_read.events > 0;
 
   -- An event adds at most two rows per length of step, so deleting keeps up.
   for i in 1 .. cardinality(v_steps) loop
@@ -127,7 +123,7 @@ begin
     union all
     (select o.ctid from leasehold.worker_stats o where (o.worker = '') = true and o.last_at < now() - interval '90 days' limit v_page)
   ));
-  return case when v_count = v_page then p_limit else coalesce(v_count, 0) end;
+  return case when v_read.events = v_page then p_limit else v_read.events end;
 exception when query_canceled then
   if not leasehold.shrink_upkeep_page('roll_up_stats', v_page) then
     raise;
@@ -146,10 +142,11 @@ as $$
   select p_type in ('failed', 'lease_expired') or p_type = 'suspended' and p_details ? 'backoff' is true
 $$;
 
--- leasehold.count_events: turns leasehold.uncounted_events into rows like those of leasehold.stats, per minute. Changes
--- nothing. Internal.
-create or replace function leasehold.count_events(p_before xid8, p_limit int)
-returns setof leasehold.stats
+-- leasehold.tally_events: reads leasehold.uncounted_events once, and counts those that are alike. It also returns their number and the
+-- last one, so that counts and cursor agree even if retention deletes some meanwhile. Internal.
+create or replace function leasehold.tally_events(
+  p_before xid8, p_limit int, out tallies leasehold.event_tally[], out events int, out xact_id xid8, out event_id bigint
+)
 language sql
 stable
 set enable_seqscan = off
@@ -158,35 +155,52 @@ set enable_bitmapscan = off
 set enable_hashjoin = off
 set enable_mergejoin = off
 as $$
-  with events as materialized (
-    select
-      date_bin('1 minute', e.at, 'epoch') as minute, j.queue, j.type, e.at, e.job_id, e.type as event,
+  with page as materialized (
+    select e.xact_id, e.id, e.job_id, e.at, e.type as event, e.next_state,
       e.next_state = 'pending' and leasehold.is_failure(e.type, e.details) as is_retry,
+      case when leasehold.is_by_worker(e.type, e.since, e.details) then e.actor end as worker,
+      least(e.run_ms, 1000 * date_part('epoch', e.at - e.since)) as ms,
       -- A last attempt is no retry, but its row tells later that the error is not new.
-      case when e.type in ('failed', 'lease_expired') then coalesce(e.fingerprint, e.error ->> 'code', e.type) end as fingerprint,
-      -- People take hours, which would hide the times of workers.
-      case when e.since is not null and e.details ->> 'lane' is distinct from 'human' then
-        ('1e' || 12 * round(4 * ln(greatest(least(e.run_ms, date_part('epoch', e.at - e.since) * 1000), 1)) / ln(2::float8))::int)::numeric
-      end as histogram
+      case when e.type in ('failed', 'lease_expired') then coalesce(e.fingerprint, e.error ->> 'code', e.type) end as fingerprint
     from leasehold.uncounted_events(p_before, p_limit) e
-    join leasehold.jobs j on j.id = e.job_id
-    where e.type in ('claimed', 'dead', 'suspended', 'snoozed') or e.next_state = 'succeeded'
-      or (e.type in ('failed', 'lease_expired') and e.next_state in ('pending', 'dead'))
   )
+  select array(
+    select t::leasehold.event_tally
+    from (
+      select count(*), date_bin('1 minute', e.at, 'epoch'), j.queue, j.type, e.event, e.next_state, e.is_retry, e.worker,
+        -- People take hours, which would hide the times of workers.
+        case when e.worker is not null then round(4 * ln(greatest(e.ms, 1)) / ln(2::float8))::int end,
+        e.fingerprint, case when e.fingerprint is not null then e.job_id end, min(e.at), max(e.at)
+      from page e
+      join leasehold.jobs j on j.id = e.job_id
+      where e.worker is not null or e.next_state is not null or e.event in ('claimed', 'dead')
+      group by 2, 3, 4, 5, 6, 7, 8, 9, 10, 11
+    ) t
+  ), p.events, p.xact_id, (select max(e.id) from page e where e.xact_id = p.xact_id)
+  from (select count(*) as events, max(xact_id) as xact_id from page) p
+$$;
+
+-- leasehold.count_events: turns tallies into rows like those of leasehold.stats, per minute. Internal.
+create or replace function leasehold.count_events(p_tallies leasehold.event_tally[])
+returns setof leasehold.stats
+language sql
+stable
+as $$
   select
-    60, e.minute, e.queue, e.type, '',
-    count(*) filter (where e.event = 'completed'), count(*) filter (where e.is_retry), count(*) filter (where e.event = 'dead'),
-    coalesce(sum(e.histogram) filter (where e.event = 'claimed'), 0),
-    coalesce(sum(e.histogram) filter (where e.event = 'completed'), 0),
-    null, null, null, count(*) filter (where e.event in ('suspended', 'snoozed') and not e.is_retry)
-  from events e
-  group by e.minute, e.queue, e.type
-  union all
-  select 60, e.minute, e.queue, e.type, e.fingerprint, 0, count(*) filter (where e.is_retry), 0, 0, 0,
-    min(e.at), max(e.at), (array_agg(e.job_id order by e.at desc))[1], 0
-  from events e
-  where e.fingerprint is not null
-  group by e.minute, e.queue, e.type, e.fingerprint
+    60, e.minute, e.queue, e.type, f.fingerprint,
+    sum(e.events * (e.event = 'completed')::int), sum(e.events * (e.is_retry is true)::int), sum(e.events * (e.event = 'dead')::int),
+    coalesce(sum(e.events * ('1e' || 12 * e.bucket)::numeric) filter (where e.event = 'claimed'), 0),
+    coalesce(sum(e.events * ('1e' || 12 * e.bucket)::numeric) filter (where e.event = 'completed'), 0),
+    min(e.first_at) filter (where f.is_error), max(e.last_at) filter (where f.is_error),
+    (array_agg(e.job_id order by e.last_at desc) filter (where f.is_error))[1],
+    sum(e.events * (e.event in ('suspended', 'snoozed') and e.is_retry is false)::int)
+  -- An error counts for its type, and once more for its fingerprint.
+  from unnest(p_tallies) e, lateral (values ('', false), (e.fingerprint, true)) f (fingerprint, is_error)
+  where f.fingerprint is not null and (
+    e.event in ('claimed', 'dead', 'suspended', 'snoozed') or e.next_state = 'succeeded'
+    or e.fingerprint is not null and e.next_state in ('pending', 'dead')
+  )
+  group by e.minute, e.queue, e.type, f.fingerprint
 $$;
 
 -- leasehold.uncounted_events: the first p_limit events that leasehold.stats does not include yet, from transactions

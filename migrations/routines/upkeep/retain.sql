@@ -35,7 +35,8 @@ declare
   v_now constant timestamptz := clock_timestamp();
   v_page constant int := leasehold.upkeep_page('retain', least(greatest(p_limit, 1), 10000));
   v_count int;
-  v_counts int[];
+  v_table regclass;
+  v_rows tid[];
 begin
   -- The limit of the deployment may be lower now than when the queue was configured.
   update leasehold.queues q
@@ -46,109 +47,53 @@ begin
   select j.removed, j.more into removed, more from leasehold.retain_jobs(v_page, v_now) j;
   delete from leasehold.quarantine a
   where a.kind = 'job' and not leasehold.is_quarantined(a.id::uuid, a.since, a.retry_at);
-  delete from leasehold.launches l where l.id = any (array(select o.id from leasehold.launches o where o.expires_at < v_now limit v_page));
   delete from leasehold.maintenance d where d.kind = 'dispatcher' and d.at < v_now;
 
-  delete from leasehold.queue_events e
-  where e.id = any (
-    array(
-      select a.id
-      from leasehold.queue_events a
-      left join leasehold.queues q on q.name = a.queue
-      where a.xact_id is null
-        and a.at < v_now - make_interval(days => (select least(min(x.retention_days), 7) from leasehold.queues x))
-        and a.at < v_now - make_interval(days => coalesce(q.retention_days, 7))
-      limit v_page
-      for update of a skip locked
-    )
-  );
-  get diagnostics v_count = row_count;
-  v_counts := v_counts || v_count;
-
-  delete from leasehold.idempotency_keys k
-  where k.ctid = any (
-    array(
-      select o.ctid
-      from leasehold.idempotency_keys o
+  for v_table, v_rows in values
+    ('leasehold.launches'::regclass, array(select o.ctid from leasehold.launches o where o.expires_at < v_now limit v_page)),
+    ('leasehold.claim_floors', array(select o.ctid from leasehold.claim_floors o where o.at < v_now - interval '10 minutes' order by o.at limit v_page)),
+    ('leasehold.rate_starts', array(select o.ctid from leasehold.rate_starts o where o.at < v_now - interval '2 days' order by o.at limit v_page)),
+    ('leasehold.idempotency_keys', array(
+      select o.ctid from leasehold.idempotency_keys o
       where o.created_at < v_now - make_interval(hours => least(greatest(p_key_hours, 1), 8760))
-      order by o.created_at
+      order by o.created_at limit v_page
+    )),
+    ('leasehold.queue_events', array(
+      select o.ctid from leasehold.queue_events o left join leasehold.queues q on q.name = o.queue
+      where o.xact_id is null
+        and o.at < v_now - make_interval(days => (select least(min(x.retention_days), 7) from leasehold.queues x))
+        and o.at < v_now - make_interval(days => coalesce(q.retention_days, 7))
       limit v_page
-      for update skip locked
-    )
-  );
-  get diagnostics v_count = row_count;
-  v_counts := v_counts || v_count;
-
-  delete from leasehold.claim_floors f
-  where f.ctid = any (
-    array(
-      select o.ctid
-      from leasehold.claim_floors o
-      where o.at < v_now - interval '10 minutes'
-      order by o.at
-      limit v_page
-      for update skip locked
-    )
-  );
-  get diagnostics v_count = row_count;
-  v_counts := v_counts || v_count;
-
-  delete from leasehold.rate_starts r
-  where r.ctid = any (
-    array(
-      select o.ctid
-      from leasehold.rate_starts o
-      where o.at < v_now - interval '2 days'
-      order by o.at
-      limit v_page
-      for update skip locked
-    )
-  );
-  get diagnostics v_count = row_count;
-  v_counts := v_counts || v_count;
-
-  delete from leasehold.keyed_events e
-  where e.ctid = any (
-    array(
-      select o.ctid
-      from leasehold.keyed_events o
-      where not o.is_new and o.at < v_now - interval '7 days'
-        -- After a long outage, the dispatcher may not have given it to all its waits yet.
-        and not exists (
-          select from leasehold.steps t join leasehold.parents_to_wake w on w.parent_id = t.job_id
-          where (t.options ->> 'topic') collate "C" = o.topic and t.state = 'open'
-          offset 0
-        )
-      order by o.at
-      limit v_page
-      for update skip locked
-    )
-  );
-  get diagnostics v_count = row_count;
-  v_counts := v_counts || v_count;
-
-  -- The slot of the last job stays, because leasehold.put_schedule reads it.
-  delete from leasehold.schedule_slots l
-  where l.ctid = any (
-    array(
-      select old.ctid
-      from leasehold.schedules s
-      cross join lateral (
-        select o.ctid
-        from leasehold.schedule_slots o
+    )),
+    -- After a long outage, the dispatcher may not have given an event to all its waits yet.
+    ('leasehold.keyed_events', array(
+      select o.ctid from leasehold.keyed_events o
+      where not o.is_new and o.at < v_now - interval '7 days' and not exists (
+        select from leasehold.steps t join leasehold.parents_to_wake w on w.parent_id = t.job_id
+        where (t.options ->> 'topic') collate "C" = o.topic and t.state = 'open'
+        offset 0
+      )
+      order by o.at limit v_page
+    )),
+    -- The slot of the last job stays, because leasehold.put_schedule reads it.
+    ('leasehold.schedule_slots', array(
+      select old.ctid from leasehold.schedules s, lateral (
+        select o.ctid from leasehold.schedule_slots o
         where o.schedule = s.name and o.slot_at < v_now - interval '30 days' and o.job_id <> s.last_job_id
-        order by o.slot_at
-        limit v_page
-        for update skip locked
+        order by o.slot_at limit v_page
       ) old
       limit v_page
-    )
-  );
-  get diagnostics v_count = row_count;
-  v_counts := v_counts || v_count;
+    ))
+  loop
+    continue when v_rows = '{}';
+    -- The loop's snapshot keeps vacuum from giving these places to new rows. A row that is locked, or has changed, waits.
+    execute format('delete from %1$s where ctid = any (array(select ctid from %1$s where ctid = any ($1) for update skip locked))', v_table)
+    using v_rows;
+    get diagnostics v_count = row_count;
+    removed := removed + v_count;
+    more := more or v_count > 0 and cardinality(v_rows) = v_page;
+  end loop;
 
-  removed := removed + (select sum(n) from unnest(v_counts) n);
-  more := more or v_page = any (v_counts);
   if not more then
     -- The service quarantines broken jobs when a claim fails. Workers that claim by SQL may not do this. So check queues
     -- whose first job has been due for a long time.

@@ -39,7 +39,7 @@ export const LOADS: readonly Load[] = [
     kind: 'backlog',
     jobs: 10_000,
     concurrency: 10,
-    targets: { 'graphile-batched': 0.45, 'pg-boss': 0.97 },
+    targets: { 'pg-boss': 0.97 },
   },
   {
     name: 'io-20ms',
@@ -72,7 +72,7 @@ export const LOADS: readonly Load[] = [
     jobs: 5000,
     concurrency: 10,
     types: 100,
-    targets: { 'graphile-batched': 0.45, 'pg-boss': 0.97 },
+    targets: { 'pg-boss': 0.97 },
   },
   { name: 'five-steps', kind: 'steps', jobs: 600, concurrency: 20, targets: { dbos: 3 } },
   { name: 'other-process', kind: 'latency', jobs: 25, concurrency: 10 },

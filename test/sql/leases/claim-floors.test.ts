@@ -1,7 +1,7 @@
 /**
  * A floor tells a claim where the live index entries start, so that it can skip dead ones.
  * floor-scripts.test.ts checks that floors never hide a job. leasehold.switch_floors turns them on and off, and
- * plain claims read them with leasehold.plain_floor.
+ * plain claims read them with leasehold.lock_oldest.
  */
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';

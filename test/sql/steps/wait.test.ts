@@ -146,7 +146,6 @@ describe('signals, and leasehold.decide_wait', () => {
       autocommit: true,
     };
     await lab.waitFor(job);
-    expect(await lab.signal(job, { name: 'other' })).toBe('buffered');
     expect(await lab.wakes()).toBe(false);
     expect((await callRow(db.sql, 'signal', input)).outcome).toBe('woken');
     expect(await lab.waitFor(job)).toMatchObject({ outcome: 'suspended', result: null });
@@ -203,6 +202,7 @@ describe('signals, and leasehold.decide_wait', () => {
     };
     expect(await callRow(db.sql, 'signal_by_key', input)).toEqual({
       outcome: 'not_found',
+      is_due: null,
       job_id: null,
       queue: null,
     });

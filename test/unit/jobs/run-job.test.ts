@@ -31,7 +31,7 @@ describe('an attempt', () => {
     expect(run.time.sleeping).toBe(0);
   });
 
-  test('with an invalid payload is a permanent failure, and names the fields', async () => {
+  test('with an invalid payload is declined, and names the fields', async () => {
     const run = scriptedRun();
     let started = false;
     const outcome = await run.start(
@@ -42,9 +42,8 @@ describe('an attempt', () => {
     );
     expect(started).toBe(false);
     expect(outcome).toMatchObject({ outcome: 'retrying' });
-    expect(run.calls.fail).toMatchObject([
+    expect(run.calls.decline).toMatchObject([
       {
-        failureClass: 'permanent',
         error: {
           code: 'invalid_payload',
           problems: [

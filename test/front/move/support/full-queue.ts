@@ -49,7 +49,7 @@ export async function rowsOf(database: TestDatabase): Promise<Record<string, str
       from unnest('{60, 1800, 7200}'::int[]) size, leasehold.current_stats(size, 'epoch', now(), null, null) group by 1, 2, 3`,
     worker_stats: `select worker, version, min(first_at), max(last_at), sum(done), sum(failed)
       from (table leasehold.worker_stats union all
-        select * from leasehold.count_workers(pg_snapshot_xmax(leasehold.log_snapshot()), null)) w group by 1, 2`,
+        select * from leasehold.count_workers((leasehold.tally_events(pg_snapshot_xmax(leasehold.log_snapshot()), null)).tallies)) w group by 1, 2`,
   };
   const rows: Record<string, string[]> = {};
   for (const table of Object.keys({ ...JOB_TABLES, ...QUEUE_TABLES })) {
