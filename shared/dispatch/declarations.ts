@@ -22,6 +22,8 @@ import type { DeclareDeps, Declared, Declarer } from './platform.ts';
 export const GONE_AFTER_SECONDS = 120;
 /** A function has a tick every minute. */
 const FUNCTION: Declarer = { seconds: 60 + GONE_AFTER_SECONDS };
+const LEFT_OVER =
+  'No running code has these. Remove them on the board, and give each app a "name".';
 const MAX_HASHED_OBJECTS = 20_000;
 /** The pause between two pages of jobs that move to another queue. */
 const NEXT_MOVE_MS = 1000;
@@ -69,7 +71,7 @@ export function createDeclared(app: App): Declared {
       build,
     });
     if (row.done && row.left_over)
-      log.warn('declaration_left_over', { what: row.left_over.join(', ') });
+      log.warn('declaration_left_over', { what: row.left_over.join(', '), advice: LEFT_OVER });
     for (const schedule of row.done?.not_applied ?? [])
       log.warn('schedule_not_applied', { schedule });
     applied = row.fingerprint ?? '';
