@@ -7,7 +7,7 @@
 -- A job keeps its id, time, attempts, steps and keys. These jobs stay for a later call:
 --   - one that is running or locked, or waits for the job that it has replaced
 --   - one whose dedup key a live job of the new queue has
---   - those that come after such a job in their ordering key
+--   - those that come after such a job in their ordering key. The jobs of a tenant have no order
 -- Safe to repeat. Example: select leasehold.move_jobs('email.send', 'default', 'emails');
 create or replace function leasehold.move_jobs(p_type text, p_from text, p_to text) returns int
 language plpgsql
@@ -41,7 +41,7 @@ begin
     if leasehold.move_job(v_job.job_id, p_from, p_to) then
       v_moved := v_moved + 1;
       exit when v_moved = v_max_jobs;
-    elsif v_job.ordering_key is not null then
+    elsif v_job.ordering_key is not null and (select q.key_mode from leasehold.queues q where q.name = p_from) = 'ordered' then
       v_held_keys := v_held_keys || v_job.ordering_key;
     end if;
   end loop;
@@ -65,6 +65,14 @@ begin
   ], null))
   where coalesce(j.dedup_key, j.unique_key) is not null;
   select s.* into r from leasehold.job_state s where s.job_id = p_job_id for no key update skip locked;
+  -- Most locks are brief, and the next tick may be far away. So the first second of a call waits for each, up to lock_timeout.
+  if not found and clock_timestamp() < statement_timestamp() + interval '1 second' then
+    begin
+      select s.* into r from leasehold.job_state s where s.job_id = p_job_id for no key update;
+    exception
+      when lock_not_available then return false;
+    end;
+  end if;
   if r.queue is distinct from p_from or r.after_job_id is not null
     or r.lane = any (leasehold.lanes('leased', 'with_person')) and r.run_at > clock_timestamp()
     or exists (select from leasehold.job_state s where s.queue = p_to and s.dedup_key = r.dedup_key)

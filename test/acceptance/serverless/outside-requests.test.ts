@@ -74,6 +74,8 @@ test.for([
 ] as const)(
   'U.2: a request to a plain server runs its job, and logs %s once',
   async ([event, options]) => {
+    // A poke runs one job, and the one from SQL has had no wake-up.
+    await db.pool.query('delete from leasehold.job_state');
     const output = await runScript(`import { createServer } from 'node:http';
     const jobs = create({ ${options} });
     const server = createServer(async (_, response) => response.end((await jobs.enqueue(job)).id));

@@ -58,10 +58,18 @@ describe('leasehold.move_jobs and leasehold.move_job', () => {
     expect(await drain()).toEqual([dedup]);
   });
 
-  test('K.9 a locked job stays for the next call', async () => {
+  test('K.9 a job that cannot move holds up no other job of its tenant', async () => {
+    await lab.configure({ key_mode: 'fair' });
+    await add({ queue: to(), dedup_key: 'k' });
+    await add({ ordering_key: 'acme', dedup_key: 'k' });
+    await add({ ordering_key: 'acme' });
+    expect(await move()).toBe(1);
+  });
+
+  test('K.9 a job that stays locked waits for the next call', async () => {
     const id = await add();
     const lock = `select from leasehold.job_state where job_id = $1 for update`;
-    expect(await lab.overlap((sql) => sql.query(lock, [id]), move)).toBe(0);
+    expect(await lab.inTransaction((sql) => sql.query(lock, [id]).then(() => move()))).toBe(0);
     expect(await move()).toBe(1);
   });
 
