@@ -93,6 +93,8 @@ export function createDeclared(app: App): Declared {
     applyBeforeClaim: async (deps, queue, declarer = FUNCTION) => {
       if (applied !== undefined) return false;
       const done = await apply(deps, { ...declarer, ifNew: true }).catch((error: unknown) => {
+        // The claim would throw the same, and its caller logs that only once a minute.
+        if (getErrorCode(error) === 'environment_mismatch') throw error;
         // Behind a front, the databases that are up have got their share.
         if (hasSettings(queue) && !isDatabaseDown(error)) throw error;
         deps.log.error('maintenance_failed', { part: 'declarations', ...errorFields(error) });

@@ -56,7 +56,8 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
     const waits = `select 1 from leasehold.steps where name = 'ask' and state = 'done'`;
     await expect.poll(() => shop.select(waits), PATIENCE).toHaveLength(1);
     await shop.select(`select leasehold.signal($1, 'reply', '"yes"')`, id);
-    await shop.host.fireCron();
+    // The job may be suspended by now. Plain SQL wakes nobody, and the cron only checks the alarm.
+    await shop.api.send('POST', '/v1/wake');
     await shop.finish();
     const text = `select string_agg(value #>> '{}', '' order by position) from leasehold.output_chunks where name = 'text'`;
     expect(await shop.select(text)).toEqual([`May I? Attempt 1 ${'.'.repeat(400)}says yes.`]);

@@ -2,7 +2,7 @@ import { afterAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { advanceClock } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
-import { explain } from './support/explained.ts';
+import { buffers, explain, nodes } from './support/explained.ts';
 import { withoutAutovacuum } from './support/old-snapshot.ts';
 import { pagesOf } from './support/plan-rules.ts';
 
@@ -72,10 +72,10 @@ describe('the work of one call of retention is bounded', () => {
       insert into leasehold.rate_starts (queue, key, at) select 'q', i, now() from generate_series(1, 5000) i`);
     const client = await db.pool.connect();
     try {
-      const deletes = (await explain(client, RETAIN, [])).filter(({ text }) =>
-        /^delete from leasehold\.(idempotency_keys|rate_starts)/.test(text),
-      );
-      expect(deletes.map((one) => pagesOf([one]) < 10)).toEqual([true, true]);
+      const scans = (await explain(client, RETAIN, []))
+        .flatMap(({ plan }) => nodes(plan))
+        .filter((node) => /^(idempotency_keys|rate_starts)$/.test(node['Relation Name'] ?? ''));
+      expect(scans.map((scan) => buffers(scan) < 10)).toEqual([true, true]);
     } finally {
       client.release();
     }

@@ -97,24 +97,33 @@ begin
   if p_launch_id is not null then
     delete from leasehold.launches l where l.id = p_launch_id;
   end if;
+  -- An earlier call with this claim id may still be running, so wait for it.
+  if not pg_try_advisory_xact_lock(uuid_hash_extended(p_claim_id, 0)) then
+    perform pg_advisory_xact_lock(uuid_hash_extended(p_claim_id, 0));
+  end if;
+  if p_max_concurrency is not null then
+    v_slots := leasehold.slots_left(p_queue, p_worker_id, p_max_concurrency, p_served, p_spare_only);
+  end if;
+  v_now := clock_timestamp();
+  -- A migration locks queues before job_state. In the other order, each would wait for the other.
+  select * into q from leasehold.queues x where x.name = p_queue;
   if leasehold.is_repeated_claim(p_claim_id, p_owner) then
     -- Leases of another queue give no row, because a caller that tries several queues must not get a second job.
-    return query select * from leasehold.claimed_leases(p_claim_id, p_owner, leasehold.lane('leased')) l where l.queue = p_queue;
+    return query
+    select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
+      lease_seconds, lease_expires_at, lease_remaining_ms, run_deadline_at, run_remaining_ms, created_at, ordering_key, manual_retries,
+      note, recovered, origin, has_steps
+    from leasehold.claimed_leases(p_claim_id, p_owner, leasehold.lane('leased')) l where l.queue = p_queue;
     return;
   end if;
 
   -- How many jobs, and for how long.
-  if p_max_concurrency is not null then
-    v_slots := leasehold.slots_left(p_queue, p_worker_id, p_max_concurrency, p_served, p_spare_only);
-    if v_slots <= 0 then
-      return;
-    elsif p_worker_id is null then
-      p_limit := least(p_limit, v_slots);
-    end if;
+  if v_slots <= 0 then
+    return;
+  elsif p_worker_id is null then
+    p_limit := least(p_limit, v_slots);
   end if;
-  v_now := clock_timestamp();
-  select * into q from leasehold.queues x where x.name = p_queue;
-  if not found and leasehold.create_noted_queues() then
+  if q.name is null and leasehold.create_noted_queues() then
     -- This transaction has added the queue's first job itself.
     select * into q from leasehold.queues x where x.name = p_queue;
   end if;
@@ -280,10 +289,6 @@ create or replace function leasehold.is_repeated_claim(p_claim_id uuid, p_owner 
 language plpgsql
 as $$
 begin
-  -- The first call may still be running, so wait for it. "if" is cheaper than "perform", which runs a whole query.
-  if not pg_try_advisory_xact_lock(uuid_hash_extended(p_claim_id, 0)) then
-    perform pg_advisory_xact_lock(uuid_hash_extended(p_claim_id, 0));
-  end if;
   -- With another condition beside the claim id, old statistics could make Postgres read every lease.
   perform from leasehold.job_state s where s.claim_id = p_claim_id;
   if found then

@@ -76,6 +76,6 @@ function addParameter(text: string, parameter: string): string {
 /** Extends each select list that makes a `claimed_job`. */
 function addColumn(text: string): string {
   return text
-    .replaceAll('leasehold.has_steps(j.id)\n', 'leasehold.has_steps(j.id), j.rehearsal\n')
+    .replaceAll('has_steps is true\n', 'has_steps is true, j.rehearsal\n')
     .replaceAll(', has_steps\n', ', has_steps, rehearsal\n');
 }
