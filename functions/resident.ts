@@ -11,7 +11,7 @@ import { ensureSchema, reportMismatch } from '../shared/database/schema.ts';
 import { GONE_AFTER_SECONDS } from '../shared/dispatch/declarations.ts';
 import { nextPassAt, wake } from '../shared/dispatch/dispatcher.ts';
 import { createLoop } from '../shared/dispatch/loop.ts';
-import type { DispatchDeps, Platform } from '../shared/dispatch/platform.ts';
+import type { DeclareDeps, DispatchDeps, Platform } from '../shared/dispatch/platform.ts';
 import { createLazyFeed } from '../shared/history/log.ts';
 import { createEnqueueTogether } from '../shared/jobs/enqueue-together.ts';
 import { explainMissingTables } from '../shared/jobs/enqueue.ts';
@@ -269,10 +269,7 @@ async function createProcessWorker(
 
 /** Checks the schema, and writes the schedules and limits of the code. Returns false if the clock has to try again. */
 async function prepare(
-  deps: Pick<
-    DispatchDeps,
-    'sql' | 'schema' | 'declared' | 'environment' | 'build' | keyof WaitPorts
-  >,
+  deps: DeclareDeps & WaitPorts & Pick<DispatchDeps, 'schema' | 'declared'>,
   declarer: Platform['declarer'],
 ): Promise<boolean> {
   const done = await waitAtMost(deps.timer, START_MS, async () => {

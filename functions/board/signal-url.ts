@@ -13,7 +13,7 @@ import { isJsonMediaType } from '../../shared/lib/http.ts';
 import { isExactJsonNumber, parseJsonString, utf8Bytes } from '../../shared/lib/json.ts';
 import { MAX_STEP_INPUT_BYTES } from '../../shared/lib/limits.ts';
 import { readToken } from '../../shared/output/tokens.ts';
-import type { SignalOutcome } from '../../shared/steps/types.ts';
+import type { SignalRow } from '../../shared/steps/types.ts';
 import { readBody, TOKEN_BODY } from '../http/body.ts';
 import type { HttpDeps, Route, RouteContext } from '../http/route.ts';
 import { boardPage } from './page.ts';
@@ -75,10 +75,7 @@ export const sendSignal: Route = {
       throw new LeaseholdError('rate_limited', USED, { retryAfterSeconds });
     }
     uses.count += 1;
-    const sent = await callRow<
-      'signal',
-      { outcome: SignalOutcome; queue: string; is_due: boolean }
-    >(deps.sql, 'signal', {
+    const sent = await callRow<'signal', SignalRow>(deps.sql, 'signal', {
       job_id: claims.job,
       step: claims.step,
       name: claims.signal,

@@ -31,7 +31,7 @@ import {
 } from '../lib/fields.ts';
 import { MAX_KEY_CHARS, MAX_STEP_INPUT_BYTES, MAX_TAG_CHARS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import type { SignalOutcome } from './types.ts';
+import type { SignalRow } from './types.ts';
 
 const signalFields = {
   name: keyText(MAX_TAG_CHARS),
@@ -205,8 +205,6 @@ function toArgs<Signal extends z.infer<typeof signalRequest>>(
   const id = signal_id ?? ids.uuidv7();
   return { ...rest, payload: JSON.stringify(payload), signal_id: id, autocommit: true, actor };
 }
-
-type SignalRow = { outcome: SignalOutcome; job_id: string; queue: string; is_due: boolean };
 
 function toSignalResponse({ outcome, job_id, queue, is_due }: SignalRow, notFound: string) {
   if (outcome === 'not_found') throw new LeaseholdError('not_found', notFound);

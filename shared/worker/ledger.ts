@@ -130,11 +130,11 @@ export class Ledger {
       : jobs.some(isChild)
         ? 'children'
         : 'plain';
-    this.retire(CLAIMING_MS);
+    this.stopClaiming(CLAIMING_MS);
   }
 
   /** An invocation stops claiming within this time. Other workers go on. */
-  retire(afterMs = -Infinity): void {
+  stopClaiming(afterMs = -Infinity): void {
     if (this.#state.mode === 'invocation')
       this.#claimsUntil = Math.min(this.#claimsUntil, this.#clock.now() + afterMs);
   }

@@ -107,6 +107,7 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
         return own;
       }
       if (thrown === before.thrown) return before;
+      // A declined job is left to other code, so an error of this code must not fail it.
       if (isFailed(before.ending) && before.ending.kind !== 'declined' && !isSealed) return own;
       log.warn('middleware_failed', errorFields(thrown));
       return before;

@@ -65,7 +65,7 @@ interface Call {
   readonly definition: JobDefinition | undefined;
   readonly jobs: ClaimedJob[];
   readonly claimSentAt: number;
-  /** Whether it had no slot when its claim returned. */
+  /** It had no slot when its claim returned, so the parent of a job may have been cancelled since. */
   hasWaited?: true;
 }
 
@@ -158,8 +158,7 @@ export class Worker {
   }
 
   #sendClaims(): void {
-    // `stop` also takes all steps away.
-    while (this.#deps.stepBudget.left > 0) {
+    while (!this.#deps.stopping.aborted && this.#deps.stepBudget.left > 0) {
       const claim = this.#ledger.beginClaim();
       if (claim === undefined) return;
       const claiming = this.#claim(claim).then(() => {
@@ -274,7 +273,7 @@ export class Worker {
     return (stillRunning, hasLease) => {
       this.#ledger.beginReport();
       // The dispatcher no longer counts this worker, and may have launched another one.
-      if (!hasLease) this.#ledger.retire();
+      if (!hasLease) this.#ledger.stopClaiming();
       runaway ??= stillRunning;
       unhandled -= 1;
       if (unhandled > 0) return undefined;
@@ -297,7 +296,7 @@ export class Worker {
   ): Promise<void> {
     const { timer, log } = this.#deps;
     // An invocation can't wait for such a handler, so it must not start another one beside it.
-    this.#ledger.retire();
+    this.#ledger.stopClaiming();
     const waited = await waitAtMost(timer, HANDLER_GRACE_MS, () => rest, until);
     if (waited.kind === 'timeout' && job) createJobLog(log, job).error('handler_abandoned');
   }

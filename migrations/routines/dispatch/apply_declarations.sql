@@ -80,7 +80,7 @@ begin
     select v_name, '{}' where leasehold.name_problem('queue', v_name) is null
     on conflict do nothing;
     perform leasehold.configure_queue(v_name, coalesce(v_settings, '{}'), v_actor);
-    perform leasehold.adopt_settings(q)
+    perform leasehold.copy_settings_to_jobs(q)
     from leasehold.queues q
     where q.name = v_name
       and v_settings - array(select jsonb_object_keys(q.declared)) ?| '{max_attempts,max_unknown_attempts,retry_budget_seconds}';
@@ -96,12 +96,12 @@ end
 $$;
 comment on function leasehold.apply_declarations is 'roles: service; front: by hand';
 
--- leasehold.adopt_settings: the code has declared a setting that jobs copy, for the first time. Plain SQL and other apps may have
+-- leasehold.copy_settings_to_jobs: the code has declared a setting that jobs copy, for the first time. Plain SQL and other apps may have
 -- added jobs before, so up to 10,000 that have not started copy them again. Internal.
-create or replace function leasehold.adopt_settings(q leasehold.queues) returns void
+create or replace function leasehold.copy_settings_to_jobs(q leasehold.queues) returns void
 language sql
 as $$
-  with adopted as (
+  with copied as (
     update leasehold.jobs j
     set max_attempts = case when j.has_own_attempts then j.max_attempts else q.max_attempts end
     where j.id = any (array(
@@ -113,6 +113,6 @@ as $$
   set max_attempts = j.max_attempts,
     max_unknown_attempts = coalesce(j.max_unknown_attempts, q.max_unknown_attempts),
     retry_until = s.run_at + coalesce(j.retry_budget_seconds, q.retry_budget_seconds) * interval '1 second'
-  from adopted j
+  from copied j
   where s.job_id = j.id
 $$;

@@ -285,7 +285,7 @@ begin
       n.escalate_after, n.ordering_key, n.dedup_key, n.unique_key, p_debounce_until, n.expires_in_seconds,
       case when n.ordering_key is not null then p_key_seq + n.ordinality - 1 end,
       case when n.tags is not null then array(select distinct jsonb_array_elements_text(n.tags) order by 1) end,
-      n.final_run_at, p_now, p_actor, n.origin, n.cancel_on, n.nonce, n.build, n.max_attempts > 0
+      n.final_run_at, p_now, p_actor, n.origin, n.cancel_on, n.nonce, n.build, case when n.max_attempts is not null then true end
     from input n
     order by n.id, n.ordinality
     on conflict do nothing

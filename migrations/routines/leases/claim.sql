@@ -38,8 +38,8 @@
 --   p_seconds_per_job  0.001 to 3600 (default 1): run time per job. The lease must be long enough to run all jobs one after another
 --   p_environment      the environment of the caller. Raises LH0E1 if the database belongs to another one (default: no check)
 --   p_launch_id        the launch that has started this worker. It has arrived now: see leasehold.add_launches
---   p_recovered        which recovered jobs the caller can take: none, not_last (not on their last attempt) or any (default). See
---                      leasehold.may_take
+--   p_recovered        which recovered jobs (a lease of theirs has expired) the caller can take: none, not_last (not on their last
+--                      attempt) or any (default). See leasehold.may_take
 --   p_worker_id        a UUID for a worker that runs one handler at a time. All its leases take one slot (default: one each)
 --   p_max_concurrency  1 or more: how many slots the queues of p_served have together (default: no limit)
 --   p_served           a JSON array with the queues that share these slots (default: all)
@@ -92,7 +92,7 @@ begin
   if v_problem is not null then
     raise exception using errcode = 'LH001', message = v_problem;
   elsif p_environment is not null then
-    v_problem := leasehold.check_environment(p_environment, p_raise => true);
+    v_problem := leasehold.check_environment(p_environment, p_raise => true); -- "perform" would run a whole query
   end if;
   if p_launch_id is not null then
     delete from leasehold.launches l where l.id = p_launch_id;
@@ -136,7 +136,7 @@ begin
 
   -- Lock. This is no part of the update, which could evaluate its limit again and take too many rows.
   v_entries_read := leasehold.claim_entries_read();
-  if q.key_mode = 'fair' and leasehold.check_left_tenants(p_queue, p_owner) then
+  if q.key_mode = 'fair' and leasehold.check_deferred_tenants(p_queue, p_owner) then
     v_now := clock_timestamp(); -- it has made parked jobs due
   end if;
   v_locked := leasehold.lock_oldest(q, v_now, p_limit, p_recovered);
@@ -155,7 +155,7 @@ begin
     );
   end if;
 
-  -- A claim with a limit may have waited for one that has switched floors on.
+  -- In a queue with limits, this claim may have waited for one that has switched floors on. Then q.has_floors is out of date.
   if q.has_floors or not v_locked.is_plain or leasehold.has_met_dead_entries(v_entries_read, p_limit) then
     perform leasehold.maintain_floors(q, leasehold.has_met_dead_entries(v_entries_read, p_limit), v_lease_seconds,
       case when v_locked.ctids is not null then v_now end);

@@ -137,10 +137,10 @@ begin
 end
 $$;
 
--- leasehold.check_left_tenants: checks the tenants that producers have left to the next claim. Returns whether there were any.
+-- leasehold.check_deferred_tenants: checks the tenants that producers have left to the next claim. Returns whether there were any.
 -- A commit holds the lock of a key until it is on disk. If the producers of a tenant waited for it, they would commit one by one.
 -- So a claim waits instead, once for them all. A key that it cannot check goes to the dispatcher, and delays no later claim. Internal.
-create or replace function leasehold.check_left_tenants(p_queue text, p_actor text) returns boolean
+create or replace function leasehold.check_deferred_tenants(p_queue text, p_actor text) returns boolean
 language plpgsql
 as $$
 declare

@@ -6,7 +6,7 @@
 --
 -- A check never waits for a row, and only a moment for a key. So it cannot deadlock, and cannot hold up a commit. A key that it
 -- could not check stays in keys_to_check, and the dispatcher tries again (free_keys.sql). With fair share, a producer does not even
--- wait that moment: it leaves a locked key to the next claim (check_left_tenants).
+-- wait that moment: it leaves a locked key to the next claim (check_deferred_tenants).
 
 -- leasehold.check_key_at_commit: the next job of this key may be able to start when this transaction commits. Internal.
 --   p_kind           ordering or dedup

@@ -166,7 +166,7 @@ describe('leasehold.check_key_at_commit, leasehold.check_keys and leasehold.chec
   });
 });
 
-describe('leasehold.check_left_tenants and leasehold.claims_check_tenants', () => {
+describe('leasehold.check_deferred_tenants and leasehold.claims_check_tenants', () => {
   const setKeyWait = (time: string) =>
     pool.query(`alter function leasehold.lock_ordering_key set lock_timeout = '${time}'`);
   beforeEach(async () => {
