@@ -237,6 +237,7 @@ async function claimJobs(call: Call, request: ClaimRequest, queues: () => readon
   const claimId = request.claim_id ?? call.ids.uuidv7();
   const { sql, actor: owner, environment } = call;
   const args = { ...request, owner, claim_id: claimId, environment, by_token: true };
+  let dispatch = false;
   const claimed = await waitForCaller(call, request.wait ?? 0, async () => {
     const names = queues();
     for (const queue of names) requireClaimable(call, queue);
@@ -246,7 +247,7 @@ async function claimJobs(call: Call, request: ClaimRequest, queues: () => readon
       const failIfDown = skipped < names.length - 1;
       try {
         if (call.declared?.hasSettings?.(queue))
-          await call.declared.applyBeforeClaim?.(call, queue);
+          dispatch ||= (await call.declared.applyBeforeClaim?.(call, queue)) === true;
         const claim = (): Promise<LeaseRow[]> =>
           callSql(sql, 'claim', { ...args, queue }, { failIfDown });
         const jobs = await queryClaim(sql, queue, claim);
@@ -258,7 +259,8 @@ async function claimJobs(call: Call, request: ClaimRequest, queues: () => readon
     }
     return undefined;
   });
-  return { ...toClaimResponse(claimId, claimed ?? []), isForWorker: true };
+  const { body, changed } = toClaimResponse(claimId, claimed ?? []);
+  return { body, changed: { ...changed, dispatch }, isForWorker: true };
 }
 
 function toClaimResponse(claimId: string, jobs: readonly LeaseRow[]) {

@@ -55,7 +55,9 @@ export function createDeclared(app: App): Declared {
   /** The settings that match and are set, by queue. */
   const pick = (pattern: RegExp) =>
     Object.entries(declarations.queues).flatMap(([queue, settings]) => {
-      const found = Object.entries(settings).filter(([key, value]) => value && pattern.test(key));
+      const found = Object.entries(settings).filter(
+        ([key, value]) => value !== false && pattern.test(key),
+      );
       return found.length > 0 ? [[queue, Object.fromEntries(found)] as const] : [];
     });
   const hasSettings = (queue: string): boolean => Object.hasOwn(declarations.queues, queue);

@@ -1,6 +1,6 @@
 /**
  * Nobody can see whether a handler is still busy outside of steps, as with a query beside a wait. So when an attempt ends for its
- * waits or for a backoff, the invocation stays for `suspendGrace`, without a slot. If the handler goes on, the job resumes, and from
+ * waits, a backoff or a hand-over, the invocation stays for `suspendGrace`, without a slot. If the handler goes on, the job resumes, and from
  * then on gives it twice that time before an attempt ends. A process that lives on also notices code that comes later.
  */
 import type { JobStopped } from '../jobs/errors.ts';

@@ -105,7 +105,9 @@ export function nextAction(situation: Situation): Action {
   if (phase === 'stopping') return running > 0 ? 'await_change' : 'end';
 
   const isBusy = ready + running > 0 || handler === 'busy';
-  if (phase === 'pausing') return ready > 0 ? 'begin' : isBusy ? 'await_change' : 'end';
+  // The deferred work may have lost a race, and then the handler is on its way without it.
+  const awaitOrEnd = handler === 'silent' ? 'await_idle' : 'end';
+  if (phase === 'pausing') return ready > 0 ? 'begin' : isBusy ? 'await_change' : awaitOrEnd;
 
   // A suspension decides the waits too, so a lone wait costs one statement.
   if (!isBusy && handler === 'idle' && blocked === 0) return 'suspend';
@@ -113,6 +115,5 @@ export function nextAction(situation: Situation): Action {
   if (waiting > 0 && (poll === 'due' || (poll === 'again' && !isBusy))) return 'poll';
   if (ready > 0) return 'begin';
   if (isBusy) return 'await_change';
-  if (handler === 'behind') return 'await_replay';
-  return handler === 'silent' ? 'await_idle' : 'end';
+  return handler === 'behind' ? 'await_replay' : awaitOrEnd;
 }

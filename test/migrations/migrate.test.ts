@@ -91,7 +91,7 @@ test.runIf(testServer().pooler !== undefined)(
     // The pooler keeps its sessions open for the next clients.
     const { rows: locked } = await admin.query(
       `select a.pid, l.locktype from pg_stat_activity a left join pg_locks l on l.pid = a.pid
-       where a.datname = $1 and (a.state <> 'idle' or l.pid is not null)`,
+       where a.datname = $1 and a.backend_type = 'client backend' and (a.state <> 'idle' or l.pid is not null)`,
       [name],
     );
     expect(locked).toEqual([]);

@@ -1,10 +1,11 @@
 import { callValue } from '../../shared/database/call-sql.ts';
 import pg from 'pg';
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from 'vitest';
 
 import { createPgSql } from '../../functions/platforms/node/pg.ts';
 import { dispatch } from '../../shared/dispatch/dispatcher.ts';
 import type { Declared } from '../../shared/dispatch/platform.ts';
+import type { Sql } from '../../shared/lib/ports.ts';
 import { NODE_PORTS } from '../support/node-ports.ts';
 import { createTickWorld, SERVED } from './support/tick-world.ts';
 import type { TickWorld } from './support/tick-world.ts';
@@ -194,14 +195,22 @@ describe('a tick takes long, and its caller disconnects and calls again', () => 
   });
 
   test('if the platform lets the first tick continue, the ticks share the work and no slot is lost or doubled', async () => {
-    world.http.endpoint.faults.next(
-      { kind: 'delay', ms: DELAY_MS },
-      { match: /fire_schedule/, times: 1000 },
-    );
-    // A caller comes every minute, so the next ticks start while the first one works.
-    let fresh = 0;
-    const random = { next: () => (fresh++ * 0.37) % 1 };
-    await Promise.all([1, 2, 3].map(() => world.tick({ random })));
+    // All three read the same schedules, and each fires its first one before any fires a second.
+    const [haveRead, haveFired] = [new Set<number>(), new Set<number>()];
+    const all = (ticks: Set<number>) => vi.waitUntil(() => ticks.size === 3, { timeout: 20_000 });
+    const tick = (start: number) => {
+      let firings = 0;
+      const query: Sql['query'] = async (text, ...rest) => {
+        const isFiring = text.includes('fire_schedule');
+        if (isFiring) await all(firings++ === 0 ? haveRead : haveFired);
+        const rows = await world.http.sql.query(text, ...rest);
+        if (text.includes('due_schedules')) haveRead.add(start);
+        if (isFiring) haveFired.add(start);
+        return rows as never;
+      };
+      return world.tick({ random: { next: () => start }, sql: { ...world.http.sql, query } });
+    };
+    await Promise.all([0, 0.37, 0.74].map(tick));
     await expectEachSlotOnce();
     const decided = world.log.lines
       .filter(({ event }) => event === 'schedules_fired')

@@ -57,6 +57,13 @@ describe('U.1 before any worker has started', () => {
     expect(await app.getQueue('pay')).toMatchObject({ settings: { maxAttempts: 15 } });
   });
 
+  test('a job brings along that the code has removed the limit of unknown errors', async () => {
+    await deploy([pay], { queues: { pay: { maxUnknownAttempts: 1 } } }).runDue();
+    await deploy([pay], { queues: { pay: { maxUnknownAttempts: null } } }).enqueue(pay);
+    const { rows } = await pool.query('select max_unknown_attempts from leasehold.job_state');
+    expect(rows).toEqual([{ max_unknown_attempts: 100 }]);
+  });
+
   test('jobs of plain SQL get those attempts from the first worker, unless they have their own', async () => {
     const ids = [
       await addJob(sql, { queue: 'pay', type: 'pay' }),
@@ -238,6 +245,26 @@ describe.each([{ name: 'shop' }, {}])('U.4 after a change of queue, in the app %
     await app.resumeQueue('old');
     await app.runDue();
     expect(cancelled).toEqual([id]);
+  });
+
+  test('the old queue stays closed to tokens while an internal job waits there', async () => {
+    const other = defineJob({ type: 'other', queue: 'old', run: () => 1 });
+    const [before, after] = ['old', 'new'].map((queue) =>
+      defineJob({ type: 'sync', queue, internal: true, run: () => 1 }),
+    ) as [Job, Job];
+    const isClosed = async () =>
+      (await pool.query(`select where leasehold.is_internal_queue('old')`)).rowCount === 1;
+    const old = deploy([before, other], name);
+    await old.runDue();
+    await old.pauseQueue('old');
+    const { id } = await old.enqueue(before);
+    await endOtherVersions();
+    const app = deploy([after, other], name);
+    await app.runDue();
+    expect(await isClosed()).toBe(true);
+    await app.cancel(id);
+    await app.runDue();
+    expect(await isClosed()).toBe(false);
   });
 
   test('the jobs of an ordering key run one after another in both queues', async () => {

@@ -1,4 +1,5 @@
 /** Steps on a platform where the jobs of one function share their subrequests. */
+import { setTimeout } from 'node:timers/promises';
 import { expect, test, vi } from 'vitest';
 import { TransientError } from '../../functions/package/index.ts';
 import { createStepsHarness } from './support/steps-harness.ts';
@@ -68,5 +69,14 @@ test('a backoff that ends during an attempt leaves the budget to its step', asyn
       await pool.query('update leasehold.steps set until = clock_timestamp()');
     return await query(text, values);
   });
+  expect(await run({ platform: { maxSteps: 1 } })).toMatchObject({ outcome: 'succeeded' });
+});
+
+test('a hand-over for the loser of a race lets the handler finish', async () => {
+  await add(async (ctx) => {
+    await Promise.race(['winner', 'second', 'third'].map((name) => ctx.step(name, () => name)));
+    await setTimeout(300);
+  });
+  await run({ platform: { maxSteps: 1 } });
   expect(await run({ platform: { maxSteps: 1 } })).toMatchObject({ outcome: 'succeeded' });
 });

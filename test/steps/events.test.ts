@@ -278,3 +278,24 @@ test.each(['job', 'round'])(
     expect(await statesOf(rows.map(({ id }) => id))).toEqual(['pending', 'pending', 'cancelled']);
   },
 );
+
+test('R.6 a cancel that commits between the lock and the lease of a claim starts nothing', async () => {
+  const { id } = await jobs.enqueue(draft, { key });
+  const gate = await pool.connect();
+  try {
+    await gate.query('begin; lock table leasehold.job_events in share mode');
+    const claim = pool.query(
+      `select job_id from leasehold.claim('draft', 'worker', gen_random_uuid())`,
+    );
+    const waiting = `select from pg_locks where relation = 'leasehold.job_events'::regclass and not granted`;
+    await expect.poll(async () => (await pool.query(waiting)).rowCount).not.toBe(0);
+    const list = `insert into leasehold.jobs_to_cancel (cancel_id, job_id, actor) values ($1, $1, 'app')`;
+    await gate.query(list, [id]);
+    await gate.query('commit');
+    expect((await claim).rows).toEqual([]);
+  } finally {
+    gate.release(true);
+  }
+  await pool.query('select leasehold.continue_cancel()');
+  expect(await statesOf([id])).toEqual(['cancelled']);
+});

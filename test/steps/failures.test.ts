@@ -93,7 +93,17 @@ describe('T.1 each step counts its own errors', () => {
     await add((ctx) =>
       Promise.all([
         ctx.step('flaky', flaky, { backoff: '0 s' }),
-        ctx.loop('poll', 0, (at) => (isMended || at > 50 ? undefined : at + 1)),
+        ctx.loop('poll', 0, async (at) => {
+          // Otherwise the count would depend on how long the error takes to be stored.
+          await expect
+            .poll(() =>
+              rowsOf(
+                `select from leasehold.steps join leasehold.job_state using (job_id) where name = 'flaky'`,
+              ),
+            )
+            .not.toEqual([]);
+          return isMended || at > 50 ? undefined : at + 1;
+        }),
       ]),
     );
     expect(await runToEnd()).toEqual(['retrying', 'succeeded']);

@@ -129,10 +129,13 @@ begin
     where v.app = p_app and v.processes = '{}'
       and not exists (select from leasehold.code_versions o where o.app <> p_app and o.queues -> q.key ? k)
     union all
-    -- These belong to a type, so they also hold for its jobs that have not moved yet.
-    select m ->> 'from', jsonb_build_object(k, v.queues -> (m ->> 'to') -> k), v.first_seen_at
+    -- These belong to a type, so they also hold for its jobs that have not moved yet. "internal" closes the whole queue to tokens,
+    -- so it ends with the last of them.
+    select m ->> 'from', jsonb_build_object(k, case when h <> 'internal:' or not v_is_whole or exists (
+        select from leasehold.job_state s join leasehold.jobs j on j.id = s.job_id where s.queue = m ->> 'from' and j.type = m ->> 'type'
+      ) then v.queues -> (m ->> 'to') -> k end), v.first_seen_at
     from jsonb_array_elements(moves) m
-    cross join unnest(array['on_dead:', 'on_cancel:']) h
+    cross join unnest(array['on_dead:', 'on_cancel:', 'internal:']) h
     cross join concat(h, m ->> 'type') k
     join leasehold.code_versions v on v.app = v_app and v.processes <> '{}'
     where (v.queues -> (m ->> 'to') ? k or (select q.declared -> k from leasehold.queues q where q.name = m ->> 'from') = 'true')

@@ -90,7 +90,8 @@ as $$
 begin
   return (
     select jsonb_agg(i.job || (
-      select coalesce(jsonb_object_agg(d.key, d.value), '{}')
+      -- Only max_unknown_attempts can be null, for no limit of its own. In a job, null would mean the queue's.
+      select coalesce(jsonb_object_agg(d.key, case d.value when 'null' then '100' else d.value end), '{}')
       from jsonb_each(i.job -> 'declared') d
       where i.job ->> d.key is null and d.value is distinct from q.declared -> d.key
     ) order by i.ord)

@@ -246,7 +246,8 @@ begin
       claim_id = p_claim_id, started_at = v_now, run_deadline_at = v_deadline, lease_seconds = p_lease_seconds,
       worker_id = p_worker_id
     from (select unnest(p_ctids), unnest(p_run_ats)) l (tid, run_at)
-    where s.ctid = l.tid
+    -- A cancel that locks no job may have committed since the lock. Whoever continues it ends this job.
+    where s.ctid = l.tid and (s.is_linked is not true or (leasehold.pending_cancel(s.job_id)).job_id is null)
     returning s.job_id, s.fencing_token, s.attempt, s.home_lane, s.manual_retries, s.note, s.lease_expiries, s.has_steps, l.run_at as since
   ),
   logged as (
