@@ -79,6 +79,8 @@ export class Ledger {
       queue.polled = { at: this.#clock.now(), isLimited: hints.is_limited };
     }
     queue.wakes += 1;
+    // Otherwise one slow report would hold up the claims of all queues.
+    if (this.#state.mode === 'shared') this.#state.hasReturnedSlots = false;
     if (this.#state.due.includes(queue)) return;
     this.#state.due.push(queue);
     // An idle queue rejoins at the current virtual time. Otherwise it would win every tie until it had caught up.

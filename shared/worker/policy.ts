@@ -78,6 +78,8 @@ export function nextClaim<Queue extends QueueState>(
   const { mode, inFlight, unreported, recovered } = state;
   if (inFlight.length >= (mode === 'shared' ? 1 : MAX_CLAIMS_IN_FLIGHT)) return undefined;
   if (unreported > MAX_UNREPORTED) return undefined;
+  // The queue that is first in line may just have got no slot. The next one must not take the slot that this report frees.
+  if (mode === 'shared' && state.hasReturnedSlots && unreported > 0) return undefined;
 
   const candidates = state.due.filter((queue) => mayClaimFrom(queue, state));
   if (candidates.length === 0) return undefined;

@@ -59,6 +59,7 @@ test.each<[string, Partial<WorkerState<Queue>>, string | undefined]>([
 
   ['a shared slot is free after its report, and has no prefetch', { mode: 'shared', due: [fast], unreported: 4 }, 'fast 6 any'],
   ['shared slots get one claim at a time', { mode: 'shared', inFlight: [sent(b)] }, undefined],
+  ['a rejected queue keeps its turn until the report', { mode: 'shared', hasReturnedSlots: true, unreported: 1 }, undefined],
   ['an invocation keeps to its calls', { mode: 'invocation', slots: 1, due: [fast], callsLeft: 2 }, 'fast 2 any'],
   ['a queue needs time for its timeout', { due: [queue('a', { jobs: { timeoutSeconds: 60 } }), b], timeLeftMs: 60_000 }, 'b 10 any'],
 ])('the next claim: %s', (_, state, expected) => {
